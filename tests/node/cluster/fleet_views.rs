@@ -329,7 +329,7 @@ fn top_looks_up_one_key_and_gives_a_load_test_one_row() {
     assert!(all.contains("keys of rlnode bench)") && all.contains("alice"), "{all}{bench:?}");
     assert!(!all.contains("rlnode-bench-") && !all.contains("3fff:"), "{all}");
     let one = top(&["--key", "alice"]);
-    assert!(one.contains("2  exact  limit  alice") && !one.contains("bench"), "{one}");
+    assert!(one.contains("2  2           limit  alice") && !one.contains("bench"), "{one}");
 }
 
 #[test]

@@ -119,7 +119,9 @@ fn untuned_settings_and_impatient_callers_are_warned_of() {
     await_cluster(&nodes[0], "warns twice", |cluster| cluster["warnings"][1].is_string());
     let address = nodes[0].stream_path().display().to_string();
     let status = run_in(fleet.folder(), &["status", "--addr", &address]).stdout;
-    for words in [forgets, "write `failure_timeout = \"", "\nwait: a deferred check needs up to "] {
+    for words in
+        [forgets, "write `failure_timeout = \"", "\nwait: a check that asks the peers needs up to "]
+    {
         assert!(status.contains(words), "no {words:?} in\n{status}");
     }
     for words in ["write `failure_timeout = \"", "callers that do not opt in get"] {

@@ -56,7 +56,7 @@ fn three_nodes_from_the_shipped_file_hold_one_limit() {
         assert_eq!(answer.freshness, "synced");
         let status = run(&["status", "--addr", &node.stream_path().display().to_string()]);
         assert!(status.stdout.contains("cluster laptop: reaches 3 of 3 members"), "{status:?}");
-        assert!(status.stdout.contains("member a: counted, heard "), "{}", status.stdout);
+        assert!(status.stdout.contains("member a: reachable, heard "), "{}", status.stdout);
     }
     // Exactly the remaining units can be spent. The file has an overdraft, so the other nodes deny
     // only once the next sync round has brought them the last units.

@@ -62,6 +62,10 @@ fn explain_reports_the_ceiling_of_a_running_cluster() {
         "{output}"
     );
     assert!(output.contains("\n  worst found:  "), "{output}");
+    let (_, terms) = output.split_once("\nTerms:\n").expect("the meanings of the terms");
+    for term in ["t", "share", "skipped", "isolated", "partition quota", "ceiling", "worst found"] {
+        assert!(terms.contains(&format!("  {term}  ")), "{term}: {terms}");
+    }
     assert!(!output.contains("exact"), "{output}");
     assert!(!output.contains("limits differ"), "{output}");
 
@@ -144,7 +148,7 @@ fn why_shows_usage_from_another_node() {
          not `POST /search`\n             `per-key` decides\n",
         "\n  level      40 of 100, full in 3",
         "1 more limits do not apply, and name neither",
-        "cluster test: reaches 3 of 3 members\nmember a: counted, heard ",
+        "cluster test: reaches 3 of 3 members\nmember a: reachable, heard ",
         " batches not acknowledged\n",
         "configuration: read ",
     ] {

@@ -2,7 +2,7 @@
 
 use std::io::{stderr, stdout};
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::Console;
 use crate::command::cert::CertArgs;
@@ -27,6 +27,7 @@ use crate::command::{
     audit::AuditArgs, bench::BenchArgs, compare::CompareArgs, demo::DemoArgs, import::ImportArgs,
 };
 use crate::exit::Exit;
+use crate::help;
 
 /// A clustered rate limiter that runs on every host. Without a command, it starts the node.
 #[derive(Debug, Parser)]
@@ -121,15 +122,16 @@ pub(crate) fn main() -> Exit {
     let cli = match NodeCommandLine::try_parse() {
         Ok(NodeCommandLine { run }) => CommandLine { command: None, run },
         // Help and error messages come from the full definition too.
-        Err(_) => CommandLine::parse(),
+        Err(_) => {
+            let matches = help::with_groups(CommandLine::command()).get_matches();
+            CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+        }
     };
     cli.run(&mut Console { out: &mut stdout(), err: &mut stderr() })
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     fn parse(line: &str) -> Result<CommandLine, clap::Error> {

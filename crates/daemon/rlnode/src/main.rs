@@ -3,6 +3,7 @@
 mod cli;
 mod command;
 mod exit;
+mod help;
 
 use std::process::ExitCode;
 

@@ -184,7 +184,7 @@ pub(super) fn describe_accuracy(
     let mut found = describe_found(profile, limit.accuracy, burst, OvershootUnit::Units, is_short);
     let price = leeway.price(profile.members, burst);
     if price > 0 {
-        found.push(("", format!("the price of {} comes on top", count(price, "unit"))));
+        found.push(("", format!("the overdraft can add {} to that", count(price, "unit"))));
     }
     if is_short {
         let proven = ("proven:", format!("{at_most}, while every member reaches all others"));
@@ -213,7 +213,7 @@ fn describe_partition(
     price: u64,
 ) -> Vec<(&'static str, String)> {
     let forgotten = show_time(cluster.member.forget_after.as_nanos(), 1);
-    let sum = if price == 0 { "the limit" } else { "at most the limit and the price" };
+    let sum = if price == 0 { "the limit" } else { "at most the limit and the overdraft's price" };
     match when_isolated {
         WhenIsolated::Split | WhenIsolated::Deny => vec![
             ("proven:", format!("during a partition, the quotas of all groups sum to {sum},")),

@@ -108,7 +108,9 @@ impl ScaledFind {
             None => String::new(),
         };
         let Self { units, members, class, seed, .. } = self;
-        format!("{units} {unit} ({part}{members} members, run `{class}` {seed})")
+        format!(
+            "{units} {unit} ({part}{members} simulated members, scenario `{class}`, seed {seed})"
+        )
     }
 }
 
@@ -123,8 +125,8 @@ mod tests {
         let Find { permille, class, seed, .. } = worst.undisturbed;
         let units = (250 * u64::from(permille)).div_ceil(1_000);
         let want = format!(
-            "{units} units ({}.{} % of the burst; {} members, run `{class}` {seed}) above burst \
-             + rate x t while every member reached all others",
+            "{units} units ({}.{} % of the burst; {} simulated members, scenario `{class}`, \
+             seed {seed}) above burst + rate x t while every member reached all others",
             permille / 10,
             permille % 10,
             worst.members

@@ -17,12 +17,13 @@ const FILES_MAX: usize = 65_536;
 /// Maximum number of keys shown per limit.
 const KEYS_MAX: u64 = 1_000;
 
-/// Merge audit files and compare the worst window of each limit with its ceiling
+/// Find in the nodes' audit files how far each limit was exceeded
 ///
 /// A node records its usage if its configuration has an `[audit]` section. Collect the files of all
-/// nodes in one place first. Exit 0 if every limit is within its ceiling, 1 if one exceeds it, 2 if
-/// no file can be read.
+/// nodes in one place first.
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 if every limit is within its ceiling (the proven bound), 1 \
+                        if one exceeds it, 2 if no file can be read.")]
 pub(crate) struct AuditArgs {
     /// Audit files, or folders that contain them
     #[arg(required = true, value_name = "FILE")]

@@ -20,9 +20,11 @@ use super::http_client::{Operator, RequestFailure};
 use super::reserve::{OutgoingReserve, ReserveArgs, ReserveJson};
 use crate::exit::Exit;
 
-/// Send one check to the node; exit 0 if allowed, 1 if denied, 2 if there is no answer
+/// Ask whether a request is allowed, and charge or reserve its cost
 #[derive(Debug, Args)]
 #[command(mut_arg("cost", |cost| cost.help("Cost of the request; may be repeated [default: 1]")))]
+#[command(after_help = "Exit codes: 0 if allowed, 1 if denied, 2 if the node refuses the request \
+                        or does not answer.")]
 pub(crate) struct CheckArgs {
     /// Endpoint of the request, such as `POST /login`
     endpoint: String,

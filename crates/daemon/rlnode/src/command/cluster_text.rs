@@ -20,7 +20,7 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
         cluster.reached,
         cluster.members,
         display::count(counts.splits, "partition"),
-        display::count(counts.resyncs, "resync")
+        display::count(counts.resyncs, "reconnection")
     );
     if !cluster.region.is_empty() {
         let _ = write!(text, "; region {}", cluster.region);
@@ -40,26 +40,19 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
     if let Some(round_trip_us) = cluster.round_trip_us {
         let _ = writeln!(
             text,
-            "wait: a deferred check needs up to {}, at a round trip of {round_trip_us} us",
+            "wait: a check that asks the peers needs up to {}, at a round trip of \
+             {round_trip_us} us",
             display::duration_ms(cluster.wait_needed_ms)
         );
     }
-    let _ = writeln!(
-        text,
-        "shares: {} deferred now, {} in total, {} denied; {} hot buckets, {} with unreplicated \
-         usage, deepest debt {} %",
-        counts.deferred,
-        counts.deferred_total,
-        counts.share_denied,
-        counts.hot_buckets,
-        counts.unreplicated_buckets,
-        counts.debt_permille.div_ceil(10)
-    );
+    text.push_str(&format_sharing(counts));
     for (refused, by) in [(&cluster.refused, ""), (&cluster.refused_by_peers, " by peers")] {
         let is_unexpected = |reason: &&str| !EXPECTED_REFUSALS.contains(reason);
         for (reason, count) in refused.iter().filter(|(reason, _)| is_unexpected(&reason.as_ref()))
         {
-            let _ = writeln!(text, "refused{by}: {count} for {reason}");
+            let meaning =
+                if reason == "authority" { " (a certificate was not accepted)" } else { "" };
+            let _ = writeln!(text, "connections refused{by}: {count} for `{reason}`{meaning}");
         }
     }
     let is_cut_off = cluster.cut_off.is_some();
@@ -75,6 +68,21 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
         let _ = writeln!(text, "** {warning}");
     }
     text
+}
+
+/// Formats what it has cost to share the limits with the peers.
+fn format_sharing(counts: &ClusterCounts) -> String {
+    format!(
+        "checks waiting for peers: {} now, {} so far; {} denied for lack of their answer\n\
+         buckets: {} in recent use, {} with usage that a missing member lacks; the worst so far \
+         was {} % over its limit\n",
+        counts.deferred,
+        counts.deferred_total,
+        counts.share_denied,
+        counts.hot_buckets,
+        counts.unreplicated_buckets,
+        counts.debt_permille.div_ceil(10)
+    )
 }
 
 /// Says what is wrong with the links. A node that is cut off names the cause, and blames no peer.
@@ -106,7 +114,8 @@ fn format_overshoot_causes(cluster: &ClusterStatusJson) -> String {
         );
     }
     if skips > 0 {
-        let _ = writeln!(text, "late peers: skipped for {skips} of {batches_sent} batches");
+        let _ =
+            writeln!(text, "late peers: not waited for in {skips} of {batches_sent} usage updates");
     }
     if untracked > 0 {
         let _ = writeln!(
@@ -118,10 +127,16 @@ fn format_overshoot_causes(cluster: &ClusterStatusJson) -> String {
     text
 }
 
-/// Formats a peer: `edge-2: counted, heard 40 ms ago, lag 0 ms, round trip 400 us`.
+/// Formats a peer: `edge-2: reachable, heard 40 ms ago, lag 0 ms, round trip 400 us`.
 pub(super) fn format_peer(peer: &PeerStatusJson) -> String {
+    let state = match &*peer.state {
+        "counted" => "reachable",
+        "linked" => "catching up",
+        "unmet" => "never connected",
+        plain => plain,
+    };
     let mut text = match &peer.name {
-        Some(name) => format!("{name}: {}", peer.state),
+        Some(name) => format!("{name}: {state}"),
         None => "never connected: expected".to_owned(),
     };
     if let Some(missing_ms) = peer.missing_ms {
@@ -142,13 +157,13 @@ pub(super) fn format_peer(peer: &PeerStatusJson) -> String {
         let _ = write!(text, " (least {least_rtt_us} us)");
     }
     if let Some(percent) = peer.late_percent.filter(|percent| *percent > 0) {
-        let _ = write!(text, ", late for {percent} % of batches");
+        let _ = write!(text, ", late for {percent} % of usage updates");
     }
     if !peer.region.is_empty() {
         let _ = write!(text, ", region {}", peer.region);
     }
     if peer.flapping {
-        text.push_str(", flapping: not counted until its link is stable");
+        text.push_str(", flapping: treated as unreachable until its link is stable");
     }
     let lists = [
         (&peer.differing_limits, "different parameters for"),
@@ -193,9 +208,9 @@ mod tests {
         cluster.peers[0].late_percent = Some(45);
         let words = format_cluster(&cluster, 0);
         for want in [
-            "400 us (least 90 us), late for 45 % of batches",
+            "400 us (least 90 us), late for 45 % of usage updates",
             "** the peers reach 1 node that",
-            "skipped for 4 of 9 batches",
+            "not waited for in 4 of 9 usage updates",
             "untracked: 7 charges",
         ] {
             assert!(words.contains(want), "{words}");
@@ -207,15 +222,16 @@ mod tests {
         let cluster = samples::cluster();
         let words = format_cluster(&cluster, 1_800_000_000 - 86_400);
         let want = "\
-cluster edge: reaches 2 of 3 members; 1 partition, 0 resyncs
-member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, region eu, different \
+cluster edge: reaches 2 of 3 members; 1 partition, 0 reconnections
+member a: reachable, heard 12 ms ago, lag 3 ms, round trip 400 us, region eu, different \
  parameters for per-key, does not have login, has 1 limit that this node does not have
 member c: missing for 20 s, round trip 400 us, region eu, different \
  parameters for per-key, does not have login, has 1 limit that this node does not have
 ** 2/3 of every limit without `c`; missing members are forgotten in 40 s
-shares: 2 deferred now, 0 in total, 0 denied; 0 hot buckets, 0 with unreplicated usage, \
- deepest debt 0 %
-refused: 3 for authority
+checks waiting for peers: 2 now, 0 so far; 0 denied for lack of their answer
+buckets: 0 in recent use, 0 with usage that a missing member lacks; the worst so far was 0 % \
+ over its limit
+connections refused: 3 for `authority` (a certificate was not accepted)
 ** `edge-9:7401` cannot be looked up: no such name
 ** the certificate of this node expires in 1 day: renew it with `rlnode cert renew`, and reload
 ";
@@ -227,7 +243,8 @@ refused: 3 for authority
             ..samples::cluster()
         };
         let words = format_cluster(&far, 1_700_000_000);
-        let want = "\n** too far\nwait: a deferred check needs up to 650 ms, at a round trip of 150000 us\n";
+        let want = "\n** too far\nwait: a check that asks the peers needs up to 650 ms, at a \
+                    round trip of 150000 us\n";
         assert!(words.contains(want), "{words}");
         let skewed = |skew_ms: i64, clock_off: bool| {
             let mut sample = samples::cluster();
@@ -244,6 +261,6 @@ refused: 3 for authority
         let later = format_cluster(&cluster, 1_800_000_000);
         assert!(later.contains("has expired: renew it with"), "{later}");
         let earlier = format_cluster(&cluster, 1_700_000_000);
-        assert!(!earlier.contains("certificate"), "{earlier}");
+        assert!(!earlier.contains("the certificate"), "{earlier}");
     }
 }

@@ -26,11 +26,13 @@ const TOP_MAX: u64 = 1_000;
 /// The default of `--node`. Any name works, because every node has the same limits.
 const NODE: &str = "compare";
 
-/// Run the same traffic through every algorithm, or replay a log against a configuration
+/// Compare the algorithms, or replay a log against a configuration
 ///
 /// This runs the node's own algorithms on virtual time. Without --trace, it generates traffic for
 /// one key. With --config, it reports which keys in the trace that configuration would have denied.
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 if the comparison ran, 1 if the file of --config is \
+                        invalid, 2 if the trace is unusable or a result cannot be written.")]
 pub(crate) struct CompareArgs {
     /// Traffic to generate: `steady`, `burst`, `window-edge`, `page-load` or `poisson`
     #[arg(long, value_name = "NAME", value_parser = parse_traffic, conflicts_with = "trace")]

@@ -13,13 +13,15 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::Console;
 use crate::exit::Exit;
 
-/// Watch an in-process cluster enforce one limit through partitions and crashes
+/// Watch a cluster enforce one limit through partitions and crashes
 ///
 /// Starts real nodes on loopback with temporary certificates, sends them uneven traffic at 1.5
 /// times the limit, and plots the admitted requests against the limit. It needs no files and leaves
 /// none behind. On a terminal, you can trigger events from the keyboard; otherwise it prints one
 /// line per second and per event.
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 on success, 1 if the demo fails, 2 if an option is \
+                        invalid.")]
 pub(crate) struct DemoArgs {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = parse_members)]

@@ -10,14 +10,16 @@ use server::report::fleet::attention;
 pub(super) fn format_voters(exact: &ExactJson, unix_ms: u64) -> String {
     let voters =
         exact.voters.iter().map(|it| format!("{} ({})", escaped(&it.name), escaped(&it.state)));
-    let mut text = format!("voters {}\n", voters.collect::<Vec<_>>().join(", "));
+    let mut text =
+        format!("voters of the exact limits: {}\n", voters.collect::<Vec<_>>().join(", "));
     if let Some((group, started_ms)) = exact.group.as_ref().zip(exact.group_started_ms) {
         let age = display::duration_ms(unix_ms.saturating_sub(started_ms) / 1_000 * 1_000);
         let (group, rows) = (escaped(group), display::count(exact.rows, "row"));
         let ExactJson { term, table_percent, .. } = exact;
         let _ = writeln!(
             text,
-            "  group {group}, started {age} ago; term {term}, {rows} in {table_percent} % of the table"
+            "  group {group}, started {age} ago; Raft term {term}, {rows} in \
+             {table_percent} % of the table"
         );
     }
     text
@@ -29,7 +31,8 @@ pub(super) fn format_exact(exact: &ExactJson, is_cut_off: bool, unix_ms: u64) ->
     let mut text = format_voters(exact, unix_ms);
     let _ = writeln!(
         text,
-        "  {answered} answered in about {round_trip_us} us, {unanswered} unanswered, {lost} lost"
+        "  requests to the leader: {answered} answered in about {round_trip_us} us, {unanswered} \
+         unanswered, {lost} possibly lost"
     );
     let problems = attention::of_voters(exact, (unix_ms / 1_000).cast_signed());
     for problem in problems.iter().filter(|it| !(is_cut_off && it.follows_from_cut_off())) {

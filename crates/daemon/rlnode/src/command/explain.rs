@@ -12,6 +12,7 @@ use server::report::limits::limits_hash;
 use server::report::status::NodeStatusJson;
 
 use super::config_file::FILE_HELP;
+use super::explain_terms::format_terms;
 use super::http_client::TargetArgs;
 use super::local_node::listens_at;
 use super::status::{fetch, format_limit};
@@ -25,6 +26,8 @@ const ADDRESS_HELP: &str = "Any listener of the node to take live figures from [
 /// Describe which requests each limit matches and how much it admits
 #[derive(Debug, Args)]
 #[command(mut_arg("addr", |addr| addr.help(ADDRESS_HELP)))]
+#[command(after_help = "Exit codes: 0 on success, 1 if the file is invalid or has no such limit, \
+                        2 if no file is found or the node at --addr does not answer.")]
 pub(crate) struct ExplainArgs {
     /// Name of one limit, or of an override as LIMIT/OVERRIDE
     limit: Option<String>,
@@ -71,7 +74,10 @@ impl ExplainArgs {
         let status = fetch(&self.target);
         let measured = status.as_ref().ok().and_then(|status| measured_by(status, &config));
         match config::explain_measured(&config, self.limit.as_deref(), measured.as_ref(), stated) {
-            Ok(text) => output.print_line(&text.trim_end()),
+            Ok(text) => {
+                output.print_line(&text.trim_end());
+                output.print(format_terms(&text).as_bytes());
+            }
             Err(unknown) => {
                 output.print_error(&unknown);
                 return Exit::Refused;

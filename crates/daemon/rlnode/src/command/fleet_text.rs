@@ -14,8 +14,8 @@ const COLUMNS: [&str; 11] = [
     "member",
     "state",
     "version",
-    "limits",
-    "lists",
+    "limits hash",
+    "allow/ban hash",
     "customers",
     "reload",
     "lag",
@@ -68,7 +68,7 @@ fn member_row(member: &FleetMember, unix_s: u64) -> Vec<String> {
     let since = member.since_ms.map(whole_seconds).unwrap_or_default();
     let state = match member.state {
         MemberState::Reachable => "reachable".to_owned(),
-        MemberState::Linked => "linked".to_owned(),
+        MemberState::Linked => "catching up".to_owned(),
         MemberState::Missing => format!("missing for {since}"),
         MemberState::Forgotten => format!("forgotten {since} ago"),
     };

@@ -17,6 +17,8 @@ const FILE_BYTES_MAX: u64 = config::FILE_BYTES_MAX as u64;
 
 /// Convert the configuration of another rate limiter
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 if the result decides like the original, 1 if it may \
+                        decide differently, 2 if nothing is written.")]
 pub(crate) struct ImportArgs {
     #[command(subcommand)]
     format: ImportFormat,

@@ -10,8 +10,12 @@ use super::starter::{DEFAULT_RATE, StarterFlags, checked_rate};
 use super::{Console, host};
 use crate::exit::Exit;
 
-/// Write a short configuration file; without --limit, ask in a terminal and else use 100/min
+/// Write a short configuration file
+///
+/// Without --limit, it asks in a terminal, and else uses 100/min.
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 if the file is written, 1 if it exists, would be invalid \
+                        or cannot be written.")]
 pub(crate) struct InitArgs {
     #[command(flatten)]
     flags: StarterFlags,

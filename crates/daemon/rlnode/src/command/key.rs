@@ -16,8 +16,12 @@ use crate::exit::Exit;
 const LISTING_LIMIT_HELP: &str =
     "Limit under which `rlnode top` shows the key; other limits that match take part too";
 
-/// Manage keys across the cluster: peek, reset, grant, refund, ban, override
+/// Manage keys: peek, reset, grant, refund, ban, override
+///
+/// A change applies to the whole cluster.
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 on success, 1 if the node refuses the request or does not \
+                        answer.")]
 pub(crate) struct KeyArgs {
     #[command(subcommand)]
     command: KeyCommand,

@@ -24,6 +24,7 @@ mod delivery;
 pub(crate) mod demo;
 mod exact_text;
 pub(crate) mod explain;
+mod explain_terms;
 mod fleet_text;
 mod http_client;
 mod https;

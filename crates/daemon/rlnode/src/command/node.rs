@@ -9,6 +9,8 @@ use crate::exit::Exit;
 
 /// Manage the members of a running cluster
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 on success, 1 if the node refuses the request or does not \
+                        answer.")]
 pub(crate) struct NodeArgs {
     #[command(subcommand)]
     command: NodeCommand,

@@ -7,8 +7,10 @@ use super::Console;
 use super::http_client::TargetArgs;
 use crate::exit::Exit;
 
-/// Reload the configuration of a running node; an invalid file changes nothing
+/// Make a node read its file again; an invalid file changes nothing
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 if the file is active, 1 if it is invalid, or if the node \
+                        refuses the request or does not answer.")]
 pub(crate) struct ReloadArgs {
     #[command(flatten)]
     target: TargetArgs,

@@ -19,8 +19,12 @@ const JOIN_NS_MAX: u64 = 60_000_000_000;
 /// How long the command then waits for it to reach every member. Some may be down.
 const REACH_NS_MAX: u64 = 2_000_000_000;
 
-/// Replace a running node by a new process, without a gap; a failure leaves the old one running
+/// Replace a running node by a new process, without a gap
+///
+/// A failure leaves the old process running.
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 if the new process serves, 1 if it fails, or if the node \
+                        refuses the request or does not answer.")]
 pub(crate) struct RestartArgs {
     #[command(flatten)]
     target: TargetArgs,

@@ -18,9 +18,13 @@ use super::http_client::{Operator, RequestFailure};
 use super::reserve::parse_ttl;
 use crate::exit::Exit;
 
-/// Charge the real cost of a reservation; exit 0 if accepted, 1 if not, 2 if there is no answer
+const EXIT_CODES: &str = "Exit codes: 0 if accepted, 1 if the reservation is unknown, expired or \
+                          already settled, 2 if the node refuses the request or does not answer.";
+
+/// Charge the real cost of a reservation made by `check --reserve`
 #[derive(Debug, Args)]
 #[command(mut_arg("cost", |cost| cost.help("Real cost; may be repeated [default: what was granted]")))]
+#[command(after_help = EXIT_CODES)]
 pub(crate) struct CommitArgs {
     #[command(flatten)]
     costs: CostArgs,
@@ -28,15 +32,19 @@ pub(crate) struct CommitArgs {
     settle: SettleArgs,
 }
 
-/// Return all units of a reservation; exit 0 if accepted, 1 if not, 2 if there is no answer
+/// Return all units of a reservation
 #[derive(Debug, Args)]
+#[command(after_help = EXIT_CODES)]
 pub(crate) struct ReleaseArgs {
     #[command(flatten)]
     settle: SettleArgs,
 }
 
-/// Keep a reservation open for longer; exit 0 if accepted, 1 if not, 2 if there is no answer
+/// Keep a reservation open for longer
+///
+/// To renew a certificate, use `rlnode cert renew`.
 #[derive(Debug, Args)]
+#[command(after_help = EXIT_CODES)]
 pub(crate) struct RenewArgs {
     /// Keep it open for at least this long from now, such as 5m [default: the last one]
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]

@@ -20,8 +20,10 @@ use super::http_client::{FLEET_TIMEOUT, READ_TIMEOUT, TargetArgs};
 use super::watch::{Presentation, WATCH_HELP};
 use crate::exit::Exit;
 
-/// Show the state and counters of a running node; exit 2 if it does not answer
+/// Show the state and counters of a node, or of the whole fleet
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 on success, 1 if --fleet finds something that needs \
+                        attention, 2 if the node refuses the request or does not answer.")]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     target: TargetArgs,
@@ -67,7 +69,7 @@ fn format_status(status: &NodeStatusJson) -> String {
         status.node,
         status.version,
         status.readiness,
-        status.freshness,
+        describe_freshness(&status.freshness),
         display::duration_ms(status.uptime_ms)
     );
     if let Some(cluster) = &status.cluster {
@@ -78,13 +80,13 @@ fn format_status(status: &NodeStatusJson) -> String {
     text.push_str(&format_reload_warnings(&status.file));
     let _ = writeln!(
         text,
-        "entries {} of {}, tables {}; {} evicted, {} expired, {} from overflow",
+        "memory: {} of {} entries in {}; {} evicted, {} expired; {} found no room",
         store.entries,
         store.entries_max,
         display::bytes(store.table_bytes),
         store.evicted,
         store.expired,
-        store.full
+        display::count(store.full, "check")
     );
     let _ = writeln!(
         text,
@@ -122,6 +124,16 @@ fn format_status(status: &NodeStatusJson) -> String {
     text
 }
 
+/// Adds its meaning to the word that decisions and the JSON use.
+fn describe_freshness(freshness: &str) -> &str {
+    match freshness {
+        "stale" => "stale (a peer's usage is overdue)",
+        "split" => "split (members are missing)",
+        "alone" => "alone (no cluster)",
+        plain => plain,
+    }
+}
+
 /// Formats the reservations, unless the node has seen none.
 fn format_reservations(reservations: &ReservationStatus) -> String {
     let ReservationStatus { open, max, ended, granted, expired, refused } = *reservations;
@@ -130,7 +142,7 @@ fn format_reservations(reservations: &ReservationStatus) -> String {
     }
     let mut text = format!(
         "reservations {open} open of {max}, {ended} ended; {granted} granted here, {expired} \
-         expired unsettled\n"
+         expired without a commit or release\n"
     );
     if refused > 0 {
         let denied = display::count(refused, "reservation");
@@ -182,8 +194,8 @@ fn format_reload_warnings(file: &FileStatus) -> String {
 pub(super) fn format_limit(limit: &LimitStatus) -> String {
     let mut text = format!("{}: {} allowed, {} denied", limit.name, limit.allowed, limit.denied);
     let others = [
-        (limit.share_denied, "of them with units left"),
-        (limit.shadow_denied, "denied in shadow"),
+        (limit.share_denied, "of them with units left that needed the peers' answer"),
+        (limit.shadow_denied, "would be denied without `shadow`"),
         (limit.peeks, "peeks"),
         (limit.debits, "debits"),
         (limit.refunds, "refunds"),
@@ -207,7 +219,7 @@ fn format_listener(listener: &ListenerStatus) -> String {
         "{} at {}: {}, {}, {}",
         listener.listener,
         addresses.collect::<Vec<_>>().join(", "),
-        display::count(listener.frames, "frame"),
+        display::count(listener.frames, "message"),
         display::count(checks, "check"),
         display::count(listener.connections, "connection")
     );
@@ -237,10 +249,18 @@ mod tests {
         };
         assert_eq!(
             format_limit(&limit),
-            "per-key: 12 allowed, 3 denied, 1 of them with units left, 2 peeks, 12 units spent"
+            "per-key: 12 allowed, 3 denied, 1 of them with units left that needed the peers' \
+             answer, 2 peeks, 12 units spent"
         );
         let slots = LimitStatus { algorithm: Some("concurrency".to_owned()), ..limit };
         assert!(format_limit(&slots).ends_with(", 12 slots taken in all"));
+    }
+
+    #[test]
+    fn the_first_line_says_what_split_means() {
+        let status = NodeStatusJson { freshness: "split".into(), ..NodeStatusJson::default() };
+        let text = format_status(&status);
+        assert!(text.contains(", split (members are missing), up "), "{text}");
     }
 
     #[test]
@@ -248,7 +268,8 @@ mod tests {
         let none = ReservationStatus { max: 5, ..ReservationStatus::default() };
         assert_eq!(format_reservations(&none), "");
         let some = ReservationStatus { open: 5, ended: 2, granted: 7, expired: 1, ..none };
-        let line = "reservations 5 open of 5, 2 ended; 7 granted here, 1 expired unsettled\n";
+        let line = "reservations 5 open of 5, 2 ended; 7 granted here, 1 expired without a \
+                    commit or release\n";
         assert_eq!(format_reservations(&some), line);
         let full = format_reservations(&ReservationStatus { refused: 1, ..some });
         assert!(full.contains("** 1 reservation denied at the bound; raise `[memory]"), "{full}");

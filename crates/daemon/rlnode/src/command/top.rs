@@ -15,8 +15,16 @@ use super::http_client::{FLEET_TIMEOUT, TargetArgs, percent_encoded};
 use super::watch::{Presentation, WATCH_HELP};
 use crate::exit::Exit;
 
-/// List the most denied and the busiest keys of the last minutes, over the whole fleet
+const REASONS: [(&str, &str); 3] = [
+    ("share", "the node needed an answer from its peers, and did not have it in time"),
+    ("isolated", "the node was cut off from most members, or from the leader of an exact limit"),
+    ("full", "the node had no room for another key or reservation"),
+];
+
+/// List the fleet's most denied and busiest keys of the last minutes
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 on success, 2 if the node refuses the request or does not \
+                        answer.")]
 pub(crate) struct TopArgs {
     /// Show only this limit
     #[arg(long, value_name = "NAME")]
@@ -153,9 +161,21 @@ fn format_top(top: &TopJson, shown: ShownKeys<'_>) -> String {
             let rule = |it: &KeyCountJson| it.limit_name.clone();
             text.push_str(&match &limit.units {
                 Some(units) if units.total == 0 => "  no units were spent\n".to_owned(),
-                Some(units) => format_ranking(units, shown, ["units", "under"], rule),
-                None => format_ranking(&limit.checks, shown, ["checks", "under"], rule),
+                Some(units) => format_ranking(units, shown, ["units", "limit"], rule),
+                None => format_ranking(&limit.checks, shown, ["checks", "limit"], rule),
             });
+        }
+    }
+    text + &format_reasons(top, shown)
+}
+
+/// Explains those reasons of the shown denials that do not speak for themselves.
+fn format_reasons(top: &TopJson, shown: ShownKeys<'_>) -> String {
+    let rows: Vec<_> = top.limits.iter().flat_map(|it| shown.select(&it.denials).0).collect();
+    let mut text = String::new();
+    for (reason, meaning) in REASONS {
+        if rows.iter().any(|row| row.reason == reason) {
+            let _ = write!(text, "\n`{reason}`: {meaning}");
         }
     }
     text
@@ -171,7 +191,7 @@ fn format_ranking(
     if ranking.keys.is_empty() {
         return String::new();
     }
-    let mut rows = vec![[counted, "range", detail, "key"].map(str::to_owned).to_vec()];
+    let mut rows = vec![[counted, "true count", detail, "key"].map(str::to_owned).to_vec()];
     let (keys, note) = shown.select(ranking);
     rows.extend(
         keys.iter()
@@ -184,7 +204,7 @@ fn format_ranking(
 fn format_range(key: &KeyCountJson) -> String {
     let least = key.count.saturating_sub(key.sampling_error).max(1);
     match key.count.saturating_add(key.missed_max).saturating_add(key.sampling_error) {
-        most if most == least => "exact".to_owned(),
+        most if most == least => most.to_string(),
         most => format!("{least}-{most}"),
     }
 }
@@ -209,7 +229,7 @@ mod tests {
         let keys = vec![row(Some("a\x1b[2J\nb"), 900, 50, 100), row(None, 7, 0, 0)];
         let denials = RankingJson { total: 1_000, unlisted_max: 6, keys };
         let checks = RankingJson { total: 4_000, ..RankingJson::default() };
-        let top = TopJson {
+        let mut top = TopJson {
             window_ms: 61_500,
             nodes: vec!["a".into()],
             lacking: vec!["b".into()],
@@ -226,11 +246,15 @@ mod tests {
 ** without the counts of b
 
 api: in shadow mode, would have denied 1000 of 4000 checks (25 %)
-  denied  range     why           key
-     900  800-1050  limit in pro  a\u{1b}[2J\nb
-       7  exact     limit in pro  \xff\x00
+  denied  true count  why           key
+     900  800-1050    limit in pro  a\u{1b}[2J\nb
+       7  7           limit in pro  \xff\x00
           any other key has at most 6
 ";
         assert_eq!(format_top(&top, ShownKeys::First(10)), want);
+
+        top.limits[0].denials.keys[1].reason = "share".into();
+        assert!(format_top(&top, ShownKeys::First(2)).contains("\n\n`share`: the node needed"));
+        assert!(!format_top(&top, ShownKeys::First(1)).contains("share"));
     }
 }

@@ -23,6 +23,8 @@ const KEYS_BYTES_MAX: usize = 60 << 10;
 
 /// List the used and remaining quota of customers; changes nothing
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 on success, 2 if the file of keys is invalid, or if the \
+                        node refuses the request or does not answer.")]
 pub(crate) struct UsageArgs {
     /// Limit to list, or an override as LIMIT/OVERRIDE [default: every limit with a table, else the
     /// only limit]

@@ -16,8 +16,9 @@ use crate::exit::Exit;
 /// The shortest day of a time zone.
 const DAY_NS_MIN: u64 = 23 * 3_600_000_000_000;
 
-/// Check a configuration file and its certificates; exit 0 if it is valid, else 1
+/// Check a configuration file and its certificates
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 if they are valid, 1 if not, 2 if no file is found.")]
 pub(crate) struct ValidateArgs {
     #[arg(help = FILE_HELP)]
     file: Option<PathBuf>,

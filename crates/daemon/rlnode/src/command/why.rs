@@ -12,9 +12,11 @@ use super::http_client::{READ_TIMEOUT, TargetArgs, percent_encoded};
 use super::why_text::format_why;
 use crate::exit::Exit;
 
-/// Show why the node would allow or deny a request; changes nothing
+/// Show why a request would be allowed or denied; changes nothing
 #[derive(Debug, Args)]
 #[command(mut_arg("cost", |cost| cost.help("Cost of the request; may be repeated [default: 1]")))]
+#[command(after_help = "Exit codes: 0 on success, 2 if the node refuses the request or does not \
+                        answer.")]
 pub(crate) struct WhyArgs {
     /// Endpoint of the request, such as `POST /login`
     endpoint: String,

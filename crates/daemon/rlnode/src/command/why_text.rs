@@ -241,8 +241,8 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
         write_row(text, "quota", part);
     }
     let share = &format!(
-        "may have {} in flight, has {}: {} not sent yet, {} in {} unacknowledged \
-         batches; {} reserved",
+        "may admit {} before the peers acknowledge, has used {}: {} not sent yet, {} in {} \
+         unacknowledged batches; {} reserved",
         bucket.allowance,
         bucket.in_flight,
         bucket.unpublished,
@@ -396,13 +396,13 @@ limit per-key: denies it (share)
              3 more overrides do not match
   counts     1 of `requests`, one bucket for each `{key}`; this is 00000000000000ab
   level      12 of 100, full in 36 s
-  share      may have 4 in flight, has 4: 1 not sent yet, 5 in 1 unacknowledged \
-   batches; 2 reserved
+  share      may admit 4 before the peers acknowledge, has used 4: 1 not sent yet, 5 in 1 \
+   unacknowledged batches; 2 reserved
   demand     3 at this node, 9 at its peers, in the last second or so
   deferred   2 checks wait for it
 2 more limits do not apply, and name neither the endpoint nor the key
 cluster edge: reaches 3 of 3 members
-member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, 1 batches not acknowledged
+member a: reachable, heard 12 ms ago, lag 3 ms, round trip 400 us, 1 batches not acknowledged
 configuration: read 90 s ago
 clock: the node's wall clock matches this host's; only window algorithms use it
 ";

@@ -49,6 +49,7 @@ impl Verdict {
         let mut limits: Vec<_> = self.limits.iter().collect();
         limits.sort_by_key(|it| it.verdict == Outcome::Holds);
         limits.into_iter().for_each(|limit| self.write_limit(&mut html, limit));
+        let _ = writeln!(html, "<p>{}</p>", text(&self.legend().join(" ")));
         html + "</main>\n</body>\n</html>\n"
     }
 

@@ -13,6 +13,15 @@ use super::verdict::{Measure, Outcome, RuleVerdict, Verdict};
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::units::percent;
 
+/// What the words of the findings mean.
+const LEGEND: [&str; 5] = [
+    "`overshoot` is the most that one key got above its limit in this run.",
+    "An `exact limiter` is one central counter. An `honest` check comes from a key within its limit.",
+    "`flooded` counts the keys that asked for more than their limit.",
+    "A `threshold` is the highest figure with which a limit passes this test.",
+    "`in theory` is the worst case, and no result of this run; `rlnode explain` gives its conditions.",
+];
+
 /// One line about a limit.
 pub(super) struct Finding {
     pub(super) label: &'static str,
@@ -61,6 +70,11 @@ impl Verdict {
         }
     }
 
+    /// The sentences that explain the findings, if there are any.
+    pub(super) fn legend(&self) -> &'static [&'static str] {
+        if self.limits.is_empty() { &[] } else { &LEGEND }
+    }
+
     /// The nodes and the load, as sentences.
     pub(super) fn setting(&self) -> Vec<String> {
         let TestedCluster { is_local, versions, loaded, members, round_trip_us, faults, .. } =
@@ -82,7 +96,7 @@ impl Verdict {
         )];
         lines.extend(self.cluster.file_members.map(|all| {
             format!(
-                "the file has {all} members: `promised` is for {all}, but the figures and \
+                "the file has {all} members: `in theory` is for {all}, but the figures and \
                  thresholds are for {}; raise --members",
                 members.len()
             )
@@ -160,7 +174,7 @@ impl RuleVerdict {
         }));
         if self.burst > 0 {
             findings.push(finding("flooded", false, self.keys_above(), None));
-            findings.push(finding("promised", false, self.promise(), None));
+            findings.push(finding("in theory", false, self.promise(), None));
         }
         if let Some(lockout) = figures.lockout {
             findings.push(finding(
@@ -213,23 +227,23 @@ impl RuleVerdict {
 
     fn promise(&self) -> String {
         let Some(promised) = self.promised else {
-            return "nothing, because no check waits for a shadow limit".into();
+            return "no bound, because no check waits for a shadow limit".into();
         };
         let found = match promised {
             Promise { proven: Some(0), .. } => "no overshoot".into(),
             Promise { proven: Some(proven), worst_found, .. } => format!(
-                "an overshoot of at most {} (proven); attacks have reached up to {}",
+                "an attack can gain at most {} (proven); simulated attacks gained up to {}",
                 grouped(proven),
                 grouped(worst_found)
             ),
             Promise { proven: None, worst_found, .. } => format!(
-                "no proven ceiling; attacks on such a bucket have reached up to {}",
+                "no bound is proven; simulated attacks on such a bucket gained up to {}",
                 grouped(worst_found)
             ),
         };
         match promised.price {
             0 => found,
-            price => format!("{found}, plus the overdraft's price of {}", grouped(price)),
+            price => format!("{found}, and `overdraft` can add {} to that", grouped(price)),
         }
     }
 }
@@ -266,6 +280,8 @@ impl fmt::Display for Verdict {
         }
         lines.extend(self.left_out.first().map(|_| String::new()));
         lines.extend(self.left_out.iter().map(|it| format!("left out: {it}")));
+        lines.extend(self.legend().first().map(|_| String::new()));
+        lines.extend(self.legend().iter().map(|it| (*it).to_owned()));
         f.write_str(&lines.iter().map(|it| printable(it)).collect::<Vec<_>>().join("\n"))
     }
 }

@@ -20,8 +20,9 @@ const TRACE_DURATION: Duration = Duration::from_mins(1);
 /// A later start is a mistake, such as a time in milliseconds.
 const START_AHEAD_S_MAX: u64 = 3600;
 
-/// Load-test a cluster, and say whether its limits hold; exit 1 if not, and 2 if it cannot tell
+/// Load-test a cluster, and say whether its limits hold
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 if the limits hold, 1 if not, 2 if the test cannot tell.")]
 pub(crate) struct BenchArgs {
     /// File with the limits [default: ./cluster.toml, else /etc/rlnode/cluster.toml, else two
     /// sample limits; with --nodes, the nodes' own]

@@ -29,8 +29,9 @@ const PUBLIC_MODE: u32 = 0o644;
 /// Permissions of a new folder, which will contain the authority's key.
 const FOLDER_MODE: u32 = 0o700;
 
-/// Create the certificates with which the nodes of a cluster and their callers authenticate each other
+/// Create and renew the certificates of nodes and their callers
 #[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 if the files are written, 1 if not.")]
 pub(crate) struct CertArgs {
     #[command(subcommand)]
     command: CertCommand,

@@ -15,7 +15,11 @@ fn the_price_of_when_late_counts_only_if_peers_are_late_or_callers_do_not_wait()
     let found = threshold(&answered(local_test(balanced), balanced, 1));
     let healthy = answered(local_test(LOCAL), LOCAL, 1);
     assert_eq!(threshold(&healthy), found + 16.0);
-    assert!(judged(&healthy).to_string().contains("plus the overdraft's price of 16"));
+    let report = judged(&healthy);
+    assert!(report.to_string().contains("`overdraft` can add 16 to that"), "{report}");
+    for text in [report.to_string(), report.to_html()] {
+        assert!(text.contains("is the worst case, and no result of this run"), "{text}");
+    }
     let waiting = |us| threshold(&Recording { max_wait_us: Some(us), ..healthy.clone() });
     assert_eq!(waiting(50_000), found + 16.0);
     let late = waiting(8_000);
