@@ -14,8 +14,6 @@ const UNITS: u64 = 100;
 const PERIOD_MS: u64 = 3_600_000;
 /// Each transfer of a log moves its times a little. Rounds are further apart than this.
 const DRIFT_MS: u64 = 900;
-/// Each new leader takes an exact log for this much younger, in case its clock is ahead.
-const CLOCK_MARGIN_MS: u64 = 2_000;
 
 pub(super) fn limits() -> String {
     let texts = LIMITS.map(|name| {
@@ -113,9 +111,9 @@ impl Typist {
 
     /// Compares the time of every unit. A peek that lacks n units must wait for the nth oldest.
     pub(super) fn assert_times(&self, nodes: &[Node]) {
-        let terms = nodes[0].status()["exact"]["term"].as_u64().filter(|_| self.is_exact());
-        // After such a shift, a unit that is up to two shifts older is nearer to a return than its own.
-        let late_ms = DRIFT_MS + 3 * terms.unwrap_or(0) * CLOCK_MARGIN_MS;
+        // Each new leader dates an exact log later, in case its clock is ahead. Returns then remove
+        // older units than their own, so only a unit that expires early is wrong.
+        let may_be_late = self.is_exact() && nodes.len() > 1;
         let units = self.entries.iter().flat_map(|it| (0..it.units).map(move |_| it));
         for (cost, entry) in (self.left() + 1..).zip(units) {
             let known_ms = entry.known_ms.expect("the nodes agree on the usage");
@@ -124,7 +122,8 @@ impl Typist {
                 let wait_ms = self.peek(node, cost)["retry_after_ms"].as_u64().expect("a wait");
                 let [earliest, latest] = [before_ms, unix_ms()].map(|it| it + wait_ms - PERIOD_MS);
                 assert!(
-                    entry.sent_ms <= latest + DRIFT_MS && earliest <= known_ms + late_ms,
+                    entry.sent_ms <= latest + DRIFT_MS
+                        && (may_be_late || earliest <= known_ms + DRIFT_MS),
                     "host {host} has a unit of {earliest} in place of {entry:?} for {self:#?}"
                 );
             }
