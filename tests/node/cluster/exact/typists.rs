@@ -11,7 +11,8 @@ use super::sequences::post;
 
 pub(super) const LIMITS: [&str; 2] = ["log", "exact-log"];
 const UNITS: u64 = 100;
-const PERIOD_MS: u64 = 3_600_000;
+/// Peers get the times of a log in 1/1024 of its period, which must be less than a round.
+const PERIOD_MS: u64 = 900_000;
 /// Each transfer of a log moves its times a little. Rounds are further apart than this.
 const DRIFT_MS: u64 = 900;
 
@@ -20,7 +21,7 @@ pub(super) fn limits() -> String {
         let is_exact = name.starts_with("exact");
         format!(
             "[[limit]]\nname = '{name}'\nendpoint = '{name}'\nalgorithm = 'sliding-log'\n\
-             limit = '{UNITS} per 1h'\nexact = {is_exact}\n"
+             limit = '{UNITS} per 15m'\nexact = {is_exact}\n"
         )
     });
     texts.concat()
