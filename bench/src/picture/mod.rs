@@ -4,7 +4,7 @@ mod panel;
 
 use lab::svg::{INK, Svg};
 
-pub(crate) use panel::{BAR_NS, Panel, step_of, steps};
+pub(crate) use panel::{BAR_NS, Panel, grouped_whole, step_of, steps};
 
 /// Width of a letter of the legend, at most, in 12-pixel type.
 const LETTER_WIDTH: f64 = 6.3;

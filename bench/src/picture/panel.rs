@@ -8,7 +8,7 @@ use lab::svg::{PALE_INK, Svg};
 use super::Text;
 
 /// Time that a bar stands for.
-pub(crate) const BAR_NS: u64 = NS_PER_S / 10;
+pub(crate) const BAR_NS: u64 = NS_PER_S / 2;
 /// Most steps of an axis.
 const STEPS_MAX: f64 = 6.0;
 
@@ -118,9 +118,10 @@ fn marks(most: f64) -> Vec<f64> {
     marks
 }
 
-fn grouped_whole(number: f64) -> String {
+/// Rounds a count, which must not be negative, and groups its digits.
+pub(crate) fn grouped_whole(number: f64) -> String {
     let digits = format!("{number:.0}");
-    grouped(digits.parse().expect("axis marks are small whole numbers"))
+    grouped(digits.parse().expect("a count is small and not negative"))
 }
 
 #[cfg(test)]
@@ -130,7 +131,7 @@ mod tests {
     #[test]
     fn stacks_bars_at_their_time() {
         let panel =
-            Panel { left: 100.0, right: 120.0, top: 0.0, bottom: 50.0, seconds: 0.2, most: 10.0 };
+            Panel { left: 100.0, right: 120.0, top: 0.0, bottom: 50.0, seconds: 1.0, most: 10.0 };
         let mut svg = Svg::new(1, 1, 1, "", &[]);
         let mut bottoms = vec![0, 4];
         panel.draw_layer(&mut svg, "red", &mut bottoms, [0, 2].into_iter());

@@ -50,6 +50,14 @@ fn two_nodes_hold_a_limit_that_each_alone_would_break() {
 }
 
 #[test]
+fn nodes_with_the_whole_limit_each_exceed_it_together() {
+    let common = ["steady", "--members", "2", "--rate", "10", "--burst", "50", "--load", "20"];
+    let report = overshoot(&[&common[..], &["--seconds", "1", "--beside", "local"]].concat());
+    let run = &report["contenders"][1]["runs"][0];
+    assert!(run["usage"]["percent"].as_f64().unwrap() > 150.0, "{run:#}");
+}
+
+#[test]
 fn a_node_is_killed_and_comes_back_and_the_relay_counts() {
     let common = ["rotating", "--members", "2", "--rate", "100", "--burst", "50", "--seconds", "2"];
     let report = overshoot(&[&common[..], &["--kill", "b@500ms..1s", "--delay", "1ms"]].concat());

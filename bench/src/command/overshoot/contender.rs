@@ -32,8 +32,8 @@ pub(super) enum Contender {
     Cluster(OvershootNodes),
     /// The running cluster of `--nodes`.
     Given(Vec<LoadTarget>),
-    /// Independent rlnode nodes that split the limit evenly.
-    Static(OvershootNodes),
+    /// Independent rlnode nodes of the given kind.
+    Independent(OvershootNodes, Comparator),
     /// One Redis server, and the number of nodes that share it.
     Redis(Box<Server>, usize),
     /// A rateguard cluster.
@@ -77,7 +77,8 @@ impl Contender {
     ) -> Result<Self, BenchError> {
         let limit = spec.limit;
         match kind {
-            Comparator::Static => OvershootNodes::split(config).map(Self::Static),
+            Comparator::Static => Ok(Self::Independent(OvershootNodes::split(config)?, kind)),
+            Comparator::Local => Ok(Self::Independent(OvershootNodes::local(config)?, kind)),
             Comparator::Redis => {
                 let script =
                     |digest: &str| BucketScript::per_second(digest, limit.per_s, limit.burst);
@@ -96,7 +97,7 @@ impl Contender {
         match self {
             Self::Cluster(_) => "rlnode",
             Self::Given(_) => "the given nodes",
-            Self::Static(_) => Comparator::Static.as_str(),
+            Self::Independent(_, kind) => kind.as_str(),
             Self::Redis(..) => Comparator::Redis.as_str(),
             Self::Rateguard(_) => Comparator::Rateguard.as_str(),
         }
@@ -105,7 +106,7 @@ impl Contender {
     /// Its version.
     pub(super) fn version(&self) -> &str {
         match self {
-            Self::Cluster(fleet) | Self::Static(fleet) => &fleet.version,
+            Self::Cluster(fleet) | Self::Independent(fleet, _) => &fleet.version,
             Self::Given(_) => "unknown",
             Self::Redis(server, _) => &server.version,
             Self::Rateguard(_) => RATEGUARD_VERSION,
@@ -120,7 +121,7 @@ impl Contender {
     /// The address and protocol of each node.
     pub(super) fn targets(&self) -> Vec<LoadTarget> {
         match self {
-            Self::Cluster(fleet) | Self::Static(fleet) => fleet.targets(),
+            Self::Cluster(fleet) | Self::Independent(fleet, _) => fleet.targets(),
             Self::Given(targets) => targets.clone(),
             Self::Redis(server, count) => {
                 // Every node has a connection of its own to the one server.
@@ -136,7 +137,7 @@ impl Contender {
     /// Fails if they do not in time.
     pub(super) fn wait_until_steady(&self) -> Result<(), BenchError> {
         match self {
-            Self::Cluster(fleet) | Self::Static(fleet) => fleet.nodes.wait_until_formed(),
+            Self::Cluster(fleet) | Self::Independent(fleet, _) => fleet.nodes.wait_until_formed(),
             Self::Given(_) | Self::Redis(..) | Self::Rateguard(_) => Ok(()),
         }
     }
@@ -173,7 +174,7 @@ impl Contender {
     /// Fails if one does not exit cleanly in time.
     pub(super) fn stop(self) -> Result<(), BenchError> {
         match self {
-            Self::Cluster(fleet) | Self::Static(fleet) => fleet.nodes.stop(),
+            Self::Cluster(fleet) | Self::Independent(fleet, _) => fleet.nodes.stop(),
             Self::Redis(server, _) => server.stop(),
             // Given nodes keep running. Dropping rateguard's nodes kills them.
             Self::Given(_) | Self::Rateguard(_) => Ok(()),
@@ -186,6 +187,7 @@ impl Comparator {
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Static => "static split",
+            Self::Local => "whole limit per node",
             Self::Redis => "redis",
             Self::Rateguard => "rateguard",
         }

@@ -120,13 +120,25 @@ impl OvershootNodes {
     /// # Errors
     /// Fails if a node does not start.
     pub(super) fn split(config: &NodesConfig<'_>) -> Result<Self, BenchError> {
-        let (program, memory_mib) = (config.program, MEMORY_MIB);
         let limits: Vec<_> =
             (0..config.members).map(|node| standalone_text(config, node)).collect();
+        Self::independent(config.program, &limits)
+    }
+
+    /// Starts independent nodes that each allow the whole limit.
+    ///
+    /// # Errors
+    /// Fails if a node does not start.
+    pub(super) fn local(config: &NodesConfig<'_>) -> Result<Self, BenchError> {
+        let limit = format!("{LIMIT}{}", quota_text(config.algorithm, config.limit));
+        Self::independent(config.program, &vec![limit; config.members])
+    }
+
+    fn independent(program: Option<&Path>, limits: &[String]) -> Result<Self, BenchError> {
         let specs = limits.iter().map(|tables| NodeSpec {
             program,
             cpus: None,
-            memory_mib,
+            memory_mib: MEMORY_MIB,
             optional: &[],
             tables,
         });

@@ -38,6 +38,8 @@ const NAME_BYTES_MAX: usize = 256;
 pub(crate) enum Comparator {
     /// Independent nodes that split the limit evenly
     Static,
+    /// Independent nodes that each allow the whole limit
+    Local,
     /// One Redis server that all nodes share
     Redis,
     /// rateguard 0.7, through the adapter `rateguard-node`

@@ -1,29 +1,31 @@
-//! Draws the SVG chart, with one row per contender. A row shows each node's admissions per 100 ms,
-//! and the running total next to that of an exact central limiter. Equal data gives equal bytes.
+//! Draws the SVG chart: the checks that each node gets, and then one row per contender. A row shows
+//! where the contender admits more or fewer checks than an exact central limiter. Equal data gives
+//! equal bytes.
 
-use bench::clock::NS_PER_S;
+use bench::clock::NS_PER_MS;
 use lab::number::grouped;
-use lab::svg::{INK, PALE_INK, Svg};
+use lab::svg::{PALE_INK, Svg};
 
 use super::measure::central;
 use super::report::{ContenderRuns, OvershootRun};
 use super::schedule::{LimitParameters, WorkloadSpec};
-use crate::picture::{BAR_NS, Panel, Text, draw_legend, step_of, steps};
+use crate::picture::{BAR_NS, Panel, Text, draw_legend, grouped_whole, step_of, steps};
 use crate::traffic::playback::ScheduledFrame;
 
 const WIDTH: u32 = 860;
-/// Height of title, subtitle and legend.
-const HEAD: u32 = 106;
-/// Height of a contender.
-const ROW: u32 = 178;
-const FOOT: u32 = 14;
+/// Height of title, subtitle and the labels of the phases.
+const HEAD: u32 = 96;
+/// Height of the traffic's row, and of each contender's.
+const ROW: u32 = 132;
+/// Height of the bars' panel within a row.
+const PANEL: f64 = 96.0;
+/// Height of the legend.
+const FOOT: u32 = 30;
 /// The nodes' colours, which also differ in brightness.
-const NODE_COLORS: [&str; 6] = ["#1d4e79", "#2f8f9d", "#8cb369", "#e9b44c", "#c8553d", "#7d5ba6"];
+const NODE_COLORS: [&str; 6] = ["#1d4e79", "#2f8f9d", "#8cb369", "#7d5ba6", "#9ecae1", "#4d4d4d"];
+const EXACT_COLOR: &str = "#b6c2cf";
 const OVER_COLOR: &str = "#b3261e";
-const LEFT_PANEL: (f64, f64) = (50.0, 540.0);
-const RIGHT_PANEL: (f64, f64) = (606.0, 832.0);
-/// Time between two points of the curve.
-const POINT_NS: u64 = NS_PER_S / 50;
+const UNDER_COLOR: &str = "#f0a202";
 /// The chart reports no overshoot up to this many units.
 const SMALL_EXCESS: f64 = 0.5;
 
@@ -38,174 +40,141 @@ pub(super) struct Picture<'p> {
     pub(super) sides: &'p [ContenderRuns],
 }
 
-/// Each node's admitted checks in the time of one bar.
-type Bar = Vec<u64>;
+/// The checks that were admitted, of those that were due in the time of one bar.
+#[derive(Clone, Copy, Debug, Default)]
+struct Bar {
+    contender: u64,
+    central: u64,
+}
+
+impl Bar {
+    fn common(&self) -> u64 {
+        self.contender.min(self.central)
+    }
+
+    fn over(&self) -> u64 {
+        self.contender - self.common()
+    }
+
+    fn under(&self) -> u64 {
+        self.central - self.common()
+    }
+}
 
 impl Picture<'_> {
     /// Renders the chart.
     pub(super) fn to_svg(self) -> String {
-        let rows: Vec<_> = self.sides.iter().map(|side| (side, &side.runs[0])).collect();
-        let height =
-            HEAD + ROW * u32::try_from(rows.len()).expect("there are few contenders") + FOOT;
+        let rows = 1 + u32::try_from(self.sides.len()).expect("there are few contenders");
+        let bottom = HEAD + ROW * rows;
         let members = self.spec.members;
-        let title = format!("One limit on {members} nodes: checks admitted per 100 ms, by node");
-        let mut svg = Svg::card(WIDTH.into(), height.into(), 1, &title);
+        let title = format!("One limit on {members} nodes: who admits too many, and who too few?");
+        let mut svg = Svg::card(WIDTH.into(), (bottom + FOOT).into(), 1, &title);
         self.draw_head(&mut svg, &title);
-        // One scale for all, so that bars can be compared.
-        let bars: Vec<_> = rows.iter().map(|(_, run)| self.bars(run)).collect();
-        let tallest = bars.iter().flatten().map(|bar| bar.iter().sum::<u64>()).max();
-        let tallest = tallest.expect("a chart has at least one bar");
-        let curves: Vec<_> = rows.iter().map(|(_, run)| self.curves(run)).collect();
-        let most = curves.iter().flatten().filter_map(|curve| curve.last()).max();
-        let most = most.copied().expect("a curve has at least one point").max(1) as f64;
-        for (place, ((side, run), (bars, curves))) in
-            (0..).zip(rows.iter().zip(bars.iter().zip(&curves)))
-        {
-            let top = f64::from(HEAD + ROW * place);
-            draw_row_head(&mut svg, side, run, top);
-            self.draw_bars(&mut svg, bars, tallest.max(1) as f64, top);
-            self.draw_curves(&mut svg, curves, most, top);
+        // All rows have the scale of the traffic, so that their bars can be compared.
+        let most = self.sent(|_| true).into_iter().fold(1, u64::max) as f64;
+        let seconds = self.spec.seconds as f64;
+        let panel = |row: u32| {
+            let top = f64::from(HEAD + ROW * row);
+            Panel { left: 250.0, right: 832.0, top, bottom: top + PANEL, seconds, most }
+        };
+        self.draw_traffic(&mut svg, &panel(0));
+        for (row, side) in (1..).zip(self.sides) {
+            // Independent nodes run rlnode too, and its version would say nothing about them.
+            let name = if row > 1 && side.version == self.sides[0].version {
+                side.name.to_owned()
+            } else {
+                format!("{} {}", side.name, side.version)
+            };
+            self.draw_contender(&mut svg, &panel(row), &name, &side.runs[0]);
         }
+        let legend = [
+            ("admitted", EXACT_COLOR),
+            ("more than an exact limiter admits", OVER_COLOR),
+            ("fewer than an exact limiter admits", UNDER_COLOR),
+        ];
+        draw_legend(&mut svg, panel(0).left, bottom.into(), legend);
         svg.finish()
     }
 
     fn draw_head(&self, svg: &mut Svg, title: &str) {
         let LimitParameters { per_s, burst } = self.spec.limit;
-        let members = self.spec.members;
-        let heading = Text { size: 17, weight: 600, ..Text::at(20.0, 34.0) };
-        heading.push(svg, title);
+        Text { size: 17, weight: 600, ..Text::at(20.0, 34.0) }.push(svg, title);
         let checks: u64 = self.frames.iter().map(|frame| frame.checks).sum();
         let subtitle = format!(
-            "Limit {}/s, burst {}; workload {}: {} checks in {} s, the same for all. \
-             Dashed: the limit.",
+            "Limit {}/s, burst {}. Every limiter gets the same {} checks (workload {}). \
+             A bar covers {} ms.",
             grouped(per_s),
             grouped(burst),
-            self.spec.workload.as_str(),
             grouped(checks),
-            self.spec.seconds
+            self.spec.workload.as_str(),
+            BAR_NS / NS_PER_MS
         );
         Text { fill: PALE_INK, ..Text::at(20.0, 55.0) }.push(svg, &subtitle);
-        let names: Vec<_> = (0..members).map(bench::local::node_name).collect();
-        let styles = names.iter().enumerate().map(|(node, name)| (name.as_str(), color(node)));
-        draw_legend(svg, 20.0, 70.0, styles);
     }
 
-    fn draw_bars(&self, svg: &mut Svg, bars: &[Bar], most: f64, top: f64) {
-        let (left, right) = LEFT_PANEL;
-        let panel = self.panel(left, right, most, top);
+    fn draw_traffic(&self, svg: &mut Svg, panel: &Panel) {
+        draw_name(svg, panel, "checks sent");
+        let note = Text { fill: PALE_INK, ..Text::at(20.0, panel.top + 44.0) };
+        note.push(svg, "coloured by node");
         panel.draw_axes(svg);
-        let mut bottoms = vec![0; bars.len()];
-        for node in 0..self.spec.members {
-            panel.draw_layer(svg, color(node), &mut bottoms, bars.iter().map(|bar| bar[node]));
+        let mut bottoms = vec![0; steps(self.spec.seconds, BAR_NS)];
+        for (node, color) in (0..self.spec.members).zip(NODE_COLORS.into_iter().cycle()) {
+            panel.draw_layer(svg, color, &mut bottoms, self.sent(|to| to == node).into_iter());
         }
-        let per_bar = self.spec.limit.per_s as f64 * BAR_NS as f64 / NS_PER_S as f64;
-        let y = panel.y(per_bar.min(most));
-        draw_dashed(svg, &format!("M{left:.1} {y:.1}H{right:.1}"));
-        let label = Text { anchor: "end", size: 11, ..Text::at(right, y - 4.0) };
-        label.push(svg, &format!("{}/s", grouped(self.spec.limit.per_s)));
+        let phases = self.spec.workload.phases();
+        for (number, phase) in phases.iter().enumerate() {
+            let x = panel.x(panel.seconds * (number as f64 + 0.5) / phases.len() as f64);
+            Text { anchor: "middle", weight: 600, ..Text::at(x, panel.top - 8.0) }.push(svg, phase);
+        }
     }
 
-    /// Draws the running total as a filled curve, and the central limiter's as a dashed one.
-    fn draw_curves(&self, svg: &mut Svg, curves: &[Vec<u64>; 2], most: f64, top: f64) {
-        let (left, right) = RIGHT_PANEL;
-        let panel = self.panel(left, right, most, top);
+    fn draw_contender(&self, svg: &mut Svg, panel: &Panel, name: &str, run: &OvershootRun) {
+        draw_name(svg, panel, name);
         panel.draw_axes(svg);
-        let [passed, central] = curves.each_ref().map(|points| line(&panel, points));
-        let (color, bottom) = (NODE_COLORS[0], panel.bottom);
-        let area = format!("{passed}V{bottom:.1}H{left:.1}Z");
-        svg.path(&[("d", &area), ("fill", &color), ("fill-opacity", &".12")]);
-        svg.path(&[("d", &passed), ("fill", &"none"), ("stroke", &color), ("stroke-width", &2)]);
-        draw_dashed(svg, &central);
-        let last = |points: &[u64]| {
-            grouped(points.last().copied().expect("a curve has at least one point"))
-        };
-        let end = Text { anchor: "end", size: 11, ..Text::at(right - 6.0, bottom - 24.0) };
-        Text { fill: color, ..end }.push(svg, &format!("{} admitted", last(&curves[0])));
-        let end = Text { y: bottom - 9.0, ..end };
-        end.push(svg, &format!("{} exact, central", last(&curves[1])));
-    }
-
-    fn panel(&self, left: f64, right: f64, most: f64, top: f64) -> Panel {
-        let seconds = self.spec.seconds as f64;
-        Panel { left, right, top: top + 30.0, bottom: top + 148.0, seconds, most }
-    }
-
-    /// Groups the admitted checks by 100 ms. Replies after the end count in the last bar.
-    fn bars(&self, run: &OvershootRun) -> Vec<Bar> {
-        let mut bars = vec![vec![0; self.spec.members]; steps(self.spec.seconds, BAR_NS)];
-        for (frame, seen) in self.frames.iter().zip(&run.seen) {
-            if let Some(received_ns) = seen.received_ns {
-                step_of(&mut bars, received_ns / BAR_NS)[frame.node] += seen.answered.allowed;
+        let bars = self.bars(run);
+        let mut bottoms = vec![0; bars.len()];
+        panel.draw_layer(svg, EXACT_COLOR, &mut bottoms, bars.iter().map(Bar::common));
+        panel.draw_layer(svg, OVER_COLOR, &mut bottoms, bars.iter().map(Bar::over));
+        panel.draw_layer(svg, UNDER_COLOR, &mut bottoms, bars.iter().map(Bar::under));
+        let over = format!("{} more than exact", grouped(bars.iter().map(Bar::over).sum()));
+        let under = format!("{} fewer than exact", grouped(bars.iter().map(Bar::under).sum()));
+        draw_legend(svg, 20.0, panel.top + 34.0, [(over.as_str(), OVER_COLOR)]);
+        draw_legend(svg, 20.0, panel.top + 53.0, [(under.as_str(), UNDER_COLOR)]);
+        // A limiter that admits a check later than the exact one need not exceed the limit.
+        let overshoot = match run.figures.excess.certain {
+            Some(worst) if worst.units > SMALL_EXCESS => {
+                format!("worst overshoot: {}", grouped_whole(worst.units))
             }
+            Some(_) => "no overshoot".to_owned(),
+            None => "nothing admitted".to_owned(),
+        };
+        Text { fill: PALE_INK, ..Text::at(20.0, panel.top + 83.0) }.push(svg, &overshoot);
+    }
+
+    /// The checks that are due in each bar at the selected nodes.
+    fn sent(&self, is_selected: impl Fn(usize) -> bool) -> Vec<u64> {
+        let mut bars = vec![0; steps(self.spec.seconds, BAR_NS)];
+        for frame in self.frames.iter().filter(|frame| is_selected(frame.node)) {
+            *step_of(&mut bars, frame.at_ns / BAR_NS) += frame.checks;
         }
         bars
     }
 
-    /// The running totals of the contender and of the central limiter, in steps of [`POINT_NS`].
-    fn curves(&self, run: &OvershootRun) -> [Vec<u64>; 2] {
+    /// Groups the admitted checks by their due time, so that a slow reply counts as no error.
+    fn bars(&self, run: &OvershootRun) -> Vec<Bar> {
         let central = central(self.spec, run.unix_ns, self.frames, &run.seen);
-        let mut curves = [(); 2].map(|()| vec![0; steps(self.spec.seconds, POINT_NS)]);
-        for (seen, by_central) in run.seen.iter().zip(central) {
-            if let (Some(sent_ns), Some(received_ns)) = (seen.sent_ns, seen.received_ns) {
-                *step_of(&mut curves[0], received_ns / POINT_NS) += seen.answered.allowed;
-                *step_of(&mut curves[1], sent_ns / POINT_NS) += by_central;
-            }
+        let mut bars = vec![Bar::default(); steps(self.spec.seconds, BAR_NS)];
+        for ((frame, seen), by_central) in self.frames.iter().zip(&run.seen).zip(central) {
+            let bar = step_of(&mut bars, frame.at_ns / BAR_NS);
+            bar.contender += seen.answered.allowed;
+            bar.central += by_central;
         }
-        for curve in &mut curves {
-            let mut sum = 0;
-            for count in curve {
-                sum += *count;
-                *count = sum;
-            }
-        }
-        curves
+        bars
     }
 }
 
-/// Draws the contender's name, overshoot and utilisation.
-fn draw_row_head(svg: &mut Svg, side: &ContenderRuns, run: &OvershootRun, top: f64) {
-    let y = top + 16.0;
-    let name = Text { weight: 600, size: 13, ..Text::at(20.0, y) };
-    name.push(svg, &format!("{} {}", side.name, side.version));
-    let (words, fill) = match run.figures.excess.certain {
-        Some(over) if over.units > SMALL_EXCESS => {
-            let percent = over.percent_of_burst;
-            (
-                format!(
-                    "{:.0} too many in the worst window: {percent:.0} % of the burst",
-                    over.units
-                ),
-                OVER_COLOR,
-            )
-        }
-        Some(_) => ("no overshoot".to_owned(), INK),
-        None => ("nothing admitted".to_owned(), INK),
-    };
-    let use_of = format!("{words}; utilisation {:.1} %", run.figures.usage.percent);
-    Text { fill, anchor: "end", ..Text::at(RIGHT_PANEL.1, y) }.push(svg, &use_of);
-}
-
-fn draw_dashed(svg: &mut Svg, path: &str) {
-    svg.path(&[
-        ("d", &path),
-        ("fill", &"none"),
-        ("stroke", &INK),
-        ("stroke-width", &"1.2"),
-        ("stroke-dasharray", &"5 3"),
-    ]);
-}
-
-fn color(node: usize) -> &'static str {
-    NODE_COLORS[node % NODE_COLORS.len()]
-}
-
-fn line(panel: &Panel, points: &[u64]) -> String {
-    let mut line = format!("M{:.1} {:.1}", panel.left, panel.bottom);
-    for (number, &point) in (1..).zip(points) {
-        let (x, y) = (panel.x_at(number * POINT_NS), panel.y(point as f64));
-        line.push_str(&format!("L{x:.1} {y:.1}"));
-    }
-    line
+fn draw_name(svg: &mut Svg, panel: &Panel, name: &str) {
+    Text { weight: 600, size: 14, ..Text::at(20.0, panel.top + 22.0) }.push(svg, name);
 }
 
 #[cfg(test)]
@@ -263,19 +232,20 @@ mod tests {
     }
 
     #[test]
-    fn bars_and_curves_cover_all_admitted_checks() {
+    fn errors_at_different_times_do_not_cancel() {
         let spec = spec();
         let frames = draw(&spec, 1);
-        let side = side(&spec, &frames, true);
+        let mut side = side(&spec, &frames, true);
+        // The contender admits twice the rate for a second, and then nothing.
+        for seen in side.runs[0].seen.iter_mut().filter(|seen| seen.sent_ns >= Some(2 * BAR_NS)) {
+            seen.answered.denied = std::mem::take(&mut seen.answered.allowed);
+        }
         let picture = Picture { spec: &spec, frames: &frames, sides: std::slice::from_ref(&side) };
         let bars = picture.bars(&side.runs[0]);
-        assert_eq!(bars.len(), 20);
-        let checks: u64 = frames.iter().map(|frame| frame.checks).sum();
-        assert_eq!(bars.iter().flatten().sum::<u64>(), checks);
-        let [passed, central] = picture.curves(&side.runs[0]);
-        assert_eq!(passed.last(), Some(&checks));
-        assert!(central.last().unwrap() < &checks);
-        assert!(passed.is_sorted() && central.is_sorted());
+        let errors: Vec<_> = bars.iter().map(|bar| (bar.over() > 0, bar.under() > 0)).collect();
+        assert_eq!(errors, [(true, false), (true, false), (false, true), (false, true)]);
+        let admitted: Vec<_> = bars.iter().map(|bar| bar.common() + bar.over()).collect();
+        assert_eq!(admitted[..2], picture.sent(|_| true)[..2]);
     }
 
     #[test]
@@ -287,8 +257,8 @@ mod tests {
         let svg = picture.to_svg();
         assert_eq!(svg, picture.to_svg());
         assert_eq!(svg.matches("no overshoot").count(), 1, "{svg}");
-        assert_eq!(svg.matches("too many in the worst window").count(), 1);
-        assert!(svg.contains(&format!("height=\"{}\"", HEAD + 2 * ROW + FOOT)));
+        assert_eq!(svg.matches("worst overshoot").count(), 1);
+        assert!(svg.contains(&format!("height=\"{}\"", HEAD + 3 * ROW + FOOT)));
         assert!(svg.starts_with("<svg ") && svg.ends_with("</svg>\n"));
         assert!(!svg.contains("NaN") && !svg.contains("inf\""));
     }

@@ -81,6 +81,7 @@ pub(crate) fn draw(spec: &WorkloadSpec, seed: u64) -> Vec<ScheduledFrame> {
         Workload::PageLoad => builder.pages(end_ns, load),
         Workload::Flooder => builder.flooder(end_ns, load),
         Workload::Showcase => builder.showcase(end_ns),
+        Workload::Mixed => builder.mixed(end_ns),
     }
     let mut frames = builder.frames;
     frames.sort_by_key(|frame| frame.at_ns);
@@ -301,6 +302,17 @@ impl ScheduleBuilder<'_> {
         self.burst(at(9), self.spec.limit.burst);
         self.shared(at(9), end_ns, load, |node| if node == 0 { 1 } else { 4 });
     }
+
+    /// Adds three phases within the limit, in which every denial is an error, and two above it.
+    fn mixed(&mut self, end_ns: u64) {
+        let at = |tenth: u64| end_ns / 10 * tenth;
+        let within = scaled(self.spec.limit.per_s, 900);
+        self.shared(0, at(2), within, |_| 1);
+        self.shared(at(2), at(4), within, |node| SKEW / (node as u64 + 1));
+        self.stream(self.spec.members - 1, (at(4), at(6)), within);
+        self.burst(at(7), self.spec.limit.burst);
+        self.shared(at(8), end_ns, self.spec.load(), |_| 1);
+    }
 }
 
 #[cfg(test)]
@@ -437,6 +449,15 @@ mod tests {
         let of = |node| checks(frames.iter().filter(|frame| frame.node == node));
         assert!((990..=1010).contains(&of(0)), "{}", of(0));
         assert!(of(4) > 190_000);
+    }
+
+    #[test]
+    fn the_mixed_phases_match_their_labels() {
+        let mut phases = vec![[0; 3]; Workload::Mixed.phases().len()];
+        for frame in draw(&spec(Workload::Mixed, 3), 1) {
+            phases[to_usize(frame.at_ns / (3 * NS_PER_S))][frame.node] += frame.checks;
+        }
+        assert_eq!(phases, [[180; 3], [294, 147, 96], [0, 0, 540], [100; 3], [600; 3]]);
     }
 
     #[test]

@@ -27,9 +27,12 @@ pub(crate) enum Workload {
     Small,
     /// Every node gets the whole burst just before and just after a window's edge
     WindowEdge,
-    /// For the chart: a burst, uneven load, 3 times the rate moving between nodes, a pause, then
+    /// A burst, uneven load, 3 times the rate moving between nodes, a pause, then
     /// another burst and overload
     Showcase,
+    /// Five phases: 90 % of the rate spread evenly, skewed and at one node, then a burst on every
+    /// node, then an even flood of `--load`
+    Mixed,
 }
 
 /// The default parameters of a workload.
@@ -60,6 +63,7 @@ impl Workload {
             Self::Small => "small",
             Self::WindowEdge => "window-edge",
             Self::Showcase => "showcase",
+            Self::Mixed => "mixed",
         }
     }
 
@@ -81,6 +85,15 @@ impl Workload {
             Self::Flooder => Defaults { load_permille: 20_000, ..usual },
             Self::Small => Defaults { rate: 20, burst: 20, ..usual },
             Self::Showcase => Defaults { rate: 200, burst: 100, load_permille: 3000, seconds: 12 },
+            Self::Mixed => Defaults { rate: 200, burst: 100, load_permille: 3000, seconds: 15 },
+        }
+    }
+
+    /// The chart's labels for the phases, which are equally long. Most workloads have none.
+    pub(crate) fn phases(self) -> &'static [&'static str] {
+        match self {
+            Self::Mixed => &["even", "uneven", "all at one node", "a burst", "a flood"],
+            _ => &[],
         }
     }
 
