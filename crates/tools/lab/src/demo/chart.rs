@@ -1,4 +1,6 @@
-//! Draws the admitted calls over time, stacked by node, with the limit as a line.
+//! Draws the admitted calls over time, stacked by node, with the refill rate as a line.
+//!
+//! The line is no ceiling: a column may exceed it by the units that the bucket has saved.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -46,14 +48,6 @@ impl Palette {
         }
     }
 
-    /// Returns the style of the limit's line.
-    pub(super) fn limit(self) -> Style {
-        match self {
-            Self::Colour => Style::new().fg(Color::Indexed(203)),
-            Self::Plain => Style::new(),
-        }
-    }
-
     /// Returns the style of a healthy value.
     pub(super) fn healthy(self) -> Style {
         match self {
@@ -76,13 +70,13 @@ impl Palette {
 pub(super) struct Chart<'a> {
     /// The admitted calls per column and node, oldest first. The chart shows the newest that fit.
     pub(super) columns: &'a [[u64; MEMBERS_MAX]],
-    /// The calls that the limit allows per column.
-    pub(super) limit: u64,
+    /// The units that the bucket regains per column.
+    pub(super) refill: u64,
     pub(super) palette: Palette,
 }
 
-/// Returns the number of rows below the limit's line: half of `height`.
-pub(super) fn rows_below_limit(height: u16) -> u16 {
+/// Returns the number of rows below the refill rate's line: half of `height`.
+pub(super) fn rows_below_line(height: u16) -> u16 {
     height.div_ceil(2)
 }
 
@@ -92,11 +86,11 @@ impl Chart<'_> {
         if area.is_empty() {
             return;
         }
-        let line = rows_below_limit(area.height);
+        let line = rows_below_line(area.height);
         if line < area.height {
             let y = area.bottom() - 1 - line;
             for x in area.left()..area.right() {
-                buffer.set_string(x, y, LOWER[1], self.palette.limit());
+                buffer.set_string(x, y, LOWER[1], Style::new());
             }
         }
         let width = usize::from(area.width);
@@ -117,17 +111,20 @@ impl Chart<'_> {
     /// Converts `units` to the nearest number of eighths of a row. A non-zero count gets at least
     /// one.
     fn eighths(&self, units: u64, height: u16) -> u64 {
-        let limit = self.limit.max(1);
-        let scaled = units.saturating_mul(EIGHTHS * u64::from(rows_below_limit(height)));
-        (scaled.saturating_add(limit / 2) / limit).max(u64::from(units > 0))
+        let refill = self.refill.max(1);
+        let scaled = units.saturating_mul(EIGHTHS * u64::from(rows_below_line(height)));
+        (scaled.saturating_add(refill / 2) / refill).max(u64::from(units > 0))
     }
 
     fn draw_column(&self, area: Rect, x: u16, column: &[u64; MEMBERS_MAX], buffer: &mut Buffer) {
         let mut tops = [0; MEMBERS_MAX];
+        // A column that is too tall shrinks to fit. Cutting it off would hide the upper nodes.
+        let room = u64::from(area.height) * EIGHTHS;
+        let needed = self.eighths(column.iter().sum(), area.height).max(room);
         let mut sum = 0;
         for (top, units) in tops.iter_mut().zip(column) {
             sum += units;
-            *top = self.eighths(sum, area.height);
+            *top = self.eighths(sum, area.height) * room / needed;
         }
         for row in 0..area.height {
             let floor = u64::from(row) * EIGHTHS;
@@ -222,7 +219,7 @@ mod tests {
 
     fn drawn(columns: &[[u64; MEMBERS_MAX]], width: u16, height: u16, palette: Palette) -> Buffer {
         let mut buffer = Buffer::empty(Rect::new(0, 0, width, height));
-        Chart { columns, limit: 20, palette }.draw(buffer.area, &mut buffer);
+        Chart { columns, refill: 20, palette }.draw(buffer.area, &mut buffer);
         buffer
     }
 
@@ -232,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_column_at_the_limit_touches_the_line() {
+    fn a_column_at_the_refill_rate_touches_the_line() {
         let buffer =
             drawn(&[[20, 0, 0, 0, 0], [10, 0, 0, 0, 0], [1, 0, 0, 0, 0]], 4, 4, Palette::Colour);
         assert_eq!(lines(&buffer), ["    ", "▁▁▁▁", " █  ", " ██▁"]);
@@ -274,7 +271,7 @@ mod tests {
     fn a_column_above_the_chart_says_how_high_it_is() {
         let columns = [[100, 50, 0, 0, 0], [0; 5], [0; 5], [0; 5], [0; 5], [0, 200, 0, 0, 0]];
         let buffer = drawn(&columns, 6, 2, Palette::Colour);
-        assert_eq!(lines(&buffer)[0], "█▁200█", "the later one has the room");
+        assert_eq!(lines(&buffer)[0], "▂▁200█", "the later one has the room");
         let buffer = drawn(&columns[5..], 1, 2, Palette::Colour);
         assert_eq!(lines(&buffer), ["█", "█"], "no room for a word");
     }
@@ -282,7 +279,7 @@ mod tests {
     #[test]
     fn without_colour_the_nodes_differ_by_shade() {
         let buffer = drawn(&[[20, 20, 20, 0, 0]], 1, 6, Palette::Plain);
-        assert_eq!(lines(&buffer), ["▒", "▒", "▒", "█", "█", "█"]);
+        assert_eq!(lines(&buffer), ["░", "░", "▒", "▒", "█", "█"]);
         assert_eq!(buffer[(0, 0)].fg, Color::Reset);
     }
 

@@ -5,7 +5,7 @@ use ratatui::layout::Rect;
 use ratatui::style::{Modifier, Style};
 
 use super::MEMBERS_MAX;
-use super::chart::{Chart, Palette, rows_below_limit};
+use super::chart::{Chart, Palette, rows_below_line};
 use super::event_log::DemoEventLog;
 use super::format::{letter, seconds, tenths};
 use super::pen::{Pen, bold, dim, right};
@@ -77,7 +77,7 @@ impl Dashboard<'_> {
         }
         // A taller terminal gets a blank line below the chart.
         let gap = u16::from(left > ROWS_LEFT_SMALL);
-        // An even number of rows, so that the top of the chart is twice the limit.
+        // An even number of rows, so that the top of the chart is twice the refill rate.
         let chart = (left - left / 3 - gap) / 2 * 2;
         let events = left - chart - gap;
         let heights = [1, 1, chart, 1, gap, nodes + 2, 1, 2, 1, events, 1];
@@ -119,7 +119,9 @@ impl Dashboard<'_> {
 
     fn draw_legend(&self, palette: Palette, area: Rect, buffer: &mut Buffer) {
         let ms = bins_per_column(area) * BIN_NS / 1_000_000;
-        let mut pen = Pen::new(area, buffer);
+        let next = self.next.map(|(at_ms, action)| format!("next: {} {action}", seconds(at_ms)));
+        let before = next.map_or(area, |next| right(inner(area), &next, dim(), buffer));
+        let mut pen = Pen::new(before, buffer);
         pen.skip(1).put(&format!("admitted per {ms} ms"), dim()).skip(2);
         for node in 0..self.fleet_view.nodes.len() {
             pen.put(palette.block(node), palette.node(node))
@@ -127,26 +129,27 @@ impl Dashboard<'_> {
                 .put(letter(node), Style::new())
                 .skip(2);
         }
-        pen.put("▁", palette.limit()).skip(1).put("limit", Style::new());
-        if let Some((at_ms, action)) = self.next {
-            right(inner(area), &format!("next: {} {action}", seconds(at_ms)), dim(), buffer);
+        pen.put("▁ refill rate", Style::new());
+        let hint = "; taller bars spend the saved burst";
+        if hint.len() <= pen.space() {
+            pen.put(hint, Style::new());
         }
     }
 
     fn draw_chart(&self, palette: Palette, area: Rect, buffer: &mut Buffer) {
         let per_s = self.figures.limit().per_s;
-        let line = rows_below_limit(area.height);
+        let line = rows_below_line(area.height);
         let top = per_s * u64::from(area.height) / u64::from(line);
         for (row, value) in [(0, 0), (line, per_s), (area.height - 1, top)] {
             let text = if value == 0 { "0".to_owned() } else { format!("{value}/s") };
-            let style = if row == line { palette.limit() } else { dim() };
+            let style = if row == line { Style::new() } else { dim() };
             let y = area.bottom() - 1 - row;
             right(Rect { y, height: 1, width: GUTTER - 1, ..area }, &text, style, buffer);
         }
         let bins = bins_per_column(area);
         let area = chart_area(area);
         let columns = self.columns(bins, area.width);
-        Chart { columns: &columns, limit: per_s * bins / BINS_PER_S, palette }.draw(area, buffer);
+        Chart { columns: &columns, refill: per_s * bins / BINS_PER_S, palette }.draw(area, buffer);
     }
 
     /// Sums the admitted calls into completed columns of `bins` bins each, oldest first.
@@ -216,12 +219,11 @@ impl Dashboard<'_> {
         );
         pen.put(&of, Style::new());
         let mut pen = Pen::new(Rect { y: area.y + 1, height: 1, ..area }, buffer);
-        let style = if worst > 0 { palette.limit() } else { palette.healthy() };
+        let style = if worst > 0 { palette.alarming() } else { palette.healthy() };
         pen.skip(1).put(&tenths(worst), style.add_modifier(Modifier::BOLD));
         let rest = format!(
-            " above the limit in the worst window; {} denied ({} share), {} deferred",
+            " above burst + refill in the worst window; {} denied, {} waited for peers",
             grouped(totals.denied_limit + totals.denied_share),
-            grouped(totals.denied_share),
             grouped(totals.deferred)
         );
         pen.put(&rest, Style::new());
@@ -354,11 +356,11 @@ mod tests {
     fn the_picture_of_a_small_terminal() {
         let want = "
  rlnode demo   3 nodes in this process hold one limit: 200/s, burst 200   4.0 s
- admitted per 200 ms  █ A  █ B  █ C  ▁ limit                 next: 5.0 s heal C
- 400/s                                                            █132
+ admitted per 200 ms  █ A  █ B  █ C  ▁ refill rate           next: 5.0 s heal C
+ 400/s                                                            ▁132
  200/s ▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁█▁▁▁▁▁▁▁▁▁▁▁▁
                                                            ████████████████████
-     0                                                     ▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂
+     0                                                     ▂▂▂▂▂▂▂▁▂▂▂▂▂▂▂▂▂▂▂▂
        ───────────────────────────────────────────────────────────▴────▴cut C──
    node calls/s  admitted of 200/s           level  state    reaches      heard
    █ A       30        30 █▊            15 %    13  split    A B · 2/3    40 ms
@@ -367,7 +369,7 @@ mod tests {
    all      210       210 ████████████ 105 %
 
  930 admitted, of 1,000 = 200 + 200/s x 4.0 s; a central limiter 930
- 0 above the limit in the worst window; 1 denied (1 share), 1 deferred
+ 0 above burst + refill in the worst window; 1 denied, 1 waited for peers
 
   0.0 s  too early to be seen
   1.5 s  burst
@@ -393,6 +395,12 @@ mod tests {
         let notice =
             with_dashboard(&connected(), true, |dashboard| lines(dashboard, 43, 30, STYLE));
         assert_eq!(notice[0], "44 x 17 is the minimum size");
+    }
+
+    #[test]
+    fn a_wide_terminal_says_why_bars_exceed_the_line() {
+        let lines = with_dashboard(&split(), true, |dashboard| lines(dashboard, 110, 30, STYLE));
+        assert!(lines[1].contains("refill rate; taller bars spend the saved burst"), "{lines:#?}");
     }
 
     #[test]

@@ -24,9 +24,14 @@ impl<'b> Pen<'b> {
         self
     }
 
+    /// Returns the number of columns that are left.
+    pub(super) fn space(&self) -> usize {
+        usize::from(self.end - self.x)
+    }
+
     /// Writes `text`, and ends it with `…` if it does not fit.
     pub(super) fn put(&mut self, text: &str, style: Style) -> &mut Self {
-        let space = usize::from(self.end - self.x);
+        let space = self.space();
         let is_truncated = text.chars().count() > space;
         let shown = if is_truncated { space.saturating_sub(1) } else { space };
         (self.x, _) = self.buffer.set_stringn(self.x, self.y, text, shown, style);

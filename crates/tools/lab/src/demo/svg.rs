@@ -24,8 +24,7 @@ const FONT: &str = "ui-monospace, SFMono-Regular, Menlo, Consolas, 'DejaVu Sans 
 pub(super) fn svg(buffer: &Buffer, title: &str) -> String {
     let (columns, rows) = (usize::from(buffer.area.width), usize::from(buffer.area.height));
     let (width, height) = (columns * WIDTH + 2 * MARGIN, rows * HEIGHT + 2 * MARGIN);
-    let style: &[SvgAttribute<'_>] =
-        &[("font-family", &FONT), ("font-size", &13), ("xml:space", &"preserve")];
+    let style: &[SvgAttribute<'_>] = &[("font-family", &FONT), ("font-size", &13)];
     let mut svg = Svg::new(width as u64, height as u64, 1, title, style);
     svg.rect(&[("width", &width), ("height", &height), ("rx", &8), ("fill", &PAPER)]);
     for (fill, path) in paths(buffer) {
@@ -101,6 +100,10 @@ fn write_row(svg: &mut Svg, row: usize, cells: &[Cell]) {
         if first.modifier.contains(Modifier::DIM) {
             attributes.push(("opacity", &"0.6"));
         }
+        if letters.contains("  ") {
+            // Chromium does not inherit this attribute from the root.
+            attributes.push(("xml:space", &"preserve"));
+        }
         attributes.push(("textLength", &length));
         svg.text(letters, &attributes);
     }
@@ -148,6 +151,13 @@ mod tests {
         }
         assert_eq!(text.matches("<text").count(), 1);
         assert_eq!(text.matches("<path").count(), 3);
+    }
+
+    /// Browsers collapsed the spaces between columns, and spread the digits over the gap.
+    #[test]
+    fn text_keeps_its_runs_of_spaces() {
+        let text = svg(&Buffer::with_lines(["1  2"]), "");
+        assert!(text.contains("xml:space=\"preserve\" textLength=\"32\">1  2<"), "{text}");
     }
 
     #[test]
