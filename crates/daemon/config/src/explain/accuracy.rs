@@ -184,7 +184,7 @@ pub(super) fn describe_accuracy(
     let mut found = describe_found(profile, limit.accuracy, burst, OvershootUnit::Units, is_short);
     let price = leeway.price(profile.members, burst);
     if price > 0 {
-        found.push(("", format!("the overdraft can add {} to that", count(price, "unit"))));
+        found.push(("", format!("the price above can add {} to that", count(price, "unit"))));
     }
     if is_short {
         let proven = ("proven:", format!("{at_most}, while every member reaches all others"));
@@ -217,7 +217,7 @@ fn describe_partition(
     match when_isolated {
         WhenIsolated::Split | WhenIsolated::Deny => vec![
             ("proven:", format!("during a partition, the quotas of all groups sum to {sum},")),
-            ("", format!("until one forgets the other ({forgotten}), for the keys that it tracks")),
+            ("", format!("until one forgets the other ({forgotten}), while memory lasts")),
         ],
         WhenIsolated::Allow => {
             vec![("not proven:", "during a partition: an isolated member allows everything".into())]
@@ -365,7 +365,7 @@ mod tests {
                  is skipped\n\
                  proven:       during a partition, the quotas of all groups sum to the \
                  limit,\n              \
-                 until one forgets the other (1 min), for the keys that it tracks\n\
+                 until one forgets the other (1 min), while memory lasts\n\
                  not proven:   a ceiling for a window in which members come, go or are lost, \
                  and for\n              \
                  groups that share a member\n"

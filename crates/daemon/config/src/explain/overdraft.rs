@@ -20,7 +20,12 @@ pub(super) fn describe_overdraft(
     let units = count(leeway.overdraft, "unit");
     let alone = Leeway { when_late: WhenLate::Deny, ..leeway };
     let mut lines = vec![
-        ("overdraft", format!("each member of a cluster admits {units} of a key without asking")),
+        (
+            "overdraft",
+            format!(
+                "each member of a cluster admits {units} of a key without asking, even if its share is less"
+            ),
+        ),
         (
             "price",
             format!("a key that calls all members at once {}", gain(alone, quota, burst, members)),
@@ -34,7 +39,7 @@ pub(super) fn describe_overdraft(
                     "a check of up to {units} passes if it cannot wait, or the peers are too slow"
                 ),
             ),
-            ("price", format!("in both cases, such a key {}", gain(leeway, quota, burst, members))),
+            ("price", format!("with that, such a key {}", gain(leeway, quota, burst, members))),
         ]);
     }
     lines

@@ -27,7 +27,7 @@ const TERMS: &[[&str; 3]] = &[
     [
         "overdraft",
         "overdraft",
-        "the units of a quiet key that each member admits without asking its peers",
+        "what each member admits without asking, unless members compete for the key",
     ],
     [
         "voters",

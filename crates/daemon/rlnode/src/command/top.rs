@@ -166,6 +166,9 @@ fn format_top(top: &TopJson, shown: ShownKeys<'_>) -> String {
             });
         }
     }
+    if !top.limits.is_empty() {
+        text.push_str("\nCounts are estimated under load, so `true count` can be a range.\n");
+    }
     text + &format_reasons(top, shown)
 }
 
@@ -250,6 +253,8 @@ api: in shadow mode, would have denied 1000 of 4000 checks (25 %)
      900  800-1050    limit in pro  a\u{1b}[2J\nb
        7  7           limit in pro  \xff\x00
           any other key has at most 6
+
+Counts are estimated under load, so `true count` can be a range.
 ";
         assert_eq!(format_top(&top, ShownKeys::First(10)), want);
 
