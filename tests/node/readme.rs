@@ -28,8 +28,7 @@ fn the_commands_print_what_the_readme_shows() {
 
     let _cluster = host.start_nodes("Three nodes", 3);
     host.follow("Three nodes");
-    host.follow("Who is denied?");
-    let page = section("Who is denied?").split('`').find(|it| it.starts_with("http://")).unwrap();
+    let page = section("Three nodes").split('`').find(|it| it.starts_with("http://")).unwrap();
     let ended = finish(host.shell(&format!("curl --silent --fail {page}")));
     assert!(ended.stdout.contains("<title>"), "{page}: {ended:?}");
 }
