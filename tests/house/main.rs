@@ -9,6 +9,7 @@ mod examples;
 mod layers;
 mod legacy;
 mod manifests;
+mod manual;
 mod sources;
 mod tree;
 

@@ -1,0 +1,84 @@
+//! Rules for the size of the manual, and for the pages that released programs name.
+
+use crate::tree::Tree;
+use crate::{Findings, assert_finds, assert_holds};
+
+/// The most words in the pages under each path, as `wc -w` counts them.
+const BUDGETS: [(&str, usize); 8] = [
+    ("docs/", 70_000),
+    ("docs/connect/", 10_500),
+    ("docs/guide/", 12_500),
+    ("docs/guide/edge-hosts.md", 1_500),
+    ("docs/internals/", 7_500),
+    ("docs/operate/", 18_500),
+    ("docs/reference/", 18_000),
+    ("docs/tools/", 4_000),
+];
+const README_LINES_MAX: usize = 130;
+
+/// The pages that a released program, file, alert or chart names, each with the topic that it
+/// promises there.
+const RELEASED_LINKS: [(&str, &str); 14] = [
+    ("docs/guide/install.md", "node.pem"),
+    ("docs/guide/reservations.md", "commit"),
+    ("docs/internals/figures.md", "## Overshoot"),
+    ("docs/internals/replication.md", "the tail"),
+    ("docs/operate/cluster.md", "[cluster]"),
+    ("docs/operate/keys.md", "token"),
+    ("docs/operate/kubernetes.md", "Changing the voters' volumes"),
+    ("docs/operate/monitoring.md", "rlnode.rules.yml"),
+    ("docs/operate/running.md", "## Memory"),
+    ("docs/operate/storage.md", "[storage]"),
+    ("docs/reference/configuration.md", "[[limit]]"),
+    ("docs/reference/http.md", "# Paths"),
+    ("docs/reference/protocol.md", "frame"),
+    ("docs/tools/audit.md", "rlnode audit"),
+];
+
+fn manual_is_short(tree: &Tree) -> Findings {
+    let mut findings = Findings::new();
+    for (prefix, budget) in BUDGETS {
+        let pages = tree.ending_in(&[".md"]).filter(|(path, _)| path.starts_with(prefix));
+        let words: usize = pages.map(|(_, text)| text.split_whitespace().count()).sum();
+        if words > budget {
+            findings.push(format!("{prefix}: {words} words; leave out a topic to keep {budget}"));
+        }
+    }
+    let lines = tree.text("README.md").unwrap_or_default().lines().count();
+    if lines > README_LINES_MAX {
+        findings.push(format!("README.md: {lines} lines; keep {README_LINES_MAX}"));
+    }
+    findings
+}
+
+fn released_links_hold(tree: &Tree) -> Findings {
+    RELEASED_LINKS
+        .into_iter()
+        .filter(|(page, topic)| tree.text(page).is_none_or(|text| !text.contains(topic)))
+        .map(|(page, topic)| format!("{page}: a release sends its users here for `{topic}`"))
+        .collect()
+}
+
+#[test]
+fn the_manual_keeps_its_budgets() {
+    assert_holds(manual_is_short);
+}
+
+#[test]
+fn finds_a_long_folder_and_a_long_readme() {
+    let text = &*"word\n".repeat(3_000);
+    let files = [("docs/tools/a.md", text), ("docs/tools/b.md", text), ("README.md", text)];
+    assert_finds(manual_is_short, &files, &["docs/tools/: 6000", "3000 lines"]);
+}
+
+#[test]
+fn the_links_of_releases_lead_to_their_topics() {
+    assert_holds(released_links_hold);
+}
+
+#[test]
+fn finds_a_page_and_a_topic_that_are_gone() {
+    let mut files = RELEASED_LINKS;
+    files[1].1 = "something else";
+    assert_finds(released_links_hold, &files[1..], &["install.md", "reservations.md"]);
+}
