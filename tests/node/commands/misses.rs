@@ -169,7 +169,7 @@ fn top_ranks_the_fleet_by_the_units_of_checks_and_debits() {
     let text = command(&nodes[0], "top --by units", 0).stdout;
     let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(
-        words.ends_with("units range under key 700 exact api heavy 10 exact api often"),
+        words.contains("units true count limit key 700 700 api heavy 10 10 api often Counts"),
         "{text}"
     );
     assert!(!command(&nodes[0], "top --json", 0).stdout.contains("units"));
