@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::FutureExt;
+use rustix::net::{RecvFlags, recv};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -91,7 +92,10 @@ impl MeteredStream {
             () = event => {
                 // The end may lie behind unread bytes, such as an alert.
                 let ready = self.io.ready(Interest::READABLE).now_or_never();
+                // Another thread polls the socket, and may not have seen its end yet.
+                let peeked = recv(&self.io, &mut [0_u8], RecvFlags::PEEK | RecvFlags::DONTWAIT);
                 matches!(ready, Some(Ok(ready)) if ready.is_read_closed())
+                    || matches!(peeked, Ok((0, _)))
             }
         };
         if is_closed { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
