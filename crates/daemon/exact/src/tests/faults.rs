@@ -127,6 +127,12 @@ fn random_faults_cause_no_overshoot() {
     play_seeds(0..8);
 }
 
+/// A withdrawal emptied a new window, and the next leader's clock was still in the previous one.
+#[test]
+fn a_withdrawal_does_not_reopen_the_previous_window() {
+    simulate(play(403));
+}
+
 #[test]
 #[ignore = "takes minutes: scripts/long voter-seeds"]
 fn a_thousand_seeds_cause_no_overshoot() {

@@ -12,6 +12,8 @@ use crate::uplink::WithdrawnGrant;
 /// The most buckets in which the leader awaits blocks. In further ones, it ends only the blocks that
 /// it has already.
 const WITHDRAWN_MAX: usize = 4_096;
+/// The voters' clocks are at most this far apart.
+const CLOCK_SPREAD_MS: u64 = 2_000;
 
 /// Removes `units` that were granted at most `age_ns` ago from `usage`, as far as they certainly
 /// still count. Returns how many, with a part of a unit as one.
@@ -35,8 +37,14 @@ pub(super) fn remove_grant(
         SavedUsage::Window { start_ms, length_ms, units: [previous, current, _], .. } => {
             let window = bucket.parameters.window().expect("the usage is that of a window");
             let granted_ms = bucket.now.unix_ns.saturating_sub(age_ns) / 1_000_000;
-            match window.start_ms_of(*start_ms).saturating_sub(granted_ms) {
-                0 => lower(current, units),
+            let began_ms = window.start_ms_of(*start_ms);
+            // An empty bucket has no row, so a leader whose clock is behind would open the previous
+            // window afresh. One unit therefore stays while that can happen.
+            let is_new =
+                (bucket.now.unix_ns / 1_000_000).saturating_sub(began_ms) < CLOCK_SPREAD_MS;
+            let removable = current.saturating_sub(is_new.into());
+            match began_ms.saturating_sub(granted_ms) {
+                0 => lower(current, units.min(removable)),
                 before_ms if window.is_sliding() && before_ms <= *length_ms => {
                     lower(previous, units)
                 }
