@@ -13,6 +13,7 @@ readonly COMMANDS=(
     haproxy:haproxy
     caddy:caddy
     wrk:wrk               # floods the gateways and the middleware
+    h2load:nghttp2-client # floods HAProxy over HTTP/2
     apache2:apache2-bin   # tests read its access log
     chromium:chromium     # opens the live page
     python3:python3       # runs the client in docs/reference/protocol.md
@@ -52,8 +53,9 @@ readonly BUILD_CACHE_GIB_MAX=20
 readonly GATE=(timeout --kill-after=30s 60m scripts/gate)
 
 export CARGO_TERM_COLOR=never
-# The separate workspaces would fill the cache with state that a fresh checkout cannot use.
+# A fresh checkout compiles each of our crates once, and these two settings make that cheapest.
 export CARGO_INCREMENTAL=0
+export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 # A test that lacks root or a program then fails, instead of printing a notice.
 export RLNODE_TEST_ALL=1
 export DEBIAN_FRONTEND=noninteractive

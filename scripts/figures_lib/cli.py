@@ -1,6 +1,6 @@
 """Measures rlnode and writes docs/internals/figures.md.
 
-Needs release binaries, the programs that bench/README.md lists, and a quiet Linux
+Needs `dist` binaries, the programs that bench/README.md lists, and a quiet Linux
 machine. The sections of the page take about ten minutes. One without stored
 results keeps its text. Any other section is measured only if named, and is printed.
 Exits with 1 if the page lacks a required measurement. If any run is broken, it exits
@@ -57,7 +57,7 @@ def parse_arguments() -> argparse.Namespace:
         "--resume", action="store_true", help="skip commands that have a valid result"
     )
     for flag, default, meaning in (
-        ("--binaries", "target/release", "folder of rlnode and the benchmarks"),
+        ("--binaries", "target/dist", "folder of rlnode and the benchmarks"),
         ("--results", "target/figures", "folder of the raw results"),
         ("--output", "docs/internals/figures.md", "page to write"),
         ("--rateguard", "bench/rateguard/target/release/rateguard-node", "optional"),
@@ -82,7 +82,7 @@ def parse_arguments() -> argparse.Namespace:
             remedy = (
                 "bench/README.md says how to build it"
                 if program.startswith("rlbench-")
-                else "run `cargo build --release --workspace`"
+                else "run `cargo build --profile dist --workspace`"
             )
             parser.error(f"{options.binaries / program} is missing; {remedy}")
     return options

@@ -9,7 +9,9 @@ use crate::{Findings, assert_finds, assert_holds};
 const TESTKIT: &str = "testkit";
 
 /// Each of our packages, with those of our packages that it may import.
-const MAY_IMPORT: [(&str, &[&str]); 22] = [
+const MAY_IMPORT: [(&str, &[&str]); 24] = [
+    ("house", &[]),
+    ("limiter-tests", &["rlnode-rng", "rlnode-limiter"]),
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
     ("rlnode-limiter", &["rlnode-rng"]),

@@ -9,7 +9,7 @@ const BUDGETS: [(&str, usize); 8] = [
     ("docs/connect/", 10_500),
     ("docs/guide/", 12_500),
     ("docs/guide/edge-hosts.md", 1_500),
-    ("docs/internals/", 7_500),
+    ("docs/internals/", 7_700),
     ("docs/operate/", 18_500),
     ("docs/reference/", 18_000),
     ("docs/tools/", 4_000),

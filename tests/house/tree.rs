@@ -33,7 +33,8 @@ impl Tree {
     /// Reads the repository that this test was built from.
     pub(crate) fn read() -> Self {
         let mut tree = Self::default();
-        tree.read_folder(Path::new(env!("CARGO_MANIFEST_DIR")), "", 0);
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        tree.read_folder(&root, "", 0);
         tree
     }
 

@@ -10,7 +10,7 @@ use clap::Args;
 
 const PROGRAM: &str = "rlbench-core";
 const BUILD: &str =
-    "cargo build --release --manifest-path bench/core/Cargo.toml --target-dir target";
+    "cargo build --profile dist --manifest-path bench/core/Cargo.toml --target-dir target";
 
 /// The arguments of a command that the other program parses, including `--help`.
 #[derive(Clone, Debug, Args)]
