@@ -1,0 +1,56 @@
+# Builds and checks the packages of a tag, and attaches them to a draft of its release.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  packages:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # The checks of the packages create namespaces and cgroups.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    env:
+      # This folder is not cached, so nothing of an earlier run can get into a package.
+      CARGO_TARGET_DIR: /var/tmp/rlnode-release
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/container
+      - name: Check that the tag names this version, and that the changelog dates it
+        run: |
+          grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+          grep "^## ${GITHUB_REF_NAME#v} ([0-9-]*)$" CHANGELOG.md
+      - run: .ci/run install
+      - run: scripts/check-packages
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: ${{ env.CARGO_TARGET_DIR }}/package
+          if-no-files-found: error
+
+  # Only this job may write, and it runs no code of a dependency.
+  draft:
+    needs: packages
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v5
+        with:
+          name: packages
+          path: packages
+      - run: |
+          awk -v version="${GITHUB_REF_NAME#v}" '/^## / { is_wanted = $2 == version; next } is_wanted' CHANGELOG.md >notes.md
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file notes.md packages/*
+        env:
+          GH_TOKEN: ${{ github.token }}
