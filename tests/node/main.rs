@@ -16,4 +16,5 @@ mod limits;
 mod listeners;
 mod load;
 mod readme;
+mod recommended;
 mod reservations;
