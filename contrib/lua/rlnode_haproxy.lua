@@ -231,6 +231,8 @@ core.register_task(watch)
 core.register_task(probe)
 
 core.register_action("rlnode", { "http-req" }, function(txn, address, timeout_ms)
+    -- If the caller hangs up, HAProxy abandons the action at any wait, and may still pass the request on.
+    txn:set_var("txn.rlnode.verdict", "denied")
     local key = txn:get_var("txn.rlnode.key")
     local endpoint = txn:get_var("txn.rlnode.endpoint")
     if not endpoint then
@@ -244,7 +246,6 @@ core.register_action("rlnode", { "http-req" }, function(txn, address, timeout_ms
     local cost = txn:get_var("txn.rlnode.cost")
     if cost and not tostring(cost):find("^%d+$") then
         -- Accept only digits, like the node's listeners. Deny, so that a bad cost cannot bypass the limit.
-        txn:set_var("txn.rlnode.verdict", "denied")
         return
     end
     local fixed_ms = tonumber(timeout_ms)
@@ -266,11 +267,11 @@ core.register_action("rlnode", { "http-req" }, function(txn, address, timeout_ms
     for name, value in pairs(rlnode.headers(answer)) do
         txn:set_var("txn.rlnode." .. VARIABLES[name], value)
     end
-    txn:set_var("txn.rlnode.verdict", answer.allowed and "allowed" or "denied")
     if not answer.allowed and answer.limit_name ~= "" then
         txn:set_var("txn.rlnode.denied_by", answer.limit_name)
     end
     if answer.allowed and answer.delay_s and answer.delay_s > 0 then
         core.msleep(math.ceil(answer.delay_s * 1e3))
     end
+    txn:set_var("txn.rlnode.verdict", answer.allowed and "allowed" or "denied")
 end, 2)

@@ -101,7 +101,7 @@ insert_block '^server {' /etc/nginx/sites-available/default "${NGINX_HOSTS[@]}"
 run_next 'reload nginx'
 next_block '# In your frontend'
 diff <(sed -n '/^# frontend$/,/^`/{/^[ #]/p}' "$repository/docs/connect/recipes/haproxy.md" | without_comments) \
-    <(without_comments <<<"${block/'req.hdr(x-api-key)'/src}")
+    <(without_comments <<<"${block/'req.hdr(x-api-key)'/src}" | grep -vF 'req.hdr_cnt(x-api-key)')
 insert_block '^bind :80' /etc/haproxy/haproxy.cfg "${HAPROXY_HOSTS[@]}"
 run_next 'reload haproxy'
 for host in "${ALL_HOSTS[@]}"; do

@@ -6,24 +6,26 @@ use std::process::Command;
 use testkit::time::PATIENCE;
 use testkit::{Config, Node};
 
-use super::flood::{LIMIT, assert_flood_is_limited};
+use super::flood::assert_flood_is_limited;
 use super::proxy::{
-    LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, block, config,
-    distant_cluster, fixture, installed, replaced,
+    LARGE_COST, Proxy, RECIPES_0_5, assert_deferred_request_passes, assert_limits, assert_outage,
+    block, config, distant_cluster, fixture, installed, replaced,
 };
 use super::site::{
     NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
-    assert_open_while_starting, assert_site_is_unchanged, assert_stall_is_brief, example,
+    assert_open_while_starting, assert_repeated_key_gains_nothing, assert_site_is_unchanged,
+    assert_stall_is_brief, example,
 };
 use super::{Application, free_port};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/caddy.md");
+const BY_HEADER: (&str, &str) = ("Key {remote_host}", "Key {header.X-Api-Key}");
 const HANDLER: &str = "reverse_proxy 127.0.0.1:8080";
 
 fn recipe(failure_mode: &str, node: &str, edits: &[(&str, &str)]) -> String {
     let text = [failure_mode, "site"].map(|name| block(PAGE, "caddyfile", name)).concat();
     let stand_in = format!(":{}", free_port());
-    replaced(&text, &[&[("127.0.0.1:7480", node), (":7479", &stand_in)], edits].concat())
+    replaced(&text, &[edits, &[("127.0.0.1:7480", node), (":7479", &stand_in)]].concat())
 }
 
 /// Starts a file whose site is `:8000`, and whose application is at port 8080.
@@ -127,20 +129,19 @@ fn every_host_and_key_is_limited() {
         return;
     };
     assert_limits_by_host(&proxy);
-    let key = [("Key {remote_host}", "Key {header.X-Api-Key}")];
-    let (proxy, _node, _application) = run(&example(), "open", &key).unwrap();
+    let (proxy, _node, _application) = run(&example(), "open", &[BY_HEADER]).unwrap();
     assert_example(&proxy);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
-    if installed("caddy").is_some() {
-        assert_flood_is_limited(1_000, || {
-            let running = run(&Config::new(LIMIT), "open", &[]).unwrap();
-            (running.0.address, running)
-        });
-    }
+    let Some(program) = installed("caddy") else { return };
+    assert_flood_is_limited(1_000, |node| {
+        let conf = recipe("open", &node.http().to_string(), &[]);
+        let proxy = caddy(&program, &conf, &Application::start());
+        (proxy.address, proxy)
+    });
 }
 
 /// The neighbour is standalone, so it keeps its own count.
@@ -174,4 +175,22 @@ fn caddy_waits_for_distant_peers() {
     let node = &cluster.nodes[0];
     let conf = recipe("closed", &node.http().to_string(), &[LARGE_COST]);
     assert_deferred_request_passes(&caddy(&program, &conf, &Application::start()), node);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_repeated_key_gains_nothing() {
+    let Some((proxy, _node, application)) = run(&Config::of_rate("2/h"), "open", &[BY_HEADER])
+    else {
+        return;
+    };
+    assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_recipe_of_0_5_limits() {
+    let copied = (block(PAGE, "caddyfile", "site"), block(RECIPES_0_5, "caddyfile", "site"));
+    let Some((proxy, _node, application)) = run(&config(), "open", &[copied]) else { return };
+    assert_limits(&proxy, &application);
 }

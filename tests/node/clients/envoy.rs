@@ -11,10 +11,11 @@ use testkit::http::request_bytes;
 use testkit::time::PATIENCE;
 use testkit::{Config, Fixture, HttpConnection, Node, wait_until};
 
-use super::flood::{LIMIT, assert_flood_is_limited};
+use super::flood::assert_flood_is_limited;
 use super::proxy::{Proxy, replaced};
 use super::site::{
-    NO_HEADER, PER_HOST, assert_limits_by_host, assert_site_is_unchanged, assert_stall_is_brief,
+    NO_HEADER, PER_HOST, assert_limits_by_host, assert_repeated_key_gains_nothing,
+    assert_site_is_unchanged, assert_stall_is_brief,
 };
 use super::{Application, downloaded, flood, free_port};
 
@@ -418,10 +419,9 @@ fn envoy_asks_over_tls_with_a_token() {
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
     let Some(program) = program() else { return };
-    assert_flood_is_limited(2_000, || {
-        let node = Node::start(&Config::new(LIMIT).listen(LISTEN));
-        let envoy = start(&program, &address_of(&node), &Application::start(), false);
-        (envoy.address, (envoy, node))
+    assert_flood_is_limited(2_000, |node| {
+        let proxy = start(&program, &address_of(node), &Application::start(), false);
+        (proxy.address, proxy)
     });
 }
 
@@ -489,4 +489,18 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
         assert_eq!(limited.connection().get(target).status, status);
     }
     assert_site_is_unchanged([&plain, &limited], &application, (node, "envoy"), &visits);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_repeated_key_gains_nothing() {
+    let Some(program) = program() else { return };
+    let node = Node::start(&Config::of_rate("2/h").listen(LISTEN));
+    let application = Application::start();
+    let by_user = block("yaml", "users").lines().map(|line| format!("{:18}{line}\n", ""));
+    let by_user: String = by_user.collect();
+    let proxy = start_with(&program, &address_of(&node), &application, false, |conf| {
+        replaced(&conf, &[(ADDRESS, &by_user)])
+    });
+    assert_repeated_key_gains_nothing(&proxy, &application, "x-user");
 }

@@ -6,15 +6,18 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use testkit::distant::DistantCluster;
 use testkit::time::{PATIENCE, pause};
-use testkit::{HttpConnection, Stopwatch, process};
+use testkit::{Config, HttpConnection, Node, Stopwatch, process};
 
 use super::proxy::installed;
+use crate::recommended;
 
-/// The limit that [`assert_flood_is_limited`] expects.
+/// The limit of a standalone node in a flood.
 pub(super) const LIMIT: &str = "[[limit]]\nname = \"per-key\"\nrate = \"100/min\"\n";
+const LISTENERS: &str = "spoe = \"127.0.0.1:0\"\nenvoy = \"127.0.0.1:0\"\n";
 const HONEST_ADDRESS: [u8; 4] = [127, 0, 0, 2];
 const HONEST_REQUESTS: usize = 5;
 const FLOOD_SECONDS: u64 = 4;
@@ -53,29 +56,48 @@ pub(super) struct Flooded {
 /// Asserts that a flood passes at most 1.5 times its due, and that another caller is served meanwhile.
 /// The two differ in their address and in `X-Api-Key`, and the second asks for `/`.
 ///
-/// `start` starts a new node with [`LIMIT`] and a server in front of it. It returns the server's
-/// address, and whatever keeps both running. `RLNODE_FLOOD_CONNECTIONS` may list other sizes than
-/// `connections`, with commas between them.
+/// `start` starts a server in front of a node: first a standalone one, and then a member of the
+/// [`recommended_cluster`]. It returns the server's address, and whatever keeps it running.
+/// `RLNODE_FLOOD_CONNECTIONS` may list other sizes than `connections`, with commas between them.
 #[track_caller]
 #[expect(clippy::print_stdout, reason = "the nightly run shows the figures")]
-pub(super) fn assert_flood_is_limited<T>(connections: u32, start: impl Fn() -> (SocketAddr, T)) {
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+pub(super) fn assert_flood_is_limited<T>(
+    connections: u32,
+    start: impl Fn(&Node) -> (SocketAddr, T),
+) {
     let Some(wrk) = installed("wrk") else { return };
-    let _turn = ONE_AT_A_TIME.lock();
-    allow_many_files();
+    let _turn = await_turn();
     #[expect(clippy::disallowed_methods, reason = "whoever runs the tests sets it")]
     let sizes = std::env::var("RLNODE_FLOOD_CONNECTIONS").unwrap_or(connections.to_string());
     for connections in sizes.split(',').map(|it| it.parse().expect("a number of connections")) {
-        let (address, _running) = start();
-        let stopwatch = Stopwatch::start();
-        let (flooded, honest) =
-            flood_during(&wrk, address, connections, FLOOD_SECONDS, || ask_honestly(address));
-        let due = 100 + stopwatch.elapsed_ms() / 600;
-        println!("{connections} connections: {flooded:?}, {due} are due");
-        assert!(flooded.passed <= due * 3 / 2, "{connections}: {flooded:?}, but {due} are due");
-        assert!(flooded.denied > flooded.passed + flooded.failed, "{connections}: {flooded:?}");
-        assert_eq!(honest, [200; HONEST_REQUESTS], "{connections} connections");
+        let flood = |node: &Node, role: &str| {
+            let (address, _running) = start(node);
+            let stopwatch = Stopwatch::start();
+            let (flooded, honest) =
+                flood_during(&wrk, address, connections, FLOOD_SECONDS, || ask_honestly(address));
+            let due = 100 + stopwatch.elapsed_ms() / 600;
+            let result = format!("{role}, {connections} connections: {flooded:?}, {due} are due");
+            println!("{result}");
+            assert!(flooded.passed <= due * 3 / 2, "{result}");
+            assert!(flooded.denied > flooded.passed + flooded.failed, "{result}");
+            assert_eq!(honest, [200; HONEST_REQUESTS], "{result}");
+        };
+        flood(&Node::start(&Config::new(LIMIT).listen(LISTENERS)), "standalone");
+        flood(&recommended_cluster().nodes[0], "member");
     }
+}
+
+/// Three neighbours with the rate of [`LIMIT`], as `rlnode init` writes it.
+#[track_caller]
+pub(super) fn recommended_cluster() -> DistantCluster {
+    DistantCluster::with(0, LISTENERS, &recommended::limit("per-key", "100/min"))
+}
+
+/// Waits until no other flood runs. Programs that start from now on may open many files.
+pub(super) fn await_turn() -> MutexGuard<'static, ()> {
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    allow_many_files();
+    ONE_AT_A_TIME.lock()
 }
 
 /// Lets the programs that a test starts from now on open as many files as the system allows.

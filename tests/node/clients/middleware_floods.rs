@@ -17,17 +17,17 @@ const CONNECTIONS: u32 = 4_000;
 const REQUESTS_IN_OUTAGE: u64 = 30;
 
 fn verify(command: impl Fn(SocketAddr) -> Command) {
-    let start = || {
-        let node = Node::start(&Config::new(LIMIT));
+    let start = |node: &Node| {
         let application = WebExample::start(|address| {
             let mut command = command(address);
             command.env("RLNODE_ADDR", node.udp().to_string());
             command
         });
-        (application.address, (application, node))
+        (application.address, application)
     };
     assert_flood_is_limited(CONNECTIONS, start);
-    let (address, (_application, node)) = start();
+    let node = Node::start(&Config::new(LIMIT));
+    let (address, _application) = start(&node);
     an_outage_delays_only_its_first_requests(address, node);
 }
 

@@ -12,13 +12,15 @@ use testkit::distant::DistantCluster;
 use testkit::fleet::HUNDRED_PER_HOUR;
 use testkit::log::Log;
 use testkit::process::{Background, skip};
-use testkit::time::{PATIENCE, pause};
+use testkit::time::pause;
 use testkit::{Config, Fixture, HttpConnection, Node, Response, Stopwatch, wait_until};
 
 use super::{Application, flood, free_port};
 
 /// The directory of the Lua modules.
 pub(super) const LUA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/lua");
+/// The blocks of release 0.5.0 that the manual has replaced.
+pub(super) const RECIPES_0_5: &str = include_str!("recipes-0.5.0.md");
 
 /// The code block of `page` whose first line is `# name` (`-- name` in Lua), without that line.
 #[track_caller]
@@ -40,11 +42,18 @@ pub(super) fn replaced(text: &str, pairs: &[(&str, &str)]) -> String {
     text
 }
 
+/// The folder that has the gateways' `usr` and `etc`. `scripts/current-gateways` chooses another.
+#[expect(clippy::disallowed_methods, reason = "whoever runs the tests sets it")]
+pub(super) fn gateway_root() -> PathBuf {
+    std::env::var_os("RLNODE_GATEWAYS").map_or("/".into(), PathBuf::from)
+}
+
 /// Finds an installed program. Reports a skip and returns `None` if it is missing.
 #[track_caller]
 pub(super) fn installed(name: &str) -> Option<PathBuf> {
     let folders = ["/usr/sbin", "/usr/bin", "/usr/local/sbin", "/usr/local/bin"];
-    let found = folders.iter().map(|folder| Path::new(folder).join(name)).find(|it| it.exists());
+    let folders = [gateway_root().join("wrappers")].into_iter().chain(folders.map(PathBuf::from));
+    let found = folders.map(|folder| folder.join(name)).find(|it| it.exists());
     if found.is_none() {
         skip(&format!("{name} is not installed"));
     }
@@ -246,16 +255,10 @@ pub(super) fn assert_deferred_request_passes(proxy: &Proxy, node: &Node) {
     assert_eq!(node.metrics().checks("http", "allowed"), 1);
 }
 
-/// Asserts that a gateway waits for a deferred check. It must take the key from the path, and
-/// charge more than one node's share.
+/// Asserts that a gateway waits for a deferred check. It must charge more than one node's share.
 #[track_caller]
 pub(super) fn assert_large_cost_passes(proxy: &Proxy) {
-    let mut attempt = 0;
-    // A busy machine may miss the default timeout. The request then passes without the headers.
-    wait_until("a decision", PATIENCE, || {
-        attempt += 1;
-        let response = proxy.connection().get(&format!("/{attempt}"));
-        assert_eq!(response.status, 200, "{response:?}");
-        response.header("X-RateLimit-Remaining") == Some("20")
-    });
+    let response = proxy.connection().get("/first");
+    assert_eq!(response.status, 200, "{response:?}");
+    assert_eq!(response.header("X-RateLimit-Remaining"), Some("20"), "{}", proxy.log.text());
 }

@@ -90,6 +90,30 @@ pub(super) fn assert_example(proxy: &Proxy) {
     assert_eq!(callers.map(&mut passed), [100, 120, 80], "{}", proxy.log.text());
 }
 
+/// Asserts that no second line of the key's `header` brings a spent key to the application, which may
+/// read either line. The limit must allow each key two requests.
+#[track_caller]
+pub(super) fn assert_repeated_key_gains_nothing(
+    proxy: &Proxy,
+    application: &Application,
+    header: &str,
+) {
+    let status = |keys: &[&str]| {
+        let lines: Vec<_> = keys.iter().map(|key| (header, *key)).collect();
+        proxy.connection().request("GET", "/", &lines, b"").status
+    };
+    assert_eq!([(); 3].map(|()| status(&["spent"])), [200, 200, 429], "{}", proxy.log.text());
+    application.take_requests();
+    for other in ["invented", "", "spent", "{invented}"] {
+        for keys in [["spent", other], [other, "spent"]] {
+            assert!(status(&keys) < 500, "{keys:?}: {}", proxy.log.text());
+            let received = application.take_requests().concat();
+            assert!(!received.contains("spent"), "{keys:?}: {received}");
+        }
+    }
+    assert_eq!(status(&["honest"]), 200);
+}
+
 /// Asserts that requests wait only at the start of a stall. A request that waited for the node would
 /// take at least half a second.
 #[track_caller]

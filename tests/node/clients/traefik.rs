@@ -8,14 +8,15 @@ use std::time::Duration;
 use testkit::time::PATIENCE;
 use testkit::{Config, HttpConnection, Node, wait_until};
 
-use super::flood::{LIMIT, assert_flood_is_limited};
+use super::flood::assert_flood_is_limited;
 use super::proxy::{
     LARGE_COST, Proxy, assert_deferred_request_passes, assert_outage, assert_search_override,
     block, config, distant_cluster, fixture, installed, replaced,
 };
 use super::site::{
     NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
-    assert_local_limit, assert_site_is_unchanged, assert_stall_is_brief, example,
+    assert_local_limit, assert_repeated_key_gains_nothing, assert_site_is_unchanged,
+    assert_stall_is_brief, example,
 };
 use super::{Application, folder, free_port};
 
@@ -23,6 +24,10 @@ const PAGE: &str = include_str!("../../../docs/connect/recipes/traefik.md");
 /// Traefik must contact no other host.
 const OFFLINE: &str = "global:\n  checkNewVersion: false\n  sendAnonymousUsage: false\n";
 const LOCAL: &str = "        fallback: local-limit\n";
+const BY_HEADER: [(&str, &str); 2] = [
+    ("key_header=X-Forwarded-For", "key_header=X-Api-Key"),
+    ("[X-Forwarded-For]", "[X-Forwarded-For, X-Api-Key]"),
+];
 const OPEN: &str = "        fallback: ping@internal\n";
 /// This router responds without a check, as soon as Traefik has loaded the routes.
 const PROBE: (&str, &str) = (
@@ -133,11 +138,7 @@ fn every_host_and_key_is_limited() {
     });
 
     let node = Node::start(&example());
-    let changes = [
-        ("key_header=X-Forwarded-For", "key_header=X-Api-Key"),
-        ("[X-Forwarded-For]", "[X-Forwarded-For, X-Api-Key]"),
-    ];
-    assert_example(&traefik(node.http(), &application, &changes).unwrap());
+    assert_example(&traefik(node.http(), &application, &BY_HEADER).unwrap());
 }
 
 #[test]
@@ -171,10 +172,9 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
     if program().is_some() {
-        assert_flood_is_limited(1_000, || {
-            let node = Node::start(&Config::new(LIMIT));
+        assert_flood_is_limited(1_000, |node| {
             let proxy = traefik(node.http(), &Application::start(), &[]).unwrap();
-            (proxy.address, (proxy, node))
+            (proxy.address, proxy)
         });
     }
 }
@@ -190,4 +190,13 @@ fn traefik_waits_for_distant_peers() {
     let (cluster, application) = (distant_cluster(), Application::start());
     let Some(proxy) = traefik(cluster.nodes[0].http(), &application, &[LARGE_COST]) else { return };
     assert_deferred_request_passes(&proxy, &cluster.nodes[0]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_repeated_key_gains_nothing() {
+    let node = Node::start(&Config::of_rate("2/h"));
+    let application = Application::start();
+    let Some(proxy) = traefik(node.http(), &application, &BY_HEADER) else { return };
+    assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
 }

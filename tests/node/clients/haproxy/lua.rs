@@ -1,14 +1,19 @@
 //! The Lua action, in the configuration of the last release and in that of today's page.
 
+use std::path::Path;
+
 use rustix::process::Signal;
 use testkit::time::PATIENCE;
 use testkit::{Config, Node, Stopwatch};
 
-use super::{DENIAL, assert_limits_by_host, haproxy, logging, spoe};
-use crate::clients::flood::{LIMIT, assert_flood_is_limited};
+use super::{
+    ABORT_ON_CLOSE, DENIAL, assert_hanging_up_gains_nothing, assert_limits_by_host, haproxy,
+    logging, spoe,
+};
+use crate::clients::flood::assert_flood_is_limited;
 use crate::clients::proxy::{
-    LUA, assert_large_cost_passes, assert_limits, assert_outage, block, config, distant_cluster,
-    fixture, installed, replaced,
+    LUA, Proxy, assert_large_cost_passes, assert_limits, assert_outage, block, config,
+    distant_cluster, fixture, installed, replaced,
 };
 use crate::clients::site::{PER_HOST, assert_stall_is_brief};
 use crate::clients::{Application, free_port};
@@ -136,20 +141,17 @@ fn a_stalled_node_delays_requests_only_briefly() {
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
     let Some(program) = installed("haproxy") else { return };
-    assert_flood_is_limited(1_000, || {
-        let (node, application, port) =
-            (Node::start(&Config::new(LIMIT)), Application::start(), free_port());
-        let proxy = haproxy(&program, port, &conf("", "", port, &node, &application));
-        (proxy.address, (proxy, node))
+    assert_flood_is_limited(1_000, |node| {
+        let port = free_port();
+        let proxy = haproxy(&program, port, &conf("", "", port, node, &Application::start()));
+        (proxy.address, proxy)
     });
 }
 
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn the_recipe_of_the_page_limits_by_host_and_logs_the_limit() {
-    let Some(program) = installed("haproxy") else { return };
-    let (node, application, port) =
-        (Node::start(&Config::new(PER_HOST)), Application::start(), free_port());
+/// Starts the recipe of today's page, with logs.
+#[track_caller]
+fn start_page(program: &Path, node: &Node, application: &Application) -> Proxy {
+    let port = free_port();
     let part = |name| block(PAGE, "haproxy", name);
     let rules = spoe::rules();
     let line_with = |word| rules.lines().find(|it| it.contains(word)).expect("the line");
@@ -168,8 +170,26 @@ fn the_recipe_of_the_page_limits_by_host_and_logs_the_limit() {
         (DENIAL, &format!("{}{DENIAL}", logging())),
         ("/usr/share/rlnode/lua", LUA),
         ("/run/rlnode/rlnode.sock", &socket.to_string_lossy()),
+        ABORT_ON_CLOSE,
     ];
-    let proxy = haproxy(&program, port, &replaced(&conf, &pairs));
+    haproxy(program, port, &replaced(&conf, &pairs))
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_caller_who_hangs_up_gains_nothing() {
+    let Some(program) = installed("haproxy") else { return };
+    let node = Node::start(&config());
+    let application = Application::start();
+    assert_hanging_up_gains_nothing(&start_page(&program, &node, &application), &application);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_recipe_of_the_page_limits_by_host_and_logs_the_limit() {
+    let Some(program) = installed("haproxy") else { return };
+    let node = Node::start(&Config::new(PER_HOST));
+    let proxy = start_page(&program, &node, &Application::start());
     assert_limits_by_host(&proxy);
     node.crash();
     assert_eq!(proxy.flood(1).0, [1, 0, 0]);

@@ -10,11 +10,11 @@ use testkit::{Config, process};
 
 use super::haproxy;
 use super::spoe::{PAGE, backend, fixture, rules};
-use crate::clients::proxy::{Proxy, installed, replaced};
+use crate::clients::proxy::{Proxy, gateway_root, installed, replaced};
 use crate::clients::site::{NO_HEADER, RIGHT_PASSWORD, WRONG_PASSWORD, assert_site_is_unchanged};
 use crate::clients::{Application, free_port};
 
-const STOCK_FILE: &str = "/etc/haproxy/haproxy.cfg";
+const STOCK_FILE: &str = "etc/haproxy/haproxy.cfg";
 
 /// It uses all three sticky counters.
 const SITE: &str = r#"
@@ -55,7 +55,8 @@ struct Site {
 impl Site {
     fn start(program: &Path, application: &Application, rules: &str, backend: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let stock = std::fs::read_to_string(STOCK_FILE).expect("Debian's file");
+        let stock =
+            std::fs::read_to_string(gateway_root().join(STOCK_FILE)).expect("Debian's file");
         let mut stock = replaced(&stock, &[("/run/haproxy", &folder.path().to_string_lossy())]);
         if !rustix::process::geteuid().is_root() {
             stock = replaced(&stock, &[("\tchroot ", "#"), ("\tuser ", "#"), ("\tgroup ", "#")]);
@@ -84,7 +85,7 @@ impl Site {
 
 fn debian_haproxy() -> Option<PathBuf> {
     let program = installed("haproxy")?;
-    let is_stock = std::fs::read_to_string(STOCK_FILE)
+    let is_stock = std::fs::read_to_string(gateway_root().join(STOCK_FILE))
         .is_ok_and(|it| it.contains("\tchroot /var/lib/haproxy") && !it.contains("frontend"));
     if !is_stock {
         process::skip("Debian's stock haproxy.cfg is not installed");

@@ -11,12 +11,15 @@ use testkit::time::{PATIENCE, pause};
 use testkit::tls::{TLS_TABLE, TestAuthority};
 use testkit::{Config, Fixture, HttpConnection, Node, Stopwatch, wait_until};
 
-use super::{DENIAL, assert_limits_by_host, haproxy, logging};
-use crate::clients::flood::{LIMIT, assert_flood_is_limited, flood_during};
-use crate::clients::proxy::{
-    Proxy, assert_limits, assert_outage, block, config, installed, replaced,
+use super::{
+    ABORT_ON_CLOSE, DENIAL, assert_hanging_up_gains_nothing, assert_limits_by_host, haproxy,
+    logging,
 };
-use crate::clients::site::{PER_HOST, assert_stall_is_brief};
+use crate::clients::flood::{LIMIT, assert_flood_is_limited, await_turn, flood_during};
+use crate::clients::proxy::{
+    Proxy, RECIPES_0_5, assert_limits, assert_outage, block, config, installed, replaced,
+};
+use crate::clients::site::{PER_HOST, assert_repeated_key_gains_nothing, assert_stall_is_brief};
 use crate::clients::{Application, free_port};
 
 pub(super) const PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy.md");
@@ -24,6 +27,11 @@ const BACKEND: &str = include_str!("../../../../contrib/haproxy/backend.cfg");
 const INSTALLED: &str = "/usr/share/rlnode/haproxy";
 const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/haproxy");
 const KEY: &str = "(txn.rlnode.key) src";
+const LAST_RULE: &str = "    default_backend";
+const QUEUE: &str = "[[limit]]\nname = 'a'\nendpoint = 'GET /slow'\nalgorithm = 'leaky-bucket'\n\
+    rate = '1/s'\nburst = 3000\nqueue = true\n";
+/// More requests than `maxconn` in the shipped backend.
+const BEYOND_THE_SLOTS: u64 = 2_500;
 
 /// The recipe's lines for a frontend.
 pub(super) fn rules() -> String {
@@ -41,7 +49,12 @@ pub(super) fn fixture(config: &Config) -> Arc<Fixture> {
 
 /// Starts HAProxy with the recipe, after the replacements in `edits`.
 #[track_caller]
-fn start(program: &Path, node: SocketAddr, to: &Application, edits: &[(&str, &str)]) -> Proxy {
+pub(super) fn start(
+    program: &Path,
+    node: SocketAddr,
+    to: &Application,
+    edits: &[(&str, &str)],
+) -> Proxy {
     let port = free_port();
     let conf = format!(
         "defaults\n    mode http\n    timeout connect 5s\n    timeout client 50s\n    \
@@ -124,22 +137,39 @@ fn no_request_gets_around_the_limit() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn a_queued_request_waits_and_holds_up_no_other() {
-    let limit = "[[limit]]\nname = 'a'\nendpoint = 'GET /slow'\nalgorithm = 'leaky-bucket'\n\
-        rate = '1/s'\nburst = 200\nqueue = true\n";
-    let queue = replaced(block(PAGE, "haproxy", "queue"), &[(INSTALLED, SHIPPED)]);
-    let edits = [("    default_backend", &*format!("{queue}    default_backend"))];
-    let Some((proxy, node, _)) = &start_all(&Config::new(limit), &edits) else { return };
+fn queued_requests_wait_and_hold_up_no_other() {
+    let _turn = await_turn();
+    let queue = queue(PAGE);
+    let edits = [(LAST_RULE, &*queue)];
+    let Some((proxy, node, _)) = &start_all(&Config::new(QUEUE), &edits) else { return };
+    assert_queues(proxy);
+    let _queued = send_beyond_the_slots(proxy);
+    let allowed = || node.metrics().checks("spoe", "allowed");
+    wait_until("all are queued", PATIENCE, || allowed() == 2 + BEYOND_THE_SLOTS);
+    assert_eq!(proxy.flood(10).0, [10, 0, 0]);
+    assert_eq!(allowed(), 12 + BEYOND_THE_SLOTS, "the node has decided those ten");
+}
+
+/// The lines of `page` for queues, and then [`LAST_RULE`].
+fn queue(page: &str) -> String {
+    replaced(block(page, "haproxy", "queue"), &[(INSTALLED, SHIPPED)]) + LAST_RULE
+}
+
+/// Asserts that the second request under [`QUEUE`] waits for its turn.
+#[track_caller]
+fn assert_queues(proxy: &Proxy) {
     let stopwatch = Stopwatch::start();
     assert_eq!([(); 2].map(|()| proxy.connection().get("/slow").status), [200; 2]);
     assert!(stopwatch.elapsed_ms() >= 990);
-    let _queued = [(); 150].map(|()| {
+}
+
+fn send_beyond_the_slots(proxy: &Proxy) -> Vec<HttpConnection> {
+    let send = |_| {
         let mut connection = proxy.connection();
         connection.send(b"GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").expect("it is sent");
         connection
-    });
-    wait_until("all are queued", PATIENCE, || node.metrics().checks("spoe", "allowed") == 152);
-    assert_eq!(proxy.flood(10).0, [10, 0, 0]);
+    };
+    (0..BEYOND_THE_SLOTS).map(send).collect()
 }
 
 #[test]
@@ -182,12 +212,10 @@ fn shows_a_certificate_to_a_remote_node() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
-    if installed("haproxy").is_none() {
-        return;
-    }
-    assert_flood_is_limited(1_000, || {
-        let running = start_all(&Config::new(LIMIT), &[]).expect("it is installed");
-        (running.0.address, running)
+    let Some(program) = installed("haproxy") else { return };
+    assert_flood_is_limited(1_000, |node| {
+        let proxy = start(&program, node.address("spoe"), &Application::start(), &[]);
+        (proxy.address, proxy)
     });
 }
 
@@ -243,4 +271,46 @@ fn a_stopping_process_still_asks_the_node() {
     wait_until("it stops listening", PATIENCE, || HttpConnection::tcp(proxy.address).is_err());
     connection.send(b"Host: shop\r\n\r\n").expect("it is sent");
     assert_eq!(connection.receive().expect("an answer").status, 429);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_repeated_key_gains_nothing() {
+    let by_address = format!("    http-request set-var{KEY}\n");
+    let edits = [(&*by_address, block(PAGE, "haproxy", "key"))];
+    let Some((proxy, _node, application)) = start_all(&Config::of_rate("2/h"), &edits) else {
+        return;
+    };
+    assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_caller_who_hangs_up_gains_nothing() {
+    let Some((proxy, _node, application)) = start_all(&config(), &[ABORT_ON_CLOSE]) else { return };
+    assert_hanging_up_gains_nothing(&proxy, &application);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_recipe_of_0_5_limits_and_queues() {
+    let Some(program) = installed("haproxy") else { return };
+    let application = Application::start();
+    let start_copied = |node: &Node| {
+        let address = node.address("spoe");
+        let edits = [
+            (&*rules(), block(RECIPES_0_5, "haproxy", "frontend")),
+            (&backend(address), block(RECIPES_0_5, "haproxy", "backend")),
+            (LAST_RULE, &queue(RECIPES_0_5)),
+            (INSTALLED, SHIPPED),
+            ("127.0.0.1:7482", &address.to_string()),
+        ];
+        start(&program, address, &application, &edits)
+    };
+    let node = fixture(&config()).start();
+    let proxy = start_copied(&node);
+    assert_limits(&proxy, &application);
+    assert_outage(&proxy, &Arc::clone(node.fixture()), node, [[10, 0, 0]; 2]);
+    let node = fixture(&Config::new(QUEUE)).start();
+    assert_queues(&start_copied(&node));
 }

@@ -1,21 +1,21 @@
 //! `docs/connect/recipes/nginx.md`.
 
 use testkit::time::PATIENCE;
-use testkit::{Config, Node};
+use testkit::{Config, HttpConnection, Node};
 
 use super::{
     ONE_WORKER, PROXYING, access_log, assert_logs, assert_no_key_bypasses_the_limit,
     assert_spellings_share_a_limit, assert_stock_site_is_unchanged, command, conf, login_limit,
-    program, start, upstream,
+    program, start, upstream, with_first_key,
 };
-use crate::clients::flood::{LIMIT, assert_flood_is_limited};
+use crate::clients::flood::assert_flood_is_limited;
 use crate::clients::proxy::{
-    LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, block, config,
-    distant_cluster, fixture, replaced,
+    LARGE_COST, Proxy, RECIPES_0_5, assert_deferred_request_passes, assert_limits, assert_outage,
+    block, config, distant_cluster, fixture, replaced,
 };
 use crate::clients::site::{
-    PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
-    assert_open_while_starting, assert_stall_is_brief, example,
+    OVERVIEW, PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
+    assert_open_while_starting, assert_repeated_key_gains_nothing, assert_stall_is_brief, example,
 };
 use crate::clients::{Application, free_port};
 
@@ -23,19 +23,19 @@ const PAGE: &str = include_str!("../../../../docs/connect/recipes/nginx.md");
 const NODE: &str = "127.0.0.1:7480";
 const KEY: &str = "set $rlnode_key $http_x_api_key;";
 
-/// The check in front of `site`, whose `listen` is `listen PORT;`. `lines` join the new server.
-fn in_front_of(site: &str, node: &str, lines: &str, edits: &[(&str, &str)]) -> String {
-    let [http, front, listen] = ["http", "front", "site"].map(|name| block(PAGE, "nginx", name));
+/// The check of `page` in front of `site`, whose `listen` is `listen PORT;`. `lines` join the new server.
+fn in_front_of(page: &str, site: &str, node: &str, lines: &str, edits: &[(&str, &str)]) -> String {
+    let [http, front, listen] = ["http", "front", "site"].map(|name| block(page, "nginx", name));
     let site = site.replace("listen PORT;", listen);
     let front = replaced(front, &[("listen 8000;", &format!("listen PORT; {lines}"))]);
-    let inner = format!("127.0.0.1:{}", free_port());
-    let own = [(NODE, node), ("127.0.0.1:8001", &inner)];
+    let inner = format!(":{}", free_port());
+    let own = [(NODE, node), (":8001", &inner)];
     conf(&format!("{http}{front}{site}"), &[&own, edits].concat())
 }
 
 fn recipe(node: &str, application: &Application, lines: &str, edits: &[(&str, &str)]) -> String {
     let site = format!("{}server {{ listen PORT; {PROXYING} }}", upstream(application));
-    in_front_of(&site, node, lines, edits)
+    in_front_of(PAGE, &site, node, lines, edits)
 }
 
 /// Starts a node with `config`, and the recipe in front of it.
@@ -87,9 +87,11 @@ fn requests_pass_while_the_node_starts() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_site_answers_as_before_and_each_request_counts_once() {
-    assert_stock_site_is_unchanged("http", |node, site| {
-        in_front_of(site, &node.http().to_string(), "", &[])
-    });
+    for page in [PAGE, RECIPES_0_5] {
+        assert_stock_site_is_unchanged("http", |node, site| {
+            in_front_of(page, site, &node.http().to_string(), "", &[])
+        });
+    }
 }
 
 #[test]
@@ -113,7 +115,7 @@ fn nginx_refuses_the_check_in_a_server_whose_authentication_it_would_replace() {
 fn the_site_gets_the_host_that_was_checked() {
     let site = "server { listen PORT; add_header X-Long $arg_long$arg_long; return 200 $host; }";
     let (Some(program), node) = (program(), Node::start(&config())) else { return };
-    let proxy = start(&program, &in_front_of(site, &node.http().to_string(), "", &[]));
+    let proxy = start(&program, &in_front_of(PAGE, site, &node.http().to_string(), "", &[]));
     let long = format!("GET /?long={} HTTP/1.0\r\n\r\n", "x".repeat(4_000));
     for (request, host) in
         [("GET http://other/ HTTP/1.1\r\nHost: shop\r\n\r\n", "other"), (&long, "_")]
@@ -153,12 +155,12 @@ fn every_host_key_and_spelling_is_limited() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
-    if program().is_some() {
-        assert_flood_is_limited(1_000, || {
-            let running = run(&Config::new(LIMIT), "", &[]).unwrap();
-            (running.0.address, running)
-        });
-    }
+    let Some(program) = program() else { return };
+    assert_flood_is_limited(1_000, |node| {
+        let conf = recipe(&node.http().to_string(), &Application::start(), "", &[]);
+        let proxy = start(&program, &conf);
+        (proxy.address, proxy)
+    });
 }
 
 #[test]
@@ -194,4 +196,30 @@ fn nginx_asks_over_tls_and_a_refused_token_causes_no_outage() {
     assert_eq!(start(&token).flood(110).0, [100, 10, 0]);
     assert_eq!(start("wrong").flood(1).0, [1, 0, 0]);
     assert!(node.log().wait_for("no caller with this token", PATIENCE));
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_repeated_key_gains_nothing() {
+    let Some(program) = program() else { return };
+    let handler = "proxy_pass http://inner_site;";
+    let edits = [(handler, &*with_first_key(&program, handler))];
+    let lines = block(OVERVIEW, "nginx", "example");
+    let (proxy, _node, application) = run(&Config::of_rate("2/h"), lines, &edits).unwrap();
+    assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn callers_share_a_connection_to_the_site_and_keep_their_addresses() {
+    let Some(program) = program() else { return };
+    let node = Node::start(&config());
+    let site = "server { listen PORT; return 200 '$connection_requests $remote_addr'; }";
+    let conf = in_front_of(PAGE, site, &node.http().to_string(), "", &[ONE_WORKER]);
+    let proxy = start(&program, &conf);
+    for caller in 1..=20 {
+        let connection = HttpConnection::tcp_from([127, 0, 0, caller].into(), proxy.address);
+        let response = connection.expect("it listens").get("/");
+        assert_eq!(response.text(), format!("{caller} 127.0.0.{caller}"));
+    }
 }

@@ -13,16 +13,16 @@ use testkit::{Config, Fixture, Node, wait_until};
 use super::{
     ONE_WORKER, access_log, assert_logs, assert_no_key_bypasses_the_limit,
     assert_spellings_share_a_limit, assert_stock_site_is_unchanged, command, conf, login_limit,
-    program, start, upstream,
+    program, start, upstream, with_first_key,
 };
-use crate::clients::flood::{LIMIT, assert_flood_is_limited, flood_during};
+use crate::clients::flood::{assert_flood_is_limited, flood_during};
 use crate::clients::proxy::{
     LUA, Proxy, assert_large_cost_passes, assert_limits, assert_outage, block, config,
     distant_cluster, installed, replaced,
 };
 use crate::clients::site::{
     OVERVIEW, PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
-    assert_open_while_starting, assert_stall_is_brief, example,
+    assert_open_while_starting, assert_repeated_key_gains_nothing, assert_stall_is_brief, example,
 };
 use crate::clients::{Application, free_port};
 
@@ -197,12 +197,11 @@ fn a_deferred_check_waits_for_distant_peers_and_holds_up_no_other() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
-    if program().is_some() {
-        assert_flood_is_limited(4_000, || {
-            let running = run(&Config::new(LIMIT), "", &[]).unwrap();
-            (running.0.address, running)
-        });
-    }
+    let Some(program) = program() else { return };
+    assert_flood_is_limited(4_000, |node| {
+        let proxy = start(&program, &recipe(&node.stream_path(), &Application::start(), "", &[]));
+        (proxy.address, proxy)
+    });
 }
 
 /// The link to the node needs two of the worker's connections.
@@ -307,10 +306,9 @@ fn the_released_recipe_keeps_its_failure_modes() {
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_of_the_released_recipe_is_limited() {
     let Some(program) = program() else { return };
-    assert_flood_is_limited(4_000, || {
-        let (node, application) = (Node::start(&Config::new(LIMIT)), Application::start());
-        let proxy = released(&program, node.udp(), &application, "");
-        (proxy.address, (proxy, node))
+    assert_flood_is_limited(4_000, |node| {
+        let proxy = released(&program, node.udp(), &Application::start(), "");
+        (proxy.address, proxy)
     });
 }
 
@@ -347,4 +345,15 @@ fn a_lost_datagram_is_sent_again_and_never_fails_open() {
         assert_eq!(response.status, status);
         assert_eq!(response.header("X-RateLimit-Limit").is_some(), status == 200);
     }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_repeated_key_gains_nothing() {
+    let Some(program) = program() else { return };
+    let handler = "proxy_pass http://application;";
+    let edits = [(handler, &*with_first_key(&program, handler))];
+    let lines = block(OVERVIEW, "nginx", "example");
+    let (proxy, _node, application) = run(&Config::of_rate("2/h"), lines, &edits).unwrap();
+    assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
 }

@@ -12,15 +12,17 @@ use testkit::process::skip;
 use testkit::time::PATIENCE;
 use testkit::{Config, Node};
 
-use super::proxy::{LUA, Proxy, block, installed, replaced};
-use super::site::{NO_HEADER, RIGHT_PASSWORD, Visit, WRONG_PASSWORD, assert_site_is_unchanged};
+use super::proxy::{LUA, Proxy, block, gateway_root, installed, replaced};
+use super::site::{
+    NO_HEADER, OVERVIEW, RIGHT_PASSWORD, Visit, WRONG_PASSWORD, assert_site_is_unchanged,
+};
 use super::{Application, free_port};
 use crate::limits::paths::LOGIN;
 
-const STOCK_FILE: &str = "/etc/nginx/nginx.conf";
-const STOCK_SITE: &str = "/etc/nginx/sites-available/default";
+const STOCK_FILE: &str = "etc/nginx/nginx.conf";
+const STOCK_SITE: &str = "etc/nginx/sites-available/default";
 const MODULES: [&str; 2] =
-    ["/usr/lib/nginx/modules/ndk_http_module.so", "/usr/lib/nginx/modules/ngx_http_lua_module.so"];
+    ["usr/lib/nginx/modules/ndk_http_module.so", "usr/lib/nginx/modules/ngx_http_lua_module.so"];
 const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/nginx");
 /// The server of most tests, after its `listen`.
 const PROXYING: &str = "location / { proxy_pass http://application; }";
@@ -31,8 +33,9 @@ const LOG_PAGE: &str = include_str!("../../../../docs/connect/recipes/nginx-lua.
 #[track_caller]
 fn program() -> Option<PathBuf> {
     let program = installed("nginx")?;
-    let is_complete = Path::new(MODULES[1]).exists()
-        && fs::read_to_string(STOCK_FILE).is_ok_and(|it| it.contains("worker_connections 768;"));
+    let is_complete = gateway_root().join(MODULES[1]).exists()
+        && fs::read_to_string(gateway_root().join(STOCK_FILE))
+            .is_ok_and(|it| it.contains("worker_connections 768;"));
     if !is_complete {
         skip("Debian's stock nginx.conf or the Lua module is not installed");
     }
@@ -49,9 +52,10 @@ fn conf(http: &str, edits: &[(&str, &str)]) -> String {
     }
     let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let folders = folders.map(|it| format!("{it}_temp_path {it};\n")).concat();
-    let modules = MODULES.map(|it| format!("load_module {it};\n")).concat();
+    let modules = MODULES.map(|it| gateway_root().join(it));
+    let modules = modules.map(|it| format!("load_module {};\n", it.display())).concat();
     let stock = replaced(
-        &fs::read_to_string(STOCK_FILE).expect("Debian's file"),
+        &fs::read_to_string(gateway_root().join(STOCK_FILE)).expect("Debian's file"),
         &[
             ("include /etc/nginx/modules-enabled/*.conf;", &modules),
             // The workers must enter the private folders of the test.
@@ -157,7 +161,7 @@ fn assert_stock_site_is_unchanged(label: &str, protect: impl Fn(&Node, &str) -> 
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&Config::of_rate("100/h")), Application::start());
     let site = replaced(
-        &fs::read_to_string(STOCK_SITE).expect("Debian's site"),
+        &fs::read_to_string(gateway_root().join(STOCK_SITE)).expect("Debian's site"),
         &[
             ("listen 80 default_server;", "listen PORT;"),
             ("listen [::]:80 default_server;", SITE),
@@ -183,6 +187,16 @@ fn assert_no_key_bypasses_the_limit(proxy: &Proxy) {
     assert_eq!(statuses(&[("X-Api-Key", "")]), [429; 3], "an empty key counts as a missing one");
     // nginx accepts control characters in a header, unlike other servers.
     assert_eq!(statuses(&[("X-Api-Key", "a\u{1}")])[2], 429);
+}
+
+/// `handler` with the line that the manual adds against a repeated key, if this nginx needs it.
+fn with_first_key(program: &Path, handler: &str) -> String {
+    let mut command = Command::new(program);
+    command.arg("-v");
+    let version = testkit::process::finish(command).stderr;
+    let minor: u32 = version.split('.').nth(1).and_then(|it| it.parse().ok()).expect(&version);
+    let line = if minor < 23 { block(OVERVIEW, "nginx", "first-key") } else { "" };
+    format!("{line}{handler}")
 }
 
 fn login_limit() -> Config {

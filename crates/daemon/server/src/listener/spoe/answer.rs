@@ -35,7 +35,7 @@ pub(super) struct MessageResponder<'n, 'c> {
     pub(super) node: &'n Node,
     pub(super) origin: &'c ClientOrigin,
     pub(super) standing: &'c Standing,
-    /// Whether the connection has room for another deferred check.
+    /// Whether the listener has room for another deferred check.
     pub(super) may_defer: bool,
 }
 

@@ -14,12 +14,14 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use wire::spop::{self, AckWriter, NotifyId, SpopError, SpopFrame};
 
@@ -42,9 +44,9 @@ const SPOE: ListenerKind = ListenerKind::Spoe;
 /// The buffer space reserved for each read. The acks for one read are written before the next, so
 /// this bounds them too.
 const READ_BYTES: usize = 16 * 1024;
-/// The most deferred checks per connection, which is all that one limit may defer: a thread of
-/// HAProxy may use a single connection. The node decides further checks at once.
-const DEFERRED_MAX: usize = 1_024;
+/// The most deferred checks on all connections of a socket. The node decides further checks at once.
+/// Each occupies one of HAProxy's slots, so `maxconn` in `contrib/haproxy/backend.cfg` is higher.
+const DEFERRED_MAX: usize = 2_048;
 /// The most acks per connection that wait for a request's turn. Further ones go out at once.
 const QUEUED_MAX: usize = 4_096;
 /// The longest time that an ack waits for a request's turn.
@@ -61,17 +63,22 @@ pub(super) async fn serve<L>(socket: L, context: ListenerContext)
 where
     L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>,
 {
-    serve_connections(socket, SPOE, context, |accepted, state, node, shutdown| async move {
-        let (io, origin, standing) = accepted;
-        let mut connection = SpoeConnection::new(io, &node, origin, state.input);
-        connection.standing = standing;
-        if !connection.run(shutdown, L::CAN_PARK).await {
-            // TLS announces its end, unless HAProxy has left already.
-            let _ = timeout(FINAL_READ, connection.io.shutdown()).await;
-            return None;
+    let deferral_slots = Arc::new(Semaphore::new(DEFERRED_MAX));
+    serve_connections(socket, SPOE, context, |accepted, state, node, shutdown| {
+        let deferral_slots = Arc::clone(&deferral_slots);
+        async move {
+            let (io, origin, standing) = accepted;
+            let mut connection =
+                SpoeConnection::new(io, &node, &deferral_slots, origin, state.input);
+            connection.standing = standing;
+            if !connection.run(shutdown, L::CAN_PARK).await {
+                // TLS announces its end, unless HAProxy has left already.
+                let _ = timeout(FINAL_READ, connection.io.shutdown()).await;
+                return None;
+            }
+            let state = ConnectionState { input: connection.input, ..ConnectionState::default() };
+            ParkedConnection::new(SPOE, L::detach(connection.io.into_inner()), state)
         }
-        let state = ConnectionState { input: connection.input, ..ConnectionState::default() };
-        ParkedConnection::new(SPOE, L::detach(connection.io.into_inner()), state)
     })
     .await;
 }
@@ -86,7 +93,8 @@ struct SpoeConnection<'n, S> {
     input: Vec<u8>,
     /// Frames that are not written yet.
     output: Vec<u8>,
-    /// At most [`DEFERRED_MAX`].
+    /// The room for deferred checks, which all connections share.
+    deferral_slots: &'n Semaphore,
     deferred: FuturesUnordered<BoxFuture<'n, Vec<u8>>>,
     /// Requests with the time of their turn, at most [`QUEUED_MAX`].
     queued: BinaryHeap<Reverse<(u64, NotifyId)>>,
@@ -95,7 +103,13 @@ struct SpoeConnection<'n, S> {
 }
 
 impl<'n, S: AsyncRead + AsyncWrite + Unpin> SpoeConnection<'n, S> {
-    fn new(io: S, node: &'n Node, origin: ClientOrigin, input: Vec<u8>) -> Self {
+    fn new(
+        io: S,
+        node: &'n Node,
+        deferral_slots: &'n Semaphore,
+        origin: ClientOrigin,
+        input: Vec<u8>,
+    ) -> Self {
         Self {
             io: WriteTimeout::new(io),
             node,
@@ -104,6 +118,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> SpoeConnection<'n, S> {
             timeouts: ConnectionTimeouts::new(node.clock().now_ns()),
             input,
             output: Vec::new(),
+            deferral_slots,
             deferred: FuturesUnordered::new(),
             queued: BinaryHeap::new(),
             farewell: None,
@@ -212,7 +227,9 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> SpoeConnection<'n, S> {
     fn answer_frame(&mut self, frame: SpopFrame<'_>) {
         match frame {
             SpopFrame::Notify(id, arguments) => {
-                let may_defer = self.deferred.len() < DEFERRED_MAX;
+                // Only a deferred check takes a slot, so that the others write no shared memory.
+                // Threads that race for the last slot may each defer their check.
+                let may_defer = self.deferral_slots.available_permits() > 0;
                 let responder = MessageResponder {
                     node: self.node,
                     origin: &self.origin,
@@ -221,7 +238,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> SpoeConnection<'n, S> {
                 };
                 match responder.answer(id, arguments, &mut self.output) {
                     Some(PendingAck::Queued { delay_ms }) => self.enqueue(id, delay_ms),
-                    Some(PendingAck::Deferred(ack)) => self.deferred.push(ack),
+                    Some(PendingAck::Deferred(ack)) => self.defer(ack),
                     None => {}
                 }
             }
@@ -241,6 +258,11 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> SpoeConnection<'n, S> {
             }
             SpopFrame::Unknown => {}
         }
+    }
+
+    fn defer(&mut self, ack: BoxFuture<'n, Vec<u8>>) {
+        let slot = self.deferral_slots.try_acquire();
+        self.deferred.push(ack.inspect(|_| drop(slot)).boxed());
     }
 
     fn enqueue(&mut self, id: NotifyId, delay_ms: u64) {

@@ -8,8 +8,9 @@ use crate::node::scripted::Scripted;
 
 /// A connection, and HAProxy's end of it.
 fn connect(node: &Node) -> (SpoeConnection<'_, DuplexStream>, DuplexStream) {
+    static SLOTS: Semaphore = Semaphore::const_new(DEFERRED_MAX);
     let (near, far) = duplex(1 << 20);
-    (SpoeConnection::new(near, node, ClientOrigin::Local, Vec::new()), far)
+    (SpoeConnection::new(near, node, &SLOTS, ClientOrigin::Local, Vec::new()), far)
 }
 
 fn frame(kind: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
@@ -47,8 +48,12 @@ async fn a_deferred_check_holds_up_no_other() {
 async fn checks_beyond_the_deferred_ones_are_decided_at_once_and_counted() {
     let (node, peer) = Scripted::node(10);
     peer.spend_share(node.clock().now_ns(), b"a");
+    let slots = Semaphore::new(DEFERRED_MAX);
     let (mut connection, _far) = connect(&node);
-    connection.deferred.extend((1..DEFERRED_MAX).map(|_| std::future::pending().boxed()));
+    let (mut other, _other_far) = connect(&node);
+    connection.deferral_slots = &slots;
+    other.deferral_slots = &slots;
+    (1..DEFERRED_MAX).for_each(|_| other.defer(std::future::pending().boxed()));
     let at_once = exchange(&mut connection, &[notify(1, b'a'), notify(2, b'a')].concat());
     assert!(at_once.matches("verdict").count() == 1 && !at_once.contains("allowed"), "{at_once}");
     assert_eq!(node.counters().faults(SPOE, ListenerFault::DeferralLimit), 1);
@@ -56,6 +61,7 @@ async fn checks_beyond_the_deferred_ones_are_decided_at_once_and_counted() {
     assert!(exchange(&mut connection, &frame(2, 0, b"")).contains("status-code"));
     assert_eq!(node.counters().faults(SPOE, ListenerFault::Gone), 1);
     assert_eq!(node.counters().checks(SPOE, CheckOutcome::Allowed), 0);
+    assert_eq!(slots.available_permits(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,4 +112,10 @@ fn the_shipped_engines_outlast_what_a_connection_holds() {
     assert!(checks > DEFERRED_MAX as u64 && waits > QUEUED_MAX as u64);
     let [check_s, wait_s] = settings("timeout processing")[..] else { panic!("not two engines") };
     assert!(check_s > config::wait::MAX_WAIT_MAX.as_secs() && wait_s > DELAY_MS_MAX / 1_000);
+}
+
+#[test]
+fn deferred_checks_cannot_take_all_slots_of_the_shipped_backend() {
+    let backend = include_str!("../../../../../../contrib/haproxy/backend.cfg");
+    assert!(backend.contains(&format!("maxconn {}\n", DEFERRED_MAX + 256)));
 }

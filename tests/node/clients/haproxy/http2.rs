@@ -1,0 +1,41 @@
+//! Floods the recipe for SPOE over HTTP/2, where a few connections carry thousands of requests.
+
+use std::process::Command;
+use std::time::Duration;
+
+use testkit::{Stopwatch, process};
+
+use super::spoe::start;
+use crate::clients::Application;
+use crate::clients::flood::{await_turn, recommended_cluster};
+use crate::clients::proxy::installed;
+
+/// The fewest connections and the most streams that the page advises.
+const GLOBAL: &str = "global\n    maxconn 4000\n    tune.h2.max-concurrent-streams 20\ndefaults\n";
+const REQUESTS: u64 = 20_000;
+
+/// Without a bound, HAProxy since 3.1 opens a connection for each check, and runs out of files.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn ten_thousand_streams_are_limited_and_the_node_stays_up() {
+    let Some(program) = installed("haproxy") else { return };
+    let Some(h2load) = installed("h2load") else { return };
+    let _turn = await_turn();
+    let cluster = recommended_cluster();
+    let application = Application::start();
+    let node = cluster.nodes[0].address("spoe");
+    let proxy = start(&program, node, &application, &[("defaults\n", GLOBAL)]);
+
+    let mut flood = Command::new(h2load);
+    flood.args(["--clients=500", "--max-concurrent-streams=20"]);
+    flood.arg(format!("--requests={REQUESTS}"));
+    flood.arg(format!("http://{}/", proxy.address));
+    let stopwatch = Stopwatch::start();
+    let report = process::finish_within(flood, Duration::from_secs(120)).stdout;
+
+    let due = 100 + stopwatch.elapsed_ms() / 600;
+    let passed = application.take_request_count() as u64;
+    assert!((100..=due * 3 / 2).contains(&passed), "{due} are due: {report}{}", proxy.log.text());
+    assert!(report.contains(&format!(" {} 4xx", REQUESTS - passed)), "{report}");
+    assert_eq!(proxy.log.count("is DOWN"), 0, "{}", proxy.log.text());
+}
