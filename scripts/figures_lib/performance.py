@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from .page import NOT_MEASURED, Reader, Section
+from .runner import CURRENT_GATEWAYS
 
 THREE_LIMITS = (
     "rlbench load --three-limits --member --keys 100000 --zipf 1"
@@ -117,8 +118,9 @@ SECTIONS = [
         """Each gateway passes requests to an application as fast as it can, over 32
         connections, and limits 100,000 keys that follow Zipf's law. It shares one CPU
         with its node, a member of three. The times leave out the application and the
-        other members. Ratios are medians of the ratios within nine rounds.""",
-        [GATEWAY_CPU],
+        other members. Ratios are medians of the ratios within nine rounds. The recipe
+        for `auth_request` includes its front server.""",
+        [GATEWAY_CPU, f"{CURRENT_GATEWAYS} {GATEWAY_CPU}"],
     ),
     Section(
         "Gateways",

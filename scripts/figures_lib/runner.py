@@ -15,6 +15,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 ATTEMPTS = 2
 TIMEOUT_SECONDS = 600
+# A command may begin with this script.
+CURRENT_GATEWAYS = "scripts/current-gateways"
 
 # Exit status 1 of these benchmarks means a missed target. That is a result, and a retry
 # would select the better figure. For every other command it means a broken run.
@@ -63,7 +65,8 @@ class Result:
             return "\n".join(["is broken:", *lines])
         if self.status not in (0, 1):
             return "failed"
-        if self.status == 1 and not self.command.startswith(WITH_TARGETS):
+        benchmark = self.command.removeprefix(f"{CURRENT_GATEWAYS} ")
+        if self.status == 1 and not benchmark.startswith(WITH_TARGETS):
             return "did not count"
         return None
 
@@ -100,7 +103,9 @@ class Runner:
     rateguard: Path
 
     def measure(self, command: str, procedure: Procedure | None = None) -> None:
-        program, *arguments = command.split()
+        words = command.split()
+        wrapper = [str(ROOT / words.pop(0))] if words[0] == CURRENT_GATEWAYS else []
+        program, *arguments = words
         if program == "rlbench":
             # The page combines many runs of `overshoot` in one table.
             is_combined = arguments[0] == "overshoot"
@@ -117,7 +122,7 @@ class Runner:
             status, stdout, stderr = (
                 procedure(self.binaries)
                 if procedure
-                else execute([str(self.binaries / program), *arguments])
+                else execute([*wrapper, str(self.binaries / program), *arguments])
             )
             seconds = time.monotonic() - started
             result = Result(command, machine(), status, stdout, stderr, seconds)

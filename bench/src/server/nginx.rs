@@ -16,7 +16,7 @@ use crate::traffic::codec::{Codec, PageCodec};
 /// Packages install nginx in directories that may be missing from `PATH`.
 const PROGRAMS: [&str; 3] = ["nginx", "/usr/sbin/nginx", "/usr/local/sbin/nginx"];
 const LUA_MODULES: [&str; 2] =
-    ["/usr/lib/nginx/modules/ndk_http_module.so", "/usr/lib/nginx/modules/ngx_http_lua_module.so"];
+    ["usr/lib/nginx/modules/ndk_http_module.so", "usr/lib/nginx/modules/ngx_http_lua_module.so"];
 const THREE_LIMITS: &str = include_str!("three_limits/nginx.conf");
 /// Twice what a key takes in a zone, so nginx never drops a key for lack of room.
 const ZONE_BYTES_PER_KEY: u64 = 256;
@@ -68,10 +68,12 @@ pub(crate) fn spawn(
     http: &str,
 ) -> Result<(Process, String), BenchError> {
     let (program, version) = find(program)?;
+    #[expect(clippy::disallowed_methods, reason = "`scripts/current-gateways` sets it")]
+    let root = std::env::var_os("RLNODE_GATEWAYS").map_or("/".into(), PathBuf::from);
+    let modules = LUA_MODULES.map(|it| root.join(it));
     // OpenResty has Lua built in, and lacks these files.
-    let modules =
-        LUA_MODULES.iter().filter(|it| http.contains("_by_lua") && Path::new(it).exists());
-    let modules = modules.map(|it| ["load_module ", it, ";\n"].concat()).collect::<String>();
+    let modules = modules.iter().filter(|it| http.contains("_by_lua") && it.exists());
+    let modules = modules.map(|it| format!("load_module {};\n", it.display())).collect::<String>();
     let conf = format!(
         "{modules}daemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\n\
          events {{ worker_connections 2048; }}\n\

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::command::added::AddedOptions;
 use crate::command::added::gateway::{GatewayProcess, PAGE_BODY};
-use crate::command::added::recipe::{NGINX_KEY, auth_request, block, replaced};
+use crate::command::added::recipe::{NGINX_KEY, block, front_server, replaced};
 use crate::server::nginx;
 
 const LUA_CODEC: &str = include_str!("../../../../../contrib/lua/rlnode.lua");
@@ -24,10 +24,8 @@ const HAPROXY_BACKEND: &str = include_str!("../../../../../contrib/haproxy/backe
 const HAPROXY_SPOE: &str = include_str!("../../../../../contrib/haproxy/spoe.conf");
 const CADDY_PAGE: &str = include_str!("../../../../../docs/connect/recipes/caddy.md");
 
-const LIMIT_REQ: [&str; 2] = [
-    "limit_req_zone $http_x_api_key zone=keys:32m rate=1000000r/m;",
-    "limit_req zone=keys burst=1000000 nodelay;",
-];
+const LIMIT_REQ_ZONE: &str = "limit_req_zone $http_x_api_key zone=keys:32m rate=1000000r/m;";
+const LIMIT_REQ: &str = "limit_req zone=keys burst=1000000 nodelay;";
 const STICK_TABLE: &str = "
     stick-table type string len 32 size 1m expire 1m store http_req_rate(1m)
     http-request track-sc0 req.hdr(x-api-key)
@@ -136,22 +134,23 @@ impl Site {
         front: SocketAddr,
         application: SocketAddr,
     ) -> Result<String, BenchError> {
+        let listen = format!("listen {front};");
         let (http, server) = match self {
-            Self::NginxLimitReq => LIMIT_REQ.map(String::from).into(),
-            Self::NginxAuthRequest => auth_request(&node.http.to_string())?,
+            Self::NginxLimitReq => (LIMIT_REQ_ZONE.to_owned(), listen + LIMIT_REQ),
+            Self::NginxAuthRequest => front_server(node.http, front)?,
             Self::NginxLua => {
                 folder.write("rlnode.lua", LUA_CODEC)?;
                 folder.write("rlnode_nginx.lua", LUA_CLIENT)?;
                 let http = replaced(LUA_CONF, "/usr/share/rlnode/lua", ".")?;
                 let http =
                     replaced(&http, "/run/rlnode/rlnode.sock", &node.unix.to_string_lossy())?;
-                (http, format!("set $rlnode on; {NGINX_KEY}"))
+                (http, format!("{listen} set $rlnode on; {NGINX_KEY}"))
             }
-            _ => Default::default(),
+            _ => (String::new(), listen),
         };
         Ok(format!(
             "upstream application {{ server {application}; keepalive 256; \
-             keepalive_requests 1000000000; }}\n{http}\nserver {{ listen {front}; {server}\n\
+             keepalive_requests 1000000000; }}\n{http}\nserver {{ {server}\n\
              location / {{ proxy_http_version 1.1; proxy_set_header Connection ''; \
              proxy_pass http://application; }} }}\n"
         ))
@@ -169,7 +168,8 @@ impl Site {
                 let rules =
                     replaced(block(HAPROXY_PAGE, "frontend")?, "/usr/share/rlnode/haproxy/", "")?;
                 let backend = replaced(HAPROXY_BACKEND, "127.0.0.1:7482", &node.spoe.to_string())?;
-                replaced(&rules, "key) src", "key) req.hdr(x-api-key)")? + &backend
+                let by_address = "http-request set-var(txn.rlnode.key) src";
+                replaced(&rules, by_address, block(HAPROXY_PAGE, "key")?)? + &backend
             }
             _ => String::new(),
         };
