@@ -19,6 +19,7 @@ mod limiter_reservations;
 mod member_in_process;
 mod member_paused;
 mod member_reservations;
+mod member_status;
 mod member_waits;
 mod tower_layer;
 mod tower_mock;

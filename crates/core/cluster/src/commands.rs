@@ -41,6 +41,7 @@ impl CommandFeed {
                     &commands,
                     write_commands,
                 );
+                cx.counts.commands_sent += commands.len() as u64;
                 *sent = next;
             }
         }

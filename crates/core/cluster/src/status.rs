@@ -109,6 +109,8 @@ pub struct PeerStatus {
     pub unknown_there: Vec<String>,
     /// The number of the peer's limits that this node lacks.
     pub unknown_here: u64,
+    /// Whether the peer may have missed usage of this node since it was last reachable.
+    pub owed: bool,
     /// Whether the peer is flapping. It does not become reachable until its link is stable.
     pub flapping: bool,
 }
@@ -145,6 +147,8 @@ pub struct Status {
     pub deferred: usize,
     /// The number of this node's batches that some linked peer has not acknowledged.
     pub log_batches: u64,
+    /// The size of the logs of sent and received batches, in bytes.
+    pub log_bytes: u64,
     /// Handshakes in progress.
     pub handshakes: usize,
     /// The memory of the tail: the batches that another node may lack.
@@ -217,8 +221,14 @@ pub struct Counts {
     pub resyncs_sent: u64,
     /// Rows and backlog entries sent.
     pub entries_sent: u64,
+    /// Resync frames received.
+    pub resyncs_received: u64,
     /// Rows and backlog entries received.
     pub entries_received: u64,
+    /// Bans and key overrides sent.
+    pub commands_sent: u64,
+    /// Bans and key overrides received.
+    pub commands_received: u64,
     /// Received bans and key overrides that were dropped because the table was full.
     pub commands_dropped: u64,
     /// Bytes of frames sent, to all peers.
@@ -245,10 +255,14 @@ pub struct Counts {
     pub join_overflows: u64,
     /// Buckets loaded from snapshots.
     pub buckets_taken: u64,
+    /// Chunks that an old peer has sent for abandoned snapshots.
+    pub chunks_ignored: u64,
     /// Times that a peer's wall clock skew became too large.
     pub clock_alarms: u64,
     /// Snapshots begun for a peer.
     pub snapshots_served: u64,
+    /// Requests for a snapshot that an old peer had to repeat.
+    pub snapshots_deferred: u64,
     /// Buckets sent in merges and comparisons.
     pub buckets_given: u64,
     /// Returns of units that went ahead of the usage that they cancel, because too many came at

@@ -139,6 +139,7 @@ mod tests {
             peers: Vec::new(),
             deferred: 0,
             log_batches: 0,
+            log_bytes: 0,
             handshakes: 0,
             tail_bytes: 0,
             retains_tail: false,

@@ -71,6 +71,7 @@ impl ClusterNode {
                 cx.limiter.replica().receive_request_parameters(cx.now_ns, &frame.terms);
             }
             PeerFrame::Commands(commands) => {
+                cx.counts.commands_received += commands.len() as u64;
                 cx.counts.commands_dropped += cx.limiter.merge_commands(cx.now_ns, commands) as u64;
             }
             PeerFrame::Reservations(frame) => {
@@ -102,6 +103,7 @@ impl ClusterNode {
     }
 
     fn handle_resync(&mut self, peer: u8, seq: u64) {
+        self.cx.counts.resyncs_received += 1;
         self.members.advance_cursor(peer, seq);
         if self.resyncs.handle_frame(self.cx.now_ns, peer, seq) {
             self.merges.recheck(peer);

@@ -331,6 +331,7 @@ impl ClusterNode {
             peers,
             deferred,
             log_batches: replication.sender.log().len() as u64,
+            log_bytes: (replication.sender.log().bytes() + replication.received.bytes()) as u64,
             handshakes: self.handshakes.len(),
             tail_bytes: cx.limiter.replica().tail_bytes() as u64,
             has_gap: cx.limiter.replica().has_gap(now_ns),
@@ -346,6 +347,7 @@ impl ClusterNode {
             name: peer.name.clone(),
             state: if peer.name.is_some() { PeerState::Missing } else { PeerState::Unmet },
             incarnation: peer.cursor.incarnation,
+            owed: self.replication.is_missed_by(index),
             ..PeerStatus::default()
         };
         let Some(link) = &peer.link else {

@@ -208,6 +208,7 @@ impl FaultRun {
         for name in NAMES {
             assert_eq!(self.net.members(name), (4, 4), "seed {seed}: {name}");
             assert_eq!(self.net.status(name).log_batches, 0, "seed {seed}: {name}");
+            assert!(self.net.status(name).peers.iter().all(|it| !it.owed), "seed {seed}: {name}");
         }
         for key in 0..KEYS {
             let left = NAMES.map(|name| match self.has_operators {

@@ -2,7 +2,9 @@
 //! speaks the earlier protocol.
 
 use limiter::{Limit, Quota, Request, ReserveOptions};
-use wire::peer::{LedgerStep, PeerDecoded, PeerFrame, decode_peer};
+use wire::peer::{
+    LedgerStep, PeerDecoded, PeerFrame, Position, SnapshotHead, SnapshotRequest, decode_peer,
+};
 
 use super::disk::quotas;
 use super::network::{Network, config};
@@ -142,5 +144,51 @@ fn a_preamble_without_its_frame_ends_the_link() {
         assert_eq!(net.members("a"), if is_valid { (3, 3) } else { (2, 3) });
         let refused = net.counts("a").refused.of(wire::peer::RefusalReason::Malformed);
         assert_eq!(refused, u64::from(!is_valid));
+    }
+}
+
+#[test]
+fn every_frame_of_a_backlog_counts_as_a_resync() {
+    let mut net = mixed(V2, &quotas()[0]);
+    let before = net.counts("a").resyncs_received;
+    let mut seq = 1 << 40;
+    for is_last in [false, false, true] {
+        seq += 1;
+        let mut frame = Vec::new();
+        wire::peer::write_resync(&mut frame, (seq, seq), is_last, &[]);
+        net.inject("a", net.link_of("a", "b"), &frame);
+    }
+    assert_eq!(net.counts("a").resyncs_received, before + 3);
+}
+
+#[test]
+fn a_chunk_that_no_snapshot_awaits_is_counted() {
+    let mut net = mixed(V2, &quotas()[0]);
+    let before = net.counts("a").chunks_ignored;
+    let head = SnapshotHead {
+        first: 0,
+        last: u64::MAX,
+        end: true,
+        own_next: 0,
+        cursors: Vec::new(),
+        size: 3,
+        members: ALL.map(str::to_owned).into(),
+    };
+    let mut frame = Vec::new();
+    wire::peer::write_snapshot_chunk(&mut frame, &head, &[]).unwrap();
+    net.inject("a", net.link_of("a", "b"), &frame);
+    assert_eq!(net.counts("a").chunks_ignored, before + 1);
+}
+
+#[test]
+fn a_snapshot_is_deferred_only_if_the_node_lacks_the_required_usage() {
+    let unknown = Position { name: "d".to_owned(), incarnation: 1, next: 1 };
+    for (positions, deferred) in [(vec![], 0), (vec![unknown], 1)] {
+        let mut net = mixed(V2, &quotas()[0]);
+        let before = net.counts("a").snapshots_deferred;
+        let mut frame = Vec::new();
+        wire::peer::write_snapshot_request(&mut frame, &SnapshotRequest { positions }).unwrap();
+        net.inject("a", net.link_of("a", "b"), &frame);
+        assert_eq!(net.counts("a").snapshots_deferred, before + deferred);
     }
 }

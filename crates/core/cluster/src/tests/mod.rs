@@ -32,6 +32,7 @@ mod reservations;
 mod resets;
 mod restarts;
 mod scenarios;
+mod status;
 mod stored;
 mod stragglers;
 mod strangers;

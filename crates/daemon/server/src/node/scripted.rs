@@ -168,6 +168,7 @@ pub(crate) fn peer(name: Option<&str>, state: PeerState) -> cluster::PeerStatus 
         unknown_here: 1,
         least_rtt_us: Some(300),
         late_percent: Some(2),
+        owed: false,
         flapping: false,
     }
 }
@@ -189,6 +190,7 @@ pub(crate) fn sample() -> MemberReport {
         peers: vec![peer(Some("a"), PeerState::Counted), peer(Some("c"), PeerState::Missing)],
         deferred: 2,
         log_batches: 0,
+        log_bytes: 0,
         handshakes: 0,
         tail_bytes: 0,
         retains_tail: false,

@@ -205,6 +205,11 @@ impl Membership {
         self.select(|peer| peer.link.is_some())
     }
 
+    /// Returns the peers that receive no batches.
+    pub(crate) fn unlinked(&self) -> Members {
+        self.select(|peer| peer.link.is_none())
+    }
+
     pub(crate) fn reachable(&self) -> Members {
         self.reachable
     }

@@ -135,6 +135,8 @@ impl ClusterNode {
         let link = &mut self.legacy.links[peer];
         let theirs = frame.backlog_entries().chain(link.backlog.take(frame.seq)?);
         if !frame.last {
+            // The last frame goes on to `handle_resync`, which counts it.
+            cx.counts.resyncs_received += 1;
             cx.outbox.send(members.link(peer).id, |out| write_resync_ack(out, frame.seq));
         }
         if !members.advance_cursor(peer, frame.seq) {

@@ -47,6 +47,7 @@ impl ClusterNode {
         let head = &chunk.head;
         let timed = legacy.links[peer].states.take(head.first)?;
         let Some(snapshot) = legacy.snapshot.as_mut().filter(|it| it.expects(peer, head)) else {
+            cx.counts.chunks_ignored += 1;
             return Ok(());
         };
         let entries = limits.to_local_entries(cx, peer, chunk.snapshot_entries().chain(timed));

@@ -69,6 +69,8 @@ impl ClusterNode {
             cx.counts.snapshots_served += 1;
             let from = Some(0);
             server.uploads.push(SnapshotUpload { peer, from, due_ns: cx.now_ns, required });
+        } else {
+            cx.counts.snapshots_deferred += 1;
         }
     }
 }

@@ -34,6 +34,8 @@ pub(crate) struct Replication {
     returns: ReturnOrder,
     pub(crate) vectors: VectorExchange,
     pub(crate) acks: PendingAcks,
+    /// The members that may have missed usage of this node. Only the status needs them.
+    missed_by: Members,
 }
 
 /// A peer's new batch, translated to local buckets.
@@ -53,6 +55,10 @@ impl Replication {
         &self.sender
     }
 
+    pub(crate) fn is_missed_by(&self, peer: u8) -> bool {
+        self.missed_by.contains(peer)
+    }
+
     /// Returns whether this node's levels are comparable with those of its peers.
     pub(crate) fn is_stable(&self, cx: &NodeContext, members: &Membership) -> bool {
         cx.elapsed_ns(members.changed_ns()) > cx.timeouts.stable_ns()
@@ -67,6 +73,9 @@ impl Replication {
     ) -> bool {
         if deltas.is_empty() {
             return false;
+        }
+        if deltas.iter().any(|delta| delta.spent != 0) {
+            self.missed_by = self.missed_by.union(members.unlinked());
         }
         ledger::send_changed(cx, members, LedgerStep::Changes);
         let seqs = self.sender.record(cx, &deltas);
@@ -169,6 +178,7 @@ impl Replication {
     /// Switches to the larger group after peers have become reachable.
     pub(crate) fn handle_reachable(&mut self, cx: &mut NodeContext, members: &Membership) {
         cx.limiter.replica().regain(cx.now_ns, &members.view());
+        self.missed_by = self.missed_by.minus(members.reachable());
         self.returns.refresh(&self.vectors);
         self.free_acknowledged(cx, members);
     }
@@ -189,6 +199,8 @@ impl Replication {
             since_ns: lost.heard_ns.saturating_sub(doubt_ns),
         };
         let missed = MissedUsage::collect(self.sender.log_mut(), &mut self.received, &evidence);
+        let is_behind = |peer: &u8| self.sender.unacknowledged(*peer).0 > 0;
+        self.missed_by = self.missed_by.union(lost.peers.iter().filter(is_behind).collect());
         let loss = Loss {
             view: &members.view(),
             age_ns_max: cx.elapsed_ns(evidence.since_ns).saturating_add(cx.timeouts.failure_ns()),
@@ -210,6 +222,7 @@ impl Replication {
         removed: Members,
     ) {
         self.remove_links(removed);
+        self.missed_by = self.missed_by.minus(removed);
         cx.limiter.replica().spend_stranded(cx.now_ns, removed);
         cx.limiter.replica().resize(cx.now_ns, &members.view());
         self.free_acknowledged(cx, members);

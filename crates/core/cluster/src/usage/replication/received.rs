@@ -16,6 +16,7 @@ pub(crate) struct ReceivedLog {
     timeouts: PeerTimeouts,
     batches: VecDeque<LoggedBatch>,
     entries: usize,
+    bytes: usize,
 }
 
 impl ReceivedLog {
@@ -28,6 +29,7 @@ impl ReceivedLog {
         if !usage.entries.is_empty() {
             let batch = LoggedBatch { peer, at_ns, is_unreplicated, usage };
             self.entries += batch.weight();
+            self.bytes += batch.bytes();
             self.batches.push_back(batch);
         }
         self.expire(at_ns);
@@ -40,6 +42,7 @@ impl ReceivedLog {
             self.entries > ENTRIES_MAX || now_ns.saturating_sub(batch.at_ns) > retention_ns
         }) {
             self.entries -= old.weight();
+            self.bytes -= old.bytes();
         }
     }
 
@@ -48,15 +51,8 @@ impl ReceivedLog {
         self.batches.iter()
     }
 
-    #[cfg(test)]
-    pub(super) fn bytes(&self) -> usize {
-        let bytes = |batch: &LoggedBatch| {
-            let PackedUsage { entries, large_units, times } = &batch.usage;
-            let lists =
-                size_of_val(&**entries) + size_of_val(&**large_units) + size_of_val(&**times);
-            size_of::<LoggedBatch>() + lists
-        };
-        self.batches.iter().map(bytes).sum()
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut LoggedBatch> {
@@ -78,6 +74,13 @@ impl LoggedBatch {
     /// Returns the batch's part of [`ENTRIES_MAX`]. Its header counts as two entries.
     fn weight(&self) -> usize {
         self.usage.entries.len() + 2
+    }
+
+    fn bytes(&self) -> usize {
+        let PackedUsage { entries, large_units, times } = &self.usage;
+        let lists: usize =
+            size_of_val(&**entries) + size_of_val(&**large_units) + size_of_val(&**times);
+        size_of::<Self>() + lists
     }
 }
 

@@ -81,7 +81,6 @@ impl SentLog {
         self.batches.is_empty()
     }
 
-    #[cfg(test)]
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
