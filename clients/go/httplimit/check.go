@@ -13,6 +13,11 @@ import (
 
 const anonymousKey = "-"
 
+var errAmbiguousKey = errors.New("the key header is repeated; send it once")
+
+// Proxies and HTTP/2 spread these lists over several lines, so honest callers repeat them.
+var listHeaders = []string{"Cookie", "Forwarded", "X-Forwarded-For"}
+
 // A check is what the middleware asks about one HTTP request.
 type check struct {
 	// request lacks the endpoint.
@@ -22,6 +27,9 @@ type check struct {
 }
 
 func (o *Options) checkOf(r *http.Request) (check, error) {
+	if o.isKeyAmbiguous(r) {
+		return check{}, errAmbiguousKey
+	}
 	var c check
 	var err error
 	if o.Endpoint != nil {
@@ -56,6 +64,14 @@ func (o *Options) checkOf(r *http.Request) (check, error) {
 		c.addAttribute("path-ignores", ignored)
 	}
 	return c, nil
+}
+
+// isKeyAmbiguous reports whether the lines of the key header differ. The handler might then serve
+// another key than the one that is counted.
+func (o *Options) isKeyAmbiguous(r *http.Request) bool {
+	lines := r.Header[o.KeyHeader]
+	differs := func(line string) bool { return line != lines[0] }
+	return slices.ContainsFunc(lines, differs) && !slices.Contains(listHeaders, o.KeyHeader)
 }
 
 func (o *Options) pathIgnores() string {

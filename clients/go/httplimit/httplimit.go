@@ -22,7 +22,8 @@ import (
 
 // Options say how a request becomes a check. The zero value selects every default.
 type Options struct {
-	// KeyHeader is the name of a header that has the key. Of several values, the first counts.
+	// KeyHeader is the name of a header that has the key. A request that repeats it with different
+	// values gets 400, except that the first line of Cookie, Forwarded or X-Forwarded-For counts.
 	KeyHeader string
 	// Key returns the key. Without Key and KeyHeader, the key is the client's address, or its /64
 	// network for IPv6. Requests with an empty key share the key "-".
@@ -67,8 +68,8 @@ func NewWith(client *rlnode.Client, options Options, features ...Feature) func(h
 		panic("httplimit: give `Key` or `KeyHeader`, not both")
 	}
 	if options.KeyHeader != "" {
-		name := http.CanonicalHeaderKey(options.KeyHeader)
-		options.Key = func(r *http.Request) string { return r.Header.Get(name) }
+		options.KeyHeader = http.CanonicalHeaderKey(options.KeyHeader)
+		options.Key = func(r *http.Request) string { return r.Header.Get(options.KeyHeader) }
 	}
 	options.ProxyHeader = cmp.Or(options.ProxyHeader, "X-Forwarded-For")
 	options.Logger = cmp.Or(options.Logger, slog.Default())

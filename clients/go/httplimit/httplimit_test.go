@@ -133,10 +133,16 @@ func TestFunctionsShapeTheCheck(t *testing.T) {
 	}})
 }
 
-func TestTheFirstKeyHeaderCountsAndAnonymousCallersShareAKey(t *testing.T) {
+func TestOnlyAListMayRepeatAsTheKeyHeader(t *testing.T) {
 	s := start(t, Options{KeyHeader: "x-api-key"}, always(allowed))
-	s.serve(request("GET", "/", "X-Api-Key", "first", "X-Api-Key", "second"))
+	want(t, s.serve(request("GET", "/", "X-Api-Key", "first", "X-Api-Key", "second")).Code, 400)
+	s = start(t, Options{KeyHeader: "x-forwarded-for"}, always(allowed))
+	s.serve(request("GET", "/", "X-Forwarded-For", "first", "X-Forwarded-For", "second"))
 	want(t, s.lastRecord().Key, "first")
+}
+
+func TestAnonymousCallersShareAKey(t *testing.T) {
+	s := start(t, Options{KeyHeader: "x-api-key"}, always(allowed))
 	s.serve(request("GET", "/"))
 	want(t, s.lastRecord().Key, "-")
 }

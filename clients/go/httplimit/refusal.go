@@ -91,7 +91,7 @@ func (m *middleware) compose(header http.Header, r *http.Request, response refus
 
 // refuseError answers a request whose check has no answer.
 func (m *middleware) refuseError(w http.ResponseWriter, r *http.Request, err error) {
-	if errors.Is(err, errDotSegment) || errors.Is(err, rlnode.ErrTooLarge) {
+	if errors.Is(err, errDotSegment) || errors.Is(err, errAmbiguousKey) || errors.Is(err, rlnode.ErrTooLarge) {
 		m.refuse(w, r, refusal{status: http.StatusBadRequest, detail: err.Error()})
 		return
 	}

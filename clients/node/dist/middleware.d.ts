@@ -47,6 +47,11 @@ export interface Ruling {
 interface HttpRequest {
     method: string;
     headers: IncomingHttpHeaders;
+    /** Names and values in turn. fastify has them in `raw`. */
+    rawHeaders?: string[];
+    raw?: {
+        rawHeaders?: string[];
+    };
     ip: string | undefined;
     socket: Socket;
 }

@@ -252,11 +252,22 @@ function isEmpty(key) {
 function keyOf(source, request) {
     if (typeof source === "function")
         return source(request);
+    const name = source.header.toLowerCase();
+    // The application might serve another key than the one that is counted.
+    if (hasDifferentLines(request, name) && !LIST_HEADERS.includes(name))
+        throw new types_js_1.UnfitRequestError("the key header is repeated; send it once");
     // Node.js joins repeated headers, so a second one would make a new key.
-    const [first = ""] = String(request.headers[source.header.toLowerCase()] ?? "").split(",", 1);
+    const [first = ""] = String(request.headers[name] ?? "").split(",", 1);
     // It decodes headers as Latin-1. The original bytes are the key that a gateway would send.
     return Buffer.from(first, "latin1");
 }
+function hasDifferentLines(request, name) {
+    const raw = request.rawHeaders ?? request.raw?.rawHeaders ?? [];
+    const lines = raw.filter((_, at) => at % 2 === 1 && raw[at - 1]?.toLowerCase() === name);
+    return lines.some((line) => line !== lines[0]);
+}
+/** Proxies and HTTP/2 spread these lists over several lines, so honest callers repeat them. */
+const LIST_HEADERS = ["cookie", "forwarded", "x-forwarded-for"];
 /** How long a request waits for the commit that frees its earlier slots. */
 const HANDOVER_MS_MAX = 1000;
 const WARN_EVERY_MS = 10_000;

@@ -266,6 +266,17 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
     );
   });
 
+  test(`${name}: only a list may repeat as the key header`, async (t) => {
+    for (const [header, status, keys] of [
+      ["X-Api-Key", 400, []],
+      ["X-Forwarded-For", 200, ["192.0.2.1"]],
+    ] as const) {
+      const { node, send } = await setUp(t, serve, { key: { header } });
+      const response = await send({ headers: { [header]: ["192.0.2.1", "192.0.2.2"] } });
+      assert.deepEqual([response.status, node.checks.map(({ key }) => key)], [status, keys]);
+    }
+  });
+
   test(`${name}: a header gives the key, and a missing one is a dash`, async (t) => {
     const { node, send } = await setUp(t, serve, { key: { header: "X-Api-Key" } });
     for (const headers of [{ "x-api-key": "alice" }, { "x-api-key": "" }, {}])

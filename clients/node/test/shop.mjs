@@ -42,6 +42,11 @@ function run() {
   return "ran";
 }
 
+/** @param {import("node:http").IncomingMessage} request */
+function keys(request) {
+  return request.headersDistinct["x-api-key"]?.join("\n");
+}
+
 /** @param {string} url */
 async function loginStatus(url) {
   const query = new URLSearchParams(url.split("?")[1]);
@@ -75,6 +80,7 @@ function serveExpress(express) {
     app[method](path, (_, response) => response.set(headers).send(run()));
   }
   app.get("/twice", limit, (_, response) => response.send(run()));
+  app.get("/keys", (request, response) => response.send(keys(request)));
   app.get("/runs", (_, response) => response.json(runs));
   app.use(express.static(files)).listen(port, "127.0.0.1");
 }
@@ -96,6 +102,7 @@ async function serveFastify(fastify) {
     await inner.register(forFastify.rateLimit, options);
     inner.get("/twice", run);
   });
+  app.get("/keys", ({ raw }) => keys(raw));
   app.get("/runs", () => runs);
   app.get("/*", ({ params }) => readFile(join(files, Object.values(params ?? {}).join())));
   await app.listen({ host: "127.0.0.1", port });

@@ -11,7 +11,16 @@ from typing import Any, TypeVar
 from ._asgi_hold import AsgiHold
 from ._async_client import AsyncClient
 from ._http import HttpRequest, Responder, choose, to_peeks
-from ._model import Answer, Attributes, BusyError, Check, Cost, CredentialError, Error
+from ._model import (
+    Answer,
+    Attributes,
+    BusyError,
+    Check,
+    Cost,
+    CredentialError,
+    Error,
+    UnfitRequestError,
+)
 from ._outcome import HANDOVER_WAIT_S, Outcome
 from ._passage import Passage
 from ._paths import readings, without_prefix
@@ -34,6 +43,8 @@ _Response = App | PlainResponse
 _RESPONSE_STARTS = ("http.response.start", "websocket.accept", "websocket.http.response.start")
 _LOST_ADDRESS = "0.0.0.0"
 _LAYERS_MAX = 32
+# Proxies and HTTP/2 spread these lists over several lines, so honest callers repeat them.
+_LIST_HEADERS = (b"cookie", b"forwarded", b"x-forwarded-for")
 
 
 class RateLimitMiddleware:
@@ -81,7 +92,7 @@ class RateLimitMiddleware:
         if key_header:
             if key:
                 raise ValueError("give `key` or `key_header`, not both")
-            key = partial(_first_header, key_header.lower())
+            key = partial(_header_key, key_header.lower().encode())
         self.app = app
         self.client = client or AsyncClient()
         functions = {"attributes": attributes, "key": key, "endpoint": endpoint, "cost": cost}
@@ -244,8 +255,15 @@ def _address(scope: Scope) -> str | None:
     return None if port is None else _LOST_ADDRESS
 
 
+def _header_key(name: bytes, scope: Scope) -> bytes | None:
+    lines: list[bytes] = [value for field, value in scope["headers"] if field.lower() == name]
+    # The application might serve another key than the one that is counted.
+    if any(line != lines[0] for line in lines) and name not in _LIST_HEADERS:
+        raise UnfitRequestError("the key header is repeated; send it once")
+    return lines[0] if lines else None
+
+
 def _first_header(name: str, scope: Scope) -> bytes | None:
-    """Applications read the first copy of a header, so a second must not change the key."""
     wanted = name.encode()
     return next((value for field, value in scope["headers"] if field.lower() == wanted), None)
 

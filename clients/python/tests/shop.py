@@ -99,6 +99,7 @@ def fastapi_shop(_: bool) -> Any:
         app.add_route("/stream", lambda it: StreamingResponse(async_stream(it.query_params)))
     for route, methods in ROUTES.items():
         app.add_api_route(route.replace("<id>", "{id}"), handler(route), methods=methods)
+    app.add_route("/keys", lambda it: Response("\n".join(it.headers.getlist("X-Api-Key"))))
     files = StaticFiles(directory=FILES)
 
     @app.get("/{path:path}")
@@ -127,6 +128,7 @@ def django_shop(is_asgi: bool) -> Any:
             path("login", lambda it: HttpResponse("ran", status=log_in(it.GET))),
             path("stream", lambda it: StreamingHttpResponse(chunks(it.GET))),
         ]
+    patterns.append(path("keys", lambda it: HttpResponse(it.headers["X-Api-Key"])))
     patterns.append(path("<path:path>", serve, {"document_root": FILES}))
     urls = type("Urls", (), {"urlpatterns": patterns})
     settings.configure(ROOT_URLCONF=urls, ALLOWED_HOSTS=["*"], FORCE_SCRIPT_NAME="/shop")
@@ -137,6 +139,7 @@ def flask_shop(_: bool) -> Any:
     from flask import Flask, request
 
     app = Flask("shop", static_folder=FILES, static_url_path="")
+    app.add_url_rule("/keys", "keys", lambda: request.headers["X-Api-Key"])
     if MODE == "login":
         app.add_url_rule("/login", "login", lambda: ("ran", log_in(request.args)), methods=["POST"])
         app.add_url_rule("/stream", "stream", lambda: stream(request.args))

@@ -318,13 +318,24 @@ def test_busy_client_lets_nothing_pass(node: ScriptedNode, monkeypatch: pytest.M
     ]
 
 
-def test_asgi_reads_the_first_header_and_whole_prefixes(node: ScriptedNode) -> None:
+@pytest.mark.parametrize(("name", "keys"), [("X-Api-Key", []), ("X-Forwarded-For", ["first"])])
+def test_asgi_lets_only_a_list_repeat_as_the_key_header(
+    node: ScriptedNode, name: str, keys: list[str]
+) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
-    scope = asgi_scope(Sent(target="/apiary", api_key="first"))
-    scope["headers"].append((b"x-api-key", b"second"))
+    scope = asgi_scope(Sent())
+    scope["headers"] = [(name.encode(), b"first"), (name.lower().encode(), b"second")]
+    start, _ = run_asgi(asgi.RateLimitMiddleware(asgi_app, client, key_header=name), scope, client)
+    assert [record.key for record in node.records] == keys
+    assert (start["status"] == 400) == (not keys)
+
+
+def test_asgi_strips_only_whole_prefixes(node: ScriptedNode) -> None:
+    client = AsyncClient(timeout_s=PATIENCE_S)
+    scope = asgi_scope(Sent(target="/apiary"))
     scope["root_path"] = "/api"
-    run_asgi(asgi.RateLimitMiddleware(asgi_app, client, key_header="X-Api-Key"), scope, client)
-    assert (node.records[0].key, node.records[0].endpoint) == ("first", "GET /apiary")
+    run_asgi(asgi.RateLimitMiddleware(asgi_app, client), scope, client)
+    assert node.records[0].endpoint == "GET /apiary"
 
 
 def test_asgi_limits_websockets_but_not_lifespan(node: ScriptedNode) -> None:

@@ -42,6 +42,8 @@ pub(crate) enum NoDecision {
     TooLarge,
     /// The caller sent a path with a segment `.` or `..`.
     DotSegment,
+    /// The caller repeated the key header with different values.
+    AmbiguousKey,
     /// The limiter does not answer, and the policy is to deny or the client is overloaded.
     Unavailable,
     /// The application built an invalid check, or the node is incompatible.

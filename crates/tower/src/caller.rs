@@ -11,6 +11,9 @@ use limiter::{Network, caller_network, forwarded_addresses};
 /// One customer usually has a whole network of this size, so its addresses share a key.
 const IPV6_PREFIX: u8 = 64;
 
+/// Proxies and HTTP/2 spread these lists over several lines, so honest callers repeat them.
+const LIST_HEADERS: [&str; 3] = ["cookie", "forwarded", "x-forwarded-for"];
+
 /// Where a request's key comes from.
 #[derive(Clone)]
 pub(crate) enum CallerKey {
@@ -31,6 +34,15 @@ impl CallerKey {
             Self::Function(function) => function(request),
         };
         Some(key.unwrap_or_default())
+    }
+
+    /// Whether the lines of the key header differ. The application might then serve another key than
+    /// the one that is counted.
+    pub(crate) fn is_ambiguous(&self, request: &Parts) -> bool {
+        let Self::Header(name) = self else { return false };
+        let mut lines = request.headers.get_all(name).iter();
+        let first = lines.next();
+        lines.any(|line| Some(line) != first) && !LIST_HEADERS.contains(&name.as_str())
     }
 }
 

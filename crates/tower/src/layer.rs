@@ -150,7 +150,8 @@ impl RateLimitLayer {
 /// answers 500. So must it for [`Self::trust_proxies`]. With another key and no address, the check
 /// lacks the attribute `ip`. Callers without a key share one bucket.
 impl RateLimitLayer {
-    /// Takes the key from the first header `name`.
+    /// Takes the key from the header `name`. A request that repeats it with different values gets
+    /// 400, except that the first line of `Cookie`, `Forwarded` or `X-Forwarded-For` counts.
     ///
     /// # Panics
     /// Panics if `name` is not a valid header name.
@@ -201,6 +202,9 @@ impl RateLimitLayer {
         let check = self.check_of(request, is_preflight)?;
         if check.is_skipped {
             return Ok(None);
+        }
+        if self.key.is_ambiguous(request) {
+            return Err(NoDecision::AmbiguousKey);
         }
         let earlier = Passage::find_equal(request, &self.backend, &check);
         let is_paid = !earlier.is_empty();

@@ -72,6 +72,9 @@ pub(crate) fn failure(why: &NoDecision) -> Response<String> {
         NoDecision::DotSegment => {
             (StatusCode::BAD_REQUEST, "the path has a `.` or `..` segment; resolve it", None)
         }
+        NoDecision::AmbiguousKey => {
+            (StatusCode::BAD_REQUEST, "the key header is repeated; send it once", None)
+        }
         NoDecision::Unavailable => {
             (StatusCode::SERVICE_UNAVAILABLE, "the rate limiter does not answer", Some(1))
         }

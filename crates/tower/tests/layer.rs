@@ -162,6 +162,16 @@ async fn callers_without_a_key_share_one_bucket() {
 }
 
 #[tokio::test]
+async fn only_a_list_may_repeat_as_the_key_header() {
+    for (name, statuses) in [("X-Api-Key", [400, 200]), ("X-Forwarded-For", [200, 429])] {
+        let app = app(per_hour(1).key_header(name));
+        let repeated = send(&app, "", "/", &[(name, "first"), (name, "second")]).await;
+        let single = send(&app, "", "/", &[(name, "first")]).await;
+        assert_eq!([repeated.0, single.0], statuses, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn every_spelling_of_a_nested_path_counts_as_the_whole_path() {
     let mut limit = Limit::new("login", Rate::per_hour(3).into());
     limit.selector.endpoint = Some("GET /api/login".into());

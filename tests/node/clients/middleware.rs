@@ -11,6 +11,7 @@
 //! | `GET /api` | a layer behind the middleware answers its preflights |
 //! | `GET /relay` | sets `X-RateLimit-Remaining` itself |
 //! | `GET /twice` | passes the middleware twice |
+//! | `GET /keys` | answers a line for each value of `X-Api-Key` that the framework offers |
 //! | `GET /runs` | has no limit, and answers how often the handlers ran |
 //! | any other `GET` | goes to a file server |
 //!
@@ -95,7 +96,7 @@ const LIMIT: usize = 3;
 const ORIGIN: (&str, &str) = ("Origin", "https://shop.example");
 
 fn limits() -> String {
-    let patterns = SPELLINGS.iter().map(|(pattern, ..)| *pattern).chain(["/any", "/api"]);
+    let patterns = SPELLINGS.iter().map(|(pattern, ..)| *pattern).chain(["/any", "/api", "/keys"]);
     let limit =
         |(at, it)| format!("[[limit]]\nname = 'l{at}'\nendpoint = '{it}'\nrate = '{LIMIT}/30d'\n");
     let by_address =
@@ -173,6 +174,7 @@ fn verify(prepare: impl Fn() -> Command) {
     let shop = start(&node.udp().to_string(), &[]);
 
     no_spelling_escapes_its_limit(&shop);
+    no_second_key_header_revives_a_spent_key(&shop);
     a_request_counts_once(&shop, &node);
     a_header_of_the_application_stays_single(&shop);
     browsers_behind_one_address_are_served(&shop);
@@ -243,6 +245,25 @@ fn no_spelling_escapes_its_limit(shop: &Shop) {
         });
         assert_eq!(runs, 0, "{method}");
     }
+}
+
+/// The first line once counted, although an application may read any of them.
+fn no_second_key_header_revives_a_spent_key(shop: &Shop) {
+    let send = |[first, second]: [&str; 2]| {
+        shop.send("GET /keys", &[("X-Api-Key", first), ("x-api-key", second)])
+    };
+    for _ in 0..LIMIT {
+        assert_eq!(shop.send("GET /keys", &[("X-Api-Key", "spent")]).text(), "spent");
+    }
+    for lines in [["spent", "new"], ["new", "spent"], ["spent", ""], ["", "spent"]] {
+        let response = send(lines);
+        // A WSGI server joins the lines, so its application gets an unknown key.
+        let is_joined = response.status == 200 && response.text() == lines.join(",");
+        assert!(matches!(response.status, 400 | 429) || is_joined, "{lines:?}: {response:?}");
+    }
+    assert_eq!(send(["spent", "spent"]).status, 429);
+    assert_eq!(send(["honest", "honest"]).status, 200);
+    assert_eq!(shop.status("GET /keys", "Browser (KHTML, like Gecko)"), 200);
 }
 
 fn a_request_counts_once(shop: &Shop, node: &Node) {

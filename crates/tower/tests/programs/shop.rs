@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Query, Request};
-use axum::http::{Response, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use axum::middleware::{Next, from_fn};
 use axum::routing::{any, get, post};
 use futures_util::{StreamExt, stream};
@@ -36,6 +36,9 @@ fn shop(limit: RateLimitLayer, files: PathBuf) -> Router {
     let file = |Path(path): Path<String>| async move {
         std::fs::read(files.join(path.trim_start_matches('/'))).or(Err(StatusCode::NOT_FOUND))
     };
+    let keys = |headers: HeaderMap| async move {
+        Vec::from_iter(headers.get_all("x-api-key").iter().map(HeaderValue::as_bytes)).join(&b'\n')
+    };
     let slow = |request: Request, next: Next| async {
         if request.uri().path() == "/forgot" {
             tokio::time::sleep(Duration::from_millis(30)).await;
@@ -51,6 +54,7 @@ fn shop(limit: RateLimitLayer, files: PathBuf) -> Router {
         .route("/any", any(run_with((ALLOW_ORIGIN, "*"))))
         .route("/relay", get(run_with(("x-ratelimit-remaining", "4999"))))
         .route("/api", get(run_with(SHOP)).options((StatusCode::NO_CONTENT, preflight)))
+        .route("/keys", get(keys))
         .route("/twice", get(run).layer(limit.clone()))
         .route("/{*path}", get(file))
         .layer(limit)

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -77,6 +78,9 @@ func routes(limit func(http.Handler) http.Handler) http.Handler {
 		w.Header().Set(allowOrigin, shopOrigin)
 		w.Header().Set("Access-Control-Allow-Headers", "x-api-key")
 		w.WriteHeader(http.StatusNoContent)
+	})
+	mux.HandleFunc("GET /keys", func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, strings.Join(r.Header.Values("X-Api-Key"), "\n"))
 	})
 	mux.HandleFunc("GET /runs", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, runs.Load()) })
 
