@@ -135,6 +135,11 @@ fn billing_days_are_read_as_they_were() {
     assert_run("commands/billing.toml");
 }
 
+#[test]
+fn addresses_and_blocks_are_reached_as_they_were() {
+    assert_run("commands/addresses.toml");
+}
+
 /// Every option stands in the help of its command, every command in the manual and the completions.
 #[test]
 fn help_manual_and_completions_have_all_that_they_had() {

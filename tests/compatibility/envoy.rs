@@ -302,6 +302,11 @@ fn paths_with_a_query_are_matched_as_they_were() {
 }
 
 #[test]
+fn hosts_are_matched_as_they_were() {
+    assert_answered("envoy/hosts.toml");
+}
+
+#[test]
 fn kuadrant_and_limits_in_descriptors_are_answered_as_they_were() {
     assert_answered("envoy/kuadrant.toml");
 }

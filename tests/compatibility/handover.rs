@@ -44,6 +44,8 @@ const STEP: u8 = 0;
 const HISTORY: u8 = 4;
 /// The kind of a message with takes that the old process owes to the leader.
 const TAKES: u8 = 5;
+/// The kind of the message with withdrawals, and with takes whose outcome is unknown.
+pub(crate) const DOUBTS: u8 = 6;
 /// Where the process that a restart runs finds the test.
 const MEETING_SOCKET: &str = "meeting.sock";
 
@@ -109,7 +111,7 @@ impl Channel {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the messages have the time since boot")]
-fn boot_ns() -> u64 {
+pub(crate) fn boot_ns() -> u64 {
     let time = rustix::time::clock_gettime(ClockId::Boottime);
     time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs()
 }
@@ -219,7 +221,7 @@ fn a_process_of_0_2_0_hands_over_to_this_one() {
 
 /// Completes the request that each client of a recording had begun.
 pub(crate) fn check_connections(clients: Vec<(Value, UnixStream)>, promises: &mut Promises) {
-    assert_eq!(clients.len(), 3, "the recording has three connections");
+    assert!(clients.len() >= 3, "every recording has HTTP, Redis and frames");
     for (listener, mut client) in clients {
         // The HTTP client was idle. The others were in a request, that of Redis in a RESP3 transaction.
         let (rest, expected): (&[u8], &[u8]) = match listener.as_str() {
@@ -227,6 +229,10 @@ pub(crate) fn check_connections(clients: Vec<(Value, UnixStream)>, promises: &mu
             Some("redis") => (
                 b"EC\r\nCLIENT GETNAME\r\nCLIENT SETNAME \"\"\r\nCLIENT GETNAME\r\n",
                 b"*1\r\n+PONG\r\n$3\r\napp\r\n+OK\r\n_\r\n",
+            ),
+            Some("spoe") => (
+                b"\0\x15\x03\0\0\0\x01\x07\x01\x05check\x01\x03key\x08\x01a",
+                b"\0\0\0\x1b\x67\0\0\0\x01\x07\x01\x01\x03\x02\x07verdict\x08\x07allowed",
             ),
             _ => (
                 b"\x23\0\0\0\x07\0\0\0\0\0\0\0\0\0\x01\0\x0f\0\x01\0\0\0\0\0\0\0\x01\0\0\0a",
@@ -282,7 +288,7 @@ fn the_new_process_passes_its_input_to_the_test() {
 pub(crate) fn take_over(channel: &Channel, reads_history: bool) -> Vec<Recorded> {
     let mut messages = Vec::new();
     let mut phase = "sockets";
-    let mut owed_lists = 0;
+    let mut last_kinds = Vec::new();
     while phase != "ended" {
         let (kind, payload, socket) = channel.receive();
         if kind != STEP {
@@ -298,7 +304,8 @@ pub(crate) fn take_over(channel: &Channel, reads_history: bool) -> Vec<Recorded>
         let step: Value = serde_json::from_slice(&payload).expect("JSON");
         let name = step.as_str().or_else(|| Some(step.as_object()?.keys().next()?));
         let mut reply = None;
-        owed_lists += step["end"]["owed_lists"].as_u64().unwrap_or(0);
+        last_kinds.extend((0..step["end"]["owed_lists"].as_u64().unwrap_or(0)).map(|_| TAKES));
+        last_kinds.extend((step["end"]["has_doubts"] == true).then_some(DOUBTS));
         match (phase, name.expect("a step has a name"), socket.is_some()) {
             ("sockets", "socket", true) | ("serving", "connection", true) => {}
             ("sockets", "offer", _) => phase = "copying",
@@ -319,9 +326,9 @@ pub(crate) fn take_over(channel: &Channel, reads_history: bool) -> Vec<Recorded>
             messages.push(Recorded::Reply(reply));
         }
     }
-    for _ in 0..owed_lists {
+    for expected in last_kinds {
         let (kind, payload, _) = channel.receive();
-        assert_eq!(kind, TAKES, "only the owed takes follow the history");
+        assert_eq!(kind, expected, "only the announced lists follow the history");
         messages.push(Recorded::Usage(kind, payload[size_of::<u64>()..].to_vec()));
     }
     messages
@@ -343,6 +350,7 @@ impl Sent {
                 Recorded::Step(step) => sent.steps.push(step.clone()),
                 Recorded::Usage(HISTORY, list) => sent.history.read(list),
                 Recorded::Usage(TAKES, list) => sent.records.read_takes(list),
+                Recorded::Usage(DOUBTS, list) => sent.records.read_doubts(list),
                 Recorded::Usage(kind, list) => sent.records.read(*kind, list),
                 Recorded::Reply(_) => {}
             }
@@ -377,21 +385,22 @@ pub(crate) fn hand_back(node: &mut Node, recording: &[Recorded], promises: &mut 
     promises.check("the new process gets the history", &given.history.faults(&found.history));
 }
 
-/// Waits until `node` serves the three connections of a recording, and the one that asks.
-pub(crate) fn await_connections(node: &Node) {
+/// Waits until `node` serves the `clients` of a recording, and the HTTP connection that asks.
+pub(crate) fn await_connections(node: &Node, clients: &[(Value, UnixStream)]) {
     wait_until("the node serves the connections", PATIENCE, || {
-        let (metrics, counts) =
-            (node.metrics().text().to_owned(), [("stream", 1), ("redis", 1), ("http", 2)]);
-        let line = |(listener, count)| format!("rlnode_connections{{door=\"{listener}\"}} {count}");
-        counts.map(line).iter().all(|line| metrics.contains(line))
+        let metrics = node.metrics();
+        clients.iter().all(|(listener, _)| {
+            let count = if listener == "http" { 2 } else { 1 };
+            metrics.text().contains(&format!("rlnode_connections{{door={listener}}} {count}"))
+        })
     });
 }
 
 #[test]
 fn this_process_hands_over_to_one_of_0_2_0() {
     let mut promises = Promises::new(LOSS);
-    let (mut node, _clients) = hand_over_standalone();
-    await_connections(&node);
+    let (mut node, clients) = hand_over_standalone();
+    await_connections(&node, &clients);
     hand_back(&mut node, &recording(&text("handover/messages.txt")), &mut promises);
     promises.assert_kept();
 }

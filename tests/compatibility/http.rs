@@ -47,6 +47,8 @@ pub(crate) struct Exchange {
     /// It is asked over TCP, where nobody is known; else by the unix socket, as the node's own user.
     #[serde(default)]
     over_tcp: bool,
+    /// The listener for `over_tcp`, if it is not `http`.
+    listener: Option<String>,
     status: u16,
     /// Headers of the answer: their values, kinds of values, or `<none>` for one that is not there.
     #[serde(default)]
@@ -70,8 +72,9 @@ impl Exchange {
     fn faults(&self, node: &Node, issued: &mut Issued) -> Vec<String> {
         let (method, target) = self.ask.split_once(' ').expect("a method and a target");
         let headers: Vec<_> = self.headers.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
+        let listener = self.listener.as_deref().unwrap_or("http");
         let mut connection = match self.over_tcp {
-            true => HttpConnection::tcp(node.address("http")).expect("the node listens"),
+            true => HttpConnection::tcp(node.address(listener)).expect("the node listens"),
             false => node.connection(),
         };
         let body = issued.fill_in(&self.body);

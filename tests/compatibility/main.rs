@@ -22,5 +22,6 @@ mod redis;
 mod running;
 mod saved;
 mod settings;
+mod spoe;
 mod storage;
 mod support;

@@ -3,6 +3,7 @@
 //! [`crate::recorder`] writes the recordings. No test here depends on their age.
 
 mod bench;
+mod doubts;
 mod gaps;
 mod links;
 mod played_peer;

@@ -1,5 +1,6 @@
 //! Saved usage, as release 0.2.0 reads it in a journal, a handover and a peer frame, and the history
 //! that release 0.3.0 added to a handover. Release 0.4.0 added calendars to overrides, gaps and owed takes.
+//! Release 0.5.0 added doubted takes.
 //!
 //! Each record becomes a line without its times, so that equal usage gives equal lines. A reader
 //! panics where that release refuses the bytes.
@@ -31,6 +32,11 @@ impl Records {
         assert_eq!(version_and_variant, 0x0101, "release 0.4.0 refuses other messages");
         let takes: Vec<_> = from_fn(|| (!list.is_empty()).then(|| list.fixed(1))).collect();
         self.0.insert("the owed takes".to_owned(), format!("{takes:02x?}"));
+    }
+
+    /// A process that has no leader passes the doubted takes on unchanged.
+    pub(crate) fn read_doubts(&mut self, payload: &[u8]) {
+        self.0.insert("the doubted takes".to_owned(), format!("{payload:02x?}"));
     }
 
     /// The records that `found` lacks or has changed.

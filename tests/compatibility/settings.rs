@@ -139,6 +139,7 @@ fn the_settings_of_0_4_0_have_the_defaults_that_they_had() {
 #[test]
 fn the_settings_of_0_5_0_have_the_defaults_that_they_had() {
     assert_defaults("settings/defaults-0.5.0.toml");
+    assert_defaults("settings/defaults-0.5.0-addresses.toml");
 }
 
 #[track_caller]

@@ -1,4 +1,4 @@
-# Every value of the charts up to release 0.4.0, with its default.
+# Every value of the charts up to release 0.5.0, with its default.
 nameOverride: ""
 fullnameOverride: ""
 image:
@@ -25,6 +25,7 @@ listeners:
   udp: false
   redis: false
   envoy: false
+  spoe: false
   metrics: false
 ipFamily: IPv4
 memory:

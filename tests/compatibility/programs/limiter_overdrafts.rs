@@ -14,3 +14,12 @@ fn a_limit_can_have_an_overdraft_with_a_price() -> Result<(), Box<dyn Error>> {
     assert_eq!(leeway.price(3, 100), 200);
     Ok(())
 }
+
+#[test]
+fn an_overdraft_tells_its_values() {
+    let overdraft = Overdraft::new(8).with_override(0, 4).with_plan("pro", 20);
+    assert_eq!(overdraft.units(), 8_u32);
+    assert_eq!(overdraft.when_late(), WhenLate::Deny);
+    assert_eq!(overdraft.of_override(0), Some(4_u32));
+    assert_eq!(overdraft.of_plan("pro"), Some(20_u32));
+}

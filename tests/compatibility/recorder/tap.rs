@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
 use crate::recordings::site::{NAMES, Site, runtime};
-use crate::recordings::transcript::{Frame, HELLO, Line};
+use crate::recordings::transcript::{EXACT, Frame, HELLO, Line};
 
 type Name = &'static str;
 
@@ -32,6 +32,7 @@ struct Relay {
     hellos: BTreeMap<(Name, Name), Frame>,
     /// The diallers and acceptors that do not reach each other.
     cuts: Vec<(Name, Name)>,
+    lost: Vec<[u8; 2]>,
     lines: Vec<Line>,
 }
 
@@ -57,6 +58,11 @@ impl Tap {
         let mut relay = self.relay.lock();
         relay.cuts.push((dialler, acceptor));
         relay.close(dialler, acceptor);
+    }
+
+    /// From now on, drops only those messages of exact limits that begin with one of `prefixes`.
+    pub(super) fn lose(&self, prefixes: &[[u8; 2]]) {
+        self.relay.lock().lost = prefixes.to_vec();
     }
 
     /// All frames so far.
@@ -118,6 +124,9 @@ impl Relay {
     }
 
     fn forward(&mut self, from: Name, to: Name, frame: Frame) {
+        if frame.kind() == EXACT && self.lost.iter().any(|it| frame.payload().starts_with(it)) {
+            return;
+        }
         let link = self.links.get(&(from, to));
         if link.is_some_and(|it| it.send(frame.channel(), frame.0.clone()).is_ok()) {
             self.lines.push(Line { from: from.to_owned(), to: to.to_owned(), frame });

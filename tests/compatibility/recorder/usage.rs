@@ -13,31 +13,37 @@ use super::tap::Tap;
 use super::{Recorder, make_calls, spawn_released};
 use crate::frames::{hex_of, open_session};
 use crate::handover::{Recorded, begin_restart, take_over};
-use crate::node::SHOP_TOKEN;
+use crate::node::{SHOP_TOKEN, write_private};
 use crate::recordings::site::{NAMES, Site, copy_folder};
-use crate::recordings::transcript::{LEAVE, QUERY, RECEIPTS};
+use crate::recordings::transcript::{LEAVE, MERGE, QUERY, RECEIPTS};
 
 /// In this time, a node sends and stores its usage, and the scenario's short reservation expires.
 const SETTLING: Duration = Duration::from_secs(2);
+/// The step of a merge that has remembered usage.
+const REMEMBERED: u8 = 7;
 
 #[test]
 #[ignore = "records a release: see tests/compatibility/README.md"]
 fn standalone() {
     let recorder = Recorder::new("standalone");
     let site = Site::standalone(&recorder.release);
+    let use_table = |file| write_private(&site.path("billing.csv"), &recorder.release.text(file));
+    use_table("former-billing.csv");
     let node = spawn_released(&site, "n1").await_ready();
     // `handover::check_connections` completes these requests. The restart adds an HTTP connection.
     let redis =
         format!("AUTH {SHOP_TOKEN}\r\nHELLO 3\r\nCLIENT SETNAME app\r\nMULTI\r\nPING\r\nEX");
-    let begun = [("sock", "RL\x01\x01"), ("redis", &redis)];
+    let begun = [("sock", "RL\x01\x01"), ("redis", &redis), ("spoe", "\0\0")];
     let _clients = begun.map(|(extension, bytes)| {
         let mut client = UnixStream::connect(node.path(extension)).expect("the node listens");
         client.write_all(bytes.as_bytes()).expect("the node listens");
         client
     });
     make_calls(&recorder.release.scenario().standalone, &node);
+    use_table("billing.csv");
+    assert_eq!(node.connection().request("POST", "/v1/reload", &[], b"").status, 200);
     spend_all(&recorder, &node);
-    record_handover(&recorder, node, &[]);
+    record_handover(&recorder, node, &site.placeholders("n1"));
     record_journal(&recorder, &site, "n1");
 }
 
@@ -71,6 +77,8 @@ fn snapshot() {
     let b = spawn_released(&site, "b").await_ready();
     spend_all(&recorder, &b);
     record_link(&recorder, &tap, [b, spawn_released(&site, "a").await_ready()]);
+    let mut steps = tap.lines().into_iter().filter(|it| it.frame.kind() == MERGE);
+    assert!(steps.any(|it| it.frame.payload()[0] == REMEMBERED), "`b` sends remembered usage");
 }
 
 /// The members `a` and `b` end while they are apart. They then start from their journals, and merge.

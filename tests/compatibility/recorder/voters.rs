@@ -1,5 +1,6 @@
 //! Records three voters. The voter `a` misses so much that the leader must send it a snapshot.
 
+use std::fs;
 use std::time::Duration;
 
 use limiter::Op;
@@ -13,15 +14,16 @@ use super::tap::Tap;
 use super::usage::record_handover;
 use super::{Recorder, make_calls, released, spawn_released};
 use crate::recordings::site::{NAMES, Site, copy_folder};
-use crate::recordings::transcript::EXACT;
+use crate::recordings::transcript::{EXACT, INQUIRY, Line, RECORDED_TAKES, TAKEN};
 use crate::recordings::voter_files::trimmed;
 
 /// In this time, each voter applies the last entry, and says so in a beacon.
 const SETTLING: Duration = Duration::from_secs(1);
 /// The most checks that fit in a frame.
 const FILLER_KEYS: usize = 256;
-/// A snapshot is due after 16 MiB of rows, at 160 bytes each. These frames stay just below that.
-const FILLER_FRAMES: u64 = 400;
+/// A snapshot is due after 16 MiB of rows, at 160 bytes each. These frames and their vouchers stay
+/// just below that.
+const FILLER_FRAMES: u64 = 355;
 
 #[test]
 #[ignore = "records a release: see tests/compatibility/README.md"]
@@ -78,6 +80,53 @@ fn owed() {
     let a = spawn_released(&site, "a").await_ready();
     make_calls(&recorder.release.scenario().owed, &a);
     record_handover(&recorder, a, &site.placeholders("a"));
+}
+
+/// The voter `a` stops while it does not know what has become of its takes. One successor inquires
+/// about them, and another hands them over.
+#[test]
+#[ignore = "records a release: see tests/compatibility/README.md"]
+fn doubts() {
+    let recorder = Recorder::new("doubts");
+    let scenario = recorder.release.scenario();
+    let site = Site::behind_fronts(&recorder.release, "doubts.toml", &NAMES);
+    let tap = Tap::start(&site);
+    let [a, b, _c] = NAMES.map(|name| spawn_released(&site, name)).map(Node::await_ready);
+    await_leader(&a, &NAMES);
+    pause(SETTLING);
+    // A leader would answer its own takes.
+    a.stop();
+    let leader = await_leader(&b, &["b", "c"]);
+    let a = spawn_released(&site, "a").await_ready();
+    await_leader(&a, &[&leader]);
+    tap.lose(&[TAKEN]);
+    make_calls(&scenario.unanswered, &a);
+    // The voter sends no further take until it doubts one of these.
+    let is_inquiry =
+        |it: &Line| it.frame.kind() == EXACT && it.frame.payload().starts_with(&INQUIRY);
+    wait_until("an inquiry", PATIENCE, || tap.lines().iter().any(is_inquiry));
+    tap.lose(&[TAKEN, RECORDED_TAKES]);
+    make_calls(&scenario.undelivered, &a);
+    a.stop();
+    let owed = fs::read(site.path("a.usage/owed")).expect("the voter stores its doubts");
+    fs::write(recorder.folder.join("owed"), &owed).expect("a file in the new folder");
+    for folder in NAMES.map(|name| format!("{name}.exact")) {
+        copy_folder(&site.path(&folder), &recorder.folder.join(&folder), trimmed);
+    }
+
+    // The replay has no journal, and only one link.
+    fs::remove_dir_all(site.path("a.usage")).expect("our own folder");
+    tap.cut("a", if leader == "b" { "c" } else { "b" });
+    tap.lose(&[]);
+    site.restore_owed(&owed);
+    let a = spawn_released(&site, "a").await_ready();
+    await_leader(&a, &[&leader]);
+    pause(SETTLING);
+    recorder.write("link.txt", tap.link(["a", &leader]));
+
+    let alone = Site::cluster(&recorder.release, "doubts.toml", &["a"]);
+    alone.restore_owed(&owed);
+    record_handover(&recorder, spawn_released(&alone, "a").await_ready(), &alone.placeholders("a"));
 }
 
 fn await_leader(node: &Node, candidates: &[&str]) -> String {

@@ -33,6 +33,7 @@ fn released_parts_of_a_load_test_are_merged_and_counted_as_they_were() {
 fn counts(report: &Value) -> Value {
     let of_limit = |limit: &Value| {
         let mut counts = pick(limit, &["name", "unit", "burst", "shadow", "checks", "overshoot"]);
+        counts["promised"] = pick(&limit["promised"], &["members", "price"]);
         counts["keys_above"] = pick(&limit["keys_above"], &["keys", "asked", "admitted"]);
         // The judge finds a block only by the recorded waits of the denials.
         counts["has_blocks"] = (limit["lockout"]["checks"].as_u64() > Some(0)).into();
@@ -44,14 +45,15 @@ fn counts(report: &Value) -> Value {
     };
     json!({
         "cluster": report["cluster"],
-        "run": pick(&report["run"], &["started_unix_ms", "length_ms", "checks", "unanswered", "split"]),
+        "run": pick(&report["run"], &["started_unix_ms", "length_ms", "checks", "unanswered", "split", "waited_percent"]),
         "stall_ms_max": report["run"]["stall_ms_max"].as_u64().unwrap_or(0),
         "limits": list(&report["limits"]).map(of_limit).collect::<Value>(),
     })
 }
 
+/// Leaves out the fields that a release does not have yet.
 fn pick(object: &Value, fields: &[&str]) -> Value {
-    fields.iter().map(|field| (*field, object[field].clone())).collect()
+    fields.iter().filter_map(|field| Some((*field, object.get(field)?.clone()))).collect()
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {

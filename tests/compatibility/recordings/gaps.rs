@@ -6,7 +6,7 @@ use testkit::{Node, wait_until};
 
 use super::Release;
 use super::links::play_until_leave;
-use super::restarts::messages_of_member;
+use super::restarts::handover_of;
 use super::site::Site;
 use crate::handover::{hand_back, hand_over};
 use crate::node::spawn;
@@ -40,7 +40,7 @@ fn a_member_takes_over_the_gap_of_a_released_one_and_hands_it_back() {
     for release in Release::since("0.4.0") {
         let mut promises = release.promises(LOSS);
         let site = Site::cluster(&release, "gap.toml", &["a"]);
-        let messages = messages_of_member(&release, &site, "gap", "a");
+        let messages = handover_of(&release, &site, "gap", "a");
         let (mut node, _) = hand_over(&site.folder, "a", &messages);
         await_gap(&node);
         hand_back(&mut node, &messages, &mut promises);

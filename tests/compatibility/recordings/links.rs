@@ -126,8 +126,9 @@ fn every_recorded_frame_is_written_as_it_was_read() {
         let links =
             ["batches", "snapshot", "partition", "voters"].map(|it| format!("{it}/link.txt"));
         let receipts = (release.version != "0.3.0").then_some("partition/receipts.txt");
-        for file in links.iter().map(String::as_str).chain(["voters/founding.txt"]).chain(receipts)
-        {
+        let doubts = release.path("doubts.toml").exists().then_some("doubts/link.txt");
+        let others = ["voters/founding.txt"].into_iter().chain(receipts).chain(doubts);
+        for file in links.iter().map(String::as_str).chain(others) {
             for (number, line) in (1..).zip(transcript::read(&release.text(file))) {
                 let fault = match decode_peer(&line.frame.0) {
                     Ok(PeerDecoded::Frame(frame)) => {

@@ -72,6 +72,14 @@ impl PlayedPeer {
         link.send(frame.channel(), frame.0.clone()).expect("the node keeps the link");
     }
 
+    pub(super) fn has_heard(&self, kind: u8, prefix: &[u8]) -> bool {
+        self.talk
+            .lock()
+            .heard
+            .iter()
+            .any(|it| it.kind() == kind && it.payload().starts_with(prefix))
+    }
+
     /// Waits for a frame of the new node whose payload begins with `prefix`, and takes it.
     pub(super) fn receive(&self, kind: u8, prefix: &[u8]) -> Frame {
         let mut found = None;

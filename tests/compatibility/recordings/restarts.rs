@@ -9,7 +9,7 @@ use testkit::fleet::await_reachable;
 
 use super::Release;
 use super::scenario::await_answers;
-use super::site::{NAMES, Site};
+use super::site::{NAMES, Site, copy_folder};
 use crate::handover::{self, Recorded, hand_back, hand_over, recording};
 use crate::node::spawn;
 use crate::pattern;
@@ -26,6 +26,24 @@ fn a_standalone_node_loads_a_released_journal() {
         check_standalone(&release, &spawn(&site.folder, "n1").await_ready(), &mut promises);
         promises.assert_kept();
     });
+}
+
+/// The flags of the second file say that it needs the first, and the marker names the second.
+#[test]
+fn a_node_notices_that_a_released_journal_lacks_a_file() {
+    for release in Release::since("0.5.0") {
+        let _promises = release.promises("the warning that stored usage is lost");
+        for missing in 0..2 {
+            let site = Site::standalone(&release);
+            let recorded = release.path("standalone/n1.usage");
+            let mut files = copy_folder(&recorded, &site.path("n1.usage"), <[u8]>::to_vec);
+            files.sort();
+            assert_eq!(files.len(), 3, "the recording has two files and the marker");
+            std::fs::remove_file(&files[missing]).expect("our own copy");
+            let node = spawn(&site.folder, "n1").await_ready();
+            assert_eq!(node.status()["storage"]["damaged_files"], 1, "{:?}", files[missing]);
+        }
+    }
 }
 
 #[test]
@@ -50,8 +68,9 @@ fn members_add_up_the_released_journals_of_a_partition() {
 fn a_standalone_node_takes_over_from_a_released_one() {
     Release::for_each(|release| {
         let mut promises = release.promises(handover::LOSS);
-        let messages = recording(&release.text("standalone/handover.txt"));
-        let (node, clients) = hand_over(&Site::standalone(&release).folder, "n1", &messages);
+        let site = Site::standalone(&release);
+        let messages = handover_of(&release, &site, "standalone", "n1");
+        let (node, clients) = hand_over(&site.folder, "n1", &messages);
         handover::check_connections(clients, &mut promises);
         check_standalone(&release, &node, &mut promises);
         promises.assert_kept();
@@ -62,9 +81,10 @@ fn a_standalone_node_takes_over_from_a_released_one() {
 fn a_standalone_node_hands_over_to_a_released_one() {
     Release::for_each(|release| {
         let mut promises = release.promises(handover::LOSS);
-        let messages = recording(&release.text("standalone/handover.txt"));
-        let (mut node, _clients) = hand_over(&Site::standalone(&release).folder, "n1", &messages);
-        handover::await_connections(&node);
+        let site = Site::standalone(&release);
+        let messages = handover_of(&release, &site, "standalone", "n1");
+        let (mut node, clients) = hand_over(&site.folder, "n1", &messages);
+        handover::await_connections(&node, &clients);
         hand_back(&mut node, &messages, &mut promises);
         promises.assert_kept();
     });
@@ -77,8 +97,7 @@ fn a_member_takes_over_the_history_of_a_released_one() {
         let site = Site::cluster(&release, "node.toml", &NAMES);
         site.restore_journal(&release.path("partition"), "a");
         let _others = ["a", "c"].map(|name| spawn(&site.folder, name));
-        let (b, _) =
-            hand_over(&site.folder, "b", &messages_of_member(&release, &site, "partition", "b"));
+        let (b, _) = hand_over(&site.folder, "b", &handover_of(&release, &site, "partition", "b"));
         await_reachable(&b, 3);
         release.check_usage("partition", &b, &mut promises);
         promises.assert_kept();
@@ -91,7 +110,7 @@ fn a_member_hands_its_history_over_to_a_released_one() {
     Release::for_each(|release| {
         let mut promises = release.promises(handover::LOSS);
         let site = Site::cluster(&release, "node.toml", &NAMES);
-        let messages = messages_of_member(&release, &site, "partition", "b");
+        let messages = handover_of(&release, &site, "partition", "b");
         let _c = spawn(&site.folder, "c");
         let (mut b, _) = hand_over(&site.folder, "b", &messages);
         await_reachable(&b, 2);
@@ -105,8 +124,7 @@ fn a_voter_tells_the_leader_what_a_released_one_owed() {
     for release in Release::since("0.4.0") {
         let mut promises = release.promises(handover::LOSS);
         let site = Site::cluster(&release, "voter.toml", &NAMES);
-        let (a, _) =
-            hand_over(&site.folder, "a", &messages_of_member(&release, &site, "owed", "a"));
+        let (a, _) = hand_over(&site.folder, "a", &handover_of(&release, &site, "owed", "a"));
         let _others = ["b", "c"].map(|name| spawn(&site.folder, name));
         await_answers(&release.scenario().owed_checks, "", &a, &mut promises);
         promises.assert_kept();
@@ -118,7 +136,7 @@ fn a_voter_hands_what_it_owes_over_to_a_released_one() {
     for release in Release::since("0.4.0") {
         let mut promises = release.promises(handover::LOSS);
         let site = Site::cluster(&release, "voter.toml", &["a"]);
-        let messages = messages_of_member(&release, &site, "owed", "a");
+        let messages = handover_of(&release, &site, "owed", "a");
         let (mut a, _) = hand_over(&site.folder, "a", &messages);
         hand_back(&mut a, &messages, &mut promises);
         promises.assert_kept();
@@ -130,8 +148,8 @@ fn check_standalone(release: &Release, node: &Node, promises: &mut Promises) {
     await_answers(&release.scenario().standalone_checks, "", node, promises);
 }
 
-/// The handover of the member `name` in the recording `folder`.
-pub(super) fn messages_of_member(
+/// The handover of the node `name` in the recording `folder`.
+pub(super) fn handover_of(
     release: &Release,
     site: &Site,
     folder: &str,

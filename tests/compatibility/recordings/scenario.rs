@@ -26,6 +26,12 @@ pub(crate) struct Scenario {
     pub(crate) owed: Vec<Call>,
     #[serde(default)]
     pub(super) owed_checks: Vec<Call>,
+    #[serde(default)]
+    pub(crate) unanswered: Vec<Call>,
+    #[serde(default)]
+    pub(crate) undelivered: Vec<Call>,
+    #[serde(default)]
+    pub(super) doubts_checks: Vec<Call>,
     pub(crate) exact_early: Vec<Call>,
     pub(crate) exact_late: Vec<Call>,
     pub(super) exact_checks: Vec<Call>,

@@ -131,19 +131,30 @@ impl Site {
         fs::write(last, journal).expect("our own copy");
     }
 
-    /// The placeholders in a handover of the member `name`, with their values here. Recorded
+    /// Gives the voter `a` a storage folder that has only the file `owed`.
+    pub(crate) fn restore_owed(&self, file: &[u8]) {
+        fs::create_dir(self.path("a.usage")).expect("a new folder");
+        fs::write(self.path("a.usage/owed"), file).expect("a file in our own folder");
+    }
+
+    /// The placeholders in a handover of the node `name`, with their values here. Recorded
     /// certificates would expire.
-    pub(crate) fn placeholders(&self, name: &str) -> [(&'static str, String); 3] {
+    pub(crate) fn placeholders(&self, name: &str) -> Vec<(&'static str, String)> {
         let certificate = |file: &str| {
             let pem = fs::read_to_string(self.path(file)).expect("a certificate");
             let body = pem.split("-----").nth(2).expect("PEM").replace('\n', "");
             json!(STANDARD.decode(body).expect("Base64")).to_string()
         };
-        [
-            ("{listen}", self.listen(name).to_string()),
-            ("{authority}", certificate("ca.pem")),
-            ("{certificate}", certificate(&format!("{name}.pem"))),
-        ]
+        let mut placeholders = Vec::new();
+        if NAMES.contains(&name) {
+            placeholders.push(("{listen}", self.listen(name).to_string()));
+            placeholders.push(("{authority}", certificate("ca.pem")));
+            placeholders.push(("{certificate}", certificate(&format!("{name}.pem"))));
+        }
+        if self.path("server.crt").exists() {
+            placeholders.push(("{server}", certificate("server.crt")));
+        }
+        placeholders
     }
 }
 

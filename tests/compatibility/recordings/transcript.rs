@@ -17,8 +17,16 @@ pub(super) const ACK: u8 = 0x85;
 pub(super) const RESYNC: u8 = 0x86;
 pub(super) const RESYNC_ACK: u8 = 0x87;
 pub(crate) const LEAVE: u8 = 0x8a;
-pub(super) const MERGE: u8 = 0x8c;
+pub(crate) const MERGE: u8 = 0x8c;
 pub(crate) const RECEIPTS: u8 = 0x8d;
+
+/// How the messages of exact limits begin: with the version and the variant.
+pub(super) const BEACON: [u8; 2] = [1, 0];
+pub(super) const TAKES: [u8; 2] = [1, 1];
+pub(crate) const TAKEN: [u8; 2] = [1, 2];
+pub(super) const REPLY: [u8; 2] = [1, 4];
+pub(crate) const RECORDED_TAKES: [u8; 2] = [1, 5];
+pub(crate) const INQUIRY: [u8; 2] = [1, 6];
 
 const HEADER_BYTES: usize = 8;
 

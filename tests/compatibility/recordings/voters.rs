@@ -1,17 +1,19 @@
 //! The recorded files of three voters, and the link on which their leader brought `a` up to date.
 
+use std::path::Path;
+
 use testkit::process::rlnode;
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Node, wait_until};
 use wire::exact::{
-    Beacon, ExactMessage, RaftReply, RaftRequest, TakesOutcome, read_message, write_message,
+    Beacon, ExactMessage, RaftReply, RaftRequest, Takes, TakesOutcome, read_message, write_message,
 };
 
 use super::Release;
 use super::played_peer::PlayedPeer;
 use super::scenario::{Call, await_answers};
 use super::site::{NAMES, Site, copy_folder};
-use super::transcript::{self, EXACT, Frame};
+use super::transcript::{self, BEACON, EXACT, Frame, Line, RECORDED_TAKES, REPLY, TAKES};
 use super::voter_files::redated;
 use crate::node::spawn;
 use crate::pattern;
@@ -19,22 +21,13 @@ use crate::promise::Promises;
 
 const LOSS: &str = "exact limits: upgraded voters lose their usage, or do not follow their leader";
 
-/// How messages begin: with the version and the variant.
-const BEACON: [u8; 2] = [1, 0];
-const TAKES: [u8; 2] = [1, 1];
-const REPLY: [u8; 2] = [1, 4];
-
 #[test]
 fn voters_continue_from_released_logs_and_snapshots() {
     Release::for_each(|release| {
         let mut promises = release.promises(LOSS);
         let site = Site::cluster(&release, "voter.toml", &NAMES);
         let end = release.json("voters/end.json");
-        let age_ms = unix_ms().cast_signed() - end["unix_ms"].as_i64().expect("a time");
-        for folder in NAMES.map(|name| format!("{name}.exact")) {
-            let recorded = release.path("voters").join(&folder);
-            copy_folder(&recorded, &site.path(&folder), |file| redated(file, age_ms * 1_000_000));
-        }
+        restore_voters(&site, &release.path("voters"), end["unix_ms"].as_u64().expect("a time"));
         let nodes = NAMES.map(|name| spawn(&site.folder, name)).map(Node::await_ready);
         wait_until("a leader", 3 * PATIENCE, || nodes[0].status()["exact"]["leader"].is_string());
         wait_until(&format!("the status {}", end["exact"]), PATIENCE, || {
@@ -63,8 +56,7 @@ fn a_voter_follows_a_released_leader_and_asks_it() {
         peer.play(lines.iter().filter(|it| it.frame.kind() != EXACT));
         let node = node.await_ready();
 
-        let exact = lines.iter().filter(|it| it.frame.kind() == EXACT);
-        let leader = PlayedLeader { peer, messages: exact.map(|it| read(&it.frame)).collect() };
+        let leader = PlayedLeader::new(peer, &lines);
         leader.await_beacon("the voter runs", |it| it.group != 0);
         leader.check_replies(&mut promises);
         let mut end = release.json("voters/end.json")["exact"].take();
@@ -79,13 +71,26 @@ fn a_voter_follows_a_released_leader_and_asks_it() {
     });
 }
 
-struct PlayedLeader {
+/// Gives the voters their files from `recording`, as if that had ended now instead of at `end_ms`.
+pub(super) fn restore_voters(site: &Site, recording: &Path, end_ms: u64) {
+    let age_ns = (unix_ms().cast_signed() - end_ms.cast_signed()) * 1_000_000;
+    for folder in NAMES.map(|name| format!("{name}.exact")) {
+        copy_folder(&recording.join(&folder), &site.path(&folder), |file| redated(file, age_ns));
+    }
+}
+
+pub(super) struct PlayedLeader {
     peer: PlayedPeer,
     /// The recorded messages of both sides.
-    messages: Vec<ExactMessage>,
+    pub(super) messages: Vec<ExactMessage>,
 }
 
 impl PlayedLeader {
+    pub(super) fn new(peer: PlayedPeer, link: &[Line]) -> Self {
+        let exact = link.iter().filter(|it| it.frame.kind() == EXACT);
+        Self { peer, messages: exact.map(|it| read(&it.frame)).collect() }
+    }
+
     /// Sends the leader's last beacon, with today's clock.
     fn announce(&self) {
         let beacon = self.messages.iter().rev().find_map(|it| match it {
@@ -94,6 +99,15 @@ impl PlayedLeader {
         });
         let unix_ns = unix_ms() * 1_000_000;
         self.send(&ExactMessage::Beacon(Beacon { unix_ns, ..beacon.expect("a leader's beacon") }));
+    }
+
+    /// Stays the leader until the node sends a message that begins with `prefix`, and returns that.
+    pub(super) fn announce_until(&self, prefix: [u8; 2]) -> ExactMessage {
+        wait_until(&format!("a message {prefix:?}"), PATIENCE, || {
+            self.announce();
+            self.peer.has_heard(EXACT, &prefix)
+        });
+        self.receive(prefix)
     }
 
     fn await_beacon(&self, what: &str, condition: impl Fn(&Beacon) -> bool) {
@@ -124,7 +138,7 @@ impl PlayedLeader {
     /// lacks a limit, the take follows once more, with its quotas.
     fn check_takes(&self, calls: &[Call], node: &Node, promises: &mut Promises) {
         let is_take =
-            |it: &&ExactMessage| matches!(it, ExactMessage::Takes(_) | ExactMessage::Taken(..));
+            |it: &&ExactMessage| takes_in(it).is_some() || matches!(it, ExactMessage::Taken(..));
         let recorded: Vec<_> = self.messages.iter().filter(is_take).collect();
         let mut pairs = recorded.chunks(2);
         for call in calls {
@@ -132,15 +146,23 @@ impl PlayedLeader {
             let mut connection = call.send(node, "");
             let mut faults = Vec::new();
             for pair in pairs.by_ref() {
-                let [ExactMessage::Takes(expected), ExactMessage::Taken(_, outcome)] = pair else {
+                let [asked, ExactMessage::Taken(_, outcome)] = pair else {
                     panic!("{pair:?} is not a take and its outcome");
                 };
-                let ExactMessage::Takes(found) = self.receive(TAKES) else { panic!("no takes") };
+                let is_recorded = matches!(asked, ExactMessage::RecordedTakes(..));
+                let message = self.receive(if is_recorded { RECORDED_TAKES } else { TAKES });
+                let found = takes_in(&message).expect("takes");
+                let expected = takes_in(asked).expect("takes precede their outcome");
                 self.send(&ExactMessage::Taken(found.id, outcome.clone()));
                 if found.takes != expected.takes {
                     faults.push(format!("it sends {:?}, not {:?}", found.takes, expected.takes));
                 }
-                if *outcome != TakesOutcome::Committed(vec![None]) {
+                let (TakesOutcome::Committed(answers) | TakesOutcome::Recorded(_, answers)) =
+                    outcome
+                else {
+                    panic!("{outcome:?} has no answers")
+                };
+                if *answers != [None] {
                     break;
                 }
             }
@@ -150,7 +172,7 @@ impl PlayedLeader {
         assert_eq!(pairs.len(), 0, "each recorded take belongs to a call");
     }
 
-    fn send(&self, message: &ExactMessage) {
+    pub(super) fn send(&self, message: &ExactMessage) {
         let mut payload = Vec::new();
         write_message(&mut payload, message);
         self.peer.send(&Frame::new(EXACT, &payload));
@@ -158,6 +180,13 @@ impl PlayedLeader {
 
     fn receive(&self, prefix: [u8; 2]) -> ExactMessage {
         read(&self.peer.receive(EXACT, &prefix))
+    }
+}
+
+pub(super) fn takes_in(message: &ExactMessage) -> Option<&Takes> {
+    match message {
+        ExactMessage::Takes(takes) | ExactMessage::RecordedTakes(_, takes) => Some(takes),
+        _ => None,
     }
 }
 

@@ -1,0 +1,69 @@
+//! The agent for HAProxy: `spoe/messages.toml` has the arguments of messages, and the variables that
+//! their acks set.
+
+use std::collections::BTreeMap;
+use std::os::unix::net::UnixStream;
+
+use serde::Deserialize;
+use serde_json::Value;
+use testkit::Stopwatch;
+use testkit::spop::SpopClient;
+use testkit::time::PATIENCE;
+
+use crate::node::start;
+use crate::promise::{Promises, data};
+use crate::{metrics, pattern};
+
+const LOSS: &str = "sites whose HAProxy asks the node through SPOE";
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Messages {
+    file: String,
+    messages: Vec<Message>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Message {
+    promise: String,
+    arguments: BTreeMap<String, String>,
+    /// Only the unix socket needs no token.
+    #[serde(default)]
+    over_tcp: bool,
+    /// The variables, as a pattern.
+    sets: Value,
+    #[serde(default)]
+    leaves_unset: Vec<String>,
+    #[serde(default)]
+    takes_ms_min: u64,
+}
+
+#[test]
+fn haproxy_is_answered_as_it_was() {
+    let Messages { file, messages } = data("spoe/messages.toml");
+    let mut promises = Promises::new(LOSS);
+    let node = start(&file);
+    let socket = UnixStream::connect(node.path("spoe")).expect("the node listens");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a time");
+    let mut local = SpopClient::over(socket);
+    for message in messages {
+        let arguments: Vec<_> = message.arguments.iter().map(|it| (&**it.0, &**it.1)).collect();
+        let waited = Stopwatch::start();
+        let ack = match message.over_tcp {
+            true => SpopClient::connect(&node).check(&arguments),
+            false => local.check(&arguments),
+        };
+        let typed = |text: &str| text.parse::<u64>().map_or_else(|_| text.into(), Value::from);
+        let found = ack.values.iter().map(|(name, text)| (name, typed(text))).collect();
+        let mut faults = pattern::faults(&message.sets, &found);
+        let unwanted = message.leaves_unset.iter().filter(|name| ack.get(name).is_some());
+        faults.extend(unwanted.map(|name| format!("it sets `{name}`")));
+        if waited.elapsed_ms() < message.takes_ms_min {
+            faults.push("the ack comes early".to_owned());
+        }
+        promises.check(&message.promise, &faults);
+    }
+    promises.assert_kept();
+    metrics::assert_kept("metrics/spoe.txt", node.metrics().text());
+}
