@@ -104,13 +104,15 @@ pub(super) fn assert_repeated_key_gains_nothing(
     };
     assert_eq!([(); 3].map(|()| status(&["spent"])), [200, 200, 429], "{}", proxy.log.text());
     application.take_requests();
-    for other in ["invented", "", "spent", "{invented}"] {
+    // Many braces make the replacement of placeholders fail in Caddy 2.6.
+    for other in ["invented", "", "spent", &"{".repeat(150)] {
         for keys in [["spent", other], [other, "spent"]] {
             assert!(status(&keys) < 500, "{keys:?}: {}", proxy.log.text());
             let received = application.take_requests().concat();
             assert!(!received.contains("spent"), "{keys:?}: {received}");
         }
     }
+    assert_ne!(status(&["spent \t"]), 200, "the application strips that padding");
     assert_eq!(status(&["honest"]), 200);
 }
 

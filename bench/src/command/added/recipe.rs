@@ -12,7 +12,7 @@ const NGINX_FRONT: &str = include_str!("../../../../contrib/nginx/auth-front.con
 const NGINX_PAGE: &str = include_str!("../../../../docs/connect/recipes/nginx.md");
 /// nginx takes the key from the header that the bench sends.
 pub(super) const NGINX_KEY: &str =
-    "set $rlnode_key $http_x_api_key;\nif ($http_x_api_key ~ ,) { return 400; }";
+    "set $rlnode_key $http_x_api_key;\nif ($http_x_api_key ~ [,[:cntrl:]]) { return 400; }";
 
 /// The lines for the `http` block and for the server, with which nginx uses `auth_request` at `node`.
 pub(super) fn auth_request(node: &str) -> Result<(String, String), BenchError> {

@@ -30,8 +30,6 @@ const KEY: &str = "(txn.rlnode.key) src";
 const LAST_RULE: &str = "    default_backend";
 const QUEUE: &str = "[[limit]]\nname = 'a'\nendpoint = 'GET /slow'\nalgorithm = 'leaky-bucket'\n\
     rate = '1/s'\nburst = 3000\nqueue = true\n";
-/// More requests than `maxconn` in the shipped backend.
-const BEYOND_THE_SLOTS: u64 = 2_500;
 
 /// The recipe's lines for a frontend.
 pub(super) fn rules() -> String {
@@ -137,17 +135,39 @@ fn no_request_gets_around_the_limit() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn queued_requests_wait_and_hold_up_no_other() {
+fn more_queued_requests_than_the_backend_has_slots_hold_up_no_other() {
+    assert_waiting_requests_hold_up_no_other(PAGE, 2_500);
+}
+
+/// A real deferral ends within a second, which is too short to gather the most that the node allows.
+/// The waits of the old queue stand in for them, because they too are acks that the node holds back.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_most_deferred_checks_hold_up_no_other() {
+    assert_waiting_requests_hold_up_no_other(RECIPES_0_5, 2_048);
+}
+
+#[track_caller]
+fn assert_waiting_requests_hold_up_no_other(page: &str, count: u64) {
     let _turn = await_turn();
-    let queue = queue(PAGE);
-    let edits = [(LAST_RULE, &*queue)];
+    let edits = [(LAST_RULE, &*queue(page))];
     let Some((proxy, node, _)) = &start_all(&Config::new(QUEUE), &edits) else { return };
     assert_queues(proxy);
-    let _queued = send_beyond_the_slots(proxy);
-    let allowed = || node.metrics().checks("spoe", "allowed");
-    wait_until("all are queued", PATIENCE, || allowed() == 2 + BEYOND_THE_SLOTS);
+    let _waiting = enqueue(proxy, node, count);
     assert_eq!(proxy.flood(10).0, [10, 0, 0]);
-    assert_eq!(allowed(), 12 + BEYOND_THE_SLOTS, "the node has decided those ten");
+    assert_eq!(node.metrics().checks("spoe", "allowed"), 2 + count + 10);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_caller_who_hangs_up_does_not_skip_the_queue() {
+    let edits = [(LAST_RULE, &*queue(PAGE)), ABORT_ON_CLOSE];
+    let Some((proxy, node, application)) = &start_all(&Config::new(QUEUE), &edits) else { return };
+    let stopwatch = Stopwatch::start();
+    drop(enqueue(proxy, node, 30));
+    pause(Duration::from_secs(1));
+    let passed = application.take_request_count() as u64;
+    assert!(passed <= 2 + stopwatch.elapsed_ms() / 1_000, "{passed}");
 }
 
 /// The lines of `page` for queues, and then [`LAST_RULE`].
@@ -163,13 +183,19 @@ fn assert_queues(proxy: &Proxy) {
     assert!(stopwatch.elapsed_ms() >= 990);
 }
 
-fn send_beyond_the_slots(proxy: &Proxy) -> Vec<HttpConnection> {
-    let send = |_| {
-        let mut connection = proxy.connection();
-        connection.send(b"GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").expect("it is sent");
-        connection
-    };
-    (0..BEYOND_THE_SLOTS).map(send).collect()
+/// Sends `count` requests under [`QUEUE`], and waits until the node has given each its turn.
+#[track_caller]
+fn enqueue(proxy: &Proxy, node: &Node, count: u64) -> Vec<HttpConnection> {
+    let allowed = || node.metrics().checks("spoe", "allowed");
+    let before = allowed();
+    let mut callers = Vec::new();
+    for _ in 0..count {
+        let mut caller = proxy.connection();
+        caller.send(b"GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").expect("it is sent");
+        callers.push(caller);
+    }
+    wait_until("all are queued", PATIENCE, || allowed() == before + count);
+    callers
 }
 
 #[test]

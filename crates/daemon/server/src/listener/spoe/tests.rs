@@ -110,8 +110,11 @@ fn the_shipped_engines_outlast_what_a_connection_holds() {
     };
     let [checks, waits] = settings("max-waiting-frames")[..] else { panic!("not two engines") };
     assert!(checks > DEFERRED_MAX as u64 && waits > QUEUED_MAX as u64);
-    let [check_s, wait_s] = settings("timeout processing")[..] else { panic!("not two engines") };
-    assert!(check_s > config::wait::MAX_WAIT_MAX.as_secs() && wait_s > DELAY_MS_MAX / 1_000);
+    let [new_check_s, old_check_s, wait_s] = settings("timeout processing")[..] else {
+        panic!("not two engines")
+    };
+    assert!(new_check_s.min(old_check_s) > config::wait::MAX_WAIT_MAX.as_secs());
+    assert!(wait_s > DELAY_MS_MAX / 1_000);
 }
 
 #[test]
