@@ -9,6 +9,7 @@ use serde_json::Value;
 use testkit::address::on_loopback;
 use testkit::fleet::{self};
 use testkit::process::{self, Background, finish, rlnode_path};
+use testkit::stall::{FIRST_CALL_MARGIN, repeat_after_stall};
 use testkit::time::PATIENCE;
 use testkit::{Fixture, HttpConnection, Node, Response, Stopwatch, free_port, run_in, wait_until};
 
@@ -181,18 +182,27 @@ fn two_axum_members_share_one_limit() {
 
 #[test]
 fn the_examples_of_the_client_print_what_the_node_answers() {
+    // This is what they print after a time-out.
+    let unanswered = [
+        "allowed: true, remaining: Some(9)\n",
+        "remaining: None\nremaining: None\n",
+        "max_tokens: 1000\n",
+        "max_tokens: 1000\ncommit: unknown\n",
+        "max_tokens: 1000\ncommit: repeated\n",
+    ];
     for (name, want) in [
         ("check", "allowed: true, remaining: Some(99)\n"),
         ("batch", "remaining: Some(99)\nremaining: Some(95)\n"),
         ("reserve", "max_tokens: 1000\ncommit: ok\n"),
     ] {
-        // On a loaded machine, the example's 20 ms can expire.
-        wait_until(&format!("`{name}` to print {want:?}"), PATIENCE, || {
-            let Some(mut command) = example(name) else { return true };
+        let Some(program) = example(name) else { return };
+        let printed = repeat_after_stall(name, FIRST_CALL_MARGIN, |_| {
             let node = node();
+            let mut command = Command::new(program.get_program());
             command.env("RLNODE_ADDR", node.stream_path());
-            finish(command).stdout == want
+            Some(finish(command).stdout).filter(|it| !unanswered.contains(&it.as_str()))
         });
+        assert_eq!(printed, want);
     }
 }
 

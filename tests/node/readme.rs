@@ -79,15 +79,18 @@ impl Host {
         terminal
     }
 
-    /// Runs each command of a section's `console` block until it prints what the block shows. A
-    /// reader types more slowly than usage replicates, but this test does not.
+    /// Runs each command of a section's `console` block, and expects what the block shows. A reader
+    /// types more slowly than usage replicates, so a command that only reads may wait for that.
     fn follow(&self, heading: &str) {
         for step in block(heading, "console").split("$ ").skip(1) {
             let (command, shown) = step.split_once('\n').expect("a whole line");
+            let only_reads = command.contains("--op peek") || command.starts_with("rlnode status");
             wait_until(&format!("`{command}` to print:\n{shown}"), PATIENCE, || {
                 let ended = finish(self.shell(command));
                 report(&format!("{ended:?}"));
-                shown.lines().all(|line| ended.stdout.contains(constant_part(line)))
+                let is_shown = shown.lines().all(|line| ended.stdout.contains(constant_part(line)));
+                assert!(is_shown || only_reads, "`{command}` did not print:\n{shown}");
+                is_shown
             });
         }
     }

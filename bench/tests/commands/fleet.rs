@@ -4,10 +4,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::rlnode;
-
-/// A busy machine may partition the members, and then they do not wait for each other.
-const ATTEMPTS: usize = 3;
+use crate::{rlnode, without_partition};
 
 /// Three members 40 ms apart get honest bursts. Returns the report and the exit code.
 fn bursts(arguments: &str) -> (Value, Option<i32>) {
@@ -15,16 +12,14 @@ fn bursts(arguments: &str) -> (Value, Option<i32>) {
     command.args("fleet bursts --limit 100/min --round-trip 40ms --rate 20 --seconds 1".split(' '));
     command.args(arguments.split(' ')).args(["--json", "--rlnode"]).arg(rlnode());
     command.arg("--before").arg(rlnode());
-    for _ in 0..ATTEMPTS {
+    without_partition(|| {
         let output = command.output().expect("rlbench starts");
         let errors = String::from_utf8_lossy(&output.stderr);
         let report: Value = serde_json::from_slice(&output.stdout).expect(&errors);
         let run = &report["programs"][0]["runs"][0];
-        if run["nodes"]["splits"] == 0 && run["clients"]["apart"] == 0 {
-            return (report, output.status.code());
-        }
-    }
-    panic!("a member lost a peer in each of {ATTEMPTS} runs");
+        let is_whole = run["nodes"]["splits"] == 0 && run["clients"]["apart"] == 0;
+        is_whole.then_some((report, output.status.code()))
+    })
 }
 
 #[test]

@@ -10,6 +10,9 @@ mod sync;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
+
+use testkit::stall::repeat_after_stall;
 
 /// Returns the daemon next to `rlbench`, building it if it is missing. `cargo test --workspace`
 /// keeps it up to date; a run of only these tests uses the existing build.
@@ -26,4 +29,12 @@ fn rlnode() -> PathBuf {
         assert!(build.status().expect("cargo runs").success(), "the daemon does not build");
     }
     rlnode
+}
+
+/// `run` returns `None` if a member has lost a peer. Only a stall of the machine excuses that.
+#[track_caller]
+fn without_partition<T>(mut run: impl FnMut() -> Option<T>) -> T {
+    // A member loses a peer after 500 ms of silence.
+    let margin = Duration::from_millis(250);
+    repeat_after_stall("a run without a partition", margin, |_| run())
 }

@@ -4,22 +4,17 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::rlnode;
-
-/// A busy machine may partition the members, and such a run does not count.
-const ATTEMPTS: usize = 3;
+use crate::{rlnode, without_partition};
 
 fn report_of(arguments: &str) -> Value {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));
     command.args(arguments.split(' ')).args(["--json", "--rlnode"]).arg(rlnode());
-    for _ in 0..ATTEMPTS {
+    without_partition(|| {
         let output = command.output().expect("rlbench starts");
         let errors = String::from_utf8_lossy(&output.stderr);
-        if !errors.contains("lost a peer") {
-            return serde_json::from_slice(&output.stdout).expect(&errors);
-        }
-    }
-    panic!("a member lost a peer in each of {ATTEMPTS} runs");
+        let is_whole = !errors.contains("lost a peer");
+        is_whole.then(|| serde_json::from_slice(&output.stdout).expect(&errors))
+    })
 }
 
 fn assert_positive(report: &Value, nodes: &[&str], figure: &str) {

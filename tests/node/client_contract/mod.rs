@@ -106,9 +106,11 @@ impl Contract<'_> {
                     json!({"addresses": [address(node, transport)], "on_silence": "deny"});
                 let results =
                     (self.open)(&settings).call(&json!({"checks": checks, "concurrent": true}));
-                // A busy machine may miss the default time-out.
-                let is_answered = results.iter().all(|it| it["silence"].is_null());
-                is_answered.then(|| results.iter().filter(|it| it["allowed"] == true).count())
+                // A stall may cost an answer, but it excuses no wrong one.
+                for result in &results {
+                    assert_eq!(result["allowed"], result["silence"].is_null(), "{result}");
+                }
+                results.iter().all(|it| it["allowed"] == true).then_some(results.len())
             });
         }
         let transport = Transport::Local(self.transports[0]);

@@ -8,7 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use testkit::config::PLENTY;
+use testkit::fleet::left;
 use testkit::process::report;
+use testkit::stall::repeat_after_stall;
 use testkit::time::PATIENCE;
 use testkit::{pause, wait_until};
 
@@ -20,38 +23,49 @@ use crate::hosts;
 /// Relays exactly one connection, so a client that gets an answer has kept that one.
 type Case = fn(&Proxy) -> io::Result<()>;
 
-const CASES: [(&str, Case); 4] = [
+/// These leave a busy machine seconds to spare.
+const CASES: [(&str, Case); 3] = [
     ("a busy node keeps its attempt", busy),
-    ("a distant node gets the only attempt", distant),
     ("a frozen node hides none that is back", frozen),
     ("an attempt lasts longer after a failed round", very_slow),
 ];
-/// A proxy on a busy machine may miss a timer of the client. A wrong client fails every time.
-const TRIES_MAX: usize = 4;
+/// What a step of [`distant`] and the proxy's polling leave of the stagger.
+const DISTANT_MARGIN: Duration = Duration::from_millis(100);
 
 /// Verifies a client for which [`hosts::NAME`] has the three `ips`.
 pub(super) fn verify(ips: &[IpAddr], open: &dyn Fn(&Value) -> Box<dyn Adapter>) {
     let secrets = Secrets::new();
     let node = secrets.start(&plenty("raced"));
     let mut port = 7500;
+    let mut run = |case: Case| {
+        port += 1;
+        let proxy = Proxy::bind(ips, port, node.tcp());
+        let script = thread::spawn(move || case(&proxy).map(|()| proxy));
+        let addresses = [format!("tls://{}:{port}", hosts::NAME)];
+        let client = &mut *open(&secrets.settings(&[], json!({"addresses": addresses})));
+        let key = port.to_string();
+        let mut is_answered = false;
+        wait_until("the end of the case", PATIENCE * 2, || {
+            let has_ended = script.is_finished();
+            let result = one(client, json!({"key": key}));
+            is_answered = result["limit_name"] == "raced";
+            assert_eq!(result["allowed"], is_answered, "{result}");
+            is_answered || has_ended
+        });
+        let proxy = script.join().expect("no panic").expect("the client keeps the rule");
+        assert!(is_answered, "the client has left the relayed connection");
+        assert_eq!(left(&node, &key), PLENTY - 1);
+        proxy
+    };
     for (rule, case) in CASES {
         report(rule);
-        let holds = (0..TRIES_MAX).any(|_| {
-            port += 1;
-            let proxy = Proxy::bind(ips, port, node.tcp());
-            let script = thread::spawn(move || case(&proxy));
-            let addresses = [format!("tls://{}:{port}", hosts::NAME)];
-            let client = &mut *open(&secrets.settings(&[], json!({"addresses": addresses})));
-            let mut is_answered = false;
-            wait_until("the end of the case", PATIENCE * 2, || {
-                let has_ended = script.is_finished();
-                is_answered = one(client, json!({"key": "k"}))["limit_name"] == "raced";
-                is_answered || has_ended
-            });
-            script.join().expect("no panic").is_ok() && is_answered
-        });
-        assert!(holds, "{rule}");
+        run(case);
     }
+    let rule = "a distant node gets the only attempt";
+    report(rule);
+    repeat_after_stall(rule, DISTANT_MARGIN, |_| {
+        run(distant).poll_client().is_none().then_some(())
+    });
 }
 
 fn busy(proxy: &Proxy) -> io::Result<()> {
@@ -62,8 +76,7 @@ fn busy(proxy: &Proxy) -> io::Result<()> {
 
 /// Each step takes less than the stagger, and both together take more.
 fn distant(proxy: &Proxy) -> io::Result<()> {
-    proxy.relay(&proxy.accept()?, Duration::from_millis(230))?;
-    proxy.poll_client().map_or(Ok(()), |_| Err(io::Error::other("a needless attempt")))
+    proxy.relay(&proxy.accept()?, Duration::from_millis(230))
 }
 
 fn frozen(proxy: &Proxy) -> io::Result<()> {

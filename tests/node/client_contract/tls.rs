@@ -12,9 +12,10 @@ use tempfile::TempDir;
 use testkit::address::on_loopback;
 use testkit::config::PLENTY;
 use testkit::fleet::left;
+use testkit::stall::{FIRST_CALL_MARGIN, repeat_after_stall};
 use testkit::time::PATIENCE;
 use testkit::tls::{TestAuthority, write_private, write_self_signed};
-use testkit::{Config, Node, pause, wait_until};
+use testkit::{Config, Node, Stopwatch, pause, wait_until};
 
 use super::interruption::Interruption;
 use super::{Adapter, Contract, LONG_MS, SHORT_MS, assert_has, await_limit, batch, one, race};
@@ -215,17 +216,23 @@ impl Contract<'_> {
         await_limit(client, "first");
     }
 
-    /// A busy machine may miss the default time-out, so one success suffices.
     fn the_default_time_out_outlasts_a_slow_handshake(&self, secrets: &Secrets, node: &Node) {
-        wait_until("an answer to a first call", PATIENCE, || {
+        repeat_after_stall("an answer to a first call", FIRST_CALL_MARGIN, |attempt| {
             let client = &mut *(self.open)(&secrets.settings(&[node], json!({"timeout_ms": null})));
+            let key = format!("slow-handshake-{attempt}");
+            let handshake = Duration::from_millis(200);
             node.suspend();
+            let stopwatch = Stopwatch::start();
             thread::scope(|scope| {
                 scope.spawn(|| {
-                    pause(Duration::from_millis(200));
+                    pause(handshake);
                     node.signal(Signal::CONT);
                 });
-                one(client, json!({"key": "k"}))["limit_name"] == "first"
+                let result = one(client, json!({"key": key}));
+                assert!(stopwatch.elapsed() >= handshake, "the call did not wait: {result}");
+                assert!(left(node, &key) >= PLENTY - 1, "the check was spent twice");
+                assert_eq!(result["allowed"], result["silence"].is_null(), "{result}");
+                (result["limit_name"] == "first").then_some(())
             })
         });
     }

@@ -1,57 +1,68 @@
 //! Tests both clients against a node that announces a wait and then falls silent.
 
-use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Answer, Client, Options, Silence, Source, blocking};
 
 use crate::asynchronous::request;
-use crate::fake_node::{FakeNode, KINDS, Kind};
+use crate::fake_node::{FakeNode, KINDS, Kind, allow, keys};
 
-const WAIT: Duration = Duration::from_millis(200);
-/// A busy machine may delay a notice beyond the default time-out.
-const ATTEMPTS_MAX: usize = 20;
+/// It is well beyond the 420 ms that a check waits without a notice.
+const WAIT: Duration = Duration::from_millis(800);
+/// A client's first call waits only 20 ms, in which a busy machine may deliver no notice.
+const FIRST: &str = "1";
+const DEFERRED: &str = "2";
+/// The key of the frame that ends the node's script.
+const LAST: &str = "0";
 
 /// Asserts that a check times out, but only after the wait that its node has announced.
-fn assert_extends(kind: Kind, check: impl Fn(&FakeNode) -> Answer) {
-    let is_extended = |_| {
-        let (end, ended) = mpsc::channel::<()>();
-        let (report, reported) = mpsc::channel();
-        let node = FakeNode::run(kind, move |listener| {
-            let (id, mut notice) = (wire::frame_id(&listener.receive()), Vec::new());
-            wire::write_notice(&mut notice, id, WAIT.as_micros().try_into().expect("a short wait"));
-            listener.send(&notice);
-            let still_waits = ended.recv_timeout(WAIT / 2) == Err(mpsc::RecvTimeoutError::Timeout);
-            report.send(still_waits).expect("the test listens");
-            // The connection stays open until the check has ended.
-            let _ = ended.recv();
-        });
-        assert_eq!(check(&node).source, Source::Fallback(Silence::TimedOut));
-        drop(end);
-        reported.recv() == Ok(true)
-    };
-    assert!((0..ATTEMPTS_MAX).any(is_extended), "{kind:?}");
+fn assert_extends<C: FnMut(&str) -> Answer>(kind: Kind, connect: impl Fn(&FakeNode) -> C) {
+    let node = FakeNode::run(kind, |listener| {
+        loop {
+            let frame = listener.receive();
+            match keys(&frame)[0].as_str() {
+                LAST => return,
+                DEFERRED => listener.send(&notice(&frame)),
+                _ => listener.send(&allow(&frame)),
+            }
+        }
+    });
+    let mut check = connect(&node);
+    check(FIRST);
+    #[expect(clippy::disallowed_methods, reason = "the test measures a real wait")]
+    let started = Instant::now();
+    assert_eq!(check(DEFERRED).source, Source::Fallback(Silence::TimedOut), "{kind:?}");
+    assert!(started.elapsed() >= WAIT, "{kind:?}");
+    check(LAST);
+    node.finish();
+}
+
+fn notice(frame: &[u8]) -> Vec<u8> {
+    let wait_us = WAIT.as_micros().try_into().expect("a short wait");
+    let mut notice = Vec::new();
+    wire::write_notice(&mut notice, wire::frame_id(frame), wait_us);
+    notice
 }
 
 #[test]
 fn a_notice_extends_the_time_out_of_the_blocking_client() {
     for kind in KINDS {
         assert_extends(kind, |node| {
-            let client = blocking::Client::new(node.address(), Options::default());
-            client.expect("valid options").check(&request("k")).expect("an answer")
+            let mut client =
+                blocking::Client::new(node.address(), Options::default()).expect("a client");
+            move |key: &str| client.check(&request(key)).expect("an answer")
         });
     }
 }
 
 #[test]
 fn a_notice_extends_the_time_out_of_the_async_client() {
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let runtime = &tokio::runtime::Runtime::new().expect("a runtime");
     for kind in KINDS {
         assert_extends(kind, |node| {
-            runtime.block_on(async {
-                let client = Client::new(node.address(), Options::default());
-                client.expect("valid options").check(&request("k")).await.expect("an answer")
-            })
+            let _context = runtime.enter();
+            let client = Client::new(node.address(), Options::default()).expect("a client");
+            move |key: &str| runtime.block_on(client.check(&request(key))).expect("an answer")
         });
     }
 }

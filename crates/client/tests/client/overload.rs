@@ -53,14 +53,17 @@ const DENIED_AS_LOST: (bool, Source) = (false, Source::Fallback(Silence::TimedOu
 
 #[tokio::test]
 async fn a_burst_waits_for_its_turn() {
-    let node = serve(|listener, frame| listener.send(&deny(frame, Wait::NEVER)));
-    let client = connect(&node).await;
-    let mut calls = JoinSet::new();
-    for client in std::iter::repeat_n(client.clone(), 5_000) {
-        calls.spawn(async move { summary(client.check(&request("1")).await) });
+    // A race may spare some bursts, so several clients must each hold theirs.
+    for _ in 0..5 {
+        let node = serve(|listener, frame| listener.send(&deny(frame, Wait::NEVER)));
+        let client = connect(&node).await;
+        let mut calls = JoinSet::new();
+        for client in std::iter::repeat_n(client.clone(), 5_000) {
+            calls.spawn(async move { summary(client.check(&request("1")).await) });
+        }
+        assert!(calls.join_all().await.iter().all(|it| *it == (false, Source::Node)));
+        finish(client, node).await;
     }
-    assert!(calls.join_all().await.iter().all(|it| *it == (false, Source::Node)));
-    finish(client, node).await;
 }
 
 #[tokio::test]

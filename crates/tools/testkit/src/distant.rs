@@ -6,6 +6,7 @@ use relay::{LinkProfile, Relay};
 use serde_json::{Value, json};
 
 use crate::fleet::await_cluster;
+use crate::stall::{FIRST_CALL_MARGIN, repeat_after_stall};
 use crate::{Fleet, Listener, Node, check};
 
 const LIMITS: &str = r#"
@@ -24,9 +25,6 @@ name = "tokens"
 endpoint = "tokens"
 rate = "10000/h"
 "#;
-
-/// How often a client may start over with a new key, because it timed out on a busy machine.
-const ATTEMPTS_MAX: usize = 10;
 
 /// The nodes, and the relay that delays their traffic.
 #[derive(Debug)]
@@ -76,19 +74,20 @@ impl DistantCluster {
         name: &str,
         send: impl Fn(&Node, &[Value]) -> Option<usize>,
     ) {
-        let passed = |scenario: &dyn Fn(&str) -> Option<usize>| {
-            (0..ATTEMPTS_MAX).find_map(|attempt| scenario(&format!("{name}-{attempt}")))
+        let admits = |what: &str, nodes: &[usize], checks_of: &dyn Fn(&str) -> Vec<Value>| {
+            repeat_after_stall(what, FIRST_CALL_MARGIN, |attempt| {
+                let checks = checks_of(&format!("{name}-{attempt}"));
+                for &at in nodes {
+                    assert_eq!(send(&self.nodes[at], &checks)?, checks.len(), "{name}: {what}");
+                }
+                Some(())
+            });
         };
-        let large = |key: &str| send(&self.nodes[0], &[large_check(key)]);
-        assert_eq!(passed(&large), Some(1), "{name}: a first cost of 4,000 of 10,000");
-        let burst =
-            |key: &str| send(&self.nodes[1], &vec![json!({"endpoint": "burst", "key": key}); 50]);
-        assert_eq!(passed(&burst), Some(50), "{name}: a burst of 50 of 100");
-        let logins = |key: &str| {
-            let login = [json!({"endpoint": "login", "key": key})];
-            self.nodes.iter().cycle().take(5).map(|node| send(node, &login)).sum()
-        };
-        assert_eq!(passed(&logins), Some(5), "{name}: five logins at the nodes in turn");
+        admits("a first cost of 4,000 of 10,000", &[0], &|key| vec![large_check(key)]);
+        let burst = |key: &str| vec![json!({"endpoint": "burst", "key": key}); 50];
+        admits("a burst of 50 of 100", &[1], &burst);
+        let login = |key: &str| vec![json!({"endpoint": "login", "key": key})];
+        admits("five logins at the nodes in turn", &[0, 1, 2, 0, 1], &login);
     }
 }
 

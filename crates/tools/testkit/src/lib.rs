@@ -12,6 +12,7 @@
 //! | read what a node reports | [`log`], [`metrics`] |
 //! | run a command | [`process`] |
 //! | wait for a state | [`wait_until`], and the `await_` functions of [`fleet`] |
+//! | repeat what a stalled machine has spoiled | [`stall`] |
 #![expect(missing_docs, reason = "many accessors for tests would only repeat their names")]
 
 pub mod address;
@@ -31,6 +32,7 @@ pub mod node;
 pub mod process;
 pub mod resp;
 pub mod spop;
+pub mod stall;
 pub mod time;
 pub mod tls;
 pub mod traffic;
