@@ -123,7 +123,13 @@ impl ReplicatedBucket<'_> {
     /// While the sync thread is stalled, the node decides as if a partition had isolated it.
     #[cold]
     fn share_alone(&self) -> Share {
-        let (unpublished, deduction) = (self.unpublished_ticks(), self.deduction());
+        let deduction: Deduction = self.deduction();
+        let mut unpublished: i128 = self.unpublished_ticks();
+        if !self.peers.group.is_whole() {
+            // In a partition, the deduction has that usage already, unless it found no room or
+            // the group's refill has repaid it.
+            unpublished = (unpublished - deduction.ticks.max(0)).max(0);
+        }
         let deduction = Deduction { ticks: deduction.ticks + unpublished, ..deduction };
         let group = GroupView::new(self.peers.group.view.alone());
         self.share_of(&group, self.common_level() + unpublished, deduction)
