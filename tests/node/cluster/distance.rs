@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 use testkit::distant::{DistantCluster, large_check};
+use testkit::fleet::await_retry;
 use testkit::resp::{RespClient, Value as RespValue};
-use testkit::time::PATIENCE;
-use testkit::{Listener, Node, Stopwatch, check, run, wait_until};
+use testkit::{Listener, Node, check, run};
 
 use crate::grpc::{Descriptor, GrpcClient, call};
 
@@ -50,25 +50,21 @@ fn callers_that_do_not_opt_in_are_answered_at_once_and_pass_on_a_retry() {
         assert_eq!(denied["allowed"], RespValue::Integer(0));
         assert_eq!((short_waits(node, "http"), short_waits(node, "redis")), (1, 1));
         assert_eq!(node.cluster()["held_total"], 0);
-        wait_until("a retry passes", PATIENCE, || node.connection().get(auth).status == 200);
+        let mut client = node.client(Listener::Stream);
+        await_retry(node, &client.decide(&large("retry")));
+        assert!(client.decide(&large("retry")).allowed);
     }
 }
 
-/// A busy machine may delay some answers, but a deferred check would always take its whole wait.
 #[test]
 fn a_wait_below_the_round_trip_is_not_used() {
-    const WAIT_MS: u64 = 140;
     let cluster = DistantCluster::start(150);
-    let mut attempt = 0;
+    let node = &cluster.nodes[0];
     for path in ["/v1/check", "/v1/reserve"] {
-        wait_until("an answer before the end of the wait", PATIENCE, || {
-            attempt += 1;
-            let mut bounded = large_check(&format!("key-{attempt}"));
-            bounded["max_wait_ms"] = json!(WAIT_MS);
-            let stopwatch = Stopwatch::start();
-            assert_eq!(post(&cluster.nodes[0], path, &bounded)["reason"], "share");
-            stopwatch.elapsed_ms() < WAIT_MS
-        });
+        let mut bounded = large_check(path);
+        bounded["max_wait_ms"] = json!(140);
+        assert_eq!(post(node, path, &bounded)["reason"], "share");
+        assert_eq!(node.cluster()["held_total"], 0, "{path} has waited");
     }
 }
 

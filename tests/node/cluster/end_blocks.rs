@@ -38,9 +38,10 @@ fn is_allowed(node: &Node, limit: &str, key: &str, op: Op) -> bool {
 }
 
 fn block(node: &Node, limit: &str, key: &str) {
-    is_allowed(node, limit, key, Op::Check);
+    assert!(is_allowed(node, limit, key, Op::Check));
     wait_until("the block", PATIENCE, || {
-        !is_allowed(node, limit, key, Op::Check) && step(node, limit, key) == 1
+        assert!(!is_allowed(node, limit, key, Op::Check), "`{key}` has spent its limit twice");
+        step(node, limit, key) == 1
     });
 }
 

@@ -2,21 +2,18 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::Duration;
 
 use limiter::{Op, Request};
 use rustix::process::Signal;
 use testkit::algorithm::Algorithm;
-use testkit::fleet::{await_connected, await_reachable};
+use testkit::fleet::{await_connected, await_reachable, await_retry};
 use testkit::process::rlnode_path;
 use testkit::time::PATIENCE;
-use testkit::{Answer, Fleet, Listener, Node, check, pause, process, wait_until};
+use testkit::{Answer, Fleet, Listener, Node, check, process, wait_until};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 /// A period so long that nothing refills, and no window ends, during a test.
 const LONG: &str = "300d";
-/// The consecutive denials tolerated on a busy machine. The simulator allows only one.
-const DENIALS_MAX: usize = 20;
 
 #[test]
 fn every_node_gives_out_the_last_units() {
@@ -42,17 +39,15 @@ fn levels_agree_after_a_pause_a_crash_and_restarts() {
 #[ignore = "four minutes: scripts/long quota"]
 fn all_scenarios_pass_ten_times_on_up_to_ten_nodes() {
     for size in [2, 3, 5, 10] {
-        let mut denials = Vec::new();
+        let mut retries = Vec::new();
         for _ in 0..10 {
             for scenario in [last_units, large_costs, raising, rejoining] {
-                denials.extend(scenario(size).denials);
+                retries.extend(scenario(size).retries);
             }
         }
-        let denied = |times| denials.iter().filter(|it| **it >= times).count();
-        let (all, once, again) = (denials.len(), denied(1), denied(2));
-        process::report(&format!(
-            "{size} nodes: of {all} requests {once} had to retry, {again} twice"
-        ));
+        let all = retries.len();
+        let retried = retries.iter().filter(|it| **it).count();
+        process::report(&format!("{size} nodes: of {all} requests {retried} had to retry"));
     }
 }
 
@@ -148,30 +143,29 @@ fn rejoining(size: usize) -> Client {
 /// A client that waits for `retry_after`, and then retries at the same node.
 #[derive(Debug, Default)]
 struct Client {
-    /// How often each of its requests was denied before it passed.
-    denials: Vec<usize>,
+    /// Whether each of its requests was denied before it passed.
+    retries: Vec<bool>,
 }
 
 impl Client {
     /// Spends `cost` units of `key` with every algorithm.
     fn spend(&mut self, node: &Node, key: &str, cost: u64) {
         for algorithm in Algorithm::ALL {
-            self.denials.push(denials(node, &check(algorithm.name(), key).with_cost(cost)));
+            self.retries.push(needs_retry(node, &check(algorithm.name(), key).with_cost(cost)));
         }
     }
 }
 
-fn denials(node: &Node, request: &Request<'_>) -> usize {
+/// Asserts that `request` passes at once or on its first retry.
+fn needs_retry(node: &Node, request: &Request<'_>) -> bool {
     let mut client = node.client(Listener::Stream);
-    let passes = |_: &usize| {
-        let answer = client.decide(request);
-        if !answer.allowed {
-            assert_eq!(answer.reason, "share", "{answer:?}");
-            pause(Duration::from_millis(answer.retry_after_ms.expect("a finite retry time")));
-        }
-        answer.allowed
-    };
-    (0..=DENIALS_MAX).find(passes).expect("a retry eventually passes")
+    let first = client.decide(request);
+    if !first.allowed {
+        await_retry(node, &first);
+        let retry = client.decide(request);
+        assert!(retry.allowed, "{retry:?} after {first:?}");
+    }
+    !first.allowed
 }
 
 fn peek(node: &Node, algorithm: Algorithm, key: &str) -> Answer {

@@ -14,7 +14,9 @@ use wire::RequestWriter;
 use crate::Stopwatch;
 use crate::address::{PEER_PORT, on_loopback};
 use crate::time::PATIENCE;
-use crate::{Fixture, Listener, Network, Node, NodeClient, check, pause, run_in, wait_until};
+use crate::{
+    Answer, Fixture, Listener, Network, Node, NodeClient, check, pause, run_in, wait_until,
+};
 
 /// One limit: 100 an hour for each key.
 pub const HUNDRED_PER_HOUR: &str = "[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n";
@@ -304,6 +306,17 @@ fn await_acknowledged(sender: &Node, peer: &Node) {
     await_cluster(sender, "has its batches acknowledged", |cluster| {
         let mut peers = cluster["peers"].as_array().into_iter().flatten();
         peers.all(|it| it["name"] != peer.fixture().node() || it["unacknowledged"] == 0)
+    });
+}
+
+/// Waits until the retry after a `denial` for `share` must pass. That takes `retry_after`, and longer
+/// only while a peer has not acknowledged, as on a busy machine.
+#[track_caller]
+pub fn await_retry(node: &Node, denial: &Answer) {
+    assert_eq!(denial.reason, "share", "{denial:?}");
+    pause(Duration::from_millis(denial.retry_after_ms.expect("a finite retry time")));
+    await_cluster(node, "has its batches acknowledged", |cluster| {
+        cluster["peers"].as_array().into_iter().flatten().all(|it| it["unacknowledged"] == 0)
     });
 }
 

@@ -48,7 +48,8 @@ fn await_left(node: &Node, endpoint: &str, key: &str, units: u64) {
 }
 
 /// Repeats `attempt` with a new key until none of its checks was short of time. Envoy's calls get
-/// the needed wait at most, which a busy machine can exceed.
+/// the needed wait at most, which a busy machine can exceed. That excuses only denials, so
+/// `attempt` itself must assert that no check passes wrongly.
 #[track_caller]
 fn when_answered<T>(node: &Node, mut attempt: impl FnMut(&str) -> T) -> T {
     let unanswered = || node.status()["exact"]["unanswered"].take();
@@ -110,7 +111,7 @@ fn a_denied_request_costs_nothing_in_exact_or_ordinary_limits() {
     let mut client = GrpcClient::connect(node);
     let (over, left) = when_answered(node, |round| {
         let (spent, fresh) = (format!("spent{round}"), format!("fresh{round}"));
-        logins(&nodes[0].stream_path(), &spent, 4);
+        let before = logins(&nodes[0].stream_path(), &spent, 4);
         let address = Descriptor::of(&[("remote_address", &format!("192.0.2.{round}"))]);
         let all = call(
             "edge",
@@ -118,6 +119,9 @@ fn a_denied_request_costs_nothing_in_exact_or_ordinary_limits() {
         );
         let replies = [(); 3].map(|()| client.check_within(&all, "2S").expect("an answer"));
         let left = (logins(&nodes[1].stream_path(), &fresh, 9), replies[2].statuses[2].remaining);
+        let passed = replies.iter().filter(|reply| !reply.is_over).count();
+        assert!(before + passed <= 5, "{passed} passed after {before}");
+        assert!(passed + left.0 <= 5, "{} passed after {passed}", left.0);
         (replies.map(|reply| reply.is_over), left)
     });
     assert_eq!((over, left), ([false, true, true], (4, 999)));

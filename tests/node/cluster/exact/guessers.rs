@@ -99,7 +99,7 @@ impl Guesser {
             wait_until(&format!("a block of {self:#?}"), PATIENCE, || {
                 let has_begun = self.why(node)["lockout"]["step"] == self.step;
                 if !has_begun {
-                    self.ask(node, route, body());
+                    assert_eq!(self.ask(node, route, body())["allowed"], false, "{self:#?}");
                 }
                 has_begun
             });
