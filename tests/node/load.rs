@@ -49,7 +49,7 @@ pub(crate) const BASE_OVERSHOOT: i64 = 16;
 /// or fell back to one node's partition quota, would still miss it.
 const UTILISATION_PERCENT_MIN: u64 = 50;
 /// How long usage may stay unknown to the peers: one sync round, doubled for a busy machine.
-const IN_FLIGHT: Duration = Duration::from_millis(400);
+pub(crate) const IN_FLIGHT: Duration = Duration::from_millis(400);
 
 /// Clients that send checks until they are stopped.
 #[derive(Debug)]
@@ -255,7 +255,7 @@ fn in_flight(client: &[Sample<Reply>]) -> u64 {
     with_reply(client, Reply::Broken).map(recent).sum()
 }
 
-fn ns(time: Duration) -> u64 {
+pub(crate) fn ns(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).expect("a test is short")
 }
 

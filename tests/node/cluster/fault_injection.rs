@@ -4,16 +4,17 @@
 //!
 //! The load is about three times the limit, spread over all nodes. The tests measure the overshoot
 //! in the worst window of any length. A second limit, which never runs out, counts every admitted
-//! unit.
+//! unit. Beside that load, [`Callers`] test the limits that `rlnode init` writes.
 
 use std::time::Duration;
 
 use relay::{LinkProfile, Relay};
 use rustix::process::Signal;
 use testkit::fleet::{await_connected, await_isolated};
-use testkit::{Fleet, Node, pause};
+use testkit::{Fleet, Node, Stopwatch, pause};
 
-use crate::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, Load, SHARE};
+use super::callers::{self, BEAT, Callers};
+use crate::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, IN_FLIGHT, Load, SHARE};
 
 /// How long the load runs before, between and after faults.
 const PHASE: Duration = Duration::from_millis(700);
@@ -21,9 +22,15 @@ const PHASE: Duration = Duration::from_millis(700);
 const CLUSTER: &str = "name = \"test\"";
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
+/// The load's counter exempts the callers, or their answers would give the time of its refill.
+pub(super) fn limits() -> String {
+    let exemption = "[[limit.override]]\nname = 'init'\nendpoint = '/init/*'\nunlimited = true\n";
+    load::limits() + exemption + &callers::limits()
+}
+
 #[track_caller]
 fn three_behind_a_relay(seed: u64) -> (Relay, Vec<Node>) {
-    let (fleet, relay) = Fleet::behind_relay(&NAMES, CLUSTER, &load::limits(), seed);
+    let (fleet, relay) = Fleet::behind_relay(&NAMES, CLUSTER, &limits(), seed);
     (relay, fleet.start())
 }
 
@@ -49,6 +56,7 @@ fn a_one_way_partition_under_load_affects_both_sides() {
 fn partition_twice(seed: u64, partition: impl Fn(&Relay, usize), restore: impl Fn(&Relay, usize)) {
     let (relay, nodes) = three_behind_a_relay(seed);
     let load = Load::on(&nodes, CHECK_INTERVAL);
+    let callers = Callers::on(&nodes);
     pause(PHASE);
     for turn in 0..2 {
         partition(&relay, turn);
@@ -57,7 +65,10 @@ fn partition_twice(seed: u64, partition: impl Fn(&Relay, usize), restore: impl F
         restore(&relay, turn);
         await_connected(&nodes);
     }
-    load.stop().assert_invariants(&nodes, SHARE + BASE_OVERSHOOT);
+    let outcome = load.stop();
+    let record = callers.stop();
+    outcome.assert_invariants(&nodes, SHARE + BASE_OVERSHOOT);
+    record.assert_promises(&nodes);
 }
 
 /// Every link drops, duplicates, reorders and delays packets. QUIC streams turn that into latency.
@@ -74,8 +85,10 @@ fn lossy_links_neither_lose_nor_duplicate_usage() {
     let pairs = || (0..3).flat_map(|from| (0..3).map(move |to| (from, to)));
     pairs().for_each(|(from, to)| relay.set_profile(from, to, faulty));
     let load = Load::on(&nodes, CHECK_INTERVAL);
+    let callers = Callers::on(&nodes);
     pause(5 * PHASE);
     let outcome = load.stop();
+    let record = callers.stop();
     let injected = pairs().map(|(from, to)| relay.counts(from, to));
     let injected = injected
         .fold((0, 0, 0), |sum, it| (sum.0 + it.lost, sum.1 + it.duplicated, sum.2 + it.reordered));
@@ -86,33 +99,38 @@ fn lossy_links_neither_lose_nor_duplicate_usage() {
     pairs().for_each(|(from, to)| relay.set_profile(from, to, LinkProfile::default()));
     // A run of losses may look like a partition.
     outcome.assert_invariants(&nodes, SHARE + BASE_OVERSHOOT);
+    record.assert_promises(&nodes);
 }
 
 /// Each node crashes and restarts twice under load.
 #[test]
 fn repeated_crashes_lose_only_usage_in_flight() {
-    let fleet = Fleet::new(&NAMES, &load::limits());
+    let fleet = Fleet::new(&NAMES, &limits());
     let mut nodes = fleet.start();
     let load = Load::on(&nodes, CHECK_INTERVAL);
+    let mut callers = Callers::on(&nodes);
     for _ in 0..2 {
         for index in 0..nodes.len() {
             pause(PHASE / 2);
-            nodes = replace(&fleet, nodes, index, Node::crash);
+            nodes = replace(&fleet, nodes, index, |it| callers.crash(index, it, IN_FLIGHT));
             await_connected(&nodes);
         }
     }
     let outcome = load.stop();
+    let record = callers.stop();
     // Only the first crash finds a high level, so all six together cost less than one share.
     outcome.assert_accuracy(SHARE);
     outcome.assert_lost_only_in_flight(&nodes);
+    record.assert_promises(&nodes);
 }
 
 /// A node that stops cleanly first replicates all its usage.
 #[test]
 fn rolling_restarts_under_load_forget_nothing() {
-    let fleet = Fleet::new(&NAMES, &load::limits());
+    let fleet = Fleet::new(&NAMES, &limits());
     let mut nodes = fleet.start();
     let load = Load::on(&nodes, CHECK_INTERVAL);
+    let callers = Callers::on(&nodes);
     for index in 0..nodes.len() {
         pause(PHASE / 2);
         nodes = replace(&fleet, nodes, index, Node::stop);
@@ -120,27 +138,32 @@ fn rolling_restarts_under_load_forget_nothing() {
     }
     pause(PHASE / 2);
     let outcome = load.stop();
+    let record = callers.stop();
     outcome.assert_accuracy(BASE_OVERSHOOT + SHARE);
     outcome.assert_usage_agrees(&nodes);
+    record.assert_promises(&nodes);
 }
 
 /// A third node loads a snapshot from a busy pair, and then all three enforce the limit.
 #[test]
 fn a_join_under_load_hands_out_nothing_twice() {
-    let fleet = Fleet::with(&NAMES, &format!("{CLUSTER}\nexpect = 2"), &load::limits());
+    let fleet = Fleet::with(&NAMES, &format!("{CLUSTER}\nexpect = 2"), &limits());
     let mut nodes: Vec<_> = ["a", "b"].map(|name| fleet.spawn(name)).into();
     nodes = nodes.into_iter().map(Node::await_ready).collect();
     await_connected(&nodes);
     let fixtures = NAMES.map(|name| fleet.fixture(name));
     let load = Load::start(&fixtures, CHECK_INTERVAL);
+    let callers = Callers::start(&fixtures, Stopwatch::start(), BEAT);
     pause(PHASE);
     nodes.push(fleet.spawn("c").await_ready());
     await_connected(&nodes);
     pause(2 * PHASE);
     let outcome = load.stop();
+    let record = callers.stop();
     outcome.assert_accuracy(BASE_OVERSHOOT + SHARE);
     outcome.assert_answered();
     outcome.assert_usage_agrees(&nodes);
+    record.assert_promises(&nodes);
 }
 
 /// Pauses of 0.4 s are too short for the peers to declare the node unreachable. Every check gets an
@@ -160,9 +183,10 @@ fn pause_again_and_again(setting: &str, overshoot_max: i64) {
     const PAUSES: usize = 4;
     // A busy machine prolongs the pauses, and they must not become partitions.
     let cluster = format!("{CLUSTER}\nfailure_timeout = \"3s\"\n{setting}");
-    let fleet = Fleet::with(&NAMES, &cluster, &load::limits());
+    let fleet = Fleet::with(&NAMES, &cluster, &limits());
     let nodes = fleet.start();
     let load = Load::on(&nodes, CHECK_INTERVAL);
+    let callers = Callers::on(&nodes);
     for _ in 0..PAUSES {
         pause(PHASE);
         nodes[2].suspend();
@@ -171,8 +195,10 @@ fn pause_again_and_again(setting: &str, overshoot_max: i64) {
     }
     pause(PHASE);
     let outcome = load.stop();
+    let record = callers.stop();
     outcome.assert_invariants(&nodes, overshoot_max);
     assert!(outcome.utilisation_percent() >= 85, "{outcome}");
+    record.assert_promises(&nodes);
 }
 
 /// Every six seconds, a different fault hits a different node. Run this test alone, in a release
@@ -187,9 +213,10 @@ fn ten_nodes_survive_five_minutes_of_faults() {
     /// (`rlnode-sim search`).
     const TEN_NODE_SHARE: i64 = 20;
     const TEN_NODE_OVERSHOOT: i64 = 14;
-    let (fleet, relay) = Fleet::behind_relay(&NODES, CLUSTER, &load::limits(), SEED);
+    let (fleet, relay) = Fleet::behind_relay(&NODES, CLUSTER, &limits(), SEED);
     let mut nodes = fleet.start();
     let load = Load::on(&nodes, 3 * CHECK_INTERVAL);
+    let mut callers = Callers::on(&nodes);
     let mut crashes = 0;
     for fault in 0..FAULTS {
         pause(6 * PHASE);
@@ -212,16 +239,18 @@ fn ten_nodes_survive_five_minutes_of_faults() {
             }
             4 => nodes = replace(&fleet, nodes, victim, Node::stop),
             _ => {
-                nodes = replace(&fleet, nodes, victim, Node::crash);
+                nodes = replace(&fleet, nodes, victim, |it| callers.crash(victim, it, IN_FLIGHT));
                 crashes += 1;
             }
         }
         await_connected(&nodes);
     }
     let outcome = load.stop();
+    let record = callers.stop();
     // A partition's overshoot is repaid as debt, but the usage lost in crashes accumulates.
     outcome.assert_accuracy((1 + crashes) * TEN_NODE_SHARE + TEN_NODE_OVERSHOOT);
     outcome.assert_lost_only_in_flight(&nodes);
+    record.assert_promises(&nodes);
 }
 
 /// Starts a partition, and ends it a few seconds later.

@@ -8,6 +8,8 @@ use testkit::fleet::{
 };
 use testkit::{Fleet, Listener, Node, process, wait_until};
 
+use super::callers::{BURST, PER_DAY, PER_MINUTE, SMALL, limits_beside_hundred_per_hour};
+
 const CLUSTER: &str = "name = \"test\"";
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The refill time of one unit at 100 per hour.
@@ -23,7 +25,8 @@ const LEVEL_CORRECTION_MAX: u64 = 4;
 /// Starts three nodes behind a relay, and spends 40 of the 100 units of `alice`.
 #[track_caller]
 fn forty_spent(seed: u64) -> (Fleet, Relay, Vec<Node>) {
-    let (fleet, relay) = Fleet::behind_relay(&NAMES, CLUSTER, HUNDRED_PER_HOUR, seed);
+    let (fleet, relay) =
+        Fleet::behind_relay(&NAMES, CLUSTER, &limits_beside_hundred_per_hour(), seed);
     let nodes = fleet.start();
     assert_eq!(spend(&nodes[0], "alice", 25) + spend(&nodes[2], "alice", 15), 40);
     for node in &nodes {
@@ -42,6 +45,24 @@ fn assert_quotas(nodes: &[Node]) {
     assert_eq!([&nodes[0], &nodes[1], &nodes[2]].map(|node| left(node, "alice")), [40, 40, 20]);
     assert_eq!(drain(&[&nodes[0], &nodes[1]], "alice"), 40);
     assert_eq!(drain(&[&nodes[2]], "alice"), 20);
+    assert_overdrafts_within_quotas(nodes);
+}
+
+/// Asserts that the limits of `rlnode init` give a new key its overdraft on each side of a
+/// partition, and nothing late. The first and the last node must have lost each other.
+#[track_caller]
+pub(super) fn assert_overdrafts_within_quotas(nodes: &[Node]) {
+    for node in [&nodes[0], &nodes[2]] {
+        let reached = node.cluster()["reached"].as_u64().expect("a number");
+        for limit in [&PER_MINUTE, &PER_DAY, &SMALL] {
+            let part = (u64::from(limit.burst) * reached).div_ceil(3);
+            let quota = part.max(u64::from(limit.leeway.overdraft) * reached);
+            let passed = limit.spend(node, node.fixture().node(), limit.burst);
+            assert!(passed >= limit.leeway.overdraft, "`{}`: {passed}", limit.name);
+            assert!(u64::from(passed) <= quota, "`{}`: {passed} of {quota}", limit.name);
+        }
+        assert_eq!(node.metrics().sum("rlnode_cluster_passed_late_total", &[]), 0);
+    }
 }
 
 /// Asserts that all nodes reconnect and agree that no units remain.
@@ -90,6 +111,7 @@ fn overlapping_groups_overshoot_by_at_most_the_shared_quota() {
     let passed = passed + drain(&[&nodes[1]], "alice");
     process::report(&format!("{passed} of 60 units passed in a partial partition"));
     assert!((60..=60 + 20).contains(&passed), "{passed}");
+    assert_overdrafts_within_quotas(&nodes);
     relay.unblock(0, 2);
     assert_resynced_and_empty(&nodes);
     let spent = 40 + u64::try_from(passed).expect("few units");
@@ -111,7 +133,10 @@ fn a_crash_loses_exactly_the_usage_in_flight() {
     [0, 1].iter().for_each(|other| relay.block(2, *other));
     // The node's share is a third for `bob`. For `alice`, it depends on the recent demand.
     let [bob, alice] = ["bob", "alice"].map(|key| spend_without_waiting(&nodes[2], key, 100));
+    let late = PER_MINUTE.spend(&nodes[2], "bob", 2 * BURST);
     nodes.pop().expect("c").crash();
+    // `when_late` has one burst in flight at most, and ends once the node notices the cut.
+    assert!((PER_MINUTE.leeway.overdraft..=BURST).contains(&late), "{late}");
     process::report(&format!("a crash forgot {bob} of 100, and {alice} of 60 after a demand"));
     assert!((1..=SHARE).contains(&bob), "{bob}");
     assert!((1..=IN_FLIGHT_MAX).contains(&(alice as u64)), "{alice}");

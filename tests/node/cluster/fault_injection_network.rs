@@ -4,12 +4,15 @@
 use std::time::Duration;
 
 use testkit::fleet::{
-    HUNDRED_PER_HOUR, await_all_reachable, await_connected, await_heartbeats, await_isolated,
-    await_left, drain, left, spend,
+    await_all_reachable, await_connected, await_heartbeats, await_isolated, await_left, drain,
+    left, spend,
 };
 use testkit::{Fleet, Network, pause};
 
-use crate::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, Load, SHARE};
+use super::callers::{Callers, limits_beside_hundred_per_hour};
+use super::fault_injection::limits;
+use super::fault_injection_exact::assert_overdrafts_within_quotas;
+use crate::load::{BASE_OVERSHOOT, CHECK_INTERVAL, Load, SHARE};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// How long the load runs before and during a fault.
@@ -19,7 +22,7 @@ const PHASE: Duration = Duration::from_millis(700);
 #[test]
 fn a_pulled_cable_divides_the_limit_to_the_unit() {
     let Some(network) = Network::open(NAMES.len()) else { return };
-    let fleet = Fleet::on_hosts(&NAMES, HUNDRED_PER_HOUR, &network);
+    let fleet = Fleet::on_hosts(&NAMES, &limits_beside_hundred_per_hour(), &network);
     let nodes = fleet.start();
     assert_eq!(spend(&nodes[0], "alice", 25) + spend(&nodes[2], "alice", 15), 40);
     for node in &nodes {
@@ -31,6 +34,7 @@ fn a_pulled_cable_divides_the_limit_to_the_unit() {
     assert_eq!([&nodes[0], &nodes[1], &nodes[2]].map(|node| left(node, "alice")), [40, 40, 20]);
     assert_eq!(drain(&[&nodes[0], &nodes[1]], "alice"), 40);
     assert_eq!(drain(&[&nodes[2]], "alice"), 20);
+    assert_overdrafts_within_quotas(&nodes);
     network.plug_in(2);
     for node in &nodes {
         await_all_reachable(node, 3);
@@ -63,14 +67,18 @@ fn a_missing_route_under_load_costs_a_share_at_most() {
 /// Loads three nodes, isolates the third with `partition`, and reconnects it with `restore`.
 #[track_caller]
 fn under_load(network: &Network, partition: impl Fn(), restore: impl Fn()) {
-    let fleet = Fleet::on_hosts(&NAMES, &load::limits(), network);
+    let fleet = Fleet::on_hosts(&NAMES, &limits(), network);
     let nodes = fleet.start();
     let load = Load::on(&nodes, CHECK_INTERVAL);
+    let callers = Callers::on(&nodes);
     pause(PHASE);
     partition();
     await_isolated(&nodes, 2);
     pause(PHASE);
     restore();
     await_connected(&nodes);
-    load.stop().assert_invariants(&nodes, SHARE + BASE_OVERSHOOT);
+    let outcome = load.stop();
+    let record = callers.stop();
+    outcome.assert_invariants(&nodes, SHARE + BASE_OVERSHOOT);
+    record.assert_promises(&nodes);
 }

@@ -16,6 +16,7 @@ use testkit::{
 };
 
 use crate::commands::operations::TOKEN;
+use crate::recommended;
 
 /// The most denied key of a [`TroubledFleet`].
 pub(crate) const ABUSER: &str = "<img src=x onerror=\"document.title='run'\">\x1b[2J";
@@ -291,23 +292,32 @@ fn every_node_shows_the_values_in_which_the_limits_of_a_host_differ() {
     }
 }
 
-/// Each abuser has one check in 500, and sends a third of them to each node.
+/// Each abuser has one check in 500, and sends a third of them to each node. The abusers and a
+/// fifth of the other keys also call a limit as `rlnode init` writes it.
 #[test]
 fn top_finds_ten_abusers_in_a_flood_of_keys_on_all_nodes() {
     const KEYS: usize = 150_000;
-    let fleet = Fleet::new(&["a", "b", "c"], "[[limit]]\nname = \"l\"\nrate = \"30/h\"\n");
+    let limits = format!(
+        "[[limit]]\nname = 'l'\nrate = '30/h'\nendpoint = 'l'\n{}endpoint = 'init'\n",
+        recommended::limit("init", "30/min")
+    );
+    let fleet = Fleet::new(&["a", "b", "c"], &limits);
     let nodes = fleet.start();
     let mut clients: Vec<_> = nodes.iter().map(|node| node.client(Listener::Stream)).collect();
     for frame in 0..KEYS / 250 {
         let honest = (0..250).map(|at| format!("key-{frame}-{at}"));
         let abusers = (0..5).map(|at| format!("abuser-{}", at + frame % 2 * 5));
         let keys: Vec<_> = honest.chain(abusers).collect();
-        let checks: Vec<_> = keys.iter().map(|key| check("", key)).collect();
+        let checks: Vec<_> = keys.iter().map(|key| check("l", key)).collect();
         clients[frame % 3].decide_all(&checks);
+        let checks: Vec<_> = keys[200..].iter().map(|key| check("init", key)).collect();
+        for honest in &clients[frame % 3].decide_all(&checks)[..50] {
+            assert!(honest.as_ref().is_ok_and(|it| it.allowed), "{honest:?}");
+        }
     }
     let top = top_of_all(&nodes[1], 3);
-    for ranking in ["denials", "checks"] {
-        let keys = top["limits"][0][ranking]["keys"].as_array().expect("keys");
+    for (limit, ranking) in [(0, "denials"), (0, "checks"), (1, "denials"), (1, "checks")] {
+        let keys = top["limits"][limit][ranking]["keys"].as_array().expect("keys");
         let is_abuser =
             |it: &&Value| it["key"].as_str().is_some_and(|key| key.starts_with("abuser"));
         assert_eq!(keys.iter().filter(is_abuser).count(), 10, "{top}");

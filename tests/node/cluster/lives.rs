@@ -17,6 +17,7 @@ use testkit::http::{HttpConnection, request_bytes};
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Fleet, Node, Sample, Stopwatch, Traffic, pause, process};
 
+use super::callers::{self, BEAT, Callers};
 use crate::daemon::storage::{STORAGE, files};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -76,8 +77,10 @@ struct LivingFleet {
 
 /// Runs rounds while `goes_on` says so, given the round and the time.
 fn live(size: usize, seed: u64, goes_on: impl Fn(usize, Duration) -> bool) {
+    process::report(&format!("{size} nodes, seed {seed}"));
     let (lines, limits) =
         ("name = \"test\"\nforget_after = \"2s\"", Algorithm::limit_of_each(UNITS, "365d"));
+    let limits = limits + &callers::limits();
     let (fleet, relay) =
         Fleet::behind_relay(&NAMES[..size], lines, &format!("{STORAGE}{limits}"), seed);
     let (nodes, rng, clock) =
@@ -93,10 +96,13 @@ fn live(size: usize, seed: u64, goes_on: impl Fn(usize, Duration) -> bool) {
         for (index, node) in it.nodes.iter().flatten().enumerate() {
             traffic.add_client(repeat(CHECK_INTERVAL), client(index, node.http_path(), round));
         }
+        let mut callers = Callers::start(it.nodes.iter().flatten().map(Node::fixture), clock, BEAT);
         it.relay.isolate(it.rng.index(size));
         pause(Duration::from_millis(it.rng.below(3_000)));
         it.operate(operator, round, (&mut right, &mut bans));
-        (0..6).for_each(|_| it.inject_fault(operator));
+        (0..6).for_each(|_| it.inject_fault(operator, &mut callers));
+        let mut record = callers.stop();
+        record.note_reliance_on_storage();
         for Sample { ended: at, result, .. } in traffic.stop().into_iter().flatten() {
             let Admission { key, node, is_answered } = result;
             let is_sure = is_answered
@@ -110,6 +116,9 @@ fn live(size: usize, seed: u64, goes_on: impl Fn(usize, Duration) -> bool) {
         }
         let nodes = it.recover();
         judge(&nodes, &mut right, &bans, &format!("seed {seed}, round {round}"));
+        // No overshoot is promised for so many faults at once.
+        record.assert_honest_checks_passed();
+        record.assert_usage_counts_once(&nodes);
         it.nodes = nodes.into_iter().map(Some).collect();
         round += 1;
         // Older keys only slow the judgement down.
@@ -171,7 +180,7 @@ impl LivingFleet {
     }
 
     /// The node `operator` is never killed, so that no command is in doubt.
-    fn inject_fault(&mut self, operator: usize) {
+    fn inject_fault(&mut self, operator: usize, callers: &mut Callers) {
         let (index, other) = (self.rng.index(self.nodes.len()), self.rng.index(self.nodes.len()));
         let name = match (self.nodes[index].take(), self.rng.below(8)) {
             (None, _) => {
@@ -183,7 +192,7 @@ impl LivingFleet {
                 "stop"
             }
             (Some(node), 2) if index != operator => {
-                node.end(Signal::KILL);
+                callers.crash(index, node, LOSS_MAX);
                 self.kills.push((index, self.clock.elapsed()));
                 "kill"
             }

@@ -2,6 +2,7 @@
 
 mod algorithms;
 mod busy_logins;
+mod callers;
 mod dialing;
 mod discovery;
 mod distance;

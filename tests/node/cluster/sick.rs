@@ -5,8 +5,10 @@ mod ledger;
 mod soak;
 mod table;
 
-use testkit::fleet::{HUNDRED_PER_HOUR, await_heartbeats, spend_batch};
+use testkit::fleet::{await_heartbeats, spend_batch};
 use testkit::{Fleet, Listener};
+
+use super::callers::{self, PER_MINUTE};
 
 /// More than a share, and more than the partition quota of two members in three. A split therefore
 /// cannot let it pass.
@@ -25,9 +27,14 @@ fn a_node_that_waits_for_late_peers_denies_a_burst_above_its_share() {
 
 fn passed_beside_a_stopped_member(setting: &str) -> usize {
     let settings = format!("name = 'test'\nfailure_timeout = '3s'\n{setting}");
-    let nodes = Fleet::with(&["a", "b", "c"], &settings, HUNDRED_PER_HOUR).start();
+    let nodes =
+        Fleet::with(&["a", "b", "c"], &settings, &callers::limits_beside_hundred_per_hour())
+            .start();
     await_heartbeats(&nodes);
     let mut client = nodes[0].client(Listener::Stream);
     nodes[2].suspend();
-    spend_batch(&mut client, "key", BURST)
+    let passed = spend_batch(&mut client, "key", BURST);
+    // With `when_late`, a whole burst passes under either setting, and even without a wait.
+    assert_eq!(PER_MINUTE.spend(&nodes[0], "key", callers::BURST), callers::BURST);
+    passed
 }

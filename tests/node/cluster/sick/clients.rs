@@ -16,7 +16,7 @@ pub(super) const LIMITS: &str = "\
     [[limit]]\nname = 'contended'\nendpoint = '/contended'\nrate = '100/365d'\n\
     [[limit]]\nname = 'flood'\nendpoint = '/flood'\nrate = '100/365d'\n";
 /// No fault has this period, so the floods meet each of its phases.
-const FLOOD_EVERY_MS: u64 = 1_730;
+pub(super) const FLOOD_EVERY_MS: u64 = 1_730;
 /// A flood makes eight nodes on two CPUs late for a moment. No login or burst starts that soon
 /// after one, or their denials would measure the machine.
 const FLOOD_LASTS_MS: u64 = 300;

@@ -11,15 +11,18 @@ use testkit::process::report;
 use testkit::time::unix_ms;
 use testkit::{Fleet, Node, Stopwatch, pause, wait_until};
 
-use super::clients::{Caller, Clients, LIMITS};
+use super::clients::{Caller, Clients, FLOOD_EVERY_MS, LIMITS};
 use super::ledger::Ledger;
 use super::table::{HEADER, Row};
+use crate::cluster::callers::{self, Callers};
 
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 /// A killed node is forgotten within its spell, so that it returns as a newcomer.
 const SETTINGS: &str = "name = 'test'\nforget_after = '5s'";
 /// A short soak has shorter spells, so that it still has a whole round.
 const SPELL_MAX: Duration = Duration::from_secs(10);
+/// Every spell has a flood.
+const SPELL_MIN: Duration = Duration::from_millis(2 * FLOOD_EVERY_MS);
 const RECOVERY_MAX: Duration = Duration::from_mins(2);
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -66,8 +69,10 @@ fn soak(length: Duration, known_keys: u64, rows: &mut BTreeMap<&str, Row>) {
     let seed = unix_ms();
     report(&format!("seed {seed}: loading {known_keys} keys"));
     let mut rng = Rng::new(seed);
-    let (fleet, relay) = Fleet::behind_relay(&NAMES, SETTINGS, LIMITS, seed);
-    let spell = SPELL_MAX.min(length / u32::try_from(ROUND.len()).expect("a few"));
+    let limits = format!("{LIMITS}{}", callers::limits());
+    let (fleet, relay) = Fleet::behind_relay(&NAMES, SETTINGS, &limits, seed);
+    let fixtures = NAMES.map(|name| fleet.fixture(name));
+    let spell = (length / u32::try_from(ROUND.len()).expect("a few")).clamp(SPELL_MIN, SPELL_MAX);
     let mut hosts = Hosts { nodes: fleet.start(), fleet, relay, sick: 0, spell };
     let mut ledgers = [(Caller::Known, known_keys), (Caller::Contended, 0)]
         .map(|(caller, keys)| Ledger::load(caller, keys, &hosts.nodes));
@@ -82,8 +87,12 @@ fn soak(length: Duration, known_keys: u64, rows: &mut BTreeMap<&str, Row>) {
         for (name, condition) in ROUND {
             let when = format!("{} s, `{}` {name}", clock.elapsed().as_secs(), NAMES[hosts.sick]);
             let mut clients = Clients::new(clock, known_keys);
-            hosts.run_spell(condition, &mut clients, &mut rng);
+            // They come with the other floods, which the logins and bursts avoid.
+            let mut callers =
+                Callers::start(&fixtures, clock, Duration::from_millis(FLOOD_EVERY_MS));
+            hosts.run_spell(condition, &mut clients, &mut callers, &mut rng);
             let [healthy, sick] = clients.stop();
+            let record = callers.stop();
             let row = rows.entry(name).or_default();
             row.add(&healthy, &sick);
             report(&format!("{when}, so far: {row}"));
@@ -91,6 +100,9 @@ fn soak(length: Duration, known_keys: u64, rows: &mut BTreeMap<&str, Row>) {
                 fail(format!("{when}: a healthy node did not answer"));
             }
             hosts.await_recovery();
+            if catch_unwind(AssertUnwindSafe(|| record.assert_promises(&hosts.nodes))).is_err() {
+                fail(format!("{when}: a limit of `rlnode init` broke a promise"));
+            }
             for ledger in &mut ledgers {
                 ledger.add(&healthy, false);
                 ledger.add(&sick, condition == Condition::Killed);
@@ -119,7 +131,13 @@ struct Hosts {
 
 impl Hosts {
     /// Keeps the sick host in `condition` for one spell, or until it has joined and served.
-    fn run_spell(&mut self, condition: Condition, clients: &mut Clients, rng: &mut Rng) {
+    fn run_spell(
+        &mut self,
+        condition: Condition,
+        clients: &mut Clients,
+        callers: &mut Callers,
+        rng: &mut Rng,
+    ) {
         let mut start_clients = |node: &Node| {
             let is_sick = node.fixture().node() == NAMES[self.sick];
             clients.send_honestly(node, is_sick, Rng::new(rng.next_u64()));
@@ -145,7 +163,7 @@ impl Hosts {
             Condition::Killed => {
                 // It should die with usage in flight.
                 pause(SECOND);
-                self.nodes.remove(self.sick).crash();
+                callers.crash(self.sick, self.nodes.remove(self.sick), SECOND);
             }
             Condition::Joining => {
                 let node = self.fleet.spawn(NAMES[self.sick]);

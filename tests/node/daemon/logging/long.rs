@@ -18,6 +18,7 @@ use testkit::{
 };
 
 use super::{Pipe, await_ready, spawn, udp_address};
+use crate::recommended;
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const SEED: u64 = 77;
@@ -53,8 +54,10 @@ const LOG_FAULTS: [LogFault; 4] =
 fn limits(number: usize) -> String {
     format!(
         "[[limit]]\nname = \"hot\"\nendpoint = \"GET /hot\"\nrate = \"{}/s\"\n\
-         [[limit]]\nname = \"limit-{number}\"\nrate = \"1000/s\"\n",
-        10 + number
+         [[limit]]\nname = \"limit-{number}\"\nrate = \"1000/s\"\n\
+         {}endpoint = \"GET /init\"\n",
+        10 + number,
+        recommended::limit("init", &format!("{}/s", 10 + number))
     )
 }
 
@@ -83,8 +86,9 @@ impl Target {
             return None;
         }
         let (name, address) = (self.fixture.node(), *self.udp.lock().expect("no panic"));
+        let checks = ["GET /hot", "GET /init"].map(|endpoint| check(endpoint, "alice"));
         let has_answered = (0..UDP_TRIES).any(|_| {
-            let sent = socket.send_to(&frame_of(1, &[check("GET /hot", "alice")]), address);
+            let sent = socket.send_to(&frame_of(1, &checks), address);
             (sent.is_ok() && socket.recv(&mut [0; 2_048]).is_ok()) || is_excused()
         });
         assert!(has_answered, "`{name}` does not answer over UDP");
