@@ -347,7 +347,7 @@ impl ClusterNode {
             name: peer.name.clone(),
             state: if peer.name.is_some() { PeerState::Missing } else { PeerState::Unmet },
             incarnation: peer.cursor.incarnation,
-            owed: self.replication.is_missed_by(index),
+            owed: self.replication.missed_by.contains(index),
             ..PeerStatus::default()
         };
         let Some(link) = &peer.link else {

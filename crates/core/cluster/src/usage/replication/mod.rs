@@ -35,7 +35,7 @@ pub(crate) struct Replication {
     pub(crate) vectors: VectorExchange,
     pub(crate) acks: PendingAcks,
     /// The members that may have missed usage of this node. Only the status needs them.
-    missed_by: Members,
+    pub(crate) missed_by: Members,
 }
 
 /// A peer's new batch, translated to local buckets.
@@ -53,10 +53,6 @@ impl Replication {
 
     pub(crate) fn sender(&self) -> &BatchSender {
         &self.sender
-    }
-
-    pub(crate) fn is_missed_by(&self, peer: u8) -> bool {
-        self.missed_by.contains(peer)
     }
 
     /// Returns whether this node's levels are comparable with those of its peers.
