@@ -19,6 +19,9 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The libraries are compared with the releases in the history.
+          fetch-depth: 0
       - uses: ./.github/actions/container
       - run: .ci/extra
 
