@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any
 
 from frames import GOAWAY, Request, decision, settled, status
-from scripted_node import ScriptedNode, allow, deny, hang_up
+from scripted_node import ScriptedNode, allow, deny, hang_up, late
 
 
 class Remote(socketserver.StreamRequestHandler):
@@ -25,7 +25,7 @@ class Remote(socketserver.StreamRequestHandler):
         settings = json.loads(self.rfile.readline())
         with ScriptedNode(settings["transport"]) as node:
             if script := settings.get("script"):
-                node.respond = {"allow": allow, "deny": deny}[script]
+                node.respond = {"allow": allow, "deny": deny, "deny_late": late(0.2, deny)}[script]
             else:
                 node.respond = lambda request: self._pass_on("request", request)
                 node.greet = lambda hello: b"".join(self._pass_on("hello", hello))

@@ -7,6 +7,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -225,14 +226,17 @@ def after(event: threading.Event, script: Script = allow) -> Script:
 
 def late(delay_s: float, script: Script) -> Script:
     """Delays each answer, like a long way to the node. It does not work over TLS."""
+    # Starting a thread for each request of a burst would add seconds on a busy machine.
+    sender = ThreadPoolExecutor(1)
 
-    def answer(request: Request) -> None:
-        time.sleep(delay_s)
+    def answer(request: Request, due_s: float) -> None:
+        if (wait_s := due_s - time.monotonic()) > 0:
+            time.sleep(wait_s)
         for message in script(request):
             request.send(message)
 
     def respond(request: Request) -> list[bytes]:
-        _spawn(partial(answer, request))
+        sender.submit(answer, request, time.monotonic() + delay_s)
         return []
 
     return respond

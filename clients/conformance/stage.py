@@ -3,26 +3,23 @@
 import json
 import select
 import subprocess
-import time
-import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import ExitStack
-from functools import wraps
 from types import SimpleNamespace as Result
-from typing import Any, ParamSpec
+from typing import Any
 
 import pytest
 
 from certificates import Authority
-from scripted_node import IPS, PATIENCE_S, Script, ScriptedNode, allow
+from scripted_node import IPS, PATIENCE_S, Script, ScriptedNode, allow, wait_until
 
-# The time-out of a case that waits for it to expire.
-SHORT_MS = 100
+# The time-out of a case that waits for it to expire. It is half of the silence that ends a
+# connection, which leaves a busy machine as much room before the time-out as after it.
+SHORT_MS = 250
 # No message or log may show it.
 TOKEN = "the-secret-of-the-shop"
 
 Json = dict[str, Any]
-_P = ParamSpec("_P")
 
 
 class Client:
@@ -92,6 +89,12 @@ class Stage(ExitStack):
         assert self.open(**{"addresses": [it.address for it in nodes], **changes}) == []
         return self.client
 
+    def connect_warm(self, *nodes: ScriptedNode) -> Client:
+        """A client with the default time-out, after its first call. Only that gets just 20 ms."""
+        client = self.connect(*nodes, timeout_ms=None)
+        wait_until(client.is_answered)
+        return client
+
     def connect_by_name(self, tier: list[ScriptedNode], **changes: object) -> Client:
         address = tier[0].address.replace(IPS[0], "tier.test")
         # Like many name servers, this one changes its order.
@@ -123,23 +126,3 @@ def over(*transports: str) -> pytest.MarkDecorator:
 
 
 every_transport = over("udp", "unix", "seqpacket", "tcp", "tls")
-
-
-def real_time(case: Callable[_P, None]) -> Callable[_P, None]:
-    """Gives a case three attempts, each with new nodes and clients.
-
-    This is only for a case whose node must beat a timer of the client. A busy machine can make the
-    node late, and a correct client then acts differently. A wrong client must fail every time.
-    """
-
-    @wraps(case)
-    def repeat(*args: _P.args, **kwargs: _P.kwargs) -> None:
-        for _ in range(2):
-            try:
-                return case(*args, **kwargs)
-            except AssertionError as error:
-                warnings.warn(f"repeated after: {error}", stacklevel=1)
-            time.sleep(1)
-        return case(*args, **kwargs)
-
-    return repeat

@@ -10,6 +10,7 @@ from frames import BAD_VERSION, FORBIDDEN, STARTING, TOO_SHORT, Request, decisio
 from scripted_node import (
     Script,
     allow,
+    by_op,
     hang_up,
     ignore,
     in_turn,
@@ -18,7 +19,7 @@ from scripted_node import (
     replying,
     wait_until,
 )
-from stage import SHORT_MS, Stage, every_transport, gist, gists, numbered, over, real_time
+from stage import SHORT_MS, Stage, every_transport, gist, gists, numbered, over
 
 NEEDED_WAIT = 0xFFFF_FFFF
 
@@ -50,13 +51,13 @@ def test_a_node_may_defer_for_half_of_a_given_time_out(
 
 
 @every_transport
-@real_time
 def test_a_notice_extends_the_default_time_out(stage: Stage, transport: str) -> None:
-    node = stage.node(transport, lambda request: [request.notice(200_000)])
-    client = stage.connect(node, timeout_ms=None)
+    node = stage.node(transport)
+    client = stage.connect_warm(node)
+    node.respond = by_op(check=lambda request: [request.notice(700_000)])
     started_s = time.monotonic()
     assert gist(client.check()) == "timed_out"
-    assert time.monotonic() - started_s >= 0.2
+    assert time.monotonic() - started_s >= 0.7
 
 
 @over("udp", "unix", "seqpacket", "tcp")
@@ -152,7 +153,6 @@ def test_a_batch_goes_on_after_a_rejected_frame(stage: Stage) -> None:
 
 
 @every_transport
-@real_time
 def test_a_batch_stops_at_a_time_out_and_resends_nothing(stage: Stage, transport: str) -> None:
     node = stage.node(transport, ignore)
     results = stage.connect(node, timeout_ms=SHORT_MS).batch([*numbered(600), ""])

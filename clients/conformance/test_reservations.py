@@ -18,7 +18,7 @@ from scripted_node import (
     replying,
     wait_until,
 )
-from stage import SHORT_MS, Json, Stage, every_transport, gist, real_time
+from stage import SHORT_MS, Json, Stage, every_transport, gist
 
 COMMIT = {"op": "commit", "cost": {"tokens": 80}}
 INVALID_COMMIT = {"op": "commit", "cost": {"tokens": -1}}
@@ -115,24 +115,21 @@ def test_a_settlement_is_sent_until_it_is_answered(stage: Stage) -> None:
     assert [it.costs for it in node.records] == [{"tokens": 5}] * 3
 
 
-@real_time
 def test_a_settlement_fails_over(stage: Stage) -> None:
     first = stage.node("unix", in_turn(allow, allow, ignore, ignore))
     second = stage.node()
-    _, result = stage.connect(first, second, timeout_ms=3 * SHORT_MS).guard(COMMIT)
+    _, result = stage.connect(first, second, timeout_ms=4 * SHORT_MS).guard(COMMIT)
     assert result.outcome == "ok"
     assert (first.ops, second.ops) == (["peek", "reserve", "commit", "peek"], ["peek", "commit"])
 
 
-@real_time
 def test_a_reserve_is_never_sent_again(stage: Stage) -> None:
     node = stage.node("unix", by_op(reserve=ignore))
-    assert gist(stage.connect(node, node, timeout_ms=2 * SHORT_MS).reserve()) == "timed_out"
+    assert gist(stage.connect(node, node, timeout_ms=4 * SHORT_MS).reserve()) == "timed_out"
     assert node.ops == ["peek", "reserve"]
 
 
 @every_transport
-@real_time
 def test_a_late_grant_is_released_once(stage: Stage, transport: str) -> None:
     may_grant = threading.Event()
     copies = 2 if transport == "udp" else 1
@@ -148,7 +145,6 @@ def test_a_late_grant_is_released_once(stage: Stage, transport: str) -> None:
     assert (release.records[0].key, release.connection) == (GRANT, reserve.connection)
 
 
-@real_time
 def test_a_late_grant_after_a_goaway_is_released_on_a_new_connection(stage: Stage) -> None:
     may_grant = threading.Event()
     node = stage.node("tls", in_turn(after(may_grant, lambda request: [GOAWAY, *allow(request)])))

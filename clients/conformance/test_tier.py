@@ -7,7 +7,7 @@ import pytest
 
 from frames import BAD_CREDENTIAL, GOAWAY, OVERLOADED, Op, Request, decision
 from scripted_node import ScriptedNode, allow, by_op, ignore, in_turn, late, wait_until
-from stage import SHORT_MS, Client, Stage, gist, gists, numbered, over, real_time
+from stage import SHORT_MS, Client, Stage, gist, gists, numbered, over
 
 Greeting = Callable[[Request], bytes]
 
@@ -18,7 +18,6 @@ def node_in_use(client: Client, tier: list[ScriptedNode]) -> ScriptedNode:
 
 
 @over("udp", "tls")
-@real_time
 def test_clients_take_the_addresses_in_turn(stage: Stage, transport: str) -> None:
     tier = stage.tier(transport)
     for turn in range(1, 5):
@@ -39,7 +38,6 @@ def test_a_client_finds_the_last_node(stage: Stage, transport: str) -> None:
         tier.remove(used)
 
 
-@real_time
 def test_a_goaway_moves_the_client_and_loses_no_reply(stage: Stage) -> None:
     tier = stage.tier("tls", lambda request: [GOAWAY, *allow(request)])
     keys = numbered(12)
@@ -52,7 +50,6 @@ def test_a_goaway_moves_the_client_and_loses_no_reply(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("code", [OVERLOADED, BAD_CREDENTIAL])
-@real_time
 def test_a_call_waits_for_a_round_past_a_frozen_and_a_refusing_node(
     stage: Stage, code: int
 ) -> None:
@@ -82,7 +79,6 @@ def test_no_welcome_is_a_silence(stage: Stage, greet: Greeting, attempts: int) -
     assert (len(node.tokens), node.requests) == (attempts, [])
 
 
-@real_time
 def test_a_round_outlasts_its_callers_and_only_the_first_has_a_grace(stage: Stage) -> None:
     hellos: list[Request] = []
 
@@ -110,7 +106,6 @@ def test_a_round_outlasts_its_callers_and_only_the_first_has_a_grace(stage: Stag
     assert len(node.connections) == 2
 
 
-@real_time
 def test_a_timely_reply_after_a_time_out_keeps_the_connection(stage: Stage) -> None:
     node = stage.node("tls")
     node.respond = in_turn(ignore, lambda request: allow(node.requests[0]) + allow(request))
@@ -121,7 +116,6 @@ def test_a_timely_reply_after_a_time_out_keeps_the_connection(stage: Stage) -> N
 
 
 @pytest.mark.parametrize(("transport", "silence_ms"), [("udp", 1000), ("tls", 500)])
-@real_time
 def test_a_client_leaves_a_frozen_node_but_not_for_one_time_out(
     stage: Stage, transport: str, silence_ms: int
 ) -> None:
@@ -135,7 +129,6 @@ def test_a_client_leaves_a_frozen_node_but_not_for_one_time_out(
 
 
 @pytest.mark.parametrize("op", ["check", "reserve"])
-@real_time
 def test_a_client_leaves_a_slow_node_and_releases_its_grants(stage: Stage, op: Op) -> None:
     """Late replies, and the replies to the releases, once kept a client on such a node."""
 

@@ -58,7 +58,11 @@ func TestALookupWithoutADescriptorIsAShortage(t *testing.T) {
 		d.resolver.lookUp = func(context.Context, string, string) ([]netip.Addr, error) {
 			return nil, &net.DNSError{IsNotFound: true}
 		}
-		eventually(t, "a check is denied", func() bool { return !check(t, client, alice).Allowed })
+		// The rules for overload spare a client's first call.
+		check(t, client, alice)
+		for range 5 {
+			want(t, check(t, client, alice).Allowed, false)
+		}
 	}
 }
 

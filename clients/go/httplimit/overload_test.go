@@ -16,7 +16,10 @@ type guesser func(target string, count int) map[int]int
 
 // startLogin counts by outcome with the default client.
 func startLogin(t *testing.T, handle func(*scripted.Frame)) guesser {
-	node := scripted.Start(t, "unix", handle)
+	return startLoginAt(t, scripted.Start(t, "unix", handle))
+}
+
+func startLoginAt(t *testing.T, node *scripted.Node) guesser {
 	client, err := rlnode.New(rlnode.Options{Addresses: []string{node.Address}, Logger: quiet})
 	want(t, err, nil)
 	t.Cleanup(func() { client.Close() })
@@ -39,13 +42,13 @@ func startLogin(t *testing.T, handle func(*scripted.Frame)) guesser {
 }
 
 func TestNoGuessPassesASlowNodeOrAFullClient(t *testing.T) {
-	// A busy machine can starve the node into a true outage, so one success suffices.
-	eventually(t, "no guess passes", func() bool {
-		guess := startLogin(t, func(f *scripted.Frame) {
-			time.AfterFunc(200*time.Millisecond, func() { f.ReplyEach(always(denied)) })
-		})
-		return guess("/", 1)[429] == 1 && guess("/", 3000)[401] == 0
-	})
+	// A race may spare some bursts, so several clients must each hold theirs.
+	for range 5 {
+		// The burst could starve a handler in this process, which would be a true outage.
+		guess := startLoginAt(t, scripted.StartScript(t, "unix", "deny_late"))
+		want(t, guess("/", 1), map[int]int{429: 1})
+		want(t, guess("/", 3000)[401], 0)
+	}
 }
 
 func TestUnansweredReservesAtALivingNodeGive503(t *testing.T) {
@@ -73,13 +76,11 @@ func TestUnansweredPeeksShedNoReadingOfAnAttempt(t *testing.T) {
 func TestOnlyTheFirstAttemptsWaitForAHungNode(t *testing.T) {
 	guess := startLogin(t, func(*scripted.Frame) {})
 	want(t, guess("/", 1500), map[int]int{401: 1500})
-	eventually(t, "ten attempts pass without the long wait", func() bool {
-		started := time.Now()
-		for range 10 {
-			want(t, guess("/", 1), map[int]int{401: 1})
-		}
-		return time.Since(started) < 5*time.Second
-	})
+	started := time.Now()
+	for range 10 {
+		want(t, guess("/", 1), map[int]int{401: 1})
+	}
+	want(t, time.Since(started) < 5*time.Second, true)
 }
 
 func TestACommitOutlastsThreeAttemptsAtALivingNode(t *testing.T) {

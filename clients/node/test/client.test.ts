@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { Socket } from "node:net";
 import { test, type TestContext } from "node:test";
-import { isDeepStrictEqual, promisify } from "node:util";
+import { promisify } from "node:util";
 import { type Answer, CheckError, Client, type ClientOptions } from "../src/index.js";
 import { Gate } from "../src/middleware.js";
 import type { Reply } from "../src/outcome.js";
@@ -24,33 +24,28 @@ const keys = (count: number) => Array.from({ length: count }, (_, index) => `k${
 const summary = (result: Answer | CheckError) =>
   result instanceof CheckError ? result.code : (result.silence ?? result.limitName);
 
-// A busy machine can make the node miss a short time-out, so one success suffices.
 for (const transport of ["udp", "unix", "tcp"] as const) {
   test(`${transport}: replies that arrive while the event loop is blocked count`, async (t) => {
-    await until(async () => {
-      const { node, client } = await setUp(t, transport, { timeoutMs: 500 });
-      const answer = node.handleFrame;
-      // The event loop needs several turns to read this many datagrams.
-      node.handleFrame = () => {
-        if (node.frames.length < 150) return;
-        setImmediate(() => {
-          node.frames.forEach(answer);
-          process.nextTick(blockEventLoop, 600);
-        });
-      };
-      const answers = await Promise.all(keys(150).map((key) => client.check(key)));
-      return isDeepStrictEqual(answers.map(summary), keys(150));
-    });
+    const { node, client } = await setUp(t, transport, { timeoutMs: 2000 });
+    const answer = node.handleFrame;
+    // The event loop needs several turns to read this many datagrams.
+    node.handleFrame = () => {
+      if (node.frames.length < 150) return;
+      setImmediate(() => {
+        node.frames.forEach(answer);
+        process.nextTick(blockEventLoop, 2100);
+      });
+    };
+    const answers = await Promise.all(keys(150).map((key) => client.check(key)));
+    assert.deepEqual(answers.map(summary), keys(150));
   });
 
   test(`${transport}: a blocked event loop while connecting costs no answer`, async (t) => {
-    await until(async () => {
-      const { client } = await setUp(t, transport, { timeoutMs: 200 });
-      await new Promise(setImmediate);
-      const answer = client.check("alice");
-      blockEventLoop(300);
-      return summary(await answer) === "alice";
-    });
+    const { client } = await setUp(t, transport, { timeoutMs: 500 });
+    await new Promise(setImmediate);
+    const answer = client.check("alice");
+    blockEventLoop(600);
+    assert.equal(summary(await answer), "alice");
   });
 
   test(`${transport}: a call keeps the process alive, and an idle client does not`, async (t) => {

@@ -65,11 +65,9 @@ test("only the first requests wait for a hung node", async (t) => {
   node.handleFrame = () => undefined;
   const statuses = await Promise.all(Array.from({ length: 1500 }, () => guess()));
   assert.deepEqual(new Set(statuses), new Set(["passed"]));
-  await until(async () => {
-    const startMs = performance.now();
-    for (let count = 0; count < 10; count++) assert.equal(await guess(), "passed");
-    return performance.now() - startMs < 5000;
-  });
+  const startMs = performance.now();
+  for (let count = 0; count < 10; count++) assert.equal(await guess(), "passed");
+  assert.ok(performance.now() - startMs < 5000);
   // The probes have caused no backoff, which would hide the node's return.
   await guess("/last");
   await until(() => node.checks.some((it) => it.endpoint === "POST /last"));
@@ -98,7 +96,10 @@ test("a lookup without a descriptor is a shortage", async (t) => {
   });
   syncBuiltinESMExports();
   try {
-    for (const client of clients) await until(async () => !(await client.check("a")).allowed);
+    for (const client of clients) {
+      await client.peek("first");
+      for (let count = 0; count < 5; count++) assert.ok(!(await client.check("a")).allowed);
+    }
   } finally {
     t.mock.restoreAll();
     syncBuiltinESMExports();
@@ -106,15 +107,15 @@ test("a lookup without a descriptor is a shortage", async (t) => {
 });
 
 test("no check passes a burst in a blocked event loop", async (t) => {
-  // A busy machine can starve the node into a true outage, so one success suffices.
-  await until(async () => {
+  // A race may spare some bursts, so several clients must each hold theirs.
+  for (let trial = 0; trial < 5; trial++) {
     const client = new Client({ address: (await ScriptedNode.start(t, "udp", "deny")).address });
     t.after(() => client.close());
     await until(async () => (await client.peek("first")).silence === null);
     const calls = Array.from({ length: 5000 }, () => client.check("a"));
     blockEventLoop(1500);
-    return (await Promise.all(calls)).every((it) => !it.allowed);
-  });
+    assert.equal((await Promise.all(calls)).filter((it) => it.allowed).length, 0);
+  }
 });
 
 test("checks of one turn share a frame, and requests without a node are counted", async (t) => {

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Client } from "../src/index.js";
 import { allow, ScriptedNode } from "./scripted-node.js";
-import { PATIENT_MS, until } from "./waiting.js";
+import { blockEventLoop, PATIENT_MS, until } from "./waiting.js";
 
 const RESERVATION_ID = "61".repeat(16);
 const OK = { accepted: true, outcome: "ok", ttlMs: null, silence: null };
@@ -42,17 +42,16 @@ test("refuses amounts that are not whole, and times that are not finite", async 
 });
 
 test("a settlement waits while too many others are in flight", async (t) => {
-  // A busy machine can delay the free place beyond the last attempt, so one success suffices.
-  await until(async () => {
-    const { node, client } = await setUp(t);
-    node.handleFrame = () => undefined;
-    const others = Array.from({ length: 1024 }, () => client.release(RESERVATION_ID));
-    await until(() => node.frames.length === 1024);
-    assert.equal((await client.commit(RESERVATION_ID)).silence, "overloaded");
-    const commit = client.commit(RESERVATION_ID);
-    node.answerWith(allow);
-    for (const frame of node.frames) frame.reply();
-    await Promise.all(others);
-    return (await commit).accepted;
-  });
+  const { node, client } = await setUp(t);
+  node.handleFrame = () => undefined;
+  const others = Array.from({ length: 1024 }, () => client.release(RESERVATION_ID));
+  await until(() => node.frames.length === 1024);
+  assert.equal((await client.commit(RESERVATION_ID)).silence, "overloaded");
+  const commit = client.commit(RESERVATION_ID);
+  node.answerWith(allow);
+  for (const frame of node.frames) frame.reply();
+  // The commit's attempts end within 90 ms. This holds them back while the node frees a place.
+  blockEventLoop(1000);
+  await Promise.all(others);
+  assert.ok((await commit).accepted);
 });

@@ -19,7 +19,6 @@ from scripted_node import (
     in_turn,
     late,
     overloaded,
-    wait_until,
 )
 from test_core import MS, World, healthy, starting
 from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
@@ -81,14 +80,11 @@ def test_unanswered_peeks_shed_no_reading(node: ScriptedNode, guess: Guess) -> N
 
 
 def test_only_the_first_request_waits_for_a_hung_node(node: ScriptedNode, guess: Guess) -> None:
-    def ten_pass_without_the_long_wait() -> bool:
-        started_s = time.monotonic()
-        assert all(guess("/") < 300 for _ in range(10))
-        return time.monotonic() - started_s < 5
-
     node.respond = ignore
     assert guess("/") < 300
-    wait_until(ten_pass_without_the_long_wait)
+    started_s = time.monotonic()
+    assert all(guess("/") < 300 for _ in range(10))
+    assert time.monotonic() - started_s < 5
 
 
 def test_a_commit_outlasts_three_attempts(node: ScriptedNode) -> None:
@@ -176,7 +172,10 @@ def test_under_load_the_next_address_decides_a_check_that_a_frozen_node_has_take
     assert world.now_ns < 50 * MS
 
 
-def test_no_check_passes_a_burst_in_a_blocked_loop(node: ScriptedNode) -> None:
+@pytest.mark.parametrize("trial", range(5))
+def test_no_check_passes_a_burst_in_a_blocked_loop(node: ScriptedNode, trial: int) -> None:
+    """A race may spare some bursts, so several clients must each hold theirs."""
+
     async def main() -> None:
         async with AsyncClient() as client:
             await client.peek("first")

@@ -32,20 +32,24 @@ type Node struct {
 // Start runs a node until the end of the test. Without a handler, the node allows everything by
 // itself and reports nothing.
 func Start(t testing.TB, transport string, handle func(*Frame)) *Node {
-	return start(t, transport, func(hello *Frame) { hello.order("welcome", nil) }, handle)
+	if handle == nil {
+		return StartScript(t, transport, "allow")
+	}
+	return start(t, fields{"transport": transport}, func(hello *Frame) { hello.order("welcome", nil) }, handle)
+}
+
+// StartScript runs a node that answers by itself, however busy this process is. It reports nothing.
+func StartScript(t testing.TB, transport, script string) *Node {
+	return start(t, fields{"transport": transport, "script": script}, nil, nil)
 }
 
 // StartGreeting runs a node on TCP that leaves each hello to greet.
 func StartGreeting(t testing.TB, greet func(*Frame)) *Node {
-	return start(t, "tcp", greet, Allow)
+	return start(t, fields{"transport": "tcp"}, greet, Allow)
 }
 
-func start(t testing.TB, transport string, greet, handle func(*Frame)) *Node {
+func start(t testing.TB, settings fields, greet, handle func(*Frame)) *Node {
 	n := &Node{remote: must(net.DialUnix("unix", nil, &net.UnixAddr{Name: remotePath()}))}
-	settings := fields{"transport": transport}
-	if handle == nil {
-		settings["script"] = "allow"
-	}
 	n.send(settings)
 	reports := json.NewDecoder(n.remote)
 	if err := reports.Decode(n); err != nil {
