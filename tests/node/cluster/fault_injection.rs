@@ -216,7 +216,7 @@ fn ten_nodes_survive_five_minutes_of_faults() {
     let (fleet, relay) = Fleet::behind_relay(&NODES, CLUSTER, &limits(), SEED);
     let mut nodes = fleet.start();
     let load = Load::on(&nodes, 3 * CHECK_INTERVAL);
-    let mut callers = Callers::on(&nodes);
+    let mut callers = Callers::start(nodes.iter().map(Node::fixture), Stopwatch::start(), 3 * BEAT);
     let mut crashes = 0;
     for fault in 0..FAULTS {
         pause(6 * PHASE);
