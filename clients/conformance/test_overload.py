@@ -59,6 +59,8 @@ def test_under_load_the_next_node_decides_a_check_that_a_frozen_one_has_taken(st
         checked = [it.key for it in first.records + second.records if it.op == "check"]
         assert all(checked.count(key) <= 1 for key in keys)
         taken = {it.key for it in first.records if it.op == "check"} - {"a"}
+        # Even without load, only a check that the frozen node has taken may reach the policy.
+        assert {key for key in keys if answers[int(key)].allowed} <= taken
         if len(taken) >= LOADED_CALLS_MIN:
             break
     else:

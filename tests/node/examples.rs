@@ -200,7 +200,9 @@ fn the_examples_of_the_client_print_what_the_node_answers() {
             let node = node();
             let mut command = Command::new(program.get_program());
             command.env("RLNODE_ADDR", node.stream_path());
-            Some(finish(command).stdout).filter(|it| !unanswered.contains(&it.as_str()))
+            let ended = finish(command);
+            assert!(ended.stderr.is_empty() || ended.stderr.contains("TimedOut"), "{ended:?}");
+            Some(ended.stdout).filter(|it| !unanswered.contains(&it.as_str()))
         });
         assert_eq!(printed, want);
     }

@@ -123,7 +123,11 @@ func (f *facts) addDefaults() {
 		answer := must(client.Check(context.Background(), rlnode.Request{Key: "alice"}))
 		waited := time.Since(start)
 		client.Close()
-		if waited > 18*time.Millisecond && waited < 30*time.Millisecond {
+		// No stall explains an early end.
+		if waited <= 18*time.Millisecond {
+			break
+		}
+		if waited < 30*time.Millisecond {
 			f.add("by default a check ends after 20 ms with Allowed %t and Silence %v", answer.Allowed, answer.Silence)
 			break
 		}

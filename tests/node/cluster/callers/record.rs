@@ -71,15 +71,17 @@ impl Record {
     /// and after a handover until the new process has rejoined.
     pub(crate) fn assert_honest_checks_passed(&self) {
         for caller in [Caller::Page, Caller::Regular, Caller::Job] {
-            let mut passed = 0;
+            let mut whole_frames = 0;
             let frames = self.buckets.iter().flat_map(|it| &it.frames);
             for frame in frames.filter(|it| it.caller == caller) {
                 let denial = frame.answers.iter().flatten().find(|it| !it.allowed);
-                let is_excused = caller == Caller::Job && frame.shows_partition_quota();
+                let is_excused = caller == Caller::Job
+                    && frame.shows_partition_quota()
+                    && frame.passed() >= frame.limit.leeway.overdraft;
                 assert!(denial.is_none() || is_excused, "`{}`: {frame}: {denial:?}", frame.key);
-                passed += frame.passed();
+                whole_frames += u32::from(frame.passed() == frame.checks);
             }
-            assert!(passed > 0, "no check of a {caller:?} has passed");
+            assert!(whole_frames > 0, "no {caller:?} has passed whole");
         }
     }
 
