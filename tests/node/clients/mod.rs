@@ -57,7 +57,10 @@ fn find(folder: &std::path::Path, names: &[&str]) -> Option<PathBuf> {
     entries.filter_map(Result::ok).find_map(|entry| find(&entry.path(), rest))
 }
 
-/// An application that answers every request with 200 and records them.
+/// An application that records its requests, and answers with 200 and the word `application`.
+///
+/// A request may choose its response with the headers `Answer-Status`, `Answer-Bytes` for the body's
+/// length, and any number of `Answer-Header: name: value`.
 struct Application {
     address: SocketAddr,
     requests: Arc<Mutex<Vec<String>>>,
@@ -101,9 +104,21 @@ fn serve(mut stream: &TcpStream, requests: &Mutex<Vec<String>>) -> io::Result<()
         let head = String::from_utf8_lossy(&head).to_lowercase();
         let length = head.lines().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
         io::copy(&mut reader.by_ref().take(length.unwrap_or(0)), &mut io::sink())?;
+        let response = response_to(&head);
         requests.lock().push(head);
-        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 11\r\n\r\napplication")?;
+        stream.write_all(response.as_bytes())?;
     }
+}
+
+fn response_to(head: &str) -> String {
+    let values = |name: &'static str| head.lines().filter_map(move |it| it.strip_prefix(name));
+    let status = values("answer-status: ").next().unwrap_or("200");
+    let headers: String = values("answer-header: ").flat_map(|line| [line, "\r\n"]).collect();
+    let body = match values("answer-bytes: ").next() {
+        Some(length) => "x".repeat(length.parse().expect("a length")),
+        None => "application".to_owned(),
+    };
+    format!("HTTP/1.1 {status} OK\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len())
 }
 
 /// Sends `count` GETs. Returns the numbers of 200, 429 and 5xx responses, and the last response.
