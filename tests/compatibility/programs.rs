@@ -11,6 +11,7 @@ mod client_silence;
 mod client_units;
 mod client_words;
 mod limiter_algorithms;
+mod limiter_conditions;
 mod limiter_customers;
 mod limiter_in_process;
 mod limiter_lockouts;

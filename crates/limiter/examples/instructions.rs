@@ -13,10 +13,10 @@ use std::ops::ControlFlow;
 use limiter::replication::{Delta, Sender, ShareConfig, StorePart, View, ViewMember, member_id};
 use limiter::{
     Answer, Calendar, CalendarSpan, Limit, Limiter, Op, Plan, Quota, Rate, Request, RequestError,
-    StoreConfig, Ticket, Unmatched, WhenFull, Window,
+    Selector, StoreConfig, Ticket, Unmatched, WhenFull, Window,
 };
 
-const WORKLOADS: [(&str, Node, Limits); 7] = [
+const WORKLOADS: [(&str, Node, Limits); 9] = [
     ("member-three-limits", Node::Member, Limits::Three),
     ("member-three-tight", Node::Member, Limits::ThreeTight),
     ("member-ten-a-second", Node::Member, Limits::TenASecond),
@@ -24,6 +24,8 @@ const WORKLOADS: [(&str, Node, Limits); 7] = [
     ("standalone-batches", Node::Standalone, Limits::One),
     ("standalone-single", Node::StandaloneUnbatched, Limits::One),
     ("standalone-denied", Node::Standalone, Limits::Drained),
+    ("ten-agents", Node::Standalone, Limits::Agents(10)),
+    ("thousand-agents", Node::Standalone, Limits::Agents(1000)),
 ];
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -41,6 +43,8 @@ const CHECKS: u64 = BATCHES * BATCH_CHECKS;
 /// The checks begin when the buckets that were drained at time 0 are no longer hot.
 const START_NS: u64 = MINUTE_NS;
 const DRAINED_BURST: u64 = 100;
+const BROWSER: &[u8] = b"Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 \
+                         (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36";
 const SENDER: Sender = Sender { index: 0, is_calm: true, adds_usage: true };
 
 #[derive(Clone, Copy, PartialEq)]
@@ -64,6 +68,8 @@ enum Limits {
     TenASecond,
     /// A bucket per key that is empty throughout.
     Drained,
+    /// The bucket of `One`, and a limit for this many patterns of user agents.
+    Agents(usize),
 }
 
 #[derive(Default)]
@@ -82,7 +88,7 @@ fn main() -> Result<(), String> {
     let (_, node, limits) = workload.ok_or(format!("there is no workload `{name}`"))?;
     let Outcome { admitted, deltas, .. } = run(node, limits);
     let expected = match limits {
-        Limits::One | Limits::Three => CHECKS..=CHECKS,
+        Limits::One | Limits::Three | Limits::Agents(_) => CHECKS..=CHECKS,
         Limits::ThreeTight | Limits::TenASecond => CHECKS / 10..=CHECKS * 9 / 10,
         Limits::Drained => 0..=0,
     };
@@ -106,8 +112,11 @@ fn run(node: Node, limits: Limits) -> Outcome {
     let mut deltas = Vec::new();
     for batch in 1..=BATCHES {
         let now_ns = START_NS + batch * BATCH_INTERVAL_NS;
-        let requests: Vec<_> =
+        let mut requests: Vec<_> =
             (0..BATCH_CHECKS).map(|_| callers[draw_zipf(&mut seed)].check()).collect();
+        if matches!(limits, Limits::Agents(_)) {
+            requests.iter_mut().for_each(|it| it.attributes.push((b"agent", BROWSER)));
+        }
         if node == Node::StandaloneUnbatched {
             counted_check_each(&limiter, now_ns, &requests, &mut outcome);
         } else {
@@ -222,8 +231,20 @@ impl Limits {
             Self::ThreeTight => three(100, SECOND_NS),
             Self::TenASecond => vec![bucket("per-key", 10, SECOND_NS)],
             Self::Drained => vec![bucket("per-key", DRAINED_BURST, 24 * 60 * MINUTE_NS)],
+            Self::Agents(count) => vec![
+                bucket("per-key", 1_000_000, MINUTE_NS),
+                Limit { selector: crawlers(count), ..bucket("crawlers", 1, MINUTE_NS) },
+            ],
         }
     }
+}
+
+/// Patterns of each shape. They share words with [`BROWSER`], as those of real lists do.
+fn crawlers(count: usize) -> Selector {
+    let shapes =
+        ["*Apple#bot*", "*#spider*", "Chrome-#/*", "Mozilla/5.0*crawler#*", "*Gecko*#.example)"];
+    let patterns = (0..count).map(|at| shapes[at % shapes.len()].replace('#', &at.to_string()));
+    Selector::default().with_match("agent", patterns)
 }
 
 /// Empties the bucket of every caller, and tells the peer.

@@ -86,6 +86,7 @@ pub use model::{
     SpendKind, Subject, TTL_MAX, Terms, UNIT_BYTES_MAX, Unmatched, VALUE_BYTES_MAX, Verdict, Wait,
     WhenFull, WhenIsolated, WhenLate, Window, Witness, caller_network, forwarded_addresses,
 };
+pub use model::{PATTERN_BYTES_MAX, PATTERNS_MAX};
 pub use operator::{Banned, Overridden};
 pub use plan::{
     CONSIDERED_MAX, CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, Consideration,
@@ -93,6 +94,8 @@ pub use plan::{
     Fit, Lack, OVERRIDES_MAX, OtherBuckets, Plan, PlanError, ReplaceError, Replaced, Rule, RuleAt,
     endpoint_elsewhere,
 };
+#[doc(hidden)]
+pub use plan::{check_endpoint, check_value_pattern};
 #[doc(hidden)]
 pub use released::*;
 pub use reservations::{ReserveAnswer, ReserveTicket};

@@ -6,6 +6,7 @@ mod bench;
 mod certificates;
 mod command_line;
 mod compare;
+mod conditions;
 mod customers;
 mod demo;
 mod explain;

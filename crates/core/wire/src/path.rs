@@ -55,6 +55,15 @@ pub fn normal(endpoint: &[u8]) -> Cow<'_, [u8]> {
 
 /// Like [`normal`], but for a configured pattern: it leaves `{name}` segments unchanged.
 pub fn normal_pattern(endpoint: &str) -> Cow<'_, [u8]> {
+    let (method, path) = endpoint.split_at(split_word(endpoint.as_bytes()).0.len());
+    if path.starts_with('*') && path != "*" {
+        // The `*` stands for the start of a path, with its slash.
+        let mut normal = normal_pattern(&format!("{method}/{path}")).into_owned();
+        if normal[method.len()..].starts_with(b"/*") {
+            normal.remove(method.len());
+        }
+        return Cow::Owned(normal);
+    }
     normal_where(endpoint.as_bytes(), |segment| {
         segment.starts_with(b"{") && segment.ends_with(b"}")
     })

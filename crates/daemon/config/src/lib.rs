@@ -44,8 +44,8 @@ pub use explain::{
     ClusterMeasurement, StatedCluster, UnknownLimit, explain, explain_measured, worst_overshoot,
 };
 pub use file::{
-    Config, FILE_BYTES_MAX, LiveSettings, load, open_table, parse, read, read_customers,
-    read_customers_from, read_table,
+    Config, FILE_BYTES_MAX, LiveSettings, load, open_table, parse, parse_with_lists, read,
+    read_customers, read_customers_from, read_list, read_table,
 };
 pub use rights::{Right, Rights};
 pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};

@@ -27,6 +27,7 @@ use crate::*;
 
 mod access;
 mod changes;
+mod conditions;
 mod decisions;
 mod exact;
 mod lockouts;

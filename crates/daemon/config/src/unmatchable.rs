@@ -129,11 +129,10 @@ impl<'l> LimitKeys<'l> {
 fn for_selector(selector: &Selector, keys: &LimitKeys<'_>) -> Vec<String> {
     let doubts = selector.keys.iter().map(|key| keys.doubt(&String::from_utf8_lossy(key)));
     let mut warnings = Doubts::of(doubts).describe("in `keys`, entry");
-    let patterns = selector.attributes.iter().filter(|(_, value)| has_wildcard(value));
+    let patterns = selector.exact_attributes().filter(|(_, value)| has_wildcard(value));
     warnings.extend(patterns.map(|(name, _)| format!("the attribute {} {WILDCARD}", quoted(name))));
-    if let Some(endpoint) = &selector.endpoint
-        && let Some(remedy) = endpoint_remedy(endpoint)
-    {
+    for endpoint in selector.endpoints() {
+        let Some(remedy) = endpoint_remedy(endpoint) else { continue };
         warnings.push(format!(
             "the endpoint {} matches only that text; {remedy}, unless an application sends exactly this",
             quoted(endpoint)
@@ -160,7 +159,7 @@ fn endpoint_remedy(endpoint: &str) -> Option<String> {
     let (word, rest) =
         endpoint.split_at(endpoint.bytes().take_while(u8::is_ascii_uppercase).count());
     if endpoint.contains(",/") {
-        Some("write a limit or an override for each path".to_owned())
+        Some("write a list with an entry for each path".to_owned())
     } else if METHODS.contains(&word) {
         let path = if rest.is_empty() { "/*" } else { rest.trim_start_matches(':') };
         path.starts_with('/').then(|| format!("write {}", quoted(&format!("{word} {path}"))))
@@ -216,7 +215,8 @@ const NETWORK: &str = "is a network, which matches none of its addresses; list i
 const NO_ADDRESS: &str =
     "has no address, but the limit counts by `{ip}`; write one like `192.0.2.7`";
 const NO_KEY: &str = "matches only a key with that text, and no attribute `ip`; move it to `ips`";
-const WILDCARD: &str = "has a `*`, which matches only itself; write each value in full";
+const WILDCARD: &str =
+    "has a `*`, which matches only itself; write each value in full, or use `match`";
 const UNLISTED: &str = "never applies, because the limit's own `keys` lack it; add it there";
 const OVERRIDDEN: &str = "never applies, because an override lists its key; drop one of them";
 const BACKSLASHES: &str = "has two backslashes, which do not match one; if the export has doubled \

@@ -82,10 +82,13 @@ pub(crate) fn for_paths(paths: Paths, plan: &Plan, envoy: &DescriptorMappings) -
     truncate(limit_warnings.chain(entry_warnings).collect())
 }
 
-/// Warns if the endpoint of the rule `name` means something else in other tools, or cannot match a
-/// normalised path.
+/// Warns of the first endpoint of the rule `name` that means something else in other tools, or
+/// cannot match a normalised path.
 pub(crate) fn for_endpoint(paths: Paths, name: &str, selector: &Selector) -> Option<String> {
-    let endpoint = selector.endpoint.as_deref()?;
+    selector.endpoints().find_map(|endpoint| for_pattern(paths, name, endpoint))
+}
+
+fn for_pattern(paths: Paths, name: &str, endpoint: &str) -> Option<String> {
     let normal = match paths {
         Paths::Normal => normal_pattern(endpoint),
         Paths::AsSent => Cow::Borrowed(endpoint.as_bytes()),

@@ -127,15 +127,17 @@ impl Toml {
     }
 
     fn selector(&mut self, selector: &Selector) {
-        let Selector { endpoint, keys, .. } = selector;
-        endpoint.iter().for_each(|endpoint| self.text("endpoint", endpoint));
-        let pair =
-            |(name, value): &(String, String)| format!("{} = {}", string(name), string(value));
-        let pairs: Vec<_> = selector.exact_attributes().map(pair).collect();
-        if !pairs.is_empty() {
-            self.value("attributes", format_args!("{{ {} }}", pairs.join(", ")));
+        match Vec::from_iter(selector.endpoints())[..] {
+            [only] => self.text("endpoint", only),
+            ref endpoints => self.texts("endpoint", endpoints),
         }
-        self.texts("keys", keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()));
+        let exact = selector.exact_attributes();
+        self.pairs("attributes", exact.map(|(name, value)| (name.as_str(), string(value))));
+        let patterns = selector.value_patterns().into_iter();
+        self.pairs("match", patterns.map(|(name, patterns)| (name, array(patterns))));
+        self.texts("present", selector.present());
+        self.texts("absent", selector.absent());
+        self.texts("keys", selector.keys.iter().map(|key| String::from_utf8_lossy(key)));
         self.texts("ips", selector.networks().map(|network| network.to_string()));
     }
 
@@ -202,10 +204,19 @@ impl Toml {
         self.0.extend([gap, heading, "\n"]);
     }
 
-    fn texts(&mut self, name: &str, texts: impl IntoIterator<Item = String>) {
-        let strings: Vec<_> = texts.into_iter().map(|text| string(&text)).collect();
-        if !strings.is_empty() {
-            self.value(name, format_args!("[{}]", strings.join(", ")));
+    fn texts(&mut self, name: &str, texts: impl IntoIterator<Item = impl AsRef<str>>) {
+        let mut texts = texts.into_iter().peekable();
+        if texts.peek().is_some() {
+            self.value(name, array(texts));
+        }
+    }
+
+    /// Writes an inline table, whose values are TOML already.
+    fn pairs<'n>(&mut self, name: &str, pairs: impl Iterator<Item = (&'n str, String)>) {
+        let pairs: Vec<String> =
+            pairs.map(|(name, it)| format!("{} = {it}", string(name))).collect();
+        if !pairs.is_empty() {
+            self.value(name, format_args!("{{ {} }}", pairs.join(", ")));
         }
     }
 
@@ -227,6 +238,11 @@ impl Toml {
 
 fn has_billing_day(quota: &Quota) -> bool {
     quota.calendar().and_then(Calendar::billing_day).is_some()
+}
+
+fn array(texts: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let strings: Vec<String> = texts.into_iter().map(|text| string(text.as_ref())).collect();
+    format!("[{}]", strings.join(", "))
 }
 
 /// A basic string of TOML.

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::calendar::{BillingDay, Calendar};
-use super::ip;
-use super::network::Network;
+use super::selector::Selector;
 
 /// The maximum total number of limits and overrides. Each has a 16-bit rule number.
 pub const RULES_MAX: usize = 65_535;
@@ -71,43 +70,6 @@ pub struct Override {
     pub selector: Selector,
     /// How much the override admits.
     pub quota: Quota,
-}
-
-/// Which requests a limit or override applies to. Every part that is given must match.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selector {
-    /// Exact (`POST /search`), template (`/users/{id}`) or prefix (`/static/*`); method optional.
-    pub endpoint: Option<String>,
-    /// Attribute names and the values they must have. The name `ip` is special: it may repeat,
-    /// and its values are the [networks](Self::with_networks).
-    pub attributes: Vec<(String, String)>,
-    /// The bucket keys to match. This requires a key template that is a single `{name}`.
-    pub keys: Vec<Vec<u8>>,
-}
-
-impl Selector {
-    /// Adds networks, one of which must contain the attribute `ip`. Among overrides, a network ranks
-    /// below listed keys and above attributes, and a smaller one above a larger one.
-    #[must_use]
-    pub fn with_networks(mut self, networks: impl IntoIterator<Item = Network>) -> Self {
-        let pairs = networks.into_iter().map(|it| (ip::ATTRIBUTE.to_owned(), it.to_string()));
-        self.attributes.extend(pairs);
-        self
-    }
-
-    /// Returns the networks. [`crate::Plan::compile`] refuses a value of `ip` that is not one.
-    pub fn networks(&self) -> impl Iterator<Item = Network> {
-        self.network_texts().filter_map(|text| text.parse().ok())
-    }
-
-    /// Returns the attributes without the networks.
-    pub fn exact_attributes(&self) -> impl Iterator<Item = &(String, String)> {
-        self.attributes.iter().filter(|(name, _)| name != ip::ATTRIBUTE)
-    }
-
-    pub(crate) fn network_texts(&self) -> impl Iterator<Item = &str> {
-        self.attributes.iter().filter(|(name, _)| name == ip::ATTRIBUTE).map(|(_, it)| it.as_str())
-    }
 }
 
 /// How much a limit or override admits, and by which algorithm.

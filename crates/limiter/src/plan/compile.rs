@@ -6,14 +6,17 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
-use super::matching::{Conditions, ListedKeys, Matcher, NetworkMap, Pattern, PatternId, Rank};
+use super::matching::{
+    Conditions, EndpointList, ListedKeys, Matcher, NetworkMap, Pattern, PatternId, Rank, ValueLists,
+};
 use super::naming::{check_name, override_name};
 use super::rule::{Rule, RuleAt};
 use super::template::KeyTemplate;
 use crate::bucket::Allowance;
 use crate::model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, DEFAULT_UNIT, Limit,
-    Network, RULES_MAX, RuleNumber, Selector, Subject, UNIT_BYTES_MAX, VALUE_BYTES_MAX,
+    Network, PATTERNS_MAX, Quota, RULES_MAX, RuleNumber, Selector, Subject, UNIT_BYTES_MAX,
+    VALUE_BYTES_MAX,
 };
 
 /// The maximum number of overrides per limit. It bounds the pairwise comparison of equally specific
@@ -44,7 +47,7 @@ pub(super) fn compile(limits: &[Limit]) -> Result<(Vec<Rule>, Matcher), PlanErro
     for (index, limit) in limits.iter().enumerate() {
         compiler.add_limit(index, limit)?;
     }
-    Ok((compiler.rules, Matcher::new(compiler.conditions, compiler.patterns)))
+    Ok((compiler.rules, Matcher::new(compiler.conditions, compiler.patterns, compiler.values)))
 }
 
 /// A rule that the matcher does not know, for the limit at `index`.
@@ -61,6 +64,7 @@ struct Compiler {
     conditions: Vec<Conditions>,
     patterns: Vec<Pattern>,
     pattern_ids: HashMap<Pattern, PatternId>,
+    values: ValueLists,
     names: HashMap<String, RuleAt>,
 }
 
@@ -81,6 +85,7 @@ impl Compiler {
         // Every override outranks its limit, however specific the limit's selector is.
         base.rank = Rank::default();
         base.limit_networks = base.networks.take();
+        base.limit_endpoints = base.endpoints.take();
         let allowance = Allowance::new(&limit.quota, limit.accuracy).map_err(refuse)?;
         let rule = Rule::new(at, limit, limit.name.clone(), template.clone(), allowance);
         self.push(rule, base.clone())?;
@@ -92,7 +97,10 @@ impl Compiler {
             let own = self.conditions(index, &over.selector, &template).map_err(refuse)?;
             let name = format!("{}/{}", limit.name, override_name(over).map_err(refuse)?);
             let merged = self.merge(&own, &base).map_err(refuse)?;
-            if let Some(other) = ties.find(self, &own) {
+            // It does not matter which of two exemptions decides, or which of two denials.
+            let is_uncounted = matches!(over.quota, Quota::Unlimited | Quota::Deny);
+            let agrees = |other: usize| is_uncounted && limit.overrides[other].quota == over.quota;
+            if let Some(other) = ties.find(self, &own, agrees) {
                 let with = Some(RuleAt { limit: index, override_index: Some(other) });
                 let shared = shared_network(&ties.seen[other], &own);
                 let message = format!(
@@ -122,6 +130,13 @@ impl Compiler {
             );
             return Err(PlanError { at, with: None, message });
         }
+        if let Some(absent) = conditions.contradiction() {
+            let message = format!(
+                "no request can match: `{absent}` is in `absent`, but another condition needs its \
+                 value; drop one of them"
+            );
+            return Err(PlanError { at, with: None, message });
+        }
         if let Some(other) = self.names.insert(name.clone(), at) {
             let message = format!("the name `{name}` is given twice; give one another `name`");
             return Err(PlanError { at, with: Some(other), message });
@@ -140,10 +155,26 @@ impl Compiler {
     ) -> Result<Conditions, String> {
         let mut rank = Rank::default();
         let mut patterns = SmallVec::new();
-        if let Some(text) = &selector.endpoint {
+        let mut endpoints = EndpointList::new();
+        let is_list = selector.endpoints().nth(1).is_some();
+        for text in selector.endpoints() {
             let pattern = Pattern::parse(text)?;
-            rank.endpoint = pattern.rank();
-            patterns.push(self.pattern_id(pattern));
+            if is_list || pattern.is_wildcard() {
+                endpoints.insert(self.pattern_id(&pattern)?, pattern.rank());
+            } else {
+                rank.endpoint = pattern.rank();
+                patterns.push(self.pattern_id(&pattern)?);
+            }
+        }
+        // The entry that matches a request raises this.
+        rank.endpoint = endpoints.values().copied().min().unwrap_or(rank.endpoint);
+        let attributes = attributes(selector)?;
+        let values = self.values.compile(selector)?;
+        for condition in &values {
+            match condition.list() {
+                Some(_) => rank.value_patterns += 1,
+                None => rank.presences += 1,
+            }
         }
         rank.attributes = selector.exact_attributes().count();
         rank.keys = !selector.keys.is_empty();
@@ -154,20 +185,26 @@ impl Compiler {
             limit: u16::try_from(limit).unwrap_or(u16::MAX),
             rank,
             patterns,
-            attributes: attributes(selector)?,
+            attributes,
             keys,
             networks: (!networks.entries().is_empty()).then(|| Arc::new(networks)),
             limit_networks: None,
+            endpoints: (!endpoints.is_empty()).then(|| Arc::new(endpoints)),
+            limit_endpoints: None,
+            values,
         })
     }
 
-    fn pattern_id(&mut self, pattern: Pattern) -> PatternId {
-        let next = PatternId::try_from(self.patterns.len()).unwrap_or(PatternId::MAX);
-        let id = *self.pattern_ids.entry(pattern.clone()).or_insert(next);
-        if id == next {
-            self.patterns.push(pattern);
+    fn pattern_id(&mut self, pattern: &Pattern) -> Result<PatternId, String> {
+        if let Some(id) = self.pattern_ids.get(pattern) {
+            return Ok(*id);
         }
-        id
+        let id = PatternId::try_from(self.patterns.len()).map_err(|_| {
+            format!("the limits have more than {PATTERNS_MAX} endpoints; join some with a `*`")
+        })?;
+        self.pattern_ids.insert(pattern.clone(), id);
+        self.patterns.push(pattern.clone());
+        Ok(id)
     }
 
     /// Combines the conditions of an override and its limit. Fails if no request can satisfy both.
@@ -182,6 +219,8 @@ impl Compiler {
         }
         let mut merged = own.clone();
         merged.limit_networks.clone_from(&base.limit_networks);
+        merged.limit_endpoints.clone_from(&base.limit_endpoints);
+        merged.values.extend(base.values.iter().cloned());
         merged.patterns.extend(base.patterns.iter().copied());
         merged.keys.extend(base.keys.iter().cloned());
         let inherited = base.attributes.iter().filter(|pair| !own.attributes.contains(pair));
@@ -189,7 +228,7 @@ impl Compiler {
         Ok(merged)
     }
 
-    /// Whether some request could satisfy both, apart from their networks.
+    /// Whether some request could satisfy the single endpoints, attributes and keys of both.
     fn overlap(&self, a: &Conditions, b: &Conditions) -> bool {
         let pattern = |id: &PatternId| &self.patterns[usize::from(*id)];
         let endpoints =
@@ -202,7 +241,8 @@ impl Compiler {
     }
 }
 
-/// Detects two overrides of one limit that could tie.
+/// Detects two [plain](Conditions::is_plain) overrides of one limit that could tie. Others may tie,
+/// because some text matches almost any two patterns, such as `*bot*` and `*spider*`.
 #[derive(Default)]
 struct TieDetector {
     seen: Vec<Conditions>,
@@ -211,10 +251,15 @@ struct TieDetector {
 }
 
 impl TieDetector {
-    fn find(&self, compiler: &Compiler, own: &Conditions) -> Option<usize> {
+    fn find(
+        &self,
+        compiler: &Compiler,
+        own: &Conditions,
+        agrees: impl Fn(usize) -> bool,
+    ) -> Option<usize> {
         let is_tie = |other: &usize| {
             let seen = &self.seen[*other];
-            seen.rank == own.rank && compiler.overlap(seen, own)
+            seen.rank == own.rank && !agrees(*other) && compiler.overlap(seen, own)
         };
         let sharing = Self::subjects(own).into_iter().filter_map(|it| self.by_subject.get(&it));
         sharing.flatten().copied().collect::<BTreeSet<_>>().into_iter().find(is_tie)
@@ -227,9 +272,10 @@ impl TieDetector {
         self.seen.push(own);
     }
 
-    /// The networks of an override, or else its keys, or else `None`.
+    /// The networks of a plain override, or else its keys, or else `None`.
     fn subjects(own: &Conditions) -> Vec<Option<Subject>> {
         match (&own.networks, own.keys.first()) {
+            _ if !own.is_plain() => Vec::new(),
             (Some(list), _) => {
                 list.entries().keys().map(|it| Some(Subject::Network(*it))).collect()
             }
@@ -245,8 +291,7 @@ fn shared_network(one: &Conditions, other: &Conditions) -> Option<Network> {
 }
 
 fn attributes(selector: &Selector) -> Result<Vec<(String, Vec<u8>)>, String> {
-    let has_networks = selector.network_texts().next().is_some();
-    if selector.exact_attributes().count() + usize::from(has_networks) > ATTRIBUTES_MAX {
+    if selector.attribute_names().len() > ATTRIBUTES_MAX {
         return Err(format!(
             "more than {ATTRIBUTES_MAX} attributes are named; no request can have that many"
         ));

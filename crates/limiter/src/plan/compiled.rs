@@ -25,7 +25,7 @@ pub struct Plan {
     pub(super) block_logs: Vec<Rule>,
     /// Indices into [`Self::all_rules`]. Block logs get their numbers when the plan becomes active.
     by_number: Vec<Option<RuleIndex>>,
-    matcher: Matcher,
+    pub(super) matcher: Matcher,
     unmatched: Unmatched,
     per_request: Option<RuleIndex>,
     /// The per-request limit has no memory yet. See [`Self::with_carried_on_demand`].

@@ -1,5 +1,7 @@
 //! Hashes of plans and rules, which detect changes at a reload and differences between nodes.
 
+use std::collections::BTreeSet;
+
 use super::compiled::{Fingerprints, Plan};
 use super::customers::CustomerPlan;
 use super::identity::unkeyed_hash;
@@ -11,8 +13,9 @@ use crate::model::{
 
 impl Plan {
     /// Returns a hash of the limits, overrides, lists and the `unmatched` policy. Equivalent plans
-    /// have the same hash regardless of their order. The hash excludes the per-request limit, which
-    /// depends on the listeners, and the tables, which have [`Rule::customers_digest`].
+    /// have the same hash regardless of their order, except where the order of overrides may
+    /// decide. The hash excludes the per-request limit, which depends on the listeners, and the
+    /// tables, which have [`Rule::customers_digest`].
     pub fn fingerprint(&self) -> u64 {
         self.fingerprints().all
     }
@@ -29,6 +32,10 @@ impl Plan {
                 encoder.number(id);
                 encoder.number(of_rule);
             }
+            let ordered = self.matcher.ordered_overrides().into_iter();
+            let orders: BTreeSet<Vec<u64>> =
+                ordered.map(|range| self.rules()[range].iter().map(Rule::id).collect()).collect();
+            orders.into_iter().flatten().for_each(|id| encoder.number(id));
             let (limits, limits_len) = (encoder.hash(), encoder.0.len());
             for (subject, is_banned) in self.lists.iter().flat_map(|listed| listed.sorted()) {
                 encoder.number(u64::from(is_banned));

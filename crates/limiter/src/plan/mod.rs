@@ -32,6 +32,7 @@ pub(crate) use lists::{Bans, Listing, OpaqueAddress};
 pub(crate) use long::Digester;
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub(crate) use matching::{Matched, RuleIndex};
+pub use matching::{check_endpoint, check_value_pattern};
 pub(crate) use names::Names;
 pub use other_buckets::OtherBuckets;
 pub(crate) use owners::MemoryBudget;

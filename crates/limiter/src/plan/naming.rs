@@ -24,25 +24,38 @@ pub(crate) fn override_name(over: &Override) -> Result<String, String> {
     let Selector { endpoint, attributes, keys } = &over.selector;
     if endpoint.is_none() && attributes.is_empty() && keys.is_empty() {
         return Err("the override matches everything that its limit matches; give it `endpoint`, \
-                    `attributes`, `keys` or `ips`"
+                    `attributes`, `match`, `present`, `absent`, `keys` or `ips`"
             .into());
     }
     if let Some(name) = &over.name {
         return Ok(name.clone());
     }
-    let mut parts: Vec<String> =
-        endpoint.iter().map(|endpoint| printable(endpoint.as_bytes())).collect();
-    let mut pairs: Vec<_> = attributes.iter().collect();
+    let mut parts = Vec::new();
+    if endpoint.is_some() {
+        parts.push(listed(over.selector.endpoints()));
+    }
+    let mut pairs: Vec<_> = over.selector.named_pairs().collect();
     pairs.sort();
     parts.extend(pairs.iter().map(|(name, value)| {
         format!("{}={}", printable(name.as_bytes()), printable(value.as_bytes()))
     }));
-    let mut keys: Vec<_> = keys.iter().map(|key| printable(key)).collect();
-    keys.sort();
+    for (name, patterns) in over.selector.value_patterns() {
+        parts.push(format!("{}~{}", printable(name.as_bytes()), listed(patterns)));
+    }
+    for (word, names) in [("present", over.selector.present()), ("absent", over.selector.absent())]
+    {
+        parts.extend((!names.is_empty()).then(|| format!("{word}:{}", listed(names))));
+    }
     if !keys.is_empty() {
-        parts.push(format!("key={}", keys.join(",")));
+        parts.push(format!("key={}", listed(keys)));
     }
     Ok(shortened(parts.join(";")))
+}
+
+fn listed(entries: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
+    let mut entries: Vec<String> = entries.into_iter().map(|it| printable(it.as_ref())).collect();
+    entries.sort();
+    entries.join(",")
 }
 
 /// An attribute with one of these in its name probably has a credential.
@@ -53,25 +66,27 @@ const SECRET_WORDS: [&str; 5] = ["key", "token", "secret", "auth", "password"];
 pub(crate) struct MaskedName {
     /// It has the override's position. A hash would let anybody test guesses of the key.
     pub(crate) text: String,
-    /// The name has several keys or networks, so even a caller that matches must not see it.
+    /// The name stands for several keys or networks, so even a caller that matches must not see it.
     pub(crate) hides_from_caller: bool,
 }
 
 /// Returns the mask for the override of `limit` at `index`, if it needs one.
 pub(crate) fn masked_name(limit: &Limit, index: usize) -> Option<MaskedName> {
     let over = &limit.overrides[index];
-    let is_key = |(name, _): &(String, String)| {
+    let is_key = |name: &str| {
         let lower = name.to_ascii_lowercase();
         limit.key.contains(&format!("{{{name}}}"))
             || SECRET_WORDS.iter().any(|it| lower.contains(it))
     };
     let networks = over.selector.network_texts().count();
+    let has_key_patterns = over.selector.value_patterns().into_keys().any(is_key);
     let has_key = !over.selector.keys.is_empty()
         || networks > 0
-        || over.selector.attributes.iter().any(is_key);
+        || has_key_patterns
+        || over.selector.exact_attributes().any(|(name, _)| is_key(name));
     (over.name.is_none() && has_key).then(|| MaskedName {
         text: format!("{}/~{}", limit.name, index + 1),
-        hides_from_caller: over.selector.keys.len() > 1 || networks > 1,
+        hides_from_caller: over.selector.keys.len() > 1 || networks > 1 || has_key_patterns,
     })
 }
 

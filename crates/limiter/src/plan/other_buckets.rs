@@ -1,5 +1,7 @@
 //! Finds the buckets of a key that one request does not reach. Only operator commands use this.
 
+use std::collections::BTreeMap;
+
 use super::compiled::Plan;
 use super::matching::Matched;
 use super::rule::Rule;
@@ -101,7 +103,7 @@ impl Plan {
         // An attribute that the operator gave may select another override of the same limit.
         let is_counted = |name: &[u8]| rule.template.attributes().any(|it| it.as_bytes() == name);
         request.attributes.retain(|(name, _)| is_counted(name));
-        for (name, value) in self.selectors(rule).flat_map(Selector::exact_attributes) {
+        for (name, value) in self.example_attributes(rule) {
             set_attribute(&mut request, name.as_bytes(), value.as_bytes());
         }
         if let Some(network) = self.selectors(rule).rev().flat_map(Selector::network_texts).next()
@@ -127,6 +129,24 @@ impl Plan {
     #[doc(hidden)]
     pub fn deciding_in(&self, limit: usize, request: &Request<'_>) -> Option<&Rule> {
         self.matched(request, &mut Matched::new()).find(|rule| rule.at.limit == limit)
+    }
+
+    /// Attributes that meet the conditions of `rule`, apart from its networks. This makes up no
+    /// value that would select a bucket.
+    #[doc(hidden)]
+    pub fn example_attributes(&self, rule: &Rule) -> BTreeMap<&str, &str> {
+        // Later values replace earlier ones, so the narrowest conditions come last.
+        let present = self.selectors(rule).flat_map(Selector::present).map(|name| (name, "any"));
+        let patterns = self.selectors(rule).flat_map(Selector::value_patterns);
+        // A pattern matches its own text.
+        let made_up = present.chain(patterns.map(|(name, patterns)| (name, patterns[0])));
+        let is_free =
+            |name: &str| name != Selector::KEY && rule.template.attributes().all(|it| it != name);
+        let exact = self.selectors(rule).flat_map(Selector::exact_attributes);
+        let mut example: BTreeMap<&str, &str> = BTreeMap::new();
+        example.extend(made_up.filter(|(name, _)| is_free(name)));
+        example.extend(exact.map(|(name, value)| (name.as_str(), value.as_str())));
+        example
     }
 
     /// The selector of the rule's limit, and then that of the override if it is one.

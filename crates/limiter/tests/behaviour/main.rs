@@ -10,6 +10,7 @@ mod arithmetic;
 mod batch;
 mod billing;
 mod concurrency;
+mod conditions;
 mod customers;
 mod exact;
 mod floods;

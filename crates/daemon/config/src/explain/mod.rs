@@ -412,10 +412,12 @@ fn describe_cluster(cluster: &ClusterConfig) -> String {
 
 fn describe_selector(selector: &Selector, all: &str) -> String {
     let mut parts = Vec::new();
-    if let Some(endpoint) = &selector.endpoint {
+    if selector.endpoints().count() > 1 {
+        parts.extend(describe_choice("endpoint matches", selector.endpoints().map(String::from)));
+    } else if let Some(endpoint) = &selector.endpoint {
         let what = match endpoint.ends_with('*') {
             true => "endpoints that begin like",
-            false if endpoint.contains('{') => "endpoints of the form",
+            false if endpoint.contains(['{', '*']) => "endpoints of the form",
             false => "endpoint",
         };
         parts.push(format!("{what} {}", quoted(endpoint)));
@@ -423,6 +425,16 @@ fn describe_selector(selector: &Selector, all: &str) -> String {
     for (name, value) in selector.exact_attributes() {
         parts.push(format!("attribute {} is {}", quoted(name), quoted(value)));
     }
+    let subject = |name: &str| match name {
+        Selector::KEY => "key".to_owned(),
+        _ => format!("attribute {}", quoted(name)),
+    };
+    for (name, patterns) in selector.value_patterns() {
+        let patterns = patterns.into_iter().map(String::from);
+        parts.extend(describe_choice(&format!("{} matches", subject(name)), patterns));
+    }
+    parts.extend(selector.present().iter().map(|name| format!("{} is present", subject(name))));
+    parts.extend(selector.absent().iter().map(|name| format!("{} is absent", subject(name))));
     let networks = selector.networks().map(|network| network.to_string());
     parts.extend(describe_choice("attribute `ip` is in", networks));
     let keys = selector.keys.iter().map(|key| String::from_utf8_lossy(key).into_owned());

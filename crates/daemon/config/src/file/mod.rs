@@ -6,7 +6,10 @@ mod live;
 mod read;
 
 use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use limiter::{CARRIED, Lists, OnExpiry, Plan, RULES_MAX, Unmatched};
 use toml::Spanned;
@@ -14,10 +17,13 @@ use toml::de::DeTable;
 use wire::path::Paths;
 
 pub use self::live::LiveSettings;
-pub use self::read::{load, open_table, read, read_customers, read_customers_from, read_table};
+pub use self::read::{
+    load, open_table, read, read_customers, read_customers_from, read_list, read_table,
+};
 use crate::descriptor::DescriptorMappings;
 use crate::syntax::characters::{string_warnings, syntax_cause};
 use crate::syntax::error::{ConfigErrors, LineIndex, Problems, quoted};
+use crate::syntax::list::{ListFile, ListFiles};
 use crate::syntax::schema::{Names, Schema, Setting, SettingValues, hash};
 use crate::syntax::section::ConfigSection;
 use crate::table::access::{ACCESS, AccessConfig, CALLER, TLS, read_access};
@@ -163,12 +169,45 @@ impl Config {
 /// Parses and validates the configuration in `bytes` for `node`.
 ///
 /// `file` is not opened. Messages name it, and relative paths are resolved against its folder.
-/// The plan lacks the tables of customers until [`read_customers`] adds them.
+/// The plan lacks the tables of customers until [`read_customers`] adds them. A list from a file
+/// is an error here, and needs [`parse_with_lists`].
 ///
 /// # Errors
 /// Returns all errors in the file, up to [`ERRORS_MAX`](crate::ERRORS_MAX). No input causes a
 /// panic.
 pub fn parse(bytes: &[u8], file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
+    parse_with_lists(bytes, file, node, &mut |list| {
+        Err(ConfigErrors::about_file(list, "no file can be read here; write the list in place"))
+    })
+}
+
+/// Like [`parse`]. `read_list` returns the content of each file with a list, and is asked only once
+/// for it, so that all limits get the same version.
+///
+/// # Errors
+/// As [`parse`], with the errors of `read_list` among them.
+pub fn parse_with_lists(
+    bytes: &[u8],
+    file: &Path,
+    node: &HostContext,
+    read_list: &mut dyn FnMut(&Path) -> Result<Vec<u8>, ConfigErrors>,
+) -> Result<Config, ConfigErrors> {
+    let folder = file.parent().unwrap_or(Path::new(""));
+    let mut known: HashMap<PathBuf, Result<Rc<ListFile>, ConfigErrors>> = HashMap::new();
+    let read_once = RefCell::new(|name: &str| {
+        let read = |path: &PathBuf| ListFile::decode(path.clone(), &read_list(path)?).map(Rc::new);
+        let path = folder.join(name.replace("{node}", &node.name));
+        known.entry(path).or_insert_with_key(read).clone()
+    });
+    parse_document(bytes, file, node, &|name| read_once.borrow_mut()(name))
+}
+
+fn parse_document(
+    bytes: &[u8],
+    file: &Path,
+    node: &HostContext,
+    list_files: ListFiles<'_>,
+) -> Result<Config, ConfigErrors> {
     if bytes.len() > FILE_BYTES_MAX {
         let message = format!(
             "the file is larger than {} MiB, the limit for a configuration; name another file, or \
@@ -181,7 +220,7 @@ pub fn parse(bytes: &[u8], file: &Path, node: &HostContext) -> Result<Config, Co
     let lines = LineIndex::new(text);
     let mut problems = Problems::default();
     let config = match DeTable::parse(text) {
-        Ok(root) => read_document(root.get_ref(), file, node, &lines, &mut problems),
+        Ok(root) => read_document(root.get_ref(), file, node, list_files, &lines, &mut problems),
         Err(error) => {
             report_syntax_error(&error, text, &mut problems);
             None
@@ -223,10 +262,11 @@ fn read_document(
     root: &DeTable<'_>,
     file: &Path,
     node: &HostContext,
+    list_files: ListFiles<'_>,
     lines: &LineIndex<'_>,
     problems: &mut Problems,
 ) -> Option<Config> {
-    let mut top = ConfigSection::top(&TOP, &SCHEMAS, root);
+    let mut top = ConfigSection::top(&TOP, &SCHEMAS, root, list_files);
     check_node_name(&node.name, None, problems);
     let unmatched_words = [("allow", Ok(Unmatched::Allow)), ("deny", Ok(Unmatched::Deny))];
     let unmatched = top.take_word("unmatched", &unmatched_words, problems);

@@ -1,20 +1,37 @@
-//! Reads the file and its tables from the disk. No other module of this crate does I/O.
+//! Reads the file, its lists and its tables from the disk. No other module of this crate does I/O.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use super::{Config, FILE_BYTES_MAX, parse};
+use super::{Config, FILE_BYTES_MAX, parse_with_lists};
 use crate::customers::{CUSTOMER_FILE_BYTES_MAX, parse_with_warnings};
 use crate::syntax::error::ConfigErrors;
 use crate::table::listen::HostContext;
 
-/// Reads and parses the configuration `file` for `node`, with its tables of customers.
+/// The size limit of a file with a list. It has room for about a million IPv4 networks.
+const LIST_BYTES_MAX: u64 = 16 << 20;
+
+/// Reads and parses the configuration `file` for `node`, with its lists and tables of customers.
 ///
 /// # Errors
-/// Fails if the file is unreadable, larger than [`FILE_BYTES_MAX`], or invalid; see [`parse`].
+/// Fails if the file is unreadable, larger than [`FILE_BYTES_MAX`], or invalid; see [`super::parse`].
 pub fn load(file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
-    read_customers(parse(&read(file)?, file, node)?)
+    let mut from_disk = |list: &Path| read_list(&open_table(list)?, list);
+    read_customers(parse_with_lists(&read(file)?, file, node, &mut from_disk)?)
+}
+
+/// Reads the list `file`, which [`open_table`] has `opened`.
+///
+/// # Errors
+/// Fails if it is unreadable, or larger than 16 MiB.
+pub fn read_list(opened: &File, file: &Path) -> Result<Vec<u8>, ConfigErrors> {
+    let why = match read_bounded(opened, LIST_BYTES_MAX) {
+        Ok(bytes) if bytes.len() as u64 <= LIST_BYTES_MAX => return Ok(bytes),
+        Ok(_) => format!("the list is larger than {} MiB; shorten it", LIST_BYTES_MAX >> 20),
+        Err(error) => describe(&error),
+    };
+    Err(ConfigErrors::about_file(file, why))
 }
 
 /// Reads the tables that `config` names, and adds them to its plan.
@@ -61,7 +78,7 @@ pub fn read_table(file: &Path) -> Result<Vec<u8>, ConfigErrors> {
     read_opened(&open_table(file)?, file)
 }
 
-/// Opens a file of customers or keys.
+/// Opens a file of customers or keys, or a list.
 ///
 /// # Errors
 /// As [`read_table`].
@@ -70,7 +87,7 @@ pub fn open_table(file: &Path) -> Result<File, ConfigErrors> {
     let metadata = std::fs::metadata(file).map_err(unreadable)?;
     if !metadata.is_file() {
         // Opening a pipe would wait for a writer.
-        return Err(ConfigErrors::about_file(file, "this is no regular file; name a CSV file"));
+        return Err(ConfigErrors::about_file(file, "this is no regular file; name a text file"));
     } else if metadata.len() > CUSTOMER_FILE_BYTES_MAX {
         return Err(too_large(file));
     }
@@ -89,7 +106,7 @@ fn too_large(file: &Path) -> ConfigErrors {
     ConfigErrors::about_file(file, why)
 }
 
-/// Reads the configuration `file` for [`parse`]. No other code reads that file.
+/// Reads the configuration `file` for [`super::parse`]. No other code reads that file.
 ///
 /// # Errors
 /// Fails if the file is unreadable.

@@ -2,6 +2,7 @@
 
 pub(crate) mod characters;
 pub(crate) mod error;
+pub(crate) mod list;
 pub(crate) mod schema;
 pub(crate) mod secrets;
 pub(crate) mod section;

@@ -8,6 +8,7 @@ use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
 use super::error::{Problems, SourceSpan, quoted};
+use super::list::ListFiles;
 use super::schema::Names;
 
 /// The longest unknown name that gets a suggestion. The edit distance costs more for long names.
@@ -27,6 +28,7 @@ pub(crate) struct ConfigSection<'v, 'a> {
     table: &'v DeTable<'a>,
     span: SourceSpan,
     taken: Vec<&'static str>,
+    list_files: ListFiles<'v>,
 }
 
 impl<'v, 'a> ConfigSection<'v, 'a> {
@@ -35,8 +37,9 @@ impl<'v, 'a> ConfigSection<'v, 'a> {
         schema: &'static dyn Names,
         schemas: &'static [&'static dyn Names],
         table: &'v DeTable<'a>,
+        list_files: ListFiles<'v>,
     ) -> Self {
-        Self { schema, schemas, table, span: 0..0, taken: Vec::new() }
+        Self { schema, schemas, table, span: 0..0, taken: Vec::new(), list_files }
     }
 
     /// A table within this one.
@@ -46,7 +49,7 @@ impl<'v, 'a> ConfigSection<'v, 'a> {
         table: &'v DeTable<'a>,
         span: SourceSpan,
     ) -> Self {
-        Self { schema, schemas: self.schemas, table, span, taken: Vec::new() }
+        Self { schema, table, span, taken: Vec::new(), ..*self }
     }
 
     /// The span of the table's header, or of the whole table if it is inline.
@@ -56,6 +59,10 @@ impl<'v, 'a> ConfigSection<'v, 'a> {
 
     pub(crate) fn table(&self) -> &'v DeTable<'a> {
         self.table
+    }
+
+    pub(super) fn list_files(&self) -> ListFiles<'v> {
+        self.list_files
     }
 
     /// The span of the key `name`, if present.
@@ -175,6 +182,16 @@ impl<'v, 'a> ConfigSection<'v, 'a> {
         problems: &mut Problems,
     ) -> Option<Vec<Spanned<&'v str>>> {
         let value = self.take(name)?;
+        self.strings(name, value, problems)
+    }
+
+    /// Like [`Self::take_strings`], for a `value` that stands in the setting `name`.
+    pub(super) fn strings<'s>(
+        &self,
+        name: &'static str,
+        value: &'s Spanned<DeValue<'_>>,
+        problems: &mut Problems,
+    ) -> Option<Vec<Spanned<&'s str>>> {
         if let Some(text) = value.get_ref().as_str() {
             return Some(vec![Spanned::new(value.span(), text)]);
         }

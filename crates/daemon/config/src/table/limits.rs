@@ -30,6 +30,9 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("name", r#"name = "per-key""#),
         Setting::plain("endpoint", r#"endpoint = "POST /search""#),
         Setting::plain("attributes", r#"attributes = { plan = "pro" }"#),
+        Setting::plain("match", r#"match = { agent = ["*bot*", "*spider*"] }"#),
+        Setting::plain("present", r#"present = ["session"]"#),
+        Setting::plain("absent", r#"absent = ["user"]"#),
         Setting::plain("keys", r#"keys = ["vip-1", "vip-2"]"#),
         Setting::plain("ips", r#"ips = ["10.0.0.0/8", "192.0.2.7"]"#),
         Setting::plain("key", r#"key = "{key}""#),
@@ -74,6 +77,9 @@ pub(crate) const OVERRIDE: Schema<()> = Schema {
         Setting::plain("name", r#"name = "pro""#),
         Setting::plain("endpoint", r#"endpoint = "POST /search""#),
         Setting::plain("attributes", r#"attributes = { plan = "pro" }"#),
+        Setting::plain("match", r#"match = { agent = ["*bot*", "*spider*"] }"#),
+        Setting::plain("present", r#"present = ["session"]"#),
+        Setting::plain("absent", r#"absent = ["user"]"#),
         Setting::plain("keys", r#"keys = ["vip-1", "vip-2"]"#),
         Setting::plain("ips", r#"ips = ["10.0.0.0/8", "192.0.2.7"]"#),
         Setting::plain("algorithm", r#"algorithm = "token-bucket""#),
@@ -113,7 +119,7 @@ const QUOTA_REFUSED: &[(&str, &str)] = &[
 
 /// Bounds the limiter's messages, which quote the file. The longest endpoint and the proposal for
 /// it still fit.
-const PLAN_MESSAGE_CHARS_MAX: usize = 2_500;
+pub(super) const PLAN_MESSAGE_CHARS_MAX: usize = 2_500;
 
 /// The default key template: one bucket for each key.
 const DEFAULT_KEY: &str = "{key}";

@@ -471,7 +471,7 @@ mod tests {
     /// Reads `table` alone as `[listen]`, for the node `edge-1` and a file in `/etc/rlnode`.
     fn listen(table: &str, environment: &Environment) -> Result<Listen, String> {
         let root = DeTable::parse(table).expect("toml");
-        let section = ConfigSection::top(&LISTEN, &[], root.get_ref());
+        let section = ConfigSection::top(&LISTEN, &[], root.get_ref(), &|_| unreachable!());
         let mut problems = Problems::default();
         let folder = Path::new("/etc/rlnode");
         let general = RawListen::default();

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use limiter::{KEY_BYTES_MAX, Lists, Network, Subject};
-use toml::Spanned;
 
 use crate::syntax::error::{Problems, SourceSpan};
+use crate::syntax::list::ListOf;
 use crate::syntax::schema::{Schema, Setting};
 use crate::syntax::secrets::resembles_address;
 use crate::syntax::section::ConfigSection;
@@ -53,27 +53,22 @@ fn read_list(
             problems.add(&key.span(), format!("this key is not 1 to {KEY_BYTES_MAX} bytes long"));
         }
     }
-    for network in take_networks(&mut section, problems) {
+    for network in NETWORKS.take(&mut section, "ips", problems) {
         listed.entry(Subject::Network(*network.get_ref())).or_insert(network.span());
     }
     section.finish(problems);
     listed
 }
 
-/// Reads `ips`. Invalid entries are reported and left out.
-pub(super) fn take_networks(
-    section: &mut ConfigSection<'_, '_>,
-    problems: &mut Problems,
-) -> Vec<Spanned<Network>> {
-    let texts = section.take_strings("ips", problems).unwrap_or_default();
-    let parse = |text: Spanned<&str>| {
-        let network = parse_network(text.get_ref()).map_err(|why| problems.add(&text.span(), why));
-        Some(Spanned::new(text.span(), network.ok()?))
-    };
-    texts.into_iter().filter_map(parse).collect()
-}
+pub(super) const NETWORKS: ListOf<Network> = ListOf {
+    parse: parse_network,
+    // Published lists of networks use either.
+    comment_marks: &['#', ';'],
+    // `192.0.0.0/24` is still valid without its last digit. The usual short prefix is `/8`.
+    is_sweeping: |network| network.prefix < 8,
+};
 
-fn parse_network(text: &str) -> Result<Network, String> {
+pub(super) fn parse_network(text: &str) -> Result<Network, String> {
     text.parse().map_err(|message| match resembles_address(text) {
         true => message,
         false => "this entry is not an address or a network; write `192.0.2.7`, `10.0.0.0/8` or \
@@ -92,9 +87,9 @@ fn shown(subject: &Subject) -> String {
 
 /// Sorts into file order, so that the same file always gives the same lists.
 fn in_order(listed: SubjectSpans) -> Vec<Subject> {
-    let mut listed: Vec<_> = listed.into_iter().collect();
-    listed.sort_unstable_by_key(|(_, at)| at.start);
-    listed.into_iter().map(|(subject, _)| subject).collect()
+    let mut listed: Vec<_> = listed.into_iter().map(|(subject, at)| (at.start, subject)).collect();
+    listed.sort_unstable();
+    listed.into_iter().map(|(_, subject)| subject).collect()
 }
 
 #[cfg(test)]

@@ -34,11 +34,20 @@ impl RefusedRule<'_> {
         };
         let valid = || Limit::new(TRIAL, Quota::Unlimited);
         let endpoint = Selector { endpoint: selector.endpoint.clone(), ..Selector::default() };
+        let patterns = selector.value_patterns().into_iter();
+        let patterns =
+            patterns.fold(Selector::default(), |it, (name, list)| it.with_match(name, list));
+        let present =
+            selector.present().into_iter().fold(Selector::default(), Selector::with_present);
+        let absent = selector.absent().into_iter().fold(Selector::default(), Selector::with_absent);
         let trials = [
             (&["name"][..], Limit { name: name.into(), ..valid() }),
             (&["unit"], Limit { unit: limit.unit.clone(), ..valid() }),
             (&["key"], Limit { key: limit.key.clone(), ..valid() }),
             (&["endpoint"], self.selecting(endpoint)),
+            (&["match"], self.selecting(patterns)),
+            (&["present"], self.selecting(present)),
+            (&["absent"], self.selecting(absent)),
             (&["rate", "limit"], Limit { quota: with_smallest_burst(quota), ..valid() }),
             (&["burst", "rate"], Limit { quota: quota.clone(), ..valid() }),
         ];

@@ -45,6 +45,7 @@ pub(crate) fn infer_paths(plan: &Plan, envoy: &DescriptorMappings) -> (Paths, Op
 }
 
 fn unnormalised_endpoint(selector: &Selector) -> Option<&str> {
-    let endpoint = selector.endpoint.as_deref()?;
+    // One odd entry of a list, which others may publish, must not change the mode of all limits.
+    let endpoint = selector.endpoint.as_deref().filter(|_| selector.endpoints().count() == 1)?;
     (*normal_pattern(endpoint) != *endpoint.as_bytes()).then_some(endpoint)
 }

@@ -471,7 +471,7 @@ mod tests {
     fn read(text: &str) -> Result<Vec<Limit>, ConfigErrors> {
         let root = DeTable::parse(text).expect("toml");
         let mut problems = Problems::default();
-        let mut top = ConfigSection::top(&TOP, &[], root.get_ref());
+        let mut top = ConfigSection::top(&TOP, &[], root.get_ref(), &|_| unreachable!());
         let sections = top.take_sections("limit", &crate::table::limits::LIMIT, &mut problems);
         let limits = read_limits(sections.expect("limits"), Path::new(""), &mut problems);
         match problems.is_empty() {

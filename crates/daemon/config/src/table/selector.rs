@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use limiter::{Network, Selector, caller_network};
+use limiter::{Network, Selector, caller_network, check_endpoint, check_value_pattern};
 use toml::Spanned;
 
-use super::lists::take_networks;
-use crate::syntax::error::{Problems, quoted};
+use super::limits::PLAN_MESSAGE_CHARS_MAX;
+use super::lists::{NETWORKS, parse_network};
+use crate::syntax::error::{Problems, printable, quoted};
+use crate::syntax::list::ListOf;
 use crate::syntax::section::ConfigSection;
 
 /// Drops repeated entries, so that they change neither a derived name nor the hash of the limits.
@@ -14,7 +16,7 @@ pub(super) fn read_selector(
     section: &mut ConfigSection<'_, '_>,
     problems: &mut Problems,
 ) -> Selector {
-    let endpoint = section.take_string("endpoint", problems);
+    let endpoints = ENDPOINTS.take(section, "endpoint", problems);
     let attributes = section.take_string_table("attributes", problems).unwrap_or_default();
     if let Some((name, _)) = attributes.iter().find(|(name, _)| *name.get_ref() == "ip") {
         let message = "an address is not matched as text; list it like `ips = [\"192.0.2.7\"]`";
@@ -23,23 +25,77 @@ pub(super) fn read_selector(
     let mut keys = section.take_strings("keys", problems).unwrap_or_default();
     let mut seen = HashSet::new();
     keys.retain(|key| seen.insert(*key.get_ref()));
-    let networks = take_networks(section, problems);
-    for network in networks.iter().filter(|it| is_nat64(*it.get_ref())) {
-        let message = "a limit sees a NAT64 address as its IPv4 address; write that network";
-        problems.add(&network.span(), message);
-    }
+    let networks = CALLER_NETWORKS.take(section, "ips", problems);
     let networks = networks.into_iter().map(Spanned::into_inner);
     let owned = |text: Spanned<&str>| text.into_inner().to_owned();
-    let selector = Selector {
-        endpoint: endpoint.map(owned),
+    let mut selector = Selector {
+        endpoint: None,
         attributes: attributes.into_iter().map(|(n, v)| (owned(n), owned(v))).collect(),
         keys: keys.into_iter().map(|key| key.into_inner().as_bytes().to_vec()).collect(),
     };
+    if !endpoints.is_empty() {
+        selector = selector.with_endpoints(endpoints.iter().map(Spanned::get_ref));
+    }
+    for (name, patterns) in take_match(section, problems).unwrap_or_default() {
+        selector = selector.with_match(name, patterns.iter().map(Spanned::get_ref));
+    }
+    selector = take_names(section, "present", problems).fold(selector, Selector::with_present);
+    selector = take_names(section, "absent", problems).fold(selector, Selector::with_absent);
     selector.with_networks(networks.collect::<BTreeSet<_>>())
 }
 
-fn is_nat64(Network { address, prefix }: Network) -> bool {
-    prefix >= 96 && caller_network(address, prefix).0.is_ipv4()
+fn take_match<'v>(
+    section: &mut ConfigSection<'v, '_>,
+    problems: &mut Problems,
+) -> Option<Vec<(&'v str, Vec<Spanned<String>>)>> {
+    let value = section.take("match")?;
+    let Some(table) = value.get_ref().as_table() else {
+        return section.wrong_type("match", value, "a table", problems);
+    };
+    if table.is_empty() {
+        problems.add(&value.span(), "`match` is empty; leave it out");
+    }
+    let lists = table.iter().map(|(name, list)| {
+        (name.get_ref().as_ref(), VALUE_PATTERNS.read(section, "match", list, problems))
+    });
+    Some(lists.collect())
+}
+
+fn take_names<'v>(
+    section: &mut ConfigSection<'v, '_>,
+    setting: &'static str,
+    problems: &mut Problems,
+) -> impl Iterator<Item = &'v str> {
+    let names = section.take_strings(setting, problems).unwrap_or_default();
+    names.into_iter().map(Spanned::into_inner).collect::<BTreeSet<&str>>().into_iter()
+}
+
+const ENDPOINTS: ListOf<String> = ListOf {
+    parse: |text| match check_endpoint(text) {
+        Ok(()) => Ok(text.to_owned()),
+        Err(why) => Err(printable(&why, PLAN_MESSAGE_CHARS_MAX)),
+    },
+    comment_marks: &['#'],
+    is_sweeping: |pattern| {
+        let path = pattern.split_once(' ').map_or(pattern.as_str(), |(_, path)| path);
+        path.contains('*') && path.trim_matches(['*', '/']).is_empty()
+    },
+};
+
+const VALUE_PATTERNS: ListOf<String> = ListOf {
+    parse: |text| check_value_pattern(text).map(|()| text.to_owned()),
+    comment_marks: &['#'],
+    is_sweeping: |pattern| pattern.trim_matches('*').is_empty(),
+};
+
+const CALLER_NETWORKS: ListOf<Network> = ListOf { parse: parse_caller_network, ..NETWORKS };
+
+fn parse_caller_network(text: &str) -> Result<Network, String> {
+    let network = parse_network(text)?;
+    if network.prefix >= 96 && caller_network(network.address, network.prefix).0.is_ipv4() {
+        return Err("a limit sees a NAT64 address as its IPv4 address; write that network".into());
+    }
+    Ok(network)
 }
 
 /// Reads `ipv4_prefix`. The limiter sees a table only later, so this refuses one next to it.

@@ -167,8 +167,8 @@ impl KeyTarget {
             // A pattern matches its own text.
             target.endpoint = selectors().find_map(|it| it.endpoint.clone()).unwrap_or_default();
         }
-        for (name, value) in selectors().flat_map(|it| it.exact_attributes()) {
-            target.attributes.entry(name.clone()).or_insert_with(|| value.clone());
+        for (name, value) in plan.example_attributes(rule) {
+            target.attributes.entry(name.to_owned()).or_insert_with(|| value.to_owned());
         }
         let edges = match (parts, selectors().next()) {
             (Some(parts), Some(own)) => [parts, &self.edges(own.networks())].concat(),

@@ -120,9 +120,8 @@ impl RunArgs {
         // Create the watcher first, so that it notices an edit made while the file is loading.
         let watcher = Watcher::new(&file);
         let mut tables = TableWatcher::default();
-        let parsed = config::read(&file).and_then(|bytes| config::parse(&bytes, &file, &host));
-        let mut config =
-            parsed.and_then(|it| tables.read(it)).map_err(|errors| errors.to_string())?;
+        let loaded = config::read(&file).and_then(|bytes| tables.load(&bytes, &file, &host));
+        let mut config = loaded.map_err(|errors| errors.to_string())?;
         warn_of_host_name(&mut config, self.node.as_deref());
         Ok((config, Some(ConfigSource { file, host, watcher, tables })))
     }

@@ -296,8 +296,10 @@ fn selector_of(plan: &Plan, rule: &Rule) -> ReachedBy {
     let address = network.map(|it| ("ip".to_owned(), it.address.to_string()));
     ReachedBy {
         endpoint: selectors().find_map(|it| it.endpoint.clone()).unwrap_or_default(),
-        attributes: selectors()
-            .flat_map(|it| it.exact_attributes().cloned())
+        attributes: plan
+            .example_attributes(rule)
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .chain(address)
             .collect(),
     }

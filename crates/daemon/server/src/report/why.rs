@@ -304,15 +304,7 @@ fn limit_of(
             audience.name_of(compiled)
         };
         let is_secret = name != compiled.name();
-        let describe = |lack: &Lack| match lack {
-            Lack::Attribute(name) if name == "ip" => {
-                "the attribute `ip` is in none of the networks that it lists".to_owned()
-            }
-            Lack::Attribute(name) if is_secret => {
-                format!("the attribute `{}` has another value", name.escape_debug())
-            }
-            _ => describe_mismatch(plan, compiled, lack),
-        };
+        let describe = |lack: &Lack| describe_mismatch(plan, compiled, lack, is_secret);
         let lacks = lacks.iter().map(describe).collect();
         RuleWhy { name: name.to_owned(), fit: fit.to_owned(), lacks }
     });
@@ -328,33 +320,44 @@ fn limit_of(
     }
 }
 
-/// Describes a condition of `rule` that the request does not meet.
-fn describe_mismatch(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
-    let at = rule.at();
-    let limit = plan.limits().get(at.limit);
-    let own = at
-        .override_index
-        .and_then(|index| Some(&limit?.overrides.get(index)?.selector))
-        .or(limit.map(|limit| &limit.selector));
-    // An override inherits the conditions that it does not set from its limit.
-    let selectors: [Option<&Selector>; 2] = [own, limit.map(|limit| &limit.selector)];
-    let mut selectors = selectors.into_iter().flatten();
-    match lack {
+/// Describes a condition of `rule` that the request does not meet. If `is_secret`, it names no value.
+fn describe_mismatch(plan: &Plan, rule: &limiter::Rule, lack: &Lack, is_secret: bool) -> String {
+    // An override is considered only if its limit applies, so the condition is its own.
+    let selector = plan.selectors(rule).next_back().expect("a rule has a selector");
+    let mut causes = Vec::new();
+    let (subject, name) = match lack {
         Lack::Endpoint => {
-            let wanted = selectors.find_map(|selector| selector.endpoint.as_deref());
-            debug_assert!(wanted.is_some(), "an unmet condition comes from a selector");
-            format!("the endpoint is not `{}`", wanted.unwrap_or_default().escape_debug())
+            return match Vec::from_iter(selector.endpoints())[..] {
+                [only] => format!("the endpoint is not `{}`", only.escape_debug()),
+                ref all => format!("the endpoint is none of the {} that it lists", all.len()),
+            };
+        }
+        Lack::Key => {
+            if !selector.keys.is_empty() {
+                causes.push("is not one of those that it lists".into());
+            }
+            ("the key".into(), Selector::KEY)
         }
         Lack::Attribute(name) => {
-            let wanted = selectors
-                .flat_map(|selector| &selector.attributes)
-                .find(|(known, _)| known == name)
-                .map_or("", |(_, value)| value);
-            let (name, wanted) = (name.escape_debug(), wanted.escape_debug());
-            format!("the attribute `{name}` is not `{wanted}`")
+            let exact = selector.exact_attributes().find(|(known, _)| known == name);
+            causes.extend(exact.map(|(_, wanted)| match is_secret {
+                true => "has another value".into(),
+                false => format!("is not `{}`", wanted.escape_debug()),
+            }));
+            if name == "ip" && selector.networks().next().is_some() {
+                causes.push("is in none of the networks that it lists".into());
+            }
+            (format!("the attribute `{}`", name.escape_debug()), name.as_str())
         }
-        Lack::Key => "the key is not one of those that it lists".to_owned(),
+    };
+    if selector.value_patterns().contains_key(name) {
+        causes.push("matches none of its patterns".into());
+    } else if selector.present().contains(name) {
+        causes.push("is absent".into());
+    } else if selector.absent().contains(name) {
+        causes.push("is present".into());
     }
+    format!("{subject} {}", causes.join(", or "))
 }
 
 fn applied_of(

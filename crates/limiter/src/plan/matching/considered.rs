@@ -5,7 +5,8 @@ use std::cmp::Reverse;
 
 use super::index::Matches;
 use super::matcher::{Conditions, Matcher, RuleIndex, address_of};
-use crate::model::{Request, ip};
+use super::values::MatchedLists;
+use crate::model::{Request, Selector, ip};
 
 /// The maximum number of overrides reported per limit. The rest are only counted.
 pub const CONSIDERED_MAX: usize = 16;
@@ -15,9 +16,10 @@ pub const CONSIDERED_MAX: usize = 16;
 pub enum Lack {
     /// The endpoint differs.
     Endpoint,
-    /// This attribute is missing or has another value. For `ip`, it is in none of the networks.
+    /// This attribute is missing, has another value, or must be absent. For `ip`, another value is
+    /// one in none of the networks.
     Attribute(String),
-    /// The key is not listed.
+    /// The key is not listed, or fails another condition on it.
     Key,
 }
 
@@ -26,7 +28,7 @@ pub enum Lack {
 pub enum Fit {
     /// The rule matches and decides for its limit.
     Decides,
-    /// The rule matches, but a more specific one decides.
+    /// The rule matches, but a more specific one decides, or an equally specific one before it.
     LessSpecific,
     /// The rule does not match, for these reasons. There is at least one.
     Lacks(Vec<Lack>),
@@ -62,10 +64,19 @@ impl Consideration {
 impl Matcher {
     /// See [`crate::Plan::consider`].
     pub(crate) fn consider_all(&self, request: &Request<'_>) -> Vec<Consideration> {
-        let endpoint = self.index.matches(request);
+        self.consider_all_with(request, &self.index.matches(request))
+    }
+
+    /// Like [`Self::consider_all`], for a request whose endpoint matches the patterns `endpoint`.
+    pub(crate) fn consider_all_with(
+        &self,
+        request: &Request<'_>,
+        endpoint: &Matches,
+    ) -> Vec<Consideration> {
+        let lists = self.values.matches(request);
         let indices: Vec<_> = (0..=RuleIndex::MAX).take(self.rules.len()).collect();
         let limits = indices.chunk_by(|a, b| self.rule(*a).limit == self.rule(*b).limit);
-        limits.filter_map(|indices| self.consider(indices, request, &endpoint)).collect()
+        limits.filter_map(|indices| self.consider(indices, request, endpoint, &lists)).collect()
     }
 
     /// Evaluates one limit, whose rule is the first of `indices`. Returns `None` if it does not
@@ -75,24 +86,27 @@ impl Matcher {
         indices: &[RuleIndex],
         request: &Request<'_>,
         endpoint: &Matches,
+        lists: &MatchedLists,
     ) -> Option<Consideration> {
         let (&limit, overrides) = indices.split_first()?;
-        let lacks = self.lacks(limit, request, endpoint);
+        let lacks = self.lacks(limit, request, endpoint, lists);
         if !lacks.is_empty() {
             let rules = vec![Considered { index: limit, fit: Fit::Lacks(lacks) }];
             return self
                 .is_named(limit, request, endpoint)
                 .then_some(Consideration { rules, left_out: 0 });
         }
-        let mut considered: Vec<_> =
-            overrides.iter().map(|&index| (index, self.lacks(index, request, endpoint))).collect();
+        let mut considered: Vec<_> = overrides
+            .iter()
+            .map(|&index| (index, self.lacks(index, request, endpoint, lists)))
+            .collect();
         // Keep the nearest misses, which the user most likely expected to match.
         considered.sort_by_key(|(_, lacks)| lacks.len());
         let matching = considered.iter().filter(|(_, lacks)| lacks.is_empty()).count();
         let left_out = considered.len().saturating_sub(CONSIDERED_MAX.max(matching));
         considered.truncate(considered.len() - left_out);
         let address = address_of(request);
-        considered.sort_by_key(|(index, _)| Reverse(self.rule(*index).rank_at(address)));
+        considered.sort_by_key(|(index, _)| Reverse(self.rule(*index).rank_for(address, endpoint)));
         considered.push((limit, Vec::new()));
         let mut decides = Some(Fit::Decides);
         let rules = considered.into_iter().map(|(index, lacks)| {
@@ -107,10 +121,18 @@ impl Matcher {
 
     /// The conditions of the rule that `request` fails. `endpoint` lists the patterns that it
     /// matches.
-    fn lacks(&self, index: RuleIndex, request: &Request<'_>, endpoint: &Matches) -> Vec<Lack> {
+    fn lacks(
+        &self,
+        index: RuleIndex,
+        request: &Request<'_>,
+        endpoint: &Matches,
+        lists: &MatchedLists,
+    ) -> Vec<Lack> {
         let rule = self.rule(index);
         let mut lacks = Vec::new();
-        if !rule.patterns.iter().all(|pattern| endpoint.contains(pattern)) {
+        if !rule.patterns.iter().all(|pattern| endpoint.contains(pattern))
+            || !rule.is_in_endpoint_lists(endpoint)
+        {
             lacks.push(Lack::Endpoint);
         }
         let lacking = rule
@@ -124,6 +146,15 @@ impl Matcher {
         if !rule.keys.iter().all(|list| list.contains(request)) {
             lacks.push(Lack::Key);
         }
+        for unmet in rule.values.iter().filter(|it| !it.holds(request, lists)) {
+            let lack = match unmet.name.as_str() {
+                Selector::KEY => Lack::Key,
+                name => Lack::Attribute(name.to_owned()),
+            };
+            if !lacks.contains(&lack) {
+                lacks.push(lack);
+            }
+        }
         lacks
     }
 
@@ -131,6 +162,7 @@ impl Matcher {
     fn is_named(&self, index: RuleIndex, request: &Request<'_>, endpoint: &Matches) -> bool {
         let rule = self.rule(index);
         rule.patterns.iter().any(|pattern| endpoint.contains(pattern))
+            || (rule.limit_endpoints.is_some() && rule.is_in_endpoint_lists(endpoint))
             || rule.keys.iter().any(|list| list.contains(request))
     }
 

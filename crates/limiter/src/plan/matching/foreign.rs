@@ -6,7 +6,7 @@
 /// The translation of another tool's pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Translation {
-    /// The equivalent pattern. If there is none, this is the prefix before the first `{name}`.
+    /// The nearest pattern.
     Pattern(String),
     /// This path, with several methods.
     Methods(String),
@@ -71,6 +71,11 @@ pub(super) fn is_unmistakable(text: &str) -> bool {
     })
 }
 
+/// Whether a `path` with a `*` has further signs of a regular expression.
+pub(super) fn resembles_regex(path: &str) -> bool {
+    path.ends_with('$') || [r"\", "^", "|", "]*", ")*", "*)"].iter().any(|it| path.contains(it))
+}
+
 /// Splits `text` at the start of its path, if it has one.
 fn split(text: &str) -> Option<(&str, &str)> {
     // Kong: `~/users/[0-9]+`. An application may have an endpoint `~/notes`.
@@ -104,17 +109,13 @@ fn from_route(path: &str) -> String {
             ForeignSegment::Native => native.push_str(segment),
             ForeignSegment::Text(text) => native.push_str(text),
             ForeignSegment::Any(name) => native.push_str(&format!("{{{name}}}")),
-            ForeignSegment::Rest => return prefix(&native),
+            ForeignSegment::Rest => native.push('*'),
         }
         if at < count {
             native.push('/');
         }
     }
-    match (is_foreign, native.contains('*')) {
-        (false, _) => path.to_owned(),
-        (true, true) => prefix(&native),
-        (true, false) => native,
-    }
+    if is_foreign { native } else { path.to_owned() }
 }
 
 /// Translates a regular expression that is anchored at the start of the path.
@@ -139,10 +140,11 @@ fn from_regex(text: &str) -> String {
     if closed.is_some() { native } else { prefix(&native) }
 }
 
-/// The prefix pattern for `path` up to its first wildcard, which a prefix cannot contain.
+/// The pattern for all paths that begin like `path`.
 fn prefix(path: &str) -> String {
-    let end = path.find(['{', '*']).unwrap_or(path.len());
-    let start = path.split_at(end).0;
+    // A `*` cannot share a segment with a `{name}`, so it replaces a final one.
+    let before_name = path.rsplit_once('{').filter(|_| path.ends_with('}'));
+    let start = before_name.map_or(path, |(start, _)| start).trim_end_matches('*');
     // `/.*` would read as a regular expression.
     start.strip_suffix("/.").map_or_else(|| format!("{start}*"), |folder| format!("{folder}/*"))
 }
@@ -161,9 +163,8 @@ fn meaning(segment: &str, is_last: bool) -> ForeignSegment<'_> {
         return ForeignSegment::Any(name);
     }
     match segment {
-        "*" if is_last => ForeignSegment::Native,
         ".*" | ".+" if is_last => ForeignSegment::Rest,
-        "*" | ".*" | ".+" => ForeignSegment::Any(UNNAMED),
+        ".*" | ".+" => ForeignSegment::Any(UNNAMED),
         "{$}" if is_last => ForeignSegment::Text(""),
         _ => within("{", "}").map_or(ForeignSegment::Native, in_braces),
     }
@@ -234,8 +235,8 @@ mod tests {
             (r"/users/:id(\d+)", "/users/{id}"),
             ("/users/:id?", "/users/{id}"),
             ("/files/:path*", "/files/*"),
-            ("/users/:id/*", "/users/*"),
-            ("/users/:id/a*", "/users/*"),
+            ("/users/:id/*", "/users/{id}/*"),
+            ("/users/:id/a*", "/users/{id}/a*"),
             ("/users/<id>", "/users/{id}"),
             ("/users/<int:id>/posts", "/users/{id}/posts"),
             ("/files/<path:rest>", "/files/*"),
@@ -254,11 +255,11 @@ mod tests {
             ("/files/{path:.*}", "/files/*"),
             ("/{proxy+}", "/*"),
             ("/users/{$}", "/users/"),
-            ("/users/{id}/{rest...}", "/users/*"),
+            ("/users/{id}/{rest...}", "/users/{id}/*"),
             ("/api/**", "/api/*"),
-            ("/api/**/users", "/api/*"),
+            ("/api/**/users", "/api/*/users"),
             ("/files/*path", "/files/*"),
-            ("/a/*/b", "/a/{name}/b"),
+            (r"^/api/v\d+/exports/.+", "/api/{name}/exports/*"),
             ("/users/(.*)", "/users/*"),
             ("/users/(.*)/posts", "/users/{name}/posts"),
             (r"/users/\d+", "/users/{name}"),
@@ -267,7 +268,7 @@ mod tests {
             ("^/users/([^/]+)/posts/?$", "/users/{name}/posts"),
             ("^/users$", "/users"),
             ("^/users/", "/users/*"),
-            (r"^/v1\.0/(users|teams)/", "/v1.0/*"),
+            (r"^/v1\.0/(users|teams)/", "/v1.0/{name}/*"),
             ("^/users/.*$", "/users/*"),
             ("GET ^/users$", "GET /users"),
             ("~ ^/users/", "/users/*"),
@@ -309,6 +310,10 @@ mod tests {
             "/users/$id",
             "/.well-known/*",
             "/.w*",
+            "/*/raw/*",
+            "/*.git/*",
+            "*/.*",
+            "GET *.css",
             "/users/{$}/posts",
             "/users/{id}",
             "/users/{user-id}/{Post.id}",

@@ -1,12 +1,13 @@
 //! Finds the patterns that an endpoint matches, without trying each: exact paths by hash, templates
-//! by a tree of segments, prefixes by one binary search.
+//! by a tree of segments, prefixes by one binary search, and wildcards by their own index.
 
 use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
-use super::pattern::{PathPattern, Pattern, Segment, split_method};
+use super::pattern::{PathPattern, Pattern, Segment, split_method, split_wildcard_method};
+use super::wildcard::WildcardIndex;
 
 /// The position of a pattern in its index.
 pub(crate) type PatternId = u16;
@@ -22,6 +23,7 @@ pub(crate) struct EndpointIndex {
     templates: TemplateNode,
     /// Sorted by their bytes.
     prefixes: Vec<Prefix>,
+    wildcards: Option<WildcardIndex>,
 }
 
 #[derive(Debug, Default)]
@@ -43,17 +45,19 @@ impl EndpointIndex {
     pub(crate) fn new(patterns: Vec<Pattern>) -> Self {
         let mut index = Self::default();
         let mut prefixes = BTreeMap::<_, Vec<_>>::new();
+        let mut wildcards = Vec::new();
         for (id, pattern) in (0..=PatternId::MAX).zip(&patterns) {
             match &pattern.path {
                 PathPattern::Exact(path) => index.exact.entry(path.clone()).or_default().push(id),
                 PathPattern::Template(segments) => index.templates.insert(segments, id),
                 PathPattern::Prefix(prefix) => prefixes.entry(prefix.clone()).or_default().push(id),
+                PathPattern::Wildcard(wildcard) => wildcards.push(((**wildcard).clone(), id)),
             }
         }
         for (bytes, ids) in prefixes {
             index.push_prefix(bytes, ids);
         }
-        Self { patterns, ..index }
+        Self { patterns, wildcards: WildcardIndex::new(&wildcards), ..index }
     }
 
     fn push_prefix(&mut self, bytes: Vec<u8>, ids: Vec<PatternId>) {
@@ -77,11 +81,21 @@ impl EndpointIndex {
         }
         self.match_templates(&self.templates, Some(path), method, &mut found);
         self.match_prefixes(path, method, &mut found);
+        if let Some(wildcards) = &self.wildcards {
+            // Operator commands rely on a pattern such as `GET *.css` matching its own text.
+            let (method, path) = split_wildcard_method(endpoint);
+            wildcards.find(path, |id| self.add(&[id], method, &mut found));
+        }
         found
     }
 
+    /// Whether the pattern ends with `*`.
     pub(crate) fn is_prefix(&self, id: PatternId) -> bool {
-        matches!(self.patterns[usize::from(id)].path, PathPattern::Prefix(_))
+        match &self.patterns[usize::from(id)].path {
+            PathPattern::Prefix(_) => true,
+            PathPattern::Wildcard(wildcard) => wildcard.ends_with_star(),
+            PathPattern::Exact(_) | PathPattern::Template(_) => false,
+        }
     }
 
     /// Walks the tree; visits each node at most once, whatever the path.
@@ -242,6 +256,7 @@ mod tests {
                 PathPattern::Exact(exact) => exact == path,
                 PathPattern::Template(segments) => template_matches(segments, path),
                 PathPattern::Prefix(prefix) => path.starts_with(prefix),
+                PathPattern::Wildcard(wildcard) => wildcard.matches(path),
             }
     }
 

@@ -2,10 +2,12 @@
 //! cost no time.
 //!
 //! Each rule is indexed by one *anchor*, a condition that every matching request satisfies. The
-//! anchor is its networks, or else its key list, or else its rarest attribute or endpoint pattern.
-//! The matcher looks up the request's values, and tests only the rules that it finds.
+//! anchor is its networks, or else its key list, or else its list of endpoints, or else its rarest
+//! attribute, `match` or endpoint pattern. The matcher looks up the request's values, and tests only
+//! the rules that it finds. `present` and `absent` are no anchors, because most requests meet them.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -15,7 +17,8 @@ use super::index::{Matches, PatternId};
 use super::networks::NetworkMap;
 use super::pattern::{Pattern, PatternRank};
 use super::spelling::EndpointPatterns;
-use crate::model::{Network, Request, caller_network, ip};
+use super::values::{ListId, ValueCondition, ValueIndex, ValueLists};
+use crate::model::{Network, Request, Selector, caller_network, ip};
 use crate::plan::template::KeyTemplate;
 
 /// A rule's position in configuration order.
@@ -24,20 +27,25 @@ pub(crate) type RuleIndex = u16;
 /// The rules that apply to one request: one per limit, in configuration order.
 pub(crate) type Matched = SmallVec<[RuleIndex; 16]>;
 
-/// The specificity of a selector: by listed keys, then attributes, then endpoint.
+/// The specificity of a selector. An earlier field outweighs all later ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) keys: bool,
     pub(crate) attributes: usize,
+    /// The number of names in `match`.
+    pub(crate) value_patterns: u8,
+    /// The number of names in `present` and `absent`.
+    pub(crate) presences: u8,
     pub(crate) endpoint: PatternRank,
 }
 
 /// The conditions under which a rule applies. Those of an override include its limit's.
-#[derive(Clone, Debug)]
+/// Unless both are [plain](Self::is_plain), two overrides may tie, and the first then decides.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Conditions {
     /// Index of the limit that the rule belongs to.
     pub(crate) limit: u16,
-    /// Among the matching rules of one limit, the highest [rank](Self::rank_at) decides.
+    /// Among the matching rules of one limit, the highest [rank](Self::rank_for) decides.
     pub(crate) rank: Rank,
     /// Patterns that the endpoint must match: the override's first, then the limit's.
     pub(crate) patterns: SmallVec<[PatternId; 2]>,
@@ -49,24 +57,74 @@ pub(crate) struct Conditions {
     pub(crate) networks: Option<Arc<NetworkMap<()>>>,
     /// The same for the limit. They do not affect the rank.
     pub(crate) limit_networks: Option<Arc<NetworkMap<()>>>,
+    /// The endpoints of an override that has several, or a wildcard. They are not in `patterns`.
+    pub(crate) endpoints: Option<Arc<EndpointList>>,
+    /// The same for the limit. They do not affect the rank.
+    pub(crate) limit_endpoints: Option<Arc<EndpointList>>,
+    pub(crate) values: Vec<ValueCondition>,
 }
+
+/// Patterns of which the endpoint must match one, each with its rank.
+pub(crate) type EndpointList = HashMap<PatternId, PatternRank>;
 
 /// An anchor that many rules may have in common.
 #[derive(PartialEq, Eq, Hash)]
 enum Anchor<'r> {
     Attribute(&'r (String, Vec<u8>)),
     Pattern(PatternId),
+    Values(ListId),
 }
 
 impl Conditions {
     fn anchors(&self) -> impl Iterator<Item = Anchor<'_>> {
         let patterns = self.patterns.iter().copied().map(Anchor::Pattern);
-        self.attributes.iter().map(Anchor::Attribute).chain(patterns)
+        let values = self.values.iter().filter_map(ValueCondition::list).map(Anchor::Values);
+        self.attributes.iter().map(Anchor::Attribute).chain(patterns).chain(values)
+    }
+
+    /// Whether the rule has no list of endpoints, no wildcard and no [`ValueCondition`].
+    pub(crate) fn is_plain(&self) -> bool {
+        self.endpoint_lists().next().is_none() && self.values.is_empty()
+    }
+
+    /// A name that must be absent, although another condition needs its value.
+    pub(crate) fn contradiction(&self) -> Option<&str> {
+        let has_networks = self.networks.is_some() || self.limit_networks.is_some();
+        let is_needed = |name: &&str| {
+            let is_exact =
+                self.attributes.iter().any(|(it, value)| it == name && !value.is_empty());
+            self.values.iter().any(|it| it.name == *name && it.needs_value())
+                || (is_exact && *name != Selector::KEY)
+                || (has_networks && *name == ip::ATTRIBUTE)
+        };
+        self.values.iter().filter(|it| !it.needs_value()).map(|it| it.name.as_str()).find(is_needed)
+    }
+
+    fn endpoint_lists(&self) -> impl Iterator<Item = &Arc<EndpointList>> {
+        self.endpoints.iter().chain(&self.limit_endpoints)
+    }
+
+    pub(super) fn is_in_endpoint_lists(&self, endpoint: &Matches) -> bool {
+        self.endpoint_lists().all(|list| endpoint.iter().any(|id| list.contains_key(id)))
+    }
+
+    /// Like [`Self::rank_at`]. A list of endpoints counts as its most specific entry that matches.
+    pub(super) fn rank_for(
+        &self,
+        address: Option<IpAddr>,
+        endpoint: &Matches,
+    ) -> (bool, Option<u8>, Rank) {
+        let (has_keys, prefix, mut rank) = self.rank_at(address);
+        if let Some(list) = &self.endpoints {
+            let matching = endpoint.iter().filter_map(|id| list.get(id).copied());
+            rank.endpoint = matching.fold(rank.endpoint, PatternRank::max);
+        }
+        (has_keys, prefix, rank)
     }
 
     /// The specificity for a caller at `address`. The smallest network that contains it counts
     /// right after the listed keys.
-    pub(super) fn rank_at(&self, address: Option<IpAddr>) -> (bool, Option<u8>, Rank) {
+    fn rank_at(&self, address: Option<IpAddr>) -> (bool, Option<u8>, Rank) {
         let smallest = self.networks.as_ref().and_then(|it| it.containing(address?).next());
         (self.rank.keys, smallest.map(|(prefix, ())| prefix), self.rank)
     }
@@ -108,8 +166,14 @@ impl ListedKeys {
 pub(crate) struct Matcher {
     pub(super) rules: Vec<Conditions>,
     pub(super) index: EndpointPatterns,
-    /// Rules without an anchor have no conditions: they apply to every request.
+    pub(super) values: ValueIndex,
+    /// Whether every rule is [plain](Conditions::is_plain).
+    is_plain: bool,
+    /// The rules without conditions, which apply to every request.
     always: Vec<RuleIndex>,
+    /// The rules with conditions, but without an anchor. Every request tests them.
+    unanchored: Vec<RuleIndex>,
+    by_values: HashMap<ListId, Vec<RuleIndex>>,
     by_pattern: Vec<Vec<RuleIndex>>,
     /// By name, then by value.
     by_attribute: HashMap<String, HashMap<Vec<u8>, Vec<RuleIndex>>>,
@@ -135,7 +199,7 @@ impl KeyAnchors {
 
 impl Matcher {
     /// Indexes `rules`, which must be in configuration order.
-    pub(crate) fn new(rules: Vec<Conditions>, patterns: Vec<Pattern>) -> Self {
+    pub(crate) fn new(rules: Vec<Conditions>, patterns: Vec<Pattern>, values: ValueLists) -> Self {
         let mut matcher = Self { by_pattern: vec![Vec::new(); patterns.len()], ..Self::default() };
         let mut popularity = HashMap::<_, usize>::new();
         for anchor in rules.iter().flat_map(Conditions::anchors) {
@@ -143,32 +207,42 @@ impl Matcher {
         }
         let mut by_network = HashMap::<Network, Vec<RuleIndex>>::new();
         for (index, rule) in (0..=RuleIndex::MAX).zip(&rules) {
-            // Overrides have other anchors, so the index has the networks of a limit only once.
-            let of_limit = rule.limit_networks.as_ref().filter(|_| rule.rank == Rank::default());
+            // The index has the lists of a limit only once, and not again for each override.
+            let is_limit = rule.rank == Rank::default();
+            let of_limit = rule.limit_networks.as_ref().filter(|_| is_limit);
+            let endpoints = if is_limit { &rule.limit_endpoints } else { &rule.endpoints };
             if let Some(list) = rule.networks.as_ref().or(of_limit) {
                 for network in list.entries().keys() {
                     by_network.entry(*network).or_default().push(index);
                 }
             } else if let Some(list) = rule.keys.first() {
                 matcher.insert_by_key(index, list);
+            } else if let Some(list) = endpoints {
+                list.keys().for_each(|id| matcher.insert(index, Anchor::Pattern(*id)));
+            } else if let Some(anchor) = rule.anchors().min_by_key(|anchor| popularity[anchor]) {
+                matcher.insert(index, anchor);
+            } else if rule.is_plain() {
+                matcher.always.push(index);
             } else {
-                matcher.insert(index, rule.anchors().min_by_key(|anchor| popularity[anchor]));
+                matcher.unanchored.push(index);
             }
         }
+        matcher.is_plain = rules.iter().all(Conditions::is_plain);
+        matcher.values = ValueIndex::new(values);
         drop(popularity);
         let by_network =
             (!by_network.is_empty()).then(|| Box::new(by_network.into_iter().collect()));
         Self { rules, index: EndpointPatterns::new(patterns), by_network, ..matcher }
     }
 
-    fn insert(&mut self, index: RuleIndex, anchor: Option<Anchor<'_>>) {
+    fn insert(&mut self, index: RuleIndex, anchor: Anchor<'_>) {
         match anchor {
-            Some(Anchor::Attribute((name, value))) => {
+            Anchor::Attribute((name, value)) => {
                 let values = self.by_attribute.entry(name.clone()).or_default();
                 values.entry(value.clone()).or_default().push(index);
             }
-            Some(Anchor::Pattern(id)) => self.by_pattern[usize::from(id)].push(index),
-            None => self.always.push(index),
+            Anchor::Pattern(id) => self.by_pattern[usize::from(id)].push(index),
+            Anchor::Values(id) => self.by_values.entry(id).or_default().push(index),
         }
     }
 
@@ -204,18 +278,41 @@ impl Matcher {
         self.by_key.iter().flat_map(|anchors| anchors.find(request)).copied()
     }
 
+    /// The overrides of each limit in which their order may decide, in that order.
+    pub(crate) fn ordered_overrides(&self) -> Vec<Range<usize>> {
+        let mut ordered = Vec::new();
+        let mut start = 0;
+        for rules in self.rules.chunk_by(|a, b| a.limit == b.limit) {
+            if !rules.iter().all(Conditions::is_plain) {
+                ordered.push(start + 1..start + rules.len());
+            }
+            start += rules.len();
+        }
+        ordered
+    }
+
     fn search(&self, request: &Request<'_>, found: &mut Matched) {
-        let endpoint = self.index.matches(request);
+        self.search_with(request, &self.index.matches(request), found);
+    }
+
+    /// Like [`Self::matched`], for a request whose endpoint matches the patterns `endpoint`.
+    #[inline]
+    pub(crate) fn search_with(
+        &self,
+        request: &Request<'_>,
+        endpoint: &Matches,
+        found: &mut Matched,
+    ) {
         found.clear();
         self.always.iter().for_each(|index| found.push(*index));
         let mut add = |indices: &[RuleIndex]| {
             for index in indices {
-                if self.applies(*index, request, &endpoint) {
+                if self.applies(*index, request, endpoint) {
                     found.push(*index);
                 }
             }
         };
-        for pattern in &endpoint {
+        for pattern in endpoint {
             add(&self.by_pattern[usize::from(*pattern)]);
         }
         if !self.by_attribute.is_empty() {
@@ -229,8 +326,10 @@ impl Matcher {
         for anchors in &self.by_key {
             add(anchors.find(request));
         }
-        if let Some(anchors) = &self.by_network {
-            self.search_networks(anchors, request, &endpoint, found);
+        if !self.is_plain {
+            self.search_lists(request, endpoint, found);
+        } else if let Some(anchors) = &self.by_network {
+            self.search_networks(anchors, request, endpoint, found);
         } else if found.len() > self.always.len() {
             self.keep_most_specific(found, |rule| rule.rank);
         }
@@ -253,19 +352,44 @@ impl Matcher {
         self.keep_most_specific(found, |rule| rule.rank_at(address));
     }
 
+    /// Finishes a search in a plan whose rules are not all plain. Other plans do not pay for this.
+    #[inline(never)]
+    fn search_lists(&self, request: &Request<'_>, endpoint: &Matches, found: &mut Matched) {
+        let lists = self.values.matches(request);
+        let address = self.by_network.as_ref().and_then(|_| address_of(request));
+        let mut add = |indices: &Vec<RuleIndex>| {
+            found.extend(indices.iter().copied().filter(|it| self.applies(*it, request, endpoint)));
+        };
+        add(&self.unanchored);
+        lists.iter().filter_map(|id| self.by_values.get(id)).for_each(&mut add);
+        if let Some((anchors, address)) = self.by_network.as_ref().zip(address) {
+            anchors.containing(address).for_each(|(_, indices)| add(indices));
+        }
+        // Each matching entry of a list has added its rule, and one test is enough.
+        found.sort_unstable();
+        found.dedup();
+        found.retain(|index| {
+            let rule = &self.rules[usize::from(*index)];
+            rule.covers(address)
+                && rule.is_in_endpoint_lists(endpoint)
+                && rule.values.iter().all(|it| it.holds(request, &lists))
+        });
+        self.keep_most_specific(found, |rule| rule.rank_for(address, endpoint));
+    }
+
     fn keep_most_specific<R: Ord>(&self, found: &mut Matched, rank: impl Fn(&Conditions) -> R) {
         if found.len() > 1 {
             let rule = |index: RuleIndex| &self.rules[usize::from(index)];
             found.sort_unstable_by(|a, b| {
                 let (one, other) = (rule(*a), rule(*b));
-                // Two overrides tie only if they match different spellings of the endpoint.
+                // Of two equally specific overrides, the first decides.
                 one.limit.cmp(&other.limit).then_with(|| rank(other).cmp(&rank(one))).then(a.cmp(b))
             });
             found.dedup_by_key(|index| rule(*index).limit);
         }
     }
 
-    /// Tests all conditions but the networks.
+    /// Tests the single endpoints, the exact attributes and the keys.
     #[inline]
     fn applies(&self, index: RuleIndex, request: &Request<'_>, endpoint: &Matches) -> bool {
         let rule = &self.rules[usize::from(index)];
@@ -285,13 +409,9 @@ mod tests {
     fn conditions(attributes: &[(&str, &str)], patterns: &[PatternId]) -> Conditions {
         let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), value.as_bytes().to_vec());
         Conditions {
-            limit: 0,
-            rank: Rank::default(),
             patterns: patterns.iter().copied().collect(),
             attributes: attributes.iter().map(pair).collect(),
-            keys: SmallVec::new(),
-            networks: None,
-            limit_networks: None,
+            ..Conditions::default()
         }
     }
 
@@ -301,7 +421,8 @@ mod tests {
         let by_zone =
             (0..100).map(|n| conditions(&[("plan", "pro"), ("zone", &n.to_string())], &[]));
         let by_path = (0..100).map(|n| conditions(&[("plan", "pro")], &[n]));
-        let matcher = Matcher::new(by_zone.chain(by_path).collect(), patterns);
+        let matcher =
+            Matcher::new(by_zone.chain(by_path).collect(), patterns, ValueLists::default());
         let longest = matcher.by_attribute.values().flat_map(|values| values.values());
         assert_eq!(longest.map(Vec::len).max(), Some(1));
         assert_eq!(matcher.by_pattern.iter().map(Vec::len).max(), Some(1));

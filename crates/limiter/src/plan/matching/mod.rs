@@ -7,10 +7,14 @@ mod matcher;
 mod networks;
 mod pattern;
 mod spelling;
+mod values;
+mod wildcard;
 
 pub use considered::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack};
 pub(crate) use index::PatternId;
-pub(crate) use matcher::{Conditions, ListedKeys, Matched, Matcher, Rank, RuleIndex};
+pub(crate) use matcher::{Conditions, EndpointList, ListedKeys, Matched, Matcher, Rank, RuleIndex};
 pub(crate) use networks::NetworkMap;
 pub(crate) use pattern::Pattern;
-pub use pattern::endpoint_elsewhere;
+pub use pattern::{check_endpoint, endpoint_elsewhere};
+pub(crate) use values::ValueLists;
+pub use values::check_value_pattern;

@@ -1,12 +1,14 @@
-//! Endpoint patterns: exact, template and prefix, each with an optional method.
+//! Endpoint patterns: exact, template, prefix and wildcard, each with an optional method.
 //!
 //! An endpoint such as `GET /users/7` has a method and a path. Any other endpoint is only a path.
 //! Matching compares raw bytes, without decoding, case folding or normalisation.
 
 use super::foreign::{self, Translation};
+use super::wildcard::Wildcard;
+use crate::model::PATTERN_BYTES_MAX;
 
-/// This bounds the recursion over the segments of a template.
-const TEXT_BYTES_MAX: usize = 1024;
+/// The characters of a path that do not match themselves.
+const SPECIAL: [char; 3] = ['*', '{', '}'];
 
 /// A compiled endpoint pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -24,6 +26,8 @@ pub(crate) enum PathPattern {
     Template(Vec<Segment>),
     /// These bytes, then anything.
     Prefix(Vec<u8>),
+    /// Any other pattern with a `*`.
+    Wildcard(Box<Wildcard>),
 }
 
 /// One segment of a template.
@@ -44,16 +48,18 @@ pub(crate) struct PatternRank {
 }
 
 impl Pattern {
-    /// Parses `POST /search`, `/users/{id}` or `/static/*`.
+    /// Parses `POST /search`, `/users/{id}`, `/static/*` or `*.css`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if text.is_empty() {
             return Err("the endpoint is empty; leave it out to match every endpoint".into());
         }
-        if text.len() > TEXT_BYTES_MAX {
-            return Err(format!("the endpoint is longer than {TEXT_BYTES_MAX} bytes"));
+        // This bounds the recursion over the segments of a template.
+        if text.len() > PATTERN_BYTES_MAX {
+            return Err(format!("the endpoint is longer than {PATTERN_BYTES_MAX} bytes"));
         }
         let own = Self::parse_native(text);
-        if own.is_ok() && !foreign::is_unmistakable(text) {
+        // Foreign syntax beside a wildcard, as in `/users/.*/posts`, is hardly meant literally.
+        if own.as_ref().is_ok_and(|it| !it.is_wildcard()) && !foreign::is_unmistakable(text) {
             return own;
         }
         // If the translation is invalid too, the parser's own error is more useful.
@@ -64,14 +70,14 @@ impl Pattern {
             }
             Some(Translation::Methods(native)) if is_valid(&native) => Err(format!(
                 "the endpoint `{text}` has several methods; write `{native}` for every method, or a \
-                 limit for each"
+                 list with an entry for each"
             )),
             _ => own,
         }
     }
 
     fn parse_native(text: &str) -> Result<Self, String> {
-        let (method, path) = split_method(text.as_bytes());
+        let (method, path) = split_wildcard_method(text.as_bytes());
         let path_text = &text[text.len() - path.len()..];
         if path_text.contains(char::is_whitespace) {
             return Err(format!(
@@ -89,19 +95,32 @@ impl Pattern {
                 (2, segments.iter().filter(|s| matches!(s, Segment::Literal(_))).count())
             }
             PathPattern::Prefix(prefix) => (1, prefix.len()),
+            PathPattern::Wildcard(wildcard) => (1, wildcard.literals().map(<[u8]>::len).sum()),
         };
         PatternRank { kind, literal_len, method: self.method.is_some() }
+    }
+
+    pub(crate) fn is_wildcard(&self) -> bool {
+        matches!(self.path, PathPattern::Wildcard(_))
     }
 
     pub(crate) fn takes_method(&self, method: Option<&[u8]>) -> bool {
         self.method.is_none() || self.method.as_deref() == method
     }
 
-    /// Whether some endpoint matches both.
+    /// Whether some endpoint matches both. A wildcard is taken to meet every path.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         let methods_meet = other.method.is_none() || self.takes_method(other.method.as_deref());
         methods_meet && self.path.overlaps(&other.path)
     }
+}
+
+/// Checks one pattern of [`crate::Selector::with_endpoints`].
+///
+/// # Errors
+/// The message is that of [`crate::Plan::compile`].
+pub fn check_endpoint(pattern: &str) -> Result<(), String> {
+    Pattern::parse(pattern).map(drop)
 }
 
 /// Returns the rlnode pattern for the meaning that `endpoint` has in other tools. Returns `None` if
@@ -117,27 +136,16 @@ pub fn endpoint_elsewhere(endpoint: &str) -> Option<String> {
 
 impl PathPattern {
     fn parse(text: &str, path: &str) -> Result<Self, String> {
-        if let Some(prefix) = path.strip_suffix('*') {
-            if prefix.contains('*') {
-                return Err(format!("the endpoint `{text}` has more than one `*`; one may end it"));
-            }
-            if prefix.contains(['{', '}']) {
-                return Err(format!(
-                    "the endpoint `{text}` mixes `{{name}}` and `*`; write a template or a prefix"
-                ));
-            }
+        if let Some(prefix) = path.strip_suffix('*').filter(|it| !it.contains(SPECIAL)) {
             return Ok(Self::Prefix(prefix.into()));
         }
-        if path.contains('*') {
-            return Err(format!("the endpoint `{text}` has a `*` inside; it may only end it"));
-        }
-        if !path.contains(['{', '}']) {
+        if !path.contains(SPECIAL) {
             return Ok(Self::Exact(path.into()));
         }
         let segments = path.split('/').map(|segment| {
             let inner = segment.strip_prefix('{').and_then(|s| s.strip_suffix('}'));
             match inner {
-                Some(name) if !name.is_empty() && !name.contains(['{', '}']) => Ok(Segment::Any),
+                Some(name) if !name.is_empty() && !name.contains(SPECIAL) => Ok(Segment::Any),
                 None if !segment.contains(['{', '}']) => Ok(Segment::Literal(segment.into())),
                 _ => Err(format!(
                     "`{segment}` in the endpoint `{text}` is not a valid segment; write a whole \
@@ -145,12 +153,24 @@ impl PathPattern {
                 )),
             }
         });
-        Ok(Self::Template(segments.collect::<Result<_, _>>()?))
+        let segments = segments.collect::<Result<_, _>>()?;
+        match Wildcard::from_path(path) {
+            None => Ok(Self::Template(segments)),
+            Some(_) if path.contains("**") => Err(format!(
+                "the endpoint `{text}` has more than one `*` in a row; one also matches slashes"
+            )),
+            Some(_) if foreign::resembles_regex(path) => Err(format!(
+                "the endpoint `{text}` looks like a regular expression; write `*` for any text and \
+                 `{{name}}` for one segment, as in `/users/{{id}}/*.json`"
+            )),
+            Some(wildcard) => Ok(Self::Wildcard(Box::new(wildcard))),
+        }
     }
 
     fn overlaps(&self, other: &Self) -> bool {
         use PathPattern::{Exact, Prefix, Template};
         match (self, other) {
+            (Self::Wildcard(_), _) | (_, Self::Wildcard(_)) => true,
             (Exact(a), Exact(b)) => a == b,
             (Exact(path), Template(segments)) | (Template(segments), Exact(path)) => {
                 template_matches(segments, path)
@@ -179,6 +199,15 @@ pub(crate) fn split_method(endpoint: &[u8]) -> (Option<&[u8]>, &[u8]) {
             (Some(method), path)
         }
         _ => (None, endpoint),
+    }
+}
+
+/// Like [`split_method`], but the path may also begin with `*`, as in `GET *.css`.
+pub(super) fn split_wildcard_method(endpoint: &[u8]) -> (Option<&[u8]>, &[u8]) {
+    let letters = endpoint.iter().take_while(|b| b.is_ascii_uppercase()).count();
+    match endpoint.split_at(letters) {
+        (method @ [_, ..], [b' ', path @ ..]) if path.starts_with(b"*") => (Some(method), path),
+        _ => split_method(endpoint),
     }
 }
 
@@ -314,6 +343,10 @@ mod tests {
         assert!(refusal("").contains("leave it out"));
         for (text, native) in [
             ("post /login", "`POST /login`"),
+            ("/users/.*/posts", "`/users/{name}/posts`"),
+            ("/files/{*path}", "`/files/*`"),
+            ("/files/*path", "`/files/*`"),
+            ("/api/**/users", "`/api/*/users`"),
             ("any /login", "`/login`"),
             ("/users/:id", "`/users/{id}`"),
             ("~/users/[0-9]+", "`/users/*`"),
@@ -324,11 +357,13 @@ mod tests {
         for text in ["POST login", "/a b", "post /a b", "/a\t"] {
             assert!(refusal(text).contains("as in `POST /search`"), "{text}");
         }
-        assert!(refusal("/a*b").contains("inside"));
+        for text in [r"/.*\.php", "*.php$", "*.(css|js)", "/a[bc]*/d"] {
+            assert!(refusal(text).contains("regular expression"), "{text}");
+        }
         assert!(refusal("/a**").contains("more than one"));
-        assert!(refusal("/{a}/*").contains("mixes"));
+        assert!(refusal("/{a}*").contains("whole segment"));
         assert!(refusal("/a{b}").contains("`a{b}`"));
         assert!(refusal("/{}").contains("whole segment"));
-        assert!(refusal(&"a".repeat(TEXT_BYTES_MAX + 1)).contains("longer"));
+        assert!(refusal(&"a".repeat(PATTERN_BYTES_MAX + 1)).contains("longer"));
     }
 }

@@ -34,7 +34,8 @@ impl EndpointPatterns {
         }
     }
 
-    fn matches_ignoring(&self, endpoint: &[u8], ignored: &[u8]) -> Matches {
+    /// Every pattern that `endpoint` matches for a router that ignores what `ignored` lists.
+    pub(crate) fn matches_ignoring(&self, endpoint: &[u8], ignored: &[u8]) -> Matches {
         let ignores = |what: &[u8]| {
             ignored == b"all" || ignored.split(|byte| *byte == b',').any(|it| it == what)
         };
@@ -141,6 +142,9 @@ fn fold_pattern(pattern: &Pattern) -> Pattern {
         PathPattern::Exact(bytes) => PathPattern::Exact(fold(bytes).into_vec()),
         PathPattern::Prefix(bytes) => PathPattern::Prefix(fold(bytes).into_vec()),
         PathPattern::Template(all) => PathPattern::Template(all.iter().map(fold_segment).collect()),
+        PathPattern::Wildcard(wildcard) => {
+            PathPattern::Wildcard(Box::new(wildcard.map_literals(|it| fold(it).into_vec())))
+        }
     };
     Pattern { method: pattern.method.clone(), path }
 }
@@ -159,6 +163,8 @@ mod tests {
             "/plain",
             "GET /a:b",
             "/%C3%9Cber/*",
+            "GET *.Css",
+            "/Teams/{id}/*",
         ];
         let patterns = EndpointPatterns::new(all.map(|it| Pattern::parse(it).unwrap()).into());
         for (endpoint, ignored, expected) in [
@@ -179,6 +185,10 @@ mod tests {
             ("HEAD /Files/a%3Ab", "all", Some(3)),
             ("GET /Files%2Fa", "all", None),
             ("GET /%C3%9Cber/x%FF", "case", Some(6)),
+            ("HEAD /a/b.CSS/", "all", Some(7)),
+            ("GET /a/b.css", "slash", None),
+            ("GET /teams/7/x", "case", Some(8)),
+            ("GET /teams/7", "all", None),
             ("GET /Plain/", "slash,case", Some(4)),
         ] {
             let request = Request::check(endpoint.as_bytes(), b"k")

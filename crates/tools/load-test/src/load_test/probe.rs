@@ -1,9 +1,9 @@
 //! Finds calls that a given limit, override or plan decides.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Limit, Missing, Network};
+use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Limit, Missing, Network, Selector};
 
 use super::identity::Identity;
 use super::limits::{Call, Limits, TestedRule};
@@ -12,6 +12,8 @@ use super::limits::{Call, Limits, TestedRule};
 const VARIABLE: &str = "{}";
 /// A probe tries these if its patterns name no method.
 const METHODS: [&str; 4] = ["GET ", "POST ", "PUT ", ""];
+/// A probe tries this many entries of a list of endpoints, because overrides may take some.
+const ENTRIES_MAX: usize = 8;
 
 /// The shape of the calls for one rule.
 #[derive(Clone, Debug)]
@@ -19,10 +21,12 @@ pub(super) struct Probe<'l> {
     pub(super) target: TestedRule<'l>,
     /// The endpoint, with [`VARIABLE`] where any text matches.
     endpoint: String,
-    /// The attributes that some limit counts by, and that the selectors leave open.
+    /// The attributes that some limit counts by or the target needs, and that have no fixed value.
     counted: Vec<&'l str>,
     /// The attributes that the selectors ask for.
     fixed: BTreeSet<&'l (String, String)>,
+    /// A pattern for each name that the selectors have in `match`.
+    patterns: BTreeMap<&'l str, &'l str>,
     /// The networks to which alone the target applies, if it lists any.
     networks: Vec<Network>,
     identity: Identity,
@@ -39,11 +43,19 @@ impl<'l> Probe<'l> {
         let mut lists = target.selectors().map(|it| Vec::from_iter(it.networks()));
         let networks = lists.find(|it| !it.is_empty()).unwrap_or_default();
         let fixed: BTreeSet<_> = target.selectors().flat_map(|it| it.exact_attributes()).collect();
+        let mut patterns: BTreeMap<&str, &str> = BTreeMap::new();
+        for (name, list) in target.selectors().flat_map(Selector::value_patterns) {
+            // Only a `*` leaves room for a value of the test's own.
+            patterns
+                .entry(name)
+                .or_insert(list.iter().find(|it| it.contains('*')).unwrap_or(&list[0]));
+        }
         let probe = move |endpoint| Self {
             target,
             endpoint,
             counted: counted.clone(),
             fixed: fixed.clone(),
+            patterns: patterns.clone(),
             networks: networks.clone(),
             identity,
         };
@@ -89,6 +101,9 @@ impl<'l> Probe<'l> {
 
     /// A value of `source` for the caller with this number. An address is in the target's networks.
     fn made_up(&self, source: &str, caller: u64) -> String {
+        if let Some(pattern) = self.patterns.get(source) {
+            return pattern.replacen('*', &self.identity.value(source, caller), 1);
+        }
         if source != "ip" || self.networks.is_empty() {
             return self.identity.value(source, caller);
         }
@@ -143,23 +158,42 @@ fn counted_attributes<'l>(limits: &'l Limits, target: TestedRule<'l>) -> Vec<&'l
     let fixed =
         target.selectors().flat_map(|it| it.exact_attributes()).map(|(name, _)| name.as_str());
     let mut seen: BTreeSet<_> = fixed.chain(["key", "endpoint"]).collect();
+    seen.extend(target.selectors().flat_map(Selector::absent));
     let demanding = limits.limits().iter().filter(|limit| limit.missing == Missing::Deny);
     let all = std::iter::once(target.limit).chain(demanding).chain(limits.limits());
-    let address = target.selectors().find_map(|it| it.networks().next()).map(|_| "ip");
-    let names = address.into_iter().chain(all.flat_map(sources));
+    let names = target.selectors().flat_map(Selector::attribute_names).chain(all.flat_map(sources));
     names.filter(|name| seen.insert(name)).take(ATTRIBUTES_MAX).collect()
 }
 
-/// Endpoints that may match both the limit's pattern and the override's.
+/// Endpoints that may match both a pattern of the limit and one of the override.
 fn endpoints(target: TestedRule<'_>) -> Vec<String> {
-    let patterns = target.selectors().filter_map(|it| it.endpoint.as_deref());
+    let mut choices = vec![Vec::new()];
+    for selector in target.selectors().filter(|it| it.endpoint.is_some()) {
+        let entries = selector.endpoints().take(ENTRIES_MAX);
+        choices = entries
+            .flat_map(|entry| choices.iter().map(move |it| [it, &[entry][..]].concat()))
+            .collect();
+    }
+    choices.iter().flat_map(|patterns| endpoints_for(patterns)).collect()
+}
+
+/// Endpoints that may match all `patterns`, of which there are two at most.
+fn endpoints_for(patterns: &[&str]) -> Vec<String> {
+    let patterns = patterns.iter().copied();
     let split =
         |pattern: &'_ str| pattern.split_at(pattern.find(' ').map_or(0, |at| at + 1)).0.to_owned();
     let named = patterns.clone().map(split).find(|method| !method.is_empty());
     let methods = named.map_or_else(|| METHODS.map(String::from).to_vec(), |method| vec![method]);
     let paths: Vec<_> =
         patterns.map(|it| it.split_once(' ').map_or(it, |(_, path)| path)).collect();
+    let is_suffix = |path: &str| path.starts_with('*') && path != "*";
     let paths = match paths[..] {
+        // A method counts only in front of a slash.
+        [only] if is_suffix(only) => vec![fill(&format!("/{only}"), "")],
+        [end, start] | [start, end] if is_suffix(end) => {
+            let root = if start.starts_with('*') { "/" } else { "" };
+            vec![fill(&format!("{root}{start}{end}"), ""), fill(&format!("{root}{start}"), "")]
+        }
         [] => vec![format!("/{VARIABLE}"), VARIABLE.to_owned()],
         [only] => vec![fill(only, "")],
         [first, second, ..] => vec![fill(first, second), fill(second, first)],

@@ -1,4 +1,4 @@
-//! Reads the tables of customers once they have stopped changing, and notices when they change.
+//! Reads lists and tables of customers once they have stopped changing, and notices when they change.
 //!
 //! The first half of an export is valid CSV. Only a pause in the writing tells it from the whole.
 //! The files may be large, so this module compares their metadata and not their content.
@@ -10,7 +10,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use config::{Config, ConfigErrors};
+use config::{Config, ConfigErrors, HostContext};
 use limiter::Plan;
 
 use super::watch::{FileStamp, stamp};
@@ -25,10 +25,11 @@ const WAIT_STEP: Duration = Duration::from_millis(100);
 /// A reload warns if more than this part of a table's keys have vanished.
 const VANISHED_PERCENT: usize = 10;
 
-/// Polls the tables of one configuration.
+/// Polls the tables and lists of one configuration.
 #[derive(Clone, Debug, Default)]
 pub struct TableWatcher {
     tables: Vec<WatchedTable>,
+    lists: Vec<WatchedTable>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -45,71 +46,96 @@ struct WatchedTable {
 }
 
 impl TableWatcher {
-    /// Watches the tables of `config` from now on, and adds them to it. This blocks for up to five
-    /// seconds while one is being written.
+    /// Parses `bytes`, the content of `file`, with the lists and tables that it names, and watches
+    /// those from now on. This blocks for up to five seconds for one that is being written.
     ///
     /// # Errors
-    /// A table is invalid or keeps changing. The next poll after a change reports it.
-    pub fn read(&mut self, config: Config) -> Result<Config, ConfigErrors> {
+    /// A file is invalid or keeps changing. The next poll after a change reports it.
+    pub fn load(
+        &mut self,
+        bytes: &[u8],
+        file: &Path,
+        host: &HostContext,
+    ) -> Result<Config, ConfigErrors> {
+        self.skip();
+        let known = std::mem::take(&mut self.lists);
+        let config = config::parse_with_lists(bytes, file, host, &mut |path| {
+            let list: Option<WatchedTable> = known.iter().find(|it| it.path == path).cloned();
+            let mut list = [list.unwrap_or_else(|| WatchedTable::new(path))];
+            let bytes = read_complete(&mut list, |files| config::read_list(&files[0], path));
+            self.lists.extend(list);
+            bytes
+        })?;
         let paths = || config.customer_sources().map(|(_, it)| &it.file);
         if !paths().eq(self.tables.iter().map(|it| &it.path)) {
             self.tables = paths().map(|path| WatchedTable::new(path)).collect();
         }
-        let started_ns = clock::node_ns();
-        self.tables.iter_mut().for_each(|it| it.look(started_ns));
-        self.skip();
-        let files = self.tables.iter().map(|it| config::open_table(&it.path));
-        let mut files: Vec<_> = files.collect::<Result<_, _>>()?;
-        while let Some(table) = self.find_changing(&mut files)? {
-            if clock::node_ns() - started_ns >= WAIT_NS_MAX {
-                return Err(table.refuse_changing());
-            }
-            #[expect(clippy::disallowed_methods, reason = "a short, bounded wait off the workers")]
-            std::thread::sleep(WAIT_STEP);
-        }
-        let read = config::read_customers_from(config, &files);
-        match self.tables.iter_mut().zip(&files).find(|(table, file)| !table.describes(file)) {
-            Some((table, _)) => Err(table.refuse_changing()),
-            None => read,
-        }
+        read_complete(&mut self.tables, |files| config::read_customers_from(config, files))
     }
 
     /// Returns whether a table has changed since it was read, and a reload need not wait for a writer.
     pub(super) fn poll(&mut self, now_ns: u64) -> bool {
-        self.tables.iter_mut().for_each(|it| it.look(now_ns));
-        self.tables.iter().any(|it| !it.is_read)
-            && self.tables.iter().all(|it| it.is_read || it.is_overtaken || it.is_quiet(now_ns))
+        self.files().for_each(|it| it.look(now_ns));
+        self.files().any(|it| !it.is_read)
+            && self.files().all(|it| it.is_read || it.is_overtaken || it.is_quiet(now_ns))
     }
 
     /// Notes a reload that has dealt with the tables as they are. Repeating it would not help.
     pub(super) fn skip(&mut self) {
-        self.tables.iter_mut().for_each(WatchedTable::mark_read);
+        self.files().for_each(WatchedTable::mark_read);
     }
 
-    /// Returns the first table whose opened file may be incomplete.
-    fn find_changing(
-        &mut self,
-        files: &mut [File],
-    ) -> Result<Option<&mut WatchedTable>, ConfigErrors> {
-        let (now_ns, unix_ns) = (clock::node_ns(), clock::unix_ns());
-        let is_old =
-            |stamp: Option<FileStamp>| stamp.is_some_and(|it| it.age_ns(unix_ns) >= QUIET_NS);
-        let mut changing = None;
-        for (table, file) in self.tables.iter_mut().zip(files) {
-            let latest = stamp(&table.path);
-            if !table.describes(file) || (latest != table.stamp && is_old(latest)) {
-                table.look(now_ns);
-                table.mark_read();
-                *file = config::open_table(&table.path)?;
-            }
-            // A file server's clock may be ahead, so what the polls saw counts too.
-            let has_paused = is_old(table.stamp) || table.is_quiet(now_ns);
-            if !has_paused || !table.describes(file) {
-                changing = changing.or(Some(table));
-            }
-        }
-        Ok(changing)
+    fn files(&mut self) -> impl Iterator<Item = &mut WatchedTable> {
+        self.tables.iter_mut().chain(&mut self.lists)
     }
+}
+
+/// Waits until nobody writes `tables`, and passes their opened files to `read`.
+fn read_complete<T>(
+    tables: &mut [WatchedTable],
+    read: impl FnOnce(&[File]) -> Result<T, ConfigErrors>,
+) -> Result<T, ConfigErrors> {
+    let started_ns = clock::node_ns();
+    tables.iter_mut().for_each(|it| it.look(started_ns));
+    tables.iter_mut().for_each(WatchedTable::mark_read);
+    let files = tables.iter().map(|it| config::open_table(&it.path));
+    let mut files: Vec<_> = files.collect::<Result<_, _>>()?;
+    while let Some(table) = find_changing(tables, &mut files)? {
+        if clock::node_ns() - started_ns >= WAIT_NS_MAX {
+            return Err(table.refuse_changing());
+        }
+        #[expect(clippy::disallowed_methods, reason = "a short, bounded wait off the workers")]
+        std::thread::sleep(WAIT_STEP);
+    }
+    let read = read(&files);
+    match tables.iter_mut().zip(&files).find(|(table, file)| !table.describes(file)) {
+        Some((table, _)) => Err(table.refuse_changing()),
+        None => read,
+    }
+}
+
+/// Returns the first table whose opened file may be incomplete.
+fn find_changing<'t>(
+    tables: &'t mut [WatchedTable],
+    files: &mut [File],
+) -> Result<Option<&'t mut WatchedTable>, ConfigErrors> {
+    let (now_ns, unix_ns) = (clock::node_ns(), clock::unix_ns());
+    let is_old = |stamp: Option<FileStamp>| stamp.is_some_and(|it| it.age_ns(unix_ns) >= QUIET_NS);
+    let mut changing = None;
+    for (table, file) in tables.iter_mut().zip(files) {
+        let latest = stamp(&table.path);
+        if !table.describes(file) || (latest != table.stamp && is_old(latest)) {
+            table.look(now_ns);
+            table.mark_read();
+            *file = config::open_table(&table.path)?;
+        }
+        // A file server's clock may be ahead, so what the polls saw counts too.
+        let has_paused = is_old(table.stamp) || table.is_quiet(now_ns);
+        if !has_paused || !table.describes(file) {
+            changing = changing.or(Some(table));
+        }
+    }
+    Ok(changing)
 }
 
 impl WatchedTable {
@@ -173,7 +199,8 @@ mod tests {
     fn reports_a_change_only_after_the_writing_has_paused() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("customers.csv");
-        let mut watcher = TableWatcher { tables: vec![WatchedTable::new(&file)] };
+        let mut watcher =
+            TableWatcher { tables: vec![WatchedTable::new(&file)], lists: Vec::new() };
         let mut text = String::from("key,plan\n");
         for step in 0..10 {
             text.push_str(&format!("k{step},pro\n"));

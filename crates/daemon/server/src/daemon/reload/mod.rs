@@ -34,7 +34,7 @@ pub struct ConfigSource {
     pub host: HostContext,
     /// Detects changes. Create it before reading the file, so that it misses none.
     pub watcher: Watcher,
-    /// Has read the file's tables of customers, and detects their changes.
+    /// Has read the file's lists and tables of customers, and detects their changes.
     pub tables: TableWatcher,
 }
 
@@ -101,7 +101,7 @@ impl Reloader {
         Ok(reloaded)
     }
 
-    /// Reloads if the file or one of its tables has new content that is stable.
+    /// Reloads if the file or one of its lists or tables has new content that is stable.
     async fn reload_if_changed(&mut self, node: &Arc<Node>) {
         let (file, mut watcher) = (self.source.file.clone(), self.source.watcher.clone());
         // Polling reads the file, and the worker threads must not block on a disk.
@@ -129,8 +129,8 @@ impl Reloader {
         let read = tokio::task::spawn_blocking(move || {
             let bytes = config::read(&file);
             let config = bytes.as_ref().map_err(Clone::clone);
-            let config = config.and_then(|bytes| config::parse(bytes, &file, &host));
-            let config = config.inspect_err(|_| tables.skip()).and_then(|it| tables.read(it));
+            let config = config.inspect_err(|_| tables.skip());
+            let config = config.and_then(|bytes| tables.load(bytes, &file, &host));
             (hash_content(bytes.ok().as_deref()), config, tables)
         });
         let (content, config, tables) = read.await.map_err(|_| ReloadError::Stopping)?;

@@ -1,0 +1,113 @@
+//! Conditions with lists and wildcards, and lists from files.
+
+use super::*;
+
+const FILE: &str = "{ file = '{node}.txt' }";
+/// Each place for a list, with two valid entries.
+const PLACES: [(&str, [&str; 2]); 5] = [
+    ("endpoint = LIST", ["POST /login.*", "/a#b"]),
+    ("match = { agent = LIST }", ["*Bot*", "café (a ; b)*"]),
+    ("[[limit.override]]\nunlimited = true\nips = LIST", ["10.0.0.0/8", "::1"]),
+    ("[allow]\nips = LIST", ["10.0.0.0/8", "::1"]),
+    ("[ban]\nips = LIST", ["10.0.0.0/8", "::1"]),
+];
+
+fn with_list(lines: &str, list: &[u8]) -> Result<Config, String> {
+    let text = format!("{ONE_LIMIT}{}\n", lines.replace("LIST", FILE));
+    let mut unread = Some(list.to_vec());
+    let config =
+        parse_with_lists(text.as_bytes(), Path::new("etc/c.toml"), &node("a"), &mut |_| {
+            Ok(unread.take().expect("a file is read once"))
+        });
+    config.map_err(|errors| errors.without_source().to_string())
+}
+
+#[test]
+fn a_file_means_the_same_as_its_entries_however_it_is_saved() {
+    for (place, [one, two]) in PLACES {
+        let hash = |lines: &str, list: &[u8]| with_list(lines, list).unwrap().plan.fingerprint();
+        let inline = hash(&place.replace("LIST", &format!("['{one}', '{two}']")), b"");
+        for text in [
+            format!("{one}\n{two}"),
+            format!("{two}\r{one}\r{two}\r"),
+            format!(
+                "\u{feff}# ours\r\n\r\n  {one}\t# why\r\n\u{feff}# theirs\r\n{two}\u{a0}\r\n\u{1a}"
+            ),
+        ] {
+            let utf16: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            assert_eq!([hash(place, text.as_bytes()), hash(place, &utf16)], [inline; 2], "{text}");
+        }
+        assert_ne!(hash(place, one.as_bytes()), inline, "hosts with other lists must differ");
+    }
+    with_list("ips = LIST\n[ban]\nips = LIST", b"; feed\n10.0.0.0/8 ; case 7\n").unwrap();
+}
+
+#[test]
+fn a_file_without_entries_is_refused() {
+    for (place, _) in PLACES {
+        for text in ["", "\n \n", "# 10.0.0.0/8\n"] {
+            let error = with_list(place, text.as_bytes()).unwrap_err();
+            assert!(error.contains("etc/a.txt: the list is empty"), "{error}");
+        }
+    }
+}
+
+#[test]
+fn an_error_names_the_file_and_the_line() {
+    for (place, entry, why) in [
+        (0, "/users/:id", "write `/users/{id}`"),
+        (0, "GET /*", "cut short"),
+        (1, "*", "cut short"),
+        (1, "\"*bot*\",", "quotes"),
+        (1, "*bot\0\0", "invisible"),
+        (2, "10.1.2.3/8", "write `10.0.0.0/8`"),
+        (4, "192.0.0.0/2", "cut short"),
+    ] {
+        let read = |end| with_list(PLACES[place].0, format!("# a\r\n\r\n{entry}{end}").as_bytes());
+        let error = read("").unwrap_err();
+        assert!(error.contains("etc/a.txt:3: ") && error.contains(why), "{error}");
+        assert_eq!(read("\n").is_ok(), why == "cut short", "{entry}");
+    }
+}
+
+#[test]
+fn an_invalid_condition_is_shown_in_its_line() {
+    for (lines, line, why) in [
+        ("endpoint = []", 4, "is empty"),
+        ("endpoint = ['/a',\n'/b/**']", 5, "write `/b/*`"),
+        ("match = {}", 4, "is empty"),
+        ("match = '*bot*'", 4, "takes a table"),
+        ("match = { a = [] }", 4, "is empty"),
+        ("match = { a = '' }", 4, "use `absent`"),
+        ("match = { ip = '10.*' }", 4, "`ips`"),
+        ("present = 'endpoint'", 4, "is no attribute"),
+        ("ips = { path = 'a' }", 4, "must name a file"),
+        ("present = 'a'\n[[limit.override]]\ndeny = true\nabsent = 'a'", 7, "no request can match"),
+    ] {
+        let errors = refused(&format!("{ONE_LIMIT}{lines}"));
+        let [error] = errors.errors() else { panic!("{errors}") };
+        assert!(error.line() == Some(line) && error.message().contains(why), "{errors}");
+    }
+}
+
+#[test]
+fn all_conditions_are_explained_and_written_back() {
+    let lines = "endpoint = ['GET *.css', '/*/raw/*']\nmatch = { 'a:1' = LIST }\npresent = 'p'\nabsent = 'key'";
+    let config = with_list(lines, b"*bot*\nx\"y\n").unwrap();
+    assert_eq!(config.warnings, [""; 0]);
+    assert_eq!(accepted(&write_limits(&config.plan)).plan.fingerprint(), config.plan.fingerprint());
+    let text = Vec::from_iter(explain(&config, None).unwrap().split_whitespace()).join(" ");
+    for part in
+        ["`/*/raw/*` or `GET *.css`", "`a:1` matches `*bot*` or", "`p` is present", "key is absent"]
+    {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn an_entry_that_is_not_in_normal_form_draws_a_warning_and_changes_no_mode() {
+    let config = with_list("endpoint = LIST", "GET */café\n/a\n".as_bytes()).unwrap();
+    assert!(config.warnings[0].contains("write `GET */caf%C3%A9`"), "{:?}", config.warnings);
+    let config = with_list("endpoint = LIST", b"//a\n/b\n").unwrap();
+    assert_eq!(config.live.paths, wire::path::Paths::Normal);
+}

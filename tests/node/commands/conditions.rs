@@ -1,0 +1,66 @@
+//! Lists and wildcards on a running node: its reloads, and the commands that read conditions.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use testkit::time::PATIENCE;
+use testkit::{Config, Fixture, Listener, Node, check, wait_until};
+
+use super::customers::command;
+
+const BOTS: &str = r#"
+[[limit]]
+name = "bots"
+endpoint = ["GET *.css", "POST /users/{id}/*"]
+match = { agent = { file = "bots.txt" } }
+absent = "user"
+rate = "1/30d"
+"#;
+
+/// The old date spares the node its wait for a writer.
+fn publish(folder: &Path, list: &str) {
+    let draft = folder.join("draft");
+    let mut file = File::create(&draft).expect("a writable folder");
+    file.write_all(list.as_bytes()).expect("file I/O");
+    file.set_modified(UNIX_EPOCH).expect("file I/O");
+    fs::rename(draft, folder.join("bots.txt")).expect("file I/O");
+}
+
+fn start_spent() -> Node {
+    let fixture = Fixture::new(&Config::new(BOTS));
+    publish(fixture.folder(), "*bot*\n");
+    let node = fixture.start();
+    assert_eq!(["Bot/1", "robot", "curl/8"].map(|it| passes(&node, it)), [true, false, true]);
+    node
+}
+
+fn passes(node: &Node, agent: &str) -> bool {
+    let request = check("GET /a/b.css", "k").with_attribute(b"agent", agent.as_bytes());
+    node.client(Listener::Http).decide_all(&[request]).remove(0).expect("an answer").allowed
+}
+
+#[test]
+fn a_node_refuses_an_emptied_list_and_notices_the_next_one() {
+    let node = start_spent();
+    publish(node.fixture().folder(), "");
+    let error = command(&node, "reload", 1).stderr;
+    assert!(error.contains("bots.txt: the list is empty"), "{error}");
+    assert_eq!(["robot", "curl/8"].map(|it| passes(&node, it)), [false, true]);
+
+    publish(node.fixture().folder(), "*bot*\ncurl/*\n");
+    wait_until("the longer list", PATIENCE, || !passes(&node, "curl/8"));
+}
+
+#[test]
+fn commands_explain_and_reach_a_limit_with_patterns() {
+    let node = start_spent();
+    command(&node, "key reset k --limit bots --all", 0);
+    assert!(passes(&node, "robot"));
+    let call = br#"{"endpoint":"GET /a.css","key":"k","attributes":{"user":"u"}}"#;
+    let why = node.connection().request("POST", "/v1/why", &[], call).json().to_string();
+    for cause in ["`agent` matches none of its patterns", "`user` is present"] {
+        assert!(why.contains(cause), "{why}");
+    }
+}
