@@ -21,7 +21,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `released` | former names |
-//! | `limiter`, [`replication`] | the ordinary methods of [`Limiter`]; the items that only a cluster needs |
+//! | `limiter`, [`replication`], `forwarded` | the ordinary methods of [`Limiter`]; the items that only a cluster needs; those for gateways |
 //! | `reservations`, `saver` | the grant, settlement and expiry of reservations; saving and loading |
 //! | `check` | requests, with exact limits in `check/exact/` |
 //! | `handle` | the type [`Limiter`], to which the modules above add methods |
@@ -42,6 +42,8 @@ mod billing;
 mod bucket;
 mod check;
 mod counters;
+#[doc(hidden)]
+pub mod forwarded;
 mod handle;
 mod history;
 mod ledger;

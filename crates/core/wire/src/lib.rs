@@ -10,6 +10,7 @@
 //! - [`spop`]: HAProxy's protocol for agents; see `docs/connect/recipes/haproxy.md`.
 //! - [`path`], [`ratelimit`] and [`problem`]: paths, `RateLimit` headers and denials in HTTP; see
 //!   `docs/reference/http.md`.
+//! - [`forwarded`]: the values in a request that a gateway forwards; see `docs/guide/policies.md`.
 //! - [`peer`]: the protocol between the nodes of a cluster; see `crates/core/wire/peer-protocol.md`.
 //! - [`exact`]: the messages and the records of exact limits; see `crates/daemon/exact/design.md`.
 //! - [`saved`] and [`history`]: saved buckets, and the batches that they contain; see
@@ -17,6 +18,7 @@
 
 mod cursor;
 pub mod exact;
+pub mod forwarded;
 pub mod frame;
 pub mod history;
 mod host;

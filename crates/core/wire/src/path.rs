@@ -91,7 +91,7 @@ fn split_word(endpoint: &[u8]) -> (&[u8], &[u8]) {
 }
 
 /// Returns the path and query of a request target, if it has a path.
-fn path_of(target: &[u8]) -> Option<&[u8]> {
+pub(crate) fn path_of(target: &[u8]) -> Option<&[u8]> {
     if target.starts_with(b"/") {
         return Some(target);
     }
@@ -194,7 +194,7 @@ fn push_segment(normal: &mut Vec<u8>, segment: &[u8]) {
 }
 
 /// The byte that two hexadecimal digits stand for.
-fn escaped(high: u8, low: u8) -> Option<u8> {
+pub(crate) fn escaped(high: u8, low: u8) -> Option<u8> {
     let value = |digit: u8| char::from(digit).to_digit(16).and_then(|it| u8::try_from(it).ok());
     Some(value(high)? << 4 | value(low)?)
 }

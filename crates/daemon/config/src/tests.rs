@@ -30,6 +30,7 @@ mod changes;
 mod conditions;
 mod decisions;
 mod exact;
+mod forwarded;
 mod lockouts;
 mod messages;
 mod overdrafts;
@@ -323,7 +324,8 @@ fn the_manual_documents_every_setting_and_no_other() {
         let (_, rest) = MANUAL.split_once(&heading).unwrap_or_else(|| panic!("no {heading}"));
         let section = rest.split("\n## ").next().unwrap_or(rest);
         let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
-        let mut documented: Vec<_> = rows.filter_map(|row| row.split('`').next()).collect();
+        let names = rows.filter_map(|row| row.split("` |").next());
+        let mut documented: Vec<_> = names.flat_map(|cell| cell.split("`, `")).collect();
         let mut known: Vec<_> = schema.examples().into_iter().map(|(name, _)| name).collect();
         documented.sort_unstable();
         known.sort_unstable();

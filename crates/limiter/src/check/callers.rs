@@ -6,7 +6,7 @@ use super::intent::RuleMatch;
 use super::ticket::{Ticket, TicketMatch};
 use crate::counters::{RuleEvent, Sample};
 use crate::model::{Reason, Request, Terms};
-use crate::plan::{Matched, Plan, Rule};
+use crate::plan::{Matched, Plan};
 use crate::state::LimiterState;
 use crate::top::SampledCheck;
 
@@ -61,10 +61,8 @@ impl<'a, 'r> Callers<'a, 'r> {
         matched: RuleMatch<'_>,
         terms: Option<Terms>,
     ) -> TicketMatch {
-        let RuleMatch { rule, hash, cost, place } = matched;
         let key = self.key_of(state, plan, &matched).unwrap_or_default().into();
-        let Rule { rule_number, id: rule_id, .. } = *rule;
-        TicketMatch { rule_number, rule_id, hash, cost, place, terms, key }
+        TicketMatch { terms, key, ..TicketMatch::without_key(matched) }
     }
 
     /// The filled-in key template of `matched`. `None` means that nobody keeps heavy hitters.
@@ -75,15 +73,14 @@ impl<'a, 'r> Callers<'a, 'r> {
         matched: &RuleMatch<'_>,
     ) -> Option<Cow<'a, [u8]>> {
         let RuleMatch { rule, hash, .. } = *matched;
-        let is_caller = |request: &&Request<'_>| {
-            let decides = |it: &Rule| {
-                let row = plan.denying_row(&state.hasher, it, request);
-                std::ptr::eq(it, rule) || row.is_some_and(|(limit, _)| std::ptr::eq(limit, rule))
-            };
-            let has_rule = |rules: &[_]| rules.iter().any(|it| decides(plan.rule_at(*it)));
-            let own = state.hasher.hash(rule.id, &rule.template, request);
-            plan.deciding(request, &mut Matched::new()).is_ok_and(has_rule)
-                && hash.is_none_or(|hash| own.is_ok_and(|(own, _)| own == hash))
+        let is_caller = |request: &&Request<'_>| match hash {
+            Some(hash) => {
+                let own = state.hasher.hash(rule.id, &rule.template, request);
+                own.is_ok_and(|(own, _)| own == hash)
+            }
+            None => plan
+                .deciding(request, &mut Matched::new())
+                .is_ok_and(|rules| rules.iter().any(|it| plan.rule_at(*it).id == rule.id)),
         };
         match self {
             _ if !state.top.is_enabled() => None,

@@ -1,8 +1,8 @@
 //! Decides requests. Start with [`stages`], which takes one request from matching to its answer.
 //!
-//! [`batch`], [`together`], [`deferred`], [`why`] and [`service_limits`] are other ways into the
-//! same stages. Exact limits branch off to [`exact`]. Every request that is decided ends in
-//! [`outcome`].
+//! [`batch`], [`together`], [`readings`], [`report`], [`deferred`], [`why`] and [`service_limits`]
+//! are other ways into the same stages. Exact limits branch off to [`exact`]. Every request that is
+//! decided ends in [`outcome`].
 
 pub(crate) mod batch;
 pub(crate) mod callers;
@@ -15,7 +15,9 @@ pub(crate) mod intent;
 pub(crate) mod key_usage;
 mod locks;
 mod outcome;
+pub(crate) mod readings;
 mod refusal;
+pub(crate) mod report;
 pub(crate) mod rule_check;
 pub(crate) mod service_limits;
 mod short;

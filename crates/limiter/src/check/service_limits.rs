@@ -60,7 +60,7 @@ impl Limiter {
         let mut matches = RuleMatches::new();
         let faults = stages.match_rules(request, |matched| matches.push(matched))?;
         stages.prefetch(&matches);
-        let mut results = ArrayVec::<_, RULES_MAX>::new();
+        let mut results = ShortResults::new();
         let report = |verdict, next_unit| results.push((verdict, next_unit));
         if stages.check_short(request, (&matches, faults), true, report).is_none() {
             let answer = stages.finish(request, may_defer, &matches, faults)?;
@@ -69,16 +69,7 @@ impl Limiter {
             }
             return Ok(answer);
         }
-        let mut verdicts = Verdicts::new(request.details);
-        results.iter().for_each(|(verdict, _)| verdicts.add(*verdict));
-        let decision = stages.answer(&Intent::CHECK, verdicts);
-        limits.reserve(matches.len());
-        for (matched, (own, next_unit)) in matches.iter().zip(&results) {
-            if !own.shadow {
-                add(limits, matched.rule, own, &decision.verdict, |_| *next_unit);
-            }
-        }
-        Ok(Answer::Decided(decision))
+        Ok(Answer::Decided(stages.answer_short(request.details, &matches, &results, limits)))
     }
 
     /// Returns the caller's quota in each limit that `request` used, for the `RateLimit` headers.
@@ -104,6 +95,32 @@ impl Limiter {
     }
 }
 
+/// Each rule's verdict on the short path, with the time until its bucket has one more unit.
+pub(super) type ShortResults<'l> = ArrayVec<(Verdict<'l>, Wait), RULES_MAX>;
+
+impl<'l: 'p, 'p> Stages<'l, 'p> {
+    /// Turns the `results` of `matches` into a decision, and adds its service `limits`.
+    #[inline(always)]
+    pub(super) fn answer_short(
+        &self,
+        has_details: bool,
+        matches: &[RuleMatch<'p>],
+        results: &ShortResults<'l>,
+        limits: &mut Vec<ServiceLimit<'l>>,
+    ) -> Decision<'l> {
+        let mut verdicts = Verdicts::new(has_details);
+        results.iter().for_each(|(verdict, _)| verdicts.add(*verdict));
+        let decision = self.answer(&Intent::CHECK, verdicts);
+        limits.reserve(matches.len());
+        for (matched, (own, next_unit)) in matches.iter().zip(results) {
+            if !own.shadow {
+                add(limits, matched.rule, own, &decision.verdict, |_| *next_unit);
+            }
+        }
+        decision
+    }
+}
+
 fn read_all<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     request: &Request<'_>,
@@ -113,13 +130,23 @@ fn read_all<'l: 'p, 'p>(
     if stages.match_rules(request, |matched| matches.push(matched)).is_err() {
         return Ok(Vec::new());
     }
+    read_matches(stages, Intent::of(request, false), matches, deciding)
+}
+
+/// Reads the service limits from the buckets of a request with this `intent`.
+pub(super) fn read_matches<'l: 'p, 'p>(
+    stages: Stages<'l, 'p>,
+    intent: Intent,
+    mut matches: RuleMatches<'p>,
+    deciding: &Verdict<'l>,
+) -> Result<Vec<ServiceLimit<'l>>, StalePlan> {
     matches.retain(|it| !it.rule.shadow);
     let mut limits = Vec::with_capacity(matches.len());
-    let intent = Intent { op: Op::Peek, ..Intent::of(request, false) };
+    let intent = Intent { op: Op::Peek, ..intent };
     stages.with_locks(&intent, &matches, |locked, rule_checks| {
         for rule_check in rule_checks {
             // A request's own parameters must not reach the stored bucket.
-            rule_check.probe(locked, request.terms.is_some());
+            rule_check.probe(locked, intent.terms.is_some());
             if !deciding.allowed {
                 rule_check.test(locked);
             }

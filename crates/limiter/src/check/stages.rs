@@ -20,7 +20,7 @@ use super::exact;
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
 use super::outcome::Ending;
 use super::refusal::handle_refusal;
-use super::rule_check::{LockedRequest, RuleCheck};
+use super::rule_check::{LockedRequest, RuleCheck, count_refusal};
 use super::short::cold_none;
 use super::ticket::{Answer, Ticket};
 use super::verdicts::Verdicts;
@@ -325,9 +325,13 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
 
         let ending = Ending { intent, callers, is_refused };
-        for rule_check in rule_checks {
+        for rule_check in &mut *rule_checks {
             let outcome = rule_check.apply(request, is_refused);
             report(ending.record(*self, rule_check.matched, &outcome));
+        }
+        // One limit refuses, and it takes a second to count that.
+        if is_refused && rule_checks.len() > 1 && !intent.is_peek {
+            count_refusal(request, rule_checks);
         }
         None
     }

@@ -4,7 +4,7 @@ use super::exact::LeaderQuestion;
 use super::intent::{Intent, RuleMatch};
 use crate::bucket::PlaceId;
 use crate::model::{BucketId, Decision, RuleNumber, Terms};
-use crate::plan::Plan;
+use crate::plan::{Plan, Rule};
 use crate::uplink::PendingReply;
 
 /// The result of a check that may be deferred.
@@ -63,6 +63,13 @@ pub(super) struct TicketMatch {
     pub(super) terms: Option<Terms>,
     /// The key for the heavy hitters. It is empty if the limiter keeps none.
     pub(super) key: Box<[u8]>,
+}
+
+impl TicketMatch {
+    pub(super) fn without_key(RuleMatch { rule, hash, cost, place }: RuleMatch<'_>) -> Self {
+        let Rule { rule_number, id: rule_id, .. } = *rule;
+        Self { rule_number, rule_id, hash, cost, place, terms: None, key: Box::default() }
+    }
 }
 
 /// Finds a ticket's rule in `plan`. A rule that a reload has removed no longer applies.

@@ -1,6 +1,7 @@
 //! The plain data that callers and peers pass in and get back. It has no state and decides nothing.
 
 mod calendar;
+mod counted;
 mod decision;
 mod delta;
 mod history;
@@ -13,6 +14,7 @@ mod network;
 mod operation;
 mod overdraft;
 mod owner;
+mod readings;
 mod request;
 mod reservation;
 mod round_trip;
@@ -23,6 +25,7 @@ mod view;
 mod witness;
 
 pub use calendar::*;
+pub use counted::*;
 pub use decision::*;
 pub use delta::*;
 pub(crate) use history::GAP_ORIGIN;
@@ -36,6 +39,7 @@ pub use network::*;
 pub use operation::*;
 pub use overdraft::*;
 pub use owner::BucketOwner;
+pub use readings::*;
 pub use request::*;
 pub use reservation::*;
 pub use round_trip::*;

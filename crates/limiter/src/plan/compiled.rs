@@ -8,6 +8,7 @@ use super::customers::{CustomerTable, Customers};
 use super::identity::BucketHasher;
 use super::lists::CompiledLists;
 use super::matching::{Consideration, Matched, Matcher, RuleIndex};
+use super::readings::FieldReaders;
 use super::rule::Rule;
 use crate::bucket::{Allowance, Parameters};
 use crate::model::{
@@ -25,7 +26,7 @@ pub struct Plan {
     pub(super) block_logs: Vec<Rule>,
     /// Indices into [`Self::all_rules`]. Block logs get their numbers when the plan becomes active.
     by_number: Vec<Option<RuleIndex>>,
-    pub(super) matcher: Matcher,
+    pub(crate) matcher: Matcher,
     unmatched: Unmatched,
     per_request: Option<RuleIndex>,
     /// The per-request limit has no memory yet. See [`Self::with_carried_on_demand`].
@@ -34,6 +35,8 @@ pub struct Plan {
     pub(crate) lists: Option<Box<CompiledLists>>,
     /// Computed on first use.
     pub(crate) fingerprints: OnceLock<Fingerprints>,
+    /// Computed on first use.
+    pub(super) field_readers: OnceLock<FieldReaders>,
 }
 
 /// The hash of [`Plan::fingerprint`], and those of its two parts.
@@ -64,6 +67,7 @@ impl Plan {
             is_per_request_idle: AtomicBool::new(false),
             lists: None,
             fingerprints: OnceLock::new(),
+            field_readers: OnceLock::new(),
         })
     }
 
@@ -158,6 +162,7 @@ impl Plan {
     /// The rules of the limit at `index`, for a change of their settings.
     pub(super) fn rules_of_mut(&mut self, index: usize) -> impl Iterator<Item = &mut Rule> {
         self.fingerprints = OnceLock::new();
+        self.field_readers = OnceLock::new();
         let first = self.rules.partition_point(|rule| rule.at.limit < index);
         self.rules[first..].iter_mut().take_while(move |rule| rule.at.limit == index)
     }

@@ -7,8 +7,8 @@ use super::customers::CustomerPlan;
 use super::identity::unkeyed_hash;
 use super::rule::Rule;
 use crate::model::{
-    Accuracy, CalendarSpan, Leeway, Limit, Missing, OnExpiry, Override, Quota, Selector, Subject,
-    Unmatched, WhenIsolated, WhenLate, Window,
+    Accuracy, CalendarSpan, CountedEvent, Leeway, Limit, Missing, OnExpiry, Override, Quota,
+    Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
 };
 
 impl Plan {
@@ -87,6 +87,9 @@ impl Plan {
             if rule.ipv4_prefix() < 32 {
                 encoder.number(6);
                 encoder.number(rule.ipv4_prefix().into());
+            }
+            if let Some(event) = rule.counted_event().filter(|_| at.override_index.is_none()) {
+                encoder.counted_event(event);
             }
             encoder.hash()
         };
@@ -189,6 +192,20 @@ impl SettingsEncoder {
         if leeway != Leeway::default() {
             self.number(if leeway.when_late == WhenLate::Allow { 5 } else { 4 });
             self.number(leeway.overdraft.into());
+        }
+    }
+
+    fn counted_event(&mut self, event: &CountedEvent) {
+        match event {
+            CountedEvent::Response { selector, statuses, by_bytes } => {
+                self.number(7 + u64::from(*by_bytes));
+                self.selector(selector);
+                statuses.iter().for_each(|status| self.number((*status).into()));
+            }
+            CountedEvent::Refusal { limit } => {
+                self.number(9);
+                self.bytes(limit.as_bytes());
+            }
         }
     }
 

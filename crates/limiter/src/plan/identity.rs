@@ -140,6 +140,11 @@ impl BucketHasher {
         hasher.finish()
     }
 
+    /// Hashes the token of a report. A label takes the place of a rule's id.
+    pub(crate) fn hash_token(&self, body: &[u8]) -> u64 {
+        self.hash_key(u64::from_le_bytes(*b"a report"), body)
+    }
+
     /// Identifies the secret. The input has 13 bytes, and that of a bucket has 8 or at least 16, so
     /// the result reveals no bucket's hash.
     pub(crate) fn fingerprint(&self) -> u64 {

@@ -3,6 +3,7 @@
 mod active;
 mod compile;
 mod compiled;
+mod count;
 mod customers;
 mod exact;
 mod fingerprint;
@@ -16,6 +17,7 @@ mod naming;
 mod other_buckets;
 mod overdraft;
 mod owners;
+mod readings;
 mod rule;
 mod template;
 
@@ -23,6 +25,7 @@ pub(crate) use active::{ActivePlan, RuleChange};
 pub use active::{ReplaceError, Replaced};
 pub use compile::{OVERRIDES_MAX, PlanError};
 pub use compiled::Plan;
+pub use count::CountError;
 pub use customers::{
     CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, CustomerError, CustomerPlan,
     CustomerPlanId, CustomerTable, CustomerTableBuilder,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::count::CompiledCount;
 use super::customers::{CustomerPlan, CustomerTable, Customers};
 use super::identity::{RuleIdentity, unit_id};
 use super::naming::{MaskedName, masked_name};
@@ -55,6 +56,8 @@ pub struct Rule {
     /// See [`Self::evicts`].
     pub(crate) evicts: bool,
     pub(crate) lockout: Option<Box<Lockout>>,
+    /// See [`Self::counted_event`].
+    pub(crate) count: Option<Arc<CompiledCount>>,
     /// See [`Self::overdraft`].
     pub(super) overdraft: Option<Arc<Overdraft>>,
     /// See [`Self::denies_in_overrides`].
@@ -104,6 +107,7 @@ impl Rule {
             is_remote: false,
             evicts: false,
             lockout: None,
+            count: None,
             overdraft: None,
             denies_in_overrides: false,
             always_counts: false,

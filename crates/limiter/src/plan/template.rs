@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::hash::Hasher;
 
 use super::long::Digester;
-use crate::model::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, Request, ip};
+use crate::model::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, KEY_FIELD, Request, ip};
 
+pub(super) const ENDPOINT_FIELD: &str = "endpoint";
 const TEXT_BYTES_MAX: usize = 1024;
 /// Enough for every attribute, the key and the endpoint, with literals around them.
 const PARTS_MAX: usize = 2 * (ATTRIBUTES_MAX + 2) + 1;
@@ -42,6 +43,15 @@ pub(crate) enum KeySource {
 }
 
 impl KeySource {
+    /// The name between the braces.
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::Key => KEY_FIELD,
+            Self::Endpoint => ENDPOINT_FIELD,
+            Self::Attribute(name) => name,
+        }
+    }
+
     /// The longest value that is hashed directly instead of through its digest.
     fn verbatim_bytes_max(&self) -> usize {
         match self {
@@ -143,6 +153,11 @@ impl KeyTemplate {
             KeyPart::KeySource(source) => Some(source),
             KeyPart::Literal(_) => None,
         })
+    }
+
+    /// Whether one of them has this `name`.
+    pub(crate) fn reads(&self, name: &str) -> bool {
+        self.sources().any(|source| source.name() == name)
     }
 
     /// The names of the attributes among them.
@@ -270,8 +285,8 @@ fn write_len(out: &mut impl Hasher, part: &[u8]) {
 
 fn source(text: &str, name: &str) -> Result<KeySource, String> {
     match name {
-        "key" => Ok(KeySource::Key),
-        "endpoint" => Ok(KeySource::Endpoint),
+        KEY_FIELD => Ok(KeySource::Key),
+        ENDPOINT_FIELD => Ok(KeySource::Endpoint),
         "" => Err(format!("the key `{text}` has empty braces; name what goes there")),
         _ if name.len() > ATTRIBUTE_NAME_BYTES_MAX || !name.bytes().all(is_name_byte) => {
             Err(format!(

@@ -30,6 +30,7 @@ use crate::table::access::{ACCESS, AccessConfig, CALLER, TLS, read_access};
 use crate::table::admin::{ADMIN, read_admin};
 use crate::table::audit::{AUDIT, AuditSettings, read_audit};
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, ClusterConfig, NODE_CLUSTER};
+use crate::table::count::COUNT;
 use crate::table::customers::{CustomerSource, PLAN};
 use crate::table::envoy::{ENVOY, read_mappings, with_descriptor_limits};
 use crate::table::exact::{
@@ -37,7 +38,7 @@ use crate::table::exact::{
 };
 use crate::table::headers::read_headers;
 use crate::table::limits::{
-    LIMIT, LimitSettings, OVERRIDE, ParsedLimit, read_limits, report_plan_error,
+    LIMIT, LimitSettings, OVERRIDE, ParsedLimit, plan_message, read_limits, report_plan_error,
 };
 use crate::table::listen::{HostContext, LISTEN, Listen, NODE_LISTEN};
 use crate::table::lists::{ALLOW, BAN, read_lists};
@@ -47,6 +48,7 @@ use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
 use crate::table::node_advice::host_name_warning;
 use crate::table::paths::{infer_paths, read_paths};
 use crate::table::region::RegionPart;
+use crate::table::request::{REQUEST, read_request, with_gateway_attributes};
 use crate::table::storage::{STORAGE, read_storage};
 use crate::unmatchable;
 use crate::warnings;
@@ -61,6 +63,7 @@ pub(crate) const TOP: Schema<Config> = Schema {
             hash(&it.live.headers)
         }),
         Setting::reload("paths", r#"paths = "normal""#, |it| hash(&it.live.paths)),
+        Setting::reload("request", "[request]", |it| it.live.request_digest()),
         Setting::reload("allow", "[allow]", |it| hash(&it.lists.allow)),
         Setting::reload("ban", "[ban]", |it| hash(&it.lists.ban)),
         Setting::reload("envoy", "[[envoy]]", |it| hash(&it.live.envoy)),
@@ -81,7 +84,7 @@ pub(crate) const TOP: Schema<Config> = Schema {
 };
 
 /// Every table of the file.
-pub(crate) const SCHEMAS: [&dyn Names; 21] = [
+pub(crate) const SCHEMAS: [&dyn Names; 23] = [
     &TOP,
     &LISTEN,
     &MEMORY,
@@ -103,6 +106,8 @@ pub(crate) const SCHEMAS: [&dyn Names; 21] = [
     &TLS,
     &CALLER,
     &ACCESS,
+    &REQUEST,
+    &COUNT,
 ];
 
 /// The size limit of a configuration file. It leaves 1 KiB for each of [`limiter::RULES_MAX`]
@@ -293,7 +298,9 @@ fn read_document(
     let envoy = read_mappings(mappings, problems);
     let sections = top.take_sections("limit", &LIMIT, problems).unwrap_or_default();
     let has_limits = !sections.is_empty();
-    let mut limits = read_limits(sections, folder, problems);
+    let request = read_request(&mut top, problems);
+    let may_lack_key = request.as_ref().is_some_and(|it| it.key.is_some());
+    let mut limits = read_limits(sections, folder, may_lack_key, problems);
     if let Some(span) = limits.iter().find_map(|it| it.exact.as_ref()).filter(|_| lacks_voters) {
         report_missing_voters(span, problems);
     }
@@ -332,6 +339,9 @@ fn read_document(
     warnings.extend(warnings::for_overdrafts(&plan, &limit_settings, members));
     warnings.extend(unmatchable::for_file(&plan, &lists));
     warnings.extend(path_warnings.into_iter().chain(string_warnings(root, lines)));
+    let request = with_gateway_attributes(request.unwrap_or_default(), &plan);
+    let denial_statuses =
+        limits.iter().filter_map(|it| Some((it.limit.name.clone(), it.status?))).collect();
     Some(Config {
         node: node.name.clone(),
         warnings,
@@ -344,7 +354,7 @@ fn read_document(
         audit,
         admin,
         access,
-        live: LiveSettings { show_keys, has_page, headers, paths, envoy },
+        live: LiveSettings { show_keys, has_page, headers, paths, envoy, request, denial_statuses },
         plan,
         lists,
         limit_settings,
@@ -397,6 +407,11 @@ fn compile(
     let plan = limits.iter().filter(|read| read.denies_in_overrides()).fold(plan, |plan, read| {
         plan.with_deny_in_overrides(&read.limit.name).expect("the plan has this limit")
     });
+    let mut counting = limits.iter().filter_map(|read| Some((read, read.count.as_ref()?)));
+    let plan = counting.try_fold(plan, |plan, (read, event)| {
+        let plan = plan.with_count(&read.limit.name, event.get_ref().clone());
+        plan.map_err(|why| problems.add(&event.span(), plan_message(&why.to_string()))).ok()
+    })?;
     let others = limits.iter().filter(|read| read.on_expiry != OnExpiry::default());
     Some(others.fold(plan, |plan, read| {
         plan.with_on_expiry(&read.limit.name, read.on_expiry).expect("the plan has this limit")

@@ -5,12 +5,14 @@
 
 use std::path::Path;
 
+use limiter::forwarded::CountedEvent;
 use limiter::{
     Accuracy, Limit, Lockout, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, WhenIsolated,
 };
 use toml::Spanned;
 use toml::de::DeTable;
 
+use super::count::{default_unit, read_count, read_denial_status};
 use super::customers::{CustomerSettings, CustomerSource};
 use super::exact::{check_exact_quota, read_exact_flag};
 use super::locate::{RefusedRule, value_span};
@@ -57,6 +59,8 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("missing", r#"missing = "skip""#),
         Setting::plain("ipv4_prefix", "ipv4_prefix = 24"),
         Setting::plain("ipv6_prefix", "ipv6_prefix = 64"),
+        Setting::plain("count", "count = { status = [401] }"),
+        Setting::plain("status", "status = 403"),
         Setting::plain("shadow", "shadow = true"),
         Setting::plain("evict", "evict = true"),
         Setting::plain("lockout", r#"lockout = ["1m", "15m", "1h"]"#),
@@ -148,6 +152,8 @@ pub(crate) struct ParsedLimit<'v> {
     pub(crate) evict: Option<SourceSpan>,
     pub(crate) ipv4_prefix: Option<Spanned<u8>>,
     pub(crate) lockout: Option<Spanned<Lockout>>,
+    pub(crate) count: Option<Spanned<CountedEvent>>,
+    pub(crate) status: Option<u16>,
     pub(crate) overdraft: OverdraftSettings,
     pub(crate) span: SourceSpan,
     pub(crate) override_spans: Vec<SourceSpan>,
@@ -247,9 +253,18 @@ impl ParsedLimit<'_> {
 pub(crate) fn read_limits<'v>(
     sections: Vec<ConfigSection<'v, '_>>,
     folder: &Path,
+    may_lack_key: bool,
     problems: &mut Problems,
 ) -> Vec<ParsedLimit<'v>> {
-    sections.into_iter().filter_map(|section| read_limit(section, folder, problems)).collect()
+    sections
+        .into_iter()
+        .filter_map(|section| read_limit(section, folder, may_lack_key, problems))
+        .collect()
+}
+
+/// Prepares a message of the limiter for a terminal.
+pub(crate) fn plan_message(text: &str) -> String {
+    printable(text, PLAN_MESSAGE_CHARS_MAX)
 }
 
 /// Reports the limiter's error at its position in the file.
@@ -263,7 +278,7 @@ pub(crate) fn report_plan_error(
         let limit = &limits[at.limit];
         at.override_index.map_or(&limit.span, |index| &limit.override_spans[index])
     };
-    let message = printable(&error.message, PLAN_MESSAGE_CHARS_MAX);
+    let message = plan_message(&error.message);
     let Some(with) = error.with else {
         let limit = &limits[error.at.limit].limit;
         let value = RefusedRule { error, limit, table: table(error.at) }.faulty_value();
@@ -280,6 +295,7 @@ pub(crate) fn report_plan_error(
 fn read_limit<'v>(
     mut section: ConfigSection<'v, '_>,
     folder: &Path,
+    may_lack_key: bool,
     problems: &mut Problems,
 ) -> Option<ParsedLimit<'v>> {
     let name = section.take_string("name", problems);
@@ -289,6 +305,9 @@ fn read_limit<'v>(
     let selector = read_selector(&mut section, problems);
     let key = section.take_string("key", problems).map(Spanned::into_inner);
     let unit = section.take_string("unit", problems).map(Spanned::into_inner);
+    let count = read_count(&mut section, problems);
+    let unit = unit.or(count.as_ref().map(|it| default_unit(it.get_ref())));
+    let status = read_denial_status(&mut section, problems);
     let (options, quota) = read_quota(&mut section, &AlgorithmOptions::default(), problems);
     let reservations = ReservationSettings::read(&mut section, problems);
     let accuracy = read_accuracy(&mut section, problems);
@@ -306,7 +325,7 @@ fn read_limit<'v>(
     let customers =
         CustomerSettings::read(&mut section, (&options, folder), &mut overdraft, problems);
     let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
-    check_key_settings(&section, key.unwrap_or(DEFAULT_KEY), problems);
+    check_key_settings(&section, key.unwrap_or(DEFAULT_KEY), may_lack_key, problems);
     let tables = std::iter::once(&section).chain(&sections).map(ConfigSection::table).collect();
     section.finish(problems);
     let spans = sections.iter().map(|section| section.span().clone()).collect();
@@ -337,6 +356,8 @@ fn read_limit<'v>(
         evict,
         ipv4_prefix,
         lockout,
+        count,
+        status,
         overdraft,
         span: name.span(),
         override_spans: spans,

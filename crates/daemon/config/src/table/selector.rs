@@ -116,6 +116,7 @@ pub(super) fn read_ipv4_prefix(
 pub(super) fn check_key_settings(
     section: &ConfigSection<'_, '_>,
     key: &str,
+    may_lack_key: bool,
     problems: &mut Problems,
 ) {
     let mut parts = key.split('{').skip(1).filter_map(|rest| rest.split('}').next());
@@ -133,7 +134,7 @@ pub(super) fn check_key_settings(
         let message = "`missing` cannot apply: a request without an address does not match `ips`; \
                        move `ips` to an override";
         problems.add(&span, message);
-    } else if !parts.any(|part| part != "key" && part != "endpoint") {
+    } else if !parts.any(|part| (may_lack_key || part != "key") && part != "endpoint") {
         let message = format!("`missing` has no effect: the key {key} names no attribute");
         problems.add(&span, format!("{message}; drop it"));
     }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a check, or several that are decided together | `check.rs` |
 //! | a batch of independent checks | `batch.rs` |
+//! | a request that a gateway forwards, or the report of its response | `forwarded.rs` |
 //! | a reservation or its settlement | `reservation.rs` |
 //! | an operator command | `operation.rs` or `blocks.rs`, once [`access`] has authenticated it |
 //! | a report of the whole fleet | `queries.rs` asks the peers |
@@ -18,6 +19,8 @@ mod check;
 pub mod counters;
 pub mod engine;
 pub mod exact;
+mod forwarded;
+pub mod headers;
 pub mod histogram;
 pub mod labels;
 pub mod member_report;
@@ -50,6 +53,7 @@ pub(crate) use self::check::wait_of;
 use self::counters::ListenerCounters;
 use self::engine::Engine;
 use self::exact::ExactState;
+pub use self::forwarded::GatewayAnswer;
 use self::labels::{ListenerAddress, ListenerKind};
 use self::member_report::MemberReport;
 pub use self::operation::OperateError;

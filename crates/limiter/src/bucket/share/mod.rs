@@ -176,7 +176,7 @@ impl Share {
     }
 
     /// Whether the group has all members.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.reach == self.size
     }
 

@@ -65,12 +65,13 @@ impl<'p> RuleCheck<'p> {
 
     /// `None` means that the rule has no lockout, or no bucket for the request.
     fn attempt(&self, intent: &Intent) -> Option<Attempt<'p>> {
-        let RuleMatch { rule, hash, cost, .. } = self.matched;
+        let RuleMatch { rule, hash, .. } = self.matched;
         let hash = hash.filter(|_| rule.lockout.is_some())?;
         Some(Attempt {
             rule,
             hash,
-            cost,
+            // A check that costs nothing in any unit is no attempt.
+            cost: if intent.is_peek { self.matched.cost } else { self.tested_cost() },
             is_reservation: intent.is_reservation,
             denial: self.denial,
         })

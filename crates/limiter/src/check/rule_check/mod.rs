@@ -4,10 +4,12 @@
 mod blocked;
 mod crowded;
 mod open;
+mod refusals;
 mod weighted;
 
 use parking_lot::MutexGuard;
 
+pub(super) use self::refusals::count_refusal;
 use super::intent::{Intent, RuleMatch, RuleOutcome};
 use crate::bucket::{
     Allowance, BucketDenial, BucketReading, Committed, Parameters, Share, SyncEvent,
@@ -134,11 +136,24 @@ impl<'p> RuleCheck<'p> {
         self.matched.cost == 0 && self.matched.rule.has_slots()
     }
 
+    /// Whether the rule counts what follows the request, which only needs a unit to be left.
+    #[inline(always)]
+    fn counts_afterwards(&self) -> bool {
+        self.matched.cost == 0 && self.matched.rule.count.is_some()
+    }
+
+    /// The units that the bucket must have.
+    #[inline(always)]
+    fn tested_cost(&self) -> u64 {
+        if self.only_tests_slots() || self.counts_afterwards() { 1 } else { self.matched.cost }
+    }
+
     /// Finds whether this rule denies the request. It changes no bucket.
     #[inline(always)]
     pub(crate) fn test(&mut self, request: &mut LockedRequest<'_, 'p>) {
         let only_tests_slots = self.only_tests_slots();
-        let cost = if only_tests_slots { 1 } else { self.matched.cost };
+        let counts_afterwards = self.counts_afterwards();
+        let cost = self.tested_cost();
         self.denial = match &self.counting {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).test(cost),
             Counting::Replicated(share) => {
@@ -156,6 +171,8 @@ impl<'p> RuleCheck<'p> {
                 match (bucket.peers.group.view.isolated, rule.when_isolated) {
                     (true, WhenIsolated::Allow) => None,
                     (true, WhenIsolated::Deny) => Some((Reason::Isolated, UNKNOWN_WAIT)),
+                    // Such a limit may cover a whole site, which a small partition quota would close.
+                    _ if counts_afterwards && bucket.level() >= bucket.parameters.ticks(1) => None,
                     _ => bucket.test(share, cost, turn).filter(|denial| !is_excused(denial)),
                 }
             }
@@ -211,7 +228,9 @@ impl<'p> RuleCheck<'p> {
         if !is_refused && self.denial.is_none() && !awaits_leader {
             self.commit(request);
         }
-        let reading = self.read(request);
+        // Its quota says nothing of how many more checks may pass.
+        let is_bystander = self.counts_afterwards() && self.denial.is_none() && !intent.is_peek;
+        let reading = if is_bystander { None } else { self.read(request) };
         self.close(request);
         let is_blocked = matches!(self.counting, Counting::Blocked { .. });
         RuleOutcome { denial: self.denial, reading, delay, is_blocked }

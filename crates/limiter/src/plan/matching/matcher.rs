@@ -174,7 +174,7 @@ pub(crate) struct Matcher {
     /// The rules with conditions, but without an anchor. Every request tests them.
     unanchored: Vec<RuleIndex>,
     by_values: HashMap<ListId, Vec<RuleIndex>>,
-    by_pattern: Vec<Vec<RuleIndex>>,
+    pub(super) by_pattern: Vec<Vec<RuleIndex>>,
     /// By name, then by value.
     by_attribute: HashMap<String, HashMap<Vec<u8>, Vec<RuleIndex>>>,
     by_key: Vec<KeyAnchors>,

@@ -6,6 +6,7 @@ mod index;
 mod matcher;
 mod networks;
 mod pattern;
+mod routes;
 mod spelling;
 mod values;
 mod wildcard;
@@ -16,5 +17,6 @@ pub(crate) use matcher::{Conditions, EndpointList, ListedKeys, Matched, Matcher,
 pub(crate) use networks::NetworkMap;
 pub(crate) use pattern::Pattern;
 pub use pattern::{check_endpoint, endpoint_elsewhere};
+pub(crate) use spelling::shared_spelling;
 pub(crate) use values::ValueLists;
 pub use values::check_value_pattern;

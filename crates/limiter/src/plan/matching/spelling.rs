@@ -76,6 +76,14 @@ impl EndpointPatterns {
     }
 }
 
+/// The one spelling of all endpoints that the most lenient router takes for `endpoint`.
+pub(crate) fn shared_spelling(endpoint: &[u8], is_case_sensitive: bool) -> Vec<u8> {
+    let routed = decode_reserved(&routed_method(endpoint));
+    let (method, path) = routed.split_at(routed.len() - split_method(&routed).1.len());
+    let path = path.strip_suffix(b"/").filter(|rest| !rest.is_empty()).unwrap_or(path);
+    if is_case_sensitive { [method, path].concat() } else { [method, &fold(path)].concat() }
+}
+
 type Spelling = SmallVec<[u8; 128]>;
 type Spellings = SmallVec<[Spelling; 2]>;
 

@@ -1,5 +1,6 @@
 //! Tests replication by passing deltas between limiters, without a network.
 
+mod counts;
 mod deferred;
 mod merges;
 mod overdrafts;

@@ -1,6 +1,6 @@
 //! `GET /v1/auth`: decides the request that a gateway forwards.
 //!
-//! `forwarded.rs` parses the request, and `response_headers.rs` builds the headers.
+//! `forwarded.rs` parses the request, and `node/headers.rs` builds the headers.
 
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -12,6 +12,7 @@ use super::forwarded::{Forwarded, parse_forwarded};
 use super::problem::ProblemDetails;
 use super::response_headers::add_rate_limit_headers;
 use super::routes::{measured, refuse_invalid, refuse_undecided, warn_of_refusal};
+use crate::node::headers::rate_limit_headers;
 use crate::node::labels::ListenerKind;
 use crate::node::{Node, Submission, Undecided};
 
@@ -60,7 +61,8 @@ async fn decide(node: &Node, mut now_ns: u64, query: &str, headers: &mut HeaderM
     let mut response = response_to(&decision, denied, headers);
     let reset_at_ms = node.clock().unix_ms(now_ns, decision.verdict.reset_after);
     let limits = limits.as_deref().unwrap_or_default();
-    add_rate_limit_headers(response.headers_mut(), dialects, &decision, reset_at_ms, limits);
+    let added = rate_limit_headers(dialects, &decision, reset_at_ms, limits, usize::MAX);
+    add_rate_limit_headers(response.headers_mut(), &added);
     response
 }
 

@@ -1,0 +1,172 @@
+//! Reads a request that a gateway forwards as its caller has sent it.
+//!
+//! This module decides for all gateways what an odd value means. Where applications differ, it does
+//! not guess: it passes all [`Readings`] to the limiter, which counts each. A request is either read
+//! or refused, so nothing that a caller sends can skip a limit.
+
+mod source;
+mod target;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use limiter::forwarded::{Ambiguity, Field, KEY_FIELD, Readings};
+use limiter::{COSTS_MAX, Costs, Network, caller_network, forwarded_addresses};
+
+pub use self::source::{InvalidSource, Source};
+use crate::normal_host;
+
+/// The attributes that every forwarded request has: the caller's address, and the site's name.
+pub const BUILT_IN_ATTRIBUTES: [&str; 2] = [IP, HOST];
+const IP: &str = "ip";
+const HOST: &str = "host";
+/// Callers without an address share this one, so that its limits still apply.
+const NO_ADDRESS: &[u8] = b"-";
+/// One customer usually has a whole network of this size, so its addresses share a key.
+const IPV6_PREFIX: u8 = 64;
+
+/// A name and its value.
+pub type Pair<'a> = (&'a [u8], &'a [u8]);
+
+/// What a gateway carries to the node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RawRequest<'a> {
+    /// The method.
+    pub method: &'a [u8],
+    /// The path with its query, or a whole URL.
+    pub target: &'a [u8],
+    /// The caller's address, as text. Of a list, the last element counts.
+    pub address: &'a [u8],
+    /// The value of `Host` or `:authority`.
+    pub host: &'a [u8],
+    /// Each line of the caller's headers.
+    pub headers: &'a [Pair<'a>],
+    /// What the gateway adds: `key`, `endpoint`, `cost`, `cost.UNIT` and `attr.NAME`. The caller
+    /// must have no way to add a pair.
+    pub added: &'a [Pair<'a>],
+}
+
+impl<'a> RawRequest<'a> {
+    /// Returns the name of an added value that means nothing to the node, if there is one.
+    pub fn unknown_addition(&self) -> Option<&'a [u8]> {
+        self.added.iter().map(|(name, _)| *name).find(|name| {
+            !matches!(
+                text::split_once(name, b'.'),
+                (b"key" | b"endpoint", []) | (b"cost", _) | (b"attr", [_, ..])
+            )
+        })
+    }
+
+    /// The last value that the gateway has added under `prefix` and `name`, unless it is empty.
+    fn added(&self, prefix: &str, name: &str) -> Option<&'a [u8]> {
+        let is_named =
+            |it: &&Pair<'_>| it.0.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes());
+        let (_, value) = self.added.iter().rfind(is_named)?;
+        Some(value.trim_ascii()).filter(|value| !value.is_empty())
+    }
+
+    fn costs(&self) -> Result<Costs<'a>, Unreadable> {
+        let mut costs = Costs::new();
+        // The limiter takes the first cost of a unit.
+        for (name, amount) in self.added.iter().rev().filter(|(_, amount)| !amount.is_empty()) {
+            if let Some(unit @ [] | [b'.', unit @ ..]) = name.strip_prefix(b"cost") {
+                let amount = text::whole_number(amount).ok_or(Unreadable::Cost)?;
+                costs.try_push((unit, amount)).map_err(|_| Unreadable::Cost)?;
+            }
+        }
+        Ok(costs)
+    }
+}
+
+/// Where the values of a request come from. No other value leaves this module.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RequestReader {
+    /// The source of the key. Without one, it is the gateway's key, or else the address.
+    pub key: Option<Source>,
+    /// The source of each attribute, but for the [`BUILT_IN_ATTRIBUTES`].
+    pub attributes: BTreeMap<String, Source>,
+    /// Whether the site tells `/Login` from `/login`.
+    pub has_case_sensitive_paths: bool,
+}
+
+impl RequestReader {
+    /// Reads `request`, in a time that is linear in its size.
+    ///
+    /// # Errors
+    /// The path is ambiguous, or a cost is invalid.
+    pub fn read<'a>(&'a self, request: &RawRequest<'a>) -> Result<Readings<'a>, Unreadable> {
+        let endpoints = match request.added("", "endpoint") {
+            Some(endpoint) => [endpoint.to_vec()].into(),
+            None => target::endpoints(request.method, request.target)?,
+        };
+        let address = if request.address.is_empty() { NO_ADDRESS } else { request.address };
+        let key = match (&self.key, request.added("", KEY_FIELD)) {
+            (Some(source), _) => source.read(KEY_FIELD, request),
+            (None, Some(key)) => single(KEY_FIELD, key.into()),
+            (None, None) => single(KEY_FIELD, address_key(address)),
+        };
+        let built_in = [single(IP, address.into()), single(HOST, normal_host(request.host))];
+        let named = self.attributes.iter().map(|(name, source)| source.read(name, request));
+        Ok(Readings {
+            endpoints,
+            is_case_sensitive: self.has_case_sensitive_paths,
+            key,
+            attributes: built_in.into_iter().chain(named).collect(),
+            costs: request.costs()?,
+            details: false,
+        })
+    }
+
+    /// Returns the name and the source of the key, if it has one, and of each attribute.
+    pub fn sources(&self) -> impl Iterator<Item = (&str, &Source)> {
+        let attributes = self.attributes.iter().map(|(name, source)| (name.as_str(), source));
+        self.key.iter().map(|source| (KEY_FIELD, source)).chain(attributes)
+    }
+}
+
+fn single<'a>(name: &'a str, value: Cow<'a, [u8]>) -> Field<'a> {
+    let mut field = Field::new(name);
+    field.add(value);
+    field
+}
+
+/// The key of a caller at `address`, as the middleware writes it too.
+fn address_key(address: &[u8]) -> Cow<'_, [u8]> {
+    // A bare IPv4 address has only one spelling.
+    if address.iter().all(|byte| byte.is_ascii_digit() || *byte == b'.') {
+        return address.into();
+    }
+    let Some(Some(parsed)) = forwarded_addresses(address).next() else { return NO_ADDRESS.into() };
+    let (first, prefix) = caller_network(parsed, IPV6_PREFIX);
+    Network::new(first, prefix).expect("the prefix fits the family").to_string().into_bytes().into()
+}
+
+/// Why a request gets 400. Nothing was counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unreadable {
+    /// Applications could take the target for almost any path.
+    Path,
+    /// The gateway has added a cost that is no whole number, or too many costs.
+    Cost,
+    /// The limiter cannot count the readings.
+    Values(Ambiguity),
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Path => f.write_str(
+                "the path is ambiguous; begin it with `/`, and leave out `#`, `%00` and the segments \
+                 `.` and `..`",
+            ),
+            Self::Cost => write!(f, "a request may have {COSTS_MAX} costs, each a whole number"),
+            Self::Values(ambiguity) => ambiguity.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for Unreadable {}

@@ -1,0 +1,151 @@
+use super::*;
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into()
+}
+
+fn pairs<'a>(lines: &[&'a str], delimiter: u8) -> Vec<Pair<'a>> {
+    lines.iter().map(|line| text::split_once(line.as_bytes(), delimiter)).collect()
+}
+
+/// The values of the key from `source`. An empty one is the reading without a key.
+fn keys(source: &str, target: &str, headers: &[&str]) -> Vec<String> {
+    let reader = RequestReader { key: Some(source.parse().unwrap()), ..RequestReader::default() };
+    let headers = pairs(headers, b':');
+    let request =
+        RawRequest { target: target.as_bytes(), headers: &headers, ..RawRequest::default() };
+    reader.read(&request).unwrap().key.values().map(text).collect()
+}
+
+fn endpoints(line: &str) -> Result<Vec<String>, Unreadable> {
+    let (method, target) = text::split_once(line.as_bytes(), b' ');
+    Ok(target::endpoints(method, target)?.iter().map(|it| text(it)).collect())
+}
+
+#[test]
+fn a_header_has_each_value_that_an_application_may_read() {
+    for (lines, values) in [
+        (&["X-API-KEY: a\t"][..], &["a"][..]),
+        (&["x-api-key: a", "x-api-key:a"], &["a"]),
+        (&["x-api-key: a", "x-api-key: b"], &["a", "b"]),
+        (&["x-api-key: ", "x-api-key: a"], &["", "a"]),
+        (&["x_api_key: a"], &["a", ""]),
+        (&["x-api-key: a, b"], &["a, b"]),
+        (&["x-api-keys: a"], &[""]),
+    ] {
+        assert_eq!(keys("header:X-Api-Key", "/", lines), values, "{lines:?}");
+    }
+}
+
+#[test]
+fn all_spellings_of_a_cookie_are_one_value() {
+    for lines in [
+        &["Cookie: a=1; sid=x=y"][..],
+        &["cookie: a=1", "cookie: sid=x=y"],
+        &["Cookie: sid=\"x=y\""],
+        &["Cookie: ;;flag;sid= %78%3dy ;"],
+        &["Cookie: sid=; sid=x=y; xsid=2"],
+    ] {
+        assert_eq!(keys("cookie:sid", "/", lines), ["x=y"], "{lines:?}");
+    }
+    assert_eq!(keys("cookie:sid", "/", &["Cookie: %73id=a; SID =b"]), ["a", "b", ""]);
+    assert_eq!(keys("header:Cookie", "/", &["cookie: a=1", "cookie: b=2"]), ["a=1; b=2"]);
+}
+
+#[test]
+fn a_parameter_is_decoded_once() {
+    for (target, values) in [
+        ("/?a=1&api_key=x+y", &["x y"][..]),
+        ("http://host?%61pi_key=x%20y+&api_key=%78+y", &["x y"]),
+        ("/?api_key=%2541%zz%", &["%41%zz%"]),
+        ("/?API.KEY=x", &["x", ""]),
+        ("/?api_key=x&api_key", &["x", ""]),
+        ("/api_key=x", &[""]),
+    ] {
+        assert_eq!(keys("query:api_key", target, &[]), values, "{target}");
+    }
+    assert_eq!(keys("query", "/a?%70age=2&b=?", &[]), ["page=2&b=?"]);
+}
+
+#[test]
+fn credentials_lose_their_scheme_and_their_spelling() {
+    let read = |value| keys("header:Authorization", "/", &[&format!("Authorization: {value}")]);
+    for value in ["Bearer t0k", "bEARER \t t0k", "token t0k", "t0k"] {
+        assert_eq!(read(value), ["t0k"], "{value}");
+    }
+    for value in ["Basic YTpiYw==", "basic YTpiYw", "Basic YT!pi Yx===="] {
+        assert_eq!(read(value), ["YTpiYw=="], "{value}");
+    }
+    assert_eq!(read("Basic YTpiQ"), ["YTpi"]);
+}
+
+#[test]
+fn a_target_has_an_endpoint_for_each_kind_of_server() {
+    for (line, wanted) in [
+        ("GET /a/b?c=/../;", &["GET /a/b"][..]),
+        ("get https://host?q", &["GET /"]),
+        ("OPTIONS *", &["OPTIONS *"]),
+        ("M-SEARCH /a", &["OTHER /a"]),
+        ("GET //%61", &["GET /a", "GET //%61"]),
+        ("GET /a;v=1/b;.css", &["GET /a/b", "GET /a;v=1/b;.css"]),
+        ("GET /a%2Fb", &["GET /a/b", "GET /a%2Fb"]),
+        ("GET /a;x%2Fb", &["GET /a", "GET /a/b", "GET /a;x/b", "GET /a;x%2Fb"]),
+        ("GET /.well-known/a..b", &["GET /.well-known/a..b"]),
+    ] {
+        assert_eq!(endpoints(line).unwrap(), wanted, "{line}");
+    }
+}
+
+#[test]
+fn an_ambiguous_target_is_refused() {
+    let targets = r"/a/../b /a/. /a/%2e%2E/b /a/..;/b /a/..%3Bx/b /a%2F..%2Fb /a\..\b /a%00 /a#b /?a#b a ftp://h/a";
+    for target in targets.split(' ') {
+        assert_eq!(endpoints(&format!("GET {target}")), Err(Unreadable::Path), "{target}");
+    }
+}
+
+#[test]
+fn the_key_defaults_to_the_network_of_the_caller() {
+    for (address, key) in [
+        ("192.0.2.7", "192.0.2.7"),
+        ("::ffff:192.0.2.7", "192.0.2.7"),
+        ("forged, 192.0.2.7", "192.0.2.7"),
+        ("2001:db8::7", "2001:db8::/64"),
+        ("forged, unix:", "-"),
+        ("", "-"),
+    ] {
+        let request = RawRequest { address: address.as_bytes(), ..RawRequest::default() };
+        assert_eq!(text(RequestReader::default().read(&request).unwrap().key.first()), key);
+    }
+}
+
+#[test]
+fn each_value_has_one_source_and_others_are_dropped() {
+    let sources = [("user", "gateway"), ("plan", "gateway"), ("agent", "header:agent")];
+    let attributes = sources.map(|(name, source)| (name.into(), source.parse().unwrap())).into();
+    let reader = RequestReader { attributes, ..RequestReader::default() };
+    let request = RawRequest {
+        target: b"/?attr.plan=pro",
+        host: b"Shop.Example:80",
+        headers: &pairs(&["plan: pro", "attr.plan: pro", "x-ratelimit-attribute-plan: pro"], b':'),
+        added: &pairs(&["key=k", "attr.user=ann", "attr.agent=x", "attr.other=y", "atr.z=1"], b'='),
+        ..RawRequest::default()
+    };
+    let readings = reader.read(&request).unwrap();
+    let fields = readings.fields().map(|it| format!("{}={}", it.name, text(it.first())));
+    let wanted = ["key=k", "ip=-", "host=shop.example", "agent=", "plan=", "user=ann"];
+    assert_eq!(fields.collect::<Vec<_>>(), wanted);
+    assert_eq!(request.unknown_addition(), Some(&b"atr.z"[..]));
+}
+
+#[test]
+fn an_invalid_cost_is_refused() {
+    let costs = |added: &[&str]| {
+        let request = RawRequest { added: &pairs(added, b'='), ..RawRequest::default() };
+        request.costs().map(|costs| costs.iter().map(|(_, amount)| *amount).collect::<Vec<_>>())
+    };
+    assert_eq!(costs(&["cost=", "cost.bytes=7", "costs=1"]), Ok(vec![7]));
+    for added in [&["cost=+1"][..], &["cost=99999999999999999999"], &["cost.a=1"; COSTS_MAX + 1]] {
+        assert_eq!(costs(added), Err(Unreadable::Cost));
+    }
+}

@@ -1,0 +1,55 @@
+//! Splits and decodes the bytes of a request.
+
+use std::borrow::Cow;
+
+use crate::path::escaped;
+
+/// The text before and after the first `delimiter`. Without one, the second part is empty.
+pub(super) fn split_once(text: &[u8], delimiter: u8) -> (&[u8], &[u8]) {
+    match text.iter().position(|byte| *byte == delimiter) {
+        Some(at) => (&text[..at], &text[at + 1..]),
+        None => (text, &[]),
+    }
+}
+
+/// Decodes the escapes of the bytes that `is_wanted` accepts. A malformed escape stays as it is.
+pub(super) fn decode_where(mut text: &[u8], is_wanted: fn(u8) -> bool) -> Cow<'_, [u8]> {
+    if !text.contains(&b'%') {
+        return text.into();
+    }
+    let mut decoded = Vec::with_capacity(text.len());
+    while let [first, rest @ ..] = text {
+        if let [b'%', high, low, after @ ..] = text
+            && let Some(byte) = escaped(*high, *low).filter(|byte| is_wanted(*byte))
+        {
+            decoded.push(byte);
+            text = after;
+        } else {
+            decoded.push(*first);
+            text = rest;
+        }
+    }
+    decoded.into()
+}
+
+/// Decodes all escapes, and drops the spaces around the result.
+pub(super) fn decode(text: &[u8]) -> Cow<'_, [u8]> {
+    match decode_where(text, |_| true) {
+        Cow::Borrowed(text) => text.trim_ascii().into(),
+        Cow::Owned(text) => text.trim_ascii().to_vec().into(),
+    }
+}
+
+/// Like [`decode`], for a part of a query, where `+` is a space.
+pub(super) fn decode_form(text: &[u8]) -> Cow<'_, [u8]> {
+    if !text.contains(&b'+') {
+        return decode(text);
+    }
+    let spaced: Vec<_> = text.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
+    decode(&spaced).into_owned().into()
+}
+
+/// Accepts only digits.
+pub(super) fn whole_number(text: &[u8]) -> Option<u64> {
+    str::from_utf8(text).ok().filter(|_| text.iter().all(u8::is_ascii_digit))?.parse().ok()
+}

@@ -1,0 +1,208 @@
+//! The entry point for requests that a gateway forwards, and for the reports of their responses.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use config::Dialect;
+use limiter::forwarded::{Ambiguity, CheckedReadings, Quotas, WantedReport};
+use limiter::{Answer, Decision, Wait};
+use wire::forwarded::{RawRequest, Unreadable};
+use wire::frame::HEADER_VALUES_BYTES_MAX;
+use wire::problem::ABOUT_BLANK;
+
+use super::check::wait_of;
+use super::headers::{RateLimitHeaders, rate_limit_headers};
+use super::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use super::{LOG_TARGET, Node, Submission, Undecided};
+use crate::host::log::Throttle;
+
+/// The status of a request that may pass.
+const PASS: u16 = 200;
+const BAD_REQUEST: u16 = 400;
+
+/// All that a gateway must do with a forwarded request.
+#[derive(Clone, Debug)]
+pub struct GatewayAnswer<'n> {
+    /// 200 lets the request pass. Otherwise it is the response's status: 400, 403, 429 or 503.
+    pub status: u16,
+    /// The denying limit, if any.
+    pub denied_by: &'n str,
+    /// The word of the decision's [`limiter::Reason`], or `invalid` with 400.
+    pub reason: &'static str,
+    /// How long a request that passes must wait for its turn.
+    pub delay: Wait,
+    /// The headers for the response.
+    pub headers: RateLimitHeaders,
+    /// The token for [`Node::report_response`]. It is empty unless the node wants a report.
+    pub report: Vec<u8>,
+    /// Whether the report must wait for the size of the body.
+    pub report_needs_bytes: bool,
+    fault: Option<Unreadable>,
+}
+
+impl GatewayAnswer<'_> {
+    /// Whether the request may pass.
+    pub fn is_allowed(&self) -> bool {
+        self.status == PASS
+    }
+
+    /// The body of a refusal, as `application/problem+json` of under 256 bytes. It leaves the
+    /// limit's name and size to the headers, which the file can turn off.
+    pub fn body(&self) -> String {
+        let status = self.status;
+        let title = StatusCode::from_u16(status).ok().and_then(|it| it.canonical_reason());
+        let title = title.expect("the node uses only standard statuses");
+        let to_member =
+            |fault: Unreadable| format!(r#","detail":{}"#, serde_json::json!(fault.to_string()));
+        let detail = self.fault.map(to_member).unwrap_or_default();
+        format!(r#"{{"type":"{ABOUT_BLANK}","title":"{title}","status":{status}{detail}}}"#)
+    }
+}
+
+impl Node {
+    /// Reads and decides a forwarded request. It may defer the check like [`Node::submit`].
+    ///
+    /// # Errors
+    /// The node is starting. Whatever the request has, it causes no error.
+    pub fn submit_forwarded(
+        &self,
+        now_ns: u64,
+        request: &RawRequest<'_>,
+        listener: ListenerKind,
+        max_wait: Option<Duration>,
+    ) -> Result<Submission<'_, GatewayAnswer<'_>>, Undecided> {
+        self.ensure_started(listener)?;
+        if let Some(name) = request.unknown_addition() {
+            warn_of_unknown_addition(now_ns, listener, name);
+        }
+        let checked = self.check_forwarded(now_ns, request, listener, wait_of(max_wait));
+        Ok(checked
+            .unwrap_or_else(|fault| Submission::Decided(self.refuse(now_ns, listener, fault))))
+    }
+
+    /// Counts the response to a request whose answer had this `token`.
+    pub fn report_response(
+        &self,
+        now_ns: u64,
+        token: &[u8],
+        status: u16,
+        bytes: u64,
+        listener: ListenerKind,
+    ) {
+        if self.ensure_started(listener).is_err() {
+            return;
+        }
+        match self.limiter().report(now_ns, token, status, bytes) {
+            Ok(()) => self.counters().count_check(listener, CheckOutcome::Debit),
+            Err(_) => self.count_undecided(listener, ListenerFault::BadCheck),
+        }
+        self.engine.flush_if_wanted();
+    }
+
+    fn check_forwarded(
+        &self,
+        now_ns: u64,
+        request: &RawRequest<'_>,
+        listener: ListenerKind,
+        wait: Duration,
+    ) -> Result<Submission<'_, GatewayAnswer<'_>>, Unreadable> {
+        let settings = self.settings();
+        let mut readings = settings.request.read(request)?;
+        readings.details = settings.headers.has(Dialect::RateLimit06);
+        let checked = self.limiter().check_readings(now_ns, &readings, self.engine.may_defer(wait));
+        let CheckedReadings { answer, quotas, report } = checked.map_err(Unreadable::Values)?;
+        self.engine.flush_if_wanted();
+        let key = readings.key.first();
+        Ok(match answer {
+            Answer::Decided(decision) => {
+                self.count(listener, CheckOutcome::from_check(&decision), &decision, key, wait);
+                Submission::Decided(self.answer(now_ns, &decision, quotas, report))
+            }
+            Answer::Held(ticket) => Submission::Deferred(self.defer(ticket, key, listener, wait))
+                .map(|decision| self.answer(self.clock().now_ns(), &decision, quotas, report)),
+        })
+    }
+
+    fn answer<'n>(
+        &'n self,
+        now_ns: u64,
+        decision: &Decision<'n>,
+        quotas: Quotas<'n>,
+        report: WantedReport,
+    ) -> GatewayAnswer<'n> {
+        let settings = self.settings();
+        let verdict = &decision.verdict;
+        let dialects = settings.headers;
+        let limits = if dialects.has(Dialect::RateLimit) {
+            self.limiter().read_quotas(now_ns, quotas, decision)
+        } else {
+            Vec::new()
+        };
+        let reset_at_ms = self.clock().unix_ms(now_ns, verdict.reset_after);
+        let passing = GatewayAnswer {
+            status: PASS,
+            denied_by: "",
+            reason: verdict.reason.as_str(),
+            delay: verdict.delay,
+            headers: rate_limit_headers(
+                dialects,
+                decision,
+                reset_at_ms,
+                &limits,
+                HEADER_VALUES_BYTES_MAX,
+            ),
+            report: report.token,
+            report_needs_bytes: report.needs_bytes,
+            fault: None,
+        };
+        if verdict.allowed {
+            return passing;
+        }
+        GatewayAnswer {
+            status: settings.denial_status(verdict.limit_name),
+            denied_by: verdict.limit_name,
+            report: Vec::new(),
+            report_needs_bytes: false,
+            ..passing
+        }
+    }
+
+    #[cold]
+    fn refuse(&self, now_ns: u64, listener: ListenerKind, fault: Unreadable) -> GatewayAnswer<'_> {
+        static THROTTLE: Throttle = Throttle::new();
+        self.count_undecided(listener, ListenerFault::BadCheck);
+        // Scanners cause the other faults all day, and an operator can do nothing about them.
+        if matches!(fault, Unreadable::Cost | Unreadable::Values(Ambiguity::TooManyAttributes))
+            && let Some(held_back) = THROTTLE.pass(now_ns)
+        {
+            let door = listener.as_str();
+            tracing::warn!(target: LOG_TARGET, door, held_back, "a request got 400: {fault}");
+        }
+        GatewayAnswer {
+            status: BAD_REQUEST,
+            denied_by: "",
+            reason: "invalid",
+            delay: Wait::ZERO,
+            headers: RateLimitHeaders::default(),
+            report: Vec::new(),
+            report_needs_bytes: false,
+            fault: Some(fault),
+        }
+    }
+}
+
+/// A typo in the gateway must neither close the site nor go unnoticed.
+#[cold]
+fn warn_of_unknown_addition(now_ns: u64, listener: ListenerKind, name: &[u8]) {
+    static THROTTLE: Throttle = Throttle::new();
+    if let Some(held_back) = THROTTLE.pass(now_ns) {
+        tracing::warn!(
+            target: LOG_TARGET,
+            door = listener.as_str(),
+            held_back,
+            "the node ignores the gateway's value `{}`; name it key, endpoint, cost, cost.UNIT or \
+             attr.NAME",
+            name[..name.len().min(limiter::ATTRIBUTE_NAME_BYTES_MAX)].escape_ascii()
+        );
+    }
+}

@@ -1,0 +1,196 @@
+//! Decides a request with several [`Readings`]. It counts once in each bucket that any of them
+//! selects, so an exemption holds only if every reading meets it.
+
+use super::callers::Callers;
+use super::context::Stages;
+use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
+use super::report::{ReportToken, WantedReport};
+use super::service_limits::{ServiceLimit, ShortResults, read_matches};
+use super::ticket::{Answer, TicketMatch, rematch};
+use crate::handle::Limiter;
+use crate::model::{Ambiguity, Decision, KEY_FIELD, Missing, Op, Readings, Request};
+use crate::plan::{Listing, Rule};
+use crate::store::StalePlan;
+
+/// The result of [`Limiter::check_readings`].
+#[derive(Debug)]
+pub struct CheckedReadings<'l> {
+    /// The decision, or the ticket of a deferred check.
+    pub answer: Answer<'l>,
+    /// The quotas for the response's headers.
+    pub quotas: Quotas<'l>,
+    /// What to report, if the request passes.
+    pub report: WantedReport,
+}
+
+/// The [`ServiceLimit`]s of a request, or the buckets from which to read them.
+#[derive(Debug, Default)]
+pub struct Quotas<'l> {
+    known: Vec<ServiceLimit<'l>>,
+    unread: Vec<TicketMatch>,
+}
+
+/// What the readings of a request select.
+#[derive(Default)]
+pub(super) struct Selection<'p> {
+    /// The ban of any reading, or the allow list if it has all readings.
+    pub(super) listing: Option<Listing>,
+    pub(super) matches: RuleMatches<'p>,
+    pub(super) report: ReportToken,
+    faults: KeyFaults,
+}
+
+/// # Requests that a gateway forwards
+impl Limiter {
+    /// Like [`Limiter::check_with_limits`], for all `readings` of one request.
+    ///
+    /// # Errors
+    /// Fails if the readings contradict each other, or are too many.
+    #[doc(hidden)]
+    pub fn check_readings(
+        &self,
+        now_ns: u64,
+        readings: &Readings<'_>,
+        may_defer: bool,
+    ) -> Result<CheckedReadings<'_>, Ambiguity> {
+        loop {
+            let plan = self.state.plan();
+            let stages = Stages { state: &self.state, plan: &plan, now_ns };
+            let endpoint = plan.endpoint_in_keys(readings);
+            let requests = plan.combinations(readings, &endpoint)?;
+            let selection = stages.select(readings, &requests, Op::Check)?;
+            if let Ok((answer, quotas)) = stages.decide_selection(&requests, &selection, may_defer)
+            {
+                stages.count_faults(selection.faults);
+                let report = selection.report.seal(&self.state.hasher);
+                return Ok(CheckedReadings { answer, quotas, report });
+            }
+        }
+    }
+
+    /// Like [`Limiter::service_limits`], for the `decision` on checked readings.
+    #[doc(hidden)]
+    pub fn read_quotas<'l>(
+        &'l self,
+        now_ns: u64,
+        quotas: Quotas<'l>,
+        decision: &Decision<'l>,
+    ) -> Vec<ServiceLimit<'l>> {
+        let mut limits = quotas.known;
+        if !quotas.unread.is_empty() && decision.verdict.limit.is_some() {
+            limits = loop {
+                let plan = self.state.plan();
+                let stages = Stages { state: &self.state, plan: &plan, now_ns };
+                let matches = quotas.unread.iter().filter_map(|it| rematch(&plan, it)).collect();
+                if let Ok(read) = read_matches(stages, Intent::CHECK, matches, &decision.verdict) {
+                    break read;
+                }
+            };
+        }
+        // A header names each limit once, so the emptiest of its buckets stands for all.
+        limits.dedup_by(|later, earlier| {
+            let is_same = later.limit_name == earlier.limit_name;
+            if is_same && later.remaining < earlier.remaining {
+                std::mem::swap(later, earlier);
+            }
+            is_same
+        });
+        limits
+    }
+}
+
+impl<'l: 'p, 'p> Stages<'l, 'p> {
+    /// Stages 1 and 2 for `requests`, which are the combinations of `readings`.
+    pub(super) fn select(
+        &self,
+        readings: &Readings<'_>,
+        requests: &[Request<'_>],
+        op: Op,
+    ) -> Result<Selection<'p>, Ambiguity> {
+        let matcher = &self.plan.matcher;
+        let routes = matcher.routes(readings);
+        let has_listings = self.state.has_listings(self.plan);
+        let mut selection = Selection { listing: Some(Listing::Allowed), ..Selection::default() };
+        for request in requests {
+            match has_listings.then(|| self.listing(request, op)).flatten() {
+                Some(Listing::Allowed) => continue,
+                listing @ Some(_) => return Ok(Selection { listing, ..Selection::default() }),
+                None => selection.listing = None,
+            }
+            for index in matcher.matched_on(&routes, request) {
+                let rule = self.plan.rule_at(index);
+                if let Some(matched) = self.hash_reading(rule, request, &mut selection.faults) {
+                    selection.add(matched, readings, request)?;
+                }
+            }
+        }
+        selection.matches.sort_by_key(|it| (it.rule.at.limit, it.rule.at.override_index));
+        Ok(selection)
+    }
+
+    /// Like [`Self::hash`], but an absent key is like an absent attribute.
+    fn hash_reading(
+        &self,
+        rule: &'p Rule,
+        request: &Request<'_>,
+        faults: &mut KeyFaults,
+    ) -> Option<RuleMatch<'p>> {
+        let matched = self.hash(rule, request, faults)?;
+        if request.key.is_empty() && matched.hash.is_some() && rule.template.reads(KEY_FIELD) {
+            faults.missing += 1;
+            return (rule.missing == Missing::Deny).then_some(RuleMatch { hash: None, ..matched });
+        }
+        Some(matched)
+    }
+
+    /// Stages 3 to 6.
+    fn decide_selection(
+        &self,
+        requests: &[Request<'_>],
+        selection: &Selection<'p>,
+        may_defer: bool,
+    ) -> Result<(Answer<'l>, Quotas<'l>), StalePlan> {
+        let mut quotas = Quotas::default();
+        if let Some(listing) = selection.listing {
+            return Ok((Answer::Decided(self.answer_listed(listing)), quotas));
+        }
+        let matches = &selection.matches;
+        let callers = Callers::Requests(requests);
+        let intent = Intent::of(&requests[0], may_defer);
+        self.prefetch(matches);
+        let mut results = ShortResults::new();
+        let report = |verdict, next_unit| results.push((verdict, next_unit));
+        if self.decide_short(callers, matches, true, report).is_some() {
+            let decision = self.answer_short(intent.details, matches, &results, &mut quotas.known);
+            return Ok((Answer::Decided(decision), quotas));
+        }
+        quotas.unread = matches.iter().copied().map(TicketMatch::without_key).collect();
+        Ok((self.decide(&intent, callers, matches)?, quotas))
+    }
+}
+
+impl<'p> Selection<'p> {
+    /// Adds a rule that applies to `request`, which is one of the `readings`.
+    fn add(
+        &mut self,
+        matched: RuleMatch<'p>,
+        readings: &Readings<'_>,
+        request: &Request<'_>,
+    ) -> Result<(), Ambiguity> {
+        let RuleMatch { rule, hash, .. } = matched;
+        if !self.matches.iter().any(|it| it.hash == hash && it.rule.id == rule.id) {
+            self.matches.push(matched);
+        }
+        let Some(hash) = hash else { return Ok(()) };
+        let mut contradictory = readings.fields().filter(|field| field.is_contradictory());
+        if !rule.shadow && contradictory.any(|field| rule.template.reads(field.name)) {
+            return Err(Ambiguity::TwoKeys);
+        }
+        if let Some(counted) = rule.response_matcher()
+            && !counted.matched_on(&counted.routes(readings), request).is_empty()
+        {
+            self.report.add(rule, hash)?;
+        }
+        Ok(())
+    }
+}

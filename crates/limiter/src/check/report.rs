@@ -1,0 +1,115 @@
+//! Counts a response that a gateway reports.
+//!
+//! The node remembers nothing of the request. It gives the gateway a token that names the buckets:
+//! a rule's id and a bucket's hash for each, and then a keyed checksum, all as little-endian `u64`.
+//! So a token holds no value of the request, and outlasts a reload or a handover.
+
+use std::fmt;
+
+use super::callers::Callers;
+use super::context::Stages;
+use super::intent::{Intent, RuleMatch, RuleMatches};
+use crate::handle::Limiter;
+use crate::model::{Ambiguity, CountedEvent, Op};
+use crate::plan::{BucketHasher, Rule};
+
+/// The size of the longest token, which names 32 buckets. It must fit into every gateway's frames.
+pub const REPORT_TOKEN_BYTES_MAX: usize = 32 * size_of::<NamedBucket>() + size_of::<Word>();
+
+type Word = [u8; 8];
+type NamedBucket = [Word; 2];
+
+/// What a gateway needs to report a response.
+#[derive(Clone, Debug, Default)]
+pub struct WantedReport {
+    /// The token for [`Limiter::report`]. It is empty if no limit counts the response.
+    pub token: Vec<u8>,
+    /// Whether a limit counts bytes. Otherwise the report need not wait for the response's end.
+    pub needs_bytes: bool,
+}
+
+/// A token that is being written.
+#[derive(Default)]
+pub(super) struct ReportToken {
+    buckets: Vec<NamedBucket>,
+    needs_bytes: bool,
+}
+
+impl ReportToken {
+    pub(super) fn add(&mut self, rule: &Rule, hash: u64) -> Result<(), Ambiguity> {
+        self.needs_bytes |=
+            matches!(rule.counted_event(), Some(CountedEvent::Response { by_bytes: true, .. }));
+        let bucket = [rule.id, hash].map(u64::to_le_bytes);
+        if !self.buckets.contains(&bucket) {
+            self.buckets.push(bucket);
+        }
+        let fits = size_of_val(&*self.buckets) + size_of::<Word>() <= REPORT_TOKEN_BYTES_MAX;
+        if fits { Ok(()) } else { Err(Ambiguity::TooManyValues) }
+    }
+
+    pub(super) fn seal(self, hasher: &BucketHasher) -> WantedReport {
+        let mut token = self.buckets.into_flattened().into_flattened();
+        if !token.is_empty() {
+            token.extend(checksum(hasher, &token));
+        }
+        WantedReport { token, needs_bytes: self.needs_bytes }
+    }
+}
+
+/// # Reports
+impl Limiter {
+    /// Counts a response with `status` and a body of `bytes` in the limits that have asked for it
+    /// with `token`. It skips those that a reload has removed.
+    ///
+    /// # Errors
+    /// Fails if the token is damaged, or comes from a limiter with another secret.
+    #[doc(hidden)]
+    pub fn report(
+        &self,
+        now_ns: u64,
+        token: &[u8],
+        status: u16,
+        bytes: u64,
+    ) -> Result<(), InvalidToken> {
+        let (body, sum) = token.split_last_chunk().ok_or(InvalidToken)?;
+        if token.len() > REPORT_TOKEN_BYTES_MAX || *sum != checksum(&self.state.hasher, body) {
+            return Err(InvalidToken);
+        }
+        let buckets: &[NamedBucket] = body.as_chunks().0.as_chunks().0;
+        let intent = Intent { op: Op::Debit, is_settlement: true, ..Intent::CHECK };
+        loop {
+            let plan = self.state.plan();
+            let to_match = |bucket: &NamedBucket| {
+                let [rule_id, hash] = bucket.map(u64::from_le_bytes);
+                let rule = plan.rule_by_id(rule_id).filter(|it| it.parameters().is_some())?;
+                let cost = rule.counted_event()?.cost_of_response(status, bytes);
+                (cost > 0).then_some(RuleMatch { rule, hash: Some(hash), cost, place: None })
+            };
+            let matches: RuleMatches<'_> = buckets.iter().filter_map(to_match).collect();
+            let stages = Stages { state: &self.state, plan: &plan, now_ns };
+            let debited = stages.with_locks(&intent, &matches, |request, rule_checks| {
+                let callers = Callers::Requests(&[]);
+                stages.test_and_commit(request, callers, rule_checks, false, &mut |_| {})
+            });
+            if debited.is_ok() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn checksum(hasher: &BucketHasher, body: &[u8]) -> Word {
+    hasher.hash_token(body).to_le_bytes()
+}
+
+/// This limiter has not issued the token of a report. Nothing was counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InvalidToken;
+
+impl fmt::Display for InvalidToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the token of a report is damaged, or comes from another cluster")
+    }
+}
+
+impl std::error::Error for InvalidToken {}

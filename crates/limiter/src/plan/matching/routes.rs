@@ -1,0 +1,58 @@
+//! Matches the endpoint of a request whose router is unknown.
+//!
+//! A *route* is the set of patterns that one router would find. Each spelling of the endpoint is
+//! tried with the strictest router and with the most lenient one. Usually, they all agree.
+
+use smallvec::SmallVec;
+
+use super::index::Matches;
+use super::matcher::{Matched, Matcher, RuleIndex};
+use crate::model::{Readings, Request};
+
+/// Even a strict router answers `HEAD` with the handler of `GET`.
+const STRICT: &[u8] = b"method";
+const LENIENT: &[u8] = b"all";
+const LENIENT_BUT_FOR_CASE: &[u8] = b"method,escapes,slash";
+
+/// The distinct routes of a request. There is at least one.
+pub(crate) type Routes = SmallVec<[Matches; 2]>;
+
+impl Matcher {
+    pub(crate) fn routes(&self, readings: &Readings<'_>) -> Routes {
+        if self.by_pattern.is_empty() {
+            return Routes::from_iter([Matches::new()]);
+        }
+        let lenient = if readings.is_case_sensitive { LENIENT_BUT_FOR_CASE } else { LENIENT };
+        let mut routes = Routes::new();
+        for endpoint in &readings.endpoints {
+            for ignored in [lenient, STRICT] {
+                let route = self.index.matches_ignoring(endpoint, ignored);
+                if !routes.contains(&route) {
+                    routes.push(route);
+                }
+            }
+        }
+        routes
+    }
+
+    /// The rules that apply to `request` on any of `routes`, in configuration order. A limit can be
+    /// there with several of its rules.
+    pub(crate) fn matched_on(&self, routes: &Routes, request: &Request<'_>) -> Matched {
+        let mut all = Matched::new();
+        let mut found = Matched::new();
+        for route in routes {
+            self.search_with(request, route, &mut found);
+            all.extend_from_slice(&found);
+        }
+        all.sort_unstable();
+        all.dedup();
+        all
+    }
+
+    /// Whether `route` meets the conditions that the rule at `index` has on the endpoint.
+    pub(crate) fn takes_route(&self, index: RuleIndex, route: &Matches) -> bool {
+        let rule = &self.rules[usize::from(index)];
+        rule.patterns.iter().all(|pattern| route.contains(pattern))
+            && rule.is_in_endpoint_lists(route)
+    }
+}

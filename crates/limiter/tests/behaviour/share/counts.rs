@@ -1,0 +1,93 @@
+//! Limits that count responses or refusals, on a cluster.
+
+use std::time::Duration;
+
+use limiter::forwarded::{CountedEvent, Field, KEY_FIELD, Readings};
+use limiter::replication::Members;
+use limiter::{Costs, Limit, Limiter, Lockout, Plan, Quota, Selector, Unmatched};
+
+use super::{Group, INTERVAL, decided};
+use crate::support::{DAY, HOUR, START, bucket, check};
+
+/// Five members with the limit `pace`, and a lockout of a day after three of `event`.
+fn counting(event: &CountedEvent, pace: u64) -> Group {
+    let plan = || {
+        let strikes = Limit::new("strikes", Quota::SlidingLog { limit: 3, period_ns: HOUR });
+        let strikes = Limit { unit: "strikes".into(), ..strikes };
+        let limits = vec![Limit::new("pace", bucket(pace, 1, HOUR)), strikes];
+        let lockout = Lockout::new(vec![Duration::from_nanos(DAY)]).unwrap();
+        let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
+        plan.with_lockout("strikes", &lockout)
+            .unwrap()
+            .with_count("strikes", event.clone())
+            .unwrap()
+    };
+    Group::with_plan(5, plan, 1 << 22)
+}
+
+fn failures() -> CountedEvent {
+    CountedEvent::Response { selector: Selector::default(), statuses: vec![401], by_bytes: false }
+}
+
+/// Whether a wrong password is tested.
+fn guess(node: &Limiter, now_ns: u64) -> bool {
+    let mut key = Field::new(KEY_FIELD);
+    key.add(b"guesser");
+    let readings = Readings {
+        endpoints: [Vec::new()].into(),
+        is_case_sensitive: false,
+        key,
+        attributes: Vec::new(),
+        costs: Costs::new(),
+        details: false,
+    };
+    let checked = node.check_readings(now_ns, &readings, true).unwrap();
+    let is_allowed = decided(checked.answer).verdict.allowed;
+    if is_allowed {
+        node.report(now_ns, &checked.report.token, 401, 0).unwrap();
+    }
+    is_allowed
+}
+
+fn separate(group: &Group) {
+    group.regroup(START, &[0, 1, 2, 3, 4].map(|at| Members::from_iter([at])));
+}
+
+#[test]
+fn failures_at_several_members_add_up_to_one_block() {
+    let group = counting(&failures(), 1_000);
+    let mut now_ns = START;
+    let tested = [0, 1, 2, 3].map(|at| {
+        let is_tested = guess(&group.nodes[at], now_ns);
+        now_ns += INTERVAL;
+        group.sync_round(now_ns);
+        is_tested
+    });
+    assert_eq!(tested, [true, true, true, false]);
+    for node in &group.nodes {
+        assert!(check(node, now_ns, "guesser").retry_after.to_ns() > 23 * HOUR);
+        assert!(check(node, now_ns, "user").allowed);
+    }
+}
+
+#[test]
+fn a_partition_quota_below_one_unit_denies_nobody() {
+    let group = counting(&failures(), 1_000);
+    separate(&group);
+    for (at, node) in group.nodes.iter().enumerate() {
+        assert_eq!(group.passes(at, START, "user", 10), 10);
+        assert_eq!((0..10).filter(|_| guess(node, START)).count(), 3);
+    }
+}
+
+#[test]
+fn the_refusals_of_a_share_or_a_partition_quota_do_not_count() {
+    let group = counting(&CountedEvent::Refusal { limit: "pace".into() }, 100);
+    let assert_is_only_paced = |key| {
+        assert!(group.passes(0, START, key, 40) < 30);
+        assert_eq!(check(&group.nodes[0], START, key).limit_name, "pace");
+    };
+    assert_is_only_paced("above a share");
+    separate(&group);
+    assert_is_only_paced("above a quota");
+}
