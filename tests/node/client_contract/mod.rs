@@ -104,8 +104,12 @@ impl Contract<'_> {
             cluster.assert_admits_honest_clients(&format!("default-{round}"), |node, checks| {
                 let settings =
                     json!({"addresses": [address(node, transport)], "on_silence": "deny"});
-                let results =
-                    (self.open)(&settings).call(&json!({"checks": checks, "concurrent": true}));
+                let client = &mut *(self.open)(&settings);
+                // A first call gets 20 ms, and unoptimised programs need much of that for a burst.
+                if checks.len() > 1 {
+                    one(client, json!({"key": "first", "op": "peek"}));
+                }
+                let results = client.call(&json!({"checks": checks, "concurrent": true}));
                 // A stall may cost an answer, but it excuses no wrong one.
                 for result in &results {
                     assert_eq!(result["allowed"], result["silence"].is_null(), "{result}");

@@ -16,7 +16,7 @@ pub const FIRST_CALL_MARGIN: Duration = Duration::from_millis(10);
 const ATTEMPTS_MAX: usize = 10;
 
 /// Runs `attempt`, which gets its number and returns `None` if it has missed a timer. That fails the
-/// test, unless the machine has meanwhile stalled an idle thread for `margin`.
+/// test, unless the machine has meanwhile stalled a thread for `margin`.
 ///
 /// No stall excuses a wrong admission or a second spending, so `attempt` must panic at those.
 #[track_caller]
@@ -36,10 +36,10 @@ pub fn repeat_after_stall<T>(
     panic!("{what}: failed in each of {ATTEMPTS_MAX} attempts");
 }
 
-/// Runs `work`, and returns the longest stall that another thread has suffered meanwhile.
+/// Runs `work`, and returns the longest stall within any two `span`s of it.
 ///
-/// That thread sleeps for `span` again and again, in several naps, because an exchange between
-/// processes also needs the CPU several times. Its stall is the time by which it oversleeps.
+/// A watcher that oversleeps shows a paused machine. But the scheduler prefers such an idle thread
+/// to the busy ones of the test, so the kernel's count of their waiting is a stall too.
 fn watch<T>(span: Duration, work: impl FnOnce() -> T) -> (T, Duration) {
     const NAPS: u32 = 10;
     let (working, end) = mpsc::channel::<()>();
@@ -47,12 +47,23 @@ fn watch<T>(span: Duration, work: impl FnOnce() -> T) -> (T, Duration) {
         let mut longest = Duration::ZERO;
         while end.try_recv() == Err(TryRecvError::Empty) {
             let stopwatch = Stopwatch::start();
-            (0..NAPS).for_each(|_| pause(span / NAPS));
-            longest = longest.max(stopwatch.elapsed().saturating_sub(span));
+            let waited_before = cpu_pressure();
+            // An exchange between processes also needs the CPU several times.
+            (0..NAPS).for_each(|_| pause(2 * span / NAPS));
+            let overslept = stopwatch.elapsed().saturating_sub(2 * span);
+            let waited = cpu_pressure().saturating_sub(waited_before);
+            longest = longest.max(overslept).max(waited);
         }
         longest
     });
     let result = work();
     drop(working);
     (result, watcher.join().expect("the watcher only sleeps"))
+}
+
+/// The time since boot in which threads have waited for a CPU, or zero if the kernel does not count it.
+fn cpu_pressure() -> Duration {
+    let text = std::fs::read_to_string("/proc/pressure/cpu").unwrap_or_default();
+    let total_us = text.split_whitespace().find_map(|it| it.strip_prefix("total=")?.parse().ok());
+    Duration::from_micros(total_us.unwrap_or(0))
 }
