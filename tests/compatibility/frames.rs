@@ -183,6 +183,9 @@ fn read_record(record: &[u8]) -> Value {
             "unknown_units": record.get(69),
         });
     }
+    if record[3] & 16 != 0 {
+        return read_forwarded(record);
+    }
     let name_bytes = usize::from(record[6]);
     let mut at = 64 + name_bytes;
     let details = (0..record[7]).map(|_| {
@@ -229,11 +232,36 @@ fn read_record(record: &[u8]) -> Value {
     })
 }
 
+/// What a gateway of release 0.6.0 reads in the answer to a forwarded request.
+fn read_forwarded(record: &[u8]) -> Value {
+    let name_bytes = usize::from(record[6]);
+    let mut rest = Fields::of(record, 64 + name_bytes);
+    let http_status = rest.fixed(2);
+    let reason = rest.short_text();
+    let token: String = (0..rest.fixed(2)).map(|_| format!("{:02x}", rest.fixed(1))).collect();
+    let body = serde_json::from_str::<Value>(&rest.short_text().expect("a body")).ok();
+    let headers: serde_json::Map<_, _> = (0..rest.fixed(2))
+        .map(|_| (rest.short_text().expect("a name"), rest.short_text().into()))
+        .collect();
+    json!({
+        "allowed": record[3] & 1 != 0,
+        "needs_bytes": record[3] & 32 != 0,
+        "delay_ns": number(record, 48, 8),
+        "limit_name": text(record, 64, name_bytes),
+        "http_status": http_status,
+        "reason": reason,
+        "token": token,
+        "body": body,
+        "headers": headers,
+    })
+}
+
 #[track_caller]
 fn assert_answered_over(listener: Listener) {
     assert_answered("frames/frames.toml", listener);
     assert_answered("frames/reservations.toml", listener);
     assert_answered("frames/wait.toml", listener);
+    assert_answered("frames/gateways.toml", listener);
 }
 
 #[track_caller]
@@ -277,6 +305,29 @@ fn frames_over_a_unix_stream_are_answered_as_they_were() {
 #[test]
 fn frames_over_a_seqpacket_socket_are_answered_as_they_were() {
     assert_answered_over(Listener::Seqpacket);
+}
+
+/// The token is opaque, so no file can hold this report.
+#[test]
+fn a_report_over_tcp_counts_as_it_did() {
+    let Frames { file, frames, .. } = data("frames/gateways.toml");
+    let login = bytes_of(&frames.last().expect("the entry for a login").ask);
+    let node = start(&file);
+    let mut session = open_session(&node);
+    let mut ask = |frame: &[u8]| {
+        session.write_all(frame).expect("the node listens");
+        read(&receive(&mut session).expect("an answer"))["answers"][0].take()
+    };
+    let answer = ask(&login);
+    let token = answer["token"].as_str().expect("a token");
+    let [frame_len, record_len, token_len] =
+        [46, 26, 0].map(|fixed| hex_of(&(fixed + token.len() / 2).to_le_bytes()[..2]));
+    ask(&bytes_of(&format!(
+        "524c 01 01 {frame_len}0000 0700000000000000 0000 0100
+         {record_len} 0a 00 ffffffff 000000000000  # report
+         9101 0000000000000000 {token_len} {token}  # status 401, no bytes"
+    )));
+    assert_eq!(ask(&login)["limit_name"], "failures");
 }
 
 #[test]

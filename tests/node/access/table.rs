@@ -71,7 +71,8 @@ const ENVOY: &str = "envoy.service.ratelimit.v3.RateLimitService";
 const KUADRANT: &str = "kuadrant.service.ratelimit.v1.RateLimitService";
 
 /// The operations of frames, from number 1 on.
-const OPERATIONS: [Need; 8] = [Check, Check, Check, Refund, Check, Check, Check, Check];
+const OPERATIONS: [Need; 10] =
+    [Check, Check, Check, Refund, Check, Check, Check, Check, Check, Check];
 
 /// Each kind of client: the owner of its token, its certificate, and the rights that these have.
 const CLIENTS: [(Option<&str>, Option<&str>, &[Need]); 10] = [

@@ -3,6 +3,7 @@
 
 use limiter::{Decision, Reserved, Verdict, Wait};
 use rlnode_fuzz::fuzz_target;
+use wire::frame::{FORWARDED_REPLY_BYTES_MAX, GatewayReply};
 use wire::{
     DecodedAnswer, DecodedDetail, FRAME_BYTES_MAX, LIMIT_NAME_BYTES_MAX, ReplyFrame, ReplyWriter,
     ServerFrame, Status, decode_reply, frame_length, write_error,
@@ -36,6 +37,9 @@ fn check_reply(bytes: &[u8], reply: &ReplyFrame<'_>) {
     assert_eq!(frame_length(bytes), Ok(Some(bytes.len())));
     let answers: Vec<Result<DecodedAnswer<'_>, Status>> = reply.answers().collect();
     assert_eq!(answers.len(), reply.len());
+    if bytes.len() <= FORWARDED_REPLY_BYTES_MAX {
+        answers.iter().flatten().filter_map(DecodedAnswer::forwarded).for_each(check_forwarded);
+    }
     let decided: Option<Vec<_>> = answers.iter().map(decision_of).collect();
     let Some(decided) = decided else {
         return;
@@ -70,6 +74,20 @@ fn check_reply(bytes: &[u8], reply: &ReplyFrame<'_>) {
             _ => panic!("{answer:?} became {again:?}"),
         }
     }
+}
+
+fn check_forwarded(answer: GatewayReply<'_>) {
+    if answer.limit_name.len() > LIMIT_NAME_BYTES_MAX {
+        return;
+    }
+    let mut written = Vec::new();
+    let mut writer = ReplyWriter::new(&mut written, 1);
+    writer.forwarded(&answer);
+    writer.finish();
+    let Ok(ServerFrame::Reply(again)) = decode_reply(&written) else {
+        panic!("the encoded frame does not decode as a reply")
+    };
+    assert_eq!(again.answers().flatten().find_map(|it| it.forwarded()), Some(answer));
 }
 
 fn assert_same(answer: &DecodedAnswer<'_>, again: &DecodedAnswer<'_>) {

@@ -16,6 +16,7 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(frame_id(bytes), frame.id);
     assert_eq!(frame.checks().count(), frame.len());
     frame.records().for_each(check_reservation_call);
+    frame.records().for_each(|record| check_gateway_call(record, &frame));
 
     let checks: Vec<DecodedCheck<'_>> = frame.checks().flatten().collect();
     let mut written = Vec::new();
@@ -58,6 +59,19 @@ fn check_reservation_call(record: RequestRecord<'_>) {
     let record = frame.records().next().expect("the frame has a record");
     let again = record.decode_reservation_call().expect("a valid call was written");
     assert_eq!(format!("{again:?}"), format!("{call:?}"));
+}
+
+fn check_gateway_call(record: RequestRecord<'_>, frame: &RequestFrame<'_>) {
+    let Ok(call) = record.decode_gateway_call(frame) else {
+        return;
+    };
+    let mut written = Vec::new();
+    let mut writer = RequestWriter::new(&mut written, 1);
+    writer.gateway_call(&call).expect("a decoded call fits");
+    writer.finish();
+    let frame = RequestFrame::decode(&written).expect("the encoded frame decodes");
+    let record = frame.records().next().expect("the frame has a record");
+    assert_eq!(record.decode_gateway_call(&frame), Ok(call));
 }
 
 type Fields<'a, 'c> =

@@ -217,6 +217,9 @@ impl Status {
     ///
     /// It is not a variant, because programs match on this enum exhaustively.
     pub const BAD_RESERVATION: Self = Self::Unknown(10);
+    /// The fields of a forwarded request or a report are incomplete, or a forwarded request is not
+    /// alone in its frame. Status 11.
+    pub const BAD_GATEWAY_CALL: Self = Self::Unknown(11);
 
     /// Converts from the wire value. Returns `None` for 0, which means that a decision follows.
     pub fn from_u8(status: u8) -> Option<Self> {
@@ -298,6 +301,9 @@ impl fmt::Display for Status {
                 write!(f, "the operation is not allowed on this listener, or for this caller")
             }
             Self::BAD_RESERVATION => write!(f, "the reservation's fields are missing or invalid"),
+            Self::BAD_GATEWAY_CALL => {
+                write!(f, "the gateway's record is incomplete, or needs a frame of its own")
+            }
             Self::Unknown(status) => {
                 write!(f, "the node answered with the unknown status `{status}`")
             }

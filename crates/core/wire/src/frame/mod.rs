@@ -6,6 +6,7 @@
 //! `client-protocol.md` specifies the format.
 
 mod error;
+mod gateway;
 mod header;
 mod reply;
 mod reply_writer;
@@ -16,6 +17,7 @@ mod session;
 mod wait;
 
 pub use error::{ErrorCode, FrameError, Status, WriteError, write_error};
+pub use gateway::{ForwardedRecord, GatewayCall, GatewayReply};
 pub use header::{frame_id, frame_length};
 pub use reply::{
     Answers, DecodedAnswer, DecodedDetail, Details, ReplyFrame, ServerFrame, decode_reply,
@@ -49,6 +51,9 @@ pub const LIMIT_NAME_BYTES_MAX: usize = 2 * limiter::NAME_BYTES_MAX + 1;
 pub const REPLY_RECORD_BYTES_MAX: usize = REPLY_RECORD_BYTES + LIMIT_NAME_BYTES_MAX;
 /// The most that a granted reservation adds to a reply record: its id, time to live and amounts.
 pub const RESERVATION_BYTES_MAX: usize = 16 + 4 + 1 + 8 * limiter::COSTS_MAX;
+/// The maximum size of the reply to a forwarded request. That is too much for [`CHECKS_MAX`]
+/// answers, so such a request must be alone in its frame.
+pub const FORWARDED_REPLY_BYTES_MAX: usize = 4_096;
 
 /// The size of a request record up to its key.
 const REQUEST_RECORD_BYTES: usize = 14;
@@ -66,6 +71,9 @@ const OP_RESERVE: u8 = 5;
 const OP_COMMIT: u8 = 6;
 const OP_RELEASE: u8 = 7;
 const OP_RENEW: u8 = 8;
+/// The operations of gateways.
+const OP_FORWARD: u8 = 9;
+const OP_REPORT: u8 = 10;
 
 /// Request flag: the answer must list every limit that applied.
 const CHECK_DETAILS: u8 = 1 << 0;
@@ -77,6 +85,10 @@ const ANSWER_DETAILS_TRUNCATED: u8 = 1 << 1;
 const ANSWER_RESERVATION: u8 = 1 << 2;
 /// Reply flag: the record has the outcome of a settlement instead of a decision.
 const ANSWER_SETTLED: u8 = 1 << 3;
+/// Reply flag: the record has the answer to a forwarded request instead of a decision.
+const ANSWER_FORWARDED: u8 = 1 << 4;
+/// Reply flag: the report must have the bytes of the response.
+const ANSWER_NEEDS_BYTES: u8 = 1 << 5;
 /// Detail flag: the limit counts usage but does not affect the decision.
 const DETAIL_SHADOW: u8 = 1 << 1;
 

@@ -5,8 +5,9 @@ use limiter::{Freshness, Reason, Reservation, Settled, Wait};
 use super::header::{FrameHeader, FrameKind};
 use super::reservation::{UnknownCosts, read_reservation, read_settled};
 use super::{
-    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_RESERVATION, ANSWER_SETTLED, DETAIL_SHADOW,
-    ErrorCode, FrameError, NO_NUMBER, Status,
+    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_FORWARDED, ANSWER_NEEDS_BYTES,
+    ANSWER_RESERVATION, ANSWER_SETTLED, DETAIL_SHADOW, ErrorCode, FrameError, GatewayReply,
+    NO_NUMBER, Status,
 };
 use crate::cursor::ByteReader;
 use crate::ratelimit::RateLimitFields;
@@ -90,7 +91,7 @@ impl<'a> ReplyFrame<'a> {
 }
 
 /// A node's answer to one record: a decoded [`limiter::Decision`], unless it is
-/// [`DecodedAnswer::settled`].
+/// [`DecodedAnswer::settled`] or [`DecodedAnswer::forwarded`].
 #[derive(Clone, Debug)]
 pub struct DecodedAnswer<'a> {
     /// Whether the request may proceed.
@@ -143,6 +144,12 @@ impl<'a> DecodedAnswer<'a> {
         let mut fields = self.after_details();
         let is_settled = self.has(ANSWER_SETTLED) && read_settled(&mut fields, true).is_some();
         UnknownCosts(fields.u8().filter(|_| is_settled).unwrap_or(0))
+    }
+
+    /// Returns what the gateway must do, if this is a complete answer to a forwarded request.
+    pub fn forwarded(&self) -> Option<GatewayReply<'a>> {
+        let fields = self.has(ANSWER_FORWARDED).then(|| self.after_details())?;
+        GatewayReply::read(self.limit_name, self.delay, self.has(ANSWER_NEEDS_BYTES), fields)
     }
 
     /// Returns the header values, or `None` if the record has no valid ones.

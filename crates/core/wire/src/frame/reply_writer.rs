@@ -5,8 +5,9 @@ use limiter::{Decision, Reserved, ServiceLimit, Settled, Verdict};
 use super::header::{FrameKind, FrameWriter};
 use super::reservation::{UnknownCosts, append_reservation, append_settled};
 use super::{
-    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_RESERVATION, ANSWER_SETTLED, CHECKS_MAX,
-    DETAIL_BYTES, DETAIL_SHADOW, DETAILS_MAX, FRAME_BYTES_MAX, HEADER_VALUES_BYTES_MAX,
+    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_FORWARDED, ANSWER_NEEDS_BYTES,
+    ANSWER_RESERVATION, ANSWER_SETTLED, CHECKS_MAX, DETAIL_BYTES, DETAIL_SHADOW, DETAILS_MAX,
+    FORWARDED_REPLY_BYTES_MAX, FRAME_BYTES_MAX, GatewayReply, HEADER_VALUES_BYTES_MAX,
     LIMIT_NAME_BYTES_MAX, NO_NUMBER, REPLY_RECORD_BYTES, REPLY_RECORD_BYTES_MAX,
     RESERVATION_BYTES_MAX, Status,
 };
@@ -133,6 +134,37 @@ impl<'b> ReplyWriter<'b> {
             ANSWER_SETTLED | if settled.outcome.is_accepted() { ANSWER_ALLOWED } else { 0 };
         append_settled(out, settled, unknown);
         set_length(&mut out[start..]);
+        self.frame.count_record();
+    }
+
+    /// Appends the answer to a forwarded request.
+    ///
+    /// # Panics
+    /// The answer must keep the frame within [`FORWARDED_REPLY_BYTES_MAX`]. A node's answers do,
+    /// because their texts have bounds.
+    pub fn forwarded(&mut self, answer: &GatewayReply<'_>) {
+        let name = bounded_name(answer.limit_name);
+        let mut record = [0; REPLY_RECORD_BYTES];
+        record[3] = ANSWER_FORWARDED
+            | if answer.status == 200 { ANSWER_ALLOWED } else { 0 }
+            | if answer.report_needs_bytes { ANSWER_NEEDS_BYTES } else { 0 };
+        record[6] = byte(name.len());
+        put(&mut record, 48, answer.delay.to_ns());
+        let out = self.frame.out();
+        let start = out.len();
+        out.extend_from_slice(&record);
+        out.extend_from_slice(name.as_bytes());
+        answer.append_fields(out).expect("the texts of an answer are short");
+        set_length(&mut out[start..]);
+        self.frame.count_record();
+        debug_assert!(self.frame.len() <= FORWARDED_REPLY_BYTES_MAX, "padding covers the answer");
+    }
+
+    /// Appends the answer to a report, which only confirms its receipt.
+    pub fn reported(&mut self) {
+        let mut record = [0; REPLY_RECORD_BYTES];
+        record[0] = byte(REPLY_RECORD_BYTES);
+        self.frame.out().extend_from_slice(&record);
         self.frame.count_record();
     }
 

@@ -4,8 +4,9 @@ use limiter::{Op, Request};
 
 use super::header::{FrameHeader, FrameKind};
 use super::{
-    CHECK_DETAILS, EXTRA_HEADERS, FrameError, MAX_WAIT_DEFAULT, NeededWait, OP_RENEW, OP_RESERVE,
-    ReservationCall, Status, reply_bytes_max_with,
+    CHECK_DETAILS, EXTRA_HEADERS, FORWARDED_REPLY_BYTES_MAX, FrameError, GatewayCall,
+    MAX_WAIT_DEFAULT, NeededWait, OP_FORWARD, OP_RENEW, OP_REPORT, OP_RESERVE, ReservationCall,
+    Status, reply_bytes_max_with,
 };
 use crate::cursor::ByteReader;
 
@@ -82,6 +83,9 @@ impl<'a> RequestFrame<'a> {
     /// Whether the frame covers its longest reply without details. On UDP beyond loopback, a node
     /// answers shorter frames with [`ErrorCode::ReplyTooLong`](super::ErrorCode).
     pub fn covers_reply(&self) -> bool {
+        if self.count == 1 && self.records().any(|record| record.op == OP_FORWARD) {
+            return self.reply_bytes_covered() >= FORWARDED_REPLY_BYTES_MAX;
+        }
         self.reply_bytes_covered() >= reply_bytes_max_with(self.len(), self.reserves())
     }
 
@@ -239,6 +243,27 @@ impl<'a> RequestRecord<'a> {
         let mut request = Request::check(b"", b"");
         let fields = self.decode_as(Op::Check, &mut request)?;
         ReservationCall::read(self.op, request, fields).ok_or(Status::BAD_RESERVATION)
+    }
+
+    /// Whether the record is a forwarded request or a report.
+    #[inline]
+    pub fn is_gateway_call(&self) -> bool {
+        matches!(self.op, OP_FORWARD | OP_REPORT)
+    }
+
+    /// Decodes a forwarded request or a report, which is a record of `frame`.
+    ///
+    /// # Errors
+    /// The record has another operation or an unknown flag, or see [`Status::BAD_GATEWAY_CALL`].
+    pub fn decode_gateway_call(&self, frame: &RequestFrame<'_>) -> Result<GatewayCall<'a>, Status> {
+        if !self.is_gateway_call() {
+            return Err(Status::UnsupportedOp);
+        }
+        if self.op == OP_FORWARD && frame.len() > 1 {
+            return Err(Status::BAD_GATEWAY_CALL);
+        }
+        let fields = self.decode_as(Op::Check, &mut Request::check(b"", b""))?;
+        GatewayCall::read(self.op, fields).ok_or(Status::BAD_GATEWAY_CALL)
     }
 
     /// Overwrites `request`, and returns the fields after the costs.

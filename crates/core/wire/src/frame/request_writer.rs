@@ -5,9 +5,9 @@ use limiter::{Op, Request, ReservationId, ReserveOptions, Settlement};
 use super::header::{FrameKind, FrameWriter};
 use super::reservation::{reserve_fields, settlement_fields};
 use super::{
-    CHECK_DETAILS, CHECKS_MAX, EXTRA_HEADERS, FRAME_BYTES_MAX, HEADER_BYTES, MAX_WAIT_DEFAULT,
-    NeededWait, OP_RESERVE, REQUEST_RECORD_BYTES, WAIT_TRAILER_BYTES, WriteError,
-    reply_bytes_max_with,
+    CHECK_DETAILS, CHECKS_MAX, EXTRA_HEADERS, FORWARDED_REPLY_BYTES_MAX, FRAME_BYTES_MAX,
+    GatewayCall, HEADER_BYTES, MAX_WAIT_DEFAULT, NeededWait, OP_FORWARD, OP_REPORT, OP_RESERVE,
+    REQUEST_RECORD_BYTES, WAIT_TRAILER_BYTES, WriteError, reply_bytes_max_with,
 };
 
 /// The padded size of a frame that requests header values. It leaves room for the details and
@@ -21,6 +21,7 @@ pub struct RequestWriter<'b> {
     frame: FrameWriter<'b>,
     wants_headers: bool,
     reserves: usize,
+    has_forwarded: bool,
     needed_wait: Option<NeededWait>,
     is_padded: bool,
 }
@@ -32,6 +33,7 @@ impl<'b> RequestWriter<'b> {
             frame: FrameWriter::new(out, FrameKind::Request, id),
             wants_headers: false,
             reserves: 0,
+            has_forwarded: false,
             needed_wait: None,
             is_padded: false,
         }
@@ -112,6 +114,21 @@ impl<'b> RequestWriter<'b> {
         self.record(op, &request, None, &fields)
     }
 
+    /// Appends a report, or a forwarded request, which must be the only record of its frame.
+    ///
+    /// # Errors
+    /// See [`WriteError`]. The frame is unchanged.
+    pub fn gateway_call(&mut self, call: &GatewayCall<'_>) -> Result<(), WriteError> {
+        let op = match call {
+            GatewayCall::Forward(_) => OP_FORWARD,
+            GatewayCall::Report { .. } => OP_REPORT,
+        };
+        let fields = call.to_fields().ok_or(WriteError::TooLong)?;
+        self.record(op, &Request::check(b"", b""), None, &fields)?;
+        self.has_forwarded |= op == OP_FORWARD;
+        Ok(())
+    }
+
     /// Appends a record that has `fields` after its costs.
     #[inline]
     fn record(
@@ -157,7 +174,11 @@ impl<'b> RequestWriter<'b> {
             self.frame.out().extend_from_slice(&wait.to_bytes());
         }
         if self.is_padded {
-            let reply_bytes = reply_bytes_max_with(self.checks(), self.reserves);
+            let reply_bytes = if self.has_forwarded {
+                FORWARDED_REPLY_BYTES_MAX
+            } else {
+                reply_bytes_max_with(self.checks(), self.reserves)
+            };
             self.frame.pad(reply_bytes + NeededWait::notice_bytes(self.needed_wait));
             if self.wants_headers {
                 self.frame.pad(HEADERS_PADDED_BYTES);

@@ -2,6 +2,7 @@
 
 mod bounds;
 mod faults;
+mod gateway;
 mod meanings;
 mod properties;
 mod reservations;
@@ -84,11 +85,13 @@ fn exhaust(bytes: &[u8]) {
     if let Ok(frame) = RequestFrame::decode(bytes) {
         assert_eq!(frame.checks().count(), frame.len());
         frame.records().for_each(|record| drop(record.decode_reservation_call()));
+        frame.records().for_each(|record| drop(record.decode_gateway_call(&frame)));
     }
     if let Ok(ServerFrame::Reply(reply)) = wire::decode_reply(bytes) {
         assert_eq!(reply.answers().count(), reply.len());
         for answer in reply.answers().flatten() {
             let _ = (answer.reservation(), answer.settled(), answer.header_values());
+            drop(answer.forwarded());
             assert_eq!(answer.details.len(), answer.details.count());
         }
     }

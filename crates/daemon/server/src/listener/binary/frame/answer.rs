@@ -3,7 +3,7 @@
 use limiter::{Decision, Request, Reserved, ServiceLimit, Settled};
 use wire::{RequestFrame, RequestWriter, Status, UnknownCosts};
 
-use crate::node::Submission;
+use crate::node::{GatewayAnswer, Submission};
 
 /// The answer to one record of a frame.
 pub(super) enum RecordAnswer<'n> {
@@ -12,6 +12,9 @@ pub(super) enum RecordAnswer<'n> {
     DecisionWithLimits(Decision<'n>, Vec<ServiceLimit<'n>>),
     Reserved(Reserved<'n>),
     Settled(Settled, UnknownCosts),
+    /// The box keeps the answers of other records small.
+    Forwarded(Box<GatewayAnswer<'n>>),
+    Reported,
     Status(Status),
 }
 

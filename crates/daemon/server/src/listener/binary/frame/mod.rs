@@ -4,6 +4,7 @@
 //! the limiter gives it. A reply is thus ready at once, unless its frame has deferred checks.
 
 mod answer;
+mod gateway;
 mod headers;
 mod reservation;
 mod wait;
@@ -167,6 +168,8 @@ fn write_answer(
             reply.reserved(reserved, reset_at_ms, read_limits(decision).as_deref());
         }
         RecordAnswer::Settled(settled, unknown) => reply.committed(*settled, *unknown),
+        RecordAnswer::Forwarded(answer) => gateway::write_forwarded(reply, answer),
+        RecordAnswer::Reported => reply.reported(),
         RecordAnswer::Status(status) => reply.status(*status),
     }
 }
@@ -277,6 +280,12 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
                 Err(_) if record.is_reservation_call() => {
                     self.submit(&requests[..index], &max_waits_us);
                     self.answer_reservation_call(record, max_wait_us);
+                    requests.clear();
+                    None
+                }
+                Err(_) if record.is_gateway_call() => {
+                    self.submit(&requests[..index], &max_waits_us);
+                    self.answer_gateway_call(record, max_wait_us);
                     requests.clear();
                     None
                 }

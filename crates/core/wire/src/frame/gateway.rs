@@ -1,0 +1,182 @@
+//! Reads and writes the fields of a gateway's records: a forwarded request, its answer, and a report.
+//!
+//! They follow the fields of an empty check, so that an older node can answer with a status.
+
+use limiter::Wait;
+
+use super::OP_FORWARD;
+use crate::cursor::ByteReader;
+use crate::forwarded::{Pair, RawRequest};
+
+/// The size of a pair whose name and value are empty.
+const PAIR_BYTES_MIN: usize = 4;
+
+/// A record that only a gateway sends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GatewayCall<'a> {
+    /// Asks the node to read and decide an HTTP request.
+    Forward(ForwardedRecord<'a>),
+    /// Tells the node how a forwarded request was answered.
+    Report {
+        /// The token from the node's answer.
+        token: &'a [u8],
+        /// The HTTP status of the response.
+        status: u16,
+        /// The size of the response's body.
+        bytes: u64,
+    },
+}
+
+impl<'a> GatewayCall<'a> {
+    /// Reads the `fields` after the costs of a record with the operation `op`.
+    pub(super) fn read(op: u8, mut fields: ByteReader<'a>) -> Option<Self> {
+        if op == OP_FORWARD {
+            return ForwardedRecord::read(&mut fields).map(Self::Forward);
+        }
+        Some(Self::Report {
+            status: fields.u16()?,
+            bytes: fields.u64()?,
+            token: read_string(&mut fields)?,
+        })
+    }
+
+    /// Returns `None` if a length or a count exceeds its field.
+    pub(super) fn to_fields(&self) -> Option<Vec<u8>> {
+        let mut out = Vec::new();
+        match self {
+            Self::Forward(record) => {
+                for string in [record.method, record.target, record.address, record.host] {
+                    append_string(&mut out, string)?;
+                }
+                append_pairs(&mut out, &record.added)?;
+                append_pairs(&mut out, &record.headers)?;
+            }
+            Self::Report { token, status, bytes } => {
+                out.extend_from_slice(&status.to_le_bytes());
+                out.extend_from_slice(&bytes.to_le_bytes());
+                append_string(&mut out, token)?;
+            }
+        }
+        Some(out)
+    }
+}
+
+/// A [`RawRequest`] that owns its lists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForwardedRecord<'a> {
+    method: &'a [u8],
+    target: &'a [u8],
+    address: &'a [u8],
+    host: &'a [u8],
+    added: Vec<Pair<'a>>,
+    headers: Vec<Pair<'a>>,
+}
+
+impl<'a> ForwardedRecord<'a> {
+    /// Copies the lists of `request`.
+    pub fn from_request(request: &RawRequest<'a>) -> Self {
+        let RawRequest { method, target, address, host, added, headers } = *request;
+        Self { method, target, address, host, added: added.to_vec(), headers: headers.to_vec() }
+    }
+
+    /// Returns the request that the record carries.
+    pub fn to_request(&self) -> RawRequest<'_> {
+        let Self { method, target, address, host, added, headers } = self;
+        RawRequest { method, target, address, host, headers, added }
+    }
+
+    fn read(fields: &mut ByteReader<'a>) -> Option<Self> {
+        Some(Self {
+            method: read_string(fields)?,
+            target: read_string(fields)?,
+            address: read_string(fields)?,
+            host: read_string(fields)?,
+            added: read_pairs(fields)?,
+            headers: read_pairs(fields)?,
+        })
+    }
+}
+
+/// The answer to a forwarded request, as a reply record carries it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GatewayReply<'a> {
+    /// 200 if the request may pass, or else the HTTP status of its refusal.
+    pub status: u16,
+    /// The limit that refuses the request, or empty.
+    pub limit_name: &'a str,
+    /// The reason as a word, for the gateway's log.
+    pub reason: &'a [u8],
+    /// How long the request must wait before it passes.
+    pub delay: Wait,
+    /// The lines to add to the response.
+    pub headers: Vec<Pair<'a>>,
+    /// The body of a refusal, in `application/problem+json`.
+    pub body: &'a [u8],
+    /// What a report must repeat. It is empty if the node wants no report.
+    pub token: &'a [u8],
+    /// Whether the report must wait for the end of the response, because a limit counts its bytes.
+    pub report_needs_bytes: bool,
+}
+
+impl<'a> GatewayReply<'a> {
+    /// Completes the values from the start of a record with the `fields` after the limit's name.
+    pub(super) fn read(
+        limit_name: &'a str,
+        delay: Wait,
+        report_needs_bytes: bool,
+        mut fields: ByteReader<'a>,
+    ) -> Option<Self> {
+        Some(Self {
+            limit_name,
+            delay,
+            report_needs_bytes,
+            status: fields.u16()?,
+            reason: read_string(&mut fields)?,
+            token: read_string(&mut fields)?,
+            body: read_string(&mut fields)?,
+            headers: read_pairs(&mut fields)?,
+        })
+    }
+
+    /// Appends the fields after the limit's name. Returns `None` if a length exceeds its field.
+    pub(super) fn append_fields(&self, out: &mut Vec<u8>) -> Option<()> {
+        out.extend_from_slice(&self.status.to_le_bytes());
+        for string in [self.reason, self.token, self.body] {
+            append_string(out, string)?;
+        }
+        append_pairs(out, &self.headers)
+    }
+}
+
+fn read_string<'a>(fields: &mut ByteReader<'a>) -> Option<&'a [u8]> {
+    let len = fields.u16()?;
+    fields.bytes(usize::from(len))
+}
+
+fn read_pairs<'a>(fields: &mut ByteReader<'a>) -> Option<Vec<Pair<'a>>> {
+    let count = usize::from(fields.u16()?);
+    // A count that the record merely claims must not size the allocation.
+    if count > fields.len() / PAIR_BYTES_MIN {
+        return None;
+    }
+    let mut pairs = Vec::with_capacity(count);
+    for _ in 0..count {
+        pairs.push((read_string(fields)?, read_string(fields)?));
+    }
+    Some(pairs)
+}
+
+fn append_string(out: &mut Vec<u8>, string: &[u8]) -> Option<()> {
+    out.extend_from_slice(&u16::try_from(string.len()).ok()?.to_le_bytes());
+    out.extend_from_slice(string);
+    Some(())
+}
+
+fn append_pairs(out: &mut Vec<u8>, pairs: &[Pair<'_>]) -> Option<()> {
+    out.extend_from_slice(&u16::try_from(pairs.len()).ok()?.to_le_bytes());
+    for (name, value) in pairs {
+        append_string(out, name)?;
+        append_string(out, value)?;
+    }
+    Some(())
+}

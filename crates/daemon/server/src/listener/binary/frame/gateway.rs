@@ -1,0 +1,181 @@
+//! Answers the records of a gateway: forwarded requests and reports.
+
+use limiter::Reason;
+use wire::forwarded::RawRequest;
+use wire::frame::{GatewayCall, GatewayReply};
+use wire::{ReplyWriter, RequestRecord};
+
+use super::answer::{RecordAnswer, RecordSubmission};
+use super::wait::max_wait;
+use super::{FrameOrigin, FrameResponder};
+use crate::node::labels::ListenerFault;
+use crate::node::{GatewayAnswer, Submission};
+
+impl<'n> FrameResponder<'n, '_> {
+    /// Answers the next record, unless the responder has stopped before it.
+    #[inline(never)]
+    pub(super) fn answer_gateway_call(
+        &mut self,
+        record: RequestRecord<'_>,
+        max_wait_us: Option<u32>,
+    ) {
+        if self.reply.is_none() {
+            return;
+        }
+        match record.decode_gateway_call(&self.frames[self.answered.count]) {
+            Ok(GatewayCall::Forward(forwarded)) => {
+                let submitted = self.forward(&forwarded.to_request(), max_wait_us);
+                self.push_record(submitted, None);
+            }
+            Ok(GatewayCall::Report { token, status, bytes }) => {
+                self.node.report_response(self.now_ns, token, status, bytes, self.origin.listener);
+                self.push_record(Submission::Decided(RecordAnswer::Reported), None);
+            }
+            Err(status) => self.refuse(status, ListenerFault::BadCheck),
+        }
+    }
+
+    fn forward(&self, request: &RawRequest<'_>, max_wait_us: Option<u32>) -> RecordSubmission<'n> {
+        let FrameOrigin { listener, may_defer, .. } = self.origin;
+        let max_wait = max_wait(max_wait_us, may_defer);
+        let submitted = match self.node.submit_forwarded(self.now_ns, request, listener, max_wait) {
+            Ok(submitted) => submitted,
+            Err(undecided) => return Submission::Decided(RecordAnswer::Status(undecided.into())),
+        };
+        // As for a check, count the denials that a wait might have avoided.
+        if !may_defer
+            && max_wait_us != Some(0)
+            && let Submission::Decided(answer) = &submitted
+            && answer.reason == Reason::Share.as_str()
+        {
+            self.node.counters().count_fault(listener, ListenerFault::DeferralLimit);
+        }
+        submitted.map(|answer| RecordAnswer::Forwarded(Box::new(answer)))
+    }
+}
+
+pub(super) fn write_forwarded(reply: &mut ReplyWriter<'_>, answer: &GatewayAnswer<'_>) {
+    let body = if answer.is_allowed() { String::new() } else { answer.body() };
+    let headers = answer.headers.iter();
+    reply.forwarded(&GatewayReply {
+        status: answer.status,
+        limit_name: answer.denied_by,
+        reason: answer.reason.as_bytes(),
+        delay: answer.delay,
+        headers: headers
+            .map(|(header, value)| (header.name().as_bytes(), value.as_bytes()))
+            .collect(),
+        body: body.as_bytes(),
+        token: &answer.report,
+        report_needs_bytes: answer.report_needs_bytes,
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::poll_immediate;
+    use limiter::Request;
+    use wire::frame::{FORWARDED_REPLY_BYTES_MAX, ForwardedRecord};
+    use wire::{
+        ErrorCode, NOTICE_BYTES, NeededWait, RequestFrame, RequestWriter, ServerFrame, Status,
+        decode_notice, decode_reply,
+    };
+
+    use super::*;
+    use crate::listener::binary::frame::{WRITE_BYTES, answer_frame, answer_frames};
+    use crate::node::Node;
+    use crate::node::labels::ListenerKind;
+    use crate::node::scripted::{NOW_NS, Scripted};
+
+    const LOCAL: FrameOrigin = FrameOrigin::known(ListenerKind::Udp);
+    const CALLER: &[u8] = b"192.0.2.1";
+
+    fn forwarded() -> Vec<u8> {
+        let request =
+            RawRequest { method: b"GET", target: b"/", address: CALLER, ..RawRequest::default() };
+        let mut frame = Vec::new();
+        let mut writer = RequestWriter::new(&mut frame, 1);
+        writer.want_wait(Some(NeededWait::Announced));
+        writer
+            .gateway_call(&GatewayCall::Forward(ForwardedRecord::from_request(&request)))
+            .unwrap();
+        writer.pad_for_reply().finish();
+        frame
+    }
+
+    fn answer(node: &Node, frame: &[u8], origin: FrameOrigin) -> Vec<u8> {
+        let mut out = Vec::new();
+        assert!(answer_frame(node, NOW_NS, frame, &mut out, origin).unwrap().is_none());
+        out
+    }
+
+    fn http_status(reply: &[u8]) -> Result<u16, Status> {
+        let Ok(ServerFrame::Reply(reply)) = decode_reply(reply) else { panic!("not a reply") };
+        reply.answers().next().unwrap().map(|answer| answer.forwarded().unwrap().status)
+    }
+
+    #[test]
+    fn a_forgeable_sender_must_pad_for_the_longest_answer() {
+        let node = Node::with_burst(1);
+        let exposed = FrameOrigin { is_forgeable: true, ..LOCAL };
+        let mut short = forwarded();
+        assert_eq!(short.len(), FORWARDED_REPLY_BYTES_MAX + NOTICE_BYTES);
+        short.pop();
+        short[4] -= 1;
+        assert!(matches!(
+            decode_reply(&answer(&node, &short, exposed)),
+            Ok(ServerFrame::Error { code: ErrorCode::ReplyTooLong, .. })
+        ));
+        assert_eq!(http_status(&answer(&node, &forwarded(), exposed)), Ok(200));
+    }
+
+    #[test]
+    fn a_request_follows_the_checks_before_it_and_stops_at_a_full_buffer() {
+        let mut checks = Vec::new();
+        let mut writer = RequestWriter::new(&mut checks, 1);
+        (0..2).for_each(|_| writer.check(&Request::check(b"/", CALLER), None).unwrap());
+        writer.finish();
+        let forwarded = forwarded();
+        let frames = [&checks, &forwarded].map(|frame| RequestFrame::decode(frame).unwrap());
+
+        let mut out = Vec::new();
+        assert_eq!(answer_frames(&Node::with_burst(2), NOW_NS, &frames, &mut out, LOCAL).count, 2);
+        let first_len = wire::frame_length(&out).unwrap().unwrap();
+        assert_eq!(http_status(&out[first_len..]), Ok(429));
+
+        let node = Node::with_burst(3);
+        let mut out = vec![0; WRITE_BYTES - 1];
+        assert_eq!(answer_frames(&node, NOW_NS, &frames, &mut out, LOCAL).count, 1);
+        assert_eq!(http_status(&answer(&node, &forwarded, LOCAL)), Ok(200));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deferred_request_gets_a_notice_and_then_its_answer() {
+        let (node, peer) = Scripted::node(10);
+        let now_ns = node.clock().now_ns();
+        peer.spend_share(now_ns, CALLER);
+        let mut out = Vec::new();
+        let pending = answer_frame(&node, now_ns, &forwarded(), &mut out, LOCAL).unwrap();
+        let mut pending = pending.expect("the request waits");
+        assert!(decode_notice(&out).is_some());
+        assert_eq!(poll_immediate(&mut pending).await, None);
+        peer.acknowledge();
+        assert_eq!(http_status(&pending.await), Ok(200));
+    }
+
+    #[test]
+    fn a_request_that_cannot_be_deferred_is_denied_and_counted() {
+        let (node, peer) = Scripted::node(10);
+        peer.spend_share(NOW_NS, CALLER);
+        let crowded = FrameOrigin { may_defer: false, ..LOCAL };
+        assert_eq!(http_status(&answer(&node, &forwarded(), crowded)), Ok(429));
+        assert_eq!(node.counters().faults(LOCAL.listener, ListenerFault::DeferralLimit), 1);
+    }
+
+    #[test]
+    fn a_starting_node_leaves_the_request_to_the_failure_mode() {
+        let (node, peer) = Scripted::node(10);
+        peer.set_ready(false);
+        assert_eq!(http_status(&answer(&node, &forwarded(), LOCAL)), Err(Status::Starting));
+    }
+}
