@@ -1,4 +1,4 @@
--- The client for nginx. See docs/connect/recipes/nginx-lua.md.
+-- The client for nginx that builds its own checks, for contrib/nginx/lua.conf. rlnode_forward.lua extends it.
 --
 -- A `link` carries the checks of one worker to the node, and judges whether the node is silent. A `limiter` turns a
 -- request into a check, and the answer into a response. Both are in one file, because operators copy it by its name.
@@ -13,6 +13,8 @@ local TIMEOUT_MS = 500
 -- The node defers at most this many frames of one connection. Further checks wait in the worker.
 local IN_FLIGHT_MAX = 256
 local QUEUED_MAX = 65536
+-- About as much as a unix socket takes at once. The time of a frame must not run while large ones keep it in the worker.
+local UNREAD_BYTES_MAX = 128 * 1024
 -- A check whose datagram is lost this often gets 503.
 local SENDINGS_MAX = 3
 -- A UDP socket of nginx cannot send while it receives, so a link opens further ones while replies are outstanding.
@@ -47,7 +49,7 @@ local function link_for(options)
         in_flight = 0,
         last_id = 0,
         round = 0,
-        -- The number of frames sent so far, and the highest such number that has a reply.
+        -- The number of bytes sent so far, and the end of the last frame among them that has a reply.
         sequence = 0,
         answered = 0,
         -- While the link has a `fault`, checks get it at once.
@@ -65,19 +67,28 @@ local function wake(waiters)
     end
 end
 
--- Returns the node's reply to `check`, or nil and the fault.
-function link:exchange(check)
+-- Queues the frame that `encode` makes of `check`, and does not wait. Returns the call, or nil and the fault.
+function link:submit(check, encode)
     self:start()
-    local call, fault = self:new_call(check)
+    local call, fault = self:new_call(check, encode)
     if not call or self.fault then
         return nil, fault or self.fault
     end
     if self.queued >= QUEUED_MAX then
         return nil, OVERLOADED
     end
+    self:enqueue(call)
+    return call
+end
+
+-- Like `submit`, but returns the node's reply.
+function link:exchange(check, encode)
+    local call, fault = self:submit(check, encode)
+    if not call then
+        return nil, fault
+    end
     local spare = self.spare_semaphores
     call.is_done = table.remove(spare) or semaphore.new()
-    self:enqueue(call)
     while not call.is_done:wait(IDLE_S) do
         if self.state == "starting" then
             self:stop("nginx has no room for a timer; raise `worker_connections`")
@@ -89,10 +100,10 @@ function link:exchange(check)
     return call.reply, call.fault
 end
 
-function link:new_call(check)
+function link:new_call(check, encode)
     self.last_id = (self.last_id + 1) % 2 ^ 48
     check.id = self.last_id
-    local frame, fault = rlnode.question(check)
+    local frame, fault = encode(check)
     if not frame then
         return nil, fault
     end
@@ -119,22 +130,30 @@ function link:dequeue()
     return call
 end
 
+function link:may_send()
+    if self.queued == 0 or self.in_flight == IN_FLIGHT_MAX then
+        return false
+    end
+    -- Frames that were lost or given up never get a reply, and must not hold back others.
+    return self.sequence - self.answered < UNREAD_BYTES_MAX or self.in_flight == 0 or not self.options.unix
+end
+
 -- Waits until calls may be sent, and returns them.
 function link:take_batch()
-    while self.queued == 0 or self.in_flight == IN_FLIGHT_MAX do
+    while not self:may_send() do
         self.has_work:wait(IDLE_S)
     end
     local calls = {}
-    for at = 1, math.min(self.queued, IN_FLIGHT_MAX - self.in_flight) do
+    while self:may_send() do
         local call = self:dequeue()
-        self.sequence = self.sequence + 1
+        self.sequence = self.sequence + #call.frame
         call.sequence = self.sequence
         call.sendings = call.sendings + 1
         call.due = self.round + self.rounds_max
         self.sent[call.id] = call
-        calls[at] = call
+        self.in_flight = self.in_flight + 1
+        calls[#calls + 1] = call
     end
-    self.in_flight = self.in_flight + #calls
     wake(self.has_sent)
     return calls
 end
@@ -164,7 +183,7 @@ function link:handle_frame(id, frame)
     if wait_s then
         call.due = call.due + math.ceil(wait_s / ROUND_S)
         call.is_deferred = true
-        return
+        return wake(self.has_work)
     end
     self:withdraw(call)
     self.fault = nil
@@ -216,7 +235,7 @@ function link:watch()
         elseif not self.has_sent:wait(self.fault and self.options.away_s or IDLE_S) then
             idle_periods = idle_periods + 1
             if self.fault or idle_periods >= IDLE_PERIODS_MAX then
-                self:enqueue(self:new_call({ key = rlnode.EMPTY_KEY, cost = 0, peek = true }))
+                self:enqueue(self:new_call({ key = rlnode.EMPTY_KEY, cost = 0, peek = true }, rlnode.question))
             end
         end
     end
@@ -354,6 +373,9 @@ local TITLES = {
     [503] = "Service Unavailable",
 }
 local FAILURE_MODES = { open = true, closed = true, ["local"] = true }
+-- A check has at most 16 attributes, of which `protect` sets three itself.
+local SITE_ATTRIBUTES_MAX = 13
+local ADVICE = "; lua-http.conf does not have this fault, see docs/connect/recipes/nginx-lua.md"
 
 local function checked(is_sound, name, meaning)
     if not is_sound then
@@ -361,7 +383,18 @@ local function checked(is_sound, name, meaning)
     end
 end
 
--- Creates a limiter. Raises an error that names an invalid option. The manual's page explains the options.
+local function warn_of_many(attributes)
+    local count = 0
+    for _ in pairs(attributes) do
+        count = count + 1
+    end
+    if count > SITE_ATTRIBUTES_MAX then
+        ngx.log(ngx.ERR, "rlnode: `attributes` has ", count, " entries, and a request with more than ", SITE_ATTRIBUTES_MAX,
+            " skips all limits of the node", ADVICE)
+    end
+end
+
+-- Creates a limiter. Raises an error that names an invalid option. See the manual's page and lua.conf for the options.
 local function new(options)
     local self = setmetatable({
         unix = options.unix,
@@ -377,6 +410,7 @@ local function new(options)
         attributes = options.attributes or {},
         error_pages = options.error_pages,
         ambiguous_paths = options.ambiguous_paths,
+        was_empty = {},
         unanswered = 0,
         warns_at_s = 0,
     }, limiter)
@@ -392,6 +426,7 @@ local function new(options)
         checked(type(self.limit) == "number" and self.limit >= 1, "limit", "a number of at least 1")
         checked(type(self.window_s) == "number" and self.window_s >= 1, "window_s", "a number of at least 1")
     end
+    warn_of_many(self.attributes)
     return self
 end
 
@@ -416,22 +451,22 @@ function limiter:ask(check)
     end
     check.headers, check.wait = true, self.wait
     self.link = self.link or link_for(self)
-    local reply, fault = self.link:exchange(check)
+    local reply, fault = self.link:exchange(check, rlnode.question)
     if not reply then
         return nil, fault
     end
     return rlnode.answer(reply)
 end
 
--- Ends the request with `status`.
-function limiter:refuse(status, retry_after_s)
+-- Ends the request with `status`. The other arguments are optional.
+function limiter:refuse(status, retry_after_s, body)
     if retry_after_s then
         ngx.header["Retry-After"] = retry_after_s
     end
     if not self.error_pages then
         ngx.status = status
         ngx.header["Content-Type"] = "application/problem+json"
-        ngx.print(PROBLEM:format(TITLES[status], status))
+        ngx.print(body or PROBLEM:format(TITLES[status], status))
     end
     return ngx.exit(status)
 end
@@ -449,8 +484,7 @@ function limiter:enforce(answer)
     end
 end
 
--- Decides a request that the node has not decided. The local mode counts by `key`.
-function limiter:fall_back(fault, mode, key)
+function limiter:count_unanswered(fault)
     local now_s = ngx.now()
     self.unanswered = self.unanswered + 1
     if now_s >= self.warns_at_s then
@@ -458,6 +492,11 @@ function limiter:fall_back(fault, mode, key)
         self.unanswered = 0
         self.warns_at_s = now_s + WARNING_PERIOD_S
     end
+end
+
+-- Decides a request that the node has not decided. The local mode counts by `key`.
+function limiter:fall_back(fault, mode, key)
+    self:count_unanswered(fault)
     if fault == rlnode.TOO_LONG then
         return self:refuse(431)
     end
@@ -465,6 +504,7 @@ function limiter:fall_back(fault, mode, key)
         return self:refuse(503, 1)
     end
     if mode == "local" and self.limit then
+        local now_s = ngx.now()
         local window = math.floor(now_s / self.window_s)
         -- A full dictionary evicts the oldest counters, which errs towards admitting requests.
         local count = self.dict:incr("count:" .. window .. ":" .. key, 1, 0, 2 * self.window_s)
@@ -490,6 +530,14 @@ local function is_ambiguous(uri)
         and ngx.re.find(uri, "^[^?]*(%2f|/([.]|%2e){1,2}(/|[?#]|$))", "ijo")
 end
 
+-- The end of `protect` for a request that the node has not decided.
+function limiter:protect_alone(fault)
+    local var = ngx.var
+    var.rlnode_verdict = "silent"
+    local mode = var.rlnode_silent
+    return self:fall_back(fault, FAILURE_MODES[mode] and mode or self.silent, var.remote_addr)
+end
+
 -- Like `access`, but the variables of contrib/nginx/lua.conf describe the check and take its result. nginx keeps them
 -- through internal redirects, so a request counts once.
 function limiter:protect()
@@ -508,6 +556,11 @@ function limiter:protect()
     local attributes = { ip = address, host = var.host, ["path-ignores"] = "all" }
     for name, variable in pairs(self.attributes) do
         attributes[name] = var[variable]
+        if attributes[name] == "" and not self.was_empty[name] then
+            self.was_empty[name] = true
+            ngx.log(ngx.ERR, "rlnode: `$", variable, "` is empty, and all such requests share one bucket of a limit by `{",
+                name, "}`", ADVICE)
+        end
     end
     local answer, fault = self:ask({
         key = var.rlnode_key,
@@ -516,9 +569,7 @@ function limiter:protect()
         attributes = attributes,
     })
     if not answer then
-        var.rlnode_verdict = "silent"
-        local mode = var.rlnode_silent
-        return self:fall_back(fault, FAILURE_MODES[mode] and mode or self.silent, address)
+        return self:protect_alone(fault)
     end
     var.rlnode_verdict = answer.allowed and "allowed" or "denied"
     if not answer.allowed then
@@ -527,4 +578,5 @@ function limiter:protect()
     return self:enforce(answer)
 end
 
-return { new = new }
+-- Only `new` is for sites.
+return { new = new, limiter = limiter, checked = checked }

@@ -75,8 +75,7 @@ host systemctl restart rlnode
 eventually prints '^allowed' host runuser -u www-data -- rlnode check "GET /" alice --addr /run/rlnode/rlnode.sock
 
 claim "nginx limits Debian's default site with the shipped files"
-echo 'include /usr/share/rlnode/nginx/lua.conf;' >/etc/nginx/conf.d/rlnode.conf
-sed -i "s/^\troot .*/&\n\tset \$rlnode on;/" /etc/nginx/sites-available/default
+echo 'include /usr/share/rlnode/nginx/lua-http.conf;' >/etc/nginx/conf.d/rlnode.conf
 host nginx
 eventually prints 'X-RateLimit-Limit: 100' host curl -si http://127.0.0.1/
 host nginx -s stop

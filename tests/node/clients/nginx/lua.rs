@@ -1,35 +1,37 @@
-//! `docs/connect/recipes/nginx-lua.md`, and the configuration that release 0.4.0 recommended.
+//! `docs/connect/recipes/nginx-lua.md`, except for its reports.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::io::{Read, Write};
+use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::thread;
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
 use testkit::http::request_bytes;
 use testkit::time::{PATIENCE, pause};
-use testkit::{Config, Fixture, Node, wait_until};
+use testkit::{Config, Node, Stopwatch, wait_until};
+use wire::{ReplyWriter, RequestFrame, Status};
 
 use super::{
-    ONE_WORKER, access_log, assert_logs, assert_no_key_bypasses_the_limit,
-    assert_spellings_share_a_limit, assert_stock_site_is_unchanged, command, conf, login_limit,
-    program, start, upstream, with_first_key,
+    ONE_WORKER, access_log, assert_logs, assert_stock_site_is_unchanged, command, conf, program,
+    start, upstream,
 };
+use crate::clients::Application;
 use crate::clients::flood::{assert_flood_is_limited, flood_during};
 use crate::clients::proxy::{
-    LUA, Proxy, assert_large_cost_passes, assert_limits, assert_outage, block, config,
-    distant_cluster, installed, replaced,
+    Proxy, assert_large_cost_passes, assert_limits, assert_outage, block, config, distant_cluster,
+    installed,
 };
 use crate::clients::site::{
-    OVERVIEW, PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
+    PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
     assert_open_while_starting, assert_repeated_key_gains_nothing, assert_stall_is_brief, example,
 };
-use crate::clients::{Application, free_port};
 
 const PAGE: &str = include_str!("../../../../docs/connect/recipes/nginx-lua.md");
-const SOCKET: &str = "/run/rlnode/rlnode.sock";
-const SWITCH: &str = "set $rlnode on;";
-const LAST_OPTION: &str = "window_s = 10,";
+pub(super) const SOCKET: &str = "/run/rlnode/rlnode.sock";
+pub(super) const LAST_OPTION: &str = "window_s = 10,";
+const TWO_PER_API_KEY: &str =
+    "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'a'\nrate = '2/h'\n";
 
 /// The recipe for the node at `socket`. `lines` join the server.
 fn recipe(socket: &Path, application: &Application, lines: &str, edits: &[(&str, &str)]) -> String {
@@ -40,7 +42,11 @@ fn recipe(socket: &Path, application: &Application, lines: &str, edits: &[(&str,
 }
 
 /// Starts a node with `config`, and the recipe in front of it.
-fn run(config: &Config, lines: &str, edits: &[(&str, &str)]) -> Option<(Proxy, Node, Application)> {
+pub(super) fn run(
+    config: &Config,
+    lines: &str,
+    edits: &[(&str, &str)],
+) -> Option<(Proxy, Node, Application)> {
     let program = program()?;
     let (node, application) = (Node::start(config), Application::start());
     let proxy = start(&program, &recipe(&node.stream_path(), &application, lines, edits));
@@ -55,8 +61,11 @@ fn each_failure_mode_limits_and_outlasts_the_node() {
         let Some((proxy, node, application)) = run(&config(), &lines, &[]) else { return };
         assert_limits(&proxy, &application);
         assert_outage(&proxy, &node.fixture().clone(), node, [statuses; 2]);
-        for end in ["rlnode=allowed limit=", "rlnode=denied limit=per-key", "rlnode=silent limit="]
-        {
+        for end in [
+            "rlnode=allowed limit= reason=",
+            "rlnode=denied limit=per-key reason=limit",
+            "rlnode=silent limit= reason=",
+        ] {
             assert_logs(&proxy, end);
         }
         assert!(proxy.log.wait_for("rlnode: no answer: timeout", PATIENCE));
@@ -66,7 +75,7 @@ fn each_failure_mode_limits_and_outlasts_the_node() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_frozen_node_delays_briefly_and_leaves_a_local_limit() {
-    let lines = "location /open { set $rlnode on; set $rlnode_silent open; proxy_pass http://application; }";
+    let lines = "location /open { set $rlnode_silent open; proxy_pass http://application; }";
     let Some((proxy, node, _application)) = run(&config(), lines, &[]) else { return };
     assert_stall_is_brief(&proxy, &node);
     assert_local_limit(&proxy, 22);
@@ -85,7 +94,6 @@ fn requests_pass_while_the_node_starts() {
 #[ignore = "needs real clients: scripts/clients"]
 fn the_site_answers_as_before_and_each_request_counts_once() {
     assert_stock_site_is_unchanged("stream", |node, site| {
-        let site = replaced(site, &[("listen PORT;", &format!("listen PORT; {SWITCH}"))]);
         let http = format!("{}{site}", block(PAGE, "nginx", "http"));
         conf(&http, &[(SOCKET, &node.stream_path().to_string_lossy())])
     });
@@ -94,81 +102,89 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_complete_example_limits_by_key_and_address() {
-    let lines = block(OVERVIEW, "nginx", "example");
-    let Some((proxy, _node, _application)) = run(&example(), lines, &[]) else { return };
+    let Some((proxy, _node, _application)) = run(&example(), "", &[]) else { return };
     assert_example(&proxy);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn every_host_key_and_spelling_is_limited() {
+fn every_host_is_limited() {
     let Some((proxy, _node, _application)) = run(&Config::new(PER_HOST), "", &[]) else { return };
     assert_limits_by_host(&proxy);
-
-    let lines = "set $rlnode_key $http_x_api_key;";
-    let (proxy, _node, _application) = run(&Config::of_rate("2/h"), lines, &[]).unwrap();
-    assert_no_key_bypasses_the_limit(&proxy);
-
-    let accepting = format!("{LAST_OPTION} ambiguous_paths = true,");
-    let (proxy, node, application) = run(&login_limit(), "", &[(LAST_OPTION, &accepting)]).unwrap();
-    assert_spellings_share_a_limit(&proxy);
-
-    let as_sent = [(LAST_OPTION, &*format!("{LAST_OPTION} paths = 'as-sent',"))];
-    let proxy =
-        start(&program().unwrap(), &recipe(&node.stream_path(), &application, "", &as_sent));
-    assert_eq!(["/login?x", "//login"].map(|path| proxy.connection().get(path).status), [429, 200]);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn variables_and_options_shape_the_check_and_the_refusal() {
-    let limits = "[[limit]]\nname = 'a'\nendpoint = 'export'\nrate = '9/h'\n\
-                  [[limit.override]]\nattributes = { plan = 'pro' }\nrate = '50/h'\n";
-    let lines = r#"
-        set $rlnode on; set $rlnode_endpoint export; set $rlnode_cost $arg_cost;
-        error_page 429 /index.html; root .;
-        location = /index.html { }
-        location /free { set $rlnode off; proxy_pass http://application; }
+fn only_an_exempt_location_skips_the_check() {
+    let lines = "
+        location /break { rewrite ^ /other break; proxy_pass http://application; }
+        location /except { limit_except POST { allow all; } proxy_pass http://application; }
         location /own { rewrite_by_lua_block { rlnode_limiter:protect() ngx.exit(204) } }
-    "#;
-    let options =
-        format!("{LAST_OPTION} error_pages = true, attributes = {{ plan = 'arg_plan' }},");
-    let Some((proxy, _node, _application)) =
-        run(&Config::new(limits), lines, &[(LAST_OPTION, &options)])
-    else {
+        location /key { rewrite_by_lua_block { rlnode_limiter:access({ key = 'k' }) ngx.exit(204) } }
+    ";
+    let Some((proxy, _node, _application)) = run(&Config::of_rate("1/h"), lines, &[]) else {
         return;
     };
-    let get = |target| proxy.connection().get(target);
-    assert_eq!(get("/?cost=8").number("X-RateLimit-Remaining"), 1);
-    assert_eq!(get("/?plan=pro").number("X-RateLimit-Remaining"), 49);
-    let targets = ["/?cost=-1", "/?cost=1e0", "/own", "/own", "/free"];
-    assert_eq!(targets.map(|it| get(it).status), [400, 400, 204, 429, 200]);
+    let targets = ["http://localhost?q", "/break", "/except", "/own", "/static/a", "/key", "/key"];
+    let statuses = targets.map(|it| proxy.connection().get(it).status);
+    assert_eq!(statuses, [200, 429, 429, 429, 404, 204, 429]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn variables_add_values_and_options_shape_the_refusal() {
+    let limits = "[[limit]]\nname = 'a'\nendpoint = 'export'\nrate = '9/h'\nstatus = 403\n\
+                  [[limit.override]]\nattributes = { plan = 'pro' }\nrate = '50/h'\n";
+    let unused: Vec<_> = (0..20).map(|n| format!("arg_a{n}")).collect();
+    let lines = format!(
+        "set $rlnode_key $arg_key; set $rlnode_endpoint export; set $rlnode_cost $arg_cost;
+         set $plan $arg_paid; set $rlnode_attributes '{} plan';
+         error_page 403 /index.html; location = /index.html {{ root .; }}",
+        unused.join(" ")
+    );
+    let edits = [(LAST_OPTION, &*format!("{LAST_OPTION} error_pages = true,"))];
+    let Some((proxy, _node, _application)) = run(&Config::new(limits), &lines, &edits) else {
+        return;
+    };
+    let forged = [("plan", "pro"), ("attr.plan", "pro"), ("key", "new"), ("cost", "0")];
+    let get = |target: &str| proxy.connection().request("GET", target, &forged, b"");
+    let with_all = format!("/?{}=1&paid=pro", unused.join("=1&").replace("arg_", ""));
+    let targets = ["/?cost=8", "/?key=ann", &with_all, "/?plan=pro&a1=x,attr.plan=pro"];
+    assert_eq!(targets.map(|it| get(it).number("X-RateLimit-Remaining")), [1, 8, 49, 0]);
+    assert_eq!(["/?cost=-1", "/?cost=1e0"].map(|it| get(it).status), [400; 2]);
     let denial = get("/");
-    assert_eq!((denial.status, denial.text().as_str()), (429, "the start page"));
+    assert_eq!((denial.status, denial.text().as_str()), (403, "the start page"));
     assert!(denial.number("Retry-After") > 0);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn invalid_options_are_refused_at_startup() {
-    let Some(program) = program() else { return };
-    let application = Application::start();
     for (option, output) in [
         ("silent = 'opne',", "`silent` is not \"open\", \"closed\" or \"local\""),
         ("limit = 0,", "`limit` is not a number of at least 1"),
         ("dict = 'other',", "`dict` is not the name of a lua_shared_dict"),
-        ("paths = 'clean',", "`paths` is not \"normal\" or \"as-sent\""),
         ("unix = 'unix:/run/a',", "`unix` is not an absolute path"),
+        ("unix = false, port = 7400,", "`unix` is not an absolute path"),
+        ("paths = 'as-sent',", "`paths` is not an option here"),
+        ("attributes = {},", "set `$rlnode_attributes`"),
     ] {
-        let folder = tempfile::tempdir().expect("a folder");
-        let edit = [(LAST_OPTION, &*format!("{LAST_OPTION} {option}"))];
-        let conf = recipe(Path::new(SOCKET), &application, "", &edit);
-        let conf = conf.replace("PORT", &format!("127.0.0.1:{}", free_port()));
-        std::fs::write(folder.path().join("nginx.conf"), conf).expect("a writable folder");
-        let ended = testkit::process::finish(command(&program, folder.path()));
-        assert_ne!(ended.code, Some(0));
-        assert!(ended.stderr.contains(output), "{output}: {}", ended.stderr);
+        assert_refused_at_startup(block(PAGE, "nginx", "http"), option, output);
     }
+}
+
+/// Asserts that nginx ends with `output` if the file of the line `include` has `option`.
+#[track_caller]
+pub(super) fn assert_refused_at_startup(include: &str, option: &str, output: &str) {
+    let Some(program) = program() else { return };
+    let folder = tempfile::tempdir().expect("a folder");
+    let socket = folder.path().join("rlnode.sock");
+    let options = format!("{LAST_OPTION} {option}");
+    let conf = conf(include, &[(SOCKET, &socket.to_string_lossy()), (LAST_OPTION, &options)]);
+    std::fs::write(folder.path().join("nginx.conf"), conf).expect("a writable folder");
+    let ended = testkit::process::finish(command(&program, folder.path()));
+    assert_ne!(ended.code, Some(0));
+    assert!(ended.stderr.contains(output), "{output}: {}", ended.stderr);
 }
 
 #[test]
@@ -209,7 +225,7 @@ fn a_flood_is_limited() {
 #[ignore = "needs real clients: scripts/clients"]
 fn a_caller_who_takes_all_of_nginx_s_connections_is_limited() {
     let few = [("worker_connections 16384;", "worker_connections 64;"), ONE_WORKER];
-    let lines = "location /index.html { set $rlnode on; root .; }";
+    let lines = "location /index.html { root .; }";
     let Some((proxy, _node, _application)) = run(&config(), lines, &few) else { return };
     let request = request_bytes("GET", "/index.html", &[], b"");
     let mut connections = [(); 80].map(|()| {
@@ -253,107 +269,115 @@ fn a_flood_stays_limited_through_a_restart_a_freeze_and_a_kill() {
     });
 }
 
-/// As the manual of release 0.4.0 printed it.
-const RELEASED: &str = r#"
-lua_package_path "/etc/nginx/lua/?.lua;;";
-lua_shared_dict rlnode 1m;
-
-init_by_lua_block {
-    limiter = require("rlnode_nginx").new({
-        address = "127.0.0.1",
-        port = 7400,
-        silent = "open",
-    })
-}
-server {
-    listen PORT;
-    location / {
-        if ($request_uri ~* "^[^?]*(%2f|/([.]|%2e){1,2}(/|[?#]|$))") { return 400; }
-        access_by_lua_block {
-            local attributes = { ip = ngx.var.remote_addr, ["path-ignores"] = "all" }
-            limiter:access({ key = ngx.var.remote_addr, attributes = attributes })
-        }
-        proxy_pass http://application;
-    }
-}
-"#;
-
-fn released(program: &Path, node: SocketAddr, application: &Application, silent: &str) -> Proxy {
-    let port = node.port().to_string();
-    let edits = [("/etc/nginx/lua", LUA), ("7400", &port), ("silent = \"open\",", silent)];
-    start(program, &conf(&(upstream(application) + &replaced(RELEASED, &edits)), &[]))
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn the_released_recipe_keeps_its_failure_modes() {
-    let Some(program) = program() else { return };
-    for (silent, counts) in [
-        ("", [[10, 0, 0]; 2]),
-        ("silent = 'closed', timeout_ms = 300,", [[0, 0, 10]; 2]),
-        ("silent = 'local', limit = 5, window_s = 86400000,", [[5, 5, 0], [0, 10, 0]]),
-    ] {
-        let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let fixture = Fixture::new(&config().listen(&format!("udp = \"{address}\"")));
-        let (node, application) = (fixture.start(), Application::start());
-        let proxy = released(&program, address, &application, silent);
-        assert_limits(&proxy, &application);
-        assert_outage(&proxy, &fixture, node, counts);
-    }
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn a_flood_of_the_released_recipe_is_limited() {
-    let Some(program) = program() else { return };
-    assert_flood_is_limited(4_000, |node| {
-        let proxy = released(&program, node.udp(), &Application::start(), "");
-        (proxy.address, proxy)
-    });
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn a_lost_datagram_is_sent_again_and_never_fails_open() {
-    let Some(program) = program() else { return };
-    let (node, application) = (Node::start(&Config::with_plenty()), Application::start());
-    let lossy = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    let proxy = released(&program, lossy.local_addr().expect("it is bound"), &application, "");
-    let onward = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    onward.connect(node.udp()).expect("an address");
-    thread::spawn(move || {
-        let (mut bytes, mut has_lost) = ([0; 2_048], false);
-        while let Ok((length, from)) = lossy.recv_from(&mut bytes) {
-            let text = String::from_utf8_lossy(&bytes[..length]);
-            let is_lost = text.contains("/always")
-                || text.contains("/once") && !std::mem::replace(&mut has_lost, true);
-            if !is_lost
-                && let Ok(length) =
-                    onward.send(&bytes[..length]).and_then(|_| onward.recv(&mut bytes))
-            {
-                lossy.send_to(&bytes[..length], from).expect("a reply");
-            }
-        }
-    });
-    for (target, status) in [("/once", 200), ("/always", 503)] {
-        let mut connection = proxy.connection();
-        let waiting = thread::spawn(move || connection.get(target));
-        while !waiting.is_finished() {
-            assert!(proxy.flood(1).1.header("X-RateLimit-Limit").is_some(), "{}", proxy.log.text());
-        }
-        let response = waiting.join().expect("an answer");
-        assert_eq!(response.status, status);
-        assert_eq!(response.header("X-RateLimit-Limit").is_some(), status == 200);
-    }
-}
-
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_repeated_key_gains_nothing() {
-    let Some(program) = program() else { return };
-    let handler = "proxy_pass http://application;";
-    let edits = [(handler, &*with_first_key(&program, handler))];
-    let lines = block(OVERVIEW, "nginx", "example");
-    let (proxy, _node, application) = run(&Config::of_rate("2/h"), lines, &edits).unwrap();
+    let Some((proxy, _node, application)) = run(&Config::new(TWO_PER_API_KEY), "", &[]) else {
+        return;
+    };
     assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_key_counts_behind_many_lines_and_large_cookies() {
+    let Some(curl) = installed("curl") else { return };
+    for (listen, version) in [("PORT;", "--http1.1"), ("PORT http2;", "--http2-prior-knowledge")] {
+        let config = Config::new(TWO_PER_API_KEY);
+        let Some((proxy, _node, _application)) = run(&config, "", &[("PORT;", listen)]) else {
+            return;
+        };
+        let status = |key: &str| {
+            let mut command = Command::new(&curl);
+            command.args([version, "--noproxy", "*", "-so", "/dev/null", "-w", "%{http_code}"]);
+            command.args((0..150).map(|n| format!("-HLine-{n}: x")));
+            command.args((0..3).map(|n| format!("-HCookie: c{n}={}", "x".repeat(7_000))));
+            command.args([format!("-HX-Api-Key: {key}"), format!("http://{}/", proxy.address)]);
+            testkit::process::finish(command).stdout
+        };
+        assert_eq!(["a", "a", "a", "b"].map(status), ["200", "200", "429", "200"], "{version}");
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn no_size_of_request_reaches_the_failure_mode() {
+    let lines = "large_client_header_buffers 4 128k; set $rlnode_silent open;";
+    let Some((proxy, _node, _application)) = run(&Config::of_rate("1/h"), lines, &[ONE_WORKER])
+    else {
+        return;
+    };
+    assert_eq!(proxy.connection().get("/").status, 200);
+    // They cross the size of a frame byte by byte, and together far exceed the socket's buffer.
+    let connections: Vec<_> = (65_300..65_550)
+        .map(|len| {
+            let request = request_bytes("GET", "/", &[("Cookie", &"x".repeat(len))], b"");
+            let mut connection = proxy.connection();
+            connection.send(&request).expect("it is sent");
+            connection
+        })
+        .collect();
+    let mut statuses: Vec<_> =
+        connections.into_iter().map(|mut it| it.receive().expect("an answer").status).collect();
+    statuses.dedup();
+    assert_eq!(statuses, [429, 431], "{}", proxy.log.text());
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_application_s_own_headers_displace_their_family() {
+    let Some((proxy, _node, _application)) = run(&config(), "", &[]) else { return };
+    let limit_headers = |own: &str| {
+        let response = proxy.connection().request("GET", "/", &[("Answer-Header", own)], b"");
+        let (name, value) = own.split_once(": ").expect("a header");
+        assert_eq!(response.header(name), Some(value));
+        let names = response.headers.iter().map(|(name, _)| name.to_lowercase());
+        let mut names: Vec<_> = names.filter(|name| name.contains("ratelimit")).collect();
+        names.sort();
+        names.join(" ")
+    };
+    assert_eq!(
+        limit_headers("x-ratelimit-remaining: 2"),
+        "ratelimit ratelimit-policy x-ratelimit-remaining"
+    );
+    assert_eq!(
+        limit_headers("ratelimit: own"),
+        "ratelimit x-ratelimit-limit x-ratelimit-remaining x-ratelimit-reset"
+    );
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_queued_request_waits_for_its_turn() {
+    let limits = "[[limit]]\nname = 'a'\nalgorithm = 'leaky-bucket'\nrate = '4/s'\nqueue = true\n";
+    let Some((proxy, _node, _application)) = run(&Config::new(limits), "", &[]) else { return };
+    let stopwatch = Stopwatch::start();
+    assert_eq!(proxy.flood(3).0, [3, 0, 0]);
+    assert!(stopwatch.elapsed_ms() >= 400, "two turns take 500 ms");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_node_that_is_too_old_is_named() {
+    let Some(program) = program() else { return };
+    let folder = tempfile::tempdir().expect("a folder");
+    let socket = folder.path().join("old.sock");
+    let old_node = UnixListener::bind(&socket).expect("a socket");
+    let edits = [ONE_WORKER, (LAST_OPTION, &*format!("{LAST_OPTION} timeout_ms = 60000,"))];
+    let proxy = start(&program, &recipe(&socket, &Application::start(), "", &edits));
+    let mut caller = proxy.connection();
+    caller.send(&request_bytes("GET", "/", &[], b"")).expect("it is sent");
+
+    let (mut link, _) = old_node.accept().expect("nginx connects");
+    let mut bytes = [0; 1_024];
+    let len = link.read(&mut bytes).expect("a request");
+    let request = RequestFrame::decode(&bytes[..len]).expect("a frame");
+    assert_eq!(request.needed_wait(), Some(wire::NeededWait::AtMost(1_000_000)));
+    let mut reply = Vec::new();
+    let mut writer = ReplyWriter::new(&mut reply, request.id);
+    writer.status(Status::UnsupportedOp);
+    link.write_all(writer.finish()).expect("nginx reads");
+
+    assert_eq!(caller.receive().expect("an answer").status, 200);
+    assert!(proxy.log.wait_for("the node is too old", PATIENCE), "{}", proxy.log.text());
 }

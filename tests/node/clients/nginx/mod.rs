@@ -3,6 +3,8 @@
 mod auth_request;
 mod codec;
 mod lua;
+mod lua_released;
+mod lua_reports;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,0 +1,272 @@
+-- Forwards nginx's requests to the node, which reads them, and reports their responses.
+-- See docs/connect/recipes/nginx-lua.md, and "Gateways" in crates/core/wire/client-protocol.md.
+--
+-- The link to the node and the failure modes are those of rlnode_nginx.lua. A request's state is in the variables of
+-- contrib/nginx/lua-http.conf, because an internal redirect keeps them and clears `ngx.ctx`.
+
+local ffi = require("ffi")
+local rlnode = require("rlnode")
+local client = require("rlnode_nginx")
+
+local byte, sub, floor = string.byte, string.sub, math.floor
+local var, header = ngx.var, ngx.header
+
+local FRAME_BYTES_MAX = 65507
+local FORWARD, REPORT = 9, 10
+local REPLY = 2
+local PASSES = 200
+
+-- Offsets in a frame with one record: in any, in a request, and in a reply.
+local KIND_AT, LENGTH_AT, ID_AT, RECORD_AT = 3, 4, 8, 20
+local OPERATION_AT, FIELDS_AT = 22, 34
+local STATUS_AT, FLAGS_AT, NAME_LENGTH_AT, DELAY_AT, NAME_AT = 22, 23, 26, 68, 84
+local NEEDS_BYTES_FLAG = 0x20
+
+local FAULTS = {
+    [1] = "the node is too old for lua-http.conf; upgrade it to 0.6.0 or later, and restart it",
+    [8] = "the node is starting",
+}
+
+-- A worker encodes one frame at a time. Joining Lua strings instead would create several for each header line.
+local buffer = ffi.new("uint8_t[?]", FRAME_BYTES_MAX)
+-- A request of version 1 with one record, which has the default wait. The other fields before FIELDS_AT vary or stay 0.
+ffi.copy(buffer, "RL\1\1" .. ("\0"):rep(14) .. "\1\0" .. "\0\0\0\0" .. "\255\255\255\255")
+
+-- Each `put` returns the offset after its field. Beyond the buffer it only counts, and `to_frame` then fails.
+local function put16(at, number)
+    if at + 2 <= FRAME_BYTES_MAX then
+        buffer[at] = number
+        buffer[at + 1] = bit.rshift(number, 8)
+    end
+    return at + 2
+end
+
+local function put32(at, number)
+    return put16(put16(at, number % 2 ^ 16), floor(number / 2 ^ 16))
+end
+
+local function put64(at, number)
+    return put32(put32(at, number % 2 ^ 32), floor(number / 2 ^ 32))
+end
+
+local function put_bytes(at, bytes)
+    if at + #bytes <= FRAME_BYTES_MAX then
+        ffi.copy(buffer + at, bytes, #bytes)
+    end
+    return at + #bytes
+end
+
+local function put_string(at, bytes)
+    return put_bytes(put16(at, #bytes), bytes)
+end
+
+-- Writes a table whose values are strings, or lists of strings for a repeated name.
+local function put_pairs(count_at, values)
+    local at = count_at + 2
+    local count = 0
+    for name, value in pairs(values) do
+        if type(value) == "string" then
+            at = put_string(put_string(at, name), value)
+            count = count + 1
+        else
+            for index = 1, #value do
+                at = put_string(put_string(at, name), value[index])
+            end
+            count = count + #value
+        end
+    end
+    put16(count_at, count)
+    return at
+end
+
+local function to_frame(id, operation, record_end, length)
+    if length > FRAME_BYTES_MAX then
+        return nil, rlnode.TOO_LONG
+    end
+    put16(LENGTH_AT, length)
+    put64(ID_AT, id)
+    put16(RECORD_AT, record_end - RECORD_AT)
+    buffer[OPERATION_AT] = operation
+    return ffi.string(buffer, length)
+end
+
+-- Encodes the current request, with the `id`, `added` values and `wait_us` of `call`.
+local function encode_request(call)
+    local at = put_string(FIELDS_AT, ngx.req.get_method())
+    -- A malformed request has no target, and gets here through the site's `error_page`.
+    at = put_string(at, var.request_uri or "/")
+    at = put_string(at, var.remote_addr)
+    at = put_string(at, var.host)
+    at = put_pairs(at, call.added)
+    -- Without the 0, a caller could hide a header behind 100 others.
+    at = put_pairs(at, ngx.req.get_headers(0))
+    return to_frame(call.id, FORWARD, at, put32(put_bytes(at, "WAIT"), call.wait_us))
+end
+
+local function encode_report(call)
+    local at = put16(FIELDS_AT, call.status)
+    at = put64(at, call.bytes)
+    at = put_string(at, call.token)
+    return to_frame(call.id, REPORT, at, at)
+end
+
+local function read8(frame, at)
+    return byte(frame, at + 1)
+end
+
+local function read16(frame, at)
+    return read8(frame, at) + read8(frame, at + 1) * 256
+end
+
+local function read32(frame, at)
+    return read16(frame, at) + read16(frame, at + 2) * 2 ^ 16
+end
+
+-- Returns the string and the offset after it.
+local function read_string(frame, at)
+    local after = at + 2 + read16(frame, at)
+    return sub(frame, at + 3, after), after
+end
+
+-- Returns why `reply` has no answer, or nil.
+local function fault_of(reply)
+    if read8(reply, KIND_AT) ~= REPLY or #reply < NAME_AT then
+        return "the node refused the frame"
+    end
+    local status = read8(reply, STATUS_AT)
+    if status ~= 0 then
+        return FAULTS[status] or "the node returned status " .. status
+    end
+end
+
+local function decode_answer(reply)
+    local status_at = NAME_AT + read8(reply, NAME_LENGTH_AT)
+    local reason, token_at = read_string(reply, status_at + 2)
+    local token, body_at = read_string(reply, token_at)
+    local body, headers_at = read_string(reply, body_at)
+    return {
+        status = read16(reply, status_at),
+        limit_name = sub(reply, NAME_AT + 1, status_at),
+        reason = reason,
+        delay_s = (read32(reply, DELAY_AT) + read32(reply, DELAY_AT + 4) * 2 ^ 32) / 1e9,
+        token = token,
+        report_needs_bytes = bit.band(read8(reply, FLAGS_AT), NEEDS_BYTES_FLAG) ~= 0,
+        body = body,
+        headers_at = headers_at,
+    }
+end
+
+-- Adds the header lines of `reply`, except for a family that the response has already.
+local function add_headers(reply, at)
+    local has_legacy = header["X-RateLimit-Limit"] or header["X-RateLimit-Remaining"] or header["X-RateLimit-Reset"]
+    local has_standard = header["RateLimit"] or header["RateLimit-Policy"]
+        or header["RateLimit-Limit"] or header["RateLimit-Remaining"] or header["RateLimit-Reset"]
+    local count = read16(reply, at)
+    at = at + 2
+    for _ = 1, count do
+        local name, value
+        name, at = read_string(reply, at)
+        value, at = read_string(reply, at)
+        if not (has_legacy and name:find("^X%-RateLimit") or has_standard and name:find("^RateLimit")) then
+            header[name] = value
+        end
+    end
+end
+
+local function unless_empty(value)
+    return value ~= "" and value or nil
+end
+
+-- The site lists the names of variables and not their values, so no value can be taken for a name.
+local function added_values()
+    local added = {
+        key = unless_empty(var.rlnode_key),
+        endpoint = unless_empty(var.rlnode_endpoint),
+        cost = unless_empty(var.rlnode_cost),
+    }
+    local names = var.rlnode_attributes
+    if names ~= "" then
+        for name in names:gmatch("[%w_]+") do
+            added["attr." .. name] = unless_empty(var[name])
+        end
+    end
+    return added
+end
+
+local forwarder = setmetatable({}, client.limiter)
+forwarder.__index = forwarder
+
+-- Creates a limiter that forwards requests. Raises an error that names an invalid option.
+local function new(options)
+    -- Over UDP, a caller's large headers could crowd out other datagrams, and a report could count twice.
+    client.checked(options.unix, "unix", "an absolute path")
+    client.checked(not options.attributes, "attributes", "an option here; set `$rlnode_attributes`")
+    for _, name in ipairs({ "paths", "ambiguous_paths" }) do
+        client.checked(not options[name], name, "an option here, because the node reads the path")
+    end
+    local self = setmetatable(client.new(options), forwarder)
+    -- All ones ask for a notice. No node waits longer than a second.
+    self.wait_us = self.wait == "announced" and 2 ^ 32 - 1 or floor(math.min(self.wait, 1e3) * 1e3)
+    return self
+end
+
+-- For the rewrite phase. Asks the node once for each request, and ends the request if the node refuses it.
+function forwarder:protect()
+    if var.rlnode == "off" or var.rlnode_verdict ~= "" or ngx.is_subrequest then
+        return
+    end
+    self:connect()
+    local reply, fault = self.link:exchange({ id = 0, added = added_values(), wait_us = self.wait_us }, encode_request)
+    fault = fault or fault_of(reply)
+    if fault == rlnode.TOO_LONG then
+        var.rlnode_verdict = "denied"
+        return self:refuse(431)
+    end
+    if fault then
+        return self:protect_alone(fault)
+    end
+    local answer = decode_answer(reply)
+    if answer.status ~= PASSES then
+        var.rlnode_verdict = "denied"
+        var.rlnode_limit = answer.limit_name
+        var.rlnode_reason = answer.reason
+        add_headers(reply, answer.headers_at)
+        return self:refuse(answer.status, nil, answer.body)
+    end
+    var.rlnode_verdict = "allowed"
+    var.rlnode_reply = reply
+    var.rlnode_token = answer.token
+    if answer.delay_s > 0 then
+        ngx.sleep(answer.delay_s)
+    end
+end
+
+-- For the header filter. Adds the rate limit headers, and reports the status.
+function forwarder:header_filter()
+    local reply = var.rlnode_reply
+    if reply == "" or ngx.is_subrequest then
+        return
+    end
+    local answer = decode_answer(reply)
+    add_headers(reply, answer.headers_at)
+    -- A caller who knows the status can still put off the end of its request, by withholding its body.
+    if answer.token ~= "" and not answer.report_needs_bytes then
+        self:log()
+    end
+end
+
+-- For the log phase. Sends the report, if the node still waits for one.
+function forwarder:log()
+    local token = var.rlnode_token
+    if token == "" or ngx.is_subrequest then
+        return
+    end
+    var.rlnode_token = ""
+    local report = { token = token, status = tonumber(var.status), bytes = tonumber(var.body_bytes_sent) }
+    local _, fault = self.link:submit(report, encode_report)
+    if fault then
+        self:count_unanswered(fault)
+    end
+end
+
+return { new = new }
