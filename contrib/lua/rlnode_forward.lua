@@ -5,6 +5,7 @@
 -- contrib/nginx/lua-http.conf, because an internal redirect keeps them and clears `ngx.ctx`.
 
 local ffi = require("ffi")
+local core = require("resty.core.base")
 local rlnode = require("rlnode")
 local client = require("rlnode_nginx")
 
@@ -33,6 +34,7 @@ local buffer = ffi.new("uint8_t[?]", FRAME_BYTES_MAX)
 ffi.copy(buffer, "RL\1\1" .. ("\0"):rep(14) .. "\1\0" .. "\0\0\0\0" .. "\255\255\255\255")
 
 -- Each `put` returns the offset after its field. Beyond the buffer it only counts, and `to_frame` then fails.
+-- These and the `read` functions avoid tail calls, because LuaJIT gives up on a trace that has more than 15.
 local function put16(at, number)
     if at + 2 <= FRAME_BYTES_MAX then
         buffer[at] = number
@@ -42,40 +44,73 @@ local function put16(at, number)
 end
 
 local function put32(at, number)
-    return put16(put16(at, number % 2 ^ 16), floor(number / 2 ^ 16))
+    put16(at, number % 2 ^ 16)
+    put16(at + 2, floor(number / 2 ^ 16))
+    return at + 4
 end
 
 local function put64(at, number)
-    return put32(put32(at, number % 2 ^ 32), floor(number / 2 ^ 32))
+    put32(at, number % 2 ^ 32)
+    put32(at + 4, floor(number / 2 ^ 32))
+    return at + 8
 end
 
-local function put_bytes(at, bytes)
-    if at + #bytes <= FRAME_BYTES_MAX then
-        ffi.copy(buffer + at, bytes, #bytes)
+local function put_bytes(at, bytes, length)
+    if at + length <= FRAME_BYTES_MAX then
+        ffi.copy(buffer + at, bytes, length)
     end
-    return at + #bytes
+    return at + length
 end
 
-local function put_string(at, bytes)
-    return put_bytes(put16(at, #bytes), bytes)
+-- `bytes` is a Lua string, or a pointer with its `length`.
+local function put_string(at, bytes, length)
+    length = length or #bytes
+    return (put_bytes(put16(at, length), bytes, length))
 end
 
--- Writes a table whose values are strings, or lists of strings for a repeated name.
-local function put_pairs(count_at, values)
-    local at = count_at + 2
-    local count = 0
-    for name, value in pairs(values) do
-        if type(value) == "string" then
-            at = put_string(put_string(at, name), value)
-            count = count + 1
-        else
-            for index = 1, #value do
-                at = put_string(put_string(at, name), value[index])
-            end
-            count = count + #value
+-- Adds a pair to a list of `count` pairs, unless its value is absent. Also returns the new count.
+local function put_value(at, count, name, value)
+    if not value or value == "" then
+        return at, count
+    end
+    return put_string(put_string(at, name), value), count + 1
+end
+
+local function put_added_values(count_at)
+    local at, count = put_value(count_at + 2, 0, "key", var.rlnode_key)
+    at, count = put_value(at, count, "endpoint", var.rlnode_endpoint)
+    at, count = put_value(at, count, "cost", var.rlnode_cost)
+    -- The site lists the names of variables and not their values, so no value can be taken for a name.
+    local names = var.rlnode_attributes
+    if names ~= "" then
+        for name in names:gmatch("[%w_]+") do
+            at, count = put_value(at, count, "attr." .. name, var[name])
         end
     end
     put16(count_at, count)
+    return at
+end
+
+local ALL_LINES, NAMES_AS_SENT = 0, 1
+local is_truncated = ffi.new("int[1]")
+-- Room for the header lines of the largest request so far, which nginx bounds.
+local lines
+local capacity = 0
+
+-- Calls the two functions beneath `ngx.req.get_headers`, to save its table and two Lua strings for each line.
+local function put_headers(at)
+    local request = core.get_request()
+    local count = ffi.C.ngx_http_lua_ffi_req_get_headers_count(request, ALL_LINES, is_truncated)
+    if count > capacity then
+        capacity = count
+        lines = ffi.new("ngx_http_lua_ffi_table_elt_t[?]", capacity)
+    end
+    ffi.C.ngx_http_lua_ffi_req_get_headers(request, lines, count, NAMES_AS_SENT)
+    at = put16(at, count)
+    for index = 0, count - 1 do
+        at = put_string(at, lines[index].key.data, lines[index].key.len)
+        at = put_string(at, lines[index].value.data, lines[index].value.len)
+    end
     return at
 end
 
@@ -90,17 +125,16 @@ local function to_frame(id, operation, record_end, length)
     return ffi.string(buffer, length)
 end
 
--- Encodes the current request, with the `id`, `added` values and `wait_us` of `call`.
+-- Encodes the current request, with the `id` and `wait_us` of `call`.
 local function encode_request(call)
     local at = put_string(FIELDS_AT, ngx.req.get_method())
     -- A malformed request has no target, and gets here through the site's `error_page`.
     at = put_string(at, var.request_uri or "/")
     at = put_string(at, var.remote_addr)
     at = put_string(at, var.host)
-    at = put_pairs(at, call.added)
-    -- Without the 0, a caller could hide a header behind 100 others.
-    at = put_pairs(at, ngx.req.get_headers(0))
-    return to_frame(call.id, FORWARD, at, put32(put_bytes(at, "WAIT"), call.wait_us))
+    at = put_added_values(at)
+    at = put_headers(at)
+    return to_frame(call.id, FORWARD, at, put32(put_bytes(at, "WAIT", 4), call.wait_us))
 end
 
 local function encode_report(call)
@@ -111,7 +145,7 @@ local function encode_report(call)
 end
 
 local function read8(frame, at)
-    return byte(frame, at + 1)
+    return (byte(frame, at + 1))
 end
 
 local function read16(frame, at)
@@ -173,26 +207,6 @@ local function add_headers(reply, at)
     end
 end
 
-local function unless_empty(value)
-    return value ~= "" and value or nil
-end
-
--- The site lists the names of variables and not their values, so no value can be taken for a name.
-local function added_values()
-    local added = {
-        key = unless_empty(var.rlnode_key),
-        endpoint = unless_empty(var.rlnode_endpoint),
-        cost = unless_empty(var.rlnode_cost),
-    }
-    local names = var.rlnode_attributes
-    if names ~= "" then
-        for name in names:gmatch("[%w_]+") do
-            added["attr." .. name] = unless_empty(var[name])
-        end
-    end
-    return added
-end
-
 local forwarder = setmetatable({}, client.limiter)
 forwarder.__index = forwarder
 
@@ -216,7 +230,7 @@ function forwarder:protect()
         return
     end
     self:connect()
-    local reply, fault = self.link:exchange({ id = 0, added = added_values(), wait_us = self.wait_us }, encode_request)
+    local reply, fault = self.link:exchange({ id = 0, wait_us = self.wait_us }, encode_request)
     fault = fault or fault_of(reply)
     if fault == rlnode.TOO_LONG then
         var.rlnode_verdict = "denied"
