@@ -133,6 +133,11 @@ fn gateways_are_answered_as_they_were() {
 }
 
 #[test]
+fn forwarded_requests_are_answered_as_they_were() {
+    assert_answered("http/requests.toml");
+}
+
+#[test]
 fn operators_are_answered_as_they_were() {
     assert_answered("http/operators.toml");
 }

@@ -23,10 +23,13 @@ enum Need {
     Operate,
 }
 
+const GATEWAY_ROUTES: [&str; 2] = ["/v1/auth", "/v1/request"];
+
 #[rustfmt::skip]
-const ROUTES: [(Need, &[&str]); 4] = [
+const ROUTES: [(Need, &[&str]); 5] = [
     (Nothing, &["/", "/livez", "/readyz", "/voterz", "/v1/openapi.json"]),
-    (Check, &["/v1/auth", "/v1/check", "/v1/reserve", "/v1/commit", "/v1/release", "/v1/renew"]),
+    (Check, &GATEWAY_ROUTES),
+    (Check, &["/v1/check", "/v1/reserve", "/v1/commit", "/v1/release", "/v1/renew"]),
     (Read, &["/metrics", "/v1/fleet", "/v1/status", "/v1/why"]),
     (Operate, &[
         "/v1/keys/ban", "/v1/keys/bans", "/v1/keys/end-blocks", "/v1/keys/end-override",
@@ -138,7 +141,7 @@ fn every_route_needs_its_right() {
             paths.as_object().expect("paths").keys().map(String::as_str).collect();
         assert_eq!(served, rows(&ROUTES).map(|row| row.1).collect());
         let send = |method: &str, path: &str, body: &str| {
-            let (name, scheme) = if path == "/v1/auth" {
+            let (name, scheme) = if GATEWAY_ROUTES.contains(&path) {
                 ("Rlnode-Token", "")
             } else {
                 ("Authorization", "Bearer ")
@@ -155,7 +158,8 @@ fn every_route_needs_its_right() {
         };
         // Other tests restart a node.
         for (need, path) in rows(&ROUTES).filter(|it| it.1 != "/v1/restart" || !client.may(it.0)) {
-            let is_challenged = path == "/v1/auth" || (need == Operate && client.may(Check));
+            let is_challenged =
+                GATEWAY_ROUTES.contains(&path) || (need == Operate && client.may(Check));
             let expected = client.refusal(need, [401, if is_challenged { 401 } else { 403 }]);
             for method in paths[path].as_object().expect("methods").keys() {
                 let found = send(&method.to_uppercase(), &path.replace(['{', '}'], ""), "");

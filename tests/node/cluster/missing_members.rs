@@ -129,6 +129,8 @@ fn a_node_that_starts_alone_waits_and_then_uses_its_quota() {
     assert_eq!(http.get("/readyz").status, 503);
     assert_eq!(http.get("/livez").status, 200);
     assert_eq!(http.get("/v1/auth?key=alice").status, 503);
+    let forwarded = [("X-Forwarded-Method", "GET"), ("X-Forwarded-Uri", "/")];
+    assert_eq!(http.request("GET", "/v1/request?key=alice", &forwarded, b"").status, 502);
     let ended = run(&["check", "GET /", "alice", "--addr", &a.stream_path().display().to_string()]);
     assert_eq!(ended.code, Some(2), "{ended:?}");
     let a = a.await_ready();

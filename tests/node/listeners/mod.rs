@@ -9,6 +9,7 @@ mod envoy_kuadrant;
 mod envoy_limits;
 pub(crate) mod headers;
 mod http_edges;
+mod http_request;
 mod isolation;
 mod protocol;
 mod redis;

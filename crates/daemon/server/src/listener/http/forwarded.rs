@@ -13,8 +13,8 @@ use limiter::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT, Op};
 
 use super::check::{InvalidHttpRequest, MAX_WAIT_MS_MAX, ParsedCheck, key_of, too_many};
 
-const METHOD: &str = "x-forwarded-method";
-const URI: &str = "x-forwarded-uri";
+pub(super) const METHOD: &str = "x-forwarded-method";
+pub(super) const URI: &str = "x-forwarded-uri";
 const KEY: &str = "x-ratelimit-key";
 const ENDPOINT: &str = "x-ratelimit-endpoint";
 const COST: &str = "x-ratelimit-cost";
@@ -22,7 +22,7 @@ const COST: &str = "x-ratelimit-cost";
 const ATTRIBUTE_PREFIX: &str = "x-ratelimit-attribute-";
 
 /// Bytes of the request. They are copied only if they must be decoded or joined.
-type Text<'r> = Cow<'r, [u8]>;
+pub(super) type Text<'r> = Cow<'r, [u8]>;
 type AttributePairs<'r> = Vec<(Text<'r>, Text<'r>)>;
 
 /// A check that a gateway forwarded, and the status that it wants for a denial.
@@ -166,10 +166,7 @@ impl<'r> RawAuthQuery<'r> {
     }
 
     fn read_query(&mut self, query: &'r str) -> Result<(), InvalidHttpRequest> {
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let name = percent_decoded(name);
-            let value = percent_decoded(value);
+        for (name, value) in query_pairs(query) {
             let shown =
                 fmt::from_fn(|f| write!(f, "{}", String::from_utf8_lossy(&name).escape_debug()));
             let is_new = match &*name {
@@ -208,6 +205,14 @@ impl<'r> RawAuthQuery<'r> {
         }
         Ok(())
     }
+}
+
+/// The decoded names and values of a query without its `?`.
+pub(super) fn query_pairs(query: &str) -> impl Iterator<Item = (Text<'_>, Text<'_>)> {
+    query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        (percent_decoded(name), percent_decoded(value))
+    })
 }
 
 /// Appends a pair, and returns whether `name` is new.
@@ -272,18 +277,18 @@ impl<'r> GatewayHeaders<'r> {
 
 /// What a request has under one header name.
 #[derive(Default)]
-struct SentHeader<'r> {
+pub(super) struct SentHeader<'r> {
     value: Option<&'r [u8]>,
     is_repeated: bool,
 }
 
 impl<'r> SentHeader<'r> {
-    fn add(&mut self, value: &'r HeaderValue) {
+    pub(super) fn add(&mut self, value: &'r HeaderValue) {
         self.is_repeated = self.value.replace(value.as_bytes()).is_some();
     }
 
     /// Returns the value, and refuses duplicates.
-    fn single(&self, name: &str) -> Result<Option<&'r [u8]>, InvalidHttpRequest> {
+    pub(super) fn single(&self, name: &str) -> Result<Option<&'r [u8]>, InvalidHttpRequest> {
         if self.is_repeated { Err(repeated(name)) } else { Ok(self.value) }
     }
 }
@@ -327,7 +332,7 @@ fn forwarded_endpoint<'r>(method: Option<&'r [u8]>, uri: Option<&'r [u8]>) -> Te
     }
 }
 
-fn parse_header_name(text: &[u8]) -> Result<HeaderName, InvalidHttpRequest> {
+pub(super) fn parse_header_name(text: &[u8]) -> Result<HeaderName, InvalidHttpRequest> {
     HeaderName::from_bytes(text).map_err(|_| {
         let shown = text.escape_ascii();
         InvalidHttpRequest::new(format!("`{shown}` is not a header name, such as `X-Api-Key`"))
@@ -338,7 +343,7 @@ fn parse_cost(text: &[u8]) -> Result<u64, InvalidHttpRequest> {
     parse_whole(text, "the cost", u64::MAX)
 }
 
-fn parse_max_wait(text: &[u8]) -> Result<u64, InvalidHttpRequest> {
+pub(super) fn parse_max_wait(text: &[u8]) -> Result<u64, InvalidHttpRequest> {
     parse_whole(text, "`max_wait_ms`", MAX_WAIT_MS_MAX)
 }
 
@@ -362,7 +367,7 @@ fn parse_denied(text: &[u8]) -> Result<StatusCode, InvalidHttpRequest> {
 }
 
 /// Percent-decodes once. A `%` that is not followed by two hexadecimal digits stands for itself.
-fn percent_decoded(text: &str) -> Cow<'_, [u8]> {
+pub(super) fn percent_decoded(text: &str) -> Cow<'_, [u8]> {
     let bytes = text.as_bytes();
     if !bytes.iter().any(|byte| matches!(byte, b'%' | b'+')) {
         return Cow::Borrowed(bytes);

@@ -71,8 +71,8 @@ pub(super) fn right_for(path: &str) -> Option<Right> {
     }
 }
 
-/// Returns the response if a gateway may not use `/v1/auth`. It is never 403, which gateways take
-/// for a denial.
+/// Returns the response if a gateway may not use `/v1/request` or `/v1/auth`. It is never 403, which
+/// gateways take for a denial.
 pub(super) fn gateway_refusal(
     node: &Node,
     origin: &ClientOrigin,

@@ -3,8 +3,8 @@
 //! the same with fewer routes.
 //!
 //! This file serves connections and bounds the size of request headers. Every request then enters
-//! at `service.rs`, and must pass `guard.rs`. `auth.rs` answers gateways, and `routes.rs` has the
-//! other handlers and bounds the body.
+//! at `service.rs`, and must pass `guard.rs`. `request.rs` and `auth.rs` answer gateways, and
+//! `routes.rs` has the other handlers and bounds the body.
 
 mod auth;
 pub mod check;
@@ -15,6 +15,7 @@ mod guard;
 mod header_timeout;
 mod operations;
 mod problem;
+mod request;
 pub mod reservation_body;
 mod reservations;
 mod response_headers;
@@ -29,6 +30,7 @@ use std::pin::Pin;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
 use hyper::Request;
 use hyper::body::Incoming;
@@ -36,7 +38,7 @@ use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
@@ -56,6 +58,10 @@ use turns::{Turn, TurnStream};
 /// and the headers that a gateway adds. Hyper stops growing its buffer here, and responds with 431
 /// if the headers are still incomplete after its last read.
 const HEADER_BYTES_MAX: usize = 64 * 1024;
+/// How much of an oversized head the node skips: twice what Caddy and Traefik accept.
+const SKIPPED_BYTES_MAX: u64 = 2 << 20;
+/// How long it does so. The recipes wait less long for an answer.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves connections until the shutdown closes them and all received requests are answered.
 pub(super) async fn serve<L>(socket: L, kind: ListenerKind, context: ListenerContext)
@@ -141,8 +147,22 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
     }
     if let Err(error) = ended {
         count_failure(&service.node, service.listener, &error);
+        if error.is_parse_too_large() {
+            skip_rest(connection.into_parts().io.into_inner(), shutdown).await;
+        }
     }
     None
+}
+
+/// Lets a client finish a request that has got 431. Closing a socket with unread bytes resets the
+/// connection, and a gateway that sees the reset first takes it for a failure of the node.
+async fn skip_rest(io: impl AsyncRead + Unpin, mut shutdown: Shutdown) {
+    let skip =
+        async { tokio::io::copy(&mut io.take(SKIPPED_BYTES_MAX), &mut tokio::io::sink()).await };
+    tokio::select! {
+        _ = tokio::time::timeout(SKIP_TIMEOUT, skip) => {}
+        () = shutdown.reached(ShutdownPhase::Closing) => {}
+    }
 }
 
 fn count_failure(node: &Node, listener: ListenerKind, error: &hyper::Error) {

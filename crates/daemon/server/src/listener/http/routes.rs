@@ -35,7 +35,7 @@ use crate::report::metrics;
 use crate::report::status::NodeStatusJson;
 use crate::report::why::WhyJson;
 
-const LOG_TARGET: &str = "rlnode::endpoint::http::routes";
+pub(super) const LOG_TARGET: &str = "rlnode::endpoint::http::routes";
 
 /// The longest body, in bytes: the size of the longest frame, rounded up.
 const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -55,9 +55,10 @@ pub(super) fn router(node: Arc<Node>) -> Router {
         .merge(operations::router(&node))
         .merge(reservations::router())
         .merge(fleet::router(&node))
-        // `service.rs` answers these two. HEAD is refused too, because it would charge the check.
+        // `service.rs` answers these three. HEAD is refused too, because it would charge the check.
         .route("/v1/check", any(|| refuse_all_but("POST")))
         .route("/v1/auth", any(|| refuse_all_but("GET")))
+        .route("/v1/request", any(|| refuse_all_but("GET")))
         .route("/v1/status", get(status))
         .route("/v1/why", get(why))
         .route("/v1/openapi.json", get(openapi))
@@ -329,8 +330,8 @@ async fn refuse_path() -> Response {
     ProblemDetails::new(
         StatusCode::NOT_FOUND,
         "unknown path; use POST /v1/check, POST /v1/reserve, POST /v1/commit, POST /v1/release, \
-         POST /v1/renew, GET /v1/auth, GET /v1/status, GET /v1/fleet, GET /v1/top, GET /v1/why, \
-         GET /v1/openapi.json, GET /livez, GET /readyz, GET /metrics, POST /v1/reload, \
+         POST /v1/renew, GET /v1/request, GET /v1/auth, GET /v1/status, GET /v1/fleet, GET /v1/top, \
+         GET /v1/why, GET /v1/openapi.json, GET /livez, GET /readyz, GET /metrics, POST /v1/reload, \
          POST /v1/nodes/NAME/forget or the operator commands below /v1/keys",
     )
     .into_response()

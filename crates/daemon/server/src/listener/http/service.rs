@@ -1,8 +1,8 @@
 //! The entry of every HTTP request.
 //!
-//! Callers send `GET /v1/auth` or `POST /v1/check` for each request of their own, so those routes
-//! bypass the router, whose layers and extractors clone and allocate. A rule that all routes must
-//! obey therefore belongs in [`HttpService::refusal`], and not in a layer.
+//! Callers send `GET /v1/request`, `GET /v1/auth` or `POST /v1/check` for each request of their own,
+//! so those routes bypass the router, whose layers and extractors clone and allocate. A rule that all
+//! routes must obey therefore belongs in [`HttpService::refusal`], and not in a layer.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use axum::{BoxError, Router};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
-use super::auth;
 use super::guard::{self, HttpClient};
 use super::problem::ProblemDetails;
 use super::routes::{self, add_common_headers, router};
+use super::{auth, request};
 use crate::listener::strangers::Standing;
 use crate::node::Node;
 use crate::node::access::ClientOrigin;
@@ -72,9 +72,8 @@ impl HttpService {
         if let Some(refusal) = self.refusal(&request) {
             return refusal;
         }
-        let mut response = if request.method() == Method::GET && request.uri().path() == "/v1/auth"
-        {
-            self.answer_gateway(request).await
+        let mut response = if let Some(route) = GatewayRoute::of(&request) {
+            self.answer_gateway(route, request).await
         } else {
             let client =
                 HttpClient::new(&self.node, self.listener, &self.origin, request.headers());
@@ -97,14 +96,18 @@ impl HttpService {
         response
     }
 
-    async fn answer_gateway<B>(&self, mut request: Request<B>) -> Response {
+    async fn answer_gateway<B>(&self, route: GatewayRoute, mut request: Request<B>) -> Response {
         let uri = std::mem::take(request.uri_mut());
         let mut headers = std::mem::take(request.headers_mut());
         // Hyper skips a body only once nobody can read it.
         drop(request);
-        match guard::gateway_refusal(&self.node, &self.origin, &headers) {
-            None => auth::answer(&self.node, uri.query().unwrap_or_default(), &mut headers).await,
-            Some(refusal) => refusal,
+        if let Some(refusal) = guard::gateway_refusal(&self.node, &self.origin, &headers) {
+            return refusal;
+        }
+        let query = uri.query().unwrap_or_default();
+        match route {
+            GatewayRoute::Auth => auth::answer(&self.node, query, &mut headers).await,
+            GatewayRoute::Request => request::answer(&self.node, query, &mut headers).await,
         }
     }
 
@@ -141,6 +144,23 @@ impl HttpService {
             "an HTTP/1.1 request must have exactly one `Host` header",
         );
         Some(([(header::CONNECTION, "close")], problem).into_response())
+    }
+}
+
+/// A route whose requests have the headers of a gateway's caller.
+#[derive(Clone, Copy)]
+enum GatewayRoute {
+    Auth,
+    Request,
+}
+
+impl GatewayRoute {
+    fn of<B>(request: &Request<B>) -> Option<Self> {
+        match (request.method(), request.uri().path()) {
+            (&Method::GET, "/v1/auth") => Some(Self::Auth),
+            (&Method::GET, path) if request::is_route(path) => Some(Self::Request),
+            _ => None,
+        }
     }
 }
 
