@@ -13,17 +13,26 @@ use super::proxy::{
 };
 use super::site::{
     NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
-    assert_open_while_starting, assert_repeated_key_gains_nothing, assert_site_is_unchanged,
+    assert_open_while_starting, assert_open_without_a_verdict, assert_site_is_unchanged,
     assert_stall_is_brief, example,
 };
-use super::{Application, free_port};
+use super::{Application, free_port, hostile};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/caddy.md");
-const BY_HEADER: (&str, &str) = ("Key {remote_host}", "Key {header.X-Api-Key}");
+const SHIPPED: (&str, &str) =
+    ("/usr/share/rlnode", concat!(env!("CARGO_MANIFEST_DIR"), "/contrib"));
+const IMPORT: &str = "\t\timport rlnode\n";
 const HANDLER: &str = "reverse_proxy 127.0.0.1:8080";
 
+/// The recipe, with the optional headers.
 fn recipe(failure_mode: &str, node: &str, edits: &[(&str, &str)]) -> String {
-    let text = [failure_mode, "site"].map(|name| block(PAGE, "caddyfile", name)).concat();
+    let imports = [IMPORT, block(PAGE, "caddyfile", "headers")].concat();
+    let site = replaced(block(PAGE, "caddyfile", "site"), &[(IMPORT, &imports), SHIPPED]);
+    recipe_of(&site, failure_mode, node, edits)
+}
+
+fn recipe_of(site: &str, failure_mode: &str, node: &str, edits: &[(&str, &str)]) -> String {
+    let text = [block(PAGE, "caddyfile", failure_mode), site].concat();
     let stand_in = format!(":{}", free_port());
     replaced(&text, &[edits, &[("127.0.0.1:7480", node), (":7479", &stand_in)]].concat())
 }
@@ -60,7 +69,7 @@ fn each_failure_mode_limits_and_outlasts_the_node() {
         let Some((proxy, node, application)) = run(&config(), mode, &logging) else { return };
         assert_limits(&proxy, &application);
         assert!(proxy.log.wait_for(r#""Ratelimit":["\"per-key\";r=0"#, PATIENCE));
-        let stand_in = r#""uri":"/v1/auth?"#;
+        let stand_in = r#""uri":"/v1/request?"#;
         assert_eq!(proxy.log.count(stand_in), 0);
         assert_outage(&proxy, &node.fixture().clone(), node, [statuses; 2]);
         assert!(proxy.log.count(stand_in) >= 20, "{}", proxy.log.text());
@@ -129,7 +138,7 @@ fn every_host_and_key_is_limited() {
         return;
     };
     assert_limits_by_host(&proxy);
-    let (proxy, _node, _application) = run(&example(), "open", &[BY_HEADER]).unwrap();
+    let (proxy, _node, _application) = run(&example(), "open", &[]).unwrap();
     assert_example(&proxy);
 }
 
@@ -179,18 +188,53 @@ fn caddy_waits_for_distant_peers() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn a_repeated_key_gains_nothing() {
-    let Some((proxy, _node, application)) = run(&Config::of_rate("2/h"), "open", &[BY_HEADER])
-    else {
+fn hostile_requests_get_their_verdicts() {
+    // Caddy then keeps the `X-Forwarded-*` headers that it receives.
+    let trusting = ("method GET", "method GET\ntrusted_proxies 127.0.0.1");
+    let Some((proxy, node, application)) = run(&hostile::config(), "open", &[trusting]) else {
         return;
     };
-    assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
+    hostile::assert_verdicts(&proxy, &application, &node, "http");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn an_answer_without_a_verdict_causes_no_outage() {
+    let Some(program) = installed("caddy") else { return };
+    assert_open_without_a_verdict(|node, application| {
+        Some(caddy(&program, &recipe("open", &node.to_string(), &[]), application))
+    });
+}
+
+/// A cookie stands for the user here, so that the test can choose odd names.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn caddy_adds_a_value_and_the_file_selects_the_headers() {
+    let config = Config::new("[[limit]]\nname = 'per-user'\nkey = '{user}'\nrate = '1/h'\n")
+        .top("headers = ['ratelimit-06']");
+    let edits = [
+        (IMPORT, "vars user {http.auth.user.id}{http.request.cookie.user}\nimport rlnode\n"),
+        ("max_wait_ms=500", "max_wait_ms=500&attr.user={vars.user}"),
+    ];
+    let Some((proxy, _node, _application)) = run(&config, "open", &edits) else { return };
+    assert_eq!(proxy.flood(2).0, [2, 0, 0], "these callers are no users");
+    let user = [("Cookie", "user={http.request.uuid}&cost=0")];
+    let [first, second] = [(); 2].map(|()| proxy.connection().request("GET", "/", &user, b""));
+    assert_eq!([first.status, second.status], [200, 429]);
+    let mut headers: Vec<_> =
+        first.headers.iter().map(|(name, value)| format!("{name} {value}")).collect();
+    headers.retain(|line| line.contains("Ratelimit"));
+    let expected = ["Limit 1", "Policy 1;w=3600", "Remaining 0", "Reset 3600"];
+    assert_eq!(headers, expected.map(|it| format!("Ratelimit-{it}")));
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_recipe_of_0_5_limits() {
-    let copied = (block(PAGE, "caddyfile", "site"), block(RECIPES_0_5, "caddyfile", "site"));
-    let Some((proxy, _node, application)) = run(&config(), "open", &[copied]) else { return };
-    assert_limits(&proxy, &application);
+    let Some(program) = installed("caddy") else { return };
+    let node = Node::start(&config());
+    let application = Application::start();
+    let site = block(RECIPES_0_5, "caddyfile", "site");
+    let conf = recipe_of(site, "open", &node.http().to_string(), &[]);
+    assert_limits(&caddy(&program, &conf, &application), &application);
 }

@@ -9,6 +9,7 @@ mod contract;
 mod envoy;
 mod flood;
 mod haproxy;
+mod hostile;
 mod languages;
 mod middleware;
 mod middleware_floods;

@@ -198,16 +198,20 @@ pub(super) fn assert_search_override(proxy: &Proxy, resolves_dots: bool) {
         "/search/",
         "/search?next=%2F",
     ];
-    let post = |path| proxy.connection().request("POST", path, &[], &body).status;
+    // An odd spelling may count in the limit's own bucket too, so this caller must not have spent it.
+    let connect =
+        || HttpConnection::tcp_from([127, 0, 0, 3].into(), proxy.address).expect("a proxy");
+    let post = |path| connect().request("POST", path, &[], &body).status;
     let statuses = spellings.map(post);
     let (passed, denied) = statuses.split_at(2);
     assert_eq!((passed, denied), (&[200; 2][..], &[429; 8][..]), "{}", proxy.log.text());
     for path in ["/./search", "/a/../search", "/a//%2e%2E/search", "/search/x/.."] {
         assert_eq!(post(path), if resolves_dots { 429 } else { 400 }, "{path}");
     }
-    for path in ["/%2Fsearch", "/a%2f..%2fsearch"] {
-        assert_eq!(proxy.connection().request("POST", path, &[], b"").status, 400, "{path}");
-    }
+    assert_eq!(connect().request("POST", "/a%2f..%2fsearch", &[], b"").status, 400);
+    // Either the gateway refuses an escaped slash, or the node counts it as a slash too.
+    let status = connect().request("POST", "/%2Fsearch", &[], b"").status;
+    assert!([400, 429].contains(&status), "{status}");
 }
 
 /// Suspends, kills and restarts the node. `counts` has the expected statuses of ten requests while

@@ -1,5 +1,6 @@
 //! What a site with any recipe must do, whichever gateway serves it.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -76,7 +77,8 @@ pub(super) fn assert_limits_by_host(proxy: &Proxy) {
 
 /// The limits of the complete example, per day so that nothing refills during a test.
 pub(super) fn example() -> Config {
-    Config::new(&block(OVERVIEW, "toml", "example").replace("/min", "/day"))
+    let limits = block(OVERVIEW, "toml", "example").replace("/min", "/day");
+    Config::new(&format!("[request]\nkey = 'header:X-Api-Key'\n{limits}"))
 }
 
 /// Asserts that a gateway whose key is `X-Api-Key` applies both limits of the [`example`].
@@ -163,4 +165,19 @@ pub(super) fn assert_open_while_starting(start: impl FnOnce(&Path) -> Proxy) {
         pause(Duration::from_millis(50));
     }
     assert!(unready_requests > 0, "the member was ready at once");
+}
+
+/// Asserts that a gateway fails open if `/v1/request` answers like a node that refuses its credential,
+/// is too old or is starting, but not if it answers like a limit. An [`Application`] plays that node.
+#[track_caller]
+pub(super) fn assert_open_without_a_verdict(
+    start: impl FnOnce(SocketAddr, &Application) -> Option<Proxy>,
+) {
+    let node = Application::start();
+    let application = Application::start();
+    let Some(proxy) = start(node.address, &application) else { return };
+    for (status, served) in [("401", 1), ("404", 1), ("502", 1), ("403", 0), ("503", 0)] {
+        proxy.connection().request("GET", "/", &[("Answer-Status", status)], b"");
+        assert_eq!(application.take_request_count(), served, "{status}: {}", proxy.log.text());
+    }
 }

@@ -10,24 +10,20 @@ use testkit::{Config, HttpConnection, Node, wait_until};
 
 use super::flood::assert_flood_is_limited;
 use super::proxy::{
-    LARGE_COST, Proxy, assert_deferred_request_passes, assert_outage, assert_search_override,
-    block, config, distant_cluster, fixture, installed, replaced,
+    LARGE_COST, Proxy, RECIPES_0_5, assert_deferred_request_passes, assert_outage,
+    assert_search_override, block, config, distant_cluster, fixture, installed, replaced,
 };
 use super::site::{
     NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
-    assert_local_limit, assert_repeated_key_gains_nothing, assert_site_is_unchanged,
+    assert_local_limit, assert_open_without_a_verdict, assert_site_is_unchanged,
     assert_stall_is_brief, example,
 };
-use super::{Application, folder, free_port};
+use super::{Application, folder, free_port, hostile};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/traefik.md");
 /// Traefik must contact no other host.
 const OFFLINE: &str = "global:\n  checkNewVersion: false\n  sendAnonymousUsage: false\n";
 const LOCAL: &str = "        fallback: local-limit\n";
-const BY_HEADER: [(&str, &str); 2] = [
-    ("key_header=X-Forwarded-For", "key_header=X-Api-Key"),
-    ("[X-Forwarded-For]", "[X-Forwarded-For, X-Api-Key]"),
-];
 const OPEN: &str = "        fallback: ping@internal\n";
 /// This router responds without a check, as soon as Traefik has loaded the routes.
 const PROBE: (&str, &str) = (
@@ -39,15 +35,25 @@ const PROBE: (&str, &str) = (
 /// Starts the recipe with `changes` to its routes. Returns `None` if Traefik is missing.
 #[track_caller]
 fn traefik(node: SocketAddr, application: &Application, changes: &[(&str, &str)]) -> Option<Proxy> {
+    traefik_of(PAGE, node, application, changes)
+}
+
+#[track_caller]
+fn traefik_of(
+    page: &str,
+    node: SocketAddr,
+    application: &Application,
+    changes: &[(&str, &str)],
+) -> Option<Proxy> {
     let program = program()?;
     let entries = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
     let [web, inner, node, at] =
         [entries[0], entries[1], node, application.address].map(|it| it.to_string());
     let inner = ("127.0.0.1:7479", inner.as_str());
     let conf =
-        replaced(block(PAGE, "yaml", "static"), &[(":8000", &web), inner, ("/etc/traefik/", "")]);
+        replaced(block(page, "yaml", "static"), &[(":8000", &web), inner, ("/etc/traefik/", "")]);
     let pairs = [inner, ("127.0.0.1:7480", &node), ("127.0.0.1:8080", &at), PROBE];
-    let routes = replaced(block(PAGE, "yaml", "dynamic"), &[&pairs, changes].concat());
+    let routes = replaced(block(page, "yaml", "dynamic"), &[&pairs, changes].concat());
     let log = block(PAGE, "yaml", "log");
     let conf = format!("{OFFLINE}{conf}{log}  filePath: access.log\n");
     let proxy = Proxy::start(
@@ -138,7 +144,7 @@ fn every_host_and_key_is_limited() {
     });
 
     let node = Node::start(&example());
-    assert_example(&traefik(node.http(), &application, &BY_HEADER).unwrap());
+    assert_example(&traefik(node.http(), &application, &[]).unwrap());
 }
 
 #[test]
@@ -194,9 +200,26 @@ fn traefik_waits_for_distant_peers() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn a_repeated_key_gains_nothing() {
-    let node = Node::start(&Config::of_rate("2/h"));
+fn hostile_requests_get_their_verdicts() {
+    let node = Node::start(&hostile::config());
     let application = Application::start();
-    let Some(proxy) = traefik(node.http(), &application, &BY_HEADER) else { return };
-    assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
+    let Some(proxy) = traefik(node.http(), &application, &[]) else { return };
+    hostile::assert_verdicts(&proxy, &application, &node, "http");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn an_answer_without_a_verdict_causes_no_outage() {
+    assert_open_without_a_verdict(|node, application| traefik(node, application, &[]));
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_recipe_of_0_5_limits() {
+    let node = Node::start(&config());
+    let Some(proxy) = traefik_of(RECIPES_0_5, node.http(), &Application::start(), &[]) else {
+        return;
+    };
+    assert_eq!(proxy.flood(8).0, [5, 3, 0], "{}", proxy.log.text());
+    assert_search_override(&proxy, true);
 }
