@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use testkit::time::PATIENCE;
-use testkit::{Config, Fixture, Listener, Node, check, wait_until};
+use testkit::{Config, Fixture, Listener, Node, check, run, wait_until};
 
 use super::customers::command;
 
@@ -58,8 +58,9 @@ fn commands_explain_and_reach_a_limit_with_patterns() {
     let node = start_spent();
     command(&node, "key reset k --limit bots --all", 0);
     assert!(passes(&node, "robot"));
-    let call = br#"{"endpoint":"GET /a.css","key":"k","attributes":{"user":"u"}}"#;
-    let why = node.connection().request("POST", "/v1/why", &[], call).json().to_string();
+    let call = ["why", "GET /a.css", "k", "--attribute", "user=u", "--addr"];
+    let address = node.http_path().display().to_string();
+    let why = run(&[&call[..], &[&address]].concat()).stdout;
     for cause in ["`agent` matches none of its patterns", "`user` is present"] {
         assert!(why.contains(cause), "{why}");
     }

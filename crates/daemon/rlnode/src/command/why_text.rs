@@ -154,7 +154,7 @@ fn format_verdict(applied: &AppliedWhy) -> String {
 fn format_rule(rule: &RuleWhy) -> String {
     match rule.fit.as_str() {
         "decides" => format!("`{}` decides", rule.name),
-        "less_specific" => format!("`{}` matches too, and is less specific", rule.name),
+        "less_specific" => format!("`{}` matches too, but ranks lower", rule.name),
         _ => format!("`{}` does not match: {}", rule.name, rule.lacks.join(", ")),
     }
 }
@@ -392,7 +392,7 @@ would pass in 80 ms; it is deferred, and passes if the peers acknowledge in time
 limit per-key: denies it (share)
   looked at  `per-key/search` does not match: the endpoint is not `POST /search`
              `per-key/pro` decides
-             `per-key` matches too, and is less specific
+             `per-key` matches too, but ranks lower
              3 more overrides do not match
   counts     1 of `requests`, one bucket for each `{key}`; this is 00000000000000ab
   level      12 of 100, full in 36 s

@@ -60,7 +60,7 @@ impl TableWatcher {
         self.skip();
         let known = std::mem::take(&mut self.lists);
         let config = config::parse_with_lists(bytes, file, host, &mut |path| {
-            let list: Option<WatchedTable> = known.iter().find(|it| it.path == path).cloned();
+            let list = known.iter().find(|it| it.path == path).cloned();
             let mut list = [list.unwrap_or_else(|| WatchedTable::new(path))];
             let bytes = read_complete(&mut list, |files| config::read_list(&files[0], path));
             self.lists.extend(list);

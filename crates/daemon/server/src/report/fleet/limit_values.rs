@@ -15,9 +15,11 @@ use crate::report::query::{Query, ask};
 const PUBLIC_SETTINGS: &str = "accuracy algorithm burst concurrency deny deny_in_overrides \
     endpoint evict exact ipv4_prefix ipv6_prefix key lease limit lockout lockout_forget_after \
     missing on_expiry overdraft queue rate shadow time_zone unit unlimited unmatched week_start \
-    when_isolated when_late";
+    when_isolated when_late absent present";
 /// About 1,000 rules. As JSON, they still fit in a reply.
 const TEXT_BYTES_MAX: usize = 64 << 10;
+/// A longer list is shown by its size. One from a file could fill a whole reply.
+const LIST_BYTES_MAX: usize = 256;
 /// The most differences that one problem names.
 const SHOWN_MAX: usize = 5;
 
@@ -72,8 +74,12 @@ impl LimitValues {
             } else if let Some((name, value)) = line.split_once(" = ")
                 && PUBLIC_SETTINGS.split(' ').any(|it| it == name)
             {
-                bytes += line.len();
-                rules.entry(label.to_owned()).or_default().insert(name.into(), value.into());
+                let value = match value.starts_with('[') && value.len() > LIST_BYTES_MAX {
+                    true => format!("[{} bytes]", value.len()),
+                    false => value.to_owned(),
+                };
+                bytes += name.len() + " = ".len() + value.len();
+                rules.entry(label.to_owned()).or_default().insert(name.into(), value);
             }
         }
         Self { digest, rules, is_complete: true }
@@ -146,6 +152,16 @@ mod tests {
         let want = "the file has `unmatched = \"deny\"`, `a` has `rate = \"2/1s\"` instead of \
                     `\"1/1s\"`, `a` has no `shadow` instead of `true`, `b` is extra, `c` is missing";
         assert_eq!(own.describe_against(&usual).as_deref(), Some(want));
+    }
+
+    #[test]
+    fn a_long_list_is_shown_by_its_size() {
+        let file = |end| {
+            let endpoints: Vec<_> = (100..end).map(|at| format!("/{at}")).collect();
+            values(&format!("[[limit]]\nname = 'a'\nrate = '1/s'\nendpoint = {endpoints:?}"))
+        };
+        let want = "`a` has `endpoint = [808 bytes]` instead of `[800 bytes]`";
+        assert_eq!(file(201).describe_against(&file(200)).as_deref(), Some(want));
     }
 
     #[test]
