@@ -96,8 +96,6 @@ eventually run_block
 prints 'nothing needs attention' cat block.log
 
 claim "the gateways accept their lines, and those of HAProxy are the recipe's"
-next_block '# In your server block'
-insert_block '^server {' /etc/nginx/sites-available/default "${NGINX_HOSTS[@]}"
 run_next 'reload nginx'
 next_block '# In your frontend'
 diff <(sed -n '/^# frontend$/,/^`/{/^[ #]/p}' "$repository/docs/connect/recipes/haproxy.md" | without_comments) \

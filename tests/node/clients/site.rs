@@ -77,8 +77,16 @@ pub(super) fn assert_limits_by_host(proxy: &Proxy) {
 
 /// The limits of the complete example, per day so that nothing refills during a test.
 pub(super) fn example() -> Config {
-    let limits = block(OVERVIEW, "toml", "example").replace("/min", "/day");
-    Config::new(&format!("[request]\nkey = 'header:X-Api-Key'\n{limits}"))
+    Config::new(&example_limits())
+}
+
+/// The same, with the override that a gateway needs if it sets the key itself.
+pub(super) fn example_with_gateway_key() -> Config {
+    Config::new(&(example_limits() + "[[limit.override]]\nkeys = ['-']\nunlimited = true\n"))
+}
+
+fn example_limits() -> String {
+    block(OVERVIEW, "toml", "example").replace("/min", "/day")
 }
 
 /// Asserts that a gateway whose key is `X-Api-Key` applies both limits of the [`example`].

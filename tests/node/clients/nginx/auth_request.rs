@@ -15,7 +15,8 @@ use crate::clients::proxy::{
 };
 use crate::clients::site::{
     OVERVIEW, PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
-    assert_open_while_starting, assert_repeated_key_gains_nothing, assert_stall_is_brief, example,
+    assert_open_while_starting, assert_repeated_key_gains_nothing, assert_stall_is_brief,
+    example_with_gateway_key,
 };
 use crate::clients::{Application, free_port};
 
@@ -141,7 +142,7 @@ fn every_host_key_and_spelling_is_limited() {
     let Some((proxy, _node, _application)) = run(&Config::new(PER_HOST), "", &[]) else { return };
     assert_limits_by_host(&proxy);
 
-    let (proxy, _node, _application) = run(&example(), KEY, &[]).unwrap();
+    let (proxy, _node, _application) = run(&example_with_gateway_key(), KEY, &[]).unwrap();
     assert_example(&proxy);
 
     let (proxy, _node, _application) = run(&Config::of_rate("2/h"), KEY, &[]).unwrap();
