@@ -53,7 +53,7 @@ statuses() { curl -s -o /dev/null -w '%{http_code}\n' "$@" | sort | uniq -c | xa
 query() { curl -fs http://127.0.0.1:9090/api/v1/query --data-urlencode "query=$1" | jq -r '.data.result[].value[1]'; }
 
 # A reload returns before the gateway's new workers serve.
-is_checking() { [[ $(statuses "http://$1/%2F") == '1 400' ]]; }
+is_checking() { [[ $(statuses "http://$1/a/..;/b") == '1 400' ]]; }
 
 certificate_end() { curl -fs "http://$1:7483/metrics" | sed -n 's/^rlnode_cluster_certificate_end_time_seconds //p'; }
 
@@ -98,8 +98,8 @@ prints 'nothing needs attention' cat block.log
 claim "the gateways accept their lines, and those of HAProxy are the recipe's"
 run_next 'reload nginx'
 next_block '# In your frontend'
-diff <(sed -n '/^# frontend$/,/^`/{/^[ #]/p}' "$repository/docs/connect/recipes/haproxy.md" | without_comments) \
-    <(without_comments <<<"${block/'req.hdr(x-api-key)'/src}" | grep -vF 'req.hdr_cnt(x-api-key)')
+diff <(sed -n '/^# \(frontend\|statuses\)$/,/^`/{/^[ #]/p}' "$repository/docs/connect/recipes/haproxy.md" | without_comments) \
+    <(without_comments <<<"$block")
 insert_block '^bind :80' /etc/haproxy/haproxy.cfg "${HAPROXY_HOSTS[@]}"
 run_next 'reload haproxy'
 for host in "${ALL_HOSTS[@]}"; do

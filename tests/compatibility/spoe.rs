@@ -48,7 +48,9 @@ fn haproxy_is_answered_as_it_was() {
     socket.set_read_timeout(Some(PATIENCE)).expect("a time");
     let mut local = SpopClient::over(socket);
     for message in messages {
-        let arguments: Vec<_> = message.arguments.iter().map(|it| (&**it.0, &**it.1)).collect();
+        let mut arguments: Vec<_> = message.arguments.iter().map(|it| (&**it.0, &**it.1)).collect();
+        // A forwarded request begins with its target.
+        arguments.sort_by_key(|(name, _)| *name != "target");
         let waited = Stopwatch::start();
         let ack = match message.over_tcp {
             true => SpopClient::connect(&node).check(&arguments),

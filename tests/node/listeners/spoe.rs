@@ -146,3 +146,38 @@ fn a_restart_turns_the_listener_on_and_off() {
     node.restart();
     assert!(AgentFrame::read(&mut client.0).is_none());
 }
+
+#[test]
+fn a_forwarded_request_shares_its_bucket_with_a_check() {
+    let (_node, mut client) = start(&format!("[request]\nkey = 'cookie:sid'\n{PER_KEY}"));
+    let ack = client.check(&[("target", "/"), ("headers", "\x06cookie\x07sid=ann\0\0")]);
+    let names: Vec<_> = ack.values.keys().chain(ack.binaries.keys()).collect();
+    assert_eq!(names, ["limit", "policy", "remaining", "reset", "state", "verdict"]);
+    assert_eq!(client.check(&[("key", "ann")]).get("remaining"), Some("0"));
+}
+
+#[test]
+fn a_misspelt_addition_is_reported_and_the_request_still_counts() {
+    let (node, mut client) = start(PER_KEY);
+    let ack = client.check(&[("target", "/"), ("add", "user=ann"), ("add", "no name")]);
+    assert_eq!(ack.get("remaining"), Some("1"));
+    assert!(node.log().wait_for("value `user`", testkit::time::PATIENCE));
+}
+
+#[test]
+fn only_a_valid_report_counts() {
+    let (node, mut client) = start(&format!("{PER_KEY}count = {{ status = [401] }}\n"));
+    // The second status would be 401 in 16 bits.
+    for (name, status) in
+        [("status", "401"), ("status", "65937"), ("state", "401"), ("status", "401")]
+    {
+        let ack = client.check(&[("target", "/")]);
+        client.send(&notify(
+            2,
+            &[("report", &ack.binaries["report"][..]), (name, status.as_bytes())],
+        ));
+        assert!(client.receive().values.is_empty());
+    }
+    assert_eq!(client.check(&[("target", "/")]).get("status"), Some("429"));
+    assert_eq!(node.metrics().errors("spoe", "malformed"), 2);
+}

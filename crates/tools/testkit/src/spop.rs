@@ -17,6 +17,8 @@ pub struct AgentFrame {
     pub kind: u8,
     pub stream: u64,
     pub values: BTreeMap<String, String>,
+    /// The binary variables, which `values` lacks.
+    pub binaries: BTreeMap<String, Vec<u8>>,
 }
 
 impl AgentFrame {
@@ -31,6 +33,7 @@ impl AgentFrame {
         let stream = take_number(&mut rest);
         assert_eq!(take_number(&mut rest), u64::from(kind == ACK), "the frame's id");
         let mut values = BTreeMap::new();
+        let mut binaries = BTreeMap::new();
         while !rest.is_empty() {
             if kind == ACK {
                 rest = rest.strip_prefix(&[1, 3, 2]).expect("`set-var` in the scope `txn`");
@@ -38,11 +41,15 @@ impl AgentFrame {
             let name = take_text(&mut rest);
             let value = match rest.split_off_first().expect("a type") {
                 8 => take_text(&mut rest),
+                9 => {
+                    binaries.insert(name, take_bytes(&mut rest));
+                    continue;
+                }
                 _ => take_number(&mut rest).to_string(),
             };
             values.insert(name, value);
         }
-        Some(Self { kind, stream, values })
+        Some(Self { kind, stream, values, binaries })
     }
 
     pub fn get(&self, name: &str) -> Option<&str> {
@@ -134,8 +141,12 @@ fn push_number(out: &mut Vec<u8>, mut number: u64) {
 }
 
 fn take_text(rest: &mut &[u8]) -> String {
-    let length = usize::try_from(take_number(rest)).expect("a short text");
-    String::from_utf8(rest.split_off(..length).expect("a whole text").to_vec()).expect("UTF-8")
+    String::from_utf8(take_bytes(rest)).expect("UTF-8")
+}
+
+fn take_bytes(rest: &mut &[u8]) -> Vec<u8> {
+    let length = usize::try_from(take_number(rest)).expect("a short value");
+    rest.split_off(..length).expect("a whole value").to_vec()
 }
 
 fn take_number(rest: &mut &[u8]) -> u64 {

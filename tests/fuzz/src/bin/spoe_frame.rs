@@ -4,7 +4,7 @@
 
 use limiter::RequestError;
 use rlnode_fuzz::fuzz_target;
-use server::listener::spoe::SpoeMessage;
+use server::listener::spoe::Notification;
 use wire::path::Paths;
 use wire::spop::{FRAME_BYTES_MAX, SpopFrame, decode};
 
@@ -19,8 +19,16 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(length, frame.len());
     let SpopFrame::Notify(_, arguments) = decoded else { return };
     assert!(arguments.clone().count() <= body.len());
-    match SpoeMessage::parse(arguments, Paths::Normal) {
-        Ok(message) => {
+    match Notification::parse(arguments, Paths::Normal) {
+        Ok(Notification::Request(message)) => message.with_request(|request| {
+            let lines = request.headers.iter();
+            assert!(lines.clone().all(|(name, _)| !name.is_empty()));
+            assert!(
+                lines.map(|(name, value)| name.len() + value.len()).sum::<usize>() < body.len()
+            );
+        }),
+        Ok(Notification::Report(_)) => {}
+        Ok(Notification::Check(message)) => {
             let error = message.to_request().and_then(|request| request.validate().err());
             assert!(matches!(error, None | Some(RequestError::Attribute | RequestError::Cost)));
         }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::clients::flood::assert_flood_is_limited;
 use crate::clients::proxy::{
-    LUA, Proxy, assert_large_cost_passes, assert_limits, assert_outage, block, config,
+    LUA, Proxy, RECIPES_0_5, assert_large_cost_passes, assert_limits, assert_outage, block, config,
     distant_cluster, fixture, installed, replaced,
 };
 use crate::clients::site::{PER_HOST, assert_stall_is_brief};
@@ -151,9 +151,22 @@ fn a_flood_is_limited() {
 /// Starts the recipe of today's page, with logs.
 #[track_caller]
 fn start_page(program: &Path, node: &Node, application: &Application) -> Proxy {
+    let logged = logging(spoe::PAGE) + DENIAL;
+    let rules = replaced(&spoe::rules(), &[(DENIAL, &logged)]);
+    start_action(program, node, application, &rules, PAGE)
+}
+
+/// Starts the `rules` for SPOE, with the action of `page` in place of SPOE.
+#[track_caller]
+fn start_action(
+    program: &Path,
+    node: &Node,
+    application: &Application,
+    rules: &str,
+    page: &str,
+) -> Proxy {
     let port = free_port();
     let part = |name| block(PAGE, "haproxy", name);
-    let rules = spoe::rules();
     let line_with = |word| rules.lines().find(|it| it.contains(word)).expect("the line");
     let conf = format!(
         "{}defaults\n    mode http\nfrontend web\n    bind 127.0.0.1:{port}\n{rules}    \
@@ -165,14 +178,25 @@ fn start_page(program: &Path, node: &Node, application: &Application) -> Proxy {
     let socket = node.stream_path();
     let pairs = [
         (line_with("filter spoe"), ""),
-        (line_with("nbsrv"), part("action")),
+        (line_with("nbsrv"), block(page, "haproxy", "action")),
         (line_with("ge 256"), ""),
-        (DENIAL, &format!("{}{DENIAL}", logging())),
         ("/usr/share/rlnode/lua", LUA),
         ("/run/rlnode/rlnode.sock", &socket.to_string_lossy()),
         ABORT_ON_CLOSE,
     ];
     haproxy(program, port, &replaced(&conf, &pairs))
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_recipes_of_the_page_and_of_0_5_limit() {
+    let Some(program) = installed("haproxy") else { return };
+    let application = Application::start();
+    let copied = block(RECIPES_0_5, "haproxy", "frontend");
+    for (rules, page) in [(&*spoe::rules(), PAGE), (copied, RECIPES_0_5)] {
+        let node = Node::start(&config());
+        assert_limits(&start_action(&program, &node, &application, rules, page), &application);
+    }
 }
 
 #[test]

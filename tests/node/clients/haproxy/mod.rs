@@ -1,5 +1,7 @@
 //! Runs the configurations from `docs/connect/recipes/haproxy*.md` in real HAProxy.
 
+mod copied;
+mod forwarded;
 mod http2;
 mod lua;
 mod site;
@@ -57,10 +59,10 @@ fn assert_hanging_up_gains_nothing(proxy: &Proxy, application: &Application) {
 }
 
 /// The start of the rule that denies a request.
-const DENIAL: &str = "    http-request return status 429";
+const DENIAL: &str = "    http-request return status 429 hdr Retry-After %";
 
-/// Lines to put before [`DENIAL`], which make a frontend log the verdicts as the page says.
-fn logging() -> String {
-    let capture = super::proxy::block(spoe::PAGE, "haproxy", "log");
+/// Lines to put before [`DENIAL`], which make a frontend log the verdicts as `page` says.
+fn logging(page: &str) -> String {
+    let capture = super::proxy::block(page, "haproxy", "log");
     format!("    log stderr format raw local0\n    option httplog\n{capture}")
 }

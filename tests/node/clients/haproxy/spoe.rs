@@ -24,16 +24,18 @@ use crate::clients::{Application, free_port};
 
 pub(super) const PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy.md");
 const BACKEND: &str = include_str!("../../../../contrib/haproxy/backend.cfg");
-const INSTALLED: &str = "/usr/share/rlnode/haproxy";
-const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/haproxy");
-const KEY: &str = "(txn.rlnode.key) src";
-const LAST_RULE: &str = "    default_backend";
-const QUEUE: &str = "[[limit]]\nname = 'a'\nendpoint = 'GET /slow'\nalgorithm = 'leaky-bucket'\n\
+pub(super) const INSTALLED: &str = "/usr/share/rlnode/haproxy";
+pub(super) const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/haproxy");
+/// The start of the recipe's lines.
+pub(super) const FIRST_RULE: &str = "    filter spoe engine rlnode ";
+pub(super) const LAST_RULE: &str = "    default_backend";
+pub(super) const QUEUE: &str = "[[limit]]\nname = 'a'\nendpoint = 'GET /slow'\nalgorithm = 'leaky-bucket'\n\
     rate = '1/s'\nburst = 3000\nqueue = true\n";
 
-/// The recipe's lines for a frontend.
+/// The recipe's lines for a frontend, with those for statuses and headers.
 pub(super) fn rules() -> String {
-    replaced(block(PAGE, "haproxy", "frontend"), &[(INSTALLED, SHIPPED)])
+    let blocks = ["frontend", "statuses", "headers"].map(|name| block(PAGE, "haproxy", name));
+    replaced(&blocks.concat(), &[(INSTALLED, SHIPPED)])
 }
 
 pub(super) fn backend(node: SocketAddr) -> String {
@@ -67,7 +69,10 @@ pub(super) fn start(
 
 /// Starts a node, an application and HAProxy.
 #[track_caller]
-fn start_all(config: &Config, edits: &[(&str, &str)]) -> Option<(Proxy, Node, Application)> {
+pub(super) fn start_all(
+    config: &Config,
+    edits: &[(&str, &str)],
+) -> Option<(Proxy, Node, Application)> {
     let program = installed("haproxy")?;
     let node = fixture(config).start();
     let application = Application::start();
@@ -106,31 +111,10 @@ fn a_stalled_node_delays_requests_only_briefly() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn limits_by_host_and_logs_the_limit() {
-    let rules = format!("{}{DENIAL}", logging());
+    let rules = format!("{}{DENIAL}", logging(PAGE));
     let edits = [(DENIAL, &*rules)];
     let Some((proxy, ..)) = &start_all(&Config::new(PER_HOST), &edits) else { return };
     assert_limits_by_host(proxy);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn no_request_gets_around_the_limit() {
-    let inputs = "(txn.rlnode.key) req.fhdr(x-key)\n    \
-        http-request set-var(txn.rlnode.cost) req.fhdr(x-cost)\n    \
-        http-request set-var(txn.rlnode.endpoint) path if { req.fhdr(x-twice) -m found }";
-    let Some((proxy, node, _)) = &start_all(&Config::of_rate("1/h"), &[(KEY, inputs)]) else {
-        return;
-    };
-    let status = |path: &str, headers| proxy.connection().request("GET", path, headers, b"").status;
-    let long = format!("/{}", "a".repeat(14_000));
-    assert_eq!([status(&long, &[]), status("/", &[("X-Key", "")])], [200, 429]);
-    let long_key = [("X-Key", &*long)];
-    assert_eq!([status("/", &long_key), status("/", &long_key)], [200, 429]);
-    assert_eq!(status("/", &[("X-Key", "ann"), ("X-Cost", "-1")]), 429);
-    // The path is in the message twice, which then exceeds a frame.
-    assert_eq!(status(&long, &[("X-Key", "ann"), ("X-Twice", "1")]), 429);
-    assert_eq!(status("http://localhost", &[("X-Key", "ann")]), 200);
-    assert_eq!(node.metrics().checks("spoe", "allowed"), 3);
 }
 
 #[test]
@@ -171,13 +155,13 @@ fn a_caller_who_hangs_up_does_not_skip_the_queue() {
 }
 
 /// The lines of `page` for queues, and then [`LAST_RULE`].
-fn queue(page: &str) -> String {
+pub(super) fn queue(page: &str) -> String {
     replaced(block(page, "haproxy", "queue"), &[(INSTALLED, SHIPPED)]) + LAST_RULE
 }
 
 /// Asserts that the second request under [`QUEUE`] waits for its turn.
 #[track_caller]
-fn assert_queues(proxy: &Proxy) {
+pub(super) fn assert_queues(proxy: &Proxy) {
     let stopwatch = Stopwatch::start();
     assert_eq!([(); 2].map(|()| proxy.connection().get("/slow").status), [200; 2]);
     assert!(stopwatch.elapsed_ms() >= 990);
@@ -204,8 +188,9 @@ fn waits_for_distant_peers() {
     let Some(program) = installed("haproxy") else { return };
     let cluster = DistantCluster::with(150, "spoe = \"127.0.0.1:0\"", HUNDRED_PER_HOUR);
     let application = Application::start();
-    let large = format!("{KEY}\n    http-request set-var(txn.rlnode.cost) int(80)");
-    let proxy = start(&program, cluster.nodes[0].address("spoe"), &application, &[(KEY, &large)]);
+    let large = format!("    http-request set-var(txn.rlnode.cost) int(80)\n{FIRST_RULE}");
+    let proxy =
+        start(&program, cluster.nodes[0].address("spoe"), &application, &[(FIRST_RULE, &large)]);
     let response = proxy.connection().get("/");
     assert_eq!((response.status, response.number("X-RateLimit-Remaining")), (200, 20));
 }
@@ -278,7 +263,7 @@ fn a_flood_stays_limited_through_a_restart_a_kill_and_a_freeze() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_local_limit_counts_only_the_requests_that_pass() {
-    let short = [("gpc1_rate(10s)", "gpc1_rate(1s)"), ("ge 1000", "ge 5")];
+    let short = [("gpc1_rate(10s)", "gpc1_rate(1s)"), ("lt 1000", "lt 5")];
     let Some((proxy, node, _application)) = start_all(&config(), &short) else { return };
     node.crash();
     wait_until("a local denial", PATIENCE, || proxy.flood(1).0 == [0, 1, 0]);
@@ -302,11 +287,8 @@ fn a_stopping_process_still_asks_the_node() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_repeated_key_gains_nothing() {
-    let by_address = format!("    http-request set-var{KEY}\n");
-    let edits = [(&*by_address, block(PAGE, "haproxy", "key"))];
-    let Some((proxy, _node, application)) = start_all(&Config::of_rate("2/h"), &edits) else {
-        return;
-    };
+    let file = "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'a'\nrate = '2/h'\n";
+    let Some((proxy, _node, application)) = start_all(&Config::new(file), &[]) else { return };
     assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
 }
 
@@ -315,28 +297,4 @@ fn a_repeated_key_gains_nothing() {
 fn a_caller_who_hangs_up_gains_nothing() {
     let Some((proxy, _node, application)) = start_all(&config(), &[ABORT_ON_CLOSE]) else { return };
     assert_hanging_up_gains_nothing(&proxy, &application);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn the_recipe_of_0_5_limits_and_queues() {
-    let Some(program) = installed("haproxy") else { return };
-    let application = Application::start();
-    let start_copied = |node: &Node| {
-        let address = node.address("spoe");
-        let edits = [
-            (&*rules(), block(RECIPES_0_5, "haproxy", "frontend")),
-            (&backend(address), block(RECIPES_0_5, "haproxy", "backend")),
-            (LAST_RULE, &queue(RECIPES_0_5)),
-            (INSTALLED, SHIPPED),
-            ("127.0.0.1:7482", &address.to_string()),
-        ];
-        start(&program, address, &application, &edits)
-    };
-    let node = fixture(&config()).start();
-    let proxy = start_copied(&node);
-    assert_limits(&proxy, &application);
-    assert_outage(&proxy, &Arc::clone(node.fixture()), node, [[10, 0, 0]; 2]);
-    let node = fixture(&Config::new(QUEUE)).start();
-    assert_queues(&start_copied(&node));
 }

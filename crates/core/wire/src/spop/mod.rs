@@ -12,6 +12,7 @@ use std::net::IpAddr;
 
 pub use self::writer::{AckWriter, write_disconnect, write_hello};
 use crate::cursor::ByteReader;
+use crate::forwarded::Pair;
 
 /// The longest frame, without its length. HAProxy's frames are as long as its buffers, which have
 /// 16 KiB by default.
@@ -161,10 +162,33 @@ impl<'a> Iterator for Arguments<'a> {
 }
 
 impl Arguments<'_> {
+    /// Whether no message is left, not even one without arguments.
+    pub fn is_exhausted(&self) -> bool {
+        self.left_in_message == 0 && self.reader.len() == 0
+    }
+
     fn fail(&mut self) -> SpopError {
         *self = Self { reader: ByteReader::new(&[]), left_in_message: 0 };
         SpopError::Invalid
     }
+}
+
+/// Room for a browser's header lines, which saves growing the list.
+const HEADER_LINES_USUAL: usize = 24;
+
+/// Decodes the value of HAProxy's `req.hdrs_bin`. Returns `None` if it ends within a line.
+pub fn decode_header_lines(bytes: &[u8]) -> Option<Vec<Pair<'_>>> {
+    let mut reader = ByteReader::new(bytes);
+    let mut lines = Vec::with_capacity(HEADER_LINES_USUAL);
+    while reader.len() > 0 {
+        let name = read_bytes(&mut reader)?;
+        let value = read_bytes(&mut reader)?;
+        // An empty name marks the end. Reading on ensures that no line can hide behind one.
+        if !name.is_empty() {
+            lines.push((name, value));
+        }
+    }
+    Some(lines)
 }
 
 fn read_header(reader: &mut ByteReader<'_>) -> Option<(u8, u32, NotifyId)> {

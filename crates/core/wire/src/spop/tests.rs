@@ -72,6 +72,13 @@ fn an_ack_sets_variables_of_the_transaction() {
     assert_eq!(out, framed(expected));
 }
 
+#[test]
+fn no_header_line_hides_behind_an_empty_name() {
+    let lines = decode_header_lines(b"\x01a\x01b\0\0\x01c\0\0\0").unwrap();
+    assert_eq!(lines, [(&b"a"[..], &b"b"[..]), (b"c", b"")]);
+    assert_eq!(decode_header_lines(b"\x01a\x02b"), None);
+}
+
 proptest! {
     #[test]
     fn a_number_survives_a_round_trip(bits: u64, shift in 0..u64::BITS) {

@@ -1,6 +1,6 @@
 //! Appends an agent's frames to a buffer.
 
-use super::{FLAG_FIN, INT64, LENGTH_BYTES, NotifyId, STRING, UINT32, VARINT_ONE_BYTE};
+use super::{BINARY, FLAG_FIN, INT64, LENGTH_BYTES, NotifyId, STRING, UINT32, VARINT_ONE_BYTE};
 
 const AGENT_HELLO: u8 = 101;
 const AGENT_DISCONNECT: u8 = 102;
@@ -44,6 +44,15 @@ impl<'o> AckWriter<'o> {
     pub fn set_text(&mut self, name: &str, text: &str) {
         self.out.extend_from_slice(&SET_TRANSACTION_VARIABLE);
         push_text(self.out, name, text);
+    }
+
+    /// Sets a variable to any bytes.
+    pub fn set_bytes(&mut self, name: &str, bytes: &[u8]) {
+        self.out.extend_from_slice(&SET_TRANSACTION_VARIABLE);
+        push_string(self.out, name);
+        self.out.push(BINARY);
+        push_varint(self.out, bytes.len() as u64);
+        self.out.extend_from_slice(bytes);
     }
 
     /// Sets a variable to an integer. HAProxy's integers are signed, so it saturates at `i64::MAX`.

@@ -13,6 +13,8 @@ use wire::spop::{AckWriter, Arguments, NotifyId};
 
 use super::SPOE;
 use super::message::{InvalidMessage, SpoeMessage};
+use super::notification::{Notification, RequestMessage};
+use super::variables::{ALLOWED, DENIED, VERDICT, write_answer};
 use crate::host::log::Throttle;
 use crate::listener::strangers::Standing;
 use crate::listener::timed;
@@ -28,6 +30,15 @@ pub(super) enum PendingAck<'n> {
     Queued { delay_ms: u64 },
     /// It waits for the decision.
     Deferred(BoxFuture<'n, Vec<u8>>),
+}
+
+/// Which message has come, and when.
+#[derive(Clone, Copy)]
+struct Arrival {
+    id: NotifyId,
+    now_ns: u64,
+    /// Whether the metrics record how long its answer takes.
+    is_sampled: bool,
 }
 
 /// Answers the messages of one connection.
@@ -51,6 +62,64 @@ impl<'n> MessageResponder<'n, '_> {
         let is_sampled = node.counters().count_frame(SPOE);
         let now_ns = node.clock().now_ns();
         let Some(message) = self.admit(arguments) else { return write_verdict(out, id, None) };
+        let arrival = Arrival { id, now_ns, is_sampled };
+        match &message {
+            Notification::Check(check) => self.answer_check(arrival, check, out),
+            Notification::Request(request) => self.answer_request(arrival, request, out),
+            Notification::Report(response) => {
+                node.report_response(
+                    now_ns,
+                    &response.report,
+                    response.status,
+                    response.bytes,
+                    SPOE,
+                );
+                write_verdict(out, id, None)
+            }
+        }
+    }
+
+    fn answer_request(
+        &self,
+        arrival: Arrival,
+        message: &RequestMessage<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<PendingAck<'n>> {
+        let node = self.node;
+        let Arrival { id, now_ns, is_sampled } = arrival;
+        match message.with_request(|it| node.submit_forwarded(now_ns, it, SPOE, Some(self.wait())))
+        {
+            Ok(Submission::Decided(answer)) => {
+                if !self.may_defer
+                    && !answer.is_allowed()
+                    && answer.reason == Reason::Share.as_str()
+                {
+                    node.counters().count_fault(SPOE, ListenerFault::DeferralLimit);
+                }
+                write_answer(out, id, &answer);
+                self.record_prompt_duration(arrival);
+                None
+            }
+            Ok(Submission::Deferred(deferred)) => {
+                Some(PendingAck::Deferred(Box::pin(async move {
+                    let answer = timed(node, SPOE, is_sampled.then_some(now_ns), deferred).await;
+                    let mut ack = Vec::new();
+                    write_answer(&mut ack, id, &answer);
+                    ack
+                })))
+            }
+            Err(_starting) => write_verdict(out, id, None),
+        }
+    }
+
+    fn answer_check(
+        &self,
+        arrival: Arrival,
+        message: &SpoeMessage<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<PendingAck<'n>> {
+        let node = self.node;
+        let Arrival { id, now_ns, is_sampled } = arrival;
         if let Some(delay_ms) = message.delay_ms {
             return Some(PendingAck::Queued { delay_ms });
         }
@@ -58,7 +127,7 @@ impl<'n> MessageResponder<'n, '_> {
             node.count_undecided(SPOE, ListenerFault::BadCheck);
             return write_verdict(out, id, Some(DENIED));
         };
-        let wait = if self.may_defer { node.wait_needed() } else { Duration::ZERO };
+        let wait = self.wait();
         let mut limits = Vec::new();
         match node.submit_with_limits(now_ns, &request, SPOE, Some(wait), Some(&mut limits)) {
             Ok(Submission::Decided(decision)) => {
@@ -69,10 +138,7 @@ impl<'n> MessageResponder<'n, '_> {
                     node.counters().count_fault(SPOE, ListenerFault::DeferralLimit);
                 }
                 write_decision(out, id, node, now_ns, &decision, &limits);
-                if is_sampled {
-                    let took_ns = node.clock().now_ns().saturating_sub(now_ns);
-                    node.counters().record_prompt_duration(SPOE, took_ns);
-                }
+                self.record_prompt_duration(arrival);
                 None
             }
             Ok(Submission::Deferred(deferred)) => {
@@ -93,11 +159,22 @@ impl<'n> MessageResponder<'n, '_> {
         }
     }
 
+    fn wait(&self) -> Duration {
+        if self.may_defer { self.node.wait_needed() } else { Duration::ZERO }
+    }
+
+    fn record_prompt_duration(&self, arrival: Arrival) {
+        if arrival.is_sampled {
+            let took_ns = self.node.clock().now_ns().saturating_sub(arrival.now_ns);
+            self.node.counters().record_prompt_duration(SPOE, took_ns);
+        }
+    }
+
     /// Returns the message if it is valid and HAProxy may check. Reports why not.
-    fn admit<'f>(&self, arguments: Arguments<'f>) -> Option<SpoeMessage<'f>> {
-        let parsed = SpoeMessage::parse(arguments, self.node.settings().paths);
+    fn admit<'f>(&self, arguments: Arguments<'f>) -> Option<Notification<'f>> {
+        let parsed = Notification::parse(arguments, self.node.settings().paths);
         let message = parsed.map_err(|error| self.report_invalid(error)).ok()?;
-        let token = message.token.as_deref().map(TokenDigest::of);
+        let token = message.token().map(TokenDigest::of);
         let grant = self.node.access().grant(self.origin, token);
         self.node.admit(SPOE, self.origin, grant, Right::Check).ok()?;
         self.standing.review(|| grant.rights);
@@ -167,7 +244,3 @@ fn write_decision(
         ack.set_text("denied_by", verdict.limit_name);
     }
 }
-
-const VERDICT: &str = "verdict";
-const ALLOWED: &str = "allowed";
-const DENIED: &str = "denied";

@@ -12,7 +12,7 @@ use wire::path::Paths;
 use wire::spop::{Arguments, SpopValue};
 
 /// Bytes of the frame. They are copied only if they must be converted or joined.
-type Text<'f> = Cow<'f, [u8]>;
+pub(super) type Text<'f> = Cow<'f, [u8]>;
 
 /// The check in a frame.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +36,8 @@ pub enum InvalidMessage<'f> {
     Unknown(&'f [u8]),
     /// There are more attributes or costs than a check may have.
     TooMany,
+    /// A report has an unknown argument, or an invalid number.
+    Report,
 }
 
 impl<'f> SpoeMessage<'f> {
@@ -120,6 +122,9 @@ impl fmt::Display for InvalidMessage<'_> {
                  attr.NAME, delay_ms and token",
                 name[..name.len().min(NAME_BYTES_SHOWN)].escape_ascii()
             ),
+            Self::Report => {
+                f.write_str("a report takes only a token, and the numbers status and bytes")
+            }
             Self::TooMany => {
                 write!(f, "it may have at most {ATTRIBUTES_MAX} attributes and {COSTS_MAX} costs")
             }
@@ -130,7 +135,7 @@ impl fmt::Display for InvalidMessage<'_> {
 const NAME_BYTES_SHOWN: usize = 64;
 
 /// Converts a value as HAProxy does where it needs a string.
-fn to_text(value: SpopValue<'_>) -> Option<Text<'_>> {
+pub(super) fn to_text(value: SpopValue<'_>) -> Option<Text<'_>> {
     let text = match value {
         SpopValue::Null => return None,
         SpopValue::Bytes(bytes) => return Some(bytes.into()),
@@ -155,6 +160,6 @@ fn unit_of(name: &[u8]) -> Option<&[u8]> {
 }
 
 /// Accepts only digits, like the other listeners.
-fn to_whole(text: &[u8]) -> Option<u64> {
+pub(super) fn to_whole(text: &[u8]) -> Option<u64> {
     str::from_utf8(text).ok().filter(|_| text.iter().all(u8::is_ascii_digit))?.parse().ok()
 }

@@ -1,15 +1,17 @@
 //! The agent for HAProxy's Stream Processing Offload Engine, on TCP or a unix socket.
 //!
 //! This file handles connections: one read may bring many messages, and their acks go out in one
-//! write, in any order. `message.rs` parses a message, and `answer.rs` decides it.
+//! write, in any order. `notification.rs` parses a message, and `answer.rs` decides it.
 //!
 //! A connection remembers nothing of its hello, and each message brings its own token. A restart
 //! therefore hands over only the unread bytes.
 
 mod answer;
 mod message;
+mod notification;
 #[cfg(test)]
 mod tests;
+mod variables;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -27,6 +29,7 @@ use wire::spop::{self, AckWriter, NotifyId, SpopError, SpopFrame};
 
 use self::answer::{MessageResponder, PendingAck};
 pub use self::message::{InvalidMessage, SpoeMessage};
+pub use self::notification::{Notification, ReportMessage, RequestMessage};
 use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
 use super::strangers::Standing;
@@ -226,6 +229,10 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> SpoeConnection<'n, S> {
 
     fn answer_frame(&mut self, frame: SpopFrame<'_>) {
         match frame {
+            // Early releases of HAProxy 3.1 and 3.2 send this for a response that needs no report.
+            SpopFrame::Notify(id, arguments) if arguments.is_exhausted() => {
+                drop(AckWriter::new(&mut self.output, id));
+            }
             SpopFrame::Notify(id, arguments) => {
                 // Only a deferred check takes a slot, so that the others write no shared memory.
                 // Threads that race for the last slot may each defer their check.

@@ -78,6 +78,32 @@ async fn a_starting_node_fails_the_health_check_and_gives_no_verdict() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_forwarded_request_shares_the_bound_on_deferred_checks_and_needs_a_started_node() {
+    let request = frame(3, 1, b"\x05check\x02\x06target\x08\x01/\x03key\x08\x01a");
+    let (node, peer) = Scripted::node(10);
+    peer.spend_share(node.clock().now_ns(), b"a");
+    let slots = Semaphore::new(1);
+    let (mut connection, _far) = connect(&node);
+    connection.deferral_slots = &slots;
+    assert_eq!(exchange(&mut connection, &request), "");
+    assert!(exchange(&mut connection, &request).contains("denied"));
+    assert_eq!(node.counters().faults(SPOE, ListenerFault::DeferralLimit), 1);
+    peer.set_ready(false);
+    assert_eq!(exchange(&mut connection, &request), frame(103, 1, b"").escape_ascii().to_string());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frame_without_a_message_is_no_check() {
+    let node = Node::with_burst(1);
+    let (mut connection, _far) = connect(&node);
+    assert_eq!(
+        exchange(&mut connection, &frame(3, 1, b"")),
+        frame(103, 1, b"").escape_ascii().to_string()
+    );
+    assert!(exchange(&mut connection, &frame(3, 2, b"\x05check\0")).contains("allowed"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_long_delay_is_cut_and_counted() {
     let node = Node::with_burst(1);
     let (mut connection, _far) = connect(&node);
@@ -103,7 +129,11 @@ async fn a_connection_that_is_idle_or_not_read_times_out() {
 
 #[test]
 fn the_shipped_engines_outlast_what_a_connection_holds() {
-    let file = include_str!("../../../../../../contrib/haproxy/spoe.conf");
+    assert_engines_outlast(include_str!("../../../../../../contrib/haproxy/forward.conf"));
+    assert_engines_outlast(include_str!("../../../../../../contrib/haproxy/spoe.conf"));
+}
+
+fn assert_engines_outlast(file: &str) {
     let settings = |name| {
         let values = file.lines().filter_map(|line| line.trim().strip_prefix(name));
         values.map(|it| it.trim().trim_end_matches('s').parse().unwrap()).collect::<Vec<u64>>()
