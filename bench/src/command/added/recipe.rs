@@ -11,7 +11,7 @@ const NGINX_SERVER: &str = include_str!("../../../../contrib/nginx/auth-server.c
 const NGINX_FRONT: &str = include_str!("../../../../contrib/nginx/auth-front.conf");
 const NGINX_PAGE: &str = include_str!("../../../../docs/connect/recipes/nginx.md");
 /// nginx takes the key from the header that the bench sends.
-pub(super) const NGINX_KEY: &str =
+const NGINX_KEY: &str =
     "set $rlnode_key $http_x_api_key;\nif ($http_x_api_key ~ [,[:cntrl:]]) { return 400; }";
 
 /// The lines for the `http` block and for the server, with which nginx uses `auth_request` at `node`.

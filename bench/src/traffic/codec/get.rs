@@ -10,6 +10,22 @@ use super::{ENDPOINT, ReplyCounts};
 const KEY_HEADER: &str = "X-Api-Key";
 /// Present in the response if rlnode decided the request.
 const CHECKED_HEADER: &str = "x-ratelimit-limit";
+/// What a browser sends when its user follows a link.
+const BROWSER_HEADERS: &str = "\
+    User-Agent: Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) \
+    Chrome/140.0.0.0 Safari/537.36\r\n\
+    Accept: text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,*/*;q=0.8\r\n\
+    Accept-Encoding: gzip, deflate, br, zstd\r\n\
+    Accept-Language: en-US,en;q=0.9\r\n\
+    Referer: https://shop.example/items?page=1\r\n\
+    Sec-Ch-Ua: \"Chromium\";v=\"140\", \"Not=A?Brand\";v=\"24\"\r\n\
+    Sec-Ch-Ua-Mobile: ?0\r\n\
+    Sec-Ch-Ua-Platform: \"Linux\"\r\n\
+    Sec-Fetch-Dest: document\r\n\
+    Sec-Fetch-Mode: navigate\r\n\
+    Sec-Fetch-Site: same-origin\r\n\
+    Cookie: session=5f1c0b7e9a3d4c28b6e07f12a94d83c5; theme=dark; consent=necessary; \
+    visitor=1.2.1846203957.1760000000\r\n";
 
 /// Requests one page from a gateway.
 #[derive(Clone, Debug)]
@@ -20,10 +36,10 @@ pub(crate) struct PageCodec {
 }
 
 impl PageCodec {
-    /// Creates a codec for `path`. If `is_checked`, a request that passes without a decision from
-    /// rlnode counts as failed.
+    /// Creates a codec for a browser's requests for `path`. If `is_checked`, a request that passes
+    /// without a decision from rlnode counts as failed.
     pub(crate) fn new(path: &str, is_checked: bool) -> Self {
-        let text = format!("GET {path} HTTP/1.1\r\nHost: bench\r\n{KEY_HEADER}: ");
+        let text = format!("GET {path} HTTP/1.1\r\nHost: bench\r\n{BROWSER_HEADERS}{KEY_HEADER}: ");
         Self { before_key: text.into_bytes(), is_checked }
     }
 
@@ -90,7 +106,7 @@ mod tests {
         PageCodec::new("/page", true).encode(&mut out, &mut Keys::sequence(0, 9), 2);
         let request = |key: &str| {
             format!(
-                "GET /page HTTP/1.1\r\nHost: bench\r\nX-Api-Key: key:000000000000000{key}\r\n\r\n"
+                "GET /page HTTP/1.1\r\nHost: bench\r\n{BROWSER_HEADERS}X-Api-Key: key:000000000000000{key}\r\n\r\n"
             )
         };
         assert_eq!(String::from_utf8(out).unwrap(), request("0") + &request("1"));

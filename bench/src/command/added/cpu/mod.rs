@@ -17,7 +17,8 @@ use crate::traffic::{Shape, SteadyClient};
 use sites::Site;
 
 /// No key reaches it, so every request goes on to the application.
-const LIMIT: &str = "[[limit]]\nname = 'per-key'\nrate = '1000000/min'\n";
+const LIMIT: &str =
+    "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'per-key'\nrate = '1000000/min'\n";
 const GOALS: [(&str, Site, f64); 2] = [
     ("nginx with Lua / limit_req", Site::NginxLua, 2.2),
     ("HAProxy with SPOE / stick table", Site::HaproxySpoe, 2.0),

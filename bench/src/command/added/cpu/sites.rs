@@ -13,16 +13,18 @@ use serde::Serialize;
 
 use crate::command::added::AddedOptions;
 use crate::command::added::gateway::{GatewayProcess, PAGE_BODY};
-use crate::command::added::recipe::{NGINX_KEY, block, front_server, replaced};
+use crate::command::added::recipe::{block, front_server, replaced};
 use crate::server::nginx;
 
 const LUA_CODEC: &str = include_str!("../../../../../contrib/lua/rlnode.lua");
 const LUA_CLIENT: &str = include_str!("../../../../../contrib/lua/rlnode_nginx.lua");
-const LUA_CONF: &str = include_str!("../../../../../contrib/nginx/lua.conf");
+const LUA_FORWARDER: &str = include_str!("../../../../../contrib/lua/rlnode_forward.lua");
+const LUA_CONF: &str = include_str!("../../../../../contrib/nginx/lua-http.conf");
 const HAPROXY_PAGE: &str = include_str!("../../../../../docs/connect/recipes/haproxy.md");
 const HAPROXY_BACKEND: &str = include_str!("../../../../../contrib/haproxy/backend.cfg");
-const HAPROXY_SPOE: &str = include_str!("../../../../../contrib/haproxy/spoe.conf");
+const HAPROXY_SPOE: &str = include_str!("../../../../../contrib/haproxy/forward.conf");
 const CADDY_PAGE: &str = include_str!("../../../../../docs/connect/recipes/caddy.md");
+const CADDY_HEADERS: &str = include_str!("../../../../../contrib/caddy/headers.caddyfile");
 
 const LIMIT_REQ_ZONE: &str = "limit_req_zone $http_x_api_key zone=keys:32m rate=1000000r/m;";
 const LIMIT_REQ: &str = "limit_req zone=keys burst=1000000 nodelay;";
@@ -115,7 +117,7 @@ impl Site {
                 nginx::spawn(options.nginx.as_deref(), &folder, cpus, &http)?
             }
             Self::Haproxy => {
-                folder.write("spoe.conf", HAPROXY_SPOE)?;
+                folder.write("forward.conf", HAPROXY_SPOE)?;
                 folder.write("haproxy.cfg", &self.haproxy_conf(node, front, application)?)?;
                 spawn("haproxy", "-v", &["-db", "-f", "haproxy.cfg"], &folder, cpus)?
             }
@@ -141,10 +143,11 @@ impl Site {
             Self::NginxLua => {
                 folder.write("rlnode.lua", LUA_CODEC)?;
                 folder.write("rlnode_nginx.lua", LUA_CLIENT)?;
+                folder.write("rlnode_forward.lua", LUA_FORWARDER)?;
                 let http = replaced(LUA_CONF, "/usr/share/rlnode/lua", ".")?;
                 let http =
                     replaced(&http, "/run/rlnode/rlnode.sock", &node.unix.to_string_lossy())?;
-                (http, format!("{listen} set $rlnode on; {NGINX_KEY}"))
+                (http, listen)
             }
             _ => (String::new(), listen),
         };
@@ -165,11 +168,10 @@ impl Site {
         let rules = match self {
             Self::HaproxyStickTable => STICK_TABLE.to_owned(),
             Self::HaproxySpoe => {
-                let rules =
-                    replaced(block(HAPROXY_PAGE, "frontend")?, "/usr/share/rlnode/haproxy/", "")?;
+                let blocks = ["frontend", "statuses", "headers"].map(|it| block(HAPROXY_PAGE, it));
+                let rules: String = blocks.into_iter().collect::<Result<_, _>>()?;
                 let backend = replaced(HAPROXY_BACKEND, "127.0.0.1:7482", &node.spoe.to_string())?;
-                let by_address = "http-request set-var(txn.rlnode.key) src";
-                replaced(&rules, by_address, block(HAPROXY_PAGE, "key")?)? + &backend
+                replaced(&rules, "/usr/share/rlnode/haproxy/", "")? + &backend
             }
             _ => String::new(),
         };
@@ -189,7 +191,7 @@ impl Site {
         let mut site = ":8000 {\n reverse_proxy 127.0.0.1:8080\n}\n".to_owned();
         if self == Self::CaddyRecipe {
             site = [block(CADDY_PAGE, "open")?, block(CADDY_PAGE, "site")?].concat();
-            site = replaced(&site, "Key {remote_host}", "Key {header.X-Api-Key}")?;
+            site = replaced(&site, "import rlnode\n", &format!("import rlnode\n{CADDY_HEADERS}"))?;
             site = site.replace(":7479", &format!(":{}", free_tcp_port()?));
             site = replaced(&site, "127.0.0.1:7480", &node.http.to_string())?;
         }
