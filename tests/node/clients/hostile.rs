@@ -175,7 +175,7 @@ const TABLE: &[(Verdict, &str)] = &[
     (DENIED, "POST /login|Expect: 100-continue|Content-Length: 5"),
     (DENIED, "POST /login|Connection: close|TE: trailers|Range: bytes=9-|If-None-Match: *"),
     (DENIED, "POST /login|Origin: https://other.example|Sec-Fetch-Site: cross-site"),
-    (DENIED, "GET /|X-Api-Key: spent|Connection: Upgrade|Upgrade: websocket|Sec-WebSocket-Key: a"),
+    (DENIED, "GET /|X-Api-Key: spent|Connection: Upgrade|Upgrade: websocket|Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA=="),
     (DENIED, "GET /|X-Api-Key: spent|Connection: Upgrade|Upgrade: \u{ff}"),
     (DENIED, "GET /v1/%72equest|X-Api-Key: spent"),
     (DENIED, "GET /<80 lines>|X-Api-Key: spent"),
