@@ -1,11 +1,13 @@
 //! Runs the examples of the cookbook, and of other pages in docs/guide.
 //!
 //! Each example has a configuration and a table of calls. The real limiter decides the calls, on a
-//! virtual clock that the table sets.
+//! virtual clock that the table sets. The cookbook's whole policies have their traffic in [`policies`].
 
 mod answer;
 mod call;
+mod policies;
 mod recipe;
+mod site;
 mod time;
 
 use std::collections::BTreeSet;
@@ -21,7 +23,12 @@ const PACING: &str = include_str!("../../docs/guide/pacing.md");
 /// The monotonic time at which a recipe starts. Any value but 0 works.
 const START_NS: u64 = 1_000_000_000_000;
 /// Guards against a parser or an edit that silently drops recipes.
-const RECIPES_MIN: usize = 14;
+const RECIPES_MIN: usize = 13;
+
+/// The cookbook up to its whole policies, which have no tables.
+fn cookbook_recipes() -> &'static str {
+    COOKBOOK.split_once("\n## Whole policies\n").expect("the cookbook has that section").0
+}
 
 /// Runs every recipe of a document and returns the parse errors and mismatches.
 fn run_document(document: &str) -> Vec<String> {
@@ -51,8 +58,7 @@ fn run_recipe(recipe: &Recipe<'_>) -> Vec<String> {
     errors
 }
 
-/// Builds a limiter from the recipe's configuration.
-fn limiter(recipe: &Recipe<'_>) -> Result<Limiter, String> {
+fn parse_config(file: &str) -> Result<config::Config, String> {
     let environment = client::Environment {
         address: None,
         runtime_directory: None,
@@ -61,9 +67,13 @@ fn limiter(recipe: &Recipe<'_>) -> Result<Limiter, String> {
         user_id: 1000,
     };
     let host = config::HostContext { name: "edge-1".into(), environment };
-    let parsed = config::parse(recipe.file.as_bytes(), Path::new("cluster.toml"), &host);
-    let config::Config { mut plan, limit_settings, .. } =
-        parsed.map_err(|errors| errors.to_string())?;
+    let parsed = config::parse(file.as_bytes(), Path::new("cluster.toml"), &host);
+    parsed.map_err(|errors| errors.to_string())
+}
+
+/// Builds a limiter from the recipe's configuration.
+fn limiter(recipe: &Recipe<'_>) -> Result<Limiter, String> {
+    let config::Config { mut plan, limit_settings, .. } = parse_config(&recipe.file)?;
     for (limit, settings) in plan.limits().to_vec().iter().zip(limit_settings) {
         let Some(source) = settings.customers else { continue };
         let table = config::parse_customers(recipe.customers.as_bytes(), &source, limit);
@@ -102,8 +112,8 @@ fn run_row(
 
 #[test]
 fn every_cookbook_recipe_behaves_as_documented() {
-    assert_eq!(run_document(COOKBOOK), [""; 0]);
-    let recipes = recipes(COOKBOOK).map(|recipes| recipes.len());
+    assert_eq!(run_document(cookbook_recipes()), [""; 0]);
+    let recipes = recipes(cookbook_recipes()).map(|recipes| recipes.len());
     assert!(recipes.as_ref().is_ok_and(|number| *number >= RECIPES_MIN), "{recipes:?}");
 }
 
@@ -140,7 +150,7 @@ fn the_pacing_example_spaces_its_calls() {
 #[test]
 fn a_pacer_can_use_every_documented_queue() {
     let mut queues = 0;
-    for document in [COOKBOOK, ALGORITHMS, PACING] {
+    for document in [cookbook_recipes(), ALGORITHMS, PACING] {
         for recipe in recipes(document).expect("the document parses") {
             let limiter = limiter(&recipe).expect("the configuration is valid");
             let is_queue = |limit: &&limiter::Limit| {
