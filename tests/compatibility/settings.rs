@@ -142,6 +142,11 @@ fn the_settings_of_0_5_0_have_the_defaults_that_they_had() {
     assert_defaults("settings/defaults-0.5.0-addresses.toml");
 }
 
+#[test]
+fn the_settings_of_0_6_0_have_the_defaults_that_they_had() {
+    assert_defaults("settings/defaults-0.6.0.toml");
+}
+
 #[track_caller]
 fn assert_defaults(file: &str) {
     /// The name of the default socket, by which the node is found.

@@ -80,6 +80,11 @@ fn what_cannot_match_gets_a_warning_without_its_key() {
         ("", "CORP\\\\secret,\n", "line 2 has two backslashes"),
         ("", "'-secret,\n", "line 2 begins with the `'`"),
         ("", "\"secret \",\n", "white space at an end"),
+        (
+            "[request]\nkey = 'header:Authorization'",
+            "Bearer secret,\n",
+            "line 2 begins with a scheme",
+        ),
         ("keys = ['ann']", "secret,\n", "the limit's own `keys` lack it"),
         ("override = [{ keys = ['secret'], deny = true }]", "secret,\n", "an override lists"),
         ("override = [{ keys = ['secret*'], deny = true }]", "", "entry 1 has a `*`"),

@@ -10,6 +10,7 @@
 //! | `explain`, `write` | the text of `rlnode explain`; compiled limits as a file again |
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
 //! | `customers` | a limit's table of customers, from CSV |
+//! | `lint` | warnings about a policy that does not limit what it should |
 //! | `warnings`, `unmatchable` | warnings about a valid file |
 //! | `table` | one module for each table of the file. **A new setting goes here.** |
 //! | [`ceiling`] | the proven overshoot of a limit in a given cluster |
@@ -28,6 +29,7 @@ pub mod display;
 pub mod encoding;
 mod explain;
 mod file;
+mod lint;
 mod rights;
 mod syntax;
 mod table;

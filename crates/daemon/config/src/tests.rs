@@ -14,6 +14,7 @@ use crate::table::access::{ACCESS, CALLER, TLS};
 use crate::table::admin::ADMIN;
 use crate::table::audit::AUDIT;
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, NODE_CLUSTER};
+use crate::table::count::COUNT;
 use crate::table::customers::PLAN;
 use crate::table::envoy::ENVOY;
 use crate::table::exact::EXACT;
@@ -22,6 +23,7 @@ use crate::table::listen::{LISTEN, NODE_LISTEN};
 use crate::table::lists::{ALLOW, BAN};
 use crate::table::memory::MEMORY;
 use crate::table::node::NODE;
+use crate::table::request::REQUEST;
 use crate::table::storage::STORAGE;
 use crate::*;
 
@@ -31,6 +33,7 @@ mod conditions;
 mod decisions;
 mod exact;
 mod forwarded;
+mod lints;
 mod lockouts;
 mod messages;
 mod overdrafts;
@@ -108,6 +111,14 @@ fn file_with(schema: &dyn Names, name: &str, line: &str) -> (String, usize) {
         title if title == ENVOY.title => {
             let own = without(&["descriptor = [\"remote_address\"]", "key = \"{remote_address}\""]);
             format!("{ONE_LIMIT}[[envoy]]\n{own}")
+        }
+        title if title == REQUEST.title => format!("{ONE_LIMIT}[request]\n"),
+        title if title == COUNT.title => {
+            let own = if name == "refusals" { String::new() } else { without(&["status = 401"]) };
+            format!(
+                "{}{ONE_LIMIT}[limit.count]\n{own}",
+                ONE_LIMIT.replace("\"a\"", "\"per-address\"")
+            )
         }
         title if title == ADMIN.title => format!("{ONE_LIMIT}[admin]\n"),
         title if title == ACCESS.title => format!("{ONE_LIMIT}[access]\n"),

@@ -10,13 +10,17 @@ use std::net::IpAddr;
 use limiter::{
     Limit, Lists, Network, Plan, Selector, Subject, caller_network, forwarded_addresses,
 };
+use wire::forwarded::{RequestReader, Source};
 
 use crate::csv::unmarked;
 use crate::display::is_invisible;
-use crate::syntax::error::{WARNINGS_MAX, quoted};
+use crate::syntax::error::{WARNINGS_MAX, proposed, quoted};
+use crate::table::count::counted_selector;
+use crate::table::selector::key_fields;
 
-/// Warns about the selectors of `plan`, and about `lists`.
-pub(crate) fn for_file(plan: &Plan, lists: &Lists) -> Vec<String> {
+/// Warns about the selectors of `plan`, and about `lists`. A file that `has_request` is meant for
+/// the paths of a site.
+pub(crate) fn for_file(plan: &Plan, lists: &Lists, has_request: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     for rules in plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit) {
         // The per-request limit has no entry in `limits`.
@@ -25,7 +29,8 @@ pub(crate) fn for_file(plan: &Plan, lists: &Lists) -> Vec<String> {
         let overrides = limit.overrides.iter().map(|it| &it.selector);
         for (rule, selector) in rules.iter().zip(std::iter::once(&limit.selector).chain(overrides))
         {
-            let doubts = for_selector(selector, &keys).into_iter();
+            let selectors = std::iter::once(selector).chain(counted_selector(rule));
+            let doubts = selectors.flat_map(|it| for_selector(it, &keys, has_request));
             warnings.extend(doubts.map(|it| format!("the limit {}: {it}", quoted(rule.label()))));
         }
     }
@@ -50,22 +55,27 @@ pub(crate) struct RowDoubts<'l> {
     keys: LimitKeys<'l>,
     /// The keys whose every request an override decides.
     overridden: HashSet<Cow<'l, [u8]>>,
+    /// Where a forwarded request has the value that the rows list.
+    source: Option<&'l Source>,
     doubts: Doubts,
 }
 
 impl<'l> RowDoubts<'l> {
-    pub(crate) fn new(limit: &'l Limit) -> Self {
+    pub(crate) fn new(limit: &'l Limit, request: &'l RequestReader) -> Self {
+        let field = key_fields(&limit.key).next();
+        let source = request.sources().find(|(name, _)| Some(*name) == field).map(|(_, it)| it);
         let selectors = limit.overrides.iter().map(|it| &it.selector);
         let by_key_alone = selectors.filter(|it| it.endpoint.is_none() && it.attributes.is_empty());
         let overridden =
             by_key_alone.flat_map(|it| &it.keys).map(|key| normal(limit, key)).collect();
-        Self { keys: LimitKeys::new(limit), overridden, doubts: Doubts::default() }
+        Self { keys: LimitKeys::new(limit), overridden, source, doubts: Doubts::default() }
     }
 
     pub(crate) fn add(&mut self, line: u32, key: &str) {
         let is_overridden = !self.overridden.is_empty()
             && self.overridden.contains(&*normal(self.keys.limit, key.as_bytes()));
         let doubt = of_export(key).or_else(|| self.keys.doubt(key));
+        let doubt = doubt.or_else(|| never_read(self.source?, key));
         self.doubts.add(line, doubt.or(is_overridden.then_some(OVERRIDDEN)));
     }
 
@@ -126,13 +136,14 @@ impl<'l> LimitKeys<'l> {
     }
 }
 
-fn for_selector(selector: &Selector, keys: &LimitKeys<'_>) -> Vec<String> {
+fn for_selector(selector: &Selector, keys: &LimitKeys<'_>, has_request: bool) -> Vec<String> {
     let doubts = selector.keys.iter().map(|key| keys.doubt(&String::from_utf8_lossy(key)));
     let mut warnings = Doubts::of(doubts).describe("in `keys`, entry");
-    let patterns = selector.exact_attributes().filter(|(_, value)| has_wildcard(value));
-    warnings.extend(patterns.map(|(name, _)| format!("the attribute {} {WILDCARD}", quoted(name))));
+    let patterns = selector.exact_attributes().filter(|(_, value)| value.contains('*'));
+    warnings.extend(patterns.map(|(name, _)| format!("the attribute {} {LITERAL}", quoted(name))));
     for endpoint in selector.endpoints() {
-        let Some(remedy) = endpoint_remedy(endpoint) else { continue };
+        let remedy = endpoint_remedy(endpoint).or_else(|| start_remedy(endpoint, has_request));
+        let Some(remedy) = remedy else { continue };
         warnings.push(format!(
             "the endpoint {} matches only that text; {remedy}, unless an application sends exactly this",
             quoted(endpoint)
@@ -172,6 +183,46 @@ fn endpoint_remedy(endpoint: &str) -> Option<String> {
     }
 }
 
+/// What to write instead of an endpoint that begins with a host, or lacks its first slash.
+fn start_remedy(endpoint: &str, has_request: bool) -> Option<String> {
+    let (method, target) = endpoint.split_at(endpoint.find(' ').map_or(0, |at| at + 1));
+    let (start, path) = target.split_at(target.find('/')?);
+    let host = start.split_once(':').map_or(start, |(host, _)| host);
+    // The service in `shop.Cart/Add` has a capital, and `*.git/*` is a path.
+    let is_word = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_lowercase());
+    if host.rsplit_once('.').is_some_and(|(name, last)| is_word(last) && !["", "*"].contains(&name))
+    {
+        let condition = format!("match = {{ host = \"{host}\" }}");
+        Some(format!(
+            "write {} with {}",
+            proposed(&format!("{method}{path}")),
+            proposed(&condition)
+        ))
+    } else {
+        (has_request && is_word(start))
+            .then(|| format!("write {}", proposed(&format!("/{target}"))))
+    }
+}
+
+/// Why the node reads nothing like `value`, which may be a pattern, from `source`.
+pub(crate) fn never_read(source: &Source, value: &str) -> Option<&'static str> {
+    let is_scheme = |word: &str| SCHEMES.iter().any(|it| word.eq_ignore_ascii_case(it));
+    let is_escape = |it: &[u8]| it[0] == b'%' && it[1..].iter().all(u8::is_ascii_hexdigit);
+    match source {
+        Source::Gateway => None,
+        _ if value.is_empty() => Some(EMPTY),
+        Source::Header(name) if ["authorization", "proxy-authorization"].contains(&&**name) => {
+            let (word, _) = value.split_once([' ', '*'])?;
+            is_scheme(word).then_some(SCHEME)
+        }
+        Source::Header(_) => None,
+        Source::Query if value.starts_with('?') => Some(QUESTION_MARK),
+        Source::Query | Source::Parameter(_) | Source::Cookie(_) => {
+            value.as_bytes().windows(3).any(is_escape).then_some(ESCAPE)
+        }
+    }
+}
+
 /// What the writer of a file may have added to `key`.
 fn of_export(key: &str) -> Option<&'static str> {
     if key.contains(r"\\") {
@@ -207,6 +258,7 @@ fn has_wildcard(text: &str) -> bool {
 }
 
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+const SCHEMES: [&str; 6] = ["Bearer", "Basic", "Digest", "Token", "ApiKey", "OAuth"];
 /// A wider network is not the key of one caller. An IPv6 site usually has this prefix at most.
 const CALLER_PREFIX_MIN: u8 = 48;
 
@@ -216,7 +268,15 @@ const NO_ADDRESS: &str =
     "has no address, but the limit counts by `{ip}`; write one like `192.0.2.7`";
 const NO_KEY: &str = "matches only a key with that text, and no attribute `ip`; move it to `ips`";
 const WILDCARD: &str =
-    "has a `*`, which matches only itself; write each value in full, or use `match`";
+    "has a `*`, which matches only itself; write each value in full, or use `match` in a limit";
+const LITERAL: &str = "has a `*`, which matches only itself; move it from `attributes` to `match`, \
+                       which also ignores case";
+const EMPTY: &str = "is empty, which the node takes as absent; use `absent`";
+const SCHEME: &str = "begins with a scheme such as `Bearer`, which the node drops; write only the \
+                      rest, which then matches under every scheme";
+const QUESTION_MARK: &str = "begins with `?`, which is no part of the query; drop it";
+const ESCAPE: &str =
+    "has an escape such as `%20`, which the node decodes; write the character itself";
 const UNLISTED: &str = "never applies, because the limit's own `keys` lack it; add it there";
 const OVERRIDDEN: &str = "never applies, because an override lists its key; drop one of them";
 const BACKSLASHES: &str = "has two backslashes, which do not match one; if the export has doubled \

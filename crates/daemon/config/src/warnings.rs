@@ -6,7 +6,9 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use limiter::{Accuracy, Leeway, Plan, Quota, Selector, WhenIsolated, Window, endpoint_elsewhere};
+use limiter::{
+    Accuracy, Leeway, Plan, Quota, Rule, Selector, WhenIsolated, Window, endpoint_elsewhere,
+};
 use wire::path::{Paths, normal_pattern};
 
 use crate::ceiling::ClusterProfile;
@@ -15,6 +17,7 @@ use crate::display;
 use crate::syntax::error::{WARNINGS_MAX, proposed, quoted};
 use crate::syntax::value::{show_rate, show_time};
 use crate::table::cluster::ClusterConfig;
+use crate::table::count::counted_selector;
 use crate::table::limits::LimitSettings;
 use crate::table::overdraft::overdraft_warnings;
 use crate::wait::DEFAULT_MAX_WAIT;
@@ -27,7 +30,7 @@ pub(crate) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
     let Some(members) = cluster.expected_members() else { return Vec::new() };
     let sync_interval_ns = cluster.sync_interval_ns();
     let profile = ClusterProfile { members, sync_interval_ns, round_trip_us: None };
-    let all = plan.rules().iter().filter(|rule| !rule.is_exact()).flat_map(|rule| {
+    let all = plan.rules().iter().filter(|rule| has_shares(rule)).flat_map(|rule| {
         // The per-request limit has no entry in `limits`.
         let accuracy = plan.limits().get(rule.at().limit).map(|limit| limit.accuracy);
         let accuracy = accuracy.unwrap_or(Accuracy::Balanced);
@@ -38,13 +41,19 @@ pub(crate) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
     truncate(all.collect())
 }
 
+/// Whether the members divide the units of `rule`. With `count`, each may use all that are left.
+fn has_shares(rule: &Rule) -> bool {
+    !rule.is_exact() && rule.counted_event().is_none()
+}
+
 /// Warns about the overdrafts of windows and logs. `members` is `None` unless the file gives it.
 pub(crate) fn for_overdrafts(
     plan: &Plan,
     settings: &[LimitSettings],
     members: Option<usize>,
 ) -> Vec<String> {
-    let all = plan.rules().iter().filter(|rule| rule.overdraft().is_some()).flat_map(|rule| {
+    let rules = plan.rules().iter().filter(|rule| rule.overdraft().is_some() && has_shares(rule));
+    let all = rules.flat_map(|rule| {
         let table = settings[rule.at().limit].customers.as_ref();
         let table = table.filter(|_| rule.at().override_index.is_none());
         overdraft_warnings(rule, table.map_or(&[], |it| it.plans()), members)
@@ -66,6 +75,7 @@ pub(crate) fn for_paths(paths: Paths, plan: &Plan, envoy: &DescriptorMappings) -
             None => &limit.selector,
         };
         for_endpoint(paths, rule.label(), selector)
+            .or_else(|| for_endpoint(paths, rule.label(), counted_selector(rule)?))
     });
     let entries = envoy.iter().flat_map(|mapping| &mapping.descriptor);
     let entry_warnings = entries.filter_map(|(name, values)| {
@@ -95,10 +105,11 @@ fn for_pattern(paths: Paths, name: &str, endpoint: &str) -> Option<String> {
     };
     let normal = String::from_utf8_lossy(&normal);
     let (name, named) = (quoted(name), quoted(endpoint));
+    let widening = describe_widening(endpoint, &normal);
     if let Some(there) = endpoint_elsewhere(&normal) {
         return Some(format!(
             "the limit {name} has the endpoint {named}, which matches something else here than \
-             in other tools; write {} for what it matches there",
+             in other tools; write {} for what it matches there{widening}",
             proposed(&there)
         ));
     }
@@ -106,10 +117,24 @@ fn for_pattern(paths: Paths, name: &str, endpoint: &str) -> Option<String> {
         format!(
             "the limit {name} has the endpoint {named}, which matches no request of a gateway: \
              their paths are in normal form; write {}, unless an application sends exactly this \
-             endpoint",
+             endpoint{widening}",
             proposed(&normal)
         )
     })
+}
+
+/// The end of a warning, if the `normal` form has lost a condition of `endpoint`.
+fn describe_widening(endpoint: &str, normal: &str) -> String {
+    let has_lost = |mark: &str| endpoint.contains(mark) && !normal.contains(mark);
+    let mut text = String::new();
+    if has_lost("://") {
+        text += "; that matches on every host, so add a `match` for `host`";
+    }
+    if has_lost("?") {
+        text += "; that matches with every query, so name the parameter in `[request.attributes]`, \
+                 and add a `match` for it";
+    }
+    text
 }
 
 fn truncate(mut warnings: Vec<String>) -> Vec<String> {
@@ -241,7 +266,7 @@ pub fn forget_after_warning(forget_after: Duration, plan: &Plan) -> Option<Strin
     let admits_isolated = plan.rules().iter().any(|rule| {
         let limit = plan.limits().get(rule.at().limit);
         rule.quota().algorithm().is_some()
-            && !rule.is_exact()
+            && has_shares(rule)
             && limit.is_some_and(|limit| limit.when_isolated == WhenIsolated::Split)
     });
     (admits_isolated && forget_after < FORGET_AFTER_MIN).then(|| {

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use limiter::forwarded::CountedEvent;
 use limiter::{
     Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, Missing, OnExpiry,
     Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
@@ -10,12 +11,14 @@ use limiter::{
 
 use crate::syntax::window::{CalendarUnit, WEEKDAYS};
 use crate::table::customers::BILLING_DAY;
+use crate::table::selector::key_fields;
 
 /// The limits, overrides, lists and the `unmatched` policy of `plan`, as TOML. Each quota is
 /// complete, and already divided by the cluster's `share`. Further tables may follow the text.
 ///
 /// Billing days and `deny_in_overrides` are part of the fingerprint, and valid only with a table.
-/// A limit with one of them therefore names `customers.csv`, whatever its real file is.
+/// A limit with one of them therefore names `customers.csv`, whatever its real file is. Likewise,
+/// `missing` can need a source of the key, which is then `gateway`. A plan has no `status`.
 pub fn write_limits(plan: &Plan) -> String {
     write_limits_with_plans(plan, |rule| {
         let needs_table = rule.denies_in_overrides() || has_billing_day(rule.quota());
@@ -31,6 +34,9 @@ pub fn write_limits_with_plans<'p>(
 ) -> String {
     let mut toml = Toml::default();
     toml.text_if(plan.unmatched() == Unmatched::Deny, "unmatched", "deny");
+    if plan.limits().iter().any(needs_key_source) {
+        toml.text("request.key", "gateway");
+    }
     let lists = plan.lists();
     toml.list("[allow]", &lists.allow);
     toml.list("[ban]", &lists.ban);
@@ -71,6 +77,7 @@ impl Toml {
         self.text_if(limit.key != default.key, "key", &limit.key);
         self.text_if(limit.unit != DEFAULT_UNIT, "unit", &limit.unit);
         self.quota(&limit.quota);
+        rule.counted_event().into_iter().for_each(|event| self.count(event));
         self.text_if(limit.missing == Missing::Deny, "missing", "deny");
         self.text_if(limit.accuracy == Accuracy::Fast, "accuracy", "fast");
         self.text_if(rule.on_expiry() == OnExpiry::Return, "on_expiry", "return");
@@ -102,6 +109,23 @@ impl Toml {
         if limit.shadow {
             self.value("shadow", true);
         }
+    }
+
+    fn count(&mut self, event: &CountedEvent) {
+        let mut table = Self::default();
+        match event {
+            CountedEvent::Refusal { limit } => table.text("refusals", limit),
+            CountedEvent::Response { selector, statuses, by_bytes } => {
+                if !statuses.is_empty() {
+                    table.value("status", format_args!("{statuses:?}"));
+                }
+                if *by_bytes {
+                    table.value("bytes", true);
+                }
+                table.selector(selector);
+            }
+        }
+        self.0.extend(table.0.lines().flat_map(|line| ["count.", line, "\n"]));
     }
 
     fn customers(&mut self, rule: &Rule, file: &str, plans: &[&CustomerPlan]) {
@@ -236,6 +260,11 @@ impl Toml {
     }
 }
 
+fn needs_key_source(limit: &Limit) -> bool {
+    limit.missing == Missing::Deny
+        && key_fields(&limit.key).all(|it| matches!(it, "key" | "endpoint"))
+}
+
 fn has_billing_day(quota: &Quota) -> bool {
     quota.calendar().and_then(Calendar::billing_day).is_some()
 }
@@ -278,6 +307,7 @@ mod tests {
     const AWKWARD: &str = r#"
         unmatched = "deny"
         allow = { keys = ["a\"b\\c\n\u007Fé"], ips = ["10.0.0.0/8", "2001:db8::1"] }
+        request = { key = "cookie:a" }
         ban = { keys = ["[[limit]]"] }
         [cluster]
         name = "c"
@@ -325,6 +355,20 @@ mod tests {
         ips = ["10.0.0.0/8", "::/0"]
         rate = "9/s"
         override = [{ ips = ["::ffff:10.0.0.7", "::1"], attributes = { a = "b" }, deny = true }]
+        [[limit]]
+        name = "failures"
+        rate = "9/s"
+        missing = "deny"
+        count = { status = [403, 401], endpoint = ["/a", "/b"], match = { a = "b\n*" }, keys = "k" }
+        override = [{ endpoint = "/a", rate = "6/s" }]
+        [[limit]]
+        name = "traffic"
+        rate = "9/s"
+        count = { bytes = true }
+        [[limit]]
+        name = "stubborn"
+        rate = "9/s"
+        count = { refusals = "traffic" }
         [[limit]]
         name = "billed"
         algorithm = "fixed-window"

@@ -16,6 +16,7 @@ use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerError, CustomerPlan, CustomerPlanId, CustomerTable,
     CustomerTableBuilder, Limit, Quota,
 };
+use wire::forwarded::RequestReader;
 
 use self::billing::BillingStart;
 use self::rows::{Column, Fault, Rows, key_of, value_of};
@@ -49,7 +50,7 @@ pub fn parse_customers(
     source: &CustomerSource,
     limit: &Limit,
 ) -> Result<CustomerTable, ConfigErrors> {
-    parse_with_warnings(bytes, source, limit).map(|(table, _)| table)
+    parse_with_warnings(bytes, source, limit, &RequestReader::default()).map(|(table, _)| table)
 }
 
 /// Like [`parse_customers`], and warns about the rows that cannot match.
@@ -57,6 +58,7 @@ pub(crate) fn parse_with_warnings(
     bytes: &[u8],
     source: &CustomerSource,
     limit: &Limit,
+    request: &RequestReader,
 ) -> Result<(CustomerTable, Vec<String>), ConfigErrors> {
     let refuse = |why: String| ConfigErrors::about_file(&source.file, why);
     let text = crate::encoding::decode(bytes).map_err(|error| refuse(error.to_string()))?;
@@ -70,7 +72,7 @@ pub(crate) fn parse_with_warnings(
         spelling: String::new(),
         billed: HashMap::new(),
         lines: Vec::new(),
-        doubts: RowDoubts::new(limit),
+        doubts: RowDoubts::new(limit, request),
     };
     // The usage of a suspended customer may age by a plan that no row names any more.
     for plan in &source.plans {

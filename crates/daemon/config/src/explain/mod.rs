@@ -6,12 +6,14 @@ mod accuracy;
 mod cost;
 mod customers;
 mod exact;
+mod forwarded;
 mod overdraft;
 mod quota;
 mod worst_found;
 
 use std::fmt;
 
+use limiter::forwarded::CountedEvent;
 use limiter::{
     CARRIED, Leeway, Limit, Lists, Missing, OnExpiry, Override, Quota, Rule, Selector, Subject,
     Unmatched, WhenIsolated,
@@ -23,6 +25,7 @@ use self::accuracy::{Deployment, default_cluster, describe_mode};
 use self::cost::describe_cost;
 use self::customers::describe_customers;
 use self::exact::{describe_exact_limit, describe_voters};
+use self::forwarded::{describe_event, describe_event_accuracy, describe_request};
 use self::overdraft::describe_overdraft;
 use self::quota::{describe_algorithm, describe_quota};
 pub use self::worst_found::worst_overshoot;
@@ -120,6 +123,7 @@ pub fn explain_measured(
              that matches\ndecides in its place. A request that no limit matches is {unmatched}.\n"
         ));
         text.push_str(&describe_lists(&config.lists));
+        text.extend(describe_request(&config.live));
         if !bounds.is_empty() {
             text.push_str(&format!("\n{bounds}"));
         }
@@ -187,6 +191,9 @@ struct ExplainedRule<'c> {
     evicts: bool,
     leeway: Leeway,
     lockout: Option<String>,
+    event: Option<&'c CountedEvent>,
+    /// The status of its denials, unless that is the default.
+    status: Option<u16>,
     /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
     share: Option<(RegionPart, Option<&'c Quota>)>,
     deployment: Deployment<'c>,
@@ -229,6 +236,8 @@ impl<'c> ExplainedRule<'c> {
             evicts: rule.evicts(),
             leeway: rule.leeway(),
             lockout: rule.lockout().filter(|_| counts_units(quota)).map(describe_lockout),
+            event: rule.counted_event(),
+            status: config.live.denial_statuses.get(&limit.name).copied(),
             share,
             deployment,
             customers,
@@ -243,9 +252,16 @@ impl<'c> ExplainedRule<'c> {
         let Self { name, limit, quota, leeway, is_short, .. } = *self;
         let selector = self.exception.map_or(&limit.selector, |it| &it.selector);
         let mut warned = Vec::from_iter(warnings::for_endpoint(self.paths, name, selector));
+        if let Some(event) = self.event {
+            let when_isolated = self.deployment.cluster().map(|_| limit.when_isolated);
+            let lines = counts_units(quota).then(|| describe_event_accuracy(event, when_isolated));
+            let warned = warned.into_iter().map(|words| ("warning:", words));
+            return lines.into_iter().flatten().chain(warned).collect();
+        }
         let members = self.deployment.members();
         warned.extend(overdraft_warning(&quoted(name), leeway, quota, members));
-        let mut lines = describe_overdraft(leeway, quota, members);
+        let mut lines = self.modes();
+        lines.extend(describe_overdraft(leeway, quota, members));
         if self.is_exact {
             let counts = quota.algorithm().map(|_| self.deployment.cluster().is_some());
             lines.extend(
@@ -275,6 +291,24 @@ impl<'c> ExplainedRule<'c> {
         }
         lines.extend(warned.into_iter().map(|words| ("warning:", words)));
         lines
+    }
+
+    /// The lines about `accuracy` and `when_isolated`. An exact limit has its own.
+    fn modes(&self) -> Vec<(&'static str, String)> {
+        let is_counted = self.quota.algorithm().is_some();
+        let mode = describe_mode(&self.deployment, self.limit.accuracy);
+        let accuracy = if is_counted { mode } else { "" };
+        let isolated = match (self.deployment.cluster(), self.limit.when_isolated) {
+            (None, WhenIsolated::Split) => "",
+            (None, WhenIsolated::Allow) => "allows everything, once in a cluster",
+            (None, WhenIsolated::Deny) => "denies everything, once in a cluster",
+            (Some(_), WhenIsolated::Split) => "continues with the partition quota of its group",
+            (Some(_), WhenIsolated::Allow) => "allows everything, and counts it",
+            (Some(_), WhenIsolated::Deny) => "denies everything",
+        };
+        let lines = [("accuracy", accuracy), ("isolated", isolated)].into_iter();
+        let lines = lines.filter(|(_, words)| !words.is_empty() && !self.is_exact);
+        lines.map(|(what, words)| (what, words.into())).collect()
     }
 
     fn key(&self) -> String {
@@ -323,8 +357,13 @@ impl fmt::Display for ExplainedRule<'_> {
         }
         row("key", &self.key())?;
         self.customers.iter().try_for_each(|(what, words)| row(what, words))?;
-        match self.quota {
-            Quota::Concurrency { .. } => {
+        match (self.quota, self.event) {
+            (quota, Some(event)) if counts_units(quota) => {
+                let lines =
+                    describe_event(event, |it| describe_selector(it, "all that it matches"));
+                lines.iter().try_for_each(|(what, words)| row(what, words))?;
+            }
+            (Quota::Concurrency { .. }, _) => {
                 row("counts", "one slot for each reservation; a plain check takes none")?;
             }
             _ => row("counts", &quoted(&self.limit.unit))?,
@@ -343,21 +382,10 @@ impl fmt::Display for ExplainedRule<'_> {
         } else if let Some(lockout) = &self.lockout {
             row("lockout", lockout)?;
         }
-        let is_counted = self.quota.algorithm().is_some();
-        let mode = describe_mode(&self.deployment, self.limit.accuracy);
-        let accuracy = if is_counted { mode } else { "" };
-        let isolated = match (self.deployment.cluster(), self.limit.when_isolated) {
-            (None, WhenIsolated::Split) => "",
-            (None, WhenIsolated::Allow) => "allows everything, once in a cluster",
-            (None, WhenIsolated::Deny) => "denies everything, once in a cluster",
-            (Some(_), WhenIsolated::Split) => "continues with the partition quota of its group",
-            (Some(_), WhenIsolated::Allow) => "allows everything, and counts it",
-            (Some(_), WhenIsolated::Deny) => "denies everything",
-        };
-        for (what, words) in [("accuracy", accuracy), ("isolated", isolated)] {
-            if !words.is_empty() && !self.is_exact {
-                row(what, words)?;
-            }
+        if let Some(status) =
+            self.status.filter(|_| !self.limit.shadow && *self.quota != Quota::Unlimited)
+        {
+            row("answers", &format!("{status} to a forwarded request that it denies"))?;
         }
         for (what, words) in self.consequences() {
             row(what, &words)?;

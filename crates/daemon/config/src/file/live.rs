@@ -2,14 +2,28 @@
 
 use std::collections::BTreeMap;
 
+use limiter::Plan;
+use toml::Spanned;
 use wire::forwarded::{RequestReader, Source};
 use wire::path::Paths;
 
 use crate::descriptor::DescriptorMappings;
 use crate::dialect::Dialects;
-use crate::syntax::schema::hash;
+use crate::syntax::error::Problems;
+use crate::syntax::schema::{Schema, Setting, hash};
+use crate::syntax::section::ConfigSection;
+use crate::table::headers::read_headers;
+use crate::table::limits::{LIMIT, ParsedLimit};
+use crate::table::request::with_gateway_attributes;
 
 const TOO_MANY_REQUESTS: u16 = 429;
+
+/// The settings of limits that the plan lacks, so that a reload must report them by themselves.
+pub(super) const OF_LIMITS: Schema<LiveSettings> = Schema {
+    title: LIMIT.title,
+    settings: &[Setting::reload("status", "status = 403", |it| hash(&it.denial_statuses))],
+    refused: &[],
+};
 
 /// The settings that a running node reads as it answers. A reload replaces them as a whole.
 #[derive(Clone, Debug, Default)]
@@ -26,11 +40,42 @@ pub struct LiveSettings {
     pub envoy: DescriptorMappings,
     /// Reads the requests that gateways forward.
     pub request: RequestReader,
-    /// The `status` of each limit that has one, by the limit's name.
+    /// The `status` of each limit that has another than 429, by the limit's name.
     pub denial_statuses: BTreeMap<String, u16>,
 }
 
 impl LiveSettings {
+    /// Reads the settings that do not depend on the limits.
+    pub(super) fn read(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Self {
+        Self {
+            show_keys: top.take_bool("show_keys", problems).is_some_and(Spanned::into_inner),
+            has_page: top.take_bool("page", problems).is_none_or(Spanned::into_inner),
+            headers: read_headers(top, problems),
+            ..Self::default()
+        }
+    }
+
+    /// Adds how forwarded requests are read and answered.
+    pub(super) fn with_policy(
+        self,
+        request: Option<&RequestReader>,
+        limits: &[ParsedLimit<'_>],
+        plan: &Plan,
+    ) -> Self {
+        let statuses = limits.iter().filter_map(|it| Some((it.limit.name.clone(), it.status?)));
+        Self {
+            request: with_gateway_attributes(request.cloned().unwrap_or_default(), plan),
+            denial_statuses: statuses.filter(|(_, it)| *it != TOO_MANY_REQUESTS).collect(),
+            ..self
+        }
+    }
+
+    /// Whether `[request]` or a `status` asks for something that only forwarded requests can do.
+    pub fn needs_forwarded_requests(&self) -> bool {
+        self.request.sources().any(|(_, it)| *it != Source::Gateway)
+            || !self.denial_statuses.is_empty()
+    }
+
     /// The status of a forwarded request that the limit or override `rule_name` denies.
     pub fn denial_status(&self, rule_name: &str) -> u16 {
         let limit = rule_name.split_once('/').map_or(rule_name, |(limit, _)| limit);

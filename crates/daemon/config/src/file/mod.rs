@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use limiter::{CARRIED, Lists, OnExpiry, Plan, RULES_MAX, Unmatched};
-use toml::Spanned;
 use toml::de::DeTable;
+use wire::forwarded::RequestReader;
 use wire::path::Paths;
 
 pub use self::live::LiveSettings;
@@ -21,6 +21,7 @@ pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
 };
 use crate::descriptor::DescriptorMappings;
+use crate::lint;
 use crate::syntax::characters::{string_warnings, syntax_cause};
 use crate::syntax::error::{ConfigErrors, LineIndex, Problems, quoted};
 use crate::syntax::list::{ListFile, ListFiles};
@@ -36,9 +37,8 @@ use crate::table::envoy::{ENVOY, read_mappings, with_descriptor_limits};
 use crate::table::exact::{
     EXACT, ExactConfig, read_exact, report_missing_voters, standalone_warning,
 };
-use crate::table::headers::read_headers;
 use crate::table::limits::{
-    LIMIT, LimitSettings, OVERRIDE, ParsedLimit, plan_message, read_limits, report_plan_error,
+    LIMIT, LimitSettings, OVERRIDE, ParsedLimit, read_limits, report_plan_error,
 };
 use crate::table::listen::{HostContext, LISTEN, Listen, NODE_LISTEN};
 use crate::table::lists::{ALLOW, BAN, read_lists};
@@ -48,7 +48,7 @@ use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
 use crate::table::node_advice::host_name_warning;
 use crate::table::paths::{infer_paths, read_paths};
 use crate::table::region::RegionPart;
-use crate::table::request::{REQUEST, read_request, with_gateway_attributes};
+use crate::table::request::{REQUEST, read_request};
 use crate::table::storage::{STORAGE, read_storage};
 use crate::unmatchable;
 use crate::warnings;
@@ -77,7 +77,7 @@ pub(crate) const TOP: Schema<Config> = Schema {
         Setting::table("storage", "[storage]", |it| STORAGE.values(&it.storage)),
         Setting::table("cluster", "[cluster]", |it| CLUSTER.values_if_present(it.cluster.as_ref())),
         Setting::table("exact", "[exact]", |it| EXACT.values(&it.exact)),
-        Setting::plain("limit", "[[limit]]"),
+        Setting::table("limit", "[[limit]]", |it| live::OF_LIMITS.values(&it.live)),
         Setting::plain("node", "[node.NAME.listen]"),
     ],
     refused: &[],
@@ -273,17 +273,12 @@ fn read_document(
 ) -> Option<Config> {
     let mut top = ConfigSection::top(&TOP, &SCHEMAS, root, list_files);
     check_node_name(&node.name, None, problems);
-    let unmatched_words = [("allow", Ok(Unmatched::Allow)), ("deny", Ok(Unmatched::Deny))];
-    let unmatched = top.take_word("unmatched", &unmatched_words, problems);
-    let show_keys = top.take_bool("show_keys", problems).is_some_and(Spanned::into_inner);
-    let has_page = top.take_bool("page", problems).is_none_or(Spanned::into_inner);
-    let headers = read_headers(&mut top, problems);
+    let unmatched = read_unmatched(&mut top, problems);
+    let live = LiveSettings::read(&mut top, problems);
     let paths = read_paths(&mut top, problems);
     let (listen, cluster) = read_listen_and_cluster(&mut top, file, node, problems);
-    let memory = match top.take_section("memory", &MEMORY, problems) {
-        Some(section) => read_memory(section, problems),
-        None => MemoryConfig::default(),
-    };
+    let memory = top.take_section("memory", &MEMORY, problems);
+    let memory = memory.map(|section| read_memory(section, problems)).unwrap_or_default();
     let folder = file.parent().unwrap_or(Path::new(""));
     let storage = top.take_section("storage", &STORAGE, problems);
     let storage = storage.and_then(|section| read_storage(section, folder, &node.name, problems));
@@ -297,7 +292,6 @@ fn read_document(
     let mappings = top.take_sections("envoy", &ENVOY, problems).unwrap_or_default();
     let envoy = read_mappings(mappings, problems);
     let sections = top.take_sections("limit", &LIMIT, problems).unwrap_or_default();
-    let has_limits = !sections.is_empty();
     let request = read_request(&mut top, problems);
     let may_lack_key = request.as_ref().is_some_and(|it| it.key.is_some());
     let mut limits = read_limits(sections, folder, may_lack_key, problems);
@@ -309,40 +303,18 @@ fn read_document(
     if !problems.is_empty() {
         return None;
     }
-    if !has_limits {
-        problems.add_about_file(MINIMAL_FILE);
-        return None;
-    }
     let share = cluster.as_ref().and_then(|cluster| cluster.share);
-    if let Some(share) = share {
-        limits.iter_mut().for_each(|limit| limit.divide(share, problems));
-        if !problems.is_empty() {
-            return None;
-        }
-    }
-    let plan = compile(&limits, unmatched.unwrap_or(Unmatched::Allow), problems)?;
+    let plan = divide_and_compile(&mut limits, share, unmatched, problems)?;
     let (plan, envoy_warning) = with_listener_limits(plan, &listen, &limits, problems)?;
     // `read_lists` has already reported, with both lines, any subject that is in both lists.
     let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
-    let (paths, path_warnings) = choose_paths(paths, &plan, &envoy);
+    let (paths, path_warnings) = choose_paths(paths, &plan, &envoy, request.is_some());
+    let limit_settings = limits.iter().map(|it| settings(it, share, lines, problems)).collect();
     let mut warnings = access.warnings(&listen);
     warnings.extend(envoy_warning);
     warnings.extend(limits.iter().filter_map(ParsedLimit::suspension_warning));
-    warnings
-        .extend(unstored_blocks_warning(&plan).filter(|_| cluster.is_some() && storage.is_none()));
-    warnings.extend(standalone_warning(&plan).filter(|_| cluster.is_none()));
-    warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_limits(&plan, cluster)));
-    warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_regions(&plan, cluster)));
-    let limit_settings: Vec<_> =
-        limits.iter().map(|read| settings(read, share, lines, problems)).collect();
-    let members = cluster.as_ref().and_then(ClusterConfig::expected_members);
-    warnings.extend(warnings::for_overdrafts(&plan, &limit_settings, members));
-    warnings.extend(unmatchable::for_file(&plan, &lists));
-    warnings.extend(path_warnings.into_iter().chain(string_warnings(root, lines)));
-    let request = with_gateway_attributes(request.unwrap_or_default(), &plan);
-    let denial_statuses =
-        limits.iter().filter_map(|it| Some((it.limit.name.clone(), it.status?))).collect();
-    Some(Config {
+    let live = LiveSettings { paths, envoy, ..live }.with_policy(request.as_ref(), &limits, &plan);
+    let mut config = Config {
         node: node.name.clone(),
         warnings,
         host_name_warning: host_name_warning(root, &node.name),
@@ -354,11 +326,37 @@ fn read_document(
         audit,
         admin,
         access,
-        live: LiveSettings { show_keys, has_page, headers, paths, envoy, request, denial_statuses },
+        live,
         plan,
         lists,
         limit_settings,
-    })
+    };
+    config.warnings.extend(limit_warnings(&config, request.as_ref()));
+    config.warnings.extend(path_warnings.into_iter().chain(string_warnings(root, lines)));
+    Some(config)
+}
+
+fn read_unmatched(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Unmatched {
+    let words = [("allow", Ok(Unmatched::Allow)), ("deny", Ok(Unmatched::Deny))];
+    top.take_word("unmatched", &words, problems).unwrap_or(Unmatched::Allow)
+}
+
+/// `request` is the table `[request]` as the file has it.
+fn limit_warnings(config: &Config, request: Option<&RequestReader>) -> Vec<String> {
+    let Config { plan, cluster, limit_settings, .. } = config;
+    let mut all = Vec::new();
+    if let Some(cluster) = cluster {
+        all.extend(unstored_blocks_warning(plan).filter(|_| config.storage.is_none()));
+        all.extend(warnings::for_limits(plan, cluster));
+        all.extend(warnings::for_regions(plan, cluster));
+    } else {
+        all.extend(standalone_warning(plan));
+    }
+    let members = cluster.as_ref().and_then(ClusterConfig::expected_members);
+    all.extend(warnings::for_overdrafts(plan, limit_settings, members));
+    all.extend(unmatchable::for_file(plan, &config.lists, request.is_some()));
+    all.extend(lint::for_policy(plan, limit_settings, request));
+    all
 }
 
 /// Returns the mode that is `written`, or else infers one, with the warnings about it.
@@ -366,14 +364,27 @@ fn choose_paths(
     written: Option<Paths>,
     plan: &Plan,
     envoy: &DescriptorMappings,
+    has_request: bool,
 ) -> (Paths, Vec<String>) {
-    match written {
-        Some(paths) => (paths, warnings::for_paths(paths, plan, envoy)),
-        None => {
-            let (paths, warning) = infer_paths(plan, envoy);
-            (paths, warning.into_iter().chain(warnings::for_paths(paths, plan, envoy)).collect())
-        }
+    let (paths, warning) = written.map_or_else(|| infer_paths(plan, envoy), |it| (it, None));
+    // The node normalises the path of a forwarded request in either mode.
+    let expected = if has_request { Paths::Normal } else { paths };
+    (paths, warning.into_iter().chain(warnings::for_paths(expected, plan, envoy)).collect())
+}
+
+/// Compiles this cluster's `share` of the limits, all of which were read without a problem.
+fn divide_and_compile(
+    limits: &mut [ParsedLimit<'_>],
+    share: Option<RegionPart>,
+    unmatched: Unmatched,
+    problems: &mut Problems,
+) -> Option<Plan> {
+    if limits.is_empty() {
+        problems.add_about_file(MINIMAL_FILE);
+    } else if let Some(share) = share {
+        limits.iter_mut().for_each(|limit| limit.divide(share, problems));
     }
+    if problems.is_empty() { compile(limits, unmatched, problems) } else { None }
 }
 
 fn compile(
@@ -410,7 +421,7 @@ fn compile(
     let mut counting = limits.iter().filter_map(|read| Some((read, read.count.as_ref()?)));
     let plan = counting.try_fold(plan, |plan, (read, event)| {
         let plan = plan.with_count(&read.limit.name, event.get_ref().clone());
-        plan.map_err(|why| problems.add(&event.span(), plan_message(&why.to_string()))).ok()
+        plan.map_err(|why| read.report_count_error(event, &why, problems)).ok()
     })?;
     let others = limits.iter().filter(|read| read.on_expiry != OnExpiry::default());
     Some(others.fold(plan, |plan, read| {

@@ -60,7 +60,7 @@ pub fn read_customers_from<'f>(
         let Some(source) = &settings.customers else { continue };
         let limit = config.plan.limits()[index].clone();
         let bytes = read_opened(files.next().expect("each table has a file"), &source.file)?;
-        let (table, warnings) = parse_with_warnings(&bytes, source, &limit)?;
+        let (table, warnings) = parse_with_warnings(&bytes, source, &limit, &config.live.request)?;
         drop(bytes);
         config.warnings.extend(warnings);
         let plan = config.plan.with_customers(&limit.name, table);

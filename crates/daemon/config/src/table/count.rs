@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use limiter::Selector;
 use limiter::forwarded::CountedEvent;
+use limiter::{Rule, Selector};
 use toml::Spanned;
 use toml::de::DeValue;
 
@@ -68,6 +68,14 @@ pub(super) fn default_unit(event: &CountedEvent) -> &'static str {
     }
 }
 
+/// The conditions in the `count` of a limit. Its overrides have none of their own.
+pub(crate) fn counted_selector(rule: &Rule) -> Option<&Selector> {
+    match rule.counted_event().filter(|_| rule.at().override_index.is_none())? {
+        CountedEvent::Response { selector, .. } => Some(selector),
+        CountedEvent::Refusal { .. } => None,
+    }
+}
+
 /// Reads the status with which the `limit` denies.
 pub(super) fn read_denial_status(
     limit: &mut ConfigSection<'_, '_>,
@@ -76,8 +84,8 @@ pub(super) fn read_denial_status(
     let value = limit.take("status")?;
     let status = to_status(value.get_ref()).filter(|it| DENIAL_STATUSES.contains(it));
     if status.is_none() {
-        let message = "`status` is the answer to a denied request; write 429, 403 or 503, or \
-                       `count = { status = [401] }` to count responses";
+        let message = "`status` takes 429, 403 or 503 as the answer to a denied request, while \
+                       `count = { status = [401] }` counts responses; write it like `status = 403`";
         problems.add(&value.span(), message);
     }
     status
@@ -93,7 +101,7 @@ fn read_statuses(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -
             Some(status) => statuses.push(status),
             None => problems.add(
                 &item.span(),
-                "a status is a number from 100 to 599; write it like `status = [401, 403]`",
+                "`status` takes numbers from 100 to 599; write it like `status = [401, 403]`",
             ),
         }
     }

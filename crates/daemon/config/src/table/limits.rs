@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use limiter::forwarded::CountedEvent;
+use limiter::forwarded::{CountError, CountedEvent};
 use limiter::{
     Accuracy, Limit, Lockout, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, WhenIsolated,
 };
@@ -208,6 +208,30 @@ impl ParsedLimit<'_> {
         }
     }
 
+    /// Reports why the limit cannot count `event`, at the value that is at fault.
+    pub(crate) fn report_count_error(
+        &self,
+        event: &Spanned<CountedEvent>,
+        error: &CountError,
+        problems: &mut Problems,
+    ) {
+        let faulty_condition = || match (error, event.get_ref()) {
+            (CountError::Selector(error), CountedEvent::Response { selector, .. }) => {
+                let limit = &Limit { selector: selector.clone(), ..self.limit.clone() };
+                let table = self.tables[0].get("count")?.get_ref().as_table()?;
+                RefusedRule { error, limit, table }.faulty_value()
+            }
+            _ => None,
+        };
+        let message = match error {
+            CountError::UnknownLimit(name) => {
+                format!("there is no limit {}; name one of this file", quoted(name))
+            }
+            _ => plan_message(&error.to_string()),
+        };
+        problems.add(&faulty_condition().unwrap_or(event.span()), message);
+    }
+
     /// Reduces the quotas of the limit and its overrides to `share`.
     pub(crate) fn divide(&mut self, share: RegionPart, problems: &mut Problems) {
         if self.is_undivided {
@@ -263,7 +287,7 @@ pub(crate) fn read_limits<'v>(
 }
 
 /// Prepares a message of the limiter for a terminal.
-pub(crate) fn plan_message(text: &str) -> String {
+fn plan_message(text: &str) -> String {
     printable(text, PLAN_MESSAGE_CHARS_MAX)
 }
 
@@ -298,10 +322,7 @@ fn read_limit<'v>(
     may_lack_key: bool,
     problems: &mut Problems,
 ) -> Option<ParsedLimit<'v>> {
-    let name = section.take_string("name", problems);
-    if !section.has("name") {
-        problems.add(section.span(), "this limit has no name; write `name = \"per-key\"`");
-    }
+    let name = read_name(&mut section, problems);
     let selector = read_selector(&mut section, problems);
     let key = section.take_string("key", problems).map(Spanned::into_inner);
     let unit = section.take_string("unit", problems).map(Spanned::into_inner);
@@ -313,10 +334,9 @@ fn read_limit<'v>(
     let accuracy = read_accuracy(&mut section, problems);
     let exact = read_exact_flag(&mut section, problems);
     let when_isolated = read_when_isolated(&mut section, exact.is_some(), problems);
-    let missing_words = [("skip", Ok(Missing::Skip)), ("deny", Ok(Missing::Deny))];
-    let missing = section.take_word("missing", &missing_words, problems);
+    let missing = read_missing(&mut section, problems);
     let ipv4_prefix = read_ipv4_prefix(&mut section, problems);
-    let ipv6_prefix = section.take_integer("ipv6_prefix", 1..=128, problems);
+    let ipv6_prefix = read_ipv6_prefix(&mut section, problems);
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
     let evict = section.take_bool("evict", problems).filter(|it| *it.get_ref()).map(|it| it.span());
     let lockout = read_lockout(&mut section, problems);
@@ -335,13 +355,12 @@ fn read_limit<'v>(
     let (name, overrides) = (name?, overrides.into_iter().collect::<Option<_>>()?);
     let quota = customers.iter().fold(quota?, |quota, it| it.billed(quota));
     let default = Limit::new(*name.get_ref(), quota);
-    let bits = ipv6_prefix.map(|bits| u8::try_from(bits.into_inner()).expect("at most 128"));
     let limit = Limit {
         selector,
         key: key.unwrap_or(DEFAULT_KEY).into(),
         unit: unit.map_or(default.unit, Into::into),
         missing: missing.unwrap_or(default.missing),
-        ipv6_prefix: bits.unwrap_or(default.ipv6_prefix),
+        ipv6_prefix: ipv6_prefix.unwrap_or(default.ipv6_prefix),
         shadow,
         accuracy,
         when_isolated,
@@ -380,6 +399,26 @@ fn read_override<'v>(
     overdraft.read_override(&mut section, (index, quota.as_ref()), problems);
     section.finish(problems);
     Some(Override { name, selector, quota: quota? })
+}
+
+fn read_name<'v>(
+    section: &mut ConfigSection<'v, '_>,
+    problems: &mut Problems,
+) -> Option<Spanned<&'v str>> {
+    if !section.has("name") {
+        problems.add(section.span(), "this limit has no name; write `name = \"per-key\"`");
+    }
+    section.take_string("name", problems)
+}
+
+fn read_missing(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<Missing> {
+    let words = [("skip", Ok(Missing::Skip)), ("deny", Ok(Missing::Deny))];
+    section.take_word("missing", &words, problems)
+}
+
+fn read_ipv6_prefix(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<u8> {
+    let bits = section.take_integer("ipv6_prefix", 1..=128, problems)?;
+    Some(u8::try_from(bits.into_inner()).expect("at most 128"))
 }
 
 fn read_accuracy(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Accuracy {

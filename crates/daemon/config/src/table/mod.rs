@@ -25,6 +25,6 @@ mod quota;
 pub(crate) mod region;
 pub(crate) mod request;
 pub(crate) mod reservations;
-mod selector;
+pub(crate) mod selector;
 pub(crate) mod storage;
 pub(crate) mod unix;

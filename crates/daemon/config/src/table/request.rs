@@ -21,7 +21,7 @@ pub(crate) const REQUEST: Schema<()> = Schema {
 /// The attributes that a check has room for beside the built-in ones.
 pub(crate) const OWN_ATTRIBUTES_MAX: usize = ATTRIBUTES_MAX - BUILT_IN_ATTRIBUTES.len();
 /// These mean something else in a key template, or to the matcher.
-const RESERVED_NAMES: [&str; 3] = ["key", "endpoint", "path-ignores"];
+pub(crate) const RESERVED_NAMES: [&str; 3] = ["key", "endpoint", "path-ignores"];
 
 /// Reads the table, if the file has it.
 pub(crate) fn read_request(

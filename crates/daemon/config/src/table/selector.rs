@@ -73,6 +73,10 @@ fn take_names<'v>(
 const ENDPOINTS: ListOf<String> = ListOf {
     parse: |text| match check_endpoint(text) {
         Ok(()) => Ok(text.to_owned()),
+        // No pattern here can restrict a segment to digits or to a few words.
+        Err(why) if why.contains("another tool") && restricts_segment(text) => {
+            Err(printable(&why, PLAN_MESSAGE_CHARS_MAX) + ", which can match more paths")
+        }
         Err(why) => Err(printable(&why, PLAN_MESSAGE_CHARS_MAX)),
     },
     comment_marks: &['#'],
@@ -81,6 +85,11 @@ const ENDPOINTS: ListOf<String> = ListOf {
         path.contains('*') && path.trim_matches(['*', '/']).is_empty()
     },
 };
+
+fn restricts_segment(foreign: &str) -> bool {
+    foreign.contains(['\\', '[', '(', '|', '?', '+'])
+        || (foreign.contains('<') && foreign.contains(':'))
+}
 
 const VALUE_PATTERNS: ListOf<String> = ListOf {
     parse: |text| check_value_pattern(text).map(|()| text.to_owned()),
@@ -112,6 +121,11 @@ pub(super) fn read_ipv4_prefix(
     Some(Spanned::new(bits.span(), u8::try_from(*bits.get_ref()).expect("at most 32")))
 }
 
+/// The names between the braces of a key template.
+pub(crate) fn key_fields(template: &str) -> impl Iterator<Item = &str> + Clone {
+    template.split('{').skip(1).filter_map(|rest| rest.split('}').next())
+}
+
 /// Rejects settings that refer to placeholders which the key template lacks.
 pub(super) fn check_key_settings(
     section: &ConfigSection<'_, '_>,
@@ -119,7 +133,7 @@ pub(super) fn check_key_settings(
     may_lack_key: bool,
     problems: &mut Problems,
 ) {
-    let mut parts = key.split('{').skip(1).filter_map(|rest| rest.split('}').next());
+    let mut parts = key_fields(key);
     let key = quoted(key);
     for name in ["ipv4_prefix", "ipv6_prefix"] {
         if let Some(span) = section.name_span(name)

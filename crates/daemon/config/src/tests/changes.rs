@@ -67,6 +67,22 @@ fn reloadable_settings_need_no_restart() {
     }
 }
 
+#[test]
+fn a_status_differs_for_a_reload_and_for_the_fleet_unless_it_is_the_default() {
+    let plain = accepted(ONE_LIMIT);
+    for (status, changed) in [(429, vec![]), (403, vec!["limit.status"])] {
+        let other = accepted(&format!("{ONE_LIMIT}status = {status}"));
+        assert_eq!(
+            plain.setting_values().differing(&other.setting_values(), Applied::AtReload),
+            changed
+        );
+        assert_eq!(
+            plain.live.gateways_digest() == other.live.gateways_digest(),
+            changed.is_empty()
+        );
+    }
+}
+
 /// `plain` settings are compared as a part of something else. Any other table must not use them.
 #[test]
 fn every_setting_of_a_node_is_compared() {

@@ -71,7 +71,16 @@ impl StarterFlags {
 
 [listen]
 {listen}{cluster}
-# Each key, such as an API key or a user, has its own bucket.
+# An application sends its own key. Behind a gateway, the key is the caller's address, unless you name a source.
+# A caller can invent or omit a header, so limit its address too.
+# [request]
+# key = "header:X-Api-Key"
+# [[limit]]
+# name = "per-address"
+# key = "{{ip}}"
+# rate = {rate:?}  # raise it if several keys share an address
+
+# Each key has its own bucket.
 [[limit]]
 name = "per-key"
 rate = {rate:?}

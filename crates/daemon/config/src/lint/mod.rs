@@ -1,0 +1,127 @@
+//! Warnings about a policy that is valid, but does not limit what its writer expects.
+//!
+//! A lint speaks only if the file shows the fault, and stays silent where it cannot tell. Values can
+//! be secrets, so a warning repeats none but hosts and endpoints.
+
+mod conditions;
+mod escape;
+mod idle;
+mod tiers;
+mod values;
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use limiter::{Limit, Plan, Rule, Selector};
+use wire::forwarded::{RequestReader, Source};
+
+use self::conditions::Conditions;
+use crate::syntax::error::{WARNINGS_MAX, quoted};
+use crate::table::count::counted_selector;
+use crate::table::limits::LimitSettings;
+use crate::table::selector::key_fields;
+
+/// Warns about `plan`. `request` is the table `[request]` as the file has it.
+pub(crate) fn for_policy(
+    plan: &Plan,
+    settings: &[LimitSettings],
+    request: Option<&RequestReader>,
+) -> Vec<String> {
+    let rules = plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
+    let limits = plan.limits().iter().zip(rules).zip(settings);
+    let limits = limits.map(|((limit, rules), settings)| LintedLimit::new(limit, rules, settings));
+    let policy = Policy { plan, request, limits: limits.collect() };
+    let mut warnings = Vec::from_iter(escape::warning(&policy));
+    warnings.extend(values::warnings(&policy));
+    warnings.extend(idle::warnings(&policy));
+    warnings.extend(tiers::warnings(&policy));
+    let more = warnings.len().saturating_sub(WARNINGS_MAX);
+    warnings.truncate(WARNINGS_MAX);
+    warnings.extend((more > 0).then(|| format!("{more} more warnings about rules without effect")));
+    warnings
+}
+
+struct Policy<'p> {
+    plan: &'p Plan,
+    request: Option<&'p RequestReader>,
+    limits: Vec<LintedLimit<'p>>,
+}
+
+impl Policy<'_> {
+    /// The source that the file names for `field`, which is the key or an attribute.
+    fn source(&self, field: &str) -> Option<&Source> {
+        let request = self.request?;
+        if field == Selector::KEY { request.key.as_ref() } else { request.attributes.get(field) }
+    }
+}
+
+/// A limit, with its conditions decoded.
+struct LintedLimit<'p> {
+    limit: &'p Limit,
+    rule: &'p Rule,
+    conditions: Conditions<'p>,
+    overrides: Vec<(&'p Rule, Conditions<'p>)>,
+    /// The conditions in `count`, if the limit counts responses.
+    counted: Option<Conditions<'p>>,
+    key_fields: BTreeSet<&'p str>,
+    /// The rows are read later, and may have any quota.
+    has_table: bool,
+}
+
+impl<'p> LintedLimit<'p> {
+    fn new(limit: &'p Limit, rules: &'p [Rule], settings: &LimitSettings) -> Self {
+        let overrides = limit.overrides.iter().map(|it| Conditions::new(&it.selector));
+        Self {
+            limit,
+            rule: &rules[0],
+            conditions: Conditions::new(&limit.selector),
+            overrides: rules[1..].iter().zip(overrides).collect(),
+            counted: counted_selector(&rules[0]).map(Conditions::new),
+            key_fields: key_fields(&limit.key).collect(),
+            has_table: settings.customers.is_some(),
+        }
+    }
+
+    /// The conditions of the limit, of its `count` and of its overrides, each with their rule.
+    fn all_conditions(&self) -> impl Iterator<Item = (&'p Rule, &Conditions<'p>)> {
+        let own = std::iter::once(&self.conditions).chain(&self.counted).map(|it| (self.rule, it));
+        own.chain(self.overrides.iter().map(|(rule, conditions)| (*rule, conditions)))
+    }
+
+    /// The fields that its key and its conditions read.
+    fn fields(&self) -> BTreeSet<&'p str> {
+        let tested = self.all_conditions().flat_map(|(_, it)| it.fields());
+        tested.chain(self.key_fields.iter().copied()).collect()
+    }
+
+    fn has_counting_override(&self) -> bool {
+        self.overrides.iter().any(|(rule, _)| has_bucket(rule))
+    }
+}
+
+/// Bounds the work of a lint that compares everything with everything. In a huge file, the lint
+/// then misses faults instead of delaying a reload.
+struct Budget(Cell<usize>);
+
+impl Budget {
+    /// Enough to compare 700 rules or entries with each other.
+    const STEPS_MAX: usize = 500_000;
+
+    fn new() -> Self {
+        Self(Cell::new(Self::STEPS_MAX))
+    }
+
+    /// Takes `steps`, if that many are left.
+    fn affords(&self, steps: usize) -> bool {
+        self.0.get().checked_sub(steps).map(|left| self.0.set(left)).is_some()
+    }
+}
+
+fn has_bucket(rule: &Rule) -> bool {
+    rule.quota().algorithm().is_some()
+}
+
+/// Completes a sentence whose subject is `rule`.
+fn about(rule: &Rule, predicate: &str) -> String {
+    format!("the limit {} {predicate}", quoted(rule.label()))
+}

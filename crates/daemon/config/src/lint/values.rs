@@ -1,0 +1,182 @@
+//! Finds keys and conditions that wait for a value which no request has.
+
+use std::collections::BTreeSet;
+
+use limiter::{ATTRIBUTES_MAX, Missing, Rule, Selector, Subject};
+use wire::forwarded::{BUILT_IN_ATTRIBUTES, Source};
+use wire::normal_host;
+
+use super::conditions::Conditions;
+use super::{LintedLimit, Policy, about, has_bucket};
+use crate::syntax::error::{proposed, quoted};
+use crate::syntax::section::nearest;
+use crate::table::request::{OWN_ATTRIBUTES_MAX, RESERVED_NAMES};
+use crate::unmatchable::never_read;
+
+const HOST: &str = "host";
+
+pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for limit in &policy.limits {
+        warnings.extend(of_path_parameter(policy, limit).map(|it| about(limit.rule, &it)));
+        for (rule, conditions) in limit.all_conditions() {
+            let mut faults = of_values(policy, limit, conditions);
+            faults.extend(of_absence(policy, limit, rule, conditions));
+            faults.extend(of_room(limit, conditions));
+            warnings.extend(faults.iter().map(|it| about(rule, it)));
+        }
+    }
+    warnings.extend(of_sources(policy));
+    warnings.extend(of_lists(policy));
+    warnings
+}
+
+fn of_path_parameter(policy: &Policy<'_>, limit: &LintedLimit<'_>) -> Option<String> {
+    let endpoints = limit.all_conditions().flat_map(|(_, it)| &it.endpoints);
+    let segments = endpoints.flat_map(|it| it.split('/'));
+    let mut names = segments.filter_map(|it| it.strip_prefix('{')?.strip_suffix('}'));
+    let name = names.find(|it| limit.key_fields.contains(it) && lacks_source(policy, it))?;
+    Some(format!(
+        "counts by the attribute {}, which a segment of its endpoint does not set; count by \
+         `{{endpoint}}`, which gives each method and path a bucket, or let the gateway or \
+         application send the attribute, and rename the segment",
+        quoted(name)
+    ))
+}
+
+fn lacks_source(policy: &Policy<'_>, field: &str) -> bool {
+    !BUILT_IN_ATTRIBUTES.contains(&field)
+        && !RESERVED_NAMES.contains(&field)
+        && policy.source(field).is_none()
+}
+
+/// Without `[request]`, applications may send any attributes, and each its own.
+fn of_sources(policy: &Policy<'_>) -> Vec<String> {
+    let Some(request) = policy.request else { return Vec::new() };
+    let unknown =
+        Vec::from_iter(policy.plan.attribute_names().filter(|it| lacks_source(policy, it)));
+    let count = request.attributes.len() + unknown.len();
+    if count > OWN_ATTRIBUTES_MAX {
+        return vec![format!(
+            "the file names {count} attributes beside `ip` and `host`, and a forwarded request with \
+             more than {OWN_ATTRIBUTES_MAX} gets 400; name fewer"
+        )];
+    }
+    let describe = |name: &str| {
+        let known = request.attributes.keys().map(String::as_str).chain(BUILT_IN_ATTRIBUTES);
+        let advice = match nearest(name, known) {
+            Some(near) => format!("did you mean {}? Otherwise name", quoted(near)),
+            None => "name".to_owned(),
+        };
+        format!(
+            "a limit reads the attribute {}, which has no source; {advice} one in \
+             `[request.attributes]`: \"header:NAME\", or \"gateway\" if a gateway or an application \
+             sends it",
+            quoted(name)
+        )
+    };
+    unknown.into_iter().map(describe).collect()
+}
+
+fn of_room(limit: &LintedLimit<'_>, conditions: &Conditions<'_>) -> Option<String> {
+    let tested = limit.conditions.needed().chain(conditions.needed());
+    let mut needed: BTreeSet<_> = tested.chain(limit.key_fields.iter().copied()).collect();
+    needed.retain(|it| !RESERVED_NAMES.contains(it));
+    (needed.len() > ATTRIBUTES_MAX).then(|| {
+        format!(
+            "needs {} attributes, but a request has {ATTRIBUTES_MAX} at most; name fewer",
+            needed.len()
+        )
+    })
+}
+
+fn of_absence(
+    policy: &Policy<'_>,
+    limit: &LintedLimit<'_>,
+    rule: &Rule,
+    conditions: &Conditions<'_>,
+) -> Option<String> {
+    if policy.request.is_some_and(|it| it.key.is_none())
+        && conditions.absent.contains(Selector::KEY)
+    {
+        return Some(KEY_NEVER_ABSENT.into());
+    }
+    // Only in a forwarded request is an empty key missing. Elsewhere it has a bucket.
+    let mut lacking = conditions.absent.intersection(&limit.key_fields);
+    let name = lacking.find(|it| **it != Selector::KEY || policy.request.is_some())?;
+    (has_bucket(rule) && limit.limit.missing == Missing::Skip).then(|| {
+        format!(
+            "never counts: it selects requests without {}, but counts by that value; give them a \
+             limit with `key = \"{{ip}}\"`",
+            quoted(name)
+        )
+    })
+}
+
+fn of_values(
+    policy: &Policy<'_>,
+    limit: &LintedLimit<'_>,
+    conditions: &Conditions<'_>,
+) -> Vec<String> {
+    let of_value = |field: &str, value: &str| match field {
+        HOST => of_host(value),
+        _ => never_read(policy.source(field)?, value).map(String::from),
+    };
+    let mut faults = Vec::new();
+    let mut add = |setting: &str, field: &str, fault: Option<String>| {
+        let describe = |it| format!("has a value for {} in `{setting}` that {it}", quoted(field));
+        faults.extend(fault.map(describe));
+    };
+    for (field, value) in &conditions.exact {
+        add("attributes", field, of_value(field, value));
+    }
+    for (field, patterns) in &conditions.patterns {
+        let is_agent =
+            matches!(policy.source(field), Some(Source::Header(it)) if it == "user-agent");
+        // Other values, such as the names of users, can contain a `|`.
+        let is_regex = |it: &String| resembles_regex(it) || (is_agent && it.contains('|'));
+        let regex = patterns.iter().any(is_regex).then(|| REGEX.to_owned());
+        add("match", field, regex.or_else(|| patterns.iter().find_map(|it| of_value(field, it))));
+    }
+    // Only a key of one field can have `keys`.
+    if let Some(field) = limit.key_fields.first() {
+        let mut keys = conditions.keys.iter().map(|it| String::from_utf8_lossy(it));
+        add("keys", field, keys.find_map(|it| of_value(field, &it)));
+    }
+    faults
+}
+
+fn resembles_regex(pattern: &str) -> bool {
+    ["^", "~*", ".*", "(?"].iter().any(|it| pattern.starts_with(it)) || pattern.contains(r"\.")
+}
+
+fn of_host(written: &str) -> Option<String> {
+    let address = written.split_once("://").map_or(written, |(_, rest)| rest);
+    let authority = address.split_once('/').map_or(address, |(authority, _)| authority);
+    let normal = normal_host(authority.as_bytes());
+    (*normal != *written.as_bytes()).then(|| {
+        format!(
+            "no gateway's request has: a host is a bare name in lower case; write {}, which \
+             matches on every port and path",
+            proposed(&String::from_utf8_lossy(&normal))
+        )
+    })
+}
+
+fn of_lists(policy: &Policy<'_>) -> Vec<String> {
+    let Some(source) = policy.source(Selector::KEY) else { return Vec::new() };
+    let lists = policy.plan.lists();
+    let of_list = |(name, list): (&str, Vec<Subject>)| {
+        let fault = list.iter().find_map(|subject| match subject {
+            Subject::Key(key) => never_read(source, &String::from_utf8_lossy(key)),
+            Subject::Network(_) => None,
+        })?;
+        Some(format!("`[{name}]` has a key that {fault}"))
+    };
+    [("allow", lists.allow), ("ban", lists.ban)].into_iter().filter_map(of_list).collect()
+}
+
+const KEY_NEVER_ABSENT: &str = "selects requests without a key, but the address stands in for one; \
+                                name the source of `key` in `[request]`";
+const REGEX: &str = "looks like a regular expression, but only `*` is special; write a list of \
+                     patterns for the whole value, like `[\"*bot*\", \"curl/*\"]`";

@@ -1,0 +1,238 @@
+//! Warnings about policies. Each faulty file stands beside the one that its advice leads to.
+
+use limiter::{Limiter, Request, StoreConfig};
+
+use super::*;
+use crate::syntax::error::WARNINGS_MAX;
+
+const REQUEST: &str = "[request]
+    key = 'header:Authorization'
+    [request.attributes]
+    agent = 'header:User-Agent'
+    session = 'cookie:sid'
+    query = 'query'
+    user = 'gateway'\n";
+const PER_ADDRESS: &str = "[[limit]]\nname = 'address'\nkey = '{ip}'\nrate = '999/s'\n";
+
+/// Limits named `a`, `b` and so on. A ` & ` separates them, and a `; ` their settings.
+fn limits(text: &str) -> String {
+    let limit = |(name, settings): (char, &str)| {
+        let quotas = ["rate", "limit", "deny"];
+        let has_quota =
+            settings.split("; ").any(|line| quotas.iter().any(|it| line.starts_with(it)));
+        let rate = if has_quota { "" } else { "rate = '9/h'\n" };
+        format!("[[limit]]\nname = '{name}'\n{rate}{}\n", settings.replace("; ", "\n"))
+    };
+    ('a'..).zip(text.split(" & ")).map(limit).collect()
+}
+
+/// In `table`, a line with ` => ` must get one warning with those words, and any other line none.
+#[track_caller]
+fn assert_warnings(top: &str, table: &str) {
+    let wrong = table.lines().filter_map(|line| {
+        let (text, words) = line.split_once(" => ").map_or((line, None), |(a, b)| (a, Some(b)));
+        let warnings = accepted(&format!("{top}{}", limits(text.trim()))).warnings;
+        let is_right = match &warnings[..] {
+            [] => words.is_none(),
+            [only] => words.is_some_and(|it| only.contains(it)) && !only.contains("secret"),
+            _ => false,
+        };
+        (!is_right).then(|| format!("{line}\n{warnings:?}\n"))
+    });
+    let wrong = String::from_iter(wrong);
+    assert!(wrong.is_empty(), "{wrong}");
+}
+
+#[test]
+fn warns_of_values_that_no_request_has() {
+    let table = r#"endpoint = '/p/{id}'; key = '{ip}:{id}' => attribute `id`
+        endpoint = '/p/{id}'; key = '{ip}:{endpoint}'
+        endpoint = '/p/{any}'; key = '{id}'
+        endpoint = '/{host}/{key}'; key = '{host}{key}'
+        attributes.host = 'API.example' => write `api.example`
+        match.host = ['a.example', 'https://*.example:8443/'] => write `*.example`
+        key = '{host}'; keys = 'a.example.' => write `a.example`
+        match.host = ['API.example', '*.example', '[::1]']
+        endpoint = 'a.example/p/*' => write `/p/*` with `match = { host = "a.example" }`
+        endpoint = 'GET *.a.example:80/p' => write `GET /p` with
+        endpoint = ['*.git/*', 'shop.Cart/Add', 'jobs/send', 'mail.send']
+        endpoint = 'https://a.example/p' => every host
+        endpoint = '/p?a=1' => every query
+        count = { status = 401, endpoint = '/p?a=1' } => every query
+        count = { status = 401, attributes.agent = 'a*secret' } => to `match`
+        match.agent = '.*secret.*' => regular expression
+        match = { user = 'auth0|*', host = 'www.*' }"#;
+    assert_warnings("paths = 'normal'\n", table);
+    let error = refused(&limits(r"endpoint = '^/api/v\d+/exports/.+'")).to_string();
+    assert!(error.contains("`/api/{name}/exports/*`, which can match more paths"), "{error}");
+}
+
+#[test]
+fn warns_of_values_that_the_node_never_reads() {
+    let table = "match.agnet = '*bot*' => did you mean `agent`?
+        key = '{country}' => has no source
+        key = '{user}'; endpoint = '/users/{user}'
+        match.key = 'Bearer secret*' => scheme
+        keys = ['a', 'basic secret'] => scheme
+        [ban]; keys = 'Bearer secret' => scheme
+        match = { key = 'bearer_*', agent = 'Basic *' }
+        match.agent = 'a|b' => regular expression
+        match.query = '?secret=*' => `?`
+        attributes.session = 'secret%3D' => decodes
+        match.query = '*=100%'
+        attributes.agent = '' => use `absent`
+        absent = 'key' => never counts
+        override = [{ absent = 'key', rate = '1/h' }] => never counts
+        override = [{ absent = 'key', deny = true }]
+        absent = 'key'; key = '{ip}'
+        endpoint = 'api/*' => write `/api/*`";
+    assert_warnings(&format!("{REQUEST}{PER_ADDRESS}"), table);
+    assert_warnings("[request]\n", "absent = 'key'; key = '{ip}' => the address stands in");
+}
+
+#[test]
+fn warns_of_more_attributes_than_a_request_can_have() {
+    let present = |count| format!("present = {:?}", Vec::from_iter(('a'..).take(count)));
+    assert_warnings("", &format!("{0}\n{0}; key = '{{z}}' => needs 17", present(16)));
+    assert_warnings("[request]\n", &format!("{} => names 15", present(15)));
+}
+
+#[test]
+fn warns_of_a_limit_that_a_lower_one_starves() {
+    let table = r#"rate = '5/h' & lockout = '1h' => `count = { refusals = "a" }`
+        rate = '5/h' & lockout = '1h'; count.refusals = 'a'
+        rate = '9/h' & lockout = '1h'
+        rate = '5/s' & rate = '100/h'
+        rate = '5/h' & key = '{ip}'
+        rate = '5/h'; shadow = true & lockout = '1h'
+        rate = '5/h'; lockout = '1h' & lockout = '1d' => or drop it
+        rate = '5/h'; unit = 'tokens' & unit = 'tokens'
+        rate = '5/h'; endpoint = '/a/*' & endpoint = ['GET /a/{id}', '/a/b*'] => `a` denies first
+        rate = '5/h'; endpoint = '/a/*' & endpoint = ['/a/b', '/c']
+        rate = '5/h'; endpoint = '/a/{id}' & endpoint = '/a/*'
+        rate = '5/h'; endpoint = 'GET /a' & endpoint = '/a'
+        rate = '5/h'; ips = '10.0.0.0/8' & ips = '10.1.0.0/16' => `a` denies first
+        rate = '5/h'; ips = '10.0.0.0/16' & ips = '10.0.0.0/8'
+        rate = '5/h'; override = [{ keys = 'k', unlimited = true }] & lockout = '1h'
+        rate = '5/h'; override = [{ keys = 'k', rate = '1/s' }] & override = [{ keys = 'k', unlimited = true }] => `a` denies first
+        rate = '5/h'; count.status = 401 & count.status = 401 => `a` denies first
+        rate = '5/h'; count.status = 401 & count.status = 404"#;
+    assert_warnings("", table);
+}
+
+#[test]
+fn a_limit_that_is_called_starved_denies_nothing_in_a_flood() {
+    let mut quotas = Vec::new();
+    for (count, seconds) in [(2, 1), (3, 1), (5, 2), (7, 2), (13, 3)] {
+        quotas.push(format!("rate = '{count}/{seconds}s'"));
+        let windows = ["fixed-window", "sliding-window", "sliding-log"];
+        quotas.extend(
+            windows.map(|it| format!("algorithm = '{it}'; limit = '{count} per {seconds}s'")),
+        );
+    }
+    let pairs = quotas.iter().flat_map(|a| quotas.iter().map(move |b| format!("{a} & {b}")));
+    let mut starved = 0;
+    for pair in pairs {
+        let config = accepted(&limits(&pair));
+        if !config.warnings.concat().starts_with("the limit `b` is never exceeded") {
+            continue;
+        }
+        starved += 1;
+        let when_full = WhenFull::Deny;
+        let store =
+            StoreConfig { memory_bytes: 1 << 20, entries_max: None, when_full, secret: [5; 16] };
+        let limiter = Limiter::new(config.plan, store);
+        // The flood begins just before all windows end.
+        for tick in 290..700 {
+            limiter.decide(tick * 20_000_000, &Request::check(b"", b"k")).unwrap();
+        }
+        assert_eq!(limiter.counts().rules[1].denied, 0, "{pair}");
+    }
+    assert!(starved > 30, "{starved}");
+}
+
+#[test]
+fn warns_of_a_count_or_an_override_without_effect() {
+    let table = "shadow = true & count.refusals = 'a' => is a shadow limit
+        deny = true; endpoint = '/x' & count.refusals = 'a' => has no quota
+        deny = true; override = [{ keys = 'k', rate = '1/s' }] & count.refusals = 'a'
+        endpoint = '/x' & endpoint = '/y'; count.refusals = 'a' => other requests
+        endpoint = '/x' & endpoint = ['/x', '/y']; count.refusals = 'a'
+        lockout = '1h' & count.refusals = 'a' => drop `lockout`
+        lockout = '1s' & count.refusals = 'a'
+        count.status = 401; lockout = ['1m', '1h'] => with `400s` or more
+        count.status = 401; lockout = ['400s', '1h']
+        lockout = ['1m', '1h']
+        key = '{user}'; absent = 'user' => never counts
+        endpoint = '/api/*'; count = { status = 401, endpoint = 'POST /login' } => never counts
+        endpoint = 'GET *'; count = { status = 401, endpoint = 'POST /login' } => never counts
+        endpoint = 'GET /A/'; count = { status = 401, endpoint = 'HEAD /a' }
+        endpoint = '/api/*'; count = { status = 404, endpoint = '*.php' }
+        absent = 'user'; count = { status = 401, match.user = 'a*' } => never counts
+        ips = '10.0.0.0/8'; count = { status = 401, ips = '::1' } => never counts
+        count = { status = 404, endpoint = '/a/b' }; override = [{ endpoint = '/a/*', unlimited = true }] => takes all
+        count.status = 404; override = [{ endpoint = '*.png', unlimited = true }]
+        endpoint = ['/a', '*.js']; override = [{ endpoint = '*.css', deny = true }] => never decides
+        match.a = 'x*'; override = [{ name = 'o', attributes.a = 'secret', deny = true }] => never decides
+        override = [{ match.a = '*c*', deny = true }, { name = 'o', match.a = 'secret*', unlimited = true }] => comes first
+        override = [{ match.a = 'secret*', unlimited = true }, { match.a = '*c*', deny = true }]
+        override = [{ match.a = '*c*', deny = true }, { attributes.a = 'c', unlimited = true }]";
+    assert_warnings("", table);
+}
+
+#[test]
+fn warns_of_a_caller_who_escapes_all_limits() {
+    let table = "key = '{key}' => `header:authorization`
+        missing = 'deny' => `header:authorization`
+        key = '{ip}:{agent}' => `header:user-agent`
+        key = '*'; match.agent = '*bot*' => `header:user-agent`
+        key = '{ip}'; absent = 'session' => `cookie:sid`
+        key = '{ip}'; absent = 'session' & key = '{ip}'; present = 'session'
+        key = '{ip}'; absent = 'key' & key = '{key}' => escapes
+        key = '{ip}'; absent = 'user' & key = '{user}'
+        key = '{ip}'; match.query = '*page=*'
+        key = '{ip}'; override = [{ attributes.agent = 'Friend', unlimited = true }] => escapes
+        key = '{ip}'; override = [{ match.agent = '*bot*', ips = '::1', unlimited = true }]
+        key = '{ip}'; override = [{ match.agent = '*bot*', rate = '1/s' }]
+        key = '{ip}'; override = [{ name = 'o', attributes.session = 'secret', unlimited = true }]
+        key = '{key}' & key = '{ip}'; shadow = true => escapes
+        key = '{key}' & key = '{ip}'; endpoint = '/login' => escapes
+        key = '{key}' & key = '{ip}'; count.status = 404 => escapes
+        key = '{key}' & key = '{ip}'; count.status = 401
+        endpoint = 'POST /api/{id}' & key = '{ip}'; endpoint = '/api/*'
+        endpoint = ['/a', '/b'] & key = '{ip}'; endpoint = '/a' => escapes
+        deny = true; override = [{ name = 'o', keys = 'secret', rate = '1/s' }]";
+    assert_warnings(REQUEST, table);
+    let cured = table.lines().filter_map(|line| Some(line.split_once(" => ")?.0));
+    assert_warnings(&format!("{REQUEST}{PER_ADDRESS}"), &Vec::from_iter(cured).join("\n"));
+    let table = "key = '{ip}'; present = 'session'\nkey = '{session}' => escapes";
+    assert_warnings(&format!("unmatched = 'deny'\n{REQUEST}"), table);
+}
+
+#[test]
+fn a_huge_file_gets_few_warnings_and_only_some_comparisons() {
+    let limit = |at| format!("[[limit]]\nname = 'l{at}'\nrate = '9/h'\n");
+    let file = String::from_iter((0..1_000).map(limit)) + &limits("rate = '1/h'");
+    assert_eq!(
+        accepted(&file).warnings[WARNINGS_MAX..],
+        ["479 more warnings about rules without effect"]
+    );
+}
+
+#[test]
+fn a_limit_with_count_gets_no_advice_about_shares() {
+    let file = |count: &str| {
+        let limit = limits(&format!("key = '{{ip}}'; rate = '2/h'; accuracy = 'fast'; {count}"));
+        accepted(&format!("{REQUEST}{limit}[cluster]\n{}", CLUSTER_LINES.join("\n")))
+    };
+    assert_eq!(file("").warnings.len(), 1);
+    let config = file("count.status = 401; status = 403");
+    assert_eq!(config.warnings, [""; 0]);
+    let text = explain(&config, None).unwrap();
+    for words in ["the cookie `sid`", "the status 401", "403 to", "the whole count"] {
+        assert!(text.contains(words), "{text}");
+    }
+    for words in ["proven:", "partition quota", "at once", "warning:"] {
+        assert!(!text.contains(words), "{text}");
+    }
+}
