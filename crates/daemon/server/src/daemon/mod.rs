@@ -8,6 +8,7 @@ mod listeners;
 pub mod reload;
 mod restart;
 mod uncharged;
+mod unforwarded;
 mod upkeep;
 
 use std::num::NonZero;

@@ -10,6 +10,7 @@ use config::display::escaped;
 use limiter::{DEFAULT_UNIT, Plan, RuleCounts};
 
 use super::LOG_TARGET;
+use super::unforwarded::Unforwarded;
 use crate::host::shutdown::{Shutdown, ShutdownPhase};
 use crate::node::Node;
 
@@ -19,9 +20,10 @@ const CHECKS_MIN: u64 = 10;
 /// A caller may check first, and debit the units when its call has ended.
 const DEBIT_WAIT_NS: u64 = 60_000_000_000;
 
-/// Logs one warning for each such limit or override.
+/// Logs one warning for each such limit or override, and those of [`Unforwarded`].
 pub(super) async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
     let (mut uncharged, mut ticks) = (Uncharged::default(), tokio::time::interval(INTERVAL));
+    let mut unforwarded = Unforwarded::default();
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -29,7 +31,14 @@ pub(super) async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
         }
         let plan = node.limiter().plan();
         let counts = node.limiter().counts_of(&plan).rules;
-        for warning in uncharged.poll(node.clock().now_ns(), &plan, &counts) {
+        let gateways = node.counters().gateways();
+        let has_settings = node.settings().needs_forwarded_requests();
+        let now_ns = node.clock().now_ns();
+        let mut warnings = uncharged.poll(now_ns, &plan, &counts);
+        warnings.extend(unforwarded.poll_settings(now_ns, has_settings, gateways));
+        warnings.extend(unforwarded.poll_reports(now_ns, gateways));
+        warnings.extend(unforwarded.poll_rules(now_ns, &plan, &counts, gateways));
+        for warning in warnings {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
     }
@@ -55,6 +64,8 @@ impl Uncharged {
                 true => 0,
                 // Only a caller that names this unit can make it cost nothing.
                 false if unit == DEFAULT_UNIT => continue,
+                // Perhaps no response has failed, and nobody was refused.
+                false if rule.counted_event().is_some() => continue,
                 false => DEBIT_WAIT_NS,
             };
             let mut due_ns =
@@ -79,6 +90,7 @@ impl Uncharged {
 
 #[cfg(test)]
 mod tests {
+    use limiter::forwarded::CountedEvent;
     use limiter::{Limit, Quota, Unmatched};
 
     use super::*;
@@ -96,5 +108,10 @@ mod tests {
         let [warning] = uncharged.poll(DEBIT_WAIT_NS, &plan, &later).try_into().unwrap();
         assert!(warning.contains("had a cost in `failures`"), "{warning}");
         assert!(uncharged.poll(9 * DEBIT_WAIT_NS, &plan, &later).is_empty());
+
+        let event = CountedEvent::Refusal { limit: "tokens".into() };
+        let plan = plan.with_count("failures", event).unwrap();
+        let mut uncharged = Uncharged::default();
+        assert!([0, DEBIT_WAIT_NS].iter().all(|ns| uncharged.poll(*ns, &plan, &later).is_empty()));
     }
 }

@@ -27,6 +27,19 @@ struct CounterShard {
     checks: [[AtomicU64; CheckOutcome::ALL.len()]; ListenerKind::ALL.len()],
     faults: [[AtomicU64; ListenerFault::ALL.len()]; ListenerKind::ALL.len()],
     short_waits: [AtomicU64; ListenerKind::ALL.len()],
+    forwarded: AtomicU64,
+    reports_wanted: AtomicU64,
+    reported: AtomicU64,
+}
+
+/// How far the gateways forward requests and report responses, since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct GatewayCounts {
+    pub(crate) forwarded: u64,
+    /// All other checks.
+    pub(crate) unforwarded: u64,
+    pub(crate) reports_wanted: u64,
+    pub(crate) reported: u64,
 }
 
 #[derive(Debug, Default)]
@@ -76,6 +89,22 @@ impl ListenerCounters {
         self.shard().short_waits[listener as usize].fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts a forwarded request. Call it before [`Self::count_check`].
+    pub(super) fn count_forwarded(&self) {
+        self.shard().forwarded.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts an answer that asks for a report.
+    pub(super) fn count_wanted_report(&self) {
+        self.shard().reports_wanted.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a valid report, which is also a debit.
+    pub(super) fn count_report(&self, listener: ListenerKind) {
+        self.shard().reported.fetch_add(1, Ordering::Relaxed);
+        self.count_check(listener, CheckOutcome::Debit);
+    }
+
     /// Adds the duration of a sampled frame that has waited for the peers or the leader.
     pub fn record_duration(&self, listener: ListenerKind, ns: u64) {
         self.listeners[listener as usize].durations.record(ns);
@@ -113,6 +142,20 @@ impl ListenerCounters {
     /// The denials of [`Self::count_short_wait`] at `listener` since the start.
     pub fn short_waits(&self, listener: ListenerKind) -> u64 {
         self.sum(|shard| &shard.short_waits[listener as usize])
+    }
+
+    pub(crate) fn gateways(&self) -> GatewayCounts {
+        let decided =
+            |it| self.checks(it, CheckOutcome::Allowed) + self.checks(it, CheckOutcome::Denied);
+        let checks: u64 = ListenerKind::ALL.into_iter().map(decided).sum();
+        // In this order, a request that arrives meanwhile is not taken for another kind of check.
+        let forwarded = self.sum(|shard| &shard.forwarded);
+        GatewayCounts {
+            forwarded,
+            unforwarded: checks.saturating_sub(forwarded),
+            reports_wanted: self.sum(|shard| &shard.reports_wanted),
+            reported: self.sum(|shard| &shard.reported),
+        }
     }
 
     /// Connections that are open at `listener`.

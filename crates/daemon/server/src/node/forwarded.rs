@@ -93,7 +93,7 @@ impl Node {
             return;
         }
         match self.limiter().report(now_ns, token, status, bytes) {
-            Ok(()) => self.counters().count_check(listener, CheckOutcome::Debit),
+            Ok(()) => self.counters().count_report(listener),
             Err(_) => self.count_undecided(listener, ListenerFault::BadCheck),
         }
         self.engine.flush_if_wanted();
@@ -111,6 +111,7 @@ impl Node {
         readings.details = settings.headers.has(Dialect::RateLimit06);
         let checked = self.limiter().check_readings(now_ns, &readings, self.engine.may_defer(wait));
         let CheckedReadings { answer, quotas, report } = checked.map_err(Unreadable::Values)?;
+        self.counters().count_forwarded();
         self.engine.flush_if_wanted();
         let key = readings.key.first();
         Ok(match answer {
@@ -156,6 +157,9 @@ impl Node {
             fault: None,
         };
         if verdict.allowed {
+            if !passing.report.is_empty() {
+                self.counters().count_wanted_report();
+            }
             return passing;
         }
         GatewayAnswer {

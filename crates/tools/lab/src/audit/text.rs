@@ -163,6 +163,9 @@ fn write_cluster(text: &mut String, cluster: &ClusterReport) {
     for limit in &cluster.unjudged {
         let (counted, why) = match limit.algorithm.as_str() {
             "concurrency" => ("slots taken", "the records do not say how long a slot was held"),
+            "count" => {
+                ("units admitted", "responses and refusals count afterwards, without a ceiling")
+            }
             "customers" => ("units admitted", "the records do not have the quota of each customer"),
             _ => (
                 "units admitted",

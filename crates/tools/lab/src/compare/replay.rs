@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use config::Config;
+use limiter::forwarded::CountedEvent;
 use limiter::{
     ATTRIBUTE_VALUE_BYTES_MAX, Counts, DEFAULT_UNIT, Plan, Reason, Request, Rule, StoreConfig,
 };
 use sim::compare::{ExactNode, Series};
+use wire::forwarded::Source;
 
 use super::trace::{SortedCalls, TraceCall};
 
@@ -39,6 +41,8 @@ pub struct Replay {
     /// The name and the unit of each limit that counts something other than requests. The calls of
     /// a trace cost nothing there.
     pub(super) other_units: Vec<(String, String)>,
+    /// What else the file needs and a trace lacks, as sentences.
+    pub(super) gaps: Vec<String>,
     /// The denials, by rule name.
     pub denials: BTreeMap<String, Denials>,
     /// All calls and allowed calls, by hour.
@@ -73,6 +77,7 @@ pub fn needs_endpoints(config: &Config) -> bool {
 /// Fails if the trace is unreadable or contains no valid call.
 pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
     let first = trace.first_call()?;
+    let gaps = gaps(&config);
     let memory = config.memory;
     let store = StoreConfig {
         memory_bytes: memory.max_bytes,
@@ -92,6 +97,7 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
         rules: Vec::new(),
         concurrency_rules: BTreeSet::new(),
         other_units: Vec::new(),
+        gaps,
         denials: BTreeMap::new(),
         unmatched_endpoint: Some(first.endpoint.clone()),
         hours: Series::new(hour_ns, HOUR_NS),
@@ -109,13 +115,38 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
     replay.rules = rules.map(|rule| (rule.answer_name().to_owned(), is_shadow(rule))).collect();
     let with_slots = plan.rules().iter().filter(|rule| rule.has_slots());
     replay.concurrency_rules = with_slots.map(|rule| rule.name().to_owned()).collect();
-    let others = plan.limits().iter().filter(|limit| limit.unit != DEFAULT_UNIT);
+    let by_cost = plan
+        .rules()
+        .iter()
+        .filter(|it| it.at().override_index.is_none() && it.counted_event().is_none());
+    let others = by_cost
+        .filter_map(|it| plan.limits().get(it.at().limit))
+        .filter(|limit| limit.unit != DEFAULT_UNIT);
     replay.other_units = others.map(|limit| (limit.name.clone(), limit.unit.clone())).collect();
     let counts = plan.rules().iter().zip(&replay.counts.rules);
     let counts = counts.filter(|(rule, _)| names_endpoint(&plan, rule));
     let calls_max = counts.map(|(_, it)| it.allowed + it.denied + it.shadow_denied).max();
     replay.unmatched_endpoint.take_if(|_| calls_max != Some(0));
     Ok(replay)
+}
+
+fn gaps(config: &Config) -> Vec<String> {
+    let mut gaps = Vec::new();
+    let counts_responses =
+        |it: &&Rule| matches!(it.counted_event(), Some(CountedEvent::Response { .. }));
+    if let Some(rule) = config.plan.rules().iter().find(counts_responses) {
+        gaps.push(format!(
+            "limits that count responses, such as `{}`, count nothing here: the replay has only \
+             requests",
+            rule.name()
+        ));
+    }
+    if config.live.request.sources().any(|(_, source)| *source != Source::Gateway) {
+        let gap = "`[request]` does not apply here: each call has the key of the trace, and all \
+                   attributes but `ip` are absent";
+        gaps.push(gap.into());
+    }
+    gaps
 }
 
 fn names_endpoint(plan: &Plan, rule: &Rule) -> bool {
@@ -242,6 +273,18 @@ mod tests {
         assert_eq!(run_under(file, trace).denied, 2);
         let replay = run_under(&format!("{file}unit = 'failures'"), trace);
         assert_eq!((replay.denied, replay.other_units), (0, vec![("a".into(), "failures".into())]));
+    }
+
+    #[test]
+    fn counts_refusals_and_says_that_responses_and_headers_are_missing() {
+        let file = "request.key = 'cookie:a'
+                    limit = [{ name = 'a', rate = '1/s' },
+                             { name = 'b', rate = '1/h', count = { refusals = 'a' } },
+                             { name = 'c', rate = '1/h', count = { status = 401 } }]";
+        let replay = run_under(file, "0,a,GET /a\n0,a,GET /a\n30,a,GET /a\n");
+        assert_eq!((replay.denied, replay.other_units), (2, vec![]));
+        let [responses, headers] = replay.gaps.try_into().unwrap();
+        assert!(responses.contains("`c`") && headers.contains("`[request]`"));
     }
 
     #[test]

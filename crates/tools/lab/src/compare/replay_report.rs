@@ -115,6 +115,7 @@ impl ReplayReport {
                  `{unit}`; drop `unit` in a copy of the file to count every call"
             )
         }));
+        trace.notes.extend_from_slice(&replay.gaps);
         let limits = replay.rules.iter().zip(&replay.counts.rules);
         // Even a concurrency limit denies a call that lacks an attribute, if `missing` says so.
         let limits = limits.filter(|((name, _), _)| {

@@ -48,6 +48,12 @@ pub struct PlanOptions {
     pub start_unix_ns: Option<u64>,
 }
 
+impl PlanOptions {
+    fn selects(&self, rule: TestedRule<'_>) -> bool {
+        self.named.is_empty() || self.named.iter().any(|it| rule.is_named(it))
+    }
+}
+
 /// The checks of a run that has not begun.
 #[derive(Debug)]
 pub struct TestPlan<'l> {
@@ -200,14 +206,16 @@ impl<'l, 'o> Planner<'l, 'o> {
             let tables = nodes.listeners.iter().flat_map(|it| &it.status.customers);
             join(&mut left_out, tables.map(|it| customers::untested(&it.limit_name, None)));
         }
+        let counting =
+            limits.rules().filter(|it| options.selects(*it) && it.rule.counted_event().is_some());
+        let why = "it counts responses or refusals, and the test judges only limits on checks";
+        join(&mut left_out, counting.map(|it| format!("`{}`: {why}", it.limit.name)));
         Ok(Self { limits, nodes, options, identity, is_careful, shared: BTreeSet::new(), left_out })
     }
 
     fn wanted(&self) -> impl Iterator<Item = TestedRule<'l>> + use<'l, 'o> {
-        let named = &self.options.named;
-        self.limits
-            .rules()
-            .filter(|rule| named.is_empty() || named.iter().any(|it| rule.is_named(it)))
+        let options = self.options;
+        self.limits.rules().filter(|it| options.selects(*it) && it.rule.counted_event().is_none())
     }
 
     /// Accepts a call that has buckets in the `shared` rules, or returns one that forbids it. The

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use limiter::forwarded::CountedEvent;
 use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Limit, Missing, Network, Selector};
 
 use super::identity::Identity;
@@ -144,7 +145,12 @@ pub(super) fn shared_rules(limits: &Limits, call: &Call, twin: &Call) -> Vec<u16
         met.bucket.is_some() && of_twin.contains(met)
             || !limits.rule(met.rule_number).listed_keys().is_empty()
     });
-    shared.map(|met| met.rule_number).collect()
+    // The test reports no response.
+    let can_spend = |met: &limiter::AppliedRule| {
+        let event = limits.rule(met.rule_number).rule.counted_event();
+        met.cost > 0 || !matches!(event, Some(CountedEvent::Response { .. }))
+    };
+    shared.filter(can_spend).map(|met| met.rule_number).collect()
 }
 
 /// The names in the key template of `limit`.

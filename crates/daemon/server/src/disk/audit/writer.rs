@@ -396,6 +396,10 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
     let fast = limit.is_some_and(|limit| limit.accuracy == Accuracy::Fast);
     Some(match *rule.quota() {
         Quota::Deny | Quota::Unlimited => return None,
+        _ if rule.counted_event().is_some() => {
+            let algorithm = "count".to_owned();
+            AuditRecord::Other(OtherRecord { rule_number, id, shadow, fast, algorithm, name })
+        }
         // The limit's own rate would misjudge its customers.
         _ if rule.customers().is_some() => {
             let algorithm = "customers".to_owned();

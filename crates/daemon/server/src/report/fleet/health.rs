@@ -34,7 +34,8 @@ pub struct Health {
     pub limits_digest: String,
     /// The same for `[allow]` and `[ban]`.
     pub lists_digest: String,
-    /// A digest of `paths` and `[[envoy]]`, which only members of one version can compare.
+    /// A digest of `[request]`, `status`, `paths` and `[[envoy]]`, which only members of one
+    /// version can compare.
     pub gateways_digest: String,
     /// The voters that its file names, sorted.
     pub voters: BTreeSet<String>,

@@ -15,7 +15,8 @@ use crate::report::query::{Query, ask};
 const PUBLIC_SETTINGS: &str = "accuracy algorithm burst concurrency deny deny_in_overrides \
     endpoint evict exact ipv4_prefix ipv6_prefix key lease limit lockout lockout_forget_after \
     missing on_expiry overdraft queue rate shadow time_zone unit unlimited unmatched week_start \
-    when_isolated when_late absent present";
+    when_isolated when_late absent present count.absent count.bytes count.endpoint count.present \
+    count.refusals count.status";
 /// About 1,000 rules. As JSON, they still fit in a reply.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 /// A longer list is shown by its size. One from a file could fill a whole reply.
@@ -162,6 +163,14 @@ mod tests {
         };
         let want = "`a` has `endpoint = [808 bytes]` instead of `[800 bytes]`";
         assert_eq!(file(201).describe_against(&file(200)).as_deref(), Some(want));
+    }
+
+    #[test]
+    fn names_a_count_that_differs_but_not_its_keys() {
+        let file = |count: &str| values(&format!("[[limit]]\nname = 'a'\nrate = '1/s'\n{count}"));
+        let own = file("count = { status = 404, keys = 'secret' }");
+        let want = "`a` has `count.status = [404]` instead of `[401]`";
+        assert_eq!(own.describe_against(&file("count.status = 401")).as_deref(), Some(want));
     }
 
     #[test]

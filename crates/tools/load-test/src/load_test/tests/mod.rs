@@ -146,6 +146,23 @@ fn an_exact_limiter_holds_every_kind_of_limit_under_floods() {
 }
 
 #[test]
+fn limits_with_count_are_left_out_and_change_no_other_verdict() {
+    let file = "limit = [
+        { name = 'a', rate = '50/s' },
+        { name = 'stubborn', rate = '20/h', count = { refusals = 'a' }, lockout = ['1h'] },
+        { name = 'errors', key = '*', rate = '5/h', count = { status = 500 } }]";
+    let limits = Limits::parse(file).unwrap();
+    for (limiters, outcome) in [(1, Outcome::Holds), (3, Outcome::Fails)] {
+        let recording = running_test(&limits, &[]).unwrap().recording;
+        let verdict = judged(&answered(recording, file, limiters));
+        assert_eq!((verdict.outcome, verdict.limits.len()), (outcome, 1), "{verdict}");
+        assert_eq!(verdict.left_out.len(), 2, "{verdict}");
+    }
+    let error = running_test(&limits, &["errors"]).unwrap_err().to_string();
+    assert!(error.contains("`errors`: it counts responses"), "{error}");
+}
+
+#[test]
 fn three_limiters_that_share_nothing_overshoot_every_kind_of_limit() {
     let thresholds =
         Thresholds { overshoot: Some(OvershootBound::Ppm(500_000)), ..Thresholds::default() };

@@ -51,7 +51,9 @@ impl Findings {
             self.add(
                 GATEWAYS,
                 name,
-                format!("has other `paths` or `[[envoy]]` than {usual}"),
+                format!(
+                    "has other `[request]`, `paths`, `[[envoy]]` or `status` settings than {usual}"
+                ),
                 remedy,
             );
         }
