@@ -41,7 +41,9 @@ fn recipe_of(site: &str, failure_mode: &str, node: &str, edits: &[(&str, &str)])
 #[track_caller]
 fn caddy(program: &Path, conf: &str, application: &Application) -> Proxy {
     let port = free_port();
-    let (listen, at) = (format!(":{port} {{"), application.address.to_string());
+    // Another test's caller may have the same port at another loopback address.
+    let listen = format!(":{port} {{\n\tbind 127.0.0.1");
+    let at = application.address.to_string();
     let conf = replaced(conf, &[(":8000 {", &listen), ("127.0.0.1:8080", &at)]);
     let conf = format!("{{\n\tadmin off\n}}\n{conf}");
     let files = [("Caddyfile", conf.as_str()), ("index.html", "the start page")];

@@ -255,7 +255,13 @@ fn send(proxy: &Proxy, request: &str) -> Response {
     let mut connection = proxy.connection();
     // A gateway may answer and close before it has read an oversized request.
     let _ = connection.send(&to_bytes(request));
-    connection.receive().unwrap_or_else(|error| panic!("{request:?}: {error}"))
+    loop {
+        let response = connection.receive().unwrap_or_else(|error| panic!("{request:?}: {error}"));
+        // nginx answers `Expect` even before a denial.
+        if response.status != 100 {
+            return response;
+        }
+    }
 }
 
 /// Each character of `request` stands for one byte.

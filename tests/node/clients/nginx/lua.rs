@@ -16,7 +16,6 @@ use super::{
     ONE_WORKER, access_log, assert_logs, assert_stock_site_is_unchanged, command, conf, program,
     start, upstream,
 };
-use crate::clients::Application;
 use crate::clients::flood::{assert_flood_is_limited, flood_during};
 use crate::clients::proxy::{
     Proxy, assert_large_cost_passes, assert_limits, assert_outage, block, config, distant_cluster,
@@ -24,8 +23,9 @@ use crate::clients::proxy::{
 };
 use crate::clients::site::{
     PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
-    assert_open_while_starting, assert_repeated_key_gains_nothing, assert_stall_is_brief, example,
+    assert_open_while_starting, assert_stall_is_brief, example,
 };
+use crate::clients::{Application, hostile};
 
 const PAGE: &str = include_str!("../../../../docs/connect/recipes/nginx-lua.md");
 pub(super) const SOCKET: &str = "/run/rlnode/rlnode.sock";
@@ -271,11 +271,9 @@ fn a_flood_stays_limited_through_a_restart_a_freeze_and_a_kill() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn a_repeated_key_gains_nothing() {
-    let Some((proxy, _node, application)) = run(&Config::new(TWO_PER_API_KEY), "", &[]) else {
-        return;
-    };
-    assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
+fn hostile_requests_get_their_verdicts() {
+    let Some((proxy, node, application)) = run(&hostile::config(), "", &[]) else { return };
+    hostile::assert_verdicts(&proxy, &application, &node, "stream");
 }
 
 #[test]
