@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::intent::RuleMatch;
 use super::ticket::{Ticket, TicketMatch};
 use crate::counters::{RuleEvent, Sample};
-use crate::model::{Reason, Request, Terms};
+use crate::model::{KEY_FIELD, Reason, Request, Terms};
 use crate::plan::{Matched, Plan};
 use crate::state::LimiterState;
 use crate::top::SampledCheck;
@@ -48,7 +48,8 @@ impl<'a, 'r> Callers<'a, 'r> {
             && let Some(request) = requests.get(index).filter(|it| !it.is_peek())
             && let Some(sample) = state.top.refusals.add_denied(RuleEvent::Denied)
         {
-            let check = SampledCheck { rule: None, key: request.key, reason, cost: 0 };
+            let key = state.plan().shown(state.hasher.digester(), KEY_FIELD, request.key);
+            let check = SampledCheck { rule: None, key: &key, reason, cost: 0 };
             state.top.record(state.hasher.digester(), &check, sample);
         }
     }
@@ -82,10 +83,13 @@ impl<'a, 'r> Callers<'a, 'r> {
                 .deciding(request, &mut Matched::new())
                 .is_ok_and(|rules| rules.iter().any(|it| plan.rule_at(*it).id == rule.id)),
         };
+        let shown = |name: &str, value| plan.shown(state.hasher.digester(), name, value);
         match self {
             _ if !state.top.is_enabled() => None,
-            Self::Requests([only]) => Some(rule.template.fill(only)),
-            Self::Requests(all) => all.iter().find(is_caller).map(|it| rule.template.fill(it)),
+            Self::Requests([only]) => Some(rule.template.fill(only, shown)),
+            Self::Requests(all) => {
+                all.iter().find(is_caller).map(|it| rule.template.fill(it, shown))
+            }
             Self::Deferred(ticket) => {
                 let mut matches = ticket.0.matches.iter();
                 let same = matches.find(|it| it.rule_id == rule.id && it.hash == hash)?;

@@ -1,5 +1,7 @@
 //! The calls that tell an operator what the limits decide, for whom, and whether nodes agree on them.
 
+use std::borrow::Cow;
+
 use super::Limiter;
 use crate::counters::Counts;
 use crate::model::{BucketId, LockoutStanding};
@@ -53,6 +55,12 @@ impl Limiter {
     pub fn top(&self, now_ns: u64, minutes: u8, keys_max: usize) -> Top {
         self.state.top.advance(now_ns, &self.state.plan());
         self.state.top.read(now_ns, minutes, keys_max, &self.state.names)
+    }
+
+    /// Returns `value`, or its mask if it `is_secret`. All members of a cluster have the same masks.
+    #[doc(hidden)]
+    pub fn mask_if<'v>(&self, is_secret: bool, value: &'v [u8]) -> Cow<'v, [u8]> {
+        if is_secret { self.state.hasher.digester().mask(value) } else { value.into() }
     }
 
     /// Returns the digests of the active plan.

@@ -6,7 +6,7 @@ mod commands;
 mod grant;
 mod quota;
 
-use crate::model::{BucketId, Operated, Operation, OperationError, Request, Subject};
+use crate::model::{BucketId, KEY_FIELD, Operated, Operation, OperationError, Request, Subject};
 use crate::plan::Matched;
 use crate::state::LimiterState;
 pub use blocks::BlockedKey;
@@ -25,6 +25,7 @@ pub(crate) fn operate(
     operation: &Operation<'_>,
     granted: &mut Vec<BucketId>,
 ) -> Result<Operated, OperationError> {
+    let ban_of = |subject| ban_of(state, commands, now_ns, subject);
     let (target, effect) = match operation {
         Operation::Reset { request, limit } => {
             return grant::grant(state, now_ns, request, *limit, u64::MAX, granted);
@@ -33,14 +34,14 @@ pub(crate) fn operate(
             return grant::grant(state, now_ns, request, *limit, *units, granted);
         }
         Operation::Ban { subject, for_ns } => {
-            (ban_of(state, subject)?, Some(CommandEffect { for_ns: *for_ns, parameters: None }))
+            (ban_of(subject)?, Some(CommandEffect { for_ns: *for_ns, parameters: None }))
         }
-        Operation::Unban { subject } => (ban_of(state, subject)?, None),
+        Operation::Unban { subject } => (ban_of(subject)?, None),
         Operation::Override { request, limit, quota, for_ns } => {
             let (id, target) = override_of(state, request, limit)?;
             // An invalid quota must not become a command that peers replicate.
             quota::compile(&state.plan(), id, Some(quota)).map_err(OperationError::Quota)?;
-            let key = state.hasher.digester().name(request.key).into_owned();
+            let key = stored_key(state, request);
             let parameters = KeyParameters::of(quota).map(|parameters| (key, parameters));
             (target, Some(CommandEffect { for_ns: *for_ns, parameters }))
         }
@@ -49,11 +50,37 @@ pub(crate) fn operate(
     Ok(Operated { changed: commands.issue(state, now_ns, target, effect)?.into(), units: 0 })
 }
 
-fn ban_of(state: &LimiterState, subject: &Subject) -> Result<CommandTarget, OperationError> {
+fn ban_of(
+    state: &LimiterState,
+    commands: &ActiveCommands,
+    now_ns: u64,
+    subject: &Subject,
+) -> Result<CommandTarget, OperationError> {
     let Subject::Key(key) = subject else { return Ok(CommandTarget::Ban(subject.clone())) };
     // No request can have a key outside the bounds.
-    Request::check(b"", key).validate().map_err(OperationError::Request)?;
-    Ok(CommandTarget::Ban(Subject::Key(state.hasher.digester().name(key).into_owned())))
+    let request = Request::check(b"", key);
+    request.validate().map_err(OperationError::Request)?;
+    // A reload may have changed whether keys are secret, so an active ban can have either form.
+    if state.plan().is_secret(KEY_FIELD) || state.has_masked_bans() {
+        let digester = state.hasher.digester();
+        let mask = digester.mask(key);
+        let is_same =
+            |ban: &Banned| matches!(&ban.subject, Subject::Key(it) if digester.mask(it) == mask);
+        if let Some(active) = commands.bans(now_ns).into_iter().find(is_same) {
+            return Ok(CommandTarget::Ban(active.subject));
+        }
+    }
+    Ok(CommandTarget::Ban(Subject::Key(stored_key(state, &request))))
+}
+
+/// What a ban or key override keeps of the key, and tells the peers.
+fn stored_key(state: &LimiterState, request: &Request<'_>) -> Vec<u8> {
+    let digester = state.hasher.digester();
+    if state.plan().has_secret_key(request) {
+        digester.mask(request.key).into_owned()
+    } else {
+        digester.name(request.key).into_owned()
+    }
 }
 
 /// The bucket of `request` in the limit `name`.

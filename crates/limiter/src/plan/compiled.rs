@@ -1,5 +1,6 @@
 //! The plan: an immutable set of compiled limits.
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -33,6 +34,8 @@ pub struct Plan {
     is_per_request_idle: AtomicBool,
     /// The allow and ban lists, unless both are empty.
     pub(crate) lists: Option<Box<CompiledLists>>,
+    /// The names of the fields that are [credentials](super::secrets).
+    pub(super) secrets: BTreeSet<String>,
     /// Computed on first use.
     pub(crate) fingerprints: OnceLock<Fingerprints>,
     /// Computed on first use.
@@ -66,6 +69,7 @@ impl Plan {
             per_request: None,
             is_per_request_idle: AtomicBool::new(false),
             lists: None,
+            secrets: BTreeSet::new(),
             fingerprints: OnceLock::new(),
             field_readers: OnceLock::new(),
         })

@@ -4,6 +4,7 @@ use hashbrown::HashMap;
 
 use super::long::Digester;
 use super::matching::NetworkMap;
+use super::secrets::is_mask;
 use crate::model::{Lists, Reason, Request, Subject, Verdict, Wait, ip};
 
 /// A map from keys and networks to values.
@@ -11,19 +12,28 @@ use crate::model::{Lists, Reason, Request, Subject, Verdict, Wait, ip};
 pub(crate) struct Subjects<T> {
     keys: HashMap<Vec<u8>, T>,
     networks: NetworkMap<T>,
+    /// Whether a key is a mask. Only then does a check pay for the mask of its own key.
+    has_masks: bool,
 }
 
 impl<T> Subjects<T> {
     /// Returns the previous value of `subject`, if any.
     pub(crate) fn insert(&mut self, subject: Subject, value: T) -> Option<T> {
         match subject {
-            Subject::Key(key) => self.keys.insert(key, value),
+            Subject::Key(key) => {
+                self.has_masks |= is_mask(&key);
+                self.keys.insert(key, value)
+            }
             Subject::Network(network) => self.networks.insert(network, value),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty() && !self.has_networks()
+    }
+
+    pub(crate) fn has_masks(&self) -> bool {
+        self.has_masks
     }
 
     fn has_networks(&self) -> bool {
@@ -66,7 +76,7 @@ impl CompiledLists {
 
     /// All subjects in sorted order, each with whether it is banned.
     pub(crate) fn sorted(&self) -> Vec<(Subject, bool)> {
-        let Self { keys, networks } = self;
+        let Self { keys, networks, .. } = self;
         let keys = keys.iter().map(|(key, is_banned)| (Subject::Key(key.clone()), *is_banned));
         let networks =
             networks.entries().iter().map(|(network, is)| (Subject::Network(*network), *is));
@@ -101,7 +111,10 @@ impl Listing {
             true => Self::Banned(Wait::NEVER),
             false => Self::Allowed,
         };
-        let banned = bans.keys.get(&*digester.name(request.key)).and_then(by_ban);
+        let mut banned = bans.keys.get(&*digester.name(request.key)).and_then(by_ban);
+        if bans.has_masks && banned.is_none() {
+            banned = bans.keys.get(&*digester.mask(request.key)).and_then(by_ban);
+        }
         if let Some(listing) = banned.or_else(|| lists?.keys.get(request.key).map(by_list)) {
             return Ok(Some(listing));
         }

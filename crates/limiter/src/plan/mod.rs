@@ -19,6 +19,7 @@ mod overdraft;
 mod owners;
 mod readings;
 mod rule;
+mod secrets;
 mod template;
 
 pub(crate) use active::{ActivePlan, RuleChange};

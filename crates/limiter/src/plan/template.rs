@@ -223,14 +223,18 @@ impl KeyTemplate {
     }
 
     /// The template with the values of `request`, for a person to read. A missing attribute keeps
-    /// its braces.
-    pub(crate) fn fill<'a>(&self, request: &Request<'a>) -> Cow<'a, [u8]> {
+    /// its braces. `shown` gets each field's name and value, and may hide the value.
+    pub(crate) fn fill<'a>(
+        &self,
+        request: &Request<'a>,
+        shown: impl Fn(&str, &'a [u8]) -> Cow<'a, [u8]>,
+    ) -> Cow<'a, [u8]> {
         let text_of = |source: &KeySource| match source {
-            KeySource::Key => Cow::Borrowed(request.key),
+            KeySource::Key => shown(KEY_FIELD, request.key),
             KeySource::Endpoint => Cow::Borrowed(request.endpoint),
             KeySource::Attribute(name) => match request.attribute(name) {
                 Some(value) if name == ip::ATTRIBUTE => ip::to_text(value, self.prefixes),
-                Some(value) => Cow::Borrowed(value),
+                Some(value) => shown(name, value),
                 None => Cow::Owned(format!("{{{name}}}").into_bytes()),
             },
         };

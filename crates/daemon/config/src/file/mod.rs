@@ -48,7 +48,7 @@ use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
 use crate::table::node_advice::host_name_warning;
 use crate::table::paths::{infer_paths, read_paths};
 use crate::table::region::RegionPart;
-use crate::table::request::{REQUEST, read_request};
+use crate::table::request::{REQUEST, check_derived_names, read_request, secrets_of};
 use crate::table::storage::{STORAGE, read_storage};
 use crate::unmatchable;
 use crate::warnings;
@@ -298,6 +298,8 @@ fn read_document(
     if let Some(span) = limits.iter().find_map(|it| it.exact.as_ref()).filter(|_| lacks_voters) {
         report_missing_voters(span, problems);
     }
+    let secrets = secrets_of(request.as_ref());
+    check_derived_names(&limits, &secrets, problems);
     let lists = read_lists(&mut top, problems);
     top.finish(problems);
     if !problems.is_empty() {
@@ -327,7 +329,7 @@ fn read_document(
         admin,
         access,
         live,
-        plan,
+        plan: plan.with_secrets(secrets),
         lists,
         limit_settings,
     };

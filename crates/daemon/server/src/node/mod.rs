@@ -44,7 +44,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use config::LiveSettings;
-use limiter::{Decision, Freshness, Limiter, Wait};
+use limiter::{Decision, Freshness, Limiter, Request, Wait};
 use member::Member;
 use tokio::sync::{Notify, watch};
 
@@ -308,7 +308,7 @@ impl Node {
             door = listener.as_str(),
             limit = self.shown_limit(decision.verdict.limit_name),
             reason = decision.verdict.reason.as_str(),
-            key = %self.shown_key(key),
+            key = %self.logged_key(&Request::check(b"", key)),
             "denied"
         );
     }
@@ -330,8 +330,14 @@ impl Node {
         rule.map_or(name, limiter::Rule::label).to_owned()
     }
 
+    /// The key of `request` for the log. Not even `show_keys` shows a credential.
+    fn logged_key(&self, request: &Request<'_>) -> String {
+        let is_secret = self.limiter().plan().has_secret_key(request);
+        self.shown_key(&self.limiter().mask_if(is_secret, request.key)).to_string()
+    }
+
     /// `key` as logs may show it.
-    pub(crate) fn shown_key<'k>(&self, key: &'k [u8]) -> ShownKey<'k> {
+    fn shown_key<'k>(&self, key: &'k [u8]) -> ShownKey<'k> {
         if self.settings().show_keys {
             ShownKey::Text(key)
         } else {
@@ -345,7 +351,7 @@ mod tests {
     use std::time::Duration;
 
     use config::wait::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX};
-    use limiter::{Reason, Request};
+    use limiter::Reason;
 
     use super::*;
     use crate::node::labels::{CheckOutcome, ListenerFault};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use config::OverrideParameters;
 use limiter::replication::TakeOp;
-use limiter::{CustomerTable, Operated, Operation, OperationError, Quota, Subject};
+use limiter::{CustomerTable, Operated, Operation, OperationError, Quota, Request, Subject};
 
 use super::Node;
 use super::exact::NoLeader;
@@ -70,15 +70,15 @@ fn kind_of(operation: &Operation<'_>) -> usize {
     }
 }
 
-/// Returns the key that `operation` targets, or `None` if it targets a network.
-fn key_of<'o>(operation: &'o Operation<'_>) -> Option<&'o [u8]> {
+/// Returns the caller that `operation` targets, or `None` if it targets a network.
+fn caller_of<'o>(operation: &'o Operation<'_>) -> Option<Request<'o>> {
     match operation {
         Operation::Reset { request, .. }
         | Operation::Grant { request, .. }
         | Operation::Override { request, .. }
-        | Operation::EndOverride { request, .. } => Some(request.key),
+        | Operation::EndOverride { request, .. } => Some(request.clone()),
         Operation::Ban { subject, .. } | Operation::Unban { subject } => match subject {
-            Subject::Key(key) => Some(key),
+            Subject::Key(key) => Some(Request::check(b"", key)),
             Subject::Network(_) => None,
         },
     }
@@ -94,6 +94,10 @@ impl Node {
         if !self.engine.is_ready() {
             return Err(OperationError::Starting.into());
         }
+        let caller = caller_of(operation);
+        if !matches!(operation, Operation::Ban { .. } | Operation::Unban { .. }) {
+            caller.iter().try_for_each(|request| self.refuse_mask(request))?;
+        }
         let exact_units = self.grant_exact(operation).await?;
         let now_ns = self.clock().now_ns();
         let operated = match self.member() {
@@ -105,11 +109,11 @@ impl Node {
         let kind = kind_of(operation);
         self.operations().count(kind);
         let name = KINDS[kind];
-        match key_of(operation) {
-            Some(key) => tracing::info!(
+        match caller {
+            Some(request) => tracing::info!(
                 target: LOG_TARGET,
                 operation = name,
-                key = %self.shown_key(key),
+                key = %self.logged_key(&request),
                 changed = operated.changed,
                 units = operated.units,
                 "operator command applied to a key"
@@ -122,6 +126,15 @@ impl Node {
             ),
         }
         Ok(operated)
+    }
+
+    /// Refuses a command that would silently reach the unused bucket of a mask.
+    pub(crate) fn refuse_mask(&self, request: &Request<'_>) -> Result<(), OperationError> {
+        if self.limiter().plan().has_mask(request) {
+            let advice = "only `ban` and `unban` take the mask of a key; give the real value";
+            return Err(OperationError::Quota(advice.into()));
+        }
+        Ok(())
     }
 
     /// Counts and logs a command that has ended the blocks of `changed` keys in `limit`.

@@ -2,7 +2,8 @@
 //! `POST /v1/usage`, and the buckets that an operator command left out.
 
 use limiter::{
-    BucketId, Freshness, KeyStanding, KeyUsage, OtherBuckets, Plan, Request, Rule, UsageReader,
+    BucketId, CustomerTable, Freshness, KeyStanding, KeyUsage, OtherBuckets, Plan, Request, Rule,
+    UsageReader,
 };
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +72,7 @@ pub struct UsagePage {
 /// The usage of one key in one limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageRow {
-    /// The key.
+    /// The key, or its mask if it is a credential that the query does not name.
     pub key: String,
     /// The limit, or its override that lists the key.
     pub limit_name: String,
@@ -100,6 +101,8 @@ pub enum UsageError {
     NoTable,
     /// The query has more than [`USAGE_KEYS_MAX`] keys.
     TooManyKeys,
+    /// The table has credentials, and lacks the one that `after` stands for.
+    LostPlace,
 }
 
 impl std::fmt::Display for UsageError {
@@ -110,6 +113,7 @@ impl std::fmt::Display for UsageError {
                  lists the limits",
             ),
             Self::NoTable => f.write_str("the limit has no table of customers; give the keys"),
+            Self::LostPlace => f.write_str("the table lacks the row in `after`; list it again"),
             Self::TooManyKeys => write!(f, "there are more than {USAGE_KEYS_MAX} keys; send fewer"),
         }
     }
@@ -123,7 +127,14 @@ impl UsagePage {
         let reader =
             node.limiter().usage_reader(&query.limit_name).filter(|it| it.rule().is_exact());
         let buckets = |reader: UsageReader<'_>| {
-            Some(keys_of(query, &reader).ok()?.0.iter().map(|key| reader.bucket(key)).collect())
+            Some(
+                keys_of(node, query, &reader)
+                    .ok()?
+                    .0
+                    .iter()
+                    .map(|key| reader.bucket(key))
+                    .collect(),
+            )
         };
         reader.and_then(buckets).unwrap_or_default()
     }
@@ -134,7 +145,8 @@ impl UsagePage {
     /// See [`UsageError`].
     pub fn of(node: &Node, query: &UsageQuery) -> Result<Self, UsageError> {
         let reader = node.limiter().usage_reader(&query.limit_name).ok_or(UsageError::NoLimit)?;
-        let (keys, has_more) = keys_of(query, &reader)?;
+        let (keys, next) = keys_of(node, query, &reader)?;
+        let is_secret = query.keys.is_none() && reader.plan().counts_by_secret(reader.rule());
         let now_ns = node.clock().now_ns();
         let is_above = |usage: &KeyUsage<'_>, percent: u8| {
             usage.standing == KeyStanding::Counted
@@ -144,12 +156,13 @@ impl UsagePage {
             let usage = reader.read(now_ns, key);
             let is_listed = query.above_percent.is_none_or(|percent| is_above(&usage, percent));
             is_listed.then(|| {
-                UsageRow::new(key, &usage, node.clock().unix_ms(now_ns, usage.reset_after))
+                let shown = node.limiter().mask_if(is_secret, key);
+                UsageRow::new(&shown, &usage, node.clock().unix_ms(now_ns, usage.reset_after))
             })
         });
         Ok(Self {
             usage: rows.collect(),
-            next: keys.last().filter(|_| has_more).map(|key| text(key)),
+            next,
             left_out: reader.left_out().take(LEFT_OUT_MAX).map(|it| it.name().to_owned()).collect(),
             is_partial: !reader.rule().is_exact()
                 && matches!(node.freshness(), Freshness::Split | Freshness::Starting),
@@ -157,21 +170,40 @@ impl UsagePage {
     }
 }
 
-/// The keys of the page, and whether more follow.
+/// The keys of the page, and the `after` of the next one.
 fn keys_of<'q>(
+    node: &Node,
     query: &'q UsageQuery,
     reader: &'q UsageReader<'_>,
-) -> Result<(Vec<&'q [u8]>, bool), UsageError> {
-    Ok(match (&query.keys, reader.rule().customers()) {
-        (Some(keys), _) if keys.len() > USAGE_KEYS_MAX => return Err(UsageError::TooManyKeys),
-        (Some(keys), _) => (keys.iter().map(String::as_bytes).collect(), false),
-        (None, Some(table)) => {
-            let keys = table.keys_after(query.after.as_deref().unwrap_or_default().as_bytes());
-            let has_more = keys.len() > USAGE_KEYS_MAX;
-            (keys.take(USAGE_KEYS_MAX).collect(), has_more)
+) -> Result<(Vec<&'q [u8]>, Option<String>), UsageError> {
+    let table = match &query.keys {
+        Some(keys) if keys.len() > USAGE_KEYS_MAX => return Err(UsageError::TooManyKeys),
+        Some(keys) => return Ok((keys.iter().map(String::as_bytes).collect(), None)),
+        None => reader.rule().customers().ok_or(UsageError::NoTable)?,
+    };
+    let is_secret = reader.plan().counts_by_secret(reader.rule());
+    let after = match query.after.as_deref().unwrap_or_default() {
+        place if is_secret && !place.is_empty() => {
+            key_at(node, table, place).ok_or(UsageError::LostPlace)?
         }
-        (None, None) => return Err(UsageError::NoTable),
-    })
+        key => key.as_bytes(),
+    };
+    let mut rest = table.keys_after(after);
+    let keys: Vec<_> = rest.by_ref().take(USAGE_KEYS_MAX).collect();
+    let next = keys.last().filter(|_| rest.len() > 0).map(|key| {
+        let shown = text(&node.limiter().mask_if(is_secret, key));
+        let row = table.len() - rest.len() - 1;
+        if is_secret { format!("{row}:{shown}") } else { shown }
+    });
+    Ok((keys, next))
+}
+
+/// The key for a `place` of the form `ROW:MASK`. A reload may have moved it to another row.
+fn key_at<'t>(node: &Node, table: &'t CustomerTable, place: &str) -> Option<&'t [u8]> {
+    let (row, mask) = place.split_once(':')?;
+    let expected = table.keys_after(b"").nth(row.parse().ok()?);
+    let mut keys = expected.into_iter().chain(table.keys_after(b""));
+    keys.find(|key| node.limiter().mask_if(true, key) == mask.as_bytes())
 }
 
 impl UsageRow {

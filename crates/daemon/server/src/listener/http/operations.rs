@@ -1,5 +1,6 @@
 //! `/v1/keys/...`: operator commands over HTTP.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use axum::extract::{Request as HttpRequest, State};
@@ -9,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use config::{OverrideParameters, describe_override};
+use limiter::forwarded::KEY_FIELD;
 use limiter::{Banned, Network, Op, Operated, Operation, OperationError, Overridden, Subject};
 use serde::Serialize;
 
@@ -339,6 +341,9 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
         }
         Err(error) => return routes::refuse_invalid(&node, error),
     };
+    if let Err(error) = node.refuse_mask(&check.to_request()) {
+        return ProblemDetails::new(status_of(&error), error.to_string()).into_response();
+    }
     check.op = op;
     check.details = true;
     // Only an exact limit makes these wait.
@@ -399,9 +404,13 @@ async fn bans(State(node): State<Arc<Node>>) -> Response {
         bans: Vec<Row>,
     }
 
+    // A ban may be older than the file that makes its key a secret.
+    let is_secret = node.limiter().plan().is_secret(KEY_FIELD);
     let row = |ban: Banned| Row {
         subject: match ban.subject {
-            Subject::Key(key) => SubjectJson::of_key(key),
+            Subject::Key(key) => {
+                SubjectJson::of_key(node.limiter().mask_if(is_secret, &key).into())
+            }
             Subject::Network(network) => SubjectJson::Ip(network.to_string()),
         },
         remaining_ms: ban.for_ns.map(to_ms),
@@ -424,8 +433,12 @@ async fn overrides(State(node): State<Arc<Node>>) -> Response {
         overrides: Vec<Row>,
     }
 
+    let plan = node.limiter().plan();
+    let by_secret = plan.rules().iter().filter(|rule| plan.counts_by_secret(rule));
+    let by_secret: HashSet<_> = by_secret.map(limiter::Rule::name).collect();
+    let is_secret = |limit: &str| plan.is_secret(KEY_FIELD) || by_secret.contains(limit);
     let row = |it: Overridden| Row {
-        subject: SubjectJson::of_key(it.key),
+        subject: SubjectJson::of_key(node.limiter().mask_if(is_secret(&it.limit), &it.key).into()),
         limit_name: it.limit,
         quota: describe_override(&it.quota),
         remaining_ms: it.for_ns.map(to_ms),

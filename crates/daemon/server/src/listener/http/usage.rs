@@ -40,7 +40,7 @@ pub(super) async fn usage(State(node): State<Arc<Node>>, request: Request) -> Re
         Err(error) => {
             let status = match error {
                 UsageError::NoLimit | UsageError::NoTable => StatusCode::NOT_FOUND,
-                UsageError::TooManyKeys => StatusCode::BAD_REQUEST,
+                UsageError::TooManyKeys | UsageError::LostPlace => StatusCode::BAD_REQUEST,
             };
             ProblemDetails::new(status, error.to_string()).into_response()
         }
