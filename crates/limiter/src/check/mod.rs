@@ -26,6 +26,7 @@ pub(crate) mod ticket;
 mod together;
 pub(crate) mod verdicts;
 pub(crate) mod why;
+pub(crate) mod why_readings;
 
 pub use ticket::{Answer, Ticket};
 pub use together::{TogetherAnswer, TogetherTicket};

@@ -58,7 +58,8 @@ impl Limiter {
             let stages = Stages { state: &self.state, plan: &plan, now_ns };
             let endpoint = plan.endpoint_in_keys(readings);
             let requests = plan.combinations(readings, &endpoint)?;
-            let selection = stages.select(readings, &requests, Op::Check)?;
+            let selection =
+                stages.select(readings, &requests, |it| stages.listing(it, Op::Check))?;
             if let Ok((answer, quotas)) = stages.decide_selection(&requests, &selection, may_defer)
             {
                 stages.count_faults(selection.faults);
@@ -105,14 +106,14 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         &self,
         readings: &Readings<'_>,
         requests: &[Request<'_>],
-        op: Op,
+        listing_of: impl Fn(&Request<'_>) -> Option<Listing>,
     ) -> Result<Selection<'p>, Ambiguity> {
         let matcher = &self.plan.matcher;
         let routes = matcher.routes(readings);
         let has_listings = self.state.has_listings(self.plan);
         let mut selection = Selection { listing: Some(Listing::Allowed), ..Selection::default() };
         for request in requests {
-            match has_listings.then(|| self.listing(request, op)).flatten() {
+            match has_listings.then(|| listing_of(request)).flatten() {
                 Some(Listing::Allowed) => continue,
                 listing @ Some(_) => return Ok(Selection { listing, ..Selection::default() }),
                 None => selection.listing = None,
@@ -129,7 +130,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     /// Like [`Self::hash`], but an absent key is like an absent attribute.
-    fn hash_reading(
+    pub(super) fn hash_reading(
         &self,
         rule: &'p Rule,
         request: &Request<'_>,

@@ -9,7 +9,7 @@ use super::refusal::is_worth_waiting;
 use super::verdicts::{Verdicts, verdict};
 use crate::handle::Limiter;
 use crate::model::{BucketId, BucketState, Decision, Request, RequestError, Verdict};
-use crate::plan::{Consideration, Considered, Fit, Plan};
+use crate::plan::{Consideration, Considered, Fit, Listing, Plan, Rule};
 
 /// An explanation of the decision that a request would get.
 #[derive(Debug)]
@@ -93,50 +93,19 @@ impl Limiter {
         stages.match_rules(request, |matched| matches.push(matched))?;
 
         let intent = Intent { terms: request.terms, ..Intent::CHECK };
-        let mut results = Vec::new();
-        let may_wait = stages.with_locks(&intent, &matches, |locked, rule_checks| {
-            for rule_check in &mut *rule_checks {
-                let rule = rule_check.matched.rule;
-                let counted = rule_check.probe(locked, true);
-                rule_check.test(locked);
-                rule_check.shorten_wait(locked);
-                let name = state.names.get(rule.name_at);
-                let delay = rule_check.queue_delay(locked);
-                let verdict =
-                    verdict(name, rule.shadow, rule_check.denial, rule_check.read(locked));
-                results.push((rule.rule_number, counted, Verdict { delay, ..verdict }));
-            }
-            is_worth_waiting(rule_checks)
-        });
-        let verdicts = Verdicts::of(false, results.iter().map(|(.., verdict)| *verdict));
+        let listing = state.listing(now_ns, &plan, request).ok().flatten();
+        let trial = stages.try_out(&intent, &matches, listing);
 
         // Both lists are in configuration order, but skipped rules have no result.
         let (considerations, others) = consider(&plan, request);
-        let mut results = results.into_iter().peekable();
-        let limits = considerations.into_iter().map(|mut consideration| {
-            let row = |index| stages.suspension(plan.rule_at(index), request);
-            if consideration.decides().and_then(row).is_some() {
-                // The row denies the key before any override applies.
-                let limit = consideration.rules.pop().expect("the limit comes last");
-                let rules = vec![Considered { fit: Fit::Decides, ..limit }];
-                consideration = Consideration { rules, left_out: 0 };
-            }
-            let applied = consideration.decides().map(|index| {
-                let rule = plan.rule_at(index);
-                let result = results.next_if(|(number, ..)| *number == rule.rule_number);
-                let counted = result.map_or(Counted::MissingAttribute, |(_, counted, _)| counted);
-                let verdict = result.map(|(.., verdict)| verdict);
-                Applied { index, cost: rule.cost_of(request), counted, verdict }
-            });
-            LimitWhy { rules: consideration.rules, left_out: consideration.left_out, applied }
+        let mut results = trial.results.iter().peekable();
+        let limits = considerations.into_iter().map(|consideration| {
+            stages.explain_limit(consideration, request, |rule| {
+                results.next_if(|it| it.rule_number == rule.rule_number).copied()
+            })
         });
-        let listing = state.listing(now_ns, &plan, request).ok().flatten();
-        let may_wait = may_wait.expect("the plan is pinned") && listing.is_none();
-        let next = match listing {
-            Some(listing) => stages.decision(listing.verdict()),
-            None => stages.answer(&intent, verdicts),
-        };
         let limits = limits.collect();
+        let Trial { next, may_wait, .. } = trial;
         Ok(Why { plan: Arc::clone(&(*plan).plan), limits, others, next, may_wait })
     }
 
@@ -155,6 +124,79 @@ impl Limiter {
         })?;
         let is_listed = matches!(self.state.listing(0, &plan, request), Ok(Some(_)));
         Ok(if is_listed { Vec::new() } else { applied })
+    }
+}
+
+/// What a check would get.
+pub(super) struct Trial<'l> {
+    /// One for each match, in their order.
+    pub(super) results: Vec<TrialResult<'l>>,
+    pub(super) next: Decision<'l>,
+    pub(super) may_wait: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct TrialResult<'l> {
+    pub(super) rule_number: u16,
+    pub(super) hash: Option<u64>,
+    counted: Counted,
+    verdict: Verdict<'l>,
+}
+
+impl<'l: 'p, 'p> Stages<'l, 'p> {
+    /// Stages 3, 4 and 6 on copies of the buckets. The plan must be pinned.
+    pub(super) fn try_out(
+        &self,
+        intent: &Intent,
+        matches: &[RuleMatch<'p>],
+        listing: Option<Listing>,
+    ) -> Trial<'l> {
+        let mut results = Vec::new();
+        let may_wait = self.with_locks(intent, matches, |locked, rule_checks| {
+            for rule_check in &mut *rule_checks {
+                let RuleMatch { rule, hash, .. } = rule_check.matched;
+                let counted = rule_check.probe(locked, true);
+                rule_check.test(locked);
+                rule_check.shorten_wait(locked);
+                let name = self.state.names.get(rule.name_at);
+                let delay = rule_check.queue_delay(locked);
+                let verdict =
+                    verdict(name, rule.shadow, rule_check.denial, rule_check.read(locked));
+                let verdict = Verdict { delay, ..verdict };
+                results.push(TrialResult { rule_number: rule.rule_number, hash, counted, verdict });
+            }
+            is_worth_waiting(rule_checks)
+        });
+        let may_wait = may_wait.expect("the plan is pinned") && listing.is_none();
+        let next = match listing {
+            Some(listing) => self.decision(listing.verdict()),
+            None => self.answer(intent, Verdicts::of(false, results.iter().map(|it| it.verdict))),
+        };
+        Trial { results, next, may_wait }
+    }
+
+    /// Joins a limit's `consideration` with the result of its deciding rule.
+    pub(super) fn explain_limit(
+        &self,
+        mut consideration: Consideration,
+        request: &Request<'_>,
+        result_of: impl FnOnce(&'p Rule) -> Option<TrialResult<'l>>,
+    ) -> LimitWhy<'l> {
+        let row = |index| self.suspension(self.plan.rule_at(index), request);
+        if consideration.decides().and_then(row).is_some() {
+            // The row denies the key before any override applies.
+            let limit = consideration.rules.pop().expect("the limit comes last");
+            let rules = vec![Considered { fit: Fit::Decides, ..limit }];
+            consideration = Consideration { rules, left_out: 0 };
+        }
+        let applied = consideration.decides().map(|index| {
+            let rule = self.plan.rule_at(index);
+            let result = result_of(rule);
+            let counted = result.map_or(Counted::MissingAttribute, |it| it.counted);
+            let verdict = result.map(|it| it.verdict);
+            Applied { index, cost: rule.cost_of(request), counted, verdict }
+        });
+        LimitWhy { rules: consideration.rules, left_out: consideration.left_out, applied }
     }
 }
 

@@ -54,6 +54,8 @@ pub(crate) mod usage;
 pub(crate) mod validate;
 mod watch;
 pub(crate) mod why;
+mod why_curl;
+mod why_request_text;
 mod why_text;
 
 use std::fmt::Display;

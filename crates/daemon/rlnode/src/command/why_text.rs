@@ -10,6 +10,7 @@ use server::report::why::{
 
 use super::cluster_text::format_peer;
 use super::exact_text::format_voters;
+use super::why_request_text::{format_event, format_request, format_response, format_scope};
 
 /// Formats the next decision, each limit with its bucket, the peers and the node. `unix_ms` is the
 /// current time on this host.
@@ -19,20 +20,7 @@ pub(super) fn format_why(why: &WhyJson, unix_ms: u64) -> String {
         _ => String::new(),
     };
     let mut text = format!("node {}: {}, {}{stale}\n", why.node, why.readiness, why.freshness);
-    let _ = match &why.next {
-        Some(next) => writeln!(text, "next check: {}", format_next_check(next, &why.limits)),
-        None => writeln!(text, "next check: no answer, the node is starting"),
-    };
-    for limit in &why.limits {
-        text.push_str(&format_limit(limit, why.cluster.is_some()));
-    }
-    if why.other_limits > 0 {
-        let _ = writeln!(
-            text,
-            "{} more limits do not apply, and name neither the endpoint nor the key",
-            why.other_limits
-        );
-    }
+    text.push_str(&format_decision(why));
     if let Some(cluster) = &why.cluster {
         text.push_str(&format_cluster(cluster));
     }
@@ -52,6 +40,35 @@ pub(super) fn format_why(why: &WhyJson, unix_ms: u64) -> String {
     text
 }
 
+/// Formats the next decision and each limit, which need no running node.
+pub(super) fn format_decision(why: &WhyJson) -> String {
+    let request = why.request.as_ref();
+    let is_exempt = request.is_some_and(|it| it.readings.iter().all(|reading| reading.exempt));
+    let answer = match (&why.next, request.and_then(|it| it.fault.as_ref())) {
+        (None, _) => "no answer, the node is starting".into(),
+        (_, Some(fault)) => fault.clone(),
+        _ if is_exempt => "allowed by [allow], before any limit".into(),
+        (Some(next), None) => format_next_check(next, &why.limits),
+    };
+    let mut text = match request.and_then(|it| it.status) {
+        Some(status) => format!("status {status}: {answer}\n"),
+        None => format!("next check: {answer}\n"),
+    };
+    text.extend(request.map(format_request));
+    for limit in &why.limits {
+        let scope = format_scope(&limit.readings, request);
+        text.push_str(&format_limit(limit, &scope, why.cluster.is_some()));
+    }
+    if why.other_limits > 0 && request.is_none() {
+        let _ = writeln!(
+            text,
+            "{} more limits do not apply, and name neither the endpoint nor the key",
+            why.other_limits
+        );
+    }
+    text
+}
+
 fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
     let by = match next.limit_name.as_str() {
         "" if next.reason == "banned" => " before any limit".to_owned(),
@@ -65,7 +82,7 @@ fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
         };
     }
     let mut rules = limits.iter().filter_map(|limit| limit.applied.as_ref());
-    let rule = rules.find(|it| it.limit_name == next.limit_name);
+    let rule = rules.find(|it| it.limit_name == next.limit_name && it.allowed == Some(false));
     let has_slots = rule.is_some_and(|it| it.lease_ms.is_some());
     let lockout = rule.and_then(|it| it.lockout.as_ref());
     let because = match next.reason.as_str() {
@@ -78,6 +95,9 @@ fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
         "share" => "units are left, but not within this node's share".to_owned(),
         "isolated" if rule.is_some_and(|it| it.exact) => "the voters have no leader".to_owned(),
         "isolated" => "the node reaches too few members, so the limit denies it".to_owned(),
+        "deny" if rule.is_some_and(|it| it.counted == "missing_attribute") => {
+            "the request lacks a value of the limit's key".to_owned()
+        }
         "deny" => "the limit denies it regardless of the units left".to_owned(),
         "full" => "there is no memory for the key".to_owned(),
         "unmatched" => "the file denies unmatched requests".to_owned(),
@@ -99,11 +119,11 @@ fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
     format!("denied{by} ({}): {because}; {after}{deferral}", next.reason)
 }
 
-fn format_limit(limit: &LimitOfWhy, in_cluster: bool) -> String {
+fn format_limit(limit: &LimitOfWhy, scope: &str, in_cluster: bool) -> String {
     let mut text = String::new();
     let _ = match &limit.applied {
-        Some(applied) => writeln!(text, "limit {}: {}", limit.name, format_verdict(applied)),
-        None => writeln!(text, "limit {}: does not apply", limit.name),
+        Some(applied) => writeln!(text, "limit {}{scope}: {}", limit.name, format_verdict(applied)),
+        None => writeln!(text, "limit {}{scope}: does not apply", limit.name),
     };
     for (index, rule) in limit.rules.iter().enumerate() {
         let label = if index == 0 { "looked at" } else { "" };
@@ -114,6 +134,9 @@ fn format_limit(limit: &LimitOfWhy, in_cluster: bool) -> String {
     }
     if let Some(applied) = &limit.applied {
         write_row(&mut text, "counts", &format_counted(applied));
+        if let Some(count) = applied.count.as_ref().filter(|it| it.refusals.is_none()) {
+            write_row(&mut text, "response", &format_response(count));
+        }
         if let Some(customer) = &applied.customer {
             write_row(&mut text, "customer", &format_customer(customer));
         }
@@ -146,7 +169,7 @@ fn format_verdict(applied: &AppliedWhy) -> String {
         (Some(true), _) => "lets it pass".to_owned(),
         (Some(false), Some(reason)) => format!("denies it ({reason})"),
         (Some(false), None) => "denies it".to_owned(),
-        (None, _) => "is skipped: the request lacks an attribute of the key".to_owned(),
+        (None, _) => "is skipped: the request lacks a value of its key".to_owned(),
     };
     format!("{says}{shadow}")
 }
@@ -192,9 +215,10 @@ fn format_counted(applied: &AppliedWhy) -> String {
     // The token bucket is the default, so the text does not name it.
     let by = applied.algorithm.as_deref().filter(|algorithm| *algorithm != "token-bucket");
     let by = by.map_or_else(String::new, |algorithm| format!(" ({algorithm})"));
-    let costs = match applied.lease_ms {
-        Some(_) => "a slot for a reservation and none for a check".to_owned(),
-        None => format!("{cost} of `{unit}`{by}"),
+    let costs = match (&applied.count, applied.lease_ms) {
+        (Some(count), _) => format!("{}{by}", format_event(count)),
+        (None, Some(_)) => "a slot for a reservation and none for a check".to_owned(),
+        (None, None) => format!("{cost} of `{unit}`{by}"),
     };
     match applied.counted.as_str() {
         "bucket" => format!("{costs}, {template}; this is {hash}"),
@@ -202,7 +226,7 @@ fn format_counted(applied: &AppliedWhy) -> String {
             format!("{costs} in the shared overflow bucket; {hash} would be its own")
         }
         "no_room" => format!("nothing: there is no memory for {hash}, and `when_full` answers"),
-        "missing_attribute" => format!("nothing: the key `{key}` needs an attribute"),
+        "missing_attribute" => format!("nothing: a value of `{key}` is absent"),
         _ => "nothing".to_owned(),
     }
 }
@@ -329,8 +353,10 @@ mod tests {
                 rule("per-key", "less_specific", &[]),
             ],
             left_out: 3,
+            readings: Vec::new(),
             applied: Some(AppliedWhy {
                 customer: None,
+                count: None,
                 exact: false,
                 limit_name: "per-key/pro".into(),
                 key: "{key}".into(),
@@ -373,6 +399,7 @@ mod tests {
             limits,
             other_limits: 2,
             exact: None,
+            request: None,
             cluster: Some(ClusterWhy {
                 name: "edge".into(),
                 members: 3,
@@ -412,11 +439,11 @@ clock: the node's wall clock matches this host's; only window algorithms use it
     #[test]
     fn shows_the_partition_quota_while_members_are_missing() {
         let split = BucketWhy { part: 67, remaining: 5, unreplicated: 3, ..bucket() };
-        let words = format_limit(&limit(split.clone()), true);
+        let words = format_limit(&limit(split.clone()), "", true);
         let line = "  quota      67 of 100 for the reachable members, 5 left; 3 not replicated to \
                     missing members\n";
         assert!(words.contains(line), "{words}");
-        let alone = format_limit(&limit(split), false);
+        let alone = format_limit(&limit(split), "", false);
         for label in ["quota", "share  ", "demand", "deferred"] {
             assert!(!alone.contains(&format!("\n  {label}")), "{alone}");
         }
@@ -459,7 +486,7 @@ clock: the node's wall clock matches this host's; only window algorithms use it
         assert_eq!(words, "allowed by `partner`, to act in 1.98 s");
         let mut limit = limit(bucket());
         limit.applied.as_mut().expect("it applies").algorithm = Some("leaky-bucket".into());
-        let words = format_limit(&limit, false);
+        let words = format_limit(&limit, "", false);
         let line = "  counts     1 of `requests` (leaky-bucket), one bucket for each `{key}`;";
         assert!(words.contains(line), "{words}");
     }

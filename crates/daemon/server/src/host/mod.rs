@@ -6,6 +6,6 @@ pub mod credentials;
 pub mod environment;
 pub mod log;
 pub mod port_owner;
-pub(crate) mod random;
+pub mod random;
 pub mod shutdown;
 pub mod socket_file;

@@ -5,7 +5,10 @@ use std::io;
 use rustix::rand::{GetRandomFlags, getrandom};
 
 /// Returns `N` random bytes. The kernel fills up to 256 in one call.
-pub(crate) fn bytes<const N: usize>() -> io::Result<[u8; N]> {
+///
+/// # Errors
+/// The kernel refuses the call.
+pub fn bytes<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     getrandom(&mut bytes, GetRandomFlags::empty())?;
     Ok(bytes)

@@ -17,8 +17,10 @@ use super::{LOG_TARGET, Node, Submission, Undecided};
 use crate::host::log::Throttle;
 
 /// The status of a request that may pass.
-const PASS: u16 = 200;
-const BAD_REQUEST: u16 = 400;
+pub(crate) const PASS: u16 = 200;
+pub(crate) const BAD_REQUEST: u16 = 400;
+/// The reason that goes with [`BAD_REQUEST`].
+pub(crate) const INVALID: &str = "invalid";
 
 /// All that a gateway must do with a forwarded request.
 #[derive(Clone, Debug)]
@@ -185,7 +187,7 @@ impl Node {
         GatewayAnswer {
             status: BAD_REQUEST,
             denied_by: "",
-            reason: "invalid",
+            reason: INVALID,
             delay: Wait::ZERO,
             headers: RateLimitHeaders::default(),
             report: Vec::new(),

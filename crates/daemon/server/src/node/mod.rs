@@ -19,7 +19,7 @@ mod check;
 pub mod counters;
 pub mod engine;
 pub mod exact;
-mod forwarded;
+pub(crate) mod forwarded;
 pub mod headers;
 pub mod histogram;
 pub mod labels;
@@ -416,6 +416,13 @@ mod tests {
         let at_ms = node.clock().unix_ms(now_ns, denied.retry_after).expect("a wait");
         assert_eq!(at_ms % DAY_MS, 0, "{at_ms}");
         assert_eq!(denied.window.to_ms(), Some(DAY_MS));
+    }
+
+    /// Stored and replicated bans depend on it.
+    #[test]
+    fn the_mask_of_a_value_is_frozen() {
+        let mask = Node::with_burst(1).limiter().mask_if(true, b"alice");
+        assert_eq!(String::from_utf8_lossy(&mask), "masked-d879babd1ce2d23e");
     }
 
     #[test]

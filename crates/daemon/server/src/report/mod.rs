@@ -10,11 +10,13 @@ pub mod exact;
 pub mod fleet;
 pub mod limits;
 pub mod metrics;
+mod mismatch;
 pub mod query;
 pub(crate) mod reply;
 pub mod status;
 pub mod top;
 pub mod why;
+pub mod why_request;
 
 /// Who reads a report that anyone may request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

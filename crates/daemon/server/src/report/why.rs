@@ -1,14 +1,17 @@
-//! The response of `GET /v1/why`, which explains a decision. `rlnode why` also reads it.
+//! The response of `/v1/why`, which explains a decision. `rlnode why` also reads it.
 
+use limiter::forwarded::CountedEvent;
 use limiter::{
-    Applied, AppliedRule, BucketState, Counted, Fit, Lack, LimitWhy, OnExpiry, Plan, Quota,
-    Request, RequestError, Selector, Wait,
+    Applied, BucketState, Counted, Fit, Lack, LimitWhy, OnExpiry, Plan, Quota, Request,
+    RequestError, Verdict, Wait,
 };
 use serde::{Deserialize, Serialize};
 
 use super::Audience;
 use super::cluster_status::PeerStatusJson;
 use super::exact::ExactJson;
+use super::mismatch::describe_mismatch;
+use super::why_request::RequestWhy;
 use crate::node::member_report::MemberReport;
 use crate::node::{Node, NodeReadiness};
 
@@ -34,7 +37,7 @@ pub struct WhyJson {
     /// The decision that the check would get. `None` means that the node is still starting.
     pub next: Option<NextWhy>,
     /// The limits that apply, and those that name the endpoint or the key but do not apply, in file
-    /// order.
+    /// order. A forwarded request has every limit, once for each way in which it treats a reading.
     pub limits: Vec<LimitOfWhy>,
     /// The number of limits that are not listed.
     pub other_limits: u64,
@@ -44,10 +47,13 @@ pub struct WhyJson {
     /// The voters of the exact limits, if the file has any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exact: Option<ExactJson>,
+    /// How the node has read the request, if it is a forwarded one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<RequestWhy>,
 }
 
 /// The decision that a check would get without being deferred.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextWhy {
     /// Whether the check would be allowed.
     pub allowed: bool,
@@ -78,6 +84,9 @@ pub struct LimitOfWhy {
     /// The deciding rule and its bucket, if the limit applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<AppliedWhy>,
+    /// The readings that this is about, as indices into [`RequestWhy::readings`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub readings: Vec<usize>,
 }
 
 /// A limit or override that was matched against the request.
@@ -142,6 +151,22 @@ pub struct AppliedWhy {
     /// Where the key stands, if the limit has a lockout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lockout: Option<LockoutWhy>,
+    /// What the bucket counts in place of requests, if the limit has `count`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<CountWhy>,
+}
+
+/// The responses or refusals that a limit counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CountWhy {
+    /// The limit whose refusals count. `None` means that responses do.
+    pub refusals: Option<String>,
+    /// The statuses that count. Without any, all do.
+    pub statuses: Vec<u16>,
+    /// Whether a response costs its bytes.
+    pub bytes: bool,
+    /// The reasons why no response to this request would count, as sentences.
+    pub lacks: Vec<String>,
 }
 
 /// Where a key stands in a lockout.
@@ -235,39 +260,87 @@ impl WhyJson {
         request.validate()?;
         // Without an answer, the report shows that there is no leader.
         let _ = node.refresh_exact(&node.limiter().exact_buckets(request, None)).await;
+        let report = Self::of_node(node).await;
+        let why = node.limiter().why(node.clock().now_ns(), request)?;
+        let met = node.limiter().applied_rules(request)?;
+        let limits = why.limits.iter().map(|limit| {
+            let rule = limit.applied.as_ref().map(|it| &why.plan.rules()[usize::from(it.index)]);
+            let with_table = rule.filter(|it| it.customers().is_some());
+            let hash = with_table.and_then(|rule| {
+                met.iter().find(|it| it.rule_number == rule.rule_number())?.bucket
+            });
+            let mut limit = limit_of(node, &why.plan, limit, hash, audience);
+            limit.add_count_lack("the request is not a forwarded one".into());
+            limit
+        });
+        Ok(Self {
+            next: report.is_deciding().then(|| NextWhy::new(&why.next.verdict, why.may_wait)),
+            limits: limits.collect(),
+            other_limits: why.others as u64,
+            ..report
+        })
+    }
+
+    /// The part that is the same for every request.
+    pub(super) async fn of_node(node: &Node) -> Self {
         let member = node.member_report().await;
-        let (limiter, now_ns, readiness) =
-            (node.limiter(), node.clock().now_ns(), node.readiness());
-        let why = limiter.why(now_ns, request)?;
-        let verdict = &why.next.verdict;
-        let next = NextWhy {
+        let (freshness, stale_ms) = node.limiter().freshness();
+        let (age_ns, read_s) = node.limits_since();
+        Self {
+            node: node.name().to_owned(),
+            readiness: node.readiness().as_str().to_owned(),
+            freshness: freshness.as_str().to_owned(),
+            stale_ms,
+            configuration_read_s: read_s,
+            configuration_age_ms: age_ns / NS_PER_MS,
+            now_ms: node.clock().unix_ms(node.clock().now_ns(), Wait::ZERO),
+            next: None,
+            limits: Vec::new(),
+            other_limits: 0,
+            cluster: member.as_ref().map(ClusterWhy::new),
+            exact: ExactJson::of(node),
+            request: None,
+        }
+    }
+
+    pub(super) fn is_deciding(&self) -> bool {
+        self.readiness != NodeReadiness::Starting.as_str()
+    }
+}
+
+impl NextWhy {
+    pub(super) fn new(verdict: &Verdict<'_>, may_wait: bool) -> Self {
+        Self {
             allowed: verdict.allowed,
             limit_name: verdict.limit_name.to_owned(),
             reason: verdict.reason.as_str().to_owned(),
             retry_after_ms: verdict.retry_after.to_ms(),
             delay_ms: verdict.delay.to_ms(),
-            may_wait: why.may_wait,
-        };
-        let applied = limiter.applied_rules(request)?;
-        let (age_ns, read_s) = node.limits_since();
-        Ok(Self {
-            node: node.name().to_owned(),
-            readiness: readiness.as_str().to_owned(),
-            freshness: why.next.freshness.as_str().to_owned(),
-            stale_ms: why.next.stale_ms,
-            configuration_read_s: read_s,
-            configuration_age_ms: age_ns / NS_PER_MS,
-            now_ms: node.clock().unix_ms(now_ns, Wait::ZERO),
-            next: (readiness != NodeReadiness::Starting).then_some(next),
-            limits: why
-                .limits
-                .iter()
-                .map(|limit| limit_of(node, &why.plan, limit, &applied, audience))
-                .collect(),
-            other_limits: why.others as u64,
-            cluster: member.as_ref().map(ClusterWhy::new),
-            exact: ExactJson::of(node),
-        })
+            may_wait,
+        }
+    }
+}
+
+impl LimitOfWhy {
+    /// Notes why the response would not count, if the limit counts responses.
+    pub(super) fn add_count_lack(&mut self, lack: String) {
+        let count = self.applied.as_mut().and_then(|it| it.count.as_mut());
+        if let Some(count) = count.filter(|it| it.refusals.is_none()) {
+            count.lacks.push(lack);
+        }
+    }
+}
+
+impl CountWhy {
+    fn new(event: &CountedEvent) -> Self {
+        match event {
+            CountedEvent::Response { statuses, by_bytes, .. } => {
+                Self { statuses: statuses.clone(), bytes: *by_bytes, ..Self::default() }
+            }
+            CountedEvent::Refusal { limit } => {
+                Self { refusals: Some(limit.clone()), ..Self::default() }
+            }
+        }
     }
 }
 
@@ -284,11 +357,12 @@ impl ClusterWhy {
     }
 }
 
-fn limit_of(
+/// `hash` finds the key's row. A row that denies or admits everything has no bucket in `limit`.
+pub(super) fn limit_of(
     node: &Node,
     plan: &Plan,
     limit: &LimitWhy<'_>,
-    met: &[AppliedRule],
+    hash: Option<u64>,
     audience: Audience,
 ) -> LimitOfWhy {
     let rules = limit.rules.iter().map(|rule| {
@@ -304,7 +378,11 @@ fn limit_of(
             audience.name_of(compiled)
         };
         let is_secret = name != compiled.name();
-        let describe = |lack: &Lack| describe_mismatch(plan, compiled, lack, is_secret);
+        let describe = |lack: &Lack| {
+            // An override is considered only if its limit applies, so the condition is its own.
+            let selector = plan.selectors(compiled).next_back().expect("a rule has a selector");
+            describe_mismatch(plan, selector, lack, is_secret)
+        };
         let lacks = lacks.iter().map(describe).collect();
         RuleWhy { name: name.to_owned(), fit: fit.to_owned(), lacks }
     });
@@ -316,55 +394,16 @@ fn limit_of(
         applied: limit
             .applied
             .as_ref()
-            .map(|applied| applied_of(node, plan, applied, met, audience)),
+            .map(|applied| applied_of(node, plan, applied, hash, audience)),
+        readings: Vec::new(),
     }
-}
-
-/// Describes a condition of `rule` that the request does not meet. If `is_secret`, it names no value.
-fn describe_mismatch(plan: &Plan, rule: &limiter::Rule, lack: &Lack, is_secret: bool) -> String {
-    // An override is considered only if its limit applies, so the condition is its own.
-    let selector = plan.selectors(rule).next_back().expect("a rule has a selector");
-    let mut causes = Vec::new();
-    let (subject, name) = match lack {
-        Lack::Endpoint => {
-            return match Vec::from_iter(selector.endpoints())[..] {
-                [only] => format!("the endpoint is not `{}`", only.escape_debug()),
-                ref all => format!("the endpoint is none of the {} that it lists", all.len()),
-            };
-        }
-        Lack::Key => {
-            if !selector.keys.is_empty() {
-                causes.push("is not one of those that it lists".into());
-            }
-            ("the key".into(), Selector::KEY)
-        }
-        Lack::Attribute(name) => {
-            let exact = selector.exact_attributes().find(|(known, _)| known == name);
-            causes.extend(exact.map(|(_, wanted)| match is_secret {
-                true => "has another value".into(),
-                false => format!("is not `{}`", wanted.escape_debug()),
-            }));
-            if name == "ip" && selector.networks().next().is_some() {
-                causes.push("is in none of the networks that it lists".into());
-            }
-            (format!("the attribute `{}`", name.escape_debug()), name.as_str())
-        }
-    };
-    if selector.value_patterns().contains_key(name) {
-        causes.push("matches none of its patterns".into());
-    } else if selector.present().contains(name) {
-        causes.push("is absent".into());
-    } else if selector.absent().contains(name) {
-        causes.push("is present".into());
-    }
-    format!("{subject} {}", causes.join(", or "))
 }
 
 fn applied_of(
     node: &Node,
     plan: &Plan,
     applied: &Applied<'_>,
-    met: &[AppliedRule],
+    hash: Option<u64>,
     audience: Audience,
 ) -> AppliedWhy {
     let rule = &plan.rules()[usize::from(applied.index)];
@@ -378,10 +417,6 @@ fn applied_of(
         Counted::Nothing => ("nothing", None, None),
         Counted::MissingAttribute => ("missing_attribute", None, None),
     };
-    // A plan that denies or admits everything has no bucket in `counted`.
-    let with_table =
-        rule.customers().and_then(|_| met.iter().find(|it| it.rule_number == rule.rule_number()));
-    let hash = with_table.and_then(|it| it.bucket);
     let deferred = bucket.map_or(0, |bucket| node.waiting().count(bucket));
     AppliedWhy {
         limit_name: audience.name_of_match(rule).to_owned(),
@@ -403,9 +438,10 @@ fn applied_of(
         limit: verdict.and_then(|verdict| verdict.limit),
         counted: counted.to_owned(),
         hash: bucket.map(|bucket| format!("{:016x}", bucket.hash)),
-        customer: hash.map(|hash| customer_of(rule, hash)),
+        customer: rule.customers().and(hash).map(|hash| customer_of(rule, hash)),
         bucket: state.map(|state| bucket_of(&state, deferred)),
         lockout: bucket.and_then(|bucket| lockout_of(node, rule, bucket)),
+        count: bucket.and(rule.counted_event()).map(CountWhy::new),
     }
 }
 

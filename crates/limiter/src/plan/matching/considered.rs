@@ -64,11 +64,16 @@ impl Consideration {
 impl Matcher {
     /// See [`crate::Plan::consider`].
     pub(crate) fn consider_all(&self, request: &Request<'_>) -> Vec<Consideration> {
-        self.consider_all_with(request, &self.index.matches(request))
+        let endpoint = self.index.matches(request);
+        let mut limits = self.consider_each(request, &endpoint);
+        limits.retain(|it| {
+            it.decides().is_some() || self.is_named(it.rules[0].index, request, &endpoint)
+        });
+        limits
     }
 
-    /// Like [`Self::consider_all`], for a request whose endpoint matches the patterns `endpoint`.
-    pub(crate) fn consider_all_with(
+    /// Evaluates every limit, for a request whose endpoint matches the patterns `endpoint`.
+    pub(crate) fn consider_each(
         &self,
         request: &Request<'_>,
         endpoint: &Matches,
@@ -76,25 +81,22 @@ impl Matcher {
         let lists = self.values.matches(request);
         let indices: Vec<_> = (0..=RuleIndex::MAX).take(self.rules.len()).collect();
         let limits = indices.chunk_by(|a, b| self.rule(*a).limit == self.rule(*b).limit);
-        limits.filter_map(|indices| self.consider(indices, request, endpoint, &lists)).collect()
+        limits.map(|indices| self.consider(indices, request, endpoint, &lists)).collect()
     }
 
-    /// Evaluates one limit, whose rule is the first of `indices`. Returns `None` if it does not
-    /// apply and names neither the endpoint nor the key of `request`.
+    /// Evaluates one limit, whose rule is the first of `indices`.
     fn consider(
         &self,
         indices: &[RuleIndex],
         request: &Request<'_>,
         endpoint: &Matches,
         lists: &MatchedLists,
-    ) -> Option<Consideration> {
-        let (&limit, overrides) = indices.split_first()?;
+    ) -> Consideration {
+        let (&limit, overrides) = indices.split_first().expect("a limit has a rule");
         let lacks = self.lacks(limit, request, endpoint, lists);
         if !lacks.is_empty() {
             let rules = vec![Considered { index: limit, fit: Fit::Lacks(lacks) }];
-            return self
-                .is_named(limit, request, endpoint)
-                .then_some(Consideration { rules, left_out: 0 });
+            return Consideration { rules, left_out: 0 };
         }
         let mut considered: Vec<_> = overrides
             .iter()
@@ -116,7 +118,7 @@ impl Matcher {
             };
             Considered { index, fit }
         });
-        Some(Consideration { rules: rules.collect(), left_out })
+        Consideration { rules: rules.collect(), left_out }
     }
 
     /// The conditions of the rule that `request` fails. `endpoint` lists the patterns that it

@@ -22,6 +22,16 @@ impl Matcher {
         if self.by_pattern.is_empty() {
             return Routes::from_iter([Matches::new()]);
         }
+        self.routes_and(readings, |_, _| {})
+    }
+
+    /// Like [`Self::routes`]. For each route, it tells `found` the first spelling that takes it, and
+    /// whether the router was the strict one.
+    pub(crate) fn routes_and<'r>(
+        &self,
+        readings: &'r Readings<'_>,
+        mut found: impl FnMut(&'r [u8], bool),
+    ) -> Routes {
         let lenient = if readings.is_case_sensitive { LENIENT_BUT_FOR_CASE } else { LENIENT };
         let mut routes = Routes::new();
         for endpoint in &readings.endpoints {
@@ -29,6 +39,7 @@ impl Matcher {
                 let route = self.index.matches_ignoring(endpoint, ignored);
                 if !routes.contains(&route) {
                     routes.push(route);
+                    found(endpoint, ignored == STRICT);
                 }
             }
         }

@@ -84,7 +84,7 @@ impl<B: Deref<Target = [u8]> + From<Vec<u8>>> ParsedCheck<B> {
 
     /// Normalises the endpoint according to `paths`, because a gateway forwards raw paths.
     #[must_use]
-    pub(super) fn with_paths(mut self, paths: Paths) -> Self {
+    pub fn with_paths(mut self, paths: Paths) -> Self {
         if let Cow::Owned(endpoint) = paths.endpoint(&self.endpoint) {
             self.endpoint = endpoint.into();
         }

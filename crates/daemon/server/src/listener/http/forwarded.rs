@@ -104,7 +104,7 @@ pub fn parse_forwarded<'r>(
 ///
 /// # Errors
 /// The same as for [`parse_forwarded`]. The parameters that only gateways need are refused too.
-pub(super) fn parse_why(query: &str) -> Result<ParsedCheck<Text<'_>>, InvalidHttpRequest> {
+pub fn parse_why(query: &str) -> Result<ParsedCheck<Text<'_>>, InvalidHttpRequest> {
     static NO_HEADERS: LazyLock<HeaderMap> = LazyLock::new(HeaderMap::new);
     let mut raw = RawAuthQuery::default();
     raw.read_query(query)?;

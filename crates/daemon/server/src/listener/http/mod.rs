@@ -49,7 +49,7 @@ use crate::host::clock::node_ns;
 use crate::host::shutdown::{FINAL_READ, LINGER, Shutdown, ShutdownPhase};
 use crate::node::Node;
 use crate::node::labels::{ListenerFault, ListenerKind};
-pub use forwarded::{Forwarded, parse_forwarded};
+pub use forwarded::{Forwarded, parse_forwarded, parse_why};
 use header_timeout::HeaderTimeout;
 use service::HttpService;
 use turns::{Turn, TurnStream};

@@ -19,7 +19,9 @@ use limiter::{Decision, Op, Replaced};
 use member::ForgetFailure;
 use serde::Serialize;
 
-use super::check::{CHECKS_MAX, CheckBody, InvalidHttpRequest, ParsedCheck, parse_body};
+use super::check::{
+    CHECKS_MAX, CheckBody, InvalidHttpRequest, JsonObject, ParsedCheck, parse_body, parse_json,
+};
 use super::forwarded::parse_why;
 use super::guard::{self, HttpClient};
 use super::problem::ProblemDetails;
@@ -60,7 +62,7 @@ pub(super) fn router(node: Arc<Node>) -> Router {
         .route("/v1/auth", any(|| refuse_all_but("GET")))
         .route("/v1/request", any(|| refuse_all_but("GET")))
         .route("/v1/status", get(status))
-        .route("/v1/why", get(why))
+        .route("/v1/why", get(why).post(why_forwarded))
         .route("/v1/openapi.json", get(openapi))
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -228,6 +230,24 @@ async fn why(
             node.counters().count_fault(ListenerKind::Http, ListenerFault::BadCheck);
             refuse_undecided(error.into())
         }
+    }
+}
+
+/// Like [`why`], for a request that a gateway would forward.
+async fn why_forwarded(
+    State(node): State<Arc<Node>>,
+    Extension(client): Extension<HttpClient>,
+    request: Request,
+) -> Response {
+    let body = match read_body(&node, request).await {
+        Ok(body) => body,
+        Err(problem) => return (*problem).into_response(),
+    };
+    match parse_json(&body) {
+        Ok(JsonObject(sent)) => {
+            Json(WhyJson::of_forwarded(&node, &sent, client.audience()).await).into_response()
+        }
+        Err(error) => refuse_invalid(&node, error),
     }
 }
 

@@ -264,6 +264,14 @@ async fn every_field_of_why_is_documented_and_no_other() {
     why["exact"] = Value::Null;
     let mut given = BTreeSet::new();
     paths(&why, "", &mut given);
+    let body = r#"{"method":"GET","target":"/"}"#;
+    let (_, mut why) = send(&node, Request::post("/v1/why").body(body.into()).expect("text")).await;
+    why["cluster"] = Value::Null;
+    why["limits"][0]["applied"]["count"] =
+        serde_json::to_value(crate::report::why::CountWhy::default()).expect("JSON");
+    // The keys of this map are data.
+    why["request"]["readings"][0]["values"] = Value::Null;
+    paths(&why, "", &mut given);
     let absent = ["cluster.peers[]", "exact.", "limits[].applied.customer"];
     assert_eq!(described("Why", "", &absent), given);
 }

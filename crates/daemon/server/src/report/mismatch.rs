@@ -1,0 +1,46 @@
+//! Puts into words why a request fails a condition.
+
+use limiter::{Lack, Plan, Selector};
+
+/// Describes a condition that the request does not meet. If `is_secret`, it names no value.
+pub(super) fn describe_mismatch(
+    plan: &Plan,
+    selector: &Selector,
+    lack: &Lack,
+    is_secret: bool,
+) -> String {
+    let mut causes = Vec::new();
+    let (subject, name) = match lack {
+        Lack::Endpoint => {
+            return match Vec::from_iter(selector.endpoints())[..] {
+                [only] => format!("the endpoint is not `{}`", only.escape_debug()),
+                ref all => format!("the endpoint is none of the {} that it lists", all.len()),
+            };
+        }
+        Lack::Key => {
+            if !selector.keys.is_empty() {
+                causes.push("is not one of those that it lists".into());
+            }
+            ("the key".into(), Selector::KEY)
+        }
+        Lack::Attribute(name) => {
+            let exact = selector.exact_attributes().find(|(known, _)| known == name);
+            causes.extend(exact.map(|(_, wanted)| match is_secret || plan.is_secret(name) {
+                true => "has another value".into(),
+                false => format!("is not `{}`", wanted.escape_debug()),
+            }));
+            if name == "ip" && selector.networks().next().is_some() {
+                causes.push("is in none of the networks that it lists".into());
+            }
+            (format!("the attribute `{}`", name.escape_debug()), name.as_str())
+        }
+    };
+    if selector.value_patterns().contains_key(name) {
+        causes.push("matches none of its patterns".into());
+    } else if selector.present().contains(name) {
+        causes.push("is absent".into());
+    } else if selector.absent().contains(name) {
+        causes.push("is present".into());
+    }
+    format!("{subject} {}", causes.join(", or "))
+}
