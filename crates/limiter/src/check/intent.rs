@@ -22,6 +22,8 @@ pub(crate) struct Intent {
     pub(crate) is_settlement: bool,
     /// The check is that of a reservation.
     pub(crate) is_reservation: bool,
+    /// All keys of the check belong to one caller, because they are readings of one request.
+    pub(crate) has_one_caller: bool,
     pub(crate) terms: Option<Terms>,
 }
 
@@ -35,6 +37,7 @@ impl Intent {
         has_no_place: false,
         is_settlement: false,
         is_reservation: false,
+        has_one_caller: false,
         terms: None,
     };
 

@@ -1,6 +1,8 @@
 //! Decides a request with several [`Readings`]. It counts once in each bucket that any of them
 //! selects, so an exemption holds only if every reading meets it.
 
+use std::collections::BTreeMap;
+
 use super::callers::Callers;
 use super::context::Stages;
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
@@ -8,8 +10,8 @@ use super::report::{ReportToken, WantedReport};
 use super::service_limits::{ServiceLimit, ShortResults, read_matches};
 use super::ticket::{Answer, TicketMatch, rematch};
 use crate::handle::Limiter;
-use crate::model::{Ambiguity, Decision, KEY_FIELD, Missing, Op, Readings, Request};
-use crate::plan::{Listing, Rule};
+use crate::model::{Ambiguity, Decision, KEY_FIELD, Missing, Op, Readings, Request, Unmatched};
+use crate::plan::{Listing, Routes, Rule};
 use crate::store::StalePlan;
 
 /// The result of [`Limiter::check_readings`].
@@ -38,6 +40,8 @@ pub(super) struct Selection<'p> {
     pub(super) matches: RuleMatches<'p>,
     pub(super) report: ReportToken,
     faults: KeyFaults,
+    /// The request's routes in the `count` of each limit. All combinations of values share them.
+    counted_routes: BTreeMap<usize, Routes>,
 }
 
 /// # Requests that a gateway forwards
@@ -57,7 +61,8 @@ impl Limiter {
             let plan = self.state.plan();
             let stages = Stages { state: &self.state, plan: &plan, now_ns };
             let endpoint = plan.endpoint_in_keys(readings);
-            let requests = plan.combinations(readings, &endpoint)?;
+            let requests =
+                plan.combinations(readings, &endpoint, self.state.has_listings(&plan))?;
             let selection =
                 stages.select(readings, &requests, |it| stages.listing(it, Op::Check))?;
             if let Ok((answer, quotas)) = stages.decide_selection(&requests, &selection, may_defer)
@@ -110,6 +115,11 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     ) -> Result<Selection<'p>, Ambiguity> {
         let matcher = &self.plan.matcher;
         let routes = matcher.routes(readings);
+        // Such a file lists what may pass, so it exempts only what every reading meets.
+        let required_routes = match self.plan.unmatched() {
+            Unmatched::Deny => matcher.lenient_routes(readings),
+            Unmatched::Allow => Routes::new(),
+        };
         let has_listings = self.state.has_listings(self.plan);
         let mut selection = Selection { listing: Some(Listing::Allowed), ..Selection::default() };
         for request in requests {
@@ -117,6 +127,12 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
                 Some(Listing::Allowed) => continue,
                 listing @ Some(_) => return Ok(Selection { listing, ..Selection::default() }),
                 None => selection.listing = None,
+            }
+            let is_enforced = |index| !self.plan.rule_at(index).shadow;
+            let is_matched =
+                |route| matcher.matched_on(route, request).into_iter().any(is_enforced);
+            if !required_routes.chunks(1).all(is_matched) {
+                return Ok(Selection::default());
             }
             for index in matcher.matched_on(&routes, request) {
                 let rule = self.plan.rule_at(index);
@@ -157,7 +173,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         let matches = &selection.matches;
         let callers = Callers::Requests(requests);
-        let intent = Intent::of(&requests[0], may_defer);
+        let intent = Intent { has_one_caller: true, ..Intent::of(&requests[0], may_defer) };
         self.prefetch(matches);
         let mut results = ShortResults::new();
         let report = |verdict, next_unit| results.push((verdict, next_unit));
@@ -187,9 +203,10 @@ impl<'p> Selection<'p> {
         if !rule.shadow && contradictory.any(|field| rule.template.reads(field.name)) {
             return Err(Ambiguity::TwoKeys);
         }
-        if let Some(counted) = rule.response_matcher()
-            && !counted.matched_on(&counted.routes(readings), request).is_empty()
-        {
+        let Some(counted) = rule.response_matcher() else { return Ok(()) };
+        let routes =
+            self.counted_routes.entry(rule.at.limit).or_insert_with(|| counted.routes(readings));
+        if !counted.matched_on(routes, request).is_empty() {
             self.report.add(rule, hash)?;
         }
         Ok(())

@@ -13,8 +13,11 @@ use crate::handle::Limiter;
 use crate::model::{Ambiguity, CountedEvent, Op};
 use crate::plan::{BucketHasher, Rule};
 
-/// The size of the longest token, which names 32 buckets. It must fit into every gateway's frames.
-pub const REPORT_TOKEN_BYTES_MAX: usize = 32 * size_of::<NamedBucket>() + size_of::<Word>();
+/// A token must fit into the frames of every gateway.
+const BUCKETS_MAX: usize = 32;
+/// The size of the longest token.
+pub const REPORT_TOKEN_BYTES_MAX: usize =
+    BUCKETS_MAX * size_of::<NamedBucket>() + size_of::<Word>();
 
 type Word = [u8; 8];
 type NamedBucket = [Word; 2];
@@ -40,11 +43,15 @@ impl ReportToken {
         self.needs_bytes |=
             matches!(rule.counted_event(), Some(CountedEvent::Response { by_bytes: true, .. }));
         let bucket = [rule.id, hash].map(u64::to_le_bytes);
-        if !self.buckets.contains(&bucket) {
-            self.buckets.push(bucket);
+        if self.buckets.contains(&bucket) {
+            return Ok(());
         }
-        let fits = size_of_val(&*self.buckets) + size_of::<Word>() <= REPORT_TOKEN_BYTES_MAX;
-        if fits { Ok(()) } else { Err(Ambiguity::TooManyValues) }
+        if self.buckets.len() < BUCKETS_MAX {
+            self.buckets.push(bucket);
+        } else if !rule.shadow {
+            return Err(Ambiguity::TooManyValues);
+        }
+        Ok(())
     }
 
     pub(super) fn seal(self, hasher: &BucketHasher) -> WantedReport {

@@ -20,7 +20,7 @@ use super::exact;
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
 use super::outcome::Ending;
 use super::refusal::handle_refusal;
-use super::rule_check::{LockedRequest, RuleCheck, count_refusal};
+use super::rule_check::{LockedRequest, RuleCheck, debit_refusal};
 use super::short::cold_none;
 use super::ticket::{Answer, Ticket};
 use super::verdicts::Verdicts;
@@ -331,7 +331,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         // One limit refuses, and it takes a second to count that.
         if is_refused && rule_checks.len() > 1 && !intent.is_peek {
-            count_refusal(request, rule_checks);
+            debit_refusal(request, rule_checks);
         }
         None
     }

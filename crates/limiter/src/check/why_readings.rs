@@ -69,7 +69,7 @@ impl Limiter {
         let plan = state.pin();
         let stages = Stages { state, plan: &plan, now_ns };
         let endpoint = plan.endpoint_in_keys(readings);
-        let requests = plan.combinations(readings, &endpoint)?;
+        let requests = plan.combinations(readings, &endpoint, state.has_listings(&plan))?;
         let listing_of = |it: &Request<'_>| state.listing(now_ns, &plan, it).ok().flatten();
         let selection = stages.select(readings, &requests, listing_of)?;
         let intent = Intent::of(&requests[0], false);

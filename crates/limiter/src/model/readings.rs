@@ -45,17 +45,18 @@ impl<'a> Readings<'a> {
         endpoint: &'r [u8],
         varies: impl Fn(&Field<'_>) -> bool,
     ) -> Result<Vec<Request<'r>>, Ambiguity> {
+        let count_of =
+            |it: &Field<'_>| if it.values.len() > 1 && varies(it) { it.values.len() } else { 1 };
         let mut first = Request::check(endpoint, self.key.first());
         first.costs.extend(self.costs.iter().copied());
         first.details = self.details;
         let mut requests = vec![first];
-        for value in self.key.values().skip(1) {
+        for value in self.key.values().take(count_of(&self.key)).skip(1) {
             requests.push(Request { key: value, ..requests[0].clone() });
         }
         for field in &self.attributes {
             let before = requests.len();
-            let count =
-                if field.values.len() > 1 && varies(field) { field.values.len() } else { 1 };
+            let count = count_of(field);
             if before * count > READINGS_MAX {
                 return Err(Ambiguity::TooManyValues);
             }

@@ -35,7 +35,7 @@ pub(crate) use identity::{BucketHasher, unit_id, unkeyed_hash};
 pub(crate) use lists::{Bans, Listing, OpaqueAddress};
 pub(crate) use long::Digester;
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
-pub(crate) use matching::{Matched, RuleIndex};
+pub(crate) use matching::{Matched, Routes, RuleIndex};
 pub use matching::{check_endpoint, check_value_pattern};
 pub(crate) use names::Names;
 pub use other_buckets::OtherBuckets;

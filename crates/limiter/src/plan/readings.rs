@@ -7,7 +7,7 @@ use super::compiled::Plan;
 use super::matching::{RuleIndex, shared_spelling};
 use super::rule::Rule;
 use super::template::{ENDPOINT_FIELD, KeySource};
-use crate::model::{Ambiguity, CountedEvent, Field, KEY_FIELD, Readings, Request};
+use crate::model::{Ambiguity, CountedEvent, KEY_FIELD, Readings, Request};
 
 /// The rules that read each field, by its name. An override is listed only for its own conditions.
 pub(super) type FieldReaders = BTreeMap<String, BTreeSet<RuleIndex>>;
@@ -35,6 +35,7 @@ impl Plan {
         &self,
         readings: &'r Readings<'_>,
         endpoint: &'r [u8],
+        has_listings: bool,
     ) -> Result<Vec<Request<'r>>, Ambiguity> {
         readings.combinations(endpoint, |_| true).or_else(|_| {
             // An honest page may repeat a parameter that only other pages are limited by.
@@ -43,8 +44,16 @@ impl Plan {
                 !self.rule_at(*index).shadow
                     && routes.iter().any(|route| self.matcher.takes_route(*index, route))
             };
-            let readers = |field: &Field<'_>| self.field_readers().get(field.name);
-            readings.combinations(endpoint, |it| readers(it).into_iter().flatten().any(may_deny))
+            readings.combinations(endpoint, |field| match field.name {
+                // Bans and any condition can read the key.
+                KEY_FIELD => {
+                    has_listings
+                        || (0..=RuleIndex::MAX)
+                            .take(self.matcher.rules_len())
+                            .any(|it| may_deny(&it))
+                }
+                name => self.field_readers().get(name).into_iter().flatten().any(may_deny),
+            })
         })
     }
 

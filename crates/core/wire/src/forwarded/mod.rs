@@ -2,8 +2,9 @@
 //!
 //! This module decides for all gateways what an odd value means. Where applications differ, it does
 //! not guess: it passes all [`Readings`] to the limiter, which counts each. A request is either read
-//! or refused, so nothing that a caller sends can skip a limit.
+//! or refused, so nothing that a caller sends leads to a gateway's failure mode.
 
+mod credentials;
 mod source;
 mod target;
 #[cfg(test)]

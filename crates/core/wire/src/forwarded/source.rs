@@ -1,21 +1,21 @@
 //! Finds the values of one field in a request.
 //!
-//! A value is decoded as far as any application decodes it, so that no spelling gets a new bucket.
+//! A value is decoded as far as common frameworks decode it, so that its spellings share a bucket.
 
 use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
 use limiter::forwarded::{Field, KEY_FIELD};
+use smallvec::smallvec;
 
 use super::RawRequest;
+use super::credentials::credentials;
 use super::target::query_in;
-use super::text::{decode, decode_form, decode_where, split_once};
+use super::text::{decode, decode_cookie, decode_form, decode_where, split_once};
 
 const COOKIE: &str = "cookie";
 const CREDENTIAL_HEADERS: [&str; 2] = ["authorization", "proxy-authorization"];
-const BASE64_DIGITS: &[u8; 64] =
-    b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /// Where the key or an attribute comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,22 +64,30 @@ impl Source {
 fn read_header<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>) {
     let has_scheme = CREDENTIAL_HEADERS.contains(&wanted);
     let lines = request.headers.iter().filter(|(name, _)| resembles(name, wanted));
-    let found = lines.map(|(name, value)| {
+    let found = lines.flat_map(|(name, value)| {
         let value = value.trim_ascii();
-        let value = if has_scheme { credentials(value) } else { value.into() };
-        Occurrence { value, is_exact: name.eq_ignore_ascii_case(wanted.as_bytes()) }
+        let values = if has_scheme { credentials(value) } else { smallvec![value.into()] };
+        let is_exact = name.eq_ignore_ascii_case(wanted.as_bytes());
+        values.into_iter().map(move |value| Occurrence { value, is_exact })
     });
     add_all(field, found);
 }
 
 fn read_cookie<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>) {
     let cookies = cookie_lines(request).flat_map(|line| line.split(|byte| *byte == b';'));
-    let cookies = cookies.map(|cookie| split_once(cookie.trim_ascii(), b'='));
-    let found =
-        cookies.filter(|(name, _)| resembles(&decode(name), wanted)).map(|(name, value)| {
-            let ([b'"', value @ .., b'"'] | value) = value.trim_ascii();
-            Occurrence { value: decode(value), is_exact: name == wanted.as_bytes() }
-        });
+    let read = |cookie: &'a [u8], is_whole: bool| {
+        let (name, value) = split_once(cookie, b'=');
+        let is_exact = is_whole && name == wanted.as_bytes();
+        resembles(&decode(name), wanted)
+            .then(|| Occurrence { value: decode_cookie(value), is_exact })
+    };
+    let found = cookies.map(<[u8]>::trim_ascii).flat_map(|cookie| {
+        // Python's parser begins another cookie after a space.
+        let words = cookie.split(u8::is_ascii_whitespace);
+        let has_several = words.clone().skip(1).any(|word| word.contains(&b'='));
+        let inner = has_several.then_some(words).into_iter().flatten();
+        read(cookie, true).into_iter().chain(inner.filter_map(move |word| read(word, false)))
+    });
     // A browser sends the cookies of all matching paths, even one that the site has emptied.
     field.may_differ = true;
     add_all(field, found.filter(|it| !it.value.is_empty()));
@@ -88,7 +96,11 @@ fn read_cookie<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>
 fn read_parameter<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>) {
     let found = query_in(request.target).split(|byte| *byte == b'&').filter_map(|parameter| {
         let (name, value) = split_once(parameter, b'=');
-        resembles(&decode_form(name), wanted).then(|| Occurrence {
+        // PHP ends a name at a NUL, and several frameworks read `name[]` as a list for `name`.
+        let decoded = decode_form(name);
+        let (cut, _) = split_once(&decoded, 0);
+        let stem = cut.strip_suffix(b"[]").unwrap_or(cut);
+        (resembles(cut, wanted) || resembles(stem, wanted)).then(|| Occurrence {
             value: decode_form(value),
             is_exact: *decode_where(name, |_| true) == *wanted.as_bytes(),
         })
@@ -124,31 +136,10 @@ fn add_all<'a>(field: &mut Field<'a>, found: impl Iterator<Item = Occurrence<'a>
 /// separators into underscores.
 fn resembles(name: &[u8], wanted: &str) -> bool {
     let fold = |byte: u8| match byte {
-        b'-' | b'.' | b' ' => b'_',
+        b'-' | b'.' | b' ' | b'[' => b'_',
         _ => byte.to_ascii_lowercase(),
     };
     name.len() == wanted.len() && name.iter().copied().map(fold).eq(wanted.bytes().map(fold))
-}
-
-/// The value of `Authorization` without its scheme, which has many spellings.
-fn credentials(value: &[u8]) -> Cow<'_, [u8]> {
-    let (scheme, rest) =
-        value.split_at(value.iter().position(u8::is_ascii_whitespace).unwrap_or(0));
-    let rest = rest.trim_ascii();
-    if scheme.eq_ignore_ascii_case(b"basic") { canonical_base64(rest).into() } else { rest.into() }
-}
-
-/// Rewrites what lenient decoders ignore: foreign bytes, the padding and the last digit's spare bits.
-fn canonical_base64(text: &[u8]) -> Vec<u8> {
-    let value_of = |byte: &u8| BASE64_DIGITS.iter().position(|digit| digit == byte);
-    let mut values: Vec<_> = text.iter().filter_map(value_of).collect();
-    let spare_bits = values.len() * 6 % 8;
-    if let Some(last) = values.pop().filter(|_| spare_bits < 6) {
-        values.push(last >> spare_bits << spare_bits);
-    }
-    let mut digits: Vec<_> = values.into_iter().map(|value| BASE64_DIGITS[value]).collect();
-    digits.resize(digits.len().next_multiple_of(4), b'=');
-    digits
 }
 
 impl FromStr for Source {

@@ -40,6 +40,9 @@ pub(super) fn endpoints(
     }
     add(&normal(unambiguous(path)?));
     add(path);
+    if let Some(rest) = after_authority(path) {
+        add(&normal(&with_delimiters(rest)));
+    }
     Ok(endpoints)
 }
 
@@ -65,6 +68,14 @@ fn unambiguous(path: &[u8]) -> Result<&[u8], Unreadable> {
     let decoded = decode_where(path, |byte| matches!(byte, b'.' | 0));
     let has_dots = decoded.split(|byte| *byte == b'/').any(|it| matches!(it, b"." | b".."));
     if has_dots || decoded.contains(&0) { Err(Unreadable::Path) } else { Ok(path) }
+}
+
+/// An application that resolves the target as a relative URL reads `//host/login` as `/login`.
+fn after_authority(path: &[u8]) -> Option<&[u8]> {
+    let is_slash = |byte: &u8| matches!(byte, b'/' | b'\\');
+    let host_at = path.iter().position(|byte| !is_slash(byte)).filter(|at| *at > 1)?;
+    let rest = &path[host_at..];
+    Some(&rest[rest.iter().position(is_slash)?..])
 }
 
 fn without_parameters(path: &[u8]) -> Vec<u8> {

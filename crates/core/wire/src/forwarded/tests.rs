@@ -43,12 +43,15 @@ fn all_spellings_of_a_cookie_are_one_value() {
         &["Cookie: a=1; sid=x=y"][..],
         &["cookie: a=1", "cookie: sid=x=y"],
         &["Cookie: sid=\"x=y\""],
+        &[r#"Cookie: sid="\170=\y""#],
         &["Cookie: ;;flag;sid= %78%3dy ;"],
         &["Cookie: sid=; sid=x=y; xsid=2"],
     ] {
         assert_eq!(keys("cookie:sid", "/", lines), ["x=y"], "{lines:?}");
     }
     assert_eq!(keys("cookie:sid", "/", &["Cookie: %73id=a; SID =b"]), ["a", "b", ""]);
+    assert_eq!(keys("cookie:sid", "/", &["Cookie: x=1 sid=a"]), ["a", ""]);
+    assert_eq!(keys("cookie:sid", "/", &["Cookie: sid=a x=1; sid=b c"]), ["a x=1", "a", "b c"]);
     assert_eq!(keys("header:Cookie", "/", &["cookie: a=1", "cookie: b=2"]), ["a=1; b=2"]);
 }
 
@@ -60,6 +63,7 @@ fn a_parameter_is_decoded_once() {
         ("/?api_key=%2541%zz%", &["%41%zz%"]),
         ("/?API.KEY=x", &["x", ""]),
         ("/?api_key=x&api_key", &["x", ""]),
+        ("/?api[key=x&api_key%00a=y&api_key[]=z", &["x", "y", "z", ""]),
         ("/api_key=x", &[""]),
     ] {
         assert_eq!(keys("query:api_key", target, &[]), values, "{target}");
@@ -70,13 +74,22 @@ fn a_parameter_is_decoded_once() {
 #[test]
 fn credentials_lose_their_scheme_and_their_spelling() {
     let read = |value| keys("header:Authorization", "/", &[&format!("Authorization: {value}")]);
-    for value in ["Bearer t0k", "bEARER \t t0k", "token t0k", "t0k"] {
+    for value in [
+        "Bearer t0k",
+        "bEARER \t t0k",
+        "Bearer t0k 1",
+        "Token token=\"t0k\", a=1",
+        "Own t0k",
+        "t0k",
+    ] {
         assert_eq!(read(value), ["t0k"], "{value}");
     }
     for value in ["Basic YTpiYw==", "basic YTpiYw", "Basic YT!pi Yx===="] {
         assert_eq!(read(value), ["YTpiYw=="], "{value}");
     }
     assert_eq!(read("Basic YTpiQ"), ["YTpi"]);
+    assert_eq!(read("Basic YTpiYw==AA"), ["YTpiYw==", "YTpiYwAA"]);
+    assert_eq!(read("Bearer"), [""]);
 }
 
 #[test]
@@ -88,6 +101,7 @@ fn a_target_has_an_endpoint_for_each_kind_of_server() {
         ("M-SEARCH /a", &["OTHER /a"]),
         ("GET //%61", &["GET /a", "GET //%61"]),
         ("GET /a;v=1/b;.css", &["GET /a/b", "GET /a;v=1/b;.css"]),
+        ("GET //a/b", &["GET /a/b", "GET //a/b", "GET /b"]),
         ("GET /a%2Fb", &["GET /a/b", "GET /a%2Fb"]),
         ("GET /a;x%2Fb", &["GET /a", "GET /a/b", "GET /a;x/b", "GET /a;x%2Fb"]),
         ("GET /.well-known/a..b", &["GET /.well-known/a..b"]),

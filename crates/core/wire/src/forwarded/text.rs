@@ -49,6 +49,31 @@ pub(super) fn decode_form(text: &[u8]) -> Cow<'_, [u8]> {
     decode(&spaced).into_owned().into()
 }
 
+/// Like [`decode`], for a cookie's value. Within quotes, Python also decodes `\141` and `\a` as `a`.
+pub(super) fn decode_cookie(value: &[u8]) -> Cow<'_, [u8]> {
+    let value = value.trim_ascii();
+    let mut rest = unquoted(value);
+    if rest.len() == value.len() {
+        return decode(value);
+    }
+    let mut plain = Vec::with_capacity(rest.len());
+    loop {
+        let (byte, after) = match rest {
+            [b'\\', a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', after @ ..] => {
+                ((a - b'0') * 64 + (b - b'0') * 8 + (c - b'0'), after)
+            }
+            [b'\\', byte, after @ ..] | [byte, after @ ..] => (*byte, after),
+            [] => return decode(&plain).into_owned().into(),
+        };
+        plain.push(byte);
+        rest = after;
+    }
+}
+
+pub(super) fn unquoted(text: &[u8]) -> &[u8] {
+    if let [b'"', inner @ .., b'"'] = text { inner } else { text }
+}
+
 /// Accepts only digits.
 pub(super) fn whole_number(text: &[u8]) -> Option<u64> {
     str::from_utf8(text).ok().filter(|_| text.iter().all(u8::is_ascii_digit))?.parse().ok()

@@ -39,6 +39,9 @@ pub(super) fn read_count(
 ) -> Option<Spanned<CountedEvent>> {
     let mut section = limit.take_section("count", &COUNT, problems)?;
     let span = section.span().clone();
+    if limit.has("concurrency") {
+        problems.add(&span, "a concurrency limit counts calls in flight; drop `count`");
+    }
     let statuses = read_statuses(&mut section, problems);
     let by_bytes = section.take_bool("bytes", problems).is_some_and(Spanned::into_inner);
     let refusals = section.take_string("refusals", problems);

@@ -18,8 +18,12 @@ impl Site {
     fn new(file: &str) -> Self {
         let config = accepted(file);
         let when_full = WhenFull::Overflow;
-        let store =
-            StoreConfig { memory_bytes: 1 << 24, entries_max: None, when_full, secret: [5; 16] };
+        let store = StoreConfig {
+            memory_bytes: 1 << 24,
+            entries_max: config.memory.max_entries,
+            when_full,
+            secret: [5; 16],
+        };
         Self {
             reader: config.live.request,
             limiter: Limiter::new(config.plan, store),
@@ -135,12 +139,13 @@ fn an_override_helps_only_if_every_reading_meets_it() {
 
 #[test]
 fn the_spellings_of_an_endpoint_share_its_bucket() {
-    let limit = limit("l", "endpoint = 'GET /a/*'\nkey = '{endpoint}'");
+    let limit = limit("l", "endpoint = '/a/*'\nkey = '{endpoint}'");
     let site = Site::new(&limit);
     assert_eq!(site.served("GET /a/b@"), 3);
     for line in ["GET /A/B@/", "HEAD /a;v/b%40;w", "GET //a%2f%62@"] {
         assert_eq!(site.served(line), 0, "{line}");
     }
+    assert_eq!(["POST /a/c", "FOO /a/c", "BAR /a/c"].map(|it| site.served(it)), [3, 3, 0]);
     let site = Site::new(&format!("request.case_sensitive_paths = true\n{limit}"));
     let served = ["GET /a/b", "GET /a/b/", "GET /a/B", "GET /A/b"].map(|it| site.served(it));
     assert_eq!(served, [3, 0, 3, 10]);
@@ -229,6 +234,49 @@ fn refusals_count_for_plain_checks_too_and_never_for_another_key() {
     assert!(site.limiter.decide(SECOND, &bob).unwrap().verdict.allowed);
     let names = [(); 4].map(|()| site.limiter.decide(SECOND, &ann).unwrap().verdict.limit_name);
     assert_eq!(names, ["pace", "pace", "pace", "ban"]);
+}
+
+/// Callers without failures have no entry, and once shared the spent overflow bucket.
+#[test]
+fn guessers_who_fill_the_store_deny_nobody_else() {
+    let site = keyed_by("header:k", "count.status = 401\n[memory]\nmax_entries = 64");
+    for guesser in 0..2_000 {
+        site.answered(&format!("GET /|k:{guesser}"), 401);
+    }
+    assert_eq!(["GET /|k:0", "GET /|k:honest"].map(|it| site.served(it)), [0, 10]);
+}
+
+#[test]
+fn a_request_is_unmatched_if_one_spelling_is() {
+    let site =
+        Site::new(&format!("unmatched = 'deny'\n{}", limit("l", "endpoint = ['*.css', '/a']")));
+    assert_eq!(["GET /admin;.css", "GET /A/"].map(|it| site.served(it)), [0, 3]);
+}
+
+#[test]
+fn a_router_may_ignore_the_slash_but_not_the_case() {
+    let exemption = "[[limit.override]]\nendpoint = '/users/me'\nunlimited = true";
+    let site = Site::new(&limit("l", &format!("endpoint = '/users/{{id}}'\n{exemption}")));
+    assert_eq!(site.served("GET /users/ME/"), 3);
+}
+
+#[test]
+fn a_further_cookie_hides_no_refusal() {
+    let site = keyed_by("cookie:s", &limit("ban", "count.refusals = 'l'\nlockout = ['1h']"));
+    let names =
+        (0..7).map(|it| site.check(&format!("GET /|cookie:s=a; s={it}")).unwrap().0.limit_name);
+    assert_eq!(names.collect::<Vec<_>>()[5..], ["l", "ban"]);
+}
+
+#[test]
+fn shadow_limits_refuse_no_number_of_values() {
+    let settings = "count.status = 404\nshadow = true\n";
+    let site =
+        keyed_by("header:k", &[settings, &limit("b", settings), &limit("c", settings)].concat());
+    for count in [READINGS_MAX, READINGS_MAX + 1] {
+        let lines: Vec<_> = (0..count).map(|it| format!("|k:{it}")).collect();
+        assert_eq!(site.served(&format!("GET /{}", lines.concat())), 10);
+    }
 }
 
 #[test]

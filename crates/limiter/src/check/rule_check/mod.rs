@@ -9,7 +9,7 @@ mod weighted;
 
 use parking_lot::MutexGuard;
 
-pub(super) use self::refusals::count_refusal;
+pub(super) use self::refusals::debit_refusal;
 use super::intent::{Intent, RuleMatch, RuleOutcome};
 use crate::bucket::{
     Allowance, BucketDenial, BucketReading, Committed, Parameters, Share, SyncEvent,

@@ -38,7 +38,9 @@ impl<'p> RuleCheck<'p> {
                 if let Some(terms) = new_terms {
                     shard.set_terms(&mut self.bucket, terms);
                 }
-                let mut has_room = self.book(shard, intent);
+                // Honest callers have no entry in a limit that counts afterwards, and need none.
+                // They must not share the overflow bucket with those who have filled the store.
+                let mut has_room = self.counts_afterwards() || self.book(shard, intent);
                 if has_room && shard.group().is_some() {
                     has_room = self.open_replicated(shard, intent);
                 }
@@ -83,7 +85,7 @@ impl<'p> RuleCheck<'p> {
             && (!shard.replicates()
                 || rule.may_evict(id.hash)
                 || shard.replicated(&mut self.bucket).can_be_hot());
-        if has_room || self.terms(request.intent).is_some() {
+        if has_room || self.counts_afterwards() || self.terms(request.intent).is_some() {
             return Counted::Bucket(id, state);
         }
         self.fall_back(request);

@@ -6,19 +6,20 @@ use crate::model::{Op, Reason, Wait};
 
 /// Call this after all `rule_checks` of a refused check are closed.
 #[cold]
-pub(in crate::check) fn count_refusal<'p>(
+pub(in crate::check) fn debit_refusal<'p>(
     request: &mut LockedRequest<'_, 'p>,
     rule_checks: &[RuleCheck<'p>],
 ) {
     let of_limit = |limit| rule_checks.iter().filter(move |it| it.matched.rule.at.limit == limit);
-    // A limit that denies counts no more, so attempts never prolong its wait.
-    for counter in rule_checks.iter().filter(|it| it.denial.is_none() && it.matched.hash.is_some())
-    {
+    for counter in rule_checks.iter().filter(|it| it.matched.hash.is_some()) {
         let rule = counter.matched.rule;
         let Some(watched) = rule.watched_limit() else { continue };
-        let keys = rule_checks.iter().filter(|it| it.matched.rule.id == rule.id).count();
-        // Nothing tells which of several keys was refused, so they count only if all were.
-        if of_limit(watched).filter(|it| it.is_exceeded()).count() >= keys {
+        // A limit that denies counts no more, so attempts never prolong its wait.
+        let is_counting = of_limit(rule.at.limit).all(|it| it.denial.is_none());
+        // Nothing tells which of several callers was refused, so they count only if all were.
+        let callers =
+            if request.intent.has_one_caller { 1 } else { of_limit(rule.at.limit).count() };
+        if is_counting && of_limit(watched).filter(|it| it.is_exceeded()).count() >= callers {
             counter.debit_one(request);
         }
     }

@@ -17,6 +17,7 @@ pub(crate) use matcher::{Conditions, EndpointList, ListedKeys, Matched, Matcher,
 pub(crate) use networks::NetworkMap;
 pub(crate) use pattern::Pattern;
 pub use pattern::{check_endpoint, endpoint_elsewhere};
+pub(crate) use routes::Routes;
 pub(crate) use spelling::shared_spelling;
 pub(crate) use values::ValueLists;
 pub use values::check_value_pattern;

@@ -32,11 +32,14 @@ impl Matcher {
         readings: &'r Readings<'_>,
         mut found: impl FnMut(&'r [u8], bool),
     ) -> Routes {
-        let lenient = if readings.is_case_sensitive { LENIENT_BUT_FOR_CASE } else { LENIENT };
         let mut routes = Routes::new();
         for endpoint in &readings.endpoints {
-            for ignored in [lenient, STRICT] {
-                let route = self.index.matches_ignoring(endpoint, ignored);
+            let route_of = |router| (router, self.index.matches_ignoring(endpoint, router));
+            let lenient = route_of(most_lenient(readings));
+            let strict = route_of(STRICT);
+            // Many routers lie between the two, which matters only if those disagree.
+            let between = (lenient.1 != strict.1).then(|| route_of(LENIENT_BUT_FOR_CASE));
+            for (ignored, route) in [lenient, strict].into_iter().chain(between) {
                 if !routes.contains(&route) {
                     routes.push(route);
                     found(endpoint, ignored == STRICT);
@@ -46,9 +49,19 @@ impl Matcher {
         routes
     }
 
+    /// The route of each spelling in the most lenient router.
+    pub(crate) fn lenient_routes(&self, readings: &Readings<'_>) -> Routes {
+        let router = most_lenient(readings);
+        readings.endpoints.iter().map(|it| self.index.matches_ignoring(it, router)).collect()
+    }
+
+    pub(crate) fn rules_len(&self) -> usize {
+        self.rules.len()
+    }
+
     /// The rules that apply to `request` on any of `routes`, in configuration order. A limit can be
     /// there with several of its rules.
-    pub(crate) fn matched_on(&self, routes: &Routes, request: &Request<'_>) -> Matched {
+    pub(crate) fn matched_on(&self, routes: &[Matches], request: &Request<'_>) -> Matched {
         let mut all = Matched::new();
         let mut found = Matched::new();
         for route in routes {
@@ -66,4 +79,8 @@ impl Matcher {
         rule.patterns.iter().all(|pattern| route.contains(pattern))
             && rule.is_in_endpoint_lists(route)
     }
+}
+
+fn most_lenient(readings: &Readings<'_>) -> &'static [u8] {
+    if readings.is_case_sensitive { LENIENT_BUT_FOR_CASE } else { LENIENT }
 }

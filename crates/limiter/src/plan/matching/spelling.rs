@@ -80,6 +80,11 @@ impl EndpointPatterns {
 pub(crate) fn shared_spelling(endpoint: &[u8], is_case_sensitive: bool) -> Vec<u8> {
     let routed = decode_reserved(&routed_method(endpoint));
     let (method, path) = routed.split_at(routed.len() - split_method(&routed).1.len());
+    // Many handlers accept any method, so an invented one must not get its own bucket.
+    let method = match method.trim_ascii_end() {
+        b"" | b"GET" | b"POST" | b"PUT" | b"PATCH" | b"DELETE" | b"OPTIONS" => method,
+        _ => b"OTHER ",
+    };
     let path = path.strip_suffix(b"/").filter(|rest| !rest.is_empty()).unwrap_or(path);
     if is_case_sensitive { [method, path].concat() } else { [method, &fold(path)].concat() }
 }
@@ -116,8 +121,13 @@ fn decode_reserved(endpoint: &[u8]) -> Spelling {
 
 /// Returns `path` in lower case. Letters beyond ASCII are decoded for that.
 fn fold(path: &[u8]) -> Spelling {
+    let mut decoded = decode(path, |byte| !byte.is_ascii());
+    if decoded.is_ascii() {
+        decoded.make_ascii_lowercase();
+        return decoded;
+    }
     let mut folded = Spelling::new();
-    for chunk in decode(path, |byte| !byte.is_ascii()).utf8_chunks() {
+    for chunk in decoded.utf8_chunks() {
         for letter in chunk.valid().chars().flat_map(char::to_lowercase) {
             // A sigma has a second lower case, for the end of a word.
             let letter = if letter == 'ς' { 'σ' } else { letter };
@@ -130,6 +140,9 @@ fn fold(path: &[u8]) -> Spelling {
 
 /// Decodes the escapes of the bytes that `is_wanted` accepts.
 fn decode(mut text: &[u8], is_wanted: fn(u8) -> bool) -> Spelling {
+    if !text.contains(&b'%') {
+        return Spelling::from_slice(text);
+    }
     let mut decoded = Spelling::new();
     while let [first, rest @ ..] = text {
         let digits = rest.get(..2).filter(|it| *first == b'%' && it[0].is_ascii_hexdigit());
