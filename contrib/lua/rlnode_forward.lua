@@ -16,6 +16,8 @@ local FRAME_BYTES_MAX = 65507
 local FORWARD, REPORT = 9, 10
 local REPLY = 2
 local PASSES = 200
+-- In place of a report's bytes.
+local HEAD = 0
 
 -- Offsets in a frame with one record: in any, in a request, and in a reply.
 local KIND_AT, LENGTH_AT, ID_AT, RECORD_AT = 3, 4, 8, 20
@@ -218,6 +220,8 @@ local function new(options)
     for _, name in ipairs({ "paths", "ambiguous_paths" }) do
         client.checked(not options[name], name, "an option here, because the node reads the path")
     end
+    -- `put_headers` needs these. If a version of the module lacks them, nginx must fail to start, and not in each request.
+    assert(ffi.C.ngx_http_lua_ffi_req_get_headers_count and ffi.C.ngx_http_lua_ffi_req_get_headers)
     local self = setmetatable(client.new(options), forwarder)
     -- All ones ask for a notice. No node waits longer than a second.
     self.wait_us = self.wait == "announced" and 2 ^ 32 - 1 or floor(math.min(self.wait, 1e3) * 1e3)
@@ -249,9 +253,25 @@ function forwarder:protect()
     end
     var.rlnode_verdict = "allowed"
     var.rlnode_reply = reply
-    var.rlnode_token = answer.token
+    if answer.token ~= "" then
+        var.rlnode_token = answer.token
+        var.rlnode_body_token = answer.report_needs_bytes and answer.token or ""
+    end
     if answer.delay_s > 0 then
         ngx.sleep(answer.delay_s)
+    end
+end
+
+-- Sends the report whose token is in `variable`, unless it has been sent.
+local function report(self, variable, bytes)
+    local token = var[variable]
+    if token == "" then
+        return
+    end
+    var[variable] = ""
+    local _, fault = self.link:submit({ token = token, status = tonumber(var.status), bytes = bytes }, encode_report)
+    if fault then
+        self:count_unanswered(fault)
     end
 end
 
@@ -264,22 +284,19 @@ function forwarder:header_filter()
     local answer = decode_answer(reply)
     add_headers(reply, answer.headers_at)
     -- A caller who knows the status can still put off the end of its request, by withholding its body.
-    if answer.token ~= "" and not answer.report_needs_bytes then
-        self:log()
+    if answer.token ~= "" then
+        report(self, "rlnode_token", HEAD)
     end
 end
 
--- For the log phase. Sends the report, if the node still waits for one.
+-- For the log phase. Reports the bytes, and the status if the header filter has not run.
 function forwarder:log()
-    local token = var.rlnode_token
-    if token == "" or ngx.is_subrequest then
+    if ngx.is_subrequest then
         return
     end
-    var.rlnode_token = ""
-    local report = { token = token, status = tonumber(var.status), bytes = tonumber(var.body_bytes_sent) }
-    local _, fault = self.link:submit(report, encode_report)
-    if fault then
-        self:count_unanswered(fault)
+    report(self, "rlnode_token", HEAD)
+    if var.rlnode_body_token ~= "" and var.body_bytes_sent ~= "0" then
+        report(self, "rlnode_body_token", tonumber(var.body_bytes_sent))
     end
 end
 

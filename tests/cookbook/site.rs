@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use limiter::forwarded::ResponsePart;
 use limiter::{Answer, Limiter, StoreConfig, WhenFull};
 use wire::forwarded::{RawRequest, RequestReader};
 
@@ -91,7 +92,8 @@ impl Site {
 
     pub(crate) fn report(&self, visit: &Visit, token: &[u8]) {
         if !token.is_empty() {
-            let reported = self.limiter.report(self.now_ns, token, visit.status, visit.bytes);
+            let part = ResponsePart::Whole { bytes: visit.bytes };
+            let reported = self.limiter.report(self.now_ns, token, visit.status, part);
             reported.expect("the token is intact");
         }
     }

@@ -240,3 +240,15 @@ fn the_recipe_of_0_5_limits() {
     let conf = recipe_of(site, "open", &node.http().to_string(), &[]);
     assert_limits(&caddy(&program, &conf, &application), &application);
 }
+
+/// Caddy drops such a header from the check, but its own handlers still see it.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_key_that_connection_names_still_counts() {
+    let config =
+        Config::new("[request]\nkey = 'header:Key'\n[[limit]]\nname = 'a'\nrate = '1/h'\n");
+    let Some((proxy, _node, _application)) = run(&config, "open", &[]) else { return };
+    let headers = [("Key", "ann"), ("Connection", "keep-alive, Key")];
+    let statuses = [(); 2].map(|()| proxy.connection().request("GET", "/", &headers, b"").status);
+    assert_eq!(statuses, [200, 429]);
+}

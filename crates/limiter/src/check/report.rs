@@ -10,7 +10,7 @@ use super::callers::Callers;
 use super::context::Stages;
 use super::intent::{Intent, RuleMatch, RuleMatches};
 use crate::handle::Limiter;
-use crate::model::{Ambiguity, CountedEvent, Op};
+use crate::model::{Ambiguity, CountedEvent, Op, ResponsePart};
 use crate::plan::{BucketHasher, Rule};
 
 /// A token must fit into the frames of every gateway.
@@ -27,7 +27,7 @@ type NamedBucket = [Word; 2];
 pub struct WantedReport {
     /// The token for [`Limiter::report`]. It is empty if no limit counts the response.
     pub token: Vec<u8>,
-    /// Whether a limit counts bytes. Otherwise the report need not wait for the response's end.
+    /// Whether a limit counts bytes. Otherwise a report of the head is enough.
     pub needs_bytes: bool,
 }
 
@@ -65,7 +65,7 @@ impl ReportToken {
 
 /// # Reports
 impl Limiter {
-    /// Counts a response with `status` and a body of `bytes` in the limits that have asked for it
+    /// Counts a `part` of a response with `status` in the limits that have asked for it
     /// with `token`. It skips those that a reload has removed.
     ///
     /// # Errors
@@ -76,7 +76,7 @@ impl Limiter {
         now_ns: u64,
         token: &[u8],
         status: u16,
-        bytes: u64,
+        part: ResponsePart,
     ) -> Result<(), InvalidToken> {
         let (body, sum) = token.split_last_chunk().ok_or(InvalidToken)?;
         if token.len() > REPORT_TOKEN_BYTES_MAX || *sum != checksum(&self.state.hasher, body) {
@@ -89,7 +89,7 @@ impl Limiter {
             let to_match = |bucket: &NamedBucket| {
                 let [rule_id, hash] = bucket.map(u64::from_le_bytes);
                 let rule = plan.rule_by_id(rule_id).filter(|it| it.parameters().is_some())?;
-                let cost = rule.counted_event()?.cost_of_response(status, bytes);
+                let cost = rule.counted_event()?.cost_of_response(status, part);
                 (cost > 0).then_some(RuleMatch { rule, hash: Some(hash), cost, place: None })
             };
             let matches: RuleMatches<'_> = buckets.iter().filter_map(to_match).collect();

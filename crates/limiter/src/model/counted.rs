@@ -22,19 +22,34 @@ pub enum CountedEvent {
 }
 
 impl CountedEvent {
-    /// The units that a response with `status` and `bytes` costs.
-    pub(crate) fn cost_of_response(&self, status: u16, bytes: u64) -> u64 {
-        match self {
-            Self::Response { statuses, by_bytes, .. }
-                if statuses.is_empty() || statuses.contains(&status) =>
-            {
-                if *by_bytes {
-                    bytes
-                } else {
-                    1
-                }
-            }
+    /// The units that this `part` of a response with `status` costs.
+    pub(crate) fn cost_of_response(&self, status: u16, part: ResponsePart) -> u64 {
+        let Self::Response { statuses, by_bytes, .. } = self else { return 0 };
+        if !statuses.is_empty() && !statuses.contains(&status) {
+            return 0;
+        }
+        match part {
+            ResponsePart::Body { bytes } | ResponsePart::Whole { bytes } if *by_bytes => bytes,
+            ResponsePart::Head | ResponsePart::Whole { .. } if !*by_bytes => 1,
             _ => 0,
         }
     }
+}
+
+/// What a report covers. A caller who knows the status can put off the end of the response, so a
+/// gateway that measures the body reports the head first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResponsePart {
+    /// It counts in the limits on responses.
+    Head,
+    /// It counts in the limits on bytes.
+    Body {
+        /// The size of the body.
+        bytes: u64,
+    },
+    /// It counts in both.
+    Whole {
+        /// The size of the body.
+        bytes: u64,
+    },
 }

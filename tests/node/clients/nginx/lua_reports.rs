@@ -26,9 +26,11 @@ const SITE: &str = r#"
     location /both { auth_basic staff; log_by_lua_block { rlnode_limiter:log() } header_filter_by_lua_block { } }
 "#;
 
+/// The limit on bytes must neither delay nor double the count of a failure.
 fn failures(count: u32) -> Config {
     Config::new(&format!(
-        "[[limit]]\nname = 'a'\nrate = '{count}/h'\ncount = {{ status = [401] }}\n"
+        "[[limit]]\nname = 'a'\nrate = '{count}/h'\ncount = {{ status = [401] }}\n\
+         [[limit]]\nname = 'b'\nrate = '1000000/h'\ncount = {{ bytes = true }}\n"
     ))
 }
 
@@ -72,7 +74,7 @@ fn bytes_are_reported_only_where_the_node_asks() {
     let statuses = ["/other", "/file", "/file", "/file", "/file", "/other"]
         .map(|path| connection.request("GET", path, &[("Answer-Bytes", "100000")], b"").status);
     assert_eq!(statuses, [200, 200, 200, 200, 429, 200]);
-    assert_eq!(node.metrics().sum("rlnode_frames_total", &[("door", "stream")]), 6 + 3);
+    assert_eq!(node.metrics().sum("rlnode_frames_total", &[("door", "stream")]), 6 + 2 * 3);
 }
 
 #[test]

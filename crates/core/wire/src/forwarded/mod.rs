@@ -110,7 +110,8 @@ impl RequestReader {
             (None, Some(key)) => single(KEY_FIELD, key.into()),
             (None, None) => single(KEY_FIELD, address_key(address)),
         };
-        let built_in = [single(IP, address.into()), single(HOST, normal_host(request.host))];
+        let host = target::host_in(request.target).unwrap_or(request.host);
+        let built_in = [single(IP, address.into()), single(HOST, normal_host(host))];
         let named = self.attributes.iter().map(|(name, source)| source.read(name, request));
         Ok(Readings {
             endpoints,

@@ -51,6 +51,12 @@ pub(super) fn query_in(target: &[u8]) -> &[u8] {
     split_once(target, b'?').1
 }
 
+/// The host of a target in absolute form, which outranks the header (RFC 9112, 3.2.2).
+pub(super) fn host_in(target: &[u8]) -> Option<&[u8]> {
+    let origin = &target[..target.len() - path_of(target)?.len()];
+    origin.rsplit(|byte| matches!(byte, b'/' | b'@')).next().filter(|host| !host.is_empty())
+}
+
 fn path_in(target: &[u8]) -> Result<&[u8], Unreadable> {
     // Only some applications end the target at a `#`, and no browser sends one.
     if target.contains(&b'#') {

@@ -1,3 +1,5 @@
+//! What the reader makes of odd requests.
+
 use super::*;
 
 fn text(bytes: &[u8]) -> String {
@@ -150,6 +152,14 @@ fn each_value_has_one_source_and_others_are_dropped() {
     let wanted = ["key=k", "ip=-", "host=shop.example", "agent=", "plan=", "user=ann"];
     assert_eq!(fields.collect::<Vec<_>>(), wanted);
     assert_eq!(request.unknown_addition(), Some(&b"atr.z"[..]));
+}
+
+#[test]
+fn an_absolute_target_names_the_host() {
+    let request = RawRequest { target: b"http://a@Shop.Example:80/b@c", ..RawRequest::default() };
+    let reader = RequestReader::default();
+    let readings = reader.read(&request).unwrap();
+    assert_eq!(readings.fields().find(|it| it.name == HOST).unwrap().first(), b"shop.example");
 }
 
 #[test]

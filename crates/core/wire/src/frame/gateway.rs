@@ -22,7 +22,7 @@ pub enum GatewayCall<'a> {
         token: &'a [u8],
         /// The HTTP status of the response.
         status: u16,
-        /// The size of the response's body.
+        /// 0 reports the response's head. Any other number reports only its body, of this size.
         bytes: u64,
     },
 }
@@ -114,7 +114,7 @@ pub struct GatewayReply<'a> {
     pub body: &'a [u8],
     /// What a report must repeat. It is empty if the node wants no report.
     pub token: &'a [u8],
-    /// Whether the report must wait for the end of the response, because a limit counts its bytes.
+    /// Whether a limit counts bytes, so that the body needs a second report.
     pub report_needs_bytes: bool,
 }
 

@@ -1,5 +1,6 @@
 //! Sends forwarded requests through a file's reader and limiter, on virtual time.
 
+use limiter::forwarded::ResponsePart::{Head, Whole};
 use limiter::forwarded::{Ambiguity, InvalidToken, READINGS_MAX};
 use limiter::{Answer, Limiter, Op, Request, StoreConfig, Verdict, WhenFull};
 use wire::forwarded::{RawRequest, RequestReader};
@@ -55,7 +56,7 @@ impl Site {
         let passes = |_: &_| {
             let (verdict, token) = self.check(text).unwrap();
             if verdict.allowed && !token.is_empty() {
-                self.limiter.report(self.now_ns, &token, status, 400).unwrap();
+                self.limiter.report(self.now_ns, &token, status, Whole { bytes: 400 }).unwrap();
             }
             verdict.allowed
         };
@@ -188,11 +189,11 @@ fn a_token_outlasts_a_reload_but_no_damage() {
     for at in 0..token.len() {
         let mut damaged = token.clone();
         damaged[at] ^= 1;
-        assert_eq!(site.limiter.report(SECOND, &damaged, 404, 0), Err(InvalidToken));
-        assert_eq!(site.limiter.report(SECOND, &token[..at], 404, 0), Err(InvalidToken));
+        assert_eq!(site.limiter.report(SECOND, &damaged, 404, Head), Err(InvalidToken));
+        assert_eq!(site.limiter.report(SECOND, &token[..at], 404, Head), Err(InvalidToken));
     }
     site.limiter.replace(SECOND, accepted(&(limit("new", "") + &counting)).plan).unwrap();
-    site.limiter.report(SECOND, &token, 404, 0).unwrap();
+    site.limiter.report(SECOND, &token, 404, Head).unwrap();
     assert_eq!(site.served("GET /"), 0);
 }
 

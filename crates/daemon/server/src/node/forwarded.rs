@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use config::Dialect;
-use limiter::forwarded::{Ambiguity, CheckedReadings, Quotas, WantedReport};
-use limiter::{Answer, Decision, Wait};
+use limiter::forwarded::{Ambiguity, CheckedReadings, Quotas, ResponsePart, WantedReport};
+use limiter::{Answer, Decision, Reason, Wait};
 use wire::forwarded::{RawRequest, Unreadable};
 use wire::frame::HEADER_VALUES_BYTES_MAX;
 use wire::problem::ABOUT_BLANK;
@@ -37,7 +37,7 @@ pub struct GatewayAnswer<'n> {
     pub headers: RateLimitHeaders,
     /// The token for [`Node::report_response`]. It is empty unless the node wants a report.
     pub report: Vec<u8>,
-    /// Whether the report must wait for the size of the body.
+    /// Whether the node wants the size of the body too.
     pub report_needs_bytes: bool,
     fault: Option<Unreadable>,
 }
@@ -46,6 +46,11 @@ impl GatewayAnswer<'_> {
     /// Whether the request may pass.
     pub fn is_allowed(&self) -> bool {
         self.status == PASS
+    }
+
+    /// Whether the request was denied only because the node's share did not cover it.
+    pub fn lacks_share(&self) -> bool {
+        self.reason == Reason::Share.as_str()
     }
 
     /// The body of a refusal, as `application/problem+json` of under 256 bytes. It leaves the
@@ -82,19 +87,19 @@ impl Node {
             .unwrap_or_else(|fault| Submission::Decided(self.refuse(now_ns, listener, fault))))
     }
 
-    /// Counts the response to a request whose answer had this `token`.
+    /// Counts a `part` of the response to a request whose answer had this `token`.
     pub fn report_response(
         &self,
         now_ns: u64,
         token: &[u8],
         status: u16,
-        bytes: u64,
+        part: ResponsePart,
         listener: ListenerKind,
     ) {
         if self.ensure_started(listener).is_err() {
             return;
         }
-        match self.limiter().report(now_ns, token, status, bytes) {
+        match self.limiter().report(now_ns, token, status, part) {
             Ok(()) => self.counters().count_report(listener),
             Err(_) => self.count_undecided(listener, ListenerFault::BadCheck),
         }

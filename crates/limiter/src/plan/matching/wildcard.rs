@@ -129,7 +129,7 @@ impl WildcardIndex {
         for (pattern, number) in patterns {
             match pattern.literals().min_by_key(|it| (popularity[it], Reverse(it.len()))) {
                 Some(literal) => {
-                    groups.entry(literal).or_default().push((pattern.clone(), *number))
+                    groups.entry(literal).or_default().push((pattern.clone(), *number));
                 }
                 None => always.push(*number),
             }

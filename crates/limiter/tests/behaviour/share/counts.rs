@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::forwarded::{CountedEvent, Field, KEY_FIELD, Readings};
+use limiter::forwarded::{CountedEvent, Field, KEY_FIELD, Readings, ResponsePart};
 use limiter::replication::Members;
 use limiter::{Costs, Limit, Limiter, Lockout, Plan, Quota, Selector, Unmatched};
 
@@ -44,7 +44,7 @@ fn guess(node: &Limiter, now_ns: u64) -> bool {
     let checked = node.check_readings(now_ns, &readings, true).unwrap();
     let is_allowed = decided(checked.answer).verdict.allowed;
     if is_allowed {
-        node.report(now_ns, &checked.report.token, 401, 0).unwrap();
+        node.report(now_ns, &checked.report.token, 401, ResponsePart::Head).unwrap();
     }
     is_allowed
 }

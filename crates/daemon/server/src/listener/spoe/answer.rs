@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use config::Right;
 use futures_util::future::BoxFuture;
+use limiter::forwarded::ResponsePart;
 use limiter::{Decision, Reason, ServiceLimit};
 use wire::frame::HEADER_VALUES_BYTES_MAX;
 use wire::ratelimit::RateLimitFields;
@@ -67,13 +68,8 @@ impl<'n> MessageResponder<'n, '_> {
             Notification::Check(check) => self.answer_check(arrival, check, out),
             Notification::Request(request) => self.answer_request(arrival, request, out),
             Notification::Report(response) => {
-                node.report_response(
-                    now_ns,
-                    &response.report,
-                    response.status,
-                    response.bytes,
-                    SPOE,
-                );
+                let part = ResponsePart::Whole { bytes: response.bytes };
+                node.report_response(now_ns, &response.report, response.status, part, SPOE);
                 write_verdict(out, id, None)
             }
         }
@@ -90,10 +86,7 @@ impl<'n> MessageResponder<'n, '_> {
         match message.with_request(|it| node.submit_forwarded(now_ns, it, SPOE, Some(self.wait())))
         {
             Ok(Submission::Decided(answer)) => {
-                if !self.may_defer
-                    && !answer.is_allowed()
-                    && answer.reason == Reason::Share.as_str()
-                {
+                if !self.may_defer && answer.lacks_share() {
                     node.counters().count_fault(SPOE, ListenerFault::DeferralLimit);
                 }
                 write_answer(out, id, &answer);

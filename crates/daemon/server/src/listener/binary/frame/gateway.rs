@@ -1,6 +1,6 @@
 //! Answers the records of a gateway: forwarded requests and reports.
 
-use limiter::Reason;
+use limiter::forwarded::ResponsePart;
 use wire::forwarded::RawRequest;
 use wire::frame::{GatewayCall, GatewayReply};
 use wire::{ReplyWriter, RequestRecord};
@@ -28,7 +28,9 @@ impl<'n> FrameResponder<'n, '_> {
                 self.push_record(submitted, None);
             }
             Ok(GatewayCall::Report { token, status, bytes }) => {
-                self.node.report_response(self.now_ns, token, status, bytes, self.origin.listener);
+                let part =
+                    if bytes == 0 { ResponsePart::Head } else { ResponsePart::Body { bytes } };
+                self.node.report_response(self.now_ns, token, status, part, self.origin.listener);
                 self.push_record(Submission::Decided(RecordAnswer::Reported), None);
             }
             Err(status) => self.refuse(status, ListenerFault::BadCheck),
@@ -46,7 +48,7 @@ impl<'n> FrameResponder<'n, '_> {
         if !may_defer
             && max_wait_us != Some(0)
             && let Submission::Decided(answer) = &submitted
-            && answer.reason == Reason::Share.as_str()
+            && answer.lacks_share()
         {
             self.node.counters().count_fault(listener, ListenerFault::DeferralLimit);
         }
