@@ -151,12 +151,12 @@ fn a_greedy_key_uses_up_only_its_own_calls_and_bytes() {
 }
 
 #[test]
-fn a_guesser_of_keys_is_slowed_to_ten_a_minute() {
+fn a_guesser_of_keys_is_slowed_to_thirty_a_minute() {
     let mut site = Site::new(API);
     let guess = |key| with_key(key, "GET /v1/items", 401);
-    assert_eq!(site.flood(200, guess), (100, vec!["guessed-keys"]));
+    assert_eq!(site.flood(400, guess), (300, vec!["guessed-keys"]));
     site.wait(MINUTE);
-    assert_eq!(site.flood(200, guess), (10, vec!["guessed-keys"]));
+    assert_eq!(site.flood(400, guess), (30, vec!["guessed-keys"]));
 }
 
 #[test]

@@ -97,6 +97,9 @@ fn a_cluster_neither_shows_nor_keeps_planted_values() {
         assert_eq!(status(b), 200);
     }
     assert!(command(a, &format!("key reset {mask}"), 1).stderr.contains("give the real value"));
+    let address = a.http_path().display().to_string();
+    let raw = run_in(fleet.folder(), &["key", "ban", "Bearer PLANTED-token", "--addr", &address]);
+    assert!(raw.code == Some(1) && raw.stderr.contains("begins with a scheme"), "{raw:?}");
     let reset = output(a, "key reset PLANTED-token --limit per-key --json");
     assert_ne!(serde_json::from_str::<Value>(&reset).expect("JSON")["units"], 0);
     output(a, "key override example.com:PLANTED-session --limit per-session --deny");

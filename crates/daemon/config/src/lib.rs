@@ -70,6 +70,6 @@ pub use table::memory::{
 };
 pub use table::region::{PARTS_MAX, RegionPart};
 pub use table::unix::{DEFAULT_UNIX_MODE, UnixSocket};
-pub use unmatchable::key_list_warnings;
+pub use unmatchable::{key_list_warnings, never_read};
 pub use warnings::forget_after_warning;
 pub use write::{write_limits, write_limits_with_plans};

@@ -205,7 +205,7 @@ fn start_remedy(endpoint: &str, has_request: bool) -> Option<String> {
 }
 
 /// Why the node reads nothing like `value`, which may be a pattern, from `source`.
-pub(crate) fn never_read(source: &Source, value: &str) -> Option<&'static str> {
+pub fn never_read(source: &Source, value: &str) -> Option<&'static str> {
     let is_scheme = |word: &str| SCHEMES.iter().any(|it| word.eq_ignore_ascii_case(it));
     let is_escape = |it: &[u8]| it[0] == b'%' && it[1..].iter().all(u8::is_ascii_hexdigit);
     match source {

@@ -18,8 +18,10 @@ const MADE_UP: &str = "made-up";
 /// No real list has it, because it is reserved.
 const STRANGER: &str = "240.0.0.1";
 /// The literal value of any other header may be a secret.
-const PUBLIC_HEADERS: [&str; 5] =
+pub(super) const PUBLIC_HEADERS: [&str; 5] =
     ["user-agent", "referer", "origin", "x-forwarded-for", "x-real-ip"];
+/// Nobody takes these for secrets.
+const FLAGS: [&str; 4] = ["1", "true", "yes", "on"];
 /// An application answers an invented key with one of these.
 const REJECTIONS: [u16; 2] = [401, 403];
 /// The matcher passes over this many rules for one step of the [`Budget`].
@@ -86,7 +88,7 @@ impl<'p> Search<'p> {
                 let request = to_request(&endpoint, values)?;
                 let effect = self.effect(target, &request)?;
                 is_restricted |= effect >= Effect::Counts;
-                is_free = is_free || (effect < Effect::Stops && self.is_free(&request)?);
+                is_free = is_free || (effect < Effect::Stops && self.is_free(target, &request)?);
             }
             if is_restricted && is_free {
                 return Some(true);
@@ -127,17 +129,25 @@ impl<'p> Search<'p> {
         let mut values = example_values(conditions);
         values.retain(|field, value| match self.chosen.get(field) {
             Some(Source::Header(name)) if PUBLIC_HEADERS.contains(&name.as_str()) => true,
+            Some(Source::Header(_) | Source::Cookie(_)) if FLAGS.contains(value) => true,
             Some(_) => value.is_empty() || *value == MADE_UP || value.contains('*'),
             None => false,
         });
         values
     }
 
-    fn is_free(&self, request: &Request<'_>) -> Option<bool> {
+    fn is_free(&self, target: &LintedLimit<'_>, request: &Request<'_>) -> Option<bool> {
+        // A site rejects an invented API key, but serves an invented agent or cookie.
+        let is_rejected = target.fields().into_iter().all(|field| match self.chosen.get(field) {
+            Some(Source::Header(name)) => !PUBLIC_HEADERS.contains(&name.as_str()),
+            source => !matches!(source, Some(Source::Cookie(_))),
+        });
         let mut is_matched = false;
         for limit in self.enforced() {
             match self.effect(limit, request)? {
-                Effect::Stops if meets_invented_keys(limit.rule) => return Some(false),
+                Effect::Stops if meets_invented_keys(limit.rule, is_rejected) => {
+                    return Some(false);
+                }
                 effect => is_matched |= effect > Effect::Skips,
             }
         }
@@ -172,12 +182,13 @@ impl<'p> Search<'p> {
 }
 
 /// Whether the requests of a caller who invents its keys count in `rule`.
-fn meets_invented_keys(rule: &Rule) -> bool {
+fn meets_invented_keys(rule: &Rule, is_rejected: bool) -> bool {
     match rule.counted_event() {
         None => true,
         Some(CountedEvent::Response { selector, statuses, .. }) => {
             selector.endpoint.is_none()
-                && (statuses.is_empty() || REJECTIONS.iter().any(|it| statuses.contains(it)))
+                && (statuses.is_empty()
+                    || (is_rejected && REJECTIONS.iter().any(|it| statuses.contains(it))))
         }
         Some(CountedEvent::Refusal { .. }) => false,
     }

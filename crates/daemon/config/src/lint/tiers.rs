@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use limiter::forwarded::CountedEvent;
-use limiter::{DEFAULT_UNIT, Quota, Rate, Window};
+use limiter::{DEFAULT_UNIT, Missing, Quota, Rate, Window};
 
 use super::{Budget, LintedLimit, Policy, about};
 use crate::syntax::error::quoted;
@@ -17,7 +17,8 @@ pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
     let budget = Budget::new();
     let mut warnings = Vec::new();
     for tiers in by_key.values() {
-        for higher in tiers.iter().filter(|it| !it.has_counting_override()) {
+        for higher in tiers.iter().filter(|it| !it.has_counting_override() && !denies_outright(it))
+        {
             let mut others = tiers.iter().take_while(|_| budget.affords(1));
             let lower = others.find(|lower| starves(lower, higher, &budget));
             warnings.extend(lower.map(|lower| describe(lower, higher)));
@@ -30,6 +31,12 @@ pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
 fn counts_only_admitted(it: &LintedLimit<'_>) -> bool {
     it.limit.unit == DEFAULT_UNIT
         || matches!(it.rule.counted_event(), Some(CountedEvent::Response { by_bytes: false, .. }))
+}
+
+/// Such a limit has a purpose even if nobody exceeds it.
+fn denies_outright(it: &LintedLimit<'_>) -> bool {
+    it.limit.missing == Missing::Deny
+        || it.overrides.iter().any(|(rule, _)| *rule.quota() == Quota::Deny)
 }
 
 fn starves(lower: &LintedLimit<'_>, higher: &LintedLimit<'_>, budget: &Budget) -> bool {

@@ -7,6 +7,7 @@ use wire::forwarded::{BUILT_IN_ATTRIBUTES, Source};
 use wire::normal_host;
 
 use super::conditions::Conditions;
+use super::escape::PUBLIC_HEADERS;
 use super::{LintedLimit, Policy, about, has_bucket};
 use crate::syntax::error::{proposed, quoted};
 use crate::syntax::section::nearest;
@@ -37,9 +38,9 @@ fn of_path_parameter(policy: &Policy<'_>, limit: &LintedLimit<'_>) -> Option<Str
     let mut names = segments.filter_map(|it| it.strip_prefix('{')?.strip_suffix('}'));
     let name = names.find(|it| limit.key_fields.contains(it) && lacks_source(policy, it))?;
     Some(format!(
-        "counts by the attribute {}, which a segment of its endpoint does not set; count by \
-         `{{endpoint}}`, which gives each method and path a bucket, or let the gateway or \
-         application send the attribute, and rename the segment",
+        "counts by the attribute {}, which a segment of its endpoint does not set; if the gateway \
+         or application sends it, rename the segment, and otherwise count by `{{endpoint}}`, which \
+         gives each method and path a bucket",
         quoted(name)
     ))
 }
@@ -136,7 +137,9 @@ fn of_values(
         // Other values, such as the names of users, can contain a `|`.
         let is_regex = |it: &String| resembles_regex(it) || (is_agent && it.contains('|'));
         let regex = patterns.iter().any(is_regex).then(|| REGEX.to_owned());
-        add("match", field, regex.or_else(|| patterns.iter().find_map(|it| of_value(field, it))));
+        let is_bare = is_agent && patterns.iter().all(|it| !it.contains(['*', '/']));
+        let fault = regex.or_else(|| is_bare.then(|| BARE_NAME.to_owned()));
+        add("match", field, fault.or_else(|| patterns.iter().find_map(|it| of_value(field, it))));
     }
     // Only a key of one field can have `keys`.
     if let Some(field) = limit.key_fields.first() {
@@ -156,8 +159,8 @@ fn of_host(written: &str) -> Option<String> {
     let normal = normal_host(authority.as_bytes());
     (*normal != *written.as_bytes()).then(|| {
         format!(
-            "no gateway's request has: a host is a bare name in lower case; write {}, which \
-             matches on every port and path",
+            "no gateway's request has: a host is a bare name in lower case; unless an application \
+             sends it, write {}, which matches on every port and path",
             proposed(&String::from_utf8_lossy(&normal))
         )
     })
@@ -165,9 +168,12 @@ fn of_host(written: &str) -> Option<String> {
 
 fn of_lists(policy: &Policy<'_>) -> Vec<String> {
     let Some(source) = policy.source(Selector::KEY) else { return Vec::new() };
+    let is_public = matches!(source, Source::Header(it) if PUBLIC_HEADERS.contains(&it.as_str()));
     let lists = policy.plan.lists();
     let of_list = |(name, list): (&str, Vec<Subject>)| {
         let fault = list.iter().find_map(|subject| match subject {
+            Subject::Key(key) if source.is_secret() && key.starts_with(b"masked-") => Some(MASK),
+            Subject::Key(_) if is_public && name == "allow" => Some(PUBLIC),
             Subject::Key(key) => never_read(source, &String::from_utf8_lossy(key)),
             Subject::Network(_) => None,
         })?;
@@ -176,6 +182,10 @@ fn of_lists(policy: &Policy<'_>) -> Vec<String> {
     [("allow", lists.allow), ("ban", lists.ban)].into_iter().filter_map(of_list).collect()
 }
 
+const MASK: &str = "is a mask, which only `rlnode key ban` accepts; write the real value";
+const PUBLIC: &str = "any caller can send, and so escape all limits; allow addresses instead";
+const BARE_NAME: &str = "must be the whole agent; write a name within it like `*GPTBot*`, or move a \
+                         whole agent to `attributes`";
 const KEY_NEVER_ABSENT: &str = "selects requests without a key, but the address stands in for one; \
                                 name the source of `key` in `[request]`";
 const REGEX: &str = "looks like a regular expression, but only `*` is special; write a list of \

@@ -102,6 +102,9 @@ impl<T> ListOf<T> {
         if text.contains(|it: char| it.is_control() || is_invisible(it)) {
             return Some(Err(INVISIBLE.into()));
         }
+        if text.starts_with('<') || text == "{" || text.starts_with("{\"") {
+            return Some(Err(MARKUP.into()));
+        }
         if text.starts_with(['"', '\'', '“', '‘']) || text.ends_with(',') {
             return Some(Err(PUNCTUATED.into()));
         }
@@ -126,6 +129,8 @@ const NO_FILE: &str =
 const EMPTY: &str = "the list is empty; if you intend that, write an entry that matches nobody, \
                      such as `192.0.2.0`";
 const INVISIBLE: &str = "the entry has a tab or an invisible character; remove it";
+const MARKUP: &str =
+    "this is HTML or JSON, such as a download's error page; write one entry per line";
 const PUNCTUATED: &str = "the entry has quotes or a final comma; write it alone on its line";
 const CUT: &str = "the file seems to be cut short in this entry, which matches very many requests; \
                    if you intend the entry, end its line";

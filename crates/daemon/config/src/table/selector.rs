@@ -44,10 +44,12 @@ pub(super) fn read_selector(
     selector.with_networks(networks.collect::<BTreeSet<_>>())
 }
 
+type NamedPatterns<'v> = (&'v str, Vec<Spanned<String>>);
+
 fn take_match<'v>(
     section: &mut ConfigSection<'v, '_>,
     problems: &mut Problems,
-) -> Option<Vec<(&'v str, Vec<Spanned<String>>)>> {
+) -> Option<Vec<NamedPatterns<'v>>> {
     let value = section.take("match")?;
     let Some(table) = value.get_ref().as_table() else {
         return section.wrong_type("match", value, "a table", problems);

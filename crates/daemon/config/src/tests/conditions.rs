@@ -59,6 +59,7 @@ fn an_error_names_the_file_and_the_line() {
         (0, "GET /*", "cut short"),
         (1, "*", "cut short"),
         (1, "\"*bot*\",", "quotes"),
+        (1, "<html>502</html>", "error page"),
         (1, "*bot\0\0", "invisible"),
         (2, "10.1.2.3/8", "write `10.0.0.0/8`"),
         (4, "192.0.0.0/2", "cut short"),

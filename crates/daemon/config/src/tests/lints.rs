@@ -76,6 +76,8 @@ fn warns_of_values_that_the_node_never_reads() {
         keys = ['a', 'basic secret'] => scheme
         [ban]; keys = 'Bearer secret' => scheme
         match = { key = 'bearer_*', agent = 'Basic *' }
+        [ban]; keys = 'masked-3f9c01d27be4a658' => is a mask
+        match.agent = ['OneBot', 'OtherBot'] => the whole agent
         match.agent = 'a|b' => regular expression
         match.query = '?secret=*' => `?`
         attributes.session = 'secret%3D' => decodes
@@ -102,6 +104,7 @@ fn warns_of_a_limit_that_a_lower_one_starves() {
     let table = r#"rate = '5/h' & lockout = '1h' => `count = { refusals = "a" }`
         rate = '5/h' & lockout = '1h'; count.refusals = 'a'
         rate = '9/h' & lockout = '1h'
+        rate = '5/h' & override = [{ endpoint = '/admin', deny = true }]
         rate = '5/s' & rate = '100/h'
         rate = '5/h' & key = '{ip}'
         rate = '5/h'; shadow = true & lockout = '1h'
@@ -199,10 +202,14 @@ fn warns_of_a_caller_who_escapes_all_limits() {
         key = '{key}' & key = '{ip}'; endpoint = '/login' => escapes
         key = '{key}' & key = '{ip}'; count.status = 404 => escapes
         key = '{key}' & key = '{ip}'; count.status = 401
+        key = '{agent}' & key = '{ip}'; count.status = 401 => escapes
+        key = '{ip}'; override = [{ name = 'o', attributes.session = 'true', unlimited = true }] => escapes
         endpoint = 'POST /api/{id}' & key = '{ip}'; endpoint = '/api/*'
         endpoint = ['/a', '/b'] & key = '{ip}'; endpoint = '/a' => escapes
         deny = true; override = [{ name = 'o', keys = 'secret', rate = '1/s' }]";
     assert_warnings(REQUEST, table);
+    let allowed = "key = '{ip}'; [allow]; keys = 'Friend' => any caller can send";
+    assert_warnings("request.key = 'header:User-Agent'\n", allowed);
     let cured = table.lines().filter_map(|line| Some(line.split_once(" => ")?.0));
     assert_warnings(&format!("{REQUEST}{PER_ADDRESS}"), &Vec::from_iter(cured).join("\n"));
     let table = "key = '{ip}'; present = 'session'\nkey = '{session}' => escapes";

@@ -78,7 +78,7 @@ pub(super) fn by_attribute(rule: &LeftOutRule, key: &str) -> Option<String> {
         let value = match (name, key.parse::<Network>()) {
             ("ip", Ok(network)) => network.address.to_string(),
             ("ip", Err(_)) => "ADDRESS".to_owned(),
-            (_, Err(_)) if is_single => key.to_owned(),
+            (_, Err(_)) if is_single && !key.starts_with("masked-") => key.to_owned(),
             _ => "VALUE".to_owned(),
         };
         by.attributes.entry(name.to_owned()).or_insert(value);

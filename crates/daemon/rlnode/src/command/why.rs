@@ -68,7 +68,13 @@ impl WhyArgs {
         Ok(match &self.config {
             _ if self.json => serde_json::to_string_pretty(&why)?,
             Some(file) => {
-                format!("{}, without any usage\n{}", file.display(), format_decision(&why))
+                let text = format_decision(&why);
+                let masks = if text.contains("masked-") {
+                    ", and with masks that no node knows"
+                } else {
+                    ""
+                };
+                format!("{}, without any usage{masks}\n{text}", file.display())
             }
             None => format_why(&why, clock::unix_ms()),
         })

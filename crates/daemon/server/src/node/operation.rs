@@ -98,6 +98,10 @@ impl Node {
         if !matches!(operation, Operation::Ban { .. } | Operation::Unban { .. }) {
             caller.iter().try_for_each(|request| self.refuse_mask(request))?;
         }
+        // An entry from before the file had `[request]` must still be able to end.
+        if !matches!(operation, Operation::Unban { .. } | Operation::EndOverride { .. }) {
+            caller.iter().try_for_each(|request| self.refuse_raw_key(request))?;
+        }
         let exact_units = self.grant_exact(operation).await?;
         let now_ns = self.clock().now_ns();
         let operated = match self.member() {
@@ -126,6 +130,17 @@ impl Node {
             ),
         }
         Ok(operated)
+    }
+
+    /// Refuses a key that was copied from a request as it stood there, such as `Bearer TOKEN`.
+    fn refuse_raw_key(&self, request: &Request<'_>) -> Result<(), OperationError> {
+        let settings = self.settings();
+        // With attributes, the key may be a filled template.
+        let source = settings.request.key.as_ref().filter(|_| request.attributes.is_empty());
+        match source.and_then(|it| config::never_read(it, &String::from_utf8_lossy(request.key))) {
+            Some(fault) => Err(OperationError::Quota(format!("this key {fault}"))),
+            None => Ok(()),
+        }
     }
 
     /// Refuses a command that would silently reach the unused bucket of a mask.
