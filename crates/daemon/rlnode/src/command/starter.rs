@@ -71,16 +71,7 @@ impl StarterFlags {
 
 [listen]
 {listen}{cluster}
-# An application sends its own key. Behind a gateway, the key is the caller's address, unless you name a source.
-# A caller can invent or omit a header, so limit its address too.
-# [request]
-# key = "header:X-Api-Key"
-# [[limit]]
-# name = "per-address"
-# key = "{{ip}}"
-# rate = {rate:?}  # raise it if several keys share an address
-
-# Each key has its own bucket.
+# Each key has its own bucket. Behind a gateway, it is the address, unless `[request]` names a header or cookie.
 [[limit]]
 name = "per-key"
 rate = {rate:?}
