@@ -66,6 +66,9 @@ fn start_with(
 
 fn config(listen: &str) -> Config {
     let file = block("toml", "node");
+    // At the page's rate, a byte would come back during a slow test.
+    let file =
+        file.replace("unit = \"bytes\"\nrate = \"1000/h\"", "unit = \"bytes\"\nrate = \"1000/w\"");
     let (_, limits) = file.split_once("\n\n").expect("the limits come after the listeners");
     Config::new(limits).listen(&format!("envoy = {listen}\n"))
 }
@@ -127,6 +130,9 @@ fn descriptors_of_one_request_are_spent_together() {
                         [[envoy]]\ndescriptor = [\"user\"]\nkey = \"{user}\"\nendpoint = \"user\"\n";
     let Some(program) = program() else { return };
     let file = block("toml", "node");
+    // At the page's rate, a byte would come back during a slow test.
+    let file =
+        file.replace("unit = \"bytes\"\nrate = \"1000/h\"", "unit = \"bytes\"\nrate = \"1000/w\"");
     let (_, limits) = file.split_once("\n\n").expect("the limits come after the listeners");
     let listen = "envoy = \"127.0.0.1:0\"\n";
     let node = Node::start(&Config::new(&format!("{limits}{USER}")).listen(listen));
