@@ -24,6 +24,7 @@ readonly COMMANDS=(
     redis-cli:redis-tools
     setpriv:util-linux    # tests socket permissions as another user
     shellcheck:shellcheck
+    cppcheck:cppcheck     # lints the nginx module
     valgrind:valgrind     # counts the instructions per check
     jq:jq                 # builds the packages
     dpkg-shlibdeps:dpkg-dev
@@ -68,6 +69,9 @@ install_packages() {
         command -v "${entry%%:*}" >/dev/null || packages+=("${entry##*:}")
     done
     [[ -e /usr/lib/nginx/modules/ngx_http_lua_module.so ]] || packages+=(libnginx-mod-http-lua)
+    # nginx needs these to configure its module.
+    [[ -e /usr/include/pcre2.h ]] || packages+=(libpcre2-dev)
+    [[ -e /usr/include/zlib.h ]] || packages+=(zlib1g-dev)
     # Debian ships venv support in a separate package.
     python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     if ((${#packages[@]} == 0)); then
@@ -103,21 +107,22 @@ install_macos_target() {
         {rust,"rust-std-$target","rust-std-$(rustc --print host-tuple)"}"=$MACOS_RUST_VERSION"
 }
 
-# Installing Debian's package would start a service, so this only unpacks it. The tests look in this
-# folder, and then among the system's programs.
-install_prometheus() {
-    local folder="$CARGO_TARGET_DIR/clients/prometheus"
-    if "$folder/usr/bin/promtool" --version &>/dev/null; then
-        echo "prometheus is installed"
+# Unpacks the Debian package $1 below the target folder, where the tests and scripts also look.
+unpack_package() {
+    local folder="$CARGO_TARGET_DIR/clients/$1" release
+    release=$(</etc/debian_version)
+    if [[ "$(cat "$folder/installed" 2>/dev/null)" == "$release" ]]; then
+        echo "$1 is installed"
         return
     fi
     rm -rf "$folder"
     mkdir -p "$folder"
     (
         cd "$folder"
-        apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; }
-        dpkg-deb --extract prometheus_*.deb .
-        rm prometheus_*.deb
+        apt-get download -qq "$1" || { apt-get update -qq && apt-get download -qq "$1"; }
+        dpkg-deb --extract "$1"_*.deb .
+        rm "$1"_*.deb
+        echo "$release" >installed
     )
 }
 
@@ -133,7 +138,9 @@ bound_build_cache() {
 
 install_packages
 bound_build_cache
-install_prometheus
+# Installing the first would start a service. The second would upgrade nginx, and bring many libraries.
+unpack_package prometheus
+unpack_package nginx-dev
 # The tests and scripts/check-go look in these folders, and then among the system's programs.
 install_from_conda traefik clients/traefik "traefik=$TRAEFIK_VERSION"
 install_from_conda go clients/go "go-nocgo=$GO_VERSION"
