@@ -20,6 +20,10 @@
 /* A check belongs to a request, which nginx bounds, but a report outlives its request. */
 #define QUEUED_MAX     65536
 
+#define NO_ACCESS \
+    "nginx may not open the socket; add the node's user to nginx's group, and set that " \
+    "`unix_group` and `unix_mode = 0o660` in the node's [listen]"
+
 struct ngx_http_rlnode_call_s {
     ngx_queue_t                   queue;
     ngx_http_rlnode_reply_pt      handler;
@@ -377,9 +381,7 @@ connect_to_node(void)
     {
         ngx_err_t err = ngx_socket_errno;
 
-        fail(err == NGX_EACCES ? "give the node's socket to the group of nginx's workers, as "
-                                 "docs/connect/recipes/nginx-module.md shows; connect() failed"
-                               : "connect() failed", err);
+        fail(err == NGX_EACCES ? NO_ACCESS : "connect() failed", err);
         return NGX_ERROR;
     }
 
