@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from .page import NOT_MEASURED, Reader, Section
-from .runner import CURRENT_GATEWAYS
+from .runner import CURRENT_GATEWAYS, NGINX_MODULE
 
 THREE_LIMITS = (
     "rlbench load --three-limits --member --keys 100000 --zipf 1"
@@ -38,7 +38,10 @@ TIER_PLAIN = f"{TIER} --listener tcp"
 MEMORY = "rlbench memory --keys 1000000"
 GROWTH = "rlbench growth --from 1000000 --to 4000000 --pin 0"
 FLOOD = "rlbench flood --keys 20000000 --memory-mib 256"
-GATEWAY_CPU = "rlbench added --cpu --pairs 9 --keys 100000 --pin 0:1"
+GATEWAY_CPU = (
+    f"{NGINX_MODULE} rlbench added --cpu --pairs 9 --phase 400ms"
+    " --keys 100000 --pin 0:1"
+)
 NGINX = "rlbench added --pairs 5"
 ENVOY = "rlbench added --front envoy --rate 750 --stage whole,one-paused --pairs 5"
 ABUSE = "rlbench abuse --rounds 3 --phase 1s"
@@ -115,11 +118,10 @@ SECTIONS = [
     ),
     Section(
         "Gateway CPU",
-        """Each gateway passes requests to an application as fast as it can, over 32
-        connections, and limits 100,000 keys that follow Zipf's law. It shares one CPU
-        with its node, a member of three. The times leave out the application and the
-        other members. Ratios are medians of the ratios within nine rounds. The recipe
-        for `auth_request` includes its front server.""",
+        """Each gateway shares one CPU with its node, a member of three, or with Redis.
+        The times cover both, at saturation. The last three columns are multiples of the
+        built-in limiter's time, or of Caddy's without a limit: at saturation, at 1,500
+        requests a second, and while denying a flood.""",
         [GATEWAY_CPU, f"{CURRENT_GATEWAYS} {GATEWAY_CPU}"],
     ),
     Section(

@@ -15,8 +15,10 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 ATTEMPTS = 2
 TIMEOUT_SECONDS = 600
-# A command may begin with this script.
+# A command may begin with these scripts, which run the rest of it.
 CURRENT_GATEWAYS = "scripts/current-gateways"
+NGINX_MODULE = "scripts/nginx-module"
+WRAPPERS = (CURRENT_GATEWAYS, NGINX_MODULE)
 
 # Exit status 1 of these benchmarks means a missed target. That is a result, and a retry
 # would select the better figure. For every other command it means a broken run.
@@ -65,7 +67,7 @@ class Result:
             return "\n".join(["is broken:", *lines])
         if self.status not in (0, 1):
             return "failed"
-        benchmark = self.command.removeprefix(f"{CURRENT_GATEWAYS} ")
+        benchmark = " ".join(it for it in self.command.split() if it not in WRAPPERS)
         if self.status == 1 and not benchmark.startswith(WITH_TARGETS):
             return "did not count"
         return None
@@ -104,8 +106,8 @@ class Runner:
 
     def measure(self, command: str, procedure: Procedure | None = None) -> None:
         words = command.split()
-        wrapper = [str(ROOT / words.pop(0))] if words[0] == CURRENT_GATEWAYS else []
-        program, *arguments = words
+        wrappers = [str(ROOT / it) for it in words if it in WRAPPERS]
+        program, *arguments = words[len(wrappers) :]
         if program == "rlbench":
             # The page combines many runs of `overshoot` in one table.
             is_combined = arguments[0] == "overshoot"
@@ -122,7 +124,7 @@ class Runner:
             status, stdout, stderr = (
                 procedure(self.binaries)
                 if procedure
-                else execute([*wrapper, str(self.binaries / program), *arguments])
+                else execute([*wrappers, str(self.binaries / program), *arguments])
             )
             seconds = time.monotonic() - started
             result = Result(command, machine(), status, stdout, stderr, seconds)

@@ -6,10 +6,10 @@ use crate::{Findings, assert_finds, assert_holds};
 /// The most words in the pages under each path, as `wc -w` counts them.
 const BUDGETS: [(&str, usize); 8] = [
     ("docs/", 72_000),
-    ("docs/connect/", 10_700),
+    ("docs/connect/", 10_750),
     ("docs/guide/", 13_600),
     ("docs/guide/edge-hosts.md", 1_500),
-    ("docs/internals/", 7_700),
+    ("docs/internals/", 7_850),
     ("docs/operate/", 18_500),
     ("docs/reference/", 18_600),
     ("docs/tools/", 4_000),

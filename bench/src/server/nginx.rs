@@ -68,11 +68,7 @@ pub(crate) fn spawn(
     http: &str,
 ) -> Result<(Process, String), BenchError> {
     let (program, version) = find(program)?;
-    #[expect(clippy::disallowed_methods, reason = "`scripts/current-gateways` sets it")]
-    let root = std::env::var_os("RLNODE_GATEWAYS").map_or("/".into(), PathBuf::from);
-    let modules = LUA_MODULES.map(|it| root.join(it));
-    // OpenResty has Lua built in, and lacks these files.
-    let modules = modules.iter().filter(|it| http.contains("_by_lua") && it.exists());
+    let modules = modules_for(http)?.into_iter();
     let modules = modules.map(|it| format!("load_module {};\n", it.display())).collect::<String>();
     let conf = format!(
         "{modules}daemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\n\
@@ -85,6 +81,21 @@ pub(crate) fn spawn(
     let mut command = Command::new(program);
     command.arg("-p").arg(folder.path()).args(["-e", "stderr", "-c", "nginx.conf"]);
     Ok((Process::start("nginx", &mut command, folder, cpus)?, version))
+}
+
+/// The dynamic modules that the directives `http` need.
+#[expect(clippy::disallowed_methods, reason = "the scripts that provide the modules name them")]
+fn modules_for(http: &str) -> Result<Vec<PathBuf>, BenchError> {
+    if http.contains("rlnode_socket") {
+        let module = std::env::var_os("RLNODE_NGINX_MODULE").ok_or_else(|| {
+            BenchError::new("the nginx module is missing; run this under `scripts/nginx-module`")
+        })?;
+        return Ok(vec![module.into()]);
+    }
+    let root = std::env::var_os("RLNODE_GATEWAYS").map_or("/".into(), PathBuf::from);
+    let modules = LUA_MODULES.into_iter().map(|it| root.join(it));
+    // OpenResty has Lua built in, and lacks these files.
+    Ok(modules.filter(|it| http.contains("_by_lua") && it.exists()).collect())
 }
 
 /// Returns the path and version of the first candidate that runs.

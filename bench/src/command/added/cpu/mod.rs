@@ -1,99 +1,140 @@
 //! `rlbench added --cpu`: measures the CPU time that a request costs a gateway and its node together,
 //! beside the same gateway without a limit and with its built-in limiter.
 
+mod backends;
 mod sites;
 
 use bench::convert::to_usize;
 use bench::error::BenchError;
 use bench::keys::Keys;
-use bench::local::{LocalCluster, LocalClusterConfig, LocalNode, OptionalListener};
 use serde::Serialize;
 
 use super::gateway::GatewayProcess;
-use super::{AddedOptions, GATEWAY_NODE, MEMORY_MIB, NODES, WARM_UP};
-use crate::procfs::{self, Machine};
+use super::{AddedOptions, WARM_UP};
+use crate::procfs::Machine;
 use crate::report::{GoalResult, Page, Report, Table, median};
-use crate::traffic::{Shape, SteadyClient};
+use crate::traffic::{LoadTally, Shape, SteadyClient};
+use backends::Backends;
 use sites::Site;
 
-/// No key reaches it, so every request goes on to the application.
-const LIMIT: &str =
-    "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'per-key'\nrate = '1000000/min'\n";
-const GOALS: [(&str, Site, f64); 2] = [
-    ("nginx with Lua / limit_req", Site::NginxLua, 2.2),
-    ("HAProxy with SPOE / stick table", Site::HaproxySpoe, 2.0),
+const PACED_REQUESTS_PER_S: u64 = 1_500;
+const GOALS: [(&str, Site, Traffic, f64); 5] = [
+    ("module, saturated", Site::NginxModule, Traffic::Saturated, 1.3),
+    ("module, 1,500/s", Site::NginxModule, Traffic::Paced, 1.8),
+    ("module, flood", Site::NginxModule, Traffic::Flood, 1.5),
+    ("Lua, saturated", Site::NginxLua, Traffic::Saturated, 2.2),
+    ("SPOE, saturated", Site::HaproxySpoe, Traffic::Saturated, 2.0),
 ];
 
 /// Runs the benchmark.
 ///
 /// # Errors
-/// Fails if a node or a gateway does not start, or if a request fails or passes without its check.
+/// Fails if a server does not start, or if a request fails or passes without its check.
 pub(crate) fn run(options: &AddedOptions) -> Result<CpuReport, BenchError> {
-    let fleet = LocalCluster::start(&LocalClusterConfig {
-        pins: options.pin.as_ref(),
-        program: options.rlnode.as_deref(),
-        nodes: NODES,
-        relay: None,
-        optional: &[OptionalListener::Spoe],
-        memory_mib: MEMORY_MIB,
-        cluster: "",
-        limits: LIMIT,
-    })?;
-    let node = &fleet.nodes()[GATEWAY_NODE];
     let application = sites::start_application(options)?;
-    let start =
-        |site: Site| site.start(options, &node.listeners, &application).map(|it| (site, it));
-    let gateways: Vec<_> = Site::ALL.into_iter().map(start).collect::<Result<_, _>>()?;
     if let Some(pins) = &options.pin {
         pins.client.pin_this_thread()?;
     }
-    let mut rows: Vec<_> =
-        gateways.iter().map(|(site, it)| Row::new(*site, it.version.clone())).collect();
-    for round in 0..options.pairs {
-        // Every second round reverses the order, to cancel any effect of it.
-        let mut turns: Vec<_> = gateways.iter().zip(&mut rows).collect();
-        if round % 2 == 1 {
-            turns.reverse();
-        }
-        for ((site, gateway), row) in turns {
-            row.rounds.push(measure(options, *site, gateway, node, round)?);
-        }
+    let mut rows = Vec::new();
+    let mut version = String::new();
+    for traffic in [Traffic::Saturated, Traffic::Paced, Traffic::Flood] {
+        let backends = Backends::start(options, traffic.limit_per_minute())?;
+        rows.extend(compare(options, traffic, &backends, &application)?);
+        version = backends.node().status()?.version;
+        backends.stop()?;
     }
-    let report = CpuReport::new(options, node.status()?.version, rows);
-    drop(gateways);
-    fleet.stop()?;
-    Ok(report)
+    Ok(CpuReport::new(options, version, rows))
 }
 
-/// Sends requests as fast as the gateway answers them.
+/// What the gateways receive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Traffic {
+    /// Requests within the limit, as fast as the gateway answers them.
+    Saturated,
+    /// The same at a rate that leaves nothing to batch.
+    Paced,
+    /// Requests of one key that has spent its limit, as fast as the gateway denies them.
+    Flood,
+}
+
+impl Traffic {
+    fn limit_per_minute(self) -> u64 {
+        if self == Self::Flood { 10 } else { 1_000_000 }
+    }
+
+    /// Whether the responses in `tally` are those whose cost is wanted.
+    fn expects(self, tally: &LoadTally) -> bool {
+        let has_verdicts = match self {
+            Self::Saturated | Self::Paced => tally.allowed > 0 && tally.denied == 0,
+            // The refill lets a few pass.
+            Self::Flood => tally.denied > 100 * tally.allowed,
+        };
+        has_verdicts && tally.failed + tally.lost == 0
+    }
+}
+
+/// Lets the gateways take turns under `traffic`.
+fn compare(
+    options: &AddedOptions,
+    traffic: Traffic,
+    backends: &Backends,
+    application: &GatewayProcess,
+) -> Result<Vec<Row>, BenchError> {
+    let mut turns = Vec::new();
+    for site in Site::ALL {
+        if traffic == Traffic::Saturated || site.has_rival() {
+            let gateway = site.start(options, backends, application)?;
+            turns.push((Row::new(site, traffic, gateway.version.clone()), gateway));
+        }
+    }
+    for round in 0..options.pairs {
+        for at in crate::server::turns(round, turns.len()) {
+            let (row, gateway) = &mut turns[at];
+            let cpu = measure(options, row, gateway, backends, round)?;
+            row.rounds.push(cpu);
+        }
+    }
+    Ok(turns.into_iter().map(|(row, _)| row).collect())
+}
+
 fn measure(
     options: &AddedOptions,
-    site: Site,
+    row: &Row,
     gateway: &GatewayProcess,
-    node: &LocalNode,
+    backends: &Backends,
     round: u64,
 ) -> Result<RequestCpu, BenchError> {
-    let target = if site.has_node() { gateway.checked("items?page=2") } else { gateway.plain() };
+    let Row { site, traffic, .. } = *row;
+    let target = if site.has_backend() { gateway.checked("items?page=2") } else { gateway.plain() };
     let connections = to_usize(options.connections);
-    let shape = Shape { connections, window: 1, checks: 1, checks_per_s: None };
-    let mut client = SteadyClient::open(&target, shape, Keys::zipf(options.keys, 1.0, round))?;
+    let checks_per_s = (traffic == Traffic::Paced).then_some(PACED_REQUESTS_PER_S);
+    let shape = Shape { connections, window: 1, checks: 1, checks_per_s };
+    let keys = if traffic == Traffic::Flood { 1 } else { options.keys };
+    let mut client = SteadyClient::open(&target, shape, Keys::zipf(keys, 1.0, round))?;
     client.run_for(if round == 0 { WARM_UP } else { WARM_UP / 10 })?;
-    let used = || Ok::<_, BenchError>([gateway.cpu_ns()?, procfs::cpu_ns(node.pid())?]);
+    let used = || Ok::<_, BenchError>([gateway.cpu_ns()?, backends.cpu_ns(site)?]);
     let before = used()?;
     let tally = client.run_for(options.phase)?;
     let after = used()?;
-    if tally.allowed == 0 || tally.denied + tally.failed + tally.lost > 0 {
-        let name = site.limiter();
-        return Err(BenchError::new(format!("{}, {name}: a request has failed", gateway.version)));
+    if !traffic.expects(&tally) {
+        let LoadTally { allowed, denied, failed, lost, .. } = tally;
+        return Err(BenchError::new(format!(
+            "{}, {}, {traffic:?}: unexpected responses: {allowed} allowed, {denied} denied, \
+             {failed} failed, {lost} lost",
+            gateway.version,
+            site.limiter()
+        )));
     }
-    let us = |at: usize| after[at].saturating_sub(before[at]) as f64 / 1e3 / tally.allowed as f64;
-    Ok(RequestCpu { gateway_us: us(0), node_us: if site.has_node() { us(1) } else { 0.0 } })
+    let us = |at: usize| after[at].saturating_sub(before[at]) as f64 / 1e3 / tally.answered as f64;
+    Ok(RequestCpu { gateway_us: us(0), node_us: us(1) })
 }
 
 /// The CPU time of one request.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct RequestCpu {
     gateway_us: f64,
+    /// The time of the node, or of Redis in its place.
     node_us: f64,
 }
 
@@ -106,13 +147,14 @@ impl RequestCpu {
 #[derive(Clone, Debug, Serialize)]
 struct Row {
     site: Site,
+    traffic: Traffic,
     gateway: String,
     rounds: Vec<RequestCpu>,
 }
 
 impl Row {
-    fn new(site: Site, gateway: String) -> Self {
-        Self { site, gateway, rounds: Vec::new() }
+    fn new(site: Site, traffic: Traffic, gateway: String) -> Self {
+        Self { site, traffic, gateway, rounds: Vec::new() }
     }
 }
 
@@ -130,8 +172,8 @@ pub(crate) struct CpuReport {
 
 impl CpuReport {
     fn new(options: &AddedOptions, rlnode: String, rows: Vec<Row>) -> Self {
-        let goal = |(what, site, most): (_, Site, _)| {
-            let measured = ratio(&rows, site, site.built_in()).unwrap_or(f64::NAN);
+        let goal = |(what, site, traffic, most)| {
+            let measured = ratio(&rows, site, traffic).unwrap_or(f64::NAN);
             GoalResult::at_most(what, measured, most)
         };
         Self {
@@ -147,9 +189,11 @@ impl CpuReport {
 }
 
 /// The median of the ratios within each round, which cancels the slow periods of the machine.
-fn ratio(rows: &[Row], site: Site, base: Option<Site>) -> Option<f64> {
-    let rounds = |site: Site| rows.iter().find(|row| row.site == site).map(|row| &row.rounds);
-    let pairs = rounds(site)?.iter().zip(rounds(base?)?);
+fn ratio(rows: &[Row], site: Site, traffic: Traffic) -> Option<f64> {
+    let rounds = |site: Site| {
+        rows.iter().find(|row| row.site == site && row.traffic == traffic).map(|row| &row.rounds)
+    };
+    let pairs = rounds(site)?.iter().zip(rounds(site.base()?)?);
     median(pairs.map(|(own, base)| own.total_us() / base.total_us()))
 }
 
@@ -158,15 +202,16 @@ impl Report for CpuReport {
         let Self { machine, rlnode, connections, keys, phase_seconds, rows, goals } = self;
         let method = format!(
             "rlnode {rlnode} on {machine}\n{connections} connections for {keys} keys; medians of \
-             phases of {phase_seconds} s"
+             phases of {phase_seconds} s; ratios to the built-in limiter, or else to none"
         );
-        let costs = Table::of(rows)
+        let costs = Table::of(rows.iter().filter(|it| it.traffic == Traffic::Saturated))
             .label("gateway", |it| it.gateway.clone())
             .label("limiter", |it| it.site.limiter())
             .column("µs per request", |it| median(it.rounds.iter().map(RequestCpu::total_us)))
-            .column("of which the node", |it| median(it.rounds.iter().map(|it| it.node_us)))
-            .column("/ no limit", |it| ratio(rows, it.site, Some(it.site.unlimited())))
-            .column("/ built-in", |it| ratio(rows, it.site, it.site.built_in()));
+            .column("node or Redis", |it| median(it.rounds.iter().map(|it| it.node_us)))
+            .column("saturated", |it| ratio(rows, it.site, Traffic::Saturated))
+            .column("1,500/s", |it| ratio(rows, it.site, Traffic::Paced))
+            .column("flood", |it| ratio(rows, it.site, Traffic::Flood));
         Page::new(method).table(costs).table(GoalResult::table(goals))
     }
 
@@ -181,17 +226,18 @@ mod tests {
 
     #[test]
     fn a_ratio_includes_the_node_and_compares_within_rounds() {
-        let row = |site, rounds: [(f64, f64); 3]| Row {
+        let row = |site, traffic, rounds: [(f64, f64); 3]| Row {
             rounds: rounds.map(|(gateway_us, node_us)| RequestCpu { gateway_us, node_us }).into(),
-            ..Row::new(site, String::new())
+            ..Row::new(site, traffic, String::new())
         };
         let rows = vec![
-            row(Site::NginxLimitReq, [(10.0, 0.0), (40.0, 0.0), (10.0, 0.0)]),
-            row(Site::NginxLua, [(15.0, 5.0), (60.0, 20.0), (90.0, 0.0)]),
+            row(Site::NginxLimitReq, Traffic::Flood, [(1.0, 0.0); 3]),
+            row(Site::NginxLimitReq, Traffic::Saturated, [(10.0, 0.0), (40.0, 0.0), (10.0, 0.0)]),
+            row(Site::NginxLua, Traffic::Saturated, [(15.0, 5.0), (60.0, 20.0), (90.0, 0.0)]),
         ];
         let options = crate::arguments::parse::<AddedOptions>("--cpu").unwrap();
         let report = CpuReport::new(&options, String::new(), rows);
-        assert_eq!(ratio(&report.rows, Site::NginxLua, Site::NginxLua.built_in()), Some(2.0));
-        assert!(report.goals[0].is_met && !report.holds(), "HAProxy has no figure");
+        assert_eq!(ratio(&report.rows, Site::NginxLua, Traffic::Saturated), Some(2.0));
+        assert!(report.goals[3].is_met && !report.holds(), "HAProxy has no figure");
     }
 }

@@ -11,6 +11,7 @@ use bench::pin::CpuList;
 use bench::process::{Folder, Process, free_tcp_port};
 use serde::Serialize;
 
+use super::backends::Backends;
 use crate::command::added::AddedOptions;
 use crate::command::added::gateway::{GatewayProcess, PAGE_BODY};
 use crate::command::added::recipe::{block, front_server, replaced};
@@ -26,12 +27,17 @@ const HAPROXY_SPOE: &str = include_str!("../../../../../contrib/haproxy/forward.
 const CADDY_PAGE: &str = include_str!("../../../../../docs/connect/recipes/caddy.md");
 const CADDY_HEADERS: &str = include_str!("../../../../../contrib/caddy/headers.caddyfile");
 
-const LIMIT_REQ_ZONE: &str = "limit_req_zone $http_x_api_key zone=keys:32m rate=1000000r/m;";
-const LIMIT_REQ: &str = "limit_req zone=keys burst=1000000 nodelay;";
+/// Like the recipes, it writes no line to the error log for a denial.
+const LIMIT_REQ: &str = "
+    limit_req_zone $http_x_api_key zone=keys:32m rate=PER_MINUTEr/m;
+    limit_req zone=keys burst=PER_MINUTE nodelay;
+    limit_req_status 429;
+    limit_req_log_level info;
+";
 const STICK_TABLE: &str = "
     stick-table type string len 32 size 1m expire 1m store http_req_rate(1m)
     http-request track-sc0 req.hdr(x-api-key)
-    http-request deny deny_status 429 if { sc_http_req_rate(0) gt 1000000 }
+    http-request deny deny_status 429 if { sc_http_req_rate(0) gt PER_MINUTE }
 ";
 
 /// A gateway with one of its limiters.
@@ -40,8 +46,10 @@ const STICK_TABLE: &str = "
 pub(super) enum Site {
     Nginx,
     NginxLimitReq,
+    NginxModule,
     NginxLua,
     NginxAuthRequest,
+    NginxRedis,
     Haproxy,
     HaproxyStickTable,
     HaproxySpoe,
@@ -50,11 +58,13 @@ pub(super) enum Site {
 }
 
 impl Site {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Nginx,
         Self::NginxLimitReq,
+        Self::NginxModule,
         Self::NginxLua,
         Self::NginxAuthRequest,
+        Self::NginxRedis,
         Self::Haproxy,
         Self::HaproxyStickTable,
         Self::HaproxySpoe,
@@ -66,36 +76,50 @@ impl Site {
         match self {
             Self::Nginx | Self::Haproxy | Self::Caddy => "none",
             Self::NginxLimitReq => "limit_req",
-            Self::NginxLua => "rlnode with Lua",
-            Self::NginxAuthRequest => "rlnode with auth_request",
+            Self::NginxModule => "module",
+            Self::NginxLua => "Lua",
+            Self::NginxAuthRequest => "auth_request",
+            Self::NginxRedis => "Redis script",
             Self::HaproxyStickTable => "stick table",
-            Self::HaproxySpoe => "rlnode with SPOE",
-            Self::CaddyRecipe => "rlnode",
+            Self::HaproxySpoe => "SPOE",
+            Self::CaddyRecipe => "forward_auth",
         }
     }
 
     /// The same gateway without a limit.
-    pub(super) fn unlimited(self) -> Self {
+    fn unlimited(self) -> Self {
         match self {
-            Self::Nginx | Self::NginxLimitReq | Self::NginxLua | Self::NginxAuthRequest => {
-                Self::Nginx
-            }
+            Self::Nginx
+            | Self::NginxLimitReq
+            | Self::NginxModule
+            | Self::NginxLua
+            | Self::NginxAuthRequest
+            | Self::NginxRedis => Self::Nginx,
             Self::Haproxy | Self::HaproxyStickTable | Self::HaproxySpoe => Self::Haproxy,
             Self::Caddy | Self::CaddyRecipe => Self::Caddy,
         }
     }
 
-    /// The gateway's own limiter that this recipe replaces.
-    pub(super) fn built_in(self) -> Option<Self> {
+    /// What this recipe is compared with: the gateway's own limiter, if it has one.
+    pub(super) fn base(self) -> Option<Self> {
         match self {
-            Self::NginxLua | Self::NginxAuthRequest => Some(Self::NginxLimitReq),
+            Self::NginxModule | Self::NginxLua | Self::NginxAuthRequest | Self::NginxRedis => {
+                Some(Self::NginxLimitReq)
+            }
             Self::HaproxySpoe => Some(Self::HaproxyStickTable),
+            Self::CaddyRecipe => Some(Self::Caddy),
             _ => None,
         }
     }
 
-    pub(super) fn has_node(self) -> bool {
-        self.built_in().is_some() || self == Self::CaddyRecipe
+    /// Whether it asks a node or Redis.
+    pub(super) fn has_backend(self) -> bool {
+        self.base().is_some()
+    }
+
+    /// Whether it is one of several limiters of its gateway.
+    pub(super) fn has_rival(self) -> bool {
+        self != self.unlimited() && self != Self::CaddyRecipe
     }
 
     /// Starts the gateway on the server's CPUs.
@@ -105,7 +129,7 @@ impl Site {
     pub(super) fn start(
         self,
         options: &AddedOptions,
-        node: &NodeListeners,
+        backends: &Backends,
         application: &GatewayProcess,
     ) -> Result<GatewayProcess, BenchError> {
         let folder = Folder::new()?;
@@ -113,16 +137,19 @@ impl Site {
         let [front, application] = [free_address()?, application.address];
         let (process, version) = match self.unlimited() {
             Self::Nginx => {
-                let http = self.nginx_conf(&folder, node, front, application)?;
+                let http = self.nginx_conf(&folder, backends, front, application)?;
                 nginx::spawn(options.nginx.as_deref(), &folder, cpus, &http)?
             }
             Self::Haproxy => {
                 folder.write("forward.conf", HAPROXY_SPOE)?;
-                folder.write("haproxy.cfg", &self.haproxy_conf(node, front, application)?)?;
+                folder.write("haproxy.cfg", &self.haproxy_conf(backends, front, application)?)?;
                 spawn("haproxy", "-v", &["-db", "-f", "haproxy.cfg"], &folder, cpus)?
             }
             _ => {
-                folder.write("Caddyfile", &self.caddy_conf(node, front, application)?)?;
+                folder.write(
+                    "Caddyfile",
+                    &self.caddy_conf(&backends.node().listeners, front, application)?,
+                )?;
                 spawn("caddy", "version", &["run"], &folder, cpus)?
             }
         };
@@ -132,19 +159,27 @@ impl Site {
     fn nginx_conf(
         self,
         folder: &Folder,
-        node: &NodeListeners,
+        backends: &Backends,
         front: SocketAddr,
         application: SocketAddr,
     ) -> Result<String, BenchError> {
+        let node = &backends.node().listeners;
+        let per_minute = backends.per_minute.to_string();
         let listen = format!("listen {front};");
         let (http, server) = match self {
-            Self::NginxLimitReq => (LIMIT_REQ_ZONE.to_owned(), listen + LIMIT_REQ),
+            Self::NginxLimitReq => (LIMIT_REQ.replace("PER_MINUTE", &per_minute), listen),
+            Self::NginxModule => {
+                (format!("rlnode on; rlnode_socket {};", node.unix.display()), listen)
+            }
+            Self::NginxRedis => (backends.redis_conf()?, listen),
             Self::NginxAuthRequest => front_server(node.http, front)?,
             Self::NginxLua => {
                 folder.write("rlnode.lua", LUA_CODEC)?;
                 folder.write("rlnode_nginx.lua", LUA_CLIENT)?;
                 folder.write("rlnode_forward.lua", LUA_FORWARDER)?;
                 let http = replaced(LUA_CONF, "/usr/share/rlnode/lua", ".")?;
+                // The client's own refusals are chunked, which the generator cannot read.
+                let http = replaced(&http, ".new({", ".new({ error_pages = true,")?;
                 let http =
                     replaced(&http, "/run/rlnode/rlnode.sock", &node.unix.to_string_lossy())?;
                 (http, listen)
@@ -161,12 +196,15 @@ impl Site {
 
     fn haproxy_conf(
         self,
-        node: &NodeListeners,
+        backends: &Backends,
         front: SocketAddr,
         application: SocketAddr,
     ) -> Result<String, BenchError> {
+        let node = &backends.node().listeners;
         let rules = match self {
-            Self::HaproxyStickTable => STICK_TABLE.to_owned(),
+            Self::HaproxyStickTable => {
+                STICK_TABLE.replace("PER_MINUTE", &backends.per_minute.to_string())
+            }
             Self::HaproxySpoe => {
                 let blocks = ["frontend", "statuses", "headers"].map(|it| block(HAPROXY_PAGE, it));
                 let rules: String = blocks.into_iter().collect::<Result<_, _>>()?;

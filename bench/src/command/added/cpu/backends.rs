@@ -1,0 +1,89 @@
+//! Starts what the gateways ask: a cluster and a Redis, with the same limit.
+
+use std::path::Path;
+
+use bench::error::BenchError;
+use bench::generator::ServerAddress;
+use bench::local::{LocalCluster, LocalClusterConfig, LocalNode, OptionalListener};
+
+use super::sites::Site;
+use crate::command::added::recipe::replaced;
+use crate::command::added::{AddedOptions, GATEWAY_NODE, MEMORY_MIB, NODES};
+use crate::procfs;
+use crate::server::{LoadLimit, LoadListener, RedisConfig, Server};
+use crate::traffic::codec::BucketScript;
+
+const REDIS_CONF: &str = include_str!("redis.conf");
+
+/// A running cluster and Redis.
+pub(super) struct Backends {
+    /// The limit of each key.
+    pub(super) per_minute: u64,
+    fleet: LocalCluster,
+    redis: Server,
+    script_digest: String,
+}
+
+impl Backends {
+    /// Starts Redis and the gateways' node on the server's CPUs.
+    ///
+    /// # Errors
+    /// Fails if a program is missing or does not start.
+    pub(super) fn start(options: &AddedOptions, per_minute: u64) -> Result<Self, BenchError> {
+        let cpus = options.pin.as_ref().map(|pins| &pins.server);
+        let config = RedisConfig { cpus, ..RedisConfig::plain(Path::new("redis-server")) };
+        let mut script_digest = String::new();
+        let redis = Server::start_redis_with(config, |digest| {
+            script_digest.push_str(digest);
+            // Only nginx calls the script, and it passes its own limit.
+            BucketScript::new(digest, LoadLimit::DEFAULT.period_ms, LoadLimit::DEFAULT.burst)
+        })?;
+        let fleet = LocalCluster::start(&LocalClusterConfig {
+            pins: options.pin.as_ref(),
+            program: options.rlnode.as_deref(),
+            nodes: NODES,
+            relay: None,
+            optional: &[OptionalListener::Spoe],
+            memory_mib: MEMORY_MIB,
+            cluster: "",
+            limits: &format!(
+                "[request]\nkey = 'header:X-Api-Key'\n\
+                 [[limit]]\nname = 'per-key'\nrate = '{per_minute}/min'\n"
+            ),
+        })?;
+        Ok(Self { per_minute, fleet, redis, script_digest })
+    }
+
+    pub(super) fn node(&self) -> &LocalNode {
+        &self.fleet.nodes()[GATEWAY_NODE]
+    }
+
+    /// The lines with which nginx checks each request in Redis.
+    pub(super) fn redis_conf(&self) -> Result<String, BenchError> {
+        let address = self.redis.target(LoadListener::Redis).map(|it| it.address);
+        let Some(ServerAddress::Tcp(address)) = address else {
+            unreachable!("a Redis without TLS has a TCP port");
+        };
+        let text = replaced(REDIS_CONF, "PORT", &address.port().to_string())?;
+        let text = replaced(&text, "DIGEST", &self.script_digest)?;
+        replaced(&text, "PER_MINUTE", &self.per_minute.to_string())
+    }
+
+    /// The CPU time so far of the process that `site` asks, or 0 if it asks none.
+    pub(super) fn cpu_ns(&self, site: Site) -> Result<u64, BenchError> {
+        let pid = match site {
+            Site::NginxRedis => self.redis.pid(),
+            _ => site.has_backend().then(|| self.node().pid()),
+        };
+        pid.map_or(Ok(0), procfs::cpu_ns)
+    }
+
+    /// Stops all processes.
+    ///
+    /// # Errors
+    /// Fails if one does not exit cleanly in time.
+    pub(super) fn stop(self) -> Result<(), BenchError> {
+        self.redis.stop()?;
+        self.fleet.stop()
+    }
+}
