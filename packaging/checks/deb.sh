@@ -34,7 +34,7 @@ main_pid() { host systemctl show --property MainPID --value rlnode; }
 
 has_replaced() { [[ $(main_pid) != @(0|"$1") ]] && is_ready 127.0.0.1; }
 
-deb=$(package '*.deb')
+deb=$(package 'rlnode_*.deb')
 # lintian is slow, so it runs next to the other steps. The tags have these reasons: the maintainer's
 # address is a placeholder unless DEBEMAIL is set, and one static binary serves all packages.
 lintian --allow-root --fail-on error,warning \

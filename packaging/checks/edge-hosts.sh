@@ -3,8 +3,7 @@
 # says where it belongs. The sandbox is the workstation, and also runs Prometheus.
 #
 # apt, systemd, iptables, nginx, HAProxy and Prometheus are real. hosts.sh stands in for ssh, scp, sudo
-# and DNS, and this script for the reader's editor. apt has no mirror, so nginx's Lua module is already
-# installed, but nginx starts without it.
+# and DNS, and this script for the reader's editor.
 repository=$PWD
 # shellcheck source=packaging/checks/lib.sh
 source "${BASH_SOURCE[0]%/*}/lib.sh"
@@ -47,9 +46,6 @@ insert_block() {
 
 without_comments() { sed -E 's/ *#.*//; s/^ +//; /^$/d'; }
 
-# Counts the responses by status. The arguments go to curl.
-statuses() { curl -s -o /dev/null -w '%{http_code}\n' "$@" | sort | uniq -c | xargs; }
-
 query() { curl -fs http://127.0.0.1:9090/api/v1/query --data-urlencode "query=$1" | jq -r '.data.result[].value[1]'; }
 
 # A reload returns before the gateway's new workers serve.
@@ -68,7 +64,7 @@ for host in "${ALL_HOSTS[@]}"; do
     on "$host" journalctl --follow --output cat &>"$host.log" &
 done
 for host in "${NGINX_HOSTS[@]}"; do
-    on "$host" sh -ec 'mv /etc/nginx/modules-enabled .; systemctl start nginx; mv modules-enabled /etc/nginx'
+    on "$host" sh -ec 'rm -f /etc/nginx/modules-enabled/*; systemctl start nginx'
 done
 for host in "${HAPROXY_HOSTS[@]}"; do
     printf '%s\n' 'frontend site' 'bind :80' 'http-request return status 200' | on "$host" sh -c 'cat >>/etc/haproxy/haproxy.cfg'
@@ -78,7 +74,7 @@ done
 eventually prints '^5 200$' statuses 'http://edge-[1-5]/'
 
 claim "the package installs"
-cp "$(package '*.deb')" .
+cp "$(package 'rlnode_*.deb')" "$(package 'libnginx-*.deb')" .
 run_next 'apt-get install'
 run_next iptables
 

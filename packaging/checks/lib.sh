@@ -35,6 +35,9 @@ eventually() {
     "$@"
 }
 
+# Counts the responses by status. The arguments go to curl.
+statuses() { curl -s -o /dev/null -w '%{http_code}\n' "$@" | sort | uniq -c | xargs; }
+
 is_ready() { curl -fs -m 1 -o /dev/null "http://$1:7480/readyz"; }
 
 # Unpacks the image into the folder `image`, and its configuration into `image.json`.
