@@ -31,7 +31,7 @@ claim "it installs beside the node, whose package has the source"
 scp "$deb" root@web:module.deb
 scp "$(package 'rlnode_*.deb')" root@web:rlnode.deb
 on web apt-get install -y ./rlnode.deb ./module.deb &>dpkg.log
-on web test -s /usr/share/rlnode/nginx/module/config
+on web test -s /usr/share/rlnode/nginx-module/config
 on web sed -i 's|100/min|100/day|' /etc/rlnode/cluster.toml
 
 claim "while the socket is closed to nginx, the site is served, and the log names the remedy"
@@ -41,13 +41,15 @@ eventually sh -c 'curl -fs http://web/ && grep unix_group nginx.log'
 claim "after the page's step, nginx limits the default site, and other users stay out"
 on web sh -ec "$(block socket)"
 eventually prints 'X-RateLimit-Limit: 100' curl -si http://web/
+# Each worker finds the node by itself, within 200 ms.
+sleep 1
 prints '^99 200 21 429$' statuses 'http://web/?[1-120]'
 on web runuser -u nobody -- test ! -w /run/rlnode/rlnode.sock
 
 claim "the released directives and variables work"
 configure_nginx <"$repository/tests/compatibility/packages/nginx-module.conf"
 eventually prints '^200 ,,$' result /off
-prints '^200 allowed,,$' result '/?key=alice&cost=100'
+prints '^200 allowed,,ok$' result '/?key=alice&cost=100'
 prints '^429 denied,per-key,limit$' result '/?key=alice'
 prints '^418 denied' result '/pages?key=alice'
 on web systemctl stop rlnode
