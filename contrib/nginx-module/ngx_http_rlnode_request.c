@@ -120,6 +120,7 @@ handle_reply(void *data, ngx_str_t *reply, const char *fault)
         fall_back(check, fault, location->failure_mode);
     } else if (check->answer.status == NGX_HTTP_OK) {
         ngx_str_set(&check->verdict, "allowed");
+        ngx_str_null(&check->answer.reason);
     } else {
         ngx_str_set(&check->verdict, "denied");
     }

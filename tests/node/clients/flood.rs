@@ -60,8 +60,18 @@ pub(super) struct Flooded {
 /// [`recommended_cluster`]. It returns the server's address, and whatever keeps it running.
 /// `RLNODE_FLOOD_CONNECTIONS` may list other sizes than `connections`, with commas between them.
 #[track_caller]
-#[expect(clippy::print_stdout, reason = "the nightly run shows the figures")]
 pub(super) fn assert_flood_is_limited<T>(
+    connections: u32,
+    start: impl Fn(&Node) -> (SocketAddr, T),
+) {
+    assert_flood_passes_at_most(150, connections, start);
+}
+
+/// Like [`assert_flood_is_limited`], with another bound.
+#[track_caller]
+#[expect(clippy::print_stdout, reason = "the nightly run shows the figures")]
+pub(super) fn assert_flood_passes_at_most<T>(
+    percent_of_due: u64,
     connections: u32,
     start: impl Fn(&Node) -> (SocketAddr, T),
 ) {
@@ -78,7 +88,7 @@ pub(super) fn assert_flood_is_limited<T>(
             let due = 100 + stopwatch.elapsed_ms() / 600;
             let result = format!("{role}, {connections} connections: {flooded:?}, {due} are due");
             println!("{result}");
-            assert!(flooded.passed <= due * 3 / 2, "{result}");
+            assert!(flooded.passed <= due * percent_of_due / 100, "{result}");
             assert!(flooded.denied > flooded.passed + flooded.failed, "{result}");
             assert_eq!(honest, [200; HONEST_REQUESTS], "{result}");
         };
@@ -137,7 +147,7 @@ pub(super) fn flood_during<T>(
     (Flooded { passed, denied, failed }, result)
 }
 
-fn ask_honestly(address: SocketAddr) -> [u16; HONEST_REQUESTS] {
+pub(super) fn ask_honestly(address: SocketAddr) -> [u16; HONEST_REQUESTS] {
     [(); HONEST_REQUESTS].map(|()| {
         pause(Duration::from_millis(200));
         let mut connection =

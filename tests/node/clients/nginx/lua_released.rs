@@ -7,7 +7,8 @@ use std::thread;
 use testkit::time::PATIENCE;
 use testkit::{Config, Fixture, Node};
 
-use super::lua::{LAST_OPTION, SOCKET, assert_refused_at_startup};
+use super::lua::assert_refused_at_startup;
+use super::recipe::{LAST_OPTION, SOCKET};
 use super::{
     ONE_WORKER, access_log, assert_logs, assert_no_key_bypasses_the_limit,
     assert_spellings_share_a_limit, assert_stock_site_is_unchanged, conf, login_limit, program,

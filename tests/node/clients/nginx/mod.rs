@@ -4,7 +4,12 @@ mod auth_request;
 mod codec;
 mod lua;
 mod lua_released;
-mod lua_reports;
+mod module;
+mod module_faults;
+mod module_floods;
+mod recipe;
+mod reports;
+mod shared;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,19 +52,29 @@ fn program() -> Option<PathBuf> {
 /// Debian's file with `http` in place of its sites, and with the shipped files in place of their
 /// `include` lines. `edits` then apply. The word `PORT` remains for [`start`].
 fn conf(http: &str, edits: &[(&str, &str)]) -> String {
+    conf_loading(&lua_modules(), http, edits)
+}
+
+fn lua_modules() -> [PathBuf; 2] {
+    MODULES.map(|it| gateway_root().join(it))
+}
+
+fn conf_loading(modules: &[PathBuf], http: &str, edits: &[(&str, &str)]) -> String {
     let mut http = http.to_owned();
     for file in fs::read_dir(SHIPPED).expect("the folder").map(|it| it.expect("a file")) {
         let include = format!("include /usr/share/rlnode/nginx/{};", file.file_name().display());
-        http = http.replace(&include, &fs::read_to_string(file.path()).expect("text"));
+        if http.contains(&include) {
+            http = http.replace(&include, &fs::read_to_string(file.path()).expect("text"));
+        }
     }
     let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let folders = folders.map(|it| format!("{it}_temp_path {it};\n")).concat();
-    let modules = MODULES.map(|it| gateway_root().join(it));
-    let modules = modules.map(|it| format!("load_module {};\n", it.display())).concat();
+    let modules: Vec<_> =
+        modules.iter().map(|it| format!("load_module {};", it.display())).collect();
     let stock = replaced(
         &fs::read_to_string(gateway_root().join(STOCK_FILE)).expect("Debian's file"),
         &[
-            ("include /etc/nginx/modules-enabled/*.conf;", &modules),
+            ("include /etc/nginx/modules-enabled/*.conf;", &modules.join("\n")),
             // The workers must enter the private folders of the test.
             ("user www-data;", "user root; daemon off;"),
             ("worker_processes auto;", "worker_processes 2; worker_rlimit_nofile 16384;"),
@@ -161,6 +176,15 @@ const VISITS: [Visit<'_>; 14] = [
 #[track_caller]
 fn assert_stock_site_is_unchanged(label: &str, protect: impl Fn(&Node, &str) -> String) {
     let Some(program) = program() else { return };
+    assert_stock_site_is_unchanged_in(&program, label, protect);
+}
+
+#[track_caller]
+fn assert_stock_site_is_unchanged_in(
+    program: &Path,
+    label: &str,
+    protect: impl Fn(&Node, &str) -> String,
+) {
     let (node, application) = (Node::start(&Config::of_rate("100/h")), Application::start());
     let site = replaced(
         &fs::read_to_string(gateway_root().join(STOCK_SITE)).expect("Debian's site"),
@@ -171,7 +195,7 @@ fn assert_stock_site_is_unchanged(label: &str, protect: impl Fn(&Node, &str) -> 
         ],
     );
     let site = format!("{SITE_DEFAULTS}{}{site}", upstream(&application));
-    let [plain, limited] = [conf(&site, &[]), protect(&node, &site)].map(|it| start(&program, &it));
+    let [plain, limited] = [conf(&site, &[]), protect(&node, &site)].map(|it| start(program, &it));
     assert_site_is_unchanged([&plain, &limited], &application, (node, label), &VISITS);
 }
 
@@ -193,12 +217,15 @@ fn assert_no_key_bypasses_the_limit(proxy: &Proxy) {
 
 /// `handler` with the line that the manual adds against a repeated key, if this nginx needs it.
 fn with_first_key(program: &Path, handler: &str) -> String {
+    let line = if minor_version(program) < 23 { block(OVERVIEW, "nginx", "first-key") } else { "" };
+    format!("{line}{handler}")
+}
+
+fn minor_version(program: &Path) -> u32 {
     let mut command = Command::new(program);
     command.arg("-v");
     let version = testkit::process::finish(command).stderr;
-    let minor: u32 = version.split('.').nth(1).and_then(|it| it.parse().ok()).expect(&version);
-    let line = if minor < 23 { block(OVERVIEW, "nginx", "first-key") } else { "" };
-    format!("{line}{handler}")
+    version.split('.').nth(1).and_then(|it| it.parse().ok()).expect(&version)
 }
 
 fn login_limit() -> Config {
