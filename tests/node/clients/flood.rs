@@ -111,7 +111,7 @@ pub(super) fn await_turn() -> MutexGuard<'static, ()> {
 }
 
 /// Lets the programs that a test starts from now on open as many files as the system allows.
-fn allow_many_files() {
+pub(super) fn allow_many_files() {
     let files = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files }).expect("the hard limit");
 }

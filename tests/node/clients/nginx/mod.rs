@@ -63,9 +63,7 @@ fn conf_loading(modules: &[PathBuf], http: &str, edits: &[(&str, &str)]) -> Stri
     let mut http = http.to_owned();
     for file in fs::read_dir(SHIPPED).expect("the folder").map(|it| it.expect("a file")) {
         let include = format!("include /usr/share/rlnode/nginx/{};", file.file_name().display());
-        if http.contains(&include) {
-            http = http.replace(&include, &fs::read_to_string(file.path()).expect("text"));
-        }
+        http = http.replace(&include, &fs::read_to_string(file.path()).expect("text"));
     }
     let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let folders = folders.map(|it| format!("{it}_temp_path {it};\n")).concat();

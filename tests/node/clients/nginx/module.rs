@@ -14,6 +14,7 @@ use super::recipe::{built_module, shared_tests};
 use super::reports::failures;
 use super::{ONE_WORKER, assert_logs, command, conf_loading, minor_version, start};
 use crate::clients::Application;
+use crate::clients::flood::allow_many_files;
 use crate::clients::proxy::{Proxy, assert_limits, config};
 use crate::clients::site::{RIGHT_PASSWORD, WRONG_PASSWORD};
 
@@ -250,6 +251,8 @@ fn a_request_without_a_response_is_reported() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_reload_loses_no_report() {
+    // A request takes several of the test's files.
+    allow_many_files();
     let slow = HeldApplication::start();
     let lines = slow.location() + WORKER_ID;
     let config =

@@ -23,6 +23,8 @@ use crate::clients::proxy::{Proxy, config};
 
 const REFUSAL: &str =
     include_str!("../../../../crates/core/wire/tests/frame/vectors/gateway_reply_refused.hex");
+/// The edit that makes nginx take most of a request's memory from `malloc`, where ASan guards it.
+const SMALL_POOLS: (&str, &str) = ("http {", "http { request_pool_size 112;");
 const HEADER_BYTES: usize = 20;
 const LENGTH_AT: usize = 4;
 const ID_AT: usize = 8;
@@ -62,7 +64,7 @@ impl ScriptedSite {
             }
         });
         let lines = Module.failure_mode("closed");
-        let edits = [&[ONE_WORKER], edits].concat();
+        let edits = [&[ONE_WORKER, SMALL_POOLS], edits].concat();
         let proxy = start(&program, &Module.site(&socket, &Application::start(), &lines, &edits));
         Some(Self { proxy, next_reply, _folder: folder })
     }
@@ -164,6 +166,52 @@ fn all_workers_share_the_local_limit_and_a_reload_keeps_it() {
     assert!(refusal.number("Retry-After") > 0);
 }
 
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_worker_whose_connections_are_all_taken_finds_a_new_node() {
+    let few = [("worker_connections 16384;", "worker_connections 64;"), ONE_WORKER];
+    let Some((proxy, node, _application)) = Module.run(&config(), WORKER_ID, &few) else { return };
+    worker_id(&proxy);
+    let fixture = node.fixture().clone();
+    node.crash();
+    let _callers = [(); 80].map(|()| {
+        let mut caller = proxy.connection();
+        // nginx closes the connections that it has no room for.
+        let _ = caller.send(b"GET /");
+        pause(Duration::from_millis(5));
+        caller
+    });
+    assert!(proxy.log.wait_for("worker_connections are not enough", PATIENCE));
+    let node = fixture.start();
+    wait_until("the probe", PATIENCE, || {
+        node.metrics().sum("rlnode_frames_total", &[("door", "stream")]) > 0
+    });
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn nginx_may_end_requests_whose_checks_are_queued_or_in_flight() {
+    let hurry = ("events {", "worker_shutdown_timeout 50ms; events {");
+    let edits = [ONE_WORKER, NOTICES, hurry, Module.long_timeout()];
+    let Some((proxy, node, _application)) = Module.run(&config(), WORKER_ID, &edits) else {
+        return;
+    };
+    node.suspend();
+    let callers: Vec<_> = (0..270)
+        .map(|_| {
+            let mut caller = proxy.connection();
+            caller.send(&request_bytes("GET", "/", &[], b"")).expect("it is sent");
+            caller
+        })
+        .collect();
+    worker_id(&proxy);
+    proxy.signal(Signal::QUIT);
+    assert!(callers.into_iter().all(|mut it| it.receive().is_err()));
+    node.signal(Signal::CONT);
+    assert!(proxy.log.wait_for("exited with code 0", PATIENCE), "{}", proxy.log.text());
+    assert_eq!(node.metrics().sum("rlnode_frames_total", &[("door", "stream")]), 256);
+}
+
 /// The preface and settings of HTTP/2, and the stream 1 with `GET http://a/`.
 const HTTP2_REQUEST: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\
                                \0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01a";
@@ -204,7 +252,7 @@ fn callers_who_hang_up_leave_nothing_behind_whatever_the_node_does() {
         (" http2;", "", HTTP2_REQUEST, HTTP2_CANCEL),
     ] {
         let listen = format!("PORT{listen}");
-        let edits = [("PORT;", &*listen), ALL_WORKERS, NOTICES];
+        let edits = [("PORT;", &*listen), ALL_WORKERS, NOTICES, SMALL_POOLS];
         let Some((proxy, mut node, _application)) = Module.run(&config, lines, &edits) else {
             return;
         };

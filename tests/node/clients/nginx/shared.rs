@@ -15,8 +15,7 @@ use super::recipe::Recipe;
 use super::{ONE_WORKER, assert_logs, assert_stock_site_is_unchanged_in, start};
 use crate::clients::flood::{assert_flood_passes_at_most, flood_during};
 use crate::clients::proxy::{
-    assert_large_cost_passes, assert_limits, assert_outage, config, distant_cluster,
-    installed,
+    assert_large_cost_passes, assert_limits, assert_outage, config, distant_cluster, installed,
 };
 use crate::clients::site::{
     PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
