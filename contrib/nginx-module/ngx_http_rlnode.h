@@ -43,6 +43,7 @@ extern ngx_module_t  ngx_http_rlnode_module;
 
 ngx_int_t ngx_http_rlnode_add_variables(ngx_conf_t *cf);
 ngx_int_t ngx_http_rlnode_add_handlers(ngx_conf_t *cf);
+void ngx_http_rlnode_warn_of_other_recipe(ngx_conf_t *cf);
 
 /* ngx_http_rlnode_link.c: the worker's connection. A fault is a text that says what went wrong. */
 
@@ -51,7 +52,7 @@ typedef struct ngx_http_rlnode_call_s  ngx_http_rlnode_call_t;
 /* Gets either a reply, which lasts until it returns, or a fault. It must not call the link. */
 typedef void (*ngx_http_rlnode_reply_pt)(void *data, ngx_str_t *reply, const char *fault);
 
-void ngx_http_rlnode_link_start(ngx_http_rlnode_main_conf_t *conf, ngx_log_t *log);
+void ngx_http_rlnode_link_start(ngx_http_rlnode_main_conf_t *conf, ngx_cycle_t *cycle);
 void ngx_http_rlnode_link_stop(void);
 
 /* Returns the fault while the node is silent, and otherwise NULL. */

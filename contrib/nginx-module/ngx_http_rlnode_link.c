@@ -52,6 +52,7 @@ static struct {
     ngx_uint_t                    in_flight_count;
     uint64_t                      last_id;
     uint64_t                      round;
+    ngx_msec_t                    round_ms;
 
     ngx_event_t                   flush_event;
     ngx_event_t                   round_timer;
@@ -69,11 +70,15 @@ static ngx_int_t connect_to_node(void);
 static void fail(const char *fault, ngx_err_t err);
 
 void
-ngx_http_rlnode_link_start(ngx_http_rlnode_main_conf_t *conf, ngx_log_t *log)
+ngx_http_rlnode_link_start(ngx_http_rlnode_main_conf_t *conf, ngx_cycle_t *cycle)
 {
     /* nginx's debug log reads a timer's data as a connection. */
     static ngx_connection_t  none = { .fd = -1 };
 
+    ngx_core_conf_t *core = (ngx_core_conf_t *) ngx_get_conf(cycle->conf_ctx, ngx_core_module);
+    ngx_log_t *log = cycle->log;
+
+    node.round_ms = ngx_max(ROUND_MS, core->timer_resolution);
     node.conf = conf;
     node.log = log;
     ngx_queue_init(&node.queued);
@@ -105,7 +110,8 @@ ngx_http_rlnode_link_fault(void)
 ngx_http_rlnode_call_t *
 ngx_http_rlnode_link_submit(ngx_str_t *frame, ngx_http_rlnode_reply_pt handler, void *data)
 {
-    if (node.queued_count == QUEUED_MAX) {
+    /* Reports have more room, so that a flood of checks cannot crowd them out. */
+    if (node.queued_count >= (handler ? QUEUED_MAX : 2 * QUEUED_MAX)) {
         return NULL;
     }
 
@@ -122,7 +128,7 @@ ngx_http_rlnode_link_submit(ngx_str_t *frame, ngx_http_rlnode_reply_pt handler, 
 
     /* After a reload, this timer also keeps the old worker until its last report has arrived. */
     if (!node.round_timer.timer_set) {
-        ngx_add_timer(&node.round_timer, ROUND_MS);
+        ngx_add_timer(&node.round_timer, node.round_ms);
     }
 
     return call;
@@ -305,7 +311,7 @@ handle_round(ngx_event_t *event)
 
     for (ngx_queue_t *q = node.in_flight.next; q != &node.in_flight; q = q->next) {
         ngx_http_rlnode_call_t *call = call_at(q);
-        uint64_t waited_ms = (node.round - call->first_round) * ROUND_MS;
+        uint64_t waited_ms = (node.round - call->first_round) * node.round_ms;
 
         if (waited_ms >= node.conf->timeout_ms + call->announced_ms) {
             fail("timeout", 0);
@@ -314,7 +320,7 @@ handle_round(ngx_event_t *event)
     }
 
     if (node.in_flight_count + node.queued_count > 0) {
-        ngx_add_timer(&node.round_timer, ROUND_MS);
+        ngx_add_timer(&node.round_timer, node.round_ms);
     }
 }
 

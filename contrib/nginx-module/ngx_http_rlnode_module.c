@@ -6,13 +6,15 @@
 #define DEFAULT_TIMEOUT_MS      500
 #define DEFAULT_LOCAL_LIMIT     1000
 #define DEFAULT_LOCAL_WINDOW_S  10
-/* The node's bound for the name of an attribute or a unit. */
+/* The node's bounds for the name of an attribute or a unit, and for the costs of a request. */
 #define NAME_BYTES_MAX          64
+#define COSTS_MAX               4
 
 #define ANY_BLOCK  (NGX_HTTP_MAIN_CONF | NGX_HTTP_SRV_CONF | NGX_HTTP_LOC_CONF)
 
 static char *note_use(ngx_conf_t *cf, void *post, void *field);
 static char *set_value(ngx_conf_t *cf, ngx_command_t *cmd, void *conf);
+static char *set_cost(ngx_conf_t *cf, ngx_command_t *cmd, void *conf);
 static char *set_attribute(ngx_conf_t *cf, ngx_command_t *cmd, void *conf);
 static char *set_socket(ngx_conf_t *cf, ngx_command_t *cmd, void *conf);
 static char *check_timeout(ngx_conf_t *cf, void *post, void *field);
@@ -45,8 +47,8 @@ static ngx_command_t  commands[] = {
     { ngx_string("rlnode_endpoint"), ANY_BLOCK | NGX_CONF_TAKE1, set_value,
       NGX_HTTP_LOC_CONF_OFFSET, 0, "endpoint" },
 
-    { ngx_string("rlnode_cost"), ANY_BLOCK | NGX_CONF_TAKE12, set_value,
-      NGX_HTTP_LOC_CONF_OFFSET, 0, "cost" },
+    { ngx_string("rlnode_cost"), ANY_BLOCK | NGX_CONF_TAKE12, set_cost,
+      NGX_HTTP_LOC_CONF_OFFSET, 0, NULL },
 
     { ngx_string("rlnode_attribute"), ANY_BLOCK | NGX_CONF_TAKE2, set_attribute,
       NGX_HTTP_LOC_CONF_OFFSET, 0, NULL },
@@ -156,10 +158,23 @@ set_value(ngx_conf_t *cf, ngx_command_t *cmd, void *conf)
 {
     ngx_str_t *args = cf->args->elts;
 
+    return add_value(cf, conf, cmd->post, NULL, &args[1]);
+}
+
+static char *
+set_cost(ngx_conf_t *cf, ngx_command_t *cmd, void *conf)
+{
+    ngx_str_t *args = cf->args->elts;
+    ngx_flag_t is_constant = args[1].len > 0 && ngx_http_script_variables_count(&args[1]) == 0;
+
+    if (is_constant && ngx_atoof(args[1].data, args[1].len) == NGX_ERROR) {
+        return "needs a whole number or a variable, before any unit";
+    }
+
     /* The default unit must have one name, or a block could inherit a second cost for it. */
     ngx_flag_t has_unit = cf->args->nelts == 3 && ngx_strcmp(args[2].data, "requests") != 0;
 
-    return add_value(cf, conf, cmd->post, has_unit ? &args[2] : NULL, &args[1]);
+    return add_value(cf, conf, "cost", has_unit ? &args[2] : NULL, &args[1]);
 }
 
 static char *
@@ -277,6 +292,25 @@ create_loc_conf(ngx_conf_t *cf)
 }
 
 static char *
+check_costs(ngx_conf_t *cf, ngx_array_t *added)
+{
+    ngx_http_rlnode_added_t *values = added->elts;
+    ngx_uint_t costs = 0;
+
+    for (ngx_uint_t i = 0; i < added->nelts; i++) {
+        costs += ngx_strncmp(values[i].name.data, "cost", 4) == 0 && values[i].value.value.len > 0;
+    }
+
+    if (costs > COSTS_MAX) {
+        ngx_conf_log_error(NGX_LOG_EMERG, cf, 0,
+                           "a block has or inherits more than %d of \"rlnode_cost\"", COSTS_MAX);
+        return NGX_CONF_ERROR;
+    }
+
+    return NGX_CONF_OK;
+}
+
+static char *
 merge_loc_conf(ngx_conf_t *cf, void *parent, void *child)
 {
     ngx_http_rlnode_loc_conf_t *outer = parent;
@@ -302,7 +336,7 @@ merge_loc_conf(ngx_conf_t *cf, void *parent, void *child)
         *added = values[i];
     }
 
-    return NGX_CONF_OK;
+    return check_costs(cf, &inner->added);
 }
 
 static ngx_int_t
@@ -312,12 +346,15 @@ init_http(ngx_conf_t *cf)
         ngx_http_conf_get_module_main_conf(cf, ngx_http_rlnode_module);
 
     if (mcf->is_used) {
+        ngx_http_rlnode_warn_of_other_recipe(cf);
+
         mcf->local_zone = ngx_http_rlnode_local_add_zone(cf);
         if (mcf->local_zone == NULL) {
             return NGX_ERROR;
         }
     }
 
+    /* The chains of filters are global, so a reload that fails later must not have changed them. */
     return ngx_http_rlnode_add_handlers(cf);
 }
 
@@ -329,7 +366,7 @@ init_process(ngx_cycle_t *cycle)
 
     /* The cache's helper processes serve no requests. */
     if (mcf && mcf->is_used && ngx_process != NGX_PROCESS_HELPER) {
-        ngx_http_rlnode_link_start(mcf, cycle->log);
+        ngx_http_rlnode_link_start(mcf, cycle);
     }
 
     return NGX_OK;

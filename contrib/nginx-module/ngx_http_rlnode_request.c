@@ -18,11 +18,14 @@ typedef struct {
     ngx_str_t                  verdict;
     ngx_keyval_t               retry_after;   /* The header of the module's own answer. */
     u_char                     retry_after_text[NGX_TIME_T_LEN];
+    off_t                      reported_bytes;
     unsigned                   is_enforced:1;
     unsigned                   is_head_reported:1;
+    unsigned                   has_last_buffer:1;
 } check_t;
 
 static ngx_http_output_header_filter_pt  next_header_filter;
+static ngx_http_output_body_filter_pt    next_body_filter;
 
 static void
 clean_up(void *data)
@@ -325,11 +328,24 @@ add_headers(ngx_list_t *headers, ngx_http_rlnode_answer_t *answer)
     return NGX_OK;
 }
 
+static ngx_uint_t
+status_of(ngx_http_request_t *r)
+{
+    ngx_uint_t status = r->err_status ? r->err_status : r->headers_out.status;
+    ngx_table_elt_t *challenge = r->headers_out.www_authenticate;
+
+    /* A guesser who hangs up during `auth_delay` has learnt that its password is wrong. */
+    if (status == NGX_HTTP_CLIENT_CLOSED_REQUEST && challenge && challenge->hash) {
+        return NGX_HTTP_UNAUTHORIZED;
+    }
+
+    return status;
+}
+
 static void
 report(check_t *check, off_t bytes)
 {
     ngx_http_request_t *r = check->request;
-    ngx_uint_t status = r->err_status ? r->err_status : r->headers_out.status;
     const char *fault = ngx_http_rlnode_link_fault();
     ngx_str_t frame;
 
@@ -338,7 +354,7 @@ report(check_t *check, off_t bytes)
         return;
     }
 
-    ngx_http_rlnode_encode_report(&frame, &check->answer.token, status, bytes);
+    ngx_http_rlnode_encode_report(&frame, &check->answer.token, status_of(r), bytes);
 
     if (ngx_http_rlnode_link_submit(&frame, NULL, NULL) == NULL) {
         count_unanswered(r, OVERLOADED);
@@ -351,6 +367,18 @@ report_head(check_t *check)
     if (check->answer.token.len > 0 && !check->is_head_reported) {
         check->is_head_reported = 1;
         report(check, 0);
+    }
+}
+
+static void
+report_bytes(check_t *check)
+{
+    ngx_http_request_t *r = check->request;
+    off_t bytes = r->connection->sent - (off_t) r->header_size - check->reported_bytes;
+
+    if (check->answer.counts_bytes && bytes > 0) {
+        check->reported_bytes += bytes;
+        report(check, bytes);
     }
 }
 
@@ -378,6 +406,29 @@ filter_header(ngx_http_request_t *r)
     return rc;
 }
 
+/* Reports the bytes once the last of them has left, for the same reason. */
+static ngx_int_t
+filter_body(ngx_http_request_t *r, ngx_chain_t *in)
+{
+    check_t *check = r == r->main ? find_check(r) : NULL;
+
+    if (check == NULL || !check->answer.counts_bytes) {
+        return next_body_filter(r, in);
+    }
+
+    for (ngx_chain_t *cl = in; cl; cl = cl->next) {
+        check->has_last_buffer |= cl->buf->last_buf;
+    }
+
+    ngx_int_t rc = next_body_filter(r, in);
+
+    if (check->has_last_buffer && !r->buffered && !r->postponed && !r->connection->buffered) {
+        report_bytes(check);
+    }
+
+    return rc;
+}
+
 static ngx_int_t
 handle_log(ngx_http_request_t *r)
 {
@@ -387,14 +438,9 @@ handle_log(ngx_http_request_t *r)
         return NGX_OK;
     }
 
-    /* A request can end without a response, as with the statuses 444 and 499. */
+    /* A request can end before its response does, or without one. */
     report_head(check);
-
-    off_t body_bytes = r->connection->sent - (off_t) r->header_size;
-
-    if (check->answer.counts_bytes && body_bytes > 0) {
-        report(check, body_bytes);
-    }
+    report_bytes(check);
 
     return NGX_OK;
 }
@@ -421,6 +467,8 @@ ngx_http_rlnode_add_handlers(ngx_conf_t *cf)
 
     next_header_filter = ngx_http_top_header_filter;
     ngx_http_top_header_filter = filter_header;
+    next_body_filter = ngx_http_top_body_filter;
+    ngx_http_top_body_filter = filter_body;
 
     return NGX_OK;
 }
@@ -464,4 +512,18 @@ ngx_http_rlnode_add_variables(ngx_conf_t *cf)
     }
 
     return NGX_OK;
+}
+
+void
+ngx_http_rlnode_warn_of_other_recipe(ngx_conf_t *cf)
+{
+    static ngx_str_t  name = ngx_string("rlnode_verdict");
+
+    ngx_http_variable_t *verdict = ngx_http_add_variable(cf, &name, NGX_HTTP_VAR_CHANGEABLE);
+
+    if (verdict && verdict->get_handler != read_variable) {
+        ngx_log_error(NGX_LOG_WARN, cf->log, 0,
+                      "rlnode: another recipe hides the module's $rlnode_verdict, and may count "
+                      "requests a second time; remove its \"include\"");
+    }
 }

@@ -15,7 +15,7 @@ use super::reports::failures;
 use super::{ONE_WORKER, assert_logs, command, conf_loading, minor_version, start};
 use crate::clients::Application;
 use crate::clients::flood::allow_many_files;
-use crate::clients::proxy::{Proxy, assert_limits, config};
+use crate::clients::proxy::{Proxy, assert_limits, config, replaced};
 use crate::clients::site::{RIGHT_PASSWORD, WRONG_PASSWORD};
 
 /// The location that [`worker_id`] asks.
@@ -137,6 +137,12 @@ fn invalid_directives_are_refused_with_their_line() {
         ("rlnode_attribute $host plan;", "without variables"),
         (&format!("rlnode_cost 1 {};", "a".repeat(65)), "1 to 64 bytes"),
         ("rlnode_cost 1; rlnode_cost 2 requests;", "is duplicate"),
+        ("rlnode_cost tokens 5;", "needs a whole number"),
+        (
+            "rlnode_cost 1 a; rlnode_cost 1 b; rlnode_cost 1 c; rlnode_cost 1 d;
+          server { listen unix:site.sock; rlnode_cost 1; }",
+            "more than 4",
+        ),
     ] {
         let conf = conf_loading(built_module().as_slice(), lines, &[]);
         std::fs::write(folder.path().join("nginx.conf"), conf).expect("a writable folder");
@@ -161,6 +167,10 @@ fn loading_the_module_leaves_the_lua_recipe_as_it_is() {
     let proxy = start(&program, &conf);
     assert_limits(&proxy, &application);
     assert_logs(&proxy, "rlnode=denied limit=per-key reason=limit");
+
+    let both = format!("http {{ rlnode on; rlnode_socket {};", node.stream_path().display());
+    let proxy = start(&program, &replaced(&conf, &[("http {", &both), NOTICES]));
+    assert!(proxy.log.wait_for("another recipe", PATIENCE));
 }
 
 #[test]
@@ -188,6 +198,37 @@ fn a_guesser_is_blocked_on_three_hosts_and_a_user_is_served() {
         assert_eq!([(); 10].map(|()| status(host, 2, WRONG_PASSWORD)), [429; 10]);
         assert_eq!([(); 10].map(|()| status(host, 3, RIGHT_PASSWORD)), [200; 10]);
     }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_hang_up_during_auth_delay_is_a_failure() {
+    let lines = "auth_basic staff; auth_basic_user_file passwords; auth_delay 1h;";
+    let Some((proxy, _node, _application)) = Module.run(&failures(1), lines, &[]) else { return };
+    let mut guesser = proxy.connection();
+    guesser.send(&request_bytes("GET", "/", &[WRONG_PASSWORD], b"")).expect("it is sent");
+    assert!(proxy.log.wait_for("password mismatch", PATIENCE));
+    drop(guesser);
+    wait_until("the failure counts", PATIENCE, || {
+        proxy.connection().request("GET", "/", &[RIGHT_PASSWORD], b"").status == 429
+    });
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_withheld_body_does_not_put_off_the_bytes() {
+    // The page has 14 bytes.
+    let config = Config::new("[[limit]]\nname = 'a'\nrate = '20/day'\ncount = { bytes = true }\n");
+    let lines = "location = /index.html { root .; }";
+    let Some((proxy, _node, _application)) = Module.run(&config, lines, &[ONE_WORKER]) else {
+        return;
+    };
+    let mut connections = [(); 3].map(|()| proxy.connection());
+    let statuses = connections.each_mut().map(|connection| {
+        let head = b"GET /index.html HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\n";
+        connection.send(head).and_then(|()| connection.receive()).expect("an answer").status
+    });
+    assert_eq!(statuses, [200, 200, 429]);
 }
 
 /// An application at `/held`, whose responses the test writes.

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use testkit::http::request_bytes;
 use testkit::time::{PATIENCE, pause};
-use testkit::{Config, Response, wait_until};
+use testkit::{Config, Response, Stopwatch, wait_until};
 
 use super::module::{ALL_WORKERS, NOTICES, WORKER_ID, worker_id};
 use super::recipe::Recipe::Module;
@@ -210,6 +210,17 @@ fn nginx_may_end_requests_whose_checks_are_queued_or_in_flight() {
     node.signal(Signal::CONT);
     assert!(proxy.log.wait_for("exited with code 0", PATIENCE), "{}", proxy.log.text());
     assert_eq!(node.metrics().sum("rlnode_frames_total", &[("door", "stream")]), 256);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_coarse_timer_does_not_multiply_the_timeout() {
+    let coarse = ("events {", "timer_resolution 500ms; events {");
+    let Some((proxy, node, _application)) = Module.run(&config(), "", &[coarse]) else { return };
+    node.suspend();
+    let stopwatch = Stopwatch::start();
+    assert_eq!(proxy.connection().get("/").status, 200);
+    assert!(stopwatch.elapsed_ms() < 8_000, "twenty such rounds take ten seconds");
 }
 
 /// The preface and settings of HTTP/2, and the stream 1 with `GET http://a/`.

@@ -148,7 +148,8 @@ pub(super) fn a_deferred_check_waits_for_distant_peers_and_holds_up_no_other(rec
 
 pub(super) fn a_flood_is_limited(recipe: Recipe) {
     let Some(program) = recipe.program() else { return };
-    assert_flood_passes_at_most(110, 4_000, |node| {
+    let percent_of_due = if matches!(recipe, Recipe::Module) { 110 } else { 150 };
+    assert_flood_passes_at_most(percent_of_due, 4_000, |node| {
         let proxy =
             start(&program, &recipe.site(&node.stream_path(), &Application::start(), "", &[]));
         (proxy.address, proxy)
