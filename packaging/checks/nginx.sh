@@ -49,7 +49,7 @@ on web runuser -u nobody -- test ! -w /run/rlnode/rlnode.sock
 claim "the released directives and variables work"
 configure_nginx <"$repository/tests/compatibility/packages/nginx-module.conf"
 eventually prints '^200 ,,$' result /off
-prints '^200 allowed,,ok$' result '/?key=alice&cost=100'
+prints '^200 allowed,,$' result '/?key=alice&cost=100'
 prints '^429 denied,per-key,limit$' result '/?key=alice'
 prints '^418 denied' result '/pages?key=alice'
 on web systemctl stop rlnode
