@@ -16,6 +16,7 @@ local FRAME_BYTES_MAX = 65507
 local FORWARD, REPORT = 9, 10
 local REPLY = 2
 local PASSES = 200
+local HUNG_UP = 499
 -- In place of a report's bytes.
 local HEAD = 0
 
@@ -262,6 +263,15 @@ function forwarder:protect()
     end
 end
 
+local function response_status()
+    local status = tonumber(var.status)
+    -- A guesser who hangs up during `auth_delay` has learnt that its password is wrong.
+    if status == HUNG_UP and header["WWW-Authenticate"] then
+        return ngx.HTTP_UNAUTHORIZED
+    end
+    return status
+end
+
 -- Sends the report whose token is in `variable`, unless it has been sent.
 local function report(self, variable, bytes)
     local token = var[variable]
@@ -269,7 +279,7 @@ local function report(self, variable, bytes)
         return
     end
     var[variable] = ""
-    local _, fault = self.link:submit({ token = token, status = tonumber(var.status), bytes = bytes }, encode_report)
+    local _, fault = self.link:submit({ token = token, status = response_status(), bytes = bytes }, encode_report)
     if fault then
         self:count_unanswered(fault)
     end

@@ -202,20 +202,6 @@ fn a_guesser_is_blocked_on_three_hosts_and_a_user_is_served() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn a_hang_up_during_auth_delay_is_a_failure() {
-    let lines = "auth_basic staff; auth_basic_user_file passwords; auth_delay 1h;";
-    let Some((proxy, _node, _application)) = Module.run(&failures(1), lines, &[]) else { return };
-    let mut guesser = proxy.connection();
-    guesser.send(&request_bytes("GET", "/", &[WRONG_PASSWORD], b"")).expect("it is sent");
-    assert!(proxy.log.wait_for("password mismatch", PATIENCE));
-    drop(guesser);
-    wait_until("the failure counts", PATIENCE, || {
-        proxy.connection().request("GET", "/", &[RIGHT_PASSWORD], b"").status == 429
-    });
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
 fn a_withheld_body_does_not_put_off_the_bytes() {
     // The page has 14 bytes.
     let config = Config::new("[[limit]]\nname = 'a'\nrate = '20/day'\ncount = { bytes = true }\n");

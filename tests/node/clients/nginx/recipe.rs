@@ -161,6 +161,7 @@ macro_rules! shared_tests {
             shared::a_queued_request_waits_for_its_turn,
             shared::a_node_that_is_too_old_is_named,
             reports::each_failure_counts_once_however_nginx_comes_to_it,
+            reports::a_hang_up_during_auth_delay_is_a_failure,
             reports::a_withheld_body_does_not_put_off_the_report,
             reports::bytes_are_reported_only_where_the_node_asks,
         );

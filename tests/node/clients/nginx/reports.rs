@@ -2,7 +2,9 @@
 //!
 //! One worker sends its reports and checks in order, so these tests can expect exact counts.
 
-use testkit::Config;
+use testkit::http::request_bytes;
+use testkit::time::PATIENCE;
+use testkit::{Config, wait_until};
 
 use super::ONE_WORKER;
 use super::recipe::Recipe;
@@ -73,4 +75,16 @@ pub(super) fn bytes_are_reported_only_where_the_node_asks(recipe: Recipe) {
         .map(|path| connection.request("GET", path, &[("Answer-Bytes", "100000")], b"").status);
     assert_eq!(statuses, [200, 200, 200, 200, 429, 200]);
     assert_eq!(node.metrics().sum("rlnode_frames_total", &[("door", "stream")]), 6 + 2 * 3);
+}
+
+pub(super) fn a_hang_up_during_auth_delay_is_a_failure(recipe: Recipe) {
+    let lines = "auth_basic staff; auth_basic_user_file passwords; auth_delay 1h;";
+    let Some((proxy, _node, _application)) = recipe.run(&failures(1), lines, &[]) else { return };
+    let mut guesser = proxy.connection();
+    guesser.send(&request_bytes("GET", "/", &[WRONG_PASSWORD], b"")).expect("it is sent");
+    assert!(proxy.log.wait_for("password mismatch", PATIENCE));
+    drop(guesser);
+    wait_until("the failure counts", PATIENCE, || {
+        proxy.connection().request("GET", "/", &[RIGHT_PASSWORD], b"").status == 429
+    });
 }
