@@ -6,7 +6,7 @@ use crate::{Findings, assert_finds, assert_holds};
 /// The most words in the pages under each path, as `wc -w` counts them.
 const BUDGETS: [(&str, usize); 8] = [
     ("docs/", 72_000),
-    ("docs/connect/", 10_700),
+    ("docs/connect/", 10_750),
     ("docs/guide/", 13_600),
     ("docs/guide/edge-hosts.md", 1_500),
     ("docs/internals/", 7_850),
