@@ -197,8 +197,9 @@ fn senders_that_are_gone_stop_nothing() {
     let many = frame_of(1, &vec![check("GET /", "deaf"); 200]);
     for _ in 0..1_000 {
         stalled.send(&many).expect("it is sent");
+        // Otherwise these frames could fill a slow node's own buffer, and displace the valid one.
+        sender.sync();
     }
-    sender.sync();
 }
 
 /// A port that other hosts can reach must not amplify traffic or accept refunds. The node warns
