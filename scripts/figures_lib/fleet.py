@@ -41,8 +41,8 @@ SECTIONS = [
     Section(
         "Busy hosts",
         """Real members get single checks with the default wait: a third each of first
-        logins, pages of four calls and pages of six, all far below their limits. Local
-        limits have an overdraft, and those of the pages also `when_late`. Throttled
+        logins, pages of four calls and pages of six, all far below their limits. `local`
+        rows have an overdraft, and those of the pages also `when_late`. Throttled
         members stop for 30 ms of every 100. CPU is that of all members together, less
         their idle use; `script` is one Redis under the same checks. In a separate
         phase, one key of each limit floods all members for 12 s. The price is N - 1

@@ -16,6 +16,7 @@ use testkit::time::PATIENCE;
 use testkit::{Network, wait_until};
 
 const README: &str = include_str!("../../README.md");
+const ONE_NODE: &str = include_str!("../../cluster.toml");
 const THREE_NODES: &str = include_str!("../../examples/three-nodes.toml");
 
 #[test]
@@ -43,6 +44,7 @@ impl Host {
     fn open() -> Option<Self> {
         let network = Network::open(1)?;
         let folder = tempfile::tempdir().expect("a temporary directory");
+        fs::write(folder.path().join("cluster.toml"), ONE_NODE).expect("a file");
         let examples = folder.path().join("examples");
         fs::create_dir(&examples).expect("a folder");
         fs::write(examples.join("three-nodes.toml"), THREE_NODES).expect("a file");
