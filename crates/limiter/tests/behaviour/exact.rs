@@ -261,17 +261,16 @@ fn a_withdrawal_leaves_a_bucket_as_if_its_grant_had_never_been() {
 }
 
 /// The id of a billing period lies up to a minute after its start, and was taken for the start.
-/// One unit stays while a clock may still show the previous period.
 #[test]
 fn a_grant_from_the_start_of_a_billing_period_is_withdrawn() {
     let window = Window::Calendar(Calendar::new(CalendarSpan::Month, "UTC").unwrap());
     let limits = [exact(Quota::FixedWindow { limit: 7, window })];
     let new_year_ns = 20_454 * DAY - UNIX_NS;
-    for (later_ns, left) in [(SECOND, 6), (2 * SECOND, 7)] {
+    for later_ns in [0, SECOND, 3 * SECOND] {
         let member = member(&limits);
         let mut leader = Leader::default();
         abandon_grant(&mut leader, &member, new_year_ns);
-        let check = Request::check(b"/", b"alice").with_cost(left);
+        let check = Request::check(b"/", b"alice").with_cost(7);
         let verdict = leader.decide(&member, new_year_ns + later_ns, &check);
         assert!(verdict.allowed && verdict.remaining == Some(0), "after {later_ns} ns");
     }

@@ -7,11 +7,13 @@
 //! | `faults` | seeds of random faults |
 //! | `mistakes` | each rule of exactness, dropped in turn |
 //! | `late` | answers that come late, or never |
+//! | `emptied` | windows that are emptied just after their start |
 //! | `billing` | a billing day that nobody announces |
 //! | `group` | founding, lost disks, new voters, and a full table |
 //! | `operations` | slow disks, bad bits, clocks that go back, and former voters |
 
 mod billing;
+mod emptied;
 mod faults;
 mod fitness;
 mod fleet;

@@ -5,6 +5,7 @@
 
 use smallvec::SmallVec;
 
+use super::emptied::{self, CLOCK_SPREAD_NS, NewWindow};
 use super::{marks, withdraw};
 use crate::algorithm::{Count, Counter, Now};
 use crate::billing::{self, AnnouncedRow};
@@ -138,7 +139,7 @@ impl LoadedBucket {
             (theirs, *unit_id, matches!(quota, Quota::LeakyBucket { queue: true, .. }), owner)
         };
         let now = Now { ns: clock.sender_ns, unix_ns: clock.unix_ns };
-        let spent = stored.map_or(Spent::Nothing, |it| Spent::from_exact(it, &parameters, now));
+        let spent = stored.map_or(Spent::Nothing, |it| emptied::load(it, &parameters, now));
         let is_outdated = match stored.zip(parameters.level()) {
             Some(((&ExactUsage(SavedUsage::Level { per_ns, per_unit, .. }), _), level)) => {
                 (per_ns, per_unit) != (level.per_ns(), level.per_unit())
@@ -254,6 +255,8 @@ impl LoadedBucket {
             None if is_test && self.is_queue => self.local().read().reset_after,
             None => Wait::ZERO,
         };
+        // A bucket that a withdrawal has emptied no longer knows its window.
+        let new_window = NewWindow::of(&self.local());
         let changed = match op {
             TakeOp::Check if !is_refused && self.denial.is_none() => {
                 self.commit(Op::Check, cost, table)
@@ -281,7 +284,11 @@ impl LoadedBucket {
             (self.local().read(), self.spent.to_exact(&self.parameters, self.now));
         let life_ns = reading.reset_after.to_ns().max(self.anchor_life_ns());
         if changed > 0 || self.is_outdated || table.is_misdated(hash, life_ns) {
-            table.write(hash, usage.clone(), life_ns);
+            let is_emptied = life_ns == 0 && table.read(hash).is_some();
+            match new_window.filter(|_| is_emptied) {
+                Some(it) => table.write(hash, it.to_emptied_row(usage.clone()), CLOCK_SPREAD_NS),
+                None => table.write(hash, usage.clone(), life_ns),
+            }
         }
         let when = match self.parameters.level() {
             _ if op != TakeOp::Check || changed == 0 => When::Untimed,
@@ -319,7 +326,14 @@ impl LoadedBucket {
         let TakeBucket { hash, cost, .. } = self.asked;
         let unchanged_ns = table.read(hash).map_or(0, |(_, age_ns)| age_ns.max(0).unsigned_abs());
         let mut usage = self.spent.to_exact(&self.parameters, self.now);
-        let units = withdraw::remove_grant(&mut usage.0, cost, age_ns, unchanged_ns, &self.local());
+        let units = withdraw::remove_grant(
+            &mut usage.0,
+            cost,
+            granted,
+            age_ns,
+            unchanged_ns,
+            &self.local(),
+        );
         self.spent = Spent::from_exact((&usage, 0), &self.parameters, self.now);
         self.add_remembered(RememberedUsage::change_of(Op::Refund, units), table);
         units

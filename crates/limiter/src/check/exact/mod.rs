@@ -11,12 +11,14 @@
 //!
 //! [`owed`] sends what a reservation changes later, and [`marks`] lets that count only once.
 //! With [`withdraw`], the leader takes back a grant that came too late for its request.
+//! With [`emptied`], it keeps its successor from reopening a window that has ended.
 //! With [`days`], it applies new billing days to customers who send no request.
 
 mod ask;
 mod calls;
 mod conclude;
 mod days;
+mod emptied;
 mod leader;
 mod marks;
 mod mirrored;

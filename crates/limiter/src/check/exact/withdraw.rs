@@ -5,23 +5,22 @@
 
 use crate::bucket::LocalBucket;
 use crate::handle::Limiter;
-use crate::model::{ExactTable, SavedUsage, TakeBucket, TakeOp};
+use crate::model::{ExactTable, LeaderTime, SavedUsage, TakeBucket, TakeOp};
 use crate::state::PinnedPlan;
 use crate::uplink::WithdrawnGrant;
 
 /// The most buckets in which the leader awaits blocks. In further ones, it ends only the blocks that
 /// it has already.
 const WITHDRAWN_MAX: usize = 4_096;
-/// The voters' clocks are at most this far apart.
-const CLOCK_SPREAD_MS: u64 = 2_000;
 
-/// Removes `units` that were granted at most `age_ns` ago from `usage`, as far as they certainly
+/// Removes `units` that were `granted` at most `age_ns` ago from `usage`, as far as they certainly
 /// still count. Returns how many, with a part of a unit as one.
 ///
 /// `usage` describes `bucket`, which has not changed for at least `unchanged_ns`.
 pub(super) fn remove_grant(
     usage: &mut SavedUsage,
     units: u64,
+    granted: LeaderTime,
     age_ns: u64,
     unchanged_ns: u64,
     bucket: &LocalBucket<'_>,
@@ -36,15 +35,11 @@ pub(super) fn remove_grant(
         }
         SavedUsage::Window { start_ms, length_ms, units: [previous, current, _], .. } => {
             let window = bucket.parameters.window().expect("the usage is that of a window");
-            let granted_ms = bucket.now.unix_ns.saturating_sub(age_ns) / 1_000_000;
+            // The clock of the granting leader chose the window, so this needs no margin.
+            let granted_ms = granted.unix_ns / 1_000_000;
             let began_ms = window.start_ms_of(*start_ms);
-            // An empty bucket has no row, so a leader whose clock is behind would open the previous
-            // window afresh. One unit therefore stays while that can happen.
-            let is_new =
-                (bucket.now.unix_ns / 1_000_000).saturating_sub(began_ms) < CLOCK_SPREAD_MS;
-            let removable = current.saturating_sub(is_new.into());
             match began_ms.saturating_sub(granted_ms) {
-                0 => lower(current, units.min(removable)),
+                0 => lower(current, units),
                 before_ms if window.is_sliding() && before_ms <= *length_ms => {
                     lower(previous, units)
                 }
