@@ -1,26 +1,39 @@
 //! Exact limits with the listeners, the operator's commands and the other features of a node.
 
 use std::fs;
+use std::time::Duration;
 
 use limiter::{Op, Request};
 use serde_json::{Value, json};
 use testkit::resp::RespClient;
+use testkit::stall::repeat_after_stall;
 use testkit::time::PATIENCE;
-use testkit::{Fleet, Listener, Node, check, run, run_in, wait_until};
+use testkit::{Answer, Fleet, Listener, Node, check, pause, run, run_in, wait_until};
 
-use super::{CLUSTER, LOGIN, LOGINS, VOTERS, await_voters, decide, logins};
+use super::{
+    CLUSTER, LOGIN, LOGINS, VOTERS, ask_leader, await_voters, decide, logins, until_answered,
+};
 use crate::grpc::{Descriptor, GrpcClient, call};
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 /// The node that does not vote.
 const ASKER: usize = 3;
+/// With the longest failure timeout, a leader outlasts a stall of [`CALM_STALL`].
+const CALM_CLUSTER: &str = "name = \"test\"\nfailure_timeout = \"3s\"";
+const CALM_STALL: Duration = Duration::from_secs(1);
+/// The longest time between two beacons of a voter in that cluster.
+const CALM_BEACON_GAP: Duration = Duration::from_millis(900);
 
 fn exact(name: &str, lines: &str) -> String {
     format!("[[limit]]\nname = \"{name}\"\nendpoint = \"/{name}\"\nexact = true\n{lines}\n")
 }
 
 fn start(limits: &str) -> (Fleet, Vec<Node>) {
-    let fleet = Fleet::with(&NAMES, CLUSTER, &format!("{VOTERS}{LOGINS}{limits}"));
+    start_in(CLUSTER, limits)
+}
+
+fn start_in(cluster: &str, limits: &str) -> (Fleet, Vec<Node>) {
+    let fleet = Fleet::with(&NAMES, cluster, &format!("{VOTERS}{LOGINS}{limits}"));
     let nodes = fleet.start();
     await_voters(&nodes);
     (fleet, nodes)
@@ -39,11 +52,16 @@ fn post(node: &Node, path: &str, body: &Value) -> Value {
     node.connection().request("POST", path, &[], body.to_string().as_bytes()).json()
 }
 
+#[track_caller]
+fn leaders_answer(node: &Node, request: &Request<'_>) -> Answer {
+    ask_leader(&node.stream_path(), request, 1).remove(0)
+}
+
 /// A node may trust what it knows of a spent key for a second.
 #[track_caller]
 fn await_left(node: &Node, endpoint: &str, key: &str, units: u64) {
     wait_until(&format!("{units} left of `{key}`"), PATIENCE, || {
-        decide(node, check(endpoint, key).with_op(Op::Peek)).remaining == Some(units)
+        leaders_answer(node, &check(endpoint, key).with_op(Op::Peek)).remaining == Some(units)
     });
 }
 
@@ -69,25 +87,39 @@ fn every_algorithm_is_exact_and_every_listener_asks_the_leader() {
         ("sliding", "algorithm = \"sliding-window\"\nlimit = \"5 per 366d\""),
     ];
     let listen = "[node.d.listen]\nredis = \"127.0.0.1:0\"\n";
-    let (_fleet, nodes) =
-        start(&(algorithms.map(|(name, lines)| exact(name, lines)).concat() + listen));
+    let (_fleet, nodes) = start_in(
+        CALM_CLUSTER,
+        &(algorithms.map(|(name, lines)| exact(name, lines)).concat() + listen),
+    );
     for (name, _) in algorithms {
         let endpoint = format!("GET /{name}");
-        let passed = (0..12).filter(|at| decide(&nodes[at % 4], check(&endpoint, "alice")).allowed);
+        let passed =
+            (0..12).filter(|at| leaders_answer(&nodes[at % 4], &check(&endpoint, "alice")).allowed);
         assert_eq!(passed.count(), 5, "{name}");
     }
     let node = &nodes[ASKER];
     for listener in [Listener::Udp, Listener::Stream, Listener::Seqpacket, Listener::Http] {
-        let key = format!("{listener:?}");
-        assert_eq!(logins(&nodes[0].stream_path(), &key, 4), 4);
         let mut client = node.client(listener).patient();
-        let allowed = [(); 3].map(|()| client.decide(&check(LOGIN, &key)).allowed);
-        assert_eq!(allowed, [true, false, false], "{listener:?}");
+        assert_last_login(&nodes, &format!("{listener:?}"), |key| {
+            client.decide(&check(LOGIN, key)).allowed
+        });
     }
-    assert_eq!(logins(&nodes[0].stream_path(), "bob", 4), 4);
     let mut redis = RespClient::connect(node);
-    let mut allowed = || redis.map("RL.CHECK bob /login MAXWAIT 1000")["allowed"].integer();
-    assert_eq!([allowed(), allowed()], [1, 0]);
+    assert_last_login(&nodes, "Redis", |key| {
+        redis.map(&format!("RL.CHECK {key} /login MAXWAIT 1000"))["allowed"].integer() == 1
+    });
+}
+
+/// After four logins at a voter, `log_in` at the asker must pass exactly once.
+fn assert_last_login(nodes: &[Node], listener: &str, mut log_in: impl FnMut(&str) -> bool) {
+    let allowed = when_answered(&nodes[ASKER], |round| {
+        let key = format!("{listener}{round}");
+        assert_eq!(logins(&nodes[0].stream_path(), &key, 4), 4);
+        let allowed = [(); 3].map(|()| log_in(&key));
+        assert!(allowed.iter().filter(|it| **it).count() <= 1, "{listener}: {allowed:?}");
+        allowed
+    });
+    assert_eq!(allowed, [true, false, false], "{listener}");
 }
 
 #[test]
@@ -96,10 +128,11 @@ fn a_denied_request_costs_nothing_in_exact_or_ordinary_limits() {
                   [[limit]]\nname = \"bytes\"\nendpoint = \"/login\"\nunit = \"bytes\"\nrate = \"1000/day\"\n\
                   [[envoy]]\ndescriptor = [\"user\"]\nkey = \"{user}\"\nendpoint = \"/login\"\n\
                   [node.d.listen]\nenvoy = \"127.0.0.1:0\"\n";
-    let (_fleet, nodes) = start(limits);
+    let (_fleet, nodes) = start_in(CALM_CLUSTER, limits);
     let node = &nodes[ASKER];
-    let upload =
-        |bytes| decide(node, check(LOGIN, "alice").with_cost(1).with_unit_cost(b"bytes", bytes));
+    let upload = |bytes| {
+        leaders_answer(node, &check(LOGIN, "alice").with_cost(1).with_unit_cost(b"bytes", bytes))
+    };
     assert_eq!(upload(1_001).limit_name, "bytes");
     // This node does not know what the other has spent, so only the leader can deny.
     assert_eq!(logins(&nodes[0].stream_path(), "alice", 9), 5);
@@ -149,9 +182,9 @@ fn operator_commands_reservations_reloads_and_restarts_keep_the_count() {
     assert_eq!(decide(&nodes[ASKER], check(LOGIN, "mallory")).reason, "banned");
 
     let reserve = json!({"endpoint": "/chat", "key": "dave", "cost": 4_000, "min_cost": 100, "max_wait_ms": 1_000});
-    let reserved = post(&nodes[ASKER], "/v1/reserve", &reserve);
+    let reserved = until_answered(|| post(&nodes[ASKER], "/v1/reserve", &reserve));
     assert_eq!(reserved["reservation"]["granted"]["requests"], 1_000, "{reserved}");
-    assert_eq!(post(&nodes[0], "/v1/reserve", &reserve)["allowed"], false);
+    assert_eq!(until_answered(|| post(&nodes[0], "/v1/reserve", &reserve))["allowed"], false);
     for node in [1, 2, ASKER] {
         post(
             &nodes[node],
@@ -219,7 +252,7 @@ fn without_a_majority_each_limit_decides_as_it_says() {
 #[test]
 fn the_reports_show_the_voters_and_a_flood_stays_local() {
     let (fleet, nodes) = start("");
-    let (node, leader) = (&nodes[ASKER], NAMES[await_voters(&nodes)]);
+    let node = &nodes[ASKER];
     assert_eq!(logins(&nodes[0].stream_path(), "alice", 5), 5);
     let flood: usize = (0..50).map(|_| logins(&node.stream_path(), "alice", 20)).sum();
     let asked = node.metrics().sum("rlnode_exact_requests_total", &[]);
@@ -227,22 +260,28 @@ fn the_reports_show_the_voters_and_a_flood_stays_local() {
 
     let file = fleet.folder().join("cluster.toml");
     let explain = format!("explain --node d --config {}", file.display());
-    for (words, expected) in [
-        ("status", format!("{leader} (leader)")),
-        ("why /login alice", format!("{leader} (leader)")),
-        (&explain, format!("Now `{leader}` leads")),
-    ] {
-        let text = command(node, words);
-        assert!(text.contains(&expected), "{words}: {text}");
+    // An election can come between any two reports.
+    let await_report = |what: &str, shows: &dyn Fn(&str) -> bool| {
+        wait_until(&format!("the leader in {what}"), 3 * PATIENCE, || {
+            shows(NAMES[await_voters(&nodes)])
+        });
+    };
+    for words in ["status", "why /login alice"] {
+        await_report(words, &|leader| command(node, words).contains(&format!("{leader} (leader)")));
     }
-    let fleet_view =
-        run(&["status", "--fleet", "--addr", &node.http_path().to_string_lossy()]).stdout;
-    assert!(
-        fleet_view.contains("(leader)") && fleet_view.contains("fresh budgets"),
-        "{fleet_view}"
-    );
-    assert_eq!(node.metrics().sum("rlnode_exact_leader", &[("voter", leader)]), 1);
-    assert_eq!(node.metrics().sum("rlnode_exact_voter_up", &[]), 3);
+    await_report("explain", &|leader| {
+        command(node, &explain).contains(&format!("Now `{leader}` leads"))
+    });
+    await_report("the fleet's status", &|_| {
+        let text =
+            run(&["status", "--fleet", "--addr", &node.http_path().to_string_lossy()]).stdout;
+        text.contains("(leader)") && text.contains("fresh budgets")
+    });
+    await_report("the metrics", &|leader| {
+        let metrics = node.metrics();
+        metrics.sum("rlnode_exact_leader", &[("voter", leader)]) == 1
+            && metrics.sum("rlnode_exact_voter_up", &[]) == 3
+    });
 }
 
 #[test]
@@ -286,7 +325,7 @@ fn a_stop_with_storage_and_a_restart_settle_what_no_leader_has_answered() {
                 json!({"key": key, "endpoint": "/quota", "cost": 10, "max_wait_ms": max_wait_ms});
             post(&nodes[ASKER], "/v1/reserve", &call)
         };
-        let ids = [(); 3].map(|()| reserve(1_000)["reservation"]["id"].take());
+        let ids = [(); 3].map(|()| until_answered(|| reserve(1_000))["reservation"]["id"].take());
         nodes[..ASKER].iter().for_each(Node::suspend);
         assert_eq!(reserve(50)["allowed"], false);
         // Two messages can be in flight, so only the first commit is sent.
@@ -309,17 +348,34 @@ fn a_stop_with_storage_and_a_restart_settle_what_no_leader_has_answered() {
 /// Each commit left a mark for an hour, and a table that was half full returned no units.
 #[test]
 fn steady_commits_do_not_fill_the_table() {
+    // A sixteenth of the table has 409 rows. The bucket has one, and so has each message in flight.
+    const ROWS_MAX: u64 = 410 + 8;
+    // A leader ends only the marks of its own epoch, so the bound needs one that is not interrupted.
+    repeat_after_stall("few rows after steady commits", CALM_STALL, |_| {
+        (rows_after_steady_commits() <= ROWS_MAX).then_some(())
+    });
+}
+
+/// Each commit must return its units, whoever leads.
+fn rows_after_steady_commits() -> u64 {
     let limit =
         exact("quota", "algorithm = \"fixed-window\"\nlimit = \"100000 per calendar-year\"");
-    let (_fleet, nodes) = start(&format!("{limit}[memory]\nmax = \"1MiB\"\n"));
+    let (_fleet, nodes) = start_in(CALM_CLUSTER, &format!("{limit}[memory]\nmax = \"1MiB\"\n"));
     let call = json!({"key": "ann", "endpoint": "/quota", "cost": 9, "max_wait_ms": 1_000});
     for _ in 0..600 {
-        let id = post(&nodes[ASKER], "/v1/reserve", &call)["reservation"]["id"].take();
+        let reserved = until_answered(|| post(&nodes[ASKER], "/v1/reserve", &call));
+        let id = &reserved["reservation"]["id"];
         post(&nodes[ASKER], "/v1/commit", &json!({"id": id, "cost": 1}));
     }
     await_left(&nodes[ASKER], "/quota", "ann", 100_000 - 600);
-    // A sixteenth of the table has 409 rows. The bucket has one, and so has each message in flight.
-    assert!(nodes[ASKER].status()["exact"]["rows"].as_u64().is_some_and(|it| it <= 410 + 8));
+    // The status has the rows of the last beacon, or 0 if that is too old.
+    pause(CALM_BEACON_GAP);
+    let mut rows = 0;
+    wait_until("a voter's beacon", PATIENCE, || {
+        rows = nodes[ASKER].status()["exact"]["rows"].as_u64().expect("a number");
+        rows > 0
+    });
+    rows
 }
 
 /// A voter with a broken folder was ready, so Kubernetes allowed the eviction of a second one.

@@ -10,6 +10,7 @@ use testkit::time::PATIENCE;
 use testkit::{Node, wait_until};
 
 use super::sequences::post;
+use super::until_answered;
 
 pub(super) const LIMITS: [&str; 2] = ["lockout", "exact-lockout"];
 
@@ -78,7 +79,11 @@ impl Guesser {
             "reserve" => json!({"max_wait_ms": 1_000, "ttl_ms": 3_600_000}),
             _ => json!({"max_wait_ms": 1_000}),
         };
-        let mut answer = self.ask(node, route, body());
+        let mut answer = if self.limit.starts_with("exact") {
+            until_answered(|| self.ask(node, route, body()))
+        } else {
+            self.ask(node, route, body())
+        };
         if self.is_spent || self.step == 2 {
             assert_eq!(answer["allowed"], false, "{self:#?}");
         } else if answer["reason"] == "share" {

@@ -1,15 +1,16 @@
 //! Five logins stay five, whatever happens to the voters.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::Barrier;
 use std::time::Duration;
 
 use rustix::process::Signal;
 use testkit::fleet::await_connected;
 use testkit::time::PATIENCE;
-use testkit::{Fleet, Node, pause, wait_until};
+use testkit::{Fleet, Node, check, pause, wait_until};
 
-use super::{CLUSTER, LOGINS, VOTERS, await_voters, logins};
+use super::{CLUSTER, LOGIN, LOGINS, VOTERS, ask, await_voters, logins};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 const ATTEMPTS: usize = 40;
@@ -19,16 +20,27 @@ const USERS: usize = 12;
 /// logins have just been committed, and the next one.
 const USERS_IN_FLIGHT: usize = 2;
 
+/// Like [`logins`], but it never asks again. A dead node passes none.
+fn hasty_logins(socket: &Path, user: &str, count: usize) -> usize {
+    let answers = ask(socket, &vec![check(LOGIN, user); count]).unwrap_or_default();
+    answers.iter().filter(|answer| answer.allowed).count()
+}
+
 /// Sends 40 attempts for each of `users` to all nodes at once, and runs `fault` meanwhile. Returns
 /// the passes of each user.
-fn attack(sockets: &[std::path::PathBuf], users: &[String], fault: impl FnOnce()) -> Vec<usize> {
+fn attack(
+    sockets: &[PathBuf],
+    users: &[String],
+    log_in: fn(&Path, &str, usize) -> usize,
+    fault: impl FnOnce(),
+) -> Vec<usize> {
     let together = Barrier::new(sockets.len() + 1);
     std::thread::scope(|scope| {
         let attack_at = |socket| {
             together.wait();
             let attempt = |user: &String| {
                 pause(Duration::from_millis(5));
-                logins(socket, user, ATTEMPTS)
+                log_in(socket, user, ATTEMPTS)
             };
             users.iter().map(attempt).collect::<Vec<_>>()
         };
@@ -49,10 +61,10 @@ fn ten_nodes_admit_five_logins_while_their_leader_is_killed_paused_and_cut_off()
     let sockets: Vec<_> = nodes.iter().map(Node::stream_path).collect();
     for fault in ["kill", "pause", "cut"] {
         let leader = await_voters(&nodes);
-        assert_eq!(attack(&sockets, &[format!("before-{fault}")], || ()), [5]);
+        assert_eq!(attack(&sockets, &[format!("before-{fault}")], logins, || ()), [5]);
 
         let users: Vec<_> = (0..USERS).map(|user| format!("{fault}-{user}")).collect();
-        let during = attack(&sockets, &users, || {
+        let during = attack(&sockets, &users, hasty_logins, || {
             match fault {
                 "kill" => nodes[leader].signal(Signal::KILL),
                 "pause" => nodes[leader].suspend(),
@@ -70,7 +82,7 @@ fn ten_nodes_admit_five_logins_while_their_leader_is_killed_paused_and_cut_off()
         });
         await_connected(&nodes);
         await_voters(&nodes);
-        let after = attack(&sockets, &users, || ());
+        let after = attack(&sockets, &users, logins, || ());
         let totals: Vec<_> =
             during.iter().zip(&after).map(|(during, after)| during + after).collect();
         assert!(totals.iter().all(|passed| *passed <= 5), "{fault}: {during:?}, then {after:?}");
@@ -84,7 +96,14 @@ fn usage_survives_a_crash_of_all_nodes_and_each_lost_disk_but_not_all_of_them() 
     let fleet = Fleet::with(&NAMES[..3], CLUSTER, &format!("{VOTERS}{LOGINS}"));
     let lose_disk =
         |name: &str| fs::remove_dir_all(fleet.folder().join(format!("{name}.exact"))).unwrap();
-    let group = |node: &Node| node.status()["exact"]["group"].take();
+    let group = |node: &Node| {
+        let mut id = serde_json::Value::Null;
+        wait_until("a voter's beacon", PATIENCE, || {
+            id = node.status()["exact"]["group"].take();
+            id.is_string()
+        });
+        id
+    };
     let nodes = fleet.start();
     await_voters(&nodes);
     assert_eq!(logins(&nodes[0].stream_path(), "alice", 3), 3);

@@ -39,10 +39,40 @@ fn decide(node: &Node, request: Request<'_>) -> Answer {
     ask(&node.stream_path(), &[request]).expect("the node answers").remove(0)
 }
 
-/// Tries `count` logins of `user` at once, and counts those that pass. A dead node passes none.
+/// Whether a denial only says that no leader has answered in time. A busy machine can cause that at
+/// any moment. Such a call costs nothing, so asking again must not change any count.
+fn is_unanswered(reason: &str) -> bool {
+    matches!(reason, "share" | "isolated")
+}
+
+/// Sends `request` `count` times at once, and again for each that no leader has answered.
+#[track_caller]
+fn ask_leader(socket: &Path, request: &Request<'_>, count: usize) -> Vec<Answer> {
+    let mut answers = Vec::new();
+    wait_until("the leader's answers", 3 * PATIENCE, || {
+        let open = vec![request.clone(); count - answers.len()];
+        let new = ask(socket, &open).expect("the node answers");
+        answers.extend(new.into_iter().filter(|it| !is_unanswered(&it.reason)));
+        answers.len() == count
+    });
+    answers
+}
+
+/// Makes an HTTP `call` until a leader has answered it.
+#[track_caller]
+fn until_answered(mut call: impl FnMut() -> Value) -> Value {
+    let mut answer = Value::Null;
+    wait_until("the leader's answer", 3 * PATIENCE, || {
+        answer = call();
+        !answer["reason"].as_str().is_some_and(is_unanswered)
+    });
+    answer
+}
+
+/// Lets the leader decide `count` logins of `user`, and counts those that pass.
+#[track_caller]
 pub(super) fn logins(socket: &Path, user: &str, count: usize) -> usize {
-    let answers = ask(socket, &vec![check(LOGIN, user); count]).unwrap_or_default();
-    answers.iter().filter(|answer| answer.allowed).count()
+    ask_leader(socket, &check(LOGIN, user), count).iter().filter(|it| it.allowed).count()
 }
 
 /// Waits until all `nodes` see the same leader and two followers, and returns the leader's index.
