@@ -239,7 +239,7 @@ fn explain_says_how_each_algorithm_counts() {
         "  lets through  at most 5 in any 15 min\n",
         "  algorithm     sliding-log: the time of each unit is kept, 8 B for each: 40 B for a bucket \
          that is used up, in addition to its entry\n",
-        "  proven:       exact: 5 in any 15 min\n",
+        "  proven:       on a single node, at most 5 in any 15 min\n",
         "  lets through  1000 in each calendar week from sunday on\n",
         "  algorithm     fixed-window: each begins at a midnight of `Europe/Berlin`\n",
     ] {

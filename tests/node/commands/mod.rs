@@ -11,6 +11,7 @@ mod customers;
 mod demo;
 mod explain;
 mod import;
+mod init;
 mod masks;
 mod misses;
 pub(crate) mod operations;

@@ -12,6 +12,7 @@
 //! | `customers` | a limit's table of customers, from CSV |
 //! | `lint` | warnings about a policy that does not limit what it should |
 //! | `warnings`, `unmatchable` | warnings about a valid file |
+//! | [`fit`] | the settings that fit a rate and a fleet |
 //! | `table` | one module for each table of the file. **A new setting goes here.** |
 //! | [`ceiling`] | the proven overshoot of a limit in a given cluster |
 //! | `syntax` | what all tables share: schemas, typed values and error messages |
@@ -29,6 +30,7 @@ pub mod display;
 pub mod encoding;
 mod explain;
 mod file;
+pub mod fit;
 mod lint;
 mod rights;
 mod syntax;

@@ -32,6 +32,7 @@ mod changes;
 mod conditions;
 mod decisions;
 mod exact;
+mod fit;
 mod forwarded;
 mod lints;
 mod lockouts;

@@ -14,12 +14,12 @@ use wire::path::{Paths, normal_pattern};
 use crate::ceiling::ClusterProfile;
 use crate::descriptor::DescriptorMappings;
 use crate::display;
+use crate::fit::overdraft_warnings;
 use crate::syntax::error::{WARNINGS_MAX, proposed, quoted};
 use crate::syntax::value::{show_rate, show_time};
 use crate::table::cluster::ClusterConfig;
 use crate::table::count::counted_selector;
 use crate::table::limits::LimitSettings;
-use crate::table::overdraft::overdraft_warnings;
 use crate::wait::DEFAULT_MAX_WAIT;
 
 /// A link between regions is rarely repaired sooner.
@@ -46,7 +46,7 @@ fn has_shares(rule: &Rule) -> bool {
     !rule.is_exact() && rule.counted_event().is_none()
 }
 
-/// Warns about the overdrafts of windows and logs. `members` is `None` unless the file gives it.
+/// Warns about overdrafts that cost too much. `members` is `None` unless the file gives it.
 pub(crate) fn for_overdrafts(
     plan: &Plan,
     settings: &[LimitSettings],

@@ -130,10 +130,18 @@ impl<'c> Deployment<'c> {
 }
 
 /// Describes the accuracy mode. Empty for the default mode on a standalone node.
-pub(super) fn describe_mode(deployment: &Deployment<'_>, accuracy: Accuracy) -> &'static str {
+pub(super) fn describe_mode(
+    deployment: &Deployment<'_>,
+    accuracy: Accuracy,
+    leeway: Leeway,
+) -> &'static str {
     match (deployment, accuracy) {
         (Deployment::Standalone, Accuracy::Balanced) => "",
         (Deployment::Standalone, Accuracy::Fast) => "fast, once in a cluster",
+        (_, Accuracy::Balanced) if leeway.overdraft > 0 => {
+            "with an overdraft: each member spends that or its share of what is left, and only a \
+             check that needs more may wait for its peers"
+        }
         (_, Accuracy::Balanced) => {
             "balanced: each member spends its share of what is left, and a check may wait for \
              its peers to get more, or the last units"
@@ -170,11 +178,17 @@ pub(super) fn describe_accuracy(
     let exact = describe_exact(burst, rate);
     let (cluster, profile) = match deployment {
         Deployment::Standalone => {
-            return vec![("proven:", format!("exact: {exact} in any window of t"))];
+            return vec![(
+                "proven:",
+                format!("on a single node, at most {exact} in any window of t"),
+            )];
         }
         Deployment::UnknownSize(_) => return vec![("proven:", UNKNOWN_SIZE.into())],
         Deployment::Cluster(_, profile) if profile.members < 2 => {
-            let words = format!("exact: {exact} in any window of t, while it is the only member");
+            let words = format!(
+                "on a single node, at most {exact} in any window of t, while it is the \
+                 only member"
+            );
             return vec![("proven:", words)];
         }
         Deployment::Cluster(cluster, profile) => (cluster, profile),
@@ -232,7 +246,7 @@ fn describe_slots(
     slots: u64,
     is_short: bool,
 ) -> Vec<(&'static str, String)> {
-    let exact = format!("exact: at most {} taken at a time", count(slots, "slot"));
+    let exact = format!("on a single node, at most {} taken at a time", count(slots, "slot"));
     match deployment {
         Deployment::Standalone => vec![("proven:", exact)],
         Deployment::UnknownSize(_) => vec![("worst found:", UNKNOWN_SIZE.into())],
@@ -258,18 +272,24 @@ fn describe_window(deployment: &Deployment<'_>, quota: &Quota) -> Vec<(&'static 
     let twice = |limit: u64| u128::from(limit) * 2;
     let single_node = match quota {
         Quota::FixedWindow { limit, window: Window::Period(period_ns) } => format!(
-            "exact: {limit} in each window, so at most {} in any {}",
+            "on a single node, at most {limit} in each window, so at most {} in any {}",
             twice(*limit),
             show_time(u128::from(*period_ns), 1)
         ),
-        Quota::FixedWindow { limit, .. } => format!("exact: {limit} in each window"),
+        Quota::FixedWindow { limit, .. } => {
+            format!("on a single node, at most {limit} in each window")
+        }
         Quota::SlidingWindow { limit, period_ns } => format!(
-            "at most {limit} in any {} if calls come evenly, at most {} however they come",
+            "on a single node, at most {limit} in any {} if calls come evenly, \
+             at most {} however they come",
             show_time(u128::from(*period_ns), 1),
             twice(*limit)
         ),
         Quota::SlidingLog { limit, period_ns } => {
-            format!("exact: {limit} in any {}", show_time(u128::from(*period_ns), 1))
+            format!(
+                "on a single node, at most {limit} in any {}",
+                show_time(u128::from(*period_ns), 1)
+            )
         }
         _ => unreachable!("the caller passes only windows and logs"),
     };
@@ -338,7 +358,7 @@ mod tests {
     #[test]
     fn a_node_alone_is_exact() {
         let limit = Limit::new("l", HUNDRED_PER_HOUR);
-        let exact = "proven:       exact: 100 + 100/h x t in any window of t\n";
+        let exact = "proven:       on a single node, at most 100 + 100/h x t in any window of t\n";
         for is_short in [false, true] {
             assert_eq!(render(&Deployment::Standalone, &limit, is_short), exact);
         }
@@ -385,17 +405,21 @@ mod tests {
         let cases = [
             (
                 Quota::FixedWindow { limit: 100, window },
-                "exact: 100 in each window, so at most 200 in any 1 min",
+                "on a single node, at most 100 in each window, so at most 200 in any 1 min",
             ),
             (
                 Quota::FixedWindow { limit: 7, window: Window::Calendar(day) },
-                "exact: 7 in each window",
+                "on a single node, at most 7 in each window",
             ),
             (
                 Quota::SlidingWindow { limit: 100, period_ns: minute },
-                "at most 100 in any 1 min if calls come evenly, at most 200 however they come",
+                "on a single node, at most 100 in any 1 min if calls come evenly, \
+                 at most 200 however they come",
             ),
-            (Quota::SlidingLog { limit: 5, period_ns: 15 * minute }, "exact: 5 in any 15 min"),
+            (
+                Quota::SlidingLog { limit: 5, period_ns: 15 * minute },
+                "on a single node, at most 5 in any 15 min",
+            ),
         ];
         let (three, one, unknown) = (cluster(Some(3)), cluster(Some(1)), cluster(None));
         for (quota, single_node) in cases {
@@ -464,7 +488,7 @@ mod tests {
                 let words = render(&deployment, &limit, is_short);
                 assert!(!words.contains("exact"), "{words}");
             }
-            assert!(!describe_mode(&deployment, accuracy).contains("exact"));
+            assert!(!describe_mode(&deployment, accuracy, Leeway::default()).contains("exact"));
         }
     }
 

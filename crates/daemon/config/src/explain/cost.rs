@@ -6,6 +6,7 @@ use limiter::{Accuracy, Leeway, Quota, Rate, WhenLate};
 
 use crate::ceiling::ClusterProfile;
 use crate::display::{self, count};
+use crate::fit::BucketFit;
 use crate::wait::{DEFAULT_MAX_WAIT, exceeds_fixed_wait};
 use crate::warnings::Capacity;
 
@@ -55,10 +56,11 @@ pub(super) fn describe_cost(
     }
     if !is_short {
         lines.push(("per node", describe_throughput(profile, quota, units)));
+        let most = BucketFit::of(quota).map_or(units, |it| it.overdraft_max(profile.members));
         let advice = match (quota.check_overdraft(), leeway.overdraft) {
             (Err(_), _) => format!("raise `{word}`"),
             (Ok(()), 0) => format!("raise `{word}`, or give the limit an `overdraft`"),
-            (Ok(()), all) if u64::from(all) >= units => format!("raise `{word}`"),
+            (Ok(()), overdraft) if u64::from(overdraft) >= most => format!("raise `{word}`"),
             (Ok(()), _) => format!("raise `{word}` or `overdraft`"),
         };
         lines.push(("to wait less", advice));

@@ -30,12 +30,12 @@ use self::overdraft::describe_overdraft;
 use self::quota::{describe_algorithm, describe_quota};
 pub use self::worst_found::worst_overshoot;
 use crate::file::Config;
+use crate::fit::overdraft_warning;
 use crate::syntax::error::quoted;
 use crate::syntax::section::nearest;
 use crate::syntax::value::show_time;
 use crate::table::cluster::ClusterConfig;
 use crate::table::lockout::describe_lockout;
-use crate::table::overdraft::overdraft_warning;
 use crate::table::region::RegionPart;
 use crate::table::reservations::counts_units;
 use crate::warnings;
@@ -74,7 +74,7 @@ impl std::error::Error for UnknownLimit {}
 ///   matches       endpoint `POST /search`
 ///   key           one bucket for each `{ip}`
 ///   counts        `requests`
-///   proven:       exact: 60 + 20/s x t in any window of t
+///   proven:       on a single node, at most 60 + 20/s x t in any window of t
 /// ```
 ///
 /// # Errors
@@ -296,7 +296,7 @@ impl<'c> ExplainedRule<'c> {
     /// The lines about `accuracy` and `when_isolated`. An exact limit has its own.
     fn modes(&self) -> Vec<(&'static str, String)> {
         let is_counted = self.quota.algorithm().is_some();
-        let mode = describe_mode(&self.deployment, self.limit.accuracy);
+        let mode = describe_mode(&self.deployment, self.limit.accuracy, self.leeway);
         let accuracy = if is_counted { mode } else { "" };
         let isolated = match (self.deployment.cluster(), self.limit.when_isolated) {
             (None, WhenIsolated::Split) => "",
@@ -532,7 +532,7 @@ limit `per-key` (line 4)
   matches       every request
   key           one bucket for each `{key}`
   counts        `requests`
-  proven:       exact: 100 + 100/h x t in any window of t
+  proven:       on a single node, at most 100 + 100/h x t in any window of t
 
 override `per-key/pro` (line 7)
   lets through  10 per 3 s sustained, burst 40, one per 300 ms; empty to full in 12 s
@@ -540,7 +540,7 @@ override `per-key/pro` (line 7)
   of            what limit `per-key` matches: every request
   key           one bucket for each `{key}`, separate from the limit's
   counts        `requests`
-  proven:       exact: 40 + 10 per 3 s x t in any window of t
+  proven:       on a single node, at most 40 + 10 per 3 s x t in any window of t
 
 override `per-key//health/*` (line 14)
   lets through  everything
@@ -565,7 +565,7 @@ limit `login` (line 19)
   shadow        counted and reported, decides nothing
   accuracy      fast, once in a cluster
   isolated      allows everything, once in a cluster
-  proven:       exact: 5 + 5 per 15 min x t in any window of t
+  proven:       on a single node, at most 5 + 5 per 15 min x t in any window of t
 ";
         assert_eq!(words, want);
     }

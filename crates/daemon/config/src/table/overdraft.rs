@@ -1,14 +1,9 @@
 //! `overdraft` and `when_late`: what a member admits before its peers know.
 
-use limiter::{CustomerPlan, Leeway, Overdraft, Plan, Quota, Rule, WhenLate};
+use limiter::{Overdraft, Plan, Quota, WhenLate};
 
-use crate::syntax::error::{Problems, SourceSpan, quoted};
+use crate::syntax::error::{Problems, SourceSpan};
 use crate::syntax::section::ConfigSection;
-
-/// An overdraft that is never repaid is large if its price exceeds this fraction of the limit.
-const LARGE_PRICE_PART: u64 = 10;
-/// The size of a cluster that the file does not give.
-const ASSUMED_MEMBERS: usize = 3;
 
 /// The settings of a limit, its overrides and its plans, with their positions.
 #[derive(Default)]
@@ -92,48 +87,4 @@ impl OverdraftSettings {
         }
         Some(units)
     }
-}
-
-/// The [`overdraft_warning`] of `rule`, and those of the `plans` of its table.
-pub(crate) fn overdraft_warnings(
-    rule: &Rule,
-    plans: &[CustomerPlan],
-    members: Option<usize>,
-) -> impl Iterator<Item = String> {
-    let name = quoted(rule.label());
-    let own = overdraft_warning(&name, rule.leeway(), rule.quota(), members);
-    own.into_iter().chain(plans.iter().filter_map(move |plan| {
-        let name = format!("{name} in its plan {}", quoted(plan.name.as_deref()?));
-        overdraft_warning(&name, rule.leeway_of_plan(plan), &plan.quota, members)
-    }))
-}
-
-/// Warns if a window or log, which never repays its overdraft, has a large one.
-pub(crate) fn overdraft_warning(
-    name: &str,
-    leeway: Leeway,
-    quota: &Quota,
-    members: Option<usize>,
-) -> Option<String> {
-    let (Quota::FixedWindow { limit, .. }
-    | Quota::SlidingWindow { limit, .. }
-    | Quota::SlidingLog { limit, .. }) = *quota
-    else {
-        return None;
-    };
-    let members = members.unwrap_or(ASSUMED_MEMBERS);
-    let price = leeway.price(members, limit);
-    (price > limit / LARGE_PRICE_PART).then(|| {
-        let remedy = match limit / LARGE_PRICE_PART / (members as u64 - 1) {
-            0 => "write `overdraft = 0`".to_owned(),
-            most => format!("lower `overdraft` to {most}"),
-        };
-        format!(
-            "the limit {name} has an overdraft of {}, which a window or log never repays: on \
-             {members} members, a key can get {} instead of {limit} in every period; use a token \
-             bucket, or {remedy}",
-            leeway.overdraft,
-            limit.saturating_add(price),
-        )
-    })
 }

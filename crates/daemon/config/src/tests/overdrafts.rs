@@ -93,6 +93,7 @@ fn explain_states_the_price() {
             None,
             "can get 8 units more than the limit for each member but the first",
         ),
+        (format!("{API}{LATE}"), None, "proven:       on a single node, at most 100 + "),
         (
             format!("{WINDOW}overdraft = 2\n"),
             Some(3),

@@ -154,7 +154,7 @@ limit `a` (line 2)
   matches       every request
   key           one bucket for each `{key}`
   counts        one slot for each reservation; a plain check takes none
-  proven:       exact: at most 10 slots taken at a time
+  proven:       on a single node, at most 10 slots taken at a time
 ";
     assert_eq!(explained(&file("concurrency = 10\nlease = \"2m\""), Some("a")), want);
 }

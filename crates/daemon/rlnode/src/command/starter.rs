@@ -3,16 +3,14 @@
 use std::net::SocketAddr;
 
 use clap::Args;
+use config::fit::{BucketFit, is_pair};
 use config::{DEFAULT_HTTP, DEFAULT_UDP};
-use limiter::Rate;
+use limiter::{Leeway, WhenLate};
 
 /// The rate of a configuration that names none.
 pub(super) const DEFAULT_RATE: &str = "100/min";
 const DEFAULT_PEER_PORT: u16 = 7401;
-/// It covers the calls of a page load.
-const OVERDRAFT: u64 = 8;
-const SLOW_OVERDRAFT_PART: u64 = 12;
-const QUICK_REFILL_NS_MAX: u128 = 60_000_000_000;
+const FORGET_AFTER: &str = "10s";
 
 /// One limit for each key, and the node's ports.
 #[derive(Debug, Default, Args)]
@@ -65,7 +63,9 @@ impl StarterFlags {
             Some(burst) => format!("burst = {burst}  # the requests that a key may send at once"),
             None => "# burst = 20  # the requests at once; the default is the rate's count".into(),
         };
-        let overdraft = overdraft_lines(rate, self.burst);
+        // A single name may resolve to any number of hosts.
+        let members = Some(peers.len()).filter(|count| *count > 1);
+        let overdraft = overdraft_lines(rate, self.burst, members);
         format!(
             r#"# A running node reloads its limits when you save this file. `rlnode validate` checks it.
 
@@ -90,15 +90,12 @@ evict = {evicts}  # if memory is full, forget the keys that have used the least;
     }
 }
 
-/// Renders `overdraft` and `when_late`. If the burst takes long to refill, so does their price. The
-/// overdraft is then a small part of the burst, and `when_late` only a comment.
-fn overdraft_lines(rate: &str, burst: Option<u64>) -> String {
-    let Rate { count, period_ns } = config::parse_rate(rate).expect("the rate was checked");
-    let burst = burst.unwrap_or(count);
-    let refill_ns = u128::from(burst) * u128::from(period_ns) / u128::from(count);
-    let is_quick = refill_ns <= QUICK_REFILL_NS_MAX;
-    let overdraft = if is_quick { burst } else { burst / SLOW_OVERDRAFT_PART }.clamp(1, OVERDRAFT);
-    let comment = if is_quick { "" } else { "# " };
+/// Renders `overdraft` and `when_late`. The latter is only a comment where it does not fit.
+fn overdraft_lines(rate: &str, burst: Option<u64>, members: Option<usize>) -> String {
+    let rate = config::parse_rate(rate).expect("the rate was checked");
+    let burst = burst.unwrap_or(rate.count);
+    let Leeway { overdraft, when_late } = BucketFit { rate, burst }.recommended(members);
+    let comment = if when_late == WhenLate::Allow { "" } else { "# " };
     format!(
         r#"# In a cluster, each node admits this many of a key without asking the others. The key repays any excess.
 overdraft = {overdraft}
@@ -117,6 +114,18 @@ fn cluster_table(peers: &[String]) -> String {
     let peers: Vec<_> = peers.iter().map(with_port).collect();
     let is_ipv6 = peers.iter().any(|peer| peer.starts_with('['));
     let any_address = if is_ipv6 { "[::]" } else { "0.0.0.0" };
+    let (isolated_after, takeover) = match is_pair(&peers) {
+        true => (
+            FORGET_AFTER,
+            "Either host takes over when the other is gone for this long. In a cut both do, and \
+             together\n# they admit twice the limit. With a third host, use \"5m\".",
+        ),
+        false => (
+            "5m",
+            "If half of the hosts or more are gone for this long, the others take over their part \
+             of each limit.",
+        ),
+    };
     format!(
         r#"
 # Every host uses this file and these certificates.
@@ -127,9 +136,9 @@ peers = {peers:?}
 tls = {{ ca = "certs/ca.pem", cert = "certs/fleet.pem", key = "certs/fleet.key" }}
 # A dead host's part of each limit stays unused for this long. A host that is only cut off for longer
 # keeps serving its part, on top of the whole limit. The default is "60s"; between regions, use "1h".
-forget_after = "10s"
-# If half of the hosts or more are gone for this long, the others take over their part of each limit.
-forget_isolated_after = "5m"
+forget_after = "{FORGET_AFTER}"
+# {takeover}
+forget_isolated_after = "{isolated_after}"
 "#
     )
 }

@@ -1,0 +1,80 @@
+//! The warnings about settings that do not fit the fleet.
+
+use limiter::WhenLate;
+
+use super::accepted;
+use crate::fit::BucketFit;
+
+/// The warnings about a file with this many peers, these lines in `[cluster]`, and one limit.
+fn warnings(peers: usize, cluster: &str, limit: &str) -> Vec<String> {
+    let peers: Vec<_> = (0..peers).map(|host| format!("edge-{host}:7401")).collect();
+    let text = format!(
+        "[cluster]\nname = 'c'\nlisten = '0.0.0.0:7401'\npeers = {peers:?}\n\
+         tls = {{ ca = 'ca', cert = 'cert', key = 'key' }}\n{cluster}\n\
+         [[limit]]\nname = 'api'\n{limit}\n"
+    );
+    accepted(&text).warnings
+}
+
+#[test]
+fn a_burst_that_passes_on_every_host_gets_a_warning_whose_advice_ends_it() {
+    let limit = "rate = '5/min'\noverdraft = 5\nwhen_late = 'allow'";
+    let want = "the limit `api` has a burst of 5, but on 5 members a key can get 20 more, and then \
+                waits 4 min to repay that; lower `overdraft` to 1, and give this rate a limit \
+                without `when_late`";
+    assert_eq!(warnings(5, "", limit), [want]);
+    assert_eq!(warnings(1, "expect = 5", limit), [want]);
+    assert_eq!(warnings(5, "", "rate = '5/min'\noverdraft = 1"), [""; 0]);
+    for size in ["", "expect = 1"] {
+        assert_eq!(warnings(1, size, limit), [""; 0]);
+    }
+}
+
+#[test]
+fn a_fleet_can_grow_until_the_price_has_doubled() {
+    let limit = "rate = '100/min'\noverdraft = 8\nwhen_late = 'allow'";
+    assert_eq!(warnings(25, "", limit), [""; 0]);
+    assert!(warnings(26, "", limit)[0].ends_with("2 min to repay that; lower `overdraft` to 4"));
+}
+
+#[test]
+fn a_slow_override_gets_a_warning_for_the_when_late_that_it_inherits() {
+    let limit = "rate = '100/min'\noverdraft = 8\nwhen_late = 'allow'\n\
+                 [[limit.override]]\nname = 'login'\nendpoint = '/login'\nrate = '5/15m'";
+    let [warning] = warnings(3, "", limit).try_into().unwrap();
+    assert!(warning.contains("`api/login`") && warning.contains("waits 30 min"), "{warning}");
+    assert_eq!(warnings(3, "", &format!("{limit}\noverdraft = 0")), [""; 0]);
+}
+
+#[test]
+fn the_recommended_settings_get_no_warning() {
+    for rate in ["1/h", "5/15m", "5/min", "8/min", "100/min", "1/s", "1000000/s"] {
+        for burst in [1, 5, 100, u64::MAX] {
+            let bucket = BucketFit { rate: crate::parse_rate(rate).unwrap(), burst };
+            for members in 1..=crate::MEMBERS_MAX {
+                let leeway = bucket.recommended(Some(members));
+                assert_eq!(bucket.warning("api", leeway, members), None, "{rate}");
+                // An overdraft that a growing fleet lowers must leave page loads this way out.
+                let passes_late = leeway.when_late == WhenLate::Allow;
+                assert!(passes_late || rate != "100/min" || burst > 100, "{members}");
+            }
+        }
+    }
+}
+
+#[test]
+fn only_a_listed_pair_gets_a_warning_for_a_slow_takeover() {
+    let slow = "forget_after = '10s'\nforget_isolated_after = '5m'";
+    let [warning] = warnings(2, slow, "rate = '100/min'").try_into().unwrap();
+    assert!(warning.contains("for 5 min; lower `forget_isolated_after` to the 10 s"), "{warning}");
+    for (peers, cluster) in [
+        (2, slow.replace("5m", "10s")),
+        (2, String::new()),
+        (2, format!("{slow}\nexpect = 5")),
+        (3, slow.to_owned()),
+        // The chart writes this for a DaemonSet on at least two hosts.
+        (1, format!("{slow}\nexpect = 2")),
+    ] {
+        assert_eq!(warnings(peers, &cluster, "rate = '100/min'"), [""; 0], "{cluster}");
+    }
+}

@@ -1,0 +1,81 @@
+//! `rlnode init` fits its file to the fleet, and the manual describes that file.
+
+use std::fs;
+
+use testkit::{run, run_in};
+
+const ACCURACY: &str = include_str!("../../../docs/reference/accuracy.md");
+const EDGE_HOSTS: &str = include_str!("../../../docs/guide/edge-hosts.md");
+
+/// The file for `rate` and this many names in `--peer`. It must get no warning.
+#[track_caller]
+fn written(rate: &str, peers: usize) -> String {
+    let peers: Vec<_> = (1..=peers).map(|host| format!("edge-{host}")).collect();
+    let ended = run(&["init", "-o", "-", "--limit", rate, "--peer", &peers.join(",")]);
+    assert!(ended.code == Some(0) && ended.stderr.is_empty(), "{ended:?}");
+    ended.stdout
+}
+
+/// With the whole burst as its overdraft, `5/min` passed 25 requests on five hosts.
+#[test]
+fn the_overdraft_fits_the_rate_and_the_hosts() {
+    for (rate, peers, overdraft, passes_late) in [
+        ("5/min", 5, 1, false),
+        ("5/min", 3, 2, false),
+        ("5/15m", 2, 1, false),
+        ("8/min", 5, 2, true),
+        ("10/s", 64, 8, true),
+        ("100/min", 64, 1, true),
+        ("100/h", 26, 4, false),
+        ("30/min", 2, 8, true),
+        // One name can stand for many hosts.
+        ("30/min", 1, 2, true),
+    ] {
+        let text = written(rate, peers);
+        assert!(text.contains(&format!("\noverdraft = {overdraft}\n")), "{text}");
+        assert_eq!(text.contains("\nwhen_late = \"allow\"\n"), passes_late, "{text}");
+    }
+}
+
+#[test]
+fn only_a_pair_takes_over_after_ten_seconds_of_isolation() {
+    for (peers, time) in [(1, "5m"), (2, "10s"), (3, "5m")] {
+        let text = written("100/min", peers);
+        assert!(text.contains(&format!("\nforget_isolated_after = \"{time}\"\n")), "{text}");
+        assert_eq!(text.contains("twice the limit"), peers == 2, "{text}");
+    }
+}
+
+#[test]
+fn the_guide_shows_the_settings_that_init_writes() {
+    let settings = |text: &str| -> Vec<String> {
+        let lines = text.lines().filter(|line| !line.contains("# add for"));
+        let bare = lines.map(|line| line.split('#').next().unwrap().trim().to_owned());
+        bare.filter(|line| !line.is_empty()).collect()
+    };
+    let (_, block) = EDGE_HOSTS.split_once("# In cluster.toml").unwrap();
+    let (shown, _) = block.split_once("# add everything below").unwrap();
+    assert_eq!(settings(shown), settings(&written("100/min", 5)));
+}
+
+#[test]
+fn the_manual_has_the_figures_of_explain() {
+    let folder = tempfile::tempdir().unwrap();
+    let table = ACCURACY.split("\n\n").find(|it| it.starts_with("| members | `overdraft`"));
+    for row in table.expect("the table").replace(',', "").lines().skip(2) {
+        let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
+        let [members, overdraft, price, late_price, wait, ceiling] = cells.try_into().unwrap();
+        let text = written("100/min", members.parse().unwrap());
+        fs::write(folder.path().join("cluster.toml"), text).unwrap();
+        let ended = run_in(folder.path(), &["explain", "per-key", "--config", "cluster.toml"]);
+        for want in [
+            "accuracy      with an overdraft: ".to_owned(),
+            format!("admits {overdraft} units of a key"),
+            format!("at once can get {price} units more"),
+            format!("key can get {late_price} units more than the limit, and then waits {wait} "),
+            format!("x t + {ceiling} in any window"),
+        ] {
+            assert!(ended.stdout.contains(&want), "no `{want}` in {ended:?}");
+        }
+    }
+}
