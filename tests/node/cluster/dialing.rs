@@ -69,7 +69,7 @@ fn a_host_that_may_bind_any_address_still_expects_its_peer() {
     assert_eq!(node.cluster()["members"], 2);
 }
 
-/// With a certificate for the whole fleet, the dial to a second address never learns who is there.
+/// With a certificate for the whole fleet, the dial to a second address gets only a refusal.
 #[test]
 fn a_peer_that_is_linked_through_another_address_is_not_absent() {
     let Some(network) = Network::open(2) else { return };

@@ -1,5 +1,6 @@
 //! Clusters of real processes: replication, membership, distance and faults.
 
+mod addresses;
 mod algorithms;
 mod busy_logins;
 mod callers;

@@ -277,7 +277,6 @@ fn stalled_handshakes_block_no_join() {
     let x = Endpoint::bind(&config, sender).expect("a free address");
     let begin = |count: usize| (0..count).filter(|_| x.dial(relay.front(0))).count();
     assert_eq!(begin(200), 200);
-    // `a` refuses the handshakes above its limit.
     wait_until("handshakes arrive", PATIENCE, || relay.counts(2, 0).forwarded >= 200);
     let b = fleet.spawn("b").await_ready();
     for node in [&a, &b] {
@@ -295,6 +294,12 @@ fn stalled_handshakes_block_no_join() {
         assert_eq!(spend(&a, "alice", 1), 1);
     }
     assert!(gone > 0);
+    wait_until("`a` reports the crowd", PATIENCE, || {
+        while events.try_recv().is_ok() {}
+        begin(200);
+        a.log().wait_for("unfinished handshakes crowd", Duration::from_secs(1))
+            && a.metrics().sum("rlnode_cluster_crowded_total", &[("outcome", "retried")]) > 0
+    });
     drop(x);
     drop(entered);
     assert!(a.cluster()["peers"].as_array().expect("a list").iter().all(|it| it["name"] != "x"));

@@ -100,6 +100,14 @@ impl<W> Cluster<W> {
         self.node.joining.set_silent_seeds(has_any);
     }
 
+    /// Lowers `expect` to `members`, because it has counted several addresses of one node. Only
+    /// members that were never seen are removed.
+    pub fn correct_expect(&mut self, now_ns: u64, members: usize) {
+        if members < self.node.members.expected().members && self.node.advance(now_ns) {
+            self.node.correct_expect(members);
+        }
+    }
+
     /// Records that this node's trusted authority did not sign its own certificate. Unless a peer
     /// links anyway, the node considers itself misconfigured and does not form a cluster.
     pub fn mark_files_inconsistent(&mut self) {

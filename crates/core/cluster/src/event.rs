@@ -157,11 +157,10 @@ impl fmt::Display for ClusterEvent {
             Self::Forgotten { peer: Some(peer), left: false, members } => {
                 write!(f, "forgot `{peer}`: {members} members")
             }
-            Self::Refused { peer, text, by_peer: false, .. } => {
-                write!(f, "refused `{peer}`: {text}")
-            }
-            Self::Refused { peer, text, by_peer: true, .. } => {
-                write!(f, "refused by `{peer}`: {text}")
+            Self::Refused { peer, text, by_peer, .. } => {
+                let verb = if *by_peer { "refused by" } else { "refused" };
+                let who = if peer.is_empty() { "a peer".to_owned() } else { format!("`{peer}`") };
+                write!(f, "{verb} {who}: {text}")
             }
             Self::Formed { linked } => {
                 write!(f, "formed a new cluster, linked to {linked} starting peers")

@@ -212,6 +212,11 @@ impl Dialer {
         self.targets.get(&address)?.node.as_deref()
     }
 
+    /// Returns whether a dial of `address` has reached this very process.
+    pub(super) fn is_itself(&self, address: SocketAddr) -> bool {
+        self.targets.get(&address).is_some_and(|target| target.state == AddressState::Itself)
+    }
+
     /// Returns whether the node at `address` says that it is linked through another address.
     pub(super) fn is_busy(&self, address: SocketAddr) -> bool {
         self.targets.get(&address).is_some_and(|target| target.is_busy)

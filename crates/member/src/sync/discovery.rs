@@ -3,7 +3,7 @@
 //! It joins what gossip and the peers' [contact lists](super::contacts) say.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use cluster::Channel;
@@ -40,13 +40,18 @@ impl SyncLoop {
 
     /// Returns `advertise`, or else `listen` with this end of `link` in place of a wildcard.
     fn own_address(&self, link: &Link) -> Option<SocketAddr> {
+        let port = self.endpoint.local().port();
+        self.settings.advertise.or_else(|| Some(SocketAddr::new(self.own_ip(link)?, port)))
+    }
+
+    /// Returns the IP address of this end of `link`.
+    pub(super) fn own_ip(&self, link: &Link) -> Option<IpAddr> {
         let listen = self.endpoint.local();
-        if self.settings.advertise.is_some() || !listen.ip().is_unspecified() {
-            return self.settings.advertise.or(Some(listen));
+        if !listen.ip().is_unspecified() {
+            return Some(listen.ip());
         }
         // Quinn knows the local address only of the connections that it has accepted.
-        let ip = link.local_ip().or_else(|| source_towards(link.remote()))?;
-        Some(SocketAddr::new(ip, listen.port()))
+        link.local_ip().or_else(|| source_towards(link.remote()))
     }
 
     /// Sends this node's contact list to its peers, if it has changed.
@@ -145,7 +150,7 @@ impl SyncLoop {
             AddressState::Linked => it.node.as_deref(),
             AddressState::Itself => Some(&self.settings.node),
             _ if is_here(it.address) => Some(&self.settings.node),
-            // Neither that refusal nor a certificate for the whole fleet has the node's name.
+            // Up to 0.5.0 that refusal names no node, and neither does a fleet's certificate.
             _ if self.dialer.is_busy(it.address) => Some(""),
             AddressState::Refused(why) if why != RefusalReason::Leaving.as_str() => None,
             _ => self.departures.node_at(it.address),
@@ -162,7 +167,7 @@ impl SyncLoop {
     }
 
     /// The connections that have passed the handshake, each with its peer's name.
-    fn peer_links(&self) -> impl Iterator<Item = (&str, &OpenLink)> {
+    pub(super) fn peer_links(&self) -> impl Iterator<Item = (&str, &OpenLink)> {
         self.machine
             .linked_peers()
             .filter_map(|peer| Some((peer.name, self.links.get(&peer.link)?)))

@@ -24,6 +24,8 @@ pub(super) struct EventLog {
     /// When each line, or kind of line, was last logged.
     logged_at_ns: HashMap<String, u64>,
     cut_off_since_ns: Option<u64>,
+    /// The transport's count of retries at the last look.
+    retried: u64,
 }
 
 impl EventLog {
@@ -82,6 +84,18 @@ impl EventLog {
             && self.is_new(now_ns, "cut off")
         {
             warn!(target: LOG_TARGET, "{cause}");
+        }
+    }
+
+    /// Warns once a minute while the transport's count of retries grows.
+    pub(super) fn crowded(&mut self, now_ns: u64, retried: u64) {
+        if std::mem::replace(&mut self.retried, retried) < retried && self.is_new(now_ns, "crowded")
+        {
+            warn!(
+                target: LOG_TARGET,
+                "unfinished handshakes crowd the peers' port, so diallers must prove their \
+                 addresses; let only the cluster's hosts reach that port"
+            );
         }
     }
 

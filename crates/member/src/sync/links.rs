@@ -1,6 +1,9 @@
 //! Passes transport events to the state machine and tracks which peer is on each connection.
 
-use wire::peer::{PeerDecoded, PeerFrame, RefusalReason, decode_peer, is_exact, is_query};
+use wire::peer::{
+    Hello, HelloAnswer, PeerDecoded, PeerFrame, RefusalReason, RefusedFrame, decode_peer, is_exact,
+    is_query,
+};
 
 use super::contacts::Contacts;
 use super::run::SyncLoop;
@@ -14,8 +17,12 @@ pub(super) struct OpenLink {
     pub(super) reported_ns: u64,
     /// The peer's name, once the peer has sent it.
     pub(super) node: Option<String>,
+    /// The peer's incarnation, once the peer has sent it.
+    pub(super) incarnation: Option<u64>,
+    /// When another process of the peer's name first appeared at another address.
+    pub(super) doubted_ns: Option<u64>,
     /// The identity in the peer's certificate.
-    identity: Identity,
+    pub(super) identity: Identity,
     pub(super) refusal: Option<RefusalReason>,
     /// The peer's latest contact list.
     pub(super) contacts: Contacts,
@@ -74,12 +81,16 @@ impl SyncLoop {
             opened_ns: now_ns,
             reported_ns: 0,
             node: None,
+            incarnation: None,
+            doubted_ns: None,
             identity: identity.clone(),
             refusal: None,
             contacts: Contacts::default(),
         };
         self.links.insert(id, open);
+        // A certificate does not show which process has answered, so a doubt needs the hello.
         if let Identity::Named(name) = &identity
+            && !self.is_in_doubt(now_ns, name)
             && self.close_if_duplicate(id, name)
         {
             return;
@@ -102,21 +113,49 @@ impl SyncLoop {
     fn note_node(&mut self, id: LinkId, node: &str) {
         let open = self.links.get_mut(&id).expect("the caller found the link");
         open.node = Some(node.to_owned());
+        self.identify_address(id, node);
+    }
+
+    fn identify_address(&mut self, id: LinkId, node: &str) {
+        let open = &self.links[&id];
         let address = open.link.dialed().unwrap_or_else(|| open.link.remote());
         self.dialer.identified(address, node);
     }
 
     fn handle_frame(&mut self, now_ns: u64, id: LinkId, bytes: &[u8]) {
         if self.links.get(&id).is_some_and(|open| open.node.is_none())
-            && let Some(node) = announced_name(bytes)
+            && let Ok(PeerDecoded::Frame(frame)) = decode_peer(bytes)
         {
-            if self.close_if_duplicate(id, &node) {
-                self.machine.closed(now_ns, id);
-                return;
+            match frame {
+                PeerFrame::Hello(hello) | PeerFrame::Answer(HelloAnswer { hello, .. }) => {
+                    self.handle_hello(now_ns, id, &hello);
+                }
+                // This is all that a linked peer may say at its second address.
+                PeerFrame::Refused(RefusedFrame {
+                    refusal: RefusalReason::Busy,
+                    node: Some(node),
+                    ..
+                }) => {
+                    self.identify_address(id, &node);
+                }
+                _ => {}
             }
-            self.note_node(id, &node);
         }
         self.machine.received(now_ns, id, bytes);
+    }
+
+    /// Notes who is on the connection `id`, or closes it. The state machine ignores a closed one.
+    fn handle_hello(&mut self, now_ns: u64, id: LinkId, hello: &Hello) {
+        let open = self.links.get_mut(&id).expect("the caller found the link");
+        open.incarnation = Some(hello.incarnation);
+        if !self.settle_namesake(now_ns, id, hello) {
+            self.links[&id].link.close(CloseCode::DONE);
+            self.machine.closed(now_ns, id);
+        } else if self.close_if_duplicate(id, &hello.node) {
+            self.machine.closed(now_ns, id);
+        } else {
+            self.note_node(id, &hello.node);
+        }
     }
 
     fn handle_closed(&mut self, now_ns: u64, id: LinkId, why: &Failure) {
@@ -159,14 +198,5 @@ impl SyncLoop {
                 open.link.send_datagram(bytes);
             }
         }
-    }
-}
-
-/// Returns the node name in a connection's first frame.
-fn announced_name(bytes: &[u8]) -> Option<String> {
-    match decode_peer(bytes) {
-        Ok(PeerDecoded::Frame(PeerFrame::Hello(hello))) => Some(hello.node),
-        Ok(PeerDecoded::Frame(PeerFrame::Answer(answer))) => Some(answer.hello.node),
-        _ => None,
     }
 }

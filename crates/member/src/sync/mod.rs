@@ -12,8 +12,10 @@ mod event_log;
 mod forgotten;
 mod gossip;
 mod grant;
+mod hosts;
 mod links;
 mod mailbox;
+mod namesakes;
 mod pace;
 mod places;
 mod queries;
@@ -229,9 +231,9 @@ fn cluster_config(
         region: settings.region.clone(),
         secret: store.secret,
         sync_interval_ns: ns(settings.sync_interval),
-        expect: settings
-            .expect
-            .unwrap_or_else(|| resolved.members(endpoint.local(), settings.advertise)),
+        expect: settings.expect.unwrap_or_else(|| {
+            resolved.to_hosts(endpoint.local(), settings.advertise).members_max()
+        }),
         ready_early: settings.ready_early,
         forget_after_ns: ns(settings.forget_after),
         failure_timeout_ns: ns(options.failure_timeout),

@@ -1,4 +1,4 @@
-//! Resolves the names in `peers` and derives the expected member count.
+//! Resolves the names in `peers`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -8,6 +8,7 @@ use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::hosts::{Host, ListedHosts, distinct_hosts, hosts};
 use crate::status::{AbsentHosts, AddressStatus};
 
 /// The timeout of a lookup. The next round retries a name that timed out.
@@ -25,11 +26,14 @@ pub(super) struct PeerLookup {
 }
 
 impl PeerLookup {
-    /// Returns the expected member count, including this node. A name that failed is one host.
-    pub(super) fn members(&self, listen: SocketAddr, advertise: Option<SocketAddr>) -> usize {
-        let is_here = |address| advertise == Some(address) || is_own(address, listen);
-        let is_listed = self.found.values().flatten().copied().any(is_here);
-        distinct_hosts(&self.found) + self.failed.len() + usize::from(!is_listed)
+    pub(super) fn to_hosts(
+        &self,
+        listen: SocketAddr,
+        advertise: Option<SocketAddr>,
+    ) -> ListedHosts {
+        let is_here = |at: &SocketAddr| advertise == Some(*at) || is_own(*at, listen);
+        let own = self.found.values().flatten().copied().filter(is_here).collect();
+        ListedHosts { found: self.found.clone(), unresolved: self.failed.len(), own }
     }
 }
 
@@ -53,7 +57,7 @@ impl AddressCache {
     pub(super) fn has_silent_host(&self, has_answered: impl Fn(SocketAddr) -> bool) -> bool {
         let all = self.addresses();
         let answered = all.iter().filter(|address| has_answered(**address)).count();
-        answered < distinct_hosts(&self.0)
+        answered < distinct_hosts(&self.0, Host::Unknown)
     }
 
     /// The entries with fewer hosts than they should have. `node_at` names the node that accounts
@@ -73,8 +77,8 @@ impl AddressCache {
                     addresses.push(status.clone());
                 }
             }
-            let present = by_node.values().map(hosts).sum();
-            let hosts = hosts(all).saturating_sub(present).min(addresses.len());
+            let present = by_node.values().map(|it| hosts(it, Host::Unknown)).sum();
+            let hosts = hosts(all, Host::Unknown).saturating_sub(present).min(addresses.len());
             (hosts > 0).then(|| AbsentHosts { entry: entry.clone(), hosts, addresses })
         };
         self.0.iter().filter_map(of_entry).collect()
@@ -117,23 +121,6 @@ pub(super) async fn resolve(names: Vec<String>) -> PeerLookup {
     resolved
 }
 
-/// Estimates the hosts behind all names. A host that several names lead to counts once.
-fn distinct_hosts(found: &BTreeMap<String, BTreeSet<SocketAddr>>) -> usize {
-    let mut seen = BTreeSet::new();
-    let mut count = 0;
-    for addresses in found.values() {
-        count += hosts(addresses) - hosts(&(addresses & &seen));
-        seen.extend(addresses);
-    }
-    count
-}
-
-/// Estimates the hosts behind one name. A dual-stack host counts once.
-fn hosts(addresses: &BTreeSet<SocketAddr>) -> usize {
-    let of_ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
-    of_ipv4.max(addresses.len() - of_ipv4)
-}
-
 /// Returns whether `address` leads to this node's own socket.
 pub(super) fn is_own(address: SocketAddr, listen: SocketAddr) -> bool {
     if address == listen {
@@ -174,8 +161,11 @@ mod tests {
 
     #[test]
     fn a_host_with_two_families_is_one() {
-        assert_eq!(hosts(&set(&["192.0.2.1:1", "[2001:db8::1]:1"])), 1);
-        assert_eq!(hosts(&set(&["192.0.2.1:1", "192.0.2.2:1", "[2001:db8::1]:1"])), 2);
+        assert_eq!(hosts(&set(&["192.0.2.1:1", "[2001:db8::1]:1"]), Host::Unknown), 1);
+        assert_eq!(
+            hosts(&set(&["192.0.2.1:1", "192.0.2.2:1", "[2001:db8::1]:1"]), Host::Unknown),
+            2
+        );
     }
 
     /// Each entry counted, so a new cluster waited for members that did not exist.
@@ -189,7 +179,10 @@ mod tests {
         let resolved = PeerLookup { found: found.into(), ..PeerLookup::default() };
         for (listen, advertise) in [("127.0.0.1:1", "127.0.0.9:1"), ("127.0.0.9:1", "127.0.0.1:1")]
         {
-            assert_eq!(resolved.members(listen.parse().unwrap(), advertise.parse().ok()), 3);
+            assert_eq!(
+                resolved.to_hosts(listen.parse().unwrap(), advertise.parse().ok()).members_max(),
+                3
+            );
         }
     }
 
@@ -198,17 +191,17 @@ mod tests {
         let found = ["127.0.0.1:7401", "127.0.0.1:7402"];
         let found = found.map(|at| (at.to_owned(), set(&[at]))).into();
         let resolved = PeerLookup { found, ..PeerLookup::default() };
-        assert_eq!(resolved.members("127.0.0.1:7401".parse().unwrap(), None), 2);
-        assert_eq!(resolved.members("127.0.0.1:7403".parse().unwrap(), None), 3);
-        assert_eq!(resolved.members("0.0.0.0:7402".parse().unwrap(), None), 2);
-        assert_eq!(resolved.members("0.0.0.0:7403".parse().unwrap(), None), 3);
+        assert_eq!(resolved.to_hosts("127.0.0.1:7401".parse().unwrap(), None).members_max(), 2);
+        assert_eq!(resolved.to_hosts("127.0.0.1:7403".parse().unwrap(), None).members_max(), 3);
+        assert_eq!(resolved.to_hosts("0.0.0.0:7402".parse().unwrap(), None).members_max(), 2);
+        assert_eq!(resolved.to_hosts("0.0.0.0:7403".parse().unwrap(), None).members_max(), 3);
     }
 
     #[tokio::test]
     async fn an_unresolved_name_is_reported_and_counts_as_a_host() {
         let names = ["127.0.0.1:7401", "localhost:7402", "unknown.invalid:7403", "no port"];
         let mut resolved = resolve(names.map(str::to_owned).to_vec()).await;
-        assert_eq!(resolved.members("127.0.0.1:7401".parse().unwrap(), None), 4);
+        assert_eq!(resolved.to_hosts("127.0.0.1:7401".parse().unwrap(), None).members_max(), 4);
         let mut found = AddressCache::default();
         found.take(&mut resolved);
         assert!(found.addresses().contains(&"127.0.0.1:7401".parse().unwrap()));

@@ -19,6 +19,7 @@ use super::dialer::Dialer;
 use super::event_log::EventLog;
 use super::forgotten::ForgottenLog;
 use super::gossip::Gossip;
+use super::hosts::ListedHosts;
 use super::links::OpenLink;
 use super::mailbox::{AckWaiter, MemberShared, SyncCommand};
 use super::queries::OpenQueries;
@@ -95,6 +96,7 @@ pub(super) struct SyncLoop {
     pub(super) resolve_at_ns: u64,
     /// Until this time, DNS may not show the last change of members.
     pub(super) dns_stale_until_ns: u64,
+    pub(super) listed: ListedHosts,
     pub(super) found: AddressCache,
     pub(super) unresolved: Vec<(String, String)>,
     pub(super) upkeep_at_ns: u64,
@@ -118,6 +120,7 @@ enum SyncWakeup {
 
 impl SyncLoop {
     pub(super) fn new(mut parts: SyncLoopParts) -> Self {
+        let listed = parts.resolved.to_hosts(parts.endpoint.local(), parts.settings.advertise);
         let mut found = AddressCache::default();
         found.take(&mut parts.resolved);
         let SyncLoopParts { settings, clock, certificate_expiry, limiter, machine, .. } = parts;
@@ -154,6 +157,7 @@ impl SyncLoop {
             resolving: None,
             resolve_at_ns: now_ns + RESOLVE_MISSING_NS,
             dns_stale_until_ns: now_ns + DNS_STALE_NS,
+            listed,
             found,
             unresolved: parts.resolved.failed,
             upkeep_at_ns: now_ns,

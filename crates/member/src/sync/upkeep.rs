@@ -10,6 +10,7 @@ use cluster::Readiness;
 use super::cut_off::{diagnose, route_mtu};
 use super::dialer::DIAL_EVERY_NS;
 use super::gossip::Gossip;
+use super::hosts::Host;
 use super::resolve::{PeerLookup, is_own, resolve};
 use super::run::SyncLoop;
 use crate::status::Status;
@@ -44,6 +45,7 @@ impl SyncLoop {
         self.upkeep_at_ns = now_ns + UPKEEP_EVERY_NS;
         self.dial(now_ns);
         self.update_strangers(now_ns);
+        self.correct_expect();
         if self.has_silent_seeds {
             self.find_silent_seeds();
         }
@@ -69,6 +71,24 @@ impl SyncLoop {
                 self.dialer.dial_not_queued(address, now_ns);
             }
         }
+    }
+
+    /// Tells the state machine how many nodes `peers` leads to, by the answers so far.
+    fn correct_expect(&mut self) {
+        let (members, reached) = self.machine.members_and_reached();
+        if self.settings.expect.is_some() || reached == members {
+            return;
+        }
+        let expect = self.listed.members(|address| match self.dialer.node_at(address) {
+            _ if self.dialer.is_itself(address) => Host::Own,
+            // Another process with this node's name is another host.
+            Some(node) if node != self.settings.node => Host::Peer(node),
+            _ => Host::Unknown(address),
+        });
+        // The state machine has run since the upkeep's time was read, and must not go back.
+        let now_ns = self.now_ns();
+        self.machine.correct_expect(now_ns, expect);
+        self.deliver(now_ns);
     }
 
     /// Tells the state machine whether some host of `peers` has yet to answer.
@@ -154,6 +174,7 @@ impl SyncLoop {
             Some(reason) => self.event_log.kept_out(now_ns, reason),
             None => self.event_log.cut_off(now_ns, diagnosis.as_ref().map(|it| &it.cause)),
         }
+        self.event_log.crowded(now_ns, status.transport.retried);
         status.cut_off = diagnosis.filter(|it| it.is_own_fault).map(|it| it.cause);
         self.shared.set_status(Arc::new(status));
     }

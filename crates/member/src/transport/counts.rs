@@ -9,6 +9,7 @@ use super::failure::Failure;
 pub struct Counts {
     pub(super) not_quic: AtomicU64,
     pub(super) over_handshakes: AtomicU64,
+    pub(super) retried: AtomicU64,
     authority: AtomicU64,
     protocol: AtomicU64,
     unfinished: AtomicU64,
@@ -23,8 +24,11 @@ pub struct Snapshot {
     /// UDP datagrams on the peer port that cannot be QUIC version 1. Datagrams that look like QUIC
     /// but match no connection are dropped uncounted.
     pub not_quic: u64,
-    /// Incoming connections refused at the connection limit.
+    /// Incoming connections refused at the limit of connections or of unfinished handshakes.
     pub over_handshakes: u64,
+    /// Incoming connections that were asked to prove their address, because many handshakes were
+    /// unfinished.
+    pub retried: u64,
     /// Connections that failed because one side did not accept the other's certificate, or because
     /// it names no node.
     pub authority: u64,
@@ -48,6 +52,7 @@ impl Counts {
         Snapshot {
             not_quic: read(&self.not_quic),
             over_handshakes: read(&self.over_handshakes),
+            retried: read(&self.retried),
             authority: read(&self.authority),
             protocol: read(&self.protocol),
             unfinished: read(&self.unfinished),

@@ -55,7 +55,8 @@ pub struct EndpointConfig<'c> {
     pub listen: SocketAddr,
     /// This node's credentials.
     pub credentials: &'c Credentials,
-    /// The maximum number of connections, including those in a handshake.
+    /// The maximum number of connections, including those in a handshake. Incoming handshakes get
+    /// at most half of them.
     pub connections_max: usize,
     /// Reads a monotonic clock in nanoseconds, to timestamp received data.
     pub now: fn() -> u64,
@@ -221,19 +222,33 @@ async fn drive(
     alarm: Alarm,
     mut context: ConnectionContext,
 ) {
+    // In a crowd, a dialler must prove its address first (RFC 9000, 8.1.2). That costs a round trip,
+    // but a member's 63 peers are no crowd.
+    let crowded_from = context.connections_max.div_ceil(4);
+    // The other places stay free for links, and for this node's own dials.
+    let handshakes_max = context.connections_max.div_ceil(2);
+    let mut handshakes = JoinSet::new();
     let mut connections = JoinSet::new();
     let mut shunned = BTreeSet::new();
     let heartbeat = context.heartbeat.clone();
     let mut heartbeat = pin!(heartbeat.run(alarm, context.now));
     loop {
+        let has_room = handshakes.len() + connections.len() < context.connections_max;
         tokio::select! {
             never = &mut heartbeat => match never {},
             incoming = endpoint.accept() => match incoming {
                 Some(incoming) if shunned.contains(&canonical(incoming.remote_address())) => {
                     incoming.refuse();
                 }
-                Some(incoming) if connections.len() < context.connections_max => {
-                    connections.spawn(handle_incoming(incoming, context.clone()));
+                Some(incoming)
+                    if handshakes.len() >= crowded_from
+                        && !incoming.remote_address_validated() =>
+                {
+                    Counts::add_one(&context.counts.retried);
+                    incoming.retry().expect("an address that is not validated has had no retry");
+                }
+                Some(incoming) if has_room && handshakes.len() < handshakes_max => {
+                    handshakes.spawn(accept(incoming));
                 }
                 Some(incoming) => {
                     Counts::add_one(&context.counts.over_handshakes);
@@ -242,9 +257,7 @@ async fn drive(
                 None => break,
             },
             command = commands.recv() => match command {
-                Some(EndpointCommand::Dial(address))
-                    if connections.len() < context.connections_max =>
-                {
+                Some(EndpointCommand::Dial(address)) if has_room => {
                     connections.spawn(dial(endpoint.clone(), address, context.clone()));
                 }
                 Some(EndpointCommand::Dial(address)) => {
@@ -261,21 +274,20 @@ async fn drive(
                 Some(EndpointCommand::Shun(addresses)) => shunned = addresses,
                 Some(EndpointCommand::Close) | None => break,
             },
+            Some(finished) = handshakes.join_next() => match finished {
+                Ok(Ok((connection, identity, streams))) => {
+                    connections.spawn(serve(connection, identity, streams, None, context.clone()));
+                }
+                Ok(Err(failure)) => context.counts.count_incoming(&failure),
+                Err(panic) => context.counts.count_incoming(&Failure::Other(panic.to_string())),
+            },
             Some(_) = connections.join_next() => {}
         }
     }
     endpoint.close(VarInt::from_u32(CloseCode::DONE.number), CloseCode::DONE.word.as_bytes());
+    handshakes.shutdown().await;
     connections.shutdown().await;
     endpoint.wait_idle().await;
-}
-
-async fn handle_incoming(incoming: Incoming, context: ConnectionContext) {
-    match accept(incoming).await {
-        Ok((connection, identity, streams)) => {
-            serve(connection, identity, streams, None, context).await;
-        }
-        Err(failure) => context.counts.count_incoming(&failure),
-    }
 }
 
 type EstablishedConnection = (Connection, Identity, (SendStream, RecvStream));

@@ -10,6 +10,7 @@ use member::transport::{
     Link, SendError,
 };
 use testkit::members::{Authority, now_ns};
+use testkit::stall::repeat_after_stall;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
@@ -319,4 +320,31 @@ async fn connections_above_the_limit_are_refused() {
     }
     assert!(reached <= 4, "{reached} were taken");
     assert!(victim.endpoint.counts().snapshot().over_handshakes > 0);
+}
+
+/// A dialler that sends no frame keeps its place among the handshakes for two seconds.
+#[test]
+fn a_crowded_port_validates_addresses_and_keeps_places_for_its_own_dials() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let attempt = async || {
+        let authority = Authority::default();
+        let mut crowded = Side::bounded(&authority, "crowded", 8);
+        let mut a = Side::new(&authority, "a");
+        let retried = |side: &Side| side.endpoint.counts().snapshot().retried;
+        let first_are_plain = connect(&mut a, &crowded, 2).await == 2 && retried(&crowded) == 0;
+        let next_are_retried = connect(&mut a, &crowded, 3).await == 2 && retried(&crowded) >= 3;
+        let half_is_free = connect(&mut crowded, &a, 5).await == 4;
+        (first_are_plain && next_are_retried && half_is_free).then_some(())
+    };
+    repeat_after_stall("a crowd", Duration::from_millis(300), |_| runtime.block_on(attempt()));
+}
+
+/// Makes `dials` one after the other, and returns how many have connected.
+async fn connect(from: &mut Side, to: &Side, dials: usize) -> usize {
+    let mut connected = 0;
+    for _ in 0..dials {
+        assert!(from.endpoint.dial(to.endpoint.local()));
+        connected += usize::from(matches!(from.next().await, Event::Connected { .. }));
+    }
+    connected
 }

@@ -61,7 +61,9 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Hello(hello) => written = write_hello(&mut out, hello),
         PeerFrame::Answer(answer) => written = write_answer(&mut out, answer),
         PeerFrame::Done(done) => write_done(&mut out, *done),
-        PeerFrame::Refused(refused) => write_refused(&mut out, refused.refusal, &refused.text),
+        PeerFrame::Refused(refused) => {
+            write_refused(&mut out, refused.refusal, &refused.text, refused.node.as_deref());
+        }
         PeerFrame::Batch(batch) => {
             let deltas: Vec<Delta> = batch.deltas(NOW_NS).collect();
             let mut writer = BatchWriter::new(&mut out, batch.seq, NOW_NS);

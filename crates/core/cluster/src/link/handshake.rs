@@ -36,6 +36,8 @@ pub(crate) struct Handshakes(BTreeMap<LinkId, PendingHandshake>);
 struct PendingHandshake {
     dialed: bool,
     identity: Identity,
+    /// The name that the peer has given itself, or empty. It serves only the log.
+    stated_name: String,
     since_ns: u64,
     claims: HelloClaims,
     /// The hello that this node answered, and the cursor in that answer.
@@ -92,8 +94,10 @@ impl Handshakes {
             return cx.outbox.close(link, Some(RefusalReason::Busy));
         }
         let (since_ns, claims) = (cx.now_ns, own.claims());
-        self.0
-            .insert(link, PendingHandshake { dialed, identity, since_ns, claims, answered: None });
+        let stated_name = String::new();
+        let pending =
+            PendingHandshake { dialed, identity, stated_name, since_ns, claims, answered: None };
+        self.0.insert(link, pending);
         let mut bytes = Vec::new();
         // Only an invalid name in the settings fails to encode. The handshake then times out.
         if dialed && write_hello(&mut bytes, &own.hello(cx)).is_ok() {
@@ -193,9 +197,17 @@ impl Handshakes {
         Ok(Some(self.finish(cx, link, greeting)))
     }
 
-    /// Drops the handshake on `link`, if any, and returns the name in the peer's certificate.
+    pub(crate) fn note_name(&mut self, link: LinkId, name: &str) {
+        let pending = self.0.get_mut(&link).expect("the handshake is in progress");
+        name.clone_into(&mut pending.stated_name);
+    }
+
+    /// Drops the handshake on `link`, if any, and returns the peer's name. It is empty if unknown.
     pub(crate) fn remove(&mut self, link: LinkId) -> Option<String> {
-        self.0.remove(&link).map(|pending| pending.certified_name().to_owned())
+        self.0.remove(&link).map(|pending| match pending.identity {
+            Identity::Named(name) => name,
+            Identity::Fleet => pending.stated_name,
+        })
     }
 
     /// Closes the handshakes that have timed out.

@@ -8,6 +8,7 @@ use crate::config::{Identity, LinkId};
 use crate::context::NodeContext;
 use crate::event::{Cause, ClusterEvent};
 use crate::link::handshake::{Handshakes, OwnState};
+use crate::link::hello::is_name;
 use crate::link::membership::forget;
 use crate::output::LinkRefusal;
 use crate::status::Readiness;
@@ -112,6 +113,9 @@ impl ClusterNode {
     }
 
     fn route_handshake(&mut self, link: LinkId, frame: PeerFrame<'_>) -> Result<(), LinkRefusal> {
+        if let Some(name) = sender_name(&frame) {
+            self.handshakes.note_name(link, name);
+        }
         match frame {
             PeerFrame::Ping => {}
             PeerFrame::Hello(hello) => {
@@ -164,13 +168,15 @@ impl ClusterNode {
     fn refuse(&mut self, link: LinkId, LinkRefusal { reason, text }: LinkRefusal) {
         let Some(peer) = self.end_handshake(link) else { return };
         self.cx.counts.refused.count(reason);
-        self.cx.outbox.send(link, |out| write_refused(out, reason, &text));
+        let own_name = Some(self.cx.config.node.as_str());
+        self.cx.outbox.send(link, |out| write_refused(out, reason, &text, own_name));
         self.cx.outbox.close(link, Some(reason));
         self.cx.outbox.event(ClusterEvent::Refused { peer, refusal: reason, text, by_peer: false });
         self.lose_link(link, Cause::Malformed);
     }
 
-    fn handle_refused(&mut self, link: LinkId, RefusedFrame { refusal, text }: RefusedFrame) {
+    fn handle_refused(&mut self, link: LinkId, frame: RefusedFrame) {
+        let RefusedFrame { refusal, text, .. } = frame;
         let peer = self.end_handshake(link).expect("only frames of open connections are routed");
         let group = self.joining.starting_group(&self.cx, &self.members);
         self.formation.record_refusal(self.cx.now_ns, refusal, group);
@@ -185,4 +191,15 @@ impl ClusterNode {
         let linked = self.members.index_of_link(link).map(|peer| self.members.name(peer));
         linked.or(self.handshakes.remove(link))
     }
+}
+
+/// Returns the name that a frame of the handshake gives its sender, if that is fit for the log.
+fn sender_name<'f>(frame: &'f PeerFrame<'_>) -> Option<&'f str> {
+    let name: &str = match frame {
+        PeerFrame::Hello(hello) => &hello.node,
+        PeerFrame::Answer(answer) => &answer.hello.node,
+        PeerFrame::Refused(refused) => refused.node.as_ref()?,
+        _ => return None,
+    };
+    is_name(name).then_some(name)
 }

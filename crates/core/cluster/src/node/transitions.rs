@@ -154,6 +154,17 @@ impl ClusterNode {
         }
     }
 
+    /// Removes the unseen members that were only further addresses of others.
+    pub(crate) fn correct_expect(&mut self, members: usize) {
+        let removed = self.members.correct_expect(self.cx.now_ns, members);
+        if !removed.is_empty() {
+            self.retention.correct_size(&self.members);
+            self.joining.handle_reachable(&self.members);
+            self.drop_member_state(removed);
+            self.promote_resynced();
+        }
+    }
+
     /// Adopts the membership of a peer's cluster.
     pub(super) fn adopt_members(&mut self, size: usize, names: &[String]) {
         match self.members.adopt(self.cx.now_ns, size, names) {

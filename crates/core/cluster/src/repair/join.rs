@@ -90,7 +90,7 @@ impl Joining {
     ) -> Option<StartingGroup> {
         (!self.is_synced).then(|| StartingGroup {
             size: members.linked().len() + 1,
-            expected: cx.config.expect,
+            expected: members.expected().members,
             since_ns: self.since_ns,
             has_silent_seeds: self.seed_silent_ns(cx).is_some(),
         })

@@ -79,6 +79,11 @@ impl TailRetention {
         }
     }
 
+    /// Forgets the members that were only further addresses of others.
+    pub(crate) fn correct_size(&mut self, members: &Membership) {
+        self.size_max = members.expected().correct(self.size_max);
+    }
+
     /// Follows a change of the membership. Call this before any report or removal of members.
     pub(crate) fn update(
         &mut self,

@@ -79,6 +79,17 @@ fn strangers_are_refused_by_name() {
     assert_eq!(duplicate.0, RefusalReason::DuplicateName);
 }
 
+/// Both logs once had an empty name.
+#[test]
+fn a_refusal_names_the_holder_of_a_fleet_certificate() {
+    let mut net = pair(NodeSettings { secret: [8; 16], ..config("b", 2) });
+    net.identities.extend([("a", Identity::Fleet), ("b", Identity::Fleet)]);
+    net.dial("b", "a");
+    net.run(5 * MS);
+    assert_eq!(net.node("a").events[0].to_string(), "refused `b`: the cluster secrets differ");
+    assert_eq!(net.node("b").events[0].to_string(), "refused by `a`: the cluster secrets differ");
+}
+
 #[test]
 fn a_fleet_certificate_names_itself() {
     let mut net = pair(config("b", 2));

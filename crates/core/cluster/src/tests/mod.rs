@@ -9,6 +9,7 @@ mod corrections;
 mod customers;
 mod disk;
 mod end_blocks;
+mod expected;
 mod faults;
 mod floods;
 mod gaps;

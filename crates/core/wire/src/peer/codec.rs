@@ -230,11 +230,35 @@ impl LimitBytes {
 pub(super) struct RefusedBytes<'b> {
     refusal: u8,
     text: &'b str,
+    node: TrailingName<'b>,
+}
+
+/// A last field that releases up to 0.5.0 lack. Anything but a valid name counts as absent.
+struct TrailingName<'b>(Option<&'b str>);
+
+impl<'b> TrailingName<'b> {
+    fn of(name: Option<&'b str>) -> Self {
+        Self(name.filter(|name| verify_name(name).is_ok()))
+    }
+}
+
+impl Encode for TrailingName<'_> {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.0.map_or(Ok(()), |name| name.encode(encoder))
+    }
+}
+
+impl<'d: 'b, 'b, C> BorrowDecode<'d, C> for TrailingName<'b> {
+    fn borrow_decode<D: BorrowDecoder<'d, Context = C>>(
+        decoder: &mut D,
+    ) -> Result<Self, DecodeError> {
+        Ok(Self::of(<&str>::borrow_decode(decoder).ok()))
+    }
 }
 
 impl<'b> RefusedBytes<'b> {
-    pub(super) fn of(refusal: RefusalReason, text: &'b str) -> Self {
-        Self { refusal: refusal.to_u8(), text }
+    pub(super) fn of(refusal: RefusalReason, text: &'b str, node: Option<&'b str>) -> Self {
+        Self { refusal: refusal.to_u8(), text, node: TrailingName::of(node) }
     }
 
     pub(super) fn check(self) -> Result<RefusedFrame, PayloadError> {
@@ -244,6 +268,7 @@ impl<'b> RefusedBytes<'b> {
         Ok(RefusedFrame {
             refusal: RefusalReason::from_u8(self.refusal),
             text: self.text.to_owned(),
+            node: self.node.0.map(str::to_owned),
         })
     }
 }
@@ -475,6 +500,7 @@ const _: () = assert!(ANSWER_BYTES_MAX <= PEER_FRAME_BYTES_MAX);
 const _: () = assert!(SNAPSHOT_CHUNK_BYTES_MAX <= PEER_FRAME_BYTES_MAX);
 const _: () = assert!(PEER_HEADER_BYTES + POSITIONS_BYTES_MAX <= SNAPSHOT_REQUEST_BYTES_MAX);
 const _: () = assert!(
-    PEER_HEADER_BYTES + INTEGER_BYTES_MAX + REFUSED_TEXT_BYTES_MAX <= SMALL_FRAME_BYTES_MAX
+    PEER_HEADER_BYTES + INTEGER_BYTES_MAX + REFUSED_TEXT_BYTES_MAX + NAME_BYTES_MAX
+        <= SMALL_FRAME_BYTES_MAX
 );
 const _: () = assert!(PEER_HEADER_BYTES + NAME_BYTES_MAX <= SMALL_FRAME_BYTES_MAX);

@@ -199,6 +199,8 @@ pub struct RefusedFrame {
     /// An explanation for operators that names the differing values. At most
     /// [`REFUSED_TEXT_BYTES_MAX`] bytes.
     pub text: String,
+    /// The sender's name. Releases up to 0.5.0 send none.
+    pub node: Option<String>,
 }
 
 /// How far the sender has received the frames of a named member.
@@ -242,10 +244,11 @@ pub fn write_done(out: &mut Vec<u8>, done: Done) {
     debug_assert!(written.is_ok(), "a cursor is always written");
 }
 
-/// Appends a refusal to `out`, truncating `text` to [`REFUSED_TEXT_BYTES_MAX`] bytes.
-pub fn write_refused(out: &mut Vec<u8>, refusal: RefusalReason, text: &str) {
+/// Appends the refusal of `node` to `out`, truncating `text` to [`REFUSED_TEXT_BYTES_MAX`] bytes.
+pub fn write_refused(out: &mut Vec<u8>, refusal: RefusalReason, text: &str, node: Option<&str>) {
     let text = &text[..text.floor_char_boundary(REFUSED_TEXT_BYTES_MAX)];
-    let written = codec::append(out, FrameType::Refused, codec::RefusedBytes::of(refusal, text));
+    let written =
+        codec::append(out, FrameType::Refused, codec::RefusedBytes::of(refusal, text, node));
     debug_assert!(written.is_ok(), "a bounded text is always written");
 }
 

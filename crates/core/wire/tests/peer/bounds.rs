@@ -176,7 +176,7 @@ fn a_long_refusal_text_is_truncated_at_a_character_boundary() {
     ];
     for (text, kept) in cases {
         let mut out = Vec::new();
-        write_refused(&mut out, RefusalReason::Busy, &text);
+        write_refused(&mut out, RefusalReason::Busy, &text, None);
         let PeerFrame::Refused(read) = frame(&out) else { panic!("no refusal") };
         assert_eq!(read.text, text[..kept]);
         assert!(kept <= REFUSED_TEXT_BYTES_MAX);

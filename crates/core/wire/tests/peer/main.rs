@@ -49,7 +49,9 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Hello(hello) => write_hello(&mut out, hello).unwrap(),
         PeerFrame::Answer(answer) => write_answer(&mut out, answer).unwrap(),
         PeerFrame::Done(done) => write_done(&mut out, *done),
-        PeerFrame::Refused(refused) => write_refused(&mut out, refused.refusal, &refused.text),
+        PeerFrame::Refused(refused) => {
+            write_refused(&mut out, refused.refusal, &refused.text, refused.node.as_deref());
+        }
         PeerFrame::Batch(batch) => {
             let deltas: Vec<_> = batch.deltas(NOW_NS).collect();
             let mut writer = BatchWriter::new(&mut out, batch.seq, NOW_NS);

@@ -189,10 +189,15 @@ proptest! {
     }
 
     #[test]
-    fn refusals_round_trip(number: u8, text in text()) {
-        let bytes = written(|out| write_refused(out, RefusalReason::from_u8(number), &text));
+    fn refusals_round_trip(
+        number: u8,
+        text in text(),
+        node in proptest::option::of("[a-z]{1,255}"),
+    ) {
+        let reason = RefusalReason::from_u8(number);
+        let bytes = written(|out| write_refused(out, reason, &text, node.as_deref()));
         let PeerFrame::Refused(read) = frame(&bytes) else { panic!("no refusal") };
-        prop_assert_eq!((read.refusal.to_u8(), read.text), (number, text));
+        prop_assert_eq!((read.refusal.to_u8(), read.text, read.node), (number, text, node));
     }
 
     #[test]

@@ -151,7 +151,10 @@ fn the_end_of_a_handshake_has_the_bytes_of_its_vector() {
 #[test]
 fn a_refusal_has_the_bytes_of_its_vector() {
     let vector = bytes(REFUSED);
-    assert_eq!(written(|out| write_refused(out, RefusalReason::Secret, "another secret")), vector);
+    assert_eq!(
+        written(|out| write_refused(out, RefusalReason::Secret, "another secret", None)),
+        vector
+    );
     let PeerFrame::Refused(read) = frame(&vector) else { panic!("no refusal") };
     assert_eq!((read.refusal, read.text.as_str()), (RefusalReason::Secret, "another secret"));
 }

@@ -3,6 +3,7 @@
 //!
 //! A member's index is local to this node, and a new member may reuse that of a removed one.
 
+mod expected;
 pub(crate) mod forget;
 mod newcomers;
 mod peer;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use limiter::replication::{MEMBERS_MAX, Members, View, ViewMember, member_id};
 use wire::peer::Cursor;
 
+use self::expected::Expected;
 pub use self::forget::ForgetError;
 pub(crate) use self::peer::{PROBATION_NS, Peer, PeerLink};
 pub(crate) use self::per_member::PerLink;
@@ -31,6 +33,7 @@ pub(crate) const ME: u8 = 0;
 #[derive(Debug, Default)]
 pub(crate) struct Membership {
     me: String,
+    expected: Expected,
     peers: PerMember<Peer>,
     by_link: BTreeMap<LinkId, u8>,
     /// The reachable peers, all of which are linked.
@@ -66,6 +69,7 @@ impl Membership {
     pub(crate) fn new(me: &str, expect: usize, now_ns: u64) -> Self {
         let mut members =
             Self { me: me.to_owned(), changed_ns: now_ns, version: 1, ..Self::default() };
+        members.expected = Expected::new(expect);
         members.resize(expect, now_ns);
         members
     }
@@ -382,6 +386,7 @@ impl Membership {
     /// Adopts the `size` and the `names` of a peer's cluster, but keeps all linked peers. Returns
     /// the removed members, or `None` if nothing has changed.
     pub(crate) fn adopt(&mut self, now_ns: u64, size: usize, names: &[String]) -> Option<Members> {
+        let size = self.expected.correct(size);
         let version = self.version;
         let unlisted = self.select(|peer| {
             peer.link.is_none() && peer.name.as_ref().is_some_and(|name| !names.contains(name))

@@ -52,6 +52,15 @@ pub(super) fn encode(
     )?;
     counter_family(
         encoder,
+        "rlnode_cluster_crowded",
+        "Handshakes that found the peers' port crowded, by outcome",
+        [
+            ([("outcome", "retried")], member.status.transport.retried),
+            ([("outcome", "refused")], member.status.transport.over_handshakes),
+        ],
+    )?;
+    counter_family(
+        encoder,
         "rlnode_cluster_refused",
         "Connections of peers that this node refused, by reason",
         member.refused().map(|(reason, count)| ([("reason", reason)], count)),
