@@ -204,6 +204,7 @@ fn standalone_nodes_that_pretend_to_be_a_cluster_fail() {
     let nodes = [(); 3].map(|()| Node::start(&Config::of_rate("20/h")));
     let report = report(folder().path(), &format!("{LIGHT} --yes --nodes {}", sockets(&nodes)), 1);
     assert!(report["limits"][0]["overshoot"].as_f64() > Some(30.0), "{report:#}");
+    assert!(number(&report["limits"][0]["unconnected_overshoot"]) > 30.0, "{report:#}");
     assert!(report["problems"][0].to_string().contains("not members of one cluster"));
 }
 

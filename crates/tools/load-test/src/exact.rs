@@ -153,7 +153,7 @@ impl<'q> ExactQuota<'q> {
     }
 
     /// `None` for slots, which keep nothing after their end.
-    fn model(&self) -> Option<Exact> {
+    pub(crate) fn model(&self) -> Option<Exact> {
         Some(match (self.quota, self.window) {
             (Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. }, _) => {
                 Exact::bucket(*burst, *rate)

@@ -15,6 +15,8 @@ const BURST_ROUND_TRIPS: u64 = 4;
 const LATE_REFILL_NS_MAX: u64 = 60 * NS_PER_S;
 
 pub(super) const ON_STALLS: &str = "lower --rate, or use a machine with more idle CPUs";
+pub(super) const ON_LASTING_OVERSHOOT: &str = "nodes did not count all usage of their peers; look \
+                                               for lag and for full memory in `rlnode status`";
 pub(super) const ON_MISSED_BLOCKS: &str =
     "blocks did not start or spread; look for full memory and for lag in `rlnode status`";
 pub(super) const ON_NEEDLESS_BLOCKS: &str = "keys within the limit were blocked; look for lag in \
@@ -121,11 +123,10 @@ fn with_overdraft(rule: TestedRule<'_>, cause: &str, remedy: &str) -> String {
         }
         _ => false,
     };
-    let is_bucket = matches!(rule.quota(), Quota::TokenBucket { .. } | Quota::LeakyBucket { .. });
     let may_allow = refills_soon && rule.rule.lockout().is_none();
     let first = match u64::from(leeway.overdraft) {
         _ if rule.rule.is_exact() || rule.rule.has_slots() => "",
-        0 if is_bucket => "set an `overdraft`, such as 8, or 1 for logins; or else ",
+        0 if rule.repays_debt() => "set an `overdraft`, such as 8, or 1 for logins; or else ",
         0 => "set an `overdraft`, and make it a token bucket if its count is small; or else ",
         units if units >= burst => "",
         _ if may_allow && leeway.when_late == WhenLate::Deny => {

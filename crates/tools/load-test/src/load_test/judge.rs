@@ -3,7 +3,7 @@
 //! A check is *honest* if an exact limiter admits it and everything else of its buckets, until a
 //! second later. A denial of such a check is needless. No answer has a say in who is honest.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use lab::worst_window::DecisionInterval;
@@ -11,6 +11,7 @@ use limiter::{AppliedRule, Limiter, Request, ReserveOptions};
 use serde::Serialize;
 
 use super::blocks::{Attempt, BlockJudge, LockoutFigures};
+use super::lasting::{LastingJudge, Offer};
 use super::limits::{Limits, TestedRule};
 use super::recording::{Answer, Check, Recording};
 use super::stalls::StalledTimes;
@@ -33,6 +34,13 @@ pub(super) struct RuleFigures {
     pub(super) checks: u64,
     /// The units above its limit in the worst window of the worst key. An exact limiter has 0.
     pub(super) overshoot: f64,
+    /// The whole units of an overshoot that a node still ignored when it had to know of them.
+    pub(super) lasting_overshoot: Option<f64>,
+    /// The overshoot of the same checks on nodes that share nothing, if several nodes got load.
+    pub(super) unconnected_overshoot: Option<f64>,
+    /// The lasting overshoot that their admissions alone would reveal.
+    #[serde(skip)]
+    pub(super) unconnected_lasting: Option<f64>,
     pub(super) honest_checks: u64,
     pub(super) honest_denied: u64,
     /// The key that lost the largest part of its honest checks, if any lost [`KEY_DENIALS_MIN`].
@@ -97,6 +105,8 @@ struct Sent<'r> {
     met: Vec<AppliedRule>,
     /// The rules that deny it in an exact limiter, and whether that admits it.
     exact: (Vec<u16>, bool),
+    /// The same for a limiter that gets only the checks of its node.
+    unconnected: (Vec<u16>, bool),
 }
 
 /// A rule's number and the hash of a bucket.
@@ -137,7 +147,11 @@ impl<'r> Judge<'r> {
                 judge.buckets.entry((it.rule_number, it.bucket)).or_default().push((index, units));
             }
             let exact = decide_exactly(&exact, limits, sent_ns, check, &met);
-            judge.sent.push(Sent { check, sent_ns, met, exact });
+            judge.sent.push(Sent { check, sent_ns, met, exact, unconnected: (Vec::new(), false) });
+        }
+        drop(exact);
+        if recording.cluster.loaded.len() > 1 {
+            judge.decide_unconnected();
         }
         for rule in limits.rules() {
             let quota = ExactQuota::new(rule.quota(), recording.unix_ns);
@@ -150,6 +164,16 @@ impl<'r> Judge<'r> {
             judge.honest_until_ns.extend(ends);
         }
         judge
+    }
+
+    fn decide_unconnected(&mut self) {
+        let nodes: BTreeSet<_> = self.sent.iter().map(|it| it.check.node).collect();
+        for node in nodes {
+            let own = self.limits.exact(self.recording.unix_ns);
+            for it in self.sent.iter_mut().filter(|it| it.check.node == node) {
+                it.unconnected = decide_exactly(&own, self.limits, it.sent_ns, it.check, &it.met);
+            }
+        }
     }
 
     fn buckets_of(
@@ -191,6 +215,18 @@ impl<'r> Judge<'r> {
             as u64
     }
 
+    /// The time in which a check was decided.
+    fn decided(
+        &self,
+        quota: &ExactQuota<'_>,
+        (index, units): (usize, u64),
+    ) -> Option<DecisionInterval> {
+        let Sent { check, sent_ns, .. } = self.sent[index];
+        let error_ns = self.error_ns(quota);
+        let to_ns = check.answer.as_ref()?.received_ns + error_ns;
+        Some(DecisionInterval { from_ns: sent_ns.saturating_sub(error_ns), to_ns, units })
+    }
+
     /// The time in which a check was admitted, or certainly had its slot.
     fn admitted(
         &self,
@@ -198,16 +234,32 @@ impl<'r> Judge<'r> {
         rule: TestedRule<'_>,
         (index, units): (usize, u64),
     ) -> Option<DecisionInterval> {
-        let Sent { check, sent_ns, .. } = self.sent[index];
+        let check = self.sent[index].check;
         let answer = check.answer.as_ref().filter(|it| it.admits(rule) && units > 0)?;
         let error_ns = self.error_ns(quota);
         if !rule.rule.has_slots() {
-            let from_ns = sent_ns.saturating_sub(error_ns);
-            return Some(DecisionInterval { from_ns, to_ns: answer.received_ns + error_ns, units });
+            return self.decided(quota, (index, units));
         }
         let (from_ns, to_ns) =
             (answer.received_ns + error_ns, check.slot_until_ns?.checked_sub(error_ns)?);
         (from_ns < to_ns).then_some(DecisionInterval { from_ns, to_ns, units })
+    }
+
+    /// Like [`Self::admitted`], had the nodes shared nothing.
+    fn admitted_unconnected(
+        &self,
+        quota: &ExactQuota<'_>,
+        rule: TestedRule<'_>,
+        (index, units): (usize, u64),
+    ) -> Option<DecisionInterval> {
+        let Sent { check, sent_ns, unconnected: (deniers, is_admitted), .. } = &self.sent[index];
+        if !is_admitted || deniers.contains(&rule.number()) || units == 0 {
+            return None;
+        }
+        if !rule.rule.has_slots() {
+            return self.decided(quota, (index, units));
+        }
+        Some(DecisionInterval { from_ns: *sent_ns, to_ns: sent_ns + check.hold_ns?, units })
     }
 
     /// Whether the check is honest in `rule`, and whether it is in all other enforced rules.
@@ -223,7 +275,7 @@ impl<'r> Judge<'r> {
     }
 
     /// Measures `rule`. A check in the `excused` times adds no overshoot, needless denial or latency.
-    /// One at a slow node can add only overshoot.
+    /// One at a slow node or of an attack can add only overshoot.
     pub(super) fn figures(&self, rule: TestedRule<'_>, excused: &StalledTimes) -> RuleFigures {
         let quota = ExactQuota::new(rule.quota(), self.recording.unix_ns);
         let step_ns = self.recording.length_ns.div_ceil(SLICES);
@@ -252,7 +304,8 @@ impl<'r> Judge<'r> {
                 let slice = to_usize((sent.sent_ns / step_ns).min(SLICES - 1));
                 let is_excused = excused.touch(sent.sent_ns, answer.received_ns);
                 let faults = &self.recording.cluster.faults;
-                let is_judged = !faults.iter().any(|it| it.slows(sent.check, answer));
+                let is_judged =
+                    !sent.check.is_attack && !faults.iter().any(|it| it.slows(sent.check, answer));
                 let latency_ns = if is_excused { 0 } else { answer.received_ns - sent.sent_ns };
                 latencies[slice].extend(is_judged.then_some(latency_ns));
                 let (in_own, in_others) = self.honesty(sent, rule);
@@ -273,8 +326,54 @@ impl<'r> Judge<'r> {
             [slice.p99_ms] = quantiles_ms(latencies, [99]);
         }
         [figures.p50_ms, figures.p99_ms] = quantiles_ms(&mut latencies.concat(), [50, 99]);
+        figures.lasting_overshoot = self.lasting_overshoot(&quota, rule, excused);
+        if self.recording.cluster.loaded.len() > 1 {
+            self.measure_unconnected(&quota, rule, &mut figures);
+        }
         figures.lockout = self.lockout_figures(rule, excused);
         figures
+    }
+
+    fn lasting_overshoot(
+        &self,
+        quota: &ExactQuota<'_>,
+        rule: TestedRule<'_>,
+        excused: &StalledTimes,
+    ) -> Option<f64> {
+        let lasting = LastingJudge::new(rule, self.recording)?;
+        let offer = |check: &(usize, u64)| {
+            let answer = self.sent[check.0].check.answer.as_ref()?;
+            Offer::of_answer(rule, self.decided(quota, *check)?, answer)
+        };
+        let of_keys =
+            self.buckets_of(rule).filter(|((_, hash), _)| hash.is_some()).map(|(_, checks)| {
+                let admitted: Vec<_> =
+                    checks.iter().filter_map(|it| self.admitted(quota, rule, *it)).collect();
+                lasting.overshoot(&admitted, checks.iter().filter_map(offer), excused)
+            });
+        Some(of_keys.fold(0.0, f64::max))
+    }
+
+    fn measure_unconnected(
+        &self,
+        quota: &ExactQuota<'_>,
+        rule: TestedRule<'_>,
+        figures: &mut RuleFigures,
+    ) {
+        let lasting = LastingJudge::new(rule, self.recording);
+        let raise =
+            |most: &mut Option<f64>, units: f64| *most = Some(most.unwrap_or(0.0).max(units));
+        for (_, checks) in self.buckets_of(rule).filter(|((_, hash), _)| hash.is_some()) {
+            let admitted =
+                checks.iter().filter_map(|it| self.admitted_unconnected(quota, rule, *it));
+            let admitted: Vec<_> = admitted.collect();
+            raise(&mut figures.unconnected_overshoot, quota.overshoot(&admitted));
+            if let Some(lasting) = &lasting {
+                let offers = admitted.iter().copied().map(Offer::of_admission);
+                let units = lasting.overshoot(&admitted, offers, &StalledTimes::default());
+                raise(&mut figures.unconnected_lasting, units);
+            }
+        }
     }
 
     fn lockout_figures(
@@ -290,7 +389,9 @@ impl<'r> Judge<'r> {
                 && sent.met.iter().any(|it| self.limits.rule(it.rule_number).rule.is_exact());
             Attempt { check: sent.check, sent_ns: sent.sent_ns, units, is_honest, is_provisional }
         };
-        for (_, checks) in self.buckets_of(rule) {
+        let is_attack = |check: &(usize, u64)| self.sent[check.0].check.is_attack;
+        for (_, checks) in self.buckets_of(rule).filter(|(_, checks)| !checks.iter().any(is_attack))
+        {
             blocks.count_key(&Vec::from_iter(checks.iter().map(attempt)), excused);
         }
         Some(blocks.figures)

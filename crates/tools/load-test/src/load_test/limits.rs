@@ -239,6 +239,11 @@ impl<'l> TestedRule<'l> {
         self.plan.map_or(self.rule.leeway(), |it| it.leeway)
     }
 
+    /// Whether its refill must repay an overshoot. A window or log forgets one with its period.
+    pub(super) fn repays_debt(self) -> bool {
+        matches!(self.quota(), Quota::TokenBucket { .. } | Quota::LeakyBucket { .. })
+    }
+
     /// The lockout, if it can block a key here.
     pub(super) fn lockout(self) -> Option<&'l Lockout> {
         self.rule.lockout().filter(|_| !self.limit.shadow && capacity(self.quota()) > 0)

@@ -6,20 +6,22 @@
 //! |---|---|
 //! | learn the limits and the nodes | `limits.rs`, `customers.rs`, `nodes.rs` |
 //! | find a request for each limit, override and plan | `probe.rs`, with the names of `identity.rs` |
-//! | schedule the checks | `plan.rs`, from `traffic.rs` and `caps.rs`, or from `trace.rs` |
+//! | schedule the checks | `plan.rs`, from `traffic.rs`, `attacks.rs` and `caps.rs`, or from `trace.rs` |
 //! | send them, and record the answers | `play.rs`, `recording.rs` |
 //! | notice when the machine does not keep up | `watch.rs`, `stalls.rs` |
-//! | compare the answers with an exact limiter | `judge.rs`, `blocks.rs` |
+//! | compare the answers with an exact limiter | `judge.rs`, `lasting.rs`, `blocks.rs` |
 //! | apply the thresholds, and advise | `promise.rs`, `verdict.rs`, `advice.rs` |
 //! | present the result | `text.rs`, `html.rs` |
 
 mod advice;
+mod attacks;
 mod blocks;
 mod caps;
 mod customers;
 mod html;
 mod identity;
 mod judge;
+mod lasting;
 mod limits;
 mod nodes;
 mod plan;

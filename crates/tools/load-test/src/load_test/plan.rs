@@ -115,6 +115,7 @@ impl<'l> TestPlan<'l> {
             probes.iter().map(|it| it.target.number()).collect(),
             length_ns,
         )?;
+        plan.recording.judges_lasting = true;
         if is_shared {
             plan.recording.checks.retain_mut(|check| {
                 let own = cluster.loaded.iter().position(|it| *it == cluster.members[check.node]);
@@ -338,6 +339,7 @@ impl<'l, 'o> Planner<'l, 'o> {
             left_out: self.left_out,
             stalls: Vec::new(),
             waits: None,
+            judges_lasting: false,
             checks,
         };
         Ok(TestPlan {

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -28,6 +29,8 @@ const LEAD_NS: u64 = 100 * NS_PER_MS;
 const PROGRESS_EVERY_NS: u64 = 200 * NS_PER_MS;
 /// A slot whose commit is lost, or whose test is killed, is free again after this time.
 const SLOT_TTL: Duration = Duration::from_secs(5);
+/// A frame has room for this many calls of two kilobytes each.
+const FRAME_CHECKS_MAX: usize = 32;
 
 /// The state of a run that is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,7 +162,7 @@ fn schedule_start(
 /// The checks that were admitted, and those that were denied.
 type Counts = [AtomicU64; 2];
 
-/// The tag of a request is twice the index of its check, plus one for a commit.
+/// The tag of a request is twice the index of its first check, plus one for a commit.
 struct Player<'p> {
     checks: &'p mut [Check],
     listeners: &'p [FrameListener],
@@ -189,7 +192,7 @@ impl Load for Player<'_> {
                 None => return Ok(generator.linger(now_ns)),
                 Some(due_ns) if due_ns > now_ns => return Ok(Wake::At(due_ns)),
                 due_ns if due_ns == commit_ns => self.send_commit(generator)?,
-                Some(_) => self.send_check(generator)?,
+                Some(_) => self.send_checks(generator)?,
             }
         }
         Ok(Wake::At(now_ns))
@@ -203,15 +206,17 @@ impl Load for Player<'_> {
     ) -> Result<Option<usize>, String> {
         let length = wire::frame_length(bytes).map_err(|error| error.to_string())?;
         let Some(frame) = length.and_then(|length| bytes.get(..length)) else { return Ok(None) };
-        let (id, answer) = match wire::decode_reply(frame).map_err(|error| error.to_string())? {
-            ServerFrame::Reply(reply) => (reply.id, reply.answers().next().and_then(Result::ok)),
+        let (id, reply) = match wire::decode_reply(frame).map_err(|error| error.to_string())? {
+            ServerFrame::Reply(reply) => (reply.id, Some(reply)),
             ServerFrame::Error { id, .. } => (id, None),
         };
-        if let (Some(request), Some(answer)) = (pending.take(Some(id))?, answer) {
-            let (index, received_ns) = (to_usize(request.tag / 2), now_ns - self.started_ns);
-            match request.tag % 2 {
-                0 => self.handle_answer(index, received_ns, &answer),
-                _ => self.checks[index].committed_ns = Some(received_ns),
+        let Some((request, reply)) = pending.take(Some(id))?.zip(reply) else { return Ok(length) };
+        let received_ns = now_ns - self.started_ns;
+        for (index, answer) in self.frame_from(to_usize(request.tag / 2)).zip(reply.answers()) {
+            match (answer, request.tag % 2) {
+                (Err(_), _) => {}
+                (Ok(answer), 0) => self.handle_answer(index, received_ns, &answer),
+                (Ok(_), _) => self.checks[index].committed_ns = Some(received_ns),
             }
         }
         Ok(length)
@@ -247,23 +252,39 @@ impl<'p> Player<'p> {
         }
     }
 
-    fn send_check(&mut self, generator: &mut Generator) -> Result<(), BenchError> {
-        let (index, check) = (self.next, &self.checks[self.next]);
-        self.next += 1;
-        let request = limiter::Request { details: self.wants_details, ..check.call.to_request() };
-        let sent_ns = self.send(generator, check.node, 2 * index, |frame| {
+    /// The checks that share a frame with the one at `first`. A node gets its part of an attack
+    /// in one frame, because it would tell its peers while the test still sends single checks.
+    fn frame_from(&self, first: usize) -> Range<usize> {
+        let Check { node, due_ns, is_attack, .. } = self.checks[first];
+        // With padding, the frame would exceed a packet. With details, its reply might not fit.
+        if !is_attack || self.wants_details || self.listeners[node].address.needs_padding() {
+            return first..first + 1;
+        }
+        let belongs = |it: &&Check| it.is_attack && it.node == node && it.due_ns == due_ns;
+        let together = self.checks[first..].iter().take(FRAME_CHECKS_MAX).take_while(belongs);
+        first..first + together.count()
+    }
+
+    fn send_checks(&mut self, generator: &mut Generator) -> Result<(), BenchError> {
+        let indices = self.frame_from(self.next);
+        self.next = indices.end;
+        let checks = &self.checks[indices.clone()];
+        let sent_ns = self.send(generator, checks[0].node, 2 * indices.start, |frame| {
             // This is what the clients of rlnode ask for.
             frame.want_wait(self.max_wait_us.is_none().then_some(NeededWait::AtMost(u32::MAX)));
             // The padding for headers leaves room for the details too.
             frame.want_headers(self.wants_details);
             let options = ReserveOptions { ttl: Some(SLOT_TTL), ..ReserveOptions::default() };
-            match check.hold_ns {
-                Some(_) => frame.reserve(&request, &options, self.max_wait_us),
-                None => frame.check(&request, self.max_wait_us),
-            }
+            checks.iter().try_for_each(|check| {
+                let request =
+                    limiter::Request { details: self.wants_details, ..check.call.to_request() };
+                match check.hold_ns {
+                    Some(_) => frame.reserve(&request, &options, self.max_wait_us),
+                    None => frame.check(&request, self.max_wait_us),
+                }
+            })
         })?;
-        drop(request);
-        self.checks[index].sent_ns = sent_ns;
+        self.checks[indices].iter_mut().for_each(|check| check.sent_ns = sent_ns);
         Ok(())
     }
 
@@ -277,7 +298,7 @@ impl<'p> Player<'p> {
         Ok(())
     }
 
-    /// Sends a frame with one record. Returns the time, unless the socket is full.
+    /// Sends a frame. Returns the time, unless the socket is full.
     fn send(
         &self,
         generator: &mut Generator,

@@ -20,6 +20,9 @@ pub(super) struct Promise {
     pub(super) worst_found: u64,
     /// What `overdraft` and `when_late` can add to `worst_found` in this run. `proven` includes it.
     pub(super) price: u64,
+    /// The setting that causes the price.
+    #[serde(skip)]
+    pub(super) setting: &'static str,
 }
 
 impl Promise {
@@ -37,8 +40,12 @@ impl Promise {
         is_disturbed: bool,
     ) -> Option<Self> {
         let burst = capacity(rule.quota());
+        let setting = match leeway(recording, rule, members).when_late {
+            WhenLate::Allow => "when_late",
+            WhenLate::Deny => "overdraft",
+        };
         if members < 2 || burst == 0 || rule.rule.is_exact() {
-            return Some(Self { members, proven: Some(0), worst_found: 0, price: 0 });
+            return Some(Self { members, proven: Some(0), worst_found: 0, price: 0, setting });
         }
         if rule.limit.shadow {
             return None;
@@ -46,13 +53,13 @@ impl Promise {
         let price = price(recording, rule, members);
         let [undisturbed, disturbed] = config::worst_overshoot(rule.limit.accuracy, members, burst);
         if is_disturbed {
-            return Some(Self { members, proven: None, worst_found: disturbed, price });
+            return Some(Self { members, proven: None, worst_found: disturbed, price, setting });
         }
         let proven =
             profile(recording, members).ceiling(rule.limit.accuracy, rule.leeway(), rule.quota());
         // One find stands for all small bursts, and the ceiling of the smallest is lower.
         let worst_found = undisturbed.min(proven.unwrap_or(u64::MAX));
-        Some(Self { members, proven, worst_found, price })
+        Some(Self { members, proven, worst_found, price, setting })
     }
 }
 
@@ -75,15 +82,19 @@ pub(super) fn default_overshoot(recording: &Recording, rule: TestedRule<'_>) -> 
     Some(promised.saturating_add(skipping_price(recording, rule, late)))
 }
 
-/// The price of the rule's overdraft on `members`. That of `when_late` applies only if the test has
-/// made peers late, or if its checks could not wait for them.
+/// The price of the rule's overdraft on `members`.
 pub(super) fn price(recording: &Recording, rule: TestedRule<'_>, members: usize) -> u64 {
+    leeway(recording, rule, members).price(members, capacity(rule.quota()))
+}
+
+/// `when_late` applies only if the test has made peers late, or if its checks could not wait for them.
+fn leeway(recording: &Recording, rule: TestedRule<'_>, members: usize) -> Leeway {
     let needed_us = profile(recording, members).wait_needed().as_micros();
     let may_pass_late = recording.cluster.is_disturbed()
         || recording.max_wait_us.is_some_and(|us| u128::from(us) < needed_us)
         || rule.limit.accuracy == Accuracy::Fast;
     let when_late = if may_pass_late { rule.leeway().when_late } else { WhenLate::Deny };
-    Leeway { when_late, ..rule.leeway() }.price(members, capacity(rule.quota()))
+    Leeway { when_late, ..rule.leeway() }
 }
 
 /// Half a burst and one unit for each of the `late` members that the others can skip. They skip

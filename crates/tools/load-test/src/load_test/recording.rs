@@ -48,6 +48,9 @@ pub struct Recording {
     /// `None` for standalone nodes. Release 0.4.0 records none.
     #[serde(default)]
     pub(super) waits: Option<Waits>,
+    /// Whether a lasting overshoot fails a limit. It does not in a trace, or up to release 0.5.0.
+    #[serde(default)]
+    pub(super) judges_lasting: bool,
     /// In the order of their due times.
     pub(super) checks: Vec<Check>,
 }
@@ -176,6 +179,9 @@ pub(super) struct Check {
     pub(super) due_ns: u64,
     /// If set, the check reserves a slot and commits after this time.
     pub(super) hold_ns: Option<u64>,
+    /// Whether it belongs to an [attack](super::attacks). It then counts only for the overshoot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_attack: bool,
     pub(super) sent_ns: Option<u64>,
     /// `None` means that no decision came.
     pub(super) answer: Option<Answer>,
@@ -282,6 +288,7 @@ impl Recording {
             && cluster.members == part.cluster.members
             && !cluster.incarnations.contradict(&part.cluster.incarnations);
         cluster.round_trip_us = cluster.round_trip_us.max(part.cluster.round_trip_us);
+        let first_node = cluster.loaded.len();
         cluster.loaded.extend(part.cluster.loaded);
         join(&mut cluster.members, part.cluster.members);
         join(&mut cluster.versions, part.cluster.versions);
@@ -291,7 +298,10 @@ impl Recording {
         self.is_merged = true;
         self.stalls.extend(part.stalls);
         self.waits = self.waits.zip(part.waits).map(|(own, other)| own.plus(other));
-        self.checks.extend(part.checks);
+        self.judges_lasting &= part.judges_lasting;
+        // Each part numbers its own nodes from 0.
+        let renumber = |check: Check| Check { node: first_node + check.node, ..check };
+        self.checks.extend(part.checks.into_iter().map(renumber));
         Ok(())
     }
 }
@@ -305,6 +315,7 @@ impl Check {
                 .iter()
                 .chain([&self.hold_ns, &self.slot_until_ns])
                 .all(|ns| *ns <= Some(TIME_NS_MAX))
+            && self.node < config::MEMBERS_MAX
             && (self.sent_ns.is_some() || self.answer.is_none())
     }
 }

@@ -13,9 +13,13 @@ use super::verdict::{Measure, Outcome, RuleVerdict, Verdict};
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::units::percent;
 
+/// The first line names an overshoot from this part of the burst on.
+const LARGE_OVERSHOOT: f64 = 0.5;
+
 /// What the words of the findings mean.
-const LEGEND: [&str; 5] = [
+const LEGEND: [&str; 6] = [
     "`overshoot` is the most that one key got above its limit in this run.",
+    "`lasting` is the part that a node's admissions or waits still ignored when it had to know of it.",
     "An `exact limiter` is one central counter. An `honest` check comes from a key within its limit.",
     "`flooded` counts the keys that asked for more than their limit.",
     "A `threshold` is the highest figure with which a limit passes this test.",
@@ -43,22 +47,16 @@ impl Verdict {
     /// What follows the word of the outcome.
     pub(super) fn summary(&self) -> String {
         let failed: Vec<_> = self.limits.iter().filter(|it| it.verdict == Outcome::Fails).collect();
-        let (all, reached) =
-            (self.limits.len(), self.limits.iter().filter(|it| !it.is_unreached()).count());
+        let all = self.limits.len();
         let limits = count(all, "limit");
-        let lockouts = self.limits.iter().filter_map(|it| it.figures.lockout);
-        let untested = lockouts.filter(|it| it.checks == 0).count();
         let TestedCluster { members, loaded, file_members, .. } = &self.cluster;
         let all_members = file_members.unwrap_or(members.len());
         let summary = match (self.outcome, &failed[..]) {
             (Outcome::Inconclusive, _) => "this run cannot tell whether the limits hold".into(),
-            (Outcome::Holds, _) if reached == all && untested > 0 => {
-                format!("{all} of {limits} held, but {} went untested", count(untested, "lockout"))
-            }
-            (Outcome::Holds, _) if reached == all => format!("{all} of {limits} held"),
-            (Outcome::Holds, _) => {
-                format!("{all} of {limits} held, but no key reached {} of them", all - reached)
-            }
+            (Outcome::Holds, _) => match &self.caveats()[..] {
+                [] => format!("{all} of {limits} held"),
+                caveats => format!("{all} of {limits} held, but {}", caveats.join(", and ")),
+            },
             (Outcome::Fails, []) => "the nodes are not one cluster".into(),
             (Outcome::Fails, _) => format!("{} of {limits} did not hold", failed.len()),
         };
@@ -68,6 +66,33 @@ impl Verdict {
             }
             false => summary,
         }
+    }
+
+    /// What somebody who reads only the first line of a `HOLDS` must know.
+    fn caveats(&self) -> Vec<String> {
+        let mut caveats = Vec::new();
+        let part = |it: &RuleVerdict| it.figures.overshoot / it.burst.max(1) as f64;
+        let large = self.limits.iter().filter(|it| !it.shadow && part(it) >= LARGE_OVERSHOOT);
+        if let Some(worst) = large.max_by(|a, b| part(a).total_cmp(&part(b))) {
+            let amount = worst.amount(worst.figures.overshoot);
+            caveats.push(format!("a key got {amount} above `{}`{}", worst.name, worst.at_once()));
+        }
+        let unreached = self.limits.iter().filter(|it| it.is_unreached()).count();
+        if unreached > 0 {
+            caveats.push(format!("no key reached {}", count(unreached, "limit")));
+        }
+        let lockouts = self.limits.iter().filter_map(|it| it.figures.lockout);
+        let untested = lockouts.filter(|it| it.checks == 0).count();
+        if untested > 0 {
+            caveats.push(format!("{} went untested", count(untested, "lockout")));
+        }
+        let lenient: Vec<_> = self.limits.iter().filter(|it| it.passes_unconnected()).collect();
+        match lenient[..] {
+            [] => {}
+            [only] => caveats.push(format!("unconnected nodes would pass `{}` too", only.name)),
+            _ => caveats.push(format!("unconnected nodes would pass {} limits too", lenient.len())),
+        }
+        caveats
     }
 
     /// The sentences that explain the findings, if there are any.
@@ -146,15 +171,7 @@ impl RuleVerdict {
         };
         let latency =
             format!("p50 {} ms, p99 {} ms", figure(figures.p50_ms), figure(figures.p99_ms));
-        let mut findings = Vec::new();
-        if self.burst > 0 || figures.overshoot > 0.0 {
-            findings.push(finding(
-                "overshoot",
-                self.exceeded.contains(&Measure::Overshoot),
-                self.overshoot(),
-                bounds.overshoot.map(figure),
-            ));
-        }
+        let mut findings = self.overshoot_findings();
         findings.push(denials(
             "denied",
             bounds.denies_too_many(figures),
@@ -200,17 +217,53 @@ impl RuleVerdict {
         findings
     }
 
+    fn overshoot_findings(&self) -> Vec<Finding> {
+        let Self { figures, thresholds, exceeded, .. } = self;
+        let mut findings = Vec::new();
+        if self.burst > 0 || figures.overshoot > 0.0 {
+            let is_bad = exceeded.contains(&Measure::Overshoot);
+            findings.push(finding(
+                "overshoot",
+                is_bad,
+                self.overshoot(),
+                thresholds.overshoot.map(figure),
+            ));
+        }
+        findings.extend(figures.lasting_overshoot.map(|units| {
+            let is_bad = exceeded.contains(&Measure::LastingOvershoot);
+            let text = format!("{} still uncounted after a sync", self.amount(units));
+            finding("lasting", is_bad, text, thresholds.lasting_overshoot.map(figure))
+        }));
+        findings.extend(figures.unconnected_overshoot.map(|units| {
+            let text = format!("unconnected nodes would overshoot by {}", self.amount(units));
+            finding("baseline", false, text, None)
+        }));
+        findings
+    }
+
     fn overshoot(&self) -> String {
-        let units = self.figures.overshoot;
+        let units = self.figures.overshoot.ceil();
         let part = (self.burst > 0).then(|| {
             format!(" ({} % of {})", figure(units * 100.0 / self.burst as f64), grouped(self.burst))
         });
-        format!(
-            "{} {} above an exact limiter{}",
-            figure(units),
-            self.unit,
-            part.unwrap_or_default()
-        )
+        let when = self.at_once();
+        format!("{} above an exact limiter{when}{}", self.amount(units), part.unwrap_or_default())
+    }
+
+    /// The words for an overshoot of which nothing has lasted.
+    fn at_once(&self) -> &'static str {
+        let is_brief = self.figures.lasting_overshoot.is_some_and(|units| units < 1.0);
+        if is_brief && self.figures.overshoot > 0.0 { " at once" } else { "" }
+    }
+
+    /// Rounds `units` up, because an exact limiter denies a request that lacks part of a unit.
+    fn amount(&self, units: f64) -> String {
+        let number = figure(units.ceil());
+        match self.unit.as_str() {
+            "requests" => count(number, "request"),
+            "slots" => count(number, "slot"),
+            unit => format!("{number} {unit}"),
+        }
     }
 
     fn keys_above(&self) -> String {
@@ -229,21 +282,19 @@ impl RuleVerdict {
         let Some(promised) = self.promised else {
             return "no bound, because no check waits for a shadow limit".into();
         };
-        let found = match promised {
-            Promise { proven: Some(0), .. } => "no overshoot".into(),
-            Promise { proven: Some(proven), worst_found, .. } => format!(
-                "an attack can gain at most {} (proven); simulated attacks gained up to {}",
-                grouped(proven),
-                grouped(worst_found)
-            ),
-            Promise { proven: None, worst_found, .. } => format!(
-                "no bound is proven; simulated attacks on such a bucket gained up to {}",
-                grouped(worst_found)
-            ),
-        };
-        match promised.price {
-            0 => found,
-            price => format!("{found}, and `overdraft` can add {} to that", grouped(price)),
+        let Promise { proven, worst_found, price, setting, .. } = promised;
+        let bucket = if proven.is_some() { "" } else { " on such a bucket" };
+        let mut gain = format!("simulated attacks{bucket} gained up to {}", grouped(worst_found));
+        if price > 0 {
+            gain = format!(
+                "a key can gain {} through `{setting}`; without an overdraft, {gain}",
+                grouped(price)
+            );
+        }
+        match proven {
+            Some(0) => "no overshoot".into(),
+            Some(proven) => format!("{gain}; the proven ceiling is {}", grouped(proven)),
+            None => format!("{gain}; no bound is proven"),
         }
     }
 }

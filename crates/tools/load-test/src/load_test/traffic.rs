@@ -4,12 +4,14 @@
 //! keys near their limit, and keys that spend half their burst on all nodes at once. After a third
 //! of the run, a few keys flood the limit, and others ask for twice their burst on all nodes at once.
 //! Under a lockout, one more key gets blocked at one node, and then tries all of them.
+//! The keys of `attacks.rs` come on top.
 
 use limiter::{DEFAULT_UNIT, Quota, Rate};
 use rng::Rng;
 
+use super::attacks::{self, AttackCheck};
 use super::judge::SCHEDULE_ERROR_NS;
-use super::limits::Limits;
+use super::limits::{Limits, TestedRule};
 use super::probe::Probe;
 use super::recording::{Check, join};
 use crate::clock::{NS_PER_MS, NS_PER_S};
@@ -36,7 +38,7 @@ const STEADY_NS_MAX: u64 = 60 * NS_PER_S;
 /// The bursts of each kind per second, for all rules together.
 const BURSTS_PER_S: u64 = 4;
 /// The most checks at once. A node's UDP socket lets about this many wait.
-const AT_ONCE_MAX: u64 = 200;
+pub(super) const AT_ONCE_MAX: u64 = 200;
 /// On throttled nodes, an honest burst brings each node at most the calls of a page. Half of a large
 /// burst at once depends on the peers under any sensible overdraft, so it would fail every such limit.
 const PAGE_CHECKS: u64 = 6;
@@ -137,6 +139,10 @@ pub(super) fn draw(
         load.steady(steady_ns, None);
         if let Some(block_ns) = target.first_block_ns() {
             load.offender(block_ns);
+        }
+        // A slot leaves no usage behind, and the greedy bursts already race for the slots.
+        if shape.nodes > 1 && hold_ns.is_none() {
+            load.attacks(limits);
         }
     }
     load.checks
@@ -265,6 +271,19 @@ impl RuleLoad<'_> {
         }
     }
 
+    fn attacks(&mut self, limits: &Limits) {
+        let cost_max = cost_max(limits, self.probe);
+        let offset_ns = self.rng.between(0, self.shape.length_ns / 10);
+        for attack in
+            attacks::draw(limits, self.probe, self.shape, cost_max, offset_ns, self.left_out)
+        {
+            let caller = self.patterned_caller();
+            for AttackCheck { due_ns, node, cost } in attack {
+                self.push(due_ns, node, caller, cost).check.is_attack = true;
+            }
+        }
+    }
+
     /// The cost at which `checks` ask for `units`, as far as the burst has room for it.
     fn raised_cost(&self, units: u64, checks: u64) -> u64 {
         let cost_max = capacity(self.probe.target.quota()) / STEADY_CHECKS_PER_BURST_MIN;
@@ -310,16 +329,26 @@ impl RuleLoad<'_> {
 /// The cost at which [`CHECKS_PER_BURST`] checks fill the burst. It is higher if a rule of another
 /// unit admits fewer checks, and no higher than a rule of the same unit can take.
 fn large_cost(limits: &Limits, probe: &Probe<'_>) -> u64 {
+    let others =
+        spending_rules(limits, probe).filter(|it| it.limit.unit != probe.target.limit.unit);
+    let checks = others.map(|it| (capacity(it.quota()) / FLOOD_FACTOR).max(2));
+    let checks = checks.fold(CHECKS_PER_BURST, u64::min);
+    (capacity(probe.target.quota()) / checks).clamp(1, cost_max(limits, probe))
+}
+
+/// The largest cost that all rules of the target's unit can take.
+fn cost_max(limits: &Limits, probe: &Probe<'_>) -> u64 {
+    let same = spending_rules(limits, probe).filter(|it| it.limit.unit == probe.target.limit.unit);
+    same.map(|it| capacity(it.quota())).fold(u64::MAX, u64::min)
+}
+
+/// The rules in which a call of `probe` can spend units.
+fn spending_rules<'l>(
+    limits: &'l Limits,
+    probe: &Probe<'_>,
+) -> impl Iterator<Item = TestedRule<'l>> {
     let met = limits.met_by(&probe.call(0, 0, 1)).into_iter().map(|it| limits.rule(it.rule_number));
-    let (mut checks, mut cost_max) = (CHECKS_PER_BURST, u64::MAX);
-    for rule in met.filter(|it| !it.rule.has_slots()) {
-        match capacity(rule.quota()) {
-            0 => {}
-            units if rule.limit.unit == probe.target.limit.unit => cost_max = cost_max.min(units),
-            units => checks = checks.min((units / FLOOD_FACTOR).max(2)),
-        }
-    }
-    (capacity(probe.target.quota()) / checks).clamp(1, cost_max)
+    met.filter(|it| !it.rule.has_slots() && capacity(it.quota()) > 0)
 }
 
 /// `count` per `period_ns`, for `length_ns`.

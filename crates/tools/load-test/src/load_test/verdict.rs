@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::advice::{self, ON_STALLS};
 use super::blocks::{LOCKOUT_THRESHOLDS, LockoutThresholds};
 use super::judge::{Judge, RuleFigures};
+use super::lasting::SETTLE_MARGIN_NS;
 use super::limits::{Limits, TestedRule};
 use super::promise::{Promise, default_overshoot, price, skipping_price};
 use super::recording::{Check, Recording, TestedCluster, Waits};
@@ -42,6 +43,7 @@ const UNANSWERED_PERCENT_MAX: f64 = 1.0;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Thresholds {
     /// By default, the lowest figure that `rlnode explain` gives, plus the price of any overdraft.
+    /// Only that default also demands that no overshoot lasts.
     pub overshoot: Option<OvershootBound>,
     /// The honest checks that may be denied, in parts per million. By default 0.5 %, and no bound
     /// under faults other than a slow member.
@@ -128,6 +130,7 @@ pub(super) struct RuleVerdict {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Measure {
     Overshoot,
+    LastingOvershoot,
     Denied,
     Latency,
     MissedBlocks,
@@ -137,6 +140,7 @@ pub(super) enum Measure {
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct AppliedThresholds {
     pub(super) overshoot: Option<f64>,
+    pub(super) lasting_overshoot: Option<f64>,
     pub(super) denied_percent: Option<f64>,
     pub(super) key_denied_percent: Option<f64>,
     pub(super) p99_ms: Option<f64>,
@@ -183,6 +187,9 @@ impl Verdict {
                  same key from a copy of the file, or raise --rate or --duration"
                     .into(),
             );
+        }
+        if problems.is_empty() {
+            problems.extend(too_short(&limits));
         }
         let is_whole = recording.cluster.is_one_cluster;
         let outcome = if !is_whole || limits.iter().any(|it| it.verdict == Outcome::Fails) {
@@ -257,6 +264,15 @@ impl RunFigures {
 }
 
 impl RuleVerdict {
+    /// Whether a key has reached it, and nodes that share nothing would still meet its thresholds.
+    pub(super) fn passes_unconnected(&self) -> bool {
+        let Self { figures, thresholds, .. } = self;
+        let overshoot = figures.unconnected_overshoot.zip(thresholds.overshoot);
+        !self.is_unreached()
+            && overshoot.is_some_and(|(units, most)| units <= most)
+            && !thresholds.lasts(figures.unconnected_lasting)
+    }
+
     /// Why it has no verdict, although the run as a whole went well.
     fn doubt(&self, run: &RunFigures) -> Option<String> {
         let name = &self.name;
@@ -282,6 +298,16 @@ impl RuleVerdict {
     }
 }
 
+/// Says so if the run ended before any limit could show that the members share their usage.
+fn too_short(limits: &[RuleVerdict]) -> Option<String> {
+    let mut reached = limits.iter().filter(|it| it.figures.keys_above.keys > 0 && !it.shadow);
+    let is_expected = reached.clone().any(|it| it.thresholds.lasting_overshoot.is_some());
+    let problem = "unconnected nodes would pass this run too; raise --duration to ten times \
+                   `sync_interval` or more";
+    (is_expected && reached.all(|it| it.exceeded.is_empty() && it.passes_unconnected()))
+        .then(|| problem.into())
+}
+
 /// Says so if long stalls took enough of the run to hide a failure. One outside of them still counts.
 fn long_stalls(recording: &Recording) -> Option<String> {
     let stalls_ns = recording.stalls.iter().map(|it| it.lost_ns);
@@ -301,6 +327,7 @@ impl AppliedThresholds {
         let lockout = figures.lockout.zip(self.lockout);
         match measure {
             Measure::Overshoot => self.overshoot.is_some_and(|most| figures.overshoot > most),
+            Measure::LastingOvershoot => self.lasts(figures.lasting_overshoot),
             Measure::Denied => self.denies_too_many(figures) || self.starves_a_key(figures),
             Measure::Latency => self.p99_ms.is_some_and(|most| figures.p99_ms > most),
             Measure::MissedBlocks => lockout.is_some_and(|(it, most)| it.missed > most.missed),
@@ -308,6 +335,10 @@ impl AppliedThresholds {
                 lockout.is_some_and(|(it, most)| it.honest_keys_blocked > most.honest_keys_blocked)
             }
         }
+    }
+
+    fn lasts(&self, lasting_overshoot: Option<f64>) -> bool {
+        lasting_overshoot.zip(self.lasting_overshoot).is_some_and(|(units, most)| units > most)
     }
 
     pub(super) fn denies_too_many(&self, figures: &RuleFigures) -> bool {
@@ -339,19 +370,27 @@ impl Context<'_> {
         let stays_whole = !self.recording.cluster.has_outages();
         let denied_percent =
             self.thresholds.denied_ppm.map(of_ppm).or(stays_whole.then_some(DENIED_PERCENT_MAX));
+        // A user's own bound allows that much overshoot, however long it lasts.
+        let must_settle =
+            stays_whole && self.recording.judges_lasting && self.thresholds.overshoot.is_none();
         let thresholds = AppliedThresholds {
             overshoot: match self.thresholds.overshoot {
                 Some(OvershootBound::Units(units)) => Some(units as f64),
                 Some(OvershootBound::Ppm(ppm)) => Some(burst as f64 * of_ppm(ppm) / 100.0),
                 None => default_overshoot(self.recording, rule).map(|units| units as f64),
             },
+            lasting_overshoot: figures.lasting_overshoot.and(must_settle.then_some(0.0)),
             denied_percent,
             key_denied_percent: denied_percent.map(|it| (it * KEY_DENIED_FACTOR).min(100.0)),
             p99_ms: self.thresholds.latency.map(|it| ms(to_ns(it))),
             lockout: figures.lockout.and(stays_whole.then_some(LOCKOUT_THRESHOLDS)),
         };
         let mut exceeded = vec![Measure::Overshoot, Measure::Denied, Measure::Latency];
-        exceeded.extend([Measure::MissedBlocks, Measure::NeedlessBlocks]);
+        exceeded.extend([
+            Measure::MissedBlocks,
+            Measure::NeedlessBlocks,
+            Measure::LastingOvershoot,
+        ]);
         exceeded.retain(|it| thresholds.is_exceeded(*it, &figures));
         // A figure counts against the cluster only if no stall of the machine can explain it.
         let is_certain = |measure: &Measure| {
@@ -366,6 +405,7 @@ impl Context<'_> {
         let is_crowded_out = figures.honest_checks == 0 && figures.crowded_out > 0;
         let advise = |measure: &Measure| match measure {
             Measure::Overshoot => advice::on_overshoot(self.recording, rule).into(),
+            Measure::LastingOvershoot => advice::ON_LASTING_OVERSHOOT.into(),
             Measure::Denied => advice::on_denials(self.recording, rule, &figures),
             Measure::Latency => advice::on_latency(rule),
             Measure::MissedBlocks => advice::ON_MISSED_BLOCKS.into(),
@@ -405,6 +445,9 @@ impl Context<'_> {
     ) -> u64 {
         if let (Measure::Latency, Some(most)) = (measure, self.thresholds.latency) {
             return to_ns(Duration::from_secs_f64(figures.p99_ms / 1e3).saturating_sub(most));
+        }
+        if measure == Measure::LastingOvershoot {
+            return SETTLE_MARGIN_NS;
         }
         // The user has asked for stops of this length, so only a longer stall excuses anything.
         if self.recording.cluster.is_throttled {

@@ -71,7 +71,7 @@ pub(crate) struct BenchArgs {
 #[command(next_help_heading = "The verdict")]
 pub(super) struct ReportArgs {
     /// Most overshoot, in units or as a part of the burst such as 5% [default: the lowest figure
-    /// that `rlnode explain` gives, plus the price of an overdraft]
+    /// that `rlnode explain` gives, plus the price of an overdraft, and none of it may last]
     #[arg(long, value_name = "BOUND", value_parser = parse_overshoot)]
     max_overshoot: Option<OvershootBound>,
     /// Most honest checks that may be denied; one key may lose ten times this part [default: 0.5%,

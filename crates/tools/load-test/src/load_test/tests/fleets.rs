@@ -16,7 +16,7 @@ fn the_price_of_when_late_counts_only_if_peers_are_late_or_callers_do_not_wait()
     let healthy = answered(local_test(LOCAL), LOCAL, 1);
     assert_eq!(threshold(&healthy), found + 16.0);
     let report = judged(&healthy);
-    assert!(report.to_string().contains("`overdraft` can add 16 to that"), "{report}");
+    assert!(report.to_string().contains("gain 16 through `overdraft`"), "{report}");
     for text in [report.to_string(), report.to_html()] {
         assert!(text.contains("is the worst case, and no result of this run"), "{text}");
     }
@@ -45,7 +45,11 @@ fn limits_with_an_overdraft_fail_on_nodes_that_share_nothing() {
             let limits = Limits::parse(&limit).unwrap();
             let planned = TestPlan::draw(&limits, &nodes, &options(&[])).unwrap().recording;
             let verdict = judged(&answered(planned, &limit, members));
-            assert_eq!(verdict.limits[0].exceeded, [Measure::Overshoot], "{verdict}");
+            assert_eq!(
+                verdict.limits[0].exceeded,
+                [Measure::Overshoot, Measure::LastingOvershoot],
+                "{verdict}"
+            );
         }
     }
 }
@@ -129,7 +133,7 @@ fn honest_bursts_on_throttled_nodes_are_pages() {
         let options = PlanOptions { length_ns: 30 * NS_PER_S, ..options(&[]) };
         let mut checks = TestPlan::draw(&limits, &nodes, &options).unwrap().recording.checks;
         // The greedy bursts begin after a third of the run.
-        checks.retain(|it| it.due_ns < 10 * NS_PER_S);
+        checks.retain(|it| it.due_ns < 10 * NS_PER_S && !it.is_attack);
         let at_once = checks.chunk_by(|a, b| a.due_ns == b.due_ns);
         at_once.max_by_key(|it| it.len()).map(|it| (it.len(), limits.met_by(&it[0].call)[0].cost))
     };

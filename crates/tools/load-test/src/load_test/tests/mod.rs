@@ -1,6 +1,7 @@
 //! Plans tests, lets limiters answer them on virtual time, and judges the answers.
 
 mod fleets;
+mod sharing;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -180,7 +181,11 @@ fn three_limiters_that_share_nothing_overshoot_every_kind_of_limit() {
 fn the_default_threshold_fails_a_small_limit_that_nobody_shares() {
     let small = "[[limit]]\nname = 'login'\nrate = '5/15m'\n";
     let verdict = judged(&answered(local_test(small), small, 3));
-    assert_eq!(verdict.limits[0].exceeded, [Measure::Overshoot], "{verdict}");
+    assert_eq!(
+        verdict.limits[0].exceeded,
+        [Measure::Overshoot, Measure::LastingOvershoot],
+        "{verdict}"
+    );
 }
 
 fn with_slow_node(mut recording: Recording, node: &str, to_ms: u64) -> Recording {
@@ -209,7 +214,11 @@ fn a_slow_node_may_add_half_a_burst_and_one_unit() {
     let allowed = judged(&healthy).limits[0].thresholds.overshoot.unwrap();
     let verdict = judged(&with_slow_node(healthy, "a", 6_000));
     assert_eq!(verdict.limits[0].thresholds.overshoot, Some(allowed + 51.0));
-    assert_eq!(verdict.limits[0].exceeded, [Measure::Overshoot], "{verdict}");
+    assert_eq!(
+        verdict.limits[0].exceeded,
+        [Measure::Overshoot, Measure::LastingOvershoot],
+        "{verdict}"
+    );
 }
 
 #[test]
@@ -372,6 +381,7 @@ fn the_parts_of_all_hosts_load_the_same_keys() {
     // Each part had a limiter of its own, so a key that floods all three gets three bursts.
     let overshoot = judged(&whole).limits[0].figures.overshoot;
     assert!((199.0..=200.0).contains(&overshoot), "{overshoot}");
+    assert_eq!(judged(&whole).limits[0].figures.unconnected_overshoot, Some(overshoot));
 }
 
 #[test]
@@ -431,7 +441,7 @@ fn steady_caller(crowd: u64) -> Recording {
     let crowd = (0..crowd).map(|at| check(at.to_string(), at * 6 * NS_PER_S / crowd));
     let mut checks: Vec<_> = steady.chain(greedy).chain(crowd).collect();
     checks.sort_by_key(|it| it.due_ns);
-    answered(Recording { checks, ..local_test(SMALL_BURST) }, SMALL_BURST, 1)
+    answered(Recording { checks, judges_lasting: false, ..local_test(SMALL_BURST) }, SMALL_BURST, 1)
 }
 
 /// Denies every fourth check that `steady` sent in these seconds.
@@ -525,11 +535,15 @@ fn steady_callers_keep_their_rate_under_a_cap_or_are_listed_as_left_out() {
         |rate| format!("{SMALL_BURST}\n[[limit]]\nname = 'cap'\nkey = '*'\nrate = '{rate}'");
     let roomy = capped("200/s");
     let verdict = judged(&answered(local_test(&roomy), &roomy.replace("100/s", "65/s"), 1));
-    assert!(verdict.outcome == Outcome::Fails && verdict.left_out.is_empty(), "{verdict}");
+    let is_steady = |note: &String| note.starts_with("steady callers");
+    assert!(
+        verdict.outcome == Outcome::Fails && !verdict.left_out.iter().any(is_steady),
+        "{verdict}"
+    );
 
     let without_slack = SMALL_BURST.replace("burst = 10", "burst = 1");
     for (limits, words) in [(capped("50/s"), "has no room"), (without_slack, "so small a burst")] {
-        let left_out = local_test(&limits).left_out;
+        let left_out: Vec<_> = local_test(&limits).left_out.into_iter().filter(is_steady).collect();
         assert!(left_out.len() == 1 && left_out[0].contains(words), "{left_out:?}");
     }
 }
@@ -563,6 +577,7 @@ fn denials_fail_a_limit_unless_a_stall_of_the_machine_explains_them() {
 #[test]
 fn stalls_can_explain_an_overshoot_and_a_latency() {
     let unshared = answered(local_test(SMALL_BURST), SMALL_BURST, 3);
+    let unshared = Recording { judges_lasting: false, ..unshared };
     let mut slow = steady_caller(0);
     delay_answers(&mut slow, 40);
     let thresholds =
