@@ -78,8 +78,9 @@ impl Spent {
         refill.saturating_sub(missing)
     }
 
-    /// Converts the usage to as many units of the parameters `to`. A level keeps at most the debt
-    /// that is possible among `members`, or on a standalone node if that is `None`.
+    /// Converts the usage to as many units of the parameters `to`. A level keeps at most one burst
+    /// of debt, as on a standalone node, where `members` is `None`. Debt that was beyond one burst
+    /// already is the overshoot of the members, and stays on top of that.
     pub(crate) fn convert(
         &mut self,
         from: &Parameters,
@@ -89,7 +90,9 @@ impl Spent {
     ) {
         match (&*self, from.level().zip(to.level())) {
             (Self::Level(_), Some((old, new))) => {
-                let missing = to.convert_ticks(from, self.missing_of_level(old, now.ns).into());
+                let before = i128::from(self.missing_of_level(old, now.ns));
+                let overshoot = to.convert_ticks(from, (before - 2 * from.full()).max(0));
+                let missing = to.convert_ticks(from, before).min(2 * to.full() + overshoot);
                 let most = members.map_or(2 * to.full(), |size| to.missing_max(size).into());
                 let missing = u64::try_from(missing.min(most)).expect("debt is below 2^63 ticks");
                 self.set_missing(new, now.ns, missing);

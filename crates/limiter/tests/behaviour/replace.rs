@@ -10,6 +10,7 @@ use limiter::{
     Window,
 };
 
+use crate::share::{ALL, sender, view};
 use crate::support::{
     HOUR, MS, SECOND, START, at, bounded, bucket, check, limiter, over, passes, per_key,
 };
@@ -291,29 +292,27 @@ fn a_partitioned_member_keeps_its_usage() {
     assert_eq!(passes(&limiter, START, "k", 100), 0);
 }
 
-/// A member keeps the usage of a lowered limit until the old bucket would have refilled, in case
-/// the limit is raised again. The new parameters then bound the debt.
+/// A member counts all that a peer spends under the former limit, until the old bucket would have
+/// refilled. The new parameters then bound the debt.
 #[test]
 fn a_member_keeps_excess_usage_until_it_would_have_refilled() {
-    let member = |index, name| ViewMember { index, id: Some(member_id(name)) };
-    let view = View {
-        members: vec![member(0, "a"), member(1, "b")],
-        me: 0,
-        reachable: Members::only(0).with(1),
-        isolated: false,
-    };
     let store = StoreConfig {
         memory_bytes: 1 << 20,
         entries_max: None,
         when_full: WhenFull::Overflow,
         secret: [5; 16],
     };
-    let share = ShareConfig { sync_interval_ns: 200 * MS, view };
     let minute = 60 * SECOND;
-    let limiter = Limiter::new_member(one(bucket(1_000, 1_000, minute)), store, share);
+    let [limiter, peer] = [0, 1].map(|me| {
+        let share = ShareConfig { sync_interval_ns: 200 * MS, view: view(2, me, (0..2).collect()) };
+        Limiter::new_member(one(bucket(1_000, 1_000, minute)), store, share)
+    });
     let debit = Request::check(b"", b"k").with_op(Op::Debit).with_cost(900);
-    limiter.decide(START, &debit).unwrap();
     replace(&limiter, START, one(bucket(10, 10, minute)));
+    peer.decide(START, &debit).unwrap();
+    let mut deltas = Vec::new();
+    peer.replica().collect_due(START, false, ALL, &mut deltas);
+    limiter.replica().receive(START, &deltas, sender(1), &mut Vec::new());
     let retry = |now_ns| {
         let peek = Request::check(b"", b"k").with_op(Op::Peek);
         limiter.decide(now_ns, &peek).unwrap().verdict.retry_after.to_secs()

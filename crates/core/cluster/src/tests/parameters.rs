@@ -279,11 +279,12 @@ fn after_a_move_to_a_small_quota_the_stated_wait_is_the_real_one() {
     (0..3).for_each(|at| rollout.set(at, 100));
     let net = &mut rollout.net;
     net.run(300 * MS);
-    let denied = net.nodes["a"].limiter.decide(net.now_ns, &Request::check(b"", b"alice")).unwrap();
+    // The debit has reached `b` after its reload, so all of it is debt there.
+    let denied = net.nodes["b"].limiter.decide(net.now_ns, &Request::check(b"", b"alice")).unwrap();
     let wait_ns = denied.verdict.retry_after.to_ns();
     assert!(wait_ns < 20 * SECOND, "{wait_ns}");
     net.run(wait_ns - SECOND);
-    assert_eq!(net.spend("a", 1), 0);
+    assert_eq!(net.spend("b", 1), 0);
     net.run(SECOND + 300 * MS);
-    assert_eq!(net.spend("a", 1), 1);
+    assert_eq!(net.spend("b", 1), 1);
 }

@@ -130,7 +130,7 @@ impl Group {
     }
 }
 
-fn sender(index: usize) -> Sender {
+pub(crate) fn sender(index: usize) -> Sender {
     Sender { index: u8::try_from(index).unwrap(), is_calm: false, adds_usage: true }
 }
 

@@ -54,7 +54,16 @@ impl Setup {
         net
     }
 
-    pub(super) fn start(&self, net: &mut Network, name: &'static str) {
+    /// Replaces the first limit by that of `line`, on its nodes and on those that start later.
+    pub(super) fn reload(&mut self, net: &Network, mut line: Line<'_>) {
+        let names = line.nodes();
+        self.limits[0] = to_limit(NAMES[0], line);
+        for node in names.iter().map(|name| &net.nodes[name]) {
+            node.limiter.replace(net.now_ns + node.ahead_ns, self.plan()).unwrap();
+        }
+    }
+
+    fn plan(&self) -> Plan {
         let limits = self.limits.iter().map(|(limit, _)| limit.clone()).collect();
         let mut plan = Plan::compile(limits, Unmatched::Allow).unwrap();
         for (limit, overdraft) in &self.limits {
@@ -62,11 +71,15 @@ impl Setup {
                 plan = plan.with_overdraft(&limit.name, overdraft).unwrap();
             }
         }
+        plan
+    }
+
+    pub(super) fn start(&self, net: &mut Network, name: &'static str) {
         let settings = NodeSettings {
             waits_for_late_peers: self.waits_for_late_peers,
             ..config(name, self.names.len())
         };
-        net.start_within(name, settings, (plan, self.memory_bytes));
+        net.start_within(name, settings, (self.plan(), self.memory_bytes));
     }
 }
 

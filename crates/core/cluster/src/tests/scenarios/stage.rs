@@ -57,6 +57,7 @@ impl Stage {
             "resume" => line.nodes().iter().for_each(|name| net.node(name).paused = false),
             "crash" => line.nodes().iter().for_each(|name| net.crash(name)),
             "start" => line.nodes().iter().for_each(|name| self.setup.start(net, name)),
+            "reload" => return self.setup.reload(net, line),
             "cut" => {
                 let side = line.nodes();
                 for other in line.nodes() {
