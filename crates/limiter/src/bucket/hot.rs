@@ -169,7 +169,7 @@ impl HotState {
         self.peer_demand = fading.apply(self.peer_demand);
     }
 
-    /// Records demand for `units`. It `is_unmet` unless they are spent too.
+    /// Records demand for `units`. If it `is_unmet`, the next claim may exceed the usage.
     #[inline]
     pub(crate) fn attempt(&mut self, units: u64, is_unmet: bool) {
         self.attempted = self.attempted.saturating_add(units);
@@ -196,6 +196,10 @@ impl HotState {
     /// Records that this node or a peer has denied a check, if the bucket remembers that.
     pub(super) fn record_denial(&mut self) {
         self.denial_steps = DENIAL_STEPS;
+    }
+
+    pub(super) fn forget_denial(&mut self) {
+        self.denial_steps = 0;
     }
 
     pub(super) fn has_recent_denial(&self) -> bool {

@@ -224,7 +224,7 @@ impl<'p> BucketCheck<'p> {
         let is_refused = others(denial.is_some() && self.is_enforced)?;
         if denial.is_some() || !is_refused {
             bucket.heat().expect("the shard has room");
-            bucket.record_demand(&share, self.cost, denial.is_some());
+            bucket.record_demand(&share, self.cost, denial);
         }
         if denial.is_none() && !is_refused {
             bucket.commit(&mut share, Op::Check, self.cost, None);

@@ -45,13 +45,21 @@ impl ReplicatedBucket<'_> {
     /// Records the demand of a check that this bucket admits or denies, so that the share can
     /// grow. Peers see a denial as demand beyond the usage.
     #[inline(always)]
-    pub(crate) fn record_demand(&mut self, share: &Share, cost: u64, is_denied: bool) {
+    pub(crate) fn record_demand(&mut self, share: &Share, cost: u64, denial: Option<BucketDenial>) {
+        let is_unmet = match denial {
+            None => false,
+            Some((Reason::Share, _)) => !share.is_only_suspended(self.parameters, cost),
+            Some(_) => true,
+        };
         if let Some(hot) = &mut self.usage.hot {
-            hot.attempt(cost, is_denied);
-            if is_denied && share.remembers_denial(self.parameters) {
+            hot.attempt(cost, is_unmet);
+            if is_unmet && share.remembers_denial(self.parameters) {
                 hot.record_denial();
+            } else if share.has_recovered(self.parameters) {
+                hot.forget_denial();
             }
         }
+        let is_denied = denial.is_some();
         self.schedule(share, is_denied && share.group_has(self.parameters.ticks(cost)));
     }
 

@@ -245,7 +245,7 @@ impl<'p> RuleCheck<'p> {
         let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
         let can_pass = bucket.parameters.can_admit(cost) && self.blocked_for == Wait::ZERO;
         if (is_denied || !is_refused) && can_pass {
-            bucket.record_demand(share, cost, is_denied);
+            bucket.record_demand(share, cost, self.denial);
         }
     }
 
