@@ -138,7 +138,16 @@ impl ReplicatedBucket<'_> {
     #[inline(always)]
     fn share_of(&self, group: &GroupView, level: i128, deduction: Deduction) -> Share {
         let hot = self.usage.hot.as_ref();
-        Share::new(self.parameters, self.id.hash, (level, deduction), hot, group, self.conditions())
+        let conditions = self.conditions();
+        Share::new(
+            self.parameters,
+            self.id.hash,
+            (level, deduction),
+            hot,
+            group,
+            conditions,
+            self.now,
+        )
     }
 
     fn deduction(&self) -> Deduction {

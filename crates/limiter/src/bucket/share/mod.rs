@@ -13,6 +13,7 @@ use super::hot::HotState;
 use super::parameters::{Parameters, SLACK, TRUST_FAST};
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
+use crate::algorithm::Now;
 use crate::model::{Accuracy, View};
 
 /// A bucket requests an early flush once this fraction of its allowance is unpublished.
@@ -22,6 +23,9 @@ const _: () = assert!(FLUSH_PART < GUARANTEED_PART as i128, "a tally requests no
 /// flight until the next sync round there, and this cushion absorbs those that their peers spend
 /// again.
 const CUSHION_PART: u64 = 4;
+/// The ranks of an overloaded level rotate by one place in this time. It is long beside the usual
+/// offsets of wall clocks, and no whole second, so that a periodic job meets every order.
+const ROTATION_NS: u64 = 1 << 30;
 
 /// This node's share of one bucket at one moment. It is computed for each request and never
 /// stored. Amounts are in ticks.
@@ -65,6 +69,7 @@ impl Share {
         hot: Option<&HotState>,
         group: &GroupView,
         conditions: &SharedConditions,
+        now: Now,
     ) -> Self {
         let capacity = group.quota(parameters, parameters.full(), hash);
         // A refund that missing members lack belongs to this group only in part.
@@ -101,7 +106,7 @@ impl Share {
             if share.has_recent_denial || earmarks.is_some_and(Earmarks::is_overbooked) {
                 share.set_aside(parameters, conditions.skipped_peers());
             }
-            share.allowance = share.divide(parameters, &group.view, hash);
+            share.allowance = share.divide(parameters, &group.view, hash, now);
             debug_assert!(
                 share.allowance + announced <= capacity.min(available + unseen),
                 "a share and the earmarks fit into what the group has: {share:?}"
@@ -128,7 +133,7 @@ impl Share {
 
     /// This node's part of the free ticks, by its own demand and that of its peers.
     #[inline(always)]
-    fn divide(&self, parameters: &Parameters, view: &View, hash: u64) -> i128 {
+    fn divide(&self, parameters: &Parameters, view: &View, hash: u64, now: Now) -> i128 {
         let free = self.divided();
         if free <= 0 {
             return free;
@@ -143,7 +148,11 @@ impl Share {
             let has_cushion = parameters.level().is_some() && self.is_drained(parameters);
             let units = whole_units(parameters, free);
             let ranks = units - if has_cushion { units / CUSHION_PART } else { 0 };
-            ranks >= self.reach as u64 || (ranks > 0 && view.rank(hash) < ranks)
+            let rank = || match self.rotates(parameters) {
+                true => (view.rank(hash) + now.unix_ns / ROTATION_NS) % self.reach as u64,
+                false => view.rank(hash),
+            };
+            ranks >= self.reach as u64 || (ranks > 0 && rank() < ranks)
         };
         let topped_up = earned.max(parameters.ticks(SLACK).min(free));
         match parameters.accuracy {
@@ -153,6 +162,16 @@ impl Share {
             Accuracy::Balanced if !gets_a_unit() => earned,
             Accuracy::Fast | Accuracy::Balanced => topped_up,
         }
+    }
+
+    /// Whether the ranks rotate, so that every node gets its part of a scarce refill. That must not
+    /// depend on the level, or a rising level could take a node's unit away.
+    fn rotates(&self, parameters: &Parameters) -> bool {
+        // Nodes that disagree about the order spend a unit twice. A level repays that, but a small
+        // limit cannot afford it, unless its overdraft has that price already.
+        let is_affordable = parameters.level().is_some()
+            && (!is_small(parameters, self.reach) || parameters.leeway.overdraft > 0);
+        self.has_recent_denial && is_affordable && self.can_overload(parameters)
     }
 
     /// The ticks that the nodes divide: the level that all of them can see, without earmarks.

@@ -80,12 +80,12 @@ fn overload_is_reported_as_limit_and_defers_nothing() {
     group.sync_round(START);
     assert_eq!(group.passes(0, START, "alice", 1), 0);
     group.sync_round(START);
-    // Two units have refilled. The peers know of the denial only from the demand of node 0.
-    let now_ns = START + 20 * MS;
+    // One unit has refilled. The peers know of the denial only from the demand of node 0.
+    let now_ns = START + 10 * MS;
     let verdict =
         |at: usize| decided(group.nodes[at].check(now_ns, &alice(), true).unwrap()).verdict;
     let denied: Vec<_> = (0..5).map(verdict).filter(|it| !it.allowed).collect();
-    assert_eq!(denied.len(), 3);
+    assert_eq!(denied.len(), 4);
     assert!(denied.iter().all(|it| (it.reason, it.remaining) == (Reason::Limit, Some(0))));
     assert!(group.nodes.iter().all(|node| node.share_counts().share_denied == 0));
 }
