@@ -15,6 +15,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -25,6 +26,7 @@ use serde_json::{Value, json};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tempfile::TempDir;
 use testkit::process::rlnode;
+use testkit::stall::repeat_after_stall;
 use testkit::time::PATIENCE;
 use testkit::{HttpConnection, Node, run_in, wait_until};
 
@@ -405,18 +407,48 @@ fn this_process_hands_over_to_one_of_0_2_0() {
     promises.assert_kept();
 }
 
-/// The other member is absent, so the usage and the cluster's size can come only from the handover.
-#[test]
-fn a_member_takes_over_from_one_of_0_2_0_and_hands_back() {
-    let mut promises = Promises::new(LOSS);
+/// The other member is absent, so the usage and the cluster's size can come only from `messages`.
+fn hand_over_member(messages: &str) -> (Node, Vec<Recorded>) {
     let at = [free_address(), free_address()];
     let folder = folder_with(&file_of(&at));
     write_private(&folder.path().join("secret.pem"), SECRET);
     for arguments in [&["cert", "init"][..], &["cert", "issue", "--node", "a"]] {
         assert_eq!(run_in(folder.path(), arguments).code, Some(0), "{arguments:?}");
     }
-    let recording = recording(&text("handover/member.txt").replace("{a}", &at[0]));
-    let (mut node, _) = hand_over(&folder, "a", &recording);
+    let recording = recording(&messages.replace("{a}", &at[0]));
+    (hand_over(&folder, "a", &recording).0, recording)
+}
+
+/// The member's messages, with the field `view` that release 0.6.0 has added to the offer.
+fn with_view(members: usize, reached: usize, isolated: bool) -> String {
+    let view = json!({ "members": members, "reached": reached, "isolated": isolated });
+    let fields = format!("\"members\":{members},\"view\":{view}");
+    text("handover/member.txt").replace("\"members\":2", &fields)
+}
+
+#[test]
+fn a_member_goes_on_with_the_offered_view_but_never_passes_it_on() {
+    let mut promises = Promises::new(LOSS);
+    for (reached, isolated, quota) in [(5, false, 100), (3, false, 60), (2, true, 20)] {
+        let (mut node, mut messages) =
+            repeat_after_stall("the view applies", Duration::from_millis(500), |_| {
+                let (node, messages) = hand_over_member(&with_view(5, reached, isolated));
+                let left = testkit::fleet::left(&node, "bob");
+                assert!(left <= quota, "{left} are left after a view of {reached}");
+                (left == quota).then_some((node, messages))
+            });
+        messages.retain(|it| matches!(it, Recorded::Usage(..)));
+        let own = json!({ "members": 5, "reached": 1, "isolated": true });
+        messages.push(Recorded::Step(json!({ "offer": { "view": own } })));
+        hand_back(&mut node, &messages, &mut promises);
+    }
+    promises.assert_kept();
+}
+
+#[test]
+fn a_member_takes_over_from_one_of_0_2_0_and_hands_back() {
+    let mut promises = Promises::new(LOSS);
+    let (mut node, recording) = hand_over_member(&text("handover/member.txt"));
     let why = node.connection().get("/v1/why?key=alice").json();
     let limit = json!({ "applied": { "bucket": { "level": 90 } } });
     let expected = json!({ "cluster": { "members": 2 }, "limits": [limit] });

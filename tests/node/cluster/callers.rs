@@ -76,7 +76,13 @@ impl Limit {
     /// Sends `count` checks of `key` at once, which cannot wait. Returns how many passed.
     #[track_caller]
     pub(super) fn spend(&self, node: &Node, key: &str, count: u32) -> u32 {
-        let mut stream = dial(&node.stream_path()).expect("the node runs");
+        self.spend_at(&node.stream_path(), key, count)
+    }
+
+    /// Like [`Self::spend`], for the node with this stream `socket`.
+    #[track_caller]
+    pub(super) fn spend_at(&self, socket: &Path, key: &str, count: u32) -> u32 {
+        let mut stream = dial(socket).expect("the node runs");
         let requests = vec![check(&self.endpoint, key); count as usize];
         let answers = exchange(&mut stream, &requests, Some(0)).expect("an answer");
         answers.into_iter().map(|it| u32::from(it.expect("a decision").allowed)).sum()

@@ -75,6 +75,21 @@ fn old_and_new_nodes_hand_over_without_a_gap() {
     hold_a_bucket(Replacement::Handover);
 }
 
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn no_member_denies_a_job_during_an_upgrade() {
+    use super::handovers::{NAMES, assert_jobs_pass_a_restart};
+    // The limits need `when_late`.
+    if ["0.1.0", "0.3.0", "0.4.0"].contains(&former_version().as_str()) {
+        return;
+    }
+    assert_jobs_pass_a_restart(|fleet| {
+        let nodes = NAMES.map(|name| spawn(fleet, name, Program::Former)).map(Node::await_ready);
+        install(fleet, "c", Program::This);
+        nodes.into()
+    });
+}
+
 /// Six replacements stay within the overshoot allowed for one, and all nodes agree on the usage.
 fn hold_a_bucket(replacement: Replacement) {
     let (fleet, mut nodes) = start_former(&load::limits());

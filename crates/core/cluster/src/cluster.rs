@@ -158,7 +158,13 @@ impl<W> Cluster<W> {
 
     /// Runs the due work and returns the deadline for the next call.
     pub fn poll(&mut self, now_ns: u64) -> u64 {
-        self.step(now_ns, ClusterNode::poll).unwrap_or(u64::MAX)
+        let had_inherited_view = self.node.cx.has_inherited_view();
+        let due_ns = self.step(now_ns, ClusterNode::poll).unwrap_or(u64::MAX);
+        if had_inherited_view && !self.node.cx.has_inherited_view() {
+            // These checks had no peer to ask, so no acknowledgement will wake them.
+            self.node.cx.outbox.wake(self.waiters.buckets());
+        }
+        due_ns
     }
 
     /// Keeps `waiter` until every awaited peer has acknowledged the bucket, then emits

@@ -37,6 +37,11 @@ impl NodeContext {
         self.limiter.sync_state().conditions.store(self.conditions);
     }
 
+    /// Returns whether checks still use the view of a restart's old process.
+    pub(crate) fn has_inherited_view(&self) -> bool {
+        self.limiter.sync_state().conditions.inherited_missing(self.now_ns).is_some()
+    }
+
     /// Returns the time since `since_ns`. It saturates, because the caller reports link activity
     /// with the time of arrival, which may precede an earlier input.
     pub(crate) fn elapsed_ns(&self, since_ns: u64) -> u64 {

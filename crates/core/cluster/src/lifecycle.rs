@@ -24,12 +24,21 @@ pub(crate) struct Lifecycle {
     has_left: bool,
     /// When the node last handled an input.
     ran_ns: u64,
+    /// When the node last reached every member, or else when it started.
+    whole_ns: u64,
 }
 
 impl Lifecycle {
     pub(crate) fn new(cx: &mut NodeContext) -> Self {
-        let mut lifecycle =
-            Self { is_ready: false, leaving_since_ns: None, has_left: false, ran_ns: cx.now_ns };
+        let mut lifecycle = Self {
+            is_ready: false,
+            leaving_since_ns: None,
+            has_left: false,
+            ran_ns: cx.now_ns,
+            whole_ns: cx.now_ns,
+        };
+        // A node that is ready early answers checks before its first poll.
+        cx.conditions.whole_at_ns = cx.now_ns;
         lifecycle.renew_lease(cx);
         if cx.config.ready_early {
             lifecycle.become_ready(cx);
@@ -47,6 +56,12 @@ impl Lifecycle {
         } else {
             Readiness::Starting
         }
+    }
+
+    /// Returns whether the peers should keep their whole limit while this node joins. After a
+    /// restart, a smaller quota would make all of them deny checks.
+    pub(crate) fn joins_as_newcomer(&self, cx: &NodeContext) -> bool {
+        self.readiness() == Readiness::Starting || cx.has_inherited_view()
     }
 
     pub(crate) fn is_leaving(&self) -> bool {
@@ -78,6 +93,19 @@ impl Lifecycle {
         if !self.is_ready && resyncs.synced().minus(members.reachable()).iter().all(is_late) {
             self.become_ready(cx);
         }
+    }
+
+    /// Estimates when the limit is whole again: once the partition has lasted as long again, or the
+    /// missing members are forgotten. Clients that obey their waits thus back off exponentially.
+    pub(crate) fn estimate_reunion(&mut self, cx: &mut NodeContext, members: &Membership) {
+        if members.is_whole() {
+            self.whole_ns = cx.now_ns;
+        }
+        // Members that are never forgotten may still return, so a client should try again.
+        let later_ns = cx.now_ns.saturating_add(cx.config.forget_after_ns);
+        let latest_ns = forget::last_ns(cx, members).unwrap_or(later_ns);
+        let doubled_ns = cx.now_ns.saturating_add(cx.elapsed_ns(self.whole_ns));
+        cx.conditions.whole_at_ns = doubled_ns.min(latest_ns);
     }
 
     pub(crate) fn begin_leaving(&mut self, cx: &NodeContext) {
@@ -115,6 +143,16 @@ impl Lifecycle {
     }
 }
 
+/// Ends an inherited view once the node's own is as good, so that it hides no later partition.
+pub(crate) fn end_inherited_view_if_rejoined(cx: &NodeContext, members: &Membership) {
+    let conditions = &cx.limiter.sync_state().conditions;
+    let Some(missing) = conditions.inherited_missing(cx.now_ns) else { return };
+    let has_rejoined = members.unreachable().len() <= missing && !members.is_isolated();
+    if has_rejoined && !cx.limiter.is_regrouping() {
+        conditions.end_inherited_view();
+    }
+}
+
 /// Updates the conditions that follow from the state of the links.
 pub(crate) fn observe_links(
     cx: &mut NodeContext,
@@ -134,10 +172,6 @@ pub(crate) fn observe_links(
         slowest.smoothed_ns = slowest.smoothed_ns.max(smoothed_ns);
     }
     cx.conditions.round_trip = slowest;
-    // Members that are never forgotten may still return, so a client should try again.
-    let later_ns = cx.now_ns.saturating_add(cx.config.forget_after_ns);
-    let whole_ns = forget::last_ns(cx, members).map_or(later_ns, |ns| ns.max(cx.now_ns));
-    cx.conditions.whole_at_ns = whole_ns;
     // The partition quota ends only when the last shard has heard of that.
     let is_reuniting = cx.conditions.freshness == Freshness::Split && cx.limiter.is_regrouping();
     (cx.conditions.freshness, cx.conditions.stale_ms) = if !joining.is_synced() {

@@ -4,6 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use crate::model::{Freshness, RoundTrip, Wait};
 
+/// How long an inherited view lasts. A join usually takes less than half of this.
+const INHERITED_VIEW_NS: u64 = 2_000_000_000;
+
 /// The state of a node's links and flushes. All times are in nanoseconds.
 ///
 /// The group of reachable members is not among them, because a change of it moves usage, and so
@@ -76,6 +79,9 @@ pub struct SharedConditions {
     whole_at_ns: AtomicU64,
     /// The freshness in the upper half, and `stale_ms` in the lower.
     freshness: AtomicU64,
+    /// The inherited view is no part of [`Conditions`], because it begins before the sync thread runs.
+    inherited_until_ns: AtomicU64,
+    inherited_missing: AtomicUsize,
 }
 
 impl SharedConditions {
@@ -100,6 +106,24 @@ impl SharedConditions {
         self.whole_at_ns.store(new.whole_at_ns, Ordering::Relaxed);
         let stale_ms = new.stale_ms.min(u32::MAX.into());
         self.freshness.store((new.freshness as u64) << 32 | stale_ms, Ordering::Relaxed);
+    }
+
+    /// Lets the new process of a restart go on with the view of the old one, for two seconds at most.
+    /// The old one could not reach `missing` members, and must not have been isolated.
+    pub fn inherit_view(&self, now_ns: u64, missing: usize) {
+        self.inherited_missing.store(missing, Ordering::Relaxed);
+        self.inherited_until_ns.store(now_ns.saturating_add(INHERITED_VIEW_NS), Ordering::Release);
+    }
+
+    /// Ends the inherited view, if there is one.
+    pub fn end_inherited_view(&self) {
+        self.inherited_until_ns.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns how many members the inherited view lacks, or `None` if no such view applies.
+    pub fn inherited_missing(&self, now_ns: u64) -> Option<usize> {
+        let applies = now_ns < self.inherited_until_ns.load(Ordering::Acquire);
+        applies.then(|| self.inherited_missing.load(Ordering::Relaxed))
     }
 
     /// The time until all peers have acknowledged the local usage: the wait for the next sync

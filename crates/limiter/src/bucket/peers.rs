@@ -61,6 +61,12 @@ impl ShardPeers {
         self.group.is_undisturbed() && self.sync.conditions.is_alive(now_ns)
     }
 
+    /// Whether `when_isolated` applies.
+    #[inline(always)]
+    pub(crate) fn is_isolated(&self, now_ns: u64) -> bool {
+        self.group.view.isolated && self.sync.conditions.inherited_missing(now_ns).is_none()
+    }
+
     /// The hot buckets and tallies of a shard that has `used`.
     #[inline(always)]
     pub(crate) fn hot_rows(&self, used: Footprint) -> usize {

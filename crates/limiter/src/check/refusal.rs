@@ -124,8 +124,8 @@ impl<'p> RuleCheck<'p> {
     ) -> Option<(ReplicatedBucket<'a>, &'a Share)> {
         let RuleMatch { rule, cost, .. } = self.matched;
         self.replicated(request).filter(|(bucket, _)| {
-            let admits_all =
-                bucket.peers.group.view.isolated && rule.when_isolated == WhenIsolated::Allow;
+            let admits_all = bucket.peers.is_isolated(bucket.now.ns)
+                && rule.when_isolated == WhenIsolated::Allow;
             cost > 0 && !rule.shadow && !admits_all && bucket.parameters.may_wait()
         })
     }

@@ -67,8 +67,7 @@ impl Record {
         self.assert_usage_counts_once(nodes);
     }
 
-    /// An overdraft holds in every fault. A job needs `when_late`, which is off in a partition,
-    /// and after a handover until the new process has rejoined.
+    /// An overdraft holds in every fault. A job needs `when_late`, which is off in a partition.
     pub(crate) fn assert_honest_checks_passed(&self) {
         for caller in [Caller::Page, Caller::Regular, Caller::Job] {
             let mut whole_frames = 0;
@@ -216,8 +215,7 @@ impl Frame {
     /// so while the sync thread is behind, but `remaining` does.
     fn shows_partition_quota(&self) -> bool {
         let left = u64::from(self.limit.burst - self.passed());
-        let is_split = |it: &Answer| it.freshness == "split" || it.freshness == "starting";
-        self.count(|it| is_split(it) || it.remaining < Some(left)) > 0
+        self.count(|it| it.freshness == "split" || it.remaining < Some(left)) > 0
     }
 
     fn count(&self, matches: impl Fn(&Answer) -> bool) -> u32 {

@@ -43,7 +43,8 @@ pub(crate) struct Greeting {
     pub(crate) merges: bool,
     /// Whether the peer sends and reads acknowledgements with receipts.
     pub(crate) sends_receipts: bool,
-    /// Whether the peer serves no checks yet. Releases before 0.4.0 never say so.
+    /// Whether the peer serves no checks yet, or has an inherited view. Releases before 0.4.0
+    /// never say so.
     pub(crate) is_starting: bool,
     /// Whether chunks to and from the peer have remembered usage. That came with release 0.5.0.
     pub(crate) reports_remembered: bool,

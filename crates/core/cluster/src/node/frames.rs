@@ -11,7 +11,6 @@ use crate::link::handshake::{Handshakes, OwnState};
 use crate::link::hello::is_name;
 use crate::link::membership::forget;
 use crate::output::LinkRefusal;
-use crate::status::Readiness;
 use crate::usage::replication::IncomingBatch;
 
 impl ClusterNode {
@@ -157,7 +156,7 @@ impl ClusterNode {
             is_synced: self.joining.is_synced(),
             formed_ns: self.joining.formed_ns(),
             has_formed_alone: self.joining.has_formed_alone(),
-            is_starting: self.lifecycle.readiness() == Readiness::Starting,
+            is_starting: self.lifecycle.joins_as_newcomer(&self.cx),
             is_leaving: self.lifecycle.is_leaving(),
             unix_ms: self.clocks.unix_ms(self.cx.now_ns),
         };

@@ -22,7 +22,7 @@ use crate::config::{MS, NodeSettings, Restored};
 use crate::context::NodeContext;
 use crate::event::Cause;
 use crate::ledger::LedgerExchange;
-use crate::lifecycle::{Lifecycle, observe_links};
+use crate::lifecycle::{Lifecycle, end_inherited_view_if_rejoined, observe_links};
 use crate::link::clock::SkewMonitor;
 use crate::link::handshake::Handshakes;
 use crate::link::limits::LimitTables;
@@ -108,6 +108,10 @@ impl ClusterNode {
 
     /// Begins the startup again with usage from an earlier process. No peer is connected yet.
     pub(crate) fn restore(&mut self, restored: Restored) {
+        if restored.is_unshared {
+            // The earlier process may have been cut off after it passed on its view.
+            self.cx.limiter.sync_state().conditions.end_inherited_view();
+        }
         self.cx.folder = restored.folder;
         self.legacy.stored.restore(&self.cx, restored);
         self.joining.restore(self.cx.now_ns, restored.age_ns.is_some());
@@ -142,6 +146,8 @@ impl ClusterNode {
         }
         let Self { cx, members, replication, .. } = self;
         observe_links(cx, members, replication, &self.joining);
+        end_inherited_view_if_rejoined(cx, members);
+        self.lifecycle.estimate_reunion(cx, members);
         cx.publish_conditions();
         replication.send_acks(cx, members);
         if self.lifecycle.has_left() { u64::MAX } else { self.due_ns() }

@@ -13,6 +13,7 @@ mod expected;
 mod faults;
 mod floods;
 mod gaps;
+mod handovers;
 mod handshake;
 mod joining;
 mod legacy;

@@ -42,6 +42,11 @@ impl<W> WaiterQueue<W> {
         self.advance();
     }
 
+    /// Returns the buckets for which checks wait.
+    pub(crate) fn buckets(&self) -> Vec<BucketId> {
+        self.by_bucket.keys().copied().collect()
+    }
+
     /// Returns the next check to retry.
     pub(crate) fn next_woken(&mut self) -> Option<W> {
         if self.woken.is_empty() {

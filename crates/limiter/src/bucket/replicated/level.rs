@@ -105,7 +105,11 @@ impl ReplicatedBucket<'_> {
     /// This node's share for a request.
     #[inline]
     pub(crate) fn share(&self) -> Share {
-        if self.conditions().is_alive(self.now.ns) {
+        if !self.peers.group.is_whole()
+            && let Some(missing) = self.conditions().inherited_missing(self.now.ns)
+        {
+            self.share_inherited(missing)
+        } else if self.conditions().is_alive(self.now.ns) {
             self.share_in_group()
         } else {
             self.share_alone()
@@ -118,6 +122,13 @@ impl ReplicatedBucket<'_> {
             return self.share_of(&self.peers.group, self.common_level(), Deduction::default());
         }
         self.share_of(&self.peers.group, self.common_level(), self.deduction())
+    }
+
+    #[cold]
+    fn share_inherited(&self, missing: usize) -> Share {
+        let mut share = self.share_of(&self.peers.group, self.common_level(), self.deduction());
+        share.inherit(self.parameters, missing);
+        share
     }
 
     /// While the sync thread is stalled, the node decides as if a partition had isolated it.

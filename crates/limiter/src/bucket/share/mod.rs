@@ -1,6 +1,7 @@
 //! How much of a bucket this node may spend before its peers know about it.
 
 mod earmarked;
+mod inherited;
 mod overdraft;
 mod overload;
 mod waits;

@@ -18,7 +18,8 @@ impl<'p> RuleCheck<'p> {
         intent: &Intent,
     ) -> bool {
         shard.replicated(&mut self.bucket).count(SyncEvent::RowsFull);
-        let is_isolated = shard.peers().group.view.isolated;
+        let now_ns = shard.now.ns;
+        let is_isolated = shard.peers().is_isolated(now_ns);
         if intent.op != Op::Check
             || (is_isolated && self.matched.rule.when_isolated != WhenIsolated::Split)
         {

@@ -168,7 +168,7 @@ impl<'p> RuleCheck<'p> {
                     *reason == Reason::Share && (only_tests_slots || would_obtain())
                 };
                 let turn = bucket.turn(self.matched.place);
-                match (bucket.peers.group.view.isolated, rule.when_isolated) {
+                match (bucket.peers.is_isolated(bucket.now.ns), rule.when_isolated) {
                     (true, WhenIsolated::Allow) => None,
                     (true, WhenIsolated::Deny) => Some((Reason::Isolated, UNKNOWN_WAIT)),
                     // Such a limit may cover a whole site, which a small partition quota would close.

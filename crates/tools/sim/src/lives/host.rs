@@ -56,12 +56,18 @@ impl LifeDriver {
             return Ok(());
         }
         self.narrate(node, || if hands_over { "hands over" } else { "stops" }.into());
+        let now_ns = self.clocks(node).node_ns();
         let (process, boot_ns) = (self.simulation.running(node).0, self.clocks(node).boot_ns);
         let (limiter, is_unshared) =
             (Arc::clone(&process.limiter), process.cluster.has_unshared_usage());
         let inherited = process.accepting.then_some(process.cluster.members_and_reached().0);
+        let status = process.cluster.status(now_ns);
         let successor =
             hands_over.then(|| self.simulation.prepare((node, 0), inherited)).transpose()?;
+        if let Some(it) = successor.as_ref().filter(|it| it.accepting && !status.isolated) {
+            let missing = status.members - status.reached;
+            it.limiter.sync_state().conditions.inherit_view(now_ns, missing);
+        }
         let handover = successor.map(|it| Box::new(SimHandover::begin(&limiter, it, boot_ns)));
         *if hands_over { &mut self.tally.handovers } else { &mut self.tally.stops } += 1;
         self.hosts[node].phase = HostPhase::Stopping { limiter, is_unshared, handover };

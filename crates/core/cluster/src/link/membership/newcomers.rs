@@ -1,5 +1,5 @@
 //! A *newcomer* is a linked node that is no member yet, because it serves no checks. It has an index
-//! and gets every batch, but it lowers nobody's quota.
+//! and gets every batch, but it lowers nobody's quota. The new process of a restart joins as one too.
 
 use limiter::replication::Members;
 

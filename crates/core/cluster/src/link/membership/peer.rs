@@ -37,7 +37,7 @@ pub(crate) struct PeerLink {
     pub(crate) since_ns: u64,
     /// When the peer became reachable, or 0.
     pub(crate) reachable_ns: u64,
-    /// Whether the peer is known to serve no checks yet.
+    /// Whether the peer serves no checks yet, or has greeted with an inherited view.
     pub(crate) is_starting: bool,
     /// When data last arrived.
     pub(crate) heard_ns: u64,

@@ -18,6 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
 use super::fitness::AcceptedMember;
+use super::view::ClusterView;
 use crate::listener::bind::SocketRole;
 use crate::listener::transfer::ConnectionState;
 use crate::node::access::Protection;
@@ -86,6 +87,9 @@ pub(crate) struct Inheritance {
     pub(crate) is_ready: bool,
     /// The size of its cluster, if it has one.
     pub(crate) members: Option<usize>,
+    /// Absent if it has no cluster, or is of release 0.5.0 or earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) view: Option<ClusterView>,
     /// Absent if it reaches no peer, or is of release 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) accepted: Option<AcceptedMember>,

@@ -7,6 +7,7 @@
 //! | `predecessor` | the new process's side |
 //! | `launch` | how the old process starts the new one |
 //! | `fitness` | whether the new one would be worse |
+//! | `view` | which members the old one reached |
 //! | `channel` | their messages |
 //! | `supervisor` | systemd and containers |
 //!
@@ -18,6 +19,7 @@ mod launch;
 mod predecessor;
 mod successor;
 pub(crate) mod supervisor;
+mod view;
 
 pub(crate) use self::channel::Inheritance;
 pub(crate) use self::fitness::check_fitness;

@@ -10,6 +10,7 @@ use persist::handover::UsageReceiver;
 use super::channel::{
     HandoverChannel, HandoverMessage, HandoverStep, Inheritance, VERSION, encode, unexpected,
 };
+use super::view::ClusterView;
 use crate::host::{clock, environment};
 use crate::listener::bind::Sockets;
 use crate::listener::transfer::{ParkedConnection, Transfers};
@@ -22,6 +23,7 @@ const LOG_TARGET: &str = "rlnode::handover::predecessor";
 pub(crate) struct Predecessor {
     channel: HandoverChannel,
     usage: UsageReceiver,
+    view: Option<ClusterView>,
 }
 
 /// Tells the previous process, if there is one, why this one cannot start.
@@ -38,6 +40,25 @@ fn socket() -> Option<io::Result<UnixStream>> {
     Some(io::stdin().as_fd().try_clone_to_owned().map(UnixStream::from))
 }
 
+/// The view of the process that has made `offer`, if it serves in a cluster.
+async fn view_of(offer: &Inheritance, sockets: &Sockets) -> Option<ClusterView> {
+    if !offer.is_ready {
+        return None;
+    }
+    // An earlier release is worth asking only if it reaches a peer.
+    if offer.view.is_some() || offer.accepted.is_none() {
+        return offer.view;
+    }
+    let asked = ClusterView::ask(sockets).await.inspect_err(|error| {
+        tracing::info!(
+            target: LOG_TARGET,
+            %error,
+            "the previous process did not report its status, so this one starts with its partition quota"
+        );
+    });
+    asked.ok()
+}
+
 impl Predecessor {
     /// Receives the sockets. `None` means that this process replaces no other.
     pub(crate) async fn meet() -> io::Result<Option<(Self, Inheritance, Sockets)>> {
@@ -51,8 +72,9 @@ impl Predecessor {
                 HandoverMessage::Step(HandoverStep::Offer(offer), _)
                     if offer.version == VERSION =>
                 {
+                    let view = view_of(&offer, &sockets).await;
                     let predecessor =
-                        Self { channel, usage: UsageReceiver::new(offer.fingerprint) };
+                        Self { channel, usage: UsageReceiver::new(offer.fingerprint), view };
                     return Ok(Some((predecessor, offer, sockets)));
                 }
                 _ => return Err(unexpected()),
@@ -80,6 +102,9 @@ impl Predecessor {
                 HandoverStep::TakeOver => {
                     self.usage.take_over(node.limiter(), clock::boot_ns());
                     node.adopt_reservations();
+                    if let Some(view) = self.view {
+                        view.pass_to(node);
+                    }
                     return Ok(());
                 }
                 _ => return Err(unexpected()),

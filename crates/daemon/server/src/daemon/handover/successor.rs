@@ -14,6 +14,7 @@ use super::channel::{
 };
 use super::fitness::AcceptedMember;
 use super::launch::{Launched, Launcher, cannot_start};
+use super::view::ClusterView;
 use crate::host::clock;
 use crate::listener::bind::Sockets;
 use crate::listener::transfer::ParkedConnection;
@@ -71,6 +72,7 @@ impl<'n> Successor<'n> {
             secret,
             is_ready,
             members: status.as_ref().map(|it| it.members),
+            view: status.as_ref().map(ClusterView::of),
             accepted: status.and_then(|it| AcceptedMember::of(node, &it)),
             has_storage_fault: Some(node.storage().is_some_and(|it| it.status().error.is_some())),
             has_voter_fault: node.has_voter_fault(),
