@@ -47,7 +47,7 @@ fn bench(folder: &Path, arguments: &str) -> Ended {
 }
 
 /// Runs a test that must end with `code`. A busy machine may leave it without a verdict, but its
-/// figures must still be those of that code.
+/// figures must still be those of that code, apart from an overshoot that does not last.
 #[track_caller]
 fn report(folder: &Path, arguments: &str, code: i32) -> Value {
     let mut report = Value::Null;
@@ -57,7 +57,10 @@ fn report(folder: &Path, arguments: &str, code: i32) -> Value {
         let mut is_exceeded = false;
         for limit in report["limits"].as_array_mut().expect("a list") {
             assert_eq!(limit["timeline"].take().as_array().map(Vec::len), Some(60));
-            is_exceeded |= !limit["exceeded"].as_array().expect("a list").is_empty();
+            // Sound nodes that stall skip each other, and then count what they have admitted.
+            let may_overshoot = code == 0 && limit["lasting_overshoot"] == 0.0;
+            let exceeded = limit["exceeded"].as_array().expect("a list");
+            is_exceeded |= exceeded.iter().any(|it| !may_overshoot || *it != "overshoot");
         }
         if ended.code == Some(code) {
             return report;

@@ -53,23 +53,44 @@ pub(super) fn draw(
     let rule = probe.target;
     let attacker = Attacker { rule, shape, cost_max, offset_ns };
     let mut attacks = attacker.whole_bursts();
+    // The attacks that matter least come last, and are the first to go.
+    let further_tries = attacks.split_off(1);
     attacks.push(attacker.in_turn());
     attacks.extend(attacker.overdrafts());
+    attacks.extend(further_tries);
+    let caps = caps::of(limits, probe);
+    let fit = |count: &usize| {
+        caps.iter().all(|cap| has_room(limits, probe, shape, *cap, &attacks[..*count]))
+    };
+    let kept = (1..=attacks.len()).rfind(fit).unwrap_or(0);
     let name = rule.name();
-    if !caps::of(limits, probe).iter().all(|cap| has_room(limits, probe, shape, *cap, &attacks)) {
-        left_out.push(format!(
-            "attacks on `{name}`: a shared limit has no room for them; remove that from a copy of \
-             the file"
-        ));
-        return Vec::new();
+    let no_room = "a shared limit has no room; remove that from a copy of the file";
+    if kept < attacks.len() {
+        let all = attacks.len();
+        left_out.push(format!("{} of {all} attacks on `{name}`: {no_room}", all - kept));
     }
-    if capacity(rule.quota()).div_ceil(attacker.cost_at_once()) > AT_ONCE_MAX {
+    if kept == 0 {
+        left_out.push(format!("{}: it is one of those attacks", whole_burst_of(name)));
+    } else if capacity(rule.quota()).div_ceil(attacker.cost_at_once()) > AT_ONCE_MAX {
         left_out.push(format!(
-            "a whole burst of `{name}` at once: the test sends each node only {AT_ONCE_MAX} checks \
-             of it, so an attack may gain more"
+            "{}: the test sends each node only {AT_ONCE_MAX} checks of it, so an attack may gain more",
+            whole_burst_of(name)
         ));
     }
+    attacks.truncate(kept);
     attacks
+}
+
+/// The note for a shared `rule`, which gets no attack, if one could gain whole bursts.
+pub(super) fn note_on_shared(rule: TestedRule<'_>, shape: TrafficShape) -> Option<String> {
+    let why = "a shared limit gets no attacks, but `when_late` lets each node admit a burst";
+    (shape.nodes > 1 && rule.leeway().when_late == WhenLate::Allow)
+        .then(|| format!("{}: {why}", whole_burst_of(rule.name())))
+}
+
+/// How a note begins if that attack is left out. The first line of the report looks for it.
+pub(super) fn whole_burst_of(name: &str) -> String {
+    format!("a whole burst of `{name}` at once")
 }
 
 struct Attacker<'l> {

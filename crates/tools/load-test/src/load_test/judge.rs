@@ -38,7 +38,7 @@ pub(super) struct RuleFigures {
     pub(super) lasting_overshoot: Option<f64>,
     /// The overshoot of the same checks on nodes that share nothing, if several nodes got load.
     pub(super) unconnected_overshoot: Option<f64>,
-    /// The lasting overshoot that their admissions alone would reveal.
+    /// The lasting overshoot that their admissions and waits would reveal.
     #[serde(skip)]
     pub(super) unconnected_lasting: Option<f64>,
     pub(super) honest_checks: u64,
@@ -103,10 +103,18 @@ struct Sent<'r> {
     check: &'r Check,
     sent_ns: u64,
     met: Vec<AppliedRule>,
-    /// The rules that deny it in an exact limiter, and whether that admits it.
-    exact: (Vec<u16>, bool),
-    /// The same for a limiter that gets only the checks of its node.
-    unconnected: (Vec<u16>, bool),
+    exact: ExactDecision,
+    /// The decision of a limiter that gets only the checks of its node.
+    unconnected: ExactDecision,
+}
+
+/// How an exact limiter decides a check.
+#[derive(Default)]
+struct ExactDecision {
+    /// The numbers of the rules that deny it, including shadow ones.
+    deniers: Vec<u16>,
+    is_admitted: bool,
+    wait_ns: u64,
 }
 
 /// A rule's number and the hash of a bucket.
@@ -147,7 +155,13 @@ impl<'r> Judge<'r> {
                 judge.buckets.entry((it.rule_number, it.bucket)).or_default().push((index, units));
             }
             let exact = decide_exactly(&exact, limits, sent_ns, check, &met);
-            judge.sent.push(Sent { check, sent_ns, met, exact, unconnected: (Vec::new(), false) });
+            judge.sent.push(Sent {
+                check,
+                sent_ns,
+                met,
+                exact,
+                unconnected: ExactDecision::default(),
+            });
         }
         drop(exact);
         if recording.cluster.loaded.len() > 1 {
@@ -252,8 +266,8 @@ impl<'r> Judge<'r> {
         rule: TestedRule<'_>,
         (index, units): (usize, u64),
     ) -> Option<DecisionInterval> {
-        let Sent { check, sent_ns, unconnected: (deniers, is_admitted), .. } = &self.sent[index];
-        if !is_admitted || deniers.contains(&rule.number()) || units == 0 {
+        let Sent { check, sent_ns, unconnected, .. } = &self.sent[index];
+        if !unconnected.is_admitted || unconnected.deniers.contains(&rule.number()) || units == 0 {
             return None;
         }
         if !rule.rule.has_slots() {
@@ -294,7 +308,7 @@ impl<'r> Judge<'r> {
             };
             figures.overshoot = figures.overshoot.max(overshoot);
             let is_above = hash.is_some()
-                && checks.iter().any(|it| self.sent[it.0].exact.0.contains(&rule.number()));
+                && checks.iter().any(|it| self.sent[it.0].exact.deniers.contains(&rule.number()));
             figures.keys_above.keys += u64::from(is_above);
             figures.spoiled += self.spoiled(&quota, bucket, checks);
             let mut key = KeyDenials::default();
@@ -316,7 +330,8 @@ impl<'r> Judge<'r> {
                 key.honest_denied += u64::from(needless.is_some());
                 figures.count(slice, answer.admits(rule), needless);
                 if is_above {
-                    let is_exact = sent.exact.1 && !sent.exact.0.contains(&rule.number());
+                    let is_exact =
+                        sent.exact.is_admitted && !sent.exact.deniers.contains(&rule.number());
                     figures.count_above(slice, units.into(), answer.admits(rule), is_exact);
                 }
             }
@@ -345,13 +360,18 @@ impl<'r> Judge<'r> {
             let answer = self.sent[check.0].check.answer.as_ref()?;
             Offer::of_answer(rule, self.decided(quota, *check)?, answer)
         };
-        let of_keys =
-            self.buckets_of(rule).filter(|((_, hash), _)| hash.is_some()).map(|(_, checks)| {
-                let admitted: Vec<_> =
-                    checks.iter().filter_map(|it| self.admitted(quota, rule, *it)).collect();
-                lasting.overshoot(&admitted, checks.iter().filter_map(offer), excused)
-            });
-        Some(of_keys.fold(0.0, f64::max))
+        let is_split = |check: &(usize, u64)| {
+            self.sent[check.0].check.answer.as_ref().is_some_and(|it| it.is_split)
+        };
+        let (mut most, mut may_be_hidden) = (0.0_f64, false);
+        for (_, checks) in self.buckets_of(rule).filter(|((_, hash), _)| hash.is_some()) {
+            let admitted: Vec<_> =
+                checks.iter().filter_map(|it| self.admitted(quota, rule, *it)).collect();
+            most = most.max(lasting.overshoot(&admitted, checks.iter().filter_map(offer), excused));
+            // The answers of a split cluster do not show whether an overshoot lasts.
+            may_be_hidden |= checks.iter().any(is_split) && quota.overshoot(&admitted) > 0.0;
+        }
+        (most > 0.0 || !may_be_hidden).then_some(most)
     }
 
     fn measure_unconnected(
@@ -361,6 +381,13 @@ impl<'r> Judge<'r> {
         figures: &mut RuleFigures,
     ) {
         let lasting = LastingJudge::new(rule, self.recording);
+        let offer = |check: &(usize, u64)| {
+            let decision = &self.sent[check.0].unconnected;
+            if decision.deniers.contains(&rule.number()) {
+                return Offer::of_wait(rule, self.decided(quota, *check)?, decision.wait_ns);
+            }
+            self.admitted_unconnected(quota, rule, *check).map(Offer::of_admission)
+        };
         let raise =
             |most: &mut Option<f64>, units: f64| *most = Some(most.unwrap_or(0.0).max(units));
         for (_, checks) in self.buckets_of(rule).filter(|((_, hash), _)| hash.is_some()) {
@@ -369,7 +396,7 @@ impl<'r> Judge<'r> {
             let admitted: Vec<_> = admitted.collect();
             raise(&mut figures.unconnected_overshoot, quota.overshoot(&admitted));
             if let Some(lasting) = &lasting {
-                let offers = admitted.iter().copied().map(Offer::of_admission);
+                let offers = checks.iter().filter_map(offer);
                 let units = lasting.overshoot(&admitted, offers, &StalledTimes::default());
                 raise(&mut figures.unconnected_lasting, units);
             }
@@ -454,10 +481,10 @@ fn decide_exactly(
     sent_ns: u64,
     check: &Check,
     met: &[AppliedRule],
-) -> (Vec<u16>, bool) {
+) -> ExactDecision {
     let request = Request { details: true, ..check.call.to_request() };
     let decision = match (&check.answer, check.hold_ns) {
-        (None, _) => return (Vec::new(), false),
+        (None, _) => return ExactDecision::default(),
         (Some(_), None) => exact.decide(sent_ns, &request),
         (Some(answer), Some(hold_ns)) => {
             // The expiry stands for the commit.
@@ -467,14 +494,18 @@ fn decide_exactly(
                 .map(|it| it.decision)
         }
     };
-    let Ok(decision) = decision else { return (Vec::new(), false) };
+    let Ok(decision) = decision else { return ExactDecision::default() };
     let denies = |number: &u16| {
         decision
             .details
             .iter()
             .any(|it| !it.allowed && it.limit_name == limits.rule(*number).rule.answer_name())
     };
-    (met.iter().map(|it| it.rule_number).filter(denies).collect(), decision.verdict.allowed)
+    ExactDecision {
+        deniers: met.iter().map(|it| it.rule_number).filter(denies).collect(),
+        is_admitted: decision.verdict.allowed,
+        wait_ns: decision.verdict.retry_after.to_ns(),
+    }
 }
 
 /// The times at these percentiles, or 0 if there are none.

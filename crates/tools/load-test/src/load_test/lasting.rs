@@ -31,6 +31,16 @@ impl Offer {
         Self { decision, wait_ns: 0 }
     }
 
+    /// What a denial by `rule` for its limit says about the bucket, if anything.
+    pub(super) fn of_wait(
+        rule: TestedRule<'_>,
+        decision: DecisionInterval,
+        wait_ns: u64,
+    ) -> Option<Self> {
+        let can_fit = (1..=capacity(rule.quota())).contains(&decision.units);
+        (can_fit && rule.repays_debt()).then_some(Self { decision, wait_ns })
+    }
+
     /// What `answer` says about the bucket of `rule`, if anything.
     pub(super) fn of_answer(
         rule: TestedRule<'_>,
@@ -44,9 +54,8 @@ impl Offer {
         if answer.admits(rule) {
             return Some(Self::of_admission(decision));
         }
-        let awaits_refill =
-            rule.repays_debt() && answer.blames(rule) == Some(Reason::Limit.as_str());
-        Some(Self { decision, wait_ns: answer.retry_after_ns.filter(|_| awaits_refill)? })
+        let awaits_refill = answer.blames(rule) == Some(Reason::Limit.as_str());
+        Self::of_wait(rule, decision, answer.retry_after_ns.filter(|_| awaits_refill)?)
     }
 }
 

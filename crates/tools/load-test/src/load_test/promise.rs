@@ -83,7 +83,7 @@ pub(super) fn default_overshoot(recording: &Recording, rule: TestedRule<'_>) -> 
 }
 
 /// The price of the rule's overdraft on `members`.
-pub(super) fn price(recording: &Recording, rule: TestedRule<'_>, members: usize) -> u64 {
+fn price(recording: &Recording, rule: TestedRule<'_>, members: usize) -> u64 {
     leeway(recording, rule, members).price(members, capacity(rule.quota()))
 }
 
@@ -99,11 +99,19 @@ fn leeway(recording: &Recording, rule: TestedRule<'_>, members: usize) -> Leeway
 
 /// Half a burst and one unit for each of the `late` members that the others can skip. They skip
 /// only a minority, and never for an exact limit.
-pub(super) fn skipping_price(recording: &Recording, rule: TestedRule<'_>, late: usize) -> u64 {
+fn skipping_price(recording: &Recording, rule: TestedRule<'_>, late: usize) -> u64 {
     let burst = capacity(rule.quota());
     let skipped = late.min(recording.cluster.members.len().saturating_sub(1) / 2);
     let price = if burst == 0 || rule.rule.is_exact() { 0 } else { burst / 2 + 1 };
     price.saturating_mul(skipped as u64)
+}
+
+/// The overshoot that short stalls can cause. Each member skips only a minority at a time, but
+/// every one of them may be skipped by another.
+pub(super) fn stalled_overshoot(recording: &Recording, rule: TestedRule<'_>) -> u64 {
+    let members = recording.cluster.members.len() as u64;
+    let skipping = skipping_price(recording, rule, 1).saturating_mul(members);
+    default_overshoot(recording, rule).unwrap_or(0).saturating_add(skipping)
 }
 
 fn profile(recording: &Recording, members: usize) -> ClusterProfile {

@@ -5,6 +5,7 @@ use std::fmt;
 use config::display::count;
 use lab::number::grouped;
 
+use super::attacks::whole_burst_of;
 use super::blocks::LockoutFigures;
 use super::judge::KeysAbove;
 use super::promise::Promise;
@@ -77,22 +78,30 @@ impl Verdict {
             let amount = worst.amount(worst.figures.overshoot);
             caveats.push(format!("a key got {amount} above `{}`{}", worst.name, worst.at_once()));
         }
-        let unreached = self.limits.iter().filter(|it| it.is_unreached()).count();
-        if unreached > 0 {
-            caveats.push(format!("no key reached {}", count(unreached, "limit")));
-        }
+        let unreached = self.name_limits(RuleVerdict::is_unreached);
+        caveats.extend(unreached.map(|limits| format!("no key reached {limits}")));
+        let spared = self.name_limits(|limit| {
+            self.left_out.iter().any(|note| note.starts_with(&whole_burst_of(&limit.name)))
+        });
+        caveats.extend(spared.map(|limits| format!("a whole burst went untested for {limits}")));
         let lockouts = self.limits.iter().filter_map(|it| it.figures.lockout);
         let untested = lockouts.filter(|it| it.checks == 0).count();
         if untested > 0 {
             caveats.push(format!("{} went untested", count(untested, "lockout")));
         }
-        let lenient: Vec<_> = self.limits.iter().filter(|it| it.passes_unconnected()).collect();
-        match lenient[..] {
-            [] => {}
-            [only] => caveats.push(format!("unconnected nodes would pass `{}` too", only.name)),
-            _ => caveats.push(format!("unconnected nodes would pass {} limits too", lenient.len())),
-        }
+        let lenient = self.name_limits(RuleVerdict::passes_unconnected);
+        caveats.extend(lenient.map(|limits| format!("unconnected nodes would pass {limits} too")));
         caveats
+    }
+
+    /// The name of the limit that `is_meant`, or their number if there are several.
+    fn name_limits(&self, is_meant: impl Fn(&RuleVerdict) -> bool) -> Option<String> {
+        let meant: Vec<_> = self.limits.iter().filter(|it| is_meant(it)).collect();
+        match meant[..] {
+            [] => None,
+            [only] => Some(format!("`{}`", only.name)),
+            _ => Some(format!("{} of them", meant.len())),
+        }
     }
 
     /// The sentences that explain the findings, if there are any.

@@ -120,6 +120,7 @@ pub(super) fn draw(
             load.steady(flood_ns, None);
         }
         load.floods(flood_ns, 1);
+        load.left_out.extend(attacks::note_on_shared(target, shape));
     } else {
         load.ordinary(ordinary, first_caller);
         // A burst reaches every node, as far as its size allows.

@@ -10,7 +10,7 @@ use super::blocks::{LOCKOUT_THRESHOLDS, LockoutThresholds};
 use super::judge::{Judge, RuleFigures};
 use super::lasting::SETTLE_MARGIN_NS;
 use super::limits::{Limits, TestedRule};
-use super::promise::{Promise, default_overshoot, price, skipping_price};
+use super::promise::{Promise, default_overshoot, stalled_overshoot};
 use super::recording::{Check, Recording, TestedCluster, Waits};
 use super::stalls::{StalledTimes, THREADS_PER_CHECK};
 use super::traffic::scaled;
@@ -38,6 +38,8 @@ const LATE_PERCENT_MAX: f64 = 5.0;
 const LATE_NS: u64 = 50 * NS_PER_MS;
 /// The same for checks without a decision, apart from those of a node that a fault has stopped.
 const UNANSWERED_PERCENT_MAX: f64 = 1.0;
+/// A run of this many sync intervals shows any overshoot that lasts, so a longer one cannot help.
+const SYNC_INTERVALS_MIN: u64 = 10;
 
 /// The bounds that the user has set. `None` selects the default.
 #[derive(Clone, Copy, Debug, Default)]
@@ -189,7 +191,7 @@ impl Verdict {
             );
         }
         if problems.is_empty() {
-            problems.extend(too_short(&limits));
+            problems.extend(too_short(recording, &limits));
         }
         let is_whole = recording.cluster.is_one_cluster;
         let outcome = if !is_whole || limits.iter().any(|it| it.verdict == Outcome::Fails) {
@@ -299,7 +301,11 @@ impl RuleVerdict {
 }
 
 /// Says so if the run ended before any limit could show that the members share their usage.
-fn too_short(limits: &[RuleVerdict]) -> Option<String> {
+fn too_short(recording: &Recording, limits: &[RuleVerdict]) -> Option<String> {
+    let needed_ms = recording.cluster.sync_interval_ms.saturating_mul(SYNC_INTERVALS_MIN);
+    if recording.length_ns / NS_PER_MS >= needed_ms {
+        return None;
+    }
     let mut reached = limits.iter().filter(|it| it.figures.keys_above.keys > 0 && !it.shadow);
     let is_expected = reached.clone().any(|it| it.thresholds.lasting_overshoot.is_some());
     let problem = "unconnected nodes would pass this run too; raise --duration to ten times \
@@ -453,16 +459,6 @@ impl Context<'_> {
         if self.recording.cluster.is_throttled {
             return THROTTLE_STOP_NS * THREADS_PER_CHECK;
         }
-        // A node that stalls for a few milliseconds is skipped, however long its callers wait.
-        let members = self.recording.cluster.members.len();
-        let when_skipped = skipping_price(self.recording, rule, members).saturating_add(price(
-            self.recording,
-            rule,
-            members,
-        ));
-        if measure == Measure::Overshoot && figures.overshoot <= when_skipped as f64 {
-            return BEARABLE_NS_MIN;
-        }
         // A delay harms a check that cannot wait that long, or a key whose checks pile up meanwhile.
         let wait_ns = self.recording.max_wait_us.map_or(WAIT_MARGIN_NS, |us| {
             let round_trip_us = self.recording.cluster.round_trip_us.unwrap_or_default();
@@ -474,6 +470,16 @@ impl Context<'_> {
             None if rule.rule.has_slots() => SLOT_TRANSIT_NS,
             None => u64::MAX,
         };
-        wait_ns.min(pile_up_ns).clamp(BEARABLE_NS_MIN, BEARABLE_NS_MAX)
+        let harmful_ns = wait_ns.min(pile_up_ns).clamp(BEARABLE_NS_MIN, BEARABLE_NS_MAX);
+        // A node that stalls for a few milliseconds is skipped, however long its callers wait.
+        // That needs to explain only what the longer stalls do not.
+        if measure == Measure::Overshoot {
+            let excused = StalledTimes::new(&self.recording.stalls, harmful_ns);
+            let unexplained = self.judge.figures(rule, &excused).overshoot;
+            if unexplained <= stalled_overshoot(self.recording, rule) as f64 {
+                return BEARABLE_NS_MIN;
+            }
+        }
+        harmful_ns
     }
 }

@@ -185,7 +185,72 @@ fn attacks_that_are_too_large_are_listed_as_left_out() {
     let capped = |rate| format!("{LATE}[[limit]]\nname = 'cap'\nkey = '*'\nrate = '{rate}'");
     assert_eq!(planned(&capped("50000/s")).left_out, [""; 0]);
     let tight = planned(&capped("1000/s"));
-    assert!(tight.left_out[0].starts_with("attacks on `a`"));
+    assert!(tight.left_out[0].contains("attacks on `a`"));
     assert!(tight.checks.iter().all(|it| !it.is_attack));
     assert!(planned(&LATE.replace("100/", "1601/")).left_out[0].contains("only 200 checks"));
+}
+
+#[test]
+fn the_first_line_says_whether_a_whole_burst_went_untested() {
+    let capped = |rate| format!("{LATE}[[limit]]\nname = 'cap'\nkey = '*'\nrate = '{rate}'");
+    for (limits, is_untested) in [
+        (capped("10000/min"), false),
+        (capped("1000/s"), true),
+        (LATE.replace("100/", "10000/"), true),
+        (format!("{LATE}key = '*'"), true),
+    ] {
+        let recording = answered(planned(&limits), &limits, 1);
+        assert!(is_untested || recording.checks.iter().any(|it| it.is_attack));
+        let verdict = judged(&recording);
+        let says_so = verdict.summary().contains("a whole burst went untested for `a`");
+        assert_eq!((verdict.outcome, says_so), (Outcome::Holds, is_untested), "{verdict}");
+    }
+}
+
+#[test]
+fn a_split_cluster_does_not_show_that_nothing_lasts() {
+    let mut recording = answered(planned(LATE), LATE, 5);
+    for check in &mut recording.checks {
+        check.answer.as_mut().unwrap().is_split = true;
+    }
+    let verdict = judged(&recording);
+    assert_eq!(verdict.limits[0].figures.lasting_overshoot, None);
+    assert!(!verdict.to_string().contains("at once"), "{verdict}");
+}
+
+#[test]
+fn a_limit_that_forgets_usage_before_it_settles_can_hold() {
+    let limit =
+        "[[limit]]\nname = 'a'\nalgorithm = 'sliding-log'\nlimit = '5 per 1s'\noverdraft = 5";
+    let mut recording = answered(planned(limit), limit, 1);
+    recording.cluster.sync_interval_ms = 500;
+    let summary = judged(&recording).summary();
+    assert_eq!(summary, "1 of 1 limit held, but unconnected nodes would pass `a` too");
+}
+
+#[test]
+fn the_baseline_counts_the_waits_of_unconnected_nodes() {
+    let limit = LATE.replace("/min", "/h");
+    for (limiters, outcome) in [(1, Outcome::Holds), (5, Outcome::Fails)] {
+        let mut recording = answered(planned(&limit), &limit, limiters);
+        recording.cluster.sync_interval_ms = 2_000;
+        let verdict = judged(&recording);
+        assert!(verdict.outcome == outcome && !verdict.limits[0].passes_unconnected(), "{verdict}");
+    }
+}
+
+#[test]
+fn short_stalls_excuse_members_that_skip_each_other_but_no_lost_usage() {
+    let login = local_test("[[limit]]\nname = 'a'\nrate = '5/15m'\noverdraft = 1");
+    for (members, lost_ms, outcome) in [
+        (Members::Sound, 1, Outcome::Fails),
+        (Members::Sound, 3, Outcome::Inconclusive),
+        (Members::Forgiving, 3, Outcome::Fails),
+        (Members::DeafFrom(0), 40, Outcome::Fails),
+    ] {
+        let stalls = (0..120).map(|index| stall(50 * index, lost_ms)).collect();
+        let verdict = judged(&Recording { stalls, ..replicated(login.clone(), members, 3) });
+        assert!(verdict.limits[0].figures.overshoot > 9.0, "{verdict}");
+        assert_eq!(verdict.outcome, outcome, "{members:?}: {verdict}");
+    }
 }
