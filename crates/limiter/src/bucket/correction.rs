@@ -15,6 +15,8 @@ const CORRECTION_BAND_DIVISOR: u64 = 100;
 const CORRECTION_STEP_DIVISOR: i128 = 20;
 /// One correction is at most this fraction of the capacity.
 const CORRECTION_MAX_DIVISOR: i128 = 200;
+/// Where the ranks need equal levels, the band is only this fraction of a unit.
+const FINE_BAND_DIVISOR: i128 = 4;
 
 impl ReplicatedBucket<'_> {
     /// Lowers a level slightly towards `theirs`, if that has been lower for long. The peer's clock
@@ -24,16 +26,35 @@ impl ReplicatedBucket<'_> {
         let known = self.level() + self.parameters.signed_ticks(unacknowledged);
         let excess = level_excess(self.parameters, known, theirs);
         let full = self.parameters.full();
+        let fine_step = self.fine_step(theirs);
         // Only a hot bucket can remember how long the difference lasts.
-        let (is_lower, now_ns) = (excess > 0, self.now.ns);
+        let (is_lower, now_ns) = (excess > 0 || fine_step > 0, self.now.ns);
         let hot = if is_lower { self.heat() } else { self.usage.hot.as_mut() };
         if hot.is_some_and(|hot| hot.receive_level(peer, is_lower, now_ns)) {
             let correction = (excess / CORRECTION_STEP_DIVISOR).min(full / CORRECTION_MAX_DIVISOR);
+            let correction = correction.max(fine_step);
             if correction > 0 {
                 self.lower(correction, When::Untimed);
                 self.count(SyncEvent::LevelCorrection);
             }
         }
+    }
+
+    /// The step towards `theirs` that the ranks need, at most one unit. Levels differ even with
+    /// exact clocks, because a full bucket starts to refill only when usage reaches its node.
+    fn fine_step(&self, theirs: i128) -> i128 {
+        let parameters = self.parameters;
+        // Most buckets have no denial, and need not compute their share.
+        let has_denial = self.usage.hot.as_ref().is_some_and(HotState::has_recent_denial);
+        if !has_denial || !self.share_in_group().needs_equal_levels(parameters) {
+            return 0;
+        }
+        // The peer may have all published usage, and has refilled since its report. Nodes that
+        // overestimated their lead would lower each other for ever.
+        let refilled = parameters.flow(self.conditions().round_trip().smoothed_ns / 2);
+        let lead = self.level() + self.unpublished_ticks() - theirs - refilled;
+        let unit = parameters.ticks(1);
+        if lead > unit / FINE_BAND_DIVISOR { lead.min(unit) } else { 0 }
     }
 }
 

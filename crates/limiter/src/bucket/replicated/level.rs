@@ -116,7 +116,7 @@ impl ReplicatedBucket<'_> {
         }
     }
 
-    pub(super) fn share_in_group(&self) -> Share {
+    pub(in crate::bucket) fn share_in_group(&self) -> Share {
         if self.peers.group.is_whole() && self.usage.unreplicated.is_none() {
             // With these facts, the compiler removes the arithmetic of partitions.
             return self.share_of(&self.peers.group, self.common_level(), Deduction::default());

@@ -24,8 +24,8 @@ const _: () = assert!(FLUSH_PART < GUARANTEED_PART as i128, "a tally requests no
 /// flight until the next sync round there, and this cushion absorbs those that their peers spend
 /// again.
 const CUSHION_PART: u64 = 4;
-/// The ranks of an overloaded level rotate by one place in this time. It is long beside the usual
-/// offsets of wall clocks, and no whole second, so that a periodic job meets every order.
+/// Ranks that [rotate](Share::rotates) move by one place in this time. It is much longer than the
+/// usual offsets of wall clocks, and not a whole second, so that a periodic job meets every order.
 const ROTATION_NS: u64 = 1 << 30;
 
 /// This node's share of one bucket at one moment. It is computed for each request and never
@@ -175,6 +175,17 @@ impl Share {
         self.has_recent_denial && is_affordable && self.can_overload(parameters)
     }
 
+    /// Whether rotating ranks hand out most of the refill. That is fair only between equal levels,
+    /// because each unit more is worth one rank.
+    pub(super) fn needs_equal_levels(&self, parameters: &Parameters) -> bool {
+        self.is_whole() && self.rotates(parameters) && self.refills_slowly(parameters)
+    }
+
+    /// Whether a sync interval refills less than one unit for each member.
+    fn refills_slowly(&self, parameters: &Parameters) -> bool {
+        parameters.flow(self.sync_interval_ns) < parameters.ticks(self.size as u64)
+    }
+
     /// The ticks that the nodes divide: the level that all of them can see, without earmarks.
     #[inline(always)]
     fn divided(&self) -> i128 {
@@ -262,8 +273,7 @@ impl Share {
     /// Whether even one unit needs an earmark, because an acknowledgement may not earn it.
     fn is_scarce(&self, parameters: &Parameters) -> bool {
         // A level that refills a unit per node in one interval is not worth the messages.
-        let is_slow = parameters.level().is_none()
-            || parameters.flow(self.sync_interval_ns) < parameters.ticks(self.size as u64);
+        let is_slow = parameters.level().is_none() || self.refills_slowly(parameters);
         let is_low = !self.has_free(parameters.ticks(self.reach as u64));
         self.reach > 1
             && parameters.may_wait()
