@@ -43,7 +43,8 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Records the demand of a check that this bucket admits or denies, so that the share can
-    /// grow. Peers see a denial as demand beyond the usage.
+    /// grow. Peers see a denial as demand beyond the usage. A denial that only a suspension causes
+    /// is neither claimed nor remembered.
     #[inline(always)]
     pub(crate) fn record_demand(&mut self, share: &Share, cost: u64, denial: Option<BucketDenial>) {
         let is_unmet = match denial {

@@ -32,7 +32,7 @@ impl Share {
     /// Whether a check of `cost` that exceeds the share passes, once it cannot wait for the peers.
     pub(crate) fn passes_late(&self, parameters: &Parameters, cost: u64) -> bool {
         self.fits_late(parameters, cost)
-            && !self.has_recent_denial
+            && (!self.has_recent_denial || self.has_recovered(parameters))
             && self.peers_leave(parameters, cost)
     }
 
@@ -43,8 +43,10 @@ impl Share {
         let overdraft = parameters.ticks(parameters.leeway.overdraft.into());
         let fits_overdraft = self.unseen + parameters.ticks(cost) <= overdraft;
         // Beside a busy peer there is no overdraft anyway, and the denied demand must earn a share.
-        let would_be_quiet = self.has_recent_denial && self.demand.1 < IDLE;
-        self.fits_late(parameters, cost) || (fits_overdraft && would_be_quiet)
+        let would_be_quiet = self.demand.1 < IDLE;
+        self.has_recent_denial
+            && self.peers_leave(parameters, cost)
+            && (self.fits_late(parameters, cost) || (fits_overdraft && would_be_quiet))
     }
 
     /// Whether the bucket has filled up since the denial that suspends `when_late`. The next honest
