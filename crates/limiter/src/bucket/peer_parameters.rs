@@ -3,8 +3,8 @@
 //! A node clamps received usage to the most that a member can have spent. Nodes reload one by one,
 //! so this bound must follow the largest parameters of any member.
 //!
-//! Old parameters count until a bucket would have refilled under them. A limit that is raised again
-//! within that time thus keeps its usage. Afterwards, the current parameters bound the debt.
+//! Old parameters count until a bucket would have refilled under them. Until then they bound the
+//! debt that a reload does not cut, such as overshoot. Afterwards, the current parameters do.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
