@@ -6,10 +6,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::rlnode;
+use crate::{rlnode, take_turn};
 
 /// Runs the benchmark and returns its JSON report.
 fn overshoot(arguments: &[&str]) -> Value {
+    let _turn = take_turn();
     let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));
     command.arg("overshoot").args(arguments).arg("--json").arg("--rlnode").arg(rlnode());
     let output = command.output().unwrap();

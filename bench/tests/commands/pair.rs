@@ -25,7 +25,7 @@ fn assert_positive(report: &Value, nodes: &[&str], figure: &str) {
 
 #[test]
 fn compares_a_loaded_member_with_a_standalone_node() {
-    let report = report_of("member --keys 5000 --runs 1 --duration 100ms --settle 0s");
+    let report = report_of("member --keys 5000 --runs 1 --duration 400ms --settle 0s");
     assert_positive(&report, &["alone", "member"], "checks_per_s");
     assert_positive(&report, &["alone", "member"], "cpu_us_per_check");
     assert_positive(&report, &["member"], "highest_bytes_per_key");
@@ -61,7 +61,7 @@ fn measures_each_step_of_a_reservation() {
 
 #[test]
 fn measures_a_member_beside_an_echo_server_and_another_build() {
-    let load = "load --listener udp,seqpacket --keys 100 --runs 1 --duration 100ms --warmup 10ms";
+    let load = "load --listener udp,seqpacket --keys 100 --runs 1 --duration 400ms --warmup 10ms";
     let report = report_of(&format!("{load} --member --echo --before {}", rlnode().display()));
     for cell in [&report["cells"][0], &report["cells"][1]] {
         let medians = cell["medians"].as_array().expect("a list");
@@ -76,7 +76,7 @@ fn measures_a_member_beside_an_echo_server_and_another_build() {
 #[test]
 fn every_listener_on_tcp_decides_with_and_without_tls() {
     let load = "load --listener tcp,http,auth,redis --batch 1,64 --connections 2 --window 8 \
-                --keys 100 --runs 1 --duration 100ms --warmup 0s";
+                --keys 100 --runs 1 --duration 400ms --warmup 0s";
     for report in [report_of(load), report_of(&format!("{load} --tls"))] {
         for cell in report["cells"].as_array().expect("a list") {
             let node = &cell["medians"][0];
@@ -91,7 +91,7 @@ fn every_listener_on_tcp_decides_with_and_without_tls() {
 fn every_protocol_meets_three_limits() {
     let report = report_of(
         "load --three-limits --listener unix,http,auth,redis --batch 2 --echo --keys 100 --runs 1 \
-         --duration 300ms --warmup 0s --rate 200 --settle 0s",
+         --duration 400ms --warmup 0s --rate 200 --settle 0s",
     );
     for cell in report["cells"].as_array().expect("a list") {
         let node = &cell["medians"][0];

@@ -4,8 +4,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
+use crate::take_turn;
+
 #[test]
 fn usage_reaches_every_peer() {
+    let _turn = take_turn();
     let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));
     command.args(["sync", "--peers", "2", "--keys", "200", "--interval", "100ms"]);
     let output = command.args(["--duration", "500ms", "--json"]).output().unwrap();
