@@ -35,7 +35,7 @@ fn the_node_reads_the_path_the_query_the_host_and_the_cookies() {
 /// Without a bound, HAProxy since 3.1 opens a connection for each check, and runs out of files.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn ten_thousand_streams_are_limited_and_the_node_stays_up() {
+fn a_flood_of_ten_thousand_streams_is_limited_and_the_node_stays_up() {
     let Some(program) = installed("haproxy") else { return };
     let Some(h2load) = installed("h2load") else { return };
     let _turn = await_turn();
