@@ -38,8 +38,11 @@ pub(super) fn endpoints(
             add(&normal(unambiguous(&spelling)?));
         }
     }
-    add(&normal(unambiguous(path)?));
-    add(path);
+    let normal_path = normal(unambiguous(path)?);
+    add(&normal_path);
+    if *normal_path != *path {
+        add(path);
+    }
     if let Some(rest) = after_authority(path) {
         add(&normal(&with_delimiters(rest)));
     }

@@ -56,13 +56,24 @@ impl GatewayAnswer<'_> {
     /// The body of a refusal, as `application/problem+json` of under 256 bytes. It leaves the
     /// limit's name and size to the headers, which the file can turn off.
     pub fn body(&self) -> String {
-        let status = self.status;
-        let title = StatusCode::from_u16(status).ok().and_then(|it| it.canonical_reason());
-        let title = title.expect("the node uses only standard statuses");
+        let status = StatusCode::from_u16(self.status).expect("a status has three digits");
+        let title = status.canonical_reason().expect("the node uses only standard statuses");
         let to_member =
             |fault: Unreadable| format!(r#","detail":{}"#, serde_json::json!(fault.to_string()));
         let detail = self.fault.map(to_member).unwrap_or_default();
-        format!(r#"{{"type":"{ABOUT_BLANK}","title":"{title}","status":{status}{detail}}}"#)
+        let status = status.as_str();
+        // Each request of a flood gets here, and `format!` would grow its buffer on the way.
+        [
+            r#"{"type":""#,
+            ABOUT_BLANK,
+            r#"","title":""#,
+            title,
+            r#"","status":"#,
+            status,
+            &detail,
+            "}",
+        ]
+        .concat()
     }
 }
 

@@ -57,9 +57,10 @@ pub struct RateLimitHeaders {
 
 impl RateLimitHeaders {
     /// Yields each header with its value, which is printable ASCII and not empty.
-    pub fn iter(&self) -> impl Iterator<Item = (RateLimitHeader, &str)> + Clone {
-        self.ends.iter().scan(0, |start, &(header, end)| {
-            Some((header, &self.values[std::mem::replace(start, end)..end]))
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (RateLimitHeader, &str)> + Clone {
+        let mut start = 0;
+        self.ends.iter().map(move |&(header, end)| {
+            (header, &self.values[std::mem::replace(&mut start, end)..end])
         })
     }
 
