@@ -266,7 +266,8 @@ end
 local function response_status()
     local status = tonumber(var.status)
     -- A guesser who hangs up during `auth_delay` has learnt that its password is wrong.
-    if status == HUNG_UP and header["WWW-Authenticate"] then
+    -- With `satisfy any`, a caller without a password has the challenge while `auth_request` decides.
+    if status == HUNG_UP and header["WWW-Authenticate"] and var.remote_user then
         return ngx.HTTP_UNAUTHORIZED
     end
     return status

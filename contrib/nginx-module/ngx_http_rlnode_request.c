@@ -333,9 +333,11 @@ status_of(ngx_http_request_t *r)
 {
     ngx_uint_t status = r->err_status ? r->err_status : r->headers_out.status;
     ngx_table_elt_t *challenge = r->headers_out.www_authenticate;
+    /* With `satisfy any`, the challenge is also set while `auth_request` has yet to decide. */
+    ngx_flag_t is_in_auth_delay = challenge && challenge->hash && r->connection->write->delayed;
 
     /* A guesser who hangs up during `auth_delay` has learnt that its password is wrong. */
-    if (status == NGX_HTTP_CLIENT_CLOSED_REQUEST && challenge && challenge->hash) {
+    if (status == NGX_HTTP_CLIENT_CLOSED_REQUEST && is_in_auth_delay) {
         return NGX_HTTP_UNAUTHORIZED;
     }
 

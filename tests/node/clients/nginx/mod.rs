@@ -111,7 +111,7 @@ fn upstream(application: &Application) -> String {
 
 /// The page's line for the access log.
 fn access_log() -> String {
-    replaced(block(LOG_PAGE, "nginx", "log"), &[("/var/log/nginx/access.log", "access.log")])
+    replaced(block(LOG_PAGE, "nginx", "log"), &[("/var/log/nginx/rlnode.log", "access.log")])
 }
 
 #[track_caller]

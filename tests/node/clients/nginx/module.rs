@@ -177,7 +177,8 @@ fn loading_the_module_leaves_the_lua_recipe_as_it_is() {
 #[ignore = "needs real clients: scripts/clients"]
 fn a_guesser_is_blocked_on_three_hosts_and_a_user_is_served() {
     let Some(program) = Module.program() else { return };
-    let limits = "[[limit]]\nname = 'a'\nrate = '6/day'\ncount = { status = [401] }\n";
+    let limits = "[request.attributes]\npassword = 'header:Authorization'\n[[limit]]\nname = 'a'\n\
+                  rate = '6/day'\npresent = ['password']\ncount = { status = [401] }\n";
     let fleet = Fleet::waiting(&["a", "b", "c"], limits);
     let nodes = fleet.start();
     let application = Application::start();
@@ -196,7 +197,9 @@ fn a_guesser_is_blocked_on_three_hosts_and_a_user_is_served() {
         // The right password adds no failure, so only those of the other hosts can block it.
         wait_until("the guesser is blocked", PATIENCE, || status(host, 2, RIGHT_PASSWORD) == 429);
         assert_eq!([(); 10].map(|()| status(host, 2, WRONG_PASSWORD)), [429; 10]);
-        assert_eq!([(); 10].map(|()| status(host, 3, RIGHT_PASSWORD)), [200; 10]);
+        // A browser sends the password only after a challenge.
+        let sign_in = |()| [("Accept", "*/*"), RIGHT_PASSWORD].map(|line| status(host, 3, line));
+        assert_eq!([(); 10].map(sign_in), [[401, 200]; 10]);
     }
 }
 

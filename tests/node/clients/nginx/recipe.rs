@@ -71,7 +71,7 @@ impl Recipe {
         if edits.iter().all(|(old, _)| *old != ONE_WORKER.0) {
             edits.push((ONE_WORKER.0, "worker_processes 4;"));
         }
-        let format = replaced(self.block("log"), &[("/var/log/nginx/access.log rlnode", "off")]);
+        let format = replaced(self.block("log"), &[("/var/log/nginx/rlnode.log rlnode", "off")]);
         let http = format!("{http}{format}rlnode_socket {SOCKET};\n{servers}");
         conf_loading(built_module().as_slice(), &http, &edits)
     }
@@ -162,6 +162,7 @@ macro_rules! shared_tests {
             shared::a_node_that_is_too_old_is_named,
             reports::each_failure_counts_once_however_nginx_comes_to_it,
             reports::a_hang_up_during_auth_delay_is_a_failure,
+            reports::a_hung_sign_on_service_blocks_nobody,
             reports::a_withheld_body_does_not_put_off_the_report,
             reports::bytes_are_reported_only_where_the_node_asks,
         );

@@ -2,6 +2,8 @@
 //!
 //! One worker sends its reports and checks in order, so these tests can expect exact counts.
 
+use std::net::TcpListener;
+
 use testkit::http::request_bytes;
 use testkit::time::PATIENCE;
 use testkit::{Config, wait_until};
@@ -87,4 +89,27 @@ pub(super) fn a_hang_up_during_auth_delay_is_a_failure(recipe: Recipe) {
     wait_until("the failure counts", PATIENCE, || {
         proxy.connection().request("GET", "/", &[RIGHT_PASSWORD], b"").status == 429
     });
+}
+
+pub(super) fn a_hung_sign_on_service_blocks_nobody(recipe: Recipe) {
+    let service = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
+    service.set_nonblocking(true).expect("an open socket");
+    let lines = format!(
+        "satisfy any; auth_basic staff; auth_basic_user_file passwords; auth_request /sign-on; \
+         location = /sign-on {{ proxy_pass http://{}; }}",
+        service.local_addr().expect("it is bound")
+    );
+    let Some((proxy, node, _application)) = recipe.run(&failures(1), &lines, &[]) else { return };
+    let mut user = proxy.connection();
+    user.send(&request_bytes("GET", "/", &[], b"")).expect("it is sent");
+    let mut unanswered = None;
+    wait_until("nginx asks the service", PATIENCE, || {
+        unanswered = service.accept().ok();
+        unanswered.is_some()
+    });
+    drop(user);
+    wait_until("the report arrives", PATIENCE, || {
+        node.metrics().sum("rlnode_frames_total", &[("door", "stream")]) >= 2
+    });
+    assert_eq!(proxy.connection().request("GET", "/", &[RIGHT_PASSWORD], b"").status, 200);
 }
