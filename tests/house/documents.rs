@@ -103,9 +103,14 @@ fn no_unfinished_markers(tree: &Tree) -> Findings {
 
 /// The reading path stays short, and each of its steps names functions that its files have.
 fn reading_path_holds(tree: &Tree) -> Findings {
-    const LINES_MAX: usize = 2_500;
     let page = tree.text(ARCHITECTURE).unwrap_or_default();
-    let section = page.split("\n## ").nth(1).expect("the path is the first section");
+    let parts: Vec<_> = page.split("\n## ").filter(|it| it.starts_with("Read ")).collect();
+    assert!(!parts.is_empty(), "the headings of the path begin with `Read`");
+    parts.into_iter().flat_map(|section| part_of_path_holds(tree, section)).collect()
+}
+
+fn part_of_path_holds(tree: &Tree, section: &str) -> Findings {
+    const LINES_MAX: usize = 2_500;
     let sources = |text| -> BTreeSet<&str> {
         let links = links(text).filter(|link| link.ends_with(".rs"));
         links.filter_map(|link| tree.text(&resolve_path(ARCHITECTURE, link)?)).collect()
@@ -133,7 +138,7 @@ fn the_reading_path_is_short_and_true() {
 
 #[test]
 fn finds_a_long_and_outdated_reading_path() {
-    let page = "# A\n## Path\n| 1 | `A::new` and `gone` in [a](../../a.rs) | `text` |\n";
+    let page = "# A\n## Read first\n## Read next\n| 1 | `A::new` and `gone` in [a](../../a.rs) | `text` |\n";
     let source = "fn new() {}\n".repeat(2_501);
     assert_finds(
         reading_path_holds,
