@@ -3,7 +3,7 @@
 /// The `[[limit]]` table that `rlnode init` writes for `rate` on three hosts, under another `name`.
 /// A caller may append lines to it.
 ///
-/// It has `when_late` only if a minute refills its burst and at least 8 units.
+/// It has `when_late` only if a minute refills its burst and at least 30 units.
 #[track_caller]
 pub(crate) fn limit(name: &str, rate: &str) -> String {
     let peers = "127.0.0.1,127.0.0.2,127.0.0.3";

@@ -13,8 +13,7 @@
 //!
 //! # Reading the source
 //!
-//! `docs/internals/architecture.md` has the core in reading order. After that, `check/stages.rs`
-//! follows a request with every feature.
+//! `docs/internals/architecture.md` follows a check through the source.
 //!
 //! Each module imports only those below it:
 //!

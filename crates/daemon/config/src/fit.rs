@@ -14,6 +14,10 @@ use crate::table::cluster::ClusterConfig;
 
 /// The calls of a page load.
 const PAGE_UNITS: u32 = 8;
+/// A lower rate per minute guards single actions, such as a login, and not page loads.
+const PAGE_RATE_MIN: u64 = 30;
+/// The time after which either host of a pair takes over from the other.
+pub const TAKEOVER: Duration = Duration::from_secs(10);
 /// The fleet to allow for in doubt. It is the largest in which `100/min` affords a page load.
 const LARGE_FLEET: usize = 13;
 /// A warning needs this multiple of the fitting price, so that a fleet can grow under its file.
@@ -95,10 +99,10 @@ impl BucketFit {
         self.burst.max(self.refill_per_minute())
     }
 
-    /// `when_late` costs a burst for each peer, so the burst must refill quickly. A rate below one
-    /// page load a minute has no honest bursts that would be worth that price.
+    /// `when_late` costs a burst for each peer, so the burst must refill quickly. Only the honest
+    /// bursts of page loads are worth that price.
     fn suits_when_late(self) -> bool {
-        self.refill_per_minute() >= self.burst.max(PAGE_UNITS.into())
+        self.refill_per_minute() >= self.burst.max(PAGE_RATE_MIN)
     }
 
     fn refill_per_minute(self) -> u64 {
@@ -160,21 +164,26 @@ pub fn is_pair(peers: &[String]) -> bool {
     peers.len() == 2
 }
 
-/// Warns if one survivor of a pair takes over later than the other would.
-pub(crate) fn pair_warning(cluster: &ClusterConfig) -> Option<String> {
-    // `expect` alone does not show a pair: beside one DNS name, it is only the smallest size.
-    if !is_pair(&cluster.member.peers) || cluster.expected_members() != Some(2) {
-        return None;
-    }
+/// Warns of a pair with the times of a larger cluster, and of a larger one with those of a pair.
+pub(crate) fn takeover_warning(cluster: &ClusterConfig) -> Option<String> {
     // Without the setting, the file never lets both sides of a cut take the whole limit.
     let isolated = cluster.forget_isolated_after?;
-    (isolated > cluster.member.forget_after).then(|| {
-        format!(
-            "if the host of this pair whose name sorts first dies, the other serves half of each \
-             limit for {}; lower `forget_isolated_after` to the {} of `forget_after`, if a cut \
-             that lasts longer may admit twice the limit",
-            show_time(isolated.as_nanos(), 1),
-            show_time(cluster.member.forget_after.as_nanos(), 1),
-        )
-    })
+    let forget_after = cluster.member.forget_after;
+    let show = |time: Duration| show_time(time.as_nanos(), 1);
+    match cluster.expected_members()? {
+        // `expect` alone does not show a pair: beside one DNS name, it is only the smallest size.
+        2 if is_pair(&cluster.member.peers) && isolated > forget_after => Some(format!(
+            "if the host of this pair whose name sorts first dies, the other keeps half of each \
+             limit, or follows `when_isolated`, for {}; lower `forget_isolated_after` to the {} of \
+             `forget_after`, if a cut that lasts longer may admit twice the limit",
+            show(isolated),
+            show(forget_after),
+        )),
+        members @ 3.. if isolated <= TAKEOVER => Some(format!(
+            "each of these {members} hosts takes the whole of every limit once it is cut off for \
+             {}, which only a pair needs; raise `forget_isolated_after` to \"5m\"",
+            show(isolated),
+        )),
+        _ => None,
+    }
 }

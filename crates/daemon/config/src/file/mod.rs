@@ -21,7 +21,7 @@ pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
 };
 use crate::descriptor::DescriptorMappings;
-use crate::fit::pair_warning;
+use crate::fit::takeover_warning;
 use crate::lint;
 use crate::syntax::characters::{string_warnings, syntax_cause};
 use crate::syntax::error::{ConfigErrors, LineIndex, Problems, quoted};
@@ -352,7 +352,7 @@ fn limit_warnings(config: &Config, request: Option<&RequestReader>) -> Vec<Strin
         all.extend(unstored_blocks_warning(plan).filter(|_| config.storage.is_none()));
         all.extend(warnings::for_limits(plan, cluster));
         all.extend(warnings::for_regions(plan, cluster));
-        all.extend(pair_warning(cluster));
+        all.extend(takeover_warning(cluster));
     } else {
         all.extend(standalone_warning(plan));
     }

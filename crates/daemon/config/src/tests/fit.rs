@@ -78,3 +78,10 @@ fn only_a_listed_pair_gets_a_warning_for_a_slow_takeover() {
         assert_eq!(warnings(peers, &cluster, "rate = '100/min'"), [""; 0], "{cluster}");
     }
 }
+
+#[test]
+fn a_pair_that_has_grown_gets_a_warning_for_its_quick_takeover() {
+    let quick = "forget_after = '10s'\nforget_isolated_after = '10s'";
+    let [warning] = warnings(3, quick, "rate = '100/min'").try_into().unwrap();
+    assert!(warning.contains("cut off for 10 s, which only a pair needs"), "{warning}");
+}

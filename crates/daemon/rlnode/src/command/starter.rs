@@ -3,14 +3,13 @@
 use std::net::SocketAddr;
 
 use clap::Args;
-use config::fit::{BucketFit, is_pair};
+use config::fit::{BucketFit, TAKEOVER, is_pair};
 use config::{DEFAULT_HTTP, DEFAULT_UDP};
 use limiter::{Leeway, WhenLate};
 
 /// The rate of a configuration that names none.
 pub(super) const DEFAULT_RATE: &str = "100/min";
 const DEFAULT_PEER_PORT: u16 = 7401;
-const FORGET_AFTER: &str = "10s";
 
 /// One limit for each key, and the node's ports.
 #[derive(Debug, Default, Args)]
@@ -114,9 +113,10 @@ fn cluster_table(peers: &[String]) -> String {
     let peers: Vec<_> = peers.iter().map(with_port).collect();
     let is_ipv6 = peers.iter().any(|peer| peer.starts_with('['));
     let any_address = if is_ipv6 { "[::]" } else { "0.0.0.0" };
+    let forget_after = format!("{}s", TAKEOVER.as_secs());
     let (isolated_after, takeover) = match is_pair(&peers) {
         true => (
-            FORGET_AFTER,
+            forget_after.as_str(),
             "Either host takes over when the other is gone for this long. In a cut both do, and \
              together\n# they admit twice the limit. With a third host, use \"5m\".",
         ),
@@ -135,8 +135,8 @@ listen = "{any_address}:{port}"
 peers = {peers:?}
 tls = {{ ca = "certs/ca.pem", cert = "certs/fleet.pem", key = "certs/fleet.key" }}
 # A dead host's part of each limit stays unused for this long. A host that is only cut off for longer
-# keeps serving its part, on top of the whole limit. The default is "60s"; between regions, use "1h".
-forget_after = "{FORGET_AFTER}"
+# keeps serving its part, on top of the whole limit. The default is "60s"; between regions, use "1h" for both.
+forget_after = "{forget_after}"
 # {takeover}
 forget_isolated_after = "{isolated_after}"
 "#
