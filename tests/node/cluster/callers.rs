@@ -36,8 +36,12 @@ static PER_SECOND: LazyLock<Limit> = LazyLock::new(|| Limit::new("secondly", BUR
 pub(super) static PER_MINUTE: LazyLock<Limit> = LazyLock::new(|| Limit::new("minutely", BURST, 60));
 /// `init` gives this limit no `when_late`. It refills nothing during a test, so every unit shows.
 pub(super) static PER_DAY: LazyLock<Limit> = LazyLock::new(|| Limit::new("daily", BURST, 86_400));
-/// Even on three nodes, only the overdraft lets a page pass this limit in a partition.
-pub(super) static SMALL: LazyLock<Limit> = LazyLock::new(|| Limit::new("small", 12, 60));
+/// Even on three nodes, only the overdraft lets a page pass this limit in a partition. It has the
+/// settings of [`PER_MINUTE`], as `rlnode init` of 0.5.0 wrote them.
+pub(super) static SMALL: LazyLock<Limit> = LazyLock::new(|| {
+    let table = recommended::limit("small", "100/min").replace("100/min", "12/min");
+    Limit::from_table("small", 12, 60, &table)
+});
 
 /// The tables of these limits. Each matches its own endpoint below `/init/`.
 pub(super) fn limits() -> String {
@@ -62,6 +66,10 @@ pub(super) struct Limit {
 impl Limit {
     fn new(name: &'static str, burst: u32, period_s: u64) -> Self {
         let table = recommended::limit(name, &format!("{burst}/{period_s}s"));
+        Self::from_table(name, burst, period_s, &table)
+    }
+
+    fn from_table(name: &'static str, burst: u32, period_s: u64, table: &str) -> Self {
         let overdraft = table.lines().find_map(|it| it.strip_prefix("overdraft = ")?.parse().ok());
         let passes_late = table.contains("when_late = \"allow\"");
         let leeway = Leeway {
