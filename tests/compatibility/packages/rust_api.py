@@ -23,6 +23,7 @@ REPORTS = (
     "limiter::replication::ShareCounts",
     "member::Status",
     "member::tls::Expiry",
+    "member::transport::Snapshot",
 )
 
 # The name of a crate, and the id of an item in it.

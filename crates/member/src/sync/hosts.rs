@@ -34,7 +34,11 @@ impl ListedHosts {
         let host_at =
             |at: SocketAddr| if self.own.contains(&at) { Host::Own } else { answered(at) };
         let is_listed = self.found.values().flatten().any(|at| host_at(*at) == Host::Own);
-        distinct_hosts(&self.found, host_at) + self.unresolved + usize::from(!is_listed)
+        let count =
+            distinct_hosts(&self.found, host_at) + self.unresolved + usize::from(!is_listed);
+        // A foreign address that leads back here may be a load balancer's, with others behind it.
+        let has_only_foreign = self.own.is_empty() && !self.found.is_empty();
+        count.max(1 + usize::from(has_only_foreign))
     }
 }
 
@@ -87,6 +91,11 @@ mod tests {
         assert_eq!(members(&["192.0.2.1:1 192.0.2.2:1", "192.0.2.1:2 192.0.2.2:2"]), 2);
         assert_eq!(members(&["192.0.2.1:1 192.0.2.2:1 192.0.2.1:2 192.0.2.2:2"]), 2);
         assert_eq!(members(&["192.0.2.1:2 192.0.2.2:2"]), 2, "this node is not listed");
+    }
+
+    #[test]
+    fn a_balancer_that_leads_back_here_does_not_make_a_cluster_of_one() {
+        assert_eq!(members(&["192.0.2.1:1"]), 2);
     }
 
     #[test]

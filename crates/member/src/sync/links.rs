@@ -19,7 +19,7 @@ pub(super) struct OpenLink {
     pub(super) node: Option<String>,
     /// The peer's incarnation, once the peer has sent it.
     pub(super) incarnation: Option<u64>,
-    /// When another process of the peer's name first appeared at another address.
+    /// When another process of the peer's name last made this node probe the link.
     pub(super) doubted_ns: Option<u64>,
     /// The identity in the peer's certificate.
     pub(super) identity: Identity,

@@ -1,8 +1,8 @@
 //! Tells the successor of a crashed peer from a duplicate, without waiting for the failure timeout.
 //!
-//! Only one process has the far end of a link. If another one completes a TLS handshake there, the
-//! first is gone. QUIC's stateless reset would show that too, but it needs a key that outlives the
-//! process, and a duplicate would have the same key.
+//! Only one process at a time uses the far end of a link, also in a handover. If another one
+//! completes a TLS handshake there, the first is gone. QUIC's stateless reset would show that too,
+//! but it needs a key that outlives the process, and a duplicate would have the same key.
 
 use wire::peer::Hello;
 
@@ -13,6 +13,8 @@ use crate::transport::{CloseCode, Link, LinkId};
 /// How long a namesake may go without a verdict, which allows for one dial. Then it needs a refusal,
 /// or it would form a cluster of its own.
 const DOUBT_NS: u64 = 1_000_000_000;
+/// A duplicate calls again and again, and must be refused for most of that time.
+const PROBE_GAP_NS: u64 = 10 * DOUBT_NS;
 
 impl SyncLoop {
     /// Compares the sender of `hello` on the connection `id` with the linked peer of that name, and
@@ -32,7 +34,8 @@ impl SyncLoop {
         }
         // A successor may call from another address of its host. It then answers at the old one too.
         let old = self.links.get_mut(&old_id).expect("the link was just found");
-        if old.doubted_ns.is_none() && self.endpoint.dial(old.link.remote()) {
+        let may_probe = old.doubted_ns.is_none_or(|at_ns| now_ns >= at_ns + PROBE_GAP_NS);
+        if may_probe && self.endpoint.dial(old.link.remote()) {
             old.doubted_ns = Some(now_ns);
         }
         !self.is_in_doubt(now_ns, &hello.node)

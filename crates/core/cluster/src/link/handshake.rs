@@ -166,8 +166,8 @@ impl Handshakes {
         if greeting.node < cx.config.node && self.has_answered(&greeting.node) {
             return Err(LinkRefusal::new(RefusalReason::Busy, "dialled by the other already"));
         }
-        // A node dials only while it is unlinked. An existing link is thus newer than this dial,
-        // and both sides have it or are about to.
+        // A node dials a linked peer only to probe its address. Any other existing link is newer
+        // than this dial. Either way, both sides have it or are about to.
         own.check_old_link(cx, &greeting, false)?;
         Ok(Some(self.finish(cx, link, greeting)))
     }
