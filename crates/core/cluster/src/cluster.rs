@@ -25,6 +25,8 @@ use crate::usage::deferred::WaiterQueue;
 pub struct Cluster<W> {
     node: ClusterNode,
     waiters: WaiterQueue<W>,
+    /// Whether the last poll found an inherited view.
+    had_inherited_view: bool,
 }
 
 impl<W> Cluster<W> {
@@ -34,6 +36,7 @@ impl<W> Cluster<W> {
         Self {
             node: ClusterNode::new(config, limiter, incarnation.max(1), now_ns),
             waiters: WaiterQueue::new(),
+            had_inherited_view: false,
         }
     }
 
@@ -158,12 +161,13 @@ impl<W> Cluster<W> {
 
     /// Runs the due work and returns the deadline for the next call.
     pub fn poll(&mut self, now_ns: u64) -> u64 {
-        let had_inherited_view = self.node.cx.has_inherited_view();
         let due_ns = self.step(now_ns, ClusterNode::poll).unwrap_or(u64::MAX);
-        if had_inherited_view && !self.node.cx.has_inherited_view() {
+        let has_inherited_view = self.node.cx.has_inherited_view();
+        if self.had_inherited_view && !has_inherited_view {
             // These checks had no peer to ask, so no acknowledgement will wake them.
             self.node.cx.outbox.wake(self.waiters.buckets());
         }
+        self.had_inherited_view = has_inherited_view;
         due_ns
     }
 

@@ -24,19 +24,12 @@ pub(crate) struct Lifecycle {
     has_left: bool,
     /// When the node last handled an input.
     ran_ns: u64,
-    /// When the node last reached every member, or else when it started.
-    whole_ns: u64,
 }
 
 impl Lifecycle {
     pub(crate) fn new(cx: &mut NodeContext) -> Self {
-        let mut lifecycle = Self {
-            is_ready: false,
-            leaving_since_ns: None,
-            has_left: false,
-            ran_ns: cx.now_ns,
-            whole_ns: cx.now_ns,
-        };
+        let mut lifecycle =
+            Self { is_ready: false, leaving_since_ns: None, has_left: false, ran_ns: cx.now_ns };
         // A node that is ready early answers checks before its first poll.
         cx.conditions.whole_at_ns = cx.now_ns;
         lifecycle.renew_lease(cx);
@@ -95,19 +88,6 @@ impl Lifecycle {
         }
     }
 
-    /// Estimates when the limit is whole again: once the partition has lasted as long again, or the
-    /// missing members are forgotten. Clients that obey their waits thus back off exponentially.
-    pub(crate) fn estimate_reunion(&mut self, cx: &mut NodeContext, members: &Membership) {
-        if members.is_whole() {
-            self.whole_ns = cx.now_ns;
-        }
-        // Members that are never forgotten may still return, so a client should try again.
-        let later_ns = cx.now_ns.saturating_add(cx.config.forget_after_ns);
-        let latest_ns = forget::last_ns(cx, members).unwrap_or(later_ns);
-        let doubled_ns = cx.now_ns.saturating_add(cx.elapsed_ns(self.whole_ns));
-        cx.conditions.whole_at_ns = doubled_ns.min(latest_ns);
-    }
-
     pub(crate) fn begin_leaving(&mut self, cx: &NodeContext) {
         self.leaving_since_ns = Some(cx.now_ns);
         cx.limiter.replica().release_earmarked(cx.now_ns);
@@ -153,6 +133,19 @@ pub(crate) fn end_inherited_view_if_rejoined(cx: &NodeContext, members: &Members
     }
 }
 
+/// Estimates when the limit is whole again: once this partition has lasted as long again, or the
+/// missing members are forgotten. Clients that obey their waits thus back off exponentially.
+fn estimate_reunion_ns(cx: &NodeContext, members: &Membership) -> u64 {
+    if members.is_whole() {
+        return cx.now_ns;
+    }
+    // Members that are never forgotten may still return, so a client should try again.
+    let later_ns = cx.now_ns.saturating_add(cx.config.forget_after_ns);
+    let latest_ns = forget::last_ns(cx, members).unwrap_or(later_ns);
+    let doubled_ns = cx.now_ns.saturating_add(cx.elapsed_ns(members.changed_ns()));
+    doubled_ns.min(latest_ns)
+}
+
 /// Updates the conditions that follow from the state of the links.
 pub(crate) fn observe_links(
     cx: &mut NodeContext,
@@ -172,6 +165,7 @@ pub(crate) fn observe_links(
         slowest.smoothed_ns = slowest.smoothed_ns.max(smoothed_ns);
     }
     cx.conditions.round_trip = slowest;
+    cx.conditions.whole_at_ns = estimate_reunion_ns(cx, members);
     // The partition quota ends only when the last shard has heard of that.
     let is_reuniting = cx.conditions.freshness == Freshness::Split && cx.limiter.is_regrouping();
     (cx.conditions.freshness, cx.conditions.stale_ms) = if !joining.is_synced() {

@@ -147,7 +147,6 @@ impl ClusterNode {
         let Self { cx, members, replication, .. } = self;
         observe_links(cx, members, replication, &self.joining);
         end_inherited_view_if_rejoined(cx, members);
-        self.lifecycle.estimate_reunion(cx, members);
         cx.publish_conditions();
         replication.send_acks(cx, members);
         if self.lifecycle.has_left() { u64::MAX } else { self.due_ns() }

@@ -131,11 +131,13 @@ fn a_patient_check_passes_only_once_the_successor_has_joined() {
 
 #[test]
 fn when_isolated_applies_only_after_the_view() {
-    for (when_isolated, passed) in [(WhenIsolated::Deny, 0), (WhenIsolated::Allow, 200)] {
+    for (when_isolated, during, after) in
+        [(WhenIsolated::Deny, 20, 0), (WhenIsolated::Allow, 100, 200)]
+    {
         let mut net = without_peers(strict(Limit { when_isolated, ..hourly("l") }), 0);
-        assert_eq!(net.spend_key("e", b"bob", 200), 20);
+        assert_eq!(net.spend_key("e", b"bob", 200), during);
         net.run(2 * SECOND);
-        assert_eq!(net.spend("e", 200), passed);
+        assert_eq!(net.spend("e", 200), after);
     }
 }
 
@@ -152,4 +154,15 @@ fn a_wait_grows_with_its_partition_up_to_forget_after() {
         net.reconnect();
         net.run(3 * SECOND);
     }
+}
+
+#[test]
+fn an_older_outage_does_not_lengthen_the_wait_of_a_brief_cut() {
+    let mut net = Network::formed(&["a", "b", "e"]);
+    net.partition("b", "a");
+    net.partition("b", "e");
+    net.run(30 * SECOND);
+    net.partition("e", "a");
+    net.run(SECOND);
+    assert_eq!(check(&net, "alice", 60).retry_after.to_secs(), Some(1));
 }

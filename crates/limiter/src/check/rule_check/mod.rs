@@ -171,6 +171,13 @@ impl<'p> RuleCheck<'p> {
                 match (bucket.peers.is_isolated(bucket.now.ns), rule.when_isolated) {
                     (true, WhenIsolated::Allow) => None,
                     (true, WhenIsolated::Deny) => Some((Reason::Isolated, UNKNOWN_WAIT)),
+                    // An inherited view must not make such a limit deny a key that has the units.
+                    (false, WhenIsolated::Allow)
+                        if bucket.peers.group.view.isolated
+                            && share.group_has(bucket.parameters.ticks(cost)) =>
+                    {
+                        None
+                    }
                     // Such a limit may cover a whole site, which a small partition quota would close.
                     _ if counts_afterwards && bucket.level() >= bucket.parameters.ticks(1) => None,
                     _ => bucket.test(share, cost, turn).filter(|denial| !is_excused(denial)),
