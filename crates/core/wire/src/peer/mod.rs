@@ -23,6 +23,7 @@ mod receipts;
 mod reservations;
 mod resync;
 mod signal;
+mod sizes;
 mod snapshot;
 mod stored;
 mod timed;
