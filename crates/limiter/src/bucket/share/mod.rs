@@ -2,8 +2,10 @@
 
 mod earmarked;
 mod inherited;
+mod late;
 mod overdraft;
 mod overload;
+mod ranks;
 mod waits;
 
 use super::conditions::SharedConditions;
@@ -20,13 +22,6 @@ use crate::model::{Accuracy, View};
 /// A bucket requests an early flush once this fraction of its allowance is unpublished.
 const FLUSH_PART: i128 = 4;
 const _: () = assert!(FLUSH_PART < GUARANTEED_PART as i128, "a tally requests no early flush");
-/// In an overloaded level, the ranks leave one in this many units alone. Single units stay in
-/// flight until the next sync round there, and this cushion absorbs those that their peers spend
-/// again.
-const CUSHION_PART: u64 = 4;
-/// Ranks that [rotate](Share::rotates) move by one place in this time. It is much longer than the
-/// usual offsets of wall clocks, and not a whole second, so that a periodic job meets every order.
-const ROTATION_NS: u64 = 1 << 30;
 
 /// This node's share of one bucket at one moment. It is computed for each request and never
 /// stored. Amounts are in ticks.
@@ -144,46 +139,14 @@ impl Share {
         if earned >= parameters.ticks(TRUST_FAST) {
             return earned;
         }
-        // With fewer units than nodes, those that rank first for the bucket get one each.
-        let gets_a_unit = || {
-            let has_cushion = parameters.level().is_some() && self.is_drained(parameters);
-            let units = whole_units(parameters, free);
-            let ranks = units - if has_cushion { units / CUSHION_PART } else { 0 };
-            let rank = || match self.rotates(parameters) {
-                true => (view.rank(hash) + now.unix_ns / ROTATION_NS) % self.reach as u64,
-                false => view.rank(hash),
-            };
-            ranks >= self.reach as u64 || (ranks > 0 && rank() < ranks)
-        };
         let topped_up = earned.max(parameters.ticks(SLACK).min(free));
         match parameters.accuracy {
             Accuracy::Fast if self.demand.1 < IDLE => {
                 topped_up.max(parameters.ticks(TRUST_FAST).min(free / 2))
             }
-            Accuracy::Balanced if !gets_a_unit() => earned,
+            Accuracy::Balanced if !self.gets_a_unit(parameters, view, hash, now) => earned,
             Accuracy::Fast | Accuracy::Balanced => topped_up,
         }
-    }
-
-    /// Whether the ranks rotate, so that every node gets its part of a scarce refill. That must not
-    /// depend on the level, or a rising level could take a node's unit away.
-    fn rotates(&self, parameters: &Parameters) -> bool {
-        // Nodes that disagree about the order spend a unit twice. A level repays that, but a small
-        // limit cannot afford it, unless its overdraft has that price already.
-        let is_affordable = parameters.level().is_some()
-            && (!is_small(parameters, self.reach) || parameters.leeway.overdraft > 0);
-        self.has_recent_denial && is_affordable && self.can_overload(parameters)
-    }
-
-    /// Whether rotating ranks hand out most of the refill. That is fair only between equal levels,
-    /// because each unit more is worth one rank.
-    pub(super) fn needs_equal_levels(&self, parameters: &Parameters) -> bool {
-        self.is_whole() && self.rotates(parameters) && self.refills_slowly(parameters)
-    }
-
-    /// Whether a sync interval refills less than one unit for each member.
-    fn refills_slowly(&self, parameters: &Parameters) -> bool {
-        parameters.flow(self.sync_interval_ns) < parameters.ticks(self.size as u64)
     }
 
     /// The ticks that the nodes divide: the level that all of them can see, without earmarks.
@@ -257,27 +220,12 @@ impl Share {
             <= if has_ranks { self.allowance } else { self.earned(parameters).max(self.overdraft) }
     }
 
-    /// Whether demand earns no share in this bucket.
-    fn has_only_ranks(&self, parameters: &Parameters) -> bool {
-        parameters.may_wait() && is_small(parameters, self.reach)
-    }
-
     /// Whether `unpublished` units use so much of the allowance that they should not wait for the
     /// next sync round.
     #[inline]
     pub(super) fn is_running_out(&self, parameters: &Parameters, unpublished: i64) -> bool {
         let ticks = parameters.signed_ticks(unpublished);
         ticks > self.overdraft && ticks * FLUSH_PART >= self.allowance
-    }
-
-    /// Whether even one unit needs an earmark, because an acknowledgement may not earn it.
-    fn is_scarce(&self, parameters: &Parameters) -> bool {
-        // A level that refills a unit per node in one interval is not worth the messages.
-        let is_slow = parameters.level().is_none() || self.refills_slowly(parameters);
-        let is_low = !self.has_free(parameters.ticks(self.reach as u64));
-        self.reach > 1
-            && parameters.may_wait()
-            && (is_small(parameters, self.reach) || (is_low && is_slow))
     }
 
     /// Records that the request spent `ticks`, so that its verdict shows the state afterwards.

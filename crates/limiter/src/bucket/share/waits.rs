@@ -1,6 +1,7 @@
 //! The times until a level has refilled enough, for `retry_after` and `reset_after`.
 
-use super::{CUSHION_PART, Share};
+use super::Share;
+use super::ranks::CUSHION_PART;
 use crate::bucket::group::units_for_quota;
 use crate::bucket::parameters::Parameters;
 use crate::model::{View, Wait};
