@@ -42,7 +42,7 @@ pub(super) enum HandoverStep {
     /// A listening socket is attached.
     Socket(SocketRole),
     /// Follows the last socket.
-    Offer(Inheritance),
+    Offer(Box<Inheritance>),
     /// Asks for [`Self::CaughtUp`].
     CatchUp,
     /// The new process has started, and has applied all earlier messages.

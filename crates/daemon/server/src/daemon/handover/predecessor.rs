@@ -75,7 +75,7 @@ impl Predecessor {
                     let view = view_of(&offer, &sockets).await;
                     let predecessor =
                         Self { channel, usage: UsageReceiver::new(offer.fingerprint), view };
-                    return Ok(Some((predecessor, offer, sockets)));
+                    return Ok(Some((predecessor, *offer, sockets)));
                 }
                 _ => return Err(unexpected()),
             }

@@ -105,7 +105,7 @@ impl<'n> Successor<'n> {
         for (role, socket) in sockets {
             self.channel.send(&HandoverStep::Socket(role.clone()), Some(socket.as_fd())).await?;
         }
-        self.channel.send(&HandoverStep::Offer(offer), None).await?;
+        self.channel.send(&HandoverStep::Offer(Box::new(offer)), None).await?;
         self.channel.send(&HandoverStep::CatchUp, None).await
     }
 
