@@ -149,7 +149,10 @@ impl Outcome {
         for node in nodes {
             await_all_reachable(node, nodes.len());
             await_left(node, KEY, COUNTER_BURST - self.allowed());
-            assert_eq!(node.metrics().sum("rlnode_cluster_holding", &[]), 0);
+            // The gauge is up to 190 ms old, so it can still show the last checks of the load.
+            wait_until("no check is deferred", SYNC_DEADLINE, || {
+                node.metrics().sum("rlnode_cluster_holding", &[]) == 0
+            });
         }
     }
 
