@@ -6,7 +6,7 @@ use std::process::Command;
 use limiter::{Op, Request};
 use rustix::process::Signal;
 use testkit::algorithm::Algorithm;
-use testkit::fleet::{await_connected, await_reachable, await_retry};
+use testkit::fleet::{STEADY_CLUSTER, await_connected, await_reachable, await_retry};
 use testkit::process::rlnode_path;
 use testkit::time::PATIENCE;
 use testkit::{Answer, Fleet, Listener, Node, check, process, wait_until};
@@ -52,7 +52,8 @@ fn all_scenarios_pass_ten_times_on_up_to_ten_nodes() {
 }
 
 fn last_units(size: usize) -> Client {
-    let nodes = Fleet::new(&NAMES[..size], &Algorithm::limit_of_each(10, LONG)).start();
+    let nodes =
+        Fleet::with(&NAMES[..size], STEADY_CLUSTER, &Algorithm::limit_of_each(10, LONG)).start();
     let mut client = Client::default();
     for (key, first) in NAMES.into_iter().zip(0..size) {
         for turn in first..first + 10 {
@@ -67,8 +68,12 @@ fn large_costs(size: usize) -> Client {
     let second = format!(
         "[[limit]]\nname = \"second\"\nkey = \"{{endpoint}} {{key}}\"\nrate = \"1000/{LONG}\"\n"
     );
-    let nodes =
-        Fleet::new(&NAMES[..size], &(Algorithm::limit_of_each(1_000, LONG) + &second)).start();
+    let nodes = Fleet::with(
+        &NAMES[..size],
+        STEADY_CLUSTER,
+        &(Algorithm::limit_of_each(1_000, LONG) + &second),
+    )
+    .start();
     let mut client = Client::default();
     client.spend(&nodes[0], "at once", 990);
     assert_left(&nodes, "at once", 10);
@@ -80,7 +85,7 @@ fn large_costs(size: usize) -> Client {
 }
 
 fn raising(size: usize) -> Client {
-    let fleet = Fleet::new(&NAMES[..size], &Algorithm::limit_of_each(10, LONG));
+    let fleet = Fleet::with(&NAMES[..size], STEADY_CLUSTER, &Algorithm::limit_of_each(10, LONG));
     let deploy = |name: &str| {
         let own = fleet.folder().join(format!("{name}.toml"));
         fs::copy(fleet.fixture(name).config_path(), &own).expect("the file is written");
@@ -98,7 +103,7 @@ fn raising(size: usize) -> Client {
     let nodes: Vec<_> = NAMES[..size].iter().map(spawn).collect();
     let nodes: Vec<_> = nodes.into_iter().map(Node::await_ready).collect();
     await_connected(&nodes);
-    fleet.write("name = \"test\"", &Algorithm::limit_of_each(1_000, LONG));
+    fleet.write(STEADY_CLUSTER, &Algorithm::limit_of_each(1_000, LONG));
     let (mut client, cost) = (Client::default(), 900 / size as u64);
     for (name, node) in NAMES.into_iter().zip(&nodes) {
         deploy(name);

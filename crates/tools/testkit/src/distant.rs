@@ -5,7 +5,7 @@ use std::time::Duration;
 use relay::{LinkProfile, Relay};
 use serde_json::{Value, json};
 
-use crate::fleet::await_cluster;
+use crate::fleet::{STEADY_CLUSTER, await_cluster};
 use crate::stall::{FIRST_CALL_MARGIN, repeat_after_stall};
 use crate::{Fleet, Listener, Node, check};
 
@@ -45,7 +45,7 @@ impl DistantCluster {
     pub fn with(round_trip_ms: u64, listen: &str, limits: &str) -> Self {
         let limits =
             format!("{limits}\n[[limit]]\nname = \"ping\"\nendpoint = \"ping\"\nrate = \"99/s\"");
-        let (fleet, relay) = Fleet::behind_relay(&["a", "b", "c"], "name = \"test\"", &limits, 1);
+        let (fleet, relay) = Fleet::behind_relay(&["a", "b", "c"], STEADY_CLUSTER, &limits, 1);
         let path = fleet.folder().join("cluster.toml");
         let text = std::fs::read_to_string(&path).expect("the file of the fleet");
         let text = text.replacen("[listen]", &format!("[listen]\n{listen}"), 1);

@@ -24,6 +24,8 @@ pub const HUNDRED_PER_HOUR: &str = "[[limit]]\nname = \"per-key\"\nrate = \"100/
 /// The deadline for usage to reach every node. It is twice the documented time, because all tests
 /// share the machine.
 pub const SYNC_DEADLINE: Duration = Duration::from_secs(2);
+/// Lines of `[cluster]` with which a stall of the machine causes no partition.
+pub const STEADY_CLUSTER: &str = "name = \"test\"\nfailure_timeout = \"2s\"";
 
 /// A directory with the configuration and certificates of a cluster.
 #[derive(Debug)]

@@ -173,12 +173,15 @@ fn enqueue(proxy: &Proxy, node: &Node, count: u64) -> Vec<HttpConnection> {
     let allowed = || node.metrics().checks("spoe", "allowed");
     let before = allowed();
     let mut callers = Vec::new();
-    for _ in 0..count {
+    for sent in 1..=count {
         let mut caller = proxy.connection();
         caller.send(b"GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").expect("it is sent");
         callers.push(caller);
+        // On a slow machine, a longer backlog would outlast HAProxy's timeout for a check.
+        if sent % 256 == 0 || sent == count {
+            wait_until("they are queued", PATIENCE, || allowed() == before + sent);
+        }
     }
-    wait_until("all are queued", PATIENCE, || allowed() == before + count);
     callers
 }
 

@@ -267,8 +267,11 @@ fn callers_who_hang_up_leave_nothing_behind_whatever_the_node_does() {
         let Some((proxy, mut node, _application)) = Module.run(&config, lines, &edits) else {
             return;
         };
-        hang_up(&proxy, &mut rng, request, last_words);
-        wait_until("the checks", PATIENCE, || node.metrics().checks("stream", "allowed") > 1);
+        // Callers who have left before a worker starts cause no check.
+        wait_until("the checks", PATIENCE, || {
+            hang_up(&proxy, &mut rng, request, last_words);
+            node.metrics().checks("stream", "allowed") > 1
+        });
         node.suspend();
         hang_up(&proxy, &mut rng, request, last_words);
         node.signal(Signal::CONT);
