@@ -2,7 +2,7 @@
 
 use limiter::{Accuracy, Quota, WhenIsolated, WhenLate};
 
-use super::judge::RuleFigures;
+use super::figures::RuleFigures;
 use super::limits::TestedRule;
 use super::recording::{Recording, TestedCluster};
 use super::traffic::scaled;

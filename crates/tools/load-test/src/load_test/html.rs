@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use lab::svg::escape;
 
-use super::judge::Slice;
+use super::figures::Slice;
 use super::text::{figure, printable, seconds};
 use super::verdict::{Outcome, RuleVerdict, Verdict};
 use crate::clock::NS_PER_MS;

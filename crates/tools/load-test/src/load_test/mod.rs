@@ -9,7 +9,7 @@
 //! | schedule the checks | `plan.rs`, from `traffic.rs`, `attacks.rs` and `caps.rs`, or from `trace.rs` |
 //! | send them, and record the answers | `play.rs`, `recording.rs` |
 //! | notice when the machine does not keep up | `watch.rs`, `stalls.rs` |
-//! | compare the answers with an exact limiter | `judge.rs`, `lasting.rs`, `blocks.rs` |
+//! | compare the answers with an exact limiter | `judge.rs`, `lasting.rs`, `blocks.rs`, `figures.rs` |
 //! | apply the thresholds, and advise | `promise.rs`, `verdict.rs`, `advice.rs` |
 //! | present the result | `text.rs`, `html.rs` |
 
@@ -18,6 +18,7 @@ mod attacks;
 mod blocks;
 mod caps;
 mod customers;
+mod figures;
 mod html;
 mod identity;
 mod judge;

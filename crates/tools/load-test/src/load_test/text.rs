@@ -7,7 +7,7 @@ use lab::number::grouped;
 
 use super::attacks::whole_burst_of;
 use super::blocks::LockoutFigures;
-use super::judge::KeysAbove;
+use super::figures::KeysAbove;
 use super::promise::Promise;
 use super::recording::{Fault, FaultKind, TestedCluster};
 use super::verdict::{Measure, Outcome, RuleVerdict, Verdict};

@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use super::advice::{self, ON_STALLS};
 use super::blocks::{LOCKOUT_THRESHOLDS, LockoutThresholds};
-use super::judge::{Judge, RuleFigures};
+use super::figures::RuleFigures;
+use super::judge::Judge;
 use super::lasting::SETTLE_MARGIN_NS;
 use super::limits::{Limits, TestedRule};
 use super::promise::{Promise, default_overshoot, stalled_overshoot};
