@@ -44,7 +44,7 @@ impl ReplicatedBucket<'_> {
 
     /// Records the demand of a check that this bucket admits or denies, so that the share can
     /// grow. Peers see a denial as demand beyond the usage. A denial that only a suspension causes
-    /// is neither claimed nor remembered.
+    /// is neither claimed nor recorded.
     #[inline(always)]
     pub(crate) fn record_demand(&mut self, share: &Share, cost: u64, denial: Option<BucketDenial>) {
         let is_unmet = match denial {
