@@ -28,6 +28,8 @@ pub(crate) struct Record {
     members: usize,
     buckets: Vec<Bucket>,
     crashes: Vec<Crash>,
+    /// No node was in a partition after this time.
+    healed: Duration,
     has_relied_on_storage: bool,
 }
 
@@ -45,6 +47,8 @@ impl Record {
         frames: impl Iterator<Item = Frame>,
         crashes: Vec<Crash>,
     ) -> Self {
+        let frames: Vec<_> = frames.collect();
+        let healed = (0..members).map(|node| healed(&frames, node)).max().unwrap_or_default();
         let mut buckets = BTreeMap::new();
         for frame in frames {
             let new = || Bucket { limit: frame.limit, key: frame.key.clone(), frames: Vec::new() };
@@ -52,7 +56,7 @@ impl Record {
             bucket.frames.push(frame);
         }
         let buckets = buckets.into_values().collect();
-        Self { clock, members, buckets, crashes, has_relied_on_storage: false }
+        Self { clock, members, buckets, crashes, healed, has_relied_on_storage: false }
     }
 
     /// Notes that nodes have stopped while no peer could take their usage.
@@ -153,8 +157,11 @@ impl Record {
     fn earliest_full(&self, bucket: &Bucket) -> Duration {
         let first = bucket.frames.iter().map(|it| it.sent).min().expect("a frame");
         let least = bucket.frames.iter().map(|it| self.least_units(it)).sum();
-        // A merge only estimates the refill during a partition, so round to the nearest unit.
-        (first + bucket.limit.refill_time(least)).saturating_sub(bucket.limit.refill_time(1) / 2)
+        // Both sides of a partition can count the same refill. The daily limit has none to count.
+        let apart = self.healed.min(self.clock.elapsed()).saturating_sub(first);
+        // A merge ignores a difference of half a unit.
+        let rounding = bucket.limit.refill_time(1) / 2;
+        (first + bucket.limit.refill_time(least)).saturating_sub(apart + rounding)
     }
 
     fn least_units(&self, frame: &Frame) -> u32 {
@@ -172,6 +179,16 @@ impl Record {
         let is_stranded = self.crashes.iter().any(|it| it.hides(frame, EARMARK_MAX));
         frame.count(|it| it.allowed || (is_stranded && it.reason == "share"))
     }
+}
+
+/// When `node` first answered after its last partition, or `Duration::MAX` if it never did.
+fn healed(frames: &[Frame], node: usize) -> Duration {
+    let own = || frames.iter().filter(|it| it.node == node);
+    let is_split = |frame: &&Frame| frame.count(|it| it.freshness == "split") > 0;
+    let Some(last_split) = own().filter(is_split).map(|it| it.ended).max() else {
+        return Duration::ZERO;
+    };
+    own().map(|it| it.ended).filter(|it| *it > last_split).min().unwrap_or(Duration::MAX)
 }
 
 impl Crash {
