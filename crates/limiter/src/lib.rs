@@ -96,7 +96,7 @@ pub use plan::{
     endpoint_elsewhere,
 };
 #[doc(hidden)]
-pub use plan::{check_endpoint, check_value_pattern};
+pub use plan::{Precedence, check_endpoint, check_value_pattern};
 #[doc(hidden)]
 pub use released::*;
 pub use reservations::{ReserveAnswer, ReserveTicket};

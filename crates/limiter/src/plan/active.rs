@@ -106,17 +106,14 @@ impl ActivePlan {
             let has_changed = rule.quota != old.quota || rule.accuracy != old.accuracy;
             if rule.parameters().is_some() {
                 moves.add(old, rule, has_changed);
-            }
-            if let Some(from) = old.parameters().filter(|_| has_changed) {
-                let change = match rule.parameters() {
-                    Some(_) => RuleChange::From(from.clone()),
-                    None => RuleChange::Removed,
-                };
-                changes.insert(old.rule_number, change);
+                if let Some(from) = old.parameters().filter(|_| has_changed) {
+                    changes.insert(old.rule_number, RuleChange::From(from.clone()));
+                }
             }
         }
         let replaced = Replaced::between(self, &plan);
-        changes.extend(previous.values().map(|rule| (rule.rule_number, RuleChange::Removed)));
+        let dropped = self.dropped_by(&plan);
+        changes.extend(dropped.iter().map(|rule| (rule.rule_number, RuleChange::Removed)));
         plan.index_numbers();
         plan.assign_owners();
         moves.sort();

@@ -8,9 +8,9 @@ use super::compile::{PlanError, compile, unmatched_rule};
 use super::customers::{CustomerTable, Customers};
 use super::identity::BucketHasher;
 use super::lists::CompiledLists;
-use super::matching::{Consideration, Matched, Matcher, RuleIndex};
+use super::matching::{Consideration, Matched, Matcher, Precedence, RuleIndex};
 use super::readings::FieldReaders;
-use super::rule::Rule;
+use super::rule::{Rule, RuleAt};
 use crate::bucket::{Allowance, Parameters};
 use crate::model::{
     BucketId, CARRIED, Limit, Lists, OnExpiry, Op, Quota, RULES_MAX, Request, RequestError,
@@ -324,6 +324,17 @@ impl Plan {
         let found = self.matcher.consider_all(request);
         let others = self.limits.len() - found.len();
         (found, others)
+    }
+
+    /// Returns the precedence of the limit or override at `at`.
+    #[doc(hidden)]
+    pub fn precedence(&self, at: RuleAt) -> Precedence {
+        self.matcher.precedence(self.index_of(at))
+    }
+
+    pub(super) fn index_of(&self, at: RuleAt) -> usize {
+        let first = self.rules.partition_point(|rule| rule.at.limit < at.limit);
+        first + at.override_index.map_or(0, |index| index + 1)
     }
 
     pub(crate) fn rule_at(&self, index: RuleIndex) -> &Rule {

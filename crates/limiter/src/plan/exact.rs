@@ -2,7 +2,6 @@
 
 use super::compile::PlanError;
 use super::compiled::Plan;
-use super::identity::RuleIdentity;
 use super::overdraft::EXACT_OVERDRAFT;
 use super::owners::EXACT_EVICTION;
 use super::rule::RuleAt;
@@ -31,9 +30,8 @@ impl Plan {
             let checked =
                 plans.map(|plan| &plan.quota).chain([&rule.quota]).try_for_each(Quota::check_exact);
             checked.map_err(|message| PlanError { at: rule.at, with: None, message })?;
-            let identity = RuleIdentity::new(&limit, &rule.name, &rule.quota);
-            rule.id = RuleIdentity { exact: true, ..identity }.id();
             rule.is_exact = true;
+            rule.id = rule.identity(&limit);
         }
         Ok(self)
     }

@@ -20,6 +20,7 @@ mod owners;
 mod readings;
 mod rule;
 mod secrets;
+mod succession;
 mod template;
 
 pub(crate) use active::{ActivePlan, RuleChange};
@@ -36,7 +37,7 @@ pub(crate) use lists::{Bans, Listing, OpaqueAddress};
 pub(crate) use long::Digester;
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub(crate) use matching::{Matched, Routes, RuleIndex};
-pub use matching::{check_endpoint, check_value_pattern};
+pub use matching::{Precedence, check_endpoint, check_value_pattern};
 pub(crate) use names::Names;
 pub use other_buckets::OtherBuckets;
 pub(crate) use owners::MemoryBudget;

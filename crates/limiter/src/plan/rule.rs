@@ -28,6 +28,8 @@ pub struct RuleAt {
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub struct Rule {
     pub(crate) name: String,
+    /// See [`Self::original_name`].
+    pub(super) original_name: Option<Box<str>>,
     /// See [`Self::label`].
     pub(crate) masked_name: Option<MaskedName>,
     /// The index of [`Self::answer_name`] in [`super::Names`].
@@ -88,6 +90,7 @@ impl Rule {
         Self {
             id: RuleIdentity::new(limit, &name, quota).id(),
             name,
+            original_name: None,
             masked_name: at.override_index.and_then(|index| masked_name(limit, index)),
             name_at: 0,
             rule_number: 0,
@@ -129,6 +132,19 @@ impl Rule {
     /// `name` of a limit, `name/override` of an override.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns the name that [`crate::Plan::with_original_names`] has given. It may contain keys.
+    #[doc(hidden)]
+    pub fn original_name(&self) -> Option<&str> {
+        self.original_name.as_deref()
+    }
+
+    /// Computes [`Self::id`] again, after one of its inputs has changed.
+    pub(super) fn identity(&self, limit: &Limit) -> u64 {
+        let plain = RuleIdentity::new(limit, &self.name, &self.quota);
+        let override_name = self.original_name().unwrap_or(plain.override_name);
+        RuleIdentity { override_name, exact: self.is_exact, ..plain }.id()
     }
 
     /// Returns the name of the limit, also for one of its overrides.

@@ -155,8 +155,14 @@ impl CustomerTable {
 
     /// Whether a row has exactly `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
-        let end = self.len() - self.keys_after(key).len();
-        end > 0 && self.key(end - 1) == key
+        self.plan_index(key).is_some()
+    }
+
+    /// The position in [`Self::plans`] of the plan of `key`, if a row has exactly that key.
+    #[doc(hidden)]
+    pub fn plan_index(&self, key: &[u8]) -> Option<usize> {
+        let row = (self.len() - self.keys_after(key).len()).checked_sub(1)?;
+        (self.key(row) == key).then(|| self.row_plans[row].index())
     }
 
     /// The number of keys of this table that `other` lacks.

@@ -6,6 +6,7 @@ mod index;
 mod matcher;
 mod networks;
 mod pattern;
+mod precedence;
 mod routes;
 mod spelling;
 mod values;
@@ -17,6 +18,7 @@ pub(crate) use matcher::{Conditions, EndpointList, ListedKeys, Matched, Matcher,
 pub(crate) use networks::NetworkMap;
 pub(crate) use pattern::Pattern;
 pub use pattern::{check_endpoint, endpoint_elsewhere};
+pub use precedence::Precedence;
 pub(crate) use routes::Routes;
 pub(crate) use spelling::shared_spelling;
 pub(crate) use values::ValueLists;
