@@ -182,10 +182,8 @@ fn two_axum_members_share_one_limit() {
 
 #[test]
 fn the_examples_of_the_client_print_what_the_node_answers() {
-    // This is what they print after a time-out.
+    // This is what `reserve` prints after a time-out.
     let unanswered = [
-        "allowed: true, remaining: Some(9)\n",
-        "remaining: None\nremaining: None\n",
         "max_tokens: 1000\n",
         "max_tokens: 1000\ncommit: unknown\n",
         "max_tokens: 1000\ncommit: repeated\n",
@@ -202,7 +200,8 @@ fn the_examples_of_the_client_print_what_the_node_answers() {
             command.env("RLNODE_ADDR", node.stream_path());
             let ended = finish(command);
             assert!(ended.stderr.is_empty() || ended.stderr.contains("TimedOut"), "{ended:?}");
-            Some(ended.stdout).filter(|it| !unanswered.contains(&it.as_str()))
+            let is_silent = ended.stdout.starts_with("no node answered");
+            Some(ended.stdout).filter(|it| !is_silent && !unanswered.contains(&it.as_str()))
         });
         assert_eq!(printed, want);
     }
@@ -229,4 +228,15 @@ fn the_member_example_joins_a_cluster_that_init_has_set_up() {
     let ended = finish(command);
     assert_eq!(ended.stdout, "allowed: true, remaining: Some(99)\n", "{ended:?}");
     assert!(node.log().wait_for("`app-1` left", PATIENCE));
+}
+
+#[test]
+fn the_first_examples_of_the_client_say_that_no_node_answers() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for name in ["check", "batch"] {
+        let Some(mut command) = example(name) else { return };
+        command.env("RLNODE_ADDR", folder.path().join("n.sock"));
+        let ended = finish(command);
+        assert!(ended.stdout.starts_with("no node answered: "), "{ended:?}");
+    }
 }

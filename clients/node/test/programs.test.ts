@@ -105,3 +105,13 @@ for (const [index, [, code = ""]] of blocks.entries()) {
     while (node.checks.length === 0) await sleep(5, undefined, { signal: t.signal });
   });
 }
+
+test("the first example warns that no node answers", async () => {
+  const args = ["--input-type=module", "--eval", blocks[0]?.[1] ?? ""];
+  const { stdout, stderr } = await promisify(execFile)(process.execPath, args, {
+    cwd: PACKAGE,
+    env: { RLNODE_ADDR: "unix:///nonexistent/rlnode.sock" },
+  });
+  assert.equal(stdout, "");
+  assert.match(stderr, /no node answered \(\w+\)/);
+});

@@ -452,7 +452,17 @@ def test_readme_code_runs(node: ScriptedNode) -> None:
     ]
     # The code keeps its short time-outs, so on a slow machine the policy may answer.
     assert re.fullmatch(
-        r"(1|None) requests left\nTrue \w+\nTrue\nTrue\nthe key is empty.*\ncharged 80\n",
+        r"(1 requests left|no node answered .*)\n"
+        r"True \w+\nTrue\nTrue\nthe key is empty.*\ncharged 80\n",
         "".join(outputs),
     )
     assert node.records[0].key == "alice"
+
+
+def test_first_example_says_that_no_node_answers(tmp_path: Path) -> None:
+    readme = (PACKAGE / "README.md").read_text(encoding="utf-8")
+    code = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0]
+    command = [sys.executable, "-B", "-c", code]
+    env = {"RLNODE_ADDR": f"unix://{tmp_path}/n.sock"}
+    output = subprocess.check_output(command, cwd=PACKAGE, env=env, text=True)
+    assert re.fullmatch(r"no node answered \(\w+\); allowed: \w+\n", output)

@@ -2,7 +2,7 @@
 
 #![expect(clippy::print_stdout, reason = "the example prints its result")]
 
-use client::{Addresses, Client, OnSilence, Options, Rate, Request};
+use client::{Addresses, Client, OnSilence, Options, Rate, Request, Source};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -12,6 +12,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::with_failover(Addresses::from_environment()?, options)?;
 
     let answer = client.check(&Request::check(b"POST /search", b"alice")).await?;
+    if let Source::Fallback(silence) = answer.source {
+        println!("no node answered: {silence}");
+    }
     println!("allowed: {}, remaining: {:?}", answer.allowed, answer.remaining);
     Ok(())
 }
