@@ -11,7 +11,7 @@
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
 //! | `customers` | a limit's table of customers, from CSV |
 //! | `lint` | warnings about a policy that does not limit what it should |
-//! | `warnings`, `unmatchable` | warnings about a valid file |
+//! | `warnings`, `unmatchable`, `unreachable` | warnings about a valid file |
 //! | [`fit`] | the settings that fit a rate and a fleet |
 //! | `table` | one module for each table of the file. **A new setting goes here.** |
 //! | [`ceiling`] | the proven overshoot of a limit in a given cluster |
@@ -38,6 +38,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod unmatchable;
+mod unreachable;
 pub mod wait;
 mod warnings;
 mod write;

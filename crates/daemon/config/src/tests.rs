@@ -38,6 +38,7 @@ mod lints;
 mod lockouts;
 mod messages;
 mod overdrafts;
+mod peers;
 mod regions;
 mod reservations;
 mod saved;
@@ -50,7 +51,7 @@ const FULL: &str = include_str!("tests/full.toml");
 /// The required settings of `[cluster]`.
 const CLUSTER_LINES: [&str; 4] = [
     "name = \"edge\"",
-    "listen = \"127.0.0.1:7401\"",
+    "listen = \"0.0.0.0:7401\"",
     "peers = [\"a:7401\", \"b:7401\", \"c:7401\"]",
     "tls = { ca = \"ca.pem\", cert = \"{node}.pem\", key = \"{node}.key\" }",
 ];

@@ -199,8 +199,12 @@ fn start_remedy(endpoint: &str, has_request: bool) -> Option<String> {
             proposed(&condition)
         ))
     } else {
-        (has_request && is_word(start))
-            .then(|| format!("write {}", proposed(&format!("/{target}"))))
+        let is_segment =
+            start.starts_with(|it: char| it.is_ascii_lowercase()) && !start.contains(['.', ':']);
+        // Without such a sign, `jobs/send` is probably a name that an application has chosen.
+        let is_path = has_request || !method.is_empty() || path.contains(['*', '{']);
+        (is_segment && is_path)
+            .then(|| format!("write {}", proposed(&format!("{method}/{target}"))))
     }
 }
 

@@ -3,7 +3,7 @@
 //! Several hosts rarely fail in the same way at once, so a node that reaches none suspects itself.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use cluster::Readiness;
 use wire::peer::RefusalReason;
@@ -63,6 +63,15 @@ pub(super) fn diagnose(
         return found(true, problem, remedy);
     }
     let alone = |why: String| format!("this node reaches no other host: {why}");
+    if let Some(address) = addresses.first()
+        && addresses.iter().all(|it| !can_send(listen.ip(), it.ip()))
+    {
+        let problem = alone(format!("it listens at `{listen}`, which cannot reach `{address}`"));
+        let any = if address.is_ipv4() { "0.0.0.0" } else { "[::]" };
+        let port = listen.port();
+        let remedy = format!("write `listen = \"{any}:{port}\"` in [cluster], and restart");
+        return found(true, problem, &remedy);
+    }
     if let Some(&address) = addresses.first()
         && let Some(mtu @ ..IPV4_MTU_MIN) = mtu_towards(address)
     {
@@ -83,6 +92,17 @@ pub(super) fn diagnose(
          \"Remove a host\" in the manual"
     );
     found(hosts > 1, problem, &remedy)
+}
+
+/// Whether a socket that is bound to `listen` can reach `remote`, unless that is on this host.
+fn can_send(listen: IpAddr, remote: IpAddr) -> bool {
+    let listen = listen.to_canonical();
+    let remote = remote.to_canonical();
+    if listen.is_loopback() && !remote.is_loopback() {
+        return false;
+    }
+    let has_both_families = listen.is_ipv6() && listen.is_unspecified();
+    has_both_families || listen.is_ipv4() == remote.is_ipv4()
 }
 
 /// Returns a reason for each host that answers, but gets no link.
@@ -184,5 +204,20 @@ mod tests {
     fn the_kernel_knows_the_mtu_of_loopback() {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         assert!(route_mtu(socket.local_addr().unwrap()) >= Some(IPV4_MTU_MIN));
+    }
+
+    #[test]
+    fn blames_a_listen_address_that_cannot_reach_the_peers() {
+        for (listen, peer, words) in [
+            ("127.0.0.1:9", "192.0.2.2:1", "write `listen = \"0.0.0.0:9\"`"),
+            ("0.0.0.0:9", "[2001:db8::2]:1", "write `listen = \"[::]:9\"`"),
+            ("127.0.0.1:9", "127.0.0.2:1", "firewalls"),
+            ("[::]:9", "192.0.2.2:1", "firewalls"),
+        ] {
+            let mut status = Status { listen: listen.parse().unwrap(), ..alone(&[""]) };
+            status.absent[0].addresses[0].address = peer.parse().unwrap();
+            let found = diagnose(&status, 0, |_| None).expect(listen);
+            assert!(found.cause.remedy.contains(words), "{found:?}");
+        }
     }
 }

@@ -52,6 +52,7 @@ use crate::table::region::RegionPart;
 use crate::table::request::{REQUEST, check_derived_names, read_request, secrets_of};
 use crate::table::storage::{STORAGE, read_storage};
 use crate::unmatchable;
+use crate::unreachable;
 use crate::warnings;
 
 pub(crate) const TOP: Schema<Config> = Schema {
@@ -314,6 +315,7 @@ fn read_document(
     let (paths, path_warnings) = choose_paths(paths, &plan, &envoy, request.is_some());
     let limit_settings = limits.iter().map(|it| settings(it, share, lines, problems)).collect();
     let mut warnings = access.warnings(&listen);
+    warnings.extend(cluster.iter().flat_map(|it| unreachable::for_cluster(&it.member, &listen)));
     warnings.extend(envoy_warning);
     warnings.extend(limits.iter().filter_map(ParsedLimit::suspension_warning));
     let live = LiveSettings { paths, envoy, ..live }.with_policy(request.as_ref(), &limits, &plan);

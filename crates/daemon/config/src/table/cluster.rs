@@ -15,7 +15,7 @@ use member::{
 };
 use toml::Spanned;
 
-use super::listen::{parse_address, replace_node};
+use super::listen::{parse_address_like, replace_node};
 use super::node_advice::suggest_node;
 use super::region::RegionPart;
 use crate::syntax::error::{Problems, quoted};
@@ -102,6 +102,9 @@ const FORGET_AFTER_RANGE: RangeInclusive<Duration> =
 
 const FAILURE_TIMEOUT_RANGE: RangeInclusive<Duration> =
     DEFAULT_FAILURE_TIMEOUT..=FAILURE_TIMEOUT_MAX;
+
+/// The port for peers that messages suggest.
+const USUAL_PORT: u16 = 7401;
 
 /// The longest host name that DNS allows.
 const HOST_BYTES_MAX: usize = 253;
@@ -264,12 +267,16 @@ fn read_listen(
     node: &str,
     problems: &mut Problems,
 ) -> Option<SocketAddr> {
-    let parse = |text: &str| match parse_address(text, node)? {
+    let example = |port: Option<u16>| {
+        let port = port.unwrap_or(USUAL_PORT);
+        format!("`0.0.0.0:{port}`, or `[::]:{port}` for IPv6")
+    };
+    let parse = |text: &str| match parse_address_like(text, node, example)? {
         address if address.port() == 0 => Err(format!(
             "{} leaves the port to the system, and no peer could know it; write one, such as \
              `{}`",
             quoted(text),
-            SocketAddr::new(address.ip(), 7401)
+            SocketAddr::new(address.ip(), USUAL_PORT)
         )),
         address => Ok(address),
     };
@@ -281,7 +288,11 @@ fn read_advertise(
     node: &str,
     problems: &mut Problems,
 ) -> Option<SocketAddr> {
-    let parse = |text: &str| match parse_address(text, node)? {
+    let example = |port: Option<u16>| {
+        let port = port.unwrap_or(USUAL_PORT);
+        format!("the one at which the peers reach this node, such as `192.0.2.7:{port}`")
+    };
+    let parse = |text: &str| match parse_address_like(text, node, example)? {
         address if address.port() == 0 || address.ip().is_unspecified() => Err(format!(
             "no peer can dial {}; write the address and the port at which they reach this node, \
              such as `192.0.2.7:7401`",
@@ -427,7 +438,7 @@ mod tests {
     use crate::{Config, HostContext, parse};
 
     const LIMIT: &str = "[[limit]]\nname = \"a\"\nrate = \"10/s\"\n";
-    const LISTEN: &str = "listen = \"127.0.0.1:7401\"\n";
+    const LISTEN: &str = "listen = \"0.0.0.0:7401\"\n";
     const PEERS: &str = "peers = [\"edge-1:7401\", \"edge-2:7401\", \"edge-3:7401\"]\n";
     const TLS: &str = "tls = { ca = \"ca.pem\", cert = \"{node}.pem\", key = \"{node}.key\" }\n";
 
@@ -460,7 +471,7 @@ mod tests {
             node: "edge-1".into(),
             cluster: "edge".into(),
             region: String::new(),
-            listen: "127.0.0.1:7401".parse().expect("an address"),
+            listen: "0.0.0.0:7401".parse().expect("an address"),
             advertise: None,
             peers: ["edge-1:7401", "edge-2:7401", "edge-3:7401"].map(String::from).into(),
             sync_interval: Duration::from_millis(200),

@@ -402,16 +402,26 @@ fn take_false(section: &mut ConfigSection<'_, '_>, name: &'static str) -> bool {
     section.take(name).and_then(|value| value.get_ref().as_bool()) == Some(false)
 }
 
-/// Parses an IP address and port.
-pub(crate) fn parse_address(text: &str, node: &str) -> Result<SocketAddr, String> {
+/// Parses the IP address and port of a listener for clients.
+fn parse_address(text: &str, node: &str) -> Result<SocketAddr, String> {
+    parse_address_like(text, node, |port| match port {
+        Some(port) => format!("`127.0.0.1:{port}`"),
+        None => "`127.0.0.1:7400` or `[::1]:7400`".into(),
+    })
+}
+
+/// Parses an IP address and port. An error suggests the `example` for the port of `text`.
+pub(crate) fn parse_address_like(
+    text: &str,
+    node: &str,
+    example: fn(Option<u16>) -> String,
+) -> Result<SocketAddr, String> {
     let replaced = replace_node(text, node)?;
     replaced.parse().map_err(|_| {
-        let example = match replaced.strip_prefix("localhost:").or(replaced.strip_prefix(':')) {
-            Some(port) if port.parse::<u16>().is_ok_and(|port| port != 0) => {
-                format!("`127.0.0.1:{port}`")
-            }
-            _ => "`127.0.0.1:7400` or `[::1]:7400`".into(),
-        };
+        let last = replaced.rsplit_once(':').map_or(&*replaced, |(_, last)| last);
+        // The last group of a bare IPv6 address is no port.
+        let is_bare = replaced.parse::<IpAddr>().is_ok();
+        let example = example(last.parse().ok().filter(|port| *port != 0 && !is_bare));
         format!(
             "{} is not an address and a port in numeric form; write {example}",
             quoted(&replaced)

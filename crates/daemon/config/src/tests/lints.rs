@@ -56,6 +56,8 @@ fn warns_of_values_that_no_request_has() {
         endpoint = 'a.example/p/*' => write `/p/*` with `match = { host = "a.example" }`
         endpoint = 'GET *.a.example:80/p' => write `GET /p` with
         endpoint = ['*.git/*', 'shop.Cart/Add', 'jobs/send', 'mail.send']
+        endpoint = 'api/*' => write `/api/*`
+        endpoint = 'v1/users/{id}' => write `/v1/users/{id}`
         endpoint = 'https://a.example/p' => every host
         endpoint = '/p?a=1' => every query
         count = { status = 401, endpoint = '/p?a=1' } => every query
