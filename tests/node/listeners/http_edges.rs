@@ -1,8 +1,9 @@
 //! HTTP/1.1 edge cases: alternative encodings, and ambiguities that allow request smuggling.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 
+use rustix::process::Signal;
 use testkit::config::PLENTY;
 use testkit::http::request_bytes;
 use testkit::time::PATIENCE;
@@ -283,5 +284,29 @@ fn a_request_names_one_host() {
     for route in routes {
         let old = format!("{route} HTTP/1.0\r\n{body}\r\n{BODY}");
         assert_eq!(statuses(&exchange(&node, old.as_bytes())), ["200"], "{route}");
+    }
+}
+
+/// A pipe into `socat` got no answer if the end of its input arrived together with the request.
+#[test]
+fn a_client_that_has_closed_its_sending_side_gets_its_responses() {
+    let node = Node::start(&Config::with_plenty());
+    let check = request_bytes("POST", "/v1/check", &[], BODY.as_bytes());
+    let get = |target| request_bytes("GET", target, &[], b"");
+    for (bytes, want) in [
+        (get("/v1/auth?key=a"), &["200"][..]),
+        (get("/v1/fleet"), &["200"]),
+        (check.repeat(2), &["200", "200"]),
+        (check[..check.len() - 1].to_vec(), &["400"]),
+    ] {
+        node.suspend();
+        let mut stream = TcpStream::connect(node.http()).expect("the node listens");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.write_all(&bytes).expect("it is sent");
+        stream.shutdown(Shutdown::Write).expect("it is open");
+        node.signal(Signal::CONT);
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("the node closes");
+        assert_eq!(statuses(&response), want, "{response}");
     }
 }

@@ -38,9 +38,14 @@ impl HeaderTimeout {
         self.is_answering.store(false, Ordering::Relaxed);
     }
 
+    /// Whether a handler runs.
+    pub(super) fn is_answering(&self) -> bool {
+        self.is_answering.load(Ordering::Relaxed)
+    }
+
     /// Records an attempt to write. A blocked write has a timeout of its own.
     pub(super) fn record_write(&self, is_blocked: bool) {
-        let is_waiting = !is_blocked && !self.is_answering.load(Ordering::Relaxed);
+        let is_waiting = !is_blocked && !self.is_answering();
         let since_ns = if is_waiting { (self.now_ns)() } else { NOT_YET_NS };
         self.waits_since_ns.store(since_ns, Ordering::Relaxed);
     }

@@ -12,6 +12,7 @@ mod end_blocks;
 mod fleet;
 mod forwarded;
 mod guard;
+mod hang_up;
 mod header_timeout;
 mod operations;
 mod problem;
@@ -74,7 +75,7 @@ where
     serve_connections(socket, kind, context, |(io, origin, standing), state, node, shutdown| {
         let service =
             service.get_or_init(|| HttpService::new(node)).for_client(kind, origin, standing);
-        serve_connection::<L>(io, state, service, shutdown, node_ns)
+        hang_up::scope(serve_connection::<L>(io, state, service, shutdown, node_ns))
     })
     .await;
 }
@@ -88,7 +89,8 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
 ) -> Option<ParkedConnection> {
     let turn = Turn::default();
     let timeout = &HeaderTimeout::new(now_ns);
-    let io = TurnStream { io: WriteTimeout::new(io), unread: state.input, turn: &turn, timeout };
+    let io = WriteTimeout::new(io);
+    let io = TurnStream { io, is_unix: L::IS_UNIX, unread: state.input, turn: &turn, timeout };
     let (service, is_last) = (&service, &AtomicBool::new(false));
     let answer = service_fn(|request: Request<Incoming>| {
         timeout.record_request();
@@ -104,6 +106,7 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
         }
     });
     let mut connection = http1::Builder::new()
+        .half_close(true)
         .header_read_timeout(None)
         .max_buf_size(HEADER_BYTES_MAX)
         .serve_connection(TokioIo::new(io), answer);

@@ -25,7 +25,7 @@ use super::check::{
 use super::forwarded::parse_why;
 use super::guard::{self, HttpClient};
 use super::problem::ProblemDetails;
-use super::{fleet, operations, reservations};
+use super::{fleet, hang_up, operations, reservations};
 use crate::host::log::Throttle;
 use crate::listener::timed;
 use crate::node::labels::{ListenerFault, ListenerKind};
@@ -439,7 +439,8 @@ pub(super) fn refuse_undecided(undecided: Undecided) -> Response {
 pub(super) async fn measured(node: &Node, answer: impl AsyncFnOnce(u64) -> Response) -> Response {
     let is_sampled = node.counters().count_frame(ListenerKind::Http);
     let now_ns = node.clock().now_ns();
-    timed(node, ListenerKind::Http, is_sampled.then_some(now_ns), pin!(answer(now_ns))).await
+    let answer = pin!(answer(now_ns));
+    timed(node, ListenerKind::Http, is_sampled.then_some(now_ns), hang_up::or_cancel(answer)).await
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Tells whether an HTTP connection is between two requests, so that a restart can take it over.
 //!
-//! Hyper does not say. Here a connection counts as idle if its last transfer was a write.
+//! Hyper does not say. Here a connection counts as idle if its last transfer was a write. While
+//! it is the node's turn, the stream also notices a client that leaves.
 
 use std::io;
 use std::pin::Pin;
@@ -9,6 +10,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::hang_up;
 use super::header_timeout::HeaderTimeout;
 
 const IDLE: u8 = 0;
@@ -40,7 +42,8 @@ impl Turn {
 #[derive(Debug)]
 pub(super) struct TurnStream<'t, S> {
     pub(super) io: S,
-    /// What the previous process read from the stream and did not use.
+    pub(super) is_unix: bool,
+    /// What this process or the previous one has read from the stream, and not used yet.
     pub(super) unread: Vec<u8>,
     pub(super) turn: &'t Turn,
     pub(super) timeout: &'t HeaderTimeout,
@@ -51,6 +54,26 @@ impl<S> TurnStream<'_, S> {
         self.turn.set(if polled.is_ready() { IDLE } else { BUSY });
         self.timeout.record_write(polled.is_pending());
         polled
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> TurnStream<'_, S> {
+    /// Reads one byte ahead, to find the end of the input. Fails if the client has certainly gone.
+    fn poll_departure(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut byte = [0];
+        let mut buffer = ReadBuf::new(&mut byte);
+        ready!(Pin::new(&mut self.io).poll_read(cx, &mut buffer))?;
+        if let [byte] = buffer.filled() {
+            self.unread.push(*byte);
+            // Hyper may be waiting for this byte of a body.
+            cx.waker().wake_by_ref();
+        } else if self.is_unix {
+            // Even an empty write fails if the client has closed both sides.
+            ready!(Pin::new(&mut self.io).poll_write(cx, &[]))?;
+        } else if hang_up::record() {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -71,7 +94,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TurnStream<'_, S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for TurnStream<'_, S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TurnStream<'_, S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -95,6 +118,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TurnStream<'_, S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // With `half_close`, hyper does not read while a handler waits, but it flushes at each poll.
+        if self.timeout.is_answering()
+            && self.unread.is_empty()
+            && let Poll::Ready(Err(error)) = self.poll_departure(cx)
+        {
+            return Poll::Ready(Err(error));
+        }
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
