@@ -44,6 +44,17 @@ fn a_comment_withdraws_the_admin_token_even_from_open_connections() {
 }
 
 #[test]
+fn a_comment_withdraws_a_token_although_another_line_is_faulty() {
+    let (node, _) = start(CALLERS);
+    for name in ["admin", "shop"] {
+        assert_eq!(status(&mut https(&node, None), name), 200);
+        write(&node, name, &format!("#{}\n{} # the new one\n", token(name), token("new")));
+        assert!(reload(&node).contains("a comment needs a line of its own"));
+        assert_eq!(status(&mut https(&node, None), name), 401);
+    }
+}
+
+#[test]
 fn a_callers_lost_file_affects_no_other_and_opens_nothing() {
     let (mut node, _) = start(CALLERS);
     write(&node, "shop", "");

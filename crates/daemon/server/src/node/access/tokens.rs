@@ -1,5 +1,6 @@
 //! Reads the tokens of operators and callers.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
@@ -46,6 +47,10 @@ pub(super) struct TokenFile {
     tokens: Vec<TokenDigest>,
     /// The beginnings of the tokens, by which the node recognises a copy that was cut off.
     cut: Vec<TokenDigest>,
+    /// The lengths of the tokens, by which the node finds them within a comment.
+    lengths: BTreeSet<usize>,
+    /// Whether a comment has ended a token since the file was last usable.
+    has_withdrawn: bool,
     /// When the node first found the file missing or empty, since it was last usable.
     absent_since_ns: Option<u64>,
 }
@@ -53,7 +58,11 @@ pub(super) struct TokenFile {
 enum TokenFault {
     Empty,
     Unreadable(io::Error),
-    Invalid(String),
+    /// `commented` has the active tokens that the file shows only in comments.
+    Invalid {
+        why: String,
+        commented: Vec<TokenDigest>,
+    },
 }
 
 impl TokenFile {
@@ -65,6 +74,7 @@ impl TokenFile {
     ///
     /// # Errors
     /// The file is unusable. Its tokens stay, but only for [`GRACE_NS`] if it is missing or empty.
+    /// Those that it shows only in comments end at once, because they may have leaked.
     pub(super) fn renew(
         &mut self,
         file: &Path,
@@ -77,7 +87,11 @@ impl TokenFile {
             TokenFault::Unreadable(error) => {
                 (format!("cannot be read: {error}"), error.kind() == io::ErrorKind::NotFound)
             }
-            TokenFault::Invalid(why) => (why.clone(), false),
+            TokenFault::Invalid { why, commented } => {
+                self.tokens.retain(|token| !commented.contains(token));
+                self.has_withdrawn |= !commented.is_empty();
+                (why.clone(), false)
+            }
         };
         let mut text = format!("the token file `{}` {why}", shown_path(file));
         if is_absent {
@@ -89,13 +103,15 @@ impl TokenFile {
                 false => ", so its tokens end within a minute",
             };
             text += "; write a token into it, or a `#` for none";
+        } else if self.has_withdrawn {
+            text += "; the tokens that were commented out have ended all the same";
         }
         let Some(name) = caller else { return Err(FileFault::of_node(text, &[])) };
         let has_empty_file = matches!(fault, TokenFault::Empty);
         Err(FileFault {
             text: format!("caller `{name}`: {text}"),
             affected: Affected::Caller { name: name.to_owned(), has_empty_file },
-            is_invalid: matches!(fault, TokenFault::Invalid(_)),
+            is_invalid: matches!(fault, TokenFault::Invalid { .. }),
         })
     }
 
@@ -104,8 +120,27 @@ impl TokenFile {
         Self {
             tokens: tokens.iter().copied().map(TokenDigest::of).collect(),
             cut: cut.filter(|it| !tokens.contains(it)).map(TokenDigest::of).collect(),
+            lengths: tokens.iter().map(|it| it.len()).collect(),
+            has_withdrawn: false,
             absent_since_ns: None,
         }
+    }
+
+    /// The tokens that `content` has only in comments, which here may also follow other words.
+    fn commented_in(&self, content: &[u8]) -> Vec<TokenDigest> {
+        let mut listed = Vec::new();
+        let mut commented = Vec::new();
+        for line in lines(content) {
+            let mut words = line.split(u8::is_ascii_whitespace).peekable();
+            while let Some(word) = words.next_if(|it| !it.starts_with(b"#")) {
+                listed.push(TokenDigest::of(word));
+            }
+            // Any mark can be a part of a token, so none delimits it in `#old="TOKEN",`.
+            let parts = words.flat_map(|word| self.lengths.iter().flat_map(|it| word.windows(*it)));
+            commented.extend(parts.map(TokenDigest::of).filter(|it| self.tokens.contains(it)));
+        }
+        let tokens = self.tokens.iter().copied();
+        tokens.filter(|it| commented.contains(it) && !listed.contains(it)).collect()
     }
 }
 
@@ -122,6 +157,7 @@ fn read_tokens(file: &Path, active: &TokenFile) -> Result<TokenFile, TokenFault>
     let tokens: Vec<_> = token_lines(&bytes).collect();
     let fits = |token: &&[u8]| (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len());
     let is_cut = |it: &&[u8]| bytes.ends_with(it) && active.cut.contains(&TokenDigest::of(it));
+    let ends_early = tokens.last().is_some_and(is_cut);
     let user_id = rustix::process::geteuid().as_raw();
     let why = if bytes.len() as u64 > FILE_BYTES_MAX {
         format!("has more than {FILE_BYTES_MAX} bytes; remove its old comments")
@@ -141,12 +177,14 @@ fn read_tokens(file: &Path, active: &TokenFile) -> Result<TokenFile, TokenFault>
         )
     } else if tokens.len() > TOKENS_MAX {
         format!("has more than {TOKENS_MAX} tokens; remove the old ones")
-    } else if tokens.last().is_some_and(is_cut) {
+    } else if ends_early {
         "ends in the middle of a token; write it again, with a line break at its end".to_owned()
     } else {
         return Ok(TokenFile::of(&tokens));
     };
-    Err(TokenFault::Invalid(why))
+    // The lost end of a cut file may list a token again.
+    let commented = if ends_early { Vec::new() } else { active.commented_in(&bytes) };
+    Err(TokenFault::Invalid { why, commented })
 }
 
 /// Returns the first token in a file's `content`, which is the one to send.
@@ -277,6 +315,28 @@ mod tests {
             let path = content.map_or(Path::new("/nonexistent/token"), |_| file.path());
             let outcome = read.renew(path, None, now_s * 1_000_000_000);
             assert_eq!((read.tokens.len(), outcome.is_ok()), (tokens, content == token), "{now_s}");
+        }
+    }
+
+    #[test]
+    fn a_faulty_file_ends_exactly_the_tokens_that_it_shows_only_in_comments() {
+        const OLD: &str = "0123456789abcdef-old";
+        const KEPT: &str = "0123456789abcdef-kept";
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        for (content, stays) in [
+            ("#OLD\nKEPT # a remark\n", false),
+            ("## leaked=\"OLD\", today\nshort\n", false),
+            ("KEPT # was OLD\n", false),
+            ("#OLD\nOLD # still needed\n", true),
+            ("short\n", true),
+            ("#OLD\n0123456789abcdef-o", true),
+        ] {
+            let mut read = TokenFile::of(&[OLD.as_bytes(), KEPT.as_bytes()]);
+            fs::write(&file, content.replace("OLD", OLD).replace("KEPT", KEPT)).expect("written");
+            let fault = read.renew(file.path(), None, 0).expect_err(content);
+            let valid = [OLD, KEPT].map(|it| read.tokens.contains(&TokenDigest::of(it.as_bytes())));
+            assert_eq!(valid, [stays, true], "{content}");
+            assert_eq!(fault.text.contains("have ended"), !stays, "{content}");
         }
     }
 }
