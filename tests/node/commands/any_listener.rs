@@ -2,15 +2,17 @@
 
 use std::io::Read;
 use std::net::{TcpListener, UdpSocket};
-use std::os::unix::fs::symlink;
-use std::process::Command;
+use std::os::unix::fs::{chown, symlink};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::fleet::{HUNDRED_PER_HOUR, left};
-use testkit::process::{finish, rlnode, rlnode_path};
-use testkit::{Config, Ended, Fixture, Fleet, Node, pause, run, run_in};
+use testkit::network::command_on;
+use testkit::process::{Background, finish, rlnode, rlnode_as, rlnode_path, skip};
+use testkit::time::PATIENCE;
+use testkit::{Config, Ended, Fixture, Fleet, Network, Node, pause, run, run_in, wait_until};
 
 const CHECK: &[&str] = &["check", "GET /", "alice"];
 
@@ -185,4 +187,39 @@ fn a_lost_response_leaves_the_outcome_unknown() {
     }
     assert_says(&run_at(&address, CHECK), 2, "the cost may still have been spent");
     server.join().expect("no panic");
+}
+
+#[test]
+fn check_takes_an_address_and_a_time_as_other_commands_do() {
+    let node = Node::start(&Config::new("[[limit]]\nname = 'a'\nkey = '{ip}'\nrate = '1/30d'\n"));
+    let address = node.stream_path().display().to_string();
+    let check = |flags: &[&str]| run_at(&address, &[CHECK, flags].concat());
+    assert_eq!(check(&["--ip", "192.0.2.7", "--timeout", "30s"]).code, Some(0));
+    assert_eq!(check(&["--attribute", "ip=192.0.2.7", "--timeout", "30000"]).code, Some(1));
+    assert_says(&check(&["--ip", "alice"]), 2, "invalid IP address");
+    assert_says(&check(&["--timeout", "soon"]), 2, "the duration `soon`");
+}
+
+/// The command used the HTTP port, and root was told that only root may do this.
+#[test]
+fn root_operates_the_node_of_another_user_without_an_address() {
+    const UID: u32 = 65_534;
+    if !rustix::process::geteuid().is_root() {
+        return skip("the node of another user: only root can switch users");
+    }
+    let Some(network) = Network::open(1) else { return };
+    let folder = tempfile::tempdir().expect("a folder");
+    chown(folder.path(), Some(UID), None).expect("this is root");
+    let mut node = command_on(network.host_process(0), "setpriv");
+    node.arg(format!("--reuid={UID}")).arg(rlnode_as(UID, folder.path(), &[]).get_program());
+    node.args(["--limit", "100/h"]).env("TMPDIR", folder.path());
+    node.current_dir(folder.path()).stderr(Stdio::null());
+    let _node = Background(node.spawn().expect("it starts"));
+    wait_until("`top` to work", PATIENCE, || {
+        // The mount hides the sockets of a service on this machine.
+        let script = "mount -t tmpfs none /run && TMPDIR=/run exec \"$0\" top";
+        let mut top = command_on(network.host_process(0), "unshare");
+        top.args(["--mount", "sh", "-c", script, rlnode_path()]);
+        finish(top).code == Some(0)
+    });
 }

@@ -14,7 +14,7 @@ use rustix::fs::{Access, access};
 use server::host::port_owner::Transport;
 
 use super::http_client::{HTTP_EXTENSION, HttpTarget, NO_NODE, OTHER_PORTS};
-use super::local_node::{PortOwner, owner_of};
+use super::local_node::{PortOwner, http_socket_behind, owner_of};
 
 /// The help of `--addr`.
 pub(super) const ADDRESS_HELP: &str = "Any listener of the node: HOST:PORT, a URL, or the path of \
@@ -71,8 +71,22 @@ impl NodeAddress {
         }
     }
 
+    /// Finds the HTTP listener of the default node, as [`Self::find_http`] does for a given one.
+    pub(super) fn find_default_http(
+        environment: &Environment,
+        timeout: Duration,
+    ) -> Result<HttpTarget, String> {
+        match Self::default_http(environment) {
+            // The node may have its sockets elsewhere, and only there does it recognise root.
+            Self::Http(port) => {
+                Ok(http_socket_behind(&port).map_or(HttpTarget::Tcp(port), HttpTarget::Unix))
+            }
+            socket => socket.find_http(timeout),
+        }
+    }
+
     /// Returns the first default HTTP socket that exists, or else the default HTTP port.
-    pub(super) fn default_http(environment: &Environment) -> Self {
+    fn default_http(environment: &Environment) -> Self {
         // Any user can create this folder, and would then receive the commands and the token.
         let shared = private_folder(environment);
         let is_trusted = |path: &Path| {

@@ -3,6 +3,7 @@
 //! `reserve.rs` has the part that `--reserve` adds.
 
 use std::fmt::Write;
+use std::net::{AddrParseError, IpAddr};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -35,6 +36,9 @@ pub(crate) struct CheckArgs {
     /// Attribute of the request, such as plan=pro; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
+    /// The caller's address; the same as --attribute ip=ADDRESS
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_ip)]
+    ip: Option<String>,
     /// Operation to perform
     #[arg(long, value_enum, default_value_t)]
     op: OpName,
@@ -85,9 +89,14 @@ pub(super) fn parse_attribute(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
+fn parse_ip(text: &str) -> Result<String, AddrParseError> {
+    text.parse::<IpAddr>().map(|_| text.to_owned())
+}
+
 impl CheckArgs {
     /// Sends the check and prints the decision.
-    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+    pub(crate) fn run(mut self, output: &mut Console<'_>) -> Exit {
+        self.attributes.extend(self.ip.take().map(|address| ("ip".to_owned(), address)));
         output.print_verdict(self.send())
     }
 

@@ -15,10 +15,10 @@ const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];
 pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String {
     let counts = &cluster.counts;
     let mut text = format!(
-        "cluster {}: reaches {} of {} members; {}, {}",
+        "cluster {}: reaches {} of {}; {}, {}",
         cluster.name,
         cluster.reached,
-        cluster.members,
+        display::count(cluster.members, "member"),
         display::count(counts.splits, "partition"),
         display::count(counts.resyncs, "reconnection")
     );

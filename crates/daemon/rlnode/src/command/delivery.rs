@@ -19,9 +19,16 @@ use super::http_client::{HttpTarget, NO_NODE, Operator, RequestFailure, TargetAr
 pub(super) struct DeliveryArgs {
     #[command(flatten)]
     target: TargetArgs,
-    /// How long to wait for the answer, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 1_000)]
-    timeout: u64,
+    /// How long to wait for the answer, such as 250ms; a bare number means milliseconds
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_timeout)]
+    timeout: Duration,
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    match text.parse() {
+        Ok(ms) => Ok(Duration::from_millis(ms)),
+        Err(_) => config::parse_time(text).map(Duration::from_nanos),
+    }
 }
 
 /// A request that has a form for each of the two protocols.
@@ -116,7 +123,7 @@ impl DeliveryArgs {
         address: &Addresses,
         credentials: Credentials,
     ) -> Result<blocking::Client, String> {
-        let timeout = Duration::from_millis(self.timeout);
+        let timeout = self.timeout;
         let options = Options {
             timeout,
             // The default time-out alone would let the node extend it.
@@ -133,7 +140,7 @@ impl DeliveryArgs {
         address: &NodeAddress,
         request: &D,
     ) -> Result<D::Reply, String> {
-        let timeout = Duration::from_millis(self.timeout);
+        let timeout = self.timeout;
         let target = match address.find_http(timeout)? {
             // The frame has already found the UDP port closed.
             HttpTarget::TcpOrUdp(port) => HttpTarget::Tcp(port),

@@ -110,9 +110,10 @@ impl Operator {
     /// The address is invalid or leads to no HTTP listener, or a credential is unusable.
     pub(super) fn new(address: Option<&str>, credentials: &CredentialArgs) -> Result<Self, String> {
         let environment = environment::of_process();
-        let target = NodeAddress::given(address, &environment)?
-            .unwrap_or_else(|| NodeAddress::default_http(&environment))
-            .find_http(READ_TIMEOUT)?;
+        let target = match NodeAddress::given(address, &environment)? {
+            Some(given) => given.find_http(READ_TIMEOUT)?,
+            None => NodeAddress::find_default_http(&environment, READ_TIMEOUT)?,
+        };
         Self::at(target, credentials)
     }
 

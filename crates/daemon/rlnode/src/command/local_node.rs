@@ -36,10 +36,7 @@ pub(super) fn owner_of(port: &str, transports: &[Transport], timeout: Duration) 
         let Ok(sockets) = bound_ports(transport) else { return PortOwner::Unknown };
         let receiver_of = |to| sockets.iter().find(|socket| receives(socket.address, to));
         let Some(socket) = addresses.iter().copied().find_map(receiver_of) else { continue };
-        // The ports of a proxy or a tunnel may lead to different nodes.
-        let mut nodes = HostProcess::all().filter(|process| process.name.starts_with("rlnode"));
-        let node = nodes.find(|process| process.socket_inodes().contains(&socket.inode));
-        let Some(target) = node.and_then(|node| http_listener(&node)) else {
+        let Some(target) = node_with(socket.inode).and_then(|node| http_listener(&node)) else {
             return PortOwner::Unknown;
         };
         let Ok(status) = Operator::anonymous(target.clone()).get("/v1/status", timeout) else {
@@ -57,6 +54,21 @@ pub(super) fn owner_of(port: &str, transports: &[Transport], timeout: Duration) 
         });
     }
     PortOwner::Vacant
+}
+
+/// Returns the HTTP socket of the node that owns the numeric TCP `port` of this host.
+pub(super) fn http_socket_behind(port: &str) -> Option<PathBuf> {
+    let address = port.parse().ok()?;
+    let sockets = bound_ports(Transport::Tcp).ok()?;
+    let socket = sockets.iter().find(|socket| receives(socket.address, address))?;
+    let node = node_with(socket.inode)?;
+    http_socket(&node, &node.socket_inodes())
+}
+
+fn node_with(socket_inode: u64) -> Option<HostProcess> {
+    // The ports of a proxy or a tunnel may lead to different nodes.
+    let mut nodes = HostProcess::all().filter(|process| process.name.starts_with("rlnode"));
+    nodes.find(|process| process.socket_inodes().contains(&socket_inode))
 }
 
 /// Whether the node has a listener of `kind` that is bound to `address`.

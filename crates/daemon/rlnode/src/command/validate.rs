@@ -22,6 +22,9 @@ const DAY_NS_MIN: u64 = 23 * 3_600_000_000_000;
 pub(crate) struct ValidateArgs {
     #[arg(help = FILE_HELP)]
     file: Option<PathBuf>,
+    /// The same as FILE
+    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    config: Option<PathBuf>,
     /// Name of the node that would read it [default: $RLNODE_NODE, else the host name]
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
@@ -30,7 +33,7 @@ pub(crate) struct ValidateArgs {
 impl ValidateArgs {
     /// Loads the file and prints its errors, or its warnings and a summary.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
-        let file = match output.find_config(self.file) {
+        let file = match output.find_config(self.file.or(self.config)) {
             Ok(file) => file,
             Err(exit) => return exit,
         };

@@ -28,6 +28,9 @@ pub(crate) struct BenchArgs {
     /// sample limits; with --nodes, the nodes' own]
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
+    /// The same as --config
+    #[arg(conflicts_with_all = ["config", "merge"])]
+    pub(super) file: Option<PathBuf>,
     /// Test only these limits, overrides as LIMIT/OVERRIDE, or plans as LIMIT/plan:NAME. With
     /// --nodes, this also lets the test use up a bucket that real callers share
     #[arg(long, value_delimiter = ',', value_name = "NAME,...")]

@@ -63,7 +63,8 @@ impl From<BenchError> for BenchFailure {
 
 impl BenchArgs {
     /// Runs or merges a test, and prints its verdict.
-    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+    pub(crate) fn run(mut self, output: &mut Console<'_>) -> Exit {
+        self.config = self.config.or(self.file.take());
         match self.test(output) {
             Ok(exit) => exit,
             Err(BenchFailure::LimitsDiffer(why)) => {
