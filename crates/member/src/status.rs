@@ -26,6 +26,7 @@ pub struct Status {
     /// The entries of `peers` that lead to a host without a link, unless it left cleanly.
     pub absent: Vec<AbsentHosts>,
     /// The members that were forgotten in the last hour without having left, and are not back.
+    /// [`Member::forget`](crate::Member::forget) takes one off this list.
     pub forgotten: Vec<ForgottenMember>,
     /// The membership according to gossip. It never affects the member count.
     pub gossip: Vec<GossipStatus>,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use testkit::fleet::{
     HUNDRED_PER_HOUR, await_all_reachable, await_cluster, await_heartbeats, await_left, left, spend,
 };
+use testkit::time::PATIENCE;
 use testkit::{Fleet, Listener, Node, Refusal, check, process, run};
 
 /// If the first node by name dies, the second reports that it is isolated, and keeps half the limit
@@ -46,6 +47,9 @@ fn the_second_of_a_pair_waits_for_an_operator_to_forget_the_first() {
     assert_eq!((forgot.code, forgot.stdout.as_str()), (Some(0), "forgot `a`: 1 member\n"));
     assert_eq!(left(b, "alice"), 60);
     assert_eq!(b.cluster()["isolated"], false);
+    assert_eq!(b.cluster()["forgotten_members"], serde_json::json!([]));
+    assert!(b.log().wait_for("forgot `a`: 1 member", PATIENCE));
+    assert_eq!(b.log().count("1 members"), 0);
     // A forgotten node can rejoin, and loads the usage.
     let a = fleet.spawn("a").await_ready();
     await_all_reachable(&a, 2);
@@ -121,7 +125,7 @@ fn an_isolated_node_follows_when_isolated() {
 fn a_node_that_starts_alone_waits_and_then_uses_its_quota() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let a = fleet.spawn("a");
-    assert!(a.log().wait_for("listening door=\"http\"", Duration::from_secs(9)));
+    assert!(a.log().wait_for("listening for HTTP door=\"http\"", Duration::from_secs(9)));
     let mut stream = a.client(Listener::Stream);
     let answer = stream.try_decide(&check("GET /", "alice"));
     assert_eq!(answer, Err(Refusal::Status(wire::Status::Starting)));

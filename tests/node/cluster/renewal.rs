@@ -100,7 +100,7 @@ fn unusable_files_leave_the_previous_credentials_active() {
     for (files, why) in [
         (vec![("a.pem", b"half a file".to_vec())], "no complete `CERTIFICATE`"),
         (of(&fleet, &[("a.key", "b.key")]), "cannot be used"),
-        (of(&fleet, &[("a.pem", "b.pem"), ("a.key", "b.key")]), "belongs to another node"),
+        (of(&fleet, &[("a.pem", "b.pem"), ("a.key", "b.key")]), "belongs to `b`"),
         (of(&other, &[("ca.pem", "ca.pem")]), "no authority in the file"),
         (of(&other, &[("a.pem", "a.pem"), ("a.key", "a.key")]), "secret has changed"),
     ] {

@@ -107,7 +107,7 @@ fn a_crashed_node_recovers_usage_from_its_peers() {
     for node in [&nodes[0], &nodes[1], &c] {
         await_left(node, "alice", 55);
     }
-    assert_eq!(c.log().count("loaded a snapshot of 1 buckets"), 1, "{}", c.log().text());
+    assert_eq!(c.log().count("loaded a snapshot of 1 bucket from"), 1, "{}", c.log().text());
     assert_eq!(drain(&[&c, &nodes[0], &nodes[1]], "alice"), 55);
 }
 

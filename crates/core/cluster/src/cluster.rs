@@ -6,7 +6,7 @@ use std::sync::Arc;
 use limiter::replication::{BlockedKey, View};
 use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
 
-use crate::config::{Identity, LinkId, NodeSettings, Restored};
+use crate::config::{CertifiedNames, LinkId, NodeSettings, Restored};
 use crate::link::membership::{ForgetError, Membership};
 use crate::node::ClusterNode;
 use crate::output::{Effect, Output};
@@ -67,10 +67,16 @@ impl<W> Cluster<W> {
         self.node.clocks.set_wall_clock(now_ns, unix_ms);
     }
 
-    /// Handles a new outgoing or incoming connection. `identity` comes from the peer's certificate.
-    pub fn connected(&mut self, now_ns: u64, link: LinkId, dialed: bool, identity: Identity) {
+    /// Handles a new outgoing or incoming connection. `names` come from the peer's certificate.
+    pub fn connected(
+        &mut self,
+        now_ns: u64,
+        link: LinkId,
+        dialed: bool,
+        names: impl Into<CertifiedNames>,
+    ) {
         if self.node.advance(now_ns) {
-            self.node.handle_connected(link, dialed, identity);
+            self.node.handle_connected(link, dialed, names.into());
         }
     }
 
@@ -198,6 +204,12 @@ impl<W> Cluster<W> {
     pub fn forget(&mut self, now_ns: u64, name: &str) -> Result<(), ForgetError> {
         self.node.advance(now_ns);
         self.node.forget(name)
+    }
+
+    /// Tells the peers that an operator has given up `name`, which this node has already forgotten.
+    pub fn dismiss(&mut self, now_ns: u64, name: &str) {
+        self.node.advance(now_ns);
+        self.node.dismiss(name);
     }
 
     /// Applies an operator command here and replicates it to every node.

@@ -99,5 +99,53 @@ impl Identity {
     }
 }
 
+/// All node names that a verified certificate permits. An [`Identity`] can hold only one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertifiedNames {
+    /// The certificate's URI, or else its first DNS name.
+    pub identity: Identity,
+    /// The other DNS names of a certificate without that URI.
+    pub further: Vec<String>,
+}
+
+impl CertifiedNames {
+    /// Returns whether the holder may use the node name `name`.
+    #[must_use]
+    pub fn permits(&self, name: &str) -> bool {
+        self.identity.permits(name) || self.further.iter().any(|it| it == name)
+    }
+
+    /// Returns the holder's name if it has no choice. Otherwise only its hello tells.
+    #[must_use]
+    pub fn only(&self) -> Option<&str> {
+        match &self.identity {
+            Identity::Named(name) if self.further.is_empty() => Some(name),
+            _ => None,
+        }
+    }
+}
+
+impl From<Identity> for CertifiedNames {
+    fn from(identity: Identity) -> Self {
+        Self { identity, further: Vec::new() }
+    }
+}
+
+impl fmt::Display for CertifiedNames {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        /// A certificate can have hundreds of names, and this text is a part of one line.
+        const FURTHER_MAX: usize = 2;
+        let Identity::Named(first) = &self.identity else { return f.write_str("any node") };
+        write!(f, "`{first}`")?;
+        for name in self.further.iter().take(FURTHER_MAX) {
+            write!(f, " or `{name}`")?;
+        }
+        match self.further.len().saturating_sub(FURTHER_MAX) {
+            0 => Ok(()),
+            more => write!(f, " or {more} more"),
+        }
+    }
+}
+
 pub(crate) const MS: u64 = 1_000_000;
 pub(crate) const SECOND: u64 = 1_000 * MS;

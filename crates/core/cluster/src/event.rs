@@ -80,6 +80,11 @@ pub enum ClusterEvent {
         /// The number of remaining members.
         members: usize,
     },
+    /// An operator has said, here or at a peer, that a node will not return.
+    Dismissed {
+        /// The name that the operator gave.
+        peer: String,
+    },
     /// A connection was refused.
     Refused {
         /// The name from the peer's handshake or certificate. It is empty if unknown.
@@ -141,32 +146,34 @@ impl fmt::Display for ClusterEvent {
             Self::Linked { peer } => write!(f, "linked to `{peer}`"),
             Self::Lost { peers, cause, reached, members } => write!(
                 f,
-                "lost {} ({}): reaches {reached} of {members} members",
+                "lost {} ({}): reaches {reached} of {}",
                 quoted(peers),
-                cause.as_str()
+                cause.as_str(),
+                count(*members, "member")
             ),
             Self::Counted { peers, reached, members } => {
                 write!(f, "in sync with {}: reaches {reached} of {members} members", quoted(peers))
             }
             Self::Forgotten { peer: None, members, .. } => {
-                write!(f, "forgot a member that was never seen: {members} members")
+                write!(f, "forgot a member that was never seen: {}", count(*members, "member"))
             }
             Self::Forgotten { peer: Some(peer), left: true, members } => {
-                write!(f, "`{peer}` left: {members} members")
+                write!(f, "`{peer}` left: {}", count(*members, "member"))
             }
             Self::Forgotten { peer: Some(peer), left: false, members } => {
-                write!(f, "forgot `{peer}`: {members} members")
+                write!(f, "forgot `{peer}`: {}", count(*members, "member"))
             }
+            Self::Dismissed { peer } => write!(f, "an operator gave up `{}`", peer.escape_debug()),
             Self::Refused { peer, text, by_peer, .. } => {
                 let verb = if *by_peer { "refused by" } else { "refused" };
                 let who = if peer.is_empty() { "a peer".to_owned() } else { format!("`{peer}`") };
                 write!(f, "{verb} {who}: {text}")
             }
             Self::Formed { linked } => {
-                write!(f, "formed a new cluster, linked to {linked} starting peers")
+                write!(f, "formed a new cluster, linked to {}", count(*linked, "starting peer"))
             }
             Self::Joined { from, buckets } => {
-                write!(f, "loaded a snapshot of {buckets} buckets from `{from}`")
+                write!(f, "loaded a snapshot of {} from `{from}`", count(*buckets, "bucket"))
             }
             Self::Rejoins { peer } => {
                 write!(f, "`{peer}` has usage that this node has missed: loading a snapshot")
@@ -209,6 +216,13 @@ fn quoted(names: &[String]) -> String {
     match names.len() - shown.len() {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+fn count(number: impl fmt::Display, noun: &str) -> String {
+    match number.to_string().as_str() {
+        "1" => format!("1 {noun}"),
+        number => format!("{number} {noun}s"),
     }
 }
 

@@ -46,7 +46,7 @@ mod timeouts;
 mod usage;
 
 pub use cluster::Cluster;
-pub use config::{DEFAULT_KEEP_FOR_NS, Identity, LinkId, NodeSettings, Restored};
+pub use config::{CertifiedNames, DEFAULT_KEEP_FOR_NS, Identity, LinkId, NodeSettings, Restored};
 pub use event::{Cause, ClusterEvent};
 pub use link::clock::SKEW_MAX_MS;
 pub use link::hello::is_name_byte;

@@ -408,7 +408,8 @@ impl Member {
     }
 
     /// Removes the missing member `node`, so that the others take over its partition quota. An
-    /// unknown name removes a member that was expected but never seen.
+    /// unknown name removes a member that was expected but never seen. The call also takes `node`
+    /// off [`Status::forgotten`], here and at every linked peer.
     ///
     /// # Errors
     /// See [`ForgetFailure`].

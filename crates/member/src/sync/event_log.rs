@@ -37,6 +37,8 @@ impl EventLog {
             } => {
                 debug!(target: LOG_TARGET, "{event}");
             }
+            // The node that took the command logs it.
+            ClusterEvent::Dismissed { .. } => {}
             ClusterEvent::Refused { .. } => self.refused(now_ns, event.to_string()),
             ClusterEvent::Lost { .. }
             | ClusterEvent::LimitsDiffer { .. }

@@ -2,6 +2,9 @@
 
 use std::collections::VecDeque;
 
+use cluster::ForgetError;
+
+use super::run::SyncLoop;
 use crate::status::ForgottenMember;
 
 /// Long enough for a person who is called to look.
@@ -20,7 +23,7 @@ impl ForgottenLog {
         self.0.push_back((name.to_owned(), now_ns));
     }
 
-    /// Call this when the member is back.
+    /// Call this when the member is back, or an operator has given it up.
     pub(super) fn remove(&mut self, name: &str) {
         self.0.retain(|(forgotten, _)| forgotten != name);
     }
@@ -32,6 +35,20 @@ impl ForgottenLog {
                 .then(|| ForgottenMember { name: name.clone(), ago_ms: ago_ns / 1_000_000 })
         });
         recent.collect()
+    }
+}
+
+impl SyncLoop {
+    /// Forgets `name` for an operator, who may come later than `forget_after`.
+    pub(super) fn forget(&mut self, now_ns: u64, name: &str) -> Result<(), ForgetError> {
+        let is_reported = self.forgotten.status(now_ns).iter().any(|it| it.name == name);
+        match self.machine.forget(now_ns, name) {
+            Err(ForgetError::Unknown) if is_reported => {
+                self.machine.dismiss(now_ns, name);
+                Ok(())
+            }
+            result => result,
+        }
     }
 }
 

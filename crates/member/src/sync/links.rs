@@ -7,7 +7,6 @@ use wire::peer::{
 
 use super::contacts::Contacts;
 use super::run::SyncLoop;
-use crate::tls::Identity;
 use crate::transport::{CloseCode, Event, Failure, Link, LinkId};
 
 pub(super) struct OpenLink {
@@ -21,8 +20,6 @@ pub(super) struct OpenLink {
     pub(super) incarnation: Option<u64>,
     /// When another process of the peer's name last made this node probe the link.
     pub(super) doubted_ns: Option<u64>,
-    /// The identity in the peer's certificate.
-    pub(super) identity: Identity,
     pub(super) refusal: Option<RefusalReason>,
     /// The peer's latest contact list.
     pub(super) contacts: Contacts,
@@ -32,8 +29,8 @@ impl SyncLoop {
     pub(super) fn handle_event(&mut self, event: Event) {
         let now_ns = self.now_ns();
         match event {
-            Event::Connected { link, identity } => {
-                self.handle_connected(now_ns, link, identity);
+            Event::Connected { link, .. } => {
+                self.handle_connected(now_ns, link);
                 // A finished dial frees a slot for the next one.
                 self.dial(now_ns);
             }
@@ -69,13 +66,14 @@ impl SyncLoop {
         self.deliver(now_ns);
     }
 
-    fn handle_connected(&mut self, now_ns: u64, link: Link, identity: Identity) {
+    fn handle_connected(&mut self, now_ns: u64, link: Link) {
         let id = link.id();
         match link.dialed() {
             Some(address) => self.dialer.connected(address, id),
             None => self.dialer.accepted(link.remote(), id),
         }
         let is_dialed = link.dialed().is_some();
+        let names = link.names().clone();
         let open = OpenLink {
             link,
             opened_ns: now_ns,
@@ -83,19 +81,18 @@ impl SyncLoop {
             node: None,
             incarnation: None,
             doubted_ns: None,
-            identity: identity.clone(),
             refusal: None,
             contacts: Contacts::default(),
         };
         self.links.insert(id, open);
         // A certificate does not show which process has answered, so a doubt needs the hello.
-        if let Identity::Named(name) = &identity
+        if let Some(name) = names.only()
             && !self.is_in_doubt(now_ns, name)
             && self.close_if_duplicate(id, name)
         {
             return;
         }
-        self.machine.connected(now_ns, id, is_dialed, identity);
+        self.machine.connected(now_ns, id, is_dialed, names);
     }
 
     /// Closes the outgoing connection `id` and returns `true` if `node` is already linked through
@@ -169,11 +166,8 @@ impl SyncLoop {
         let refusal = open.refusal;
         self.dialer.closed(id, now_ns, refusal, why);
         if let Some(address) = open.link.dialed() {
-            let node = match &open.identity {
-                Identity::Named(name) => Some(name),
-                Identity::Fleet => open.node.as_ref(),
-            };
-            self.handle_failed_dial(now_ns, address, node.map(String::as_str), refusal, why);
+            let node = open.link.names().only().or(open.node.as_deref());
+            self.handle_failed_dial(now_ns, address, node, refusal, why);
         }
     }
 

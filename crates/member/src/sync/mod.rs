@@ -91,7 +91,7 @@ pub(crate) fn start(
     options.failure_timeout =
         options.failure_timeout.clamp(DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX);
     let credentials = Credentials::load(&settings.tls)?;
-    if !credentials.identity().permits(&settings.node) {
+    if !credentials.names().permits(&settings.node) {
         let certificate = credentials.identity().clone();
         return Err(StartError::Name { node: settings.node, certificate });
     }

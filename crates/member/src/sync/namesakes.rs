@@ -22,7 +22,7 @@ impl SyncLoop {
     pub(super) fn settle_namesake(&mut self, now_ns: u64, id: LinkId, hello: &Hello) -> bool {
         let new = &self.links[&id];
         let Some(old) = self.peer_link(&hello.node) else { return true };
-        if old.incarnation == Some(hello.incarnation) || !new.identity.permits(&hello.node) {
+        if old.incarnation == Some(hello.incarnation) || !new.link.names().permits(&hello.node) {
             return true;
         }
         let old_id = old.link.id();

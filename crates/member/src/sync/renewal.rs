@@ -43,7 +43,7 @@ impl SyncLoop {
     /// Accepts only credentials with which the node can still make links.
     pub(super) fn renew(&mut self, credentials: &Credentials) -> Result<(), RenewError> {
         let unix_s = (self.shared.clock.unix_ns)() / 1_000_000_000;
-        if !credentials.identity().permits(&self.settings.node) {
+        if !credentials.names().permits(&self.settings.node) {
             Err(RenewError::Name)
         } else if *credentials.secret() != self.secret {
             Err(RenewError::Secret)

@@ -324,7 +324,7 @@ impl SyncLoop {
                 let _ = reply.send(self.ask_peers(&body));
             }
             SyncCommand::Forget { node, reply } => {
-                let result = self.machine.forget(now_ns, &node);
+                let result = self.forget(now_ns, &node);
                 self.deliver(now_ns);
                 let _ = reply.send(result);
             }
@@ -410,6 +410,7 @@ impl SyncLoop {
                 }
                 self.gossip.iter_mut().for_each(|gossip| gossip.forget(now_ns, peer));
             }
+            ClusterEvent::Dismissed { peer } => self.forgotten.remove(peer),
             _ => {}
         }
     }

@@ -6,13 +6,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cluster::Identity;
+use cluster::CertifiedNames;
 use rustls::RootCertStore;
+use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::TlsFiles;
-use super::identity::certificate_identity;
+use super::identity::certified_names;
 use super::secret::{SECRET_LABEL, Secret};
 use super::x509::Expiry;
 
@@ -24,6 +25,10 @@ const SECRET_LEN_MIN: usize = 16;
 
 /// The permission bits for users other than the owner and the group.
 const OTHERS: u32 = 0o007;
+
+/// The keys with which ring can sign.
+pub(super) const KEY_TYPES: &str =
+    "use ECDSA with P-256 or P-384 but not P-521, Ed25519, or RSA with 2048, 3072 or 4096 bits";
 
 /// An unusable credentials file. The message names the file, the cause and the fix.
 #[derive(Debug)]
@@ -133,7 +138,7 @@ pub(super) struct MemberAuthorities {
 pub(super) struct MemberCertificate {
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
-    pub(super) identity: Identity,
+    pub(super) names: CertifiedNames,
     pub(super) expiry: Expiry,
     pub(super) secret: Secret,
     pub(super) warnings: Vec<String>,
@@ -164,8 +169,8 @@ pub(super) fn read_own(files: &TlsFiles) -> Result<MemberCertificate, Credential
     };
     let fault = |fault| CredentialsError::new(&files.cert, fault);
     let expiry = Expiry::of_chain(&chain).ok_or_else(|| fault(Fault::NotX509))?;
-    let identity = certificate_identity(&chain[0]).ok_or_else(|| fault(Fault::NoName))?;
-    Ok(MemberCertificate { chain, key, identity, expiry, secret, warnings })
+    let names = certified_names(&chain[0]).ok_or_else(|| fault(Fault::NoName))?;
+    Ok(MemberCertificate { chain, key, names, expiry, secret, warnings })
 }
 
 /// Reads the one or more certificates in a PEM file.
@@ -189,8 +194,13 @@ pub fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, CredentialsError>
 }
 
 fn key(file: &Path, text: &str) -> Result<PrivateKeyDer<'static>, CredentialsError> {
-    PrivateKeyDer::from_pem_slice(text.as_bytes())
-        .map_err(|_| CredentialsError::new(file, Fault::NoKey))
+    let fault = |fault| CredentialsError::new(file, fault);
+    let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| fault(Fault::NoKey))?;
+    if any_supported_type(&key).is_err() {
+        let why = format!("the key is damaged, or its curve or size is unsupported: {KEY_TYPES}");
+        return Err(fault(Fault::Unusable(why)));
+    }
+    Ok(key)
 }
 
 fn secret(file: &Path, text: &str) -> Result<Secret, CredentialsError> {

@@ -1,6 +1,6 @@
 //! Reads a node's identity from its certificate.
 
-use cluster::Identity;
+use cluster::{CertifiedNames, Identity};
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
 
@@ -12,19 +12,20 @@ const URI_PREFIX: &str = "rlnode:node:";
 /// The name in a certificate whose holder may choose its own name.
 const FLEET: &str = "*";
 
-/// Reads the identity from the URI `rlnode:node:NAME`, or else from the first valid DNS name.
+/// Reads the name in the URI `rlnode:node:NAME`, or else all valid DNS names.
 /// Returns `None` if the certificate has neither, or if the URI's name is invalid.
-pub(crate) fn certificate_identity(certificate: &CertificateDer<'_>) -> Option<Identity> {
+pub(crate) fn certified_names(certificate: &CertificateDer<'_>) -> Option<CertifiedNames> {
     let certificate = EndEntityCert::try_from(certificate).ok()?;
     let named = certificate.valid_uri_names().find_map(|uri| uri.strip_prefix(URI_PREFIX));
     if let Some(name) = named {
         return match name {
-            FLEET => Some(Identity::Fleet),
-            name => is_name(name).then(|| Identity::Named(name.to_owned())),
+            FLEET => Some(Identity::Fleet.into()),
+            name => is_name(name).then(|| Identity::Named(name.to_owned()).into()),
         };
     }
-    let host = certificate.valid_dns_names().find(|name| is_name(name));
-    host.map(|name| Identity::Named(name.to_owned()))
+    let mut hosts = certificate.valid_dns_names().filter(|name| is_name(name)).map(str::to_owned);
+    let identity = Identity::Named(hosts.next()?);
+    Some(CertifiedNames { identity, further: hosts.collect() })
 }
 
 /// A valid name is printable, bounded, not empty and not a DNS wildcard.

@@ -14,6 +14,7 @@ mod x509;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cluster::CertifiedNames;
 use quinn::crypto::rustls::{NoInitialCipherSuite, QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
@@ -26,7 +27,7 @@ pub use files::{
     CredentialsError, Fault, read_certificates, read_key, shown_path, without_comments,
 };
 pub use identity::NAME_LEN_MAX;
-pub(crate) use identity::certificate_identity;
+pub(crate) use identity::certified_names;
 pub use secret::{SECRET_LABEL, Secret};
 pub use trust::TlsTrust;
 pub use x509::{Expiry, X509};
@@ -117,10 +118,17 @@ impl Credentials {
         Ok(Self { authorities, own, trust, client, server })
     }
 
-    /// Returns the identity in this node's certificate.
+    /// Returns the identity in this node's certificate. Of several DNS names, that is the first.
     #[must_use]
     pub fn identity(&self) -> &Identity {
-        &self.own.identity
+        &self.own.names.identity
+    }
+
+    /// Returns all names that this node may take.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn names(&self) -> &CertifiedNames {
+        &self.own.names
     }
 
     /// The secret that the whole cluster shares.
@@ -183,12 +191,9 @@ impl TlsDialer {
 pub(crate) struct DialedPeer(Arc<ServerVerifier>);
 
 impl DialedPeer {
-    /// Returns the name in the peer's certificate. It is unverified if the handshake failed.
+    /// Returns the only name in the peer's certificate. It is unverified if the handshake failed.
     pub(crate) fn name(&self) -> Option<String> {
-        match self.0.presented()? {
-            Identity::Named(name) => Some(name.clone()),
-            Identity::Fleet => None,
-        }
+        self.0.presented()?.only().map(str::to_owned)
     }
 }
 

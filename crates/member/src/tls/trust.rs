@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::RootCertStore;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
+use rustls::{CertificateError, Error, RootCertStore};
 
+use super::files::KEY_TYPES;
 use super::verifier::ServerVerifier;
 
 /// The public part of a node's credentials. Each certificate is in DER.
@@ -36,7 +37,7 @@ impl TlsTrust {
         let as_server = ServerVerifier::new(&provider, &roots).verify(own, intermediates, at);
         let clients = WebPkiClientVerifier::builder_with_provider(roots, provider).build().ok()?;
         let verified = as_server.and_then(|()| clients.verify_client_cert(own, intermediates, at));
-        verified.err().map(|error| error.to_string())
+        verified.err().map(|error| describe(&error))
     }
 
     /// Returns whether one of these authorities has signed the certificate of `other`, whatever its
@@ -55,6 +56,19 @@ impl TlsTrust {
 
     fn certificates(&self) -> Vec<CertificateDer<'_>> {
         self.chain.iter().map(|it| it.as_slice().into()).collect()
+    }
+}
+
+fn describe(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => format!(
+            "the key or the hash of its authority is unsupported: {KEY_TYPES}, and sign with \
+             SHA-256 or SHA-384"
+        ),
+        _ => error.to_string(),
     }
 }
 

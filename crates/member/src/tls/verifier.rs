@@ -5,7 +5,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cluster::Identity;
+use cluster::CertifiedNames;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -13,14 +13,14 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use super::identity::certificate_identity;
+use super::identity::certified_names;
 use super::x509::Expiry;
 
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
-    presented: OnceLock<Identity>,
+    presented: OnceLock<CertifiedNames>,
 }
 
 impl ServerVerifier {
@@ -34,8 +34,8 @@ impl ServerVerifier {
         Self::new(&self.provider, &self.roots)
     }
 
-    /// Returns the identity in the first certificate presented, even if verification failed.
-    pub(super) fn presented(&self) -> Option<&Identity> {
+    /// Returns the names in the first certificate presented, even if verification failed.
+    pub(super) fn presented(&self) -> Option<&CertifiedNames> {
         self.presented.get()
     }
 
@@ -77,8 +77,8 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if let Some(identity) = certificate_identity(end_entity) {
-            self.presented.get_or_init(|| identity);
+        if let Some(names) = certified_names(end_entity) {
+            self.presented.get_or_init(|| names);
         }
         let verify = |at| self.verify(end_entity, intermediates, at);
         match verify(now) {

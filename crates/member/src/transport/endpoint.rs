@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster::LinkId;
+use cluster::{CertifiedNames, LinkId};
 use quinn::{
     ClientConfig, Connection, Incoming, RecvStream, SendStream, ServerConfig, TransportConfig,
     VarInt,
@@ -29,7 +29,7 @@ use super::runtime::QuicRuntime;
 use super::socket;
 use crate::alarm::Alarm;
 use crate::settings::DEFAULT_FAILURE_TIMEOUT;
-use crate::tls::{Credentials, Identity, TlsDialer, certificate_identity};
+use crate::tls::{Credentials, TlsDialer, certified_names};
 
 /// A member's connection limit. A mesh of 64 members needs one connection per peer, and briefly two
 /// when both sides dial.
@@ -275,8 +275,8 @@ async fn drive(
                 Some(EndpointCommand::Close) | None => break,
             },
             Some(finished) = handshakes.join_next() => match finished {
-                Ok(Ok((connection, identity, streams))) => {
-                    connections.spawn(serve(connection, identity, streams, None, context.clone()));
+                Ok(Ok((connection, names, streams))) => {
+                    connections.spawn(serve(connection, names, streams, None, context.clone()));
                 }
                 Ok(Err(failure)) => context.counts.count_incoming(&failure),
                 Err(panic) => context.counts.count_incoming(&Failure::Other(panic.to_string())),
@@ -290,14 +290,14 @@ async fn drive(
     endpoint.wait_idle().await;
 }
 
-type EstablishedConnection = (Connection, Identity, (SendStream, RecvStream));
+type EstablishedConnection = (Connection, CertifiedNames, (SendStream, RecvStream));
 
 async fn accept(incoming: Incoming) -> Result<EstablishedConnection, Failure> {
     let late = |_| Failure::Timeout;
     let connection = timeout(HANDSHAKE_TIMEOUT, incoming).await.map_err(late)??;
-    let identity = identity_of(&connection)?;
+    let names = names_of(&connection)?;
     let streams = timeout(FIRST_FRAME_TIMEOUT, connection.accept_bi()).await.map_err(late)??;
-    Ok((connection, identity, streams))
+    Ok((connection, names, streams))
 }
 
 async fn dial(endpoint: quinn::Endpoint, address: SocketAddr, context: ConnectionContext) {
@@ -311,8 +311,8 @@ async fn dial(endpoint: quinn::Endpoint, address: SocketAddr, context: Connectio
         Err(error) => (Err(Failure::Other(error.to_string())), None),
     };
     match opened {
-        Ok((connection, identity, streams)) => {
-            serve(connection, identity, streams, Some(address), context).await;
+        Ok((connection, names, streams)) => {
+            serve(connection, names, streams, Some(address), context).await;
         }
         Err(why) => {
             context.counts.count_dial(&why);
@@ -330,21 +330,23 @@ async fn connect(
         .connect_with(config, address, SERVER_NAME)
         .map_err(|error| Failure::Other(error.to_string()))?;
     let connection = connecting.await?;
-    let identity = identity_of(&connection)?;
+    let names = names_of(&connection)?;
     let streams = connection.open_bi().await?;
-    Ok((connection, identity, streams))
+    Ok((connection, names, streams))
 }
 
 /// Runs a connection between its `Connected` and `Closed` events.
 async fn serve(
     connection: Connection,
-    identity: Identity,
+    names: CertifiedNames,
     streams: (SendStream, RecvStream),
     dialed: Option<SocketAddr>,
     context: ConnectionContext,
 ) {
     let id = LinkId(context.next_link.fetch_add(1, Ordering::Relaxed));
-    let (link, receivers) = Link::new(id, connection, dialed, context.heartbeat, (context.now)());
+    let identity = names.identity.clone();
+    let (link, receivers) =
+        Link::new(id, connection, names, dialed, context.heartbeat, (context.now)());
     let sent = context.events.send(Event::Connected { link: link.clone(), identity }).await;
     if sent.is_err() {
         return;
@@ -355,14 +357,14 @@ async fn serve(
     let _ = context.events.send(Event::Closed { link: id, why }).await;
 }
 
-/// Reads the peer's identity from the chain that the handshake verified.
-fn identity_of(connection: &Connection) -> Result<Identity, Failure> {
-    let identity = connection
+/// Reads the peer's names from the chain that the handshake verified.
+fn names_of(connection: &Connection) -> Result<CertifiedNames, Failure> {
+    let names = connection
         .peer_identity()
         .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok())
-        .and_then(|chain| chain.first().and_then(certificate_identity));
-    if identity.is_none() {
+        .and_then(|chain| chain.first().and_then(certified_names));
+    if names.is_none() {
         connection.close(VarInt::from_u32(CloseCode::DONE.number), b"identity");
     }
-    identity.ok_or(Failure::Nameless)
+    names.ok_or(Failure::Nameless)
 }

@@ -59,8 +59,8 @@ pub enum Event {
     NotDialed {
         /// The address that was dialled.
         address: SocketAddr,
-        /// The name in the peer's certificate, if any. It is unverified if the certificate was
-        /// rejected.
+        /// The name in the peer's certificate, if it has exactly one. It is unverified if the
+        /// certificate was rejected.
         node: Option<String>,
         /// The cause.
         why: Failure,

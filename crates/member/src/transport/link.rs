@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Channel, LinkId};
+use cluster::{CertifiedNames, Channel, LinkId};
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -97,6 +97,7 @@ struct LinkInner {
     id: LinkId,
     dialed: Option<SocketAddr>,
     connection: Connection,
+    names: CertifiedNames,
     heard_ns: AtomicU64,
     /// When the ordered stream last took a frame.
     sent_ns: AtomicU64,
@@ -113,6 +114,7 @@ impl Link {
     pub(super) fn new(
         id: LinkId,
         connection: Connection,
+        names: CertifiedNames,
         dialed: Option<SocketAddr>,
         heartbeat: Heartbeat,
         now_ns: u64,
@@ -123,6 +125,7 @@ impl Link {
             id,
             dialed,
             connection,
+            names,
             heard_ns: AtomicU64::new(now_ns),
             sent_ns: AtomicU64::new(0),
             received_ns: AtomicU64::new(0),
@@ -132,6 +135,11 @@ impl Link {
             bulk,
         };
         (Self(Arc::new(inner)), StreamReceivers { ordered: ordered_end, bulk: bulk_end })
+    }
+
+    /// The names in the peer's certificate.
+    pub(crate) fn names(&self) -> &CertifiedNames {
+        &self.0.names
     }
 
     /// Returns the connection's id.

@@ -1,7 +1,9 @@
 //! Tests discovery, membership changes and a limit that all members share.
 
+use std::time::Duration;
+
 use limiter::Freshness;
-use testkit::members::{MemberFleet, is_linked, left, reaches_all, spend, spend_all, until};
+use testkit::members::{MemberFleet, is_linked, left, reaches_all, spend, spend_all, start, until};
 
 #[tokio::test]
 async fn three_members_share_one_limit() {
@@ -43,7 +45,7 @@ async fn a_member_that_no_list_names_is_found_by_gossip() {
         .into_iter()
         .map(|mut settings| {
             settings.expect = Some(3);
-            testkit::members::start(settings).unwrap()
+            start(settings).unwrap()
         })
         .collect();
     for member in &members {
@@ -57,7 +59,7 @@ async fn a_member_gossips_its_advertised_address() {
     let advertised = std::net::SocketAddr::from(([127, 0, 0, 1], 9));
     let mut settings = [fleet.settings("a"), fleet.settings("b")];
     settings[1].advertise = Some(advertised);
-    let members = settings.map(|settings| testkit::members::start(settings).unwrap());
+    let members = settings.map(|settings| start(settings).unwrap());
     until("a knows where b can be dialled", || {
         let status = members[0].status();
         let is_advertised = |it: &member::AddressStatus| it.address == advertised && !it.configured;
@@ -92,4 +94,19 @@ async fn a_member_that_is_gone_for_good_is_forgotten_by_hand() {
         until("two are left", || reaches_all(member, 2)).await;
     }
     assert!(members[0].forget("c").await.is_err(), "it is not a member");
+}
+
+/// The command was refused, and the fleet's status then named the member for an hour.
+#[tokio::test]
+async fn an_operator_who_comes_after_the_timeout_ends_the_report() {
+    let fleet = MemberFleet::new(&["a", "b"]);
+    let forget_after = Duration::from_secs(1);
+    let [a, b] = ["a", "b"]
+        .map(|name| start(member::Settings { forget_after, ..fleet.settings(name) }).unwrap());
+    until("both are reachable", || reaches_all(&a, 2) && reaches_all(&b, 2)).await;
+    drop(b);
+    until("b is forgotten", || !a.status().forgotten.is_empty()).await;
+    a.forget("b").await.unwrap();
+    until("the report ends", || a.status().forgotten.is_empty()).await;
+    assert!(a.forget("b").await.is_err(), "nothing is left of it");
 }

@@ -143,6 +143,19 @@ async fn the_first_dns_name_identifies_the_node() {
 }
 
 #[tokio::test]
+async fn a_node_may_take_any_dns_name_of_its_certificate_but_no_other() {
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
+    let names = ["a", "b", "c"].map(|name| SanType::DnsName(name.try_into().unwrap()));
+    let tls = fleet.authority.issue_named(names.into(), "dns");
+    let start = |settings| start(member::Settings { tls: tls.clone(), ..settings });
+    let members = ["a", "b", "c"].map(|name| start(fleet.settings(name)).unwrap());
+    for member in &members {
+        until("all are reachable", || reaches_all(member, 3)).await;
+    }
+    assert!(matches!(start(fleet.stranger("d")), Err(StartError::Name { .. })));
+}
+
+#[tokio::test]
 async fn files_that_cannot_be_used_are_named() {
     let fleet = MemberFleet::new(&["a"]);
     let folder = fleet.authority.folder.path();

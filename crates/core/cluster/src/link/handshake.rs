@@ -18,7 +18,7 @@ use super::hello::{
 };
 use super::limits::LimitTables;
 use super::membership::Membership;
-use crate::config::{Identity, LinkId, MS, SECOND};
+use crate::config::{CertifiedNames, LinkId, MS, SECOND};
 use crate::context::NodeContext;
 use crate::output::{Channel, LinkRefusal};
 
@@ -35,7 +35,7 @@ pub(crate) struct Handshakes(BTreeMap<LinkId, PendingHandshake>);
 #[derive(Debug)]
 struct PendingHandshake {
     dialed: bool,
-    identity: Identity,
+    names: CertifiedNames,
     /// The name that the peer has given itself, or empty. It serves only the log.
     stated_name: String,
     since_ns: u64,
@@ -87,7 +87,7 @@ impl Handshakes {
         own: &OwnState<'_>,
         link: LinkId,
         dialed: bool,
-        identity: Identity,
+        names: CertifiedNames,
     ) {
         if self.0.len() >= HANDSHAKES_MAX {
             cx.counts.refused.count(RefusalReason::Busy);
@@ -96,7 +96,7 @@ impl Handshakes {
         let (since_ns, claims) = (cx.now_ns, own.claims());
         let stated_name = String::new();
         let pending =
-            PendingHandshake { dialed, identity, stated_name, since_ns, claims, answered: None };
+            PendingHandshake { dialed, names, stated_name, since_ns, claims, answered: None };
         self.0.insert(link, pending);
         let mut bytes = Vec::new();
         // Only an invalid name in the settings fails to encode. The handshake then times out.
@@ -117,7 +117,7 @@ impl Handshakes {
         if pending.dialed || pending.answered.is_some() {
             return Err(LinkRefusal::malformed("a hello at the wrong time"));
         }
-        let greeting = own.accept(cx, &pending.identity, hello)?;
+        let greeting = own.accept(cx, &pending.names, hello)?;
         let has_priority = greeting.node < cx.config.node;
         let is_linked = own.members.link_to(&greeting.node).is_some();
         if !is_linked && !has_priority && self.is_dialing(cx, &greeting.node) {
@@ -158,7 +158,7 @@ impl Handshakes {
         if !pending.dialed {
             return Err(LinkRefusal::malformed("an unsolicited answer"));
         }
-        let greeting = own.accept(cx, &pending.identity, hello)?;
+        let greeting = own.accept(cx, &pending.names, hello)?;
         if !pending.claims.hold(own.claims(), &greeting) {
             self.abandon(cx, link);
             return Ok(None);
@@ -204,10 +204,8 @@ impl Handshakes {
 
     /// Drops the handshake on `link`, if any, and returns the peer's name. It is empty if unknown.
     pub(crate) fn remove(&mut self, link: LinkId) -> Option<String> {
-        self.0.remove(&link).map(|pending| match pending.identity {
-            Identity::Named(name) => name,
-            Identity::Fleet => pending.stated_name,
-        })
+        let pending = self.0.remove(&link)?;
+        Some(pending.names.only().map_or(pending.stated_name, str::to_owned))
     }
 
     /// Closes the handshakes that have timed out.
@@ -246,7 +244,7 @@ impl Handshakes {
     fn is_dialing(&self, cx: &NodeContext, name: &str) -> bool {
         self.0.values().any(|pending| {
             let is_recent = cx.elapsed_ns(pending.since_ns) < cx.timeouts.failure_ns();
-            pending.dialed && is_recent && pending.certified_name() == name
+            pending.dialed && is_recent && pending.names.only() == Some(name)
         })
     }
 
@@ -257,14 +255,6 @@ impl Handshakes {
 }
 
 impl PendingHandshake {
-    /// The name is empty if the certificate permits any name.
-    fn certified_name(&self) -> &str {
-        match &self.identity {
-            Identity::Named(name) => name,
-            Identity::Fleet => "",
-        }
-    }
-
     fn deadline_ns(&self) -> u64 {
         self.since_ns + HANDSHAKE_TIMEOUT_NS
     }
@@ -330,10 +320,10 @@ impl OwnState<'_> {
     fn accept(
         &self,
         cx: &NodeContext,
-        identity: &Identity,
+        names: &CertifiedNames,
         hello: Hello,
     ) -> Result<Greeting, LinkRefusal> {
-        hello::verify(cx, identity, &hello)?;
+        hello::verify(cx, names, &hello)?;
         self.check_admission(cx, &hello.node)?;
         let greeting = Greeting::new(hello, cx.now_ns, self.unix_ms);
         self.check_folder(cx, &greeting)?;

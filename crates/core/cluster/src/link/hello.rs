@@ -7,7 +7,7 @@ use wire::peer::{
     Hello, HelloOrigin, LimitParameters, PEER_VERSION_MAX, PEER_VERSION_MIN, RefusalReason,
 };
 
-use crate::config::{Identity, MS, NodeSettings};
+use crate::config::{CertifiedNames, MS, NodeSettings};
 use crate::context::NodeContext;
 use crate::output::LinkRefusal;
 
@@ -98,7 +98,7 @@ impl Greeting {
 /// Checks that `hello` comes from another node of this cluster, and reports the first mismatch.
 pub(crate) fn verify(
     cx: &NodeContext,
-    identity: &Identity,
+    names: &CertifiedNames,
     hello: &Hello,
 ) -> Result<(), LinkRefusal> {
     let config = &cx.config;
@@ -116,10 +116,8 @@ pub(crate) fn verify(
     if hello.digest != digest(config, &hello.node, hello.incarnation) {
         return Err(LinkRefusal::new(RefusalReason::Secret, "the cluster secrets differ"));
     }
-    if let Identity::Named(name) = identity
-        && *name != hello.node
-    {
-        let text = format!("node `{}` has the certificate of `{name}`", hello.node);
+    if !names.permits(&hello.node) {
+        let text = format!("node `{}` has the certificate of {names}", hello.node);
         return Err(LinkRefusal::new(RefusalReason::Identity, text));
     }
     if !is_name(&hello.node) || !hello.members.iter().all(|name| is_name(name)) {

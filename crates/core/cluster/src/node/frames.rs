@@ -4,7 +4,7 @@ use limiter::replication::Members;
 use wire::peer::{BatchFrame, PeerDecoded, PeerFrame, RefusedFrame, decode_peer, write_refused};
 
 use super::ClusterNode;
-use crate::config::{Identity, LinkId};
+use crate::config::{CertifiedNames, LinkId};
 use crate::context::NodeContext;
 use crate::event::{Cause, ClusterEvent};
 use crate::link::handshake::{Handshakes, OwnState};
@@ -14,8 +14,8 @@ use crate::output::LinkRefusal;
 use crate::usage::replication::IncomingBatch;
 
 impl ClusterNode {
-    pub(crate) fn handle_connected(&mut self, link: LinkId, dialed: bool, identity: Identity) {
-        self.handshake(|it, cx, own| it.begin(cx, own, link, dialed, identity));
+    pub(crate) fn handle_connected(&mut self, link: LinkId, dialed: bool, names: CertifiedNames) {
+        self.handshake(|it, cx, own| it.begin(cx, own, link, dialed, names));
     }
 
     pub(crate) fn handle_closed(&mut self, link: LinkId) {
@@ -84,6 +84,7 @@ impl ClusterNode {
                 if let Ok(missing) = forget::by_name(members, name) {
                     self.remove_members(missing, false);
                 }
+                self.cx.outbox.event(ClusterEvent::Dismissed { peer: name.to_owned() });
             }
             PeerFrame::Refused(frame) => self.handle_refused(self.members.link(peer).id, frame),
             _ => return Err(LinkRefusal::malformed("a frame that does not belong on this link")),

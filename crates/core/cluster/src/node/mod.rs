@@ -20,7 +20,7 @@ use self::legacy::Legacy;
 use crate::commands::CommandFeed;
 use crate::config::{MS, NodeSettings, Restored};
 use crate::context::NodeContext;
-use crate::event::Cause;
+use crate::event::{Cause, ClusterEvent};
 use crate::ledger::LedgerExchange;
 use crate::lifecycle::{Lifecycle, end_inherited_view_if_rejoined, observe_links};
 use crate::link::clock::SkewMonitor;
@@ -295,12 +295,17 @@ impl ClusterNode {
 
     pub(crate) fn forget(&mut self, name: &str) -> Result<(), ForgetError> {
         self.remove_members(forget::by_name(&self.members, name)?, false);
+        self.dismiss(name);
+        Ok(())
+    }
+
+    pub(crate) fn dismiss(&mut self, name: &str) {
+        self.cx.outbox.event(ClusterEvent::Dismissed { peer: name.to_owned() });
         let mut frame = Vec::new();
         // An operator may select an unseen member by any name, even one that no frame can carry.
         if write_forget(&mut frame, name).is_ok() {
             self.members.broadcast(&mut self.cx, &frame.into());
         }
-        Ok(())
     }
 
     pub(crate) fn leave(&mut self) {

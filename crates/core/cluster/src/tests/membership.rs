@@ -115,6 +115,19 @@ fn a_forget_command_reaches_the_peers() {
 }
 
 #[test]
+fn the_dismissal_of_a_forgotten_member_reaches_the_peers() {
+    let mut net = Network::formed(&["a", "b", "c"]);
+    net.crash("c");
+    net.run(62 * SECOND);
+    let dismissed = ClusterEvent::Dismissed { peer: "c".into() };
+    assert!(!net.node("b").events.contains(&dismissed));
+    let now_ns = net.now_ns;
+    net.node("a").cluster.dismiss(now_ns, "c");
+    net.run(10 * MS);
+    assert_eq!(["a", "b"].map(|name| net.node(name).events.contains(&dismissed)), [true; 2]);
+}
+
+#[test]
 fn a_linked_member_survives_the_forget_command_of_a_peer() {
     let mut net = Network::formed(&["a", "b", "c"]);
     net.partition("a", "c");

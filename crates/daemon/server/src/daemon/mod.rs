@@ -174,7 +174,8 @@ impl RunningServer {
                 door = at.listener.as_str(),
                 address = at.address,
                 tls = at.has_tls.then_some(true),
-                "listening"
+                "listening for {}",
+                at.listener.describe()
             );
         }
         if let Some(address) = node.member().map(|member| member.status().listen) {

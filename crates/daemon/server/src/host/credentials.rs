@@ -25,8 +25,9 @@ pub fn validate(settings: &Settings) -> Result<Vec<String>, String> {
     let (file, node) = (settings.tls.cert.display(), &settings.node);
     let mut warnings = credentials.warnings().to_vec();
     warnings.extend(expiry_warning(credentials.expiry(), unix_s()));
-    if !credentials.identity().permits(node) {
-        warnings.push(format!("`{file}` belongs to another node; `{node}` cannot start with it"));
+    if !credentials.names().permits(node) {
+        let names = credentials.names();
+        warnings.push(format!("`{file}` belongs to {names}; `{node}` cannot start with it"));
     }
     Ok(warnings)
 }

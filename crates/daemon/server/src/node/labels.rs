@@ -59,6 +59,21 @@ impl ListenerKind {
             Self::Metrics => "metrics",
         }
     }
+
+    /// What it listens for, in words that need no manual.
+    pub(crate) fn describe(self) -> &'static str {
+        match self {
+            Self::Udp => "client libraries over UDP",
+            Self::Stream => "client libraries on a unix stream socket",
+            Self::Seqpacket => "client libraries on a unix seqpacket socket",
+            Self::Http => "HTTP",
+            Self::Redis => "Redis clients",
+            Self::Envoy => "Envoy",
+            Self::Tcp => "client libraries over TCP",
+            Self::Spoe => "HAProxy",
+            Self::Metrics => "scrapes and probes",
+        }
+    }
 }
 
 /// The address that a listener is bound to.

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use member::Member;
 use member::tls::{Credentials, TlsFiles};
+use member::{Member, RenewError};
 use tokio::task::spawn_blocking;
 
 use super::watch::{FileStamp, stamp};
@@ -159,7 +159,10 @@ async fn activate(
     }
     let file = files.cert.display();
     let previous_ends_s = member.status().certificate_expiry.unix_s;
-    member.renew(new.clone()).await.map_err(|error| format!("`{file}`: {error}"))?;
+    member.renew(new.clone()).await.map_err(|error| match error {
+        RenewError::Name => format!("`{file}` belongs to {}; use this node's own", new.names()),
+        _ => format!("`{file}`: {error}"),
+    })?;
     for warning in new.warnings() {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }

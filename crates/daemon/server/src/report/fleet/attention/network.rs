@@ -188,7 +188,7 @@ impl Findings {
         for member in &cluster.forgotten_members {
             if !is_absent(&member.name) && !is_member(cluster, &member.name) {
                 let problem = "went missing in the last hour, and is no longer a member";
-                let remedy = "start it; if it is gone for good, this notice ends by itself";
+                let remedy = "start it; if it is gone for good, run `rlnode node forget NAME`";
                 self.add(FORGOTTEN, &member.name, problem, remedy);
             }
         }
