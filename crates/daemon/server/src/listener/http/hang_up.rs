@@ -37,7 +37,8 @@ pub(super) fn or_cancel(
         Poll::Pending if HAS_HUNG_UP.try_with(Cell::get).unwrap_or(false) => {
             let detail = "a check had to wait for other nodes, and was cancelled because the \
                           client closed its sending side; keep that open, or use the unix socket";
-            Poll::Ready(ProblemDetails::new(StatusCode::BAD_REQUEST, detail).into_response())
+            // 400 would promise that nothing was spent, but the rest of a batch may have been.
+            Poll::Ready(ProblemDetails::new(StatusCode::GATEWAY_TIMEOUT, detail).into_response())
         }
         polled => polled,
     })
@@ -46,6 +47,7 @@ pub(super) fn or_cancel(
 #[cfg(test)]
 mod tests {
     use std::io;
+    use std::net::Shutdown;
     use std::sync::Arc;
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -56,6 +58,7 @@ mod tests {
     use crate::host::shutdown::Stop;
     use crate::listener::accept::{Accept, Accepted};
     use crate::listener::transfer::ConnectionState;
+    use crate::node::Node;
     use crate::node::labels::{ListenerFault, ListenerKind};
     use crate::node::scripted::Scripted;
 
@@ -122,6 +125,27 @@ mod tests {
             assert!(response.contains(" 200 OK") && cancelled == 0, "{response}");
             let (response, cancelled) = hang_up::<false>(check, true).await;
             assert!(response.contains("sending side") && cancelled == 1, "{response}");
+            assert!(response.contains(" 504 "), "{response}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_request_is_not_checked_if_its_unix_client_left_before_the_node_read_it() {
+        for (closed, checks) in [(Shutdown::Both, 0), (Shutdown::Write, 1)] {
+            for check in CHECKS {
+                let node = Node::with_burst(10);
+                let (_stop, shutdown) = Stop::new();
+                let (io, mut client) = std::os::unix::net::UnixStream::pair().unwrap();
+                io::Write::write_all(&mut client, check.as_bytes()).unwrap();
+                client.shutdown(closed).unwrap();
+                io.set_nonblocking(true).unwrap();
+                let io = UnixStream::from_std(io).unwrap();
+                let service = HttpService::new(Arc::clone(&node));
+                let state = ConnectionState::default();
+                let served = serve_connection::<Pairs<true>>(io, state, service, shutdown, || 0);
+                tokio::spawn(served).await.unwrap();
+                assert_eq!(node.counters().frames(ListenerKind::Http), checks, "{check}");
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tells whether an HTTP connection is between two requests, so that a restart can take it over.
 //!
-//! Hyper does not say. Here a connection counts as idle if its last transfer was a write. While
-//! it is the node's turn, the stream also notices a client that leaves.
+//! Hyper does not say. Here a connection counts as idle if its last transfer was a write. The
+//! stream also notices a client that leaves.
 
 use std::io;
 use std::pin::Pin;
@@ -77,7 +77,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TurnStream<'_, S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for TurnStream<'_, S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TurnStream<'_, S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -85,6 +85,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for TurnStream<'_, S> {
     ) -> Poll<io::Result<()>> {
         if self.unread.is_empty() {
             ready!(Pin::new(&mut self.io).poll_read(cx, buffer))?;
+            // A stalled node must not charge all the requests that a gateway has given up. After a
+            // short read, the runtime knows without a system call that the client is still there.
+            if self.is_unix
+                && buffer.remaining() > 0
+                && !buffer.filled().is_empty()
+                && let Poll::Ready(Err(error)) = self.poll_departure(cx)
+            {
+                return Poll::Ready(Err(error));
+            }
         } else {
             let length = self.unread.len().min(buffer.remaining());
             buffer.put_slice(self.unread.drain(..length).as_slice());
