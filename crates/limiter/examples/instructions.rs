@@ -207,6 +207,7 @@ fn start(limits: Limits, me: Option<u8>) -> Limiter {
             Limiter::new_member(plan, store, share)
         }
     };
+    limiter.enable_denials(0);
     limiter.set_wall(0, 1_790_000_000 * SECOND_NS);
     limiter
 }

@@ -6,4 +6,4 @@ pub use crate::check::why_readings::{Reading, ReadingsWhy, Treatment};
 pub use crate::model::{
     Ambiguity, CountedEvent, Field, KEY_FIELD, READINGS_MAX, Readings, ResponsePart,
 };
-pub use crate::plan::CountError;
+pub use crate::plan::{CountError, shared_spelling};

@@ -30,9 +30,9 @@
 //! | `reactions` | passes the reports of buckets to the features; gaps |
 //! | `lockout` | blocks keys that exceed a limit |
 //! | `store` | shards, tables, the memory cap and remembered usage |
-//! | `ledger`, `history`, `top`, `uplink` | the table of reservations; the batches that buckets contain; heavy hitters; the way to the leader of exact limits |
+//! | `ledger`, `history`, `top`, `denials`, `uplink` | the table of reservations; the batches that buckets contain; heavy hitters; the history of denials; the way to the leader of exact limits |
 //! | `plan` | compiled limits, matching, key hashing |
-//! | `bucket`, `counters`, `repairs` | one bucket and its operations; statistics; the buckets to compare with peers |
+//! | `bucket`, `counters`, `denial_table`, `repairs` | one bucket and its operations; statistics; one limit's denials; the buckets to compare with peers |
 //! | `algorithm` | the arithmetic of buckets, windows and logs |
 //! | `model` | plain data: limits, requests, decisions, deltas |
 
@@ -41,6 +41,9 @@ mod billing;
 mod bucket;
 mod check;
 mod counters;
+mod denial_table;
+#[doc(hidden)]
+pub mod denials;
 #[doc(hidden)]
 pub mod forwarded;
 mod handle;

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
 
 use crate::bucket::SyncState;
 use crate::counters::EventCounters;
+use crate::denials::DenialHistory;
 use crate::history::SharedHistory;
 use crate::ledger::Ledger;
 use crate::model::{BucketId, Freshness, Request, StorePart, View, WhenFull, Witness, part_of};
@@ -80,6 +81,7 @@ pub(crate) struct LimiterState {
     pub(crate) when_full: WhenFull,
     pub(crate) counters: EventCounters,
     pub(crate) top: HeavyHitters,
+    pub(crate) denials: DenialHistory,
     /// `None` on a standalone node.
     pub(crate) sync: Option<Arc<SyncState>>,
     pub(crate) reactions: Arc<Reactions>,
@@ -118,6 +120,7 @@ impl LimiterState {
             when_full: config.when_full,
             counters: EventCounters::default(),
             top: HeavyHitters::default(),
+            denials: DenialHistory::new(),
             sync,
             reactions,
             witness: None,
@@ -153,6 +156,7 @@ impl LimiterState {
             plan.mark_per_request_used();
         }
         let (new, replaced) = old.next(plan, &self.names, &self.hasher)?;
+        self.denials.handle_reload(now_ns, &old);
         if let Some(sync) = &self.sync {
             let kept = old.rules().iter().filter_map(|old| Some((old, new.rule(old.rule_number)?)));
             let kept = kept.flat_map(|(old, new)| {

@@ -331,7 +331,7 @@ fn top_looks_up_one_key_and_gives_a_load_test_one_row() {
     let node = Node::start(&Config::new(&format!("{HUNDRED_PER_HOUR}{by_address}")));
     node.client(Listener::Stream).decide_all(&vec![check("", "alice"); 102]);
     let top = |arguments: &[&str]| command(&node, &[&["top"], arguments].concat()).stdout;
-    assert!(top(&["--key", "bob"]).contains("the key has none"));
+    assert!(top(&["--key", "bob"]).contains("this key has no denials"));
 
     let socket = node.http_path().display().to_string();
     let bench = run(&["bench", "--nodes", &socket, "--yes", "--duration", "2s"]);

@@ -147,7 +147,7 @@ fn why_shows_usage_from_another_node() {
         "limit per-key: lets it pass\n  looked at  `per-key/search` does not match: the endpoint is \
          not `POST /search`\n             `per-key` decides\n",
         "\n  level      40 of 100, full in 3",
-        "1 more limits do not apply, and name neither",
+        "not shown: 1 limit for other requests",
         "cluster test: reaches 3 of 3 members\nmember a: reachable, heard ",
         " batches not acknowledged\n",
         "configuration: read ",

@@ -9,6 +9,7 @@ mod compare;
 mod conditions;
 mod customers;
 mod demo;
+mod denials;
 mod explain;
 mod import;
 mod init;

@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use jiff::Timestamp;
+
 const MS_PER_S: u128 = 1_000;
 const S_PER_MIN: u128 = 60;
 const S_PER_H: u128 = 3_600;
@@ -63,6 +65,12 @@ fn fixed_point(duration: Duration, unit_digits: u32, decimals: u32, unit: &str) 
     let steps = duration.as_nanos() / 10_u128.pow(unit_digits - decimals);
     let (per_unit, width) = (10_u128.pow(decimals), decimals as usize);
     format!("{}.{:0width$} {unit}", steps / per_unit, steps % per_unit)
+}
+
+/// Formats a Unix time in milliseconds, rounded down: `2027-01-31 14:05:09`.
+pub fn utc(unix_ms: u64) -> String {
+    let time = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or(Timestamp::MAX).strftime("%F %T").to_string()
 }
 
 /// Formats a number with a noun whose plural is regular: `1 member`, `3 members`.

@@ -1,12 +1,17 @@
-//! Finds the key behind a sampled check, and passes it to the [heavy hitters](crate::top).
+//! Finds the key behind a sampled check, and passes it to the [heavy hitters](crate::top). It does
+//! the same for a denial without a bucket and the [history](crate::denials).
 
 use std::borrow::Cow;
 
-use super::intent::RuleMatch;
+use super::context::Stages;
+use super::intent::{Intent, RuleMatch};
+use super::rule_check::RuleCheck;
 use super::ticket::{Ticket, TicketMatch};
+use crate::bucket::Allowance;
 use crate::counters::{RuleEvent, Sample};
-use crate::model::{KEY_FIELD, Reason, Request, Terms};
-use crate::plan::{Matched, Plan};
+use crate::denials::DenialKind;
+use crate::model::{KEY_FIELD, Op, Reason, Request, Terms};
+use crate::plan::{Matched, Plan, Rule};
 use crate::state::LimiterState;
 use crate::top::SampledCheck;
 
@@ -43,14 +48,48 @@ impl<'a, 'r> Callers<'a, 'r> {
 
     /// Counts that the request at `index` is denied, although no limit denies it.
     #[cold]
-    pub(crate) fn count_refusal(self, state: &LimiterState, index: usize, reason: Reason) {
-        if let Self::Requests(requests) = self
-            && let Some(request) = requests.get(index).filter(|it| !it.is_peek())
+    pub(crate) fn count_refusal(self, stages: Stages<'_, '_>, index: usize, reason: Reason) {
+        let Self::Requests(requests) = self else { return };
+        let Some(request) = requests.get(index) else { return };
+        keep_denial(stages, None, request, reason);
+        let state = stages.state;
+        if !request.is_peek()
             && let Some(sample) = state.top.refusals.add_denied(RuleEvent::Denied)
         {
             let key = state.plan().shown(state.hasher.digester(), KEY_FIELD, request.key);
             let check = SampledCheck { rule: None, key: &key, reason, cost: 0 };
             state.top.record(state.hasher.digester(), &check, sample);
+        }
+    }
+
+    /// Passes the denials of those rules to the history that deny without a bucket.
+    #[inline(never)]
+    pub(super) fn keep_denials_without_bucket(
+        self,
+        stages: Stages<'_, '_>,
+        intent: &Intent,
+        rule_checks: &[RuleCheck<'_>],
+    ) {
+        let Self::Requests(requests) = self else { return };
+        let denying = rule_checks.iter().filter(|it| it.matched.hash.is_none() && it.refuses());
+        let rules = denying.map(|it| it.matched.rule);
+        for (at, rule) in rules.clone().enumerate() {
+            let request = if intent.has_one_caller || requests.len() == 1 {
+                requests.first()
+            } else {
+                // Such a rule has a match for each request that it denies, in their order.
+                let earlier = rules.clone().take(at).filter(|it| it.id == rule.id).count();
+                let is_denied = |request: &&Request<'_>| {
+                    let lacks_value =
+                        rule.template.attributes().any(|it| request.attribute(it).is_none());
+                    (lacks_value || matches!(rule.allowance, Allowance::Deny))
+                        && decides(stages.plan, rule, request)
+                };
+                requests.iter().filter(is_denied).nth(earlier)
+            };
+            if let Some(request) = request {
+                keep_denial(stages, Some(rule), request, Reason::Deny);
+            }
         }
     }
 
@@ -79,9 +118,7 @@ impl<'a, 'r> Callers<'a, 'r> {
                 let own = state.hasher.hash(rule.id, &rule.template, request);
                 own.is_ok_and(|(own, _)| own == hash)
             }
-            None => plan
-                .deciding(request, &mut Matched::new())
-                .is_ok_and(|rules| rules.iter().any(|it| plan.rule_at(*it).id == rule.id)),
+            None => decides(plan, rule, request),
         };
         let shown = |name: &str, value| plan.shown(state.hasher.digester(), name, value);
         match self {
@@ -97,4 +134,15 @@ impl<'a, 'r> Callers<'a, 'r> {
             }
         }
     }
+}
+
+fn decides(plan: &Plan, rule: &Rule, request: &Request<'_>) -> bool {
+    plan.deciding(request, &mut Matched::new())
+        .is_ok_and(|rules| rules.iter().any(|it| plan.rule_at(*it).id == rule.id))
+}
+
+fn keep_denial(stages: Stages<'_, '_>, rule: Option<&Rule>, request: &Request<'_>, reason: Reason) {
+    let Stages { state, plan, now_ns } = stages;
+    let kind = DenialKind { reason, is_peek: request.op == Op::Peek };
+    state.denials.add_without_bucket(now_ns, plan, &state.hasher, rule, request, kind);
 }

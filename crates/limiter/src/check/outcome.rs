@@ -5,6 +5,7 @@ use super::context::Stages;
 use super::intent::{Intent, RuleMatch, RuleOutcome};
 use super::verdicts::verdict;
 use crate::counters::{RuleEvent, Sample};
+use crate::denials::DenialKind;
 use crate::model::{Op, Reason, Verdict};
 
 /// A request that is decided.
@@ -21,11 +22,19 @@ impl Ending<'_, '_> {
     #[inline(always)]
     pub(super) fn record<'l>(
         self,
-        Stages { state, plan, .. }: Stages<'l, '_>,
+        Stages { state, plan, now_ns }: Stages<'l, '_>,
         matched: RuleMatch<'_>,
         outcome: &RuleOutcome,
     ) -> Verdict<'l> {
         let RuleOutcome { denial, reading, delay, .. } = *outcome;
+        if let Some((reason, _)) = denial
+            && let Some(hash) = matched.hash
+            && !matched.rule.shadow
+            && self.intent.can_be_denied()
+        {
+            let kind = DenialKind { reason, is_peek: self.intent.op == Op::Peek };
+            state.denials.add(now_ns, plan, matched.rule, hash, kind);
+        }
         if let Some(sample) = self.count(matched, outcome) {
             let reason = denial.map_or(Reason::Ok, |(reason, _)| reason);
             // A copy made here keeps `matched` in registers on the way of all other checks.

@@ -277,8 +277,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             return Ok(Answer::Held(ticket));
         }
         self.state.counters.add(LimiterEvent::Unmatched, is_unmatched.into());
-        if is_refused && intent.op == Op::Check {
-            callers.count_refusal(self.state, 0, Reason::Unmatched);
+        if is_refused && intent.can_be_denied() {
+            callers.count_refusal(*self, 0, Reason::Unmatched);
         }
         Ok(Answer::Decided(self.answer(intent, verdicts)))
     }
@@ -305,6 +305,10 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             }
             is_refused |= rule_check.refuses();
             needs_leader |= rule_check.needs_leader(intent);
+        }
+        if is_refused && intent.can_be_denied() {
+            // No wait changes such a denial, and a ticket would not have the caller's values.
+            callers.keep_denials_without_bucket(*self, intent, rule_checks);
         }
         // Only a check is all or nothing. A peek changes nothing, and the other operations apply.
         is_refused &= intent.op == Op::Check;
@@ -359,8 +363,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
                 self.state.counters.add(LimiterEvent::OpaqueAddress, 1);
                 None
             });
-        if matches!((listing, op), (Some(Listing::Banned(_)), Op::Check)) {
-            Callers::one(request).count_refusal(self.state, 0, Reason::Banned);
+        if matches!((listing, op), (Some(Listing::Banned(_)), Op::Check | Op::Peek)) {
+            Callers::one(request).count_refusal(*self, 0, Reason::Banned);
         }
         listing.filter(|listing| {
             !matches!((listing, op), (Listing::Banned(_), Op::Debit | Op::Refund) | (_, Op::Reset))

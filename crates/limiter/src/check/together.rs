@@ -169,7 +169,7 @@ fn attempt<'l: 'p, 'p>(
     stages.state.counters.add(LimiterEvent::Unmatched, unmatched as u64);
     if stages.plan.unmatched() == Unmatched::Deny {
         let refused = (0..checks.len()).filter(|at| rules.is_unmatched(&checks[*at]));
-        refused.for_each(|at| callers.count_refusal(stages.state, at, Reason::Unmatched));
+        refused.for_each(|at| callers.count_refusal(stages, at, Reason::Unmatched));
     }
     Ok(answer(stages, &intent, &checks, &all))
 }

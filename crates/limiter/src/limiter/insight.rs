@@ -4,8 +4,9 @@ use std::borrow::Cow;
 
 use super::Limiter;
 use crate::counters::Counts;
-use crate::model::{BucketId, LockoutStanding};
-use crate::plan::Plan;
+use crate::denials::Denials;
+use crate::model::{Ambiguity, BucketId, LockoutStanding, Readings, Request};
+use crate::plan::{Plan, shared_spelling};
 use crate::store::Occupancy;
 use crate::top::Top;
 
@@ -55,6 +56,41 @@ impl Limiter {
     pub fn top(&self, now_ns: u64, minutes: u8, keys_max: usize) -> Top {
         self.state.top.advance(now_ns, &self.state.plan());
         self.state.top.read(now_ns, minutes, keys_max, &self.state.names)
+    }
+
+    /// Starts to keep the history of denials.
+    #[doc(hidden)]
+    pub fn enable_denials(&self, now_ns: u64) {
+        self.state.denials.enable(now_ns);
+    }
+
+    /// Returns the last day's denials of the caller whom `readings` describe. Their keys and
+    /// endpoints may be empty. It looks into every rule that has denied, whatever its conditions.
+    #[doc(hidden)]
+    pub fn denials(&self, now_ns: u64, readings: &[Request<'_>]) -> Denials {
+        self.state.denials.search(now_ns, &self.state.hasher, readings)
+    }
+
+    /// Like [`Self::denials`], for the caller of a forwarded request.
+    ///
+    /// # Errors
+    /// Fails if the readings are too many.
+    #[doc(hidden)]
+    pub fn denials_of_readings(
+        &self,
+        now_ns: u64,
+        readings: &Readings<'_>,
+    ) -> Result<Denials, Ambiguity> {
+        let plan = self.plan();
+        let endpoint = shared_spelling(&readings.endpoints[0], readings.is_case_sensitive);
+        let requests = plan.combinations(readings, &endpoint, self.state.has_listings(&plan))?;
+        Ok(self.denials(now_ns, &requests))
+    }
+
+    /// Returns the memory of the tables in the history of denials.
+    #[doc(hidden)]
+    pub fn denial_bytes(&self) -> usize {
+        self.state.denials.bytes()
     }
 
     /// Returns `value`, or its mask if it `is_secret`. All members of a cluster have the same masks.

@@ -168,6 +168,25 @@ impl KeyTemplate {
         })
     }
 
+    /// The names of the sources that `request` lacks. An empty key or endpoint counts as absent.
+    pub(crate) fn absent(&self, request: &Request<'_>) -> impl Iterator<Item = &str> {
+        let is_absent = |source: &&KeySource| match source {
+            KeySource::Key => request.key.is_empty(),
+            KeySource::Endpoint => request.endpoint.is_empty(),
+            KeySource::Attribute(name) => request.attribute(name).is_none(),
+        };
+        self.sources().filter(is_absent).map(KeySource::name)
+    }
+
+    /// The text that the template was parsed from.
+    pub(crate) fn to_text(&self) -> String {
+        let text_of = |part: &KeyPart| match part {
+            KeyPart::Literal(literal) => String::from_utf8_lossy(literal).into_owned(),
+            KeyPart::KeySource(source) => format!("{{{}}}", source.name()),
+        };
+        if self.parts.is_empty() { "*".into() } else { self.parts.iter().map(text_of).collect() }
+    }
+
     /// A request in which the [single source](Self::single_source) has `value`.
     pub(crate) fn request_of<'a>(&'a self, value: &'a [u8]) -> Request<'a> {
         match self.single_source() {

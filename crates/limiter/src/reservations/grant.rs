@@ -136,7 +136,7 @@ impl Limiter {
         let without_holds = |decision| Ok(answer(stages, decision, Holds::new(), &wanted));
         let callers = Callers::Requests(requests);
         let refuse = |at, reason, retry_after| {
-            callers.count_refusal(state, at, reason);
+            callers.count_refusal(stages, at, reason);
             let verdict = Verdict { retry_after, ..Verdict::uncounted("", reason) };
             without_holds(stages.decision(verdict))
         };

@@ -12,6 +12,7 @@ mod billing;
 mod concurrency;
 mod conditions;
 mod customers;
+mod denials;
 mod exact;
 mod floods;
 mod key_overrides;

@@ -137,7 +137,7 @@ fn single<'a>(name: &'a str, value: Cow<'a, [u8]>) -> Field<'a> {
 }
 
 /// The key of a caller at `address`, as the middleware writes it too.
-fn address_key(address: &[u8]) -> Cow<'_, [u8]> {
+pub fn address_key(address: &[u8]) -> Cow<'_, [u8]> {
     // A bare IPv4 address has only one spelling.
     if address.iter().all(|byte| byte.is_ascii_digit() || *byte == b'.') {
         return address.into();

@@ -55,6 +55,7 @@ pub(crate) mod validate;
 mod watch;
 pub(crate) mod why;
 mod why_curl;
+mod why_denials_text;
 mod why_request_text;
 mod why_text;
 

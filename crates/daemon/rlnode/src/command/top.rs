@@ -29,7 +29,7 @@ pub(crate) struct TopArgs {
     /// Show only this limit
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
-    /// Show only this key, as the lists write it
+    /// Show only this key, as the lists write it; `rlnode why --key` finds its denials of a day
     #[arg(long, conflicts_with_all = ["count", "json"])]
     key: Option<String>,
     /// What makes a key one of the busiest
@@ -89,8 +89,8 @@ enum ShownKeys<'k> {
 }
 
 impl ShownKeys<'_> {
-    /// Returns the rows, and a note about the keys that they lack.
-    fn select(self, ranking: &RankingJson) -> (Vec<KeyCountJson>, Option<String>) {
+    /// Returns the rows, and a note about the keys that they lack. The ranking counts `things`.
+    fn select(self, ranking: &RankingJson, things: &str) -> (Vec<KeyCountJson>, Option<String>) {
         match self {
             Self::First(count) => {
                 let mut keys = with_bench_folded(&ranking.keys);
@@ -102,8 +102,8 @@ impl ShownKeys<'_> {
             Self::Only(key) => {
                 let found = ranking.keys.iter().find(|it| key_text(it) == key);
                 let note = found.is_none().then(|| match ranking.unlisted_max {
-                    0 => "the key has none".to_owned(),
-                    most => format!("the key is not listed, so it has at most {most}"),
+                    0 => format!("this key has no {things} in these minutes"),
+                    most => format!("this key is not listed, so it has at most {most} {things}"),
                 });
                 (found.into_iter().cloned().collect(), note)
             }
@@ -156,28 +156,32 @@ fn format_top(top: &TopJson, shown: ShownKeys<'_>) -> String {
             Some((_, name)) => format!("{} in {name}", it.reason),
             None => it.reason.clone(),
         };
-        text.push_str(&format_ranking(&limit.denials, shown, ["denied", "why"], why));
+        text.push_str(&format_ranking(&limit.denials, shown, ["denials", "denied", "why"], why));
         if !limit.name.is_empty() {
             let rule = |it: &KeyCountJson| it.limit_name.clone();
             text.push_str(&match &limit.units {
                 Some(units) if units.total == 0 => "  no units were spent\n".to_owned(),
-                Some(units) => format_ranking(units, shown, ["units", "limit"], rule),
-                None => format_ranking(&limit.checks, shown, ["checks", "limit"], rule),
+                Some(units) => format_ranking(units, shown, ["units", "units", "limit"], rule),
+                None => format_ranking(&limit.checks, shown, ["checks", "checks", "limit"], rule),
             });
         }
     }
     if !top.limits.is_empty() {
         text.push_str("\nCounts are estimated under load, so `true count` can be a range.\n");
     }
-    text + &format_reasons(top, shown)
+    if matches!(shown, ShownKeys::Only(_)) {
+        text.push_str("`rlnode why --key KEY` finds a key's denials of the last day.\n");
+    }
+    let rows: Vec<_> =
+        top.limits.iter().flat_map(|it| shown.select(&it.denials, "denials").0).collect();
+    text + &explain_reasons(|reason| rows.iter().any(|row| row.reason == reason))
 }
 
 /// Explains those reasons of the shown denials that do not speak for themselves.
-fn format_reasons(top: &TopJson, shown: ShownKeys<'_>) -> String {
-    let rows: Vec<_> = top.limits.iter().flat_map(|it| shown.select(&it.denials).0).collect();
+pub(super) fn explain_reasons(is_shown: impl Fn(&str) -> bool) -> String {
     let mut text = String::new();
     for (reason, meaning) in REASONS {
-        if rows.iter().any(|row| row.reason == reason) {
+        if is_shown(reason) {
             let _ = write!(text, "\n`{reason}`: {meaning}");
         }
     }
@@ -188,14 +192,14 @@ fn format_reasons(top: &TopJson, shown: ShownKeys<'_>) -> String {
 fn format_ranking(
     ranking: &RankingJson,
     shown: ShownKeys<'_>,
-    [counted, detail]: [&str; 2],
+    [things, counted, detail]: [&str; 3],
     detail_of: impl Fn(&KeyCountJson) -> String,
 ) -> String {
     if ranking.keys.is_empty() {
         return String::new();
     }
     let mut rows = vec![[counted, "true count", detail, "key"].map(str::to_owned).to_vec()];
-    let (keys, note) = shown.select(ranking);
+    let (keys, note) = shown.select(ranking, things);
     rows.extend(
         keys.iter()
             .map(|it| vec![it.count.to_string(), format_range(it), detail_of(it), key_text(it)]),

@@ -1,4 +1,5 @@
-//! `rlnode why`: explains how a running node, or one with a given file, would decide a request.
+//! `rlnode why`: explains how a running node, or one with a given file, would decide a request, and
+//! lists the caller's past denials.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -11,18 +12,21 @@ use server::listener::http::parse_why;
 use server::node::engine::Engine;
 use server::node::{Node, NodeReadiness};
 use server::report::Audience;
+use server::report::denial_search::DenialSearch;
+use server::report::denials::DenialsJson;
 use server::report::why::WhyJson;
 use server::report::why_request::RequestJson;
 
 use super::check::parse_attribute;
 use super::costs::CostArgs;
-use super::http_client::{READ_TIMEOUT, TargetArgs, percent_encoded};
-use super::why_curl::CurlArgs;
+use super::http_client::{FLEET_TIMEOUT, Operator, READ_TIMEOUT, TargetArgs, percent_encoded};
+use super::why_curl::{CurlArgs, EXAMPLE_ADDRESS};
+use super::why_denials_text::format_history;
 use super::why_text::{format_decision, format_why};
 use super::{Console, load_config};
 use crate::exit::Exit;
 
-/// Show why a request would be allowed or denied; changes nothing
+/// Show why a request would be allowed or denied, and find past denials
 #[derive(Debug, Args)]
 #[command(mut_arg("cost", |cost| cost.help("Cost of the request; may be repeated [default: 1]")))]
 #[command(after_help = "Exit codes: 0 on success, 2 if the input is invalid, or if the node \
@@ -30,7 +34,7 @@ use crate::exit::Exit;
 pub(crate) struct WhyArgs {
     /// URL or path that a caller requests; with a key, the endpoint of a check, such as `POST /login`
     #[arg(value_name = "URL|ENDPOINT")]
-    endpoint: String,
+    endpoint: Option<String>,
     /// Key that identifies the caller
     key: Option<String>,
     /// Attribute of the check, or one that the gateway adds, such as plan=pro; may be repeated
@@ -41,7 +45,7 @@ pub(crate) struct WhyArgs {
     #[command(flatten)]
     curl: CurlArgs,
     /// Decide by this configuration file, and ask no node
-    #[arg(long, value_name = "FILE", conflicts_with = "addr")]
+    #[arg(long, value_name = "FILE", conflicts_with = "addr", requires = "endpoint")]
     config: Option<PathBuf>,
     #[command(flatten)]
     target: TargetArgs,
@@ -53,35 +57,97 @@ pub(crate) struct WhyArgs {
 impl WhyArgs {
     /// Prints the explanation.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
-        output.print_result(self.explain().map_err(|error| error.to_string()))
+        let text = match &self.endpoint {
+            Some(endpoint) => self.explain(endpoint),
+            None => self.list_denials(),
+        };
+        output.print_result(text.map_err(|error| error.to_string()))
     }
 
-    fn explain(&self) -> Result<String, Box<dyn Error>> {
+    fn explain(&self, endpoint: &str) -> Result<String, Box<dyn Error>> {
         let question = match &self.key {
-            Some(key) => Question::Check(self.query(key)?),
-            None => Question::Forwarded(self.request()?),
+            Some(key) => Question::Check(self.query(endpoint, key)?),
+            None => Question::Forwarded(self.request(endpoint)?),
         };
-        let why = match &self.config {
-            Some(file) => question.ask_file(file)?,
-            None => question.ask_node(&self.target)?,
+        if let Some(file) = &self.config {
+            return self.explain_by_file(&question, file);
+        }
+        let operator = self.target.operator()?;
+        let why = question.ask_node(&operator)?;
+        if self.json {
+            return Ok(serde_json::to_string_pretty(&why)?);
+        }
+        let text = format_why(&why, clock::unix_ms());
+        let denials = if why.may_find_denials {
+            self.denials_for(question, &operator)
+        } else {
+            Err("only an operator can ask for them, at a node after release 0.5.0".into())
         };
-        Ok(match &self.config {
-            _ if self.json => serde_json::to_string_pretty(&why)?,
-            Some(file) => {
-                let text = format_decision(&why);
-                let masks = if text.contains("masked-") {
-                    ", and with masks that no node knows"
-                } else {
-                    ""
-                };
-                format!("{}, without any usage{masks}\n{text}", file.display())
+        let not_shown = |cause| format!("denials of the last day: not shown; {cause}");
+        Ok(format!("{text}\n{}", denials.unwrap_or_else(not_shown)))
+    }
+
+    fn explain_by_file(&self, question: &Question, file: &Path) -> Result<String, Box<dyn Error>> {
+        let why = question.ask_file(file)?;
+        if self.json {
+            return Ok(serde_json::to_string_pretty(&why)?);
+        }
+        let text = format_decision(&why);
+        let masks =
+            if text.contains("masked-") { ", and with masks that no node knows" } else { "" };
+        Ok(format!("{}, without any usage{masks}\n{text}", file.display()))
+    }
+
+    fn denials_for(&self, question: Question, operator: &Operator) -> Result<String, String> {
+        let search = match question {
+            Question::Check(_) => self.search_by_values(),
+            Question::Forwarded(it) => {
+                DenialSearch { request: Some(it), ..DenialSearch::default() }
             }
-            None => format_why(&why, clock::unix_ms()),
+        };
+        let text = format_history(&find_denials(operator, &search)?);
+        if search.request.is_some() && self.curl.ip.is_none() {
+            let text = text.trim_end();
+            return Ok(format!(
+                "{text}\nthe address is {EXAMPLE_ADDRESS}; give the caller's with --ip"
+            ));
+        }
+        Ok(text)
+    }
+
+    fn list_denials(&self) -> Result<String, Box<dyn Error>> {
+        let search = self.search_by_values();
+        if search == DenialSearch::default() {
+            return Err("give a URL, or an endpoint and a key; to list only past denials, give \
+                        --key, --ip or --attribute"
+                .into());
+        }
+        let denials = find_denials(&self.target.operator()?, &search)?;
+        Ok(if self.json {
+            serde_json::to_string_pretty(&denials)?
+        } else {
+            format_history(&denials)
         })
     }
 
-    fn request(&self) -> Result<RequestJson, String> {
-        let mut request = self.curl.to_request(&self.endpoint).map_err(|it| it.to_string())?;
+    fn search_by_values(&self) -> DenialSearch {
+        let CurlArgs { added_key, added_endpoint, ip, .. } = &self.curl;
+        let ip = ip.map(|it| ("ip".to_owned(), it.to_string()));
+        DenialSearch {
+            key: self.key.as_ref().or(added_key.as_ref()).cloned().unwrap_or_default(),
+            endpoint: self
+                .endpoint
+                .as_ref()
+                .or(added_endpoint.as_ref())
+                .cloned()
+                .unwrap_or_default(),
+            attributes: self.attributes.iter().cloned().chain(ip).collect(),
+            ..DenialSearch::default()
+        }
+    }
+
+    fn request(&self, url: &str) -> Result<RequestJson, String> {
+        let mut request = self.curl.to_request(url).map_err(|it| it.to_string())?;
         for (name, value) in &self.attributes {
             request.added.insert(format!("attr.{name}"), value.clone());
         }
@@ -92,13 +158,13 @@ impl WhyArgs {
         Ok(request)
     }
 
-    fn query(&self, key: &str) -> Result<String, String> {
+    fn query(&self, endpoint: &str, key: &str) -> Result<String, String> {
         if self.attributes.len() > ATTRIBUTES_MAX {
             let given = self.attributes.len();
             return Err(format!("there are {given} attributes; give {ATTRIBUTES_MAX} at most"));
         }
         let mut query =
-            format!("endpoint={}&key={}", percent_encoded(&self.endpoint), percent_encoded(key));
+            format!("endpoint={}&key={}", percent_encoded(endpoint), percent_encoded(key));
         for (name, value) in &self.attributes {
             let (name, value) = (percent_encoded(name), percent_encoded(value));
             query.push_str(&format!("&attr.{name}={value}"));
@@ -119,8 +185,7 @@ enum Question {
 }
 
 impl Question {
-    fn ask_node(&self, target: &TargetArgs) -> Result<WhyJson, String> {
-        let operator = target.operator()?;
+    fn ask_node(&self, operator: &Operator) -> Result<WhyJson, String> {
         match self {
             Self::Check(query) => operator.get(&format!("/v1/why?{query}"), READ_TIMEOUT),
             Self::Forwarded(request) => {
@@ -143,6 +208,10 @@ impl Question {
             }
         })
     }
+}
+
+fn find_denials(operator: &Operator, search: &DenialSearch) -> Result<DenialsJson, String> {
+    operator.post("/v1/denials", &json!(search), FLEET_TIMEOUT).map_err(|it| it.message)
 }
 
 /// A node with the limits of `file`, but without its listeners, peers and storage.
@@ -174,6 +243,6 @@ mod tests {
         let matches = WhyArgs::augment_args(Command::new("why")).get_matches_from(line);
         let why = WhyArgs::from_arg_matches(&matches).unwrap();
         let want = "endpoint=GET%20%2Fa%3Fb%26c%3Dd&key=%C3%A4%2B%25&attr.plan=p%3Dq";
-        assert_eq!(why.query(why.key.as_ref().unwrap()).unwrap(), format!("{want}&cost.a%26b=2"));
+        assert_eq!(why.query(line[1], line[2]).unwrap(), format!("{want}&cost.a%26b=2"));
     }
 }

@@ -7,15 +7,20 @@ use std::{fmt, fs, io};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use clap::{ArgAction, Args};
+use clap::{ArgAction, ArgGroup, Args};
 use hyper::header::HeaderName;
 use server::report::why_request::RequestJson;
 
 const HEADING: &str = "With a URL";
+const CALLER_HEADING: &str = "With a URL, or alone to list only past denials";
+/// The caller of a URL without `--ip`.
+pub(super) const EXAMPLE_ADDRESS: &str = "192.0.2.1";
 
 /// The options that describe a forwarded request.
 #[derive(Debug, Args)]
 #[group(multiple = true, conflicts_with = "key")]
+#[command(group(ArgGroup::new("of_url").multiple(true).requires("endpoint")
+    .args(["method", "head", "header", "cookie", "user_agent", "referer", "user", "data"])))]
 pub(super) struct CurlArgs {
     /// Method [default: GET, or POST with --data]
     #[arg(short = 'X', long = "request", help_heading = HEADING)]
@@ -42,15 +47,15 @@ pub(super) struct CurlArgs {
     #[arg(short, long, aliases = ["data-raw", "data-binary", "data-urlencode"])]
     #[arg(allow_hyphen_values = true, help_heading = HEADING)]
     data: Vec<String>,
-    /// The caller's address
-    #[arg(long, value_name = "ADDRESS", default_value = "192.0.2.1", help_heading = HEADING)]
-    ip: IpAddr,
-    /// Key that the gateway adds
-    #[arg(long = "key", value_name = "KEY", help_heading = HEADING)]
-    added_key: Option<String>,
-    /// Endpoint that the gateway adds
-    #[arg(long = "endpoint", value_name = "ENDPOINT", help_heading = HEADING)]
-    added_endpoint: Option<String>,
+    /// The caller's address [default with a URL: 192.0.2.1]
+    #[arg(long, value_name = "ADDRESS", help_heading = CALLER_HEADING)]
+    pub(super) ip: Option<IpAddr>,
+    /// The caller's key; with a URL, one that the gateway adds
+    #[arg(long = "key", value_name = "KEY", help_heading = CALLER_HEADING)]
+    pub(super) added_key: Option<String>,
+    /// The endpoint; with a URL, one that the gateway adds
+    #[arg(long = "endpoint", value_name = "ENDPOINT", help_heading = CALLER_HEADING)]
+    pub(super) added_endpoint: Option<String>,
     /// Has no effect, so that a line can be copied from a browser or a script
     #[arg(short, long, hide = true, action = ArgAction::Count)]
     #[arg(short_aliases = ['S', 'i', 'v', 'k', 'L', 'f'])]
@@ -79,7 +84,7 @@ impl CurlArgs {
         Ok(RequestJson {
             method: method.into(),
             target: target.into(),
-            address: self.ip.to_string(),
+            address: self.ip.map_or_else(|| EXAMPLE_ADDRESS.into(), |it| it.to_string()),
             host: host.unwrap_or_default(),
             headers,
             added,
@@ -159,7 +164,8 @@ impl fmt::Display for CurlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Url => f.write_str(
-                "give a URL that begins with `http://`, `https://` or `/`, or an endpoint and a key",
+                "give a URL that begins with `http://`, `https://` or `/`, or an endpoint and a \
+                 key; `--key KEY` alone lists past denials",
             ),
             Self::Header(number) => {
                 write!(f, "header {number} is malformed; write it as `NAME: VALUE`")

@@ -62,8 +62,8 @@ pub(super) fn format_decision(why: &WhyJson) -> String {
     if why.other_limits > 0 && request.is_none() {
         let _ = writeln!(
             text,
-            "{} more limits do not apply, and name neither the endpoint nor the key",
-            why.other_limits
+            "not shown: {} for other requests",
+            display::count(why.other_limits, "limit")
         );
     }
     text
@@ -400,6 +400,7 @@ mod tests {
             other_limits: 2,
             exact: None,
             request: None,
+            may_find_denials: false,
             cluster: Some(ClusterWhy {
                 name: "edge".into(),
                 members: 3,
@@ -427,7 +428,7 @@ limit per-key: denies it (share)
    unacknowledged batches; 2 reserved
   demand     3 at this node, 9 at its peers, in the last second or so
   deferred   2 checks wait for it
-2 more limits do not apply, and name neither the endpoint nor the key
+not shown: 2 limits for other requests
 cluster edge: reaches 3 of 3 members
 member a: reachable, heard 12 ms ago, lag 3 ms, round trip 400 us, 1 batches not acknowledged
 configuration: read 90 s ago

@@ -138,6 +138,7 @@ impl Node {
         };
         node.refresh_clock();
         node.limiter().enable_top(started_ns);
+        node.limiter().enable_denials(started_ns);
         node
     }
 

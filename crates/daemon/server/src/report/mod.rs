@@ -5,6 +5,8 @@ pub(crate) mod balance;
 pub mod cluster_status;
 pub mod customers;
 pub mod decision;
+pub mod denial_search;
+pub mod denials;
 pub mod distance;
 pub mod exact;
 pub mod fleet;

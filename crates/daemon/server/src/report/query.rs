@@ -5,6 +5,7 @@ use member::PeerReply;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::denial_search::DenialSearch;
 use crate::node::Node;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -16,6 +17,8 @@ pub(super) enum Query {
     Limits { unless: String },
     /// Asks for the heavy hitters of the peer alone.
     Top(TopOptions),
+    /// Asks for one caller's denials on the peer alone.
+    Denials { search: Box<DenialSearch> },
     /// Asks whether the peer is new, and how many clients it has on TCP.
     Vacancy,
 }

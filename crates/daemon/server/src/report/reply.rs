@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::balance::Vacancy;
+use super::denials::DenialsJson;
 use super::fleet::{LimitValues, MemberReply};
 use super::query::{Query, to_body};
 use super::top::TopJson;
@@ -14,6 +15,9 @@ pub(crate) async fn answer(node: &Arc<Node>, body: &[u8]) -> Option<Vec<u8>> {
         Query::Member => Some(to_body(&MemberReply::of(node, node.member_report().await.as_ref()))),
         Query::Limits { unless } => {
             LimitValues::of(node, Some(&unless)).await.as_ref().map(to_body)
+        }
+        Query::Denials { search } => {
+            DenialsJson::of_node(node, *search).await.ok().as_ref().map(to_body)
         }
         Query::Vacancy => Vacancy::of(node).as_ref().map(to_body),
         Query::Top(options) => {

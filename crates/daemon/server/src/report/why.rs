@@ -50,6 +50,9 @@ pub struct WhyJson {
     /// How the node has read the request, if it is a forwarded one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<RequestWhy>,
+    /// Whether the client may use `POST /v1/denials`. A node without that route omits this.
+    #[serde(default)]
+    pub may_find_denials: bool,
 }
 
 /// The decision that a check would get without being deferred.
@@ -260,7 +263,7 @@ impl WhyJson {
         request.validate()?;
         // Without an answer, the report shows that there is no leader.
         let _ = node.refresh_exact(&node.limiter().exact_buckets(request, None)).await;
-        let report = Self::of_node(node).await;
+        let report = Self::of_node(node, audience).await;
         let why = node.limiter().why(node.clock().now_ns(), request)?;
         let met = node.limiter().applied_rules(request)?;
         let limits = why.limits.iter().map(|limit| {
@@ -282,7 +285,7 @@ impl WhyJson {
     }
 
     /// The part that is the same for every request.
-    pub(super) async fn of_node(node: &Node) -> Self {
+    pub(super) async fn of_node(node: &Node, audience: Audience) -> Self {
         let member = node.member_report().await;
         let (freshness, stale_ms) = node.limiter().freshness();
         let (age_ns, read_s) = node.limits_since();
@@ -300,6 +303,7 @@ impl WhyJson {
             cluster: member.as_ref().map(ClusterWhy::new),
             exact: ExactJson::of(node),
             request: None,
+            may_find_denials: audience == Audience::Operator,
         }
     }
 

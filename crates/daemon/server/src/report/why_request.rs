@@ -79,19 +79,11 @@ pub struct ReadingWhy {
 impl WhyJson {
     /// Explains the answer that a gateway would get, without counting or changing anything.
     pub async fn of_forwarded(node: &Node, sent: &RequestJson, audience: Audience) -> Self {
-        let headers: Vec<_> = sent.headers.iter().map(|(name, it)| to_pair(name, it)).collect();
-        let added: Vec<_> = sent.added.iter().map(|(name, it)| to_pair(name, it)).collect();
-        let raw = RawRequest {
-            method: sent.method.as_bytes(),
-            target: sent.target.as_bytes(),
-            address: sent.address.as_bytes(),
-            host: sent.host.as_bytes(),
-            headers: &headers,
-            added: &added,
-        };
+        let pairs = sent.to_pairs();
+        let raw = sent.to_raw(&pairs);
         // Without an answer, the report shows that there is no leader.
         let _ = node.refresh_exact(&exact_buckets(node, &raw).unwrap_or_default()).await;
-        let mut report = Self::of_node(node).await;
+        let mut report = Self::of_node(node, audience).await;
         let settings = node.settings();
         let reader = &settings.request;
         let ignored = sent.added.keys().filter(|name| !is_read(reader, name));
@@ -124,6 +116,27 @@ impl WhyJson {
             report.next = Some(next);
         }
         Self { request: Some(request), ..report }
+    }
+}
+
+impl RequestJson {
+    /// The headers, and then the added values.
+    pub(super) fn to_pairs(&self) -> Vec<Pair<'_>> {
+        let headers = self.headers.iter().map(|(name, it)| to_pair(name, it));
+        headers.chain(self.added.iter().map(|(name, it)| to_pair(name, it))).collect()
+    }
+
+    /// `pairs` come from [`Self::to_pairs`].
+    pub(super) fn to_raw<'a>(&'a self, pairs: &'a [Pair<'a>]) -> RawRequest<'a> {
+        let (headers, added) = pairs.split_at(self.headers.len());
+        RawRequest {
+            method: self.method.as_bytes(),
+            target: self.target.as_bytes(),
+            address: self.address.as_bytes(),
+            host: self.host.as_bytes(),
+            headers,
+            added,
+        }
     }
 }
 

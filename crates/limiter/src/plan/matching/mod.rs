@@ -20,6 +20,6 @@ pub(crate) use pattern::Pattern;
 pub use pattern::{check_endpoint, endpoint_elsewhere};
 pub use precedence::Precedence;
 pub(crate) use routes::Routes;
-pub(crate) use spelling::shared_spelling;
+pub use spelling::shared_spelling;
 pub(crate) use values::ValueLists;
 pub use values::check_value_pattern;

@@ -77,7 +77,7 @@ impl EndpointPatterns {
 }
 
 /// The one spelling of all endpoints that the most lenient router takes for `endpoint`.
-pub(crate) fn shared_spelling(endpoint: &[u8], is_case_sensitive: bool) -> Vec<u8> {
+pub fn shared_spelling(endpoint: &[u8], is_case_sensitive: bool) -> Vec<u8> {
     let routed = decode_reserved(&routed_method(endpoint));
     let (method, path) = routed.split_at(routed.len() - split_method(&routed).1.len());
     // Many handlers accept any method, so an invented one must not get its own bucket.

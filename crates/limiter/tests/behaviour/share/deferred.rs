@@ -6,6 +6,7 @@ use limiter::replication::Conditions;
 use limiter::{Answer, Limit, Reason, Request, SpendKind, Witness};
 
 use super::{Group, decided, deferred};
+use crate::denials::{rows, search};
 use crate::support::{HOUR, MS, SECOND, START, bucket};
 use crate::witness::Recorder;
 
@@ -345,4 +346,15 @@ fn the_earmark_of_a_lost_peer_ends_with_its_fixed_window() {
     group.sync_round(lost_ns);
     group.nodes[1].replica().strand_earmarks(lost_ns, limiter::replication::Members::only(0));
     assert_eq!([edge_ns - 1, edge_ns].map(|now_ns| group.passes(1, now_ns, "alice", 1)), [0, 1]);
+}
+
+#[test]
+fn a_deferred_check_enters_the_history_only_with_its_denial() {
+    let group = Group::sharing(3, bucket(20, 1, SECOND));
+    let node = &group.nodes[0];
+    node.enable_denials(START);
+    let ticket = deferred(node.retry(START, until_deferred(&group).1, false));
+    assert!(search(node, START, "alice").found.is_empty());
+    assert!(!node.give_up(START, ticket).verdict.allowed);
+    assert_eq!(rows(&search(node, START, "alice")), ["l {key} share 1"]);
 }

@@ -1,4 +1,4 @@
-//! The views of the whole fleet: `/v1/fleet`, `/v1/top` and the live page.
+//! The views of the whole fleet: `/v1/fleet`, `/v1/top`, `/v1/denials` and the live page.
 
 use std::sync::Arc;
 
@@ -7,12 +7,13 @@ use axum::extract::{Query, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{Html, IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use limiter::TOP_MINUTES_MAX;
 use serde::Deserialize;
 
 use super::check::InvalidHttpRequest;
+use super::denials::denials;
 use super::guard::require_operator;
 use super::problem::ProblemDetails;
 use super::routes::refuse_invalid;
@@ -27,6 +28,7 @@ pub(super) fn router(node: &Arc<Node>) -> Router<Arc<Node>> {
     Router::new()
         .route("/", get(page))
         .route("/v1/fleet", get(fleet))
+        .route("/v1/denials", post(denials).route_layer(require_operator.clone()))
         .route("/v1/top", get(top).route_layer(require_operator))
 }
 

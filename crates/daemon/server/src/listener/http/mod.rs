@@ -8,6 +8,7 @@
 
 mod auth;
 pub mod check;
+mod denials;
 mod end_blocks;
 mod fleet;
 mod forwarded;

@@ -1,0 +1,81 @@
+//! Formats the response of `/v1/denials` for the terminal.
+
+use std::fmt::Write;
+
+use config::display::{self, escaped};
+use server::report::denials::{DenialsJson, GapCause, GapJson, RunJson};
+
+use super::columns::align;
+use super::fleet_text::whole_seconds;
+use super::top::explain_reasons;
+
+/// After a rolling restart, every member has a gap. The latest ones matter most.
+const GAPS_SHOWN: usize = 5;
+
+/// Formats the runs of denials, and what the list may lack.
+pub(super) fn format_history(history: &DenialsJson) -> String {
+    let ago = |ms: u64| format!("{} ago", whole_seconds(history.now_ms.saturating_sub(ms)));
+    let nodes = display::count(history.nodes.len(), "node");
+    let mut text = format!("denials of the last day on {nodes}:");
+    if history.denials.is_empty() {
+        text.push_str(" none found\n");
+    } else {
+        let head = ["denied", "limit", "reason", "node", "counted by", "time (UTC)", "latest"];
+        let mut rows = vec![head.map(str::to_owned).to_vec()];
+        rows.extend(history.denials.iter().map(|run| to_row(run, ago(run.last_ms))));
+        let _ = write!(text, "\n{}", align("  ", &rows, &[0]));
+    }
+    let _ = match history.complete_since_ms {
+        None => writeln!(text, "** the list is incomplete:"),
+        Some(_) if history.gaps.is_empty() => writeln!(text, "the list is complete for that day"),
+        Some(ms) => writeln!(text, "the list is complete since {} UTC:", display::utc(ms)),
+    };
+    for gap in history.gaps.iter().take(GAPS_SHOWN) {
+        let until = gap.until_ms.map(ago).unwrap_or_default();
+        let _ = writeln!(text, "  {}", escaped(&format_gap(gap, &until)));
+    }
+    if history.gaps.len() > GAPS_SHOWN {
+        let _ = writeln!(text, "  and {} more", history.gaps.len() - GAPS_SHOWN);
+    }
+    for name in history.missing.iter().map(|it| escaped(it)) {
+        let _ =
+            writeln!(text, "not searched: the limits that count by `{name}`; give that value too");
+    }
+    text + &explain_reasons(|reason| history.denials.iter().any(|it| it.reason == reason))
+}
+
+fn to_row(run: &RunJson, latest: String) -> Vec<String> {
+    let first = display::utc(run.first_ms);
+    let last = display::utc(run.last_ms);
+    let times = match last.split_once(' ') {
+        Some((_, time_of_day)) if last != first => format!("{first} to {time_of_day}"),
+        _ => first,
+    };
+    vec![
+        run.count.to_string(),
+        if run.limit_name.is_empty() { "-".into() } else { run.limit_name.clone() },
+        if run.peek { format!("{} (peek)", run.reason) } else { run.reason.clone() },
+        run.node.clone(),
+        if run.by == "*" { "all callers".into() } else { run.by.clone() },
+        times,
+        latest,
+    ]
+}
+
+fn format_gap(gap: &GapJson, until: &str) -> String {
+    let node = &gap.node;
+    match gap.cause {
+        GapCause::Started => format!("{node} started {until}"),
+        GapCause::Overwritten => {
+            let limit = gap.limit.as_ref().filter(|it| !it.is_empty());
+            let of = limit.map_or_else(|| "without a limit".into(), |it| format!("of `{it}`"));
+            format!("{node} has overwritten denials {of} up to {until}, for lack of room")
+        }
+        GapCause::Cut => format!("{node} has too many rows, and left out those up to {until}"),
+        GapCause::Unreachable if node.is_empty() => "a member has never connected".into(),
+        GapCause::Unreachable => format!("{node} does not answer"),
+        GapCause::NoHistory => {
+            format!("{node} keeps no denials: it runs an earlier release, or a program embeds it")
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The body of `POST /v1/denials`, and the search on one node. Each member reads the body with its
+//! own file, so the search also works while the files differ.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use limiter::denials::Denials;
+use limiter::forwarded::shared_spelling;
+use limiter::{ATTRIBUTES_MAX, Request};
+use serde::{Deserialize, Serialize};
+use wire::forwarded::{Unreadable, address_key};
+
+use super::why_request::RequestJson;
+use crate::node::Node;
+
+const IP: &str = "ip";
+
+/// Whose denials to find: a caller with these values, or else the one who sends `request`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct DenialSearch {
+    /// The key. An address or a network also stands for the attribute `ip`.
+    pub key: String,
+    /// A key that is not text, in Base64.
+    pub key_b64: String,
+    /// The endpoint, for the limits that count by it.
+    pub endpoint: String,
+    /// The attributes, for the limits that count by them. Without a key, `ip` stands for that too.
+    pub attributes: BTreeMap<String, String>,
+    /// A forwarded request, from which the node reads those values.
+    pub request: Option<RequestJson>,
+}
+
+impl DenialSearch {
+    /// Searches the history of `node` alone.
+    pub(super) fn run(&self, node: &Node, now_ns: u64) -> Result<Denials, SearchError> {
+        let texts = [&self.key, &self.key_b64, &self.endpoint];
+        let has_values = texts.iter().any(|it| !it.is_empty()) || !self.attributes.is_empty();
+        match (&self.request, has_values) {
+            (None, true) => self.by_values(node, now_ns),
+            (Some(sent), false) => by_request(node, now_ns, sent).map_err(SearchError::Request),
+            _ => Err(SearchError::NoCaller),
+        }
+    }
+
+    /// The listeners spell addresses and endpoints differently, so this tries each spelling.
+    fn by_values(&self, node: &Node, now_ns: u64) -> Result<Denials, SearchError> {
+        let key = match (self.key.as_str(), self.key_b64.as_str()) {
+            (key, "") => key.into(),
+            ("", encoded) => STANDARD.decode(encoded).map_err(|_| SearchError::BinaryKey)?,
+            _ => return Err(SearchError::BinaryKey),
+        };
+        let ip = self.attributes.get(IP);
+        let address = address_in(ip.filter(|_| key.is_empty()).unwrap_or(&self.key));
+        let mut caller = Request::check(b"", &key);
+        let attributes = self.attributes.iter().map(|(name, it)| (name.as_bytes(), it.as_bytes()));
+        let implied = address.filter(|_| ip.is_none()).map(|it| (IP.as_bytes(), it));
+        for attribute in attributes.chain(implied) {
+            caller.attributes.try_push(attribute).map_err(|_| SearchError::TooManyAttributes)?;
+        }
+        if node.limiter().plan().has_mask(&caller) {
+            return Err(SearchError::Mask);
+        }
+
+        let settings = node.settings();
+        let network = address.map(address_key);
+        let sent = self.endpoint.as_bytes();
+        let normal = settings.paths.endpoint(sent);
+        let forwarded = shared_spelling(&normal, settings.request.has_case_sensitive_paths);
+        let mut readings = Vec::new();
+        for key in [Some(&key[..]), address, network.as_deref()].into_iter().flatten() {
+            let reading = |endpoint| Request { key, endpoint, ..caller.clone() };
+            readings.extend([sent, &normal, &forwarded].map(reading));
+        }
+        Ok(node.limiter().denials(now_ns, &readings))
+    }
+}
+
+fn by_request(node: &Node, now_ns: u64, sent: &RequestJson) -> Result<Denials, Unreadable> {
+    let settings = node.settings();
+    let pairs = sent.to_pairs();
+    let readings = settings.request.read(&sent.to_raw(&pairs))?;
+    node.limiter().denials_of_readings(now_ns, &readings).map_err(Unreadable::Values)
+}
+
+/// The address in `text`, if that is an address, or a network as `rlnode top` shows it.
+fn address_in(text: &str) -> Option<&[u8]> {
+    let network = text.split_once('/').filter(|(_, prefix)| prefix.parse::<u8>().is_ok());
+    let address = network.map_or(text, |(address, _)| address);
+    address.parse::<IpAddr>().is_ok().then_some(address.as_bytes())
+}
+
+/// What the client must change about its search. It quotes no value, which may be a credential.
+#[derive(Debug)]
+pub(crate) enum SearchError {
+    NoCaller,
+    BinaryKey,
+    TooManyAttributes,
+    Mask,
+    Request(Unreadable),
+}
+
+impl fmt::Display for SearchError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoCaller => {
+                f.write_str("give a `key`, an `endpoint` or `attributes`, or else only a `request`")
+            }
+            Self::BinaryKey => f.write_str("give `key_b64` in Base64, and without `key`"),
+            Self::TooManyAttributes => write!(f, "give {ATTRIBUTES_MAX} attributes at most"),
+            Self::Mask => f.write_str("a mask cannot be searched for; give the value itself"),
+            Self::Request(fault) => fault.fmt(f),
+        }
+    }
+}

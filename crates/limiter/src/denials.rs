@@ -1,0 +1,292 @@
+//! The history of denials: who was denied in the last day. It may change in any release.
+//!
+//! Each limit has a table of its own, so a flood on one erases nothing of another. A denial is kept
+//! under the hash of its bucket, which the check has computed anyway. One without a bucket, such as
+//! that of a ban, is kept under hashes of the caller's key and address.
+//!
+//! The history also keeps how each rule hashes. A search thus finds the denials of a rule that a
+//! reload has removed, which is what follows a bad change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+
+pub use crate::denial_table::{DenialKind, DenialRun};
+use crate::denial_table::{DenialTable, RuleTables};
+use crate::model::Request;
+use crate::plan::{ActivePlan, BucketHasher, KeyTemplate, Rule};
+
+/// How far back a search looks.
+pub const KEPT_NS: u64 = 24 * 3_600_000_000_000;
+/// The memory of all tables. Once it is used up, a further limit gets a single set.
+const BYTES_MAX: usize = 32 << 20;
+/// A new table divides the free memory by the number of limits, but by this at least.
+const SHARES_MIN: usize = 32;
+/// Stands for a rule's id in the denials that belong to no limit.
+const NO_RULE: u64 = 0;
+/// The bits of an IPv6 address that identify a caller without a bucket.
+const IPV6_PREFIX: u8 = 64;
+
+/// The result of a search.
+#[derive(Debug, Default)]
+pub struct Denials {
+    /// The denials that were found, in no particular order.
+    pub found: Vec<FoundDenials>,
+    /// When the history began. `None` means that the limiter keeps none.
+    pub began_ns: Option<u64>,
+    /// The limits that may have overwritten denials of the caller, each with the latest such time.
+    pub overwritten: BTreeMap<String, u64>,
+    /// The fields that the search lacks to look into further limits that have denied somebody.
+    pub missing: BTreeSet<String>,
+}
+
+/// A run of denials by one rule.
+#[derive(Debug)]
+pub struct FoundDenials {
+    /// As [`crate::Verdict::limit_name`].
+    pub limit_name: String,
+    /// The key template that has led to them. They belong to all callers with those values.
+    pub by: String,
+    /// How the requests were denied.
+    pub kind: DenialKind,
+    /// How often and when.
+    pub run: DenialRun,
+}
+
+#[derive(Debug)]
+pub(crate) struct DenialHistory {
+    began_ns: OnceLock<u64>,
+    registry: Mutex<Registry>,
+    /// For the denials that belong to no limit.
+    no_rule: RuleTables,
+    /// `{key}` and `{ip}`, for denials without a bucket.
+    caller_templates: [KeyTemplate; 2],
+}
+
+#[derive(Debug, Default)]
+struct Registry {
+    /// By the name of their limit.
+    tables: BTreeMap<String, DenialTable>,
+    bytes: usize,
+    /// Each with the latest time at which its rule is known to have been active.
+    deniers: BTreeMap<DenierId, (Arc<Denier>, u64)>,
+}
+
+/// The id of a rule, and the address prefixes of its buckets. A reload can change those alone.
+type DenierId = (u64, Option<[u8; 2]>);
+
+/// What a search needs of a rule that has denied.
+#[derive(Debug)]
+struct Denier {
+    rule_id: u64,
+    rule_name: String,
+    limit_name: String,
+    /// `None` for its denials without a bucket.
+    template: Option<KeyTemplate>,
+    table: DenialTable,
+}
+
+impl DenialHistory {
+    pub(crate) fn new() -> Self {
+        let parse = |text| KeyTemplate::parse(text, IPV6_PREFIX).expect("the template is valid");
+        Self {
+            began_ns: OnceLock::new(),
+            registry: Mutex::default(),
+            no_rule: RuleTables::default(),
+            caller_templates: ["{key}", "{ip}"].map(parse),
+        }
+    }
+
+    pub(crate) fn enable(&self, now_ns: u64) {
+        self.began_ns.get_or_init(|| now_ns);
+    }
+
+    /// Keeps a denial by the bucket `hash` of `rule`.
+    #[inline(always)]
+    pub(crate) fn add(
+        &self,
+        now_ns: u64,
+        plan: &ActivePlan,
+        rule: &Rule,
+        hash: u64,
+        kind: DenialKind,
+    ) {
+        let shortcut = &plan.denial_tables(rule).with_bucket;
+        let register = || self.register(now_ns, plan, Some(rule), Some(&rule.template));
+        if let Some(table) = self.table(shortcut, register) {
+            table.add(now_ns, hash, kind);
+        }
+    }
+
+    /// Keeps a denial of `request` that involves no bucket, and perhaps no `rule`.
+    pub(crate) fn add_without_bucket(
+        &self,
+        now_ns: u64,
+        plan: &ActivePlan,
+        hasher: &BucketHasher,
+        rule: Option<&Rule>,
+        request: &Request<'_>,
+        kind: DenialKind,
+    ) {
+        let shortcut = &rule.map_or(&self.no_rule, |it| plan.denial_tables(it)).without_bucket;
+        let register = || self.register(now_ns, plan, rule, None);
+        let Some(table) = self.table(shortcut, register) else { return };
+        let id = caller_id(rule.map_or(NO_RULE, Rule::id));
+        let [by_key, by_address] = &self.caller_templates;
+        // A forwarded request may have no key.
+        for template in (!request.key.is_empty()).then_some(by_key).into_iter().chain([by_address])
+        {
+            if let Ok((hash, _)) = hasher.hash(id, template, request) {
+                table.add(now_ns, hash, kind);
+            }
+        }
+    }
+
+    /// `None` means that nobody keeps a history.
+    #[inline(always)]
+    fn table<'t>(
+        &self,
+        shortcut: &'t OnceLock<DenialTable>,
+        register: impl FnOnce() -> DenialTable,
+    ) -> Option<&'t DenialTable> {
+        if let Some(table) = shortcut.get() {
+            return Some(table);
+        }
+        self.began_ns.get()?;
+        Some(shortcut.get_or_init(register))
+    }
+
+    /// Makes `rule` known to searches, and returns the table of its limit.
+    #[cold]
+    fn register(
+        &self,
+        now_ns: u64,
+        plan: &ActivePlan,
+        rule: Option<&Rule>,
+        template: Option<&KeyTemplate>,
+    ) -> DenialTable {
+        let Registry { tables, bytes, deniers } = &mut *self.registry.lock();
+        let limit_name = rule.map_or("", Rule::limit_name);
+        let table = tables.entry(limit_name.to_owned()).or_insert_with(|| {
+            let shares = plan.limits().len().max(SHARES_MIN);
+            let table = DenialTable::new(BYTES_MAX.saturating_sub(*bytes) / shares);
+            *bytes += table.bytes();
+            table
+        });
+        let denier = Denier {
+            rule_id: rule.map_or(NO_RULE, Rule::id),
+            rule_name: rule.map_or("", Rule::answer_name).to_owned(),
+            limit_name: limit_name.to_owned(),
+            template: template.cloned(),
+            table: table.clone(),
+        };
+        let prefixes = template.map(|it| [it.prefixes().v4, it.prefixes().v6]);
+        deniers.insert((denier.rule_id, prefixes), (Arc::new(denier), now_ns));
+        table.clone()
+    }
+
+    /// Forgets the rules that have been gone for a day, as the plan `old` ends. Only a reload
+    /// brings new rules, so nothing else needs to make room.
+    pub(crate) fn handle_reload(&self, now_ns: u64, old: &ActivePlan) {
+        let Registry { tables, bytes, deniers } = &mut *self.registry.lock();
+        deniers.retain(|&(rule_id, _), (_, active_ns)| {
+            if rule_id == NO_RULE || old.rule_by_id(rule_id).is_some() {
+                *active_ns = now_ns;
+            }
+            now_ns.saturating_sub(*active_ns) <= KEPT_NS
+        });
+        let limits: BTreeSet<_> = deniers.values().map(|(it, _)| &it.limit_name).collect();
+        tables.retain(|name, _| limits.contains(name));
+        *bytes = tables.values().map(DenialTable::bytes).sum();
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.registry.lock().bytes
+    }
+
+    /// See [`crate::Limiter::denials`].
+    pub(crate) fn search(
+        &self,
+        now_ns: u64,
+        hasher: &BucketHasher,
+        readings: &[Request<'_>],
+    ) -> Denials {
+        // A rule's first denial needs the registry, so it must not stay locked.
+        let deniers: Vec<_> =
+            self.registry.lock().deniers.values().map(|(it, _)| Arc::clone(it)).collect();
+        let mut search = Search {
+            hasher,
+            readings,
+            times_ns: now_ns.saturating_sub(KEPT_NS)..=now_ns,
+            seen: BTreeSet::new(),
+            result: Denials { began_ns: self.began_ns.get().copied(), ..Denials::default() },
+        };
+        for denier in deniers {
+            match &denier.template {
+                Some(template) => {
+                    search.look_into(&denier, denier.rule_id, std::slice::from_ref(template));
+                }
+                None => {
+                    search.look_into(&denier, caller_id(denier.rule_id), &self.caller_templates)
+                }
+            }
+        }
+        search.result
+    }
+}
+
+/// Takes the place of a rule's id in the hash of a caller, which must differ from that of a bucket.
+fn caller_id(rule_id: u64) -> u64 {
+    !rule_id
+}
+
+struct Search<'a, 'r> {
+    hasher: &'a BucketHasher,
+    readings: &'a [Request<'r>],
+    times_ns: RangeInclusive<u64>,
+    /// The hashes that were looked up. Readings and deniers can share one.
+    seen: BTreeSet<u64>,
+    result: Denials,
+}
+
+impl Search<'_, '_> {
+    /// Tries `templates` until one finds denials, because the next would find those again.
+    fn look_into(&mut self, denier: &Denier, id: u64, templates: &[KeyTemplate]) {
+        let found_before = self.result.found.len();
+        let mut has_values = false;
+        for template in templates {
+            let complete = self.readings.iter().filter(|it| template.absent(it).next().is_none());
+            let hashes: Vec<_> =
+                complete.filter_map(|it| self.hasher.hash(id, template, it).ok()).collect();
+            has_values |= !hashes.is_empty();
+            hashes.into_iter().for_each(|(hash, _)| self.look_up(denier, template, hash));
+            if self.result.found.len() > found_before {
+                return;
+            }
+        }
+        if !has_values {
+            let absent = |reading| templates[0].absent(reading).map(str::to_owned);
+            let nearest = self.readings.iter().min_by_key(|it| absent(*it).count());
+            self.result.missing.extend(nearest.into_iter().flat_map(absent));
+        }
+    }
+
+    fn look_up(&mut self, denier: &Denier, template: &KeyTemplate, hash: u64) {
+        if !self.seen.insert(hash) {
+            return;
+        }
+        let found = denier.table.find(hash, &self.times_ns);
+        if let Some(lost_ns) = found.lost_ns {
+            let latest_ns = self.result.overwritten.entry(denier.limit_name.clone()).or_default();
+            *latest_ns = lost_ns.max(*latest_ns);
+        }
+        self.result.found.extend(found.runs.into_iter().map(|(kind, run)| FoundDenials {
+            limit_name: denier.rule_name.clone(),
+            by: template.to_text(),
+            kind,
+            run,
+        }));
+    }
+}
