@@ -245,6 +245,10 @@ fn parse_response<T: DeserializeOwned>(
             let (why, _) = detail.split_once("; ").unwrap_or((detail, ""));
             format!("refused by `{target}`: {why}; {}", token.remedy())
         }
+        // The node lists its routes, which do not help the user of a command.
+        Some(detail) if status == StatusCode::NOT_FOUND && detail.starts_with("unknown path") => {
+            format!("refused by `{target}`: its release is too old for this; upgrade the node")
+        }
         Some(detail) => format!("refused by `{target}`: {detail}"),
         None => format!("no answer from `{target}`: it answered {status}"),
     };
@@ -349,6 +353,20 @@ mod tests {
         let sent = round_trip(&target, ready(Ok(io)), Request::default(), COMMAND_TIMEOUT).await;
         let failure = sent.unwrap_err();
         assert!(failure.may_have_applied && failure.message.ends_with("in 60s"), "{failure:?}");
+    }
+
+    #[test]
+    fn only_an_unknown_path_means_an_old_release() {
+        let (target, status) = (HttpTarget::Tcp("a:1".into()), StatusCode::NOT_FOUND);
+        for (body, end) in [
+            (r#"{"detail":"unknown path; use POST /v1/check"}"#, "upgrade the node"),
+            (r#"{"detail":"no such limit"}"#, "no such limit"),
+        ] {
+            let failure =
+                parse_response::<Value>(&target, &CommandToken::Absent, status, body.as_bytes())
+                    .unwrap_err();
+            assert!(failure.message.ends_with(end), "{failure:?}");
+        }
     }
 
     #[test]

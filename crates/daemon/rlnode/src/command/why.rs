@@ -123,11 +123,15 @@ impl WhyArgs {
                 .into());
         }
         let denials = find_denials(&self.target.operator()?, &search)?;
-        Ok(if self.json {
-            serde_json::to_string_pretty(&denials)?
-        } else {
-            format_history(&denials)
-        })
+        if self.json {
+            return Ok(serde_json::to_string_pretty(&denials)?);
+        }
+        let text = format_history(&denials);
+        if search.key.is_empty() && search.attributes.contains_key("ip") {
+            let hint = "the address also stands for the key; if the caller has another, give --key";
+            return Ok(format!("{}\n{hint}", text.trim_end()));
+        }
+        Ok(text)
     }
 
     fn search_by_values(&self) -> DenialSearch {

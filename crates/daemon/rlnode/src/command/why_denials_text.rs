@@ -25,10 +25,15 @@ pub(super) fn format_history(history: &DenialsJson) -> String {
         rows.extend(history.denials.iter().map(|run| to_row(run, ago(run.last_ms))));
         let _ = write!(text, "\n{}", align("  ", &rows, &[0]));
     }
+    for name in history.missing.iter().map(|it| escaped(it)) {
+        let _ =
+            writeln!(text, "not searched: the limits that count by `{name}`; give that value too");
+    }
+    let list = if history.missing.is_empty() { "the list" } else { "apart from those, the list" };
     let _ = match history.complete_since_ms {
         None => writeln!(text, "** the list is incomplete:"),
-        Some(_) if history.gaps.is_empty() => writeln!(text, "the list is complete for that day"),
-        Some(ms) => writeln!(text, "the list is complete since {} UTC:", display::utc(ms)),
+        Some(_) if history.gaps.is_empty() => writeln!(text, "{list} is complete for that day"),
+        Some(ms) => writeln!(text, "{list} is complete since {} UTC:", display::utc(ms)),
     };
     for gap in history.gaps.iter().take(GAPS_SHOWN) {
         let until = gap.until_ms.map(ago).unwrap_or_default();
@@ -36,10 +41,6 @@ pub(super) fn format_history(history: &DenialsJson) -> String {
     }
     if history.gaps.len() > GAPS_SHOWN {
         let _ = writeln!(text, "  and {} more", history.gaps.len() - GAPS_SHOWN);
-    }
-    for name in history.missing.iter().map(|it| escaped(it)) {
-        let _ =
-            writeln!(text, "not searched: the limits that count by `{name}`; give that value too");
     }
     text + &explain_reasons(|reason| history.denials.iter().any(|it| it.reason == reason))
 }

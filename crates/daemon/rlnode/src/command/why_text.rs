@@ -286,7 +286,8 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
 fn format_cluster(cluster: &ClusterWhy) -> String {
     let isolated = if cluster.isolated { ", isolated" } else { "" };
     let ClusterWhy { name, members, reached, .. } = cluster;
-    let mut text = format!("cluster {name}: reaches {reached} of {members} members{isolated}\n");
+    let members = display::count(members, "member");
+    let mut text = format!("cluster {name}: reaches {reached} of {members}{isolated}\n");
     for peer in &cluster.peers {
         let _ = writeln!(
             text,
@@ -448,6 +449,13 @@ clock: the node's wall clock matches this host's; only window algorithms use it
         for label in ["quota", "share  ", "demand", "deferred"] {
             assert!(!alone.contains(&format!("\n  {label}")), "{alone}");
         }
+    }
+
+    #[test]
+    fn a_cluster_of_one_has_one_member() {
+        let three = why(Vec::new()).cluster.expect("a cluster");
+        let one = ClusterWhy { members: 1, reached: 1, peers: Vec::new(), ..three };
+        assert_eq!(format_cluster(&one), "cluster edge: reaches 1 of 1 member\n");
     }
 
     #[test]

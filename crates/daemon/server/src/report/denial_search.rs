@@ -70,10 +70,17 @@ impl DenialSearch {
         let sent = self.endpoint.as_bytes();
         let normal = settings.paths.endpoint(sent);
         let forwarded = shared_spelling(&normal, settings.request.has_case_sensitive_paths);
-        let mut readings = Vec::new();
+        let mut readings: Vec<Request<'_>> = Vec::new();
         for key in [Some(&key[..]), address, network.as_deref()].into_iter().flatten() {
             let reading = |endpoint| Request { key, endpoint, ..caller.clone() };
             readings.extend([sent, &normal, &forwarded].map(reading));
+        }
+        // `ip` may be a network, and only an address leads to the bucket of one.
+        if let Some(address) = ip.and_then(|it| address_in(it)) {
+            let mut others = readings.clone();
+            let attributes = others.iter_mut().flat_map(|it| it.attributes.iter_mut());
+            attributes.filter(|it| it.0 == IP.as_bytes()).for_each(|it| it.1 = address);
+            readings.extend(others);
         }
         Ok(node.limiter().denials(now_ns, &readings))
     }
