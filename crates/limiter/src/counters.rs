@@ -8,6 +8,9 @@ use crossbeam_utils::CachePadded;
 /// Threads take these sets of counters in turn. More threads than this share sets.
 const STRIPES: usize = 8;
 
+/// A stripe's first skipped checks suffice to tell which attribute they lack.
+const INSPECTED_SKIPS: u64 = 1_024;
+
 /// A check passes near its limit if the key has then used more than this part of its capacity.
 pub const NEAR_LIMIT_PERCENT: u64 = 80;
 
@@ -75,6 +78,7 @@ pub(crate) enum RuleEvent {
     Refund,
     Units,
     Evicted,
+    Skipped,
     ShareDenied,
 }
 
@@ -87,6 +91,8 @@ pub(crate) struct RuleCounters {
     debited: Sampler,
     /// The time of the last denial for `share`, or 0 without one.
     share_denied_ns: AtomicU64,
+    /// The most attributes, from the start of the rule's key, that a skipped check has had.
+    leading_attributes: AtomicUsize,
 }
 
 impl RuleCounters {
@@ -146,6 +152,21 @@ impl RuleCounters {
 
     pub(crate) fn share_denied_ns(&self) -> Option<u64> {
         Some(self.share_denied_ns.load(Ordering::Relaxed)).filter(|ns| *ns > 0)
+    }
+
+    /// Counts a skipped check, which has the first `leading_attributes` of the rule's key.
+    pub(crate) fn add_skip(&self, leading_attributes: impl FnOnce() -> usize) {
+        if self.events.increment(RuleEvent::Skipped as usize) < INSPECTED_SKIPS {
+            self.leading_attributes.fetch_max(leading_attributes(), Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn skipped(&self) -> u64 {
+        self.events.sum(RuleEvent::Skipped as usize)
+    }
+
+    pub(crate) fn leading_attributes(&self) -> usize {
+        self.leading_attributes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn evicted(&self) -> u64 {

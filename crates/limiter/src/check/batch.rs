@@ -13,6 +13,7 @@ use super::context::Stages;
 use super::intent::RuleMatch;
 use super::ticket::Answer;
 use crate::model::{Request, RequestError};
+use crate::plan::Rule;
 use crate::state::LimiterState;
 
 /// The number of requests that a batch prepares at once. A longer batch proceeds in such steps.
@@ -32,9 +33,11 @@ pub(crate) fn check<'l>(
         let mut matches = SmallVec::<[RuleMatch<'_>; BATCH_MAX + 16]>::new();
         let mut prepared = ArrayVec::<_, BATCH_MAX>::new();
         let mut hot = ArrayVec::<_, BATCH_MAX>::new();
+        let mut skips = Skips::new();
         for request in requests[index..].iter().take(BATCH_MAX) {
             let start = matches.len();
-            let faults = stages.match_rules(request, |matched| matches.push(matched));
+            let skipped = |rule| skips.push((index + prepared.len(), rule));
+            let faults = stages.match_rules(request, |matched| matches.push(matched), skipped);
             stages.prefetch_and(&matches[start..], |hash| _ = hot.try_push(hash));
             prepared.push((start..matches.len(), faults));
             // More prefetched buckets would push each other out of the first-level cache.
@@ -66,12 +69,24 @@ pub(crate) fn check<'l>(
                 )
             };
             if flow.is_break() {
-                return;
+                return count_skips(&skips, &requests[..=index]);
             }
             index += 1;
             if state.has_replaced(&plan) {
                 break;
             }
         }
+        count_skips(&skips, &requests[..index]);
+    }
+}
+
+/// Each rule that skips a request, after the index of that request.
+type Skips<'p> = SmallVec<[(usize, &'p Rule); BATCH_MAX]>;
+
+/// Leaves out the requests beyond the `answered` ones, because those will be matched again.
+#[inline(always)]
+fn count_skips(skips: &Skips<'_>, answered: &[Request<'_>]) {
+    for (index, rule) in skips.iter().take_while(|(index, _)| *index < answered.len()) {
+        rule.count_skip(&answered[*index]);
     }
 }

@@ -43,7 +43,10 @@ impl<'p> GatheredRules<'p> {
         let (mut own, mut faults) = (SmallVec::new(), KeyFaults::default());
         let start = self.matches.len();
         for rule in rules.iter().map(|index| stages.plan.rule_at(*index)) {
-            let Some(new) = stages.hash(rule, request, &mut faults) else { continue };
+            let Some(new) = stages.hash(rule, request, &mut faults) else {
+                rule.count_skip(request);
+                continue;
+            };
             let same = self.matches.iter().position(|it| it.hash.is_some() && it.hash == new.hash);
             own.push(same.unwrap_or(self.matches.len()));
             match same {

@@ -63,8 +63,8 @@ impl Limiter {
             let endpoint = plan.endpoint_in_keys(readings);
             let requests =
                 plan.combinations(readings, &endpoint, self.state.has_listings(&plan))?;
-            let selection =
-                stages.select(readings, &requests, |it| stages.listing(it, Op::Check))?;
+            let listing_of = |it: &Request<'_>| stages.listing(it, Op::Check);
+            let selection = stages.select(readings, &requests, listing_of, Rule::count_skip)?;
             if let Ok((answer, quotas)) = stages.decide_selection(&requests, &selection, may_defer)
             {
                 stages.count_faults(selection.faults);
@@ -112,6 +112,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         readings: &Readings<'_>,
         requests: &[Request<'_>],
         listing_of: impl Fn(&Request<'_>) -> Option<Listing>,
+        skipped: impl Fn(&Rule, &Request<'_>),
     ) -> Result<Selection<'p>, Ambiguity> {
         let matcher = &self.plan.matcher;
         let routes = matcher.routes(readings);
@@ -136,8 +137,9 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             }
             for index in matcher.matched_on(&routes, request) {
                 let rule = self.plan.rule_at(index);
-                if let Some(matched) = self.hash_reading(rule, request, &mut selection.faults) {
-                    selection.add(matched, readings, request)?;
+                match self.hash_reading(rule, request, &mut selection.faults) {
+                    Some(matched) => selection.add(matched, readings, request)?,
+                    None => skipped(rule, request),
                 }
             }
         }

@@ -58,7 +58,8 @@ impl Limiter {
         let plan = self.state.plan();
         let stages = Stages { state: &self.state, plan: &plan, now_ns };
         let mut matches = RuleMatches::new();
-        let faults = stages.match_rules(request, |matched| matches.push(matched))?;
+        let faults =
+            stages.match_rules(request, |it| matches.push(it), |it| it.count_skip(request))?;
         stages.prefetch(&matches);
         let mut results = ShortResults::new();
         let report = |verdict, next_unit| results.push((verdict, next_unit));
@@ -127,7 +128,7 @@ fn read_all<'l: 'p, 'p>(
     deciding: &Verdict<'l>,
 ) -> Result<Vec<ServiceLimit<'l>>, StalePlan> {
     let mut matches = RuleMatches::new();
-    if stages.match_rules(request, |matched| matches.push(matched)).is_err() {
+    if stages.match_rules(request, |matched| matches.push(matched), |_| ()).is_err() {
         return Ok(Vec::new());
     }
     read_matches(stages, Intent::of(request, false), matches, deciding)

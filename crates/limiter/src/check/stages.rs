@@ -63,19 +63,26 @@ pub(crate) fn check<'l, A>(
         return Ok(convert(Answer::Decided(stages().decision(verdict))));
     }
     cold_path();
+    if matched.is_none() {
+        plan.rule_at(rule).count_skip(request);
+    }
     stages().finish(request, may_defer, matched.as_slice(), faults).map(convert)
 }
 
 impl<'l: 'p, 'p> Stages<'l, 'p> {
-    /// Stages 1 and 2: calls `found` with each matching rule and its bucket. This changes nothing.
+    /// Stages 1 and 2: calls `found` with each matching rule and its bucket, or `skipped` if the
+    /// request lacks a value of its key. This changes nothing.
     #[inline(always)]
     pub(super) fn match_rules(
         &self,
         request: &Request<'_>,
         found: impl FnMut(RuleMatch<'p>),
+        skipped: impl FnMut(&'p Rule),
     ) -> Result<KeyFaults, RequestError> {
         request.validate()?;
-        Ok(self.hash_all(self.plan.deciding(request, &mut Matched::new())?, request, found))
+        let mut buffer = Matched::new();
+        let rules = self.plan.deciding(request, &mut buffer)?;
+        Ok(self.hash_all(rules, request, found, skipped))
     }
 
     #[inline(always)]
@@ -84,11 +91,14 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         rules: &[RuleIndex],
         request: &Request<'_>,
         mut found: impl FnMut(RuleMatch<'p>),
+        mut skipped: impl FnMut(&'p Rule),
     ) -> KeyFaults {
         let mut faults = KeyFaults::default();
         for rule in rules {
-            if let Some(matched) = self.hash(self.plan.rule_at(*rule), request, &mut faults) {
-                found(matched);
+            let rule = self.plan.rule_at(*rule);
+            match self.hash(rule, request, &mut faults) {
+                Some(matched) => found(matched),
+                None => skipped(rule),
             }
         }
         faults
@@ -151,7 +161,12 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         rules: &[RuleIndex],
     ) -> Result<Answer<'l>, RequestError> {
         let mut matches = RuleMatches::new();
-        let faults = self.hash_all(rules, request, |matched| matches.push(matched));
+        let faults = self.hash_all(
+            rules,
+            request,
+            |matched| matches.push(matched),
+            |it| it.count_skip(request),
+        );
         self.prefetch(&matches);
         match self.try_short(request, &matches, faults) {
             Some(decision) => Ok(Answer::Decided(decision)),
@@ -234,7 +249,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         loop {
             let plan = self.state.plan();
             let (stages, mut matches) = (Stages { plan: &plan, ..*self }, RuleMatches::new());
-            let faults = stages.match_rules(request, |matched| matches.push(matched))?;
+            let faults = stages.match_rules(request, |matched| matches.push(matched), |_| ())?;
             if let Ok(answer) = stages.attempt(request, may_defer, &matches, faults) {
                 return Ok(answer);
             }

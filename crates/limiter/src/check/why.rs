@@ -90,7 +90,7 @@ impl Limiter {
         let plan = state.pin();
         let stages = Stages { state, plan: &plan, now_ns };
         let mut matches = RuleMatches::new();
-        stages.match_rules(request, |matched| matches.push(matched))?;
+        stages.match_rules(request, |matched| matches.push(matched), |_| ())?;
 
         let intent = Intent { terms: request.terms, ..Intent::CHECK };
         let listing = state.listing(now_ns, &plan, request).ok().flatten();
@@ -118,10 +118,14 @@ impl Limiter {
     pub fn applied_rules(&self, request: &Request<'_>) -> Result<Vec<AppliedRule>, RequestError> {
         let plan = self.state.pin();
         let mut applied = Vec::new();
-        Stages { state: &self.state, plan: &plan, now_ns: 0 }.match_rules(request, |matched| {
-            let RuleMatch { rule, hash, cost, .. } = matched;
+        let found = |RuleMatch { rule, hash, cost, .. }| {
             applied.push(AppliedRule { rule_number: rule.rule_number, cost, bucket: hash });
-        })?;
+        };
+        Stages { state: &self.state, plan: &plan, now_ns: 0 }.match_rules(
+            request,
+            found,
+            |_| (),
+        )?;
         let is_listed = matches!(self.state.listing(0, &plan, request), Ok(Some(_)));
         Ok(if is_listed { Vec::new() } else { applied })
     }

@@ -71,7 +71,7 @@ impl Limiter {
         let endpoint = plan.endpoint_in_keys(readings);
         let requests = plan.combinations(readings, &endpoint, state.has_listings(&plan))?;
         let listing_of = |it: &Request<'_>| state.listing(now_ns, &plan, it).ok().flatten();
-        let selection = stages.select(readings, &requests, listing_of)?;
+        let selection = stages.select(readings, &requests, listing_of, |_, _| ())?;
         let intent = Intent::of(&requests[0], false);
         let Trial { results, next, may_wait } =
             stages.try_out(&intent, &selection.matches, selection.listing);

@@ -10,8 +10,8 @@ use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
 use crate::model::{
-    Accuracy, BucketOwner, DEFAULT_UNIT, Limit, Lockout, Missing, OnExpiry, Overdraft, Quota,
-    Request, RuleNumber, TickParameters, WhenIsolated,
+    Accuracy, BucketOwner, DEFAULT_UNIT, KEY_FIELD, Limit, Lockout, Missing, OnExpiry, Op,
+    Overdraft, Quota, Request, RuleNumber, TickParameters, WhenIsolated,
 };
 
 /// A rule's position in the list passed to [`crate::Plan::compile`].
@@ -271,6 +271,29 @@ impl Rule {
     /// Returns when the rule last denied a check with [`crate::Reason::Share`], if it ever has.
     pub fn share_denied_at_ns(&self) -> Option<u64> {
         self.counters.as_ref()?.share_denied_ns()
+    }
+
+    /// Returns how many checks the rule has skipped, because they lacked a value of its key.
+    #[doc(hidden)]
+    pub fn skipped_count(&self) -> u64 {
+        self.counters.as_ref().map_or(0, |it| it.skipped())
+    }
+
+    /// Returns the name of the value that even the most complete of those checks lacked.
+    #[doc(hidden)]
+    pub fn lacking_field(&self) -> Option<&str> {
+        let counters = self.counters.as_ref().filter(|it| it.skipped() > 0)?;
+        // A forwarded request that has all attributes can still lack the key.
+        Some(self.template.attributes().nth(counters.leading_attributes()).unwrap_or(KEY_FIELD))
+    }
+
+    /// Counts that the rule skips `request`, if that is a check.
+    #[cold]
+    pub(crate) fn count_skip(&self, request: &Request<'_>) {
+        if request.op == Op::Check {
+            let is_sent = |name: &&str| request.attribute(name).is_some();
+            self.counters().add_skip(|| self.template.attributes().take_while(is_sent).count());
+        }
     }
 
     /// Whether the limit evicts, and no list protects the bucket `hash`.
