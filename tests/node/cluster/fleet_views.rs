@@ -42,12 +42,17 @@ name = "login"
 endpoint = "/login"
 rate = "5/h"
 exact = true
+[[limit]]
+name = "typo"
+key = "{remote_addr}"
+rate = "9/h"
 "#;
 const TROUBLES: [&str; 5] =
     ["absent e", "lists b", "reload c", "new_group exact limits", "certificate d"];
 
 /// Five nodes. `b` bans a key that the others do not, the reload of `c` fails, the certificate of
-/// `d` expires soon, and `e` has died and is forgotten. The group of voters is new.
+/// `d` expires soon, and `e` has died and is forgotten. The group of voters is new, and no check
+/// has the attribute of the limit `typo`.
 pub(crate) struct TroubledFleet {
     pub(crate) fleet: Fleet,
     /// Those that run.
@@ -145,6 +150,10 @@ fn every_node_names_the_planted_problems_and_who_is_denied() {
     for node in &nodes {
         let fleet = await_attention(node, &TROUBLES);
         assert_eq!(fleet["members"][4]["state"], "forgotten");
+        let notice = &fleet["notices"][0];
+        assert_eq!(notice["kind"], "missing_attribute");
+        assert_eq!(notice["subjects"], json!(["a", "b", "c", "d"]));
+        assert_eq!(fleet["idle_limits"][0]["skipped"], 4 * 213);
         assert_eq!(node.metrics().sum("rlnode_cluster_absent_hosts", &[]), 1);
     }
     let status = command(&nodes[3], &["status", "--fleet"]);
@@ -156,7 +165,7 @@ fn every_node_names_the_planted_problems_and_who_is_denied() {
         "CRITICAL b: has other `[allow]` or `[ban]` lists than a and 2 more",
         "both allowed and banned",
         "warning  d: the certificate expires in 8 days",
-        "trial: in shadow mode, would have denied",
+        "trial (shadow)",
     ] {
         assert!(status.stdout.contains(words), "{words}: {}", status.stdout);
     }
@@ -348,11 +357,13 @@ fn a_standalone_node_reports_itself_and_a_watch_repeats() {
     node.client(Listener::Udp).decide_all(&vec![check("", "alice"); 3]);
     let status = command(&node, &["status", "--fleet"]);
     assert_eq!(status.code, Some(0));
-    assert!(status.stdout.contains("denied 2 of 3 checks (66 %)"), "{}", status.stdout);
+    assert!(status.stdout.contains("3       2        0  1/h"), "{}", status.stdout);
     wait_until("a step of traffic", 2 * PATIENCE, || {
         let fleet = over_tcp(&node, "/v1/fleet").json();
         fleet["traffic"].as_array().expect("steps").iter().any(|step| step["denied"] == 2)
     });
+    let fleet = over_tcp(&node, "/v1/fleet").json();
+    assert_eq!(fleet["members"][0]["last_minute"], json!({ "checks": 3, "denied": 2 }));
     let unknown = command(&node, &["top", "--limit", "no & such"]);
     assert!(unknown.code == Some(2) && unknown.stderr.contains("no such limit"), "{unknown:?}");
     assert_eq!(node.connection().get("/v1/top?count=51").status, 400);

@@ -10,5 +10,6 @@ mod memory;
 mod networks;
 pub(crate) mod paths;
 mod queues;
+mod skips;
 mod suspension;
 mod windows;

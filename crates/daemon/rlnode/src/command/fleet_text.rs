@@ -4,15 +4,17 @@ use std::fmt::Write;
 
 use config::display::{self, escaped};
 use server::report::fleet::attention::Severity;
-use server::report::fleet::{FleetJson, FleetMember, Health, MemberState};
+use server::report::fleet::{FleetJson, FleetLimit, FleetMember, Health, MemberState};
 use server::report::query::NoReport;
 
 use super::columns::align;
 use super::exact_text::format_voters;
 
-const COLUMNS: [&str; 11] = [
+const COLUMNS: [&str; 13] = [
     "member",
     "state",
+    "checks/min",
+    "denied",
     "version",
     "limits hash",
     "allow/ban hash",
@@ -25,11 +27,14 @@ const COLUMNS: [&str; 11] = [
 ];
 /// Enough of a digest to tell two files apart.
 const DIGEST_CHARS: usize = 8;
-const LIMITS_MAX: usize = 5;
 
-/// Formats what needs attention, the members, and the limits that deny most.
+/// Formats what needs attention, the members, and the limits.
 pub(super) fn format_fleet(fleet: &FleetJson) -> String {
+    let may_pass_unlimited = fleet.notices.iter().any(|it| it.kind.is_some());
     let verdict = match fleet.attention.len() {
+        0 if may_pass_unlimited => {
+            "the nodes are healthy, but requests may pass unlimited".to_owned()
+        }
         0 => "nothing needs attention".to_owned(),
         1 => "1 problem needs attention".to_owned(),
         count => format!("{count} problems need attention"),
@@ -58,7 +63,7 @@ pub(super) fn format_fleet(fleet: &FleetJson) -> String {
     let unnamed = fleet.absent.iter().filter(|it| it.nodes.is_empty());
     rows.extend(unnamed.map(|it| vec![it.entry.clone(), "absent".to_owned()]));
     text.push('\n');
-    text.push_str(&align("", &rows, &[]));
+    text.push_str(&align("", &rows, &[2, 3]));
     text.extend(fleet.exact.iter().map(|it| format!("\n{}", format_voters(it, fleet.at_ms))));
     text.push_str(&format_limits(fleet));
     text
@@ -79,7 +84,11 @@ fn member_row(member: &FleetMember, unix_s: u64) -> Vec<String> {
     });
     let mut row = vec![member.name.clone(), state];
     row.extend(no_report.map(str::to_owned));
-    row.extend(member.health.iter().flat_map(|health| health_cells(health, unix_s)));
+    if let Some(health) = &member.health {
+        row.push(count_cell(member.last_minute.map(|it| it.checks)));
+        row.push(count_cell(member.last_minute.map(|it| it.denied)));
+        row.extend(health_cells(health, unix_s));
+    }
     row
 }
 
@@ -120,15 +129,37 @@ fn health_cells(health: &Health, unix_s: u64) -> [String; 9] {
 
 fn format_limits(fleet: &FleetJson) -> String {
     let window = whole_seconds(fleet.window_ms);
-    let denying = fleet.limits.iter().filter(|limit| limit.denied > 0).take(LIMITS_MAX);
-    let lines = denying
-        .map(|it| format!("  {}\n", format_denials(&it.name, it.shadow, it.denied, it.checks)));
-    match lines.collect::<String>() {
-        lines if lines.is_empty() => format!("\nno denials in the last {window}\n"),
-        lines => {
-            format!("\nmost denials in the last {window}; `rlnode top` lists the keys:\n{lines}")
-        }
+    let mut rows =
+        vec![["limit", "counted", "denied", "skipped", "rate"].map(str::to_owned).to_vec()];
+    rows.extend(fleet.limits.iter().chain(&fleet.idle_limits).map(limit_row));
+    let mut text = format!("\nchecks in the last {window}; `rlnode top` lists the keys:\n");
+    text.push_str(&align("  ", &rows, &[1, 2, 3]));
+    if fleet.untracked_checks > 0 {
+        let checks = display::count(fleet.untracked_checks, "check");
+        let _ = writeln!(text, "** too many limits were in use, so the table lacks {checks}");
     }
+    text
+}
+
+fn limit_row(limit: &FleetLimit) -> Vec<String> {
+    let name = match limit.name.as_str() {
+        "" => "(no limit, such as bans)".to_owned(),
+        name if limit.shadow => format!("{name} (shadow)"),
+        name => name.to_owned(),
+    };
+    vec![
+        name,
+        // The two totals are samples, so the checks may lag behind the denials.
+        limit.checks.max(limit.denied).to_string(),
+        limit.denied.to_string(),
+        count_cell(limit.skipped),
+        limit.rate.clone().unwrap_or_else(|| "-".to_owned()),
+    ]
+}
+
+/// A node of an earlier release lacks some counts.
+fn count_cell(count: Option<u64>) -> String {
+    count.map_or_else(|| "-".to_owned(), |it| it.to_string())
 }
 
 /// Formats `per-key: denied 30 of 100 checks (30 %)`.

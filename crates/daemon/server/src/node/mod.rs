@@ -32,6 +32,7 @@ pub(crate) mod reservation;
 pub mod restarts;
 #[cfg(test)]
 pub(crate) mod scripted;
+mod skips;
 mod submission;
 pub(crate) mod sweep;
 pub mod traffic;

@@ -126,6 +126,7 @@ mod tests {
                 since_ms: None,
                 health: Some(Health { links, ..Health::default() }),
                 no_report: None,
+                last_minute: None,
             }
         };
         rows.iter().enumerate().map(member).collect()

@@ -6,10 +6,13 @@
 pub mod attention;
 mod health;
 mod limit_values;
+mod limits;
 mod links;
 mod share_denials;
+mod skips;
+mod stops;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use limiter::TOP_MINUTES_MAX;
 use serde::{Deserialize, Serialize};
@@ -17,6 +20,8 @@ use serde::{Deserialize, Serialize};
 use self::attention::Attention;
 pub use self::health::{Health, LargestLimit, LinkHealth, StorageHealth};
 pub(super) use self::limit_values::LimitValues;
+pub use self::limits::FleetLimit;
+use self::skips::LimitSkips;
 use super::cluster_status::{AbsentJson, ClusterStatusJson};
 use super::exact::ExactJson;
 use super::query::{NoReport, Query, RankedBy, ask};
@@ -24,7 +29,7 @@ use super::top::TopJson;
 use crate::host::clock;
 use crate::node::Node;
 use crate::node::member_report::MemberReport;
-use crate::node::traffic::{TRAFFIC_STEP_S, TRAFFIC_STEPS_MAX, TrafficStep};
+use crate::node::traffic::{TRAFFIC_STEP_S, TRAFFIC_STEPS_MAX, TrafficMinute, TrafficStep};
 
 /// A step counts once it has ended this long ago, because its replies may be that old.
 const STEP_SETTLED_S: u64 = 2;
@@ -56,15 +61,24 @@ pub struct FleetJson {
     pub window_ms: u64,
     /// The limits that had checks lately. The one with the most denials comes first.
     pub limits: Vec<FleetLimit>,
+    /// The other limits. The one that has skipped the most checks comes first.
+    #[serde(default)]
+    pub idle_limits: Vec<FleetLimit>,
+    /// Checks that `limits` lacks, because too many other limits had checks in their minute.
+    #[serde(default)]
+    pub untracked_checks: u64,
     /// The length of a step of `traffic`.
     pub step_s: u64,
     /// The recent checks of the members that report, oldest first.
     pub traffic: Vec<TrafficStep>,
 }
 
-/// A listener that is open to other hosts, or a limit that denies for `share`.
+/// Something that may be intended, such as an open listener or a host without checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FleetNotice {
+    /// `missing_attribute` or `no_checks`, for the notices that requests may pass unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
     /// The members that it concerns.
     pub subjects: Vec<String>,
     /// What happens, and which setting changes it.
@@ -84,6 +98,8 @@ pub struct FleetMember {
     pub health: Option<Health>,
     /// Why a linked member has no `health`.
     pub no_report: Option<NoReport>,
+    /// Its traffic, if it reports.
+    pub last_minute: Option<TrafficMinute>,
 }
 
 /// The state of a [`FleetMember`].
@@ -100,22 +116,6 @@ pub enum MemberState {
     Forgotten,
 }
 
-/// The recent checks of one limit and its overrides.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FleetLimit {
-    /// The limit's name. The empty name has the denials that belong to no limit, such as bans.
-    pub name: String,
-    /// Whether its denials stopped no request.
-    pub shadow: bool,
-    /// Whether it is an exact limit on the asked node.
-    #[serde(default)]
-    pub exact: bool,
-    /// Checks that it admitted or denied.
-    pub checks: u64,
-    /// Checks that it denied.
-    pub denied: u64,
-}
-
 /// What a member contributes to the report.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct MemberReply {
@@ -123,15 +123,23 @@ pub(super) struct MemberReply {
     /// The totals of its heavy hitters, without keys.
     recent: TopJson,
     traffic: Vec<TrafficStep>,
+    /// Seconds since its steady traffic ended. A release before 0.6.0 sends neither this nor `skips`.
+    stopped_for_s: Option<u64>,
+    #[serde(default)]
+    skips: Vec<LimitSkips>,
 }
 
 impl MemberReply {
     pub(super) fn of(node: &Node, member: Option<&MemberReport>) -> Self {
-        let recent = node.limiter().top(node.clock().now_ns(), TOP_MINUTES_MAX, 0);
+        let now_ns = node.clock().now_ns();
+        let unix_s = clock::unix_ms() / 1_000;
+        let recent = node.limiter().top(now_ns, TOP_MINUTES_MAX, 0);
         Self {
             health: Health::of(node, member),
             recent: TopJson::from_top(&recent, RankedBy::Checks),
             traffic: node.traffic(),
+            stopped_for_s: node.traffic_stopped_s().map(|at_s| unix_s.saturating_sub(at_s)),
+            skips: LimitSkips::of(node, now_ns.saturating_sub(recent.window_ns)),
         }
     }
 }
@@ -150,17 +158,10 @@ impl FleetJson {
         let reports = || replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
         let mut recent = limiter::Top::default();
         reports().for_each(|report| recent.add(report.recent.to_top()));
-        let TopJson { window_ms, limits, .. } = TopJson::from_top(&recent, RankedBy::Checks);
-        let plan = node.limiter().plan();
-        let exact_limits: BTreeSet<_> =
-            plan.rules().iter().filter(|it| it.is_exact()).map(|it| it.limit_name()).collect();
-        let limits = limits.into_iter().map(|it| FleetLimit {
-            exact: exact_limits.contains(&*it.name),
-            name: it.name,
-            shadow: it.shadow,
-            checks: it.checks.total,
-            denied: it.denials.total,
-        });
+        let skips = reports().flat_map(|report| &report.skips);
+        let (limits, idle_limits) = limits::list(&node.limiter().plan(), &recent, skips)
+            .into_iter()
+            .partition(|it| it.checks > 0 || it.denied > 0);
         let traffic = add_up(reports().flat_map(|report| &report.traffic), at_ms / 1_000);
         Self {
             node: node.name().to_owned(),
@@ -174,12 +175,14 @@ impl FleetJson {
                 clock::unix_s(),
             ),
             exact,
-            notices: merge_notices(&members),
+            notices: [find_unlimited(&replies), merge_notices(&members)].concat(),
             members,
             absent: cluster.as_ref().map(|it| it.absent.clone()).unwrap_or_default(),
             cluster: cluster.map(|it| it.name),
-            window_ms,
-            limits: limits.collect(),
+            window_ms: recent.window_ns / 1_000_000,
+            limits,
+            idle_limits,
+            untracked_checks: recent.untracked_checks,
             step_s: TRAFFIC_STEP_S,
             traffic,
         }
@@ -194,10 +197,12 @@ fn list_members(
     let member = |name: &str, state, since_ms| {
         let is_linked = matches!(state, MemberState::Reachable | MemberState::Linked);
         let reply = replies.iter().find(|(from, _)| is_linked && from == name).map(|(_, it)| it);
-        let health = reply.and_then(|it| it.as_ref().ok()).map(|it| it.health.clone());
+        let report = reply.and_then(|it| it.as_ref().ok());
+        let health = report.map(|it| it.health.clone());
+        let last_minute = report.map(|it| TrafficMinute::of(&it.traffic, 0));
         let no_report = (is_linked && health.is_none())
             .then(|| reply.and_then(|it| it.as_ref().err().copied()).unwrap_or(NoReport::Silent));
-        FleetMember { name: name.to_owned(), state, since_ms, health, no_report }
+        FleetMember { name: name.to_owned(), state, since_ms, health, no_report, last_minute }
     };
     let peers = cluster.into_iter().flat_map(|it| &it.peers).filter_map(|peer| {
         let state = match (peer.is_reachable(), peer.is_missing()) {
@@ -217,6 +222,16 @@ fn list_members(
     all
 }
 
+/// Finds the limits and the hosts whose requests may pass unlimited.
+fn find_unlimited(replies: &[(String, Result<MemberReply, NoReport>)]) -> Vec<FleetNotice> {
+    let reports: BTreeMap<_, _> =
+        replies.iter().filter_map(|(name, it)| Some((name.as_str(), it.as_ref().ok()?))).collect();
+    let skips = reports.iter().flat_map(|(name, it)| it.skips.iter().map(|it| (*name, it)));
+    let stops = reports.iter().filter_map(|(name, it)| Some((*name, it.stopped_for_s?)));
+    let checks = reports.values().map(|it| TrafficMinute::of(&it.traffic, 0).checks);
+    [skips::notices(skips), stops::notices(stops, checks.fold(0, u64::saturating_add))].concat()
+}
+
 fn merge_notices(members: &[FleetMember]) -> Vec<FleetNotice> {
     let mut by_text = BTreeMap::<_, Vec<_>>::new();
     for FleetMember { name, health, .. } in members {
@@ -224,7 +239,7 @@ fn merge_notices(members: &[FleetMember]) -> Vec<FleetNotice> {
             by_text.entry(text.clone()).or_default().push(name.clone());
         }
     }
-    by_text.into_iter().map(|(text, subjects)| FleetNotice { subjects, text }).collect()
+    by_text.into_iter().map(|(text, subjects)| FleetNotice { kind: None, subjects, text }).collect()
 }
 
 /// Adds up the steps of all members that have settled at `unix_s`.

@@ -276,7 +276,7 @@ mod tests {
             ..Health::default()
         };
         let (name, health, state) = (name.into(), Some(health), MemberState::Reachable);
-        FleetMember { name, state, since_ms: None, health, no_report: None }
+        FleetMember { name, state, since_ms: None, health, no_report: None, last_minute: None }
     }
 
     /// The kinds and subjects that `a` finds.
