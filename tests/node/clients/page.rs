@@ -19,8 +19,9 @@ fn the_page_answers_by_keyboard_at_every_width_and_runs_no_key() {
     let troubled = TroubledFleet::start();
     let mut command = Command::new(node);
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/clients/page.mjs")).arg(chromium);
+    command.arg(troubled.fleet.folder().join("browser"));
     command.arg(format!("http://{}/", troubled.nodes[0].http())).arg(TOKEN);
-    command.arg(troubled.fleet.folder().join("browser")).arg(folder().join("page"));
+    command.arg(folder().join("page"));
     let protected = protected_node();
     command.arg(format!("http://{}/", protected.http()));
     let ended = process::finish_within(command, 12 * PATIENCE);

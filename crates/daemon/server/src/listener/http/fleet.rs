@@ -79,7 +79,11 @@ async fn top(
 /// response's nonce, and the script can reach only this node.
 async fn page(State(node): State<Arc<Node>>) -> Response {
     const STYLES: &str = include_str!("page/page.css");
-    const SCRIPT: &str = concat!(include_str!("page/chart.js"), include_str!("page/page.js"));
+    const SCRIPT: &str = concat!(
+        include_str!("page/chart.js"),
+        include_str!("page/denials.js"),
+        include_str!("page/page.js")
+    );
 
     if !node.settings().has_page {
         let detail = "the live page is turned off by `page = false`";

@@ -12,14 +12,16 @@
  *   customers: { rows: number }[], reload_error: string | null, lag_ms: number, storage: StorageHealth | null,
  *   certificate_ends_s: number | null }} Health
  * @typedef {{ name: string, state: string, since_ms: number | null, health: Health | null,
- *   no_report: string | null }} Member
- * @typedef {{ name: string, shadow: boolean, exact: boolean, checks: number, denied: number }} LimitTotals
+ *   no_report: string | null, last_minute?: { checks: number, denied: number } | null }} Member
+ * @typedef {{ name: string, shadow: boolean, exact: boolean, rate: string | null, checks: number, denied: number,
+ *   skipped: number }} LimitTotals
  * @typedef {{ name: string, state: string, fault: string | null }} Voter
  * @typedef {{ leader: string | null, group_started_ms: number | null, rows: number, voters: Voter[] }} Exact
  * @typedef {{ node: string, cluster: string | null, at_ms: number, has_admin_token: boolean,
- *   attention: Attention[], notices: { subjects: string[], text: string }[],
+ *   attention: Attention[], notices: { kind?: string, subjects: string[], text: string }[],
  *   members: Member[], absent: { entry: string, nodes: string[] }[],
- *   window_ms: number, limits: LimitTotals[], step_s: number, traffic: Step[], exact?: Exact }} Fleet
+ *   window_ms: number, limits: LimitTotals[], idle_limits: LimitTotals[], untracked_checks: number,
+ *   step_s: number, traffic: Step[], exact?: Exact }} Fleet
  * @typedef {{ key?: string, key_b64?: string, limit_name: string, reason: string, count: number,
  *   missed_max: number, sampling_error: number }} KeyCount
  * @typedef {{ keys: KeyCount[], unlisted_max: number }} Ranking
@@ -30,6 +32,8 @@
 const POLL_MS = 2000;
 const TIMEOUT_MS = 8000;
 const ROWS_MAX = 10;
+/** The page draws these rows anew at each poll. */
+const LIMITS_MAX = 500;
 /** The most that the node lists. Those of a load test shrink to one row. */
 const KEYS_MAX = 50;
 const BENCH_KEY = /rlnode-bench-|^3fff:/;
@@ -159,7 +163,7 @@ function withCode(message) {
  */
 function percent(part, whole) {
   const rounded = Math.floor((100 * part) / whole);
-  return `${part > 0 && rounded === 0 ? "under 1" : rounded} %`;
+  return `${part > 0 && rounded === 0 ? "under 1" : rounded}\u00a0%`;
 }
 
 /** @param {number} count */
@@ -203,10 +207,29 @@ function keyText(row) {
 function range(row) {
   const least = Math.max(row.count - row.sampling_error, 1);
   const most = row.count + row.missed_max + row.sampling_error;
-  return least === most ? "exact" : `${grouped(least)}–${grouped(most)}`;
+  return least === most ? grouped(most) : `${grouped(least)}–${grouped(most)}`;
+}
+
+/**
+ * @param {string} rule the name of a limit, or of one of its overrides
+ * @param {string} reason
+ */
+function reasonText(rule, reason) {
+  const limit = state.fleet && allLimits(state.fleet).find((it) => it.name === rule.split("/")[0]);
+  return (limit?.exact ? EXACT_REASONS : REASONS)[reason] ?? reason;
+}
+
+/** @param {unknown} error */
+function messageOf(error) {
+  return error instanceof Error ? error.message : String(error);
 }
 
 // The answers
+
+/** @param {Fleet} fleet */
+function allLimits(fleet) {
+  return [...fleet.limits, ...fleet.idle_limits];
+}
 
 /**
  * The members that have a problem of one of the `kinds`.
@@ -252,38 +275,51 @@ function showAttention(fleet) {
     );
     return element("li", "", problem, element("p", "quiet", "→ ", ...withCode(it.remedy)));
   });
-  const notices = fleet.notices.map(({ subjects, text }) =>
-    element("li", "quiet", element("span", "severity", "notice"), listed(subjects), ": ", ...withCode(text)),
-  );
-  fill("attention", ...(items.length ? items : [element("li", "good", "Nothing.")]), ...notices);
+  // A notice has a kind if requests may pass unlimited.
+  const notices = fleet.notices.map(({ kind, subjects, text }) => {
+    const label = element("span", kind ? "severity warning" : "severity", "notice");
+    return element("li", kind ? "" : "quiet", label, listed(subjects), ": ", ...withCode(text));
+  });
+  const isFine = !items.length && !fleet.notices.some((it) => it.kind);
+  fill("attention", ...(isFine ? [element("li", "good", "Nothing.")] : items), ...notices);
 }
 
 /** @param {Fleet} fleet */
 function showLimits(fleet) {
-  const rows = fleet.limits.slice(0, ROWS_MAX).map((it) => {
-    const checks = Math.max(it.checks, it.denied, 1);
-    const numbers = [grouped(it.denied), grouped(checks), percent(it.denied, checks)];
-    return [cell(limitName(it.name, it.shadow), "text"), ...numbers.map((text) => cell(text, "number"))];
+  const limits = allLimits(fleet);
+  const rows = limits.slice(0, LIMITS_MAX).map((it) => {
+    // The two totals are samples, so the checks may lag behind the denials.
+    const checks = Math.max(it.checks, it.denied);
+    const denied = it.denied ? `${grouped(it.denied)} (${percent(it.denied, checks)})` : "0";
+    const numbers = [grouped(checks), denied, grouped(it.skipped)].map((text) => cell(text, "number"));
+    return [cell(limitName(it.name, it.shadow), "text"), cell(it.rate ?? "–"), ...numbers];
   });
-  const more = fleet.limits.length - rows.length;
-  fill("window", `The last ${duration(fleet.window_ms)}${more ? `, without ${more} quieter limits` : ""}`);
-  fill("limits", rows.length ? table(["Limit", "#Denied", "#Checks", "#Part"], rows) : "No checks.");
+  const more = limits.length - rows.length;
+  const untracked = fleet.untracked_checks;
+  fill(
+    "window",
+    `The last ${duration(fleet.window_ms)}${more ? `, without ${grouped(more)} quieter limits` : ""}. `,
+    "A limit skips a check that lacks a value of its key. ",
+    untracked ? `Too many limits were in use, so the table lacks ${grouped(untracked)} checks.` : "",
+  );
+  fill("limits", rows.length ? table(["Limit", "Rate", "#Counted", "#Denied", "#Skipped"], rows) : "No limits.");
 }
 
 /**
  * @param {Fleet} fleet
  * @param {Member} member
  */
-function memberCells(fleet, { name, state, since_ms, health, no_report }) {
+function memberCells(fleet, { name, state, since_ms, health, no_report, last_minute }) {
   const marked = (/** @type {string} */ kind, /** @type {string} */ text, className = "") => {
-    const found = fleet.attention.find((it) => it.kind === kind && it.subjects.includes(name));
+    const notices = fleet.notices.map((it) => ({ ...it, severity: "warning" }));
+    const found = [...fleet.attention, ...notices].find((it) => it.kind === kind && it.subjects.includes(name));
     return found ? cell(`${text} (!)`, `${className} ${found.severity}`) : cell(text, className);
   };
   const since = since_ms === null ? "" : ` for ${duration(since_ms)}`;
   const cells = [cell(name), cell(state + since, state === "reachable" ? "good" : "critical")];
-  if (!health) {
+  if (!health || !last_minute) {
     const rest = cell(NO_REPORTS[no_report ?? ""] ?? "", "quiet");
-    rest.setAttribute("colspan", "9");
+    rest.setAttribute("colspan", "11");
     return [...cells, rest];
   }
   const { storage, certificate_ends_s: endsS } = health;
@@ -291,6 +327,8 @@ function memberCells(fleet, { name, state, since_ms, health, no_report }) {
   const days = endsS === null ? undefined : Math.floor((endsS - fleet.at_ms / 1000) / 86400);
   return [
     ...cells,
+    marked("no_checks", grouped(last_minute.checks), "number"),
+    cell(grouped(last_minute.denied), "number"),
     marked("version", health.version),
     marked("limits", health.limits_digest.slice(0, 8)),
     marked("lists", health.lists_digest.slice(0, 8)),
@@ -316,9 +354,11 @@ function showMembers(fleet) {
   const titles = [
     "Member",
     "State",
+    "#Checks/min",
+    "#Denied",
     "Version",
-    "Limits",
-    "Lists",
+    "Limits hash",
+    "Allow/ban hash",
     "#Customers",
     "Reload",
     "#Lag",
@@ -381,10 +421,9 @@ function withBenchFolded(keys) {
  * @param {"denials" | "checks"} ranking
  */
 function ranked(limits, ranking) {
-  const rows = limits.flatMap(({ name, shadow, [ranking]: { keys } }) => {
-    const reasons = state.fleet?.limits.find((it) => it.name === name)?.exact ? EXACT_REASONS : REASONS;
-    return withBenchFolded(keys).map((row) => ({ ...row, shadow, why: reasons[row.reason] ?? row.reason }));
-  });
+  const rows = limits.flatMap(({ name, shadow, [ranking]: { keys } }) =>
+    withBenchFolded(keys).map((row) => ({ ...row, name, shadow })),
+  );
   return rows.sort((a, b) => Number(a.shadow) - Number(b.shadow) || b.count - a.count);
 }
 
@@ -402,7 +441,7 @@ function showKeys() {
   const { fleet, keys } = state;
   const hasToken = fleet?.has_admin_token ?? false;
   byId("unlock").hidden = !hasToken || keys !== undefined;
-  byId("choices").hidden = byId("keys").hidden = keys === undefined;
+  byId("history").hidden = byId("choices").hidden = byId("keys").hidden = keys === undefined;
   if (!keys) {
     byId("keys").replaceChildren();
     answer("who", "quiet", hasToken ? "Needs the token" : "Needs rlnode top");
@@ -430,11 +469,11 @@ function showKeys() {
     .map((row) => [
       cell(keyText(row), "key"),
       cell(grouped(row.count), "number"),
-      ...(isDenials ? [cell(row.why)] : []),
+      ...(isDenials ? [cell(reasonText(row.name, row.reason), "text")] : []),
       cell(limitName(row.limit_name, row.shadow), "text"),
       cell(range(row), "number quiet"),
     ]);
-  const titles = ["Key", ...(isDenials ? ["#Denied", "Why"] : ["#Checks"]), "Limit", "#Range"];
+  const titles = ["Key", ...(isDenials ? ["#Denied", "Why"] : ["#Checks"]), "Limit", "#True count"];
   fill("keys", rows.length ? table(titles, rows) : "No keys.");
   const dropped = all.slice(ROWS_MAX).map((it) => it.count + it.missed_max);
   const unlisted = Math.max(0, ...dropped, ...chosen.map((it) => it[ranking].unlisted_max));
@@ -450,10 +489,13 @@ function showKeys() {
 /**
  * @param {string} path relative to the page, so that a proxy may serve it under a prefix
  * @param {string} token may be empty
+ * @param {object} [body] makes it a POST
  */
-function request(path, token) {
-  const headers = token ? { Authorization: `Bearer ${token}` } : undefined;
-  return fetch(path, { headers, signal: AbortSignal.timeout(TIMEOUT_MS) });
+function request(path, token, body) {
+  const headers = new Headers(token ? { Authorization: `Bearer ${token}` } : {});
+  if (body) headers.set("Content-Type", "application/json");
+  const method = body ? "POST" : "GET";
+  return fetch(path, { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) });
 }
 
 async function loadFleet() {
@@ -507,6 +549,7 @@ async function loadKeys() {
 function lock(note) {
   state.token = "";
   state.keys = undefined;
+  forgetSearch();
   showKeys();
   fill("keys-note", note);
 }
@@ -516,8 +559,7 @@ async function refresh() {
   try {
     await Promise.all([loadFleet(), loadKeys()]);
   } catch (error) {
-    const why = error instanceof Error ? error.message : String(error);
-    failure = `The node does not answer (${why}). What you see is out of date; try another node.`;
+    failure = `The node does not answer (${messageOf(error)}). What you see is out of date; try another node.`;
   }
   // A screen reader announces each change.
   if (byId("stale").textContent !== failure) byId("stale").textContent = failure;
@@ -566,4 +608,8 @@ byId("lock").addEventListener("click", () => {
   byId("token").focus();
 });
 byId("choices").addEventListener("change", showKeys);
+byId("search").addEventListener("submit", async (event) => {
+  event.preventDefault();
+  await searchDenials();
+});
 void poll();

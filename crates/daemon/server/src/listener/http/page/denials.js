@@ -1,0 +1,95 @@
+// The search for one caller's denials of the last day. The node serves this file and page.js as one script.
+
+/**
+ * @typedef {{ node: string, limit_name: string, by: string, reason: string, count: number, first_ms: number,
+ *   last_ms: number, peek: boolean }} DenialRun
+ * @typedef {{ node: string, cause: string, limit: string | null, until_ms: number | null }} HistoryGap
+ * @typedef {{ denials: DenialRun[], complete_since_ms: number | null, gaps: HistoryGap[], missing: string[] }} Denials
+ */
+
+/** @type {Record<string, string | undefined>} */
+const GAP_CAUSES = {
+  started: "the node was started",
+  overwritten: "a flood has overwritten older denials",
+  cut: "older denials did not fit in the answer",
+  unreachable: "no answer",
+  no_history: "an earlier release or an embedded member keeps no history",
+};
+
+/** Numbers the searches, so that a late answer replaces no newer one, and does not outlive the token. */
+let searchNumber = 0;
+
+function searchFields() {
+  return [...byId("search").querySelectorAll("input")];
+}
+
+async function searchDenials() {
+  const number = ++searchNumber;
+  const filled = searchFields().filter((it) => it.value);
+  const { key, endpoint, ...attributes } = Object.fromEntries(filled.map((it) => [it.dataset.field, it.value]));
+  byId("denials").replaceChildren();
+  answer("search-note", "quiet", "Searching…");
+  try {
+    const response = await request("v1/denials", state.token, { key, endpoint, attributes });
+    const body = await response.json();
+    if (!response.ok) throw new Error(body.detail ?? `the node answered ${response.status}`);
+    if (number === searchNumber) showDenials(body);
+  } catch (error) {
+    if (number === searchNumber) answer("search-note", "critical", `The search failed: ${messageOf(error)}`);
+  }
+}
+
+function forgetSearch() {
+  searchNumber++;
+  field("search-key").value = "";
+  for (const id of ["search-more", "search-note", "denials"]) byId(id).replaceChildren();
+}
+
+/** @param {Denials} found */
+function showDenials({ denials, complete_since_ms: sinceMs, gaps, missing }) {
+  const rows = denials.map((it) => [
+    cell(limitName(visible(it.limit_name), false), "text"),
+    cell(grouped(it.count), "number"),
+    cell(reasonText(it.limit_name, it.reason) + (it.peek ? " (peek)" : "")),
+    cell(it.node),
+    cell(dayAndTime(it.first_ms)),
+    cell(dayAndTime(it.last_ms)),
+    cell(it.by === "*" ? "all callers together" : visible(it.by), "quiet"),
+  ]);
+  if (rows.length) fill("denials", table(["Limit", "#Denied", "Why", "Host", "First", "Last", "Counted by"], rows));
+  const sentences = [
+    rows.length ? "" : "No denials were found.",
+    sinceMs === null ? "The history is incomplete." : `The history is complete since ${dayAndTime(sinceMs)}.`,
+    ...describeGaps(gaps),
+    missing.length ? `Limits that count by ${listed(missing)} were not searched; fill in those values too.` : "",
+  ];
+  answer("search-note", sinceMs === null ? "warning" : "quiet", sentences.filter(Boolean).join(" "));
+  missing.forEach(offerField);
+}
+
+/**
+ * Returns one sentence for each cause.
+ * @param {HistoryGap[]} gaps
+ */
+function describeGaps(gaps) {
+  const place = (/** @type {HistoryGap} */ it) =>
+    (it.node || "an expected member") + (it.limit ? ` (${it.limit})` : "");
+  return [...new Set(gaps.map((it) => it.cause))].map((cause) => {
+    const places = gaps.filter((it) => it.cause === cause).map(place);
+    return `Gap on ${listed(places)}: ${GAP_CAUSES[cause] ?? cause}.`;
+  });
+}
+
+/** @param {string} name an attribute, `key` or `endpoint` */
+function offerField(name) {
+  if (searchFields().some((it) => it.dataset.field === name)) return;
+  const input = document.createElement("input");
+  // As the input's `name`, it could hide a property of the form.
+  input.dataset.field = name;
+  byId("search-more").append(element("label", "", `${visible(name)} `, input));
+}
+
+/** @param {number} unixMs */
+function dayAndTime(unixMs) {
+  return `${new Date(unixMs).toLocaleDateString("en-GB", { weekday: "short" })} ${clockTime(unixMs / 1000)}`;
+}
