@@ -21,6 +21,8 @@ const TOTALS_LEFT: u64 = 7_100;
 const TOTALS_RIGHT: u64 = 9_400;
 const TOP: u64 = 900;
 const ROW: u64 = 900;
+/// The height of a row that only refers to an earlier one.
+const SHORT_ROW: u64 = 360;
 /// The height of a chart. The rest of its row is padding.
 const CHART: u64 = 680;
 const BOTTOM: u64 = 420;
@@ -33,17 +35,29 @@ const PERIODS_MAX: u64 = 40;
 
 /// Renders `report` as SVG, for a file or for embedding in HTML.
 pub fn picture(report: &ComparisonReport) -> String {
-    let rows = report.algorithms.len() as u64;
-    let height = TOP + rows * ROW + BOTTOM;
+    let rows = report.algorithms.len();
+    let twins: Vec<_> = (0..rows).map(|index| earlier_twin(report, index)).collect();
+    let bottom =
+        TOP + twins.iter().map(|it| if it.is_some() { SHORT_ROW } else { ROW }).sum::<u64>();
+    let height = bottom + BOTTOM;
     let title = format!("{} through {} algorithms", report.traffic, rows);
     let mut svg = Svg::card(WIDTH / 10, height / 10, 10, &title);
     let totals = ChartScale::of_totals(report);
     let scale = ChartScale::of_calls(report, &totals);
     draw_head(&mut svg, report, &scale, &totals);
-    draw_ends(&mut svg, &totals, TOP + rows * ROW);
-    draw_periods(&mut svg, report, &scale, TOP + rows * ROW);
+    draw_ends(&mut svg, &totals, bottom);
+    draw_periods(&mut svg, report, &scale, bottom);
+    let mut top = TOP;
     for (index, algorithm) in report.algorithms.iter().enumerate() {
-        let base = TOP + index as u64 * ROW + CHART;
+        if let Some(twin) = twins[index] {
+            text(&mut svg, 160, top + 130, 130, INK, algorithm.algorithm);
+            let same = format!("admits the same as {twin} under this traffic");
+            text(&mut svg, LEFT + 60, top + 130, 110, PALE_INK, &same);
+            top += SHORT_ROW;
+            continue;
+        }
+        let base = top + CHART;
+        top += ROW;
         text(&mut svg, 160, base - CHART / 2, 130, INK, algorithm.algorithm);
         match &algorithm.alone {
             Some(figures) => {
@@ -67,6 +81,17 @@ pub fn picture(report: &ComparisonReport) -> String {
         }
     }
     svg.finish()
+}
+
+/// The first algorithm above the row `index` with the same charts and figures, if there is one.
+/// A reader would search equal charts for a difference.
+fn earlier_twin(report: &ComparisonReport, index: usize) -> Option<&str> {
+    let shown = |index: usize| {
+        let figures = report.algorithms[index].alone.as_ref()?;
+        Some((&figures.passed, figures.denied, figures.worst_two_seconds))
+    };
+    let own = shown(index)?;
+    (0..index).find(|it| shown(*it) == Some(own)).map(|it| report.algorithms[it].algorithm)
 }
 
 /// Maps times and counts to coordinates.
