@@ -136,6 +136,11 @@ fn billing_days_are_read_as_they_were() {
 }
 
 #[test]
+fn logs_are_replayed_with_their_values() {
+    assert_run("commands/replay.toml");
+}
+
+#[test]
 fn addresses_and_blocks_are_reached_as_they_were() {
     assert_run("commands/addresses.toml");
 }

@@ -126,6 +126,8 @@ fn svg_and_html_are_standalone_and_reproducible() {
     for name in ["token-bucket", "leaky-queue", "sliding-log"] {
         assert!(svg.contains(name) && html.contains(name), "{name}");
     }
+    assert!(svg.contains("admits the same as token-bucket"));
+    assert!(!svg.contains("the same as leaky"), "a row refers to the first of its kind");
     assert!(html.starts_with("<!doctype html>") && html.len() < 500_000, "{}", html.len());
     // Three limits times five traffic patterns. The requested one comes first.
     assert_eq!(html.matches("<section ").count(), 15);
@@ -276,6 +278,10 @@ fn invalid_arguments_are_refused_with_a_hint() {
         (&["--trace", "a.log", "--traffic", "steady"], "--traffic"),
         (&["--trace", "there-is-none.log"], "there is no such file"),
         (&["--key", "user"], "--trace"),
+        (&["--trace", "a.log", "--field", "plan"], "each side of `=`"),
+        (&["--trace", "a.log", "--field", "plan=tier"], "no limit of `--config` reads `plan`"),
+        (&["--trace", "a.log", "--attribute", "ip=::1"], "`--address FIELD`"),
+        (&["--json", "--format", "text"], "--format"),
     ] {
         let why = refused(arguments);
         assert!(why.contains(words), "{arguments:?}: {why}");

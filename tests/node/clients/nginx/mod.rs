@@ -8,6 +8,7 @@ mod module;
 mod module_faults;
 mod module_floods;
 mod recipe;
+mod replay;
 mod reports;
 mod shared;
 

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use lab::compare::trace::TraceOptions;
 use lab::compare::{
-    ComparisonReport, GRID, ReplayReport, needs_endpoints, page, picture, replay, replay_to_text,
-    run_trace, to_text,
+    ComparisonReport, GRID, ReplayReport, page, picture, replay, replay_to_text, run_trace, to_text,
 };
 use limiter::Rate;
 use serde::Serialize;
@@ -75,6 +74,9 @@ pub(crate) struct CompareArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = CompareFormat::Text)]
     format: CompareFormat,
+    /// Print JSON, like `--format json`
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
     /// Write a chart to an SVG file
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
@@ -145,7 +147,7 @@ impl CompareArgs {
         if let Some(file) = &self.svg {
             write(file, &picture(&report))?;
         }
-        let text = match self.format {
+        let text = match self.format() {
             CompareFormat::Text => to_text(&report),
             CompareFormat::Json => json(&report)?,
         };
@@ -153,6 +155,10 @@ impl CompareArgs {
             write(file, &page(&self.grid(report)?))?;
         }
         Ok(text)
+    }
+
+    fn format(&self) -> CompareFormat {
+        if self.json { CompareFormat::Json } else { self.format }
     }
 
     fn parameters(&self, rate: Rate) -> ComparedParameters {
@@ -221,8 +227,7 @@ impl CompareArgs {
     fn replay(&self, file: &Path) -> Result<String, (Exit, String)> {
         let node = self.node.clone().unwrap_or_else(|| NODE.to_owned());
         let config = load_config(file, Some(node)).map_err(|why| (Exit::Refused, why))?;
-        let (paths, needs_endpoints) = (config.live.paths, needs_endpoints(&config));
-        let options = TraceOptions { paths, needs_endpoints, ..TraceOptions::default() };
+        let options = self.traces.options_for(&config);
         let (replay, trace) =
             self.traces.run(options, |calls| replay(calls, config)).map_err(setup_error)?;
         let report = ReplayReport::new(
@@ -232,7 +237,7 @@ impl CompareArgs {
             &replay,
             usize::try_from(self.top).expect("clap limits --top to TOP_MAX"),
         );
-        match self.format {
+        match self.format() {
             CompareFormat::Text => Ok(replay_to_text(&report)),
             CompareFormat::Json => json(&report),
         }

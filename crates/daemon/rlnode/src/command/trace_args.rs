@@ -6,8 +6,10 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use config::Config;
+use lab::compare::needs_endpoints;
 use lab::compare::trace::{
-    FieldNames, SortedCalls, TimeSyntax, TraceOptions, TraceReader, TraceReport,
+    FieldNames, SortedCalls, TimeSyntax, TraceOptions, TraceReader, TraceReport, WantedValues,
 };
 
 #[derive(Debug, Args)]
@@ -18,7 +20,7 @@ pub(super) struct TraceArgs {
     #[arg(long, value_name = "FILE", num_args = 1..)]
     trace: Vec<PathBuf>,
     /// Field with the key: a column, a JSON field such as `request.remote_ip`, or `address`,
-    /// `user`, `agent` or `x_forwarded_for` of an access log
+    /// `user`, `agent`, `x_forwarded_for` or an appended `FIELD=` of an access log
     #[arg(long, value_name = "FIELD", requires = "trace")]
     key: Option<String>,
     /// Field with the time
@@ -36,6 +38,15 @@ pub(super) struct TraceArgs {
     /// Field with the cost
     #[arg(long, value_name = "FIELD", requires = "trace")]
     cost: Option<String>,
+    /// Field with an attribute, or with `status`, `bytes` or `cost.UNIT`: `plan=jwt.tier`
+    #[arg(long, value_name = "NAME=FIELD", value_parser = parse_pair, requires = "trace")]
+    field: Vec<(String, String)>,
+    /// Attribute for the calls whose lines lack it: `plan=pro`
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_pair, requires = "trace")]
+    attribute: Vec<(String, String)>,
+    /// Read the lines as requests that a gateway forwards [default: if the file needs that]
+    #[arg(long, requires = "trace", requires = "config")]
+    forwarded: bool,
     /// Zone of times that have none, such as `Europe/Berlin` [default: UTC]
     #[arg(long, value_name = "ZONE", requires = "trace")]
     time_zone: Option<String>,
@@ -55,6 +66,16 @@ impl TraceArgs {
     /// Returns the name under which reports show the trace.
     pub(super) fn names(&self) -> String {
         self.trace.iter().map(|file| name_of(file)).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns how to read the trace for the limits of `config`.
+    pub(super) fn options_for(&self, config: &Config) -> TraceOptions {
+        TraceOptions {
+            wanted: WantedValues::new(config, self.key.as_deref(), self.forwarded),
+            paths: config.live.paths,
+            needs_endpoints: needs_endpoints(config),
+            ..TraceOptions::default()
+        }
     }
 
     /// Reads all files, and passes their calls to `consume`. The flags complete `options`.
@@ -81,7 +102,16 @@ impl TraceArgs {
         result.map_err(|error| explain(&self.names(), &error))
     }
 
-    fn complete(&self, options: TraceOptions) -> Result<TraceOptions, String> {
+    fn complete(&self, mut options: TraceOptions) -> Result<TraceOptions, String> {
+        for (name, field) in &self.field {
+            options.wanted.name_field(name, field).map_err(|why| format!("`--field`: {why}"))?;
+        }
+        for (name, value) in &self.attribute {
+            options
+                .wanted
+                .set_default(name, value)
+                .map_err(|why| format!("`--attribute`: {why}"))?;
+        }
         let names = FieldNames {
             time: self.time.clone(),
             key: self.key.clone(),
@@ -93,6 +123,11 @@ impl TraceArgs {
         let times = TimeSyntax::new(self.time_zone.as_deref(), self.time_format.clone())?;
         Ok(TraceOptions { names, times, is_forced: self.force, ..options })
     }
+}
+
+fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(name, value)| !name.is_empty() && !value.is_empty());
+    pair.map(|(name, value)| (name.into(), value.into())).ok_or("write a word on each side of `=`")
 }
 
 fn name_of(file: &Path) -> String {

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `trace/` | reads calls from access logs, CSV and JSON lines |
 //! | `algorithms.rs` | runs a trace through every algorithm |
-//! | `replay.rs` | runs a trace through the limits of a configuration |
+//! | `replay.rs`, `replay_node.rs` | run a trace through the limits of a configuration |
 //! | `report.rs`, `replay_report.rs` | define the JSON reports |
 //! | `text.rs`, `replay_text.rs` | format the reports as text |
 //! | `picture.rs`, `page.rs` | render a comparison as SVG and HTML |
@@ -17,7 +17,10 @@ mod algorithms;
 mod page;
 mod picture;
 mod replay;
+mod replay_node;
 mod replay_report;
+#[cfg(test)]
+mod replay_tests;
 mod replay_text;
 mod report;
 mod text;

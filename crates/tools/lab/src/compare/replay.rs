@@ -4,14 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use config::Config;
-use limiter::forwarded::CountedEvent;
-use limiter::{
-    ATTRIBUTE_VALUE_BYTES_MAX, Counts, DEFAULT_UNIT, Plan, Reason, Request, Rule, StoreConfig,
-};
-use sim::compare::{ExactNode, Series};
-use wire::forwarded::Source;
+use limiter::{Counts, Plan, Reason, Rule};
+use sim::compare::Series;
 
-use super::trace::{SortedCalls, TraceCall};
+use super::replay_node::ReplayNode;
+use super::trace::{CallKind, SortedCalls, TraceCall, response_selector};
 
 /// The most (limit, key) pairs with their own denial count. Further keys share one count per limit.
 pub const DENIED_KEYS_MAX: usize = 100_000;
@@ -31,6 +28,8 @@ pub struct Replay {
     pub denied: u64,
     /// Calls that were denied because no limit matched.
     pub unmatched_denied: u64,
+    /// Calls that were denied with 400, before any limit saw them.
+    pub invalid: u64,
     /// The limiter's own counters, with the rules indexed by slot.
     pub counts: Counts,
     /// Names of the rules, by slot, and whether each is a shadow.
@@ -38,11 +37,6 @@ pub struct Replay {
     /// The names of the concurrency limits and overrides. A trace has no durations, so its calls
     /// are plain checks, which take no slot.
     pub concurrency_rules: BTreeSet<String>,
-    /// The name and the unit of each limit that counts something other than requests. The calls of
-    /// a trace cost nothing there.
-    pub(super) other_units: Vec<(String, String)>,
-    /// What else the file needs and a trace lacks, as sentences.
-    pub(super) gaps: Vec<String>,
     /// The denials, by rule name.
     pub denials: BTreeMap<String, Denials>,
     /// All calls and allowed calls, by hour.
@@ -68,6 +62,7 @@ pub struct Denials {
 pub fn needs_endpoints(config: &Config) -> bool {
     let plan = &config.plan;
     plan.rules().iter().any(|rule| names_endpoint(plan, rule))
+        || plan.rules().iter().filter_map(response_selector).any(|it| it.endpoint.is_some())
         || plan.limits().iter().any(|limit| limit.key.contains("{endpoint}"))
 }
 
@@ -77,15 +72,8 @@ pub fn needs_endpoints(config: &Config) -> bool {
 /// Fails if the trace is unreadable or contains no valid call.
 pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
     let first = trace.first_call()?;
-    let gaps = gaps(&config);
-    let memory = config.memory;
-    let store = StoreConfig {
-        memory_bytes: memory.max_bytes,
-        entries_max: memory.max_entries,
-        when_full: memory.when_full,
-        secret: *b"compare, no node",
-    };
-    let mut node = ExactNode::new(config.plan, store, first.unix_ns);
+    let mut node = ReplayNode::new(config, first.unix_ns);
+    let plan = node.limiter().plan();
     let hour_ns = first.unix_ns - first.unix_ns % HOUR_NS;
     let mut replay = Replay {
         from_unix_ns: first.unix_ns,
@@ -93,11 +81,10 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
         allowed: 0,
         denied: 0,
         unmatched_denied: 0,
+        invalid: 0,
         counts: Counts::default(),
         rules: Vec::new(),
         concurrency_rules: BTreeSet::new(),
-        other_units: Vec::new(),
-        gaps,
         denials: BTreeMap::new(),
         unmatched_endpoint: Some(first.endpoint.clone()),
         hours: Series::new(hour_ns, HOUR_NS),
@@ -105,24 +92,15 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
     };
     let (mut pairs, mut next) = (0, Some(first));
     while let Some(call) = next {
-        replay.handle_call(&mut node, &call, &mut pairs)?;
+        replay.handle_call(&mut node, &plan, &call, &mut pairs);
         next = trace.next_call()?;
     }
     replay.counts = node.limiter().counts();
-    let plan = node.limiter().plan();
     let is_shadow = |rule: &Rule| plan.limits().get(rule.at().limit).is_some_and(|it| it.shadow);
     let rules = plan.rules().iter();
     replay.rules = rules.map(|rule| (rule.answer_name().to_owned(), is_shadow(rule))).collect();
     let with_slots = plan.rules().iter().filter(|rule| rule.has_slots());
     replay.concurrency_rules = with_slots.map(|rule| rule.name().to_owned()).collect();
-    let by_cost = plan
-        .rules()
-        .iter()
-        .filter(|it| it.at().override_index.is_none() && it.counted_event().is_none());
-    let others = by_cost
-        .filter_map(|it| plan.limits().get(it.at().limit))
-        .filter(|limit| limit.unit != DEFAULT_UNIT);
-    replay.other_units = others.map(|limit| (limit.name.clone(), limit.unit.clone())).collect();
     let counts = plan.rules().iter().zip(&replay.counts.rules);
     let counts = counts.filter(|(rule, _)| names_endpoint(&plan, rule));
     let calls_max = counts.map(|(_, it)| it.allowed + it.denied + it.shadow_denied).max();
@@ -130,23 +108,17 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
     Ok(replay)
 }
 
-fn gaps(config: &Config) -> Vec<String> {
-    let mut gaps = Vec::new();
-    let counts_responses =
-        |it: &&Rule| matches!(it.counted_event(), Some(CountedEvent::Response { .. }));
-    if let Some(rule) = config.plan.rules().iter().find(counts_responses) {
-        gaps.push(format!(
-            "limits that count responses, such as `{}`, count nothing here: the replay has only \
-             requests",
-            rule.name()
-        ));
+/// Who `rule_name` has denied. A forwarded request often has no key, so the values by which the
+/// limit counts stand for its caller.
+fn denied_key(plan: &Plan, rule_name: &str, call: &TraceCall) -> Vec<u8> {
+    if call.kind == CallKind::Check {
+        return call.key.clone();
     }
-    if config.live.request.sources().any(|(_, source)| *source != Source::Gateway) {
-        let gap = "`[request]` does not apply here: each call has the key of the trace, and all \
-                   attributes but `ip` are absent";
-        gaps.push(gap.into());
-    }
-    gaps
+    let limit_name = rule_name.split_once('/').map_or(rule_name, |(limit, _)| limit);
+    let limit = plan.limits().iter().find(|it| it.name == limit_name);
+    let names = limit.into_iter().flat_map(|it| it.key.split(['{', '}']).skip(1).step_by(2));
+    let values: Vec<_> = names.filter_map(|name| call.text(name)).collect();
+    if values.is_empty() { call.key.clone() } else { values.join(&b' ') }
 }
 
 fn names_endpoint(plan: &Plan, rule: &Rule) -> bool {
@@ -159,21 +131,20 @@ fn names_endpoint(plan: &Plan, rule: &Rule) -> bool {
 impl Replay {
     fn handle_call(
         &mut self,
-        node: &mut ExactNode,
+        node: &mut ReplayNode,
+        plan: &Plan,
         call: &TraceCall,
         pairs: &mut usize,
-    ) -> io::Result<()> {
-        let mut request = Request::check(&call.endpoint, &call.key).with_cost(call.cost);
-        request.details = true;
-        if (1..=ATTRIBUTE_VALUE_BYTES_MAX).contains(&call.address.len()) {
-            request = request.with_attribute(b"ip", &call.address);
-        }
+    ) {
         let at_ns = call.unix_ns;
-        // The trace reader keeps calls within the limiter's bounds.
-        let decision = node.decide(at_ns, &request).map_err(io::Error::other)?;
         self.until_unix_ns = at_ns;
         self.hours.requested(at_ns, 1);
         self.shadow_hours.requested(at_ns, 1);
+        let Some(decision) = node.decide(call) else {
+            self.denied += 1;
+            self.invalid += 1;
+            return;
+        };
         if decision.verdict.allowed {
             self.allowed += 1;
             self.hours.admitted(at_ns, 1);
@@ -189,17 +160,17 @@ impl Replay {
                 self.denials.insert(verdict.limit_name.to_owned(), first);
             }
             let denials = self.denials.get_mut(verdict.limit_name).expect("inserted above");
-            if let Some((count, _)) = denials.keys.get_mut(&call.key) {
+            let key = denied_key(plan, verdict.limit_name, call);
+            if let Some((count, _)) = denials.keys.get_mut(&key) {
                 *count += 1;
             } else if *pairs < DENIED_KEYS_MAX {
                 *pairs += 1;
-                denials.keys.insert(call.key.clone(), (1, at_ns));
+                denials.keys.insert(key, (1, at_ns));
             } else {
                 denials.untracked += 1;
             }
         }
         self.shadow_hours.admitted(at_ns, u64::from(by_shadow));
-        Ok(())
     }
 }
 
@@ -272,19 +243,7 @@ mod tests {
         let trace = "0,a,GET /a\n0,a,GET /a\n30,a,GET /a\n61,a,GET /a\n";
         assert_eq!(run_under(file, trace).denied, 2);
         let replay = run_under(&format!("{file}unit = 'failures'"), trace);
-        assert_eq!((replay.denied, replay.other_units), (0, vec![("a".into(), "failures".into())]));
-    }
-
-    #[test]
-    fn counts_refusals_and_says_that_responses_and_headers_are_missing() {
-        let file = "request.key = 'cookie:a'
-                    limit = [{ name = 'a', rate = '1/s' },
-                             { name = 'b', rate = '1/h', count = { refusals = 'a' } },
-                             { name = 'c', rate = '1/h', count = { status = 401 } }]";
-        let replay = run_under(file, "0,a,GET /a\n0,a,GET /a\n30,a,GET /a\n");
-        assert_eq!((replay.denied, replay.other_units), (2, vec![]));
-        let [responses, headers] = replay.gaps.try_into().unwrap();
-        assert!(responses.contains("`c`") && headers.contains("`[request]`"));
+        assert_eq!(replay.denied, 0);
     }
 
     #[test]

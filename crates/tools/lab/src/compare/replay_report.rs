@@ -29,7 +29,9 @@ pub struct ReplayReport {
     pub unmatched: u64,
     /// Calls that were denied because no limit matched.
     pub unmatched_denied: u64,
-    /// How often a missing attribute made a limit skip or deny a call. A trace provides only `ip`.
+    /// Calls that were denied with 400, before any limit saw them.
+    pub invalid: u64,
+    /// How often a missing attribute made a limit skip or deny a call.
     pub missing: u64,
     /// How often the table was full, so that `when_full` decided for a new key.
     pub full: u64,
@@ -109,13 +111,6 @@ impl ReplayReport {
                  its calls last"
             )
         }));
-        trace.notes.extend(replay.other_units.first().map(|(name, unit)| {
-            format!(
-                "limits of other units, such as `{name}`, count nothing here: a trace has no \
-                 `{unit}`; drop `unit` in a copy of the file to count every call"
-            )
-        }));
-        trace.notes.extend_from_slice(&replay.gaps);
         let limits = replay.rules.iter().zip(&replay.counts.rules);
         // Even a concurrency limit denies a call that lacks an attribute, if `missing` says so.
         let limits = limits.filter(|((name, _), _)| {
@@ -134,6 +129,7 @@ impl ReplayReport {
             denied: replay.denied,
             unmatched: replay.counts.unmatched,
             unmatched_denied: replay.unmatched_denied,
+            invalid: replay.invalid,
             missing: replay.counts.missing,
             full: replay.counts.full,
             limits: limits.collect(),

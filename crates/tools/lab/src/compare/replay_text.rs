@@ -39,10 +39,17 @@ pub fn replay_to_text(report: &ReplayReport) -> String {
         };
         let _ = writeln!(text, "no limit matches {} calls{denied}", grouped(report.unmatched));
     }
+    if report.invalid > 0 {
+        let _ = writeln!(
+            text,
+            "{} of the denied calls would have got 400, as for `..` in the path or two keys",
+            grouped(report.invalid)
+        );
+    }
     if report.missing > 0 {
         let _ = writeln!(
             text,
-            "{} times a limit lacked an attribute of its key: a trace provides only `ip`",
+            "{} times a limit lacked a value of its key, and followed its `missing` setting",
             grouped(report.missing)
         );
     }
@@ -106,6 +113,8 @@ fn write_hours(text: &mut String, hours: &[HourReport]) {
     if has_shadow {
         head.push("by shadows".to_owned());
     }
+    // The bars need a column too, or the rows are not aligned.
+    head.push(String::new());
     let mut rows = vec![head];
     let bars = bars(&hours.iter().map(|hour| hour.denied).collect::<Vec<_>>(), hours.len());
     for (hour, bar) in hours.iter().zip(bars.chars()) {

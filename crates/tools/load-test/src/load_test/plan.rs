@@ -144,8 +144,9 @@ impl<'l> TestPlan<'l> {
             let (mut rng, mut checks, mut skipped) =
                 (Rng::new(options.seed), Vec::new(), BTreeMap::<_, u64>::new());
             for (due_ns, logged) in &calls {
-                let call = trace::to_call(logged, identity);
-                let twin = identity.map(|it| trace::to_call(logged, Some(it.other())));
+                let call = trace::to_call(logged, limits.limits(), identity);
+                let twin =
+                    identity.map(|it| trace::to_call(logged, limits.limits(), Some(it.other())));
                 match planner
                     .admit(twin.map_or_else(Vec::new, |it| shared_rules(limits, &call, &it)))
                 {

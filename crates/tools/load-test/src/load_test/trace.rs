@@ -3,8 +3,8 @@
 use std::io;
 use std::net::IpAddr;
 
-use lab::compare::trace::{SortedCalls, TraceCall};
-use limiter::{DEFAULT_UNIT, caller_network};
+use lab::compare::trace::{CallKind, SortedCalls, TraceCall};
+use limiter::{DEFAULT_UNIT, Limit, caller_network};
 
 use super::identity::Identity;
 use super::limits::Call;
@@ -25,6 +25,10 @@ pub(super) fn read(
     while calls.len() < count_max
         && let Some(call) = trace.next_call()?
     {
+        // No limit sees such a request.
+        if call.kind == CallKind::Invalid {
+            continue;
+        }
         let first_ns = calls.first().map_or(call.unix_ns, |(_, it): &(_, TraceCall)| it.unix_ns);
         if (call.unix_ns - first_ns) / speed >= length_ns {
             break;
@@ -43,9 +47,9 @@ pub(super) fn read(
     Ok(calls)
 }
 
-/// The call as it was logged, or else with a key and an address of `identity`. One real caller
-/// always gets the same ones.
-pub(super) fn to_call(logged: &TraceCall, identity: Option<Identity>) -> Call {
+/// The call as it was logged, or else with values of `identity` for its key, its address, its
+/// credentials and all else by which `limits` count. One real caller always gets the same ones.
+pub(super) fn to_call(logged: &TraceCall, limits: &[Limit], identity: Option<Identity>) -> Call {
     let text = |bytes: &[u8]| {
         String::from_utf8(bytes.to_vec()).unwrap_or_else(|_| bytes.escape_ascii().to_string())
     };
@@ -56,10 +60,23 @@ pub(super) fn to_call(logged: &TraceCall, identity: Option<Identity>) -> Call {
         key = identity.value("key", number_of(&key));
         address = identity.value("ip", number_of(&network));
     }
+    let mut attributes =
+        Vec::from_iter((!logged.address.is_empty()).then(|| ("ip".into(), address)));
+    for attribute in logged.attributes() {
+        let name = &attribute.name;
+        let mut value = text(attribute.first());
+        if let Some(identity) = identity
+            && (attribute.is_secret
+                || limits.iter().any(|it| it.key.contains(&format!("{{{name}}}"))))
+        {
+            value = identity.value(name, number_of(&value));
+        }
+        attributes.push((name.clone(), value));
+    }
     Call {
         endpoint: text(&logged.endpoint),
         key,
-        attributes: Vec::from_iter((!logged.address.is_empty()).then(|| ("ip".into(), address))),
+        attributes,
         cost: (logged.cost != 1).then(|| (DEFAULT_UNIT.into(), logged.cost)),
     }
 }
@@ -67,4 +84,32 @@ pub(super) fn to_call(logged: &TraceCall, identity: Option<Identity>) -> Call {
 /// A hash that is the same on every host.
 fn number_of(text: &str) -> u64 {
     text.bytes().fold(0, |hash, byte| rng::mix(hash ^ u64::from(byte)).wrapping_add(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use lab::compare::trace::CallValue;
+
+    use super::*;
+    use crate::load_test::limits::Limits;
+
+    #[test]
+    fn running_nodes_get_no_real_tenant_and_no_credential() {
+        let limits =
+            Limits::parse("limit = [{ name = 'a', key = '{tenant}', rate = '1/s' }]").unwrap();
+        let value = |name: &str| CallValue {
+            name: name.into(),
+            readings: vec![b"real".to_vec()],
+            is_secret: name == "session",
+            ..CallValue::default()
+        };
+        let values = ["plan", "session", "tenant"].map(value).into();
+        let logged = TraceCall { values, ..TraceCall::default() };
+        let real = |identity| -> Vec<_> {
+            let attributes = to_call(&logged, limits.limits(), identity).attributes;
+            attributes.iter().map(|it| it.1 == "real").collect()
+        };
+        assert_eq!(real(None), [true, true, true]);
+        assert_eq!(real(Some(Identity(1))), [true, false, false]);
+    }
 }

@@ -36,6 +36,12 @@ impl ExactNode {
         unix_ns: u64,
         request: &Request<'_>,
     ) -> Result<Decision<'_>, RequestError> {
+        let now_ns = self.advance(unix_ns);
+        self.limiter.decide(now_ns, request)
+    }
+
+    /// Lets the time pass until `unix_ns`, and returns it on the limiter's clock.
+    pub fn advance(&mut self, unix_ns: u64) -> u64 {
         let since_ns = i128::from(unix_ns) - i128::from(self.start_unix_ns);
         // A trace may have any time. The limiter treats 0 as a call that is out of order.
         let now_ns = u64::try_from(i128::from(BEGIN_NS) + since_ns).unwrap_or(0);
@@ -43,7 +49,7 @@ impl ExactNode {
             self.limiter.sweep(now_ns, self.limiter.sweep_round() / SWEEP_PART);
             self.swept_ns = now_ns;
         }
-        self.limiter.decide(now_ns, request)
+        now_ns
     }
 
     /// The limiter, for inspection.

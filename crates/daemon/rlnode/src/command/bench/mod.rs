@@ -16,8 +16,6 @@ use bench::load_test::{
     Limits, LocalTest, Outcome, Recording, TestPlan, TestedNodes, Verdict, play,
 };
 use config::Config;
-use lab::compare::needs_endpoints;
-use lab::compare::trace::TraceOptions;
 use rustix::fs::{Access, access};
 use serde_json::json;
 
@@ -186,8 +184,8 @@ impl BenchArgs {
         if self.traces.is_empty() {
             return Ok(TestPlan::draw(limits, nodes, &options)?);
         }
-        let (paths, needs_endpoints) = (config.live.paths, needs_endpoints(config));
-        let reading = TraceOptions { paths, needs_endpoints, ..TraceOptions::default() };
+        let mut reading = self.traces.options_for(config);
+        reading.wanted = reading.wanted.without_numbers();
         let (plan, trace) = self
             .traces
             .run(reading, |calls| TestPlan::replay(limits, nodes, &options, calls, self.speed))?;

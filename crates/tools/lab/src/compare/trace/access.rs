@@ -2,9 +2,12 @@
 //!
 //! Each parser looks for the time and reads outwards from there, so most prefixes do not matter.
 
+use std::borrow::Cow;
+
+use super::TraceOptions;
 use super::address::{client_in, is_address, without_port};
 use super::fields::{LineFields, split_request};
-use super::timestamp::TimeSyntax;
+use super::lines::with_latin_1;
 use LogToken::{Bracketed, Quoted, Word};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +24,10 @@ struct AccessLine<'a> {
     user: &'a str,
     request: &'a str,
     agent: &'a str,
+    referer: &'a str,
+    host: &'a str,
+    status: &'a str,
+    bytes: &'a str,
     forwarded_for: &'a str,
     /// The client's place in the common format, if other addresses stand before it.
     last_address: &'a str,
@@ -29,10 +36,10 @@ struct AccessLine<'a> {
 }
 
 /// Returns the fields of `line`, or `None` if it has another format.
-pub(super) fn fields<'a>(line: &'a str, times: &TimeSyntax) -> Option<LineFields<'a>> {
+pub(super) fn fields<'a>(line: &'a str, options: &TraceOptions) -> Option<LineFields<'a>> {
     let tokens = tokens(line);
-    let is_time = |text| times.parse_date(text).is_some();
-    let (time, parts) = tokens.iter().enumerate().find_map(|(index, token)| {
+    let is_time = |text| options.times.parse_date(text).is_some();
+    let (time, parts, after) = tokens.iter().enumerate().find_map(|(index, token)| {
         let (before, after) = (&tokens[..index], &tokens[index + 1..]);
         let parts = match *token {
             Bracketed(time) if is_time(time) => envoy(after)
@@ -42,21 +49,67 @@ pub(super) fn fields<'a>(line: &'a str, times: &TimeSyntax) -> Option<LineFields
             Word(time) if is_time(time) => load_balancer(after),
             _ => None,
         };
-        Some((token.text(), parts?))
+        Some((token.text(), parts?, after))
     })?;
     let mut fields = LineFields::default();
     fields.push("time", parts.arrival.filter(|it| is_time(it)).unwrap_or(time));
+    let values = [
+        parts.address,
+        parts.user,
+        parts.request,
+        parts.agent,
+        parts.forwarded_for,
+        parts.last_address,
+    ];
+    for (name, value) in FIXED_FIELDS.into_iter().zip(values) {
+        fields.push(name, unescaped(if value == "-" { "" } else { value }));
+    }
+    // Before the request, HAProxy writes captured headers, in which a caller could forge a pair.
+    let appended = after.iter().skip_while(|token| token.quoted().is_none());
+    for (name, value) in appended.filter_map(LogToken::pair) {
+        // Sites append `cost=` or `time=` for the duration of a request.
+        if !options.names.would_guess(name) {
+            fields.push(name, unescaped(value));
+        }
+    }
     for (name, value) in [
-        ("address", parts.address),
-        ("user", parts.user),
-        ("request", parts.request),
-        ("agent", parts.agent),
-        ("x_forwarded_for", parts.forwarded_for),
-        ("last_address", parts.last_address),
+        ("referer", parts.referer),
+        ("host", parts.host),
+        ("status", parts.status),
+        ("bytes", parts.bytes),
     ] {
-        fields.push(name, if value == "-" { "" } else { value });
+        if !value.is_empty() {
+            fields.push(name, unescaped(value));
+        }
     }
     Some(fields)
+}
+
+/// Decodes the `\x22` of nginx, and the `\"`, `\\` and `\t` of Apache.
+fn unescaped(text: &str) -> Cow<'_, str> {
+    if !text.contains('\\') {
+        return text.into();
+    }
+    let from_hex = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
+    let mut plain = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
+    loop {
+        let (byte, after) = match rest {
+            [b'\\', b'x', high, low, after @ ..] => {
+                from_hex(&[*high, *low]).map_or((b'\\', &rest[1..]), |byte| (byte, after))
+            }
+            [b'\\', b't', after @ ..] => (b'\t', after),
+            [b'\\', byte @ (b'"' | b'\\'), after @ ..] | [byte, after @ ..] => (*byte, after),
+            [] => return with_latin_1(&plain).into(),
+        };
+        plain.push(byte);
+        rest = after;
+    }
+}
+
+/// The token at `index` if it is a number, and otherwise nothing.
+fn number_at<'a>(tokens: &[LogToken<'a>], index: usize) -> &'a str {
+    tokens.get(index).map(LogToken::text).filter(|it| it.parse::<u64>().is_ok()).unwrap_or_default()
 }
 
 /// The common and combined formats of nginx, Apache and Traefik:
@@ -77,6 +130,10 @@ fn common<'a>(before: &[LogToken<'a>], after: &[LogToken<'a>]) -> Option<AccessL
         arrival: None,
         user,
         request: quoted(0)?,
+        host: "",
+        status: number_at(after, start + 1),
+        bytes: number_at(after, start + 2),
+        referer: quoted(1).unwrap_or_default(),
         agent: quoted(2).unwrap_or_default(),
         forwarded_for: quoted(3).and_then(client_in).unwrap_or_default(),
     })
@@ -125,7 +182,7 @@ fn envoy<'a>(after: &[LogToken<'a>]) -> Option<AccessLine<'a>> {
         return None;
     };
     let headers = &rest[rest.iter().position(|token| token.quoted().is_some())?..];
-    let [Quoted(forwarded_for), Quoted(agent), Quoted(_), Quoted(_), Quoted(_), istio @ ..] =
+    let [Quoted(forwarded_for), Quoted(agent), Quoted(_), Quoted(host), Quoted(_), istio @ ..] =
         headers
     else {
         return None;
@@ -133,7 +190,19 @@ fn envoy<'a>(after: &[LogToken<'a>]) -> Option<AccessLine<'a>> {
     // Istio continues with the cluster, two local addresses and the client.
     let peer = istio.get(3).and_then(|token| client_in(token.text()));
     let address = peer.unwrap_or(forwarded_for);
-    Some(AccessLine { address, request, agent, forwarded_for, ..AccessLine::default() })
+    let status = number_at(after, 1);
+    // Two durations stand between the size and the headers.
+    let bytes = number_at(after, after.len() - headers.len() - 3);
+    Some(AccessLine {
+        address,
+        request,
+        agent,
+        host,
+        status,
+        bytes,
+        forwarded_for,
+        ..AccessLine::default()
+    })
 }
 
 /// HAProxy's `httplog`, `httpslog` and `tcplog`:
@@ -145,7 +214,11 @@ fn haproxy<'a>(before: &[LogToken<'a>], after: &[LogToken<'a>]) -> Option<Access
     };
     let address = without_port(without_priority(peer))?;
     let request = rest.iter().rev().find_map(LogToken::quoted).unwrap_or_default();
-    let line = AccessLine { address, request, ..AccessLine::default() };
+    // `tcplog` has neither a request nor a response.
+    let response = if request.is_empty() { &[] } else { rest };
+    let status = number_at(response, 0);
+    let bytes = number_at(response, 1);
+    let line = AccessLine { address, request, status, bytes, ..AccessLine::default() };
     (server.contains('/') && timers.contains('/')).then_some(line)
 }
 
@@ -158,7 +231,9 @@ fn load_balancer<'a>(after: &[LogToken<'a>]) -> Option<AccessLine<'a>> {
     let address = client_in(without_port(peer)?)?;
     // An Application Load Balancer has `request_creation_time` here.
     let arrival = after.get(19).map(LogToken::text);
-    Some(AccessLine { address, request, agent, arrival, ..AccessLine::default() })
+    let status = number_at(after, 6);
+    let bytes = number_at(after, 9);
+    Some(AccessLine { address, request, agent, status, bytes, arrival, ..AccessLine::default() })
 }
 
 impl<'a> LogToken<'a> {
@@ -170,14 +245,23 @@ impl<'a> LogToken<'a> {
     fn quoted(&self) -> Option<&'a str> {
         matches!(self, Quoted(_)).then(|| self.text())
     }
+
+    /// The name and the value of `name=value` or `name="value"`.
+    fn pair(&self) -> Option<(&'a str, &'a str)> {
+        let Word(word) = *self else { return None };
+        let (name, value) = split_name(word)?;
+        Some((name, split_quoted(value).map_or(value, |(inner, _)| inner.text())))
+    }
 }
 
 fn tokens(line: &str) -> Vec<LogToken<'_>> {
     let mut tokens = Vec::new();
     let mut rest = line.trim_start();
     while !rest.is_empty() && tokens.len() < TOKENS_MAX {
-        let (token, after) =
-            split_quoted(rest).or_else(|| split_bracketed(rest)).unwrap_or_else(|| {
+        let (token, after) = split_quoted(rest)
+            .or_else(|| split_bracketed(rest))
+            .or_else(|| split_quoted_pair(rest))
+            .unwrap_or_else(|| {
                 let (word, after) = rest.split_once([' ', '\t']).unwrap_or((rest, ""));
                 (Word(word), after)
             });
@@ -198,11 +282,28 @@ fn split_quoted(text: &str) -> Option<(LogToken<'_>, &str)> {
     Some((Quoted(&text[..end]), &text[end + 1..]))
 }
 
+/// `name="a b"` is one word.
+fn split_quoted_pair(text: &str) -> Option<(LogToken<'_>, &str)> {
+    let (_, rest) = split_quoted(split_name(text)?.1)?;
+    let is_whole = rest.is_empty() || rest.starts_with([' ', '\t']);
+    is_whole.then(|| (Word(&text[..text.len() - rest.len()]), rest))
+}
+
+/// Splits `name=` from the start of `text`.
+fn split_name(text: &str) -> Option<(&str, &str)> {
+    let len = text.bytes().position(|it| !it.is_ascii_alphanumeric() && !b"_-.".contains(&it))?;
+    let (name, rest) = text.split_at(len);
+    Some((name, rest.strip_prefix('=')?))
+}
+
 /// `[::1]:80` is a word, and so is a user name with an opening bracket.
 fn split_bracketed(text: &str) -> Option<(LogToken<'_>, &str)> {
     let (inner, rest) = text.strip_prefix('[')?.split_once(']')?;
     (!inner.contains('[') && !rest.starts_with(':')).then_some((Bracketed(inner), rest))
 }
 
+/// The fields that every line has beside its time, even if they are empty.
+pub(super) const FIXED_FIELDS: [&str; 6] =
+    ["address", "user", "request", "agent", "x_forwarded_for", "last_address"];
 /// The parsers ignore further tokens. This bounds the work on a line of stray quotes.
 const TOKENS_MAX: usize = 256;

@@ -50,7 +50,7 @@ impl CsvColumns {
 
     /// Fails if no column can supply the key.
     pub(super) fn require_key(&self, options: &TraceOptions) -> Result<(), String> {
-        if self.names.iter().any(|name| options.names.is_key(name)) {
+        if self.names.iter().any(|name| options.is_key(name)) {
             return Ok(());
         }
         Err(format!(

@@ -3,12 +3,13 @@
 use std::borrow::{Borrow, Cow};
 use std::iter;
 
+use wire::forwarded::Source;
 use wire::path::{Paths, normal};
 
 use super::address::client_in;
 use super::decimal::Decimal;
 use super::timestamp::{LoggedTime, is_time_of_day};
-use super::{TraceCall, TraceOptions, printable, printable_excerpt};
+use super::{NO_KEY, TraceCall, TraceOptions, printable, printable_excerpt};
 
 /// The field that holds each part of a call. With `None`, the reader tries the usual names.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +41,27 @@ pub(super) struct ParsedCall {
     pub(super) is_key_declared: bool,
     /// Whether the reader had to choose between addresses that could each be the client.
     pub(super) is_address_ambiguous: bool,
+    /// Why the line has no key. If no line has one, the field is probably wrong.
+    pub(super) why_keyless: Option<String>,
+}
+
+/// What a caller has asked for. A part that the line lacks is empty.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RequestLine<'a> {
+    /// It is also empty if the line names the endpoint itself.
+    pub(super) method: &'a str,
+    pub(super) target: &'a str,
+}
+
+impl TraceOptions {
+    /// Whether a column of this name can supply the key.
+    pub(super) fn is_key(&self, name: &str) -> bool {
+        let is_in_query =
+            matches!(self.wanted.reader.key, Some(Source::Parameter(_) | Source::Query));
+        let paths = candidates(&self.names.path, &PATHS).filter(|_| is_in_query);
+        self.names.keys().chain(paths).any(|it| is_same_name(it, name))
+            || self.wanted.is_key_field(name)
+    }
 }
 
 impl FieldNames {
@@ -48,9 +70,13 @@ impl FieldNames {
         candidates(&self.time, &TIMES).any(|it| is_same_name(it, name))
     }
 
-    /// Whether a column of this name can supply the key.
-    pub(super) fn is_key(&self, name: &str) -> bool {
-        self.keys().any(|it| is_same_name(it, name))
+    /// Whether the reader would take a field of this name for a part other than the key, although
+    /// the user has not named it.
+    pub(super) fn would_guess(&self, name: &str) -> bool {
+        let named = [&self.time, &self.key, &self.address, &self.method, &self.path, &self.cost];
+        let usual = [&TIMES[..], &ADDRESSES, &METHODS, &PATHS, &["cost"]];
+        usual.into_iter().flatten().any(|it| is_same_name(it, name))
+            && !named.into_iter().flatten().any(|it| is_same_name(it, name))
     }
 
     fn keys(&self) -> impl Iterator<Item = &str> {
@@ -73,6 +99,15 @@ impl<'a> LineFields<'a> {
         names.into_iter().find_map(|name| Some((name, value(name)?)))
     }
 
+    /// Returns all values of the first of `names` that the line has. Caddy and Traefik write
+    /// `REDACTED` for a credential, which would make one caller of all.
+    pub(super) fn all<'s>(&'s self, names: &'s [String]) -> impl Iterator<Item = &'s str> {
+        let name = names.iter().find(|name| self.value(name).is_some());
+        let fields =
+            self.0.iter().filter(move |it| name.is_some_and(|name| is_same_name(&it.0, name)));
+        fields.map(|(_, value)| value.trim()).filter(|it| !["", "-", "REDACTED"].contains(it))
+    }
+
     /// Returns the name and value of the key. In a key's own field, `-` is a key, as for a node.
     fn key<'n>(&self, names: &'n FieldNames) -> Option<(&'n str, &str)> {
         let own = names.key.as_deref().unwrap_or(KEY);
@@ -90,28 +125,37 @@ impl<'a> LineFields<'a> {
     pub(super) fn to_call(&self, options: &TraceOptions) -> Result<ParsedCall, String> {
         let names = &options.names;
         let LoggedTime { unix_ns, is_zone_assumed } = self.time(options)?;
-        let (key_name, key) = self.key(names).ok_or_else(|| self.missing("key", &names.key))?;
-        let is_key_an_address =
-            candidates(&names.address, &ADDRESSES).any(|it| is_same_name(it, key_name));
+        let (endpoint, request) = self.endpoint(names, options.paths).unwrap_or_default();
+        let found = self.key(names);
+        if found.is_none() && !self.may_lack_key(options, &endpoint) {
+            return Err(self.missing("key", &names.key));
+        }
+        let (key_name, key) = found.unwrap_or((names.key.as_deref().unwrap_or(KEY), NO_KEY));
+        let is_key_an_address = found.is_some()
+            && candidates(&names.address, &ADDRESSES).any(|it| is_same_name(it, key_name));
         let (key, address) = if is_key_an_address {
             let client = client_in(key).unwrap_or(key);
             (client, client)
         } else {
             (key, self.address(&names.address, key)?)
         };
-        let endpoint = self.endpoint(names, options.paths).unwrap_or_default();
-        for (part, len) in [("key", key.len()), ("endpoint", endpoint.len())] {
-            if len > TEXT_BYTES_MAX {
-                return Err(format!("its {part} is longer than {TEXT_BYTES_MAX} bytes"));
-            }
-        }
-        let call = TraceCall {
+        let mut call = TraceCall {
             unix_ns,
             key: key.into(),
             endpoint,
             cost: self.cost(&names.cost)?,
             address: if address.len() <= ADDRESS_BYTES_MAX { address.into() } else { Vec::new() },
+            ..TraceCall::default()
         };
+        options.wanted.add_texts(&mut call, self, request);
+        options.wanted.add_numbers(&mut call, self)?;
+        for (part, len) in [("key", call.key.len()), ("endpoint", call.endpoint.len())] {
+            if len > TEXT_BYTES_MAX {
+                return Err(format!("its {part} is longer than {TEXT_BYTES_MAX} bytes"));
+            }
+        }
+        let is_keyless =
+            found.is_none() && (names.key.is_some() || !options.wanted.has_key_source());
         let is_address_named = names.address.is_some() || names.key.is_some() && is_key_an_address;
         let others = OTHER_ADDRESSES.iter().filter_map(|name| self.value(name)).chain([key]);
         Ok(ParsedCall {
@@ -120,7 +164,19 @@ impl<'a> LineFields<'a> {
             is_key_declared: is_same_name(key_name, KEY),
             is_address_ambiguous: !is_address_named
                 && others.filter_map(client_in).any(|it| it != address),
+            why_keyless: is_keyless.then(|| self.missing("key", &names.key)),
         })
+    }
+
+    /// Tells a request without a key from a line that is no request, or whose client is unknown.
+    fn may_lack_key(&self, options: &TraceOptions, endpoint: &[u8]) -> bool {
+        let named = options.names.key.as_deref();
+        let is_for_key = |name: &str| {
+            is_same_name(name, named.unwrap_or(KEY)) || options.wanted.is_key_field(name)
+        };
+        // Caddy and Traefik write no field for a header that the caller has not sent.
+        let may_omit_field = named.is_some() || options.wanted.has_key_source();
+        may_omit_field && !endpoint.is_empty() || self.0.iter().any(|(name, _)| is_for_key(name))
     }
 
     fn time(&self, options: &TraceOptions) -> Result<LoggedTime, String> {
@@ -150,16 +206,8 @@ impl<'a> LineFields<'a> {
         }
     }
 
-    fn endpoint(&self, names: &FieldNames, paths: Paths) -> Option<Vec<u8>> {
+    fn endpoint(&self, names: &FieldNames, paths: Paths) -> Option<(Vec<u8>, RequestLine<'_>)> {
         let method = self.first(candidates(&names.method, &METHODS)).map(|(_, it)| it.trim());
-        if names.method.is_none()
-            && names.path.is_none()
-            && let Some(endpoint) = self.first(["endpoint"]).map(|(_, it)| it.trim())
-        {
-            let method = method.filter(|_| endpoint.starts_with('/'));
-            let prefix = method.map(|it| it.to_ascii_uppercase() + " ").unwrap_or_default();
-            return Some((prefix + endpoint).into());
-        }
         let target = candidates(&names.path, &PATHS).find_map(|name| {
             let value = self.value(name)?.trim();
             match split_request(value) {
@@ -167,7 +215,18 @@ impl<'a> LineFields<'a> {
                 None => is_target(value).then_some((None, value)),
             }
         });
+        if names.method.is_none()
+            && names.path.is_none()
+            && let Some(endpoint) = self.first(["endpoint"]).map(|(_, it)| it.trim())
+        {
+            let method = method.filter(|_| endpoint.starts_with('/'));
+            let prefix = method.map(|it| it.to_ascii_uppercase() + " ").unwrap_or_default();
+            let target = target.filter(|_| !endpoint.is_empty()).map_or("", |(_, it)| it);
+            return Some(((prefix + endpoint).into(), RequestLine { method: "", target }));
+        }
         let (request_method, path) = target?;
+        let method = request_method.or(method);
+        let request = RequestLine { method: method.unwrap_or_default(), target: path };
         let path = match paths {
             // Like the node, this still drops the query.
             Paths::AsSent if path.starts_with('/') => {
@@ -175,19 +234,19 @@ impl<'a> LineFields<'a> {
             }
             _ => normal(path.as_bytes()),
         };
-        match request_method.or(method) {
+        let endpoint = match method {
             Some(method) => Some([method.to_ascii_uppercase().as_bytes(), b" ", &path].concat()),
             // Without its method, a path escapes `POST /login`. Only the user can accept that.
             None => (names.path.is_some() && names.method.is_none()).then(|| path.to_vec()),
-        }
+        };
+        Some((endpoint?, request))
     }
 
     fn cost(&self, named: &Option<String>) -> Result<u64, String> {
         match self.value(named.as_deref().unwrap_or("cost")).map(str::trim) {
             None if named.is_some() => Err(self.missing("cost", named)),
             None | Some("") => Ok(1),
-            Some(text) => parse_cost(text)
-                .map_err(|why| format!("its cost `{}` {why}", printable_excerpt(text))),
+            Some(text) => parse_count("cost", text),
         }
     }
 
@@ -212,7 +271,7 @@ fn candidates<'n>(named: &'n Option<String>, usual: &'n [&str]) -> impl Iterator
 }
 
 /// Compares names as people do: `Client IP` is `client_ip`.
-fn is_same_name(a: &str, b: &str) -> bool {
+pub(super) fn is_same_name(a: &str, b: &str) -> bool {
     let plain = |it: u8| if matches!(it, b'-' | b' ') { b'_' } else { it.to_ascii_lowercase() };
     a.len() == b.len() && a.bytes().map(plain).eq(b.bytes().map(plain))
 }
@@ -228,6 +287,11 @@ pub(super) fn split_request(line: &str) -> Option<(&str, &str)> {
 
 fn is_target(text: &str) -> bool {
     text.starts_with('/') || text == "*" || text.contains("://")
+}
+
+/// Parses a cost, or another number that a message calls `name`.
+pub(super) fn parse_count(name: &str, text: &str) -> Result<u64, String> {
+    parse_cost(text).map_err(|why| format!("its {name} `{}` {why}", printable_excerpt(text)))
 }
 
 fn parse_cost(text: &str) -> Result<u64, &'static str> {
@@ -248,7 +312,7 @@ pub(super) const ADDRESS_BYTES_MAX: usize = 256;
 const LIST_CHARS_MAX: usize = 400;
 const YEAR_2000_NS: u64 = 946_684_800_000_000_000;
 
-// The usual names, in order of preference. A test compares them with docs/tools/traces.md.
+// The usual names, in order of preference. A test compares them with formats.md.
 const KEY: &str = "key";
 const TIMES: [&str; 12] = [
     // Traefik also writes `time`, but that is the end of the request in whole seconds.
@@ -336,14 +400,15 @@ mod tests {
         ] {
             let mut fields = LineFields::default();
             fields.push("request", request);
-            let read = fields.endpoint(&FieldNames::default(), Paths::Normal).unwrap_or_default();
+            let (read, _) =
+                fields.endpoint(&FieldNames::default(), Paths::Normal).unwrap_or_default();
             assert_eq!(read, endpoint.as_bytes(), "{request}");
         }
     }
 
     #[test]
     fn the_manual_lists_the_usual_names_in_order() {
-        let manual = include_str!("../../../../../../docs/tools/traces.md");
+        let manual = include_str!("../../../formats.md");
         for names in [&TIMES[..], &ADDRESSES, &METHODS, &PATHS] {
             assert!(manual.contains(&listed(names)), "{}", listed(names));
         }

@@ -1,5 +1,6 @@
 //! Splits a line that ends in a JSON object. Nested fields get names such as `request.uri`.
 
+use limiter::forwarded::READINGS_MAX;
 use serde_json::{Map, Value};
 
 use super::fields::LineFields;
@@ -27,12 +28,13 @@ pub(super) fn wrapped_line<'f>(fields: &'f LineFields<'_>) -> Option<&'f str> {
     fields.first(["log", "message"]).map(|(_, line)| line.trim())
 }
 
-/// Whether Caddy describes a request that its access log has too, as it does after an error.
+/// Whether the line describes a request that the log has once more. Caddy writes such a line after
+/// an error, and Traefik for the check that it sends to the node.
 pub(super) fn is_second_mention(fields: &LineFields<'_>) -> bool {
     let starts = ["http.log.error", "http.handlers."];
-    fields
-        .first(["logger"])
-        .is_some_and(|(_, logger)| starts.iter().any(|it| logger.starts_with(it)))
+    let logger = fields.first(["logger"]);
+    logger.is_some_and(|(_, logger)| starts.iter().any(|it| logger.starts_with(it)))
+        || matches!(fields.first(["RouterName"]), Some((_, "rlnode@file")))
 }
 
 /// The JSON parser bounds the depth of this recursion.
@@ -45,6 +47,12 @@ fn flatten(name: String, value: Value, fields: &mut LineFields<'_>) {
             }
         }
         // Caddy writes each header as a list of values.
+        Value::Array(list) if list.len() > 1 && list.iter().all(Value::is_string) => {
+            // One value beyond the bound shows the node that there are too many.
+            for value in list.into_iter().take(READINGS_MAX + 1) {
+                flatten(name.clone(), value, fields);
+            }
+        }
         Value::Array(list) => flatten(name, list.into_iter().next().unwrap_or_default(), fields),
         Value::String(text) => fields.push(name, text),
         Value::Null => fields.push(name, ""),

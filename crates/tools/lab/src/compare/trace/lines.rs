@@ -134,7 +134,7 @@ impl<R: BufRead> TraceLines<R> {
 }
 
 /// Unlike a replacement character, Latin-1 keeps different keys apart in any legacy encoding.
-fn with_latin_1(bytes: &[u8]) -> String {
+pub(super) fn with_latin_1(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());

@@ -6,38 +6,54 @@
 //! | `source.rs` | reads one file, and chooses a parser for each line |
 //! | `access.rs`, `json.rs`, `csv.rs` | split a line into named fields |
 //! | `fields.rs` | finds the time, key, endpoint and cost among these fields |
+//! | `wanted.rs` | lists the further values that a configuration reads |
+//! | `request.rs` | finds those values with the node's own reader |
+//! | `absent.rs` | names the limits whose values are absent |
+//! | `call.rs` | defines the result |
 //! | `timestamp.rs`, `decimal.rs`, `address.rs` | parse single values |
 //! | `review.rs` | judges whether a file was understood, and reports assumptions |
-//! | `sort.rs` | sorts the calls of all files |
+//! | `sort.rs`, `spill.rs` | sort the calls of all files |
 
+mod absent;
 mod access;
 mod address;
+mod call;
 mod csv;
 mod decimal;
 mod fields;
 mod json;
 mod lines;
+mod request;
 mod review;
 mod sort;
 mod source;
+mod spill;
 #[cfg(test)]
 mod tests;
 mod timestamp;
+mod wanted;
 
 use std::io::{self, BufRead};
 
 use serde::Serialize;
 use wire::path::Paths;
 
+use absent::AbsenceCounts;
+pub use absent::AbsentValue;
+pub(super) use call::{BYTES, COST_PREFIX, ENDPOINT, IP, NO_KEY, STATUS};
+pub use call::{CallKind, CallValue, TraceCall};
 pub use fields::FieldNames;
 use sort::CallSorter;
 pub use sort::SortedCalls;
 pub use timestamp::TimeSyntax;
+pub(super) use wanted::response_selector;
+pub use wanted::{UnreadValue, WantedValues};
 
 /// Collects the calls of one or more files.
 pub struct TraceReader {
     options: TraceOptions,
     sorter: CallSorter,
+    absences: AbsenceCounts,
     report: TraceReport,
 }
 
@@ -46,6 +62,8 @@ pub struct TraceReader {
 pub struct TraceOptions {
     /// The fields that the user has named.
     pub names: FieldNames,
+    /// What the limits need to know about each call.
+    pub wanted: WantedValues,
     /// The zone and the format of times.
     pub times: TimeSyntax,
     /// Whether to normalise paths, as the configuration does.
@@ -54,21 +72,6 @@ pub struct TraceOptions {
     pub needs_endpoints: bool,
     /// Whether to accept a file that looks misread.
     pub is_forced: bool,
-}
-
-/// One call of a trace. Each text has at most 8 KiB.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TraceCall {
-    /// When, as Unix time in nanoseconds.
-    pub unix_ns: u64,
-    /// The caller's key. It is never empty.
-    pub key: Vec<u8>,
-    /// The endpoint, such as `GET /search`. Empty if unknown.
-    pub endpoint: Vec<u8>,
-    /// The cost in units.
-    pub cost: u64,
-    /// The address of the client. Empty if unknown.
-    pub address: Vec<u8>,
 }
 
 /// Statistics from reading all files of a trace.
@@ -86,6 +89,8 @@ pub struct TraceReport {
     pub late: u64,
     /// What the reader assumed or found doubtful, as sentences.
     pub notes: Vec<String>,
+    /// The values that limits read, and that some or all calls lack.
+    pub absent: Vec<AbsentValue>,
 }
 
 /// A line that could not be read.
@@ -102,7 +107,8 @@ pub struct UnreadableLine {
 impl TraceReader {
     /// Creates a reader without calls.
     pub fn new(options: TraceOptions) -> Self {
-        Self { options, sorter: CallSorter::default(), report: TraceReport::default() }
+        let absences = AbsenceCounts::new(&options.wanted);
+        Self { options, sorter: CallSorter::default(), absences, report: TraceReport::default() }
     }
 
     /// Adds the calls of the file `name`. It skips and counts a few unreadable lines, because real
@@ -112,7 +118,10 @@ impl TraceReader {
     /// Fails on an I/O error, or if the file is not text or looks misread. The reader then holds a
     /// part of the file.
     pub fn read(&mut self, name: &str, input: impl BufRead) -> io::Result<()> {
-        let review = source::read(input, &self.options, &mut self.sorter)?;
+        let review = source::read(input, &self.options, |call| {
+            self.absences.handle_call(&self.options.wanted, &call);
+            self.sorter.push(call)
+        })?;
         review.conclude(name, &mut self.report).map_err(io::Error::other)
     }
 
@@ -120,7 +129,8 @@ impl TraceReader {
     ///
     /// # Errors
     /// Fails if the temporary file of a long trace is unreadable.
-    pub fn finish(self) -> io::Result<(SortedCalls, TraceReport)> {
+    pub fn finish(mut self) -> io::Result<(SortedCalls, TraceReport)> {
+        self.absences.conclude(self.options.wanted, &mut self.report);
         Ok((self.sorter.finish()?, self.report))
     }
 }

@@ -8,7 +8,9 @@ use std::ops::Range;
 use super::address::is_address;
 use super::fields::{ParsedCall, split_request};
 use super::lines::TraceLine;
-use super::{TraceCall, TraceOptions, TraceReport, UnreadableLine, printable, printable_excerpt};
+use super::{
+    NO_KEY, TraceCall, TraceOptions, TraceReport, UnreadableLine, printable, printable_excerpt,
+};
 use crate::compare::text::utc;
 use crate::number::grouped;
 
@@ -21,6 +23,7 @@ pub(super) struct FileReview<'o> {
     reordered: u64,
     newest_ns: u64,
     declared_keys: u64,
+    keyless: u64,
     /// The most frequent keys, as a Misra–Gries summary.
     keys: HashMap<Vec<u8>, u64>,
     /// The first line and the number of lines with each doubt.
@@ -54,6 +57,7 @@ impl<'o> FileReview<'o> {
             reordered: 0,
             newest_ns: 0,
             declared_keys: 0,
+            keyless: 0,
             keys: HashMap::new(),
             doubts: BTreeMap::new(),
             errors: Vec::new(),
@@ -80,8 +84,13 @@ impl<'o> FileReview<'o> {
         self.calls += 1;
         self.reordered += u64::from(call.unix_ns < self.newest_ns);
         self.newest_ns = self.newest_ns.max(call.unix_ns);
-        self.declared_keys += u64::from(parsed.is_key_declared);
-        self.count_key(&call.key);
+        self.declared_keys +=
+            u64::from(parsed.is_key_declared || self.options.wanted.has_key_source());
+        self.keyless += u64::from(parsed.why_keyless.is_some());
+        // On many sites, nearly all callers are anonymous.
+        if call.key != NO_KEY.as_bytes() {
+            self.count_key(&call.key);
+        }
         let needs_endpoint = self.options.needs_endpoints;
         let lacks_endpoint = needs_endpoint && call.endpoint.is_empty();
         let address = String::from_utf8_lossy(&call.address);
@@ -98,7 +107,10 @@ impl<'o> FileReview<'o> {
         }
         let examples =
             if lacks_endpoint { &mut self.bad_examples } else { &mut self.good_examples };
-        add_example(examples, line, || describe(call));
+        add_example(examples, line, || match &parsed.why_keyless {
+            Some(why) => format!("{}; {why}", describe(call)),
+            None => describe(call),
+        });
     }
 
     pub(super) fn handle_unreadable(&mut self, line: &TraceLine, why: String) {
@@ -136,6 +148,10 @@ impl<'o> FileReview<'o> {
             let examples = self.bad_examples.iter().chain(&self.good_examples);
             let advice = "name the fields with `--time`, `--key`, `--method` and `--path`";
             return Err(self.refusal(&why, examples, advice));
+        }
+        if self.has_calls() && self.keyless == self.calls && !is_forced {
+            let advice = "name its field with `--key`";
+            return Err(self.refusal("no line has a key", self.good_examples.iter(), advice));
         }
         let mut notes: Vec<_> =
             self.doubts.iter().filter_map(|(doubt, lines)| self.note(*doubt, *lines)).collect();

@@ -10,7 +10,8 @@ use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 use std::{iter, mem};
 
-use super::TraceCall;
+use super::spill::{read_call, write_call};
+use super::{CallValue, TraceCall};
 
 /// Collects calls in memory, and moves each full buffer to a temporary file as a sorted run.
 pub(super) struct CallSorter {
@@ -45,8 +46,7 @@ impl Default for CallSorter {
 
 impl CallSorter {
     pub(super) fn push(&mut self, call: TraceCall) -> io::Result<()> {
-        self.buffer_bytes +=
-            size_of::<TraceCall>() + call.key.len() + call.endpoint.len() + call.address.len();
+        self.buffer_bytes += bytes_in_memory(&call);
         self.buffer.push(call);
         if self.buffer_bytes < self.buffer_bytes_max {
             return Ok(());
@@ -128,33 +128,16 @@ impl Read for FileCursor {
     }
 }
 
-fn write_call(output: &mut impl Write, call: &TraceCall) -> io::Result<()> {
-    output.write_all(&call.unix_ns.to_le_bytes())?;
-    output.write_all(&call.cost.to_le_bytes())?;
-    for text in [&call.key, &call.endpoint, &call.address] {
-        let len = u16::try_from(text.len()).expect("a text of a call has at most 8 KiB");
-        output.write_all(&len.to_le_bytes())?;
-        output.write_all(text)?;
-    }
-    Ok(())
+fn bytes_in_memory(call: &TraceCall) -> usize {
+    let texts = call.key.len() + call.endpoint.len() + call.address.len();
+    let values = call.values.iter().map(|it| size_of::<CallValue>() + it.name.len());
+    let readings = call.values.iter().flat_map(|it| &it.readings);
+    let readings = readings.map(|it| size_of::<Vec<u8>>() + it.len());
+    let numbers = call.numbers.iter().map(|it| size_of_val(it) + it.0.len());
+    size_of::<TraceCall>() + texts + values.chain(readings).chain(numbers).sum::<usize>()
 }
 
-fn read_call(input: &mut impl Read) -> io::Result<TraceCall> {
-    let unix_ns = u64::from_le_bytes(read_bytes(input)?);
-    let cost = u64::from_le_bytes(read_bytes(input)?);
-    let mut text = || {
-        let mut text = vec![0; u16::from_le_bytes(read_bytes(input)?).into()];
-        input.read_exact(&mut text).map(|()| text)
-    };
-    Ok(TraceCall { unix_ns, cost, key: text()?, endpoint: text()?, address: text()? })
-}
-
-fn read_bytes<const N: usize>(input: &mut impl Read) -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    input.read_exact(&mut bytes).map(|()| bytes)
-}
-
-/// This fits about half a million calls. Merging takes a further 8 KiB for each run.
+/// This fits up to 400,000 calls. Merging takes a further 8 KiB for each run.
 const BUFFER_BYTES_MAX: usize = 64 << 20;
 
 #[cfg(test)]
@@ -162,6 +145,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::compare::trace::spill::KINDS;
 
     proptest! {
         #[test]
@@ -172,7 +156,17 @@ mod tests {
             let mut sorter = CallSorter { buffer_bytes_max, ..CallSorter::default() };
             let mut expected = Vec::new();
             for (unix_ns, cost, [key, endpoint, address]) in rows {
-                let call = TraceCall { unix_ns, key, endpoint, cost, address };
+                let value = CallValue {
+                    name: "plan".into(),
+                    readings: vec![address.clone(); key.len() % 3],
+                    may_differ: cost & 1 == 0,
+                    is_secret: cost & 2 == 0,
+                };
+                let kind = KINDS[address.len() % KINDS.len()];
+                let values = vec![value; endpoint.len() % 3];
+                let numbers = vec![("bytes".into(), !cost); key.len() % 2];
+                let call =
+                    TraceCall { unix_ns, key, endpoint, cost, address, kind, values, numbers };
                 expected.push(call.clone());
                 sorter.push(call).unwrap();
             }

@@ -4,17 +4,16 @@ use std::io::{self, BufRead};
 use std::iter;
 
 use super::csv::CsvColumns;
-use super::fields::ParsedCall;
+use super::fields::{ParsedCall, is_same_name};
 use super::lines::{LINE_BYTES_MAX, TraceLine, TraceLines};
 use super::review::{Doubt, FileReview};
-use super::sort::CallSorter;
-use super::{TraceOptions, access, json};
+use super::{TraceCall, TraceOptions, access, json};
 
-/// Passes the calls of `input` to `sorter`, and returns what it observed.
+/// Passes the calls of `input` to `handle_call`, and returns what it observed.
 pub(super) fn read<'o>(
     input: impl BufRead,
     options: &'o TraceOptions,
-    sorter: &mut CallSorter,
+    mut handle_call: impl FnMut(TraceCall) -> io::Result<()>,
 ) -> io::Result<FileReview<'o>> {
     let lines = TraceLines::new(input)?;
     let review = FileReview::new(options);
@@ -32,7 +31,7 @@ pub(super) fn read<'o>(
         match parsed {
             Ok(Some(parsed)) => {
                 file.review.handle_call(&line, &parsed);
-                iter::repeat_n(parsed.call, count.into()).try_for_each(|call| sorter.push(call))?;
+                iter::repeat_n(parsed.call, count.into()).try_for_each(&mut handle_call)?;
             }
             Ok(None) => {}
             Err(why) => file.review.handle_unreadable(&line, why),
@@ -154,19 +153,32 @@ impl<R: BufRead> TraceFile<'_, R> {
 
 /// Parses a line of a log. Returns `None` if no format fits.
 fn parse_log(text: &str, options: &TraceOptions) -> Option<Result<Option<ParsedCall>, String>> {
-    let access = if text.starts_with('{') { None } else { access::fields(text, &options.times) };
+    let access = if text.starts_with('{') { None } else { access::fields(text, options) };
+    let skips_keyless = access.is_some() && selects_by_key(options);
     let fields = access.or_else(|| json::fields(text))?;
     if json::is_second_mention(&fields) {
         return Some(Ok(None));
     }
-    let parsed = fields.to_call(options);
-    let is_key_certain = |it: &ParsedCall| it.is_key_declared || options.names.key.is_some();
+    let parsed = fields.to_call(options).and_then(|parsed| match &parsed.why_keyless {
+        Some(why) if skips_keyless => Err(format!("{why}; `--forwarded` counts such a request")),
+        _ => Ok(parsed),
+    });
+    let is_key_certain = |it: &ParsedCall| {
+        it.why_keyless.is_none() && (it.is_key_declared || options.names.key.is_some())
+    };
     if parsed.as_ref().is_ok_and(|it| !it.call.endpoint.is_empty() || is_key_certain(it)) {
         return Some(parsed.map(Some));
     }
     // Each wrapping lengthens the escapes of all inner ones, so a line holds fewer than 100.
     let wrapped = json::wrapped_line(&fields).and_then(|line| parse_log(line, options));
     wrapped.filter(|inner| inner.is_ok() || parsed.is_err()).or(Some(parsed.map(Some)))
+}
+
+/// Whether `--key` also selects the lines of a text log. It is released behaviour that `--key user`
+/// replays only the requests of users.
+fn selects_by_key(options: &TraceOptions) -> bool {
+    let is_fixed = |name| access::FIXED_FIELDS.iter().any(|it| is_same_name(it, name));
+    !options.wanted.is_forwarded && options.names.key.as_deref().is_some_and(is_fixed)
 }
 
 /// Splits `message repeated 3 times: [ LINE]`, with which rsyslog replaces identical lines.

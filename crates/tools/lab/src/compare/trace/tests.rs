@@ -54,7 +54,14 @@ fn keyed_by(name: &str) -> TraceOptions {
 
 fn call(key: &str, address: &str) -> TraceCall {
     let endpoint = b"PUT /cart".to_vec();
-    TraceCall { unix_ns: AT_NS, key: key.into(), endpoint, cost: 1, address: address.into() }
+    TraceCall {
+        unix_ns: AT_NS,
+        key: key.into(),
+        endpoint,
+        cost: 1,
+        address: address.into(),
+        ..TraceCall::default()
+    }
 }
 
 fn keys(calls: &[TraceCall]) -> Vec<&str> {
@@ -158,7 +165,7 @@ fn any_field_of_an_access_log_can_be_the_key() {
     for (name, key, address) in [
         ("address", "10.1.1.1", "10.1.1.1"),
         ("user", "alice", "10.1.1.1"),
-        ("agent", r#"curl \"8\""#, "10.1.1.1"),
+        ("agent", r#"curl "8""#, "10.1.1.1"),
         ("x_forwarded_for", "192.0.2.8", "192.0.2.8"),
     ] {
         assert_eq!(try_read(&line, keyed_by(name)).unwrap().0, [call(key, address)]);

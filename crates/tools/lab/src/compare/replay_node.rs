@@ -1,0 +1,98 @@
+//! Puts the calls of a trace to one exact node, as their gateway or application would.
+
+use config::Config;
+use limiter::forwarded::{Field, KEY_FIELD, Readings, ResponsePart};
+use limiter::{Answer, Decision, Limiter, Request, StoreConfig};
+use sim::compare::ExactNode;
+
+use super::trace::{BYTES, COST_PREFIX, CallKind, CallValue, ENDPOINT, IP, STATUS, TraceCall};
+
+pub(super) struct ReplayNode {
+    node: ExactNode,
+    has_case_sensitive_paths: bool,
+}
+
+impl ReplayNode {
+    pub(super) fn new(config: Config, start_unix_ns: u64) -> Self {
+        let store = StoreConfig {
+            memory_bytes: config.memory.max_bytes,
+            entries_max: config.memory.max_entries,
+            when_full: config.memory.when_full,
+            secret: *b"compare, no node",
+        };
+        Self {
+            node: ExactNode::new(config.plan, store, start_unix_ns),
+            has_case_sensitive_paths: config.live.request.has_case_sensitive_paths,
+        }
+    }
+
+    pub(super) fn limiter(&self) -> &Limiter {
+        self.node.limiter()
+    }
+
+    /// Decides `call`, and counts its response. Returns `None` if a node would answer 400.
+    pub(super) fn decide(&mut self, call: &TraceCall) -> Option<Decision<'_>> {
+        let mut check = Request::check(&call.endpoint, &call.key).with_cost(call.cost);
+        check.details = true;
+        for (name, cost) in &call.numbers {
+            if let Some(unit) = name.strip_prefix(COST_PREFIX) {
+                check.costs.try_push((unit.as_bytes(), *cost)).ok()?;
+            }
+        }
+        match call.kind {
+            CallKind::Check => {
+                let named = call.attributes().map(|it| (it.name.as_str(), it.first()));
+                for (name, value) in named.chain(call.text(IP).map(|address| (IP, address))) {
+                    check.attributes.try_push((name.as_bytes(), value)).ok()?;
+                }
+                self.node.decide(call.unix_ns, &check).ok()
+            }
+            CallKind::Forwarded => self.forward(call, &self.readings(call, check)),
+            CallKind::Invalid => None,
+        }
+    }
+
+    fn readings<'c>(&self, call: &'c TraceCall, check: Request<'c>) -> Readings<'c> {
+        let mut address = Field::new(IP);
+        address.add(&call.address[..]);
+        let endpoints = match call.value(ENDPOINT) {
+            Some(spellings) => spellings.readings.clone(),
+            None => vec![call.endpoint.clone()],
+        };
+        Readings {
+            endpoints: endpoints.into(),
+            is_case_sensitive: self.has_case_sensitive_paths,
+            key: call.value(KEY_FIELD).map_or(Field::new(KEY_FIELD), to_field),
+            attributes: call.attributes().map(to_field).chain([address]).collect(),
+            costs: check.costs,
+            details: check.details,
+        }
+    }
+
+    fn forward(&mut self, call: &TraceCall, readings: &Readings<'_>) -> Option<Decision<'_>> {
+        let now_ns = self.node.advance(call.unix_ns);
+        let limiter = self.node.limiter();
+        let checked = limiter.check_readings(now_ns, readings, false).ok()?;
+        let Answer::Decided(decision) = checked.answer else {
+            unreachable!("the check may not be deferred")
+        };
+        let token = checked.report.token;
+        if decision.verdict.allowed && !token.is_empty() {
+            // An unknown status is in no limit's list, and an unknown size costs nothing.
+            let status = call.number(STATUS).unwrap_or(0);
+            let status = status.try_into().expect("a status has three digits");
+            let part = ResponsePart::Whole { bytes: call.number(BYTES).unwrap_or(0) };
+            limiter.report(now_ns, &token, status, part).expect("this limiter issued the token");
+        }
+        Some(decision)
+    }
+}
+
+fn to_field(value: &CallValue) -> Field<'_> {
+    let mut field = Field::new(&value.name);
+    field.may_differ = value.may_differ;
+    for reading in &value.readings {
+        field.add(&reading[..]);
+    }
+    field
+}

@@ -1,0 +1,287 @@
+//! Replays logs against files that read keys, headers, responses and other values.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::trace::{FieldNames, TraceOptions, TraceReader, WantedValues};
+use super::{ReplayReport, needs_endpoints, replay};
+
+const BY_HEADER: &str = "request.key = 'header:X-Api-Key'\n";
+const ONCE: &str = "limit = [{ name = 'a', rate = '1/h' }]";
+const COMMON: &str = r#"192.0.2.8 - - [05/Oct/2026:06:07:08 +0000] "GET / HTTP/1.1" 401 90"#;
+
+fn try_run(
+    file: &str,
+    log: &str,
+    key: Option<&str>,
+    describe: impl FnOnce(&mut WantedValues),
+) -> Result<ReplayReport, String> {
+    let environment = server::host::environment::of_process();
+    let host = config::HostContext { name: "compare".into(), environment };
+    let config = config::parse(file.as_bytes(), Path::new("t.toml"), &host).unwrap();
+    let mut options = TraceOptions {
+        names: FieldNames { key: key.map(String::from), ..FieldNames::default() },
+        wanted: WantedValues::new(&config, key, false),
+        needs_endpoints: needs_endpoints(&config),
+        ..TraceOptions::default()
+    };
+    describe(&mut options.wanted);
+    let mut reader = TraceReader::new(options);
+    reader.read("log", log.as_bytes()).map_err(|error| error.to_string())?;
+    let (mut calls, trace) = reader.finish().unwrap();
+    let replay = replay(&mut calls, config).unwrap();
+    Ok(ReplayReport::new(String::new(), String::new(), trace, &replay, 9))
+}
+
+#[track_caller]
+fn run(file: &str, log: &str) -> ReplayReport {
+    try_run(file, log, None, |_| {}).unwrap()
+}
+
+/// A line of JSON for each object, which may replace the usual fields.
+fn log_of(objects: &[Value]) -> String {
+    let to_line = |object: &Value| {
+        let mut line = json!({"time": 1, "ip": "192.0.2.8", "method": "GET", "uri": "/"});
+        line.as_object_mut().unwrap().extend(object.as_object().unwrap().clone());
+        line.to_string() + "\n"
+    };
+    objects.iter().map(to_line).collect()
+}
+
+fn denials(report: &ReplayReport) -> Vec<(&str, u64)> {
+    let keys = report.limits.iter().flat_map(|limit| &limit.most_denied);
+    keys.map(|it| (it.key.as_str(), it.denied)).collect()
+}
+
+fn absences(report: &ReplayReport) -> Vec<String> {
+    let absent = report.trace.absent.iter();
+    absent.map(|it| format!("{} {}: {}", it.calls, it.name, it.limits.join(" "))).collect()
+}
+
+#[test]
+fn the_spellings_of_a_key_share_a_bucket() {
+    for (source, field, spellings) in [
+        ("header:Authorization", "http_authorization", ["Bearer k", "bearer  k"]),
+        ("header:Authorization", "key", ["Bearer k", "k"]),
+        ("header:X-Api-Key", "X API Key", ["k", " k"]),
+        ("cookie:sid", "http_cookie", ["a=1; sid=k", "sid=%6b"]),
+        ("cookie:sid", "cookie_sid", ["k", "k"]),
+        ("query:id", "uri", ["/?id=k", "/b?x=1&id=%6b"]),
+        ("query:id", "cs-uri-query", ["id=k", "id=%6b"]),
+        ("gateway", "key", ["k", "k"]),
+    ] {
+        let file = format!("request.key = '{source}'\n{ONCE}");
+        let log = log_of(&spellings.map(|it| json!({field: it})));
+        assert_eq!(denials(&run(&file, &log)), [("k", 1)], "{source} in {field}");
+    }
+}
+
+#[test]
+fn a_table_needs_no_address_if_the_file_names_its_key() {
+    let report = run(&[BY_HEADER, ONCE].concat(), "time;X-Api-Key\n1;k\n1;k\n1;\n1;\n");
+    assert_eq!((report.allowed, denials(&report)), (3, vec![("k", 1)]));
+    let file = format!("request.key = 'query:id'\n{ONCE}");
+    assert_eq!(denials(&run(&file, "time,request\n1,GET /?id=k\n1,GET /?id=k")), [("k", 1)]);
+}
+
+#[test]
+fn a_request_without_a_key_counts_as_behind_its_gateway() {
+    let keys = [json!("k"), json!(""), json!("-"), json!(null)];
+    let log = log_of(&keys.map(|it| json!({"api": it}))) + &log_of(&vec![json!({}); 97]);
+    for (file, expected) in [
+        (ONCE.to_owned(), vec![("-", 99)]),
+        ([BY_HEADER, ONCE].concat(), vec![]),
+        (
+            BY_HEADER.to_owned() + &ONCE.replace('}', ", missing = 'deny' }"),
+            vec![("192.0.2.8", 100)],
+        ),
+    ] {
+        let report = try_run(&file, &log, Some("api"), |_| {}).unwrap();
+        assert_eq!(denials(&report), expected, "{file}");
+        assert_eq!(absences(&report), ["100 key: a"]);
+        let why = try_run(&file, &log, Some("apy"), |_| {}).unwrap_err();
+        assert!(why.contains("no line has a key") && why.contains("no field `apy`"), "{why}");
+    }
+}
+
+#[test]
+fn a_message_of_the_gateway_is_no_request_without_a_key() {
+    let log = log_of(&vec![json!({"api": "k"}); 2]) + r#"{"ts": 1, "msg": "started"}"#;
+    let report = try_run(ONCE, &log, Some("api"), |_| {}).unwrap();
+    assert_eq!((report.allowed, report.trace.unreadable), (1, 1));
+}
+
+#[test]
+fn the_check_that_traefik_logs_is_no_request() {
+    let log = log_of(&["rlnode@file", "site@file"].map(|it| json!({"RouterName": it})));
+    assert_eq!(run(ONCE, &log).denied, 0);
+}
+
+#[test]
+fn only_a_file_for_forwarded_requests_reads_them_so() {
+    let log = log_of(&[
+        json!({"ip": "2001:db8::1", "uri": "/login"}),
+        json!({"ip": "2001:db8::2", "uri": "/LOGIN;a=1", "method": "HEAD"}),
+        json!({"ip": "2001:db8::3", "uri": "/a/../b"}),
+    ]);
+    let file = "[[limit]]\nname = 'a'\nendpoint = 'GET /login'\nrate = '1/h'\n";
+    assert_eq!(run(file, &log).denied, 0);
+    let report = run(&format!("{file}status = 403"), &log);
+    assert_eq!((report.denied, report.invalid), (2, 1));
+    assert_eq!(denials(&report), [("2001:db8::/64", 1)]);
+}
+
+#[test]
+fn two_keys_get_400_but_two_cookies_count_twice() {
+    let log = |headers: Value| log_of(&vec![json!({"request": {"headers": headers}}); 2]);
+    let report = run(&[BY_HEADER, ONCE].concat(), &log(json!({"X-Api-Key": ["a", "b"]})));
+    assert_eq!(report.invalid, 2);
+    let file = format!("request.key = 'cookie:sid'\n{ONCE}");
+    let report = run(&file, &log(json!({"Cookie": ["sid=a; sid=b"]})));
+    assert_eq!((report.invalid, report.denied), (0, 1));
+    let file = "request.attributes.tag = 'header:Tag'
+                limit = [{ name = 'a', rate = '9/h', present = ['tag'] }]";
+    for (count, invalid) in [(16, 0), (99, 2)] {
+        let tags: Vec<_> = (0..count).map(|it| format!("t{it}")).collect();
+        assert_eq!(run(file, &log(json!({"Tag": tags}))).invalid, invalid);
+    }
+}
+
+#[test]
+fn a_redacted_credential_is_absent() {
+    let file = format!("request.key = 'header:Authorization'\n{ONCE}");
+    let report = run(&file, &log_of(&vec![json!({"request_Authorization": "REDACTED"}); 2]));
+    assert_eq!((report.denied, absences(&report)), (0, vec!["2 key: a".into()]));
+}
+
+#[test]
+fn a_text_log_has_headers_and_appended_pairs() {
+    let file = "request.attributes = { ua = 'header:User-Agent', from = 'header:Referer' }
+                limit = [{ name = 'a', rate = '1/h', key = '{key}:{plan}:{ua}:{from}:{host}' }]";
+    let log = format!(
+        r#"{COMMON} "r" "\x22b\xC3\xB6t\x5C key=x" key=k plan="a b" cost=0.003 host=A.test:80
+           {COMMON} "r" "\"böt\\ key=x" host=a.test plan=a\x20b key="k" time=5"#
+    );
+    assert_eq!(denials(&run(file, &log)), [(r#"k a b "böt\ key=x r a.test"#, 1)]);
+}
+
+#[test]
+fn each_text_format_has_the_status_and_the_size() {
+    let file = "limit = [{ name = 'a', rate = '200/h', count = { status = 401, bytes = true } }]";
+    let time = "2026-10-05T06:07:08.000Z";
+    let request = r#""GET / HTTP/1.1""#;
+    for line in [
+        COMMON.to_owned(),
+        format!(r#"[{time}] {request} 401 - 0 90 1 1 "::1" "-" "-" "-" "-""#),
+        format!(r#"[{time}] {request} 401 - up - "-" 0 90 1 1 "::1" "-" "-" "-" "-" a - - - -"#),
+        format!(
+            "::1:9 [05/Oct/2026:06:07:08.000] f b/s 0/0/0/1/1 401 +90 - - {{ key=x }} {request}"
+        ),
+        format!(r#"h2 {time} app ::1:9 - -1 -1 -1 401 - 1 90 {request} "-""#),
+    ] {
+        let report = run(file, &format!("{line}\n").repeat(5));
+        assert_eq!((report.allowed, report.denied), (3, 2), "{line}");
+        assert_ne!(denials(&report)[0].0, "x");
+    }
+}
+
+#[test]
+fn only_a_response_of_the_application_to_an_admitted_request_counts() {
+    let file = "limit = [{ name = 'a', rate = '2/h', count = { status = 403 } },
+                         { name = 'b', rate = '1/h', endpoint = '/b' }]";
+    let log = log_of(&[
+        json!({"status": 200, "uri": "/b"}),
+        json!({"status": 403, "uri": "/b"}),
+        json!({"status": 403, "rlnode": "denied"}),
+        json!({"status": -1}),
+        json!({"status": 65_939}),
+        json!({"status": "403"}),
+        json!({"status": 403.0}),
+        json!({"status": 200}),
+    ]);
+    let report = run(file, &log);
+    assert_eq!(denials(&report), [("192.0.2.8", 1); 2]);
+    assert_eq!(absences(&report), ["3 status: a"]);
+}
+
+#[test]
+fn refusals_count() {
+    let file = "request.key = 'cookie:a'
+                limit = [{ name = 'a', rate = '1/s' },
+                         { name = 'b', rate = '1/h', count = { refusals = 'a' } }]";
+    assert_eq!(run(file, "0,a,GET /a\n0,a,GET /a\n30,a,GET /a\n").denied, 2);
+}
+
+#[test]
+fn an_override_reads_its_attribute_from_a_field_or_a_default() {
+    let file = "[[limit]]\nname = 'a'\nrate = '1/h'
+                override = [{ name = 'pro', attributes = { plan = 'pro' }, rate = '3/h' }]";
+    let allowed = |fields: Value, describe: fn(&mut WantedValues)| {
+        try_run(file, &log_of(&vec![fields; 5]), None, describe).unwrap().allowed
+    };
+    assert_eq!(allowed(json!({"plan": "pro"}), |_| {}), 3);
+    let both = json!({"plan": "free", "jwt": {"tier": "pro"}});
+    assert_eq!(allowed(both.clone(), |it| it.name_field("plan", "jwt.tier").unwrap()), 3);
+    assert_eq!(allowed(both, |it| it.set_default("plan", "pro").unwrap()), 1);
+    assert_eq!(allowed(json!({}), |it| it.set_default("plan", "pro").unwrap()), 3);
+}
+
+#[test]
+fn a_named_field_outranks_the_query() {
+    let file = format!("request.key = 'query:id'\n{ONCE}");
+    let log = log_of(&["/?id=1", "/?id=2"].map(|it| json!({"uri": it, "user": "k"})));
+    assert_eq!(denials(&try_run(&file, &log, Some("user"), |_| {}).unwrap()), [("k", 1)]);
+}
+
+#[test]
+fn a_limit_of_another_unit_counts_its_cost() {
+    let file = "limit = [{ name = 'a', rate = '100/h', unit = 'tokens' }]";
+    for file in [file, &[BY_HEADER, file].concat()] {
+        let report = run(file, "time,key,cost.tokens\n1,k,60\n1,k,60\n1,k,40\n1,k,many\n");
+        assert_eq!((report.denied, report.limits[0].units), (1, 100));
+        assert!(report.trace.told[0].why.contains("its cost.tokens `many`"));
+    }
+}
+
+#[test]
+fn every_limit_whose_value_is_absent_is_named() {
+    let file = "request = { key = 'header:X-Api-Key', attributes.ua = 'header:User-Agent' }
+        ban.ips = ['192.0.2.1']
+        limit = [
+          { name = 'a', rate = '1/h', override = [{ name = 'o', present = ['plan'], rate = '2/h' }] },
+          { name = 'b', rate = '1/h', key = '{ip}:{host}', absent = ['key'] },
+          { name = 'c', rate = '1/h', key = '*', match = { ua = ['*bot*'] }, unit = 'tokens' },
+          { name = 'd', rate = '1/h', key = '*', count = { status = 401, present = ['plan'] } },
+          { name = 'e', rate = '1/h', key = '*', count = { bytes = true } },
+        ]";
+    let report = run(file, &log_of(&vec![json!({"ip": ""}); 2]));
+    let expected = "2 host: b, 2 ip: b [ban], 2 key: a b, 2 plan: a/o d, 2 ua: c, 2 bytes: e, \
+                    2 cost.tokens: c, 2 status: d";
+    assert_eq!(absences(&report).join(", "), expected);
+    let note = "`a`, `b` cannot be judged: no call has `key`; log it as `http_x_api_key`";
+    assert!(report.trace.notes[2].starts_with(note), "{report:?}");
+    assert_eq!(report.denied, 0);
+}
+
+#[test]
+fn a_malformed_request_is_still_a_call() {
+    let file = "limit = [{ name = 'a', rate = '1/h', key = '{endpoint}', status = 403 }]";
+    let log = format!("{COMMON}\n{COMMON}\n{}", COMMON.replace("GET / HTTP/1.1", r"\x16\x03\xZZ"));
+    let report = run(file, &log);
+    assert_eq!((report.allowed, report.denied), (2, 1));
+}
+
+#[test]
+fn an_exact_limit_needs_no_voter() {
+    let file = BY_HEADER.to_owned() + &ONCE.replace('}', ", exact = true }");
+    assert_eq!(denials(&run(&file, "0,k\n0,k\n")), [("k", 1)]);
+}
+
+#[test]
+fn a_line_without_a_user_counts_only_as_a_forwarded_request() {
+    let log = COMMON.replace("- -", "- ann") + "\n";
+    let log = log.repeat(2) + COMMON;
+    let allowed = |file: &str| try_run(file, &log, Some("user"), |_| {}).unwrap().allowed;
+    assert_eq!([allowed(ONCE), allowed(&[BY_HEADER, ONCE].concat())], [1, 2]);
+}
