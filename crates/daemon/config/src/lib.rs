@@ -7,6 +7,7 @@
 //!
 //! | module | responsibility |
 //! |---|---|
+//! | [`diff`] | what a new file would change, and whose usage it would lose |
 //! | `explain`, `write` | the text of `rlnode explain`; compiled limits as a file again |
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
 //! | `customers` | a limit's table of customers, from CSV |
@@ -26,6 +27,7 @@ pub mod csv;
 mod customers;
 pub mod descriptor;
 mod dialect;
+pub mod diff;
 pub mod display;
 pub mod encoding;
 mod explain;
@@ -49,7 +51,7 @@ pub use explain::{
     ClusterMeasurement, StatedCluster, UnknownLimit, explain, explain_measured, worst_overshoot,
 };
 pub use file::{
-    Config, FILE_BYTES_MAX, LiveSettings, load, open_table, parse, parse_with_lists, read,
+    Bundle, Config, FILE_BYTES_MAX, LiveSettings, load, open_table, parse, parse_with_lists, read,
     read_customers, read_customers_from, read_list, read_table,
 };
 pub use rights::{Right, Rights};

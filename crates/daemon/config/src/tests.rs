@@ -31,6 +31,7 @@ mod access;
 mod changes;
 mod conditions;
 mod decisions;
+mod diff;
 mod exact;
 mod fit;
 mod forwarded;

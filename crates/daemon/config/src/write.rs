@@ -1,5 +1,6 @@
 //! Writes compiled limits as a configuration file again. Parsing it gives the same fingerprint.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -55,14 +56,25 @@ pub fn write_limits_with_plans<'p>(
             }
             continue;
         };
-        let exception = &limit.overrides[index];
-        toml.table("[[limit.override]]");
-        exception.name.iter().for_each(|name| toml.text("name", name));
-        toml.selector(&exception.selector);
-        toml.quota(&exception.quota);
-        toml.overdraft(rule.overdraft().and_then(|it| it.of_override(index)));
+        toml.exception(limit, index, rule);
     }
     toml.0
+}
+
+/// The settings of one limit or override by their names, each with its value as TOML.
+pub(crate) fn settings_of(plan: &Plan, rule: &Rule) -> BTreeMap<String, String> {
+    let limit = &plan.limits()[rule.at().limit];
+    let mut toml = Toml::default();
+    if let Some(index) = rule.at().override_index {
+        toml.exception(limit, index, rule);
+    } else {
+        toml.limit(limit, rule);
+        let when_late = rule.overdraft().map(Overdraft::when_late);
+        toml.text_if(when_late == Some(WhenLate::Allow), "when_late", "allow");
+        toml.value("deny_in_overrides", rule.denies_in_overrides());
+    }
+    let lines = toml.0.lines().filter_map(|line| line.split_once(" = "));
+    lines.map(|(name, value)| (name.into(), value.into())).collect()
 }
 
 #[derive(Default)]
@@ -109,6 +121,16 @@ impl Toml {
         if limit.shadow {
             self.value("shadow", true);
         }
+    }
+
+    fn exception(&mut self, limit: &Limit, index: usize, rule: &Rule) {
+        let exception = &limit.overrides[index];
+        self.table("[[limit.override]]");
+        exception.name.iter().for_each(|name| self.text("name", name));
+        rule.original_name().iter().for_each(|name| self.text("original_name", name));
+        self.selector(&exception.selector);
+        self.quota(&exception.quota);
+        self.overdraft(rule.overdraft().and_then(|it| it.of_override(index)));
     }
 
     fn count(&mut self, event: &CountedEvent) {

@@ -2,6 +2,7 @@
 //!
 //! The text, the file name and the host are arguments. Only `read.rs` does I/O.
 
+mod bundle;
 mod live;
 mod read;
 
@@ -16,6 +17,7 @@ use toml::de::DeTable;
 use wire::forwarded::RequestReader;
 use wire::path::Paths;
 
+pub use self::bundle::Bundle;
 pub use self::live::LiveSettings;
 pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
@@ -399,7 +401,8 @@ fn compile(
     problems: &mut Problems,
 ) -> Option<Plan> {
     let list = limits.iter().map(|read| read.limit.clone()).collect();
-    let plan = Plan::compile(list, unmatched);
+    let original_names = limits.iter().enumerate().flat_map(|(at, read)| read.original_names(at));
+    let plan = Plan::compile(list, unmatched).and_then(|it| it.with_original_names(original_names));
     let plan = plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()?;
     limits.iter().for_each(|read| read.check_exact(problems));
     let mut exact = limits.iter().filter(|read| read.exact.is_some());

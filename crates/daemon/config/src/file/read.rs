@@ -52,14 +52,22 @@ pub fn read_customers(config: Config) -> Result<Config, ConfigErrors> {
 /// # Panics
 /// Panics if a table has no file.
 pub fn read_customers_from<'f>(
-    mut config: Config,
+    config: Config,
     files: impl IntoIterator<Item = &'f File>,
 ) -> Result<Config, ConfigErrors> {
     let mut files = files.into_iter();
+    with_tables(config, &mut |file| read_opened(files.next().expect("each table has a file"), file))
+}
+
+/// Adds the tables that `config` names to its plan. `content_of` returns the bytes of each.
+pub(super) fn with_tables(
+    mut config: Config,
+    content_of: &mut dyn FnMut(&Path) -> Result<Vec<u8>, ConfigErrors>,
+) -> Result<Config, ConfigErrors> {
     for (index, settings) in config.limit_settings.iter().enumerate() {
         let Some(source) = &settings.customers else { continue };
         let limit = config.plan.limits()[index].clone();
-        let bytes = read_opened(files.next().expect("each table has a file"), &source.file)?;
+        let bytes = content_of(&source.file)?;
         let (table, warnings) = parse_with_warnings(&bytes, source, &limit, &config.live.request)?;
         drop(bytes);
         config.warnings.extend(warnings);

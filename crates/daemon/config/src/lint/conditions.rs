@@ -9,7 +9,8 @@ use limiter::{Network, Selector};
 use super::Budget;
 
 /// The parts of a [`Selector`]. An empty list is no condition.
-pub(super) struct Conditions<'p> {
+#[derive(PartialEq)]
+pub(crate) struct Conditions<'p> {
     pub(super) endpoints: Vec<&'p str>,
     pub(super) exact: BTreeMap<&'p str, &'p str>,
     /// In lower case.
@@ -23,7 +24,7 @@ pub(super) struct Conditions<'p> {
 }
 
 impl<'p> Conditions<'p> {
-    pub(super) fn new(selector: &'p Selector) -> Self {
+    pub(crate) fn new(selector: &'p Selector) -> Self {
         let fold = |list: Vec<&str>| list.into_iter().map(str::to_ascii_lowercase).collect();
         let patterns = selector.value_patterns().into_iter();
         Self {
@@ -38,6 +39,10 @@ impl<'p> Conditions<'p> {
         }
     }
 
+    pub(crate) fn without_keys(self) -> Self {
+        Self { keys: &[], size: self.size - self.keys.len(), ..self }
+    }
+
     /// The fields that must have a value.
     pub(super) fn needed(&self) -> impl Iterator<Item = &'p str> {
         let exact = self.exact.iter().filter(|(_, it)| !it.is_empty()).map(|(name, _)| name);
@@ -45,12 +50,12 @@ impl<'p> Conditions<'p> {
     }
 
     /// The fields that must have a value, or must have none.
-    pub(super) fn fields(&self) -> impl Iterator<Item = &'p str> {
+    pub(crate) fn fields(&self) -> impl Iterator<Item = &'p str> {
         self.needed().chain(self.absent.iter().copied())
     }
 
     /// Whether every request of `other` meets these conditions. Both need the same key template.
-    pub(super) fn covers(&self, other: &Self, budget: &Budget) -> bool {
+    pub(crate) fn covers(&self, other: &Self, budget: &Budget) -> bool {
         let covers_values = |(name, own): (&&str, &Vec<String>)| {
             covers_list(own, &other.values(name), |own, it| matches(own, it))
         };
@@ -65,7 +70,7 @@ impl<'p> Conditions<'p> {
     }
 
     /// Whether no request meets both.
-    pub(super) fn excludes(&self, other: &Self, budget: &Budget) -> bool {
+    pub(crate) fn excludes(&self, other: &Self, budget: &Budget) -> bool {
         let contradicts =
             |name| are_apart(&self.values(name), &other.values(name), |a, b| meet(a, b));
         let overlap = |a: &Network, b: &Network| covers_network(a, b) || covers_network(b, a);

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use limiter::{Limit, Plan, Rule, Selector};
 use wire::forwarded::{RequestReader, Source};
 
-use self::conditions::Conditions;
+pub(crate) use self::conditions::Conditions;
 use crate::syntax::error::{WARNINGS_MAX, quoted};
 use crate::table::count::counted_selector;
 use crate::table::limits::LimitSettings;
@@ -101,23 +101,23 @@ impl<'p> LintedLimit<'p> {
 
 /// Bounds the work of a lint that compares everything with everything. In a huge file, the lint
 /// then misses faults instead of delaying a reload.
-struct Budget(Cell<usize>);
+pub(crate) struct Budget(Cell<usize>);
 
 impl Budget {
     /// Enough to compare 700 rules or entries with each other.
     const STEPS_MAX: usize = 500_000;
 
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Cell::new(Self::STEPS_MAX))
     }
 
     /// Takes `steps`, if that many are left.
-    fn affords(&self, steps: usize) -> bool {
+    pub(crate) fn affords(&self, steps: usize) -> bool {
         self.0.get().checked_sub(steps).map(|left| self.0.set(left)).is_some()
     }
 }
 
-fn has_bucket(rule: &Rule) -> bool {
+pub(crate) fn has_bucket(rule: &Rule) -> bool {
     rule.quota().algorithm().is_some()
 }
 

@@ -100,6 +100,7 @@ fn list_starts(line: &str) -> impl Iterator<Item = (usize, SecretList)> {
         let is_list = line[at + 1..].trim_start().starts_with('[');
         match name.as_str() {
             "ips" => Some((at + 1, SecretList::Addresses)),
+            "original_name" => Some((at + 1, SecretList::Keys)),
             name if name == "keys" || is_list && is_slip() => Some((at + 1, SecretList::Keys)),
             name if ["token", "secret", "password"].iter().any(|it| name.contains(it)) => {
                 Some((at + 1, SecretList::Keys))

@@ -79,6 +79,7 @@ pub(crate) const OVERRIDE: Schema<()> = Schema {
     title: "in [[limit.override]]",
     settings: &[
         Setting::plain("name", r#"name = "pro""#),
+        Setting::plain("original_name", r#"original_name = "premium""#),
         Setting::plain("endpoint", r#"endpoint = "POST /search""#),
         Setting::plain("attributes", r#"attributes = { plan = "pro" }"#),
         Setting::plain("match", r#"match = { agent = ["*bot*", "*spider*"] }"#),
@@ -157,6 +158,7 @@ pub(crate) struct ParsedLimit<'v> {
     pub(crate) overdraft: OverdraftSettings,
     pub(crate) span: SourceSpan,
     pub(crate) override_spans: Vec<SourceSpan>,
+    original_names: Vec<Option<&'v str>>,
     /// The tables of the limit and then of its overrides.
     tables: Vec<&'v DeTable<'v>>,
     /// Set by `share = "all"`: each cluster enforces the whole limit.
@@ -167,6 +169,13 @@ pub(crate) struct ParsedLimit<'v> {
 }
 
 impl ParsedLimit<'_> {
+    /// The `original_name` of each override that has one. This limit has the index `limit`.
+    pub(crate) fn original_names(&self, limit: usize) -> impl Iterator<Item = (RuleAt, &str)> {
+        self.original_names.iter().enumerate().filter_map(move |(index, name)| {
+            Some((RuleAt { limit, override_index: Some(index) }, (*name)?))
+        })
+    }
+
     /// Checks the settings about the limit's table, once the limit has compiled.
     pub(crate) fn customer_source(
         &self,
@@ -344,11 +353,13 @@ fn read_limit<'v>(
     let is_undivided = section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(false);
     let customers =
         CustomerSettings::read(&mut section, (&options, folder), &mut overdraft, problems);
-    let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
+    let mut sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
     check_key_settings(&section, key.unwrap_or(DEFAULT_KEY), may_lack_key, problems);
     let tables = std::iter::once(&section).chain(&sections).map(ConfigSection::table).collect();
     section.finish(problems);
     let spans = sections.iter().map(|section| section.span().clone()).collect();
+    let original_names = sections.iter_mut().map(|it| it.take_string("original_name", problems));
+    let original_names = original_names.map(|it| it.map(Spanned::into_inner)).collect();
     let read = |it| read_override(it, &options, &mut overdraft, problems);
     let overrides: Vec<_> = sections.into_iter().enumerate().map(read).collect();
 
@@ -380,6 +391,7 @@ fn read_limit<'v>(
         overdraft,
         span: name.span(),
         override_spans: spans,
+        original_names,
         tables,
         is_undivided,
         undivided_quotas: Vec::new(),

@@ -4,7 +4,7 @@
 //! until one gives the same error. It thus repeats none of the limiter's checks, and costs a valid
 //! file nothing.
 
-use limiter::{Limit, Override, Plan, PlanError, Quota, Selector, Unmatched};
+use limiter::{Limit, Override, Plan, PlanError, Quota, RuleAt, Selector, Unmatched};
 use toml::de::DeTable;
 
 use crate::syntax::error::SourceSpan;
@@ -56,6 +56,15 @@ impl RefusedRule<'_> {
             .find_map(|(names, trial)| value_span(self.table, names).filter(|_| self.recurs(trial)))
             .or_else(|| self.faulty_attribute(&selector.attributes))
             .or_else(|| self.faulty_key(&selector.keys))
+            .or_else(|| self.faulty_original_name())
+    }
+
+    fn faulty_original_name(&self) -> Option<SourceSpan> {
+        let written = self.table.get("original_name")?;
+        let plan = Plan::compile(vec![self.limit.clone()], Unmatched::Allow).ok()?;
+        let at = RuleAt { limit: 0, ..self.error.at };
+        let trial = plan.with_original_names([(at, written.get_ref().as_str()?)]);
+        trial.is_err().then(|| written.span())
     }
 
     fn faulty_attribute(&self, attributes: &[(String, String)]) -> Option<SourceSpan> {

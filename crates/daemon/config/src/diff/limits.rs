@@ -1,0 +1,210 @@
+//! Describes how the limits, overrides and customers of two files differ.
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use limiter::{CalendarSpan, CustomerTable, Plan, Quota, Rule, Window};
+
+use super::configured;
+use crate::display::count;
+use crate::table::key_override::describe_override;
+use crate::write::settings_of;
+
+/// A limit or override that differs.
+#[derive(Debug)]
+pub struct LimitChange<'p> {
+    /// Its label.
+    pub name: &'p str,
+    /// What happens to it.
+    pub change: Change,
+    /// What differs, for people.
+    pub details: Vec<String>,
+}
+
+/// What happens to a limit or override.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Only the new file has it.
+    Appears,
+    /// Only the old file has it.
+    Vanishes,
+    /// A burst or rate shrinks and none grows, or it is no longer a shadow.
+    Tightens,
+    /// The opposite of [`Self::Tightens`].
+    Loosens,
+    /// It does both or neither.
+    Changes,
+}
+
+impl Change {
+    /// The word for people and programs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Appears => "appears",
+            Self::Vanishes => "vanishes",
+            Self::Tightens => "tightens",
+            Self::Loosens => "loosens",
+            Self::Changes => "changes",
+        }
+    }
+}
+
+pub(super) fn changes<'p>(old: &'p Plan, new: &'p Plan) -> Vec<LimitChange<'p>> {
+    let alone = |rule: &'p Rule, change| LimitChange {
+        name: rule.label(),
+        change,
+        details: vec![describe_override(rule.quota())],
+    };
+    let by_id: HashMap<_, _> = configured(old).iter().map(|rule| (rule.id(), rule)).collect();
+    let new_ids: HashSet<_> = new.rules().iter().map(Rule::id).collect();
+    let gone = configured(old).iter().filter(|rule| !new_ids.contains(&rule.id()));
+    let mut gone: BTreeMap<_, _> = gone.map(|rule| (rule.name(), rule)).collect();
+    let mut changes = Vec::new();
+    let mut previous_index = None;
+    for after in configured(new) {
+        let Some(before) = by_id.get(&after.id()).copied().or_else(|| gone.remove(after.name()))
+        else {
+            changes.push(alone(after, Change::Appears));
+            continue;
+        };
+        let mut found = Differences::default();
+        found.compare_quotas(before, after);
+        found.compare_settings(&settings_of(old, before), &settings_of(new, after));
+        found.compare_customers(before, after);
+        // The first of two equally specific overrides decides.
+        let index = before.at().override_index;
+        if index.is_some() && index < previous_index {
+            found.details.push("it has moved behind another override".into());
+        }
+        previous_index = index;
+        changes.extend(found.into_change(after.label()));
+    }
+    changes.extend(gone.into_values().map(|rule| alone(rule, Change::Vanishes)));
+    changes
+}
+
+/// The differences between two versions of a rule.
+#[derive(Default)]
+struct Differences {
+    details: Vec<String>,
+    /// How each new amount compares with the old one.
+    trends: BTreeSet<Ordering>,
+}
+
+impl Differences {
+    fn compare_quotas(&mut self, old: &Rule, new: &Rule) {
+        let before = describe_override(old.quota());
+        let after = describe_override(new.quota());
+        if before != after {
+            self.details.push(format!("{before} -> {after}"));
+            self.trends.extend(trends(old.quota(), new.quota()));
+        }
+    }
+
+    fn compare_settings(&mut self, old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) {
+        self.trends.insert(new.contains_key("shadow").cmp(&old.contains_key("shadow")));
+        let names: BTreeSet<_> = old.keys().chain(new.keys()).map(String::as_str).collect();
+        for name in names.into_iter().filter(|name| !QUOTA_SETTINGS.contains(name)) {
+            let [before, after] =
+                [old, new].map(|it| it.get(name).map_or("default", String::as_str));
+            if before == after {
+                continue;
+            }
+            let is_hidden = HIDDEN_SETTINGS.contains(&name.trim_start_matches("count."));
+            self.details.push(match is_hidden {
+                true => format!("`{name}` differs"),
+                false => format!("`{name}`: {before} -> {after}"),
+            });
+        }
+    }
+
+    fn compare_customers(&mut self, old: &Rule, new: &Rule) {
+        let plan_of = |rule: &Rule, key: &[u8]| rule.customers()?.plan_index(key);
+        let [old_keys, new_keys] =
+            [old, new].map(|rule| rule.customers().into_iter().flat_map(|it| it.keys_after(b"")));
+        let added = new_keys.filter(|key| plan_of(old, key).is_none());
+        let mut sizes: BTreeMap<_, usize> = BTreeMap::new();
+        for key in old_keys.chain(added) {
+            *sizes.entry((plan_of(old, key), plan_of(new, key))).or_default() += 1;
+        }
+        let mut moves = Vec::new();
+        for ((from, to), customers) in sizes {
+            let (old_quota, before) = describe_plan(old, from);
+            let (new_quota, after) = describe_plan(new, to);
+            if before != after || old_quota != new_quota {
+                self.trends.extend(trends(old_quota, new_quota));
+                moves.push((customers, format!("{before} -> {after}")));
+            }
+        }
+        moves.sort_by_key(|(customers, _)| Reverse(*customers));
+        let others: usize = moves.iter().skip(PLAN_MOVES_MAX).map(|(customers, _)| customers).sum();
+        moves.truncate(PLAN_MOVES_MAX);
+        moves.extend((others > 0).then(|| (others, "other changes".into())));
+        for (customers, text) in moves {
+            self.details.push(format!("{}: {text}", count(customers, "customer")));
+        }
+    }
+
+    fn into_change(self, name: &str) -> Option<LimitChange<'_>> {
+        let change = match [Ordering::Less, Ordering::Greater].map(|it| self.trends.contains(&it)) {
+            [true, false] => Change::Tightens,
+            [false, true] => Change::Loosens,
+            _ => Change::Changes,
+        };
+        (!self.details.is_empty()).then_some(LimitChange { name, change, details: self.details })
+    }
+}
+
+/// The quota of the plan at `index` in the table of `rule`, and its description.
+fn describe_plan(rule: &Rule, index: Option<usize>) -> (&Quota, String) {
+    let Some((plans, index)) = rule.customers().map(CustomerTable::plans).zip(index) else {
+        return (rule.quota(), format!("no row ({})", describe_override(rule.quota())));
+    };
+    let plan = &plans[index];
+    let name = plan.name.as_ref().map_or_else(|| "own quota".into(), |it| format!("plan `{it}`"));
+    let overdraft = match rule.leeway_of_plan(plan).overdraft {
+        0 => String::new(),
+        units => format!(", overdraft {units}"),
+    };
+    (&plan.quota, format!("{name} ({}{overdraft})", describe_override(&plan.quota)))
+}
+
+/// How the burst and the rate of `new` compare with those of `old`.
+fn trends(old: &Quota, new: &Quota) -> [Ordering; 2] {
+    let [old_burst, old_count, old_period] = amounts(old).map(u128::from);
+    let [new_burst, new_count, new_period] = amounts(new).map(u128::from);
+    [new_burst.cmp(&old_burst), (new_count * old_period).cmp(&(old_count * new_period))]
+}
+
+/// The burst, and the rate as a count and its period in nanoseconds.
+fn amounts(quota: &Quota) -> [u64; 3] {
+    match *quota {
+        Quota::Deny => [0, 0, 1],
+        Quota::Unlimited | Quota::Carried => [u64::MAX, u64::MAX, 1],
+        Quota::Concurrency { limit, .. } => [limit, u64::MAX, 1],
+        Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
+            [burst, rate.count, rate.period_ns]
+        }
+        Quota::FixedWindow { limit, window: Window::Period(period_ns) }
+        | Quota::SlidingWindow { limit, period_ns }
+        | Quota::SlidingLog { limit, period_ns } => [limit, limit, period_ns],
+        Quota::FixedWindow { limit, window: Window::Calendar(ref calendar) } => {
+            let days = match calendar.span() {
+                CalendarSpan::Day => 1,
+                CalendarSpan::Week(_) => 7,
+                CalendarSpan::Month => 30,
+                CalendarSpan::Year => 365,
+            };
+            [limit, limit, days * DAY_NS]
+        }
+    }
+}
+
+const DAY_NS: u64 = 86_400_000_000_000;
+/// Each row of a table may have its own quota, so only the most common changes get a line.
+const PLAN_MOVES_MAX: usize = 10;
+/// The settings that the description of a quota shows already.
+const QUOTA_SETTINGS: [&str; 6] = ["rate", "burst", "limit", "concurrency", "deny", "unlimited"];
+/// The settings whose values may be keys, or long lists.
+const HIDDEN_SETTINGS: [&str; 6] =
+    ["keys", "ips", "attributes", "match", "endpoint", "original_name"];

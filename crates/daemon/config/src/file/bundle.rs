@@ -1,0 +1,65 @@
+//! A configuration with all that it reads, so that another process can parse it without a disk.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::read::{open_table, read, read_list, read_table, with_tables};
+use super::{Config, parse_with_lists};
+use crate::syntax::error::ConfigErrors;
+use crate::table::listen::HostContext;
+
+/// The text of a configuration, and of its lists and tables.
+#[derive(Debug)]
+pub struct Bundle {
+    /// The configuration.
+    pub text: String,
+    /// The lists and tables, by the paths that the configuration writes for them.
+    pub files: BTreeMap<PathBuf, String>,
+}
+
+impl Bundle {
+    /// Like [`super::load`], but keeps the texts. Relative paths stay relative, so that copies of a
+    /// file in two folders have equal settings.
+    ///
+    /// # Errors
+    /// As [`super::load`].
+    pub fn load(file: &Path, node: &HostContext) -> Result<(Self, Config), ConfigErrors> {
+        let folder = file.parent().unwrap_or(Path::new(""));
+        let name = file.file_name().map_or(file, Path::new);
+        let mut files = BTreeMap::new();
+        let mut keep = |path: &Path, bytes: Vec<u8>| {
+            files.insert(path.to_owned(), decode(&bytes, path)?);
+            Ok(bytes)
+        };
+        let bytes = read(file)?;
+        let config = parse_with_lists(&bytes, name, node, &mut |list| {
+            keep(list, read_list(&open_table(&folder.join(list))?, list)?)
+        })?;
+        let config =
+            with_tables(config, &mut |table| keep(table, read_table(&folder.join(table))?))?;
+        Ok((Self { text: decode(&bytes, file)?, files }, config))
+    }
+
+    /// Parses the configuration as if it were at `file`, and opens nothing.
+    ///
+    /// # Errors
+    /// The configuration is invalid, or names a list or table that the bundle lacks.
+    pub fn parse(&self, file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
+        let folder = file.parent().unwrap_or(Path::new(""));
+        let files: BTreeMap<_, _> =
+            self.files.iter().map(|(path, text)| (folder.join(path), text)).collect();
+        let mut content_of = |path: &Path| match files.get(path) {
+            Some(text) => Ok(text.as_bytes().to_vec()),
+            None => {
+                Err(ConfigErrors::about_file(path, "this file was not sent; add it to `files`"))
+            }
+        };
+        let config = parse_with_lists(self.text.as_bytes(), file, node, &mut content_of)?;
+        with_tables(config, &mut content_of)
+    }
+}
+
+fn decode(bytes: &[u8], file: &Path) -> Result<String, ConfigErrors> {
+    let text = crate::encoding::decode(bytes);
+    text.map(Into::into).map_err(|error| ConfigErrors::about_file(file, error.to_string()))
+}
