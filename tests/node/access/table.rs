@@ -34,7 +34,7 @@ const ROUTES: [(Need, &[&str]); 5] = [
     (Operate, &[
         "/v1/keys/ban", "/v1/keys/bans", "/v1/keys/end-blocks", "/v1/keys/end-override",
         "/v1/keys/grant", "/v1/keys/override", "/v1/keys/overrides", "/v1/keys/peek",
-        "/v1/keys/refund", "/v1/keys/reset", "/v1/keys/unban", "/v1/limits",
+        "/v1/keys/refund", "/v1/keys/reset", "/v1/keys/unban", "/v1/limits", "/v1/diff",
         "/v1/nodes/{name}/forget", "/v1/reload", "/v1/restart", "/v1/top", "/v1/usage",
         "/v1/denials",
     ]),

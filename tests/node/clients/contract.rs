@@ -41,7 +41,7 @@ fn the_http_api_matches_the_openapi_schema() {
             schemathesis(&program, &url, folder.path()).args(how).output().expect("it starts");
         let stdout = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
-        assert!(stdout.contains("Tested: 33"), "every operation: {stdout}");
+        assert!(stdout.contains("Tested: 34"), "every operation: {stdout}");
     }
     let metrics = node.metrics();
     assert!(metrics.sum("rlnode_checks_total", &[("door", "http")]) > 500);

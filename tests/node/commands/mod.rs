@@ -10,6 +10,7 @@ mod conditions;
 mod customers;
 mod demo;
 mod denials;
+mod diff;
 mod explain;
 mod import;
 mod init;

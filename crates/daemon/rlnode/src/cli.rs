@@ -8,6 +8,7 @@ use crate::command::Console;
 use crate::command::cert::CertArgs;
 use crate::command::check::CheckArgs;
 use crate::command::completions::CompletionsArgs;
+use crate::command::diff::DiffArgs;
 use crate::command::explain::ExplainArgs;
 use crate::command::init::InitArgs;
 use crate::command::key::KeyArgs;
@@ -65,6 +66,7 @@ enum RootCommand {
     Key(KeyArgs),
     Usage(UsageArgs),
     Node(NodeArgs),
+    Diff(DiffArgs),
     Reload(ReloadArgs),
     Restart(RestartArgs),
     #[cfg(feature = "lab")]
@@ -99,6 +101,7 @@ impl CommandLine {
             Some(RootCommand::Key(key)) => key.run(output),
             Some(RootCommand::Usage(usage)) => usage.run(output),
             Some(RootCommand::Node(node)) => node.run(output),
+            Some(RootCommand::Diff(diff)) => diff.run(output),
             Some(RootCommand::Reload(reload)) => reload.run(output),
             Some(RootCommand::Restart(restart)) => restart.run(output),
             #[cfg(feature = "lab")]

@@ -10,7 +10,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up", &["init", "validate", "explain", "cert", "import"]),
     ("See what is happening", &["status", "top", "why", "usage"]),
-    ("Change a running cluster", &["reload", "restart", "key", "node"]),
+    ("Change a running cluster", &["diff", "reload", "restart", "key", "node"]),
     ("Send requests", &["check", "commit", "release", "renew"]),
     ("Test limits", &["bench", "compare", "audit", "demo"]),
     ("Get help", &["man", "completions"]),

@@ -5,6 +5,7 @@ mod guessers;
 mod hosts;
 mod logins;
 mod model;
+mod renames;
 mod sequences;
 mod soak;
 mod subscribers;

@@ -26,7 +26,7 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const FLEET_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a command waits for its outcome. A reload of the largest file takes seconds, and may
 /// queue behind another.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum response size: a few hundred bytes for each of 65,535 limits.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// The HTTP socket has the path of the stream socket, with this extension.

@@ -22,6 +22,7 @@ mod credentials;
 mod delivery;
 #[cfg(feature = "lab")]
 pub(crate) mod demo;
+pub(crate) mod diff;
 mod exact_text;
 pub(crate) mod explain;
 mod explain_terms;

@@ -48,6 +48,7 @@ impl ValidateArgs {
                     Ok(warnings) => (warnings.concat(), None),
                     Err(error) => (Vec::new(), Some(error)),
                 };
+                let warnings = warnings.chain(unnamed_overrides(&config));
                 for warning in warnings.chain(unstored_quota(&config)).chain(of_files) {
                     output.print_error(&format_args!("warning: {warning}"));
                 }
@@ -90,6 +91,29 @@ fn unstored_quota(config: &Config) -> Option<String> {
         "the limit `{}` counts for a day or more, but starts afresh when {loss}; add [storage]",
         rule.label()
     ))
+}
+
+/// Warns, once for each limit, of the overrides whose usage of a day or more depends on their conditions.
+fn unnamed_overrides(config: &Config) -> impl Iterator<Item = String> {
+    let rules = config.plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
+    let limits = config.plan.limits().iter().zip(rules).zip(&config.limit_settings);
+    limits.filter_map(|((limit, rules), settings)| {
+        let overrides = limit.overrides.iter().zip(&rules[1..]).zip(&settings.override_lines);
+        let at_risk = overrides.filter(|((written, rule), _)| {
+            let is_named = written.name.is_some() || rule.original_name().is_some();
+            !is_named && !rule.has_slots() && rule.refill_ns() >= DAY_NS_MIN
+        });
+        let lines: Vec<_> = at_risk.map(|(_, line)| format!("line {line}")).collect();
+        (!lines.is_empty()).then(|| {
+            format!(
+                "an override of `{}` without a `name` loses its usage of a day or more when its \
+                 conditions change ({}); name it in a copy of the file, and if it is in use, add \
+                 the `original_name` that `rlnode diff --show-keys COPY` prints",
+                limit.name,
+                lines.join(", ")
+            )
+        })
+    })
 }
 
 /// Formats the number of concurrency limits and overrides, unless there are none.

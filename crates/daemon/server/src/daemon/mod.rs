@@ -39,7 +39,7 @@ use crate::disk::storage::Storage;
 use crate::host::shutdown::{DRAIN, ShutdownPhase};
 use crate::listener::bind::{Bound, ListenError};
 use crate::listener::transfer::Transfers;
-use crate::node::reloads::ReloadReply;
+use crate::node::reloads::ReloadRequest;
 use crate::node::{Node, NodeReadiness};
 use crate::report::balance;
 
@@ -124,7 +124,7 @@ struct RunningServer {
     listeners: RunningListeners,
     transfers: Arc<Transfers>,
     /// The requests for a reload, until the reloader takes them.
-    reloads: Option<mpsc::Receiver<ReloadReply>>,
+    reloads: Option<mpsc::Receiver<ReloadRequest>>,
     identity: UsageIdentity,
     /// What the start has loaded.
     restored: Restored,

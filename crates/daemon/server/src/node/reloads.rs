@@ -1,22 +1,41 @@
 //! Passes an operator's request for a reload to the daemon, and records the outcomes.
 
 use std::fmt;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use config::ConfigErrors;
-use limiter::{CARRIED, ReplaceError, Replaced};
+use config::{Bundle, Config, ConfigErrors, LiveSettings, SettingValues};
+use limiter::{CARRIED, Plan, ReplaceError, Replaced};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-/// Receives the outcome of a reload.
-pub(crate) type ReloadReply = oneshot::Sender<Result<Reloaded, ReloadError>>;
+/// Receives the outcome of a request.
+type Reply<T> = oneshot::Sender<Result<T, ReloadError>>;
+
+/// What an operator asks of the daemon.
+#[derive(Debug)]
+pub(crate) enum ReloadRequest {
+    Reload(Reply<Reloaded>),
+    Rehearse(Bundle, Reply<Rehearsal>),
+}
+
+/// A file that is ready to activate, and all that it would replace.
+#[derive(Debug)]
+pub(crate) struct Rehearsal {
+    pub(crate) new: Config,
+    pub(crate) plan: Arc<Plan>,
+    pub(crate) live: Arc<LiveSettings>,
+    pub(crate) active: SettingValues,
+    pub(crate) started: SettingValues,
+}
 
 /// The reloads of a node.
 #[derive(Debug, Default)]
 pub struct Reloads {
     /// Absent if the node has no file.
-    daemon: OnceLock<mpsc::Sender<ReloadReply>>,
+    daemon: OnceLock<mpsc::Sender<ReloadRequest>>,
+    /// A preview holds a whole configuration in memory, so only one runs at a time.
+    pub(crate) previewing: Arc<tokio::sync::Mutex<()>>,
     successes: AtomicU64,
     failures: AtomicU64,
     activated_ns: AtomicU64,
@@ -59,14 +78,26 @@ impl Reloads {
     /// # Errors
     /// See [`ReloadError`]; nothing is changed.
     pub async fn request(&self) -> Result<Reloaded, ReloadError> {
+        self.ask(ReloadRequest::Reload).await
+    }
+
+    /// Takes the steps of a reload with `bundle`, up to the first that would change something.
+    pub(crate) async fn rehearse(&self, bundle: Bundle) -> Result<Rehearsal, ReloadError> {
+        self.ask(|reply| ReloadRequest::Rehearse(bundle, reply)).await
+    }
+
+    async fn ask<T>(
+        &self,
+        request: impl FnOnce(Reply<T>) -> ReloadRequest,
+    ) -> Result<T, ReloadError> {
         let daemon = self.daemon.get().ok_or(ReloadError::NoFile)?;
         let (reply, outcome) = oneshot::channel();
-        daemon.send(reply).await.map_err(|_| ReloadError::Stopping)?;
+        daemon.send(request(reply)).await.map_err(|_| ReloadError::Stopping)?;
         outcome.await.unwrap_or(Err(ReloadError::Stopping))
     }
 
     /// Returns the requests, for the one task that serves them.
-    pub(crate) fn requests(&self) -> mpsc::Receiver<ReloadReply> {
+    pub(crate) fn requests(&self) -> mpsc::Receiver<ReloadRequest> {
         let (sender, receiver) = mpsc::channel(1);
         self.daemon.set(sender).expect("a node has one reloader");
         receiver

@@ -7,6 +7,7 @@ pub mod customers;
 pub mod decision;
 pub mod denial_search;
 pub mod denials;
+pub mod diff;
 pub mod distance;
 pub mod exact;
 pub mod fleet;

@@ -7,7 +7,7 @@ pub mod watch;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use config::{Applied, Config, ConfigErrors, HostContext, SettingValues};
+use config::{Applied, Bundle, Config, ConfigErrors, HostContext, SettingValues};
 use limiter::{CARRIED, Plan, Replaced, Rule};
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
@@ -21,9 +21,11 @@ use crate::host::shutdown::{Shutdown, ShutdownPhase};
 use crate::node::Node;
 use crate::node::access::AccessSource;
 use crate::node::labels::ListenerKind;
-use crate::node::reloads::{ReloadError, ReloadReply, Reloaded};
+use crate::node::reloads::{Rehearsal, ReloadError, ReloadRequest, Reloaded};
 
 const LOG_TARGET: &str = "rlnode::reload";
+/// The most losses that a reload logs, so that a large file cannot fill the queue of the log.
+const LOSSES_MAX: usize = 20;
 
 /// Where the configuration of a node came from.
 #[derive(Debug)]
@@ -70,14 +72,14 @@ impl Reloader {
     pub(super) async fn run(
         mut self,
         node: Arc<Node>,
-        mut requests: mpsc::Receiver<ReloadReply>,
+        mut requests: mpsc::Receiver<ReloadRequest>,
         mut hang_up: Signal,
         mut shutdown: Shutdown,
     ) {
         loop {
             // Every outcome is logged and recorded, so it does not matter if nobody reads it here.
             tokio::select! {
-                Some(reply) = requests.recv() => drop(reply.send(self.reload(&node).await)),
+                Some(request) = requests.recv() => self.answer(&node, request).await,
                 Some(()) = hang_up.recv() => drop(self.reload(&node).await),
                 // Unlike an interval, a sleep keeps two polls a full period apart even if one was
                 // slow.
@@ -88,6 +90,33 @@ impl Reloader {
                 () = shutdown.reached(ShutdownPhase::Closing) => return,
             }
         }
+    }
+
+    async fn answer(&mut self, node: &Arc<Node>, request: ReloadRequest) {
+        match request {
+            ReloadRequest::Reload(reply) => drop(reply.send(self.reload(node).await)),
+            ReloadRequest::Rehearse(bundle, reply) => {
+                drop(reply.send(self.rehearse(node, bundle).await))
+            }
+        }
+    }
+
+    async fn rehearse(&self, node: &Arc<Node>, bundle: Bundle) -> Result<Rehearsal, ReloadError> {
+        let file = self.source.file.clone();
+        let host = self.source.host.clone();
+        let has_per_request_limit = self.has_per_request_limit;
+        let task_node = Arc::clone(node);
+        let task = tokio::task::spawn_blocking(move || {
+            let config = bundle.parse(&file, &host).map_err(ReloadError::Config)?;
+            prepare(&task_node, config, has_per_request_limit)
+        });
+        Ok(Rehearsal {
+            new: task.await.map_err(|_| ReloadError::Stopping)??,
+            plan: node.limiter().plan(),
+            live: Arc::clone(&node.settings()),
+            active: self.active.clone(),
+            started: self.started.clone(),
+        })
     }
 
     async fn reload(&mut self, node: &Arc<Node>) -> Result<Reloaded, ReloadError> {
@@ -174,7 +203,7 @@ impl Reloader {
     async fn activate(
         &mut self,
         node: &Arc<Node>,
-        mut config: Config,
+        config: Config,
     ) -> Result<Reloaded, ReloadError> {
         let access = AccessSource::of(&config);
         let member = config.cluster.as_ref().map(|cluster| cluster.member.clone());
@@ -183,9 +212,8 @@ impl Reloader {
         // checks.
         let task = tokio::task::spawn_blocking(move || {
             let values = config.setting_values();
-            if has_per_request_limit {
-                config.plan = with_per_request_limit(&task_node, config.plan)?;
-            }
+            let mut config = prepare(&task_node, config, has_per_request_limit)?;
+            config.warnings.extend(loss_warnings(&task_node, &config));
             let warnings = vanished_rows(&task_node.limiter().plan(), &config.plan);
             config.warnings.extend_from_slice(&warnings);
             Ok((activate(&task_node, config)?, values, warnings))
@@ -204,9 +232,31 @@ impl Reloader {
     }
 }
 
+/// Fits a valid file to the running node.
+fn prepare(
+    node: &Node,
+    mut config: Config,
+    has_per_request_limit: bool,
+) -> Result<Config, ReloadError> {
+    if has_per_request_limit {
+        config.plan = with_per_request_limit(node, config.plan)?;
+    }
+    exact::unsupported(&config).map_or(Ok(config), |why| Err(ReloadError::Unsupported(why)))
+}
+
+/// Describes the usage that `config` loses. This is only for the log, because a warning in the
+/// status would ask for attention that cannot help any more.
+fn loss_warnings(node: &Node, config: &Config) -> Vec<String> {
+    let plan = node.limiter().plan();
+    let losses = config::diff::losses(&plan, &node.settings(), config);
+    let shown =
+        losses.iter().take(LOSSES_MAX).map(|it| format!("the reload loses the usage of {it}"));
+    let more = losses.len().saturating_sub(LOSSES_MAX);
+    shown.chain((more > 0).then(|| format!("further losses of usage: {more}"))).collect()
+}
+
 /// Activates the file, except for its peers and credentials.
 fn activate(node: &Node, config: Config) -> Result<Replaced, ReloadError> {
-    exact::unsupported(&config).map_or(Ok(()), |why| Err(ReloadError::Unsupported(why)))?;
     let voters = exact::settings_of(&config);
     let limits = node.limiter().replace(node.clock().now_ns(), config.plan);
     let limits = limits.map_err(ReloadError::Limits)?;

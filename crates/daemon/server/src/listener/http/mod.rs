@@ -9,6 +9,7 @@
 mod auth;
 pub mod check;
 mod denials;
+mod diff;
 mod end_blocks;
 mod fleet;
 mod forwarded;

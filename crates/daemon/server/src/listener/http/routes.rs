@@ -25,7 +25,7 @@ use super::check::{
 use super::forwarded::parse_why;
 use super::guard::{self, HttpClient};
 use super::problem::ProblemDetails;
-use super::{fleet, hang_up, operations, reservations};
+use super::{diff, fleet, hang_up, operations, reservations};
 use crate::host::log::Throttle;
 use crate::listener::timed;
 use crate::node::labels::{ListenerFault, ListenerKind};
@@ -53,6 +53,7 @@ pub(super) fn router(node: Arc<Node>) -> Router {
     Router::new()
         .route("/v1/nodes/{name}/forget", post(forget).route_layer(require_operator.clone()))
         .route("/v1/restart", post(restart).route_layer(require_operator.clone()))
+        .route("/v1/diff", post(diff::preview).route_layer(require_operator.clone()))
         .route("/v1/reload", post(reload).route_layer(require_operator))
         .merge(operations::router(&node))
         .merge(reservations::router())
@@ -374,6 +375,16 @@ pub(super) async fn read_body(
     node: &Node,
     request: Request<impl HttpBody<Data = Bytes>>,
 ) -> Result<Vec<u8>, Box<ProblemDetails<'static>>> {
+    read_body_within(node, request, BODY_BYTES_MAX, "send fewer checks at once").await
+}
+
+/// Like [`read_body`], with another bound and the `remedy` for a longer body.
+pub(super) async fn read_body_within(
+    node: &Node,
+    request: Request<impl HttpBody<Data = Bytes>>,
+    bytes_max: usize,
+    remedy: &str,
+) -> Result<Vec<u8>, Box<ProblemDetails<'static>>> {
     let fail = |fault, status, detail: &str| {
         node.counters().count_fault(ListenerKind::Http, fault);
         Err(Box::new(ProblemDetails::new(status, detail)))
@@ -387,8 +398,8 @@ pub(super) async fn read_body(
                 return fail(ListenerFault::Malformed, StatusCode::BAD_REQUEST, detail);
             };
             bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
-            if bytes.len() > BODY_BYTES_MAX {
-                let detail = "the body is longer than 65536 bytes; send fewer checks at once";
+            if bytes.len() > bytes_max {
+                let detail = &format!("the body is longer than {bytes_max} bytes; {remedy}");
                 return fail(ListenerFault::TooLarge, StatusCode::PAYLOAD_TOO_LARGE, detail);
             }
         }

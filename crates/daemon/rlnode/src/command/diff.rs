@@ -1,0 +1,129 @@
+//! `rlnode diff [OLD] NEW`: previews a reload.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use config::diff::Baseline;
+use config::display::{bytes, duration_ms, escaped, escaped_json};
+use config::{Bundle, Config};
+use serde_json::{Value, json};
+use server::report::diff::{DiffJson, LossJson, REQUEST_BYTES_MAX};
+
+use super::http_client::{COMMAND_TIMEOUT, FLEET_TIMEOUT, TargetArgs};
+use super::{Console, host};
+use crate::exit::Exit;
+
+const USE_FILES: &str = "compare two files with `rlnode diff OLD NEW`";
+
+/// Show what a new file would change, and whose usage it would lose
+#[derive(Debug, Args)]
+#[command(
+    override_usage = "rlnode diff [OPTIONS] [OLD] NEW",
+    after_help = "Exit codes: 0 if all usage stays, 1 if some would be lost, 2 if a file is invalid, \
+                  or if the node refuses the request or does not answer."
+)]
+pub(crate) struct DiffArgs {
+    /// The old file. If it is the only one, it is the new file, and is compared with the running node
+    #[arg(value_name = "OLD")]
+    first: PathBuf,
+    /// The new file
+    #[arg(value_name = "NEW", conflicts_with = "addr")]
+    second: Option<PathBuf>,
+    /// Name of the node that would read both files [default: $RLNODE_NODE, else the host name]
+    #[arg(long, value_name = "NAME", requires = "second", conflicts_with = "addr")]
+    node: Option<String>,
+    /// Show the listed keys that would lose usage, and names that contain keys
+    #[arg(long)]
+    show_keys: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+impl DiffArgs {
+    /// Compares, and prints the differences.
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        let diff = match &self.second {
+            Some(new) => self.compare_files(&self.first, new),
+            None => self.ask_node(&self.first),
+        };
+        output.print_verdict(diff.map(|diff| {
+            let text =
+                if self.json { escaped_json(&json!(diff).to_string()) } else { describe(&diff) };
+            (diff.losses.is_empty(), text)
+        }))
+    }
+
+    fn compare_files(&self, old: &Path, new: &Path) -> Result<DiffJson, String> {
+        let (_, old) = load(old, self.node.clone())?;
+        let (_, new) = load(new, self.node.clone())?;
+        let values = &old.setting_values();
+        let old = Baseline { plan: &old.plan, live: &old.live, active: values, started: values };
+        Ok(DiffJson::between(old, &new, self.show_keys))
+    }
+
+    /// The node parses the file itself, because its version, folder and environment all matter.
+    fn ask_node(&self, new: &Path) -> Result<DiffJson, String> {
+        let operator = self.target.operator()?;
+        let status: Value = operator.get("/v1/status", FLEET_TIMEOUT)?;
+        let (Bundle { text, files }, _) = load(new, status["node"].as_str().map(Into::into))?;
+        let body = json!({ "toml": text, "files": files, "show_keys": self.show_keys });
+        // The node would close the connection, and its reason could get lost.
+        if body.to_string().len() > REQUEST_BYTES_MAX {
+            let size = bytes(REQUEST_BYTES_MAX as u64);
+            return Err(format!("the file, its lists and its tables exceed {size}; {USE_FILES}"));
+        }
+        operator.post("/v1/diff", &body, COMMAND_TIMEOUT).map_err(|failure| {
+            match failure.message.contains("unknown path; use") {
+                true => format!("the node is too old for a preview; {USE_FILES}"),
+                false => failure.message,
+            }
+        })
+    }
+}
+
+fn load(file: &Path, node: Option<String>) -> Result<(Bundle, Config), String> {
+    let loaded = Bundle::load(file, &host(node)?);
+    loaded.map_err(|errors| format!("`{}` cannot be compared:\n{errors}", file.display()))
+}
+
+fn describe(diff: &DiffJson) -> String {
+    if *diff == DiffJson::default() {
+        return "nothing changes".into();
+    }
+    let mut lines = Vec::new();
+    for limit in &diff.limits {
+        lines.push(format!("`{}` {}", limit.name, limit.change));
+        lines.extend(limit.details.iter().map(|detail| format!("  {detail}")));
+    }
+    for (title, names) in
+        [("also changes", &diff.also_changed), ("needs a restart", &diff.needs_restart)]
+    {
+        lines.extend((!names.is_empty()).then(|| format!("{title}: {}", names.join(", "))));
+    }
+    lines.push(String::new());
+    lines.push(
+        if diff.losses.is_empty() { "all usage stays" } else { "usage would be lost:" }.into(),
+    );
+    lines.extend(diff.losses.iter().flat_map(describe_loss));
+    lines.iter().map(|line| escaped(line) + "\n").collect()
+}
+
+fn describe_loss(loss: &LossJson) -> Vec<String> {
+    let mut lines =
+        vec![format!("  {} (usage lasts about {})", loss.text, duration_ms(loss.lasts_ms))];
+    if !loss.keys.is_empty() {
+        let more = if Some(loss.keys.len()) < loss.key_count { ", ..." } else { "" };
+        lines.push(format!("    keys: {}{more}", loss.keys.join(", ")));
+    }
+    if loss.can_be_kept {
+        let setting = match &loss.original_name {
+            Some(name) => format!("`original_name = \"{name}\"`"),
+            None => "the `original_name` that --show-keys prints".into(),
+        };
+        lines.push(format!("    to keep it, give the new override {setting}"));
+    }
+    lines
+}
