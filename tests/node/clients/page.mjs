@@ -88,9 +88,10 @@ const added = {
   gaps: [{ node: "a", cause: "overwritten", limit: "login" }],
   missing: ["tenant"],
 };
-await evaluate(`Response.prototype.json = async function () {
-  return { ...JSON.parse(await this.text()), ...${JSON.stringify(added)} };
+const addToResponses = (fields) => evaluate(`Response.prototype.json = async function () {
+  return { ...JSON.parse(await this.text()), ...${JSON.stringify(fields)} };
 }`);
+await addToResponses(added);
 await shows("#title", /^rlnode$/);
 await shows("#attention", /Nothing\.\s+notice\s*a: is open/i);
 await shows("#keys", /\(2 keys of rlnode bench\)\s+14.*bob\s+7\s+the leader did not answer/s);
@@ -107,6 +108,17 @@ await press("Enter");
 await shows("#denials", /login/);
 const search = of("Network.requestWillBeSent").findLast(({ request }) => request.method === "POST");
 assert.deepEqual(JSON.parse(search.request.postData), { key: "bob", attributes: { tenant: "acme" } });
+for (const [key, complete_since_ms, missing, note] of [
+  ["bob", 1, ["tenant"], /^The list is incomplete\. Limits that count by tenant/],
+  ["bob", null, [], /^The list is incomplete\.$/],
+  ["bob", 1, [], /^The list is complete since [^.]*\.$/],
+  ["192.0.2.1", 1, [], /covers only the address/],
+]) {
+  await addToResponses({ ...added, complete_since_ms, missing, gaps: [] });
+  await evaluate("document.getElementById('search-key').value = ''; document.getElementById('search-key').focus()");
+  await enter("search-key", key);
+  await shows("#search-note", note);
+}
 assert.deepEqual(of("Runtime.exceptionThrown"), []);
 
 await send("Network.emulateNetworkConditions", { offline: true, latency: 0, downloadThroughput: 0, uploadThroughput: 0 });

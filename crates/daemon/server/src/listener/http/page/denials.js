@@ -16,6 +16,9 @@ const GAP_CAUSES = {
   no_history: "an earlier release or an embedded member keeps no history",
 };
 
+/** Roughly an address or a network. It only decides about a hint. */
+const ADDRESS = /^(\d+(\.\d+){3}|([\da-f]*:){2}[\da-f:.]*)(\/\d+)?$/i;
+
 /** Numbers the searches, so that a late answer replaces no newer one, and does not outlive the token. */
 let searchNumber = 0;
 
@@ -33,7 +36,7 @@ async function searchDenials() {
     const response = await request("v1/denials", state.token, { key, endpoint, attributes });
     const body = await response.json();
     if (!response.ok) throw new Error(body.detail ?? `the node answered ${response.status}`);
-    if (number === searchNumber) showDenials(body);
+    if (number === searchNumber) showDenials(body, ADDRESS.test(key ?? attributes.ip ?? ""));
   } catch (error) {
     if (number === searchNumber) answer("search-note", "critical", `The search failed: ${messageOf(error)}`);
   }
@@ -45,8 +48,11 @@ function forgetSearch() {
   for (const id of ["search-more", "search-note", "denials"]) byId(id).replaceChildren();
 }
 
-/** @param {Denials} found */
-function showDenials({ denials, complete_since_ms: sinceMs, gaps, missing }) {
+/**
+ * @param {Denials} found
+ * @param {boolean} isByAddress whether an address has stood for the key
+ */
+function showDenials({ denials, complete_since_ms: sinceMs, gaps, missing }, isByAddress) {
   const rows = denials.map((it) => [
     cell(limitName(visible(it.limit_name), false), "text"),
     cell(grouped(it.count), "number"),
@@ -57,13 +63,15 @@ function showDenials({ denials, complete_since_ms: sinceMs, gaps, missing }) {
     cell(it.by === "*" ? "all callers together" : visible(it.by), "quiet"),
   ]);
   if (rows.length) fill("denials", table(["Limit", "#Denied", "Why", "Host", "First", "Last", "Counted by"], rows));
+  const isComplete = sinceMs !== null && !missing.length;
   const sentences = [
     rows.length ? "" : "No denials were found.",
-    sinceMs === null ? "The history is incomplete." : `The history is complete since ${dayAndTime(sinceMs)}.`,
+    isComplete ? `The list is complete since ${dayAndTime(sinceMs)}.` : "The list is incomplete.",
     ...describeGaps(gaps),
     missing.length ? `Limits that count by ${listed(missing)} were not searched; fill in those values too.` : "",
+    isByAddress ? "This covers only the address; if the caller has a key, search for that too." : "",
   ];
-  answer("search-note", sinceMs === null ? "warning" : "quiet", sentences.filter(Boolean).join(" "));
+  answer("search-note", isComplete ? "quiet" : "warning", sentences.filter(Boolean).join(" "));
   missing.forEach(offerField);
 }
 
