@@ -8,9 +8,6 @@ use crossbeam_utils::CachePadded;
 /// Threads take these sets of counters in turn. More threads than this share sets.
 const STRIPES: usize = 8;
 
-/// A stripe's first skipped checks suffice to tell which attribute they lack.
-const INSPECTED_SKIPS: u64 = 1_024;
-
 /// A check passes near its limit if the key has then used more than this part of its capacity.
 pub const NEAR_LIMIT_PERCENT: u64 = 80;
 
@@ -155,10 +152,12 @@ impl RuleCounters {
     }
 
     /// Counts a skipped check, which has the first `leading_attributes` of the rule's key.
-    pub(crate) fn add_skip(&self, leading_attributes: impl FnOnce() -> usize) {
-        if self.events.increment(RuleEvent::Skipped as usize) < INSPECTED_SKIPS {
-            self.leading_attributes.fetch_max(leading_attributes(), Ordering::Relaxed);
+    pub(crate) fn add_skip(&self, leading_attributes: usize) {
+        // All threads read this cache line, so write it only for a change.
+        if leading_attributes > self.leading_attributes() {
+            self.leading_attributes.fetch_max(leading_attributes, Ordering::Relaxed);
         }
+        self.add(RuleEvent::Skipped, 1);
     }
 
     pub(crate) fn skipped(&self) -> u64 {

@@ -292,7 +292,7 @@ impl Rule {
     pub(crate) fn count_skip(&self, request: &Request<'_>) {
         if request.op == Op::Check {
             let is_sent = |name: &&str| request.attribute(name).is_some();
-            self.counters().add_skip(|| self.template.attributes().take_while(is_sent).count());
+            self.counters().add_skip(self.template.attributes().take_while(is_sent).count());
         }
     }
 

@@ -159,6 +159,13 @@ mod tests {
     }
 
     #[test]
+    fn names_the_next_value_once_the_first_is_sent() {
+        let file = BY_USER.replace("{user}", "{user}:{tenant}");
+        assert_eq!(LimitSkips::of(&checked(&file, 2_000, 0), 0)[0].field, "user");
+        assert_eq!(LimitSkips::of(&checked(&file, 2_000, 1), 0)[0].field, "tenant");
+    }
+
+    #[test]
     fn a_batch_that_ends_early_counts_only_its_answered_checks() {
         let node = checked(BY_USER, 0, 0);
         let requests = vec![Request::check(b"/", b"k"); 100];
