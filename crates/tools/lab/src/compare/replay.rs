@@ -1,9 +1,11 @@
 //! Replays a trace against a configuration, to find which keys each limit would deny, and when.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 
 use config::Config;
+use limiter::forwarded::KEY_FIELD;
 use limiter::{Counts, Plan, Reason, Rule};
 use sim::compare::Series;
 
@@ -37,6 +39,8 @@ pub struct Replay {
     /// The names of the concurrency limits and overrides. A trace has no durations, so its calls
     /// are plain checks, which take no slot.
     pub concurrency_rules: BTreeSet<String>,
+    /// Masks credentials. With a fixed secret, a reader of the report could test guesses.
+    masks: RandomState,
     /// The denials, by rule name.
     pub denials: BTreeMap<String, Denials>,
     /// All calls and allowed calls, by hour.
@@ -85,6 +89,7 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
         counts: Counts::default(),
         rules: Vec::new(),
         concurrency_rules: BTreeSet::new(),
+        masks: RandomState::new(),
         denials: BTreeMap::new(),
         unmatched_endpoint: Some(first.endpoint.clone()),
         hours: Series::new(hour_ns, HOUR_NS),
@@ -110,15 +115,27 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
 
 /// Who `rule_name` has denied. A forwarded request often has no key, so the values by which the
 /// limit counts stand for its caller.
-fn denied_key(plan: &Plan, rule_name: &str, call: &TraceCall) -> Vec<u8> {
+fn denied_key(plan: &Plan, rule_name: &str, call: &TraceCall, masks: &RandomState) -> Vec<u8> {
     if call.kind == CallKind::Check {
         return call.key.clone();
     }
     let limit_name = rule_name.split_once('/').map_or(rule_name, |(limit, _)| limit);
     let limit = plan.limits().iter().find(|it| it.name == limit_name);
     let names = limit.into_iter().flat_map(|it| it.key.split(['{', '}']).skip(1).step_by(2));
-    let values: Vec<_> = names.filter_map(|name| call.text(name)).collect();
-    if values.is_empty() { call.key.clone() } else { values.join(&b' ') }
+    let shown = |name: &str| -> Option<Vec<u8>> {
+        let text = call.text(name)?;
+        Some(if plan.is_secret(name) {
+            format!("hidden-{:016x}", masks.hash_one(text)).into_bytes()
+        } else {
+            text.to_vec()
+        })
+    };
+    let values: Vec<_> = names.filter_map(shown).collect();
+    if values.is_empty() {
+        shown(KEY_FIELD).unwrap_or_else(|| call.key.clone())
+    } else {
+        values.join(&b' ')
+    }
 }
 
 fn names_endpoint(plan: &Plan, rule: &Rule) -> bool {
@@ -160,7 +177,7 @@ impl Replay {
                 self.denials.insert(verdict.limit_name.to_owned(), first);
             }
             let denials = self.denials.get_mut(verdict.limit_name).expect("inserted above");
-            let key = denied_key(plan, verdict.limit_name, call);
+            let key = denied_key(plan, verdict.limit_name, call, &self.masks);
             if let Some((count, _)) = denials.keys.get_mut(&key) {
                 *count += 1;
             } else if *pairs < DENIED_KEYS_MAX {

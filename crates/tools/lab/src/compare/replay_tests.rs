@@ -73,8 +73,52 @@ fn the_spellings_of_a_key_share_a_bucket() {
     ] {
         let file = format!("request.key = '{source}'\n{ONCE}");
         let log = log_of(&spellings.map(|it| json!({field: it})));
-        assert_eq!(denials(&run(&file, &log)), [("k", 1)], "{source} in {field}");
+        let report = run(&file, &log);
+        assert_eq!((report.denied, report.invalid), (1, 0), "{source} in {field}");
+        let key = denials(&report)[0].0;
+        let is_secret = ["header:Authorization", "cookie:sid"].contains(&source);
+        assert!(if is_secret { key.starts_with("hidden-") } else { key == "k" }, "{source}: {key}");
     }
+}
+
+#[test]
+fn the_report_has_no_credential() {
+    let log = log_of(&vec![json!({"authorization": "Bearer s3cret", "cookie": "sid=s3cret"}); 12]);
+    for template in ["{key}", "*", "{ip}:{session}"] {
+        let file = format!(
+            "request = {{ key = 'header:Authorization', attributes.session = 'cookie:sid' }}
+             limit = [{{ name = 'a', rate = '1/h', key = '{template}', present = ['session'] }}]"
+        );
+        let report = run(&file, &log);
+        assert_eq!(denials(&report)[0].1, 11);
+        assert!(!format!("{report:?}").contains("s3cret"), "{report:?}");
+    }
+}
+
+#[test]
+fn an_appended_pair_neither_hides_a_line_nor_replaces_its_values() {
+    let file = "limit = [{ name = 'a', rate = '1/h', count.status = 401 }]";
+    for pair in ["key=/cached", "status=200", "logger=http.log.error", "RouterName=rlnode@file"] {
+        let log = format!("{COMMON} api=x {pair}\n").repeat(3);
+        assert_eq!(denials(&run(file, &log)), [("192.0.2.8", 2)], "{pair}");
+    }
+}
+
+#[test]
+fn a_header_in_a_line_of_envoy_has_neither_pairs_nor_escapes() {
+    let start = r#"[2026-10-05T06:07:08.000Z] "GET / HTTP/1.1" 200 - 0 9 1 1 "::1""#;
+    let agent = r#"\x41" "a" "b" "c" api=victim "d"#;
+    let log = format!("{start} \"{agent}\" \"-\" \"-\" \"-\" api=k\n").repeat(2);
+    for (field, key) in [("api", "k"), ("agent", r"\x41")] {
+        assert_eq!(denials(&try_run(ONCE, &log, Some(field), |_| {}).unwrap()), [(key, 1)]);
+    }
+}
+
+#[test]
+fn a_field_with_nothing_but_dashes_is_no_key() {
+    let log = log_of(&vec![json!({"api": "-"}); 10]);
+    let why = try_run(ONCE, &log, Some("api"), |_| {}).unwrap_err();
+    assert!(why.contains("the same key, `-`"), "{why}");
 }
 
 #[test]
@@ -163,7 +207,8 @@ fn a_text_log_has_headers_and_appended_pairs() {
         r#"{COMMON} "r" "\x22b\xC3\xB6t\x5C key=x" key=k plan="a b" cost=0.003 host=A.test:80
            {COMMON} "r" "\"böt\\ key=x" host=a.test plan=a\x20b key="k" time=5"#
     );
-    assert_eq!(denials(&run(file, &log)), [(r#"k a b "böt\ key=x r a.test"#, 1)]);
+    let report = try_run(file, &log, Some("key"), |_| {}).unwrap();
+    assert_eq!(denials(&report), [(r#"k a b "böt\ key=x r a.test"#, 1)]);
 }
 
 #[test]

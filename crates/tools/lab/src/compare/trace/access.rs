@@ -33,6 +33,8 @@ struct AccessLine<'a> {
     last_address: &'a str,
     /// The arrival of the request, if the line begins with another time.
     arrival: Option<&'a str>,
+    /// Whether the format has no escapes with a backslash.
+    is_literal: bool,
 }
 
 /// Returns the fields of `line`, or `None` if it has another format.
@@ -51,6 +53,8 @@ pub(super) fn fields<'a>(line: &'a str, options: &TraceOptions) -> Option<LineFi
         };
         Some((token.text(), parts?, after))
     })?;
+    let decoded =
+        |text: &'a str| if parts.is_literal { Cow::Borrowed(text) } else { unescaped(text) };
     let mut fields = LineFields::default();
     fields.push("time", parts.arrival.filter(|it| is_time(it)).unwrap_or(time));
     let values = [
@@ -62,15 +66,7 @@ pub(super) fn fields<'a>(line: &'a str, options: &TraceOptions) -> Option<LineFi
         parts.last_address,
     ];
     for (name, value) in FIXED_FIELDS.into_iter().zip(values) {
-        fields.push(name, unescaped(if value == "-" { "" } else { value }));
-    }
-    // Before the request, HAProxy writes captured headers, in which a caller could forge a pair.
-    let appended = after.iter().skip_while(|token| token.quoted().is_none());
-    for (name, value) in appended.filter_map(LogToken::pair) {
-        // Sites append `cost=` or `time=` for the duration of a request.
-        if !options.names.would_guess(name) {
-            fields.push(name, unescaped(value));
-        }
+        fields.push(name, decoded(if value == "-" { "" } else { value }));
     }
     for (name, value) in [
         ("referer", parts.referer),
@@ -79,7 +75,16 @@ pub(super) fn fields<'a>(line: &'a str, options: &TraceOptions) -> Option<LineFi
         ("bytes", parts.bytes),
     ] {
         if !value.is_empty() {
-            fields.push(name, unescaped(value));
+            fields.push(name, decoded(value));
+        }
+    }
+    // A caller could forge an earlier pair: in HAProxy's captures, or with a quote in Envoy's line.
+    let last_quoted = after.iter().rposition(|token| token.quoted().is_some());
+    let appended = &after[last_quoted.unwrap_or(after.len())..];
+    for (name, value) in appended.iter().filter_map(LogToken::pair) {
+        // Sites append `cost=` or `time=` for the duration of a request, and `key=` for a cache.
+        if !options.names.would_guess(name) && !options.wanted.is_supplied(name, &fields) {
+            fields.push(name, decoded(value));
         }
     }
     Some(fields)
@@ -128,6 +133,7 @@ fn common<'a>(before: &[LogToken<'a>], after: &[LogToken<'a>]) -> Option<AccessL
         address: client(before)?,
         last_address: before.iter().nth_back(2).map_or("", LogToken::text),
         arrival: None,
+        is_literal: false,
         user,
         request: quoted(0)?,
         host: "",
@@ -201,6 +207,7 @@ fn envoy<'a>(after: &[LogToken<'a>]) -> Option<AccessLine<'a>> {
         status,
         bytes,
         forwarded_for,
+        is_literal: true,
         ..AccessLine::default()
     })
 }
@@ -218,7 +225,8 @@ fn haproxy<'a>(before: &[LogToken<'a>], after: &[LogToken<'a>]) -> Option<Access
     let response = if request.is_empty() { &[] } else { rest };
     let status = number_at(response, 0);
     let bytes = number_at(response, 1);
-    let line = AccessLine { address, request, status, bytes, ..AccessLine::default() };
+    let line =
+        AccessLine { address, request, status, bytes, is_literal: true, ..AccessLine::default() };
     (server.contains('/') && timers.contains('/')).then_some(line)
 }
 

@@ -70,11 +70,11 @@ impl FieldNames {
         candidates(&self.time, &TIMES).any(|it| is_same_name(it, name))
     }
 
-    /// Whether the reader would take a field of this name for a part other than the key, although
-    /// the user has not named it.
+    /// Whether the reader would take a field of this name for a part of the call, although the user
+    /// has not named it.
     pub(super) fn would_guess(&self, name: &str) -> bool {
         let named = [&self.time, &self.key, &self.address, &self.method, &self.path, &self.cost];
-        let usual = [&TIMES[..], &ADDRESSES, &METHODS, &PATHS, &["cost"]];
+        let usual = [&TIMES[..], &ADDRESSES, &METHODS, &PATHS, &[KEY, "cost"]];
         usual.into_iter().flatten().any(|it| is_same_name(it, name))
             && !named.into_iter().flatten().any(|it| is_same_name(it, name))
     }

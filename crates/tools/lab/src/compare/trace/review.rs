@@ -24,6 +24,8 @@ pub(super) struct FileReview<'o> {
     newest_ns: u64,
     declared_keys: u64,
     keyless: u64,
+    /// The calls under the key `-`, whether their lines have that key or none.
+    anonymous: u64,
     /// The most frequent keys, as a Misra–Gries summary.
     keys: HashMap<Vec<u8>, u64>,
     /// The first line and the number of lines with each doubt.
@@ -58,6 +60,7 @@ impl<'o> FileReview<'o> {
             newest_ns: 0,
             declared_keys: 0,
             keyless: 0,
+            anonymous: 0,
             keys: HashMap::new(),
             doubts: BTreeMap::new(),
             errors: Vec::new(),
@@ -88,7 +91,9 @@ impl<'o> FileReview<'o> {
             u64::from(parsed.is_key_declared || self.options.wanted.has_key_source());
         self.keyless += u64::from(parsed.why_keyless.is_some());
         // On many sites, nearly all callers are anonymous.
-        if call.key != NO_KEY.as_bytes() {
+        if call.key == NO_KEY.as_bytes() {
+            self.anonymous += 1;
+        } else {
             self.count_key(&call.key);
         }
         let needs_endpoint = self.options.needs_endpoints;
@@ -193,9 +198,18 @@ impl<'o> FileReview<'o> {
     }
 
     fn single_key(&self) -> Option<String> {
-        let (key, count) = self.keys.iter().max_by_key(|(_, count)| **count)?;
-        (self.calls >= SINGLE_KEY_CALLS_MIN && is_nearly_all(*count, self.calls))
-            .then(|| format!("nearly all lines have the same key, `{}`", shown(key)))
+        if self.calls < SINGLE_KEY_CALLS_MIN {
+            return None;
+        }
+        if self.anonymous == self.calls {
+            return Some(format!("all lines have the same key, `{NO_KEY}`"));
+        }
+        let (key, _) = self.keys.iter().find(|(_, count)| is_nearly_all(**count, self.calls))?;
+        Some(if self.options.wanted.has_secret_key() {
+            "nearly all lines have the same caller".to_owned()
+        } else {
+            format!("nearly all lines have the same key, `{}`", shown(key))
+        })
     }
 
     fn refusal<'e>(

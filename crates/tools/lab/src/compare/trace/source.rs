@@ -154,9 +154,10 @@ impl<R: BufRead> TraceFile<'_, R> {
 /// Parses a line of a log. Returns `None` if no format fits.
 fn parse_log(text: &str, options: &TraceOptions) -> Option<Result<Option<ParsedCall>, String>> {
     let access = if text.starts_with('{') { None } else { access::fields(text, options) };
-    let skips_keyless = access.is_some() && selects_by_key(options);
+    let is_text = access.is_some();
+    let skips_keyless = is_text && selects_by_key(options);
     let fields = access.or_else(|| json::fields(text))?;
-    if json::is_second_mention(&fields) {
+    if !is_text && json::is_second_mention(&fields) {
         return Some(Ok(None));
     }
     let parsed = fields.to_call(options).and_then(|parsed| match &parsed.why_keyless {
@@ -166,7 +167,8 @@ fn parse_log(text: &str, options: &TraceOptions) -> Option<Result<Option<ParsedC
     let is_key_certain = |it: &ParsedCall| {
         it.why_keyless.is_none() && (it.is_key_declared || options.names.key.is_some())
     };
-    if parsed.as_ref().is_ok_and(|it| !it.call.endpoint.is_empty() || is_key_certain(it)) {
+    if is_text || parsed.as_ref().is_ok_and(|it| !it.call.endpoint.is_empty() || is_key_certain(it))
+    {
         return Some(parsed.map(Some));
     }
     // Each wrapping lengthens the escapes of all inner ones, so a line holds fewer than 100.

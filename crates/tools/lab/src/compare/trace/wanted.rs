@@ -8,7 +8,7 @@ use limiter::forwarded::{CountedEvent, KEY_FIELD};
 use limiter::{DEFAULT_UNIT, Plan, Rule, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
 
-use super::fields::{is_same_name, listed};
+use super::fields::{LineFields, is_same_name, listed};
 use super::{BYTES, COST_PREFIX, IP, STATUS};
 
 /// What the limits of a configuration need to know about each call. The default is nothing.
@@ -87,6 +87,20 @@ impl WantedValues {
     /// Whether `[request]` says where the key comes from. No address then stands in for it.
     pub(super) fn has_key_source(&self) -> bool {
         self.reader.key.is_some()
+    }
+
+    /// Whether the key is a credential.
+    pub(super) fn has_secret_key(&self) -> bool {
+        self.reader.key.as_ref().is_some_and(Source::is_secret)
+    }
+
+    /// Whether `line` already has a value that a field of this name would supply. A caller can write
+    /// `status=200` into a value that the log does not quote.
+    pub(super) fn is_supplied(&self, name: &str, line: &LineFields<'_>) -> bool {
+        let values = self.texts.values().chain(self.numbers.values());
+        values
+            .filter(|value| value.fields.iter().any(|it| is_same_name(it, name)))
+            .any(|value| line.all(&value.fields).next().is_some())
     }
 
     /// Whether a field of this name can supply the key that `[request]` describes.
