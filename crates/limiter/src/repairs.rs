@@ -39,7 +39,7 @@ impl RepairList {
 
     /// Whether a peer may still count the bucket in other ticks. A comparison would then misread
     /// its usage, so that waits until all peers are sure too.
-    pub(crate) fn has_new_ticks(&self, now_ns: u64, id: BucketId) -> bool {
+    pub fn has_new_ticks(&self, now_ns: u64, id: BucketId) -> bool {
         self.rescaled.lock().get(&id).is_some_and(|at_ns| now_ns < at_ns + SPREAD_NS)
     }
 

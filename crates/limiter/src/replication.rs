@@ -19,6 +19,7 @@ pub use crate::model::{
 pub use crate::operator::{
     BlockedKey, CommandEffect, CommandTarget, KeyParameters, OperatorCommand,
 };
+pub use crate::plan::RuleGenerations;
 pub use crate::repairs::{BucketSet, RepairList};
 pub use crate::replica::Replica;
 pub use crate::reservations::{LedgerHandle, SlotRestoration};

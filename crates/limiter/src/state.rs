@@ -69,7 +69,7 @@ pub(crate) struct LimiterState {
     /// A reload locks this exclusively while it converts buckets. See [`PinnedPlan`].
     pin: RecursiveRwLock<()>,
     /// Only one reload runs at a time.
-    reloading: Mutex<()>,
+    pub(crate) reloading: Mutex<()>,
     bans: ArcSwap<Bans>,
     has_bans: AtomicBool,
     pub(crate) names: Names,
@@ -147,9 +147,9 @@ impl LimiterState {
         PinnedPlan { plan: self.plan(), store: &self.store, _pin: pin }
     }
 
+    /// The caller must hold `reloading`.
     pub(crate) fn reload(&self, now_ns: u64, plan: Plan) -> Result<Replaced, ReplaceError> {
         let plan = if self.sync.is_some() { plan.for_member() } else { plan };
-        let _reloading = self.reloading.lock();
         // With tens of thousands of limits this takes long, so replication continues meanwhile.
         let old = self.plan();
         if old.uses_per_request() {

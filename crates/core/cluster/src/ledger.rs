@@ -67,7 +67,12 @@ impl LedgerExchange {
             transfer.send_part(cx, members, peer, from);
         }
         self.transfers.insert(peer, transfer);
-        self.restore_at_ns = cx.now_ns;
+        self.restore_all(cx.now_ns);
+    }
+
+    /// Makes a pass over all slots due.
+    pub(crate) fn restore_all(&mut self, now_ns: u64) {
+        self.restore_at_ns = now_ns;
         self.restoration.search_all();
     }
 

@@ -157,6 +157,9 @@ pub struct Status {
     pub retains_tail: bool,
     /// Whether the node lacks usage that may still count, because it or a peer had no room.
     pub has_gap: bool,
+    /// The sorted names of the limits and overrides whose usage the node is still fetching from a
+    /// linked peer. Until then, their keys may get units again here.
+    pub fetching: Vec<String>,
     /// The cluster counters since startup.
     pub counts: Counts,
     /// The share counters since startup.

@@ -9,7 +9,7 @@ use super::parameters::Parameters;
 use super::spent::Spent;
 use super::ticks::saturated;
 use crate::algorithm::{Algorithm, Counter, Now};
-use crate::model::{LOG_MAX, MergeBase, SnapshotEntry, TailRow, When};
+use crate::model::{LOG_MAX, MergeBase, SaveScope, SnapshotEntry, TailRow, When};
 
 /// A peer's usage is older by its transit. Up to this much of its refill is no difference.
 const TRANSIT_NS: u64 = 200_000_000;
@@ -64,6 +64,8 @@ impl UsageMath<'_> {
         let correction =
             |side: &SummedSide<'_>| side.late.iter().map(|it| it.1.abs()).sum::<i128>();
         let is_own = match base {
+            MergeBase::Either if self.began_anew(&own, &theirs) => false,
+            MergeBase::Either if self.began_anew(&theirs, &own) => true,
             MergeBase::Either => correction(&theirs) <= correction(&own),
             MergeBase::Own | MergeBase::Fork => true,
             MergeBase::Theirs => false,
@@ -144,6 +146,18 @@ impl UsageMath<'_> {
             parameters.signed_ticks(saturated(refill.min(-i128::from(row.units))))
         };
         late.iter().filter(|row| row.units < 0).map(refilled).max().unwrap_or(0)
+    }
+
+    /// Whether `side` has only late usage, although `other` still counts some that both have seen.
+    /// It has then gained the limit or dropped the bucket while they were apart, and is no base.
+    fn began_anew(self, side: &SummedSide<'_>, other: &SummedSide<'_>) -> bool {
+        let has_common = |it: &SummedSide<'_>| self.exceeds(&it.total, &self.unseen(it));
+        // The rows of a short limit expire during a partition, so their usage would look common.
+        self.parameters.is_in(SaveScope::Lasting)
+            && !side.late.is_empty()
+            && side.late.iter().all(|(_, ticks)| *ticks > 0)
+            && !has_common(side)
+            && has_common(other)
     }
 
     /// The usage of `side` that the other side has not seen.

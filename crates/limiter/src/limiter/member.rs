@@ -39,6 +39,12 @@ impl Limiter {
         &self.state.reactions.repairs
     }
 
+    /// Returns whether a reload is under way. Its plan may be active without its key overrides.
+    #[doc(hidden)]
+    pub fn is_reloading(&self) -> bool {
+        self.state.reloading.is_locked()
+    }
+
     /// Returns whether some shards have yet to get the latest change of the group.
     pub fn is_regrouping(&self) -> bool {
         self.regrouping.lock().is_pending()

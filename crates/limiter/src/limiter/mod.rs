@@ -78,12 +78,14 @@ impl Limiter {
     ///
     /// A rule with an unchanged [`crate::Rule::id`] keeps its slot and its usage in units, even if
     /// its parameters change. A removed rule loses its usage, even if it is added again later.
+    /// A member then fetches what its peers still have.
     ///
     /// # Errors
     /// See [`ReplaceError`]. The previous plan stays active.
     pub fn replace(&self, now_ns: u64, plan: Plan) -> Result<Replaced, ReplaceError> {
-        let before: Vec<_> =
-            self.state.plan().all_rules().map(|rule| (rule.rule_number, rule.id)).collect();
+        let _reloading = self.state.reloading.lock();
+        let previous = self.plan();
+        let before: Vec<_> = previous.all_rules().map(|rule| (rule.rule_number, rule.id)).collect();
         let returned = self.state.sync.as_ref().map(|_| self.replica().missed_returns(now_ns));
         let replaced = self.state.reload(now_ns, plan)?;
         if let Some(returned) = returned {
@@ -92,7 +94,7 @@ impl Limiter {
             billing::handle_reload(&self.state);
         }
         self.commands.reapply(&self.state, now_ns);
-        reservations::handle_reload(&self.state);
+        reservations::handle_reload(&self.state, &previous);
         Ok(replaced)
     }
 }

@@ -6,11 +6,11 @@ use std::sync::{Arc, OnceLock};
 use hashbrown::HashMap;
 
 use super::compiled::Plan;
-use super::customers::CustomerMoves;
+use super::customers::{CustomerMoves, CustomerTable};
 use super::identity::BucketHasher;
 use super::names::Names;
 use super::owners::MemoryBudget;
-use super::rule::Rule;
+use super::rule::{Rule, RuleGenerations};
 use crate::bucket::{Parameters, Space};
 use crate::denial_table::RuleTables;
 use crate::model::{BucketId, RULES_MAX, RuleNumber};
@@ -100,6 +100,8 @@ impl ActivePlan {
         let mut moves = CustomerMoves::default();
         for rule in plan.all_rules_mut() {
             rule.name_at = names.intern(rule.answer_name()).ok_or(ReplaceError::Names)?;
+            rule.generations =
+                generations(previous.get(&rule.id).copied(), rule, self.generation + 1);
             activate(rule, hasher);
             let Some(old) = previous.remove(&rule.id) else {
                 rule.counters = Some(Arc::default());
@@ -179,6 +181,18 @@ impl ActivePlan {
     pub(crate) fn removed(&self) -> impl Iterator<Item = RuleNumber> {
         self.changes.keys().copied().filter(|rule_number| self.is_removed(*rule_number))
     }
+}
+
+/// The generations of the rule `new`, which replaces `old` in the plan of `generation`.
+fn generations(old: Option<&Rule>, new: &Rule, generation: u32) -> RuleGenerations {
+    let Some(old) = old.filter(|old| old.generations().is_some()) else {
+        return RuleGenerations { gained: generation, changed: generation };
+    };
+    let [old_plans, new_plans] = [old, new].map(|it| it.customers().map(CustomerTable::plans));
+    if old.quota == new.quota && old_plans == new_plans {
+        return old.generations;
+    }
+    RuleGenerations { changed: generation, ..old.generations }
 }
 
 fn activate(rule: &mut Rule, hasher: &BucketHasher) {

@@ -41,5 +41,5 @@ pub use matching::{Precedence, check_endpoint, check_value_pattern, shared_spell
 pub(crate) use names::Names;
 pub use other_buckets::OtherBuckets;
 pub(crate) use owners::MemoryBudget;
-pub use rule::{Rule, RuleAt};
+pub use rule::{Rule, RuleAt, RuleGenerations};
 pub(crate) use template::{HasOpaqueAddress, KeyTemplate, MissingAttribute};

@@ -23,6 +23,15 @@ pub struct RuleAt {
     pub override_index: Option<usize>,
 }
 
+/// Since which [plans](crate::Limiter::plan_number) a rule has been as it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RuleGenerations {
+    /// It has had buckets since this plan.
+    pub gained: u32,
+    /// It has had its quota and its customers' plans since this one, which is never earlier.
+    pub changed: u32,
+}
+
 /// One compiled limit or override.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
@@ -38,6 +47,7 @@ pub struct Rule {
     pub(crate) rule_number: RuleNumber,
     /// `None` until the plan becomes active.
     pub(crate) counters: Option<Arc<RuleCounters>>,
+    pub(super) generations: RuleGenerations,
     pub(crate) at: RuleAt,
     pub(crate) quota: Quota,
     pub(crate) id: u64,
@@ -95,6 +105,7 @@ impl Rule {
             name_at: 0,
             rule_number: 0,
             counters: None,
+            generations: RuleGenerations::default(),
             at,
             quota: quota.clone(),
             allowance,
@@ -190,6 +201,13 @@ impl Rule {
     /// limit. With a table, they are those with the largest capacity.
     pub fn tick_parameters(&self) -> Option<TickParameters> {
         self.widest().map(Parameters::tick_parameters)
+    }
+
+    /// Returns since when the rule has been as it is, unless the members replicate no usage of it.
+    #[doc(hidden)]
+    pub fn generations(&self) -> Option<RuleGenerations> {
+        let has_buckets = self.parameters().is_some() || self.is_carried();
+        (has_buckets && !self.is_remote).then_some(self.generations)
     }
 
     /// Returns the rule's table, if it has one.

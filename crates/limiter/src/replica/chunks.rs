@@ -66,10 +66,12 @@ impl Replica<'_> {
         let is_unseen = |row: &&TailRow| row.position >= theirs.of(row.origin).seen;
         let listed = rows.iter().filter(|row| chunk.scope == ChunkScope::All || is_unseen(row));
         let mut ids: Vec<_> = listed.map(|row| row.bucket).collect();
+        let mut skipped = 0;
         if chunk.scope != ChunkScope::Lacking {
-            let all = self.buckets_in(now_ns, parts).into_iter();
+            let mut all = self.buckets_in(now_ns, parts);
             let is_compared = |id| wanted(id) && !self.reactions.repairs.has_new_ticks(now_ns, id);
-            ids.extend(all.filter(|id| chunk.scope == ChunkScope::All || is_compared(*id)));
+            ids.extend(all.extract_if(.., |id| chunk.scope == ChunkScope::All || is_compared(*id)));
+            skipped = all.len();
         }
         sort_buckets(&mut ids);
         let remembered = chunk.remembered.get_or_insert_default();
@@ -108,7 +110,7 @@ impl Replica<'_> {
                 chunk.rows.extend(rows.iter().filter(|_| listed.is_none() && is_listed));
             },
         );
-        ids.len() + rows.len()
+        ids.len() + skipped + rows.len()
     }
 
     /// Returns the buckets of `parts` that have a record or remembered usage. Some may repeat.

@@ -164,6 +164,7 @@ mod tests {
             tail_bytes: 0,
             retains_tail: false,
             has_gap: false,
+            fetching: Vec::new(),
             counts: cluster::Counts::default(),
             shares: limiter::replication::ShareCounts::default(),
         };

@@ -14,7 +14,7 @@ use wire::peer::{
 };
 
 use super::hello::{
-    self, FORMED_ALONE, Greeting, MERGES, READS_EARMARKS, RECEIPTS, REMEMBERED, STARTING,
+    self, FETCHES, FORMED_ALONE, Greeting, MERGES, READS_EARMARKS, RECEIPTS, REMEMBERED, STARTING,
 };
 use super::limits::LimitTables;
 use super::membership::Membership;
@@ -286,6 +286,7 @@ impl OwnState<'_> {
                 | MERGES
                 | RECEIPTS
                 | REMEMBERED
+                | FETCHES
                 | if self.is_starting { STARTING } else { 0 }
                 | if self.has_formed_alone { FORMED_ALONE } else { 0 },
             cluster: cx.config.cluster.clone(),

@@ -26,6 +26,8 @@ pub(crate) const RECEIPTS: u64 = 1 << 3;
 pub(crate) const STARTING: u64 = 1 << 4;
 /// The capability bit for [`Greeting::reports_remembered`].
 pub(crate) const REMEMBERED: u64 = 1 << 5;
+/// The capability bit for [`Greeting::fetches`].
+pub(crate) const FETCHES: u64 = 1 << 6;
 
 /// A peer's description of itself at the time of the handshake.
 #[derive(Clone, Debug)]
@@ -48,6 +50,9 @@ pub(crate) struct Greeting {
     pub(crate) is_starting: bool,
     /// Whether chunks to and from the peer have remembered usage. That came with release 0.5.0.
     pub(crate) reports_remembered: bool,
+    /// Whether the peer fetches the rules that it gains, and serves such requests. Releases up to
+    /// 0.5.0 do not.
+    pub(crate) fetches: bool,
     /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
     /// The peer's limits, by rule number.
@@ -81,6 +86,7 @@ impl Greeting {
             sends_receipts: hello.capabilities & RECEIPTS != 0,
             is_starting: hello.capabilities & STARTING != 0,
             reports_remembered: hello.capabilities & REMEMBERED != 0,
+            fetches: hello.capabilities & FETCHES != 0,
             members: hello.members,
             limits: hello.limits,
             skew_ms: ours_ms.map(|ours_ms| skew_ms(hello.unix_ms, ours_ms)),

@@ -66,7 +66,11 @@ impl ClusterNode {
                 let download = self.merges.download(cx.now_ns, peer);
                 download.states.add(frame.first, frame.snapshot_entries(cx.now_ns))?;
             }
-            PeerFrame::Limits(frame) => limits.handle_frame(cx, members, peer, frame)?,
+            PeerFrame::Limits(frame) => {
+                if limits.handle_frame(cx, members, peer, frame)? {
+                    self.handle_gain();
+                }
+            }
             PeerFrame::Terms(frame) => {
                 cx.limiter.replica().receive_request_parameters(cx.now_ns, &frame.terms);
             }

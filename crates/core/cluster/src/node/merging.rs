@@ -6,6 +6,7 @@ use wire::peer::{MergeFrame, MergeStep};
 use super::ClusterNode;
 use crate::event::ClusterEvent;
 use crate::link::hello::is_name;
+use crate::link::limits::ReloadedRules;
 use crate::link::vectors::send_step;
 use crate::output::LinkRefusal;
 
@@ -19,15 +20,33 @@ impl ClusterNode {
             && !self.lifecycle.is_leaving()
         {
             let is_stable = replication.is_stable(cx, members);
+            merges.fetches.review(members, &self.limits);
             merges.review(cx, members, &mut replication.vectors, is_stable);
             self.repairs.collect(cx, members, &self.limits);
         }
         if is_synced {
             // A starting peer first merges this node's usage, and then has the sum to offer.
             merges.poll(cx, members, &mut replication.vectors, self.resyncs.synced());
+            merges.fetch_next(cx, members, &self.limits, &mut replication.vectors);
         } else if !self.legacy.stored.is_busy() {
             self.poll_join();
         }
+    }
+
+    pub(super) fn handle_reload(&mut self, rules: &ReloadedRules) {
+        self.merges.fetches.add_changed(&self.limits, &rules.changed);
+        if !rules.gained.is_empty() {
+            self.merges.fetches.add_gained(&self.limits, &rules.gained);
+            self.handle_gain();
+        }
+    }
+
+    /// Handles that this node or a peer has gained a rule.
+    pub(super) fn handle_gain(&mut self) {
+        // A merge subtracts two nodes' sums of one segment, and one of them now lacks its start.
+        self.replication.close_segment(&self.cx);
+        // No comparison has slots.
+        self.ledgers.restore_all(self.cx.now_ns);
     }
 
     /// Returns the linked peers whose usage this node may lack.
@@ -50,6 +69,10 @@ impl ClusterNode {
         self.legacy.stored.version(cx, members);
         merges.poll(cx, members, &mut replication.vectors, members.linked());
         if merges.behind().is_empty() {
+            // Stored usage does not say which rules its process had.
+            if !cx.limiter.replica().vector().0.is_empty() {
+                merges.fetches.add_gained(&self.limits, &self.limits.replicated());
+            }
             self.joining.form(cx, members);
             self.begin_resyncs();
         }
@@ -79,6 +102,10 @@ impl ClusterNode {
             }
             MergeStep::Links(links) => vectors.handle_links(peer, links),
             MergeStep::Request(scope) => self.repairs.handle_request(cx, peer, scope),
+            MergeStep::Fetch(theirs) => {
+                let rules = theirs.iter().filter_map(|it| limits.rule_map(peer).rule_number(*it));
+                self.repairs.handle_fetch(cx, peer, rules.collect());
+            }
             MergeStep::Taken => self.repairs.handle_taken(cx.now_ns, peer),
             MergeStep::Rows(rows) => download.add_rows(cx, limits.rule_map(peer), &rows)?,
             MergeStep::Remembered(buckets) => download.remembered.add(0, buckets.into_iter())?,
@@ -101,6 +128,7 @@ impl ClusterNode {
                     return Err(LinkRefusal::malformed("a member has an invalid name"));
                 }
                 let Some(finished) = self.merges.finish(cx, members, peer) else { return Ok(()) };
+                self.merges.fetch_next(cx, members, limits, vectors);
                 self.merges.compare_next(cx, members, vectors);
                 let synced = self.resyncs.synced();
                 let is_snapshot = finished.scope == ChunkScope::All;
@@ -140,6 +168,9 @@ impl ClusterNode {
             self.adopt_members(size, names);
         }
         if joins {
+            // During a rollout, other peers may have what this one's file lacks.
+            let rules = &self.limits.replicated() - &self.limits.rule_map(peer).equal();
+            self.merges.fetches.add_gained(&self.limits, &rules);
             self.legacy.stored.handle_join(&self.members);
             self.joining.finish(&self.cx, &self.members, peer);
             self.begin_resyncs();

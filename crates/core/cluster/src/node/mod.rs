@@ -124,7 +124,9 @@ impl ClusterNode {
             return false;
         }
         let has_stalled = self.lifecycle.renew_lease(&mut self.cx);
-        self.limits.refresh(&mut self.cx, &self.members);
+        if let Some(rules) = self.limits.refresh(&mut self.cx, &self.members) {
+            self.handle_reload(&rules);
+        }
         if has_stalled {
             // The peers have probably given up on this node, whatever their queued frames say.
             let silent = silent_peers(&self.members, now_ns, self.cx.timeouts.failure_ns());
@@ -345,6 +347,7 @@ impl ClusterNode {
             handshakes: self.handshakes.len(),
             tail_bytes: cx.limiter.replica().tail_bytes() as u64,
             has_gap: cx.limiter.replica().has_gap(now_ns),
+            fetching: self.limits.names(self.merges.fetches.pending()),
             retains_tail: now_ns < self.retention.retain_until_ns(),
             counts: cx.counts,
             shares: cx.limiter.share_counts(),

@@ -56,7 +56,7 @@ impl ClusterNode {
         let Self { cx, members, replication, .. } = self;
         self.retention.update(cx, members, replication);
         replication.vectors.add_link(cx, members, peer, self.retention.retain_until_ns());
-        self.merges.add_link(peer);
+        self.merges.add_link(&self.limits, peer);
         self.repairs.add_link(&self.limits, peer);
         if self.joining.is_synced() {
             self.resyncs.begin(cx, members, replication, peer);

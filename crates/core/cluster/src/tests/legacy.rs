@@ -10,10 +10,10 @@ use super::disk::quotas;
 use super::network::{Network, config};
 use crate::Output;
 use crate::config::{MS, SECOND};
-use crate::link::hello::{MERGES, READS_EARMARKS, RECEIPTS};
+use crate::link::hello::{FETCHES, MERGES, READS_EARMARKS, RECEIPTS};
 
 /// What each release lacks.
-const V3: u64 = RECEIPTS;
+const V3: u64 = FETCHES | RECEIPTS;
 const V2: u64 = V3 | MERGES;
 const V1: u64 = V2 | READS_EARMARKS;
 

@@ -11,6 +11,7 @@ mod disk;
 mod end_blocks;
 mod expected;
 mod faults;
+mod fetches;
 mod floods;
 mod gaps;
 mod handovers;

@@ -55,12 +55,7 @@ fn a_limit_added_by_a_reload_is_shared() {
             "{name}"
         );
     }
-    // The peers lack the usage of the new limit from before their reload, until they next merge.
-    assert_eq!(left(&mut net, "a", "new"), Some(40));
-    for name in ["b", "c"] {
-        let left = left(&mut net, name, "new").expect("it applies");
-        assert!((40..=44).contains(&left), "{name}: {left}");
-    }
+    assert_eq!(["a", "b", "c"].map(|name| left(&mut net, name, "new")), [Some(40); 3]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use limiter::replication::{
     ChunkScope, MEMBERS_MAX, ORIGINS_MAX, OriginVersion, PARTS, SavedBucket, SavedUsage, TailRow,
 };
 
+use super::LIMITS_MAX;
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter};
 use crate::cursor::ByteReader;
@@ -27,6 +28,7 @@ const TAKEN: u8 = 4;
 const END: u8 = 5;
 const LINKS: u8 = 6;
 const REMEMBERED: u8 = 7;
+const FETCH: u8 = 8;
 
 const SCOPES: [ChunkScope; 3] = [ChunkScope::Lacking, ChunkScope::Lasting, ChunkScope::All];
 
@@ -45,6 +47,8 @@ pub enum MergeStep {
     },
     /// Asks for every part.
     Request(ChunkScope),
+    /// Asks for the lasting buckets of at most [`LIMITS_MAX`] rules. Their numbers are the sender's.
+    Fetch(Vec<u16>),
     /// Rows that belong to the next chunk. Their rule numbers are the sender's.
     Rows(Vec<TailRow>),
     /// Remembered usage that belongs to the next chunk, of at most [`MERGE_REMEMBERED_MAX`] buckets.
@@ -101,6 +105,10 @@ pub fn write_merge(out: &mut Vec<u8>, now_ns: u64, step: &MergeStep) {
             append_versions(out, now_ns, changes);
         }
         MergeStep::Request(scope) => out.extend([REQUEST, code(*scope)]),
+        MergeStep::Fetch(rules) => {
+            out.push(FETCH);
+            out.extend(rules.iter().flat_map(|rule_number| rule_number.to_le_bytes()));
+        }
         MergeStep::Rows(rows) => append_rows(out, now_ns, rows),
         MergeStep::Chunk { parts, changes, scope, is_requested } => {
             out.extend([CHUNK, code(*scope), u8::from(*is_requested)]);
@@ -161,6 +169,7 @@ fn read_step(payload: &[u8], now_ns: u64) -> Option<MergeStep> {
             MergeStep::Report { changes: read_rest(cursor, ORIGINS_MAX, version)?, retain_until_ns }
         }
         REQUEST => MergeStep::Request(scope(cursor)?),
+        FETCH => MergeStep::Fetch(read_rest(cursor, LIMITS_MAX, |cursor| cursor.u16())?),
         ROWS => {
             let mut reader = HistoryReader::new(now_ns);
             MergeStep::Rows(read_rest(cursor, ROWS_MAX, |cursor| {
@@ -240,6 +249,7 @@ mod tests {
                 }
             ),
             Just(MergeStep::Taken),
+            vec(any::<u16>(), 0..70).prop_map(MergeStep::Fetch),
             vec(any::<u64>(), 0..=MEMBERS_MAX).prop_map(MergeStep::Links),
             (0..=64_u8, vec("[a-z]{1,255}", 0..=64))
                 .prop_map(|(size, members)| MergeStep::End { size, members }),
@@ -299,6 +309,8 @@ mod tests {
             MergeStep::Chunk { parts, changes, scope: ChunkScope::All, is_requested: true }
         };
         assert!(decoded(&chunk(0..PARTS, ORIGINS_MAX)).is_some());
+        assert!(decoded(&MergeStep::Fetch(vec![0; LIMITS_MAX])).is_some());
+        assert_eq!(decoded(&MergeStep::Fetch(vec![0; LIMITS_MAX + 1])), None);
         let too_many = MergeStep::End { size: 65, members: Vec::new() };
         for step in
             [chunk(0..PARTS, ORIGINS_MAX + 1), chunk(1..1, 0), chunk(0..PARTS + 1, 0), too_many]

@@ -5,7 +5,9 @@ use std::fmt::Write;
 use config::display;
 use member::tls::Expiry;
 use server::host::certificate::expiry_warning;
-use server::report::cluster_status::{ClusterCounts, ClusterStatusJson, PeerStatusJson};
+use server::report::cluster_status::{
+    ClusterCounts, ClusterStatusJson, PeerStatusJson, fetching_notice,
+};
 use server::report::fleet::attention::of_former_members;
 
 /// Refusals that occur in a healthy cluster: two nodes dial each other at once, or one stops.
@@ -112,6 +114,9 @@ fn format_overshoot_causes(cluster: &ClusterStatusJson) -> String {
              `rlnode status --fleet` for the names",
             display::count(cluster.indirect, "node")
         );
+    }
+    if let Some(notice) = fetching_notice(&cluster.fetching) {
+        let _ = writeln!(text, "{notice}");
     }
     if skips > 0 {
         let _ =

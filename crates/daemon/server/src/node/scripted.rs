@@ -195,6 +195,7 @@ pub(crate) fn sample() -> MemberReport {
         tail_bytes: 0,
         retains_tail: false,
         has_gap: false,
+        fetching: Vec::new(),
         counts: cluster::Counts { splits: 1, deferrals_refused: 3, ..cluster::Counts::default() },
         shares: ShareCounts::default(),
     };

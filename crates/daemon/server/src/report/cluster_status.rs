@@ -33,6 +33,9 @@ pub struct ClusterStatusJson {
     /// Whether the node reaches too few members to take over the quota of missing members
     /// automatically.
     pub isolated: bool,
+    /// The limits and overrides whose usage the node is still fetching from its peers.
+    #[serde(default)]
+    pub fetching: Vec<String>,
     /// When the certificate of this node expires, in Unix seconds.
     pub certificate_ends_s: i64,
     /// When it should be renewed. A release before 0.5.0 does not say.
@@ -219,6 +222,7 @@ impl ClusterStatusJson {
             reached: status.reached as u64,
             indirect: status.indirect as u64,
             isolated: status.isolated,
+            fetching: status.fetching.clone(),
             certificate_ends_s: member.status.certificate_expiry.unix_s,
             certificate_due_s: Some(member.status.certificate_expiry.due_s),
             unresolved: member.status.unresolved.iter().cloned().collect(),
@@ -311,6 +315,16 @@ impl PeerStatusJson {
             flapping: peer.flapping,
         }
     }
+}
+
+/// Says that a node is still fetching the usage of the `limits`, if there are any.
+pub fn fetching_notice(limits: &[String]) -> Option<String> {
+    let which = match limits {
+        [] => return None,
+        [only] => format!("`{only}`"),
+        [first, others @ ..] => format!("`{first}` and {} more", others.len()),
+    };
+    Some(format!("still fetching the usage of {which} from the peers, so keys may get units again"))
 }
 
 fn non_zero(counts: impl Iterator<Item = (&'static str, u64)>) -> BTreeMap<Cow<'static, str>, u64> {

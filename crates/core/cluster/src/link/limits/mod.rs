@@ -2,6 +2,8 @@
 
 mod translate;
 
+use std::collections::BTreeSet;
+
 use limiter::replication::{Delta, Members, SnapshotEntry};
 use limiter::{BucketId, Limiter};
 use wire::peer::{
@@ -9,7 +11,7 @@ use wire::peer::{
 };
 
 use self::translate::OwnLimits;
-pub(crate) use self::translate::RuleMap;
+pub(crate) use self::translate::{ReloadedRules, RuleMap};
 use super::membership::{Membership, PerLink};
 use crate::config::LinkId;
 use crate::context::NodeContext;
@@ -48,6 +50,18 @@ impl LimitTables {
         &self.own.parameters
     }
 
+    /// Returns this node's rules whose usage the members replicate.
+    pub(crate) fn replicated(&self) -> BTreeSet<u16> {
+        self.own.replicated.keys().copied().collect()
+    }
+
+    /// Returns the sorted names of those `rules` that are still replicated.
+    pub(crate) fn names(&self, rules: impl Iterator<Item = u16>) -> Vec<String> {
+        let rules = rules.filter(|rule| self.own.replicated.contains_key(rule));
+        let names: BTreeSet<_> = rules.map(|rule| &self.own.names[usize::from(rule)]).collect();
+        names.into_iter().cloned().collect()
+    }
+
     pub(crate) fn rule_map(&self, peer: u8) -> &RuleMap {
         &self.peers[peer].rule_map
     }
@@ -66,40 +80,49 @@ impl LimitTables {
 
     /// Sends this node's limits to every linked peer if they were reloaded. This must precede all
     /// other frames, because those use the new rule numbers.
-    pub(crate) fn refresh(&mut self, cx: &mut NodeContext, members: &Membership) {
+    pub(crate) fn refresh(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+    ) -> Option<ReloadedRules> {
         cx.limiter.replica().expire_larger_parameters(cx.now_ns);
         let plan_number = cx.limiter.plan_number();
         if plan_number == self.plan_number {
-            return;
+            return None;
         }
         self.plan_number = plan_number;
-        self.own = OwnLimits::of(&cx.limiter.plan());
+        let earlier = std::mem::replace(&mut self.own, OwnLimits::of(&cx.limiter.plan()));
         for (peer, limits) in self.peers.iter_mut() {
             limits.rule_map = RuleMap::new(&self.own, &limits.active);
             send_table(cx, members.link(peer).id, &self.own.parameters);
         }
         self.update_limiter(cx);
+        Some(self.own.since(&earlier))
     }
 
-    /// Handles a part of a peer's reloaded limits. The last part activates them.
+    /// Handles a part of a peer's reloaded limits. The last part activates them. Returns whether
+    /// the peer has gained any of this node's rules.
     pub(crate) fn handle_frame(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         peer: u8,
         frame: LimitsFrame,
-    ) -> Result<(), LinkRefusal> {
+    ) -> Result<bool, LinkRefusal> {
         let limits = &mut self.peers[peer];
         if usize::from(frame.first) != limits.incoming.len() {
             return Err(LinkRefusal::malformed("a part of the limits is missing"));
         }
         limits.incoming.extend(frame.limits);
-        if frame.is_last {
-            limits.active = std::mem::take(&mut limits.incoming);
-            limits.rule_map = RuleMap::new(&self.own, &limits.active);
-            self.report_differences(cx, members, peer);
+        if !frame.is_last {
+            return Ok(false);
         }
-        Ok(())
+        limits.active = std::mem::take(&mut limits.incoming);
+        let rule_map = RuleMap::new(&self.own, &limits.active);
+        let has_gained = !limits.rule_map.unshared.is_subset(&rule_map.unshared);
+        limits.rule_map = rule_map;
+        self.report_differences(cx, members, peer);
+        Ok(has_gained)
     }
 
     /// Translates a peer's batch to local rule numbers, and drops unknown limits.

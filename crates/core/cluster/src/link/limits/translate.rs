@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::replication::{Delta, SnapshotEntry, TickParameters};
+use limiter::replication::{Delta, RuleGenerations, SnapshotEntry, TickParameters};
 use limiter::{BucketId, Plan};
 use wire::peer::{LIMITS_MAX, LimitParameters};
 
@@ -29,17 +29,17 @@ fn customer_digests(limits: &[LimitParameters]) -> BTreeMap<u64, u64> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct OwnLimits {
     pub(super) parameters: Vec<LimitParameters>,
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
     by_id: BTreeMap<u64, u16>,
-    block_logs: Vec<u16>,
+    /// The rules whose usage the members replicate.
+    pub(super) replicated: BTreeMap<u16, RuleGenerations>,
     /// See [`customer_digests`].
     digests: BTreeMap<u64, u64>,
 }
 
 impl OwnLimits {
     pub(super) fn of(plan: &Plan) -> Self {
-        let block_logs = plan.block_logs().iter().map(limiter::Rule::rule_number).collect();
-        let mut own = Self { block_logs, ..Self::default() };
+        let mut own = Self::default();
         for rule in plan.all_rules() {
             let rule_number = usize::from(rule.rule_number());
             if own.parameters.len() <= rule_number {
@@ -56,6 +56,7 @@ impl OwnLimits {
             };
             own.names[rule_number] = rule.label().to_owned();
             own.by_id.insert(id, rule.rule_number());
+            own.replicated.extend(rule.generations().map(|it| (rule.rule_number(), it)));
             own.digests.extend(rule.customers_digest().map(|digest| (id, digest)));
         }
         // Without room for a digest, the nodes treat their tables as different.
@@ -67,6 +68,29 @@ impl OwnLimits {
         }));
         own
     }
+
+    /// Returns what has become of the `earlier` limits, in any number of reloads.
+    pub(super) fn since(&self, earlier: &Self) -> ReloadedRules {
+        let known = earlier.replicated.values().map(|it| it.changed).max().unwrap_or(0);
+        let mut reloaded = ReloadedRules::default();
+        for (&rule_number, generations) in &self.replicated {
+            if generations.gained > known {
+                reloaded.gained.insert(rule_number);
+            } else if generations.changed > known {
+                reloaded.changed.insert(rule_number);
+            }
+        }
+        reloaded
+    }
+}
+
+/// The replicated rules that reloads have affected.
+#[derive(Debug, Default)]
+pub(crate) struct ReloadedRules {
+    /// Those that have begun without usage.
+    pub(crate) gained: BTreeSet<u16>,
+    /// Those that have kept their usage under other quotas.
+    pub(crate) changed: BTreeSet<u16>,
 }
 
 /// The translation for one peer. Its methods return `None` for a limit that has no buckets here.
@@ -82,8 +106,8 @@ pub(crate) struct RuleMap {
     pub(crate) unknown_there: Vec<String>,
     /// The number of the peer's limits that this node lacks.
     pub(crate) unknown_here: usize,
-    /// The local rules with the blocks of lockouts that the peer lacks.
-    pub(crate) unknown_block_logs: Vec<u16>,
+    /// The local rules whose usage the peer drops, because it has no buckets for them.
+    pub(crate) unshared: BTreeSet<u16>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -97,6 +121,7 @@ impl RuleMap {
     pub(super) fn new(own: &OwnLimits, limits: &[LimitParameters]) -> Self {
         let mut map = Self { rule_numbers: vec![None; limits.len()], ..Self::default() };
         let mut is_missing: Vec<_> = own.parameters.iter().map(|ours| *ours != VACANT).collect();
+        map.unshared.extend(own.replicated.keys());
         let digests = customer_digests(limits);
         let entries = limits.iter().zip(&mut map.rule_numbers);
         for (theirs, local) in entries.filter(|(it, _)| **it != VACANT && !is_customers(it)) {
@@ -120,9 +145,8 @@ impl RuleMap {
                 map.differing.push((rule_number, TickParameters { burst, per_ns, per_unit }));
             }
             *local = Some(LocalRule { rule_number, scale });
+            map.unshared.remove(&rule_number);
         }
-        map.unknown_block_logs
-            .extend(own.block_logs.iter().filter(|it| is_missing[usize::from(**it)]));
         let missing = own.names.iter().zip(is_missing).filter(|(_, is_missing)| *is_missing);
         map.unknown_there = missing.map(|(name, _)| name.clone()).collect();
         map
@@ -136,6 +160,15 @@ impl RuleMap {
     /// Returns the local rules for which the peer has other parameters or customers.
     pub(crate) fn differing_rules(&self) -> BTreeSet<u16> {
         self.differing.iter().map(|(rule_number, _)| *rule_number).collect()
+    }
+
+    /// Returns the [shared](Self::shared) rules that do not differ.
+    pub(crate) fn equal(&self) -> BTreeSet<u16> {
+        &self.shared() - &self.differing_rules()
+    }
+
+    pub(crate) fn rule_number(&self, theirs: u16) -> Option<u16> {
+        self.rule_numbers.get(usize::from(theirs))?.map(|local| local.rule_number)
     }
 
     pub(crate) fn bucket(&self, bucket: BucketId) -> Option<BucketId> {

@@ -10,7 +10,7 @@ use crate::config::LinkId;
 use crate::context::NodeContext;
 use crate::event::ClusterEvent;
 use crate::link::limits::RuleMap;
-use crate::link::membership::Membership;
+use crate::link::membership::{Membership, PeerLink};
 use crate::link::vectors::send_step;
 use crate::output::LinkRefusal;
 use crate::repair::preamble::{CHUNK_ENTRIES_MAX, Preamble};
@@ -32,12 +32,30 @@ pub(crate) struct MergeRequest {
     since_ns: u64,
     buckets: u64,
     has_forked: bool,
+    /// Whether a comparison has left out some of the peer's buckets, which a later one may take.
+    pub(super) has_skipped: bool,
     /// Whether this is the state from which the node starts.
     is_first_state: bool,
     /// Whether the peer had a gap in any chunk.
     pub(crate) has_gap: bool,
     /// The changes of this node's gap at the time of the request, if the peer has all its limits.
     gap_changes: Option<u64>,
+}
+
+impl MergeRequest {
+    fn new(cx: &NodeContext, scope: ChunkScope) -> Self {
+        Self {
+            scope,
+            base: None,
+            since_ns: cx.now_ns,
+            buckets: 0,
+            has_forked: false,
+            has_skipped: false,
+            is_first_state: scope == ChunkScope::All && cx.limiter.replica().awaits_first_state(),
+            has_gap: false,
+            gap_changes: Some(cx.limiter.replica().gap_changes(cx.now_ns)),
+        }
+    }
 }
 
 impl MergeDownload {
@@ -61,16 +79,17 @@ impl MergeDownload {
         base: Option<MergeBase>,
     ) {
         send_step(cx, link, &MergeStep::Request(scope));
-        self.request = Some(MergeRequest {
-            scope,
-            base,
-            since_ns: cx.now_ns,
-            buckets: 0,
-            has_forked: false,
-            is_first_state: scope == ChunkScope::All && cx.limiter.replica().awaits_first_state(),
-            has_gap: false,
-            gap_changes: Some(cx.limiter.replica().gap_changes(cx.now_ns)),
-        });
+        self.request = Some(MergeRequest { base, ..MergeRequest::new(cx, scope) });
+    }
+
+    /// Asks for a comparison of `rules`. An earlier release can only compare all.
+    pub(super) fn fetch(&mut self, cx: &mut NodeContext, link: &PeerLink, rules: Vec<u16>) {
+        let scope = ChunkScope::Lasting;
+        let step =
+            if link.greeting.fetches { MergeStep::Fetch(rules) } else { MergeStep::Request(scope) };
+        send_step(cx, link.id, &step);
+        // This node's gap may be in another rule.
+        self.request = Some(MergeRequest { gap_changes: None, ..MergeRequest::new(cx, scope) });
     }
 
     pub(crate) fn add_rows(
@@ -118,6 +137,10 @@ impl MergeDownload {
         if let Some(request) = &mut request {
             request.buckets += count_buckets(&chunk.states);
         }
+        let has_new_ticks =
+            |it: &SnapshotEntry| cx.limiter.repairs().has_new_ticks(cx.now_ns, it.bucket);
+        let mut has_skipped =
+            chunk.scope == ChunkScope::Lasting && chunk.states.iter().any(has_new_ticks);
         let choose = |base: MergeBase| match &mut request {
             Some(request) => {
                 let base = request.base.unwrap_or(base);
@@ -125,11 +148,17 @@ impl MergeDownload {
                 Some(base)
             }
             // A fork loses usage, and the missing batches may be on their way.
-            None if is_requested => Some(base).filter(|base| *base != MergeBase::Fork),
+            None if is_requested => {
+                has_skipped |= base != MergeBase::Either;
+                Some(base).filter(|base| *base != MergeBase::Fork)
+            }
             // A starting node has yet to decide what becomes of its stored usage.
             None => Some(base).filter(|base| !base.needs_snapshot()),
         };
         replica.merge(cx.now_ns, chunk, |rule_number| shared.contains(&rule_number), choose);
+        if let Some(request) = &mut self.request {
+            request.has_skipped |= has_skipped;
+        }
     }
 
     /// Returns `None` if the end belongs to a request that a later one has replaced.

@@ -8,16 +8,20 @@
 //! - A node merges again if it stays behind a peer's reports.
 //! - After each change of the membership, it compares its buckets with each peer's in turn. That
 //!   evens out what a merge can only estimate, such as refill.
+//! - It compares the buckets of a rule that it has gained at once. That is a [`fetch`].
 
 mod download;
+mod fetch;
 mod queue;
 
 use limiter::replication::{ChunkScope, Members, MergeBase, VersionVector};
 
 pub(crate) use self::download::{MergeDownload, MergeRequest};
+use self::fetch::Fetches;
 pub(crate) use self::queue::{RepairQueues, count_buckets};
 use crate::context::NodeContext;
 use crate::event::ClusterEvent;
+use crate::link::limits::LimitTables;
 use crate::link::membership::{Membership, PerLink};
 use crate::link::vectors::VectorExchange;
 
@@ -25,6 +29,7 @@ use crate::link::vectors::VectorExchange;
 #[derive(Debug, Default)]
 pub(crate) struct Merges {
     links: PerLink<MergeLink>,
+    pub(crate) fetches: Fetches,
     /// The peers that may have usage which this node has lacked since their link began.
     behind: Members,
     /// The peers with which a merge is due for another reason.
@@ -45,13 +50,15 @@ struct MergeLink {
 }
 
 impl Merges {
-    pub(crate) fn add_link(&mut self, peer: u8) {
+    pub(crate) fn add_link(&mut self, limits: &LimitTables, peer: u8) {
+        self.fetches.add_link(limits, peer);
         self.links.insert(peer, MergeLink::default());
         self.behind = self.behind.with(peer);
     }
 
     pub(crate) fn remove_links(&mut self, peers: Members) {
         self.links.remove(peers);
+        self.fetches.remove_links(peers);
         for set in [&mut self.behind, &mut self.wanted, &mut self.to_compare] {
             *set = set.minus(peers);
         }
@@ -97,6 +104,7 @@ impl Merges {
         let link = &mut self.links[peer];
         let finished = link.download.finish(cx, members, peer)?;
         link.has_merged |= finished.scope != ChunkScope::Lasting;
+        self.fetches.finish(peer, !finished.has_skipped);
         Some(finished)
     }
 
@@ -200,6 +208,26 @@ impl Merges {
         self.compare_next(cx, members, vectors);
     }
 
+    /// Starts the next fetch. It need not wait for missing members, or for another peer's comparison.
+    pub(crate) fn fetch_next(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        limits: &LimitTables,
+        vectors: &mut VectorExchange,
+    ) {
+        let due = self.fetches.due().intersection(members.reachable());
+        let is_idle = |peer: &u8| self.links[*peer].download.scope().is_none();
+        let Some(peer) = due.iter().find(is_idle) else { return };
+        // Until a reload has applied the key overrides, this node would misread their ticks.
+        if cx.limiter.is_reloading() {
+            return;
+        }
+        let rules = self.fetches.begin(peer, limits.rule_map(peer));
+        vectors.report_vector(cx, members);
+        self.links[peer].download.fetch(cx, members.link(peer), rules);
+    }
+
     /// Starts the next comparison, unless any merge is under way.
     pub(crate) fn compare_next(
         &mut self,
@@ -230,6 +258,7 @@ impl Merges {
         if download.scope() == Some(ChunkScope::Lasting) {
             self.to_compare = self.to_compare.with(peer);
         }
+        self.fetches.finish(peer, false);
         if scope != ChunkScope::Lasting {
             (self.wanted, self.progress_ns) = (self.wanted.without(peer), cx.now_ns);
         }

@@ -4,10 +4,11 @@
 //! |---|---|
 //! | an *urgent* merge | the peer lacks batches: it joins, or returns from a partition |
 //! | a comparison of all buckets | the peer has asked for one after a change of the membership |
+//! | a comparison of some rules | the peer [fetches](super::fetch) them |
 //! | *listed* buckets | [they may differ](limiter::replication::RepairList) without a missing batch |
 //!
 //! A queue advances in *steps*, whose work counts in entries. An urgent merge goes first, and as fast
-//! as the peer takes it. The other two take turns, with a pause after each step.
+//! as the peer takes it. A comparison and listed buckets take turns, with a pause after each step.
 
 use std::collections::BTreeSet;
 
@@ -56,6 +57,8 @@ pub(crate) struct RepairQueues {
 struct RepairQueue {
     /// The scope and the next part of the peer's request, until all its parts are sent.
     request: Option<(ChunkScope, u16)>,
+    /// The only rules that it asks for, if it is a fetch.
+    fetched: Option<BTreeSet<u16>>,
     listed: BucketSet,
     /// The listed buckets with a cut return or a new billing day. They do not wait for the peer to have the same limit.
     cut: BucketSet,
@@ -83,8 +86,15 @@ impl RepairQueues {
     /// Queues a request of `peer`, in place of any other.
     pub(crate) fn handle_request(&mut self, cx: &mut NodeContext, peer: u8, scope: ChunkScope) {
         self.queues[peer].request = Some((scope, 0));
+        self.queues[peer].fetched = None;
         self.queues[peer].due_ns = cx.now_ns;
         cx.counts.snapshots_served += u64::from(scope == ChunkScope::All);
+    }
+
+    /// Like [`Self::handle_request`], for a comparison of only `rules`.
+    pub(crate) fn handle_fetch(&mut self, cx: &mut NodeContext, peer: u8, rules: BTreeSet<u16>) {
+        self.handle_request(cx, peer, ChunkScope::Lasting);
+        self.queues[peer].fetched = Some(rules);
     }
 
     /// Queues what the limiter has listed. Call this once per report.
@@ -101,8 +111,10 @@ impl RepairQueues {
         for (peer, RepairQueue { listed, cut, has_ready, .. }) in self.queues.iter_mut() {
             listed.extend(&new);
             cut.extend(&periods);
-            // The peer has dropped the blocks of a lockout that it does not have yet.
-            limits.rule_map(peer).unknown_block_logs.iter().for_each(|it| listed.add_rule(*it));
+            // An earlier release does not ask for the rules that it gains.
+            if !members.link(peer).greeting.fetches {
+                limits.rule_map(peer).unshared.iter().for_each(|it| listed.add_rule(*it));
+            }
             // A starting peer has yet to decide what becomes of its stored usage.
             *has_ready =
                 !(listed.is_empty() && cut.is_empty()) && members.reachable().contains(peer);
@@ -147,7 +159,8 @@ impl RepairQueues {
             let mut step = Step { members, vectors, peer, budget, work: 0, chunks: 0 };
             let yields = queue.has_ready && queue.is_turn_of_listed && !queue.is_urgent;
             if let Some((scope, first)) = queue.request.filter(|_| !yields) {
-                queue.request = step.send_requested(cx, scope, first).map(|next| (scope, next));
+                let next = step.send_requested(cx, scope, queue.fetched.as_ref(), first);
+                queue.request = next.map(|next| (scope, next));
                 queue.is_turn_of_listed = true;
             } else {
                 // A node asks one peer at a time, but all may send it listed buckets at once.
@@ -196,11 +209,14 @@ impl Step<'_> {
         &mut self,
         cx: &mut NodeContext,
         scope: ChunkScope,
+        rules: Option<&BTreeSet<u16>>,
         first: u16,
     ) -> Option<u16> {
         let theirs = &self.vectors.of(self.peer).vector;
         let extent = (first..PARTS, self.budget);
-        let chunk = cx.limiter.replica().read_chunk(cx.now_ns, extent, theirs, scope);
+        let is_wanted = |id: BucketId| rules.is_none_or(|it| it.contains(&id.rule_number));
+        let chunk =
+            cx.limiter.replica().read_selected(cx.now_ns, extent, theirs, (scope, &is_wanted));
         self.work = chunk.entries();
         self.send(cx, &chunk);
         if chunk.parts.end == PARTS {
@@ -225,7 +241,7 @@ impl Step<'_> {
             return false;
         }
         let mut waiting = limits.rule_map(self.peer).differing_rules();
-        waiting.extend(&limits.rule_map(self.peer).unknown_block_logs);
+        waiting.extend(&limits.rule_map(self.peer).unshared);
         let theirs = &self.vectors.of(self.peer).vector;
         let mut send_part = |part: u16, is_listed: &dyn Fn(BucketId) -> bool| {
             let extent = (part..part + 1, usize::MAX);

@@ -10,6 +10,7 @@ use crate::host::clock;
 use crate::node::Node;
 use crate::node::labels::ListenerKind;
 use crate::node::member_report::MemberReport;
+use crate::report::cluster_status::fetching_notice;
 use crate::report::customers::CustomersStatus;
 use crate::report::distance::regional_distance_us;
 
@@ -78,7 +79,7 @@ pub struct Health {
     /// When that one should be renewed.
     pub listener_certificate_due_s: Option<i64>,
     /// What its listeners allow to other hosts without a credential, whom they have lately refused,
-    /// and which limits have lately denied for `share`.
+    /// which limits have lately denied for `share`, and which it is still fetching.
     pub notices: Vec<String>,
     /// Whether it has refused the credentials or rights of clients 20 times in the last minute.
     pub is_refusing_clients: bool,
@@ -148,6 +149,8 @@ impl Health {
         let mut notices: Vec<_> = node.access().notices().iter().map(|it| first_line(it)).collect();
         notices.extend(node.refusal_notices());
         notices.extend(share_denials::notices(plan.rules(), node.clock().now_ns()));
+        notices
+            .extend(status.and_then(|it| fetching_notice(&it.fetching)).as_deref().map(first_line));
         let listener_expiry = node.access().certificate_expiry();
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -1,0 +1,271 @@
+//! A member gains a limit whose usage its peers have. It used to get that usage only after the next
+//! change of the membership.
+
+use limiter::{
+    CustomerPlan, CustomerTable, Limit, Op, Operation, Plan, Quota, Rate, Request, ReserveOptions,
+    Unmatched,
+};
+
+use super::disk::{Disk, quotas};
+use super::network::{Network, bucket, config, hourly};
+use super::reservations::release;
+use crate::config::{MS, SECOND};
+use crate::link::hello::FETCHES;
+
+const ALL: [&str; 3] = ["a", "b", "c"];
+
+/// Three members with the limit `l`, whose comparisons have ended.
+fn stable(quota: &Quota) -> Network {
+    let mut net = Network::new();
+    start_all(&mut net, quota);
+    net
+}
+
+fn start_all(net: &mut Network, quota: &Quota) {
+    for name in ALL {
+        net.start(name, config(name, 3), vec![Limit::new("l", quota.clone())]);
+    }
+    net.run(4 * SECOND);
+}
+
+fn reload(net: &Network, name: &str, limits: Vec<Limit>) {
+    let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
+    net.nodes[name].limiter.replace(net.now_ns, plan).unwrap();
+}
+
+fn lose(net: &Network, name: &str) {
+    reload(net, name, vec![hourly("other")]);
+}
+
+fn gain(net: &Network, name: &str, quota: &Quota) {
+    reload(net, name, vec![Limit::new("l", quota.clone())]);
+}
+
+fn debit(net: &Network, name: &str, units: u64) {
+    let request = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(units);
+    net.nodes[name].limiter.decide(net.now_ns, &request).unwrap();
+}
+
+/// A stable cluster in which `b` and `c` count 60 units, and `a` lacks the limit.
+fn lacking_at_a(quota: &Quota) -> Network {
+    let mut net = stable(quota);
+    lose(&net, "a");
+    debit(&net, "b", 60);
+    net.run(2 * SECOND);
+    net
+}
+
+#[track_caller]
+fn assert_left(net: &Network, units: u64) {
+    for (name, node) in &net.nodes {
+        let plan = node.limiter.plan();
+        assert_eq!(net.remaining(name), units, "{name}: {:?}", plan.rules()[0].quota());
+        assert_eq!(net.status(name).fetching, [""; 0], "{name}");
+    }
+}
+
+#[test]
+fn usage_from_before_and_during_a_fetch_counts_once() {
+    for quota in quotas() {
+        let mut net = lacking_at_a(&quota);
+        net.far.set_round_trip(&["a"], &["b"], 150 * MS);
+        net.far.set_round_trip(&["c"], &["a", "b"], 60 * MS);
+        gain(&net, "a", &quota);
+        net.touch("a");
+        assert_eq!(net.status("a").fetching, ["l"]);
+        for name in ALL.repeat(10) {
+            debit(&net, name, 3);
+            net.refund(name, b"alice");
+            net.run(20 * MS);
+        }
+        net.run(SECOND);
+        assert_left(&net, 180);
+    }
+}
+
+#[test]
+fn a_limit_that_was_gone_only_between_two_polls_is_fetched() {
+    let [quota, ..] = quotas();
+    let mut net = stable(&quota);
+    debit(&net, "b", 60);
+    net.run(SECOND);
+    for interim in [hourly("other"), Limit::new("l", Quota::Unlimited)] {
+        reload(&net, "a", vec![interim]);
+        gain(&net, "a", &quota);
+        net.run(300 * MS);
+        assert_left(&net, 240);
+    }
+}
+
+#[test]
+fn a_peer_that_lacks_the_limit_is_not_awaited_and_one_that_has_just_gained_it_is_not_enough() {
+    let [quota, ..] = quotas();
+    let mut net = lacking_at_a(&quota);
+    lose(&net, "b");
+    net.run(SECOND);
+    gain(&net, "a", &quota);
+    net.run(300 * MS);
+    assert_eq!((net.remaining("a"), net.status("a").fetching), (240, vec![]));
+    gain(&net, "b", &quota);
+    net.run(300 * MS);
+    for name in ["a", "b"] {
+        lose(&net, name);
+        gain(&net, name, &quota);
+    }
+    net.run(300 * MS);
+    assert_left(&net, 240);
+}
+
+#[test]
+fn a_limit_that_is_gained_in_a_partition_keeps_the_usage_of_both_sides() {
+    for quota in quotas() {
+        let mut net = stable(&quota);
+        debit(&net, "b", 56);
+        net.spend_key("b", b"bob", 7);
+        net.run(2 * SECOND);
+        // A missing member keeps the segments open, and prevents all comparisons.
+        net.crash("c");
+        net.run(SECOND);
+        debit(&net, "a", 4);
+        net.run(SECOND);
+        net.partition("a", "b");
+        net.run(SECOND);
+        lose(&net, "a");
+        gain(&net, "a", &quota);
+        debit(&net, "a", 10);
+        debit(&net, "b", 5);
+        net.run(SECOND);
+        net.reconnect();
+        net.run(2 * SECOND);
+        assert_eq!(net.remaining_key("a", b"bob"), net.remaining_key("b", b"bob"), "{quota:?}");
+        net.start("c", config("c", 3), vec![Limit::new("l", quota.clone())]);
+        net.run(SECOND);
+        assert_left(&net, 225);
+    }
+}
+
+#[test]
+fn a_member_whose_snapshot_lacks_the_limit_fetches_it_from_another_peer() {
+    let [quota, ..] = quotas();
+    let mut net = lacking_at_a(&quota);
+    net.crash("c");
+    net.run(SECOND);
+    net.far.set_round_trip(&["c"], &["b"], 40 * MS);
+    net.start("c", config("c", 3), vec![Limit::new("l", quota)]);
+    net.run(SECOND);
+    assert_eq!(net.remaining("c"), 240);
+}
+
+#[test]
+fn a_limit_that_is_gained_at_a_cold_start_is_fetched() {
+    let [quota, ..] = quotas();
+    let mut net = lacking_at_a(&quota);
+    let disks = ALL.map(|name| (name, Disk::save(&mut net, name)));
+    ALL.into_iter().for_each(|name| net.crash(name));
+    for (name, disk) in disks {
+        disk.start(&mut net, (name, config(name, 3)), &quota);
+    }
+    net.run(1_500 * MS);
+    assert_left(&net, 240);
+}
+
+/// Both ends of a link take the other for release 0.5.0, which cannot decode a fetch.
+#[test]
+fn an_earlier_release_is_asked_for_a_comparison_and_gets_the_usage_unasked() {
+    let [quota, ..] = quotas();
+    let mut net = Network::new();
+    net.without_receipts = Some("a");
+    net.hidden_capabilities = FETCHES;
+    start_all(&mut net, &quota);
+    lose(&net, "a");
+    debit(&net, "b", 60);
+    net.run(2 * SECOND);
+    gain(&net, "a", &quota);
+    net.run(2 * SECOND);
+    assert_left(&net, 240);
+    assert_eq!(net.counts("b").buckets_given, 2);
+}
+
+#[test]
+fn only_the_gained_limit_travels_and_only_once() {
+    let mut net = stable(&hourly("l").quota);
+    let both = || vec![hourly("new"), hourly("l")];
+    reload(&net, "b", both());
+    (0..100_u8).for_each(|key| _ = net.spend_key("b", &[key], 1));
+    for _ in 0..3 {
+        net.run(2 * SECOND);
+        reload(&net, "a", both());
+    }
+    assert_eq!(ALL.map(|name| net.counts(name).buckets_given), [0, 100, 0]);
+}
+
+#[test]
+fn a_key_with_an_override_is_fetched_once_its_ticks_are_sure() {
+    let [quota, ..] = quotas();
+    let mut net = lacking_at_a(&quota);
+    let request = Request::check(b"", b"alice");
+    let larger = bucket("", 1_000, 7).quota;
+    net.operate("b", &Operation::Override { request, limit: "l", quota: larger, for_ns: None })
+        .unwrap();
+    net.run(6 * SECOND);
+    gain(&net, "a", &quota);
+    net.run(SECOND);
+    assert_eq!(net.status("a").fetching, ["l"]);
+    net.run(2 * SECOND);
+    assert_left(&net, 940);
+}
+
+#[test]
+fn what_a_trial_has_refilled_counts_again_when_it_is_undone() {
+    let quota = hourly("l").quota;
+    let mut net = stable(&quota);
+    debit(&net, "b", 60);
+    gain(&net, "a", &bucket("", 100_000, 100_000).quota);
+    net.run(3 * SECOND);
+    gain(&net, "a", &quota);
+    net.run(300 * MS);
+    assert_left(&net, 40);
+}
+
+#[test]
+fn a_customer_whose_plan_arrives_after_the_limit_is_fetched_again() {
+    let [yearly, ..] = quotas();
+    let short = Quota::TokenBucket { rate: Rate { count: 100, period_ns: SECOND }, burst: 100 };
+    let subscribe = |net: &Network, name: &str, key: &[u8]| {
+        let limit = Limit::new("l", short.clone());
+        let mut table = CustomerTable::builder(&limit).unwrap();
+        let id = table.add_plan(CustomerPlan { name: None, quota: yearly.clone() }).unwrap();
+        table.add_row(key, id).unwrap();
+        let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+        let plan = plan.with_customers("l", table.finish()).unwrap();
+        net.nodes[name].limiter.replace(net.now_ns, plan).unwrap();
+    };
+    let mut net = stable(&short);
+    ALL.into_iter().for_each(|name| subscribe(&net, name, b"alice"));
+    debit(&net, "b", 60);
+    net.run(2 * SECOND);
+    lose(&net, "a");
+    subscribe(&net, "a", b"bob");
+    net.run(2 * SECOND);
+    subscribe(&net, "a", b"alice");
+    net.run(SECOND);
+    assert_left(&net, 240);
+}
+
+#[test]
+fn the_slots_of_a_gained_limit_are_restored_at_once_however_long_their_lease() {
+    let quota = Quota::Concurrency { limit: 30, lease_ns: 600 * SECOND };
+    let mut net = stable(&quota);
+    let requests = [Request::check(b"", b"alice")];
+    let reserved =
+        net.nodes["b"].limiter.reserve(net.now_ns, &requests, &ReserveOptions::default());
+    let id = reserved.unwrap().reservation.unwrap().id;
+    net.run(2 * SECOND);
+    lose(&net, "a");
+    gain(&net, "a", &quota);
+    net.run(SECOND);
+    assert_left(&net, 29);
+    release(&mut net, "b", id);
+    net.run(SECOND);
+    assert_left(&net, 30);
+}
