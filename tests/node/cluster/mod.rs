@@ -14,6 +14,7 @@ mod fault_injection;
 mod fault_injection_exact;
 mod fault_injection_network;
 pub(crate) mod fleet_views;
+mod gains;
 mod handovers;
 mod lives;
 mod missing_members;

@@ -8,7 +8,7 @@ use testkit::time::PATIENCE;
 use testkit::{Fleet, Listener, Node, Stopwatch, check, pause, process, wait_until};
 
 /// Debits one unit of each of `keys` keys, at no more than 100,000 a second.
-fn debit(node: &Node, keys: usize) {
+pub(super) fn debit(node: &Node, keys: usize) {
     let (keys, mut client) =
         ((0..keys).map(|key| key.to_string()).collect::<Vec<_>>(), node.client(Listener::Stream));
     for keys in keys.chunks(200) {

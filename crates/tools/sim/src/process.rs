@@ -74,12 +74,11 @@ impl SimProcess {
     /// its number of members, and accepts checks at once.
     pub(crate) fn start(
         scenario: &Scenario,
-        (node, version): (usize, usize),
+        (node, plan): (usize, Plan),
         inherited: Option<usize>,
         incarnation: u64,
         local_ns: u64,
-    ) -> Result<Self, String> {
-        let plan = scenario.plan(version).map_err(|error| format!("{error:?}"))?;
+    ) -> Self {
         let config = NodeSettings {
             expect: inherited.unwrap_or(scenario.nodes),
             ready_early: inherited.is_some(),
@@ -91,7 +90,7 @@ impl SimProcess {
         };
         let limiter = Arc::new(Limiter::new_member(plan, store(scenario.keys.len()), share));
         let cluster = Cluster::new(config, Arc::clone(&limiter), incarnation, local_ns);
-        Ok(Self {
+        Self {
             limiter,
             cluster,
             incarnation,
@@ -105,7 +104,7 @@ impl SimProcess {
             waiters: 0,
             last_batch: None,
             open: OpenBatches::new(node, scenario.nodes),
-        })
+        }
     }
 
     /// Ends the expired reservations, and returns when to do so again, both on the node's clock.

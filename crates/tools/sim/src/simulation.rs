@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use limiter::Plan;
 use rng::Rng;
 
 use crate::ceiling;
@@ -405,12 +406,23 @@ impl Simulation {
         (node, version): (usize, usize),
         inherited: Option<usize>,
     ) -> Result<SimProcess, String> {
+        let plan = self.scenario.plan(version).map_err(|error| format!("{error:?}"))?;
+        Ok(self.prepare_with(node, plan, inherited))
+    }
+
+    /// Like [`Self::prepare`], with any limits.
+    pub(crate) fn prepare_with(
+        &mut self,
+        node: usize,
+        plan: Plan,
+        inherited: Option<usize>,
+    ) -> SimProcess {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let incarnation = self.rng.next_u64() | 1;
         let process =
-            SimProcess::start(&self.scenario, (node, version), inherited, incarnation, local_ns)?;
+            SimProcess::start(&self.scenario, (node, plan), inherited, incarnation, local_ns);
         process.limiter.set_wall(local_ns, self.scenario.wall_ns(node, self.now_ns));
-        Ok(process)
+        process
     }
 
     /// Connects `process` to the network and the timers.

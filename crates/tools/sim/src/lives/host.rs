@@ -11,6 +11,7 @@ use super::folder::SimFolder;
 use super::saving::{SimHandover, SimStorage};
 use crate::clock::{MS, SECOND};
 use crate::process::SimProcess;
+use crate::simulation::Simulation;
 
 /// Usage waits for a batch for at most the failure timeout and a sync interval.
 const UNPUBLISHED_NS: u64 = cluster::DEFAULT_FAILURE_TIMEOUT_NS + 200 * MS + TICK_NS;
@@ -183,11 +184,17 @@ impl LifeDriver {
     }
 
     fn clocks(&self, node: usize) -> HostClocks {
-        let (scenario, now_ns) = (&self.simulation.scenario, self.simulation.now_ns);
+        HostClocks { boot_id: 1 + self.hosts[node].reboots, ..self.simulation.host_clocks(node) }
+    }
+}
+
+impl Simulation {
+    /// The clocks of a host that has never rebooted.
+    pub(super) fn host_clocks(&self, node: usize) -> HostClocks {
         HostClocks {
-            boot_id: 1 + self.hosts[node].reboots,
-            boot_ns: scenario.clocks[node].local(now_ns) - HEAD_START_NS,
-            unix_ns: scenario.wall_ns(node, now_ns),
+            boot_id: 1,
+            boot_ns: self.scenario.clocks[node].local(self.now_ns) - HEAD_START_NS,
+            unix_ns: self.scenario.wall_ns(node, self.now_ns),
         }
     }
 }

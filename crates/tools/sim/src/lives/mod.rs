@@ -7,6 +7,8 @@ mod drive;
 mod folder;
 mod host;
 mod oracle;
+#[cfg(test)]
+mod rollouts;
 mod saving;
 
 use std::fmt;
