@@ -93,6 +93,7 @@ fn the_node_compares_with_what_it_runs_and_not_with_its_disk() {
     for words in ["`plan` tightens", "1 customer: no row", "needs a restart: memory.max\n"] {
         assert_says(&preview, 0, words);
     }
+    assert_says(&preview, 0, "a stop and start may lose it");
     assert_says(&rlnode(&node, "diff cluster.toml ADDR"), 2, "this is not toml");
 
     let body = json!({ "toml": LIMITS.replace("burst = 10", "customers = 'next/c.csv'") });

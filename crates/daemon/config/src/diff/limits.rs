@@ -28,11 +28,11 @@ pub enum Change {
     Appears,
     /// Only the old file has it.
     Vanishes,
-    /// A burst or rate shrinks and none grows, or it is no longer a shadow.
+    /// A burst or rate shrinks and nothing else may admit more, or it is no longer a shadow.
     Tightens,
     /// The opposite of [`Self::Tightens`].
     Loosens,
-    /// It does both or neither.
+    /// It may do both, or does neither.
     Changes,
 }
 
@@ -71,6 +71,7 @@ pub(super) fn changes<'p>(old: &'p Plan, new: &'p Plan) -> Vec<LimitChange<'p>> 
         found.compare_quotas(before, after);
         found.compare_settings(&settings_of(old, before), &settings_of(new, after));
         found.compare_customers(before, after);
+        found.compare_shadows(is_shadow(old, before), is_shadow(new, after));
         // The first of two equally specific overrides decides.
         let index = before.at().override_index;
         if index.is_some() && index < previous_index {
@@ -81,6 +82,10 @@ pub(super) fn changes<'p>(old: &'p Plan, new: &'p Plan) -> Vec<LimitChange<'p>> 
     }
     changes.extend(gone.into_values().map(|rule| alone(rule, Change::Vanishes)));
     changes
+}
+
+fn is_shadow(plan: &Plan, rule: &Rule) -> bool {
+    plan.limits()[rule.at().limit].shadow
 }
 
 /// The differences between two versions of a rule.
@@ -102,13 +107,15 @@ impl Differences {
     }
 
     fn compare_settings(&mut self, old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) {
-        self.trends.insert(new.contains_key("shadow").cmp(&old.contains_key("shadow")));
         let names: BTreeSet<_> = old.keys().chain(new.keys()).map(String::as_str).collect();
         for name in names.into_iter().filter(|name| !QUOTA_SETTINGS.contains(name)) {
             let [before, after] =
                 [old, new].map(|it| it.get(name).map_or("default", String::as_str));
             if before == after {
                 continue;
+            }
+            if !NEUTRAL_SETTINGS.contains(&name) {
+                self.trends.extend(BOTH_WAYS);
             }
             let is_hidden = HIDDEN_SETTINGS.contains(&name.trim_start_matches("count."));
             self.details.push(match is_hidden {
@@ -145,8 +152,15 @@ impl Differences {
         }
     }
 
+    /// A shadow denies nobody, so this outweighs all other differences.
+    fn compare_shadows(&mut self, old: bool, new: bool) {
+        if old != new {
+            self.trends = BTreeSet::from([new.cmp(&old)]);
+        }
+    }
+
     fn into_change(self, name: &str) -> Option<LimitChange<'_>> {
-        let change = match [Ordering::Less, Ordering::Greater].map(|it| self.trends.contains(&it)) {
+        let change = match BOTH_WAYS.map(|it| self.trends.contains(&it)) {
             [true, false] => Change::Tightens,
             [false, true] => Change::Loosens,
             _ => Change::Changes,
@@ -171,6 +185,11 @@ fn describe_plan(rule: &Rule, index: Option<usize>) -> (&Quota, String) {
 
 /// How the burst and the rate of `new` compare with those of `old`.
 fn trends(old: &Quota, new: &Quota) -> [Ordering; 2] {
+    let has_slots = |quota: &Quota| matches!(quota, Quota::Concurrency { .. });
+    // The rate that slots admit depends on how long the calls take.
+    if has_slots(old) != has_slots(new) && old.algorithm().is_some() && new.algorithm().is_some() {
+        return BOTH_WAYS;
+    }
     let [old_burst, old_count, old_period] = amounts(old).map(u128::from);
     let [new_burst, new_count, new_period] = amounts(new).map(u128::from);
     [new_burst.cmp(&old_burst), (new_count * old_period).cmp(&(old_count * new_period))]
@@ -200,11 +219,16 @@ fn amounts(quota: &Quota) -> [u64; 3] {
     }
 }
 
+const BOTH_WAYS: [Ordering; 2] = [Ordering::Less, Ordering::Greater];
 const DAY_NS: u64 = 86_400_000_000_000;
 /// Each row of a table may have its own quota, so only the most common changes get a line.
 const PLAN_MOVES_MAX: usize = 10;
 /// The settings that the description of a quota shows already.
 const QUOTA_SETTINGS: [&str; 6] = ["rate", "burst", "limit", "concurrency", "deny", "unlimited"];
+/// The settings that leave the direction to the quotas. Any other can reverse it: a doubled rate is
+/// tighter if all callers now share it.
+const NEUTRAL_SETTINGS: [&str; 7] =
+    ["name", "original_name", "algorithm", "time_zone", "week_start", "queue", "lease"];
 /// The settings whose values may be keys, or long lists.
 const HIDDEN_SETTINGS: [&str; 6] =
     ["keys", "ips", "attributes", "match", "endpoint", "original_name"];

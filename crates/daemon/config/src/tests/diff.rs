@@ -9,7 +9,8 @@ use crate::diff::{Baseline, Cause, Diff, lost_usage};
 /// A limit with `settings`, and an override for each of `overrides`. `;` separates lines.
 fn file(settings: &str, overrides: &[&str]) -> String {
     let table = |heading: &str, lines: &str| {
-        let has_quota = ["rate", "limit", "deny"].iter().any(|it| lines.contains(it));
+        let has_quota =
+            ["rate", "limit", "concurrency", "deny"].iter().any(|it| lines.contains(it));
         format!("{heading};{}{lines};", if has_quota { "" } else { "rate = '100/h';" })
     };
     let overrides: String = overrides.iter().map(|it| table("[[limit.override]]", it)).collect();
@@ -47,6 +48,11 @@ fn a_limit_tightens_or_loosens_only_if_burst_and_rate_agree() {
         ("unlimited = true", "a loosens"),
         ("algorithm = 'fixed-window';limit = '100 per calendar-day'", "a tightens"),
         ("shadow = true", "a loosens: `shadow`: default -> true"),
+        ("rate = '50/h';shadow = true", "a loosens"),
+        ("rate = '200/h';key = '*'", "a changes"),
+        ("rate = '200/h';lockout = '1h'", "a changes"),
+        ("rate = '90/h';endpoint = '/x'", "a changes"),
+        ("concurrency = 100", "a changes"),
         ("keys = 'hidden'", "a changes: `keys` differs"),
     ] {
         let (changes, _) = compare(&accepted(&file("", &[])), &accepted(&file(new, &[])));

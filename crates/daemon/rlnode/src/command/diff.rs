@@ -104,9 +104,12 @@ fn describe(diff: &DiffJson) -> String {
         lines.extend((!names.is_empty()).then(|| format!("{title}: {}", names.join(", "))));
     }
     lines.push(String::new());
-    lines.push(
-        if diff.losses.is_empty() { "all usage stays" } else { "usage would be lost:" }.into(),
-    );
+    let verdict = match (diff.losses.is_empty(), diff.needs_restart.is_empty()) {
+        (true, true) => "all usage stays",
+        (true, false) => "all usage stays with `rlnode restart`, but a stop and start may lose it",
+        (false, _) => "usage would be lost:",
+    };
+    lines.push(verdict.into());
     lines.extend(diff.losses.iter().flat_map(describe_loss));
     lines.iter().map(|line| escaped(line) + "\n").collect()
 }

@@ -96,7 +96,7 @@ impl Reloader {
         match request {
             ReloadRequest::Reload(reply) => drop(reply.send(self.reload(node).await)),
             ReloadRequest::Rehearse(bundle, reply) => {
-                drop(reply.send(self.rehearse(node, bundle).await))
+                drop(reply.send(self.rehearse(node, bundle).await));
             }
         }
     }
