@@ -6,7 +6,9 @@
 //!
 //! Each set has its own lock, because bans and exact limits deny without that of a shard.
 
+use std::fmt;
 use std::ops::RangeInclusive;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -23,8 +25,18 @@ const KIND_BITS: u64 = REASON_BITS | PEEK_BIT;
 const _: () = assert!(Reason::ALL.len() as u64 == REASON_BITS + 1);
 
 /// A clone refers to the same table.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct DenialTable(Arc<[Mutex<Set>]>);
+
+// The public `Rule` has these traits. A panic cannot leave a set invalid.
+impl UnwindSafe for DenialTable {}
+impl RefUnwindSafe for DenialTable {}
+
+impl fmt::Debug for DenialTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "DenialTable({} sets)", self.0.len())
+    }
+}
 
 /// A rule's shortcuts to the table of its limit. Its first denial of each sort sets one.
 #[derive(Debug, Default)]

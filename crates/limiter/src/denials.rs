@@ -113,8 +113,8 @@ impl DenialHistory {
         hash: u64,
         kind: DenialKind,
     ) {
-        let shortcut = &plan.denial_tables(rule).with_bucket;
-        let register = || self.register(now_ns, plan, Some(rule), Some(&rule.template));
+        let shortcut = &rule.denial_tables.with_bucket;
+        let register = move || self.register(now_ns, plan, Some(rule), Some(&rule.template));
         if let Some(table) = self.table(shortcut, register) {
             table.add(now_ns, hash, kind);
         }
@@ -130,7 +130,7 @@ impl DenialHistory {
         request: &Request<'_>,
         kind: DenialKind,
     ) {
-        let shortcut = &rule.map_or(&self.no_rule, |it| plan.denial_tables(it)).without_bucket;
+        let shortcut = &rule.map_or(&self.no_rule, |it| &*it.denial_tables).without_bucket;
         let register = || self.register(now_ns, plan, rule, None);
         let Some(table) = self.table(shortcut, register) else { return };
         let id = caller_id(rule.map_or(NO_RULE, Rule::id));
@@ -229,7 +229,7 @@ impl DenialHistory {
                     search.look_into(&denier, denier.rule_id, std::slice::from_ref(template));
                 }
                 None => {
-                    search.look_into(&denier, caller_id(denier.rule_id), &self.caller_templates)
+                    search.look_into(&denier, caller_id(denier.rule_id), &self.caller_templates);
                 }
             }
         }

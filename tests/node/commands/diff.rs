@@ -17,19 +17,19 @@ fn rlnode(node: &Node, line: &str) -> Ended {
 
 /// Writes an edited copy of the node's file to `next/new.toml`.
 fn draft(node: &Node, from: &str, to: &str) {
-    let text = fs::read_to_string(node.fixture().config_path()).unwrap();
+    let text = fs::read_to_string(node.fixture().config_path()).expect("the node has a file");
     write_beside_draft(node, "new.toml", &text.replace(from, to));
 }
 
 fn write_beside_draft(node: &Node, name: &str, text: &str) {
     let folder = node.fixture().folder().join("next");
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join(name), text).unwrap();
+    fs::create_dir_all(&folder).expect("the folder is writable");
+    fs::write(folder.join(name), text).expect("the folder is writable");
 }
 
 fn apply_draft(node: &Node) -> Ended {
     fs::rename(node.fixture().folder().join("next/new.toml"), node.fixture().config_path())
-        .unwrap();
+        .expect("there is a draft");
     rlnode(node, "reload ADDR")
 }
 

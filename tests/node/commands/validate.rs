@@ -60,7 +60,7 @@ fn a_certificate_for_servers_only_is_an_error() {
 /// Runs a `script` with openssl, and returns whether that has worked.
 fn issue(fleet: &Fleet, script: &str) -> bool {
     let issued = Command::new("sh").args(["-ec", script]).current_dir(fleet.folder()).output();
-    issued.unwrap().status.success()
+    issued.expect("openssl runs").status.success()
 }
 
 #[test]

@@ -19,6 +19,7 @@ use crate::state::LimiterState;
 /// The number of requests that a batch prepares at once. A longer batch proceeds in such steps.
 pub const BATCH_MAX: usize = 64;
 
+#[inline]
 pub(crate) fn check<'l>(
     state: &'l LimiterState,
     now_ns: u64,
@@ -33,10 +34,10 @@ pub(crate) fn check<'l>(
         let mut matches = SmallVec::<[RuleMatch<'_>; BATCH_MAX + 16]>::new();
         let mut prepared = ArrayVec::<_, BATCH_MAX>::new();
         let mut hot = ArrayVec::<_, BATCH_MAX>::new();
-        let mut skips = Skips::new();
+        let mut skips = SmallVec::<[_; BATCH_MAX]>::new();
         for request in requests[index..].iter().take(BATCH_MAX) {
             let start = matches.len();
-            let skipped = |rule| skips.push((index + prepared.len(), rule));
+            let skipped = |rule| skips.push((request, rule));
             let faults = stages.match_rules(request, |matched| matches.push(matched), skipped);
             stages.prefetch_and(&matches[start..], |hash| _ = hot.try_push(hash));
             prepared.push((start..matches.len(), faults));
@@ -80,13 +81,12 @@ pub(crate) fn check<'l>(
     }
 }
 
-/// Each rule that skips a request, after the index of that request.
-type Skips<'p> = SmallVec<[(usize, &'p Rule); BATCH_MAX]>;
-
 /// Leaves out the requests beyond the `answered` ones, because those will be matched again.
 #[inline(always)]
-fn count_skips(skips: &Skips<'_>, answered: &[Request<'_>]) {
-    for (index, rule) in skips.iter().take_while(|(index, _)| *index < answered.len()) {
-        rule.count_skip(&answered[*index]);
+fn count_skips<'r>(skips: &[(&Request<'r>, &Rule)], answered: &[Request<'r>]) {
+    for &(request, rule) in skips {
+        if answered.as_ptr_range().contains(&std::ptr::from_ref(request)) {
+            rule.count_skip(request);
+        }
     }
 }

@@ -12,7 +12,6 @@ use super::names::Names;
 use super::owners::MemoryBudget;
 use super::rule::{Rule, RuleGenerations};
 use crate::bucket::{Parameters, Space};
-use crate::denial_table::RuleTables;
 use crate::model::{BucketId, RULES_MAX, RuleNumber};
 use crate::repairs::BucketSet;
 
@@ -38,8 +37,6 @@ pub(crate) struct ActivePlan {
     pub(crate) moves: CustomerMoves,
     /// The number of each rule, by its id. No check needs it.
     rule_numbers: OnceLock<HashMap<u64, RuleNumber>>,
-    /// By rule number.
-    denial_tables: Box<[RuleTables]>,
 }
 
 #[derive(Debug)]
@@ -67,7 +64,6 @@ impl ActivePlan {
     fn unchanged(plan: Arc<Plan>, generation: u32) -> Self {
         let levels = plan.all_parameters().filter_map(Parameters::level);
         let horizon_ns = levels.map(|level| level.horizon_ns()).min().unwrap_or(u64::MAX);
-        let number_max = plan.all_rules().map(Rule::rule_number).max().unwrap_or(0);
         Self {
             lifetime_ns: plan.all_parameters().map(Parameters::lifetime_ns).max().unwrap_or(0),
             plan,
@@ -79,7 +75,6 @@ impl ActivePlan {
             changes: HashMap::new(),
             moves: CustomerMoves::default(),
             rule_numbers: OnceLock::new(),
-            denial_tables: (0..=number_max).map(|_| RuleTables::default()).collect(),
         }
     }
 
@@ -137,11 +132,6 @@ impl ActivePlan {
     pub(crate) fn rule_by_id(&self, id: u64) -> Option<&Rule> {
         let rule_numbers = || self.all_rules().map(|rule| (rule.id, rule.rule_number)).collect();
         self.rule(*self.rule_numbers.get_or_init(rule_numbers).get(&id)?)
-    }
-
-    #[inline(always)]
-    pub(crate) fn denial_tables(&self, rule: &Rule) -> &RuleTables {
-        &self.denial_tables[usize::from(rule.rule_number)]
     }
 
     /// The parameters that the bucket `id` had in the previous plan, unless it is gone.

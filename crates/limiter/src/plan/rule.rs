@@ -9,6 +9,7 @@ use super::naming::{MaskedName, masked_name};
 use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
+use crate::denial_table::RuleTables;
 use crate::model::{
     Accuracy, BucketOwner, DEFAULT_UNIT, KEY_FIELD, Limit, Lockout, Missing, OnExpiry, Op,
     Overdraft, Quota, Request, RuleNumber, TickParameters, WhenIsolated,
@@ -47,6 +48,8 @@ pub struct Rule {
     pub(crate) rule_number: RuleNumber,
     /// `None` until the plan becomes active.
     pub(crate) counters: Option<Arc<RuleCounters>>,
+    /// Behind a box, they let the compiler assume that a rule does not change during a check.
+    pub(crate) denial_tables: Box<RuleTables>,
     pub(super) generations: RuleGenerations,
     pub(crate) at: RuleAt,
     pub(crate) quota: Quota,
@@ -105,6 +108,7 @@ impl Rule {
             name_at: 0,
             rule_number: 0,
             counters: None,
+            denial_tables: Box::default(),
             generations: RuleGenerations::default(),
             at,
             quota: quota.clone(),
