@@ -11,7 +11,7 @@ use crate::bucket::{MergeSide, PublishedUsage, ReplicatedBucket};
 use crate::history::sum_rows;
 use crate::model::{
     BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, SaveScope, SavedBucket,
-    SnapshotEntry, TailRow, VersionVector, When, part_of,
+    SnapshotEntry, TailRow, VersionVector, When, part_of, segment_start,
 };
 use crate::reactions;
 use crate::store::{Filling, RememberedSide, RememberedUsage};
@@ -196,6 +196,7 @@ impl Replica<'_> {
                 }
             },
         );
+        new_rows.extend(run.missed_rows(&own_rows));
         new_rows
     }
 
@@ -264,6 +265,24 @@ struct PartMerge<'a> {
     base: MergeBase,
 }
 
+impl PartMerge<'_> {
+    /// Returns what `own_rows` lack of the open segments although this node has seen it, because it
+    /// lacked the limit then. A comparison puts that usage into the buckets. The tail needs it too,
+    /// or the segment's next sum would add it again.
+    fn missed_rows(&self, own_rows: &[TailRow]) -> impl Iterator<Item = TailRow> {
+        let is_comparison = self.chunk.scope == ChunkScope::Lasting && self.base == MergeBase::Fork;
+        let rows = if is_comparison { &self.chunk.rows[..] } else { &[] };
+        let is_seen_sum = move |row: &&TailRow| {
+            let seen = self.own.of(row.origin).seen;
+            self.parts.contains(&part_of(row.bucket.hash))
+                && (segment_start(seen)..seen).contains(&row.position)
+                && !matches!(row.when, When::At { .. })
+        };
+        let copies = move |row: &TailRow| of_bucket(own_rows, row.bucket, |it| it.bucket);
+        rows.iter().filter(is_seen_sum).filter_map(move |row| beyond_copy(row, copies(row)))
+    }
+}
+
 /// Replaces the usage of `bucket` by that of a merge, which has added the `late` rows.
 fn write_merged(bucket: &mut ReplicatedBucket<'_>, merged: PublishedUsage, late: &[TailRow]) {
     let (parameters, before) = (bucket.parameters, bucket.level());
@@ -290,13 +309,16 @@ fn late_rows<'r>(
         let version = vector.of(row.origin);
         row.position >= version.seen.max(version.dropped)
     };
-    rows.iter().filter(is_late).filter_map(|row| {
-        let is_log = matches!(row.when, When::At { .. });
-        let at = copies.binary_search_by_key(&row.sum_key(), TailRow::sum_key);
-        let copy = at.ok().filter(|_| !is_log).map(|at| &copies[at]);
-        let units = row.units.saturating_sub(copy.map_or(0, |it| it.units));
-        (units.signum() * row.units.signum() > 0).then_some(TailRow { units, ..*row })
-    })
+    rows.iter().filter(is_late).filter_map(|row| beyond_copy(row, copies))
+}
+
+/// Returns what `row` has beyond its copy among the `copies` of its bucket.
+fn beyond_copy(row: &TailRow, copies: &[TailRow]) -> Option<TailRow> {
+    let is_log = matches!(row.when, When::At { .. });
+    let at = copies.binary_search_by_key(&row.sum_key(), TailRow::sum_key);
+    let copy = at.ok().filter(|_| !is_log).map(|at| &copies[at]);
+    let units = row.units.saturating_sub(copy.map_or(0, |it| it.units));
+    (units.signum() * row.units.signum() > 0).then_some(TailRow { units, ..*row })
 }
 
 /// Returns the `rows` without those that count only for remembered usage. A level needs them all,

@@ -144,6 +144,26 @@ fn a_limit_that_is_gained_in_a_partition_keeps_the_usage_of_both_sides() {
     }
 }
 
+/// `b` never hears of the gain, so it adds to the segment that has the fetched usage.
+#[test]
+fn usage_that_is_fetched_around_a_cut_link_counts_once() {
+    for quota in quotas() {
+        let mut net = stable(&quota);
+        lose(&net, "a");
+        net.partition("a", "b");
+        net.run(2 * SECOND);
+        debit(&net, "b", 60);
+        net.run(3 * SECOND);
+        gain(&net, "a", &quota);
+        net.run(SECOND);
+        debit(&net, "b", 1);
+        net.run(3 * SECOND);
+        net.reconnect();
+        net.run(4 * SECOND);
+        assert_left(&net, 239);
+    }
+}
+
 #[test]
 fn a_member_whose_snapshot_lacks_the_limit_fetches_it_from_another_peer() {
     let [quota, ..] = quotas();
