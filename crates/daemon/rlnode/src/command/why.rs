@@ -26,7 +26,7 @@ use super::why_text::{format_decision, format_why};
 use super::{Console, load_config};
 use crate::exit::Exit;
 
-/// Show why a request would be allowed or denied, and find past denials
+/// Show why a request is allowed or denied, and find past denials
 #[derive(Debug, Args)]
 #[command(mut_arg("cost", |cost| cost.help("Cost of the request; may be repeated [default: 1]")))]
 #[command(after_help = "Exit codes: 0 on success, 2 if the input is invalid, or if the node \
