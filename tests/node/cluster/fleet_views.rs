@@ -148,12 +148,16 @@ fn top_of_all(node: &Node, members: usize) -> Value {
 fn every_node_names_the_planted_problems_and_who_is_denied() {
     let TroubledFleet { nodes, fleet: _fleet } = TroubledFleet::start();
     for node in &nodes {
-        let fleet = await_attention(node, &TROUBLES);
+        // A node reuses its peers' reports for a moment, so they may be older than the traffic.
+        let mut fleet = Value::Null;
+        wait_until("the skips of all members", 2 * PATIENCE, || {
+            fleet = await_attention(node, &TROUBLES);
+            fleet["idle_limits"][0]["skipped"] == 4 * 213
+        });
         assert_eq!(fleet["members"][4]["state"], "forgotten");
         let notice = &fleet["notices"][0];
         assert_eq!(notice["kind"], "missing_attribute");
         assert_eq!(notice["subjects"], json!(["a", "b", "c", "d"]));
-        assert_eq!(fleet["idle_limits"][0]["skipped"], 4 * 213);
         assert_eq!(node.metrics().sum("rlnode_cluster_absent_hosts", &[]), 1);
     }
     let status = command(&nodes[3], &["status", "--fleet"]);
