@@ -178,6 +178,14 @@ impl RolloutFleet {
         self.disks.insert(node, (folder, storage));
     }
 
+    /// Runs each journal's periodic step, which also erases the buckets of removed limits.
+    fn save(&mut self) {
+        for (&node, (_, storage)) in &mut self.disks {
+            let (process, _) = self.simulation.running(node);
+            assert!(storage.step(process, self.simulation.host_clocks(node)));
+        }
+    }
+
     fn serve(&mut self, for_ns: u64) {
         let end_ns = self.simulation.now_ns + for_ns;
         self.serve_until(|it| it.now_ns >= end_ns);
@@ -229,6 +237,7 @@ impl RolloutFleet {
     fn assert_agreement(&mut self, what: &str) {
         let end_ns = self.simulation.now_ns + AGREEMENT_NS;
         self.serve(SECOND);
+        self.save();
         self.simulation.run_to(end_ns);
         let plan = self.simulation.running(0).0.limiter.plan();
         let counting = || plan.rules().iter().filter(|it| it.tick_parameters().is_some());
