@@ -55,7 +55,7 @@ pub(crate) enum Command {
     Fleet(Measured<fleet::FleetBenchOptions>),
     /// Both errors and the CPU of local and balanced limits, on healthy and on throttled members
     Busy(Measured<busy::BusyOptions>),
-    /// Bandwidth, CPU and delay of replication
+    /// Bandwidth, CPU and delay of replication, and the cost of a large cluster to one member
     Sync(Measured<sync::SyncOptions>),
     /// The latency that a check adds to a request through nginx or Envoy
     Added(Measured<added::AddedOptions>),
@@ -111,6 +111,7 @@ impl Command {
             Self::Overshoot(it) => it.by(overshoot::run),
             Self::Fleet(it) => it.by(fleet::run),
             Self::Busy(it) => it.by(busy::run),
+            Self::Sync(it) if !it.options.sizing.hosts.is_empty() => it.by(sync::sizing::run),
             Self::Sync(it) => it.by(sync::run),
             Self::Added(it) if it.options.cpu => it.by(added::cpu::run),
             Self::Added(it) => it.by(added::run),

@@ -54,6 +54,24 @@ pub(crate) fn thread_cpu_ns(pid: Pid, name: &str) -> Result<u64, BenchError> {
     total_ns.ok_or_else(|| BenchError::new(format!("{tasks} has no thread `{name}`")))
 }
 
+/// The UDP datagrams over IPv4 that all programs of the machine have sent.
+///
+/// # Errors
+/// Fails if the kernel's counters are unreadable or malformed.
+pub(crate) fn udp_datagrams_sent() -> Result<u64, BenchError> {
+    const PATH: &str = "/proc/net/snmp";
+    let text = fs::read_to_string(PATH).map_err(|error| BenchError::because(PATH, error))?;
+    parse_datagrams_sent(&text)
+        .ok_or_else(|| BenchError::new(format!("`{PATH}` has no UDP counts")))
+}
+
+/// Each protocol has a line of names and a line of values.
+fn parse_datagrams_sent(text: &str) -> Option<u64> {
+    let mut lines = text.lines().filter(|line| line.starts_with("Udp:"));
+    let column = lines.next()?.split(' ').position(|name| name == "OutDatagrams")?;
+    lines.next()?.split(' ').nth(column)?.parse().ok()
+}
+
 /// Resident memory of `pid`, in bytes.
 ///
 /// # Errors
@@ -287,6 +305,13 @@ mod tests {
         assert_eq!(parse_rss(status), Some(12345 * 1024));
         assert_eq!(parse_rss("Name:\tzombie\nThreads:\t1\n"), None);
         assert_eq!(parse_rss("VmRSS:\t 12 pages\n"), None);
+    }
+
+    #[test]
+    fn the_datagrams_are_found_by_their_heading() {
+        let text = "Tcp: OutSegs\nTcp: 1\nUdp: InDatagrams OutDatagrams\nUdp: 88 89\n";
+        assert_eq!(parse_datagrams_sent(text), Some(89));
+        assert_eq!(parse_datagrams_sent("Udp: InDatagrams\nUdp: 88\n"), None);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! `rlbench sync`: measures the cost and delay of replication.
 //!
 //! Real members replicate over QUIC on loopback. The sender runs in this process and its peers in
-//! another, so that each side's kernel time counts for that side.
+//! another, so that each side's kernel time counts for that side. With `--hosts`, [`sizing`]
+//! measures one real member of a large cluster instead.
 
 mod control;
 mod fleet;
@@ -10,6 +11,7 @@ mod options;
 mod peers;
 mod report;
 mod sender;
+pub(crate) mod sizing;
 
 use std::process::Command;
 use std::time::Duration;
@@ -20,6 +22,7 @@ use tokio::runtime::Runtime;
 
 use control::{ControlListener, PeersReady};
 use fleet::{SENDER, SyncCluster};
+use options::HOT_KEYS_MAX;
 pub(crate) use options::{SyncOptions, SyncPeersOptions};
 pub(crate) use peers::run as run_peers;
 use report::SyncCase;
@@ -31,6 +34,11 @@ use sender::SyncSender;
 /// # Errors
 /// Fails if a member or a process does not start or stops working.
 pub(crate) fn run(options: &SyncOptions) -> Result<SyncReport, BenchError> {
+    if options.hot_keys() > HOT_KEYS_MAX {
+        let keys = options.hot_keys();
+        let advice = format!("write at most {HOT_KEYS_MAX}, or add `--hosts`");
+        return Err(BenchError::new(format!("`{keys}` keys do not fit into a member; {advice}")));
+    }
     let cells = options.peers.iter().map(|peers| measure(*peers, options));
     Ok(SyncReport::new(options, cells.collect::<Result<_, _>>()?))
 }
@@ -56,7 +64,7 @@ fn measure(peers: u64, options: &SyncOptions) -> Result<SyncCase, BenchError> {
         control,
         runtime: runtime()?,
     };
-    sender.measure(options.keys, options.duration)
+    sender.measure(options.hot_keys(), options.duration)
 }
 
 /// Waits for `time`.

@@ -156,7 +156,7 @@ impl SyncReport {
     pub(super) fn new(options: &SyncOptions, cells: Vec<SyncCase>) -> Self {
         Self {
             machine: Machine::this(),
-            keys: options.keys,
+            keys: options.hot_keys(),
             interval_ms: options.interval.as_millis(),
             seconds: options.duration.as_secs_f64(),
             cells,

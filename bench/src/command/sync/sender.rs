@@ -21,7 +21,7 @@ use super::report::{Delivery, SyncAnomalies, SyncCase, SyncCost};
 use crate::procfs;
 
 /// The name of the member's replication thread.
-const SYNC_THREAD: &str = "rlnode-sync";
+pub(super) const SYNC_THREAD: &str = "rlnode-sync";
 /// Unmeasured load at the start. Members begin to exchange levels in the third second.
 pub(super) const WARM_UP: Duration = Duration::from_secs(3);
 /// The length of the baseline without load, which begins after `QUIET_TIME`.

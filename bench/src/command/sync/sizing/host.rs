@@ -1,0 +1,219 @@
+//! The real member: an `rlnode` process with the file and the certificates of `rlnode init`.
+
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use bench::error::BenchError;
+use bench::keys::{Keys, key_text};
+use bench::local::{StatusExcerpt, http_get};
+use bench::pin::CpuList;
+use bench::process::{Folder, Process, free_tcp_port, free_udp_port, ports};
+use config::HostContext;
+use limiter::{BucketId, Limiter, Op, Request, StoreConfig, WhenFull};
+use member::tls::{Credentials, TlsFiles};
+use wire::{RequestWriter, ServerFrame, decode_reply};
+
+use super::peers::MEMBER;
+use super::script::BucketTable;
+use crate::traffic::codec::ENDPOINT;
+
+/// The checks that the limit of `rlnode init` allows each key in a minute.
+pub(super) const KEY_CHECKS_PER_MINUTE: u64 = 100;
+const FILE: &str = "rlnode.toml";
+const SOCKET: &str = "rlnode.sock";
+const PEEK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The name of each limit, and the text that adds it. The first is that of `rlnode init`, and the
+/// second that of the tutorial.
+const LIMITS: [(&str, &str); 3] = [
+    ("per-key", ""),
+    (
+        "per-address",
+        "[[limit]]\nname = 'per-address'\nkey = '{ip}'\nrate = '1000/min'\nevict = true\n\
+         overdraft = 8\nwhen_late = 'allow'\n",
+    ),
+    (
+        "monthly",
+        "[[limit]]\nname = 'monthly'\nalgorithm = 'fixed-window'\n\
+         limit = '1000000000 per calendar-month'\n",
+    ),
+];
+
+/// The files of a member that has yet to start.
+pub(super) struct HostFiles<'p> {
+    program: &'p Path,
+    folder: Folder,
+    pub(super) credentials: Credentials,
+}
+
+/// The running member. Dropping it kills the process.
+pub(super) struct RealHost {
+    pub(super) process: Process,
+    http: SocketAddr,
+    udp: SocketAddr,
+    limits: usize,
+    /// It has the member's limits and secret, and only names buckets.
+    namer: Limiter,
+    /// Declared after the process, so that it is removed after that exits.
+    folder: Folder,
+}
+
+impl<'p> HostFiles<'p> {
+    /// Lets `program` create an authority, and one certificate for all hosts.
+    ///
+    /// # Errors
+    /// Fails if the program does.
+    pub(super) fn new(program: &'p Path) -> Result<Self, BenchError> {
+        let folder = Folder::new()?;
+        output_of(program, &folder, "cert init --dir certs")?;
+        output_of(program, &folder, "cert issue --dir certs --node *")?;
+        let files = TlsFiles::in_folder(folder.path().join("certs"), "fleet");
+        let credentials = Credentials::load(&files)
+            .map_err(|error| BenchError::because("cannot load the certificates", error))?;
+        Ok(Self { program, folder, credentials })
+    }
+
+    /// Starts the member of `peers` with its first `limits`, and does not wait for it.
+    ///
+    /// # Errors
+    /// Fails if the program does not write a valid file, or cannot start.
+    pub(super) fn start(
+        self,
+        peers: &[SocketAddr],
+        limits: usize,
+        cpus: Option<&CpuList>,
+    ) -> Result<RealHost, BenchError> {
+        let Self { program, folder, credentials } = self;
+        let loopback = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let udp_ports = ports(2, free_udp_port)?;
+        let udp = loopback(udp_ports[0]);
+        let own = loopback(udp_ports[1]);
+        let http = loopback(free_tcp_port()?);
+        // The member listens on the port of the first host.
+        let hosts: Vec<_> = [own].iter().chain(peers).map(SocketAddr::to_string).collect();
+        let hosts = hosts.join(",");
+        let init = format!("init -o - --udp {udp} --http {http} --unix {SOCKET} --peer {hosts}");
+        // A benchmark must not listen beyond loopback.
+        let mut text = output_of(program, &folder, &init)?.replace("0.0.0.0:", "127.0.0.1:");
+        text.extend(LIMITS[..limits].iter().map(|(_, table)| *table));
+        let file = folder.write(FILE, &text)?;
+        let namer = namer(&text, &file, credentials.secret().bytes())?;
+        let mut command = Command::new(program);
+        command.arg("--config").arg(file).args(["--node", MEMBER]);
+        let process = Process::start(MEMBER, &mut command, &folder, cpus)?;
+        Ok(RealHost { process, http, udp, limits, namer, folder })
+    }
+}
+
+impl RealHost {
+    /// The path of the stream socket for checks.
+    pub(super) fn socket(&self) -> PathBuf {
+        self.folder.path().join(SOCKET)
+    }
+
+    /// Returns the buckets of the first `keys` keys, and of their addresses.
+    pub(super) fn buckets(&self, keys: u64) -> BucketTable {
+        let mut buckets = Vec::new();
+        for (name, table) in &LIMITS[..self.limits] {
+            let reader = self.namer.usage_reader(name).expect("each limit has a single key");
+            let mut callers = Keys::sequence(0, keys).with_addresses(table.contains("{ip}"));
+            buckets.extend((0..keys).map(|_| match callers.next_caller() {
+                (_, Some(address)) => reader.bucket(address.as_bytes()),
+                (key, None) => reader.bucket(&key),
+            }));
+        }
+        BucketTable::new(buckets)
+    }
+
+    /// Returns the bucket of the key `number` in the first limit.
+    pub(super) fn bucket(&self, number: u64) -> BucketId {
+        let reader = self.namer.usage_reader(LIMITS[0].0).expect("each limit has a single key");
+        reader.bucket(&key_text(number))
+    }
+
+    /// Asks the member whether the key `number` has any usage.
+    ///
+    /// # Errors
+    /// Fails if the member does not answer.
+    pub(super) fn has_usage(&self, number: u64) -> Result<bool, BenchError> {
+        let fail =
+            |error: &dyn std::fmt::Display| BenchError::because("cannot peek at a key", error);
+        let key = key_text(number);
+        let peek = Request::check(ENDPOINT.as_bytes(), &key).with_op(Op::Peek).with_cost(0);
+        let mut request = Vec::new();
+        let mut writer = RequestWriter::new(&mut request, 1);
+        writer.check(&peek, None).expect("one short check fits in a frame");
+        writer.finish();
+        let reply = exchange(self.udp, &request).map_err(|error| fail(&error))?;
+        let ServerFrame::Reply(reply) = decode_reply(&reply).map_err(|error| fail(&error))? else {
+            return Err(fail(&"the member refuses the frame"));
+        };
+        Ok(reply.answers().flatten().any(|answer| answer.remaining < answer.limit))
+    }
+
+    /// Reads the member's status.
+    ///
+    /// # Errors
+    /// Fails if the member does not answer.
+    pub(super) fn status(&self) -> Result<StatusExcerpt, BenchError> {
+        serde_json::from_str(&self.page("/v1/status")?)
+            .map_err(|error| BenchError::because("cannot read the member's status", error))
+    }
+
+    /// Reads the values of `series`, whose names lack the prefix `rlnode_cluster_`.
+    ///
+    /// # Errors
+    /// Fails if the member does not answer, or lacks one.
+    pub(super) fn metrics<const N: usize>(
+        &self,
+        series: [&str; N],
+    ) -> Result<[u64; N], BenchError> {
+        let text = self.page("/metrics")?;
+        let mut values = [0; N];
+        for (value, name) in values.iter_mut().zip(series) {
+            let prefix = format!("rlnode_cluster_{name} ");
+            let found = text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok());
+            *value = found.ok_or_else(|| BenchError::new(format!("no metric ends in `{name}`")))?;
+        }
+        Ok(values)
+    }
+
+    fn page(&self, path: &str) -> Result<String, BenchError> {
+        let page = http_get(self.http, path).map(|(_, body)| body);
+        page.map_err(|error| BenchError::because(format!("cannot read `{path}`"), error))
+    }
+}
+
+/// Runs `program` in `folder` with `arguments`, which spaces separate.
+fn output_of(program: &Path, folder: &Folder, arguments: &str) -> Result<String, BenchError> {
+    let tried = format!("`{} {arguments}` failed", program.display());
+    let mut command = Command::new(program);
+    command.args(arguments.split(' ')).current_dir(folder.path()).stdin(Stdio::null());
+    let output = command.output().map_err(|error| BenchError::because(&tried, error))?;
+    if !output.status.success() {
+        return Err(BenchError::because(tried, String::from_utf8_lossy(&output.stderr)));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn namer(text: &str, file: &Path, secret: [u8; 16]) -> Result<Limiter, BenchError> {
+    let host = HostContext { name: MEMBER.into(), environment: Default::default() };
+    let config = config::parse(text.as_bytes(), file, &host)
+        .map_err(|errors| BenchError::because("the member's file is invalid", errors))?;
+    let when_full = WhenFull::Overflow;
+    let store = StoreConfig { memory_bytes: 16 << 20, entries_max: None, when_full, secret };
+    Ok(Limiter::new(config.plan, store))
+}
+
+fn exchange(address: SocketAddr, request: &[u8]) -> std::io::Result<Vec<u8>> {
+    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+    socket.set_read_timeout(Some(PEEK_TIMEOUT))?;
+    socket.connect(address)?;
+    socket.send(request)?;
+    let mut reply = vec![0; 2048];
+    let len = socket.recv(&mut reply)?;
+    reply.truncate(len);
+    Ok(reply)
+}

@@ -1,0 +1,326 @@
+//! One run: the cluster forms, the peers record the member and play that back, and the member must
+//! show that it has applied everything.
+
+use std::panic::resume_unwind;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use bench::clock::{self, NS_PER_MS, NS_PER_S};
+use bench::convert::{to_ns, to_usize};
+use bench::error::BenchError;
+use bench::generator::ServerAddress;
+use bench::histogram::TimeHistogram;
+use bench::keys::Keys;
+use member::DEFAULT_FAILURE_TIMEOUT;
+use rustix::process::getpid;
+
+use super::super::options::SyncOptions;
+use super::super::pause;
+use super::super::sender::SYNC_THREAD;
+use super::host::{HostFiles, KEY_CHECKS_PER_MINUTE, RealHost};
+use super::links::{PEERS_THREAD, PeerLinks};
+use super::peers::PeerCounts;
+use super::report::{FleetLoad, MemberFigures, SizingFault, SizingRun};
+use super::script::{BucketTable, RECORDING_NS, Script, usage};
+use crate::procfs;
+use crate::traffic::{LoadTally, LoadTarget, Shape, SteadyClient, Until};
+
+/// Deltas carry levels once the membership has been stable for two seconds.
+const SETTLING: Duration = Duration::from_millis(2200);
+/// The member's log of received usage is full after one and a half seconds.
+pub(super) const WARM_UP: Duration = Duration::from_secs(2);
+/// How long the member may take for the last batches, and to show them in its metrics.
+const DRAIN_NS_MAX: u64 = 3 * NS_PER_S;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The member must acknowledge this percentage of the deltas, and answer as many of its own checks.
+const KEPT_UP_PERCENT: u64 = 97;
+/// A batch that has waited this long for its acknowledgement is in a queue.
+const QUEUE_NS_MIN: u64 = 50 * NS_PER_MS;
+/// Peers that are later than this send their batches in bursts, which no real fleet does.
+const PEERS_LATE_NS_MAX: u64 = 250 * NS_PER_MS;
+/// The frames of checks in flight. They cover a short stall of the member.
+const WINDOW: usize = 64;
+/// The usage of a witness key, which stays visible for half a minute.
+const WITNESS_UNITS: i64 = 50;
+
+/// Measures a new member, which runs `program`.
+///
+/// # Errors
+/// Fails if the member does not start, or cannot be observed.
+pub(super) fn measure(
+    load: FleetLoad,
+    program: &Path,
+    options: &SyncOptions,
+) -> Result<SizingRun, BenchError> {
+    // Real hosts would deny checks then, and send other deltas than a script can.
+    if load.hosts * load.checks_per_s * 60 > load.keys * KEY_CHECKS_PER_MINUTE {
+        return Ok(SizingRun::Fault(SizingFault::TooFewKeys));
+    }
+    let files = HostFiles::new(program)?;
+    let links = PeerLinks::start(to_usize(load.hosts - 1), &files.credentials)?;
+    let cpus = options.sizing.pin.as_ref().map(|pins| &pins.server);
+    let host = files.start(&links.addresses, to_usize(load.limits), cpus)?;
+    let stage = Stage { load, host: &host, links: &links };
+    host.process.wait_until(|| stage.is_whole())?;
+
+    let shape = Shape {
+        connections: 1,
+        window: WINDOW,
+        checks: to_usize(options.sizing.batch),
+        checks_per_s: Some(load.checks_per_s),
+    };
+    // Checks over UDP would count as packets of the replication.
+    let target = LoadTarget::frames(ServerAddress::Unix(host.socket()));
+    let keys = Keys::uniform(load.keys, 1).with_addresses(true);
+    let mut client = SteadyClient::open(&target, shape, keys)?;
+    let stop = AtomicBool::new(false);
+    let (window, tally) = thread::scope(|scope| {
+        let checking = scope.spawn(|| client.run(Until::Stopped(&stop)));
+        let window = stage.play(options.duration);
+        stop.store(true, Ordering::Relaxed);
+        (window, checking.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    });
+    let window = window?;
+    // An overloaded member may fail its client too, but the overload is the finding.
+    if let Some(fault) = window.fault() {
+        return Ok(SizingRun::Fault(fault));
+    }
+    let tally = tally?;
+    Ok(match stage.verify(&tally)? {
+        Some(fault) => SizingRun::Fault(fault),
+        None => SizingRun::Figures(window.figures(&tally)),
+    })
+}
+
+struct Stage<'s> {
+    load: FleetLoad,
+    host: &'s RealHost,
+    links: &'s PeerLinks,
+}
+
+impl Stage<'_> {
+    /// Whether the member counts and reaches all hosts.
+    fn is_whole(&self) -> bool {
+        let cluster = self.host.status().ok().and_then(|status| status.cluster);
+        let hosts = to_usize(self.load.hosts);
+        cluster.is_some_and(|it| it.members == hosts && it.reached == hosts)
+    }
+
+    /// Records the member, lets the peers play, and observes the member for `duration`.
+    fn play(&self, duration: Duration) -> Result<Window, BenchError> {
+        let settled_ns = clock::now_ns() + to_ns(SETTLING);
+        let table = self.host.buckets(self.load.keys);
+        self.pause(Duration::from_nanos(settled_ns.saturating_sub(clock::now_ns())))?;
+        let script = self.record(table)?;
+        self.links.lock().peers.play(clock::now_ns(), script);
+        self.pause(WARM_UP)?;
+        let first = self.sample()?;
+        self.pause(duration)?;
+        let last = self.sample()?;
+        let witness = |peer| usage(self.host.bucket(witness_key(peer)), WITNESS_UNITS);
+        let witnesses: Vec<_> = (1..self.load.hosts).map(witness).collect();
+        self.links.lock().peers.finish(&witnesses);
+        Ok(Window { first, last })
+    }
+
+    fn record(&self, table: BucketTable) -> Result<Script, BenchError> {
+        self.links.lock().peers.begin_recording(clock::now_ns());
+        self.pause(Duration::from_nanos(RECORDING_NS))?;
+        let recording = self.links.lock().peers.take_recording();
+        Script::new(recording, table, self.load.checks_per_s * self.load.limits)
+    }
+
+    /// Reads the counters, and resets the peers' delays.
+    fn sample(&self) -> Result<Sample, BenchError> {
+        let pid = self.host.process.pid();
+        let mut state = self.links.lock();
+        let at_ns = clock::now_ns();
+        let counts = state.peers.counts.clone();
+        state.peers.counts.ack_delays = TimeHistogram::new();
+        state.peers.counts.late_ns_max = 0;
+        let waiting_ns = state.peers.oldest_in_flight_ns().map_or(0, |sent_ns| at_ns - sent_ns);
+        let (bytes_in, bytes_out) = state.member_bytes();
+        drop(state);
+        Ok(Sample {
+            at_ns,
+            counts,
+            waiting_ns,
+            bytes_in,
+            bytes_out,
+            sync_cpu_ns: procfs::thread_cpu_ns(pid, SYNC_THREAD)?,
+            process_cpu_ns: procfs::cpu_ns(pid)?,
+            peers_cpu_ns: procfs::thread_cpu_ns(getpid(), PEERS_THREAD)?,
+            datagrams: procfs::udp_datagrams_sent()?,
+            rss_bytes: procfs::rss_bytes(pid)?,
+        })
+    }
+
+    /// Asks the member whether it has applied the peers' deltas in a whole cluster.
+    fn verify(&self, tally: &LoadTally) -> Result<Option<SizingFault>, BenchError> {
+        let has_all = self.wait_for_last_deltas()?;
+        let [splits, unknown, dropped, rows_full] = self.host.metrics([
+            "splits_total",
+            "unknown_limits_total",
+            "dropped_total",
+            "rows_full_total",
+        ])?;
+        if splits > 0 || !self.is_whole() {
+            return Ok(Some(SizingFault::Partition));
+        }
+        if dropped + rows_full > 0 {
+            return Ok(Some(SizingFault::MemoryFull));
+        }
+        // A member applies a batch only after all earlier ones of its origin.
+        let mut has_witnesses = true;
+        for peer in 1..self.load.hosts {
+            has_witnesses &= self.host.has_usage(witness_key(peer))?;
+        }
+        if !has_all || !has_witnesses || unknown > 0 {
+            return Ok(Some(SizingFault::Unapplied));
+        }
+        let due = self.load.checks_per_s * (tally.elapsed_ns / NS_PER_MS) / 1000;
+        Ok((tally.decided() * 100 < due * KEPT_UP_PERCENT).then_some(SizingFault::OwnChecks))
+    }
+
+    /// Returns whether the member acknowledges and counts every delta in time.
+    fn wait_for_last_deltas(&self) -> Result<bool, BenchError> {
+        let deadline_ns = clock::now_ns() + DRAIN_NS_MAX;
+        while clock::now_ns() < deadline_ns {
+            self.pause(POLL_INTERVAL)?;
+            let [received] = self.host.metrics(["deltas_total{direction=\"received\"}"])?;
+            let state = self.links.lock();
+            if state.peers.is_drained() && received == state.peers.counts.deltas_sent {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn pause(&self, time: Duration) -> Result<(), BenchError> {
+        pause(&self.host.process, time)
+    }
+}
+
+/// The key that only the last batch of `peer` uses.
+fn witness_key(peer: u64) -> u64 {
+    u64::MAX - peer
+}
+
+/// The counters at one moment.
+struct Sample {
+    at_ns: u64,
+    counts: PeerCounts,
+    /// The age of the oldest batch without an acknowledgement.
+    waiting_ns: u64,
+    bytes_in: u64,
+    bytes_out: u64,
+    sync_cpu_ns: u64,
+    process_cpu_ns: u64,
+    peers_cpu_ns: u64,
+    datagrams: u64,
+    rss_bytes: u64,
+}
+
+/// The measured time.
+struct Window {
+    first: Sample,
+    last: Sample,
+}
+
+impl Window {
+    fn increase(&self, counter: impl Fn(&Sample) -> u64) -> u64 {
+        counter(&self.last) - counter(&self.first)
+    }
+
+    fn fault(&self) -> Option<SizingFault> {
+        let counts = &self.last.counts;
+        let timeout_ns = to_ns(DEFAULT_FAILURE_TIMEOUT);
+        let has_timed_out = counts.ack_delays.at(1.0).max(self.last.waiting_ns) >= timeout_ns;
+        let sent = self.increase(|it| it.counts.deltas_sent);
+        let acknowledged = self.increase(|it| it.counts.deltas_acknowledged);
+        // Under a light load, one batch that is just in flight would look like a queue.
+        let has_queue =
+            acknowledged * 100 < sent * KEPT_UP_PERCENT && self.last.waiting_ns > QUEUE_NS_MIN;
+        // Late peers also read their acknowledgements late, which is not the member's fault.
+        if counts.late_ns_max > PEERS_LATE_NS_MAX || sent == 0 {
+            Some(SizingFault::PeersLate)
+        } else if has_timed_out || has_queue || counts.merge_requests > 0 {
+            Some(SizingFault::Behind)
+        } else {
+            (counts.broken_links > 0).then_some(SizingFault::Partition)
+        }
+    }
+
+    fn figures(&self, tally: &LoadTally) -> MemberFigures {
+        const BYTES_PER_MBIT: f64 = 125e3;
+        const BYTES_PER_MIB: f64 = (1 << 20) as f64;
+        let elapsed_ns = self.increase(|it| it.at_ns) as f64;
+        let per_s = |count: u64| count as f64 * NS_PER_S as f64 / elapsed_ns;
+        let percent = |cpu_ns: u64| 100.0 * cpu_ns as f64 / elapsed_ns;
+        let deltas = self.increase(|it| it.counts.deltas_acknowledged);
+        let sync_ns = self.increase(|it| it.sync_cpu_ns);
+        // The sum loses the time of a thread that ends.
+        let process_ns = self.last.process_cpu_ns.saturating_sub(self.first.process_cpu_ns);
+        MemberFigures {
+            deltas_per_s: per_s(deltas),
+            batches_per_s: per_s(self.increase(|it| it.counts.batches_sent)),
+            process_cpu_percent: percent(process_ns),
+            sync_cpu_percent: percent(sync_ns),
+            process_ns_per_delta: process_ns as f64 / deltas as f64,
+            sync_ns_per_delta: sync_ns as f64 / deltas as f64,
+            mbit_per_s_in: per_s(self.increase(|it| it.bytes_in)) / BYTES_PER_MBIT,
+            mbit_per_s_out: per_s(self.increase(|it| it.bytes_out)) / BYTES_PER_MBIT,
+            packets_per_s: per_s(self.increase(|it| it.datagrams)),
+            memory_mib: self.last.rss_bytes as f64 / BYTES_PER_MIB,
+            ack_p99_ms: self.last.counts.ack_delays.at(0.99) as f64 / NS_PER_MS as f64,
+            denied_checks: tally.denied as f64,
+            peers_cpu_percent: percent(self.increase(|it| it.peers_cpu_ns)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::peers::ScriptedPeers;
+    use super::*;
+
+    /// Returns the fault of a healthy window after `change`.
+    fn fault(change: impl Fn(&mut Sample)) -> Option<SizingFault> {
+        let sample = |deltas| Sample {
+            at_ns: 0,
+            counts: PeerCounts {
+                deltas_sent: deltas,
+                deltas_acknowledged: deltas,
+                ..ScriptedPeers::new(1, [0; 16]).counts
+            },
+            waiting_ns: 0,
+            bytes_in: 0,
+            bytes_out: 0,
+            sync_cpu_ns: 0,
+            process_cpu_ns: 0,
+            peers_cpu_ns: 0,
+            datagrams: 0,
+            rss_bytes: 0,
+        };
+        let mut window = Window { first: sample(0), last: sample(100) };
+        change(&mut window.last);
+        window.fault()
+    }
+
+    #[test]
+    fn a_queue_a_timeout_a_lost_link_or_late_peers_spoil_a_run() {
+        assert_eq!(fault(|_| {}), None);
+        assert_eq!(fault(|it| it.counts.deltas_acknowledged = 96), None);
+        let queue = |it: &mut Sample| {
+            it.counts.deltas_acknowledged = 96;
+            it.waiting_ns = 2 * QUEUE_NS_MIN;
+        };
+        assert_eq!(fault(queue), Some(SizingFault::Behind));
+        assert_eq!(fault(|it| it.waiting_ns = NS_PER_S), Some(SizingFault::Behind));
+        assert_eq!(fault(|it| it.counts.merge_requests = 1), Some(SizingFault::Behind));
+        assert_eq!(fault(|it| it.counts.broken_links = 1), Some(SizingFault::Partition));
+        assert_eq!(fault(|it| it.counts.late_ns_max = NS_PER_S), Some(SizingFault::PeersLate));
+    }
+}
