@@ -24,6 +24,13 @@ BUSY_COMMANDS = [
     f"{BUSY} --members 16 --rate 30",
     f"{BUSY} --members 16 --rate 1000 --limits local --no-flood",
 ]
+SIZING = "rlbench sync --duration 3s"
+SIZING_COMMANDS = [
+    f"{SIZING} --hosts 8,32,64 --checks 1000,5000",
+    f"{SIZING} --hosts 64 --limits 1,3",
+    # Single checks would take the CPU time that the scripted peers need.
+    f"{SIZING} --hosts 64 --ceiling --checks 8000 --batch 16",
+]
 
 
 SECTIONS = [
@@ -48,5 +55,16 @@ SECTIONS = [
         phase, one key of each limit floods all members for 12 s. The price is N - 1
         overdrafts. [bench/README.md](../../bench/README.md#busy) has the method.""",
         BUSY_COMMANDS,
+    ),
+    Section(
+        "Sizing",
+        """One real member has the file of `rlnode init`, and the other hosts are
+        scripted. All hosts draw their checks from a million keys, so nearly every check
+        becomes a delta for each limit. The second limit counts addresses, and the third
+        is a monthly quota. The figures are the member's: `thread` is its replication
+        thread, CPU is in % of one CPU, and packets are those of both directions. The
+        last table has the most checks with which the member kept up.
+        [bench/README.md](../../bench/README.md#scripted-peers) has the method.""",
+        SIZING_COMMANDS,
     ),
 ]
