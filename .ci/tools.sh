@@ -69,6 +69,7 @@ install_packages() {
         command -v "${entry%%:*}" >/dev/null || packages+=("${entry##*:}")
     done
     [[ -e /usr/lib/nginx/modules/ngx_http_lua_module.so ]] || packages+=(libnginx-mod-http-lua)
+    [[ -e /usr/lib/nginx/modules/ngx_stream_module.so ]] || packages+=(libnginx-mod-stream)
     # nginx needs these to configure its module.
     [[ -e /usr/include/pcre2.h ]] || packages+=(libpcre2-dev)
     [[ -e /usr/include/zlib.h ]] || packages+=(zlib1g-dev)

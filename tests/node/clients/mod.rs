@@ -20,6 +20,7 @@ mod prometheus;
 mod proxy;
 mod redis;
 mod site;
+mod tier;
 mod tls;
 mod traefik;
 

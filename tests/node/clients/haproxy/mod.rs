@@ -6,6 +6,7 @@ mod http2;
 mod lua;
 mod site;
 mod spoe;
+mod tier;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

@@ -11,6 +11,7 @@ mod recipe;
 mod replay;
 mod reports;
 mod shared;
+mod tier;
 
 use std::fs;
 use std::path::{Path, PathBuf};
