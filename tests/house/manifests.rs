@@ -120,6 +120,8 @@ const MAY_IMPORT: [(&str, &[&str]); 24] = [
             "rlnode-relay",
             "rlnode-lab",
             "rlnode-bench",
+            // Only its example imports the state machine, to count frames on virtual time.
+            "rlnode-cluster",
             TESTKIT,
         ],
     ),
