@@ -47,7 +47,7 @@ fn a_member_applies_the_deltas_of_scripted_peers() {
         let arguments = "--hosts 5 --checks 100 --limits 3 --keys 5000 --duration 1s";
         let (run, code) = beside_scripted_peers(arguments);
         // A stall of the machine causes these faults, but never unapplied deltas.
-        let stalls = ["partition", "behind", "peers_late", "own_checks"];
+        let stalls = ["partition", "behind", "peers_late", "own_checks", "machine_busy"];
         let may_have_stalled = stalls.iter().any(|fault| run["fault"] == *fault);
         (!may_have_stalled).then_some((run, code))
     });

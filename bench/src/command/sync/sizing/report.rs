@@ -93,6 +93,7 @@ pub(super) enum SizingFault {
     Unapplied,
     OwnChecks,
     PeersLate,
+    MachineBusy,
     TooFewKeys,
 }
 
@@ -105,6 +106,7 @@ impl SizingFault {
             Self::Unapplied => "the member did not apply all deltas",
             Self::OwnChecks => "the member's own checks fell behind",
             Self::PeersLate => "the scripted peers fell behind",
+            Self::MachineBusy => "other programs slowed the member down",
             Self::TooFewKeys => "the keys would exceed their limit; raise `--keys`",
         }
     }

@@ -24,7 +24,7 @@ use super::links::{PEERS_THREAD, PeerLinks};
 use super::peers::PeerCounts;
 use super::report::{FleetLoad, MemberFigures, SizingFault, SizingRun};
 use super::script::{BucketTable, RECORDING_NS, Script, usage};
-use crate::procfs;
+use crate::procfs::{self, Machine, MachineTime};
 use crate::traffic::{LoadTally, LoadTarget, Shape, SteadyClient, Until};
 
 /// Deltas carry levels once the membership has been stable for two seconds.
@@ -40,6 +40,8 @@ const KEPT_UP_PERCENT: u64 = 97;
 const QUEUE_NS_MIN: u64 = 50 * NS_PER_MS;
 /// Peers that are later than this send their batches in bursts, which no real fleet does.
 const PEERS_LATE_NS_MAX: u64 = 250 * NS_PER_MS;
+/// Other programs that use this percentage of a CPU may be why the member falls behind.
+const OTHERS_CPU_PERCENT_MAX: u64 = 30;
 /// The frames of checks in flight. They cover a short stall of the member.
 const WINDOW: usize = 64;
 /// The usage of a witness key, which stays visible for half a minute.
@@ -85,7 +87,8 @@ pub(super) fn measure(
     let window = window?;
     // An overloaded member may fail its client too, but the overload is the finding.
     if let Some(fault) = window.fault() {
-        return Ok(SizingRun::Fault(fault));
+        let is_excused = fault == SizingFault::Behind && window.is_disturbed(Machine::this().cpus);
+        return Ok(SizingRun::Fault(if is_excused { SizingFault::MachineBusy } else { fault }));
     }
     let tally = tally?;
     Ok(match stage.verify(&tally)? {
@@ -152,6 +155,8 @@ impl Stage<'_> {
             sync_cpu_ns: procfs::thread_cpu_ns(pid, SYNC_THREAD)?,
             process_cpu_ns: procfs::cpu_ns(pid)?,
             peers_cpu_ns: procfs::thread_cpu_ns(getpid(), PEERS_THREAD)?,
+            bench_cpu_ns: clock::process_cpu_ns(),
+            machine: MachineTime::now()?,
             datagrams: procfs::udp_datagrams_sent()?,
             rss_bytes: procfs::rss_bytes(pid)?,
         })
@@ -219,6 +224,8 @@ struct Sample {
     sync_cpu_ns: u64,
     process_cpu_ns: u64,
     peers_cpu_ns: u64,
+    bench_cpu_ns: u64,
+    machine: MachineTime,
     datagrams: u64,
     rss_bytes: u64,
 }
@@ -253,6 +260,20 @@ impl Window {
         }
     }
 
+    /// Whether other programs have used much of the machine's `cpus`.
+    fn is_disturbed(&self, cpus: usize) -> bool {
+        let elapsed_ns = self.increase(|it| it.at_ns);
+        let busy_permille = 1000 - self.last.machine.since(self.first.machine).idle_permille();
+        let busy_ns = elapsed_ns / 1000 * busy_permille * cpus as u64;
+        let own_ns = self.process_ns() + self.increase(|it| it.bench_cpu_ns);
+        busy_ns.saturating_sub(own_ns) > elapsed_ns / 100 * OTHERS_CPU_PERCENT_MAX
+    }
+
+    fn process_ns(&self) -> u64 {
+        // The sum loses the time of a thread that ends.
+        self.last.process_cpu_ns.saturating_sub(self.first.process_cpu_ns)
+    }
+
     fn figures(&self, tally: &LoadTally) -> MemberFigures {
         const BYTES_PER_MBIT: f64 = 125e3;
         const BYTES_PER_MIB: f64 = (1 << 20) as f64;
@@ -261,8 +282,7 @@ impl Window {
         let percent = |cpu_ns: u64| 100.0 * cpu_ns as f64 / elapsed_ns;
         let deltas = self.increase(|it| it.counts.deltas_acknowledged);
         let sync_ns = self.increase(|it| it.sync_cpu_ns);
-        // The sum loses the time of a thread that ends.
-        let process_ns = self.last.process_cpu_ns.saturating_sub(self.first.process_cpu_ns);
+        let process_ns = self.process_ns();
         MemberFigures {
             deltas_per_s: per_s(deltas),
             batches_per_s: per_s(self.increase(|it| it.counts.batches_sent)),
@@ -301,6 +321,8 @@ mod tests {
             sync_cpu_ns: 0,
             process_cpu_ns: 0,
             peers_cpu_ns: 0,
+            bench_cpu_ns: 0,
+            machine: MachineTime::default(),
             datagrams: 0,
             rss_bytes: 0,
         };
