@@ -29,7 +29,7 @@ SIZING_COMMANDS = [
     f"{SIZING} --hosts 8,32,64 --checks 1000,5000",
     f"{SIZING} --hosts 64 --limits 1,3",
     # Single checks would take the CPU time that the scripted peers need.
-    f"{SIZING} --hosts 64 --ceiling --checks 8000 --batch 16",
+    "rlbench sync --ceiling --duration 3s --hosts 64 --checks 8000 --batch 16",
 ]
 
 
@@ -63,7 +63,8 @@ SECTIONS = [
         becomes a delta for each limit. The second limit counts addresses, and the third
         is a monthly quota. The figures are the member's: `thread` is its replication
         thread, CPU is in % of one CPU, and packets are those of both directions. The
-        last table has the most checks with which the member kept up.
+        last table has the most checks with which the member kept up. That is only a
+        lower bound if the scripted peers fell behind first.
         [bench/README.md](../../bench/README.md#scripted-peers) has the method.""",
         SIZING_COMMANDS,
     ),

@@ -36,6 +36,7 @@ WITH_TARGETS = tuple(
         "idle",
         "instructions",
         "member",
+        "sync --ceiling",
     )
 )
 # Whatever the exit status, a run is broken if it prints such a line.
