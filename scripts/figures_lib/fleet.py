@@ -27,7 +27,7 @@ BUSY_COMMANDS = [
 SIZING = "rlbench sync --duration 3s"
 SIZING_COMMANDS = [
     f"{SIZING} --hosts 8,32,64 --checks 1000,5000",
-    f"{SIZING} --hosts 64 --limits 1,3",
+    f"{SIZING} --hosts 64 --checks 1000 --limits 1,3",
     # Single checks would take the CPU time that the scripted peers need.
     "rlbench sync --ceiling --duration 3s --hosts 64 --checks 8000 --batch 16",
 ]
