@@ -44,20 +44,13 @@ pub(crate) fn run() -> Result<Outcome, BenchError> {
     let _ = rustix::process::getppid();
     let after = runtime.block_on(sender.status_now());
     if after.cluster.reached < NAMES.len() || after.cluster.counts.splits > 0 {
-        return Err(BenchError::new(
-            "the sender has lost a peer; use a quiet machine",
-        ));
+        return Err(BenchError::new("the sender has lost a peer; use a quiet machine"));
     }
     if late_ns > LATE_NS_MAX {
-        return Err(BenchError::new(
-            "the load has fallen behind; use a quiet machine",
-        ));
+        return Err(BenchError::new("the load has fallen behind; use a quiet machine"));
     }
     Ok(vec![
-        (
-            "deltas",
-            after.cluster.counts.deltas_sent - before.cluster.counts.deltas_sent,
-        ),
+        ("deltas", after.cluster.counts.deltas_sent - before.cluster.counts.deltas_sent),
         ("sender-thread", sender_thread),
         ("receiver-thread", receiver_thread),
     ])
@@ -96,18 +89,12 @@ fn start(folder: &Folder, ports: &[u16], index: usize) -> Result<(Member, u64), 
         tls: TlsFiles::in_folder(folder.path(), NAMES[index]),
         forget_after: DEFAULT_FORGET_AFTER,
     };
-    let clock = Clock {
-        now_ns: clock::now_ns,
-        unix_ns: clock::unix_ns,
-    };
+    let clock = Clock { now_ns: clock::now_ns, unix_ns: clock::unix_ns };
     let earlier = sync_threads()?;
     let member = Member::start(settings, load::plan(), load::store(), clock)
         .map_err(|error| BenchError::because(NAMES[index], error))?;
     let thread = sync_threads()?.difference(&earlier).next().copied();
-    Ok((
-        member,
-        thread.ok_or_else(|| BenchError::new(format!("no thread is `{SYNC_THREAD}`")))?,
-    ))
+    Ok((member, thread.ok_or_else(|| BenchError::new(format!("no thread is `{SYNC_THREAD}`")))?))
 }
 
 fn sync_threads() -> Result<BTreeSet<u64>, BenchError> {
@@ -115,12 +102,7 @@ fn sync_threads() -> Result<BTreeSet<u64>, BenchError> {
     let listing = fs::read_dir(TASKS).map_err(|error| BenchError::because(TASKS, error))?;
     let id = |entry: fs::DirEntry| {
         let name = fs::read_to_string(entry.path().join("comm")).ok()?;
-        entry
-            .file_name()
-            .to_str()?
-            .parse()
-            .ok()
-            .filter(|_| name.trim_end() == SYNC_THREAD)
+        entry.file_name().to_str()?.parse().ok().filter(|_| name.trim_end() == SYNC_THREAD)
     };
     Ok(listing.flatten().filter_map(id).collect())
 }

@@ -44,10 +44,7 @@ pub(crate) fn run() -> Result<Outcome, BenchError> {
     }
     let [sender, receiver, _] = &network.nodes;
     Ok(vec![
-        (
-            "deltas",
-            sender.cluster.counts().deltas_sent - deltas_before,
-        ),
+        ("deltas", sender.cluster.counts().deltas_sent - deltas_before),
         ("sender-frames", sender.frames),
         ("receiver-frames", receiver.frames),
         ("sender-wakeups", sender.wakeups),
@@ -85,15 +82,10 @@ impl Network {
         let mut nodes = [0, 1, 2].map(VirtualNode::new);
         for (index, node) in nodes.iter_mut().enumerate() {
             for other in others(index) {
-                node.cluster
-                    .connected(START_NS, link(other), index < other, Identity::Fleet);
+                node.cluster.connected(START_NS, link(other), index < other, Identity::Fleet);
             }
         }
-        Self {
-            now_ns: START_NS,
-            nodes,
-            in_transit: VecDeque::new(),
-        }
+        Self { now_ns: START_NS, nodes, in_transit: VecDeque::new() }
     }
 
     fn run_bursts(&mut self, callers: &mut Callers, bursts: u64) -> Result<(), BenchError> {
@@ -101,11 +93,9 @@ impl Network {
             let sender = &mut self.nodes[0];
             callers.send_burst(|requests| {
                 let mut admitted = 0;
-                sender
-                    .limiter
-                    .decide_batch(self.now_ns, requests, |decision| {
-                        admitted += u64::from(decision.is_ok_and(|it| it.verdict.allowed));
-                    });
+                sender.limiter.decide_batch(self.now_ns, requests, |decision| {
+                    admitted += u64::from(decision.is_ok_and(|it| it.verdict.allowed));
+                });
                 admitted
             })?;
             if sender.limiter.flush_wanted() {
@@ -120,10 +110,7 @@ impl Network {
         let end_ns = self.now_ns + time_ns;
         while self.next_ns() < end_ns {
             self.now_ns = self.next_ns();
-            while let Some(it) = self
-                .in_transit
-                .pop_front_if(|it| it.arrival_ns <= self.now_ns)
-            {
+            while let Some(it) = self.in_transit.pop_front_if(|it| it.arrival_ns <= self.now_ns) {
                 let node = &mut self.nodes[it.to];
                 node.cluster.received(self.now_ns, link(it.from), &it.frame);
                 node.due_ns = self.now_ns;
@@ -139,10 +126,7 @@ impl Network {
 
     fn next_ns(&self) -> u64 {
         let arrival_ns = self.in_transit.front().map_or(u64::MAX, |it| it.arrival_ns);
-        self.nodes
-            .iter()
-            .map(|node| node.due_ns)
-            .fold(arrival_ns, u64::min)
+        self.nodes.iter().map(|node| node.due_ns).fold(arrival_ns, u64::min)
     }
 
     /// Polls the node `index`, and sends its frames.
@@ -159,12 +143,7 @@ impl Network {
                 node.frames += 1;
                 let to = to_usize(link.0);
                 let arrival_ns = now_ns + TRANSIT_NS;
-                self.in_transit.push_back(Transit {
-                    arrival_ns,
-                    from: index,
-                    to,
-                    frame,
-                });
+                self.in_transit.push_back(Transit { arrival_ns, from: index, to, frame });
             }
         }
     }
@@ -187,22 +166,13 @@ impl VirtualNode {
             keep_for_ns: DEFAULT_KEEP_FOR_NS,
         };
         let view = Cluster::<()>::initial_view(&settings);
-        let share = ShareConfig {
-            sync_interval_ns: SYNC_INTERVAL_NS,
-            view,
-        };
+        let share = ShareConfig { sync_interval_ns: SYNC_INTERVAL_NS, view };
         let limiter = Arc::new(Limiter::new_member(load::plan(), load::store(), share));
         limiter.set_wall(START_NS, START_UNIX_NS);
         let incarnation = index as u64 + 1;
         let mut cluster = Cluster::new(settings, Arc::clone(&limiter), incarnation, START_NS);
         cluster.set_wall_clock(START_NS, START_UNIX_NS / NS_PER_MS);
-        Self {
-            cluster,
-            limiter,
-            due_ns: START_NS,
-            frames: 0,
-            wakeups: 0,
-        }
+        Self { cluster, limiter, due_ns: START_NS, frames: 0, wakeups: 0 }
     }
 
     fn is_whole(&self) -> bool {

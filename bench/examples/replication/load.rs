@@ -44,9 +44,7 @@ impl Callers {
         let requests: Vec<_> = callers.iter().map(check_of).collect();
         match decide(&requests) {
             BURST_CHECKS => Ok(()),
-            admitted => Err(BenchError::new(format!(
-                "only {admitted} checks of a burst passed"
-            ))),
+            admitted => Err(BenchError::new(format!("only {admitted} checks of a burst passed"))),
         }
     }
 }
@@ -59,37 +57,20 @@ fn check_of((key, address): &([u8; KEY_BYTES], Option<String>)) -> Request<'_> {
 /// A bucket per key, a bucket per address and a calendar month. No caller exhausts any.
 pub(crate) fn plan() -> Plan {
     let bucket = |name, count| {
-        let rate = Rate {
-            count,
-            period_ns: 60 * NS_PER_S,
-        };
+        let rate = Rate { count, period_ns: 60 * NS_PER_S };
         Limit::new(name, Quota::TokenBucket { rate, burst: count })
     };
     let month = Calendar::new(CalendarSpan::Month, "UTC").expect("UTC is a time zone");
     let window = Window::Calendar(month);
     let limits = vec![
         bucket("per-key", 1_000_000),
-        Limit {
-            key: "{ip}".into(),
-            ..bucket("per-address", 2_000_000)
-        },
-        Limit::new(
-            "monthly",
-            Quota::FixedWindow {
-                limit: 1_000_000_000,
-                window,
-            },
-        ),
+        Limit { key: "{ip}".into(), ..bucket("per-address", 2_000_000) },
+        Limit::new("monthly", Quota::FixedWindow { limit: 1_000_000_000, window }),
     ];
     Plan::compile(limits, Unmatched::Deny).expect("the limits are valid")
 }
 
 pub(crate) fn store() -> StoreConfig {
     let when_full = WhenFull::Overflow;
-    StoreConfig {
-        memory_bytes: 256 << 20,
-        entries_max: None,
-        when_full,
-        secret: [5; 16],
-    }
+    StoreConfig { memory_bytes: 256 << 20, entries_max: None, when_full, secret: [5; 16] }
 }
