@@ -129,14 +129,16 @@ impl Tier {
         assert!(passed.abs_diff(LIMIT) < LIMIT / 2, "{passed} of {LIMIT} have passed");
     }
 
-    /// Asserts that no member checks the requests of `gateway`, and that these still pass.
+    /// Asserts that no member checks the requests of `gateway`, and that these pass promptly.
     #[track_caller]
     pub(super) fn assert_is_refused(&self, gateway: &Proxy, why: &str) {
         let before = self.checks();
+        let stopwatch = Stopwatch::start();
         for _ in 0..3 {
             let response = ask(gateway, "refused");
             assert_eq!((response.status, is_checked(&response)), (200, false), "{why}");
         }
+        assert!(stopwatch.elapsed() < Duration::from_secs(3), "{why}: {:?}", stopwatch.elapsed());
         assert_eq!(self.checks(), before, "{why}");
     }
 

@@ -2,11 +2,14 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 
+use testkit::process::finish;
 use testkit::time::PATIENCE;
 
 use super::spoe::start;
 use crate::clients::Application;
+use crate::clients::flood::{await_turn, flood_during};
 use crate::clients::proxy::{Proxy, block, installed, replaced};
 use crate::clients::tier::{PAGE, Tier};
 
@@ -47,14 +50,36 @@ fn a_wrong_certificate_gets_no_verdict_and_shows_in_a_log() {
         tier.assert_is_refused(&gateway(&program, &tier, &application, &[edit]), edit.1);
     }
     assert!(tier.nodes.iter().any(|it| it.log().count("refus") > 0));
-    for edit in [
+    // These fail the health checks too. The gateways start together, and so wait for that only once.
+    let edits = [
         ("edge.pem", "expired.pem"),
         ("edge.pem", "foreign.pem"),
         ("rlnode.internal", "other.internal"),
         ("access-ca.crt", "other/access-ca.crt"),
-    ] {
-        let gateway = gateway(&program, &tier, &application, &[edit]);
+    ];
+    for (gateway, why) in edits.map(|it| (gateway(&program, &tier, &application, &[it]), it.1)) {
         assert!(gateway.log.wait_for("no server available", PATIENCE), "{}", gateway.log.text());
-        tier.assert_is_refused(&gateway, edit.1);
+        tier.assert_is_refused(&gateway, why);
     }
+}
+
+/// With the shipped backend's settings, a flood's handshakes made HAProxy mark every busy member down.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_flood_is_limited_since_haproxy_3_1() {
+    let Some(program) = installed("haproxy") else { return };
+    let Some(wrk) = installed("wrk") else { return };
+    // Older versions cannot bound their connections, as the page warns.
+    let mut condition = Command::new(&program);
+    condition.args(["-cc", "version_atleast(3.1)"]);
+    if finish(condition).code != Some(0) {
+        return;
+    }
+    let _turn = await_turn();
+    let tier = Tier::start();
+    let gateway = gateway(&program, &tier, &Application::start(), &[]);
+    let (flooded, ()) = flood_during(&wrk, gateway.address, 1_000, 4, || ());
+    // The failure mode would pass 1,000.
+    assert!(flooded.passed < 200 && flooded.failed == 0, "{flooded:?}\n{}", gateway.log.text());
+    assert!(flooded.denied > flooded.passed, "{flooded:?}");
 }
