@@ -128,6 +128,11 @@ impl<W> Cluster<W> {
         self.node.startup().is_some_and(|(it, group)| it.is_blocked_by_own_files(now_ns, group))
     }
 
+    /// Returns whether this node stays in its startup because a full cluster refuses it.
+    pub fn is_turned_away(&self, now_ns: u64) -> bool {
+        self.node.startup().is_some_and(|(it, group)| it.is_turned_away(now_ns, group))
+    }
+
     /// Records a stranger: an incompatible node that answered a dial of the peer address `address`
     /// and calls itself `name`. Do not call this for one of this node's own addresses.
     pub fn found_stranger(

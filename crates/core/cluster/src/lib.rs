@@ -49,6 +49,7 @@ pub use cluster::Cluster;
 pub use config::{CertifiedNames, DEFAULT_KEEP_FOR_NS, Identity, LinkId, NodeSettings, Restored};
 pub use event::{Cause, ClusterEvent};
 pub use link::clock::SKEW_MAX_MS;
+pub use link::handshake::FULL_CLUSTER_ADVICE;
 pub use link::hello::is_name_byte;
 pub use link::membership::ForgetError;
 pub use output::{Channel, Output};

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use cluster::Mismatch;
+use cluster::{FULL_CLUSTER_ADVICE, Mismatch};
 use wire::peer::RefusalReason;
 
 use super::resolve::is_own;
@@ -55,6 +55,9 @@ impl SyncLoop {
     pub(super) fn kept_out(&self, now_ns: u64) -> Option<String> {
         if self.machine.is_blocked_by_own_files(now_ns) {
             return Some(describe_own_files(&self.settings.tls));
+        }
+        if self.machine.is_turned_away(now_ns) {
+            return Some(FULL_CLUSTER_ADVICE.to_owned());
         }
         describe_mismatch(&self.machine.blocking_strangers(now_ns), &self.settings)
     }

@@ -28,6 +28,10 @@ const HANDSHAKE_TIMEOUT_NS: u64 = 2 * SECOND;
 /// The maximum number of concurrent handshakes: two for each member, and some for strangers.
 pub(crate) const HANDSHAKES_MAX: usize = 256;
 
+/// What a full cluster tells a further host.
+pub const FULL_CLUSTER_ADVICE: &str = "the cluster is full with 64 members; forget those that are \
+    gone, or let further hosts use a tier (docs/guide/where-to-run.md)";
+
 /// The connections whose handshake is in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Handshakes(BTreeMap<LinkId, PendingHandshake>);
@@ -354,7 +358,7 @@ impl OwnState<'_> {
             return Err(LinkRefusal::new(RefusalReason::Leaving, text));
         }
         if !self.members.can_admit(name) {
-            return Err(LinkRefusal::new(RefusalReason::TooManyMembers, "the cluster is full"));
+            return Err(LinkRefusal::new(RefusalReason::TooManyMembers, FULL_CLUSTER_ADVICE));
         }
         Ok(())
     }

@@ -8,6 +8,8 @@
 //! - In a tie it waits for [`STRANGER_WAIT_NS`], so that the wrong side cannot block it forever.
 //! - While it waits, it refuses the strangers' connections. A stranger that restarts then finds no
 //!   other node, and is not blocked in turn.
+//!
+//! A full cluster blocks a starting group for as long as it refuses that group.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +70,8 @@ pub(crate) struct Formation {
     stranger_gone_ns: u64,
     /// When a peer last refused to admit this node, or 0.
     rejected_ns: u64,
+    /// When a full cluster last did so.
+    turned_away_ns: Option<u64>,
     has_inconsistent_files: bool,
 }
 
@@ -89,6 +93,8 @@ pub(crate) struct StartingGroup {
     pub(crate) since_ns: u64,
     /// Whether a host in `peers` has not answered. Other newcomers do not stand in for it.
     pub(crate) has_silent_seeds: bool,
+    /// Whether the node itself has no place for another member.
+    pub(crate) is_full: bool,
 }
 
 impl Formation {
@@ -160,6 +166,9 @@ impl Formation {
         if is_rejected {
             self.rejected_ns = now_ns;
         }
+        if reason == RefusalReason::TooManyMembers {
+            self.turned_away_ns = Some(now_ns);
+        }
     }
 
     /// Returns when `group` forms a cluster, unless it finds a synced peer first.
@@ -171,7 +180,22 @@ impl Formation {
         } else {
             group.since_ns + JOIN_WAIT_NS
         };
-        due_ns.max(self.blocked_until_ns(group))
+        due_ns.max(self.blocked_until_ns(group)).max(self.turned_away_until_ns(group))
+    }
+
+    /// Returns whether a full cluster still blocks `group` after its startup wait.
+    pub(crate) fn is_turned_away(&self, now_ns: u64, group: StartingGroup) -> bool {
+        (group.since_ns + JOIN_WAIT_NS..self.turned_away_until_ns(group)).contains(&now_ns)
+    }
+
+    /// Returns until when a full cluster blocks `group`, or 0 if none does.
+    fn turned_away_until_ns(&self, group: StartingGroup) -> u64 {
+        match self.turned_away_ns {
+            // If too many hosts start at once, all of them are refused somewhere. Those that
+            // refuse must then form the cluster, or none would.
+            Some(at_ns) if !group.is_full => at_ns + JOIN_WAIT_NS,
+            _ => 0,
+        }
     }
 
     /// Returns the strangers that still block `group` after its startup wait.

@@ -93,6 +93,7 @@ impl Joining {
             expected: members.expected().members,
             since_ns: self.since_ns,
             has_silent_seeds: self.seed_silent_ns(cx).is_some(),
+            is_full: members.is_full(),
         })
     }
 

@@ -5,7 +5,7 @@ use wire::peer::RefusalReason;
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
-use crate::{Cause, ClusterEvent, DEFERRED_CHECKS_MAX};
+use crate::{Cause, ClusterEvent, DEFERRED_CHECKS_MAX, Readiness};
 
 #[test]
 fn deferred_checks_above_the_bound_are_refused() {
@@ -57,6 +57,46 @@ fn a_full_cluster_refuses_a_new_member() {
     net.dial("b", "a");
     net.run(5 * MS);
     assert_eq!(net.node("b").refusals, [RefusalReason::TooManyMembers]);
+}
+
+/// Three such hosts once formed a second cluster, which gave every key a second limit.
+#[test]
+fn hosts_beside_a_full_cluster_form_none_of_their_own() {
+    let newcomers = ["b", "c", "d"];
+    let mut net = Network::new();
+    net.start("a", config("a", MEMBERS_MAX), vec![hourly("l")]);
+    net.node("a").cluster.fill_table();
+    for name in newcomers {
+        net.start(name, config(name, newcomers.len()), vec![hourly("l")]);
+        net.node(name).cluster.set_silent_seeds(true);
+    }
+    net.run(SECOND);
+    newcomers.iter().for_each(|name| net.node(name).cluster.set_silent_seeds(false));
+    net.run(10 * SECOND);
+    for name in newcomers {
+        assert_eq!(net.status(name).readiness, Readiness::Starting);
+        assert!(net.nodes[name].cluster.is_turned_away(net.now_ns));
+    }
+
+    net.crash("a");
+    net.run(4 * SECOND);
+    for name in newcomers {
+        assert_eq!(net.status(name).readiness, Readiness::Ready);
+    }
+}
+
+#[test]
+fn starting_hosts_that_refuse_each_other_as_full_still_start() {
+    let mut net = Network::new();
+    for name in ["a", "b"] {
+        net.start(name, config(name, MEMBERS_MAX), vec![hourly("l")]);
+        net.node(name).cluster.fill_table();
+    }
+    net.start("peer-1", config("peer-1", MEMBERS_MAX), vec![hourly("l")]);
+    net.run(5 * SECOND);
+    assert!(net.node("a").refusals.contains(&RefusalReason::TooManyMembers));
+    assert_eq!(net.status("a").readiness, Readiness::Ready);
+    assert_eq!(net.status("b").readiness, Readiness::Ready);
 }
 
 #[test]

@@ -268,7 +268,12 @@ impl Membership {
 
     /// Returns whether [`Membership::admit`] would succeed.
     pub(crate) fn can_admit(&self, name: &str) -> bool {
-        self.index_of(name).or_else(|| self.first_unseen()).or_else(|| self.free_index()).is_some()
+        self.index_of(name).is_some() || !self.is_full()
+    }
+
+    /// Returns whether every place in the table has a member with a name.
+    pub(crate) fn is_full(&self) -> bool {
+        self.first_unseen().or_else(|| self.free_index()).is_none()
     }
 
     /// Makes `name` a member, and returns its index and whether the name is new. A new name
