@@ -7,6 +7,9 @@ use crate::cursor::ByteReader;
 
 pub(crate) const VARINT_BYTES_MAX: usize = 10;
 
+/// The top bit of each byte in a word.
+const CONTINUATION_BITS: u64 = 0x8080_8080_8080_8080;
+
 /// Returns the encoded size of `value`.
 #[inline]
 pub(crate) fn len(value: u64) -> usize {
@@ -25,8 +28,30 @@ pub(crate) fn append(out: &mut Vec<u8>, mut value: u64) {
 }
 
 /// Reads an integer. Accepts overlong encodings of up to ten bytes and 64 bits.
-#[inline]
+#[inline(always)]
 pub(crate) fn read(cursor: &mut ByteReader<'_>) -> Option<u64> {
+    // Nearly every integer ends within eight bytes, and needs no loop over them.
+    let mut ahead = *cursor;
+    if let Some(word) = ahead.u64()
+        && let last_bytes @ 1.. = !word & CONTINUATION_BITS
+    {
+        let bits = last_bytes.trailing_zeros() + 1;
+        cursor.bytes(bits as usize / 8)?;
+        return Some(join_groups(word & (u64::MAX >> (u64::BITS - bits))));
+    }
+    read_bytewise(cursor)
+}
+
+/// Moves the seven low bits of each byte next to those of the byte before.
+#[inline(always)]
+fn join_groups(word: u64) -> u64 {
+    let pairs = (word & 0x007f_007f_007f_007f) | (word & 0x7f00_7f00_7f00_7f00) >> 1;
+    let fours = (pairs & 0x0000_3fff_0000_3fff) | (pairs & 0x3fff_0000_3fff_0000) >> 2;
+    (fours & 0x0000_0000_0fff_ffff) | (fours & 0x0fff_ffff_0000_0000) >> 4
+}
+
+#[inline]
+fn read_bytewise(cursor: &mut ByteReader<'_>) -> Option<u64> {
     let mut value = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = cursor.u8()?;
@@ -64,7 +89,7 @@ pub(crate) fn signed_len(value: i64) -> usize {
     len(zigzag(value))
 }
 
-#[inline]
+#[inline(always)]
 pub(crate) fn read_signed(cursor: &mut ByteReader<'_>) -> Option<i64> {
     read(cursor).map(unzigzag)
 }
@@ -109,6 +134,17 @@ mod tests {
                 assert_eq!(bytes.len(), len(value), "{value}");
                 assert!(bytes.len() <= VARINT_BYTES_MAX);
                 assert_eq!(read(&mut ByteReader::new(&bytes)), Some(value));
+            }
+        }
+    }
+
+    #[test]
+    fn the_bytes_after_an_integer_do_not_change_it() {
+        for value in (0..64).flat_map(|shift| [1 << shift, u64::MAX >> shift]) {
+            for filler in [0, 0x7f, 0xff] {
+                let bytes = [bytes_of(value), vec![filler; 9]].concat();
+                let mut cursor = ByteReader::new(&bytes);
+                assert_eq!((read(&mut cursor), cursor.len()), (Some(value), 9));
             }
         }
     }

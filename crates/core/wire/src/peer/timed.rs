@@ -188,7 +188,7 @@ impl TimedEntryReader {
     }
 }
 
-#[inline]
+#[inline(always)]
 pub(super) fn read_window(cursor: &mut ByteReader<'_>) -> Option<When> {
     Some(When::Window { start_ms: varint::read(cursor)?, length_ms: varint::read(cursor)? })
 }
