@@ -186,6 +186,18 @@ impl Shard {
         }
     }
 
+    /// Removes the bucket `id` at `position`, if it is nothing but a level. Returns whether it was.
+    /// A member that has the keys of a large fleet drops nearly one such bucket per delta.
+    #[inline]
+    pub(super) fn remove_bare_level(&mut self, id: BucketId, position: usize) -> bool {
+        let has_tally = self.peers.as_ref().is_some_and(|it| it.find_tally(id.hash).is_some());
+        let is_removed = !has_tally && self.table.remove_level(position);
+        if is_removed {
+            self.account(id, Footprint::LEVEL, Footprint::NONE);
+        }
+        is_removed
+    }
+
     /// Turns every tally into a hot state. Entries may move.
     pub(super) fn expand_tallies(&mut self) {
         let tallies = self.peers.iter().flat_map(|it| it.tallies());

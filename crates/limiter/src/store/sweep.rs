@@ -35,7 +35,9 @@ pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) 
     let (entries, start) = (shard.used.entries, shard.sweep_at as usize);
     let end = shard.table.positions().min(start + positions);
     for position in start..end {
-        if let Some(id) = idle_at(shard, position, now.ns, plan) {
+        if let Some(id) = idle_at(shard, position, now.ns, plan)
+            && !shard.remove_bare_level(id, position)
+        {
             shard.update(id, |shard, record| {
                 record.usage.spent = Spent::Nothing;
                 if record.usage.hot.is_none()

@@ -216,6 +216,18 @@ impl BucketTable {
         Some(result)
     }
 
+    /// Removes the entry at `position`, if it holds a level itself. Returns whether it did.
+    #[inline]
+    pub(super) fn remove_level(&mut self, position: usize) -> bool {
+        match self.entries.get_bucket_entry(position) {
+            Ok(entry) if matches!(entry.get().place(), RecordPlace::Level(_)) => {
+                entry.remove();
+                true
+            }
+            _ => false,
+        }
+    }
+
     fn remove(&mut self, hash: u64) {
         if let Ok(entry) = self.entries.find_entry(hash, |entry| entry.hash == hash) {
             entry.remove();
