@@ -138,7 +138,7 @@ impl Saver<'_> {
         out: &mut Vec<SavedHistory>,
     ) -> Option<u16> {
         let is_incremental = scope == SaveScope::Lasting;
-        self.history.with(|history| {
+        self.history.with_rows(|history| {
             for part in from..PARTS {
                 if out.len() >= max {
                     return Some(part);
@@ -184,7 +184,7 @@ impl Saver<'_> {
     /// Loads `pieces`. The buckets must be loaded first. Loading all origins before any row saves
     /// the memory of the rows that were dropped since.
     pub fn load_history(&self, now_ns: u64, pieces: &[SavedHistory]) {
-        self.history.with(|history| {
+        self.history.with_rows(|history| {
             for piece in pieces {
                 match piece {
                     SavedHistory::Origin(origin, runs) => history.origins.load(*origin, runs),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use limiter::Limiter;
-use limiter::replication::Conditions;
+use limiter::replication::{Conditions, Delta};
 
 use crate::config::NodeSettings;
 use crate::output::Outbox;
@@ -29,6 +29,7 @@ pub(crate) struct NodeContext {
     pub(crate) conditions: Conditions,
     pub(crate) outbox: Outbox,
     pub(crate) counts: Counts,
+    pub(crate) spare_deltas: SpareDeltas,
 }
 
 impl NodeContext {
@@ -46,5 +47,26 @@ impl NodeContext {
     /// with the time of arrival, which may precede an earlier input.
     pub(crate) fn elapsed_ns(&self, since_ns: u64) -> u64 {
         self.now_ns.saturating_sub(since_ns)
+    }
+}
+
+/// An emptied list of deltas, for the next batch. The allocator soon returns a list of that size to
+/// the kernel, so a new one would cost page faults and cache misses.
+#[derive(Debug, Default)]
+pub(crate) struct SpareDeltas(Vec<Delta>);
+
+impl SpareDeltas {
+    /// A list that has outgrown the steps of a sync round is not kept.
+    const CAPACITY_MAX: usize = 4_096;
+
+    pub(crate) fn take(&mut self) -> Vec<Delta> {
+        std::mem::take(&mut self.0)
+    }
+
+    pub(crate) fn put(&mut self, mut list: Vec<Delta>) {
+        if (self.0.capacity()..=Self::CAPACITY_MAX).contains(&list.capacity()) {
+            list.clear();
+            self.0 = list;
+        }
     }
 }

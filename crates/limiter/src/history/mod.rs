@@ -4,6 +4,7 @@
 //! One lock guards it, which checks never take. It precedes the lock of any shard.
 
 mod origins;
+mod recent;
 mod tail;
 
 use std::cell::RefCell;
@@ -12,6 +13,8 @@ use std::ops::Range;
 use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
 
 use self::origins::OriginTable;
+pub(crate) use self::recent::RecentBatch;
+use self::recent::RecentBatches;
 pub(crate) use self::tail::sum_rows;
 use self::tail::{PackedRow, TailPart};
 use crate::model::{
@@ -41,6 +44,7 @@ impl SharedHistory {
         Self(ReentrantMutex::new(RefCell::new(History {
             origins: OriginTable::default(),
             parts: (0..PARTS).map(|_| TailPart::default()).collect(),
+            recent: RecentBatches::default(),
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
             sweep_at: 0,
         })))
@@ -50,9 +54,22 @@ impl SharedHistory {
         HistoryGuard(self.0.lock())
     }
 
-    /// Runs `act` under the lock. It must not call this again.
+    /// Runs `act` under the lock. It must not call this again, and must read no rows.
     pub(crate) fn with<R>(&self, act: impl FnOnce(&mut History) -> R) -> R {
         act(&mut self.lock().0.borrow_mut())
+    }
+
+    /// Like [`Self::with`], for an `act` that reads or changes rows. All are in their parts then.
+    pub(crate) fn with_rows<R>(&self, act: impl FnOnce(&mut History) -> R) -> R {
+        self.with(|history| {
+            while let Some(batch) = history.recent.pop_for_reader() {
+                // The next batch compacts the parts for which that is due.
+                for row in history.rows_in(&batch) {
+                    history.push(batch.origin, &row);
+                }
+            }
+            act(history)
+        })
     }
 }
 
@@ -60,6 +77,7 @@ impl SharedHistory {
 pub(crate) struct History {
     pub(crate) origins: OriginTable,
     parts: Box<[TailPart]>,
+    recent: RecentBatches,
     bytes_max: usize,
     /// The part that the next sweep visits first.
     sweep_at: u16,
@@ -73,6 +91,30 @@ impl History {
         let part = part_of(row.bucket.hash);
         row.position >= self.origins.dropped(index, part)
             && self.parts[usize::from(part)].push(PackedRow::new(index, row))
+    }
+
+    /// Appends a batch that all parts contain.
+    pub(crate) fn push_batch(&mut self, batch: RecentBatch) {
+        if !batch.usage.is_empty() {
+            self.recent.push(batch);
+        }
+    }
+
+    /// Removes the oldest of those batches, if its rows must now go into their parts.
+    pub(crate) fn pop_due_batch(&mut self, now_ns: u64) -> Option<RecentBatch> {
+        self.recent.pop_due(now_ns)
+    }
+
+    /// Returns the rows that `batch` stands for.
+    pub(crate) fn rows_in<'b>(
+        &self,
+        batch: &'b RecentBatch,
+    ) -> impl Iterator<Item = TailRow> + use<'b> {
+        let origin = self.origins.id(batch.origin);
+        let RecentBatch { position, at_ns, .. } = *batch;
+        let row =
+            move |(bucket, when, units)| TailRow { origin, position, bucket, units, when, at_ns };
+        batch.usage.iter().map(row)
     }
 
     /// Returns the rows of `part`.
@@ -89,6 +131,7 @@ impl History {
     }
 
     fn unpack(&self, part: u16, rows: &[PackedRow]) -> impl Iterator<Item = TailRow> {
+        debug_assert!(self.recent.is_empty(), "a reader calls `with_rows`");
         let kept =
             rows.iter().filter(move |it| it.position >= self.origins.dropped(it.origin, part));
         kept.map(|row| row.unpack(self.origins.id(row.origin)))
@@ -159,13 +202,14 @@ impl History {
 
     fn purge(&mut self) {
         let origins = &self.origins;
+        self.recent.retain(|batch| batch.position >= origins.dropped_everywhere(batch.origin));
         for (part, tail) in (0..).zip(&mut self.parts).filter(|(_, it)| !it.rows().is_empty()) {
             tail.retain(|row| row.position >= origins.dropped(row.origin, part));
         }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.parts.iter().map(TailPart::bytes).sum()
+        self.parts.iter().map(TailPart::bytes).sum::<usize>() + self.recent.bytes()
     }
 
     /// Appends the rows of `part`, or with `is_incremental` only its changes since the last such

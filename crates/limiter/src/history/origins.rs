@@ -63,6 +63,12 @@ impl OriginTable {
         self.places[usize::from(index)].mark(part).dropped
     }
 
+    /// Returns the position before which all parts have dropped the batches of an origin.
+    pub(super) fn dropped_everywhere(&self, index: u16) -> u64 {
+        let marks = self.places[usize::from(index)].marks.iter();
+        marks.map(|mark| mark.dropped).min().expect("an origin has a mark")
+    }
+
     /// Returns what all parts have of `origin`.
     pub(crate) fn version(&self, origin: u64) -> OriginVersion {
         self.by_id.get(&origin).map(|it| self.places[usize::from(*it)].least()).unwrap_or_default()

@@ -131,6 +131,15 @@ impl StorePart {
     pub const START: Self = Self(0);
 }
 
+/// What a node has found among the usage that waits for a sync round.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UnsentReview {
+    /// The buckets whose usage has refilled, and needs no delta any more.
+    pub expired: u64,
+    /// Whether some shard is about to run out of hot buckets.
+    pub is_crowded: bool,
+}
+
 /// The share counters since startup, and the current size of the replication state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareCounts {

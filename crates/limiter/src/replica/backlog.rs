@@ -16,7 +16,7 @@ impl Replica<'_> {
         origin: u64,
         positions: &Range<u64>,
     ) -> Vec<BacklogEntry> {
-        let mut rows: Vec<_> = self.history.with(|history| {
+        let mut rows: Vec<_> = self.history.with_rows(|history| {
             let rows = (0..PARTS).flat_map(|part| history.rows(part));
             let wanted =
                 rows.filter(|row| row.origin == origin && positions.contains(&row.position));

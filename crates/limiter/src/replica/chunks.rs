@@ -133,7 +133,7 @@ impl Replica<'_> {
         let is_open = |row: &TailRow| {
             row.position >= segment_start(own.of(row.origin).seen.min(theirs.of(row.origin).seen))
         };
-        let mut rows = self.history.with(|history| {
+        let mut rows = self.history.with_rows(|history| {
             parts.clone().flat_map(|part| history.rows(part)).filter(is_open).collect()
         });
         sum_rows(&mut rows);

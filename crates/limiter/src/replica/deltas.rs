@@ -27,19 +27,22 @@ impl Replica<'_> {
         let is_idle = self.sync.flushes.dirty_shards.load(Ordering::Relaxed) == 0;
         let mut shards = from.0..if is_idle { 0 } else { self.plan.store.shards() };
         let mut dirty = Vec::new();
+        // Deltas of one kind stay together. Packing and encoding them is then much faster.
+        let mut windows = Vec::new();
         while !shards.is_empty() {
             if out.len() >= max {
                 return Some(StorePart(shards.start));
             }
             dirty.clear();
-            while out.len() + dirty.len() < max
+            while out.len() + windows.len() + dirty.len() < max
                 && let Some(index) = shards.next()
             {
                 self.plan.store.prefetch_round(index + SHARDS_AHEAD);
                 let mut shard = self.plan.lock_at(now_ns, index);
-                shard.publish_tallies(is_calm, out);
+                shard.publish_tallies(is_calm, out, &mut windows);
                 shard.peers().take_dirty(&mut dirty);
             }
+            out.append(&mut windows);
             self.collect(now_ns, &dirty, Flush::Round { is_calm }, out);
         }
         self.collect_early(now_ns, out);

@@ -1,14 +1,15 @@
 //! Records batches in the history, and keeps its tail small.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::handle::Replica;
 use crate::algorithm::Counter;
 use crate::bucket::GroupView;
-use crate::history::History;
+use crate::history::{History, RecentBatch};
 use crate::model::{
-    BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PartSet, RuleNumber, SaveScope,
-    TailRow, VersionVector, part_of,
+    BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PackedUsage, PartSet,
+    RuleNumber, SaveScope, TailRow, VersionVector, part_of,
 };
 use crate::state::PinnedPlan;
 use crate::store::RememberedUsage;
@@ -32,18 +33,39 @@ impl Replica<'_> {
     /// Records a batch in the parts where it is the next one of its origin, and returns them. The
     /// buckets of those parts must get its `deltas`, and no others may.
     pub fn record(&self, now_ns: u64, place: &BatchPlace, deltas: &[Delta]) -> PartSet {
-        self.history.with(|history| {
+        self.record_packed(now_ns, place, Arc::new(PackedUsage::new(deltas)))
+    }
+
+    /// Like [`Self::record`], for a caller that keeps the `usage` too.
+    pub fn record_packed(
+        &self,
+        now_ns: u64,
+        place: &BatchPlace,
+        usage: Arc<PackedUsage>,
+    ) -> PartSet {
+        let position = place.positions.start;
+        let (parts, partial) = self.history.with(|history| {
             // Without room for the origin, its usage still counts. Only a merge may repeat it.
-            let Some(index) = history.origins.index(place.origin) else { return PartSet::ALL };
-            let parts = history.origins.advance(now_ns, index, place);
-            let (origin, position) = (place.origin, place.positions.start);
-            for delta in deltas.iter().filter(|it| it.spent != 0 && parts.has(it.bucket)) {
-                let Delta { bucket, spent: units, when, .. } = *delta;
-                let row = TailRow { origin, position, bucket, units, when, at_ns: now_ns };
-                push_row(&self.plan, history, now_ns, (index, &row));
+            let Some(origin) = history.origins.index(place.origin) else {
+                return (PartSet::ALL, None);
+            };
+            let parts = history.origins.advance(now_ns, origin, place);
+            let batch = RecentBatch { origin, position, at_ns: now_ns, usage };
+            if parts != PartSet::ALL {
+                return (parts, Some(batch));
             }
-            parts
-        })
+            history.push_batch(batch);
+            sort_due_batches(&self.plan, history, now_ns);
+            (parts, None)
+        });
+        if let Some(batch) = partial.filter(|_| parts != PartSet::EMPTY) {
+            self.history.with_rows(|history| {
+                for row in history.rows_in(&batch).filter(|row| parts.has(row.bucket)) {
+                    push_row(&self.plan, history, now_ns, (batch.origin, &row));
+                }
+            });
+        }
+        parts
     }
 
     /// Drops the segments of each origin that end before the position that `before` returns.
@@ -60,8 +82,9 @@ impl Replica<'_> {
         let removed: BTreeSet<_> =
             before.iter().filter(is_removed).map(|(rule_number, _)| *rule_number).collect();
         for part in (0..PARTS).filter(|_| !removed.is_empty()) {
-            self.history
-                .with(|history| history.expire(part, |id, _| !removed.contains(&id.rule_number)));
+            self.history.with_rows(|history| {
+                history.expire(part, |id, _| !removed.contains(&id.rule_number))
+            });
         }
     }
 
@@ -72,7 +95,7 @@ impl Replica<'_> {
             return Vec::new();
         }
         let returned_in = |part| -> BTreeSet<_> {
-            self.history.with(|history| {
+            self.history.with_rows(|history| {
                 history.rows(part).filter(|row| row.units < 0).map(|row| row.bucket).collect()
             })
         };
@@ -95,7 +118,7 @@ impl Replica<'_> {
 
     /// Makes the history claim nothing of `origin`, which must have no rows.
     pub fn disown(&self, origin: u64) {
-        self.history.with(|history| history.origins.clear(origin));
+        self.history.with_rows(|history| history.origins.clear(origin));
     }
 
     /// Removes some expired rows and origins. If the tail exceeds its memory, this drops all of it
@@ -105,6 +128,7 @@ impl Replica<'_> {
         // An origin stays for a while after it has ceased to count, so that no peer misses it.
         let since_ns = self.active_since_ns(now_ns, 2);
         self.history.with(|history| {
+            sort_due_batches(&self.plan, history, now_ns);
             for part in history.next_sweep(SWEEP_PARTS) {
                 expire(&self.plan, history, now_ns, part);
             }
@@ -134,6 +158,15 @@ impl Replica<'_> {
     /// Replaces the bound of that memory.
     pub fn bound_tail(&self, bytes_max: usize) {
         self.history.with(|history| history.set_bytes_max(bytes_max));
+    }
+}
+
+/// Moves the rows of the batches that have stayed into their parts.
+fn sort_due_batches(plan: &PinnedPlan<'_>, history: &mut History, now_ns: u64) {
+    while let Some(batch) = history.pop_due_batch(now_ns) {
+        for row in history.rows_in(&batch) {
+            push_row(plan, history, now_ns, (batch.origin, &row));
+        }
     }
 }
 

@@ -65,7 +65,7 @@ impl Replica<'_> {
                     base,
                 };
                 let new_rows = self.merge_buckets(now_ns, &run, &is_shared);
-                self.history.with(|history| {
+                self.history.with_rows(|history| {
                     history.join(&run.parts, &chunk.vector, since_ns);
                     debug_assert!(
                         history.origins.covers(run.parts.start, &own),
@@ -241,7 +241,7 @@ impl Replica<'_> {
         let id = delta.bucket;
         let is_unseen =
             |row: &TailRow| row.origin != origin && row.position >= theirs.of(row.origin).seen;
-        let rows: Vec<_> = self.history.with(|it| it.rows_of(id).filter(is_unseen).collect());
+        let rows: Vec<_> = self.history.with_rows(|it| it.rows_of(id).filter(is_unseen).collect());
         let unseen = rows.iter().map(|row| row.units).fold(0, i64::saturating_add);
         let Some(since) = rows.iter().filter(|row| row.units > 0).map(|row| row.when).min() else {
             return false;

@@ -14,9 +14,14 @@ impl LockedShard<'_> {
         self.peers().group = Arc::clone(group);
     }
 
-    /// Appends the deltas of the tallies to `out`, for a sync round. A tally that cannot tell its
-    /// delta is expanded, which lists its bucket as dirty.
-    pub(crate) fn publish_tallies(&mut self, is_calm: bool, out: &mut Vec<Delta>) {
+    /// Appends the deltas of the tallies to `levels` and `windows`, for a sync round. A tally that
+    /// cannot tell its delta is expanded, which lists its bucket as dirty.
+    pub(crate) fn publish_tallies(
+        &mut self,
+        is_calm: bool,
+        levels: &mut Vec<Delta>,
+        windows: &mut Vec<Delta>,
+    ) {
         let Shard { peers, changes, .. } = &mut *self.shard;
         let peers = peers.as_mut().expect("only a member replicates");
         // A loss reaches a shard before its turn to regroup.
@@ -32,6 +37,7 @@ impl LockedShard<'_> {
             if let Some(changes) = changes {
                 changes.mark_used(tally.id(), parameters);
             }
+            let out = if parameters.level().is_some() { &mut *levels } else { &mut *windows };
             out.push(tally.publish(parameters, self.now.ns, is_calm));
         }
         outdated.into_iter().for_each(|id| self.shard.update(id, |_, _| {}));

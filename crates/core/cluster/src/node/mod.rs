@@ -19,7 +19,7 @@ use wire::peer::write_forget;
 use self::legacy::Legacy;
 use crate::commands::CommandFeed;
 use crate::config::{MS, NodeSettings, Restored};
-use crate::context::NodeContext;
+use crate::context::{NodeContext, SpareDeltas};
 use crate::event::{Cause, ClusterEvent};
 use crate::ledger::LedgerExchange;
 use crate::lifecycle::{Lifecycle, end_inherited_view_if_rejoined, observe_links};
@@ -84,6 +84,7 @@ impl ClusterNode {
             conditions: Conditions::default(),
             outbox: Outbox::default(),
             counts: Counts::default(),
+            spare_deltas: SpareDeltas::default(),
         };
         Self {
             members: Membership::new(&cx.config.node, cx.config.expect, now_ns),

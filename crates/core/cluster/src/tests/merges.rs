@@ -238,7 +238,7 @@ fn a_healthy_cluster_keeps_no_tail_of_settled_usage() {
     let mut fleet = Fleet::each(3).next().unwrap();
     (0..5_000_u32).for_each(|key| _ = fleet.net.spend_key("a", &key.to_le_bytes(), 1));
     fleet.net.run(400 * MS);
-    assert!(fleet.net.status("b").tail_bytes >= 5_000 * 48);
+    assert!(fleet.net.status("b").tail_bytes >= 5_000 * 12);
     fleet.net.run(3 * SECOND);
     assert_eq!(["a", "b", "c"].map(|name| fleet.net.status(name).tail_bytes), [0; 3]);
 }

@@ -135,16 +135,19 @@ impl LimitTables {
         let rule_map = self.rule_map(peer);
         let theirs = frame.deltas(cx.now_ns);
         let len = theirs.len();
-        let mut deltas = Vec::with_capacity(len);
-        deltas.extend(theirs.filter_map(|delta| rule_map.delta(delta)));
+        let mut deltas = cx.spare_deltas.take();
+        deltas.reserve(len);
+        let replica = cx.limiter.replica();
+        // `for_each` reads a whole section in one loop. Deltas are large, so they change in place.
+        theirs.for_each(|delta| deltas.push(delta));
+        deltas.retain_mut(|delta| rule_map.translate(delta));
+        // A return needs no bound, because it can at most fill its bucket. One unit fits any.
+        for delta in deltas.iter_mut().filter(|it| it.spent > 1) {
+            *delta = replica.bounded(*delta);
+        }
         cx.counts.deltas_received += len as u64;
         cx.counts.unknown_limits += (len - deltas.len()) as u64;
         cx.counts.sections_skipped += u64::from(frame.skipped);
-        let replica = cx.limiter.replica();
-        // A return needs no bound, because it can at most fill its bucket.
-        for delta in deltas.iter_mut().filter(|it| it.spent > 0) {
-            *delta = replica.bounded(*delta);
-        }
         deltas
     }
 

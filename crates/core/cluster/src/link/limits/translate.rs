@@ -175,10 +175,16 @@ impl RuleMap {
         self.lookup(bucket).map(|(bucket, _)| bucket)
     }
 
-    /// Units mean the same at any rate. Levels do not, so differing parameters drop the level.
-    pub(crate) fn delta(&self, delta: Delta) -> Option<Delta> {
-        let (bucket, scale) = self.lookup(delta.bucket)?;
-        Some(Delta { bucket, level: delta.level.filter(|_| scale.is_none()), ..delta })
+    /// Translates `delta`, and returns whether its limit has buckets here. Units mean the same at any
+    /// rate. Levels do not, so differing parameters drop the level.
+    #[inline]
+    pub(crate) fn translate(&self, delta: &mut Delta) -> bool {
+        let Some((bucket, scale)) = self.lookup(delta.bucket) else { return false };
+        delta.bucket = bucket;
+        if scale.is_some() {
+            delta.level = None;
+        }
+        true
     }
 
     /// `has_own` reports whether a bucket has its own parameters, which are equal on all nodes.
@@ -197,6 +203,7 @@ impl RuleMap {
         })
     }
 
+    #[inline]
     fn lookup(&self, bucket: BucketId) -> Option<(BucketId, Option<(u64, u64)>)> {
         let LocalRule { rule_number, scale } =
             (*self.rule_numbers.get(usize::from(bucket.rule_number))?)?;
@@ -280,7 +287,9 @@ mod tests {
             level,
             when: When::Untimed,
         };
-        assert_eq!(map.delta(delta), Some(Delta { level: None, ..delta }));
+        let mut translated = delta;
+        assert!(map.translate(&mut translated));
+        assert_eq!(translated, Delta { level: None, ..delta });
     }
 
     #[test]

@@ -12,7 +12,11 @@ mod returns;
 mod sender;
 mod sent;
 
-use limiter::replication::{BatchPlace, Delta, Loss, Members, PartSet, Sender, segment_start};
+use std::sync::Arc;
+
+use limiter::replication::{
+    BatchPlace, Delta, Loss, Members, PackedUsage, PartSet, Sender, segment_start,
+};
 use wire::peer::{LedgerStep, ReceiptsFrame};
 
 use self::acks::PendingAcks;
@@ -142,15 +146,18 @@ impl Replication {
         let replica = cx.limiter.replica();
         let sender = Sender { index: peer, is_calm: self.is_stable(cx, members), adds_usage: true };
         let mut urgent = Vec::new();
-        let parts = replica.record(cx.now_ns, &place, &deltas);
+        let mut usage = Arc::new(PackedUsage::new(&deltas));
+        let parts = replica.record_packed(cx.now_ns, &place, Arc::clone(&usage));
         if parts != PartSet::ALL {
             // A merge brings the usage of the other parts. Their claims and earmarks still count.
             let others: Vec<_> = deltas.extract_if(.., |delta| !parts.has(delta.bucket)).collect();
             let without_usage = Sender { adds_usage: false, ..sender };
             replica.receive(cx.now_ns, &others, without_usage, &mut urgent);
+            usage = Arc::new(PackedUsage::new(&deltas));
         }
         replica.receive(cx.now_ns, &deltas, sender, &mut urgent);
-        self.received.push(cx.now_ns, peer, &deltas, !members.is_whole());
+        self.received.push(cx.now_ns, peer, usage, !members.is_whole());
+        cx.spare_deltas.put(deltas);
 
         // The local usage of the urgent buckets must precede the acknowledgement, or both nodes
         // could use the same share. An earmark shows that a check at the peer is waiting for that.
