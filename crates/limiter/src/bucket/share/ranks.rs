@@ -13,7 +13,7 @@ pub(super) const CUSHION_PART: u64 = 4;
 /// usual offsets of wall clocks, and not a whole second, so that a periodic job meets every order.
 const ROTATION_NS: u64 = 1 << 30;
 /// Below this burst, a single unit that is spent twice is an overshoot of more than 10 %.
-const ROTATING_BURST_MIN: u64 = 10;
+pub(super) const LARGE_BURST_MIN: u64 = 10;
 
 impl Share {
     /// With fewer units than nodes, those that rank first for the bucket get one each.
@@ -41,7 +41,7 @@ impl Share {
         // Nodes that disagree about the order spend a unit twice. A level repays that, but a small
         // limit cannot afford it, unless its overdraft has that price already.
         let is_large =
-            parameters.capacity() >= ROTATING_BURST_MIN && !is_small(parameters, self.reach);
+            parameters.capacity() >= LARGE_BURST_MIN && !is_small(parameters, self.reach);
         let is_affordable =
             parameters.level().is_some() && (is_large || parameters.leeway.overdraft > 0);
         self.has_recent_denial && is_affordable && self.can_overload(parameters)
