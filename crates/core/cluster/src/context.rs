@@ -5,10 +5,13 @@ use std::sync::Arc;
 use limiter::Limiter;
 use limiter::replication::{Conditions, Delta};
 
-use crate::config::NodeSettings;
+use crate::config::{MS, NodeSettings};
 use crate::output::Outbox;
 use crate::status::Counts;
 use crate::timeouts::PeerTimeouts;
+
+/// A periodic frame may be this much early or late, to share a packet with a sync round.
+pub(crate) const ROUND_SLACK_NS: u64 = 110 * MS;
 
 #[derive(Debug)]
 pub(crate) struct NodeContext {
@@ -25,6 +28,8 @@ pub(crate) struct NodeContext {
     pub(crate) limiter: Arc<Limiter>,
     /// The time of the input that the node is handling.
     pub(crate) now_ns: u64,
+    /// Whether a sync round begins in this poll.
+    pub(crate) begins_round: bool,
     /// The components fill this in. It takes effect with [`Self::publish_conditions`].
     pub(crate) conditions: Conditions,
     pub(crate) outbox: Outbox,
@@ -41,6 +46,15 @@ impl NodeContext {
     /// Returns whether checks still use the view of a restart's old process.
     pub(crate) fn has_inherited_view(&self) -> bool {
         self.limiter.sync_state().conditions.inherited_missing(self.now_ns).is_some()
+    }
+
+    /// Returns whether to send a periodic frame that is planned for `planned_ns`. On its own, it
+    /// would cost each link a packet and an acknowledgement.
+    pub(crate) fn is_due_with_round(&self, planned_ns: u64) -> bool {
+        match self.begins_round {
+            true => self.now_ns + ROUND_SLACK_NS >= planned_ns,
+            false => self.now_ns >= planned_ns + ROUND_SLACK_NS,
+        }
     }
 
     /// Returns the time since `since_ns`. It saturates, because the caller reports link activity

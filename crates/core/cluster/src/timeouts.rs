@@ -8,15 +8,14 @@
 
 use crate::config::{MS, SECOND};
 
-/// The default failure timeout, which is also the shortest. Pings arrive every 100 ms. A busy
-/// machine responds sooner, and a partition goes unnoticed for a fraction of a second's usage.
+/// The default failure timeout, which is also the shortest. It allows for two silences of a link. A
+/// busy machine responds sooner, and a partition goes unnoticed for a fraction of a second's usage.
 pub const DEFAULT_FAILURE_TIMEOUT_NS: u64 = 500 * MS;
 /// The longest failure timeout. An earmark of a peer lasts only a little longer.
 pub const FAILURE_TIMEOUT_NS_MAX: u64 = 3 * SECOND;
 
-/// The time between two pings of the transport. A frame and its acknowledgement replace the next ping
-/// of both sides.
-const PING_EVERY_NS: u64 = 100 * MS;
+/// The usual longest silence of a link. Pings come twice as often, but a batch replaces the next.
+const SILENCE_NS: u64 = 200 * MS;
 
 /// A new QUIC connection starts slowly, and needs this many round trips for a request and a chunk.
 const CHUNK_ROUND_TRIPS: u64 = 6;
@@ -50,16 +49,17 @@ impl PeerTimeouts {
         self.0
     }
 
-    /// A peer that is silent for this long has missed at least two pings. It makes decisions stale,
-    /// fails together with any other peer, and its link yields to a new connection.
+    /// A peer that is silent for this long has missed a ping. It makes decisions stale, fails
+    /// together with any other peer, and its link yields to a new connection. Peers that were cut off
+    /// together have all been silent for this long when the first of them fails.
     pub(crate) fn suspect_ns(self) -> u64 {
-        self.0 / 2
+        self.0 * 9 / 16
     }
 
-    /// A peer that is silent for this long may have lost this node already. The last ping that it
-    /// got can be one interval older than the last frame that it sent.
+    /// A peer that is silent for this long may have lost this node already. The last frame that it
+    /// got can be one silence older than the last frame that it sent.
     pub(crate) fn given_up_ns(self) -> u64 {
-        self.0 - PING_EVERY_NS
+        self.0 - SILENCE_NS
     }
 
     /// An overloaded cluster waits up to this much longer for an acknowledgement.

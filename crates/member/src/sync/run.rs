@@ -241,8 +241,12 @@ impl SyncLoop {
     fn poll_machine(&mut self, mut now_ns: u64) -> u64 {
         let end_ns = now_ns + POLL_SLICE_NS;
         loop {
+            let batches_before = self.machine.counts().batches_sent;
             let next_ns = self.machine.poll(now_ns);
             self.deliver(now_ns);
+            if self.machine.counts().batches_sent > batches_before {
+                self.endpoint.handle_batch(now_ns);
+            }
             now_ns = self.now_ns();
             if now_ns < next_ns || now_ns >= end_ns {
                 return next_ns;

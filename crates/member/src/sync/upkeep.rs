@@ -18,7 +18,7 @@ use crate::status::Status;
 /// The interval while the cluster is not steady.
 const UPKEEP_EVERY_NS: u64 = DIAL_EVERY_NS / 4;
 /// A link that is silent for this long has missed a ping, and may soon make decisions stale.
-const PING_OVERDUE_NS: u64 = 150_000_000;
+const PING_OVERDUE_NS: u64 = 250_000_000;
 /// Just under two heartbeats, so that every second one refreshes the status.
 const STATUS_EVERY_NS: u64 = 190_000_000;
 /// The interval for values that are only displayed or rarely change.

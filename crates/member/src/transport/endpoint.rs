@@ -163,7 +163,12 @@ impl Endpoint {
         &self.counts
     }
 
-    /// Returns a receiver that changes whenever the links send their pings, at least every 100 ms.
+    /// Notes that the owner has sent a batch on all links, which then need fewer pings.
+    pub(crate) fn handle_batch(&self, now_ns: u64) {
+        self.heartbeat.handle_batch(now_ns);
+    }
+
+    /// Returns a receiver that changes whenever the links may send a ping, at least every 100 ms.
     pub(crate) fn beats(&self) -> watch::Receiver<u64> {
         self.heartbeat.subscribe()
     }

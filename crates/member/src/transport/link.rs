@@ -18,7 +18,7 @@ use super::counts::Counts;
 use super::event::EventSender;
 use super::failure::Failure;
 use super::frames::FrameReader;
-use super::heartbeat::{Heartbeat, needs_ping};
+use super::heartbeat::{Heartbeat, LinkActivity, PingSchedule};
 
 /// The maximum number of frames queued on one stream. A healthy peer keeps up, so an overflow
 /// closes the link and the peer counts as lost.
@@ -101,8 +101,7 @@ struct LinkInner {
     heard_ns: AtomicU64,
     /// When the ordered stream last took a frame.
     sent_ns: AtomicU64,
-    /// When a frame other than a ping last arrived. A peer that sends none may have stopped reading,
-    /// and then sees only pings.
+    /// When a frame other than a ping last arrived.
     received_ns: AtomicU64,
     heartbeat: Heartbeat,
     is_full: std::sync::atomic::AtomicBool,
@@ -210,6 +209,17 @@ impl Link {
             Ok(()) => Ok(()),
             Err(mpsc::error::TrySendError::Full(_)) => Err(self.overflow()),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(SendError::Closed),
+        }
+    }
+
+    fn activity(&self, now_ns: u64) -> LinkActivity {
+        let path = self.0.connection.stats().path;
+        LinkActivity {
+            sent_ns: self.0.sent_ns.load(Ordering::Relaxed),
+            received_ns: self.0.received_ns.load(Ordering::Relaxed),
+            rtt: path.rtt,
+            lost_packets: path.lost_packets,
+            has_usage: self.0.heartbeat.has_usage(now_ns),
         }
     }
 
@@ -370,15 +380,15 @@ async fn ping(link: Link) -> Failure {
     write_ping(&mut frame);
     let frame = Bytes::from(frame);
     let mut beats = link.0.heartbeat.subscribe();
+    let mut schedule = PingSchedule::default();
     loop {
         if let Err(error) = stream.write_chunk(frame.clone()).await {
             return failure_of(error);
         }
         loop {
             beats.changed().await.expect("the link owns a sender");
-            let last_ns =
-                [&link.0.sent_ns, &link.0.received_ns].map(|it| it.load(Ordering::Relaxed));
-            if last_ns.into_iter().any(|frame_ns| needs_ping(*beats.borrow(), frame_ns)) {
+            let beat_ns = *beats.borrow();
+            if schedule.handle_beat(beat_ns, link.activity(beat_ns)) {
                 break;
             }
         }

@@ -203,6 +203,12 @@ impl SimNetwork {
         self.connections[end.connection].open[end.side]
     }
 
+    /// Whether the connection loses no packets, and has a round trip of at most 25 ms.
+    pub(crate) fn is_sound(&self, end: ConnectionEnd) -> bool {
+        let delay_ns = self.links.delay_ns[self.node(end)][self.peer(end)];
+        self.links.loss_ppm == 0 && 2 * delay_ns <= 25_000_000
+    }
+
     /// When `end` last received anything.
     pub fn heard_ns(&self, end: ConnectionEnd) -> u64 {
         self.connections[end.connection].heard_ns[end.side]

@@ -53,6 +53,8 @@ pub(crate) struct SimProcess {
     pub(crate) ends: BTreeMap<u64, ConnectionEnd>,
     /// For each peer, the connection that is being dialled, if any.
     pub(crate) dialing: Vec<Option<ConnectionEnd>>,
+    /// The batches that the node had sent at its last heartbeat.
+    pub(crate) batches_at_ping: u64,
     /// Whether the node accepts checks.
     pub(crate) accepting: bool,
     /// The true time of the next scheduled poll.
@@ -96,6 +98,7 @@ impl SimProcess {
             incarnation,
             ends: BTreeMap::new(),
             dialing: vec![None; scenario.nodes],
+            batches_at_ping: 0,
             accepting: inherited.is_some(),
             poll_at_ns: u64::MAX,
             busy_polls: 0,

@@ -301,15 +301,18 @@ impl Simulation {
         self.settle(node);
     }
 
-    /// Sends a heartbeat on every connection, and closes those that have timed out.
+    /// Sends a heartbeat on every connection, and closes those that have timed out. As in the real
+    /// transport, a batch replaces the next one on a sound link.
     fn ping(&mut self, id: ProcessId) {
         let now_ns = self.now_ns;
         let Some(process) = self.process(id) else { return };
         let ends: Vec<_> = process.ends.values().copied().collect();
+        let batches = process.cluster.counts().batches_sent;
+        let has_sent = std::mem::replace(&mut process.batches_at_ping, batches) != batches;
         for end in ends {
             if now_ns.saturating_sub(self.network.heard_ns(end)) > IDLE_NS {
                 self.close(id.node, end, false);
-            } else {
+            } else if !(has_sent && self.network.is_sound(end)) {
                 self.send(end, crate::network::SimChannel::Liveness, std::sync::Arc::from([0; 8]));
             }
         }

@@ -10,7 +10,7 @@ use wire::peer::write_clock;
 use super::hello::skew_ms;
 use super::membership::{Membership, PerLink};
 use crate::config::{MS, SECOND};
-use crate::context::NodeContext;
+use crate::context::{NodeContext, ROUND_SLACK_NS};
 use crate::event::ClusterEvent;
 
 /// The wall clock skew above which a node warns, in milliseconds. At this skew, two nodes count
@@ -64,14 +64,16 @@ impl SkewMonitor {
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
-        rtt_ns: impl Fn(u8) -> Option<u64>,
+        rtt_ns: impl Fn(u8) -> u64,
     ) {
-        let Some(ours_ms) = self.unix_ms(cx.now_ns).filter(|_| cx.now_ns >= self.send_at_ns) else {
+        let Some(ours_ms) =
+            self.unix_ms(cx.now_ns).filter(|_| cx.is_due_with_round(self.send_at_ns))
+        else {
             return;
         };
         self.send_at_ns = cx.now_ns.saturating_add(SEND_EVERY_NS);
         for (peer, skew) in self.peers.iter_mut() {
-            let (link, rtt_ns) = (members.link(peer), rtt_ns(peer));
+            let (link, rtt_ns) = (members.link(peer), Some(rtt_ns(peer)));
             cx.outbox.send(link.id, |out| write_clock(out, ours_ms));
             // The reading in a slow handshake is inaccurate, so wait for a second one.
             if cx.elapsed_ns(link.since_ns) >= SEND_EVERY_NS
@@ -85,7 +87,7 @@ impl SkewMonitor {
     }
 
     pub(crate) fn due_ns(&self) -> Option<u64> {
-        self.wall.map(|_| self.send_at_ns)
+        self.wall.map(|_| self.send_at_ns + ROUND_SLACK_NS)
     }
 }
 
@@ -125,8 +127,9 @@ impl Skew {
 
     /// Returns the new state of the warning, if it has changed.
     fn update_warning(&mut self, rtt_ns: Option<u64>) -> Option<bool> {
-        // The estimate is uncertain by half a round trip.
-        let certain_ms = self.ms(rtt_ns)?.unsigned_abs().saturating_sub(transit_ms(rtt_ns));
+        // The estimate is uncertain by half a round trip. Even a short one can cross a millisecond.
+        let uncertain_ms = rtt_ns.map_or(0, |rtt_ns| rtt_ns.div_ceil(2 * MS));
+        let certain_ms = self.ms(rtt_ns)?.unsigned_abs().saturating_sub(uncertain_ms);
         let is_off = certain_ms > if self.is_off { SKEW_RECOVERED_MS } else { SKEW_MAX_MS };
         (std::mem::replace(&mut self.is_off, is_off) != is_off).then_some(is_off)
     }

@@ -81,6 +81,7 @@ impl ClusterNode {
             has_segment_per_batch: false,
             limiter,
             now_ns,
+            begins_round: false,
             conditions: Conditions::default(),
             outbox: Outbox::default(),
             counts: Counts::default(),
@@ -138,12 +139,13 @@ impl ClusterNode {
 
     /// Runs the due work of every component, and returns the next deadline.
     pub(crate) fn poll(&mut self) -> u64 {
+        self.cx.begins_round = self.flushes.is_round_due(self.cx.now_ns);
         self.poll_regrouping();
         self.poll_membership();
         self.poll_replication();
         let Self { cx, members, replication, .. } = self;
         self.repairs.poll(cx, members, &self.limits, &replication.vectors);
-        self.clocks.poll(cx, members, |peer| replication.sender().rtt_ns(peer));
+        self.clocks.poll(cx, members, |peer| replication.sender().round_trip(peer).smoothed_ns);
         if self.lifecycle.is_leaving() {
             self.poll_leaving();
         }

@@ -17,6 +17,9 @@ use crate::usage::replication::Replication;
 const REPORT_EVERY_NS: u64 = 500 * MS;
 /// A busy node reports sooner, so that its tail stays at a few megabytes.
 const REPORT_EVERY_DELTAS: u64 = 1 << 15;
+/// Above this many members, it waits for twice as many deltas. The reports that a node reads grow
+/// with the square of their number.
+const SMALL_CLUSTER_MAX: usize = 16;
 /// Any older cluster that knows an address of a new one dials it many times within this time.
 const FIRST_RETENTION_NS: u64 = 10 * SECOND;
 /// An idle node closes a segment this often, so that its peers do not forget it as an origin.
@@ -111,11 +114,12 @@ impl TailRetention {
     ) -> bool {
         self.update(cx, members, replication);
         let deltas = cx.counts.deltas_sent + cx.counts.deltas_received;
-        if cx.now_ns < self.report_at_ns && deltas < self.report_at_deltas {
+        if !cx.is_due_with_round(self.report_at_ns) && deltas < self.report_at_deltas {
             return false;
         }
-        (self.report_at_ns, self.report_at_deltas) =
-            (cx.now_ns + REPORT_EVERY_NS, deltas + REPORT_EVERY_DELTAS);
+        let factor = if members.size() > SMALL_CLUSTER_MAX { 2 } else { 1 };
+        self.report_at_ns = cx.now_ns + REPORT_EVERY_NS;
+        self.report_at_deltas = deltas + factor * REPORT_EVERY_DELTAS;
         if self.is_unrecorded && !self.has_noted_unrecorded {
             self.note_unrecorded(cx, replication);
         }

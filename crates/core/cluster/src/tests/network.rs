@@ -481,7 +481,11 @@ impl Network {
             }
             if now_ns >= node.ping_ns {
                 node.ping_ns = now_ns + PING_NS;
-                self.ping(name);
+                // As in the transport, a batch replaces the next ping.
+                let batches = node.cluster.counts().batches_sent;
+                if std::mem::replace(&mut node.batches_at_ping, batches) == batches {
+                    self.ping(name);
+                }
             }
             if let Some(off_ms) = self.walls.get(name).copied() {
                 let node = self.node(name);

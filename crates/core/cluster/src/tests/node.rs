@@ -56,6 +56,8 @@ pub(super) struct TestNode {
     /// Whether the process is suspended.
     pub(super) paused: bool,
     pub(super) ping_ns: u64,
+    /// The batches that the node had sent at the time of its last ping.
+    pub(super) batches_at_ping: u64,
     pub(super) wall_ns: u64,
 }
 
@@ -110,6 +112,7 @@ impl TestNode {
             busy_until_ns: 0,
             paused: false,
             ping_ns: now_ns,
+            batches_at_ping: 0,
             wall_ns: now_ns,
         }
     }

@@ -89,7 +89,7 @@ fn only_denied_keys_pause_once_a_skipped_peer_may_have_begun_a_partition() {
         }
         passed
     };
-    assert!(flood_until_silent_for(&mut net, 430) > 200);
+    assert!(flood_until_silent_for(&mut net, 330) > 150);
     assert_eq!(flood_until_silent_for(&mut net, 490), 0);
     assert_eq!(net.spend_key("a", b"honest", 5), 5);
 }

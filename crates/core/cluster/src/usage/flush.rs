@@ -44,6 +44,11 @@ impl FlushSchedule {
         Self { pace, round_from: None, last_step_len: 0, flow: FlowControl::default() }
     }
 
+    /// Returns what [`Self::advance`] will return.
+    pub(crate) fn is_round_due(&self, now_ns: u64) -> bool {
+        now_ns >= self.pace.next_round_ns
+    }
+
     /// Returns whether a sync interval has ended. If so, a round begins.
     pub(crate) fn advance(&mut self, cx: &mut NodeContext) -> bool {
         let is_due = self.pace.take_round(cx.now_ns);
