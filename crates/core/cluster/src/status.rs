@@ -145,6 +145,9 @@ pub struct Status {
     pub peers: Vec<PeerStatus>,
     /// The number of deferred checks.
     pub deferred: usize,
+    /// The milliseconds by which the current sync round, or else the last one, has exceeded the
+    /// sync interval. The usage of light keys reaches the peers that much later.
+    pub behind_ms: u64,
     /// The number of this node's batches that some linked peer has not acknowledged.
     pub log_batches: u64,
     /// The size of the logs of sent and received batches, in bytes.
@@ -214,6 +217,8 @@ pub struct Counts {
     pub forced: u64,
     /// Deltas in batches sent.
     pub deltas_sent: u64,
+    /// Deltas that were never sent, because their usage refilled while a sync round was behind.
+    pub deltas_expired: u64,
     /// Batches received.
     pub batches_received: u64,
     /// Deltas in batches received.

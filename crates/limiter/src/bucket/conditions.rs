@@ -24,7 +24,7 @@ pub struct Conditions {
     /// How many late peers lack usage that no longer occupies this node's shares.
     pub skipped_peers: usize,
     /// The peers are behind with this node's deltas. New keys then wait for the sync round, unless
-    /// a deferred check needs their flush.
+    /// a deferred check needs their flush, and limits with an overdraft can do without hot buckets.
     pub is_congested: bool,
     /// Units may stay earmarked for a client whose check was denied.
     pub keeps_units: bool,

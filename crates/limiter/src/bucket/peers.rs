@@ -163,6 +163,16 @@ impl ShardPeers {
         tally
     }
 
+    /// Removes the tallies that `has_expired` picks, and returns their number.
+    pub(crate) fn expire_tallies(&mut self, has_expired: impl Fn(&Tally) -> bool) -> usize {
+        let before = self.tallies.len();
+        self.tallies.retain(|tally| !has_expired(tally));
+        if before > 0 && self.tallies.is_empty() {
+            self.sync.flushes.dirty_shards.fetch_sub(1, Ordering::Relaxed);
+        }
+        before - self.tallies.len()
+    }
+
     /// Handles the acknowledgement of a delta of `id`. Returns `false` unless a tally has that open.
     #[inline(always)]
     pub(crate) fn acknowledge_tally(&mut self, id: BucketId) -> bool {

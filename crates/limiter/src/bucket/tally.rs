@@ -13,6 +13,9 @@ use super::ticks::saturated;
 use crate::algorithm::{Now, TokenBucket};
 use crate::model::{BucketId, Delta, RuleNumber, When};
 
+/// The most ticks that may be added to the time at which a bucket is full.
+const TICKS_AHEAD_MAX: u64 = 1 << 62;
+
 /// The tallies of one shard, by the hashes of their buckets.
 pub(crate) type Tallies = HashTable<Tally>;
 
@@ -86,6 +89,18 @@ impl Tally {
     pub(crate) fn is_outdated(&self, now: Now) -> bool {
         let Stamp { at, length_ms } = self.stamp;
         length_ms > 0 && (now.unix_ns / 1_000_000).wrapping_sub(at) >= length_ms
+    }
+
+    /// Whether no peer needs its usage any more, in a cluster of `members`.
+    ///
+    /// That holds once the level has been full for as long as all other members need to refill as
+    /// much usage. Each member thus hides at most 1/N of the refill from its peers.
+    pub(crate) fn has_expired(&self, parameters: &Parameters, now_ns: u64, members: usize) -> bool {
+        let Some(level) = parameters.level().filter(|_| self.in_flight == 0) else { return false };
+        let of_others = parameters.ticks(u64::from(self.unpublished) * (members as u64 - 1));
+        // Ticks wrap around, so a larger amount would look like a time in the past.
+        let Ok(of_others @ ..TICKS_AHEAD_MAX) = u64::try_from(of_others) else { return false };
+        TokenBucket::missing(self.stamp.at.wrapping_add(of_others), level.tick(now_ns)) == 0
     }
 
     /// Puts the unpublished usage into a delta. No other delta may be open.

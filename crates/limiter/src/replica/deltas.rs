@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::handle::Replica;
 use crate::billing;
 use crate::bucket::{Flush, ReplicatedBucket};
-use crate::model::{BucketId, Delta, Sender, StorePart};
+use crate::model::{BucketId, Delta, Sender, StorePart, UnsentReview};
 use crate::reactions;
 use crate::store::{LockedShard, Visit};
 
@@ -47,6 +47,16 @@ impl Replica<'_> {
         }
         self.collect_early(now_ns, out);
         None
+    }
+
+    /// Drops the unsent usage that has refilled. Call this while a sync round is behind.
+    pub fn review_unsent(&self, now_ns: u64) -> UnsentReview {
+        let mut review = UnsentReview::default();
+        for mut shard in self.plan.lock_each(now_ns) {
+            review.expired += shard.expire_tallies() as u64;
+            review.is_crowded |= shard.is_crowded();
+        }
+        review
     }
 
     /// Collects the deltas of the buckets that requested an early flush.

@@ -42,4 +42,23 @@ impl LockedShard<'_> {
         }
         outdated.into_iter().for_each(|id| self.shard.update(id, |_, _| {}));
     }
+
+    /// Removes the tallies that [have expired](crate::bucket::Tally::has_expired), and returns their number.
+    pub(crate) fn expire_tallies(&mut self) -> usize {
+        // Usage that is remembered for a former quota outlasts the refill of the present one.
+        if self.shard.own.as_ref().is_some_and(|own| !own.remembered.is_empty()) {
+            return 0;
+        }
+        let (plan, now_ns, members) = (self.plan, self.now.ns, self.members());
+        self.peers().expire_tallies(|tally| {
+            let parameters = plan.parameters_of(tally.id()).expect("a tally's rule counts");
+            tally.has_expired(parameters, now_ns, members)
+        })
+    }
+
+    /// Whether three quarters of the hot buckets are taken. New keys get none from seven eighths on.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let Some(peers) = &self.shard.peers else { return false };
+        self.shard.hot_rows() > 3 * peers.free_rows(self.shard.used, self.plan.space)
+    }
 }

@@ -158,6 +158,7 @@ mod tests {
             stale_ms: 0,
             peers: Vec::new(),
             deferred: 0,
+            behind_ms: 0,
             log_batches: 0,
             log_bytes: 0,
             handshakes: 0,

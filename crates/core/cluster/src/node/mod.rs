@@ -345,6 +345,7 @@ impl ClusterNode {
             stale_ms: cx.conditions.stale_ms,
             peers,
             deferred,
+            behind_ms: self.flushes.behind_ns(cx) / MS,
             log_batches: replication.sender.log().len() as u64,
             log_bytes: (replication.sender.log().bytes() + replication.received.bytes()) as u64,
             handshakes: self.handshakes.len(),

@@ -174,10 +174,10 @@ fn keys_sent_past(paused: &[&str], burst: u64) -> u64 {
 
 /// A flood queued batches faster than the peers applied them, until those counted as lost.
 #[test]
-fn new_keys_wait_while_most_peers_are_behind_but_not_for_one_that_is_paused() {
+fn new_keys_wait_while_any_peer_is_behind() {
     for burst in [100, 2] {
         assert!(keys_sent_past(&["b", "c"], burst) <= 5_000, "burst {burst}");
-        assert_eq!(keys_sent_past(&["c"], burst), 10_000, "burst {burst}");
+        assert!(keys_sent_past(&["c"], burst) <= 5_000, "burst {burst}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of small clusters, with real limiters and real frames on a virtual network.
 
+mod backlogs;
 mod batches;
 mod billing;
 mod bounds;

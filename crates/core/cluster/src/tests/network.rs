@@ -465,10 +465,11 @@ impl Network {
             self.dial_ns = self.now_ns + DIAL_NS;
             self.dial_all();
         }
-        for id in self.connections.keys().copied().collect::<Vec<_>>() {
-            for (end, channel) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
-                self.deliver(id, end, channel);
-            }
+        let queues_of = |id: &u64| [(*id, 0, 0), (*id, 0, 1), (*id, 1, 0), (*id, 1, 1)];
+        let mut queues: Vec<_> = self.connections.keys().flat_map(queues_of).collect();
+        queues.sort_by_key(|(id, end, channel)| self.waiting_since_ns(*id, *end, *channel));
+        for (id, end, channel) in queues {
+            self.deliver(id, end, channel);
         }
         self.connections.retain(|_, connection| connection.closed != [true; 2]);
         let names: Vec<_> = self.nodes.keys().copied().collect();
@@ -505,6 +506,13 @@ impl Network {
             }
         }
         has_polled
+    }
+
+    /// Returns since when an item has waited for a slow node, which takes the oldest one first.
+    fn waiting_since_ns(&self, id: u64, end: usize, channel: usize) -> Option<u64> {
+        let connection = &self.connections[&id];
+        self.nodes.get(connection.ends[end]).filter(|node| node.ns_per_byte > 0)?;
+        connection.queues[end][channel].front().map(|(at_ns, _)| *at_ns)
     }
 
     fn dial_all(&mut self) {

@@ -5,10 +5,14 @@
 //!
 //! | while | the next step |
 //! |---|---|
-//! | most peers have a queue | waits for them |
-//! | one peer is slow | follows after a fixed gap, so a sick host cannot stop the others |
+//! | a peer has a queue | waits for it |
 //! | the round is behind its schedule | follows at once |
 //! | otherwise | is small, and leaves a gap in which this node and its peers answer checks |
+//!
+//! Usage thus waits in its buckets, and not on the links. There, all checks of a key add up to one
+//! delta, and light usage expires. A heavy key needs no round: its early flushes meet a short queue.
+
+use limiter::replication::Members;
 
 use super::replication::Replication;
 use crate::config::MS;
@@ -16,18 +20,29 @@ use crate::context::NodeContext;
 use crate::link::membership::Membership;
 use crate::timeouts::budget_gap_ns;
 
-/// A step ends after this many deltas, which take about 25 kB, and a peer about a millisecond.
+/// The deltas that all members together let wait at one peer, before their next steps. Even a host
+/// that is short of CPU applies them well within the failure timeout.
+const QUEUED_DELTAS_MAX: u64 = 4_096;
+/// A healthy peer takes about this long for a delta. A round trip adds that many to its queue, because
+/// those are only on their way.
+const DELTA_NS: u64 = 2_000;
+/// A step ends after this many deltas, which take about 25 kB, and a peer under a millisecond.
 const STEP_DELTAS: usize = 1_024;
 /// A check hardly notices a step of this size ahead of it, whether it needs the CPU or the link.
-const SMALL_STEP_DELTAS: usize = 256;
+/// Half of this costs a peer a third more CPU per delta, and twice as much doubles the p99 of checks.
+const SMALL_STEP_DELTAS: usize = 512;
 /// Any large round makes a brief queue. Only one that lasts this long shows that a peer is slow.
 const LASTING_NS: u64 = 50 * MS;
-/// A slow peer gets one step in this time from all members together: 100,000 deltas a second.
-const SLOW_GAP_NS: u64 = 10 * MS;
+/// The time between two reviews of the usage that a round holds back. Each reads all tallies.
+const REVIEW_EVERY_NS: u64 = 200 * MS;
 
 #[derive(Debug, Default)]
 pub(super) struct FlowControl {
+    /// When the latest round began, and whether it is unfinished.
     round_ns: u64,
+    is_running: bool,
+    /// How long the last complete round took.
+    last_round_ns: u64,
     /// Whether the node has dropped usage since the round before, and the counter that shows it. New
     /// keys then take the peers longest, so even a short round spreads over the interval.
     overflows: bool,
@@ -37,8 +52,13 @@ pub(super) struct FlowControl {
     last_step_len: usize,
     round_len: usize,
     last_round_len: usize,
-    gap_ns: u64,
-    pub(super) step_deltas: usize,
+    /// When the usage that waits for this round is next reviewed.
+    review_ns: u64,
+    /// Whether the last review found that usage about to fill the hot buckets.
+    is_crowded: bool,
+    /// The time from the last step to the next. `None` means that it waits for acknowledgements.
+    gap_ns: Option<u64>,
+    step_deltas: usize,
 }
 
 impl FlowControl {
@@ -46,6 +66,9 @@ impl FlowControl {
         let gaps = cx.limiter.replica().gap_changes(cx.now_ns);
         (self.round_ns, self.overflows, self.gaps) = (cx.now_ns, gaps != self.gaps, gaps);
         self.last_round_len = std::mem::take(&mut self.round_len);
+        self.review_ns = cx.now_ns + REVIEW_EVERY_NS;
+        self.is_running = true;
+        self.is_crowded = false;
     }
 
     pub(super) fn note_step(&mut self, now_ns: u64, deltas: usize) {
@@ -53,36 +76,90 @@ impl FlowControl {
         self.round_len += deltas;
     }
 
-    /// Returns the time of the next step, or `u64::MAX` if that waits for acknowledgements.
-    pub(super) fn step_ns(&self) -> u64 {
-        if self.gap_ns == 0 { 0 } else { self.last_step_ns.saturating_add(self.gap_ns) }
+    pub(super) fn end_round(&mut self, now_ns: u64) {
+        // A node that leaves also flushes between rounds.
+        if std::mem::take(&mut self.is_running) {
+            self.last_round_ns = now_ns.saturating_sub(self.round_ns);
+        }
     }
 
-    /// Chooses the gap and the size of the next step. A lasting queue also holds back the early flushes of new keys.
+    /// Returns by how much the current round, or else the last one, has exceeded the sync interval.
+    pub(super) fn behind_ns(&self, cx: &NodeContext) -> u64 {
+        let current_ns = if self.is_running { cx.elapsed_ns(self.round_ns) } else { 0 };
+        current_ns.max(self.last_round_ns).saturating_sub(cx.config.sync_interval_ns)
+    }
+
+    /// Returns the size of the next step, if that is due.
+    pub(super) fn due_step(&self, now_ns: u64) -> Option<usize> {
+        self.step_ns().is_some_and(|step_ns| step_ns <= now_ns).then_some(self.step_deltas)
+    }
+
+    /// Returns when an unfinished round needs the next poll.
+    pub(super) fn due_ns(&self) -> u64 {
+        self.step_ns().unwrap_or(self.review_ns)
+    }
+
+    fn step_ns(&self) -> Option<u64> {
+        self.gap_ns.map(|gap_ns| self.last_step_ns + gap_ns)
+    }
+
+    /// Lets the light usage of an unfinished round expire, if that is due.
+    pub(super) fn review(&mut self, cx: &mut NodeContext) {
+        if self.is_running && cx.now_ns >= self.review_ns {
+            self.review_ns = cx.now_ns + REVIEW_EVERY_NS;
+            let review = cx.limiter.replica().review_unsent(cx.now_ns);
+            cx.counts.deltas_expired += review.expired;
+            self.is_crowded = review.is_crowded;
+        }
+    }
+
+    /// Chooses the gap and the size of the next step. It also tells the buckets whether the peers
+    /// are behind.
     pub(super) fn observe(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         replication: &Replication,
     ) {
-        let is_congested = |for_ns| replication.sender().is_congested(cx.now_ns, members, for_ns);
-        let has_slow_peer = replication.sender().has_slow_peer(cx, members, LASTING_NS);
-        cx.conditions.is_congested = has_slow_peer || is_congested(LASTING_NS);
+        let peers = members.reachable().len().max(1);
+        let window = |round_trip_ns| window(peers, round_trip_ns);
+        let queueing = |for_ns| replication.sender().queueing(cx.now_ns, members, for_ns, window);
+        let must_wait = self.must_wait_for(queueing(0), peers);
+        cx.conditions.is_congested = self.behind_ns(cx) > 0 || !queueing(LASTING_NS).is_empty();
+
         // The last quarter of the interval lets a large round end in time.
         let span_ns = cx.config.sync_interval_ns / 4 * 3;
         let has_time = cx.elapsed_ns(self.round_ns) < span_ns;
-        (self.gap_ns, self.step_deltas) = if is_congested(0) {
-            (u64::MAX, 0)
-        } else if has_slow_peer {
-            (SLOW_GAP_NS * members.reachable().len() as u64, STEP_DELTAS)
+        (self.gap_ns, self.step_deltas) = if must_wait {
+            (None, 0)
         } else if has_time {
-            let round_len = self.last_round_len.max(self.round_len).max(1);
-            let even_ns = span_ns * self.last_step_len as u64 / round_len as u64;
-            let left_ns = (self.round_ns + span_ns).saturating_sub(self.last_step_ns);
-            let most_ns = if self.overflows { u64::MAX } else { budget_gap_ns(members.size()) / 4 };
-            (even_ns.min(left_ns).min(most_ns), SMALL_STEP_DELTAS)
+            (Some(self.even_gap_ns(span_ns, members)), SMALL_STEP_DELTAS)
         } else {
-            (0, STEP_DELTAS)
+            // Many members' large steps would add up to a long queue.
+            (Some(0), if window(0) >= STEP_DELTAS as u64 { STEP_DELTAS } else { SMALL_STEP_DELTAS })
         };
     }
+
+    /// Returns whether the round waits for the `queueing` ones among so many `peers`.
+    fn must_wait_for(&self, queueing: Members, peers: usize) -> bool {
+        // One sick host must not make all others run out of hot buckets. Better to lose that host.
+        let tolerated = if self.is_crowded { (peers / 2).max(1) } else { 0 };
+        queueing.len() > tolerated
+    }
+
+    /// Returns the gap that spreads the round over at most `span_ns`.
+    fn even_gap_ns(&self, span_ns: u64, members: &Membership) -> u64 {
+        let round_len = self.last_round_len.max(self.round_len).max(1);
+        let even_ns = span_ns * self.last_step_len as u64 / round_len as u64;
+        let left_ns = (self.round_ns + span_ns).saturating_sub(self.last_step_ns);
+        let most_ns = if self.overflows { u64::MAX } else { budget_gap_ns(members.size()) / 2 };
+        even_ns.min(left_ns).min(most_ns)
+    }
+}
+
+/// Returns how many deltas one of so many `peers` may leave unacknowledged. That is at least one
+/// step, so that the next need not wait for it.
+fn window(peers: usize, round_trip_ns: u64) -> u64 {
+    let of_all = QUEUED_DELTAS_MAX + round_trip_ns / DELTA_NS;
+    (of_all / peers as u64).max(SMALL_STEP_DELTAS as u64)
 }

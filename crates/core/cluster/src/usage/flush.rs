@@ -73,9 +73,10 @@ impl FlushSchedule {
         let now_ns = cx.now_ns;
         self.pace.budget.gap_ns = budget_gap_ns(members.size());
         cx.conditions.ack_delay_ns = ack_delay_max_ns(members.size());
+        self.flow.review(cx);
         self.flow.observe(cx, members, replication);
-        if let Some(from) = self.round_from.filter(|_| self.flow.step_ns() <= now_ns) {
-            self.step_round(cx, members, replication, (from, self.flow.step_deltas));
+        if let Some(step) = self.round_from.zip(self.flow.due_step(now_ns)) {
+            self.step_round(cx, members, replication, step);
             self.flow.note_step(now_ns, self.last_step_len);
         }
         let is_awaited = self.plan_early(cx, replication);
@@ -100,8 +101,13 @@ impl FlushSchedule {
     }
 
     pub(crate) fn due_ns(&self) -> u64 {
-        let step_ns = self.round_from.map(|_| self.flow.step_ns());
+        let step_ns = self.round_from.map(|_| self.flow.due_ns());
         step_ns.into_iter().chain(self.pace.early_ns).fold(self.pace.next_round_ns, u64::min)
+    }
+
+    /// See [`FlowControl::behind_ns`].
+    pub(crate) fn behind_ns(&self, cx: &NodeContext) -> u64 {
+        self.flow.behind_ns(cx)
     }
 
     /// Plans the early flush, if one is needed. Returns whether it is awaited.
@@ -129,6 +135,9 @@ impl FlushSchedule {
         let is_stable = replication.is_stable(cx, members);
         let mut deltas = Vec::with_capacity(self.last_step_len + self.last_step_len / 4);
         self.round_from = cx.limiter.replica().collect_due(cx.now_ns, is_stable, step, &mut deltas);
+        if self.round_from.is_none() {
+            self.flow.end_round(cx.now_ns);
+        }
         self.last_step_len = deltas.len();
         replication.publish(cx, members, deltas);
     }

@@ -189,6 +189,7 @@ pub(crate) fn sample() -> MemberReport {
         stale_ms: 0,
         peers: vec![peer(Some("a"), PeerState::Counted), peer(Some("c"), PeerState::Missing)],
         deferred: 2,
+        behind_ms: 0,
         log_batches: 0,
         log_bytes: 0,
         handshakes: 0,

@@ -15,7 +15,7 @@ impl ReplicatedBucket<'_> {
     /// Requests an early flush of this hot bucket. The keys of a flood must not evade the flow
     /// control of the sync round that way.
     pub(crate) fn flush_early(&mut self) {
-        if self.conditions().is_congested() && self.is_unknown_to_peers() {
+        if self.conditions().is_congested() && self.is_new_key() {
             self.mark_dirty();
         } else {
             self.queue_early();
@@ -28,11 +28,14 @@ impl ReplicatedBucket<'_> {
         self.peers.sync.flushes.await_early();
     }
 
+    /// Whether all usage of the key is unpublished and recent. Once a unit of it has refilled, the
+    /// key is no longer new: it keeps coming, and would use up its share before a slow round arrives.
     #[cold]
-    fn is_unknown_to_peers(&self) -> bool {
+    fn is_new_key(&self) -> bool {
         self.usage.hot.as_ref().is_some_and(|hot| {
             let used = self.parameters.full() - self.level();
-            hot.own_demand == 0 && used <= self.parameters.signed_ticks(hot.unpublished)
+            let refilled = self.parameters.signed_ticks(hot.unpublished) - used;
+            hot.own_demand == 0 && (0..self.parameters.ticks(1)).contains(&refilled)
         })
     }
 

@@ -26,6 +26,11 @@ impl ReplicatedBucket<'_> {
         }
     }
 
+    /// Whether a light key passes even without that room, and without a delta.
+    pub(crate) fn may_outrun_peers(&self) -> bool {
+        self.parameters.leeway.overdraft > 0 && self.conditions().is_congested()
+    }
+
     /// The hot rows that the shard's other buckets have, and those that are free.
     pub(super) fn hot_rows(&self) -> (usize, usize) {
         let others = self.headroom.others();

@@ -1,7 +1,8 @@
 //! The rule check on a member that has no hot row or no waiting place for it.
 //!
 //! A limit that evicts may forget the first half of a key anyway. So it admits that half without
-//! its peers, instead of denying new users during a flood.
+//! its peers, instead of denying new users during a flood. A limit with an overdraft does the same
+//! while the peers are behind, because too much traffic must not cause an outage.
 
 use super::{Counting, RuleCheck};
 use crate::bucket::{ReplicatedBucket, SyncEvent};
@@ -24,7 +25,7 @@ impl<'p> RuleCheck<'p> {
             || (is_isolated && self.matched.rule.when_isolated != WhenIsolated::Split)
         {
             return false;
-        } else if self.stays_evictable(shard, intent) {
+        } else if self.stays_evictable(shard, intent) || self.outruns_peers(shard, intent) {
             self.counting = Counting::Local;
             return true;
         }
@@ -40,6 +41,15 @@ impl<'p> RuleCheck<'p> {
         let bucket = shard.replicated(&mut self.bucket);
         !is_spared
             && self.matched.rule.may_evict(bucket.id.hash)
+            && bucket.parameters.is_light(used_after(&bucket, self.matched.cost))
+    }
+
+    /// Whether the rows are taken by usage that waits for slow peers, and this key can do without one.
+    fn outruns_peers(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+        let bucket = shard.replicated(&mut self.bucket);
+        // The peers would get the refund of a reservation, but not its usage.
+        !intent.is_reservation
+            && bucket.may_outrun_peers()
             && bucket.parameters.is_light(used_after(&bucket, self.matched.cost))
     }
 }

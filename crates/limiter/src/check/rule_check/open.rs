@@ -84,6 +84,7 @@ impl<'p> RuleCheck<'p> {
             || shard.could_book(id, self.bucket.record.usage.growth(parameters, 1)))
             && (!shard.replicates()
                 || rule.may_evict(id.hash)
+                || shard.replicated(&mut self.bucket).may_outrun_peers()
                 || shard.replicated(&mut self.bucket).can_be_hot());
         if has_room || self.counts_afterwards() || self.terms(request.intent).is_some() {
             return Counted::Bucket(id, state);

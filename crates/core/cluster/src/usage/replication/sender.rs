@@ -21,9 +21,6 @@ use crate::timeouts::budget_gap_ns;
 /// The sequence number of a batch is its position. Releases before 0.3.0 count from 0, and never
 /// reach this one.
 pub(crate) const FIRST_POSITION: u64 = 1 << 40;
-/// The deltas that all members together let wait at one peer. Even a host that is short of CPU
-/// applies them well within the failure timeout.
-const QUEUED_DELTAS_MAX: u64 = 4_096;
 
 #[derive(Debug)]
 pub(crate) struct BatchSender {
@@ -52,8 +49,6 @@ impl Default for BatchSender {
 struct PeerAcks {
     /// The peer has acknowledged every batch below this number.
     acked: u64,
-    /// When that number last grew, or 0.
-    acked_ns: u64,
     /// The smoothed time from a batch to its acknowledgement, once measured.
     rtt_ns: Option<u64>,
     /// The shortest such time, or that of the handshake.
@@ -125,36 +120,24 @@ impl BatchSender {
         self.log.freed_end() < self.batches_end
     }
 
-    /// Returns whether most peers, and at least two, have had a queue for `for_ns`.
-    pub(crate) fn is_congested(&self, now_ns: u64, members: &Membership, for_ns: u64) -> bool {
-        self.queueing(now_ns, members, for_ns).len() > (members.reachable().len() / 2).max(1)
-    }
-
-    /// Returns whether some peer works on a queue that it has had for `for_ns`. One that has
-    /// stalled would gain nothing from a slower pace.
-    pub(crate) fn has_slow_peer(
+    /// Returns the peers that have left more of this node's deltas unacknowledged for `for_ns` than
+    /// the `window` allows at their least round trip.
+    pub(crate) fn queueing(
         &self,
-        cx: &NodeContext,
+        now_ns: u64,
         members: &Membership,
         for_ns: u64,
-    ) -> bool {
-        let works = |peer| cx.elapsed_ns(self.peers[peer].acked_ns) < cx.timeouts.suspect_ns();
-        self.queueing(cx.now_ns, members, for_ns).iter().any(works)
-    }
-
-    /// Returns the peers at which too many of this node's deltas have waited for `for_ns`.
-    fn queueing(&self, now_ns: u64, members: &Membership, for_ns: u64) -> Members {
-        let peers = members.reachable();
-        let deltas_max = QUEUED_DELTAS_MAX / peers.len().max(1) as u64;
-        if self.log.deltas_between(0, now_ns) <= deltas_max {
+        window: impl Fn(u64) -> u64,
+    ) -> Members {
+        if self.log.deltas_between(0, now_ns) <= window(0) {
             return Members::EMPTY;
         }
+        let sent_ns = now_ns.saturating_sub(for_ns);
         let has_queue = |peer: &u8| {
             let PeerAcks { acked, least_rtt_ns, .. } = self.peers[*peer];
-            let sent_ns = now_ns.saturating_sub(least_rtt_ns + for_ns);
-            self.log.deltas_between(acked, sent_ns) > deltas_max
+            self.log.deltas_between(acked, sent_ns) > window(least_rtt_ns)
         };
-        peers.iter().filter(has_queue).collect()
+        members.reachable().iter().filter(has_queue).collect()
     }
 
     /// Returns how much longer than their distance the faster half of the peers take to acknowledge.
@@ -181,7 +164,7 @@ impl BatchSender {
     pub(super) fn add_link(&mut self, members: &Membership, peer: u8, handshake_rtt_ns: u64) {
         let (acked, least_rtt_ns) = (self.next_seq, handshake_rtt_ns);
         let tally = LateTally::new(members.link(peer).since_ns);
-        self.peers.insert(peer, PeerAcks { acked, acked_ns: 0, rtt_ns: None, least_rtt_ns, tally });
+        self.peers.insert(peer, PeerAcks { acked, rtt_ns: None, least_rtt_ns, tally });
         self.receipts.add_link(members, peer);
     }
 
@@ -270,7 +253,7 @@ impl BatchSender {
                 acks.tally.add(cx.now_ns, cx.now_ns >= due_ns + patience_ns(acks.least_rtt_ns));
             }
         }
-        (acks.acked, acks.acked_ns) = (next, cx.now_ns);
+        acks.acked = next;
         let linked_ns = members.link(peer).since_ns;
         if let Some(sent_ns) = self.log.sent_ns(next).filter(|sent_ns| *sent_ns >= linked_ns) {
             let sample_ns = cx.elapsed_ns(sent_ns);

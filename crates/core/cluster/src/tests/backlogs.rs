@@ -1,0 +1,83 @@
+//! All members get more deltas than they can apply.
+
+use limiter::{Counted, Limit, Overdraft, Plan, Quota, Rate, Request, Unmatched, WhenLate, Window};
+
+use super::network::{Network, config};
+use crate::config::{MS, SECOND};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+const CUSTOMERS: u64 = 30_011;
+const QUOTA: u64 = 1_000_000;
+const STEP_NS: u64 = 10 * MS;
+const STEPS: u64 = 6_000;
+/// Each member then has 12,000 deltas a second for each peer, which applies about 16,000 in all.
+const CHECKS_PER_STEP: u64 = 60;
+const NS_PER_BYTE: u64 = 3_000;
+
+fn plan() -> Plan {
+    let rate = Rate { count: 100, period_ns: 60 * SECOND };
+    let year = Window::Period(365 * 86_400 * SECOND);
+    let limits = vec![
+        Limit::new("rate", Quota::TokenBucket { rate, burst: 100 }),
+        Limit::new("quota", Quota::FixedWindow { limit: QUOTA, window: year }),
+    ];
+    let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
+    let overdraft = Overdraft::new(8);
+    let plan = plan.with_overdraft("rate", &overdraft.clone().with_when_late(WhenLate::Allow));
+    plan.unwrap().with_overdraft("quota", &overdraft).unwrap()
+}
+
+fn passes(net: &Network, name: &str, key: &str) -> bool {
+    let request = Request::check(b"", key.as_bytes());
+    net.nodes[name].limiter.decide(net.now_ns, &request).unwrap().verdict.allowed
+}
+
+fn quota_used(net: &Network, name: &str, key: &str) -> u64 {
+    let why = net.nodes[name].limiter.why(net.now_ns, &Request::check(b"", key.as_bytes()));
+    match why.unwrap().limits[1].applied.as_ref().unwrap().counted {
+        Counted::Bucket(_, state) => QUOTA - state.remaining,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_minute_of_too_much_traffic_costs_neither_service_nor_long_usage() {
+    let mut net = Network::new();
+    for name in NAMES {
+        net.start_within(name, config(name, NAMES.len()), (plan(), 128 << 20));
+    }
+    net.run(1_500 * MS);
+    NAMES.iter().for_each(|name| net.node(name).ns_per_byte = NS_PER_BYTE);
+
+    let mut checks = 0;
+    let mut flooded = 0;
+    for step in 0..STEPS {
+        for name in NAMES {
+            for _ in 0..CHECKS_PER_STEP {
+                assert!(passes(&net, name, &(checks % CUSTOMERS).to_string()), "step {step}");
+                checks += 1;
+            }
+            flooded += u64::from(passes(&net, name, "flood"));
+            if step % 100 == 0 {
+                let visitor = format!("visitor {name} {step}");
+                assert!((0..40).all(|_| passes(&net, name, &visitor)), "{visitor}");
+            }
+        }
+        net.run(STEP_NS);
+    }
+    // A burst, and the refill of a minute.
+    let due = 200;
+    assert!((due * 9 / 10..=2 * due).contains(&flooded), "{flooded}");
+    for name in NAMES {
+        assert!(net.status(name).behind_ms > 1_000, "{name} was not behind");
+    }
+
+    net.run(15 * SECOND);
+    for name in NAMES {
+        assert_eq!(net.counts(name).peers_lost, 0);
+        assert_eq!(net.status(name).behind_ms, 0);
+        assert_eq!(quota_used(&net, name, "flood"), flooded);
+        let used = (0..CUSTOMERS).map(|key| quota_used(&net, name, &key.to_string()));
+        assert_eq!(used.sum::<u64>(), checks);
+    }
+}
