@@ -26,6 +26,7 @@ readonly COMMANDS=(
     shellcheck:shellcheck
     cppcheck:cppcheck     # lints the nginx module
     valgrind:valgrind     # counts the instructions per check
+    strace:strace         # counts the system calls per delta
     jq:jq                 # builds the packages
     dpkg-shlibdeps:dpkg-dev
     curl:curl             # checks the packages

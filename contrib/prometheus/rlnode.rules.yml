@@ -60,6 +60,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.peer }} is too far from its region for the default wait. Check its route, or let callers opt in to the longer wait."
+      - alert: RlnodeReplicationSaturated
+        expr: avg_over_time(rlnode_cluster_busy_ratio[5m]) > 0.7 or avg_over_time(rlnode_cluster_behind_seconds[5m]) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The replication of {{ $labels.instance }} is near or beyond its ceiling. Run rlnode status --fleet."
       - alert: RlnodeVersionsDiffer
         expr: count by (job) (count by (job, version) (rlnode_build_info)) > 1
         for: 1h

@@ -277,6 +277,28 @@ tests:
           - exp_labels: {severity: warning, job: rlnode, peer: b}
             exp_annotations:
               summary: "b is often late. Check its CPU quota, steal time, swap and packet loss. In a pair, check both hosts."
+  - name: one replication thread grows busy, and later a peer falls behind
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_busy_ratio{job="rlnode", instance="a"}', values: 0.5x9 0.8x30}
+      - {series: 'rlnode_cluster_behind_seconds{job="rlnode", instance="b"}', values: 0x24 3x15}
+    alert_rule_test:
+      - {alertname: RlnodeReplicationSaturated, eval_time: 9m, exp_alerts: []}
+      - alertname: RlnodeReplicationSaturated
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "The replication of a is near or beyond its ceiling. Run rlnode status --fleet."
+      - alertname: RlnodeReplicationSaturated
+        eval_time: 37m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "The replication of a is near or beyond its ceiling. Run rlnode status --fleet."
+          - exp_labels: {severity: warning, job: rlnode, instance: b}
+            exp_annotations:
+              summary: "The replication of b is near or beyond its ceiling. Run rlnode status --fleet."
   - name: a distant member begins to cause denials
     interval: 1m
     input_series:

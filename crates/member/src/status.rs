@@ -34,6 +34,9 @@ pub struct Status {
     pub gossip_refused: u64,
     /// Checks that could not be deferred because the queue was full.
     pub deferrals_refused: u64,
+    /// The percentage of ten recent seconds in which the replication thread had work. Near 100, this
+    /// node holds back the sync rounds of its peers.
+    pub busy_percent: u64,
     /// Why the node is still not ready after its startup wait, and how to fix it. `None` means that
     /// nothing blocks it.
     pub kept_out: Option<String>,
@@ -56,6 +59,7 @@ impl Status {
             gossip: Vec::new(),
             gossip_refused: 0,
             deferrals_refused: 0,
+            busy_percent: 0,
             kept_out: None,
             cut_off: None,
         }

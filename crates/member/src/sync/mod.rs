@@ -14,6 +14,7 @@ mod gossip;
 mod grant;
 mod hosts;
 mod links;
+mod load;
 mod mailbox;
 mod namesakes;
 mod pace;

@@ -21,6 +21,7 @@ use super::forgotten::ForgottenLog;
 use super::gossip::Gossip;
 use super::hosts::ListedHosts;
 use super::links::OpenLink;
+use super::load::ThreadLoad;
 use super::mailbox::{AckWaiter, MemberShared, SyncCommand};
 use super::queries::OpenQueries;
 use super::resolve::{AddressCache, PeerLookup};
@@ -102,6 +103,7 @@ pub(super) struct SyncLoop {
     pub(super) upkeep_at_ns: u64,
     pub(super) slow_upkeep_at_ns: u64,
     pub(super) status_at_ns: u64,
+    pub(super) load: ThreadLoad,
     /// The callers that wait for this node to leave.
     pub(super) leavers: Vec<oneshot::Sender<()>>,
     pub(super) has_left: bool,
@@ -163,6 +165,7 @@ impl SyncLoop {
             upkeep_at_ns: now_ns,
             slow_upkeep_at_ns: now_ns,
             status_at_ns: now_ns,
+            load: ThreadLoad::new(now_ns),
             leavers: Vec::new(),
             has_left: false,
             has_silent_seeds: true,

@@ -11,6 +11,7 @@ use super::cut_off::{diagnose, route_mtu};
 use super::dialer::DIAL_EVERY_NS;
 use super::gossip::Gossip;
 use super::hosts::Host;
+use super::load::busy_time;
 use super::resolve::{PeerLookup, is_own, resolve};
 use super::run::SyncLoop;
 use crate::status::Status;
@@ -165,6 +166,7 @@ impl SyncLoop {
             gossip: self.gossip.as_ref().map(Gossip::status).unwrap_or_default(),
             gossip_refused: self.gossip.as_ref().map_or(0, Gossip::refused),
             deferrals_refused: self.shared.deferrals_refused(),
+            busy_percent: self.load.update(now_ns, busy_time()),
             kept_out: self.kept_out(now_ns),
             cut_off: None,
         };

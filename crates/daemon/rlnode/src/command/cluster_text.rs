@@ -9,6 +9,7 @@ use server::report::cluster_status::{
     ClusterCounts, ClusterStatusJson, PeerStatusJson, fetching_notice,
 };
 use server::report::fleet::attention::of_former_members;
+use server::report::saturation;
 
 /// Refusals that occur in a healthy cluster: two nodes dial each other at once, or one stops.
 const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];
@@ -117,6 +118,9 @@ fn format_overshoot_causes(cluster: &ClusterStatusJson) -> String {
     }
     if let Some(notice) = fetching_notice(&cluster.fetching) {
         let _ = writeln!(text, "{notice}");
+    }
+    for warning in saturation::warnings(cluster.busy_percent, cluster.behind_ms) {
+        let _ = writeln!(text, "** {}: {}", warning.problem, warning.remedy);
     }
     if skips > 0 {
         let _ =

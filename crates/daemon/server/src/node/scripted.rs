@@ -212,6 +212,7 @@ pub(crate) fn sample() -> MemberReport {
         gossip: Vec::new(),
         gossip_refused: 0,
         deferrals_refused: 4,
+        busy_percent: 0,
         kept_out: None,
         cut_off: None,
     };

@@ -36,6 +36,12 @@ pub struct ClusterStatusJson {
     /// The limits and overrides whose usage the node is still fetching from its peers.
     #[serde(default)]
     pub fetching: Vec<String>,
+    /// The percentage of ten recent seconds in which the replication thread had work.
+    #[serde(default)]
+    pub busy_percent: u64,
+    /// The milliseconds by which a sync round exceeds the sync interval.
+    #[serde(default)]
+    pub behind_ms: u64,
     /// When the certificate of this node expires, in Unix seconds.
     pub certificate_ends_s: i64,
     /// When it should be renewed. A release before 0.5.0 does not say.
@@ -223,6 +229,8 @@ impl ClusterStatusJson {
             indirect: status.indirect as u64,
             isolated: status.isolated,
             fetching: status.fetching.clone(),
+            busy_percent: member.status.busy_percent,
+            behind_ms: status.behind_ms,
             certificate_ends_s: member.status.certificate_expiry.unix_s,
             certificate_due_s: Some(member.status.certificate_expiry.due_s),
             unresolved: member.status.unresolved.iter().cloned().collect(),

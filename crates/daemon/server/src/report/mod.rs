@@ -16,6 +16,7 @@ pub mod metrics;
 mod mismatch;
 pub mod query;
 pub(crate) mod reply;
+pub mod saturation;
 pub mod status;
 pub mod top;
 pub mod why;

@@ -68,6 +68,10 @@ pub struct Health {
     pub lag_ms: u64,
     /// Whether that exceeds two sync intervals and two round trips.
     pub is_lagging: bool,
+    /// The percentage of ten recent seconds in which its replication thread had work.
+    pub busy_percent: u64,
+    /// The milliseconds by which its sync round exceeds the sync interval.
+    pub behind_ms: u64,
     /// Its storage, if that is enabled.
     pub storage: Option<StorageHealth>,
     /// When its certificate expires, in Unix seconds. A standalone node has none.
@@ -188,6 +192,8 @@ impl Health {
             has_untracked_usage: member.is_some_and(MemberReport::has_untracked_usage),
             lag_ms,
             is_lagging: member.is_some_and(|member| lag_ms > usual_ms(member)),
+            busy_percent: member.map_or(0, |it| it.status.busy_percent),
+            behind_ms: status.map_or(0, |it| it.behind_ms),
             storage: node.storage().map(|it| it.status()).map(|it| StorageHealth {
                 bytes: it.bytes,
                 saved_ago_ms: clock::unix_ms().saturating_sub(it.saved_at_ms),

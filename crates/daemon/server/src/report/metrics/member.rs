@@ -21,6 +21,7 @@ pub(super) fn encode(
     encode_peers(encoder, &member.status.cluster)?;
     encode_slow_peers(encoder, &member.status.cluster)?;
     encode_traffic(encoder, &member.status.cluster.counts)?;
+    encode_saturation(encoder, &member.status)?;
     encode_shares(encoder, member)?;
     encode_limits(encoder, node, &member.cluster_profile())?;
     gauge(
@@ -273,6 +274,29 @@ fn encode_traffic(encoder: &mut DescriptorEncoder<'_>, counts: &cluster::Counts)
         "rlnode_cluster_credits_dropped",
         "Returns of units that went ahead of the usage that they cancel",
         counts.credits_dropped,
+    )
+}
+
+fn encode_saturation(encoder: &mut DescriptorEncoder<'_>, status: &member::Status) -> Encoded {
+    fraction(
+        encoder,
+        "rlnode_cluster_busy_ratio",
+        "Part of ten recent seconds in which the replication thread had work",
+        status.busy_percent,
+        100,
+    )?;
+    fraction(
+        encoder,
+        "rlnode_cluster_behind_seconds",
+        "Time by which a sync round exceeds the sync interval",
+        status.cluster.behind_ms,
+        1_000,
+    )?;
+    counter(
+        encoder,
+        "rlnode_cluster_deltas_expired",
+        "Deltas that were never sent, because their usage refilled while a sync round was behind",
+        status.cluster.counts.deltas_expired,
     )
 }
 

@@ -18,6 +18,7 @@ use crate::host::certificate::expiry_state;
 use crate::report::cluster_status::ClusterStatusJson;
 use crate::report::exact::ExactJson;
 use crate::report::query::NoReport;
+use crate::report::saturation;
 
 /// A journal is normally a second old.
 const STORAGE_BEHIND_MS: u64 = 30_000;
@@ -80,6 +81,7 @@ const STORAGE: Kind = (Severity::Critical, "storage");
 const MEMORY: Kind = (Severity::Warning, "memory");
 const GAP: Kind = (Severity::Warning, "gap");
 const LAG: Kind = (Severity::Warning, "lag");
+const SATURATED: Kind = (Severity::Warning, "saturated");
 const UNTRACKED: Kind = (Severity::Warning, "untracked");
 const CLOCK: Kind = (Severity::Warning, "clock");
 
@@ -252,6 +254,9 @@ impl Findings {
             let remedy = "look for packet loss, or a host that is short of CPU";
             self.add(LAG, name, "its peers acknowledge its usage late", remedy);
         }
+        for warning in saturation::warnings(health.busy_percent, health.behind_ms) {
+            self.add(SATURATED, name, warning.problem, warning.remedy);
+        }
     }
 }
 
@@ -327,6 +332,8 @@ mod tests {
             ("untracked", |it| it.has_untracked_usage = true),
             ("partition", |it| it.indirect = 1),
             ("lag", |it| it.is_lagging = true),
+            ("saturated", |it| it.busy_percent = 71),
+            ("saturated", |it| it.behind_ms = 1_001),
             ("partition", |it| it.unreached = vec!["c".into(), "gone".into()]),
         ];
         let cluster = ClusterStatusJson::default();

@@ -1,0 +1,55 @@
+//! Measures how busy the sync thread is. It applies every delta of the cluster, so it is the first
+//! thing that a growing cluster saturates.
+
+use std::time::Duration;
+
+/// A merge or a burst of keys fills the thread for a moment, which is no reason to warn.
+const PERIOD_NS: u64 = 10_000_000_000;
+
+/// The part of the time in which the thread has work, whether or not it gets a CPU for that.
+#[derive(Debug)]
+pub(super) struct ThreadLoad {
+    /// When the current period began, and the thread's busy time until then.
+    since_ns: u64,
+    busy_before: Duration,
+    percent: u64,
+}
+
+impl ThreadLoad {
+    pub(super) fn new(now_ns: u64) -> Self {
+        Self { since_ns: now_ns, busy_before: Duration::ZERO, percent: 0 }
+    }
+
+    /// Takes the thread's `busy` time since its start. Returns the percentage of the last complete
+    /// period, or 0 during the first.
+    pub(super) fn update(&mut self, now_ns: u64, busy: Duration) -> u64 {
+        let elapsed_ns = now_ns.saturating_sub(self.since_ns);
+        if elapsed_ns >= PERIOD_NS {
+            let busy_ns = busy.saturating_sub(self.busy_before).as_nanos();
+            let percent = (100 * busy_ns / u128::from(elapsed_ns)).min(100);
+            self.percent = u64::try_from(percent).expect("it is at most 100");
+            self.since_ns = now_ns;
+            self.busy_before = busy;
+        }
+        self.percent
+    }
+}
+
+/// Returns for how long the runtime of this thread has been awake.
+pub(super) fn busy_time() -> Duration {
+    tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_the_last_complete_period() {
+        let mut load = ThreadLoad::new(0);
+        let readings = [(9, 8), (10, 8), (19, 9), (20, 9)];
+        let percents = readings
+            .map(|(now_s, busy_s)| load.update(now_s * 1_000_000_000, Duration::from_secs(busy_s)));
+        assert_eq!(percents, [0, 80, 80, 10]);
+    }
+}
