@@ -1,6 +1,6 @@
 //! Computes the proven overshoot ceiling of a limit from the size and latency of this cluster.
 //!
-//! The formula is in `limiter::bound`, and the proof is in docs/internals/ceiling.md.
+//! The formula is in `limiter::bound`, and the proof is in crates/limiter/ceiling.md.
 
 use std::time::Duration;
 

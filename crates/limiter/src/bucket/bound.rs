@@ -1,6 +1,6 @@
 //! The ceiling: the proven upper bound of a cluster's overshoot over one exact bucket.
 //!
-//! docs/internals/ceiling.md has the derivation, which uses the same constants as the share
+//! crates/limiter/ceiling.md has the derivation, which uses the same constants as the share
 //! computation. All arithmetic is in integers and rounds towards a higher ceiling.
 
 use super::demand::{IDLE, STEPS_PER_SECOND};

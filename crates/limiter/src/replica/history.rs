@@ -83,7 +83,7 @@ impl Replica<'_> {
             before.iter().filter(is_removed).map(|(rule_number, _)| *rule_number).collect();
         for part in (0..PARTS).filter(|_| !removed.is_empty()) {
             self.history.with_rows(|history| {
-                history.expire(part, |id, _| !removed.contains(&id.rule_number))
+                history.expire(part, |id, _| !removed.contains(&id.rule_number));
             });
         }
     }

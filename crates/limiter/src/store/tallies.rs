@@ -43,22 +43,29 @@ impl LockedShard<'_> {
         outdated.into_iter().for_each(|id| self.shard.update(id, |_, _| {}));
     }
 
-    /// Removes the tallies that [have expired](crate::bucket::Tally::has_expired), and returns their number.
+    /// Removes the tallies that [have expired](crate::bucket::Tally::has_expired), and returns their
+    /// number.
     pub(crate) fn expire_tallies(&mut self) -> usize {
+        // In a large cluster, the wait for all members' refill could take all hot buckets. It
+        // therefore ends when half of them are taken.
+        let members = if self.has_rows_per_free(1) { 1 } else { self.members() };
+        let Shard { peers, own, .. } = &mut *self.shard;
         // Usage that is remembered for a former quota outlasts the refill of the present one.
-        if self.shard.own.as_ref().is_some_and(|own| !own.remembered.is_empty()) {
-            return 0;
-        }
-        let (plan, now_ns, members) = (self.plan, self.now.ns, self.members());
-        self.peers().expire_tallies(|tally| {
-            let parameters = plan.parameters_of(tally.id()).expect("a tally's rule counts");
-            tally.has_expired(parameters, now_ns, members)
+        let is_remembered = |id| own.as_ref().is_some_and(|own| own.remembered.contains_key(&id));
+        peers.as_mut().expect("only a member replicates").expire_tallies(|tally| {
+            let parameters = self.plan.parameters_of(tally.id()).expect("a tally's rule counts");
+            tally.has_expired(parameters, self.now.ns, members) && !is_remembered(tally.id())
         })
     }
 
     /// Whether three quarters of the hot buckets are taken. New keys get none from seven eighths on.
     pub(crate) fn is_crowded(&self) -> bool {
+        self.has_rows_per_free(3)
+    }
+
+    /// Whether more than `rows` hot buckets are taken for each free one.
+    fn has_rows_per_free(&self, rows: usize) -> bool {
         let Some(peers) = &self.shard.peers else { return false };
-        self.shard.hot_rows() > 3 * peers.free_rows(self.shard.used, self.plan.space)
+        self.shard.hot_rows() > rows * peers.free_rows(self.shard.used, self.plan.space)
     }
 }

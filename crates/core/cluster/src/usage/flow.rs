@@ -157,9 +157,9 @@ impl FlowControl {
     }
 }
 
-/// Returns how many deltas one of so many `peers` may leave unacknowledged. That is at least one
-/// step, so that the next need not wait for it.
+/// Returns how many deltas one of so many `peers` may leave unacknowledged. That is more than one
+/// step, which ends only with a whole shard, so that the next need not wait for it.
 fn window(peers: usize, round_trip_ns: u64) -> u64 {
     let of_all = QUEUED_DELTAS_MAX + round_trip_ns / DELTA_NS;
-    (of_all / peers as u64).max(SMALL_STEP_DELTAS as u64)
+    (of_all / peers as u64).max(SMALL_STEP_DELTAS as u64 * 3 / 2)
 }

@@ -28,15 +28,17 @@ impl ReplicatedBucket<'_> {
         self.peers.sync.flushes.await_early();
     }
 
-    /// Whether all usage of the key is unpublished and recent. Once a unit of it has refilled, the
-    /// key is no longer new: it keeps coming, and would use up its share before a slow round arrives.
+    /// Whether all usage of the key is unpublished, and nothing shows that it keeps coming. A key
+    /// that does would use up its share before a slow round arrives.
     #[cold]
     fn is_new_key(&self) -> bool {
-        self.usage.hot.as_ref().is_some_and(|hot| {
-            let used = self.parameters.full() - self.level();
-            let refilled = self.parameters.signed_ticks(hot.unpublished) - used;
-            hot.own_demand == 0 && (0..self.parameters.ticks(1)).contains(&refilled)
-        })
+        let Some(hot) = &self.usage.hot else { return false };
+        let used = self.parameters.full() - self.level();
+        let refilled = self.parameters.signed_ticks(hot.unpublished) - used;
+        let is_recent = (0..self.parameters.ticks(1)).contains(&refilled);
+        let was_denied_more =
+            hot.unpublished > 0 && hot.claimable() > hot.unpublished.unsigned_abs();
+        hot.own_demand == 0 && is_recent && !was_denied_more
     }
 
     /// While a delta is open, the request waits for the acknowledgement, unless an earmark has

@@ -45,7 +45,7 @@ impl<'p> RuleCheck<'p> {
     }
 
     /// Whether the rows are taken by usage that waits for slow peers, and this key can do without one.
-    fn outruns_peers(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+    pub(super) fn outruns_peers(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
         let bucket = shard.replicated(&mut self.bucket);
         // The peers would get the refund of a reservation, but not its usage.
         !intent.is_reservation

@@ -80,12 +80,12 @@ impl<'p> RuleCheck<'p> {
         }
         self.find_share(shard);
         let (state, parameters) = state.zip(self.bucket.parameters()).expect("the bucket counts");
-        let has_room = (state.has_entry
-            || shard.could_book(id, self.bucket.record.usage.growth(parameters, 1)))
+        let growth = self.bucket.record.usage.growth(parameters, 1);
+        let has_room = (state.has_entry || shard.could_book(id, growth))
             && (!shard.replicates()
                 || rule.may_evict(id.hash)
-                || shard.replicated(&mut self.bucket).may_outrun_peers()
-                || shard.replicated(&mut self.bucket).can_be_hot());
+                || shard.replicated(&mut self.bucket).can_be_hot()
+                || self.outruns_peers(shard, request.intent));
         if has_room || self.counts_afterwards() || self.terms(request.intent).is_some() {
             return Counted::Bucket(id, state);
         }

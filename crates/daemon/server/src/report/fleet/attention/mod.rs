@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 23] = [
+        let faults: [(&str, Fault); 25] = [
             ("vanished", |it| it.reload_warnings = vec!["half are gone".into()]),
             ("customers", |it| {
                 it.customers.push(CustomersStatus {
