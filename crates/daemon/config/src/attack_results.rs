@@ -62,12 +62,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 57,
         },
         disturbed: Find {
-            permille: 514,
+            permille: 510,
             class: "disturbed",
-            seed: 500,
-            units: 81,
+            seed: 600,
+            units: 90,
             units_class: "disturbed",
-            units_seed: 45,
+            units_seed: 601,
         },
         fast_undisturbed: Find {
             permille: 134,
@@ -78,7 +78,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 805,
+            permille: 786,
             class: "disturbed",
             seed: 302,
             units: 74,
@@ -97,9 +97,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 501,
         },
         disturbed: Find {
-            permille: 826,
+            permille: 827,
             class: "disturbed",
-            seed: 400,
+            seed: 600,
             units: 49,
             units_class: "disturbed",
             units_seed: 17,
@@ -127,9 +127,9 @@ pub const WORST: [Worst; 7] = [
             permille: 105,
             class: "undisturbed",
             seed: 20,
-            units: 5,
+            units: 4,
             units_class: "undisturbed",
-            units_seed: 501,
+            units_seed: 601,
         },
         disturbed: Find {
             permille: 931,
@@ -167,12 +167,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 57,
         },
         disturbed: Find {
-            permille: 1420,
+            permille: 1422,
             class: "disturbed",
-            seed: 500,
-            units: 75,
+            seed: 600,
+            units: 115,
             units_class: "disturbed",
-            units_seed: 501,
+            units_seed: 601,
         },
         fast_undisturbed: Find {
             permille: 69,
@@ -183,7 +183,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 27,
         },
         fast_disturbed: Find {
-            permille: 1664,
+            permille: 1636,
             class: "disturbed",
             seed: 502,
             units: 154,
@@ -194,17 +194,17 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 10,
         undisturbed: Find {
-            permille: 64,
+            permille: 52,
             class: "undisturbed",
-            seed: 0,
+            seed: 600,
             units: 9,
             units_class: "undisturbed",
             units_seed: 501,
         },
         disturbed: Find {
-            permille: 1699,
+            permille: 1712,
             class: "disturbed",
-            seed: 0,
+            seed: 600,
             units: 184,
             units_class: "disturbed",
             units_seed: 1,
@@ -229,7 +229,7 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 32,
         undisturbed: Find {
-            permille: 57,
+            permille: 56,
             class: "undisturbed",
             seed: 20,
             units: 1,
@@ -237,7 +237,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 21,
         },
         disturbed: Find {
-            permille: 999,
+            permille: 979,
             class: "disturbed",
             seed: 300,
             units: 0,
@@ -299,7 +299,7 @@ pub const WORST: [Worst; 7] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2026-12-29", commit: "46ce9f99", runs: 234_884 };
+pub const SEARCHED: Searched = Searched { date: "2027-01-01", commit: "48c83e2c", runs: 235_935 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.
