@@ -12,13 +12,19 @@ fn examples(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
     programs.filter(|(path, _)| path.contains("/examples/") && !path.starts_with("tests/"))
 }
 
-/// The tests in `tests/node`, or the script that counts instructions, name every example.
+/// The tests in `tests/node`, or the scripts of the gates, name every example. One that has several
+/// files goes by the name of its folder.
 fn examples_are_run(tree: &Tree) -> Findings {
     let is_named = |path: &str| {
-        let file = path.rsplit('/').next().expect("a split is never empty");
-        let quoted = format!("\"{}", file.split('.').next().expect("a split is never empty"));
-        let tests =
-            ["tests/node/examples.rs", "tests/node/clients/languages.rs", "scripts/instructions"];
+        let (_, example) = path.rsplit_once("/examples/").expect("it is in such a folder");
+        let name = example.split(['/', '.']).next().expect("a split is never empty");
+        let quoted = format!("\"{name}");
+        let tests = [
+            "tests/node/examples.rs",
+            "tests/node/clients/languages.rs",
+            "scripts/instructions",
+            "scripts/replication-cost",
+        ];
         tests.iter().filter_map(|test| tree.text(test)).any(|text| text.contains(&quoted))
     };
     let unnamed = examples(tree).filter(|(path, _)| !is_named(path));

@@ -94,7 +94,7 @@ mod tests {
             level: None,
             when: When::Untimed,
         };
-        let usage = Arc::new(PackedUsage::new(&vec![delta; len]));
+        let usage = PackedUsage::new(&vec![delta; len]);
         RecentBatch { origin: 0, position: at_ns, at_ns, usage }
     }
 

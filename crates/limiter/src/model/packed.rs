@@ -1,5 +1,7 @@
 //! The usage of a batch in the form in which logs keep it.
 
+use std::sync::Arc;
+
 use super::delta::{BucketId, Delta, When};
 
 /// The nonzero usage of one batch, at 12 bytes per typical entry. A busy node keeps over a million
@@ -23,8 +25,8 @@ struct PackedEntry {
 }
 
 impl PackedUsage {
-    /// Packs the usage of `deltas`.
-    pub fn new(deltas: &[Delta]) -> Self {
+    /// Packs the usage of `deltas`, so that several logs can share it.
+    pub fn new(deltas: &[Delta]) -> Arc<Self> {
         let mut entries = Vec::with_capacity(deltas.len());
         let mut large_units = Vec::new();
         let mut times = Vec::new();
@@ -41,7 +43,11 @@ impl PackedUsage {
             let BucketId { rule_number, hash } = delta.bucket;
             entries.push(PackedEntry { hash: hash.to_ne_bytes(), rule_number, units });
         }
-        Self { entries: entries.into(), large_units: large_units.into(), times: times.into() }
+        Arc::new(Self {
+            entries: entries.into(),
+            large_units: large_units.into(),
+            times: times.into(),
+        })
     }
 
     /// Returns the number of entries.

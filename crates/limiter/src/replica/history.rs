@@ -33,7 +33,7 @@ impl Replica<'_> {
     /// Records a batch in the parts where it is the next one of its origin, and returns them. The
     /// buckets of those parts must get its `deltas`, and no others may.
     pub fn record(&self, now_ns: u64, place: &BatchPlace, deltas: &[Delta]) -> PartSet {
-        self.record_packed(now_ns, place, Arc::new(PackedUsage::new(deltas)))
+        self.record_packed(now_ns, place, PackedUsage::new(deltas))
     }
 
     /// Like [`Self::record`], for a caller that keeps the `usage` too.

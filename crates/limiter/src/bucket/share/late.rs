@@ -1,6 +1,7 @@
 //! What `when_late` admits, and how long a denial suspends that and the overdraft.
 
 use super::Share;
+use super::ranks::LARGE_BURST_MIN;
 use crate::bucket::demand::IDLE;
 use crate::bucket::parameters::Parameters;
 use crate::model::WhenLate;
@@ -42,5 +43,30 @@ impl Share {
             && self.is_whole()
             && cost <= parameters.leeway.overdraft.into()
             && self.unseen + parameters.ticks(cost) <= self.capacity
+    }
+
+    /// Leaves a key that is not quiet one unit of its overdraft, if it may keep that.
+    #[inline]
+    pub(super) fn add_one_unit(&mut self, parameters: &Parameters) {
+        if self.keeps_one_unit(parameters) {
+            self.overdraft = parameters.ticks(1);
+            self.allowance = self.allowance.max(self.overdraft);
+        }
+    }
+
+    /// Whether a denied key keeps one unit of its overdraft.
+    ///
+    /// A slow limit, such as `100/min`, refills too little to count as overloaded. Each of its units
+    /// would cost an earmark and a flush. Instead, every node takes a unit when it sees one, and
+    /// reports it in its sync round. If several take the same unit, the refill repays that debt.
+    #[inline]
+    fn keeps_one_unit(&self, parameters: &Parameters) -> bool {
+        self.has_recent_denial
+            && self.earmarked == 0
+            && self.is_whole()
+            && parameters.leeway.when_late == WhenLate::Allow
+            // The debt of one unit per node must stay below a burst.
+            && parameters.capacity() >= LARGE_BURST_MIN.max(self.size as u64)
+            && !self.can_overload(parameters)
     }
 }

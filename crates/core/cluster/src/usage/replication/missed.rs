@@ -71,8 +71,6 @@ pub(super) fn mark_replicated(sent: &mut SentLog, received: &mut ReceivedLog) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use limiter::replication::{Delta, PackedUsage};
 
     use super::*;
@@ -88,10 +86,6 @@ mod tests {
             level: None,
             when: When::Untimed,
         }
-    }
-
-    fn usage(delta: Delta) -> Arc<PackedUsage> {
-        Arc::new(PackedUsage::new(&[delta]))
     }
 
     fn units(list: &[(BucketId, When, i64)]) -> Vec<(u64, i64)> {
@@ -125,8 +119,8 @@ mod tests {
         let (mut log, mut received) = (SentLog::default(), ReceivedLog::default());
         log.push(0, vec![delta(1, 10)], (0, 0), false);
         log.push(1, vec![delta(1, 20), delta(2, 0)], (0, 0), true);
-        received.push(100, 4, usage(delta(3, 5)), false);
-        received.push(200, 4, usage(delta(3, 6)), false);
+        received.push(100, 4, PackedUsage::new(&[delta(3, 5)]), false);
+        received.push(200, 4, PackedUsage::new(&[delta(3, 6)]), false);
         let evidence = |lost, since_ns| LossEvidence { lost, since_ns };
         let first =
             MissedUsage::collect(&mut log, &mut received, &evidence(&[(1, 1), (2, 0)], 150));
@@ -143,8 +137,8 @@ mod tests {
     #[test]
     fn the_batches_of_a_lost_peer_stay_in_the_common_level() {
         let (mut log, mut received) = (SentLog::default(), ReceivedLog::default());
-        received.push(100, 1, usage(delta(1, 200)), false);
-        received.push(100, 2, usage(delta(1, 3)), false);
+        received.push(100, 1, PackedUsage::new(&[delta(1, 200)]), false);
+        received.push(100, 2, PackedUsage::new(&[delta(1, 3)]), false);
         let missed = MissedUsage::collect(
             &mut log,
             &mut received,
@@ -158,8 +152,8 @@ mod tests {
     fn received_batches_expire_after_three_failure_timeouts() {
         const RETENTION_NS: u64 = 3_000_000_000;
         let mut received = ReceivedLog::new(crate::timeouts::PeerTimeouts::new(RETENTION_NS / 3));
-        received.push(0, 1, usage(delta(1, 1)), false);
-        received.push(RETENTION_NS, 1, usage(delta(1, 1)), false);
+        received.push(0, 1, PackedUsage::new(&[delta(1, 1)]), false);
+        received.push(RETENTION_NS, 1, PackedUsage::new(&[delta(1, 1)]), false);
         assert_eq!(received.iter().count(), 2);
         received.expire(RETENTION_NS + 1);
         assert_eq!(received.iter().count(), 1);

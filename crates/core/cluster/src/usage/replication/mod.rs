@@ -12,8 +12,6 @@ mod returns;
 mod sender;
 mod sent;
 
-use std::sync::Arc;
-
 use limiter::replication::{
     BatchPlace, Delta, Loss, Members, PackedUsage, PartSet, Sender, segment_start,
 };
@@ -146,14 +144,14 @@ impl Replication {
         let replica = cx.limiter.replica();
         let sender = Sender { index: peer, is_calm: self.is_stable(cx, members), adds_usage: true };
         let mut urgent = Vec::new();
-        let mut usage = Arc::new(PackedUsage::new(&deltas));
-        let parts = replica.record_packed(cx.now_ns, &place, Arc::clone(&usage));
+        let mut usage = PackedUsage::new(&deltas);
+        let parts = replica.record_packed(cx.now_ns, &place, usage.clone());
         if parts != PartSet::ALL {
             // A merge brings the usage of the other parts. Their claims and earmarks still count.
             let others: Vec<_> = deltas.extract_if(.., |delta| !parts.has(delta.bucket)).collect();
             let without_usage = Sender { adds_usage: false, ..sender };
             replica.receive(cx.now_ns, &others, without_usage, &mut urgent);
-            usage = Arc::new(PackedUsage::new(&deltas));
+            usage = PackedUsage::new(&deltas);
         }
         replica.receive(cx.now_ns, &deltas, sender, &mut urgent);
         self.received.push(cx.now_ns, peer, usage, !members.is_whole());

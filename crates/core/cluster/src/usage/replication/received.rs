@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn a_full_log_drops_its_oldest_batches_and_takes_12_bytes_per_entry() {
         let (mut log, deltas) = (ReceivedLog::default(), vec![delta(1, 1, When::Untimed); 9_998]);
-        let usage = Arc::new(PackedUsage::new(&deltas));
+        let usage = PackedUsage::new(&deltas);
         (0..150).for_each(|peer| log.push(0, peer, Arc::clone(&usage), false));
         assert_eq!((log.entries, log.batches[0].peer), (ENTRIES_MAX, 10));
         assert_eq!(log.bytes() / ENTRIES_MAX, 12);
