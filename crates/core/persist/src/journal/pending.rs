@@ -31,8 +31,10 @@ pub(super) struct JournalBuffer {
     pub(super) bytes: Vec<u8>,
     /// The size of all frames that this process has made.
     pub(super) made_bytes: u64,
-    /// The journal time of this process's first frame.
+    /// The journal time of this process's first frame, apart from the `seam`.
     pub(super) first_ns: Option<u64>,
+    /// See [`Self::add_seam`].
+    pub(super) seam: Option<FrameHead>,
     has_uncommitted: bool,
 }
 
@@ -44,6 +46,7 @@ impl JournalBuffer {
             bytes: Vec::new(),
             made_bytes: 0,
             first_ns: None,
+            seam: None,
             has_uncommitted: false,
         }
     }
@@ -120,6 +123,21 @@ impl JournalBuffer {
     pub(super) fn add_mark(&mut self, input: JournalInput<'_>) {
         let head = self.next_head((input, (input.read_clocks)()), FrameContent::Buckets);
         self.add_frame(head, |_| ());
+    }
+
+    /// Adds a frame without buckets one nanosecond after the last. It shows later starts that this
+    /// process rests on nothing that a crash has cut off there.
+    pub(super) fn add_seam(&mut self, last: FrameHead) {
+        let head = FrameHead {
+            content: FrameContent::Buckets,
+            needs_commit: self.is_member(),
+            journal_ns: last.journal_ns.saturating_add(1),
+            identity: self.identity,
+            ..last
+        };
+        self.add_frame(head, |_| ());
+        // Other processes may have written since that time, and this one must not vouch for them.
+        (self.seam, self.first_ns) = (Some(head), None);
     }
 
     fn add_list<T>(

@@ -67,6 +67,7 @@ impl JournalIndex {
         let (mut places, mut faults, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new());
         let mut has_hole = false;
         let mut first_needed = None;
+        let mut cut_files = Vec::new();
         for (file, listed) in folder.files.iter().enumerate() {
             let (read, mut whole, mut end) = (folder.read(listed.number, &mut bytes), 0, 0);
             for (offset, length, head) in frames(&bytes) {
@@ -83,8 +84,7 @@ impl JournalIndex {
                 has_hole = true;
                 faults.insert(file, format!("cannot be read: {error}"));
             } else if whole < listed.bytes {
-                // The commits in later files may rest on the end of this one.
-                has_hole |= file + 1 < folder.files.len();
+                cut_files.push(listed.number);
                 let rest = listed.bytes - whole;
                 faults.insert(
                     file,
@@ -93,9 +93,8 @@ impl JournalIndex {
             }
         }
         let missing = folder.find_missing(first_needed);
-        // Without its newest files, a journal is merely older: its history claims none of their usage.
-        let last_read = places.last().map(|place| folder.files[place.file].number);
-        has_hole |= missing.iter().any(|number| Some(*number) < last_read);
+        let mut short_files = cut_files.iter().chain(&missing);
+        has_hole |= short_files.any(|number| is_continued(&folder, &places, *number));
         places.sort_by_key(|place| place.head.journal_ns);
         Ok(Self { folder, frames: places, faults, missing, has_hole })
     }
@@ -241,4 +240,15 @@ impl JournalIndex {
         }
         Recovered { damaged_files: (self.faults.len() + self.missing.len()) as u64, ..recovered }
     }
+}
+
+/// Whether later frames may rest on some that are lost at the end of the file `number`. `places`
+/// are in the order of the files.
+fn is_continued(folder: &JournalFolder, places: &[FramePlace], number: u64) -> bool {
+    let end = places.partition_point(|place| folder.files[place.file].number <= number);
+    let (before, after) = places.split_at(end);
+    // Journal times ascend, so the writer of the very next nanosecond knew of no lost frame.
+    let seamless_ns = before.last().map_or(0, |place| place.head.journal_ns.saturating_add(1));
+    // Without later frames, a journal is merely older: its history claims none of the lost usage.
+    after.first().is_some_and(|place| place.head.journal_ns != seamless_ns)
 }

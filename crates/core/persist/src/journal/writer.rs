@@ -135,6 +135,9 @@ impl JournalWriter {
             || !self.folder.is_regular();
         let commands = limiter.command_changes();
         self.pending.last = last;
+        if let Some(last) = last.filter(|_| !self.folder.is_regular()) {
+            self.pending.add_seam(last);
+        }
         Self { commands, needs_round, is_partial: false, loaded, ..self }
     }
 
@@ -377,7 +380,7 @@ impl JournalWriter {
             // All members share a secret, so only the folder's id tells their files apart.
             let is_foreign = heads.iter().any(|head| head.identity != self.pending.identity);
             // A copy of the folder has the same id, so only the times tell its files apart.
-            let times = times_of(heads.iter().copied());
+            let times = times_of(heads.iter().copied().filter(|it| Some(*it) != self.pending.seam));
             if self.is_taking_over {
                 self.loaded.extend(times);
             } else if is_foreign || times.is_some_and(|it| !self.has_frames(&it)) {

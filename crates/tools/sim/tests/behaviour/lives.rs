@@ -18,6 +18,11 @@ fn a_reset_counts_when_it_overtakes_the_snapshot_of_a_joining_node() {
     assert_usage_counts_once(701_084..701_085);
 }
 
+#[test]
+fn a_reset_counts_after_two_crashes_in_a_row() {
+    assert_usage_counts_once(901_439..901_440);
+}
+
 fn assert_usage_counts_once(seeds: std::ops::Range<u64>) {
     let mut lines = Vec::new();
     let failed = search(seeds, |line| lines.push(line.to_owned())).unwrap();

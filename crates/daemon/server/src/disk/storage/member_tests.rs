@@ -260,3 +260,36 @@ fn a_missing_file_leaves_a_gap_unless_it_is_the_newest() {
         }
     }
 }
+
+/// The second crash comes before a round has replaced the file that the first has cut. A gap would
+/// let the next merge undo resets.
+#[test]
+fn two_crashes_in_a_row_leave_no_gap_but_a_later_cut_does() {
+    for is_cut_by_crash in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut process = MemberProcess::start(dir.path(), None);
+        for _ in 0..3 {
+            process.publish(5);
+            process.step();
+        }
+        drop(process);
+        let file = files(dir.path()).remove(0);
+        let whole = fs::read(&file).unwrap();
+        let cut = &whole[..whole.len() - 1];
+        fs::write(&file, if is_cut_by_crash { cut } else { &whole }).unwrap();
+
+        let mut process = MemberProcess::start(dir.path(), None);
+        process.publish(5);
+        let limiter = &process.limiter;
+        let input = JournalInput { limiter, is_unshared: false, read_clocks: &|| CLOCKS };
+        // Unlike a step, this begins no round.
+        process.journal.finish(input).unwrap();
+        let counts = process.counts();
+        drop(process);
+        fs::write(&file, cut).unwrap();
+
+        let process = MemberProcess::start(dir.path(), None);
+        assert_eq!(process.limiter.replica().has_gap(CLOCKS.node_ns()), !is_cut_by_crash);
+        assert_eq!(process.counts(), counts);
+    }
+}
