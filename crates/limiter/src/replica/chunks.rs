@@ -62,7 +62,7 @@ impl Replica<'_> {
         theirs: &VersionVector,
         chunk: &mut MergeChunk,
     ) -> usize {
-        let rows = self.open_rows(parts, &chunk.vector, theirs);
+        let rows = self.open_rows(parts, |_| true, &chunk.vector, theirs);
         let is_unseen = |row: &&TailRow| row.position >= theirs.of(row.origin).seen;
         let listed = rows.iter().filter(|row| chunk.scope == ChunkScope::All || is_unseen(row));
         let mut ids: Vec<_> = listed.map(|row| row.bucket).collect();
@@ -122,11 +122,12 @@ impl Replica<'_> {
         ids.filter(|id| parts.contains(&part_of(id.hash))).collect()
     }
 
-    /// Returns the summed rows of `parts` from the segments that `own` or `theirs` has yet to
-    /// finish.
+    /// Returns the summed rows of the wanted buckets in `parts`, from the segments that `own` or
+    /// `theirs` has yet to finish.
     pub(super) fn open_rows(
         &self,
         parts: &Range<u16>,
+        is_wanted: impl Fn(BucketId) -> bool,
         own: &VersionVector,
         theirs: &VersionVector,
     ) -> Vec<TailRow> {
@@ -134,7 +135,8 @@ impl Replica<'_> {
             row.position >= segment_start(own.of(row.origin).seen.min(theirs.of(row.origin).seen))
         };
         let mut rows = self.history.with_rows(|history| {
-            parts.clone().flat_map(|part| history.rows(part)).filter(is_open).collect()
+            let rows = parts.clone().flat_map(|part| history.rows(part));
+            rows.filter(|row| is_wanted(row.bucket) && is_open(row)).collect()
         });
         sum_rows(&mut rows);
         rows
@@ -156,8 +158,17 @@ fn has_lasting_usage(bucket: &ReplicatedBucket<'_>) -> bool {
 
 /// Sorts buckets by shard, and removes duplicates.
 pub(super) fn sort_buckets(ids: &mut Vec<BucketId>) {
-    ids.sort_unstable_by_key(|id| id.hash.rotate_left(32));
+    ids.sort_unstable_by_key(shard_order);
     ids.dedup_by_key(|id| id.hash);
+}
+
+/// Whether `id` is among the buckets that [`sort_buckets`] has `sorted`.
+pub(super) fn has_bucket(sorted: &[BucketId], id: BucketId) -> bool {
+    sorted.binary_search_by_key(&shard_order(&id), shard_order).is_ok()
+}
+
+fn shard_order(id: &BucketId) -> u64 {
+    id.hash.rotate_left(32)
 }
 
 /// Returns the `items` of the bucket `id`. They must be sorted by hash.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::chunks::{counts, of_bucket, sort_buckets};
+use super::chunks::{counts, has_bucket, of_bucket, sort_buckets};
 use super::handle::Replica;
 use super::history::push_row;
 use crate::bucket::{MergeSide, PublishedUsage, ReplicatedBucket};
@@ -110,7 +110,6 @@ impl Replica<'_> {
         is_shared: impl Fn(RuleNumber) -> bool,
     ) -> Vec<TailRow> {
         let PartMerge { parts, own, chunk, remembered, base } = run;
-        let own_rows = self.open_rows(parts, own, &chunk.vector);
         let listed =
             chunk.states.iter().map(|it| it.bucket).chain(chunk.rows.iter().map(|it| it.bucket));
         let listed = listed.chain(remembered.keys().copied());
@@ -122,6 +121,9 @@ impl Replica<'_> {
             );
         }
         sort_buckets(&mut ids);
+        // A quiet peer covers all parts with one small chunk. To sort all own rows for that could
+        // take so long that the other peers lose this node.
+        let own_rows = self.open_rows(parts, |id| has_bucket(&ids, id), own, &chunk.vector);
         let (mut new_rows, mut own_entries) = (Vec::new(), Vec::new());
         self.visit(
             now_ns,
