@@ -73,11 +73,11 @@ impl SkewMonitor {
         };
         self.send_at_ns = cx.now_ns.saturating_add(SEND_EVERY_NS);
         for (peer, skew) in self.peers.iter_mut() {
-            let (link, rtt_ns) = (members.link(peer), Some(rtt_ns(peer)));
+            let (link, rtt_ns) = (members.link(peer), rtt_ns(peer));
             cx.outbox.send(link.id, |out| write_clock(out, ours_ms));
             // The reading in a slow handshake is inaccurate, so wait for a second one.
             if cx.elapsed_ns(link.since_ns) >= SEND_EVERY_NS
-                && let Some(skew_ms) = skew.ms(rtt_ns)
+                && let Some(skew_ms) = skew.ms(Some(rtt_ns))
                 && let Some(is_off) = skew.update_warning(rtt_ns)
             {
                 cx.counts.clock_alarms += u64::from(is_off);
@@ -126,10 +126,10 @@ impl Skew {
     }
 
     /// Returns the new state of the warning, if it has changed.
-    fn update_warning(&mut self, rtt_ns: Option<u64>) -> Option<bool> {
+    fn update_warning(&mut self, rtt_ns: u64) -> Option<bool> {
         // The estimate is uncertain by half a round trip. Even a short one can cross a millisecond.
-        let uncertain_ms = rtt_ns.map_or(0, |rtt_ns| rtt_ns.div_ceil(2 * MS));
-        let certain_ms = self.ms(rtt_ns)?.unsigned_abs().saturating_sub(uncertain_ms);
+        let uncertain_ms = rtt_ns.div_ceil(2 * MS);
+        let certain_ms = self.ms(Some(rtt_ns))?.unsigned_abs().saturating_sub(uncertain_ms);
         let is_off = certain_ms > if self.is_off { SKEW_RECOVERED_MS } else { SKEW_MAX_MS };
         (std::mem::replace(&mut self.is_off, is_off) != is_off).then_some(is_off)
     }
@@ -150,7 +150,7 @@ mod tests {
         let ours_ms = 1_000_000_u64;
         let update = |reading: &i64| {
             skew.record(ours_ms.saturating_add_signed(*reading), ours_ms);
-            skew.update_warning(Some(rtt_ms * MS))
+            skew.update_warning(rtt_ms * MS)
         };
         readings.iter().map(update).collect()
     }
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(skew_ms(0, u64::MAX), i64::MIN);
         let mut skew = Skew::new(Some(i64::MAX));
         assert_eq!(skew.ms(Some(u64::MAX)), Some(i64::MAX));
-        assert_eq!(skew.update_warning(Some(0)), Some(true));
+        assert_eq!(skew.update_warning(0), Some(true));
         assert_eq!(Skew::new(None).ms(Some(1)), None);
     }
 }

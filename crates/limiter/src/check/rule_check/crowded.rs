@@ -41,7 +41,7 @@ impl<'p> RuleCheck<'p> {
         let bucket = shard.replicated(&mut self.bucket);
         !is_spared
             && self.matched.rule.may_evict(bucket.id.hash)
-            && bucket.parameters.is_light(used_after(&bucket, self.matched.cost))
+            && stays_light(&bucket, self.matched.cost)
     }
 
     /// Whether the rows are taken by usage that waits for slow peers, and this key can do without one.
@@ -50,8 +50,13 @@ impl<'p> RuleCheck<'p> {
         // The peers would get the refund of a reservation, but not its usage.
         !intent.is_reservation
             && bucket.may_outrun_peers()
-            && bucket.parameters.is_light(used_after(&bucket, self.matched.cost))
+            && stays_light(&bucket, self.matched.cost)
     }
+}
+
+/// Whether `bucket` is within the first half of its capacity after `cost` more units.
+fn stays_light(bucket: &ReplicatedBucket<'_>, cost: u64) -> bool {
+    bucket.parameters.is_light(used_after(bucket, cost))
 }
 
 /// The ticks that `bucket` has used after `cost` more units.
