@@ -62,7 +62,7 @@ impl PeerTimeouts {
         self.0 - SILENCE_NS
     }
 
-    /// An overloaded cluster waits up to this much longer for an acknowledgement.
+    /// A peer that usually acknowledges slowly may take up to this much longer.
     pub(crate) fn overload_ns(self) -> u64 {
         2 * self.0
     }

@@ -91,13 +91,12 @@ impl Tally {
         length_ms > 0 && (now.unix_ns / 1_000_000).wrapping_sub(at) >= length_ms
     }
 
-    /// Whether no peer needs its usage any more, in a cluster of `members`.
+    /// Whether its level has been full for as long as so many `peers` need to refill as much usage.
     ///
-    /// That holds once the level has been full for as long as all other members need to refill as
-    /// much usage. Each member thus hides at most 1/N of the refill from its peers.
-    pub(crate) fn has_expired(&self, parameters: &Parameters, now_ns: u64, members: usize) -> bool {
+    /// A member that waits for all its peers thus hides at most 1/N of the refill from them.
+    pub(crate) fn has_expired(&self, parameters: &Parameters, now_ns: u64, peers: usize) -> bool {
         let Some(level) = parameters.level().filter(|_| self.in_flight == 0) else { return false };
-        let of_others = parameters.ticks(u64::from(self.unpublished) * (members as u64 - 1));
+        let of_others = parameters.ticks(u64::from(self.unpublished) * peers as u64);
         // Ticks wrap around, so a larger amount would look like a time in the past.
         let Ok(of_others @ ..TICKS_AHEAD_MAX) = u64::try_from(of_others) else { return false };
         TokenBucket::missing(self.stamp.at.wrapping_add(of_others), level.tick(now_ns)) == 0

@@ -138,6 +138,8 @@ pub struct UnsentReview {
     pub expired: u64,
     /// Whether some shard is about to run out of hot buckets.
     pub is_crowded: bool,
+    /// Where the next review begins.
+    pub next: StorePart,
 }
 
 /// The share counters since startup, and the current size of the replication state.

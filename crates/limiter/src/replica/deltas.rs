@@ -49,10 +49,14 @@ impl Replica<'_> {
         None
     }
 
-    /// Drops the unsent usage that has refilled. Call this while a sync round is behind.
-    pub fn review_unsent(&self, now_ns: u64) -> UnsentReview {
-        let mut review = UnsentReview::default();
-        for mut shard in self.plan.lock_each(now_ns) {
+    /// Drops the unsent usage that has refilled, in the one of so many `slices` of the store that
+    /// begins at `from`. Call this while a sync round is behind.
+    pub fn review_unsent(&self, now_ns: u64, from: StorePart, slices: usize) -> UnsentReview {
+        let shards = self.plan.store.shards();
+        let end = shards.min(from.0 + shards.div_ceil(slices));
+        let mut review = UnsentReview { next: StorePart(end % shards), ..UnsentReview::default() };
+        for index in from.0..end {
+            let mut shard = self.plan.lock_at(now_ns, index);
             review.expired += shard.expire_tallies() as u64;
             review.is_crowded |= shard.is_crowded();
         }

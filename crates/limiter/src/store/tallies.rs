@@ -48,13 +48,13 @@ impl LockedShard<'_> {
     pub(crate) fn expire_tallies(&mut self) -> usize {
         // In a large cluster, the wait for all members' refill could take all hot buckets. It
         // therefore ends when half of them are taken.
-        let members = if self.has_rows_per_free(1) { 1 } else { self.members() };
+        let awaited = if self.has_rows_per_free(1) { 0 } else { self.members() - 1 };
         let Shard { peers, own, .. } = &mut *self.shard;
         // Usage that is remembered for a former quota outlasts the refill of the present one.
         let is_remembered = |id| own.as_ref().is_some_and(|own| own.remembered.contains_key(&id));
         peers.as_mut().expect("only a member replicates").expire_tallies(|tally| {
             let parameters = self.plan.parameters_of(tally.id()).expect("a tally's rule counts");
-            tally.has_expired(parameters, self.now.ns, members) && !is_remembered(tally.id())
+            tally.has_expired(parameters, self.now.ns, awaited) && !is_remembered(tally.id())
         })
     }
 

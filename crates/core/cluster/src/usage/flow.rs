@@ -12,7 +12,7 @@
 //! Usage thus waits in its buckets, and not on the links. There, all checks of a key add up to one
 //! delta, and light usage expires. A heavy key needs no round: its early flushes meet a short queue.
 
-use limiter::replication::Members;
+use limiter::replication::{Members, StorePart};
 
 use super::replication::Replication;
 use crate::config::MS;
@@ -33,14 +33,18 @@ const STEP_DELTAS: usize = 1_024;
 const SMALL_STEP_DELTAS: usize = 512;
 /// Any large round makes a brief queue. Only one that lasts this long shows that a peer is slow.
 const LASTING_NS: u64 = 50 * MS;
-/// The time between two reviews of the usage that a round holds back. Each reads all tallies.
+/// A round that is behind reviews the usage that it holds back this often.
 const REVIEW_EVERY_NS: u64 = 200 * MS;
+/// A review reads the store in this many slices, and at most one per poll. A host that is short of
+/// CPU thus reviews less often, instead of doing nothing else.
+const REVIEW_SLICES: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct FlowControl {
-    /// When the latest round began, and whether it is unfinished.
+    /// When the latest round began.
     round_ns: u64,
-    is_running: bool,
+    /// Where that round resumes, if it is unfinished.
+    round_from: Option<StorePart>,
     /// How long the last complete round took.
     last_round_ns: u64,
     /// Whether the node has dropped usage since the round before, and the counter that shows it. New
@@ -52,9 +56,10 @@ pub(super) struct FlowControl {
     last_step_len: usize,
     round_len: usize,
     last_round_len: usize,
-    /// When the usage that waits for this round is next reviewed.
+    /// When the next slice of the usage that waits for this round is reviewed, and where it begins.
     review_ns: u64,
-    /// Whether the last review found that usage about to fill the hot buckets.
+    review_from: StorePart,
+    /// Whether that usage was about to fill the hot buckets of the last slice.
     is_crowded: bool,
     /// The time from the last step to the next. `None` means that it waits for acknowledgements.
     gap_ns: Option<u64>,
@@ -62,55 +67,66 @@ pub(super) struct FlowControl {
 }
 
 impl FlowControl {
+    /// Begins a round. An unfinished one continues as the new one.
     pub(super) fn begin_round(&mut self, cx: &NodeContext) {
+        if self.round_from.is_some() {
+            return;
+        }
         let gaps = cx.limiter.replica().gap_changes(cx.now_ns);
         (self.round_ns, self.overflows, self.gaps) = (cx.now_ns, gaps != self.gaps, gaps);
+        self.round_from = Some(StorePart::START);
         self.last_round_len = std::mem::take(&mut self.round_len);
-        self.review_ns = cx.now_ns + REVIEW_EVERY_NS;
-        self.is_running = true;
+        self.review_ns = cx.now_ns.saturating_add(cx.config.sync_interval_ns);
         self.is_crowded = false;
     }
 
-    pub(super) fn note_step(&mut self, now_ns: u64, deltas: usize) {
+    /// Records a step of so many `deltas`, which has left the round from `rest` on.
+    pub(super) fn note_step(&mut self, now_ns: u64, deltas: usize, rest: Option<StorePart>) {
         (self.last_step_ns, self.last_step_len) = (now_ns, deltas);
         self.round_len += deltas;
-    }
-
-    pub(super) fn end_round(&mut self, now_ns: u64) {
         // A node that leaves also flushes between rounds.
-        if std::mem::take(&mut self.is_running) {
+        if self.round_from.is_some() && rest.is_none() {
             self.last_round_ns = now_ns.saturating_sub(self.round_ns);
         }
+        self.round_from = rest;
+    }
+
+    /// Returns the deltas of the last step, which predict those of the next.
+    pub(super) fn last_step_len(&self) -> usize {
+        self.last_step_len
     }
 
     /// Returns by how much the current round, or else the last one, has exceeded the sync interval.
     pub(super) fn behind_ns(&self, cx: &NodeContext) -> u64 {
-        let current_ns = if self.is_running { cx.elapsed_ns(self.round_ns) } else { 0 };
+        let current_ns = self.round_from.map_or(0, |_| cx.elapsed_ns(self.round_ns));
         current_ns.max(self.last_round_ns).saturating_sub(cx.config.sync_interval_ns)
     }
 
-    /// Returns the size of the next step, if that is due.
-    pub(super) fn due_step(&self, now_ns: u64) -> Option<usize> {
-        self.step_ns().is_some_and(|step_ns| step_ns <= now_ns).then_some(self.step_deltas)
+    /// Returns the start and the size of the next step, if that is due.
+    pub(super) fn due_step(&self, now_ns: u64) -> Option<(StorePart, usize)> {
+        let from = self.round_from?;
+        (self.step_ns()? <= now_ns).then_some((from, self.step_deltas))
     }
 
     /// Returns when an unfinished round needs the next poll.
-    pub(super) fn due_ns(&self) -> u64 {
-        self.step_ns().unwrap_or(self.review_ns)
+    pub(super) fn due_ns(&self) -> Option<u64> {
+        self.round_from.map(|_| self.step_ns().unwrap_or(self.review_ns))
     }
 
     fn step_ns(&self) -> Option<u64> {
         self.gap_ns.map(|gap_ns| self.last_step_ns + gap_ns)
     }
 
-    /// Lets the light usage of an unfinished round expire, if that is due.
+    /// Lets the light usage of a round that is behind expire, if that is due.
     pub(super) fn review(&mut self, cx: &mut NodeContext) {
-        if self.is_running && cx.now_ns >= self.review_ns {
-            self.review_ns = cx.now_ns + REVIEW_EVERY_NS;
-            let review = cx.limiter.replica().review_unsent(cx.now_ns);
-            cx.counts.deltas_expired += review.expired;
-            self.is_crowded = review.is_crowded;
+        if self.round_from.is_none() || cx.now_ns < self.review_ns {
+            return;
         }
+        let review = cx.limiter.replica().review_unsent(cx.now_ns, self.review_from, REVIEW_SLICES);
+        cx.counts.deltas_expired += review.expired;
+        self.is_crowded = review.is_crowded;
+        self.review_from = review.next;
+        self.review_ns = cx.now_ns + REVIEW_EVERY_NS / REVIEW_SLICES as u64;
     }
 
     /// Chooses the gap and the size of the next step. It also tells the buckets whether the peers

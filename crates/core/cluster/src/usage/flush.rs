@@ -30,10 +30,6 @@ const AWAITED_GAP_NS: u64 = 2 * MS;
 #[derive(Debug)]
 pub(crate) struct FlushSchedule {
     pace: FlushPace,
-    /// Where the sync round resumes, if one is in progress.
-    round_from: Option<StorePart>,
-    /// The number of deltas in the last step, which predicts that of the next.
-    last_step_len: usize,
     flow: FlowControl,
 }
 
@@ -41,7 +37,7 @@ impl FlushSchedule {
     pub(crate) fn new(cx: &mut NodeContext) -> Self {
         let pace = FlushPace::new(cx.config.sync_interval_ns, cx.incarnation, cx.now_ns);
         cx.conditions.next_round_ns = pace.next_round_ns;
-        Self { pace, round_from: None, last_step_len: 0, flow: FlowControl::default() }
+        Self { pace, flow: FlowControl::default() }
     }
 
     /// Returns what [`Self::advance`] will return.
@@ -54,11 +50,7 @@ impl FlushSchedule {
         let is_due = self.pace.take_round(cx.now_ns);
         if is_due {
             cx.conditions.next_round_ns = self.pace.next_round_ns;
-            // An unfinished round continues as the new one.
-            if self.round_from.is_none() {
-                self.round_from = Some(StorePart::START);
-                self.flow.begin_round(cx);
-            }
+            self.flow.begin_round(cx);
         }
         is_due
     }
@@ -75,9 +67,8 @@ impl FlushSchedule {
         cx.conditions.ack_delay_ns = ack_delay_max_ns(members.size());
         self.flow.review(cx);
         self.flow.observe(cx, members, replication);
-        if let Some(step) = self.round_from.zip(self.flow.due_step(now_ns)) {
+        if let Some(step) = self.flow.due_step(now_ns) {
             self.step_round(cx, members, replication, step);
-            self.flow.note_step(now_ns, self.last_step_len);
         }
         let is_awaited = self.plan_early(cx, replication);
         if self.pace.take_early(now_ns, is_awaited) {
@@ -101,7 +92,7 @@ impl FlushSchedule {
     }
 
     pub(crate) fn due_ns(&self) -> u64 {
-        let step_ns = self.round_from.map(|_| self.flow.due_ns());
+        let step_ns = self.flow.due_ns();
         step_ns.into_iter().chain(self.pace.early_ns).fold(self.pace.next_round_ns, u64::min)
     }
 
@@ -133,12 +124,9 @@ impl FlushSchedule {
     ) {
         flush_ledger(cx, members, replication);
         let is_stable = replication.is_stable(cx, members);
-        let mut deltas = Vec::with_capacity(self.last_step_len + self.last_step_len / 4);
-        self.round_from = cx.limiter.replica().collect_due(cx.now_ns, is_stable, step, &mut deltas);
-        if self.round_from.is_none() {
-            self.flow.end_round(cx.now_ns);
-        }
-        self.last_step_len = deltas.len();
+        let mut deltas = Vec::with_capacity(self.flow.last_step_len() * 5 / 4);
+        let rest = cx.limiter.replica().collect_due(cx.now_ns, is_stable, step, &mut deltas);
+        self.flow.note_step(cx.now_ns, deltas.len(), rest);
         replication.publish(cx, members, deltas);
     }
 }

@@ -140,11 +140,10 @@ impl BatchSender {
         members.reachable().iter().filter(has_queue).collect()
     }
 
-    /// Returns how much longer than their distance the faster half of the peers take to acknowledge.
-    pub(crate) fn common_delay_ns(&self) -> u64 {
-        let delay_ns = |it: &PeerAcks| Some(it.rtt_ns?.saturating_sub(it.least_rtt_ns));
-        let mut delays: Vec<_> = self.peers.iter().filter_map(|(_, it)| delay_ns(it)).collect();
-        delays.len().checked_sub(1).map_or(0, |last| *delays.select_nth_unstable(last / 2).1)
+    /// Returns how much longer than its distance `peer` usually takes to acknowledge.
+    pub(crate) fn delay_ns(&self, peer: u8) -> u64 {
+        let PeerAcks { rtt_ns, least_rtt_ns, .. } = self.peers[peer];
+        rtt_ns.map_or(0, |rtt_ns| rtt_ns.saturating_sub(least_rtt_ns))
     }
 
     /// Returns the slowest peer if the log exceeds its bound.
