@@ -51,6 +51,8 @@ struct SummedSide<'a> {
     entries: &'a [SnapshotEntry],
     total: Spent,
     late: TimedTicks,
+    /// Whether it is a level that has refilled some of its late usage.
+    has_refilled: bool,
 }
 
 impl UsageMath<'_> {
@@ -117,13 +119,16 @@ impl UsageMath<'_> {
             sum.1 = sum.1.saturating_add(if is_same { next.1 } else { 0 });
             is_same
         });
+        let mut has_refilled = false;
         if let (Some(_), [(_, ticks)]) = (self.parameters.level(), &mut late[..]) {
+            let missing = i128::from(self.missing(&total));
+            has_refilled = *ticks > missing + self.level_tolerance();
             // The rest of the late usage has refilled at its holder.
-            *ticks = (*ticks + refilled).clamp(i64::MIN.into(), self.missing(&total).into());
+            *ticks = (*ticks + refilled).clamp(i64::MIN.into(), missing);
         }
         late.retain(|(_, ticks)| *ticks != 0);
         late.iter_mut().for_each(|(_, ticks)| *ticks = saturated(*ticks).into());
-        SummedSide { entries, total, late }
+        SummedSide { entries, total, late, has_refilled }
     }
 
     /// A peer with much shorter windows may have this node's whole usage in each of them, from
@@ -156,6 +161,8 @@ impl UsageMath<'_> {
         self.parameters.is_in(SaveScope::Lasting)
             && !side.late.is_empty()
             && side.late.iter().all(|(_, ticks)| *ticks > 0)
+            // Nobody knows how much has refilled, so the rest of such a level may be common.
+            && !side.has_refilled
             && !has_common(side)
             && has_common(other)
     }
@@ -213,7 +220,7 @@ impl UsageMath<'_> {
         let parameters = self.parameters;
         match parameters.counter() {
             None => {
-                let tolerance = parameters.ticks(1) / 2 + parameters.flow(TRANSIT_NS);
+                let tolerance = self.level_tolerance();
                 i128::from(self.missing(floor)) > i128::from(self.missing(total)) + tolerance
             }
             Some(Counter::Log(log)) => {
@@ -226,6 +233,11 @@ impl UsageMath<'_> {
                 self.parts(floor).into_iter().any(|(when, ticks)| ticks > units_in(when))
             }
         }
+    }
+
+    /// The ticks by which two equal levels can differ.
+    fn level_tolerance(self) -> i128 {
+        self.parameters.ticks(1) / 2 + self.parameters.flow(TRANSIT_NS)
     }
 
     fn missing(self, total: &Spent) -> u64 {

@@ -443,3 +443,33 @@ fn a_limit_that_a_reload_has_removed_gets_no_usage_back_from_a_merge() {
         fleet.assert_used(0);
     }
 }
+
+/// The rows of `a` exceed the merged level of `b`, which `c` must not take for a new bucket.
+#[test]
+fn a_level_that_comes_through_a_third_member_counts_once_after_a_long_partition() {
+    let rate = limiter::Rate { count: 300, period_ns: 100 * SECOND };
+    let limit = Limit::new("l", Quota::TokenBucket { rate, burst: 300 });
+    let mut net = Network::new();
+    for name in ["a", "b", "c"] {
+        net.start(name, config(name, 3), vec![limit.clone()]);
+    }
+    net.run(4 * SECOND);
+    net.partition("a", "b");
+    net.partition("a", "c");
+    for _ in 0..150 {
+        net.run(SECOND);
+        net.spend("a", 100);
+    }
+    net.spend_all("b", 80);
+
+    net.reconnect();
+    net.partition("a", "c");
+    net.run(3 * SECOND);
+    net.reconnect();
+    net.run(3 * SECOND);
+    for name in ["a", "b", "c"] {
+        // `a` owes its third of the burst and `b` 80 units, less the refill of a few seconds.
+        let used = 300 - net.level_key(name, b"alice");
+        assert!((150..=180).contains(&used), "{name}: {used}");
+    }
+}
