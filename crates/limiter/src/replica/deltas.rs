@@ -49,8 +49,8 @@ impl Replica<'_> {
         None
     }
 
-    /// Drops the unsent usage that has refilled, in the one of so many `slices` of the store that
-    /// begins at `from`. Call this while a sync round is behind.
+    /// Drops the unsent usage that has refilled in one slice of the store. That begins at `from`,
+    /// and the store has at most `slices` of them. Call this while a sync round is behind.
     pub fn review_unsent(&self, now_ns: u64, from: StorePart, slices: usize) -> UnsentReview {
         let shards = self.plan.store.shards();
         let end = shards.min(from.0 + shards.div_ceil(slices));

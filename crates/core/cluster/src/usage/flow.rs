@@ -80,7 +80,7 @@ impl FlowControl {
         self.is_crowded = false;
     }
 
-    /// Records a step of so many `deltas`, which has left the round from `rest` on.
+    /// Records a step of so many `deltas`. `rest` is where the round resumes, if it is unfinished.
     pub(super) fn note_step(&mut self, now_ns: u64, deltas: usize, rest: Option<StorePart>) {
         (self.last_step_ns, self.last_step_len) = (now_ns, deltas);
         self.round_len += deltas;
