@@ -96,8 +96,8 @@ impl Settings {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct StartOptions {
-    /// How long a peer may be silent, or leave a batch unacknowledged, before it is lost. Between
-    /// regions, use ten round trips. A longer time notices a partition later.
+    /// How long a peer may be silent before it is lost. Between regions, use ten round trips. A
+    /// longer time notices a partition later.
     ///
     /// It is clamped to the range from [`DEFAULT_FAILURE_TIMEOUT`] to [`FAILURE_TIMEOUT_MAX`]. Give
     /// all members the same value, because the shorter of two values ends their link.

@@ -26,9 +26,9 @@ pub struct NodeSettings {
     /// nanoseconds. A shorter time gives the survivors the full limit sooner. A longer time keeps
     /// the partition quotas exact through longer partitions.
     pub forget_after_ns: u64,
-    /// How long a peer may be silent, or leave a batch unacknowledged, before it is lost, in
-    /// nanoseconds. A longer time survives more packet loss, and notices a partition later. It is
-    /// clamped to the range from [`crate::DEFAULT_FAILURE_TIMEOUT_NS`] to
+    /// How long a peer may be silent before it is lost, in nanoseconds. It has three times as long
+    /// to acknowledge a batch. A longer time survives more packet loss, and notices a partition
+    /// later. It is clamped to the range from [`crate::DEFAULT_FAILURE_TIMEOUT_NS`] to
     /// [`crate::FAILURE_TIMEOUT_NS_MAX`].
     pub failure_timeout_ns: u64,
     /// How long an isolated group must stay unchanged before it forgets the missing members, in

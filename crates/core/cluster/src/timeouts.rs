@@ -44,7 +44,7 @@ impl PeerTimeouts {
         Self(failure_ns.clamp(DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX))
     }
 
-    /// A peer is lost if it is silent, or leaves a batch unacknowledged, for this long.
+    /// A peer is lost if it is silent for this long.
     pub(crate) fn failure_ns(self) -> u64 {
         self.0
     }
@@ -62,9 +62,11 @@ impl PeerTimeouts {
         self.0 - SILENCE_NS
     }
 
-    /// A peer that usually acknowledges slowly may take up to this much longer.
-    pub(crate) fn overload_ns(self) -> u64 {
-        2 * self.0
+    /// A peer is lost if it leaves a batch unacknowledged for this long. One that is still heard is
+    /// probably overloaded, and a partition would add to its work. If it no longer hears this node,
+    /// it closes the link after its own failure timeout.
+    pub(crate) fn acknowledge_ns(self) -> u64 {
+        3 * self.0
     }
 
     /// A link that is lost sooner than this is a flap.
@@ -72,7 +74,7 @@ impl PeerTimeouts {
         2 * self.0
     }
 
-    /// How long a received batch stays in the log. This exceeds the time to detect a failure.
+    /// How long a received batch stays in the log. This exceeds the time to detect a silence.
     pub(crate) fn retention_ns(self) -> u64 {
         3 * self.0
     }

@@ -7,13 +7,10 @@ use crate::config::SECOND;
 use crate::event::Cause;
 use crate::link::membership::{Membership, PROBATION_NS, PeerLink};
 use crate::timeouts::PeerTimeouts;
-use crate::usage::flush::ack_delay_max_ns;
 use crate::usage::replication::BatchSender;
 
 /// A joining peer must load its snapshot within this time.
 const JOIN_TIMEOUT_NS: u64 = 30 * SECOND;
-/// A peer may take this many times its usual delay on top of the failure timeout.
-const USUAL_DELAYS: u64 = 8;
 
 /// Derives the peers' deadlines from the state of other components.
 #[derive(Debug)]
@@ -64,21 +61,12 @@ impl FailureDetector<'_> {
             true => Some(link.reachable_ns),
             false => (!is_merging).then_some(link.since_ns.max(self.merged_ns)),
         };
-        let ack_ns =
-            oldest_ns.zip(since_ns).map(|(sent_ns, since_ns)| sent_ns.max(since_ns) + failure_ns);
+        let waits_ns = oldest_ns.zip(since_ns).map(|(sent_ns, since_ns)| sent_ns.max(since_ns));
         let others = [
-            ack_ns.map(|at_ns| (self.extended_ns(peer, at_ns), Cause::Unacknowledged)),
+            waits_ns.map(|at_ns| (at_ns + self.timeouts.acknowledge_ns(), Cause::Unacknowledged)),
             self.resync_deadline_ns(peer, link).map(|at_ns| (at_ns, Cause::Uncounted)),
         ];
         others.into_iter().flatten().fold(silent, |a, b| std::cmp::min_by_key(a, b, |it| it.0))
-    }
-
-    /// Extends the deadline for an acknowledgement of `peer`. If its earlier ones were slow, then
-    /// it or this node is overloaded, and a partition would only add work.
-    fn extended_ns(&self, peer: u8, deadline_ns: u64) -> u64 {
-        let withheld_ns = ack_delay_max_ns(self.members.size());
-        let delay_ns = self.sender.delay_ns(peer).saturating_sub(withheld_ns);
-        deadline_ns + (USUAL_DELAYS * delay_ns).min(self.timeouts.overload_ns())
     }
 
     fn resync_deadline_ns(&self, peer: u8, link: &PeerLink) -> Option<u64> {

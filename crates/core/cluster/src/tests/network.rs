@@ -567,15 +567,21 @@ impl Network {
             let now_ns = self.now_ns;
             let Some(connection) = self.connections.get_mut(&id) else { return };
             let (to, from) = (connection.ends[end], connection.ends[1 - end]);
-            let is_asleep =
-                self.nodes.get(to).is_some_and(|node| node.paused || now_ns < node.busy_until_ns);
-            if is_asleep
+            let is_paused = self.nodes.get(to).is_some_and(|node| node.paused);
+            if is_paused
                 || self.stalled == Some(LinkId(id))
                 || self.partitions.contains(&(from, to))
             {
                 return;
             }
             let queue = &mut connection.queues[end][channel];
+            if let Some(node) = self.nodes.get_mut(to).filter(|node| now_ns < node.busy_until_ns) {
+                // The transport notes each arrival at once, although the frame waits for its turn.
+                if let Some((at_ns, _)) = queue.iter().rfind(|(at_ns, _)| *at_ns <= now_ns) {
+                    node.cluster.heard(at_ns + node.ahead_ns, LinkId(id));
+                }
+                return;
+            }
             let Some((_, item)) = queue.pop_front_if(|(at_ns, _)| *at_ns <= now_ns) else { return };
             if connection.closed[end] {
                 continue;

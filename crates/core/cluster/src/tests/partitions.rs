@@ -41,7 +41,9 @@ fn an_unacknowledged_batch_is_a_loss_although_pings_come() {
     // `a` hears pings of `b`, but no acknowledgement.
     net.lost.push(("a", 0x8d));
     net.spend("a", 1);
-    net.run(900 * MS);
+    net.run(1_500 * MS);
+    assert_eq!(net.counts("a").peers_lost, 0);
+    net.run(400 * MS);
     assert!(net.counts("a").peers_lost >= 1);
     assert_eq!(last_loss(&mut net, "a").1, Cause::Unacknowledged);
 }

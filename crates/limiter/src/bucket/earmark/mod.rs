@@ -23,7 +23,7 @@ use crate::model::{Delta, Members, When};
 pub(super) const LATE_NS: u64 = 50_000_000;
 /// The lifetime of a local earmark. It allows for a client that rounds its wait up to a second.
 const LIFETIME_NS: u64 = 2_000_000_000;
-/// The lifetime of a peer's earmark. By then the peer has published its usage or is
+/// The lifetime of a peer's earmark. By then the peer has published its usage, or is overloaded or
 /// unreachable, even with the longest failure timeout of three seconds.
 const PEER_LIFETIME_NS: u64 = LIFETIME_NS + 3_500_000_000;
 

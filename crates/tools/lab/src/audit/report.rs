@@ -11,7 +11,7 @@ use super::examine::{AuditFindings, ClusterFindings, LimitFindings, Unrecorded, 
 use super::survey::{RecordedIncarnation, Unjudged};
 use crate::worst_window::{RateBound, UsageWindow};
 
-/// A member that does not acknowledge within this time counts as unreachable.
+/// A member that does not acknowledge within this time is overloaded or unreachable.
 const ACKNOWLEDGED_WITHIN_NS: u64 = 500_000_000;
 const NS_PER_MS: u64 = 1_000_000;
 

@@ -99,9 +99,9 @@ impl RepairQueues {
 
     /// Queues what the limiter has listed. Call this once per report.
     pub(crate) fn collect(&mut self, cx: &NodeContext, members: &Membership, limits: &LimitTables) {
-        // A whole cluster delivers each batch within the failure timeout.
+        // A whole cluster delivers each batch within the time for its acknowledgement.
         let since_ns = self.aged_ns.max(members.changed_ns());
-        if members.is_whole() && cx.elapsed_ns(since_ns) >= cx.timeouts.failure_ns() {
+        if members.is_whole() && cx.elapsed_ns(since_ns) >= cx.timeouts.acknowledge_ns() {
             self.aged_ns = cx.now_ns;
             let cut = cx.limiter.repairs().age_cut_returns();
             self.queues.iter_mut().for_each(|(_, queue)| queue.cut.extend(&cut));

@@ -204,7 +204,7 @@ impl Replication {
         self.missed_by = self.missed_by.union(lost.peers.iter().filter(is_behind).collect());
         let loss = Loss {
             view: &members.view(),
-            age_ns_max: cx.elapsed_ns(evidence.since_ns).saturating_add(cx.timeouts.failure_ns()),
+            age_ns_max: cx.elapsed_ns(evidence.since_ns) + cx.timeouts.acknowledge_ns(),
             fold: &missed.fold,
             unknown: if lost.was_whole { &[] } else { &missed.all },
         };

@@ -140,12 +140,6 @@ impl BatchSender {
         members.reachable().iter().filter(has_queue).collect()
     }
 
-    /// Returns how much longer than its distance `peer` usually takes to acknowledge.
-    pub(crate) fn delay_ns(&self, peer: u8) -> u64 {
-        let PeerAcks { rtt_ns, least_rtt_ns, .. } = self.peers[peer];
-        rtt_ns.map_or(0, |rtt_ns| rtt_ns.saturating_sub(least_rtt_ns))
-    }
-
     /// Returns the slowest peer if the log exceeds its bound.
     pub(crate) fn overflowing_peer(&self) -> Option<u8> {
         if !self.log.is_full() {
