@@ -64,7 +64,7 @@ impl View {
         }
         let (n, size) = (self.reach() as u64, self.size() as u64);
         let (each, rest) = (units / size, units % size);
-        each * n + self.ranks(hash).filter(|rank| *rank < rest).count() as u64
+        each * n + self.reachable_among_first(rest, hash)
     }
 
     /// The inverse of [`Self::part`]: the fewest units whose partition quota is at least `wanted`.
@@ -73,7 +73,7 @@ impl View {
         if self.is_whole() {
             return u128::from(wanted);
         }
-        let mut ranks: SmallVec<[u64; MEMBERS_MAX]> = self.ranks(hash).collect();
+        let mut ranks: SmallVec<[u64; MEMBERS_MAX]> = self.ranks(hash, true).collect();
         ranks.sort_unstable();
         let rounds = before / ranks.len() as u64;
         let last = usize::try_from(before % ranks.len() as u64).expect("an index fits");
@@ -95,16 +95,70 @@ impl View {
         before.map(|member| member.index).collect()
     }
 
-    /// The ranks that the reachable members have among all members for the bucket `hash`.
-    fn ranks(&self, hash: u64) -> impl Iterator<Item = u64> {
-        // The scores are inverted, so that an ascending sort puts unseen members (`None`) first and
-        // the highest score next.
-        let rank =
-            |member: &ViewMember| (member.id.map(|id| (!rendezvous(id, hash), !id)), member.index);
-        let mut order: SmallVec<[_; MEMBERS_MAX]> = self.members.iter().map(rank).collect();
-        order.sort_unstable();
-        let reachable = self.reachable;
-        let ranks = order.into_iter().enumerate();
-        ranks.filter(move |(_, (_, i))| reachable.contains(*i)).map(|(rank, _)| rank as u64)
+    /// How many reachable members are among the first `count` of all for the bucket `hash`.
+    fn reachable_among_first(&self, count: u64, hash: u64) -> u64 {
+        let among_first = |is_reachable| {
+            self.ranks(hash, is_reachable).filter(|rank| *rank < count).count() as u64
+        };
+        // Each check in a partition comes here several times, so this ranks only the smaller side.
+        match count {
+            0 => 0,
+            _ if 2 * self.reach() <= self.size() => among_first(true),
+            _ => count - among_first(false),
+        }
+    }
+
+    /// The ranks among all members, for the bucket `hash`, of those that are reachable or of the others.
+    fn ranks(&self, hash: u64, is_reachable: bool) -> impl Iterator<Item = u64> {
+        // The highest score ranks first. Different ids never have the same score, so only unseen
+        // members tie.
+        let mut scores = [0; MEMBERS_MAX];
+        for (score, member) in scores.iter_mut().zip(&self.members) {
+            *score = member.id.map_or(u64::MAX, |id| rendezvous(id, hash));
+        }
+        let len = self.members.len();
+        let is_selected =
+            move |at: &usize| self.reachable.contains(self.members[*at].index) == is_reachable;
+        (0..len).filter(is_selected).map(move |at| {
+            let earlier = scores[..at].iter().filter(|score| **score >= scores[at]);
+            let later = scores[at..len].iter().filter(|score| **score > scores[at]);
+            (earlier.count() + later.count()) as u64
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rng::Rng;
+
+    use super::*;
+
+    /// Members of other releases sort, and must arrive at the same quotas.
+    #[test]
+    fn the_remainder_goes_to_the_first_members_of_the_sorted_order() {
+        for seed in 0..2_000 {
+            let mut rng = Rng::new(seed);
+            let size = 2 + rng.below(63);
+            let reachable_percent = rng.below(101);
+            let member = |index| ViewMember {
+                index,
+                id: (index == 0 || rng.below(8) > 0).then(|| rng.next_u64()),
+            };
+            let mut members: Vec<_> = (0..u8::try_from(size).unwrap()).map(member).collect();
+            let reachable: Members = members
+                .iter()
+                .filter(|it| it.id.is_some() && rng.below(100) < reachable_percent)
+                .map(|it| it.index)
+                .chain([0])
+                .collect();
+            let view = View { members: members.clone(), me: 0, reachable, isolated: false };
+            let hash = rng.next_u64();
+            members.sort_by_key(|it| it.id.map(|id| !rendezvous(id, hash)));
+            let mut quota = 0;
+            for (units, owner) in (1..).zip(&members) {
+                quota += u64::from(reachable.contains(owner.index));
+                assert_eq!(view.part(units, hash), quota, "seed {seed}, {units} units");
+            }
+        }
     }
 }
