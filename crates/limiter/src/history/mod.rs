@@ -10,6 +10,7 @@ mod tail;
 use std::cell::RefCell;
 use std::ops::Range;
 
+use hashbrown::HashMap;
 use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
 
 use self::origins::OriginTable;
@@ -120,6 +121,26 @@ impl History {
     /// Returns the rows of `part`.
     pub(crate) fn rows(&self, part: u16) -> impl Iterator<Item = TailRow> {
         self.unpack(part, self.parts[usize::from(part)].rows())
+    }
+
+    /// Returns the rows of `part` from the position on that `first` returns for their origin.
+    pub(crate) fn rows_from(
+        &self,
+        part: u16,
+        first: impl Fn(u64) -> u64,
+    ) -> impl Iterator<Item = TailRow> {
+        // A part has far more rows than origins.
+        let mut firsts = HashMap::new();
+        let rows = self.parts[usize::from(part)].rows().iter().filter(move |row| {
+            let look_up = || first(self.origins.id(row.origin));
+            row.position >= *firsts.entry(row.origin).or_insert_with(look_up)
+        });
+        rows.flat_map(move |row| self.unpack(part, std::slice::from_ref(row)))
+    }
+
+    /// Returns how many rows a search of `parts` passes.
+    pub(crate) fn rows_len(&self, parts: &Range<u16>) -> usize {
+        parts.clone().map(|part| self.parts[usize::from(part)].rows().len()).sum()
     }
 
     /// Returns the rows of `bucket`.

@@ -9,11 +9,13 @@ use crate::model::{
     BucketId, ChunkScope, MergeChunk, SavedBucket, TailRow, VersionVector, part_of, segment_start,
 };
 
-/// A chunk ends after it has searched this many times more buckets than it may list.
-const SEARCH_FACTOR: usize = 16;
+/// To look up this many buckets, or to sort as many rows, is about as much work as to send one entry.
+const LOOKUPS_PER_ENTRY: usize = 4;
+/// The same for buckets and rows that a search only passes.
+const SKIPS_PER_ENTRY: usize = 32;
 
 impl Replica<'_> {
-    /// Reads the first of `parts`, until the chunk has about `max` entries. `theirs` is what the
+    /// Reads the first of `parts`, until that is the work of `max` entries. `theirs` is what the
     /// receiver is known to have. If the tail cannot bring that up to date, the scope becomes
     /// [`ChunkScope::All`].
     pub fn read_chunk(
@@ -23,38 +25,40 @@ impl Replica<'_> {
         theirs: &VersionVector,
         scope: ChunkScope,
     ) -> MergeChunk {
-        self.read_selected(now_ns, step, theirs, (scope, &|_| true))
+        self.read_selected(now_ns, step, theirs, (scope, &|_| true)).0
     }
 
     /// Like [`Self::read_chunk`]. [`ChunkScope::Lasting`] adds only the buckets that are `wanted`.
+    /// It also returns the work, in entries.
     pub fn read_selected(
         &self,
         now_ns: u64,
         (parts, max): (Range<u16>, usize),
         theirs: &VersionVector,
         (scope, wanted): (ChunkScope, &dyn Fn(BucketId) -> bool),
-    ) -> MergeChunk {
+    ) -> (MergeChunk, usize) {
         self.extend_gap(now_ns, 0);
         let (vector, end) = self.history.with(|history| history.origins.run(&parts));
         let is_enough = theirs.can_catch_up(&vector, self.horizon_ns(now_ns));
         let scope = if is_enough { scope } else { ChunkScope::All };
         let parts = parts.start..parts.start;
         let mut chunk = MergeChunk::new(parts, vector, scope);
-        let mut searched = 0;
-        while chunk.parts.end < end && chunk.entries() < max && searched / SEARCH_FACTOR < max {
+        let mut search_work = 0;
+        while chunk.parts.end < end && chunk.entries() < max && search_work < max {
             let room = max - chunk.entries();
             let step = chunk.parts.end..self.plan.store.parts_end(chunk.parts.end, room).min(end);
             chunk.parts.end = step.end;
-            searched += self.read_parts(now_ns, (&step, wanted), theirs, &mut chunk);
+            search_work += self.read_parts(now_ns, (&step, wanted), theirs, &mut chunk);
         }
         for entry in &mut chunk.states {
             entry.missing = self.to_rule_ticks(now_ns, entry.bucket, entry.missing);
             entry.unreplicated = self.to_rule_ticks(now_ns, entry.bucket, entry.unreplicated);
         }
-        chunk
+        let work = chunk.entries().max(search_work);
+        (chunk, work)
     }
 
-    /// Appends the buckets and rows of `parts` to `chunk`, and returns how many it has searched.
+    /// Appends the buckets and rows of `parts` to `chunk`, and returns the work of finding them.
     fn read_parts(
         &self,
         now_ns: u64,
@@ -62,16 +66,16 @@ impl Replica<'_> {
         theirs: &VersionVector,
         chunk: &mut MergeChunk,
     ) -> usize {
-        let rows = self.open_rows(parts, |_| true, &chunk.vector, theirs);
+        let rows = self.open_rows(parts.clone(), |_| true, &chunk.vector, theirs);
         let is_unseen = |row: &&TailRow| row.position >= theirs.of(row.origin).seen;
         let listed = rows.iter().filter(|row| chunk.scope == ChunkScope::All || is_unseen(row));
         let mut ids: Vec<_> = listed.map(|row| row.bucket).collect();
-        let mut skipped = 0;
+        let mut skipped = self.history.with_rows(|history| history.rows_len(parts));
         if chunk.scope != ChunkScope::Lacking {
             let mut all = self.buckets_in(now_ns, parts);
             let is_compared = |id| wanted(id) && !self.reactions.repairs.has_new_ticks(now_ns, id);
             ids.extend(all.extract_if(.., |id| chunk.scope == ChunkScope::All || is_compared(*id)));
-            skipped = all.len();
+            skipped += all.len();
         }
         sort_buckets(&mut ids);
         let remembered = chunk.remembered.get_or_insert_default();
@@ -110,7 +114,7 @@ impl Replica<'_> {
                 chunk.rows.extend(rows.iter().filter(|_| listed.is_none() && is_listed));
             },
         );
-        ids.len() + skipped + rows.len()
+        (ids.len() + rows.len()) / LOOKUPS_PER_ENTRY + skipped / SKIPS_PER_ENTRY
     }
 
     /// Returns the buckets of `parts` that have a record or remembered usage. Some may repeat.
@@ -126,17 +130,15 @@ impl Replica<'_> {
     /// `theirs` has yet to finish.
     pub(super) fn open_rows(
         &self,
-        parts: &Range<u16>,
+        parts: impl Iterator<Item = u16>,
         is_wanted: impl Fn(BucketId) -> bool,
         own: &VersionVector,
         theirs: &VersionVector,
     ) -> Vec<TailRow> {
-        let is_open = |row: &TailRow| {
-            row.position >= segment_start(own.of(row.origin).seen.min(theirs.of(row.origin).seen))
-        };
+        let open_from = |origin| segment_start(own.of(origin).seen.min(theirs.of(origin).seen));
         let mut rows = self.history.with_rows(|history| {
-            let rows = parts.clone().flat_map(|part| history.rows(part));
-            rows.filter(|row| is_wanted(row.bucket) && is_open(row)).collect()
+            let rows = parts.flat_map(|part| history.rows_from(part, open_from));
+            rows.filter(|row| is_wanted(row.bucket)).collect()
         });
         sum_rows(&mut rows);
         rows

@@ -121,9 +121,11 @@ impl Replica<'_> {
             );
         }
         sort_buckets(&mut ids);
-        // A quiet peer covers all parts with one small chunk. To sort all own rows for that could
+        // A quiet peer covers all parts with one small chunk. To read all own rows for that could
         // take so long that the other peers lose this node.
-        let own_rows = self.open_rows(parts, |id| has_bucket(&ids, id), own, &chunk.vector);
+        let by_part = ids.chunk_by(|a, b| part_of(a.hash) == part_of(b.hash));
+        let listed_parts = by_part.map(|ids| part_of(ids[0].hash));
+        let own_rows = self.open_rows(listed_parts, |id| has_bucket(&ids, id), own, &chunk.vector);
         let (mut new_rows, mut own_entries) = (Vec::new(), Vec::new());
         self.visit(
             now_ns,

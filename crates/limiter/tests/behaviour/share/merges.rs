@@ -36,6 +36,26 @@ fn merge(group: &Group, from: usize, to: usize, scope: ChunkScope) {
     group.nodes[to].replica().merge(START, read(group, from, to, scope), |_| true, Some);
 }
 
+/// A search that listed nothing counted as no work, so one step could take a tenth of a second.
+#[test]
+fn a_chunk_ends_after_much_searching_even_if_it_lists_nothing() {
+    let group = Group::sharing(3, bucket(100, 1_000_000, DAY));
+    let node = &group.nodes[0];
+    for key in 0..10_000_u32 {
+        submit(node, START, &Request::check(b"", &key.to_le_bytes()));
+    }
+    let place = BatchPlace { origin: 0, previous: 0, positions: 0..segment_end(1) };
+    node.replica().record(START, &place, &group.due(0, START));
+    let theirs = node.replica().vector();
+    // The first passes the rows that the peer has. The second also opens buckets that will soon be full.
+    for (scope, max) in [(ChunkScope::Lacking, 100), (ChunkScope::Lasting, 1_000)] {
+        let (chunk, work) =
+            node.replica().read_selected(START, (0..PARTS, max), &theirs, (scope, &|_| true));
+        assert_eq!(chunk.entries(), 0, "{scope:?}");
+        assert!(work >= max && chunk.parts.end < PARTS, "{scope:?}: {work}, {:?}", chunk.parts);
+    }
+}
+
 /// Node 2 earmarks 60 units and crashes. Only the `informed` nodes have heard of the earmark.
 fn crash_with_earmark(group: &Group, informed: &[usize]) {
     submit(&group.nodes[2], START, &Request::check(b"", b"alice").with_cost(60));

@@ -215,9 +215,9 @@ impl Step<'_> {
         let theirs = &self.vectors.of(self.peer).vector;
         let extent = (first..PARTS, self.budget);
         let is_wanted = |id: BucketId| rules.is_none_or(|it| it.contains(&id.rule_number));
-        let chunk =
+        let (chunk, work) =
             cx.limiter.replica().read_selected(cx.now_ns, extent, theirs, (scope, &is_wanted));
-        self.work = chunk.entries();
+        self.work = work;
         self.send(cx, &chunk);
         if chunk.parts.end == PARTS {
             let size = u8::try_from(self.members.size()).expect("a cluster is small");
@@ -246,7 +246,8 @@ impl Step<'_> {
         let mut send_part = |part: u16, is_listed: &dyn Fn(BucketId) -> bool| {
             let extent = (part..part + 1, usize::MAX);
             let selection = (ChunkScope::Lasting, is_listed);
-            let chunk = cx.limiter.replica().read_selected(cx.now_ns, extent, theirs, selection);
+            let (chunk, _) =
+                cx.limiter.replica().read_selected(cx.now_ns, extent, theirs, selection);
             self.work += search_work + chunk.entries();
             let remembers = chunk.remembered.as_ref().is_some_and(|it| !it.is_empty());
             if remembers || chunk.states.iter().any(|state| is_listed(state.bucket)) {
