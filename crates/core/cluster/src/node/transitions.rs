@@ -55,6 +55,8 @@ impl ClusterNode {
     pub(super) fn begin_merging(&mut self, peer: u8) {
         let Self { cx, members, replication, .. } = self;
         self.retention.update(cx, members, replication);
+        // Each merge repeats the rows of an open segment, even if both sides have them.
+        replication.close_segment(cx);
         replication.vectors.add_link(cx, members, peer, self.retention.retain_until_ns());
         self.merges.add_link(&self.limits, peer);
         self.repairs.add_link(&self.limits, peer);

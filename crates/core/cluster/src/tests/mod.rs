@@ -18,6 +18,7 @@ mod gaps;
 mod handovers;
 mod handshake;
 mod joining;
+mod large_merges;
 mod legacy;
 mod lockouts;
 mod logs;

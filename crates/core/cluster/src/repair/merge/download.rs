@@ -30,7 +30,7 @@ pub(crate) struct MergeRequest {
     pub(crate) scope: ChunkScope,
     base: Option<MergeBase>,
     since_ns: u64,
-    buckets: u64,
+    pub(super) buckets: u64,
     has_forked: bool,
     /// Whether a comparison has left out some of the peer's buckets, which a later one may take.
     pub(super) has_skipped: bool,

@@ -5,6 +5,7 @@
 //! crashed node. `limiter` merges the buckets. This module decides when, and with which peer.
 //!
 //! - A new link needs a merge, unless the peer's report shows nothing new.
+//! - Large merges take turns, because each brings much of what the others would.
 //! - A node merges again if it stays behind a peer's reports.
 //! - After each change of the membership, it compares its buckets with each peer's in turn. That
 //!   evens out what a merge can only estimate, such as refill.
@@ -14,7 +15,9 @@ mod download;
 mod fetch;
 mod queue;
 
-use limiter::replication::{ChunkScope, Members, MergeBase, VersionVector};
+use limiter::replication::{
+    ChunkScope, Members, MergeBase, VersionVector, rendezvous, segment_start,
+};
 
 pub(crate) use self::download::{MergeDownload, MergeRequest};
 use self::fetch::Fetches;
@@ -24,6 +27,9 @@ use crate::event::ClusterEvent;
 use crate::link::limits::LimitTables;
 use crate::link::membership::{Membership, PerLink};
 use crate::link::vectors::VectorExchange;
+
+/// A merge of fewer buckets is small. Even 63 of them at once take well under a second of CPU time.
+const LARGE_BUCKETS_MIN: u64 = 1_024;
 
 /// The merges that this node asks for.
 #[derive(Debug, Default)]
@@ -39,6 +45,8 @@ pub(crate) struct Merges {
     compared_ns: u64,
     /// When any merge other than a comparison last advanced.
     progress_ns: u64,
+    /// Whether the last merge was small, and no link has begun since. The others then run together.
+    expects_small: bool,
 }
 
 #[derive(Debug, Default)]
@@ -54,6 +62,7 @@ impl Merges {
         self.fetches.add_link(limits, peer);
         self.links.insert(peer, MergeLink::default());
         self.behind = self.behind.with(peer);
+        self.expects_small = false;
     }
 
     pub(crate) fn remove_links(&mut self, peers: Members) {
@@ -103,7 +112,10 @@ impl Merges {
     ) -> Option<MergeRequest> {
         let link = &mut self.links[peer];
         let finished = link.download.finish(cx, members, peer)?;
-        link.has_merged |= finished.scope != ChunkScope::Lasting;
+        if finished.scope != ChunkScope::Lasting {
+            link.has_merged = true;
+            self.expects_small = finished.buckets < LARGE_BUCKETS_MIN;
+        }
         self.fetches.finish(peer, !finished.has_skipped);
         Some(finished)
     }
@@ -118,14 +130,9 @@ impl Merges {
     ) {
         let is_source = |peer: &u8| sources.contains(*peer) && vectors.of(*peer).position.is_some();
         let pending: Members = self.behind.union(self.wanted).iter().filter(is_source).collect();
-        // A merge that is under way brings most of what the other peers would.
-        let is_blocking = |link: &MergeLink| {
-            let urgent = link.download.urgent();
-            urgent.is_some_and(|(scope, ns)| {
-                scope == ChunkScope::All || cx.elapsed_ns(ns) < cx.timeouts.failure_ns()
-            })
-        };
-        if pending.is_empty() || !self.links.select(is_blocking).is_empty() {
+        if pending.is_empty()
+            || self.busy().iter().any(|peer| self.blocks_others(cx, members, peer))
+        {
             return;
         }
         let (own, since_ns) =
@@ -133,7 +140,8 @@ impl Merges {
         let base = |vectors: &VectorExchange, peer| {
             MergeBase::of(&own, &vectors.of(peer).vector, since_ns)
         };
-        let (mut needs_snapshot, mut has_requested) = (Vec::new(), false);
+        let mut needs_snapshot = Vec::new();
+        let mut needs_tail = Vec::new();
         for peer in pending.minus(self.busy()).iter() {
             let (theirs, origin) = (vectors.of(peer), members.link(peer).greeting.incarnation);
             let is_following = Some(own.of(origin).seen) >= theirs.position;
@@ -145,9 +153,14 @@ impl Merges {
             } else if base(vectors, peer).needs_snapshot() {
                 needs_snapshot.push(peer);
             } else {
-                self.request(cx, members, vectors, peer, ChunkScope::Lacking, None);
-                has_requested = true;
+                needs_tail.push(peer);
             }
+        }
+        if !self.expects_small {
+            needs_tail = best_source(cx, members, vectors, &own, &needs_tail).into_iter().collect();
+        }
+        for peer in &needs_tail {
+            self.request(cx, members, vectors, *peer, ChunkScope::Lacking, None);
         }
         let Some(&peer) =
             needs_snapshot.iter().min_by_key(|peer| base(vectors, **peer) == MergeBase::Fork)
@@ -166,7 +179,7 @@ impl Merges {
         let may_bridge =
             base(vectors, peer) == MergeBase::Fork && is_early && !members.reachable().is_empty();
         match bridge {
-            _ if has_requested => {}
+            _ if !needs_tail.is_empty() => {}
             Some(bridge) => self.request(cx, members, vectors, bridge, ChunkScope::Lacking, None),
             None if may_bridge => {}
             None => {
@@ -174,6 +187,19 @@ impl Merges {
                 cx.outbox.event(ClusterEvent::Rejoins { peer: members.name(peer) });
                 self.request(cx, members, vectors, peer, ChunkScope::All, None);
             }
+        }
+    }
+
+    /// Returns whether other merges wait for the one with `peer`, which brings most of what they would.
+    fn blocks_others(&self, cx: &NodeContext, members: &Membership, peer: u8) -> bool {
+        let is_recent = |at_ns| cx.elapsed_ns(at_ns) < cx.timeouts.failure_ns();
+        match self.links[peer].download.urgent() {
+            None => false,
+            Some((ChunkScope::All, _)) => true,
+            // This node has many merges to do, and would finish none if it began them all.
+            Some(_) if members.is_isolated() => is_recent(members.link(peer).heard_ns),
+            // One slow peer must not keep the others out of the majority.
+            Some((_, since_ns)) => is_recent(since_ns),
         }
     }
 
@@ -265,4 +291,27 @@ impl Merges {
         vectors.report_vector(cx, members);
         download.request(cx, members.link(peer).id, scope, base);
     }
+}
+
+/// Returns the one of `peers` from which a node with the vector `own` should merge first.
+fn best_source(
+    cx: &NodeContext,
+    members: &Membership,
+    vectors: &VectorExchange,
+    own: &VersionVector,
+    peers: &[u8],
+) -> Option<u8> {
+    let since_ns = cx.limiter.replica().horizon_ns(cx.now_ns);
+    peers.iter().copied().max_by_key(|peer| {
+        let greeting = &members.link(*peer).greeting;
+        let is_returning = !members.reachable().contains(*peer);
+        let is_near = greeting.region == cx.config.region;
+        // A peer that has merged with others saves this node those merges. A lead within one segment
+        // does not count, because any batch on its way causes that.
+        let lacking = own.lacking(&vectors.of(*peer).vector, since_ns);
+        let gained = lacking.filter(|(origin, it)| own.of(*origin).seen < segment_start(it.seen));
+        // Nodes that return together should not all ask the same peer.
+        let lot = rendezvous(greeting.incarnation, cx.incarnation);
+        (is_returning, is_near, gained.count(), lot)
+    })
 }
