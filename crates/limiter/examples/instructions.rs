@@ -164,7 +164,7 @@ fn counted_sync(limiter: &Limiter, now_ns: u64, is_round: bool, deltas: &mut Vec
     if is_round {
         limiter.replica().collect_due(now_ns, true, (StorePart::START, usize::MAX), deltas);
     } else {
-        limiter.replica().collect_early(now_ns, deltas);
+        limiter.replica().collect_early(now_ns, usize::MAX, deltas);
     }
     limiter.replica().acknowledged(now_ns, deltas);
 }

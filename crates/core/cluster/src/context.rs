@@ -16,6 +16,7 @@ pub(crate) const ROUND_SLACK_NS: u64 = 110 * MS;
 #[derive(Debug)]
 pub(crate) struct NodeContext {
     pub(crate) config: NodeSettings,
+    /// The timeouts in force, which are longer while this node is saturated.
     pub(crate) timeouts: PeerTimeouts,
     /// The random, nonzero id of this run of the node.
     pub(crate) incarnation: u64,
@@ -38,6 +39,11 @@ pub(crate) struct NodeContext {
 }
 
 impl NodeContext {
+    /// Returns the timeouts of a node that is not saturated. Any peer may have those.
+    pub(crate) fn usual_timeouts(&self) -> PeerTimeouts {
+        PeerTimeouts::new(self.config.failure_timeout_ns)
+    }
+
     /// Hands the conditions to the buckets. Every input begins with this, and every poll ends with it.
     pub(crate) fn publish_conditions(&self) {
         self.limiter.sync_state().conditions.store(self.conditions);

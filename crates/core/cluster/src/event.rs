@@ -11,7 +11,7 @@ use wire::peer::RefusalReason;
 pub enum Cause {
     /// The peer sent nothing for the failure timeout.
     Silent,
-    /// The peer left a batch unacknowledged for three failure timeouts.
+    /// The peer left a batch unacknowledged for too long, normally three failure timeouts.
     Unacknowledged,
     /// The connection closed.
     Closed,

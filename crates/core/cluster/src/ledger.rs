@@ -125,7 +125,7 @@ impl LedgerExchange {
     /// Tells the keeper whether this node is isolated. It gives up some records while it is.
     pub(crate) fn renew_lease(&mut self, cx: &mut NodeContext, members: &Membership) {
         self.has_orphans |= cx.now_ns >= cx.conditions.connected_until_ns;
-        let until_ns = cx.now_ns.saturating_add(cx.timeouts.failure_ns());
+        let until_ns = cx.now_ns.saturating_add(cx.usual_timeouts().failure_ns());
         cx.conditions.connected_until_ns = if members.is_isolated() { 0 } else { until_ns };
         // A takeover in this poll depends on it.
         cx.publish_conditions();

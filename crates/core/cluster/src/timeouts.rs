@@ -14,6 +14,10 @@ pub const DEFAULT_FAILURE_TIMEOUT_NS: u64 = 500 * MS;
 /// The longest failure timeout. An earmark of a peer lasts only a little longer.
 pub const FAILURE_TIMEOUT_NS_MAX: u64 = 3 * SECOND;
 
+/// The time that a saturated node gives a peer for a batch. Its windows bound the queue, but members
+/// with a twentieth of a core took five seconds for that.
+const SATURATED_ACKNOWLEDGE_NS: u64 = 15 * SECOND;
+
 /// The usual longest silence of a link. Pings come twice as often, but a batch replaces the next.
 const SILENCE_NS: u64 = 200 * MS;
 
@@ -31,85 +35,101 @@ pub(crate) fn budget_gap_ns(members: usize) -> u64 {
 
 /// A failure timeout within its range.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PeerTimeouts(u64);
+pub(crate) struct PeerTimeouts {
+    failure_ns: u64,
+    acknowledge_ns: u64,
+}
 
 impl Default for PeerTimeouts {
     fn default() -> Self {
-        Self(DEFAULT_FAILURE_TIMEOUT_NS)
+        Self::new(DEFAULT_FAILURE_TIMEOUT_NS)
     }
 }
 
 impl PeerTimeouts {
     pub(crate) fn new(failure_ns: u64) -> Self {
-        Self(failure_ns.clamp(DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX))
+        let failure_ns = failure_ns.clamp(DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX);
+        Self { failure_ns, acknowledge_ns: 3 * failure_ns }
+    }
+
+    /// The timeouts of a saturated node. It and its peers are probably short of CPU, and a partition
+    /// would add to their work.
+    pub(crate) fn extended(self) -> Self {
+        Self { acknowledge_ns: SATURATED_ACKNOWLEDGE_NS, ..Self::new(3 * self.failure_ns) }
     }
 
     /// A peer is lost if it is silent for this long.
     pub(crate) fn failure_ns(self) -> u64 {
-        self.0
+        self.failure_ns
     }
 
     /// A peer that is silent for this long has missed a ping. It makes decisions stale, fails
     /// together with any other peer, and its link yields to a new connection. Peers that were cut off
     /// together have all been silent for this long when the first of them fails.
     pub(crate) fn suspect_ns(self) -> u64 {
-        self.0 * 9 / 16
+        self.failure_ns * 9 / 16
     }
 
     /// A peer that is silent for this long may have lost this node already. The last frame that it
     /// got can be one silence older than the last frame that it sent.
     pub(crate) fn given_up_ns(self) -> u64 {
-        self.0 - SILENCE_NS
+        self.failure_ns - SILENCE_NS
     }
 
     /// A peer is lost if it leaves a batch unacknowledged for this long. One that is still heard is
     /// probably overloaded, and a partition would add to its work. If it no longer hears this node,
     /// it closes the link after its own failure timeout.
     pub(crate) fn acknowledge_ns(self) -> u64 {
-        3 * self.0
+        self.acknowledge_ns
+    }
+
+    /// A node is saturated if its sync round is this far behind. A dead peer is lost before it can
+    /// cause that.
+    pub(crate) fn saturated_ns(self) -> u64 {
+        2 * self.failure_ns
     }
 
     /// A link that is lost sooner than this is a flap.
     pub(crate) fn flap_ns(self) -> u64 {
-        2 * self.0
+        2 * self.failure_ns
     }
 
     /// How long a received batch stays in the log. This exceeds the time to detect a silence.
     pub(crate) fn retention_ns(self) -> u64 {
-        3 * self.0
+        3 * self.failure_ns
     }
 
     /// Levels of different nodes are comparable once the membership is unchanged for this long.
     pub(crate) fn stable_ns(self) -> u64 {
-        4 * self.0
+        4 * self.failure_ns
     }
 
     /// A synced peer must become reachable within this time of its link or its probation. A
     /// starting node waits no longer for it.
     pub(crate) fn resync_ns(self) -> u64 {
-        4 * self.0
+        4 * self.failure_ns
     }
 
     /// How long resynced peers wait for the other missing members. Promoted one by one, they would
     /// raise the group's quota before it has the usage of the others.
     pub(crate) fn gather_resyncs_ns(self) -> u64 {
-        self.0 * 3 / 5
+        self.failure_ns * 3 / 5
     }
 
     /// How long a joining node waits for links to the members that its peers list. That allows at
     /// least three dials, and some members may be down.
     pub(crate) fn gather_links_ns(self) -> u64 {
-        self.0 * 6 / 5
+        self.failure_ns * 6 / 5
     }
 
     /// How long a node waits for a third node's reports before it merges a fork.
     pub(crate) fn fork_ns(self) -> u64 {
-        4 * self.0
+        4 * self.failure_ns
     }
 
     /// The time for a chunk of a snapshot to arrive from a peer at this round trip.
     pub(crate) fn chunk_ns(self, round_trip_ns: u64) -> u64 {
-        self.0 * 2 / 5 + CHUNK_ROUND_TRIPS * round_trip_ns
+        self.failure_ns * 2 / 5 + CHUNK_ROUND_TRIPS * round_trip_ns
     }
 }
 

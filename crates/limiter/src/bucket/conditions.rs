@@ -26,6 +26,8 @@ pub struct Conditions {
     /// The peers are behind with this node's deltas. New keys then wait for the sync round, unless
     /// a deferred check needs their flush, and limits with an overdraft can do without hot buckets.
     pub is_congested: bool,
+    /// The sync round is far behind. Limits with `when_late` then coordinate only for scarce units.
+    pub is_saturated: bool,
     /// Units may stay earmarked for a client whose check was denied.
     pub keeps_units: bool,
     /// After this time the sync thread counts as stalled, and the node decides as if it reached no
@@ -51,6 +53,7 @@ impl Default for Conditions {
             round_trip: RoundTrip::default(),
             skipped_peers: 0,
             is_congested: false,
+            is_saturated: false,
             keeps_units: true,
             alive_until_ns: u64::MAX,
             connected_until_ns: u64::MAX,
@@ -73,6 +76,7 @@ pub struct SharedConditions {
     smoothed_ns: AtomicU64,
     skipped_peers: AtomicUsize,
     is_congested: AtomicBool,
+    is_saturated: AtomicBool,
     keeps_units: AtomicBool,
     alive_until_ns: AtomicU64,
     connected_until_ns: AtomicU64,
@@ -100,6 +104,7 @@ impl SharedConditions {
         self.smoothed_ns.store(new.round_trip.smoothed_ns, Ordering::Relaxed);
         self.skipped_peers.store(new.skipped_peers, Ordering::Relaxed);
         self.is_congested.store(new.is_congested, Ordering::Relaxed);
+        self.is_saturated.store(new.is_saturated, Ordering::Relaxed);
         self.keeps_units.store(new.keeps_units, Ordering::Relaxed);
         self.alive_until_ns.store(new.alive_until_ns, Ordering::Release);
         self.connected_until_ns.store(new.connected_until_ns, Ordering::Relaxed);
@@ -174,6 +179,10 @@ impl SharedConditions {
 
     pub(crate) fn is_congested(&self) -> bool {
         self.is_congested.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.is_saturated.load(Ordering::Relaxed)
     }
 
     pub(crate) fn keeps_units(&self) -> bool {

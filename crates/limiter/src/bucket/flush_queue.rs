@@ -1,5 +1,6 @@
 //! Tells the sync thread which buckets have news for the peers.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
@@ -10,7 +11,7 @@ use crate::model::BucketId;
 #[derive(Debug, Default)]
 pub struct FlushQueue {
     /// The buckets for the next early flush. A flag in their hot state prevents duplicates.
-    early: Mutex<Vec<BucketId>>,
+    early: Mutex<VecDeque<BucketId>>,
     /// Something other than a bucket needs an early flush.
     is_requested: AtomicBool,
     /// A deferred check waits for the early flush to publish its earmark.
@@ -24,7 +25,7 @@ pub struct FlushQueue {
 impl FlushQueue {
     /// Requests an early flush of `bucket`.
     pub(crate) fn queue_early(&self, bucket: BucketId) {
-        self.early.lock().push(bucket);
+        self.early.lock().push_back(bucket);
         self.is_flush_wanted.store(true, Ordering::Release);
     }
 
@@ -39,10 +40,14 @@ impl FlushQueue {
         self.is_requested.store(false, Ordering::Relaxed);
     }
 
-    /// Takes the buckets that are queued for an early flush.
-    pub(crate) fn take_early(&self) -> Vec<BucketId> {
+    /// Takes up to `max` of the buckets that are queued for an early flush, oldest first.
+    pub(crate) fn take_early(&self, max: usize) -> Vec<BucketId> {
+        let mut early = self.early.lock();
+        if early.len() > max {
+            return early.drain(..max).collect();
+        }
         self.is_awaited.store(false, Ordering::Relaxed);
-        std::mem::take(&mut *self.early.lock())
+        std::mem::take(&mut *early).into()
     }
 
     /// Records that a deferred check waits for the next early flush.

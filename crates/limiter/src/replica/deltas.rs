@@ -45,7 +45,7 @@ impl Replica<'_> {
             out.append(&mut windows);
             self.collect(now_ns, &dirty, Flush::Round { is_calm }, out);
         }
-        self.collect_early(now_ns, out);
+        self.collect_early(now_ns, max, out);
         None
     }
 
@@ -63,9 +63,9 @@ impl Replica<'_> {
         review
     }
 
-    /// Collects the deltas of the buckets that requested an early flush.
-    pub fn collect_early(&self, now_ns: u64, out: &mut Vec<Delta>) {
-        self.collect(now_ns, &self.sync.flushes.take_early(), Flush::Early, out);
+    /// Collects the deltas of up to `max` buckets that requested an early flush.
+    pub fn collect_early(&self, now_ns: u64, max: usize, out: &mut Vec<Delta>) {
+        self.collect(now_ns, &self.sync.flushes.take_early(max), Flush::Early, out);
     }
 
     /// Collects the deltas of `buckets`, which must be published before an acknowledgement.

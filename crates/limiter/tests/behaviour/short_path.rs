@@ -155,7 +155,7 @@ impl Fleet {
             0..2 => {
                 _ = node.limiter.replica().collect_due(now_ns, !self.is_split, ALL, &mut deltas);
             }
-            2 => node.limiter.replica().collect_early(now_ns, &mut deltas),
+            2 => node.limiter.replica().collect_early(now_ns, usize::MAX, &mut deltas),
             3..7 => return self.deliver(at),
             _ => {
                 for batch in node.unacknowledged.drain(..) {

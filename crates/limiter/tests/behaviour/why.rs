@@ -223,7 +223,7 @@ fn a_member_reports_its_share_its_usage_in_flight_and_whether_waiting_helps() {
         assert_eq!((state.allowance, state.unpublished, state.in_flight), (spent, spent, 0));
         assert_eq!((state.part, state.remaining), (30, 30 - u64::try_from(passed).unwrap()));
         let mut deltas = Vec::new();
-        limiter.replica().collect_early(START, &mut deltas);
+        limiter.replica().collect_early(START, usize::MAX, &mut deltas);
         let why = limiter.why(START, &request).unwrap();
         let counted = why.limits[0].applied.as_ref().unwrap().counted;
         let Counted::Bucket(_, state) = counted else { panic!("{counted:?}") };

@@ -183,9 +183,11 @@ impl ClusterNode {
     fn poll_replication(&mut self) {
         self.commands.send_changes(&mut self.cx, &self.members);
         if self.flushes.advance(&mut self.cx) {
+            self.replication.received.timeouts = self.cx.timeouts;
             self.replication.received.expire(self.cx.now_ns);
         }
         self.lose_slow_peers();
+        let merged_ns = self.merged_ns();
         let Self { cx, members, replication, .. } = self;
         let is_stable = replication.is_stable(cx, members) && !self.lifecycle.is_leaving();
         self.ledgers.renew_lease(cx, members);
@@ -193,7 +195,7 @@ impl ClusterNode {
             self.ledgers.poll(cx, members, &replication.vectors, is_stable);
         }
         replication.sender.poll(cx, members);
-        self.flushes.poll(cx, members, replication);
+        self.flushes.poll(cx, members, replication, merged_ns);
     }
 
     fn poll_leaving(&mut self) {

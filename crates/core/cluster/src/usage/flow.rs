@@ -30,7 +30,7 @@ const DELTA_NS: u64 = 2_000;
 const STEP_DELTAS: usize = 1_024;
 /// A check hardly notices a step of this size ahead of it, whether it needs the CPU or the link.
 /// Half of this costs a peer a third more CPU per delta, and twice as much doubles the p99 of checks.
-const SMALL_STEP_DELTAS: usize = 512;
+pub(super) const SMALL_STEP_DELTAS: usize = 512;
 /// Any large round makes a brief queue. Only one that lasts this long shows that a peer is slow.
 const LASTING_NS: u64 = 50 * MS;
 /// A round that is behind reviews the usage that it holds back this often.
@@ -130,17 +130,19 @@ impl FlowControl {
     }
 
     /// Chooses the gap and the size of the next step. It also tells the buckets whether the peers
-    /// are behind.
+    /// are behind. With `is_held`, the round waits for as long as the hot buckets allow.
     pub(super) fn observe(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         replication: &Replication,
+        is_held: bool,
     ) {
-        let peers = members.reachable().len().max(1);
-        let window = |round_trip_ns| window(peers, round_trip_ns);
-        let queueing = |for_ns| replication.sender().queueing(cx.now_ns, members, for_ns, window);
-        let must_wait = self.must_wait_for(queueing(0), peers);
+        let peers = paced_peers(cx, members);
+        let window = |round_trip_ns| window(peers.len(), round_trip_ns);
+        let queueing = |for_ns| replication.sender().queueing(cx.now_ns, peers, for_ns, window);
+        let must_wait =
+            self.must_wait_for(queueing(0), peers.len()) || (is_held && !self.is_crowded);
         cx.conditions.is_congested = self.behind_ns(cx) > 0 || !queueing(LASTING_NS).is_empty();
 
         // The last quarter of the interval lets a large round end in time.
@@ -156,8 +158,8 @@ impl FlowControl {
         };
     }
 
-    /// Returns whether the round waits for the `queueing` ones among so many `peers`.
-    fn must_wait_for(&self, queueing: Members, peers: usize) -> bool {
+    /// Returns whether this node waits for the `queueing` ones among so many `peers`.
+    pub(super) fn must_wait_for(&self, queueing: Members, peers: usize) -> bool {
         // One sick host must not make all others run out of hot buckets. Better to lose that host.
         let tolerated = if self.is_crowded { (peers / 2).max(1) } else { 0 };
         queueing.len() > tolerated
@@ -173,9 +175,17 @@ impl FlowControl {
     }
 }
 
+/// Returns the peers whose queues a round heeds. A slow member could never return during a flood
+/// unless it counts while it merges. Its link outlasts a long silence then, but the round does not wait.
+pub(super) fn paced_peers(cx: &NodeContext, members: &Membership) -> Members {
+    let is_heard =
+        |peer: &u8| cx.elapsed_ns(members.link(*peer).heard_ns) <= cx.timeouts.failure_ns();
+    members.linked_members().iter().filter(is_heard).collect()
+}
+
 /// Returns how many deltas one of so many `peers` may leave unacknowledged. That is more than one
 /// step, which ends only with a whole shard, so that the next need not wait for it.
-fn window(peers: usize, round_trip_ns: u64) -> u64 {
+pub(super) fn window(peers: usize, round_trip_ns: u64) -> u64 {
     let of_all = QUEUED_DELTAS_MAX + round_trip_ns / DELTA_NS;
-    (of_all / peers as u64).max(SMALL_STEP_DELTAS as u64 * 3 / 2)
+    (of_all / peers.max(1) as u64).max(SMALL_STEP_DELTAS as u64 * 3 / 2)
 }

@@ -3,7 +3,8 @@
 //! An early flush is *awaited* if a deferred check needs it, here or at a peer. It then goes within
 //! two milliseconds. Any other waits for the budget.
 //!
-//! A sync round goes in steps, whose times [`flow`](super::flow) decides.
+//! A sync round goes in steps, whose times [`flow`](super::flow) decides. While it is far behind,
+//! [`saturation`](super::saturation) also makes early flushes wait.
 
 use limiter::BucketId;
 use limiter::replication::{Delta, LedgerReader, StorePart};
@@ -11,6 +12,7 @@ use wire::peer::LedgerStep;
 
 use super::flow::FlowControl;
 use super::replication::Replication;
+use super::saturation::Saturation;
 use crate::config::MS;
 use crate::context::NodeContext;
 use crate::ledger;
@@ -31,13 +33,14 @@ const AWAITED_GAP_NS: u64 = 2 * MS;
 pub(crate) struct FlushSchedule {
     pace: FlushPace,
     flow: FlowControl,
+    saturation: Saturation,
 }
 
 impl FlushSchedule {
     pub(crate) fn new(cx: &mut NodeContext) -> Self {
         let pace = FlushPace::new(cx.config.sync_interval_ns, cx.incarnation, cx.now_ns);
         cx.conditions.next_round_ns = pace.next_round_ns;
-        Self { pace, flow: FlowControl::default() }
+        Self { pace, flow: FlowControl::default(), saturation: Saturation::default() }
     }
 
     /// Returns what [`Self::advance`] will return.
@@ -55,29 +58,37 @@ impl FlushSchedule {
         is_due
     }
 
-    /// Publishes the next step of the sync round and the early flush, if they are due.
+    /// Publishes the next step of the sync round and the early flush, if they are due. `merged_ns` is
+    /// when a merge from or to this node last advanced.
     pub(crate) fn poll(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         replication: &mut Replication,
+        merged_ns: u64,
     ) {
         let now_ns = cx.now_ns;
         self.pace.budget.gap_ns = budget_gap_ns(members.size());
         cx.conditions.ack_delay_ns = ack_delay_max_ns(members.size());
         self.flow.review(cx);
-        self.flow.observe(cx, members, replication);
+        self.saturation.update(cx, self.flow.behind_ns(cx));
+        let is_held = self.saturation.holds_round(cx, members, merged_ns);
+        self.flow.observe(cx, members, replication, is_held);
         if let Some(step) = self.flow.due_step(now_ns) {
             self.step_round(cx, members, replication, step);
         }
-        let is_awaited = self.plan_early(cx, replication);
+        let room = self.saturation.flush_room(cx, members, replication.sender(), &self.flow);
+        let is_awaited = self.plan_early(cx, replication, room);
         if self.pace.take_early(now_ns, is_awaited) {
-            if flush_early(cx, members, replication) {
+            let seq = replication.sender().next_seq();
+            let deltas_before = cx.counts.deltas_sent;
+            if flush_early(cx, members, replication, room) {
+                self.saturation.note_flush(seq, cx.counts.deltas_sent - deltas_before);
                 self.pace.spend_early(now_ns);
                 cx.conditions.early_from_ns = self.pace.early_from_ns(false);
             }
             // Some buckets could not go yet, or requested a flush in the meantime.
-            self.plan_early(cx, replication);
+            self.plan_early(cx, replication, room);
         }
     }
 
@@ -102,13 +113,14 @@ impl FlushSchedule {
     }
 
     /// Plans the early flush, if one is needed. Returns whether it is awaited.
-    fn plan_early(&mut self, cx: &NodeContext, replication: &Replication) -> bool {
+    fn plan_early(&mut self, cx: &NodeContext, replication: &Replication, room: usize) -> bool {
         let flushes = &cx.limiter.sync_state().flushes;
         let is_awaited = replication.acks.is_awaited() || flushes.is_early_awaited();
         if replication.acks.is_withholding() {
-            // The peer has coalesced its checks already.
+            // The peer has coalesced its checks already. This needs no room, or two nodes could each
+            // wait for the other's acknowledgement.
             self.pace.request_early(cx.now_ns, is_awaited);
-        } else if flushes.has_early() {
+        } else if room > 0 && flushes.has_early() {
             let coalesce_ns = if is_awaited { COALESCE_NS / 2 } else { COALESCE_NS };
             self.pace.request_early(cx.now_ns + coalesce_ns, is_awaited);
         }
@@ -138,12 +150,17 @@ pub fn ack_delay_max_ns(members: usize) -> u64 {
 }
 
 /// Publishes everything that should not wait for the sync round, and frees the withheld
-/// acknowledgements. Returns whether there was anything.
-fn flush_early(cx: &mut NodeContext, members: &Membership, replication: &mut Replication) -> bool {
+/// acknowledgements. Of the queued buckets, it takes at most `room`. Returns whether there was anything.
+fn flush_early(
+    cx: &mut NodeContext,
+    members: &Membership,
+    replication: &mut Replication,
+    room: usize,
+) -> bool {
     let has_sent = flush_ledger(cx, members, replication);
     let mut deltas = collect_urgent(cx, &replication.acks.take_urgent());
     cx.counts.forced += u64::from(!deltas.is_empty());
-    cx.limiter.replica().collect_early(cx.now_ns, &mut deltas);
+    cx.limiter.replica().collect_early(cx.now_ns, room, &mut deltas);
     replication.publish(cx, members, deltas) || has_sent
 }
 

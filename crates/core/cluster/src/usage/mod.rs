@@ -12,3 +12,4 @@ pub(crate) mod deferred;
 mod flow;
 pub(crate) mod flush;
 pub(crate) mod replication;
+mod saturation;

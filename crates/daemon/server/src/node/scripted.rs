@@ -100,7 +100,7 @@ impl Scripted {
     /// Makes the peer acknowledge all usage in flight.
     pub(crate) fn acknowledge(&self) {
         let mut deltas = Vec::new();
-        self.limiter.replica().collect_early(NOW_NS, &mut deltas);
+        self.limiter.replica().collect_early(NOW_NS, usize::MAX, &mut deltas);
         self.limiter.replica().acknowledged(NOW_NS, &deltas);
         self.woken.notify_waiters();
     }

@@ -101,13 +101,19 @@ impl ReplicatedBucket<'_> {
     fn claim(&self) -> u32 {
         let (scale, Some(hot)) = (self.parameters.scale, &self.usage.hot) else { return 0 };
         let units = hot.claimable();
-        let is_plenty =
-            || units <= SLACK || self.share_in_group().is_plenty(self.parameters, units);
+        let is_plenty = || units <= SLACK || self.needs_no_claim(units);
         if !hot.has_recent_denial() && is_plenty() {
             return 0;
         }
         let claimed = hot.own_demand.saturating_add(hot.demand_in_flight);
         scale.demand(units).min(scale.fair(self.peers.group.reach).saturating_sub(claimed))
+    }
+
+    #[inline]
+    fn needs_no_claim(&self, units: u64) -> bool {
+        let share = self.share_in_group();
+        share.is_plenty(self.parameters, units)
+            || share.spares_peers(self.parameters, self.conditions())
     }
 
     /// Takes the bucket off the queue of `flush`, and returns whether it may publish now. It

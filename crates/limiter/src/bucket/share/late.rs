@@ -2,6 +2,7 @@
 
 use super::Share;
 use super::ranks::LARGE_BURST_MIN;
+use crate::bucket::conditions::SharedConditions;
 use crate::bucket::demand::IDLE;
 use crate::bucket::parameters::Parameters;
 use crate::model::WhenLate;
@@ -12,6 +13,19 @@ impl Share {
         self.fits_late(parameters, cost)
             && (!self.has_recent_denial || self.has_recovered(parameters))
             && self.peers_leave(parameters, cost)
+    }
+
+    /// Whether the key relies on `when_late` instead of claims and earmarks. Each of those can make all
+    /// peers flush, which a saturated cluster can afford only for keys that have used half their burst.
+    pub(crate) fn spares_peers(
+        &self,
+        parameters: &Parameters,
+        conditions: &SharedConditions,
+    ) -> bool {
+        conditions.is_saturated()
+            && parameters.leeway.when_late == WhenLate::Allow
+            && self.is_whole()
+            && 2 * self.available >= self.capacity
     }
 
     /// Whether a check of `cost` is denied for `share` only because `when_late` or the overdraft is

@@ -190,7 +190,7 @@ impl<'p> RuleCheck<'p> {
             Counting::Blocked { denial, .. } => Some(*denial),
         };
         if self.is_short() {
-            self.pass_late(request.intent);
+            self.pass_late(request);
         }
         if request.intent.has_no_place
             && self.is_short()
@@ -205,12 +205,14 @@ impl<'p> RuleCheck<'p> {
 
     /// Applies `when_late` to a check that the share does not cover, unless it can still wait.
     #[cold]
-    fn pass_late(&mut self, intent: &Intent) {
-        if let (Counting::Replicated(share), Some(parameters)) =
-            (&self.counting, self.bucket.parameters())
-            && !(intent.may_defer && parameters.may_wait())
-            && share.passes_late(parameters, self.matched.cost)
-        {
+    fn pass_late(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        let Counting::Replicated(share) = &self.counting else { return };
+        let Some(parameters) = self.bucket.parameters() else { return };
+        let conditions = &request.shards[self.shard].peers().sync.conditions;
+        let waits = request.intent.may_defer
+            && parameters.may_wait()
+            && !share.spares_peers(parameters, conditions);
+        if !waits && share.passes_late(parameters, self.matched.cost) {
             self.denial = None;
             self.is_late = true;
         }

@@ -34,7 +34,7 @@ fn the_first_burst_of_an_idle_key_waits_for_its_peers_and_passes() {
     let bucket = ticket.bucket();
     let ticket = deferred(group.nodes[0].retry(START, ticket, false));
     let mut deltas = Vec::new();
-    group.nodes[0].replica().collect_early(START, &mut deltas);
+    group.nodes[0].replica().collect_early(START, usize::MAX, &mut deltas);
     let woken = group.deliver(0, START, &deltas);
     assert_eq!(woken, [bucket]);
     assert!(decided(group.nodes[0].retry(START, ticket, false)).verdict.allowed);

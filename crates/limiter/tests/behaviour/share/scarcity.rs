@@ -242,7 +242,7 @@ fn checks_of_any_costs_wait_for_at_most_two_round_trips() {
 
 fn early(group: &Group, at: usize) -> Vec<Delta> {
     let mut deltas = Vec::new();
-    group.nodes[at].replica().collect_early(START, &mut deltas);
+    group.nodes[at].replica().collect_early(START, usize::MAX, &mut deltas);
     deltas
 }
 

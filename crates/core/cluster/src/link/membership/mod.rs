@@ -209,6 +209,11 @@ impl Membership {
         self.select(|peer| peer.link.is_some())
     }
 
+    /// Returns the linked peers that are no newcomers.
+    pub(crate) fn linked_members(&self) -> Members {
+        self.linked().minus(self.newcomers)
+    }
+
     /// Returns the peers that receive no batches.
     pub(crate) fn unlinked(&self) -> Members {
         self.select(|peer| peer.link.is_none())

@@ -36,6 +36,7 @@ pub(super) fn of_nodes(net: &Network) -> BTreeMap<&'static str, u64> {
     BTreeMap::from([
         ("batches", sum(|it| it.batches_sent)),
         ("deltas", sum(|it| it.deltas_sent)),
+        ("forced", sum(|it| it.forced)),
         ("peers-lost", sum(|it| it.peers_lost)),
         ("out-of-rows", nodes().map(|it| it.limiter.share_counts().rows_full).sum()),
     ])

@@ -13,7 +13,7 @@ const ENTRIES_MAX: usize = 1_400_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedLog {
-    timeouts: PeerTimeouts,
+    pub(crate) timeouts: PeerTimeouts,
     batches: VecDeque<LoggedBatch>,
     entries: usize,
     bytes: usize,

@@ -3,6 +3,7 @@
 //! A batch occupies this node's shares until the reachable peers have acknowledged it. It *skips*
 //! late ones, as long as a majority of all members has it. A skipped peer still gets every batch.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use limiter::BucketId;
@@ -30,6 +31,8 @@ pub(crate) struct BatchSender {
     batches_end: u64,
     log: SentLog,
     peers: PerLink<PeerAcks>,
+    /// The incarnation and the [distance](Self::distance_ns) of the last link of each member index.
+    former_links: BTreeMap<u8, (u64, u64)>,
     pub(super) receipts: ReceiptExchange,
 }
 
@@ -40,6 +43,7 @@ impl Default for BatchSender {
             batches_end: 0,
             log: SentLog::default(),
             peers: PerLink::default(),
+            former_links: BTreeMap::new(),
             receipts: ReceiptExchange::default(),
         }
     }
@@ -47,6 +51,7 @@ impl Default for BatchSender {
 
 #[derive(Debug)]
 struct PeerAcks {
+    incarnation: u64,
     /// The peer has acknowledged every batch below this number.
     acked: u64,
     /// The smoothed time from a batch to its acknowledgement, once measured.
@@ -89,6 +94,14 @@ impl BatchSender {
         }
     }
 
+    /// Returns the least round trip to the process of `peer`, on any link. A link that begins during
+    /// an overload measures only queues, and a window for that round trip would keep them full.
+    pub(crate) fn distance_ns(&self, peer: u8) -> u64 {
+        let PeerAcks { incarnation, least_rtt_ns, .. } = self.peers[peer];
+        let former = self.former_links.get(&peer).filter(|(former, _)| *former == incarnation);
+        former.map_or(least_rtt_ns, |(_, former_ns)| least_rtt_ns.min(*former_ns))
+    }
+
     /// Returns the percentage of recent batches that `peer` has acknowledged late, if known.
     pub(crate) fn late_percent(&self, now_ns: u64, peer: u8) -> Option<u64> {
         self.peers[peer].tally.percent(now_ns)
@@ -120,12 +133,12 @@ impl BatchSender {
         self.log.freed_end() < self.batches_end
     }
 
-    /// Returns the peers that have left more of this node's deltas unacknowledged for `for_ns` than
-    /// the `window` allows at their least round trip.
+    /// Returns the `peers` that have left more of this node's deltas unacknowledged for `for_ns` than
+    /// the `window` allows at their distance.
     pub(crate) fn queueing(
         &self,
         now_ns: u64,
-        members: &Membership,
+        peers: Members,
         for_ns: u64,
         window: impl Fn(u64) -> u64,
     ) -> Members {
@@ -134,10 +147,10 @@ impl BatchSender {
         }
         let sent_ns = now_ns.saturating_sub(for_ns);
         let has_queue = |peer: &u8| {
-            let PeerAcks { acked, least_rtt_ns, .. } = self.peers[*peer];
-            self.log.deltas_between(acked, sent_ns) > window(least_rtt_ns)
+            self.log.deltas_between(self.peers[*peer].acked, sent_ns)
+                > window(self.distance_ns(*peer))
         };
-        members.reachable().iter().filter(has_queue).collect()
+        peers.iter().filter(has_queue).collect()
     }
 
     /// Returns the slowest peer if the log exceeds its bound.
@@ -157,11 +170,15 @@ impl BatchSender {
     pub(super) fn add_link(&mut self, members: &Membership, peer: u8, handshake_rtt_ns: u64) {
         let (acked, least_rtt_ns) = (self.next_seq, handshake_rtt_ns);
         let tally = LateTally::new(members.link(peer).since_ns);
-        self.peers.insert(peer, PeerAcks { acked, rtt_ns: None, least_rtt_ns, tally });
+        let incarnation = members.link(peer).greeting.incarnation;
+        self.peers.insert(peer, PeerAcks { incarnation, acked, rtt_ns: None, least_rtt_ns, tally });
         self.receipts.add_link(members, peer);
     }
 
     pub(super) fn remove_links(&mut self, peers: Members) {
+        for peer in peers.intersection(self.peers.members()).iter() {
+            self.former_links.insert(peer, (self.peers[peer].incarnation, self.distance_ns(peer)));
+        }
         self.peers.remove(peers);
         self.receipts.remove_links(peers);
     }
@@ -326,7 +343,7 @@ fn send_batch(cx: &mut NodeContext, members: &Membership, seq: u64, deltas: &[De
 /// of the refill. From the moment that it may have, such keys pause until this node notices too.
 fn parts_aside(cx: &NodeContext, members: &Membership, skipped: Members) -> usize {
     let may_have_split =
-        |peer| cx.elapsed_ns(members.link(peer).heard_ns) >= cx.timeouts.given_up_ns();
+        |peer| cx.elapsed_ns(members.link(peer).heard_ns) >= cx.usual_timeouts().given_up_ns();
     if skipped.iter().any(may_have_split) { members.reached() } else { skipped.len() }
 }
 

@@ -115,7 +115,7 @@ impl SentLog {
     }
 
     /// Returns the number after the last batch that was freed, or 0.
-    pub(super) fn freed_end(&self) -> u64 {
+    pub(crate) fn freed_end(&self) -> u64 {
         self.freed_end
     }
 
