@@ -167,10 +167,10 @@ fn a_join_under_load_hands_out_nothing_twice() {
 }
 
 /// Pauses of 0.4 s are too short for the peers to declare the node unreachable. Every check gets an
-/// answer.
+/// answer. Shares overlap briefly even without a fault, so the bound is that of a healthy cluster.
 #[test]
 fn a_node_that_is_paused_again_and_again_costs_nothing_if_its_peers_wait() {
-    pause_again_and_again("wait_for_late_peers = true", 0);
+    pause_again_and_again("wait_for_late_peers = true", BASE_OVERSHOOT);
 }
 
 #[test]
