@@ -17,6 +17,8 @@ pub const FAILURE_TIMEOUT_NS_MAX: u64 = 3 * SECOND;
 /// The time that a saturated node gives a peer for a batch. Its windows bound the queue, but members
 /// with a twentieth of a core took five seconds for that.
 const SATURATED_ACKNOWLEDGE_NS: u64 = 15 * SECOND;
+/// The time that it gives a returning peer, which may have to merge with several others first.
+const SATURATED_RETURN_NS: u64 = 60 * SECOND;
 
 /// The usual longest silence of a link. Pings come twice as often, but a batch replaces the next.
 const SILENCE_NS: u64 = 200 * MS;
@@ -37,7 +39,7 @@ pub(crate) fn budget_gap_ns(members: usize) -> u64 {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerTimeouts {
     failure_ns: u64,
-    acknowledge_ns: u64,
+    is_extended: bool,
 }
 
 impl Default for PeerTimeouts {
@@ -49,13 +51,13 @@ impl Default for PeerTimeouts {
 impl PeerTimeouts {
     pub(crate) fn new(failure_ns: u64) -> Self {
         let failure_ns = failure_ns.clamp(DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX);
-        Self { failure_ns, acknowledge_ns: 3 * failure_ns }
+        Self { failure_ns, is_extended: false }
     }
 
     /// The timeouts of a saturated node. It and its peers are probably short of CPU, and a partition
     /// would add to their work.
     pub(crate) fn extended(self) -> Self {
-        Self { acknowledge_ns: SATURATED_ACKNOWLEDGE_NS, ..Self::new(3 * self.failure_ns) }
+        Self { is_extended: true, ..Self::new(3 * self.failure_ns) }
     }
 
     /// A peer is lost if it is silent for this long.
@@ -80,7 +82,7 @@ impl PeerTimeouts {
     /// probably overloaded, and a partition would add to its work. If it no longer hears this node,
     /// it closes the link after its own failure timeout.
     pub(crate) fn acknowledge_ns(self) -> u64 {
-        self.acknowledge_ns
+        if self.is_extended { SATURATED_ACKNOWLEDGE_NS } else { 3 * self.failure_ns }
     }
 
     /// A node is saturated if its sync round is this far behind. A dead peer is lost before it can
@@ -104,8 +106,12 @@ impl PeerTimeouts {
         4 * self.failure_ns
     }
 
-    /// A synced peer must become reachable within this time of its link or its probation. A
-    /// starting node waits no longer for it.
+    /// A synced peer must become reachable within this time of its link, its probation or the last merge.
+    pub(crate) fn return_ns(self) -> u64 {
+        if self.is_extended { SATURATED_RETURN_NS } else { self.resync_ns() }
+    }
+
+    /// The time for a resync. A starting node waits no longer for a peer to become reachable.
     pub(crate) fn resync_ns(self) -> u64 {
         4 * self.failure_ns
     }

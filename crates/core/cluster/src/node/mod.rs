@@ -187,7 +187,6 @@ impl ClusterNode {
             self.replication.received.expire(self.cx.now_ns);
         }
         self.lose_slow_peers();
-        let merged_ns = self.merged_ns();
         let Self { cx, members, replication, .. } = self;
         let is_stable = replication.is_stable(cx, members) && !self.lifecycle.is_leaving();
         self.ledgers.renew_lease(cx, members);
@@ -195,7 +194,7 @@ impl ClusterNode {
             self.ledgers.poll(cx, members, &replication.vectors, is_stable);
         }
         replication.sender.poll(cx, members);
-        self.flushes.poll(cx, members, replication, merged_ns);
+        self.flushes.poll(cx, members, replication);
     }
 
     fn poll_leaving(&mut self) {

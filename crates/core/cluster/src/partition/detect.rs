@@ -74,7 +74,7 @@ impl FailureDetector<'_> {
             return None;
         }
         // The peer may have put this node on probation.
-        let resync_ns = PROBATION_NS + self.timeouts.resync_ns();
+        let resync_ns = PROBATION_NS + self.timeouts.return_ns();
         let peer_synced_ns = self.resyncs.synced_ns(peer);
         let Some(synced_ns) = self.synced_ns else {
             // A joining node reaches no peer, and must not wait forever for a snapshot.

@@ -58,21 +58,19 @@ impl FlushSchedule {
         is_due
     }
 
-    /// Publishes the next step of the sync round and the early flush, if they are due. `merged_ns` is
-    /// when a merge from or to this node last advanced.
+    /// Publishes the next step of the sync round and the early flush, if they are due.
     pub(crate) fn poll(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         replication: &mut Replication,
-        merged_ns: u64,
     ) {
         let now_ns = cx.now_ns;
         self.pace.budget.gap_ns = budget_gap_ns(members.size());
         cx.conditions.ack_delay_ns = ack_delay_max_ns(members.size());
         self.flow.review(cx);
         self.saturation.update(cx, self.flow.behind_ns(cx));
-        let is_held = self.saturation.holds_round(cx, members, merged_ns);
+        let is_held = self.saturation.holds_round(cx, members);
         self.flow.observe(cx, members, replication, is_held);
         if let Some(step) = self.flow.due_step(now_ns) {
             self.step_round(cx, members, replication, step);

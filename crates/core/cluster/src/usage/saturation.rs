@@ -52,17 +52,13 @@ impl Saturation {
         cx.timeouts = if cx.conditions.is_saturated { usual.extended() } else { usual };
     }
 
-    /// Returns whether the round waits for the merges, which last advanced at `merged_ns`. A returning
-    /// member cannot apply batches before it has merged, so they would only add to its merge.
-    pub(super) fn holds_round(
-        &self,
-        cx: &NodeContext,
-        members: &Membership,
-        merged_ns: u64,
-    ) -> bool {
+    /// Returns whether the round waits for a member that is merging, with this node or another. That
+    /// member cannot apply batches yet, so they would only add to its merges.
+    pub(super) fn holds_round(&self, cx: &NodeContext, members: &Membership) -> bool {
+        // A member that keeps crashing is on probation, and must not stop the rounds for good.
+        let is_merging = |peer| cx.now_ns >= members.link(peer).probation_until_ns;
         cx.now_ns < self.until_ns
-            && members.linked_members() != members.reachable()
-            && cx.elapsed_ns(merged_ns) < cx.timeouts.failure_ns()
+            && paced_peers(cx, members).minus(members.reachable()).iter().any(is_merging)
     }
 
     /// Records an early flush of so many `deltas`, which began with the batch `seq`.
