@@ -41,14 +41,18 @@ fn merge(group: &Group, from: usize, to: usize, scope: ChunkScope) {
 fn a_chunk_ends_after_much_searching_even_if_it_lists_nothing() {
     let group = Group::sharing(3, bucket(100, 1_000_000, DAY));
     let node = &group.nodes[0];
-    for key in 0..10_000_u32 {
+    let mut deltas = Vec::new();
+    for key in 0..5_000_u32 {
         submit(node, START, &Request::check(b"", &key.to_le_bytes()));
+        let round = group.due(0, START);
+        node.replica().acknowledged(START, &round);
+        deltas.extend(round);
     }
     let place = BatchPlace { origin: 0, previous: 0, positions: 0..segment_end(1) };
-    node.replica().record(START, &place, &group.due(0, START));
+    node.replica().record(START, &place, &deltas);
     let theirs = node.replica().vector();
     // The first passes the rows that the peer has. The second also opens buckets that will soon be full.
-    for (scope, max) in [(ChunkScope::Lacking, 100), (ChunkScope::Lasting, 1_000)] {
+    for (scope, max) in [(ChunkScope::Lacking, 50), (ChunkScope::Lasting, 500)] {
         let (chunk, work) =
             node.replica().read_selected(START, (0..PARTS, max), &theirs, (scope, &|_| true));
         assert_eq!(chunk.entries(), 0, "{scope:?}");
