@@ -1,7 +1,8 @@
 //! The timeouts that follow from the failure timeout, and the gap between early flushes.
 //!
 //! A network that needs longer to deliver a frame also needs longer for every step that waits for
-//! one. Each timeout is therefore a fixed multiple of that one setting.
+//! one. Each timeout is therefore a fixed multiple of that one setting. Only a saturated node has
+//! two that are constant.
 //!
 //! Peers need not agree on it. The side with the shorter timeout closes the link, and the handshake
 //! of the next link states exactly which usage each side has.
