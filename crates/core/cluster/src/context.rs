@@ -16,8 +16,6 @@ pub(crate) const ROUND_SLACK_NS: u64 = 110 * MS;
 #[derive(Debug)]
 pub(crate) struct NodeContext {
     pub(crate) config: NodeSettings,
-    /// The timeouts in force, which are longer while this node is saturated.
-    pub(crate) timeouts: PeerTimeouts,
     /// The random, nonzero id of this run of the node.
     pub(crate) incarnation: u64,
     /// The id of the node's storage folder, or 0.
@@ -39,6 +37,12 @@ pub(crate) struct NodeContext {
 }
 
 impl NodeContext {
+    /// Returns the timeouts in force, which are longer while this node is saturated.
+    pub(crate) fn timeouts(&self) -> PeerTimeouts {
+        let usual = self.usual_timeouts();
+        if self.conditions.is_saturated { usual.extended() } else { usual }
+    }
+
     /// Returns the timeouts of a node that is not saturated. Any peer may have those.
     pub(crate) fn usual_timeouts(&self) -> PeerTimeouts {
         PeerTimeouts::new(self.config.failure_timeout_ns)

@@ -67,9 +67,9 @@ impl Lifecycle {
 
     /// Shows the limiter that the node is running. Returns whether the last lease had expired.
     pub(crate) fn renew_lease(&mut self, cx: &mut NodeContext) -> bool {
-        let has_stalled = cx.elapsed_ns(self.ran_ns) > cx.timeouts.failure_ns();
+        let has_stalled = cx.elapsed_ns(self.ran_ns) > cx.timeouts().failure_ns();
         self.ran_ns = self.ran_ns.max(cx.now_ns);
-        cx.conditions.alive_until_ns = cx.now_ns.saturating_add(cx.timeouts.failure_ns());
+        cx.conditions.alive_until_ns = cx.now_ns.saturating_add(cx.timeouts().failure_ns());
         cx.publish_conditions();
         has_stalled
     }
@@ -173,7 +173,7 @@ pub(crate) fn observe_links(
     } else if !members.is_whole() || is_reuniting {
         (Freshness::Split, silent_ns / MS)
     } else if missed_ns.is_some()
-        || silent_ns > cx.config.sync_interval_ns.saturating_mul(2).max(cx.timeouts.suspect_ns())
+        || silent_ns > cx.config.sync_interval_ns.saturating_mul(2).max(cx.timeouts().suspect_ns())
     {
         (Freshness::Stale, silent_ns.max(missed_ns.unwrap_or(0)) / MS)
     } else {
@@ -184,5 +184,5 @@ pub(crate) fn observe_links(
 /// Returns when a starting node stops waiting for `link` to become reachable. The time that its own
 /// snapshot took does not count.
 fn wait_end_ns(cx: &NodeContext, link: &PeerLink, joining: &Joining) -> u64 {
-    link.since_ns.max(joining.synced_ns().unwrap_or(0)) + cx.timeouts.resync_ns() + 1
+    link.since_ns.max(joining.synced_ns().unwrap_or(0)) + cx.timeouts().resync_ns() + 1
 }

@@ -43,12 +43,6 @@ pub(crate) struct PeerTimeouts {
     is_extended: bool,
 }
 
-impl Default for PeerTimeouts {
-    fn default() -> Self {
-        Self::new(DEFAULT_FAILURE_TIMEOUT_NS)
-    }
-}
-
 impl PeerTimeouts {
     pub(crate) fn new(failure_ns: u64) -> Self {
         let failure_ns = failure_ns.clamp(DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX);

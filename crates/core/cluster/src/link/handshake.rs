@@ -248,7 +248,7 @@ impl Handshakes {
     /// reached a process that has exited, and must not block its successor.
     fn is_dialing(&self, cx: &NodeContext, name: &str) -> bool {
         self.0.values().any(|pending| {
-            let is_recent = cx.elapsed_ns(pending.since_ns) < cx.timeouts.failure_ns();
+            let is_recent = cx.elapsed_ns(pending.since_ns) < cx.timeouts().failure_ns();
             pending.dialed && is_recent && pending.names.only() == Some(name)
         })
     }
@@ -375,13 +375,13 @@ impl OwnState<'_> {
         let Some(old) = self.members.link_to(&greeting.node) else { return Ok(false) };
         let silent_ns = cx.elapsed_ns(old.heard_ns);
         if old.greeting.incarnation != greeting.incarnation {
-            if silent_ns < cx.timeouts.failure_ns() {
+            if silent_ns < cx.timeouts().failure_ns() {
                 return Err(hello::duplicate_name(&greeting.node));
             }
         } else if has_priority {
             // The new handshake may still fail, so the old link stays until it is complete.
             return Ok(false);
-        } else if silent_ns < cx.timeouts.suspect_ns() {
+        } else if silent_ns < cx.timeouts().suspect_ns() {
             return Err(LinkRefusal::new(RefusalReason::Busy, "linked already"));
         }
         Ok(true)

@@ -95,7 +95,7 @@ impl VectorExchange {
     /// below the failure timeout, because links never begin or end everywhere at once.
     pub(crate) fn missed_for_ns(&self, cx: &NodeContext) -> impl Iterator<Item = u64> {
         let times = self.indirect_since_ns().map(|ns| self.reviewed_ns.saturating_sub(ns));
-        times.filter(|ns| *ns >= cx.timeouts.failure_ns())
+        times.filter(|ns| *ns >= cx.timeouts().failure_ns())
     }
 
     /// Returns what all of `peers` have seen, or this node's own vector if there are none.

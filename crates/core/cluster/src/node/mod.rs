@@ -35,7 +35,6 @@ use crate::repair::join::Joining;
 use crate::repair::merge::{Merges, RepairQueues};
 use crate::repair::retention::TailRetention;
 use crate::status::{Counts, PeerState, PeerStatus, Status};
-use crate::timeouts::PeerTimeouts;
 use crate::usage::flush::{FlushSchedule, collect_urgent};
 use crate::usage::replication::Replication;
 
@@ -71,10 +70,8 @@ impl ClusterNode {
         incarnation: u64,
         now_ns: u64,
     ) -> Self {
-        let timeouts = PeerTimeouts::new(config.failure_timeout_ns);
         let mut cx = NodeContext {
             config,
-            timeouts,
             incarnation,
             folder: 0,
             skips_late_peers: false,
@@ -93,7 +90,7 @@ impl ClusterNode {
             commands: CommandFeed::default(),
             clocks: SkewMonitor::default(),
             handshakes: Handshakes::default(),
-            replication: Replication::new(timeouts),
+            replication: Replication::default(),
             flushes: FlushSchedule::new(&mut cx),
             retention: TailRetention::new(&cx),
             merges: Merges::default(),
@@ -131,7 +128,7 @@ impl ClusterNode {
         }
         if has_stalled {
             // The peers have probably given up on this node, whatever their queued frames say.
-            let silent = silent_peers(&self.members, now_ns, self.cx.timeouts.failure_ns());
+            let silent = silent_peers(&self.members, now_ns, self.cx.timeouts().failure_ns());
             self.lose(silent, Cause::Stalled);
         }
         true
@@ -183,8 +180,7 @@ impl ClusterNode {
     fn poll_replication(&mut self) {
         self.commands.send_changes(&mut self.cx, &self.members);
         if self.flushes.advance(&mut self.cx) {
-            self.replication.received.timeouts = self.cx.timeouts;
-            self.replication.received.expire(self.cx.now_ns);
+            self.replication.received.expire(self.cx.now_ns, self.cx.timeouts());
         }
         self.lose_slow_peers();
         let Self { cx, members, replication, .. } = self;
@@ -240,7 +236,7 @@ impl ClusterNode {
     fn detector(&self) -> FailureDetector<'_> {
         FailureDetector {
             now_ns: self.cx.now_ns,
-            timeouts: self.cx.timeouts,
+            timeouts: self.cx.timeouts(),
             members: &self.members,
             sender: self.replication.sender(),
             resyncs: &self.resyncs,

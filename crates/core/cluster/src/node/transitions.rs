@@ -114,7 +114,7 @@ impl ClusterNode {
     /// Notes the peers that have been synced for so long that they serve without reaching this node.
     pub(super) fn count_serving(&mut self) {
         let Self { cx, members, resyncs, .. } = self;
-        let has_waited = |since_ns| cx.elapsed_ns(since_ns) >= cx.timeouts.resync_ns();
+        let has_waited = |since_ns| cx.elapsed_ns(since_ns) >= cx.timeouts().resync_ns();
         let serves = |peer: &u8| resyncs.synced_ns(*peer).is_some_and(has_waited);
         let waiting = members.unreachable().union(members.newcomers()).iter();
         let serving = waiting.filter(|peer| members.peer(*peer).link.is_some()).filter(serves);

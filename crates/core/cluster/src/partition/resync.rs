@@ -113,7 +113,7 @@ impl Resyncs {
         let ready = resynced.minus(members.reachable());
         if is_synced && !ready.is_empty() && !members.unreachable().minus(ready).is_empty() {
             let since_ns = *self.gathering_since_ns.get_or_insert(cx.now_ns);
-            if cx.elapsed_ns(since_ns) < cx.timeouts.gather_resyncs_ns() {
+            if cx.elapsed_ns(since_ns) < cx.timeouts().gather_resyncs_ns() {
                 return None;
             }
         }
@@ -124,7 +124,7 @@ impl Resyncs {
     pub(crate) fn due_ns(&self, cx: &NodeContext, members: &Membership) -> Option<u64> {
         let probations = members.links().map(|(_, link)| link.probation_until_ns);
         let gathered_ns =
-            self.gathering_since_ns.map(|since_ns| since_ns + cx.timeouts.gather_resyncs_ns());
+            self.gathering_since_ns.map(|since_ns| since_ns + cx.timeouts().gather_resyncs_ns());
         probations.filter(|until_ns| *until_ns > cx.now_ns).chain(gathered_ns).min()
     }
 }

@@ -132,7 +132,7 @@ impl Joining {
         let best = synced.iter().min_by_key(rank)?;
         let since_ns = *self.gather_since_ns.get_or_insert(cx.now_ns);
         let mut listed = synced.iter().flat_map(|peer| &members.link(peer).greeting.members);
-        let has_gathered = cx.elapsed_ns(since_ns) >= cx.timeouts.gather_links_ns()
+        let has_gathered = cx.elapsed_ns(since_ns) >= cx.timeouts().gather_links_ns()
             || (listed.all(|name| members.is_me(name) || members.link_to(name).is_some())
                 && vectors.merging().iter().all(|peer| vectors.of(peer).position.is_some()));
         (rank(&best) == [false; 5] || has_gathered).then_some(best)
@@ -152,7 +152,7 @@ impl Joining {
 
     /// Returns when the wait for links ends, if that is still to come.
     pub(crate) fn due_ns(&self, cx: &NodeContext) -> Option<u64> {
-        let due_ns = self.gather_since_ns? + cx.timeouts.gather_links_ns();
+        let due_ns = self.gather_since_ns? + cx.timeouts().gather_links_ns();
         (!self.is_synced && due_ns > cx.now_ns).then_some(due_ns)
     }
 

@@ -179,7 +179,7 @@ impl FlowControl {
 /// unless it counts while it merges. Its link outlasts a long silence then, but the round does not wait.
 pub(super) fn paced_peers(cx: &NodeContext, members: &Membership) -> Members {
     let is_heard =
-        |peer: &u8| cx.elapsed_ns(members.link(*peer).heard_ns) <= cx.timeouts.failure_ns();
+        |peer: &u8| cx.elapsed_ns(members.link(*peer).heard_ns) <= cx.timeouts().failure_ns();
     members.linked_members().iter().filter(is_heard).collect()
 }
 

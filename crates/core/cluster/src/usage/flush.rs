@@ -12,7 +12,7 @@ use wire::peer::LedgerStep;
 
 use super::flow::FlowControl;
 use super::replication::Replication;
-use super::saturation::Saturation;
+use super::saturation::{Saturation, holds_round};
 use crate::config::MS;
 use crate::context::NodeContext;
 use crate::ledger;
@@ -70,7 +70,7 @@ impl FlushSchedule {
         cx.conditions.ack_delay_ns = ack_delay_max_ns(members.size());
         self.flow.review(cx);
         self.saturation.update(cx, self.flow.behind_ns(cx));
-        let is_held = self.saturation.holds_round(cx, members);
+        let is_held = holds_round(cx, members);
         self.flow.observe(cx, members, replication, is_held);
         if let Some(step) = self.flow.due_step(now_ns) {
             self.step_round(cx, members, replication, step);

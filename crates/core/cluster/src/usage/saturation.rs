@@ -42,23 +42,12 @@ struct SentFlush {
 }
 
 impl Saturation {
-    /// Takes the delay of the sync round, and gives the node the timeouts for that.
+    /// Takes the delay of the sync round, and decides whether the node is saturated.
     pub(super) fn update(&mut self, cx: &mut NodeContext, behind_ns: u64) {
-        let usual = cx.usual_timeouts();
-        if behind_ns >= usual.saturated_ns() {
+        if behind_ns >= cx.usual_timeouts().saturated_ns() {
             self.until_ns = cx.now_ns + LINGER_NS;
         }
         cx.conditions.is_saturated = cx.now_ns < self.until_ns;
-        cx.timeouts = if cx.conditions.is_saturated { usual.extended() } else { usual };
-    }
-
-    /// Returns whether the round waits for a member that is merging, with this node or another. That
-    /// member cannot apply batches yet, so they would only add to its merges.
-    pub(super) fn holds_round(&self, cx: &NodeContext, members: &Membership) -> bool {
-        // A member that keeps crashing is on probation, and must not stop the rounds for good.
-        let is_merging = |peer| cx.now_ns >= members.link(peer).probation_until_ns;
-        cx.now_ns < self.until_ns
-            && paced_peers(cx, members).minus(members.reachable()).iter().any(is_merging)
     }
 
     /// Records an early flush of so many `deltas`, which began with the batch `seq`.
@@ -90,4 +79,13 @@ impl Saturation {
             in_flight < window(farthest_ns) && !flow.must_wait_for(long_queues, peers.len());
         if has_room { SMALL_STEP_DELTAS } else { 0 }
     }
+}
+
+/// Returns whether the round waits for a member that is merging, with this node or another. That
+/// member cannot apply batches yet, so they would only add to its merges.
+pub(super) fn holds_round(cx: &NodeContext, members: &Membership) -> bool {
+    // A member that keeps crashing is on probation, and must not stop the rounds for good.
+    let is_merging = |peer| cx.now_ns >= members.link(peer).probation_until_ns;
+    cx.conditions.is_saturated
+        && paced_peers(cx, members).minus(members.reachable()).iter().any(is_merging)
 }

@@ -355,7 +355,7 @@ impl Membership {
         let is_closed_already = matches!(cause, Cause::Closed | Cause::Malformed);
         let mut names = Vec::new();
         for index in peers.iter() {
-            let link = self.peer_mut(index).close_link(cx.now_ns, cx.timeouts.flap_ns());
+            let link = self.peer_mut(index).close_link(cx.now_ns, cx.timeouts().flap_ns());
             self.by_link.remove(&link.id);
             if !is_closed_already {
                 cx.outbox.close(link.id, None);

@@ -48,7 +48,7 @@ impl ClusterNode {
         // A finished upload stays for a while, because a repeated request may cross its chunks.
         server.uploads.retain(|it| {
             let round_trip_ns = replication.sender().round_trip(it.peer).smoothed_ns;
-            it.from.is_some() || cx.elapsed_ns(it.due_ns) < cx.timeouts.chunk_ns(round_trip_ns)
+            it.from.is_some() || cx.elapsed_ns(it.due_ns) < cx.timeouts().chunk_ns(round_trip_ns)
         });
         if server.uploads.iter().any(|upload| upload.peer == peer && upload.required == required) {
             return;

@@ -175,7 +175,7 @@ impl Merges {
         };
         let bridge = vectors.merging().iter().filter(|it| sources.contains(*it)).find(is_bridge);
         // A third node may be about to report that it bridges a fork.
-        let is_early = cx.elapsed_ns(members.link(peer).since_ns) < cx.timeouts.fork_ns();
+        let is_early = cx.elapsed_ns(members.link(peer).since_ns) < cx.timeouts().fork_ns();
         let may_bridge =
             base(vectors, peer) == MergeBase::Fork && is_early && !members.reachable().is_empty();
         match bridge {
@@ -192,7 +192,7 @@ impl Merges {
 
     /// Returns whether other merges wait for the one with `peer`, which brings most of what they would.
     fn blocks_others(&self, cx: &NodeContext, members: &Membership, peer: u8) -> bool {
-        let is_recent = |at_ns| cx.elapsed_ns(at_ns) < cx.timeouts.failure_ns();
+        let is_recent = |at_ns| cx.elapsed_ns(at_ns) < cx.timeouts().failure_ns();
         match self.links[peer].download.urgent() {
             None => false,
             Some((ChunkScope::All, _)) => true,
@@ -217,7 +217,7 @@ impl Merges {
         for (peer, link) in self.links.iter_mut().filter(|(peer, _)| !self.behind.contains(*peer)) {
             link.lag.take_if(|(_, lag)| own.lacking(lag, since_ns).next().is_none());
             match &link.lag {
-                Some((at_ns, _)) if cx.elapsed_ns(*at_ns) >= cx.timeouts.failure_ns() => {
+                Some((at_ns, _)) if cx.elapsed_ns(*at_ns) >= cx.timeouts().failure_ns() => {
                     (self.wanted, link.lag) = (self.wanted.with(peer), None);
                 }
                 Some(_) => {}

@@ -101,7 +101,7 @@ impl RepairQueues {
     pub(crate) fn collect(&mut self, cx: &NodeContext, members: &Membership, limits: &LimitTables) {
         // A whole cluster delivers each batch within the time for its acknowledgement.
         let since_ns = self.aged_ns.max(members.changed_ns());
-        if members.is_whole() && cx.elapsed_ns(since_ns) >= cx.timeouts.acknowledge_ns() {
+        if members.is_whole() && cx.elapsed_ns(since_ns) >= cx.timeouts().acknowledge_ns() {
             self.aged_ns = cx.now_ns;
             let cut = cx.limiter.repairs().age_cut_returns();
             self.queues.iter_mut().for_each(|(_, queue)| queue.cut.extend(&cut));

@@ -151,13 +151,15 @@ mod tests {
     #[test]
     fn received_batches_expire_after_three_failure_timeouts() {
         const RETENTION_NS: u64 = 3_000_000_000;
-        let mut received = ReceivedLog::new(crate::timeouts::PeerTimeouts::new(RETENTION_NS / 3));
+        let timeouts = crate::timeouts::PeerTimeouts::new(RETENTION_NS / 3);
+        let mut received = ReceivedLog::default();
         received.push(0, 1, PackedUsage::new(&[delta(1, 1)]), false);
         received.push(RETENTION_NS, 1, PackedUsage::new(&[delta(1, 1)]), false);
+        received.expire(RETENTION_NS, timeouts);
         assert_eq!(received.iter().count(), 2);
-        received.expire(RETENTION_NS + 1);
+        received.expire(RETENTION_NS + 1, timeouts);
         assert_eq!(received.iter().count(), 1);
-        received.expire(3 * RETENTION_NS);
+        received.expire(3 * RETENTION_NS, timeouts);
         assert_eq!(received.bytes(), 0);
     }
 }

@@ -27,7 +27,6 @@ use crate::event::Cause;
 use crate::ledger;
 use crate::link::membership::{LostPeers, Membership};
 use crate::link::vectors::VectorExchange;
-use crate::timeouts::PeerTimeouts;
 
 #[derive(Debug, Default)]
 pub(crate) struct Replication {
@@ -49,17 +48,13 @@ pub(crate) struct IncomingBatch {
 }
 
 impl Replication {
-    pub(crate) fn new(timeouts: PeerTimeouts) -> Self {
-        Self { received: ReceivedLog::new(timeouts), ..Self::default() }
-    }
-
     pub(crate) fn sender(&self) -> &BatchSender {
         &self.sender
     }
 
     /// Returns whether this node's levels are comparable with those of its peers.
     pub(crate) fn is_stable(&self, cx: &NodeContext, members: &Membership) -> bool {
-        cx.elapsed_ns(members.changed_ns()) > cx.timeouts.stable_ns()
+        cx.elapsed_ns(members.changed_ns()) > cx.timeouts().stable_ns()
     }
 
     /// Sends local usage to every linked peer. Returns whether there was any.
@@ -155,6 +150,7 @@ impl Replication {
         }
         replica.receive(cx.now_ns, &deltas, sender, &mut urgent);
         self.received.push(cx.now_ns, peer, usage, !members.is_whole());
+        self.received.expire(cx.now_ns, cx.timeouts());
         cx.spare_deltas.put(deltas);
 
         // The local usage of the urgent buckets must precede the acknowledgement, or both nodes
@@ -194,7 +190,7 @@ impl Replication {
         cx.limiter.replica().strand_earmarks(cx.now_ns, lost.peers);
         // A peer that closes the link may have timed out on this whole group, and missed its
         // batches for that long. If it did receive them, the doubt only costs a little refill.
-        let doubt_ns = if lost.cause == Cause::Closed { cx.timeouts.failure_ns() } else { 0 };
+        let doubt_ns = if lost.cause == Cause::Closed { cx.timeouts().failure_ns() } else { 0 };
         let evidence = LossEvidence {
             lost: &self.sender.acked_by(lost.peers).collect::<Vec<_>>(),
             since_ns: lost.heard_ns.saturating_sub(doubt_ns),
@@ -204,7 +200,7 @@ impl Replication {
         self.missed_by = self.missed_by.union(lost.peers.iter().filter(is_behind).collect());
         let loss = Loss {
             view: &members.view(),
-            age_ns_max: cx.elapsed_ns(evidence.since_ns) + cx.timeouts.acknowledge_ns(),
+            age_ns_max: cx.elapsed_ns(evidence.since_ns) + cx.timeouts().acknowledge_ns(),
             fold: &missed.fold,
             unknown: if lost.was_whole { &[] } else { &missed.all },
         };

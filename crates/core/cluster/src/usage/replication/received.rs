@@ -13,17 +13,13 @@ const ENTRIES_MAX: usize = 1_400_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedLog {
-    pub(crate) timeouts: PeerTimeouts,
     batches: VecDeque<LoggedBatch>,
     entries: usize,
     bytes: usize,
 }
 
 impl ReceivedLog {
-    pub(super) fn new(timeouts: PeerTimeouts) -> Self {
-        Self { timeouts, ..Self::default() }
-    }
-
+    /// Appends a batch. Call [`Self::expire`] afterwards.
     pub(super) fn push(
         &mut self,
         at_ns: u64,
@@ -37,12 +33,11 @@ impl ReceivedLog {
             self.bytes += batch.bytes();
             self.batches.push_back(batch);
         }
-        self.expire(at_ns);
     }
 
     /// Drops the batches that are too old or exceed the bound.
-    pub(crate) fn expire(&mut self, now_ns: u64) {
-        let retention_ns = self.timeouts.retention_ns();
+    pub(crate) fn expire(&mut self, now_ns: u64, timeouts: PeerTimeouts) {
+        let retention_ns = timeouts.retention_ns();
         while let Some(old) = self.batches.pop_front_if(|batch| {
             self.entries > ENTRIES_MAX || now_ns.saturating_sub(batch.at_ns) > retention_ns
         }) {
@@ -93,6 +88,7 @@ mod tests {
     use limiter::replication::{Delta, When};
 
     use super::*;
+    use crate::DEFAULT_FAILURE_TIMEOUT_NS;
 
     fn delta(hash: u64, spent: i64, when: When) -> Delta {
         let bucket = BucketId { rule_number: 3, hash };
@@ -104,6 +100,7 @@ mod tests {
         let (mut log, deltas) = (ReceivedLog::default(), vec![delta(1, 1, When::Untimed); 9_998]);
         let usage = PackedUsage::new(&deltas);
         (0..150).for_each(|peer| log.push(0, peer, Arc::clone(&usage), false));
+        log.expire(0, PeerTimeouts::new(DEFAULT_FAILURE_TIMEOUT_NS));
         assert_eq!((log.entries, log.batches[0].peer), (ENTRIES_MAX, 10));
         assert_eq!(log.bytes() / ENTRIES_MAX, 12);
     }
