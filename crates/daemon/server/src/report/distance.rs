@@ -62,18 +62,17 @@ pub(super) fn is_too_distant(least_rtt_us: u64) -> bool {
 
 /// Returns a warning if a few lost packets would look like a failure, and a longer timeout helps.
 fn failure_timeout_warning(round_trip: RoundTrip, timeout_ns: u64) -> Option<String> {
-    let times = |round_trips: u64| round_trip.smoothed_ns.saturating_mul(round_trips);
+    // The average also has the time that batches wait at a busy peer, which no lost packet repeats.
+    let times = |round_trips: u64| round_trip.least_ns.saturating_mul(round_trips);
     let steps = times(THREE_LOSSES_ROUND_TRIPS) / TIMEOUT_STEP_NS;
     let wanted = Duration::from_nanos(steps * TIMEOUT_STEP_NS).min(FAILURE_TIMEOUT_MAX);
-    // An idle member knows only the time of its handshakes, when all nodes were busy starting.
-    let is_measured = round_trip.least_ns > 0;
-    let is_short = is_measured && timeout_ns < times(TWO_LOSSES_ROUND_TRIPS);
+    let is_short = timeout_ns < times(TWO_LOSSES_ROUND_TRIPS);
     (is_short && wanted > Duration::from_nanos(timeout_ns)).then(|| {
         format!(
             "the round trip to the slowest peer takes {}, so a few lost packets exceed the \
              `failure_timeout` of {} and look like a partition; write `failure_timeout = \"{}ms\"` \
              on every node",
-            display::duration(Duration::from_nanos(round_trip.smoothed_ns)),
+            display::duration(Duration::from_nanos(round_trip.least_ns)),
             display::duration(Duration::from_nanos(timeout_ns)),
             wanted.as_millis(),
         )
@@ -123,6 +122,13 @@ mod tests {
     fn a_slow_handshake_alone_causes_no_warning() {
         let of_handshake = RoundTrip { least_ns: 0, ..apart(150) };
         assert_eq!(failure_timeout_warning(of_handshake, 500 * MS), None);
+    }
+
+    /// An overloaded cluster on a LAN was advised to raise its failure timeout for lost packets.
+    #[test]
+    fn a_queue_at_a_near_peer_causes_no_warning() {
+        let of_queue = RoundTrip { least_ns: MS, ..apart(400) };
+        assert_eq!(failure_timeout_warning(of_queue, 500 * MS), None);
     }
 
     #[test]

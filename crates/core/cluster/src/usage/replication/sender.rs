@@ -89,7 +89,7 @@ impl BatchSender {
     pub(crate) fn round_trip(&self, peer: u8) -> RoundTrip {
         let PeerAcks { rtt_ns, least_rtt_ns, .. } = self.peers[peer];
         match rtt_ns {
-            Some(smoothed_ns) => RoundTrip { least_ns: least_rtt_ns, smoothed_ns },
+            Some(smoothed_ns) => RoundTrip { least_ns: self.distance_ns(peer), smoothed_ns },
             None => RoundTrip { least_ns: 0, smoothed_ns: least_rtt_ns },
         }
     }
