@@ -80,8 +80,8 @@ impl PeerTimeouts {
         if self.is_extended { SATURATED_ACKNOWLEDGE_NS } else { 3 * self.failure_ns }
     }
 
-    /// A node is saturated if its sync round is this far behind. A dead peer is lost before it can
-    /// cause that.
+    /// A sync round that is this far behind saturates a node and its peers. A dead peer is lost before
+    /// it can cause that.
     pub(crate) fn saturated_ns(self) -> u64 {
         2 * self.failure_ns
     }

@@ -26,7 +26,8 @@ pub struct Conditions {
     /// The peers are behind with this node's deltas. New keys then wait for the sync round, unless
     /// a deferred check needs their flush, and limits with an overdraft can do without hot buckets.
     pub is_congested: bool,
-    /// The sync round is far behind. Limits with `when_late` then coordinate only for scarce units.
+    /// A sync round is far behind, here or at a peer. Limits with `when_late` then coordinate only for
+    /// scarce units.
     pub is_saturated: bool,
     /// Units may stay earmarked for a client whose check was denied.
     pub keeps_units: bool,

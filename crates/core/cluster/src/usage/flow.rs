@@ -6,6 +6,7 @@
 //! | while | the next step |
 //! |---|---|
 //! | a peer has a queue | waits for it |
+//! | the round is far behind, and a member is merging | waits, so that the member returns first |
 //! | the round is behind its schedule | follows at once |
 //! | otherwise | is small, and leaves a gap in which this node and its peers answer checks |
 //!
@@ -98,8 +99,18 @@ impl FlowControl {
 
     /// Returns by how much the current round, or else the last one, has exceeded the sync interval.
     pub(super) fn behind_ns(&self, cx: &NodeContext) -> u64 {
-        let current_ns = self.round_from.map_or(0, |_| cx.elapsed_ns(self.round_ns));
-        current_ns.max(self.last_round_ns).saturating_sub(cx.config.sync_interval_ns)
+        self.running_ns(cx).max(self.last_round_ns).saturating_sub(cx.config.sync_interval_ns)
+    }
+
+    /// Returns whether the current round is so late that it saturates the cluster.
+    pub(super) fn is_far_behind(&self, cx: &NodeContext) -> bool {
+        let behind_ns = self.running_ns(cx).saturating_sub(cx.config.sync_interval_ns);
+        behind_ns >= cx.usual_timeouts().saturated_ns()
+    }
+
+    /// Returns the age of the unfinished round, or 0.
+    fn running_ns(&self, cx: &NodeContext) -> u64 {
+        self.round_from.map_or(0, |_| cx.elapsed_ns(self.round_ns))
     }
 
     /// Returns the start and the size of the next step, if that is due.
@@ -130,17 +141,17 @@ impl FlowControl {
     }
 
     /// Chooses the gap and the size of the next step. It also tells the buckets whether the peers
-    /// are behind. With `is_held`, the round waits for as long as the hot buckets allow.
+    /// are behind.
     pub(super) fn observe(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         replication: &Replication,
-        is_held: bool,
     ) {
         let peers = paced_peers(cx, members);
         let window = |round_trip_ns| window(peers.len(), round_trip_ns);
         let queueing = |for_ns| replication.sender().queueing(cx.now_ns, peers, for_ns, window);
+        let is_held = self.is_far_behind(cx) && has_merging_member(cx, members, peers);
         let must_wait =
             self.must_wait_for(queueing(0), peers.len()) || (is_held && !self.is_crowded);
         cx.conditions.is_congested = self.behind_ns(cx) > 0 || !queueing(LASTING_NS).is_empty();
@@ -181,6 +192,14 @@ pub(super) fn paced_peers(cx: &NodeContext, members: &Membership) -> Members {
     let is_heard =
         |peer: &u8| cx.elapsed_ns(members.link(*peer).heard_ns) <= cx.timeouts().failure_ns();
     members.linked_members().iter().filter(is_heard).collect()
+}
+
+/// Returns whether one of `peers` is merging, with this node or another. It cannot apply batches yet,
+/// so they would only add to its merges.
+fn has_merging_member(cx: &NodeContext, members: &Membership, peers: Members) -> bool {
+    // A member that keeps crashing is on probation, and must not stop the rounds for good.
+    let is_merging = |peer| cx.now_ns >= members.link(peer).probation_until_ns;
+    peers.minus(members.reachable()).iter().any(is_merging)
 }
 
 /// Returns how many deltas one of so many `peers` may leave unacknowledged. That is more than one

@@ -3,7 +3,7 @@
 //! An early flush is *awaited* if a deferred check needs it, here or at a peer. It then goes within
 //! two milliseconds. Any other waits for the budget.
 //!
-//! A sync round goes in steps, whose times [`flow`](super::flow) decides. While it is far behind,
+//! A sync round goes in steps, whose times [`flow`](super::flow) decides. While a round is far behind,
 //! [`saturation`](super::saturation) also makes early flushes wait.
 
 use limiter::BucketId;
@@ -12,7 +12,7 @@ use wire::peer::LedgerStep;
 
 use super::flow::FlowControl;
 use super::replication::Replication;
-use super::saturation::{Saturation, holds_round};
+use super::saturation::Saturation;
 use crate::config::MS;
 use crate::context::NodeContext;
 use crate::ledger;
@@ -69,9 +69,8 @@ impl FlushSchedule {
         self.pace.budget.gap_ns = budget_gap_ns(members.size());
         cx.conditions.ack_delay_ns = ack_delay_max_ns(members.size());
         self.flow.review(cx);
-        self.saturation.update(cx, self.flow.behind_ns(cx));
-        let is_held = holds_round(cx, members);
-        self.flow.observe(cx, members, replication, is_held);
+        self.saturation.update(cx, members, &self.flow);
+        self.flow.observe(cx, members, replication);
         if let Some(step) = self.flow.due_step(now_ns) {
             self.step_round(cx, members, replication, step);
         }
@@ -88,6 +87,11 @@ impl FlushSchedule {
             // Some buckets could not go yet, or requested a flush in the meantime.
             self.plan_early(cx, replication, room);
         }
+    }
+
+    /// Handles a peer's notice that its round is far behind.
+    pub(crate) fn handle_behind(&mut self, now_ns: u64) {
+        self.saturation.handle_behind(now_ns);
     }
 
     /// Runs a whole sync round now.

@@ -1,4 +1,6 @@
-//! What a node does while it is *saturated*, which means that its sync round is far behind.
+//! What a node does while it is *saturated*, which means that a sync round is far behind: its own,
+//! or that of a peer. The slow member that causes the delay may have no usage of its own, and the side
+//! with the shorter timeout would close the link.
 //!
 //! [Flow control](super::flow) alone does not keep such a cluster whole. The longer a round takes,
 //! the more keys use up their shares and need early flushes. And a partition makes every check and
@@ -9,17 +11,21 @@
 //! | has longer timeouts | members that are short of CPU keep each other |
 //! | relies on `when_late` for keys with half their burst left | claims and earmarks do not multiply the deltas |
 //! | gives its early flushes a window | the queues at its peers stay bounded |
-//! | holds its round back during a merge | a lost member returns before the backlog moves |
 
 use std::collections::VecDeque;
+
+use wire::peer::write_behind;
 
 use super::flow::{FlowControl, SMALL_STEP_DELTAS, paced_peers, window};
 use super::replication::BatchSender;
 use crate::config::SECOND;
 use crate::context::NodeContext;
 use crate::link::membership::Membership;
+use crate::output::encode;
 
-/// A node stays saturated for this long after it has caught up, because its peers may not have.
+/// A node that is far behind tells its peers this often.
+const TELL_EVERY_NS: u64 = SECOND;
+/// A node stays saturated for this long, because the next notice may wait behind batches.
 const LINGER_NS: u64 = 5 * SECOND;
 /// The packets and the acknowledgement of a batch cost about as much as this many deltas.
 const BATCH_WEIGHT: u64 = 64;
@@ -30,6 +36,8 @@ const LATE_PEER_WINDOWS: u64 = 3;
 #[derive(Debug, Default)]
 pub(super) struct Saturation {
     until_ns: u64,
+    /// When this node may tell its peers again.
+    tell_ns: u64,
     /// The early flushes that some awaited peer has yet to acknowledge, oldest first.
     in_flight: VecDeque<SentFlush>,
 }
@@ -42,12 +50,31 @@ struct SentFlush {
 }
 
 impl Saturation {
-    /// Takes the delay of the sync round, and decides whether the node is saturated.
-    pub(super) fn update(&mut self, cx: &mut NodeContext, behind_ns: u64) {
-        if behind_ns >= cx.usual_timeouts().saturated_ns() {
-            self.until_ns = cx.now_ns + LINGER_NS;
+    /// Decides whether the node is saturated, and tells its peers if its own round is the reason.
+    pub(super) fn update(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        flow: &FlowControl,
+    ) {
+        // The round of a node that stalled, starts or returns says nothing about the cluster's load.
+        if members.is_isolated() {
+            self.tell_ns = cx.now_ns + TELL_EVERY_NS;
+        }
+        if flow.is_far_behind(cx) {
+            self.handle_behind(cx.now_ns);
+            if cx.now_ns >= self.tell_ns {
+                self.tell_ns = cx.now_ns + TELL_EVERY_NS;
+                members.broadcast(cx, &encode(write_behind));
+            }
         }
         cx.conditions.is_saturated = cx.now_ns < self.until_ns;
+    }
+
+    /// Records that the round of this node or of a peer is far behind. A node passes on no peer's
+    /// notice, or the members would keep each other saturated.
+    pub(super) fn handle_behind(&mut self, now_ns: u64) {
+        self.until_ns = now_ns + LINGER_NS;
     }
 
     /// Records an early flush of so many `deltas`, which began with the batch `seq`.
@@ -74,18 +101,12 @@ impl Saturation {
         let window = |round_trip_ns| window(peers.len(), round_trip_ns);
         let farthest_ns = peers.iter().map(|peer| sender.distance_ns(peer)).max().unwrap_or(0);
         let in_flight: u64 = self.in_flight.iter().map(|it| it.weight).sum();
-        let long_queues = sender.queueing(cx.now_ns, peers, 0, |ns| LATE_PEER_WINDOWS * window(ns));
+        // The majority's heavy keys must not wait for a member that is still merging.
+        let heeded = if members.is_isolated() { peers } else { members.reachable() };
+        let long_queues =
+            sender.queueing(cx.now_ns, heeded, 0, |ns| LATE_PEER_WINDOWS * window(ns));
         let has_room =
             in_flight < window(farthest_ns) && !flow.must_wait_for(long_queues, peers.len());
         if has_room { SMALL_STEP_DELTAS } else { 0 }
     }
-}
-
-/// Returns whether the round waits for a member that is merging, with this node or another. That
-/// member cannot apply batches yet, so they would only add to its merges.
-pub(super) fn holds_round(cx: &NodeContext, members: &Membership) -> bool {
-    // A member that keeps crashing is on probation, and must not stop the rounds for good.
-    let is_merging = |peer| cx.now_ns >= members.link(peer).probation_until_ns;
-    cx.conditions.is_saturated
-        && paced_peers(cx, members).minus(members.reachable()).iter().any(is_merging)
 }

@@ -38,6 +38,7 @@ pub(super) enum FrameType {
     Reservations = 0x0a,
     Query = 0x0b,
     Exact = 0x0c,
+    Behind = 0x0d,
     Hello = 0x80,
     Answer = 0x81,
     Done = 0x82,
@@ -55,7 +56,7 @@ pub(super) enum FrameType {
 }
 
 impl FrameType {
-    const ALL: [Self; 25] = [
+    const ALL: [Self; 26] = [
         Self::Ping,
         Self::TimedBacklog,
         Self::TimedSnapshot,
@@ -67,6 +68,7 @@ impl FrameType {
         Self::Reservations,
         Self::Query,
         Self::Exact,
+        Self::Behind,
         Self::Hello,
         Self::Answer,
         Self::Done,
@@ -108,6 +110,7 @@ impl FrameType {
             Self::SnapshotRequest => SNAPSHOT_REQUEST_BYTES_MAX,
             Self::Ping
             | Self::Clock
+            | Self::Behind
             | Self::Done
             | Self::Refused
             | Self::Ack
@@ -167,6 +170,8 @@ pub enum PeerFrame<'b> {
         /// Milliseconds of Unix time.
         unix_ms: u64,
     },
+    /// The sender's sync round is far behind.
+    Behind,
     /// Operator commands (bans and overrides) that the receiver may lack.
     Commands(Vec<OperatorCommand>),
     /// A part of the sender's table of limits, after a reload.
@@ -294,6 +299,7 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::ResyncAck => PeerFrame::ResyncAck { seq: signal::read_number(payload)? },
         FrameType::Leave => signal::read_empty(payload).map(|()| PeerFrame::Leave)?,
         FrameType::Ping => signal::read_empty(payload).map(|()| PeerFrame::Ping)?,
+        FrameType::Behind => signal::read_empty(payload).map(|()| PeerFrame::Behind)?,
         FrameType::TimedBacklog => PeerFrame::TimedBacklog(TimedBacklog::read(payload)?),
         FrameType::TimedSnapshot => PeerFrame::TimedSnapshot(TimedSnapshot::read(payload)?),
         FrameType::Limits => PeerFrame::Limits(limits::read_limits(payload)?),

@@ -46,7 +46,9 @@ pub use query::{QUERY_BODY_BYTES_MAX, QueryFrame, is_query, write_query};
 pub use receipts::{Receipt, ReceiptsFrame, is_receipts, write_receipts};
 pub use reservations::{LedgerStep, ReservationsFrame, write_ledger_step, write_reservations};
 pub use resync::{BacklogEntries, ResyncFrame, write_resync};
-pub use signal::{write_ack, write_clock, write_forget, write_leave, write_ping, write_resync_ack};
+pub use signal::{
+    write_ack, write_behind, write_clock, write_forget, write_leave, write_ping, write_resync_ack,
+};
 pub use snapshot::{SnapshotChunk, SnapshotEntries, SnapshotHead, write_snapshot_chunk};
 pub use stored::{StoredFrame, write_stored_end, write_stored_part, write_stored_taken};
 pub use timed::{TimedBacklog, TimedSnapshot, write_timed_backlog, write_timed_snapshot};

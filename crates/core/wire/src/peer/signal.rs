@@ -1,4 +1,4 @@
-//! Frames with at most one field: acknowledgements, leave, forget, ping and clock.
+//! Frames with at most one field: acknowledgements, leave, forget, ping, clock and behind.
 
 use super::codec;
 use super::error::{PayloadError, PeerWriteError};
@@ -28,6 +28,11 @@ pub fn write_ping(out: &mut Vec<u8>) {
 /// Appends this node's wall clock, in milliseconds of Unix time.
 pub fn write_clock(out: &mut Vec<u8>, unix_ms: u64) {
     write_number(out, FrameType::Clock, unix_ms);
+}
+
+/// Appends the notice that this node's sync round is far behind.
+pub fn write_behind(out: &mut Vec<u8>) {
+    PeerFrameWriter::new(out, FrameType::Behind).finish();
 }
 
 /// Appends a forget frame, which removes the member `name` permanently.

@@ -13,9 +13,9 @@ use limiter::BucketId;
 use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, When};
 use wire::peer::{
     BatchWriter, Hello, LimitParameters, PeerDecoded, PeerFrame, PeerFrameError, Position,
-    SnapshotHead, StoredFrame, decode_peer, write_ack, write_answer, write_clock, write_commands,
-    write_done, write_forget, write_hello, write_leave, write_ledger_step, write_limits,
-    write_ping, write_receipts, write_refused, write_resync, write_resync_ack,
+    SnapshotHead, StoredFrame, decode_peer, write_ack, write_answer, write_behind, write_clock,
+    write_commands, write_done, write_forget, write_hello, write_leave, write_ledger_step,
+    write_limits, write_ping, write_receipts, write_refused, write_resync, write_resync_ack,
     write_snapshot_chunk, write_snapshot_request, write_stored_end, write_stored_part,
     write_stored_taken, write_terms, write_timed_backlog, write_timed_snapshot,
 };
@@ -107,6 +107,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Merge(frame) => wire::peer::write_merge(&mut out, NOW_NS, &frame.step(NOW_NS)),
         PeerFrame::Exact(message) => wire::peer::write_exact(&mut out, message).unwrap(),
         PeerFrame::Query(query) => wire::peer::write_query(&mut out, *query).unwrap(),
+        PeerFrame::Behind => write_behind(&mut out),
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
     }
     out

@@ -7,10 +7,10 @@ use limiter::replication::{
 use limiter::{BucketId, Rate, Subject, Terms};
 use wire::peer::{
     BatchFrame, BatchWriter, Cursor, Done, Hello, HelloAnswer, LimitParameters, PeerFrame,
-    RefusalReason, SnapshotRequest, peer_frame_length, write_ack, write_answer, write_clock,
-    write_commands, write_done, write_forget, write_hello, write_leave, write_limits, write_ping,
-    write_refused, write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request,
-    write_terms, write_timed_backlog, write_timed_snapshot,
+    RefusalReason, SnapshotRequest, peer_frame_length, write_ack, write_answer, write_behind,
+    write_clock, write_commands, write_done, write_forget, write_hello, write_leave, write_limits,
+    write_ping, write_refused, write_resync, write_resync_ack, write_snapshot_chunk,
+    write_snapshot_request, write_terms, write_timed_backlog, write_timed_snapshot,
 };
 
 use crate::{
@@ -45,10 +45,11 @@ pub(crate) const MERGE_ROWS: &str = include_str!("vectors/merge_rows.hex");
 const MERGE_CHUNK: &str = include_str!("vectors/merge_chunk.hex");
 pub(crate) const QUERY: &str = include_str!("vectors/query.hex");
 pub(crate) const EXACT: &str = include_str!("vectors/exact.hex");
+pub(crate) const BEHIND: &str = include_str!("vectors/behind.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
-pub(crate) const WRITTEN: [&str; 26] = [
+pub(crate) const WRITTEN: [&str; 27] = [
     EXACT,
     QUERY,
     MERGE_REPORT,
@@ -72,6 +73,7 @@ pub(crate) const WRITTEN: [&str; 26] = [
     TIMED_BACKLOG,
     TIMED_SNAPSHOT,
     CLOCK,
+    BEHIND,
     COMMANDS,
     LIMITS,
     PARAMETERS,
@@ -274,6 +276,12 @@ fn a_timed_snapshot_has_the_bytes_of_its_vector() {
 fn a_clock_has_the_bytes_of_its_vector() {
     assert_eq!(written(|out| write_clock(out, 1_700_000_000_000)), bytes(CLOCK));
     assert!(matches!(frame(&bytes(CLOCK)), PeerFrame::Clock { unix_ms: 1_700_000_000_000 }));
+}
+
+#[test]
+fn behind_has_the_bytes_of_its_vector() {
+    assert_eq!(written(write_behind), bytes(BEHIND));
+    assert!(matches!(frame(&bytes(BEHIND)), PeerFrame::Behind));
 }
 
 #[test]
