@@ -77,6 +77,8 @@ impl SkewMonitor {
             cx.outbox.send(link.id, |out| write_clock(out, ours_ms));
             // The reading in a slow handshake is inaccurate, so wait for a second one.
             if cx.elapsed_ns(link.since_ns) >= SEND_EVERY_NS
+                // Readings that have waited behind batches look like a clock that is behind.
+                && !cx.conditions.is_saturated
                 && let Some(skew_ms) = skew.ms(Some(rtt_ns))
                 && let Some(is_off) = skew.update_warning(rtt_ns)
             {

@@ -86,6 +86,19 @@ fn a_clock_that_steps_is_warned_of_while_it_is_off() {
     assert_eq!(net.counts("a").clock_alarms, 1);
 }
 
+/// A slow member warned of its peers' clocks, because their readings had waited behind batches.
+#[test]
+fn readings_that_wait_in_an_overload_cause_no_warning() {
+    let mut net = three(0);
+    net.node("c").ns_per_byte = 20_000;
+    for key in 0..40_000_u32 {
+        assert_eq!(net.spend_key("a", key.to_string().as_bytes(), 1), 1);
+    }
+    net.run(10 * SECOND);
+    assert!(net.peer("c", "a").skew_ms < Some(-250), "the readings are late");
+    assert_eq!(clock_events(&mut net, "c"), []);
+}
+
 #[test]
 fn without_clock_frames_the_handshake_determines_the_skew() {
     let mut net = Network::new();
