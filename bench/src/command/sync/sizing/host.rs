@@ -13,6 +13,7 @@ use bench::process::{Folder, Process, free_tcp_port, free_udp_port, ports};
 use config::HostContext;
 use limiter::{BucketId, Limiter, Op, Request, StoreConfig, WhenFull};
 use member::tls::{Credentials, TlsFiles};
+use serde::de::DeserializeOwned;
 use wire::{RequestWriter, ServerFrame, decode_reply};
 
 use super::peers::MEMBER;
@@ -158,8 +159,17 @@ impl RealHost {
     /// # Errors
     /// Fails if the member does not answer.
     pub(super) fn status(&self) -> Result<StatusExcerpt, BenchError> {
-        serde_json::from_str(&self.page("/v1/status")?)
-            .map_err(|error| BenchError::because("cannot read the member's status", error))
+        self.read_status()
+    }
+
+    /// Returns by how much the member's sync round exceeds its interval. Releases before 0.6.0 do
+    /// not report that, and count as on time.
+    ///
+    /// # Errors
+    /// Fails if the member does not answer.
+    pub(super) fn behind_ms(&self) -> Result<u64, BenchError> {
+        let status: serde_json::Value = self.read_status()?;
+        Ok(status["cluster"]["behind_ms"].as_u64().unwrap_or(0))
     }
 
     /// Reads the values of `series`, whose names lack the prefix `rlnode_cluster_`.
@@ -178,6 +188,11 @@ impl RealHost {
             *value = found.ok_or_else(|| BenchError::new(format!("no metric ends in `{name}`")))?;
         }
         Ok(values)
+    }
+
+    fn read_status<T: DeserializeOwned>(&self) -> Result<T, BenchError> {
+        serde_json::from_str(&self.page("/v1/status")?)
+            .map_err(|error| BenchError::because("cannot read the member's status", error))
     }
 
     fn page(&self, path: &str) -> Result<String, BenchError> {

@@ -38,6 +38,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const KEPT_UP_PERCENT: u64 = 97;
 /// A batch that has waited this long for its acknowledgement is in a queue.
 const QUEUE_NS_MIN: u64 = 50 * NS_PER_MS;
+/// A member whose own round is later than this holds usage back, or lets it expire. That saves work
+/// which a fleet within its ceiling must do.
+const ROUND_BEHIND_MS_MAX: u64 = 200;
 /// Peers that are later than this send their batches in bursts, which no real fleet does.
 const PEERS_LATE_NS_MAX: u64 = 250 * NS_PER_MS;
 /// Other programs that use this percentage of a CPU may be why the member falls behind.
@@ -122,10 +125,11 @@ impl Stage<'_> {
         let first = self.sample()?;
         self.pause(duration)?;
         let last = self.sample()?;
+        let behind_ms = self.host.behind_ms()?;
         let witness = |peer| usage(self.host.bucket(witness_key(peer)), WITNESS_UNITS);
         let witnesses: Vec<_> = (1..self.load.hosts).map(witness).collect();
         self.links.lock().peers.finish(&witnesses);
-        Ok(Window { first, last })
+        Ok(Window { first, last, behind_ms })
     }
 
     fn record(&self, table: BucketTable) -> Result<Script, BenchError> {
@@ -234,6 +238,8 @@ struct Sample {
 struct Window {
     first: Sample,
     last: Sample,
+    /// The delay of the member's own sync round at the end.
+    behind_ms: u64,
 }
 
 impl Window {
@@ -250,10 +256,11 @@ impl Window {
         // Under a light load, one batch that is just in flight would look like a queue.
         let has_queue =
             acknowledged * 100 < sent * KEPT_UP_PERCENT && self.last.waiting_ns > QUEUE_NS_MIN;
+        let is_round_late = self.behind_ms > ROUND_BEHIND_MS_MAX;
         // Late peers also read their acknowledgements late, which is not the member's fault.
         if counts.late_ns_max > PEERS_LATE_NS_MAX || sent == 0 {
             Some(SizingFault::PeersLate)
-        } else if has_timed_out || has_queue || counts.merge_requests > 0 {
+        } else if has_timed_out || has_queue || is_round_late || counts.merge_requests > 0 {
             Some(SizingFault::Behind)
         } else {
             (counts.broken_links > 0).then_some(SizingFault::Partition)
@@ -306,8 +313,7 @@ mod tests {
     use super::super::peers::ScriptedPeers;
     use super::*;
 
-    /// Returns the fault of a healthy window after `change`.
-    fn fault(change: impl Fn(&mut Sample)) -> Option<SizingFault> {
+    fn healthy() -> Window {
         let sample = |deltas| Sample {
             at_ns: 0,
             counts: PeerCounts {
@@ -326,7 +332,12 @@ mod tests {
             datagrams: 0,
             rss_bytes: 0,
         };
-        let mut window = Window { first: sample(0), last: sample(100) };
+        Window { first: sample(0), last: sample(100), behind_ms: 0 }
+    }
+
+    /// Returns the fault of a healthy window after `change`.
+    fn fault(change: impl Fn(&mut Sample)) -> Option<SizingFault> {
+        let mut window = healthy();
         change(&mut window.last);
         window.fault()
     }
@@ -344,5 +355,13 @@ mod tests {
         assert_eq!(fault(|it| it.counts.merge_requests = 1), Some(SizingFault::Behind));
         assert_eq!(fault(|it| it.counts.broken_links = 1), Some(SizingFault::Partition));
         assert_eq!(fault(|it| it.counts.late_ns_max = NS_PER_S), Some(SizingFault::PeersLate));
+    }
+
+    /// The ceiling included loads at which the member applied every delta, but did not send its own.
+    #[test]
+    fn a_late_round_of_the_member_spoils_a_run() {
+        let fault = |behind_ms| Window { behind_ms, ..healthy() }.fault();
+        assert_eq!(fault(ROUND_BEHIND_MS_MAX), None);
+        assert_eq!(fault(ROUND_BEHIND_MS_MAX + 1), Some(SizingFault::Behind));
     }
 }
