@@ -8,9 +8,9 @@ use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, When};
 use rlnode_fuzz::fuzz_target;
 use wire::peer::{
     BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack,
-    write_answer, write_behind, write_clock, write_commands, write_done, write_forget, write_hello, write_leave,
-    write_ledger_step, write_limits, write_ping, write_receipts, write_refused, write_resync,
-    write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end,
+    write_answer, write_behind, write_clock, write_commands, write_done, write_forget, write_hello,
+    write_leave, write_ledger_step, write_limits, write_ping, write_receipts, write_refused,
+    write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end,
     write_stored_part, write_stored_taken, write_terms, write_timed_backlog, write_timed_snapshot,
 };
 
