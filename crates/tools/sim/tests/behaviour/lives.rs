@@ -23,6 +23,12 @@ fn a_reset_counts_after_two_crashes_in_a_row() {
     assert_usage_counts_once(901_439..901_440);
 }
 
+/// A check during the handover from an unused node was taken for usage without a history.
+#[test]
+fn a_check_during_the_first_handover_causes_no_fork() {
+    assert_usage_counts_once(4_100_272..4_100_273);
+}
+
 fn assert_usage_counts_once(seeds: std::ops::Range<u64>) {
     let mut lines = Vec::new();
     let failed = search(seeds, |line| lines.push(line.to_owned())).unwrap();

@@ -8,7 +8,8 @@
 //! resets that followed. Its snapshot then replaces the node's buckets.
 
 use limiter::replication::{
-    BatchPlace, LoadMode, MEMBERS_MAX, Members, MergeBase, StorePart, segment_end,
+    BatchPlace, ChunkScope, LoadMode, MEMBERS_MAX, Members, MergeBase, PARTS, SnapshotEntry,
+    StorePart, VersionVector, segment_end,
 };
 use wire::peer::{StoredFrame, write_stored_end, write_stored_part, write_stored_taken};
 
@@ -61,8 +62,7 @@ impl StoredUsage {
             delivered: Box::new([0; MEMBERS_MAX]),
         });
         let has_history = !cx.limiter.replica().vector().0.is_empty();
-        self.is_unversioned =
-            self.offer.is_some() && !has_history && cx.limiter.usage().entries > 0;
+        self.is_unversioned = self.offer.is_some() && !has_history && has_published_usage(cx);
     }
 
     pub(crate) fn has_offer(&self) -> bool {
@@ -189,6 +189,24 @@ impl StoredUsage {
         transfer.progress_ns = cx.now_ns;
         Ok(())
     }
+}
+
+/// Returns whether the buckets have usage other than that of the checks which this node has answered
+/// during its handover. Those checks will enter the history as ordinary batches.
+fn has_published_usage(cx: &NodeContext) -> bool {
+    let replica = cx.limiter.replica();
+    let is_used = |entry: &SnapshotEntry| entry.missing.saturating_add(entry.unreplicated) > 0;
+    let mut first = 0;
+    while first < PARTS {
+        let step = (first..PARTS, STEP_BUCKETS);
+        let chunk = replica.read_chunk(cx.now_ns, step, &VersionVector::default(), ChunkScope::All);
+        let remembers = chunk.remembered.is_some_and(|it| !it.is_empty());
+        if remembers || chunk.states.iter().any(is_used) {
+            return true;
+        }
+        first = chunk.parts.end;
+    }
+    false
 }
 
 /// Records that the buckets have gained usage that no row describes.
