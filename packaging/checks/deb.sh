@@ -61,7 +61,7 @@ install -m 644 ca/ca.pem /etc/rlnode/ca.pem
 install -m 644 ca/fleet.pem /etc/rlnode/node.pem
 install -m 600 ca/fleet.key /etc/rlnode/node.key
 install -m 600 <(echo a-token-for-this-test) /etc/rlnode/token
-sed -Ei 's/^# (\[|\w+ += )/\1/; s/^peers .*/peers = ["localhost:7401"]/' /etc/rlnode/cluster.toml
+sed -Ei 's/^# (\[|\w+ += )/\1/; s/^peers .*/peers = ["127.0.0.1:7401"]/' /etc/rlnode/cluster.toml
 host systemctl restart rlnode
 eventually prints 'cluster edge: reaches 1 of 1' host rlnode status
 prints '^reloaded' rlnode reload --addr 127.0.0.1:7480 --token-file /etc/rlnode/token
