@@ -1,19 +1,12 @@
-//! Rules for the size of the manual, and for the pages that released programs name.
+//! Rules for the size of the first pages, and for the pages that released programs name.
 
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
-/// The most words in the pages under each path, as `wc -w` counts them.
-const BUDGETS: [(&str, usize); 8] = [
-    ("docs/", 72_000),
-    ("docs/connect/", 10_750),
-    ("docs/guide/", 13_600),
-    ("docs/guide/edge-hosts.md", 1_500),
-    ("docs/internals/", 7_850),
-    ("docs/operate/", 18_500),
-    ("docs/reference/", 18_600),
-    ("docs/tools/", 4_000),
-];
+/// Newcomers read this page and the README from start to end.
+const EDGE_HOSTS: &str = "docs/guide/edge-hosts.md";
+/// As `wc -w` counts them.
+const EDGE_HOSTS_WORDS_MAX: usize = 1_500;
 const README_LINES_MAX: usize = 130;
 
 /// The pages that a released program, file, alert or chart names, each with the topic that it
@@ -35,14 +28,13 @@ const RELEASED_LINKS: [(&str, &str); 14] = [
     ("docs/tools/audit.md", "rlnode audit"),
 ];
 
-fn manual_is_short(tree: &Tree) -> Findings {
+fn first_pages_are_short(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
-    for (prefix, budget) in BUDGETS {
-        let pages = tree.ending_in(&[".md"]).filter(|(path, _)| path.starts_with(prefix));
-        let words: usize = pages.map(|(_, text)| text.split_whitespace().count()).sum();
-        if words > budget {
-            findings.push(format!("{prefix}: {words} words; leave out a topic to keep {budget}"));
-        }
+    let words = tree.text(EDGE_HOSTS).unwrap_or_default().split_whitespace().count();
+    if words > EDGE_HOSTS_WORDS_MAX {
+        findings.push(format!(
+            "{EDGE_HOSTS}: {words} words; leave out a topic to keep {EDGE_HOSTS_WORDS_MAX}"
+        ));
     }
     let lines = tree.text("README.md").unwrap_or_default().lines().count();
     if lines > README_LINES_MAX {
@@ -60,15 +52,15 @@ fn released_links_hold(tree: &Tree) -> Findings {
 }
 
 #[test]
-fn the_manual_keeps_its_budgets() {
-    assert_holds(manual_is_short);
+fn the_first_pages_keep_their_budgets() {
+    assert_holds(first_pages_are_short);
 }
 
 #[test]
-fn finds_a_long_folder_and_a_long_readme() {
+fn finds_a_long_guide_and_a_long_readme() {
     let text = &*"word\n".repeat(3_000);
-    let files = [("docs/tools/a.md", text), ("docs/tools/b.md", text), ("README.md", text)];
-    assert_finds(manual_is_short, &files, &["docs/tools/: 6000", "3000 lines"]);
+    let files = [("docs/tools/a.md", text), (EDGE_HOSTS, text), ("README.md", text)];
+    assert_finds(first_pages_are_short, &files, &["edge-hosts.md: 3000", "3000 lines"]);
 }
 
 #[test]
