@@ -78,7 +78,7 @@ impl Site {
             headers: &headers,
             ..RawRequest::default()
         };
-        let readings = self.reader.read(&request).expect("the path is clear");
+        let readings = self.reader.read(&request);
         let checked = self.limiter.check_readings(self.now_ns, &readings, false);
         let checked = checked.expect("the values are clear");
         let Answer::Decided(decision) = checked.answer else { panic!("the check may not wait") };

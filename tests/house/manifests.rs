@@ -25,7 +25,14 @@ const MAY_IMPORT: [(&str, &[&str]); 24] = [
     ("rlnode-tower", &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-member"]),
     (
         "rlnode-config",
-        &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-cluster", "rlnode-member"],
+        &[
+            "rlnode-rng",
+            "rlnode-limiter",
+            "rlnode-wire",
+            "rlnode-client",
+            "rlnode-cluster",
+            "rlnode-member",
+        ],
     ),
     // The server never imports the simulator, the relay or the laboratory.
     (

@@ -13,16 +13,20 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use crate::model::Reason;
+use crate::model::{Ambiguity, Objection, Reason};
 
 /// A key that is denied all day thus takes 144 entries.
 const SLOT_NS: u64 = 600_000_000_000;
 /// The entries of a set. Every denial compares their tags.
 const WAYS: usize = 8;
-const REASON_BITS: u64 = 0b0111;
-const PEEK_BIT: u64 = 0b1000;
-const KIND_BITS: u64 = REASON_BITS | PEEK_BIT;
-const _: () = assert!(Reason::ALL.len() as u64 == REASON_BITS + 1);
+/// The [`Reason`] or the [`Ambiguity`].
+const CAUSE_BITS: u64 = 0b0_0111;
+/// A peek, or the objection of a shadow limit.
+const TRIAL_BIT: u64 = 0b0_1000;
+const AMBIGUOUS_BIT: u64 = 0b1_0000;
+const KIND_BITS: u64 = CAUSE_BITS | TRIAL_BIT | AMBIGUOUS_BIT;
+const _: () = assert!(Reason::ALL.len() as u64 == CAUSE_BITS + 1);
+const _: () = assert!(Ambiguity::ALL.len() as u64 <= CAUSE_BITS + 1);
 
 /// A clone refers to the same table.
 #[derive(Clone)]
@@ -47,11 +51,16 @@ pub(crate) struct RuleTables {
 
 /// How a request was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DenialKind {
-    /// The reason in the limit's verdict.
-    pub reason: Reason,
-    /// The request was a peek. Some gateways refuse a call for that, and charge the others later.
-    pub is_peek: bool,
+pub enum DenialKind {
+    /// A limit, a ban or `unmatched` has denied it.
+    Verdict {
+        /// The reason in the verdict.
+        reason: Reason,
+        /// The request was a peek. Some gateways refuse a call for that, and charge the others later.
+        is_peek: bool,
+    },
+    /// A forwarded request was refused as ambiguous, or would have been.
+    Ambiguous(Objection),
 }
 
 /// Denials without a pause of ten minutes between them.
@@ -149,11 +158,20 @@ fn place(hash: u64, slot: u64) -> u64 {
 impl DenialKind {
     #[inline(always)]
     fn to_bits(self) -> u64 {
-        self.reason as u64 | if self.is_peek { PEEK_BIT } else { 0 }
+        let (cause, is_trial) = match self {
+            Self::Verdict { reason, is_peek } => (reason as u64, is_peek),
+            Self::Ambiguous(it) => (AMBIGUOUS_BIT | it.ambiguity() as u64, it.is_shadow()),
+        };
+        cause | if is_trial { TRIAL_BIT } else { 0 }
     }
 
     fn from_bits(tag: u64) -> Self {
-        Self { reason: Reason::ALL[(tag & REASON_BITS) as usize], is_peek: tag & PEEK_BIT != 0 }
+        let cause = (tag & CAUSE_BITS) as usize;
+        let is_trial = tag & TRIAL_BIT != 0;
+        if tag & AMBIGUOUS_BIT != 0 {
+            return Self::Ambiguous(Objection::new(Ambiguity::ALL[cause], is_trial));
+        }
+        Self::Verdict { reason: Reason::ALL[cause], is_peek: is_trial }
     }
 }
 

@@ -93,6 +93,44 @@ fn why_finds_a_forwarded_request_by_any_value_after_its_limits_are_gone() {
 }
 
 #[test]
+fn why_and_the_status_show_ambiguous_requests_before_and_after_enforcement() {
+    let limit = "[[limit]]\nname = 'login'\nendpoint = '/login'\nrate = '1/h'\nshadow = true\n";
+    let node = Node::start(&Config::new(limit));
+    let send = |()| forward(&node, "/a/../é?token=secret", &[]);
+    assert_eq!([(); 2].map(send), [200; 2]);
+    let text = why(&node, "/a/../b");
+    assert!(text.contains("status 200") && text.contains("it would get 400 once"), "{text}");
+
+    let file = node.fixture().config_path();
+    let text = fs::read_to_string(&file).expect("the file");
+    fs::write(file, text.replace("shadow = true", "")).expect("the file");
+    command(&node, "reload", 0);
+    assert_eq!([(); 3].map(send), [400; 3]);
+    assert_eq!(forward(&node, "/repo/./Packages", &[]), 200);
+
+    for words in ["--ip 192.0.2.1", "/a/../b --ip 192.0.2.1"] {
+        let text = why(&node, words);
+        assert!(text.contains("2 - shadow_invalid (`..` or the like in the path)"), "{text}");
+        assert!(text.contains("3 - invalid (`..` or the like in the path)"), "{text}");
+    }
+    assert!(why(&node, "--ip 192.0.2.2").contains("none found"));
+    for (words, part) in [
+        ("status", "ambiguous: 2 requests with `..` or the like in the path would get 400"),
+        ("status", "ambiguous: 3 requests with `..` or the like in the path got 400"),
+        ("status", "from 192.0.2.1, for /a/../\\xc3\\xa9\n"),
+        ("status --fleet", "were ambiguous, and got 400"),
+        ("status --fleet", "were ambiguous, and would get 400"),
+    ] {
+        let text = command(&node, words, 0).stdout;
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    let public =
+        testkit::HttpConnection::tcp(node.http()).expect("a connection").get("/v1/status").json();
+    let shown = rows(&public["ambiguous"], &["count", "last_address", "last_path"]);
+    assert_eq!(shown, ["2 null null", "3 null null"]);
+}
+
+#[test]
 fn a_search_that_cannot_succeed_says_why() {
     let node =
         Node::start(&Config::new(&format!("[request]\nkey = \"cookie:sid\"\n{HUNDRED_PER_HOUR}")));
@@ -101,7 +139,6 @@ fn a_search_that_cannot_succeed_says_why() {
     for (body, part) in [
         (json!({"key": ""}), "give a `key`"),
         (json!({"key": "a", "request": request("/")}), "only a `request`"),
-        (json!({"request": request("/a/../b")}), "path"),
         (json!({"key_b64": "?"}), "Base64"),
         (json!({"attributes": many}), "16 attributes"),
         (json!({"key": "masked-3f9c01d27be4a658"}), "the value itself"),

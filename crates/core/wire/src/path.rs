@@ -69,6 +69,17 @@ pub fn normal_pattern(endpoint: &str) -> Cow<'_, [u8]> {
     })
 }
 
+/// Writes the escapes of `path` as [`normal`] does, but keeps its empty and dot segments.
+pub(crate) fn with_normal_escapes(path: &[u8]) -> Vec<u8> {
+    let mut normal = Vec::with_capacity(path.len() + 1);
+    for segment in path.split(|byte| *byte == b'/') {
+        push_segment(&mut normal, segment);
+        normal.push(b'/');
+    }
+    normal.pop();
+    normal
+}
+
 /// Normalises `endpoint`, except for the segments that satisfy `is_verbatim`.
 fn normal_where(endpoint: &[u8], is_verbatim: fn(&[u8]) -> bool) -> Cow<'_, [u8]> {
     let (word, target) = split_word(endpoint);

@@ -38,6 +38,8 @@ mod forwarded;
 mod lints;
 mod lockouts;
 mod messages;
+mod odd_requests;
+mod odd_requests_seeded;
 mod overdrafts;
 mod peers;
 mod regions;

@@ -143,6 +143,6 @@ fn decides(plan: &Plan, rule: &Rule, request: &Request<'_>) -> bool {
 
 fn keep_denial(stages: Stages<'_, '_>, rule: Option<&Rule>, request: &Request<'_>, reason: Reason) {
     let Stages { state, plan, now_ns } = stages;
-    let kind = DenialKind { reason, is_peek: request.op == Op::Peek };
+    let kind = DenialKind::Verdict { reason, is_peek: request.op == Op::Peek };
     state.denials.add_without_bucket(now_ns, plan, &state.hasher, rule, request, kind);
 }

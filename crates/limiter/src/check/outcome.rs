@@ -32,7 +32,7 @@ impl Ending<'_, '_> {
             && !matched.rule.shadow
             && self.intent.can_be_denied()
         {
-            let kind = DenialKind { reason, is_peek: self.intent.op == Op::Peek };
+            let kind = DenialKind::Verdict { reason, is_peek: self.intent.op == Op::Peek };
             state.denials.add(now_ns, plan, matched.rule, hash, kind);
         }
         if let Some(sample) = self.count(matched, outcome) {

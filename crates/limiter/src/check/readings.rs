@@ -9,9 +9,12 @@ use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
 use super::report::{ReportToken, WantedReport};
 use super::service_limits::{ServiceLimit, ShortResults, read_matches};
 use super::ticket::{Answer, TicketMatch, rematch};
+use crate::denials::DenialKind;
 use crate::handle::Limiter;
-use crate::model::{Ambiguity, Decision, KEY_FIELD, Missing, Op, Readings, Request, Unmatched};
-use crate::plan::{Listing, Routes, Rule};
+use crate::model::{
+    Ambiguity, Decision, KEY_FIELD, Missing, Objection, Op, Readings, Request, Unmatched,
+};
+use crate::plan::{Combinations, Listing, Routes, Rule};
 use crate::store::StalePlan;
 
 /// The result of [`Limiter::check_readings`].
@@ -23,6 +26,8 @@ pub struct CheckedReadings<'l> {
     pub quotas: Quotas<'l>,
     /// What to report, if the request passes.
     pub report: WantedReport,
+    /// Why the request will be refused once the shadow limits are enforced.
+    pub shadow_ambiguity: Option<Ambiguity>,
 }
 
 /// The [`ServiceLimit`]s of a request, or the buckets from which to read them.
@@ -39,6 +44,7 @@ pub(super) struct Selection<'p> {
     pub(super) listing: Option<Listing>,
     pub(super) matches: RuleMatches<'p>,
     pub(super) report: ReportToken,
+    pub(super) shadow_ambiguity: Option<Ambiguity>,
     faults: KeyFaults,
     /// The request's routes in the `count` of each limit. All combinations of values share them.
     counted_routes: BTreeMap<usize, Routes>,
@@ -49,7 +55,7 @@ impl Limiter {
     /// Like [`Limiter::check_with_limits`], for all `readings` of one request.
     ///
     /// # Errors
-    /// Fails if the readings contradict each other, or are too many.
+    /// Fails if an enforced rule depends on an ambiguity. Only the history of denials changes then.
     #[doc(hidden)]
     pub fn check_readings(
         &self,
@@ -61,15 +67,20 @@ impl Limiter {
             let plan = self.state.plan();
             let stages = Stages { state: &self.state, plan: &plan, now_ns };
             let endpoint = plan.endpoint_in_keys(readings);
-            let requests =
-                plan.combinations(readings, &endpoint, self.state.has_listings(&plan))?;
+            let combinations = stages.combinations(readings, &endpoint);
+            let requests = &combinations.requests;
             let listing_of = |it: &Request<'_>| stages.listing(it, Op::Check);
-            let selection = stages.select(readings, &requests, listing_of, Rule::count_skip)?;
-            if let Ok((answer, quotas)) = stages.decide_selection(&requests, &selection, may_defer)
-            {
+            let selection = stages
+                .select(readings, &combinations, listing_of, Rule::count_skip)
+                .inspect_err(|it| stages.keep_objection(&requests[0], Objection::Enforced(*it)))?;
+            if let Ok((answer, quotas)) = stages.decide_selection(requests, &selection, may_defer) {
                 stages.count_faults(selection.faults);
+                let shadow_ambiguity = selection.shadow_ambiguity;
+                if let Some(ambiguity) = shadow_ambiguity {
+                    stages.keep_objection(&requests[0], Objection::Shadow(ambiguity));
+                }
                 let report = selection.report.seal(&self.state.hasher);
-                return Ok(CheckedReadings { answer, quotas, report });
+                return Ok(CheckedReadings { answer, quotas, report, shadow_ambiguity });
             }
         }
     }
@@ -106,11 +117,21 @@ impl Limiter {
 }
 
 impl<'l: 'p, 'p> Stages<'l, 'p> {
-    /// Stages 1 and 2 for `requests`, which are the combinations of `readings`.
+    /// See [`crate::Plan::combinations`]. This counts nothing.
+    pub(crate) fn combinations<'r>(
+        &self,
+        readings: &'r Readings<'_>,
+        endpoint: &'r [u8],
+    ) -> Combinations<'r> {
+        let lookup = |it: &Request<'_>| self.state.listing(self.now_ns, self.plan, it).ok()?;
+        self.plan.combinations(readings, endpoint, &lookup)
+    }
+
+    /// Stages 1 and 2 for the `combinations` of `readings`.
     pub(super) fn select(
         &self,
         readings: &Readings<'_>,
-        requests: &[Request<'_>],
+        combinations: &Combinations<'_>,
         listing_of: impl Fn(&Request<'_>) -> Option<Listing>,
         skipped: impl Fn(&Rule, &Request<'_>),
     ) -> Result<Selection<'p>, Ambiguity> {
@@ -123,12 +144,13 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         };
         let has_listings = self.state.has_listings(self.plan);
         let mut selection = Selection { listing: Some(Listing::Allowed), ..Selection::default() };
-        for request in requests {
+        for request in &combinations.requests {
             match has_listings.then(|| listing_of(request)).flatten() {
                 Some(Listing::Allowed) => continue,
                 listing @ Some(_) => return Ok(Selection { listing, ..Selection::default() }),
                 None => selection.listing = None,
             }
+            selection.heed(combinations.objection)?;
             let is_enforced = |index| !self.plan.rule_at(index).shadow;
             let is_matched =
                 |route| matcher.matched_on(route, request).into_iter().any(is_enforced);
@@ -160,6 +182,14 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             return (rule.missing == Missing::Deny).then_some(RuleMatch { hash: None, ..matched });
         }
         Some(matched)
+    }
+
+    /// Passes an objection to `request` to the history of denials.
+    #[cold]
+    fn keep_objection(&self, request: &Request<'_>, objection: Objection) {
+        let Self { state, plan, now_ns } = *self;
+        let kind = DenialKind::Ambiguous(objection);
+        state.denials.add_without_bucket(now_ns, plan, &state.hasher, None, request, kind);
     }
 
     /// Stages 3 to 6.
@@ -202,14 +232,24 @@ impl<'p> Selection<'p> {
         }
         let Some(hash) = hash else { return Ok(()) };
         let mut contradictory = readings.fields().filter(|field| field.is_contradictory());
-        if !rule.shadow && contradictory.any(|field| rule.template.reads(field.name)) {
-            return Err(Ambiguity::TwoKeys);
+        if contradictory.any(|field| rule.template.reads(field.name)) {
+            self.heed(Some(Objection::new(Ambiguity::TwoKeys, rule.shadow)))?;
         }
         let Some(counted) = rule.response_matcher() else { return Ok(()) };
         let routes =
             self.counted_routes.entry(rule.at.limit).or_insert_with(|| counted.routes(readings));
         if !counted.matched_on(routes, request).is_empty() {
-            self.report.add(rule, hash)?;
+            let objection = self.report.add(rule, hash);
+            self.heed(objection)?;
+        }
+        Ok(())
+    }
+
+    fn heed(&mut self, objection: Option<Objection>) -> Result<(), Ambiguity> {
+        match objection {
+            Some(Objection::Enforced(ambiguity)) => return Err(ambiguity),
+            Some(Objection::Shadow(ambiguity)) => self.shadow_ambiguity = Some(ambiguity),
+            None => {}
         }
         Ok(())
     }

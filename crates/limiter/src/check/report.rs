@@ -10,7 +10,7 @@ use super::callers::Callers;
 use super::context::Stages;
 use super::intent::{Intent, RuleMatch, RuleMatches};
 use crate::handle::Limiter;
-use crate::model::{Ambiguity, CountedEvent, Op, ResponsePart};
+use crate::model::{Ambiguity, CountedEvent, Objection, Op, ResponsePart};
 use crate::plan::{BucketHasher, Rule};
 
 /// A token must fit into the frames of every gateway.
@@ -34,24 +34,34 @@ pub struct WantedReport {
 /// A token that is being written.
 #[derive(Default)]
 pub(super) struct ReportToken {
+    /// Those of enforced limits come first, so that a shadow limit takes none of their places.
     buckets: Vec<NamedBucket>,
+    enforced_len: usize,
     needs_bytes: bool,
 }
 
 impl ReportToken {
-    pub(super) fn add(&mut self, rule: &Rule, hash: u64) -> Result<(), Ambiguity> {
+    /// Adds a bucket, and objects if the token is too small for all.
+    pub(super) fn add(&mut self, rule: &Rule, hash: u64) -> Option<Objection> {
         self.needs_bytes |=
             matches!(rule.counted_event(), Some(CountedEvent::Response { by_bytes: true, .. }));
         let bucket = [rule.id, hash].map(u64::to_le_bytes);
         if self.buckets.contains(&bucket) {
-            return Ok(());
+            return None;
         }
-        if self.buckets.len() < BUCKETS_MAX {
+        if rule.shadow {
             self.buckets.push(bucket);
-        } else if !rule.shadow {
-            return Err(Ambiguity::TooManyValues);
+        } else if self.enforced_len == BUCKETS_MAX {
+            return Some(Objection::Enforced(Ambiguity::TooManyValues));
+        } else {
+            self.buckets.insert(self.enforced_len, bucket);
+            self.enforced_len += 1;
         }
-        Ok(())
+        if self.buckets.len() <= BUCKETS_MAX {
+            return None;
+        }
+        self.buckets.pop();
+        Some(Objection::Shadow(Ambiguity::TooManyValues))
     }
 
     pub(super) fn seal(self, hasher: &BucketHasher) -> WantedReport {

@@ -24,6 +24,8 @@ pub struct ReadingsWhy<'l> {
     pub next: Decision<'l>,
     /// As [`crate::Why::may_wait`].
     pub may_wait: bool,
+    /// As [`crate::forwarded::CheckedReadings::shadow_ambiguity`].
+    pub shadow_ambiguity: Option<Ambiguity>,
 }
 
 /// One way to read a request.
@@ -69,9 +71,10 @@ impl Limiter {
         let plan = state.pin();
         let stages = Stages { state, plan: &plan, now_ns };
         let endpoint = plan.endpoint_in_keys(readings);
-        let requests = plan.combinations(readings, &endpoint, state.has_listings(&plan))?;
+        let combinations = stages.combinations(readings, &endpoint);
+        let requests = &combinations.requests;
         let listing_of = |it: &Request<'_>| state.listing(now_ns, &plan, it).ok().flatten();
-        let selection = stages.select(readings, &requests, listing_of, |_, _| ())?;
+        let selection = stages.select(readings, &combinations, listing_of, |_, _| ())?;
         let intent = Intent::of(&requests[0], false);
         let Trial { results, next, may_wait } =
             stages.try_out(&intent, &selection.matches, selection.listing);
@@ -83,7 +86,7 @@ impl Limiter {
             plan.matcher.routes_and(readings, |it, is_strict| routers.push((it, is_strict)));
         let mut all = Vec::new();
         let mut by_limit: Vec<_> = plan.limits().iter().map(|_| Vec::new()).collect();
-        for request in &requests {
+        for request in requests {
             let listing = listing_of(request);
             for (route, &(endpoint, is_literal)) in routes.iter().zip(&routers) {
                 let index = all.len();
@@ -114,8 +117,9 @@ impl Limiter {
             }
         }
         let treatments = by_limit.into_iter().flatten().collect();
+        let shadow_ambiguity = selection.shadow_ambiguity;
         let plan = Arc::clone(&(*plan).plan);
-        Ok(ReadingsWhy { plan, readings: all, treatments, next, may_wait })
+        Ok(ReadingsWhy { plan, readings: all, treatments, next, may_wait, shadow_ambiguity })
     }
 }
 

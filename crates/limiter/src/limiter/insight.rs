@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 
 use super::Limiter;
+use crate::check::context::Stages;
 use crate::counters::Counts;
 use crate::denials::Denials;
-use crate::model::{Ambiguity, BucketId, LockoutStanding, Readings, Request};
+use crate::model::{BucketId, LockoutStanding, Readings, Request};
 use crate::plan::{Plan, shared_spelling};
 use crate::store::Occupancy;
 use crate::top::Top;
@@ -72,19 +73,12 @@ impl Limiter {
     }
 
     /// Like [`Self::denials`], for the caller of a forwarded request.
-    ///
-    /// # Errors
-    /// Fails if the readings are too many.
     #[doc(hidden)]
-    pub fn denials_of_readings(
-        &self,
-        now_ns: u64,
-        readings: &Readings<'_>,
-    ) -> Result<Denials, Ambiguity> {
-        let plan = self.plan();
+    pub fn denials_of_readings(&self, now_ns: u64, readings: &Readings<'_>) -> Denials {
+        let plan = self.state.pin();
+        let stages = Stages { state: &self.state, plan: &plan, now_ns };
         let endpoint = shared_spelling(&readings.endpoints[0], readings.is_case_sensitive);
-        let requests = plan.combinations(readings, &endpoint, self.state.has_listings(&plan))?;
-        Ok(self.denials(now_ns, &requests))
+        self.denials(now_ns, &stages.combinations(readings, &endpoint).requests)
     }
 
     /// Returns the memory of the tables in the history of denials.

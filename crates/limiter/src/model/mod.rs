@@ -1,5 +1,6 @@
 //! The plain data that callers and peers pass in and get back. It has no state and decides nothing.
 
+mod ambiguity;
 mod calendar;
 mod counted;
 mod decision;
@@ -25,6 +26,7 @@ mod take;
 mod view;
 mod witness;
 
+pub use ambiguity::*;
 pub use calendar::*;
 pub use counted::*;
 pub use decision::*;

@@ -4,11 +4,11 @@
 //! know which reading the application serves, so it counts the request in the buckets of all.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use smallvec::SmallVec;
 
-use super::request::{ATTRIBUTES_MAX, Costs, Request};
+use super::ambiguity::Ambiguity;
+use super::request::{Costs, Request};
 
 /// The most combinations of values in a request. Each costs a search, and can create buckets.
 pub const READINGS_MAX: usize = 16;
@@ -24,12 +24,14 @@ pub struct Readings<'a> {
     pub is_case_sensitive: bool,
     /// The key. Unlike that of a [`Request`], it may be absent.
     pub key: Field<'a>,
-    /// The attributes. Only [`ATTRIBUTES_MAX`] of them may have a value.
+    /// The attributes. Only [`crate::ATTRIBUTES_MAX`] of them may have a value.
     pub attributes: Vec<Field<'a>>,
     /// As [`Request::costs`].
     pub costs: Costs<'a>,
     /// As [`Request::details`].
     pub details: bool,
+    /// Why the endpoints or the costs may be incomplete. The plan decides whether that matters.
+    pub ambiguity: Option<Ambiguity>,
 }
 
 impl<'a> Readings<'a> {
@@ -38,32 +40,35 @@ impl<'a> Readings<'a> {
         std::iter::once(&self.key).chain(&self.attributes)
     }
 
-    /// Returns a request for each combination of values. An absent key is empty there.
-    /// Of a field that fails `varies`, only the first value is taken.
-    pub(crate) fn combinations<'r>(
-        &'r self,
+    /// Returns a request for each combination of a value of `key` with one of each of `attributes`.
+    /// An absent key is empty there.
+    pub(crate) fn combine<'r>(
+        &self,
         endpoint: &'r [u8],
-        varies: impl Fn(&Field<'_>) -> bool,
-    ) -> Result<Vec<Request<'r>>, Ambiguity> {
-        let count_of =
-            |it: &Field<'_>| if it.values.len() > 1 && varies(it) { it.values.len() } else { 1 };
-        let mut first = Request::check(endpoint, self.key.first());
+        key: impl Iterator<Item = &'r [u8]>,
+        attributes: impl Iterator<Item = (&'r str, impl ExactSizeIterator<Item = &'r [u8]>)>,
+    ) -> Result<Vec<Request<'r>>, Ambiguity>
+    where
+        'a: 'r,
+    {
+        let mut keys = key.take(READINGS_MAX + 1);
+        let mut first = Request::check(endpoint, keys.next().unwrap_or_default());
         first.costs.extend(self.costs.iter().copied());
         first.details = self.details;
         let mut requests = vec![first];
-        for value in self.key.values().take(count_of(&self.key)).skip(1) {
-            requests.push(Request { key: value, ..requests[0].clone() });
+        for key in keys {
+            requests.push(Request { key, ..requests[0].clone() });
         }
-        for field in &self.attributes {
+        for (name, values) in attributes {
             let before = requests.len();
-            let count = count_of(field);
+            let count = values.len();
             if before * count > READINGS_MAX {
                 return Err(Ambiguity::TooManyValues);
             }
             (1..count).for_each(|_| requests.extend_from_within(..before));
-            for (group, value) in requests.chunks_mut(before).zip(field.values()) {
+            for (group, value) in requests.chunks_mut(before).zip(values) {
                 for request in group.iter_mut().filter(|_| !value.is_empty()) {
-                    let pushed = request.attributes.try_push((field.name.as_bytes(), value));
+                    let pushed = request.attributes.try_push((name.as_bytes(), value));
                     pushed.map_err(|_| Ambiguity::TooManyAttributes)?;
                 }
             }
@@ -91,14 +96,15 @@ impl<'a> Field<'a> {
     /// Adds a possible value. An empty one adds a reading in which the field is absent.
     pub fn add(&mut self, value: impl Into<Cow<'a, [u8]>>) {
         let value = value.into();
-        // One value beyond the bound shows that there are too many.
-        if self.values.len() <= READINGS_MAX && !self.values.contains(&value) {
+        // A search of all values would take quadratic time. The request's size bounds their number.
+        if !self.values.iter().take(READINGS_MAX).any(|known| *known == value) {
             self.values.push(value);
         }
     }
 
-    /// Returns the distinct values in the order in which they were added.
-    pub fn values(&self) -> impl Iterator<Item = &[u8]> {
+    /// Returns the values in the order in which they were added. Only those beyond the first
+    /// [`READINGS_MAX`] may repeat.
+    pub fn values(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.values.iter().map(|value| &**value)
     }
 
@@ -108,35 +114,6 @@ impl<'a> Field<'a> {
     }
 
     pub(crate) fn is_contradictory(&self) -> bool {
-        !self.may_differ && self.values().filter(|value| !value.is_empty()).count() > 1
+        !self.may_differ && self.values().filter(|value| !value.is_empty()).nth(1).is_some()
     }
 }
-
-/// Why the readings of a request cannot be counted. Nothing was changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ambiguity {
-    /// An enforced limit would count by a field for which the caller has sent different values.
-    TwoKeys,
-    /// The caller has repeated values too often.
-    TooManyValues,
-    /// The gateway has added more of the limits' attributes than a check can have.
-    TooManyAttributes,
-}
-
-impl fmt::Display for Ambiguity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TwoKeys => f.write_str("the request has two different keys; send one"),
-            Self::TooManyValues => {
-                f.write_str("the request repeats a header, cookie or parameter too often")
-            }
-            Self::TooManyAttributes => write!(
-                f,
-                "the request has more than {ATTRIBUTES_MAX} attributes, with `ip` and `host`; let \
-                 the gateway add fewer"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for Ambiguity {}

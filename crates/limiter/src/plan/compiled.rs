@@ -9,7 +9,7 @@ use super::customers::{CustomerTable, Customers};
 use super::identity::BucketHasher;
 use super::lists::CompiledLists;
 use super::matching::{Consideration, Matched, Matcher, Precedence, RuleIndex};
-use super::readings::FieldReaders;
+use super::readings::Inputs;
 use super::rule::{Rule, RuleAt};
 use crate::bucket::{Allowance, Parameters};
 use crate::model::{
@@ -39,7 +39,7 @@ pub struct Plan {
     /// Computed on first use.
     pub(crate) fingerprints: OnceLock<Fingerprints>,
     /// Computed on first use.
-    pub(super) field_readers: OnceLock<FieldReaders>,
+    pub(super) inputs: OnceLock<Inputs>,
 }
 
 /// The hash of [`Plan::fingerprint`], and those of its two parts.
@@ -71,7 +71,7 @@ impl Plan {
             lists: None,
             secrets: BTreeSet::new(),
             fingerprints: OnceLock::new(),
-            field_readers: OnceLock::new(),
+            inputs: OnceLock::new(),
         })
     }
 
@@ -166,7 +166,7 @@ impl Plan {
     /// The rules of the limit at `index`, for a change of their settings.
     pub(super) fn rules_of_mut(&mut self, index: usize) -> impl Iterator<Item = &mut Rule> {
         self.fingerprints = OnceLock::new();
-        self.field_readers = OnceLock::new();
+        self.inputs = OnceLock::new();
         let first = self.rules.partition_point(|rule| rule.at.limit < index);
         self.rules[first..].iter_mut().take_while(move |rule| rule.at.limit == index)
     }

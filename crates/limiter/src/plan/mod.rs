@@ -1,6 +1,7 @@
 //! The compiled limits: which rules apply to a request, and which bucket each rule counts it in.
 
 mod active;
+mod combinations;
 mod compile;
 mod compiled;
 mod count;
@@ -25,6 +26,7 @@ mod template;
 
 pub(crate) use active::{ActivePlan, RuleChange};
 pub use active::{ReplaceError, Replaced};
+pub(crate) use combinations::Combinations;
 pub use compile::{OVERRIDES_MAX, PlanError};
 pub use compiled::Plan;
 pub use count::CountError;

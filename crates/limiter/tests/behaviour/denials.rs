@@ -1,6 +1,6 @@
 //! The history of denials: what it keeps, how long, and what it says about its gaps.
 
-use limiter::denials::{DenialRun, Denials};
+use limiter::denials::{DenialKind, DenialRun, Denials};
 use limiter::{
     Limit, Limiter, Missing, Op, Operation, Plan, Quota, Request, ReserveOptions, Subject,
     Unmatched,
@@ -44,8 +44,9 @@ pub(crate) fn search(limiter: &Limiter, now_ns: u64, key: &str) -> Denials {
 /// The limit, the template, the reason and the count of each run, sorted.
 pub(crate) fn rows(denials: &Denials) -> Vec<String> {
     let rows = denials.found.iter().map(|it| {
-        let peek = if it.kind.is_peek { " peek" } else { "" };
-        format!("{} {} {} {}{peek}", it.limit_name, it.by, it.kind.reason.as_str(), it.run.count)
+        let DenialKind::Verdict { reason, is_peek } = it.kind else { panic!("{it:?}") };
+        let peek = if is_peek { " peek" } else { "" };
+        format!("{} {} {} {}{peek}", it.limit_name, it.by, reason.as_str(), it.run.count)
     });
     let mut rows: Vec<_> = rows.collect();
     rows.sort();

@@ -51,7 +51,7 @@ struct Site {
 
 impl Site {
     fn passes(&self, request: &RawRequest<'_>) -> bool {
-        let Ok(readings) = self.reader.read(request) else { return false };
+        let readings = self.reader.read(request);
         let Ok(checked) = self.limiter.check_readings(1, &readings, false) else { return false };
         matches!(checked.answer, Answer::Decided(decision) if decision.verdict.allowed)
     }

@@ -1,8 +1,9 @@
 //! Reads a request that a gateway forwards as its caller has sent it.
 //!
 //! This module decides for all gateways what an odd value means. Where applications differ, it does
-//! not guess: it passes all [`Readings`] to the limiter, which counts each. A request is either read
-//! or refused, so nothing that a caller sends leads to a gateway's failure mode.
+//! not guess: it passes all [`Readings`] to the limiter, which counts each. Where it cannot list them
+//! all, it says so, and the limiter refuses the request if a rule depends on that. Reading never
+//! fails, so nothing that a caller sends leads to a gateway's failure mode.
 
 mod credentials;
 mod source;
@@ -13,10 +14,9 @@ mod text;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt;
 
 use limiter::forwarded::{Ambiguity, Field, KEY_FIELD, Readings};
-use limiter::{COSTS_MAX, Costs, Network, caller_network, forwarded_addresses};
+use limiter::{Costs, Network, caller_network, forwarded_addresses};
 
 pub use self::source::{InvalidSource, Source};
 use crate::normal_host;
@@ -52,6 +52,11 @@ pub struct RawRequest<'a> {
 }
 
 impl<'a> RawRequest<'a> {
+    /// Returns the path as it was sent, without the query.
+    pub fn path(&self) -> &'a [u8] {
+        target::path_in(self.target)
+    }
+
     /// Returns the name of an added value that means nothing to the node, if there is one.
     pub fn unknown_addition(&self) -> Option<&'a [u8]> {
         self.added.iter().map(|(name, _)| *name).find(|name| {
@@ -70,13 +75,13 @@ impl<'a> RawRequest<'a> {
         Some(value.trim_ascii()).filter(|value| !value.is_empty())
     }
 
-    fn costs(&self) -> Result<Costs<'a>, Unreadable> {
+    fn costs(&self) -> Result<Costs<'a>, Ambiguity> {
         let mut costs = Costs::new();
         // The limiter takes the first cost of a unit.
         for (name, amount) in self.added.iter().rev().filter(|(_, amount)| !amount.is_empty()) {
             if let Some(unit @ [] | [b'.', unit @ ..]) = name.strip_prefix(b"cost") {
-                let amount = text::whole_number(amount).ok_or(Unreadable::Cost)?;
-                costs.try_push((unit, amount)).map_err(|_| Unreadable::Cost)?;
+                let amount = text::whole_number(amount).ok_or(Ambiguity::Cost)?;
+                costs.try_push((unit, amount)).map_err(|_| Ambiguity::Cost)?;
             }
         }
         Ok(costs)
@@ -96,13 +101,15 @@ pub struct RequestReader {
 
 impl RequestReader {
     /// Reads `request`, in a time that is linear in its size.
-    ///
-    /// # Errors
-    /// The path is ambiguous, or a cost is invalid.
-    pub fn read<'a>(&'a self, request: &RawRequest<'a>) -> Result<Readings<'a>, Unreadable> {
-        let endpoints = match request.added("", "endpoint") {
-            Some(endpoint) => [endpoint.to_vec()].into(),
-            None => target::endpoints(request.method, request.target)?,
+    pub fn read<'a>(&'a self, request: &RawRequest<'a>) -> Readings<'a> {
+        let (endpoints, ambiguity) = match request.added("", "endpoint") {
+            Some(endpoint) => ([endpoint.to_vec()].into(), None),
+            None => target::endpoints(request.method, request.target),
+        };
+        // Every limit depends on the cost, so that ambiguity prevails.
+        let (costs, ambiguity) = match request.costs() {
+            Ok(costs) => (costs, ambiguity),
+            Err(invalid) => (Costs::new(), Some(invalid)),
         };
         let address = if request.address.is_empty() { NO_ADDRESS } else { request.address };
         let key = match (&self.key, request.added("", KEY_FIELD)) {
@@ -113,14 +120,32 @@ impl RequestReader {
         let host = target::host_in(request.target).unwrap_or(request.host);
         let built_in = [single(IP, address.into()), single(HOST, normal_host(host))];
         let named = self.attributes.iter().map(|(name, source)| source.read(name, request));
-        Ok(Readings {
+        Readings {
             endpoints,
             is_case_sensitive: self.has_case_sensitive_paths,
             key,
             attributes: built_in.into_iter().chain(named).collect(),
-            costs: request.costs()?,
+            costs,
             details: false,
-        })
+            ambiguity,
+        }
+    }
+
+    /// Returns the name of a value that the gateway adds in vain, because it has another source.
+    pub fn overruled_addition<'a>(&self, request: &RawRequest<'a>) -> Option<&'a str> {
+        for (name, _) in request.added.iter().filter(|(_, value)| !value.is_empty()) {
+            let Ok(name) = str::from_utf8(name) else { continue };
+            let (name, source) = match name.strip_prefix("attr.") {
+                Some(attribute @ (IP | HOST)) => return Some(attribute),
+                Some(attribute) => (attribute, self.attributes.get(attribute)),
+                None if name == KEY_FIELD => (name, self.key.as_ref()),
+                None => continue,
+            };
+            if source.is_some_and(|it| *it != Source::Gateway) {
+                return Some(name);
+            }
+        }
+        None
     }
 
     /// Returns the name and the source of the key, if it has one, and of each attribute.
@@ -146,29 +171,3 @@ pub fn address_key(address: &[u8]) -> Cow<'_, [u8]> {
     let (first, prefix) = caller_network(parsed, IPV6_PREFIX);
     Network::new(first, prefix).expect("the prefix fits the family").to_string().into_bytes().into()
 }
-
-/// Why a request gets 400. Nothing was counted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unreadable {
-    /// Applications could take the target for almost any path.
-    Path,
-    /// The gateway has added a cost that is no whole number, or too many costs.
-    Cost,
-    /// The limiter cannot count the readings.
-    Values(Ambiguity),
-}
-
-impl fmt::Display for Unreadable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Path => f.write_str(
-                "the path is ambiguous; begin it with `/`, and leave out `#`, `%00` and the segments \
-                 `.` and `..`",
-            ),
-            Self::Cost => write!(f, "a request may have {COSTS_MAX} costs, each a whole number"),
-            Self::Values(ambiguity) => ambiguity.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for Unreadable {}

@@ -11,7 +11,7 @@ use smallvec::smallvec;
 
 use super::RawRequest;
 use super::credentials::credentials;
-use super::target::query_in;
+use super::target::queries_in;
 use super::text::{decode, decode_cookie, decode_form, decode_where, split_once};
 
 const COOKIE: &str = "cookie";
@@ -50,8 +50,10 @@ impl Source {
             }
             Self::Header(wanted) => read_header(&mut field, wanted, request),
             Self::Cookie(wanted) => read_cookie(&mut field, wanted, request),
-            Self::Parameter(wanted) => read_parameter(&mut field, wanted, request),
-            Self::Query => field.add(decode_form(query_in(request.target))),
+            Self::Parameter(wanted) => {
+                queries_in(request.target).for_each(|it| read_parameter(&mut field, wanted, it));
+            }
+            Self::Query => queries_in(request.target).for_each(|it| field.add(decode_form(it))),
             Self::Gateway => {
                 let prefix = if name == KEY_FIELD { "" } else { "attr." };
                 field.add(request.added(prefix, name).unwrap_or_default());
@@ -93,8 +95,8 @@ fn read_cookie<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>
     add_all(field, found.filter(|it| !it.value.is_empty()));
 }
 
-fn read_parameter<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>) {
-    let found = query_in(request.target).split(|byte| *byte == b'&').filter_map(|parameter| {
+fn read_parameter<'a>(field: &mut Field<'a>, wanted: &str, query: &'a [u8]) {
+    let found = query.split(|byte| *byte == b'&').filter_map(|parameter| {
         let (name, value) = split_once(parameter, b'=');
         // PHP ends a name at a NUL, and several frameworks read `name[]` as a list for `name`.
         let decoded = decode_form(name);

@@ -1,5 +1,7 @@
 //! What the reader makes of odd requests.
 
+use limiter::COSTS_MAX;
+
 use super::*;
 
 fn text(bytes: &[u8]) -> String {
@@ -16,12 +18,15 @@ fn keys(source: &str, target: &str, headers: &[&str]) -> Vec<String> {
     let headers = pairs(headers, b':');
     let request =
         RawRequest { target: target.as_bytes(), headers: &headers, ..RawRequest::default() };
-    reader.read(&request).unwrap().key.values().map(text).collect()
+    reader.read(&request).key.values().map(text).collect()
 }
 
-fn endpoints(line: &str) -> Result<Vec<String>, Unreadable> {
+fn endpoints(line: &str) -> Result<Vec<String>, Ambiguity> {
     let (method, target) = text::split_once(line.as_bytes(), b' ');
-    Ok(target::endpoints(method, target)?.iter().map(|it| text(it)).collect())
+    match target::endpoints(method, target) {
+        (_, Some(ambiguity)) => Err(ambiguity),
+        (endpoints, None) => Ok(endpoints.iter().map(|it| text(it)).collect()),
+    }
 }
 
 #[test]
@@ -66,6 +71,8 @@ fn a_parameter_is_decoded_once() {
         ("/?API.KEY=x", &["x", ""]),
         ("/?api_key=x&api_key", &["x", ""]),
         ("/?api[key=x&api_key%00a=y&api_key[]=z", &["x", "y", "z", ""]),
+        ("/?api_key=x#y", &["x#y", "x"]),
+        ("/#?api_key=x", &["x", ""]),
         ("/api_key=x", &[""]),
     ] {
         assert_eq!(keys("query:api_key", target, &[]), values, "{target}");
@@ -101,11 +108,13 @@ fn a_target_has_an_endpoint_for_each_kind_of_server() {
         ("get https://host?q", &["GET /"]),
         ("OPTIONS *", &["OPTIONS *"]),
         ("M-SEARCH /a", &["OTHER /a"]),
-        ("GET //%61", &["GET /a", "GET //%61"]),
+        ("GET //%61", &["GET /a", "GET /", "GET //%61"]),
         ("GET /a;v=1/b;.css", &["GET /a/b", "GET /a;v=1/b;.css"]),
-        ("GET //a/b", &["GET /a/b", "GET //a/b", "GET /b"]),
+        ("GET //a/b", &["GET /a/b", "GET /b", "GET //a/b"]),
         ("GET /a%2Fb", &["GET /a/b", "GET /a%2Fb"]),
         ("GET /a;x%2Fb", &["GET /a", "GET /a/b", "GET /a;x/b", "GET /a;x%2Fb"]),
+        ("GET /a/./b", &["GET /a/b", "GET /a/./b"]),
+        ("GET /./a/%2E", &["GET /a/", "GET /a/.", "GET /./a/.", "GET /a/%2E", "GET /./a/%2E"]),
         ("GET /.well-known/a..b", &["GET /.well-known/a..b"]),
     ] {
         assert_eq!(endpoints(line).unwrap(), wanted, "{line}");
@@ -113,10 +122,14 @@ fn a_target_has_an_endpoint_for_each_kind_of_server() {
 }
 
 #[test]
-fn an_ambiguous_target_is_refused() {
-    let targets = r"/a/../b /a/. /a/%2e%2E/b /a/..;/b /a/..%3Bx/b /a%2F..%2Fb /a\..\b /a%00 /a#b /?a#b a ftp://h/a";
-    for target in targets.split(' ') {
-        assert_eq!(endpoints(&format!("GET {target}")), Err(Unreadable::Path), "{target}");
+fn a_target_with_further_readings_is_ambiguous() {
+    for (targets, ambiguity) in [
+        (r"/a/../b /a/%2e%2E/b /a%2F..%2Fb /a\..\b /./.. //a/./%62;c%2F.//d", Ambiguity::Path),
+        ("/a/..;/b /../%2e.%3Bx/b /a%00 /a#b /?a#b a %2Fa ftp://h/a", Ambiguity::Target),
+    ] {
+        for target in targets.split(' ') {
+            assert_eq!(endpoints(&format!("GET {target}")), Err(ambiguity), "{target}");
+        }
     }
 }
 
@@ -131,7 +144,7 @@ fn the_key_defaults_to_the_network_of_the_caller() {
         ("", "-"),
     ] {
         let request = RawRequest { address: address.as_bytes(), ..RawRequest::default() };
-        assert_eq!(text(RequestReader::default().read(&request).unwrap().key.first()), key);
+        assert_eq!(text(RequestReader::default().read(&request).key.first()), key);
     }
 }
 
@@ -147,29 +160,30 @@ fn each_value_has_one_source_and_others_are_dropped() {
         added: &pairs(&["key=k", "attr.user=ann", "attr.agent=x", "attr.other=y", "atr.z=1"], b'='),
         ..RawRequest::default()
     };
-    let readings = reader.read(&request).unwrap();
+    let readings = reader.read(&request);
     let fields = readings.fields().map(|it| format!("{}={}", it.name, text(it.first())));
     let wanted = ["key=k", "ip=-", "host=shop.example", "agent=", "plan=", "user=ann"];
     assert_eq!(fields.collect::<Vec<_>>(), wanted);
     assert_eq!(request.unknown_addition(), Some(&b"atr.z"[..]));
+    assert_eq!(reader.overruled_addition(&request), Some("agent"));
 }
 
 #[test]
 fn an_absolute_target_names_the_host() {
     let request = RawRequest { target: b"http://a@Shop.Example:80/b@c", ..RawRequest::default() };
     let reader = RequestReader::default();
-    let readings = reader.read(&request).unwrap();
+    let readings = reader.read(&request);
     assert_eq!(readings.fields().find(|it| it.name == HOST).unwrap().first(), b"shop.example");
 }
 
 #[test]
-fn an_invalid_cost_is_refused() {
+fn an_invalid_cost_is_ambiguous() {
     let costs = |added: &[&str]| {
         let request = RawRequest { added: &pairs(added, b'='), ..RawRequest::default() };
         request.costs().map(|costs| costs.iter().map(|(_, amount)| *amount).collect::<Vec<_>>())
     };
     assert_eq!(costs(&["cost=", "cost.bytes=7", "costs=1"]), Ok(vec![7]));
     for added in [&["cost=+1"][..], &["cost=99999999999999999999"], &["cost.a=1"; COSTS_MAX + 1]] {
-        assert_eq!(costs(added), Err(Unreadable::Cost));
+        assert_eq!(costs(added), Err(Ambiguity::Cost));
     }
 }

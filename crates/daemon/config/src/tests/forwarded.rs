@@ -1,7 +1,7 @@
 //! Sends forwarded requests through a file's reader and limiter, on virtual time.
 
 use limiter::forwarded::ResponsePart::{Head, Whole};
-use limiter::forwarded::{Ambiguity, InvalidToken, READINGS_MAX};
+use limiter::forwarded::{Ambiguity, CheckedReadings, InvalidToken, Objection, READINGS_MAX};
 use limiter::{Answer, Limiter, Op, Request, StoreConfig, Verdict, WhenFull};
 use wire::forwarded::{RawRequest, RequestReader};
 
@@ -9,14 +9,14 @@ use super::{accepted, refused};
 
 const SECOND: u64 = 1_000_000_000;
 
-struct Site {
+pub(super) struct Site {
     reader: RequestReader,
     limiter: Limiter,
     now_ns: u64,
 }
 
 impl Site {
-    fn new(file: &str) -> Self {
+    pub(super) fn new(file: &str) -> Self {
         let config = accepted(file);
         let when_full = WhenFull::Overflow;
         let store = StoreConfig {
@@ -33,7 +33,26 @@ impl Site {
     }
 
     /// Checks `METHOD TARGET|header: value|...`, and returns the verdict and the token for a report.
-    fn check(&self, text: &str) -> Result<(Verdict<'_>, Vec<u8>), Ambiguity> {
+    pub(super) fn check(&self, text: &str) -> Result<(Verdict<'_>, Vec<u8>), Ambiguity> {
+        let checked = self.send(text)?;
+        let Answer::Decided(decision) = checked.answer else { panic!("deferred") };
+        Ok((decision.verdict, checked.report.token))
+    }
+
+    pub(super) fn objection(&self, text: &str) -> Option<Objection> {
+        match self.send(text) {
+            Ok(checked) => checked.shadow_ambiguity.map(Objection::Shadow),
+            Err(ambiguity) => Some(Objection::Enforced(ambiguity)),
+        }
+    }
+
+    /// The checks that each rule has allowed so far.
+    pub(super) fn allowed(&self) -> Vec<u64> {
+        self.limiter.counts().rules.iter().map(|it| it.allowed).collect()
+    }
+
+    /// The gateway also adds each line as a value, so `cost:2` is a cost.
+    fn send(&self, text: &str) -> Result<CheckedReadings<'_>, Ambiguity> {
         let mut lines = text.split('|');
         let (method, target) = lines.next().unwrap().split_once(' ').unwrap();
         let headers = lines.map(|line| line.split_once(':').unwrap());
@@ -43,16 +62,14 @@ impl Site {
             target: target.as_bytes(),
             address: b"192.0.2.7",
             headers: &headers,
+            added: &headers,
             ..RawRequest::default()
         };
-        let readings = self.reader.read(&request).unwrap();
-        let checked = self.limiter.check_readings(self.now_ns, &readings, false)?;
-        let Answer::Decided(decision) = checked.answer else { panic!("deferred") };
-        Ok((decision.verdict, checked.report.token))
+        self.limiter.check_readings(self.now_ns, &self.reader.read(&request), false)
     }
 
     /// How many of ten requests pass, if each gets a response of 400 bytes with `status`.
-    fn answered(&self, text: &str, status: u16) -> usize {
+    pub(super) fn answered(&self, text: &str, status: u16) -> usize {
         let passes = |_: &_| {
             let (verdict, token) = self.check(text).unwrap();
             if verdict.allowed && !token.is_empty() {
@@ -63,7 +80,7 @@ impl Site {
         (0..10).filter(passes).count()
     }
 
-    fn served(&self, text: &str) -> usize {
+    pub(super) fn served(&self, text: &str) -> usize {
         self.answered(text, 200)
     }
 
@@ -73,7 +90,7 @@ impl Site {
 }
 
 /// A limit of three a minute.
-fn limit(name: &str, settings: &str) -> String {
+pub(super) fn limit(name: &str, settings: &str) -> String {
     format!("[[limit]]\nname = '{name}'\nrate = '3/min'\n{settings}\n")
 }
 
@@ -113,14 +130,15 @@ fn a_repeated_cookie_counts_for_each_value_and_once_for_the_address() {
 
 #[test]
 fn too_many_values_are_refused_only_where_an_enforced_limit_reads_them() {
-    let query = |count| (0..count).map(|it| format!("id={it}")).collect::<Vec<_>>().join("&");
-    let limits = limit("l", "endpoint = '/shop'\nmatch = { id = '15' }")
+    let cookies =
+        |count| (0..count).map(|it| format!("|cookie:id={it}")).collect::<Vec<_>>().concat();
+    let limits = limit("l", "endpoint = '/shop'\nkey = '{id}'")
         + &limit("trial", "key = '{id}'\nshadow = true");
-    let site = Site::new(&format!("request.attributes.id = 'query:id'\n{limits}"));
-    assert_eq!(site.served(&format!("GET /shop?{}", query(READINGS_MAX))), 3);
-    let many = query(READINGS_MAX + 1);
-    assert_eq!(site.check(&format!("GET /shop?{many}")), Err(Ambiguity::TooManyValues));
-    assert_eq!(site.served(&format!("GET /compare?{many}")), 10);
+    let site = Site::new(&format!("request.attributes.id = 'cookie:id'\n{limits}"));
+    assert_eq!(site.served(&format!("GET /shop{}", cookies(READINGS_MAX))), 3);
+    let many = cookies(READINGS_MAX + 1);
+    assert_eq!(site.check(&format!("GET /shop{many}")), Err(Ambiguity::TooManyValues));
+    assert_eq!(site.served(&format!("GET /compare{many}")), 10);
 }
 
 #[test]

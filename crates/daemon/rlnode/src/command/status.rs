@@ -94,6 +94,9 @@ fn format_status(status: &NodeStatusJson) -> String {
         display::count(store.unmatched, "check"),
         store.missing_attribute
     );
+    for requests in &status.ambiguous {
+        let _ = writeln!(text, "ambiguous: {}", requests.describe(clock::unix_ms()));
+    }
     text.push_str(&format_reservations(&status.reservations));
     if let Some(error) = &status.process.restart_error {
         let _ = writeln!(text, "** the last restart failed: {error}");

@@ -15,10 +15,12 @@ use super::http_client::{FLEET_TIMEOUT, TargetArgs, percent_encoded};
 use super::watch::{Presentation, WATCH_HELP};
 use crate::exit::Exit;
 
-const REASONS: [(&str, &str); 3] = [
+const REASONS: [(&str, &str); 5] = [
     ("share", "the node needed an answer from its peers, and did not have it in time"),
     ("isolated", "the node was cut off from most members, or from the leader of an exact limit"),
     ("full", "the node had no room for another key or reservation"),
+    ("invalid", "the request was ambiguous, and got 400"),
+    ("shadow_invalid", "the request was ambiguous, and would get 400 once the limits are enforced"),
 ];
 
 /// List the fleet's most denied and busiest keys of the last minutes

@@ -52,10 +52,15 @@ fn to_row(run: &RunJson, latest: String) -> Vec<String> {
         Some((_, time_of_day)) if last != first => format!("{first} to {time_of_day}"),
         _ => first,
     };
+    let reason = match &run.cause {
+        Some(cause) => format!("{} ({cause})", run.reason),
+        None if run.peek => format!("{} (peek)", run.reason),
+        None => run.reason.clone(),
+    };
     vec![
         run.count.to_string(),
         if run.limit_name.is_empty() { "-".into() } else { run.limit_name.clone() },
-        if run.peek { format!("{} (peek)", run.reason) } else { run.reason.clone() },
+        reason,
         run.node.clone(),
         if run.by == "*" { "all callers".into() } else { run.by.clone() },
         times,

@@ -54,6 +54,9 @@ pub(super) fn format_decision(why: &WhyJson) -> String {
         Some(status) => format!("status {status}: {answer}\n"),
         None => format!("next check: {answer}\n"),
     };
+    if let Some(fault) = request.and_then(|it| it.shadow_fault.as_ref()) {
+        let _ = writeln!(text, "** it would get 400 once the shadow limits are enforced: {fault}");
+    }
     text.extend(request.map(format_request));
     for limit in &why.limits {
         let scope = format_scope(&limit.readings, request);

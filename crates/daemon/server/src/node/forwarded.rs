@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use config::Dialect;
-use limiter::forwarded::{Ambiguity, CheckedReadings, Quotas, ResponsePart, WantedReport};
+use limiter::forwarded::{
+    Ambiguity, CheckedReadings, Objection, Quotas, ResponsePart, WantedReport,
+};
 use limiter::{Answer, Decision, Reason, Wait};
-use wire::forwarded::{RawRequest, Unreadable};
+use wire::forwarded::RawRequest;
 use wire::frame::HEADER_VALUES_BYTES_MAX;
 use wire::problem::ABOUT_BLANK;
 
@@ -39,7 +41,7 @@ pub struct GatewayAnswer<'n> {
     pub report: Vec<u8>,
     /// Whether the node wants the size of the body too.
     pub report_needs_bytes: bool,
-    fault: Option<Unreadable>,
+    fault: Option<Ambiguity>,
 }
 
 impl GatewayAnswer<'_> {
@@ -59,7 +61,7 @@ impl GatewayAnswer<'_> {
         let status = StatusCode::from_u16(self.status).expect("a status has three digits");
         let title = status.canonical_reason().expect("the node uses only standard statuses");
         let to_member =
-            |fault: Unreadable| format!(r#","detail":{}"#, serde_json::json!(fault.to_string()));
+            |fault: Ambiguity| format!(r#","detail":{}"#, serde_json::json!(fault.to_string()));
         let detail = self.fault.map(to_member).unwrap_or_default();
         let status = status.as_str();
         // Each request of a flood gets here, and `format!` would grow its buffer on the way.
@@ -94,8 +96,10 @@ impl Node {
             warn_of_unknown_addition(now_ns, listener, name);
         }
         let checked = self.check_forwarded(now_ns, request, listener, wait_of(max_wait));
-        Ok(checked
-            .unwrap_or_else(|fault| Submission::Decided(self.refuse(now_ns, listener, fault))))
+        Ok(checked.unwrap_or_else(|fault| {
+            self.note_objection(now_ns, listener, Objection::Enforced(fault), request);
+            Submission::Decided(self.refuse(listener, fault))
+        }))
     }
 
     /// Counts a `part` of the response to a request whose answer had this `token`.
@@ -123,12 +127,18 @@ impl Node {
         request: &RawRequest<'_>,
         listener: ListenerKind,
         wait: Duration,
-    ) -> Result<Submission<'_, GatewayAnswer<'_>>, Unreadable> {
+    ) -> Result<Submission<'_, GatewayAnswer<'_>>, Ambiguity> {
         let settings = self.settings();
-        let mut readings = settings.request.read(request)?;
+        if let Some(name) = settings.request.overruled_addition(request) {
+            warn_of_overruled_addition(now_ns, listener, name);
+        }
+        let mut readings = settings.request.read(request);
         readings.details = settings.headers.has(Dialect::RateLimit06);
         let checked = self.limiter().check_readings(now_ns, &readings, self.engine.may_defer(wait));
-        let CheckedReadings { answer, quotas, report } = checked.map_err(Unreadable::Values)?;
+        let CheckedReadings { answer, quotas, report, shadow_ambiguity } = checked?;
+        if let Some(ambiguity) = shadow_ambiguity {
+            self.note_objection(now_ns, listener, Objection::Shadow(ambiguity), request);
+        }
         self.counters().count_forwarded();
         self.engine.flush_if_wanted();
         let key = readings.key.first();
@@ -190,16 +200,30 @@ impl Node {
     }
 
     #[cold]
-    fn refuse(&self, now_ns: u64, listener: ListenerKind, fault: Unreadable) -> GatewayAnswer<'_> {
+    fn note_objection(
+        &self,
+        now_ns: u64,
+        listener: ListenerKind,
+        objection: Objection,
+        request: &RawRequest<'_>,
+    ) {
         static THROTTLE: Throttle = Throttle::new();
-        self.count_undecided(listener, ListenerFault::BadCheck);
+        self.ambiguous.add(now_ns, objection, request);
+        let fault = objection.ambiguity();
         // Scanners cause the other faults all day, and an operator can do nothing about them.
-        if matches!(fault, Unreadable::Cost | Unreadable::Values(Ambiguity::TooManyAttributes))
+        if matches!(fault, Ambiguity::Cost | Ambiguity::TooManyAttributes)
             && let Some(held_back) = THROTTLE.pass(now_ns)
         {
             let door = listener.as_str();
-            tracing::warn!(target: LOG_TARGET, door, held_back, "a request got 400: {fault}");
+            let effect =
+                if objection.is_shadow() { "would get 400 without `shadow`" } else { "got 400" };
+            tracing::warn!(target: LOG_TARGET, door, held_back, "a request {effect}: {fault}");
         }
+    }
+
+    #[cold]
+    fn refuse(&self, listener: ListenerKind, fault: Ambiguity) -> GatewayAnswer<'_> {
+        self.count_undecided(listener, ListenerFault::BadCheck);
         GatewayAnswer {
             status: BAD_REQUEST,
             denied_by: "",
@@ -227,4 +251,25 @@ fn warn_of_unknown_addition(now_ns: u64, listener: ListenerKind, name: &[u8]) {
             name[..name.len().min(limiter::ATTRIBUTE_NAME_BYTES_MAX)].escape_ascii()
         );
     }
+}
+
+/// The limits then count by another value than the operator thinks, such as the address of a CDN.
+#[cold]
+fn warn_of_overruled_addition(now_ns: u64, listener: ListenerKind, name: &str) {
+    static THROTTLE: Throttle = Throttle::new();
+    let Some(held_back) = THROTTLE.pass(now_ns) else { return };
+    let advice = match name {
+        "ip" => {
+            "it takes the caller's address; behind a proxy, restore that address in the gateway, \
+             as with `real_ip` in nginx or `set-src` in HAProxy"
+        }
+        "host" => "it takes the request's `Host`; add the value under another name, such as `site`",
+        _ => "`[request]` names another source; remove that source, or the gateway's line",
+    };
+    tracing::warn!(
+        target: LOG_TARGET,
+        door = listener.as_str(),
+        held_back,
+        "the node ignores the `{name}` that the gateway adds, because {advice}"
+    );
 }

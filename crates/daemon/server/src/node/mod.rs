@@ -13,6 +13,7 @@
 //! The node owns no socket and spawns no task.
 
 pub mod access;
+mod ambiguous;
 mod batch;
 mod blocks;
 mod check;
@@ -50,6 +51,7 @@ use member::Member;
 use tokio::sync::{Notify, watch};
 
 use self::access::{Access, CallerActivity};
+use self::ambiguous::AmbiguousLog;
 pub(crate) use self::check::wait_of;
 use self::counters::ListenerCounters;
 use self::engine::Engine;
@@ -100,6 +102,7 @@ pub struct Node {
     expiries: ExpiryAlarm,
     reloads: Reloads,
     traffic: TrafficLog,
+    ambiguous: AmbiguousLog,
     queries: QueryRounds,
     exact: ExactState,
     /// Hashes keys for the log. Its random secret never leaves the process.
@@ -133,6 +136,7 @@ impl Node {
             expiries: ExpiryAlarm::default(),
             reloads: Reloads::new(started_ns, clock::unix_ms()),
             traffic: TrafficLog::default(),
+            ambiguous: AmbiguousLog::default(),
             queries: QueryRounds::default(),
             exact: ExactState::default(),
             key_hasher: RandomState::new(),

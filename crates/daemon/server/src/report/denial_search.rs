@@ -11,7 +11,7 @@ use limiter::denials::Denials;
 use limiter::forwarded::shared_spelling;
 use limiter::{ATTRIBUTES_MAX, Request};
 use serde::{Deserialize, Serialize};
-use wire::forwarded::{Unreadable, address_key};
+use wire::forwarded::address_key;
 
 use super::why_request::RequestJson;
 use crate::node::Node;
@@ -41,7 +41,7 @@ impl DenialSearch {
         let has_values = texts.iter().any(|it| !it.is_empty()) || !self.attributes.is_empty();
         match (&self.request, has_values) {
             (None, true) => self.by_values(node, now_ns),
-            (Some(sent), false) => by_request(node, now_ns, sent).map_err(SearchError::Request),
+            (Some(sent), false) => Ok(by_request(node, now_ns, sent)),
             _ => Err(SearchError::NoCaller),
         }
     }
@@ -86,11 +86,11 @@ impl DenialSearch {
     }
 }
 
-fn by_request(node: &Node, now_ns: u64, sent: &RequestJson) -> Result<Denials, Unreadable> {
+fn by_request(node: &Node, now_ns: u64, sent: &RequestJson) -> Denials {
     let settings = node.settings();
     let pairs = sent.to_pairs();
-    let readings = settings.request.read(&sent.to_raw(&pairs))?;
-    node.limiter().denials_of_readings(now_ns, &readings).map_err(Unreadable::Values)
+    let readings = settings.request.read(&sent.to_raw(&pairs));
+    node.limiter().denials_of_readings(now_ns, &readings)
 }
 
 /// The address in `text`, if that is an address, or a network as `rlnode top` shows it.
@@ -107,7 +107,6 @@ pub(crate) enum SearchError {
     BinaryKey,
     TooManyAttributes,
     Mask,
-    Request(Unreadable),
 }
 
 impl fmt::Display for SearchError {
@@ -119,7 +118,6 @@ impl fmt::Display for SearchError {
             Self::BinaryKey => f.write_str("give `key_b64` in Base64, and without `key`"),
             Self::TooManyAttributes => write!(f, "give {ATTRIBUTES_MAX} attributes at most"),
             Self::Mask => f.write_str("a mask cannot be searched for; give the value itself"),
-            Self::Request(fault) => fault.fmt(f),
         }
     }
 }

@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use limiter::Wait;
-use limiter::denials::KEPT_NS;
+use limiter::denials::{DenialKind, KEPT_NS};
+use limiter::forwarded::Objection;
 use serde::{Deserialize, Serialize};
 
 use super::denial_search::{DenialSearch, SearchError};
 use super::query::{NoReport, Query, ask};
 use crate::node::Node;
+use crate::node::forwarded::INVALID;
 
 /// How far back a search looks.
 const KEPT_MS: u64 = KEPT_NS / 1_000_000;
@@ -43,8 +45,12 @@ pub struct RunJson {
     pub limit_name: String,
     /// The key template that was looked up. The run has the denials of all who share those values.
     pub by: String,
-    /// The reason, as in a decision.
+    /// The reason, as in a decision. An ambiguous request has `invalid` if it got 400, and
+    /// `shadow_invalid` if it would once the shadow limits are enforced.
     pub reason: String,
+    /// What made the requests ambiguous, in a few words.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// Whether the requests were peeks.
     pub peek: bool,
     /// The number of denials.
@@ -136,8 +142,12 @@ impl DenialsJson {
             node: node.name().to_owned(),
             limit_name: it.limit_name,
             by: it.by,
-            reason: it.kind.reason.as_str().to_owned(),
-            peek: it.kind.is_peek,
+            reason: reason_of(it.kind).to_owned(),
+            cause: match it.kind {
+                DenialKind::Ambiguous(objection) => Some(objection.ambiguity().summary().into()),
+                DenialKind::Verdict { .. } => None,
+            },
+            peek: matches!(it.kind, DenialKind::Verdict { is_peek: true, .. }),
             count: it.run.count,
             first_ms: unix_ms(it.run.first_ns),
             last_ms: unix_ms(it.run.last_ns),
@@ -179,6 +189,14 @@ impl DenialsJson {
         self.nodes.sort();
         self.denials.sort_by_key(|it| Reverse(it.last_ms));
         self.gaps.sort_by_key(|it| Reverse(it.until_ms.unwrap_or(u64::MAX)));
+    }
+}
+
+fn reason_of(kind: DenialKind) -> &'static str {
+    match kind {
+        DenialKind::Verdict { reason, .. } => reason.as_str(),
+        DenialKind::Ambiguous(Objection::Enforced(_)) => INVALID,
+        DenialKind::Ambiguous(Objection::Shadow(_)) => "shadow_invalid",
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a node tells about itself, as JSON or as metrics. The listeners serve these reports, and the
 //! commands read them back.
 
+pub mod ambiguous;
 pub(crate) mod balance;
 pub mod cluster_status;
 pub mod customers;

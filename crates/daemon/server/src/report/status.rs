@@ -8,6 +8,7 @@ use limiter::{ReservationCounts, Rule, RuleCounts};
 use serde::{Deserialize, Serialize};
 
 use super::Audience;
+use super::ambiguous::AmbiguousStatus;
 use super::cluster_status::ClusterStatusJson;
 use super::customers::CustomersStatus;
 use super::exact::ExactJson;
@@ -59,6 +60,9 @@ pub struct NodeStatusJson {
     pub audit: Option<AuditStatus>,
     /// Each limit and override, in the order of the file.
     pub limits: Vec<LimitStatus>,
+    /// The forwarded requests that got 400, or would without shadow mode.
+    #[serde(default)]
+    pub ambiguous: Vec<AmbiguousStatus>,
     /// The table of each limit that has one.
     #[serde(default)]
     pub customers: Vec<CustomersStatus>,
@@ -295,6 +299,7 @@ impl NodeStatusJson {
             storage: node.storage().map(Storage::status),
             audit: node.audit().map(AuditStatus::new),
             limits: rules.map(|(rule, counts)| LimitStatus::new(rule, counts, audience)).collect(),
+            ambiguous: AmbiguousStatus::of(node, audience),
             customers: CustomersStatus::of(&plan),
             listeners: ListenerKind::ALL.map(|listener| listener_status(node, listener)).into(),
         }

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use limiter::BucketId;
-use limiter::forwarded::{CountedEvent, KEY_FIELD, Reading, Readings, ReadingsWhy, Treatment};
+use limiter::forwarded::{
+    CountedEvent, KEY_FIELD, READINGS_MAX, Reading, Readings, ReadingsWhy, Treatment,
+};
 use serde::{Deserialize, Serialize};
-use wire::forwarded::{Pair, RawRequest, RequestReader, Source, Unreadable};
+use wire::forwarded::{Pair, RawRequest, RequestReader, Source};
 
 use super::Audience;
 use super::mismatch::describe_mismatch;
@@ -42,7 +44,9 @@ pub struct RequestWhy {
     pub status: Option<u16>,
     /// The cause of a 400.
     pub fault: Option<String>,
-    /// The endpoint, the key and the attributes, unless the path or a cost is unreadable.
+    /// The cause of the 400 that the request would get once the shadow limits are enforced.
+    pub shadow_fault: Option<String>,
+    /// The endpoint, the key and the attributes.
     pub fields: Vec<FieldWhy>,
     /// The names of the added values that the node does not read.
     pub ignored: Vec<String>,
@@ -89,16 +93,13 @@ impl WhyJson {
         let ignored = sent.added.keys().filter(|name| !is_read(reader, name));
         let mut request =
             RequestWhy { ignored: ignored.cloned().collect(), ..RequestWhy::default() };
-        let explained = reader.read(&raw).and_then(|readings| {
-            request.fields = fields_of(node, reader, sent, &readings);
-            node.limiter()
-                .why_readings(node.clock().now_ns(), &readings)
-                .map_err(Unreadable::Values)
-        });
-        let (status, next) = match explained {
+        let readings = reader.read(&raw);
+        request.fields = fields_of(node, reader, sent, &readings);
+        let (status, next) = match node.limiter().why_readings(node.clock().now_ns(), &readings) {
             Ok(why) => {
                 let limits = why.treatments.iter().map(|it| describe(node, &why, it, audience));
                 report.limits = limits.collect();
+                request.shadow_fault = why.shadow_ambiguity.map(|it| it.to_string());
                 request.readings = why.readings.iter().map(ReadingWhy::new).collect();
                 let next = NextWhy::new(&why.next.verdict, why.may_wait);
                 (if next.allowed { PASS } else { settings.denial_status(&next.limit_name) }, next)
@@ -158,7 +159,7 @@ fn exact_buckets(node: &Node, raw: &RawRequest<'_>) -> Option<Vec<BucketId>> {
         return None;
     }
     let settings = node.settings();
-    let readings = settings.request.read(raw).ok()?;
+    let readings = settings.request.read(raw);
     let why = node.limiter().why_readings(node.clock().now_ns(), &readings).ok()?;
     let mut buckets: Vec<_> = why.treatments.iter().filter_map(|it| it.bucket).collect();
     buckets.sort_unstable_by_key(|it| it.hash);
@@ -200,7 +201,9 @@ fn fields_of(
         FieldWhy { name: name.into(), source, values: values.into_iter().map(shown).collect() }
     };
     let endpoint = field_of("endpoint", readings.endpoints.iter().map(Vec::as_slice).collect());
-    let others = readings.fields().map(|it| field_of(it.name, it.values().collect()));
+    // One value beyond the bound shows that there are many.
+    let others =
+        readings.fields().map(|it| field_of(it.name, it.values().take(READINGS_MAX + 1).collect()));
     std::iter::once(endpoint).chain(others).collect()
 }
 

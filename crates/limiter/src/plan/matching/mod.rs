@@ -1,6 +1,7 @@
 //! Finds the rules that apply to a request. [`matcher`] explains how.
 
 mod considered;
+mod field;
 mod foreign;
 mod index;
 mod matcher;
@@ -16,7 +17,7 @@ pub use considered::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack};
 pub(crate) use index::PatternId;
 pub(crate) use matcher::{Conditions, EndpointList, ListedKeys, Matched, Matcher, Rank, RuleIndex};
 pub(crate) use networks::NetworkMap;
-pub(crate) use pattern::Pattern;
+pub(crate) use pattern::{Pattern, matches_every_path};
 pub use pattern::{check_endpoint, endpoint_elsewhere};
 pub use precedence::Precedence;
 pub(crate) use routes::Routes;

@@ -123,6 +123,11 @@ pub fn check_endpoint(pattern: &str) -> Result<(), String> {
     Pattern::parse(pattern).map(drop)
 }
 
+/// Whether `pattern` selects by the method at most, as `POST /*` does.
+pub(crate) fn matches_every_path(pattern: &str) -> bool {
+    matches!(split_method(pattern.as_bytes()).1, b"*" | b"/*")
+}
+
 /// Returns the rlnode pattern for the meaning that `endpoint` has in other tools. Returns `None` if
 /// the meaning is the same here, or if `endpoint` is not a pattern of theirs.
 ///

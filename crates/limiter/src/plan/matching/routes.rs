@@ -55,8 +55,11 @@ impl Matcher {
         readings.endpoints.iter().map(|it| self.index.matches_ignoring(it, router)).collect()
     }
 
-    pub(crate) fn rules_len(&self) -> usize {
-        self.rules.len()
+    /// The rules whose conditions on the endpoint any route meets, in configuration order.
+    pub(crate) fn rules_on_routes(&self, readings: &Readings<'_>) -> Vec<RuleIndex> {
+        let routes = self.routes(readings);
+        let all = (0..=RuleIndex::MAX).take(self.rules.len());
+        all.filter(|index| routes.iter().any(|route| self.takes_route(*index, route))).collect()
     }
 
     /// The rules that apply to `request` on any of `routes`, in configuration order. A limit can be
@@ -74,7 +77,7 @@ impl Matcher {
     }
 
     /// Whether `route` meets the conditions that the rule at `index` has on the endpoint.
-    pub(crate) fn takes_route(&self, index: RuleIndex, route: &Matches) -> bool {
+    fn takes_route(&self, index: RuleIndex, route: &Matches) -> bool {
         let rule = &self.rules[usize::from(index)];
         rule.patterns.iter().all(|pattern| route.contains(pattern))
             && rule.is_in_endpoint_lists(route)

@@ -34,6 +34,7 @@ fn guess(node: &Limiter, now_ns: u64) -> bool {
     let mut key = Field::new(KEY_FIELD);
     key.add(b"guesser");
     let readings = Readings {
+        ambiguity: None,
         endpoints: [Vec::new()].into(),
         is_case_sensitive: false,
         key,

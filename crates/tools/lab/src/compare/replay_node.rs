@@ -1,7 +1,7 @@
 //! Puts the calls of a trace to one exact node, as their gateway or application would.
 
 use config::Config;
-use limiter::forwarded::{Field, KEY_FIELD, Readings, ResponsePart};
+use limiter::forwarded::{Ambiguity, Field, KEY_FIELD, Readings, ResponsePart};
 use limiter::{Answer, Decision, Limiter, Request, StoreConfig};
 use sim::compare::ExactNode;
 
@@ -47,12 +47,18 @@ impl ReplayNode {
                 }
                 self.node.decide(call.unix_ns, &check).ok()
             }
-            CallKind::Forwarded => self.forward(call, &self.readings(call, check)),
-            CallKind::Invalid => None,
+            CallKind::Forwarded(ambiguity) => {
+                self.forward(call, &self.readings(call, check, ambiguity))
+            }
         }
     }
 
-    fn readings<'c>(&self, call: &'c TraceCall, check: Request<'c>) -> Readings<'c> {
+    fn readings<'c>(
+        &self,
+        call: &'c TraceCall,
+        check: Request<'c>,
+        ambiguity: Option<Ambiguity>,
+    ) -> Readings<'c> {
         let mut address = Field::new(IP);
         address.add(&call.address[..]);
         let endpoints = match call.value(ENDPOINT) {
@@ -66,6 +72,7 @@ impl ReplayNode {
             attributes: call.attributes().map(to_field).chain([address]).collect(),
             costs: check.costs,
             details: check.details,
+            ambiguity,
         }
     }
 

@@ -184,11 +184,14 @@ fn two_keys_get_400_but_two_cookies_count_twice() {
     let file = format!("request.key = 'cookie:sid'\n{ONCE}");
     let report = run(&file, &log(json!({"Cookie": ["sid=a; sid=b"]})));
     assert_eq!((report.invalid, report.denied), (0, 1));
-    let file = "request.attributes.tag = 'header:Tag'
-                limit = [{ name = 'a', rate = '9/h', present = ['tag'] }]";
-    for (count, invalid) in [(16, 0), (99, 2)] {
-        let tags: Vec<_> = (0..count).map(|it| format!("t{it}")).collect();
-        assert_eq!(run(file, &log(json!({"Tag": tags}))).invalid, invalid);
+    for (reader, count, invalid) in
+        [("key = '{tag}'", 16, 0), ("key = '{tag}'", 99, 2), ("present = ['tag']", 99, 0)]
+    {
+        let file = format!(
+            "request.attributes.tag = 'cookie:t'\nlimit = [{{ name = 'a', rate = '9/h', {reader} }}]"
+        );
+        let tags: Vec<_> = (0..count).map(|it| format!("t={it}")).collect();
+        assert_eq!(run(&file, &log(json!({"Cookie": tags}))).invalid, invalid);
     }
 }
 

@@ -25,8 +25,8 @@ pub(super) fn read(
     while calls.len() < count_max
         && let Some(call) = trace.next_call()?
     {
-        // No limit sees such a request.
-        if call.kind == CallKind::Invalid {
+        // An ambiguous target has no single endpoint for a check.
+        if matches!(call.kind, CallKind::Forwarded(Some(_))) {
             continue;
         }
         let first_ns = calls.first().map_or(call.unix_ns, |(_, it): &(_, TraceCall)| it.unix_ns);

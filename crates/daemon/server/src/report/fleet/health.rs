@@ -10,6 +10,7 @@ use crate::host::clock;
 use crate::node::Node;
 use crate::node::labels::ListenerKind;
 use crate::node::member_report::MemberReport;
+use crate::report::ambiguous;
 use crate::report::cluster_status::fetching_notice;
 use crate::report::customers::CustomersStatus;
 use crate::report::distance::regional_distance_us;
@@ -152,6 +153,7 @@ impl Health {
         };
         let mut notices: Vec<_> = node.access().notices().iter().map(|it| first_line(it)).collect();
         notices.extend(node.refusal_notices());
+        notices.extend(ambiguous::notices(node, node.clock().now_ns()));
         notices.extend(share_denials::notices(plan.rules(), node.clock().now_ns()));
         notices
             .extend(status.and_then(|it| fetching_notice(&it.fetching)).as_deref().map(first_line));

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::fields::listed;
 use super::wanted::{WantedValues, option_for};
-use super::{CallKind, NO_KEY, TraceCall, TraceReport};
+use super::{NO_KEY, TraceCall, TraceReport};
 use crate::number::grouped;
 
 /// A value that some calls of a trace lack.
@@ -31,10 +31,6 @@ impl AbsenceCounts {
     }
 
     pub(super) fn handle_call(&mut self, wanted: &WantedValues, call: &TraceCall) {
-        // The node reads no value of such a request.
-        if call.kind == CallKind::Invalid {
-            return;
-        }
         self.calls += 1;
         let texts = wanted.texts.keys().map(|name| call.text(name).is_none());
         let numbers = wanted.numbers.keys().map(|name| call.number(name).is_none());

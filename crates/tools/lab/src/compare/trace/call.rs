@@ -1,6 +1,6 @@
 //! One call of a trace.
 
-use limiter::forwarded::KEY_FIELD;
+use limiter::forwarded::{Ambiguity, KEY_FIELD};
 
 /// One call of a trace. Its key and its endpoint each have at most 8 KiB.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,10 +30,8 @@ pub enum CallKind {
     /// An application or a gateway builds the check itself.
     #[default]
     Check,
-    /// A gateway forwards the request.
-    Forwarded,
-    /// A gateway forwards the request, and the node refuses to read it.
-    Invalid,
+    /// A gateway forwards the request, whose target may be ambiguous.
+    Forwarded(Option<Ambiguity>),
 }
 
 /// A value of a request, as the node reads it.

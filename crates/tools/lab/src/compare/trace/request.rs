@@ -36,10 +36,8 @@ impl WantedValues {
             added: &added,
             ..RawRequest::default()
         };
-        let Ok(readings) = self.reader.read(&raw) else {
-            call.kind = CallKind::Invalid;
-            return;
-        };
+        let readings = self.reader.read(&raw);
+        let ambiguity = readings.ambiguity;
         // The call has its address, and a plain check also its key.
         let is_new = |it: &&Field<'_>| it.name != IP && (self.is_forwarded || it.name != KEY_FIELD);
         let mut values: Vec<_> =
@@ -51,7 +49,7 @@ impl WantedValues {
         drop(readings);
         call.values = values;
         if self.is_forwarded {
-            call.kind = CallKind::Forwarded;
+            call.kind = CallKind::Forwarded(ambiguity);
             call.key = call.text(KEY_FIELD).or(call.text(IP)).unwrap_or(NO_KEY.as_bytes()).into();
         }
     }

@@ -2,15 +2,23 @@
 
 use std::io::{self, Read, Write};
 
+use limiter::forwarded::Ambiguity;
+
 use super::{CallKind, CallValue, TraceCall};
 
-/// In the order of their discriminants.
-pub(super) const KINDS: [CallKind; 3] = [CallKind::Check, CallKind::Forwarded, CallKind::Invalid];
+/// A call's kind is written as its index here.
+pub(super) const KINDS: [CallKind; 4] = [
+    CallKind::Check,
+    CallKind::Forwarded(None),
+    CallKind::Forwarded(Some(Ambiguity::Path)),
+    CallKind::Forwarded(Some(Ambiguity::Target)),
+];
 
 pub(super) fn write_call(output: &mut impl Write, call: &TraceCall) -> io::Result<()> {
     output.write_all(&call.unix_ns.to_le_bytes())?;
     output.write_all(&call.cost.to_le_bytes())?;
-    output.write_all(&[call.kind as u8])?;
+    let kind = (0..).zip(KINDS).find(|(_, kind)| *kind == call.kind);
+    output.write_all(&[kind.expect("only the target of a logged request can be ambiguous").0])?;
     for text in [&call.key, &call.endpoint, &call.address] {
         write_text(output, text)?;
     }

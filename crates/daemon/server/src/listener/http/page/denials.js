@@ -2,7 +2,7 @@
 
 /**
  * @typedef {{ node: string, limit_name: string, by: string, reason: string, count: number, first_ms: number,
- *   last_ms: number, peek: boolean }} DenialRun
+ *   last_ms: number, peek: boolean, cause?: string }} DenialRun
  * @typedef {{ node: string, cause: string, limit: string | null, until_ms: number | null }} HistoryGap
  * @typedef {{ denials: DenialRun[], complete_since_ms: number | null, gaps: HistoryGap[], missing: string[] }} Denials
  */
@@ -56,7 +56,7 @@ function showDenials({ denials, complete_since_ms: sinceMs, gaps, missing }, isB
   const rows = denials.map((it) => [
     cell(limitName(visible(it.limit_name), false), "text"),
     cell(grouped(it.count), "number"),
-    cell(reasonText(it.limit_name, it.reason) + (it.peek ? " (peek)" : "")),
+    cell(reasonText(it.limit_name, it.reason) + (it.peek ? " (peek)" : "") + (it.cause ? ` (${it.cause})` : "")),
     cell(it.node),
     cell(dayAndTime(it.first_ms)),
     cell(dayAndTime(it.last_ms)),
