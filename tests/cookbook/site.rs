@@ -11,7 +11,11 @@ use crate::{COOKBOOK, START_NS, parse_config};
 
 /// Returns the configuration under the cookbook's heading `title`.
 pub(crate) fn policy(title: &str) -> &'static str {
-    let (_, section) = COOKBOOK.split_once(&format!("### {title}\n\n```toml\n")).expect(title);
+    policy_in(COOKBOOK, title)
+}
+
+fn policy_in(page: &'static str, title: &str) -> &'static str {
+    let (_, section) = page.split_once(&format!("### {title}\n\n```toml\n")).expect(title);
     section.split_once("```").expect("the block ends").0
 }
 
@@ -54,7 +58,16 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new(title: &'static str) -> Self {
-        let config = parse_config(policy(title)).expect(title);
+        Self::with_file(title, policy(title))
+    }
+
+    /// The policy as users have copied it from release 0.6.0.
+    pub(crate) fn copied(title: &'static str) -> Self {
+        Self::with_file(title, policy_in(include_str!("policies-0.6.0.md"), title))
+    }
+
+    fn with_file(title: &'static str, file: &str) -> Self {
+        let config = parse_config(file).expect(title);
         let when_full = WhenFull::Overflow;
         let store =
             StoreConfig { memory_bytes: 1 << 24, entries_max: None, when_full, secret: [7; 16] };
@@ -80,7 +93,7 @@ impl Site {
         };
         let readings = self.reader.read(&request);
         let checked = self.limiter.check_readings(self.now_ns, &readings, false);
-        let checked = checked.expect("the values are clear");
+        let checked = checked.expect("the request is clear");
         let Answer::Decided(decision) = checked.answer else { panic!("the check may not wait") };
         let verdict = decision.verdict;
         if verdict.allowed {
