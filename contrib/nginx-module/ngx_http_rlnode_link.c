@@ -15,8 +15,11 @@
 #define RETRY_MS       200
 /* The node closes a connection that stays idle. */
 #define KEEPALIVE_MS   60000
-/* The node defers at most this many frames of one connection. Further calls wait in the worker. */
-#define IN_FLIGHT_MAX  256
+/*
+ * Further calls wait in the worker. The node defers at most 256 frames of one connection, so half
+ * of these places stay free for the checks that it answers at once.
+ */
+#define IN_FLIGHT_MAX  512
 /* A check belongs to a request, which nginx bounds, but a report outlives its request. */
 #define QUEUED_MAX     65536
 

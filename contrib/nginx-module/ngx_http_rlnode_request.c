@@ -328,6 +328,22 @@ add_headers(ngx_list_t *headers, ngx_http_rlnode_answer_t *answer)
     return NGX_OK;
 }
 
+/* A refusal concerns one caller, so a cache in front must not serve it to others. */
+static ngx_int_t
+forbid_storing(ngx_list_t *headers)
+{
+    ngx_table_elt_t *line = ngx_list_push(headers);
+    if (line == NULL) {
+        return NGX_ERROR;
+    }
+
+    *line = (ngx_table_elt_t) {
+        .hash = 1, .key = ngx_string("Cache-Control"), .value = ngx_string("no-store")
+    };
+
+    return NGX_OK;
+}
+
 static ngx_uint_t
 status_of(ngx_http_request_t *r)
 {
@@ -397,6 +413,10 @@ filter_header(ngx_http_request_t *r)
         return NGX_ERROR;
     }
 
+    if (check->answer.status > NGX_HTTP_OK && forbid_storing(&r->headers_out.headers) != NGX_OK) {
+        return NGX_ERROR;
+    }
+
     /* A later filter may still change the status, as that for ranges does. */
     ngx_int_t rc = next_header_filter(r);
 
@@ -447,6 +467,18 @@ handle_log(ngx_http_request_t *r)
     return NGX_OK;
 }
 
+static ngx_flag_t
+has_limit_conn(ngx_cycle_t *cycle)
+{
+    for (ngx_uint_t i = 0; cycle->modules[i]; i++) {
+        if (ngx_strcmp(cycle->modules[i]->name, "ngx_http_limit_conn_module") == 0) {
+            return 1;
+        }
+    }
+
+    return 0;
+}
+
 ngx_int_t
 ngx_http_rlnode_add_handlers(ngx_conf_t *cf)
 {
@@ -460,10 +492,15 @@ ngx_http_rlnode_add_handlers(ngx_conf_t *cf)
         return NGX_ERROR;
     }
 
-    /* nginx runs a phase's handlers from last to first, and a location's `real_ip` must precede. */
+    /*
+     * nginx runs a phase's handlers from last to first, and `limit_conn` registers the first one.
+     * The check must follow a location's `real_ip`. It must precede `limit_conn`, or all requests
+     * of a page would hold a slot at once while they wait for the node.
+     */
+    ngx_uint_t at = has_limit_conn(cf->cycle) ? 1 : 0;
     ngx_http_handler_pt *handlers = preaccess->elts;
-    ngx_memmove(handlers + 1, handlers, (preaccess->nelts - 1) * sizeof(*handlers));
-    handlers[0] = handle_preaccess;
+    ngx_memmove(handlers + at + 1, handlers + at, (preaccess->nelts - at - 1) * sizeof(*handlers));
+    handlers[at] = handle_preaccess;
 
     *log = handle_log;
 

@@ -8,13 +8,13 @@ use testkit::{Config, Node};
 
 use super::flood::assert_flood_is_limited;
 use super::proxy::{
-    LARGE_COST, Proxy, RECIPES_0_5, assert_deferred_request_passes, assert_limits, assert_outage,
-    block, config, distant_cluster, fixture, installed, replaced,
+    LARGE_COST, Proxy, RECIPES_0_5, RECIPES_0_6, assert_deferred_request_passes, assert_limits,
+    assert_outage, block, config, distant_cluster, fixture, installed, replaced,
 };
 use super::site::{
     NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
-    assert_open_while_starting, assert_open_without_a_verdict, assert_site_is_unchanged,
-    assert_stall_is_brief, example,
+    assert_no_refusal_is_stored, assert_open_while_starting, assert_open_without_a_verdict,
+    assert_site_is_unchanged, assert_stall_is_brief, example,
 };
 use super::{Application, free_port, hostile};
 
@@ -26,9 +26,12 @@ const HANDLER: &str = "reverse_proxy 127.0.0.1:8080";
 
 /// The recipe, with the optional headers.
 fn recipe(failure_mode: &str, node: &str, edits: &[(&str, &str)]) -> String {
+    recipe_of(&with_headers(block(PAGE, "caddyfile", "site")), failure_mode, node, edits)
+}
+
+fn with_headers(site: &str) -> String {
     let imports = [IMPORT, block(PAGE, "caddyfile", "headers")].concat();
-    let site = replaced(block(PAGE, "caddyfile", "site"), &[(IMPORT, &imports), SHIPPED]);
-    recipe_of(&site, failure_mode, node, edits)
+    replaced(site, &[(IMPORT, &imports), SHIPPED])
 }
 
 fn recipe_of(site: &str, failure_mode: &str, node: &str, edits: &[(&str, &str)]) -> String {
@@ -232,13 +235,18 @@ fn caddy_adds_a_value_and_the_file_selects_the_headers() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn the_recipe_of_0_5_limits() {
+fn the_recipes_of_earlier_releases_limit() {
     let Some(program) = installed("caddy") else { return };
-    let node = Node::start(&config());
     let application = Application::start();
-    let site = block(RECIPES_0_5, "caddyfile", "site");
-    let conf = recipe_of(site, "open", &node.http().to_string(), &[]);
-    assert_limits(&caddy(&program, &conf, &application), &application);
+    for page in [RECIPES_0_5, RECIPES_0_6] {
+        let node = Node::start(&config());
+        let mut site = block(page, "caddyfile", "site").to_owned();
+        if page == RECIPES_0_6 {
+            site = with_headers(&site);
+        }
+        let conf = recipe_of(&site, "open", &node.http().to_string(), &[]);
+        assert_limits(&caddy(&program, &conf, &application), &application);
+    }
 }
 
 /// Caddy drops such a header from the check, but its own handlers still see it.
@@ -251,4 +259,11 @@ fn a_key_that_connection_names_still_counts() {
     let headers = [("Key", "ann"), ("Connection", "keep-alive, Key")];
     let statuses = [(); 2].map(|()| proxy.connection().request("GET", "/", &headers, b"").status);
     assert_eq!(statuses, [200, 429]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn no_cache_may_store_a_refusal() {
+    let Some((proxy, node, _application)) = run(&config(), "closed", &[]) else { return };
+    assert_no_refusal_is_stored(&proxy, node, 503);
 }

@@ -14,8 +14,8 @@ use testkit::{Config, Fixture, HttpConnection, Node, wait_until};
 use super::flood::assert_flood_is_limited;
 use super::proxy::{Proxy, replaced};
 use super::site::{
-    NO_HEADER, PER_HOST, assert_limits_by_host, assert_repeated_key_gains_nothing,
-    assert_site_is_unchanged, assert_stall_is_brief,
+    NO_HEADER, PER_HOST, assert_limits_by_host, assert_no_refusal_is_stored,
+    assert_repeated_key_gains_nothing, assert_site_is_unchanged, assert_stall_is_brief,
 };
 use super::{Application, downloaded, flood, free_port};
 
@@ -509,4 +509,13 @@ fn a_repeated_key_gains_nothing() {
         replaced(&conf, &[(ADDRESS, &by_user)])
     });
     assert_repeated_key_gains_nothing(&proxy, &application, "x-user");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn no_cache_may_store_a_refusal() {
+    let Some(program) = program() else { return };
+    let node = Node::start(&config("\"127.0.0.1:0\""));
+    let envoy = start(&program, &address_of(&node), &Application::start(), true);
+    assert_no_refusal_is_stored(&envoy, node, 500);
 }

@@ -145,6 +145,7 @@ const TABLE: &[(Verdict, &str)] = &[
     (DENIED, "POST /login;a=1"),
     (DENIED, "POST /login?/../other"),
     (DENIED, "POST http://shop.example/login"),
+    (DENIED, "POST /./login"),
     (INVALID, "POST /other/..;/login"),
     (REFUSED, "POST /other/../login"),
     (REFUSED, "POST /other/%2e%2E/login"),

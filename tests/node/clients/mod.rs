@@ -23,6 +23,7 @@ mod site;
 mod tier;
 mod tls;
 mod traefik;
+mod visitors;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -21,6 +21,8 @@ use super::{Application, flood, free_port};
 pub(super) const LUA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/lua");
 /// The blocks of release 0.5.0 that the manual has replaced.
 pub(super) const RECIPES_0_5: &str = include_str!("recipes-0.5.0.md");
+/// The same for release 0.6.0.
+pub(super) const RECIPES_0_6: &str = include_str!("recipes-0.6.0.md");
 
 /// The code block of `page` whose first line is `# name` (`-- name` in Lua), without that line.
 #[track_caller]
@@ -205,13 +207,15 @@ pub(super) fn assert_search_override(proxy: &Proxy, resolves_dots: bool) {
     let statuses = spellings.map(post);
     let (passed, denied) = statuses.split_at(2);
     assert_eq!((passed, denied), (&[200; 2][..], &[429; 8][..]), "{}", proxy.log.text());
-    for path in ["/./search", "/a/../search", "/a//%2e%2E/search", "/search/x/.."] {
+    for path in ["/a/../search", "/a//%2e%2E/search", "/search/x/.."] {
         assert_eq!(post(path), if resolves_dots { 429 } else { 400 }, "{path}");
     }
     assert_eq!(connect().request("POST", "/a%2f..%2fsearch", &[], b"").status, 400);
-    // Either the gateway refuses an escaped slash, or the node counts it as a slash too.
-    let status = connect().request("POST", "/%2Fsearch", &[], b"").status;
-    assert!([400, 429].contains(&status), "{status}");
+    // Either the gateway refuses these, or the node counts them as `/search` too.
+    for path in ["/%2Fsearch", "/./search"] {
+        let status = connect().request("POST", path, &[], b"").status;
+        assert!([400, 429].contains(&status), "{path}: {status}");
+    }
 }
 
 /// Suspends, kills and restarts the node. `counts` has the expected statuses of ten requests while

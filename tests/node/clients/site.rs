@@ -189,3 +189,31 @@ pub(super) fn assert_open_without_a_verdict(
         assert_eq!(application.take_request_count(), served, "{status}: {}", proxy.log.text());
     }
 }
+
+/// Asserts that a cache may store what the gateway serves, but not its first refusal. Returns the
+/// status of that refusal.
+#[track_caller]
+fn assert_refusal_is_not_stored(proxy: &Proxy) -> u16 {
+    let stopwatch = Stopwatch::start();
+    loop {
+        let response = proxy.connection().get("/");
+        let is_refusal = response.status != 200;
+        assert_eq!(
+            response.header("Cache-Control"),
+            is_refusal.then_some("no-store"),
+            "{response:?}"
+        );
+        if is_refusal {
+            return response.status;
+        }
+        assert!(stopwatch.elapsed_ms() < 60_000, "the gateway refuses nothing");
+    }
+}
+
+/// Asserts that for a denial, and then without the node, where the failure mode must answer `status`.
+#[track_caller]
+pub(super) fn assert_no_refusal_is_stored(proxy: &Proxy, node: Node, status: u16) {
+    assert_eq!(assert_refusal_is_not_stored(proxy), 429);
+    node.crash();
+    assert_eq!(assert_refusal_is_not_stored(proxy), status);
+}

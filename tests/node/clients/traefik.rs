@@ -10,13 +10,13 @@ use testkit::{Config, HttpConnection, Node, wait_until};
 
 use super::flood::assert_flood_is_limited;
 use super::proxy::{
-    LARGE_COST, Proxy, RECIPES_0_5, assert_deferred_request_passes, assert_outage,
+    LARGE_COST, Proxy, RECIPES_0_5, RECIPES_0_6, assert_deferred_request_passes, assert_outage,
     assert_search_override, block, config, distant_cluster, fixture, installed, replaced,
 };
 use super::site::{
     NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
-    assert_local_limit, assert_open_without_a_verdict, assert_site_is_unchanged,
-    assert_stall_is_brief, example,
+    assert_local_limit, assert_no_refusal_is_stored, assert_open_without_a_verdict,
+    assert_site_is_unchanged, assert_stall_is_brief, example,
 };
 use super::{Application, folder, free_port, hostile};
 
@@ -215,11 +215,25 @@ fn an_answer_without_a_verdict_causes_no_outage() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn the_recipe_of_0_5_limits() {
-    let node = Node::start(&config());
-    let Some(proxy) = traefik_of(RECIPES_0_5, node.http(), &Application::start(), &[]) else {
-        return;
-    };
-    assert_eq!(proxy.flood(8).0, [5, 3, 0], "{}", proxy.log.text());
-    assert_search_override(&proxy, true);
+fn the_recipes_of_earlier_releases_limit() {
+    for page in [RECIPES_0_5, RECIPES_0_6] {
+        let node = Node::start(&config());
+        let Some(proxy) = traefik_of(page, node.http(), &Application::start(), &[]) else {
+            return;
+        };
+        assert_eq!(proxy.flood(8).0, [5, 3, 0], "{}", proxy.log.text());
+        assert_search_override(&proxy, true);
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn no_cache_may_store_a_refusal() {
+    let application = Application::start();
+    let small = ("average: 100\n        burst: 1000", "average: 1\n        burst: 1");
+    for (change, status) in [(small, 429), ((LOCAL, block(PAGE, "yaml", "closed")), 503)] {
+        let node = Node::start(&config());
+        let Some(proxy) = traefik(node.http(), &application, &[change]) else { return };
+        assert_no_refusal_is_stored(&proxy, node, status);
+    }
 }

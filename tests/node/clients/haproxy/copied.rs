@@ -1,4 +1,4 @@
-//! The recipe for SPOE that users have copied from release 0.5.0, with the shipped `spoe.conf`.
+//! The recipes for SPOE that users have copied from earlier releases, with the shipped files.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use super::spoe::{self, INSTALLED, LAST_RULE, PAGE, QUEUE, SHIPPED, assert_queue
 use super::{ABORT_ON_CLOSE, assert_hanging_up_gains_nothing, assert_limits_by_host, logging};
 use crate::clients::Application;
 use crate::clients::proxy::{
-    Proxy, RECIPES_0_5, assert_limits, assert_outage, block, config, installed,
+    Proxy, RECIPES_0_5, RECIPES_0_6, assert_limits, assert_outage, block, config, installed,
 };
 use crate::clients::site::{PER_HOST, assert_repeated_key_gains_nothing};
 
 const KEY: &str = "(txn.rlnode.key) src";
 const DENIAL: &str = "    http-request return status 429";
 
-/// Starts the copied frontend with the shipped backend, after the replacements in `edits`.
+/// Starts the frontend of 0.5.0 with the shipped backend, after the replacements in `edits`.
 #[track_caller]
 fn start_all(config: &Config, edits: &[(&str, &str)]) -> Option<(Proxy, Node, Application)> {
     let copied =
@@ -99,5 +99,17 @@ fn the_lines_of_the_upgrade_notes_mend_it() {
     let Some((proxy, ..)) = &start_all(&Config::new(QUEUE), &[(LAST_RULE, &queue(PAGE))]) else {
         return;
     };
+    assert_queues(proxy);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_recipe_of_0_6_limits_and_queues() {
+    let [current, copied] = [PAGE, RECIPES_0_6]
+        .map(|page| block(page, "haproxy", "frontend").replace(INSTALLED, SHIPPED));
+    let edits = [(&*current, &*copied), (LAST_RULE, &queue(RECIPES_0_6))];
+    let Some((proxy, _node, application)) = spoe::start_all(&config(), &edits) else { return };
+    assert_limits(&proxy, &application);
+    let Some((proxy, ..)) = &spoe::start_all(&Config::new(QUEUE), &edits) else { return };
     assert_queues(proxy);
 }

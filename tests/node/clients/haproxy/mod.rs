@@ -7,6 +7,7 @@ mod lua;
 mod site;
 mod spoe;
 mod tier;
+mod visited;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

@@ -19,7 +19,9 @@ use crate::clients::flood::{LIMIT, assert_flood_is_limited, await_turn, flood_du
 use crate::clients::proxy::{
     Proxy, RECIPES_0_5, assert_limits, assert_outage, block, config, installed, replaced,
 };
-use crate::clients::site::{PER_HOST, assert_repeated_key_gains_nothing, assert_stall_is_brief};
+use crate::clients::site::{
+    PER_HOST, assert_no_refusal_is_stored, assert_repeated_key_gains_nothing, assert_stall_is_brief,
+};
 use crate::clients::{Application, free_port};
 
 pub(super) const PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy.md");
@@ -300,4 +302,16 @@ fn a_repeated_key_gains_nothing() {
 fn a_caller_who_hangs_up_gains_nothing() {
     let Some((proxy, _node, application)) = start_all(&config(), &[ABORT_ON_CLOSE]) else { return };
     assert_hanging_up_gains_nothing(&proxy, &application);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn no_cache_may_store_a_refusal() {
+    for (rule, status) in [(local_rule(), 429), (block(PAGE, "haproxy", "closed"), 503)] {
+        let Some((proxy, node, _application)) = start_all(&config(), &[(local_rule(), rule)])
+        else {
+            return;
+        };
+        assert_no_refusal_is_stored(&proxy, node, status);
+    }
 }

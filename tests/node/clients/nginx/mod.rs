@@ -7,11 +7,13 @@ mod lua_released;
 mod module;
 mod module_faults;
 mod module_floods;
+mod module_sites;
 mod recipe;
 mod replay;
 mod reports;
 mod shared;
 mod tier;
+pub(super) mod visited;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -286,11 +286,11 @@ fn a_reload_loses_no_report() {
     let slow = HeldApplication::start();
     let lines = slow.location() + WORKER_ID;
     let config =
-        Config::new("[[limit]]\nname = 'a'\nrate = '260/30d'\ncount = { status = [401] }\n");
+        Config::new("[[limit]]\nname = 'a'\nrate = '520/30d'\ncount = { status = [401] }\n");
     let edits = [ONE_WORKER, Module.long_timeout(), NOTICES];
     let Some((proxy, node, _application)) = Module.run(&config, &lines, &edits) else { return };
     let old_worker = worker_id(&proxy);
-    let requests: Vec<_> = (0..260).map(|_| slow.hold(&proxy)).collect();
+    let requests: Vec<_> = (0..520).map(|_| slow.hold(&proxy)).collect();
     proxy.signal(Signal::HUP);
     assert!(proxy.log.wait_for("gracefully shutting down", PATIENCE));
     node.suspend();

@@ -197,7 +197,7 @@ fn nginx_may_end_requests_whose_checks_are_queued_or_in_flight() {
         return;
     };
     node.suspend();
-    let callers: Vec<_> = (0..270)
+    let callers: Vec<_> = (0..530)
         .map(|_| {
             let mut caller = proxy.connection();
             caller.send(&request_bytes("GET", "/", &[], b"")).expect("it is sent");
@@ -209,7 +209,7 @@ fn nginx_may_end_requests_whose_checks_are_queued_or_in_flight() {
     assert!(callers.into_iter().all(|mut it| it.receive().is_err()));
     node.signal(Signal::CONT);
     assert!(proxy.log.wait_for("exited with code 0", PATIENCE), "{}", proxy.log.text());
-    assert_eq!(node.metrics().sum("rlnode_frames_total", &[("door", "stream")]), 256);
+    assert_eq!(node.metrics().sum("rlnode_frames_total", &[("door", "stream")]), 512);
 }
 
 #[test]

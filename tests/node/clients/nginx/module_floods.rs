@@ -57,7 +57,7 @@ fn a_flood_of_twenty_thousand_streams_is_limited() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_full_queue_refuses_even_in_the_open_mode() {
-    const HELD: u64 = 65_536 + 256;
+    const HELD: u64 = 65_536 + 512;
     let Some(h2load) = installed("h2load") else { return };
     let _turn = await_turn();
     let lines = format!("{IMAGE} rlnode_failure_mode open;");
@@ -68,7 +68,7 @@ fn a_full_queue_refuses_even_in_the_open_mode() {
     };
     node.suspend();
     let port = proxy.address.port();
-    let flooding = thread::spawn(move || flood(&h2load, port, "-c660 -m100 -n66000"));
+    let flooding = thread::spawn(move || flood(&h2load, port, "-c663 -m100 -n66300"));
     assert!(
         proxy.log.wait_for("too many checks are waiting", 3 * PATIENCE),
         "{}",
@@ -76,8 +76,8 @@ fn a_full_queue_refuses_even_in_the_open_mode() {
     );
     node.signal(Signal::CONT);
     let [passed, denied, refused] = flooding.join().expect("h2load ends");
-    assert_eq!((passed, passed + denied + refused), (1, 66_000));
-    assert!((1..=66_000 - HELD).contains(&refused), "{refused}");
+    assert_eq!((passed, passed + denied + refused), (1, 66_300));
+    assert!((1..=66_300 - HELD).contains(&refused), "{refused}");
 }
 
 /// About half of the requests pass and are reported. `RLNODE_FLOOD_REQUESTS` may set the total.

@@ -10,6 +10,8 @@ use super::{ONE_WORKER, conf, conf_loading, program, start, upstream};
 use crate::clients::Application;
 use crate::clients::proxy::{Proxy, block, replaced};
 
+pub(super) const MODULE_PAGE: &str =
+    include_str!("../../../../docs/connect/recipes/nginx-module.md");
 pub(super) const SOCKET: &str = "/run/rlnode/rlnode.sock";
 pub(super) const LAST_OPTION: &str = "window_s = 10,";
 
@@ -80,7 +82,7 @@ impl Recipe {
     pub(super) fn block(self, name: &str) -> &'static str {
         let page = match self {
             Self::Lua => include_str!("../../../../docs/connect/recipes/nginx-lua.md"),
-            Self::Module => include_str!("../../../../docs/connect/recipes/nginx-module.md"),
+            Self::Module => MODULE_PAGE,
         };
         block(page, "nginx", name)
     }
@@ -160,6 +162,9 @@ macro_rules! shared_tests {
             shared::the_application_s_own_headers_displace_their_family,
             shared::a_queued_request_waits_for_its_turn,
             shared::a_node_that_is_too_old_is_named,
+            shared::no_cache_may_store_a_refusal,
+            shared::a_waiting_request_holds_no_slot_of_limit_conn,
+            shared::the_node_warns_of_an_added_address,
             reports::each_failure_counts_once_however_nginx_comes_to_it,
             reports::a_hang_up_during_auth_delay_is_a_failure,
             reports::a_hung_sign_on_service_blocks_nobody,

@@ -19,7 +19,7 @@ use crate::clients::proxy::{
 };
 use crate::clients::site::{
     PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
-    assert_open_while_starting, assert_stall_is_brief, example,
+    assert_no_refusal_is_stored, assert_open_while_starting, assert_stall_is_brief, example,
 };
 use crate::clients::{Application, hostile};
 
@@ -303,4 +303,41 @@ pub(super) fn a_node_that_is_too_old_is_named(recipe: Recipe) {
 
     assert_eq!(caller.receive().expect("an answer").status, 200);
     assert!(proxy.log.wait_for("the node is too old", PATIENCE), "{}", proxy.log.text());
+}
+
+pub(super) fn no_cache_may_store_a_refusal(recipe: Recipe) {
+    let own_page = "error_page 429 503 /index.html; location = /index.html { root .; }";
+    for (mode, edits, status) in [("local", &[][..], 429), ("closed", &[recipe.error_pages()], 503)]
+    {
+        let lines = recipe.failure_mode(mode) + own_page;
+        let Some((proxy, node, _application)) = recipe.run(&config(), &lines, edits) else {
+            return;
+        };
+        assert_no_refusal_is_stored(&proxy, node, status);
+    }
+}
+
+/// nginx serves these one after the other, unless they all hold a slot while they wait for the node.
+pub(super) fn a_waiting_request_holds_no_slot_of_limit_conn(recipe: Recipe) {
+    let zone = ("http {", "http { limit_conn_zone $binary_remote_addr zone=visitors:1m;");
+    let lines =
+        "limit_conn visitors 1; location = /image { empty_gif; } location = /now { return 204; }";
+    let edits = [ONE_WORKER, zone, recipe.long_timeout()];
+    let Some((proxy, node, _application)) = recipe.run(&config(), lines, &edits) else { return };
+    node.suspend();
+    let callers = [(); 5].map(|()| {
+        let mut caller = proxy.connection();
+        caller.send(&request_bytes("GET", "/image", &[], b"")).expect("it is sent");
+        caller
+    });
+    assert_eq!(proxy.connection().get("/now").status, 204);
+    node.signal(Signal::CONT);
+    assert_eq!(callers.map(|mut it| it.receive().expect("an answer").status), [200; 5]);
+}
+
+pub(super) fn the_node_warns_of_an_added_address(recipe: Recipe) {
+    let lines = format!("set $ip 192.0.2.1; {}", recipe.attributes("ip"));
+    let Some((proxy, node, _application)) = recipe.run(&config(), &lines, &[]) else { return };
+    assert_eq!(proxy.connection().get("/").status, 200);
+    assert!(node.log().wait_for("ignores the `ip` that the gateway adds", PATIENCE));
 }
