@@ -180,8 +180,10 @@ fn two_axum_members_share_one_limit() {
     assert!((50..=130 + stopwatch.elapsed_ms() / 600).contains(&(passed as u64)), "{passed}");
 }
 
+/// The examples have the default time-out of 20 ms.
 #[test]
-fn the_examples_of_the_client_print_what_the_node_answers() {
+#[ignore = "needs the whole machine: scripts/gate timers"]
+fn the_examples_of_the_client_print_the_answers_on_a_quiet_machine() {
     // This is what `reserve` prints after a time-out.
     let unanswered = [
         "max_tokens: 1000\n",

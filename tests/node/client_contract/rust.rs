@@ -20,20 +20,19 @@ const TRANSPORTS: [Listener; 3] = [Listener::Udp, Listener::Stream, Listener::Se
 
 #[test]
 fn the_async_client_keeps_the_contract() {
-    let open = |settings: &Value| -> Box<dyn Adapter> {
-        let runtime = Runtime::new().expect("a runtime");
-        let (addresses, options) = parse(settings);
-        let client = runtime.block_on(async {
-            Client::with_credentials(addresses, options, credentials(settings))
-        });
-        Box::new((client.expect("valid options"), runtime))
-    };
-    Contract { open: &open, transports: &TRANSPORTS }.verify();
+    Contract { open: &open_async, transports: &TRANSPORTS }.verify();
 }
 
 #[test]
 fn the_blocking_client_keeps_the_contract() {
     Contract { open: &open_blocking, transports: &TRANSPORTS }.verify();
+}
+
+#[test]
+#[ignore = "needs the whole machine: scripts/gate timers"]
+fn the_default_time_out_suffices_on_a_quiet_machine() {
+    Contract { open: &open_async, transports: &TRANSPORTS }.verify_default_time_out();
+    Contract { open: &open_blocking, transports: &TRANSPORTS }.verify_default_time_out();
 }
 
 /// Both clients share their rounds.
@@ -44,6 +43,14 @@ fn a_round_races_its_addresses() {
         hosts::write(folder, ips.clone());
         race::verify(&ips, &open_blocking);
     });
+}
+
+fn open_async(settings: &Value) -> Box<dyn Adapter> {
+    let runtime = Runtime::new().expect("a runtime");
+    let (addresses, options) = parse(settings);
+    let client = runtime
+        .block_on(async { Client::with_credentials(addresses, options, credentials(settings)) });
+    Box::new((client.expect("valid options"), runtime))
 }
 
 fn open_blocking(settings: &Value) -> Box<dyn Adapter> {

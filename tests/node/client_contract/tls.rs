@@ -114,7 +114,6 @@ impl Contract<'_> {
         self.each_certificate_of_the_ca_file_is_trusted();
         self.other_credentials_are_errors(secrets, &node);
         self.a_renewed_certificate_ends_the_errors(secrets, &node);
-        self.the_default_time_out_outlasts_a_slow_handshake(secrets, &node);
         self.an_interrupted_handshake_costs_no_check(secrets, &node);
         self.a_restart_leaves_no_request_unchecked(secrets, &mut node);
         self.a_stop_leaves_no_request_unchecked(secrets, &node);
@@ -216,7 +215,9 @@ impl Contract<'_> {
         await_limit(client, "first");
     }
 
-    fn the_default_time_out_outlasts_a_slow_handshake(&self, secrets: &Secrets, node: &Node) {
+    pub(super) fn the_default_time_out_outlasts_a_slow_handshake(&self) {
+        let secrets = Secrets::new();
+        let node = &secrets.start(&plenty("first"));
         repeat_after_stall("an answer to a first call", FIRST_CALL_MARGIN, |attempt| {
             let client = &mut *(self.open)(&secrets.settings(&[node], json!({"timeout_ms": null})));
             let key = format!("slow-handshake-{attempt}");
