@@ -4,12 +4,14 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use testkit::fleet::{HUNDRED_PER_HOUR, left, spend};
 use testkit::log::Log;
 use testkit::process::{Background, finish_within, rlnode_in};
+use testkit::stall::repeat_after_stall;
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Config, Ended, Fleet, Node, wait_until};
 
@@ -17,8 +19,8 @@ use super::operations::node_with_token;
 
 /// A short and light run. Its checks wait for the peers even if other tests fill the machine.
 const LIGHT: &str = "--duration 1500ms --rate 50 --max-wait 1s";
-/// Other tests share the machine, and its stalls can spoil the figures of a run.
-const ATTEMPTS: usize = 6;
+/// A shorter stall causes no partition, which would spoil the figures of a run.
+const STALL_MARGIN: Duration = Duration::from_millis(250);
 
 const WITH_SHARED_BUCKETS: &str = r#"
 [[limit]]
@@ -50,10 +52,9 @@ fn bench(folder: &Path, arguments: &str) -> Ended {
 /// figures must still be those of that code, apart from an overshoot that does not last.
 #[track_caller]
 fn report(folder: &Path, arguments: &str, code: i32) -> Value {
-    let mut report = Value::Null;
-    for _ in 0..ATTEMPTS {
+    repeat_after_stall(arguments, STALL_MARGIN, |_| {
         let ended = bench(folder, &format!("{arguments} --json"));
-        report = serde_json::from_str(&ended.stdout).expect(&ended.stderr);
+        let mut report: Value = serde_json::from_str(&ended.stdout).expect(&ended.stderr);
         let mut is_exceeded = false;
         for limit in report["limits"].as_array_mut().expect("a list") {
             assert_eq!(limit["timeline"].take().as_array().map(Vec::len), Some(60));
@@ -63,14 +64,15 @@ fn report(folder: &Path, arguments: &str, code: i32) -> Value {
             is_exceeded |= exceeded.iter().any(|it| !may_overshoot || *it != "overshoot");
         }
         if ended.code == Some(code) {
-            return report;
+            return Some(report);
         }
         assert!(ended.code == Some(2) && blames_the_machine(&report), "{report:#}");
         if i32::from(is_exceeded) == code && (code == 1 || report["run"]["unanswered"] == 0) {
-            return report;
+            return Some(report);
         }
-    }
-    panic!("each of {ATTEMPTS} runs had wrong figures: {report:#}");
+        testkit::process::report(&format!("wrong figures: {report}"));
+        None
+    })
 }
 
 fn blames_the_machine(report: &Value) -> bool {

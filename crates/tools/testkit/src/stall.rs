@@ -2,18 +2,19 @@
 //!
 //! It is a last resort, for a timer of the product that a test cannot lengthen.
 
-use std::sync::mpsc::{self, TryRecvError};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
+use crate::Stopwatch;
 use crate::process::report;
-use crate::{Stopwatch, pause};
 
-/// The least stall that makes a client's first call miss its default time-out of 20 ms.
+/// The least stall that makes a client's first call miss its default time-out of 20 ms. Ordinary
+/// load causes such stalls, so a test that needs this margin belongs to `scripts/gate timers`.
 pub const FIRST_CALL_MARGIN: Duration = Duration::from_millis(10);
 
 /// A machine that spoils this many attempts is too busy for the test.
-const ATTEMPTS_MAX: usize = 10;
+const ATTEMPTS_MAX: usize = 3;
 
 /// Runs `attempt`, which gets its number and returns `None` if it has missed a timer. That fails the
 /// test, unless the machine has meanwhile stalled a thread for `margin`.
@@ -26,7 +27,7 @@ pub fn repeat_after_stall<T>(
     mut attempt: impl FnMut(usize) -> Option<T>,
 ) -> T {
     for number in 0..ATTEMPTS_MAX {
-        let (result, stall) = watch(margin, || attempt(number));
+        let (result, stall) = watch(|| attempt(number));
         if let Some(result) = result {
             return result;
         }
@@ -36,34 +37,26 @@ pub fn repeat_after_stall<T>(
     panic!("{what}: failed in each of {ATTEMPTS_MAX} attempts");
 }
 
-/// Runs `work`, and returns the longest stall within any two `span`s of it.
+/// Runs `work`, and returns the longest time by which a thread has meanwhile overslept one nap.
 ///
-/// A watcher that oversleeps shows a paused machine. But the scheduler prefers such an idle thread
-/// to the busy ones of the test, so the kernel's count of their waiting is a stall too.
-fn watch<T>(span: Duration, work: impl FnOnce() -> T) -> (T, Duration) {
-    const NAPS: u32 = 10;
+/// Sums of delays, such as the kernel's CPU pressure, grow with any load, and would excuse every
+/// failure beside other tests.
+pub fn watch<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    const NAP: Duration = Duration::from_millis(5);
     let (working, end) = mpsc::channel::<()>();
+    let mut nap = Stopwatch::start();
     let watcher = thread::spawn(move || {
         let mut longest = Duration::ZERO;
-        while end.try_recv() == Err(TryRecvError::Empty) {
-            let stopwatch = Stopwatch::start();
-            let waited_before = cpu_pressure();
-            // An exchange between processes also needs the CPU several times.
-            (0..NAPS).for_each(|_| pause(2 * span / NAPS));
-            let overslept = stopwatch.elapsed().saturating_sub(2 * span);
-            let waited = cpu_pressure().saturating_sub(waited_before);
-            longest = longest.max(overslept).max(waited);
+        loop {
+            let has_ended = end.recv_timeout(NAP) == Err(RecvTimeoutError::Disconnected);
+            longest = longest.max(nap.elapsed().saturating_sub(NAP));
+            if has_ended {
+                return longest;
+            }
+            nap = Stopwatch::start();
         }
-        longest
     });
     let result = work();
     drop(working);
     (result, watcher.join().expect("the watcher only sleeps"))
-}
-
-/// The time since boot in which threads have waited for a CPU, or zero if the kernel does not count it.
-fn cpu_pressure() -> Duration {
-    let text = std::fs::read_to_string("/proc/pressure/cpu").unwrap_or_default();
-    let total_us = text.split_whitespace().find_map(|it| it.strip_prefix("total=")?.parse().ok());
-    Duration::from_micros(total_us.unwrap_or(0))
 }
