@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use limiter::{Op, Request};
+use relay::{LinkProfile, Relay};
 use serde_json::{Value, json};
 use testkit::resp::RespClient;
 use testkit::stall::repeat_after_stall;
@@ -11,7 +12,8 @@ use testkit::time::PATIENCE;
 use testkit::{Answer, Fleet, Listener, Node, check, pause, run, run_in, wait_until};
 
 use super::{
-    CLUSTER, LOGIN, LOGINS, VOTERS, ask_leader, await_voters, decide, logins, until_answered,
+    CLUSTER, LOGIN, LOGINS, STALL_MARGIN, VOTERS, answered, ask_leader, await_voters, decide,
+    is_unanswered, logins,
 };
 use crate::grpc::{Descriptor, GrpcClient, call};
 
@@ -39,6 +41,20 @@ fn start_in(cluster: &str, limits: &str) -> (Fleet, Vec<Node>) {
     (fleet, nodes)
 }
 
+/// Envoy's calls get the needed wait at most. Only a long round trip makes that enough for a busy
+/// machine.
+fn start_with_distant_asker(limits: &str) -> (Relay, Vec<Node>) {
+    let limits = format!("{VOTERS}{LOGINS}{limits}");
+    let (fleet, relay) = Fleet::behind_relay(&NAMES, CALM_CLUSTER, &limits, 1);
+    let delay = Duration::from_millis(150);
+    for voter in 0..ASKER {
+        relay.set_profile(voter, ASKER, LinkProfile { delay, ..LinkProfile::default() });
+    }
+    let nodes = fleet.start();
+    await_voters(&nodes);
+    (relay, nodes)
+}
+
 /// Runs `rlnode WORDS` against `node`, and returns its output.
 #[track_caller]
 pub(super) fn command(node: &Node, words: &str) -> String {
@@ -57,25 +73,25 @@ fn leaders_answer(node: &Node, request: &Request<'_>) -> Answer {
     ask_leader(&node.stream_path(), request, 1).remove(0)
 }
 
-/// A node may trust what it knows of a spent key for a second.
+/// A node may trust what it knows of a spent key for a second, or still recover from a fault.
 #[track_caller]
 fn await_left(node: &Node, endpoint: &str, key: &str, units: u64) {
-    wait_until(&format!("{units} left of `{key}`"), PATIENCE, || {
-        leaders_answer(node, &check(endpoint, key).with_op(Op::Peek)).remaining == Some(units)
+    wait_until(&format!("{units} left of `{key}`"), 3 * PATIENCE, || {
+        let answer = decide(node, check(endpoint, key).with_op(Op::Peek));
+        !is_unanswered(&answer.reason) && answer.remaining == Some(units)
     });
 }
 
-/// Repeats `attempt` with a new key until none of its checks was short of time. Envoy's calls get
-/// the needed wait at most, which a busy machine can exceed. That excuses only denials, so
-/// `attempt` itself must assert that no check passes wrongly.
+/// Runs `attempt`, whose checks at `node` the leader must answer. After a stall, it runs again with
+/// a new key. That excuses only denials, so `attempt` must assert that no check passes wrongly.
 #[track_caller]
-fn when_answered<T>(node: &Node, mut attempt: impl FnMut(&str) -> T) -> T {
+fn when_answered<T>(node: &Node, mut attempt: impl FnMut(usize) -> T) -> T {
     let unanswered = || node.status()["exact"]["unanswered"].take();
-    let calm = (0..50).find_map(|round| {
+    repeat_after_stall("the leader answers every check", STALL_MARGIN, |round| {
         let before = unanswered();
-        Some(attempt(&round.to_string())).filter(|_| unanswered() == before)
-    });
-    calm.expect("some checks are answered in time")
+        let result = attempt(round);
+        (unanswered() == before).then_some(result)
+    })
 }
 
 #[test]
@@ -128,7 +144,7 @@ fn a_denied_request_costs_nothing_in_exact_or_ordinary_limits() {
                   [[limit]]\nname = \"bytes\"\nendpoint = \"/login\"\nunit = \"bytes\"\nrate = \"1000/day\"\n\
                   [[envoy]]\ndescriptor = [\"user\"]\nkey = \"{user}\"\nendpoint = \"/login\"\n\
                   [node.d.listen]\nenvoy = \"127.0.0.1:0\"\n";
-    let (_fleet, nodes) = start_in(CALM_CLUSTER, limits);
+    let (_relay, nodes) = start_with_distant_asker(limits);
     let node = &nodes[ASKER];
     let upload = |bytes| {
         leaders_answer(node, &check(LOGIN, "alice").with_cost(1).with_unit_cost(b"bytes", bytes))
@@ -182,9 +198,9 @@ fn operator_commands_reservations_reloads_and_restarts_keep_the_count() {
     assert_eq!(decide(&nodes[ASKER], check(LOGIN, "mallory")).reason, "banned");
 
     let reserve = json!({"endpoint": "/chat", "key": "dave", "cost": 4_000, "min_cost": 100, "max_wait_ms": 1_000});
-    let reserved = until_answered(|| post(&nodes[ASKER], "/v1/reserve", &reserve));
+    let reserved = answered(|| post(&nodes[ASKER], "/v1/reserve", &reserve));
     assert_eq!(reserved["reservation"]["granted"]["requests"], 1_000, "{reserved}");
-    assert_eq!(until_answered(|| post(&nodes[0], "/v1/reserve", &reserve))["allowed"], false);
+    assert_eq!(answered(|| post(&nodes[0], "/v1/reserve", &reserve))["allowed"], false);
     for node in [1, 2, ASKER] {
         post(
             &nodes[node],
@@ -325,7 +341,7 @@ fn a_stop_with_storage_and_a_restart_settle_what_no_leader_has_answered() {
                 json!({"key": key, "endpoint": "/quota", "cost": 10, "max_wait_ms": max_wait_ms});
             post(&nodes[ASKER], "/v1/reserve", &call)
         };
-        let ids = [(); 3].map(|()| until_answered(|| reserve(1_000))["reservation"]["id"].take());
+        let ids = [(); 3].map(|()| answered(|| reserve(1_000))["reservation"]["id"].take());
         nodes[..ASKER].iter().for_each(Node::suspend);
         assert_eq!(reserve(50)["allowed"], false);
         // Two messages can be in flight, so only the first commit is sent.
@@ -363,7 +379,7 @@ fn rows_after_steady_commits() -> u64 {
     let (_fleet, nodes) = start_in(CALM_CLUSTER, &format!("{limit}[memory]\nmax = \"1MiB\"\n"));
     let call = json!({"key": "ann", "endpoint": "/quota", "cost": 9, "max_wait_ms": 1_000});
     for _ in 0..600 {
-        let reserved = until_answered(|| post(&nodes[ASKER], "/v1/reserve", &call));
+        let reserved = answered(|| post(&nodes[ASKER], "/v1/reserve", &call));
         let id = &reserved["reservation"]["id"];
         post(&nodes[ASKER], "/v1/commit", &json!({"id": id, "cost": 1}));
     }

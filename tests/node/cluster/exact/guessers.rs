@@ -9,8 +9,8 @@ use testkit::http::HttpConnection;
 use testkit::time::PATIENCE;
 use testkit::{Node, wait_until};
 
+use super::answered;
 use super::sequences::post;
-use super::until_answered;
 
 pub(super) const LIMITS: [&str; 2] = ["lockout", "exact-lockout"];
 
@@ -80,7 +80,7 @@ impl Guesser {
             _ => json!({"max_wait_ms": 1_000}),
         };
         let mut answer = if self.limit.starts_with("exact") {
-            until_answered(|| self.ask(node, route, body()))
+            answered(|| self.ask(node, route, body()))
         } else {
             self.ask(node, route, body())
         };

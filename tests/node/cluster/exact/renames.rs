@@ -9,7 +9,7 @@ use testkit::time::PATIENCE;
 use testkit::{Fleet, Node, check, wait_until};
 
 use super::features::command;
-use super::{VOTERS, ask_leader, await_voters};
+use super::{LOGINS, VOTERS, ask_leader, await_voters};
 
 fn limit(name: &str) -> String {
     format!(
@@ -22,7 +22,7 @@ fn limit(name: &str) -> String {
 #[test]
 fn a_rename_host_by_host_keeps_replicated_and_exact_usage() {
     let names = ["a", "b", "c"];
-    let limits = [VOTERS, &limit("exact"), &limit("shared")].concat();
+    let limits = [VOTERS, LOGINS, &limit("exact"), &limit("shared")].concat();
     let fleet = Fleet::with(&names, STEADY_CLUSTER, &limits);
     let old = fs::read_to_string(fleet.folder().join("cluster.toml")).unwrap();
     let new = old.replace("keys =", "name = 'large'\noriginal_name = 'key=alice'\nkeys =");

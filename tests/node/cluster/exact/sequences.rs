@@ -22,7 +22,7 @@ use super::guessers::{self, Guesser};
 use super::model::{PAID, UsageModel};
 use super::subscribers::{self, Subscriber};
 use super::typists::{self, Typist};
-use super::{CLUSTER, VOTERS, await_voters, hosts};
+use super::{CLUSTER, LOGINS, VOTERS, await_voters, hosts};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const LIMITS: [&str; 6] =
@@ -310,7 +310,7 @@ impl SeededKeys {
 
 fn play(seeds: Range<u64>, size: usize) {
     let (fleet, mut rng) = (
-        Fleet::with(&NAMES, CLUSTER, &format!("{VOTERS}{STORAGE}")),
+        Fleet::with(&NAMES, CLUSTER, &format!("{VOTERS}{STORAGE}{LOGINS}")),
         Rng::new(seeds.start).fork(1),
     );
     if size == 1 {

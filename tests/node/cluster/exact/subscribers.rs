@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Node, wait_until};
 
+use super::answered;
 use super::model::PAID;
 use super::sequences::post;
-use super::until_answered;
 
 const LIMITS: [&str; 2] = ["subscription", "exact-subscription"];
 
@@ -69,8 +69,7 @@ impl Subscriber {
     pub(super) fn await_period(&self, nodes: &[Node]) {
         let end_minute = |it: &Value| it["reset_at_ms"].as_u64().map(|ms| (ms + 30_000) / 60_000);
         for (limit, used) in LIMITS.into_iter().zip(self.used).filter(|(_, used)| *used > 0) {
-            let twin =
-                until_answered(|| ask(&nodes[0], limit, &format!("twin-{}", self.seed), "check"));
+            let twin = answered(|| ask(&nodes[0], limit, &format!("twin-{}", self.seed), "check"));
             let end = end_minute(&twin).expect("a used window has an end");
             for (host, node) in nodes.iter().enumerate() {
                 wait_until(&format!("`{limit}` of {host} to suit {self:?}"), 3 * PATIENCE, || {

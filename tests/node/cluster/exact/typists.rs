@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Node, wait_until};
 
+use super::answered;
 use super::sequences::post;
-use super::until_answered;
 
 pub(super) const LIMITS: [&str; 2] = ["log", "exact-log"];
 const UNITS: u64 = 100;
@@ -121,7 +121,7 @@ impl Typist {
             let known_ms = entry.known_ms.expect("the nodes agree on the usage");
             for (host, node) in nodes.iter().enumerate() {
                 let before_ms = unix_ms();
-                let answer = until_answered(|| self.peek(node, cost));
+                let answer = answered(|| self.peek(node, cost));
                 let wait_ms = answer["retry_after_ms"].as_u64().expect("a wait");
                 let [earliest, latest] = [before_ms, unix_ms()].map(|it| it + wait_ms - PERIOD_MS);
                 assert!(
