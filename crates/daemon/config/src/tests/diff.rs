@@ -1,6 +1,7 @@
 //! The preview of a new file, and whether it agrees with a limiter that reloads.
 
 use limiter::{Limiter, Op, Request, StoreConfig};
+use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
 use super::*;
@@ -163,31 +164,63 @@ fn an_original_name_is_unique_hidden_in_errors_and_written_again() {
     assert_eq!(accepted(&write_limits(&plan)).plan.fingerprint(), plan.fingerprint());
 }
 
+const KEYS: &[&str] = &["keys = 'k1'", "keys = 'k2'", "keys = ['k1', 'k2']"];
+const ENDPOINTS: &[&str] = &[
+    "endpoint = '/x'",
+    "endpoint = '/x*'",
+    "endpoint = ['/*', '/xy']",
+    "endpoint = '*y'",
+    "endpoint = 'GET /x'",
+    "endpoint = 'POST /x*'",
+    "endpoint = '/x/{id}'",
+    "endpoint = 'POST /{area}/7'",
+];
+const VALUES: &[&str] = &[
+    "ips = '10.0.0.0/16'",
+    "ips = ['10.0.0.0/8', '10.0.0.1']",
+    "present = 'ip'",
+    "present = 'agent'",
+    "absent = 'agent'",
+    "attributes.agent = 'bot'",
+    "attributes.agent = 'app'",
+    "match.agent = '*bot*'",
+    "match.agent = ['app*', 'bot']",
+    "match.key = '*1'",
+];
+
 fn any_file() -> impl Strategy<Value = String> {
-    let any_of = |lines: &'static [&'static str]| prop::sample::select(lines);
-    let lines = [
-        any_of(&["", "keys = 'k1'", "keys = 'k2'", "keys = ['k1', 'k2']"]),
-        any_of(&["", "", "endpoint = '/x'", "endpoint = '/x*'", "endpoint = ['/*', '/xy']"]),
-        any_of(&[
-            "present = 'ip'",
-            "match.ip = '*.1'",
-            "ips = '10.0.0.0/16'",
-            "ips = ['10.0.0.0/8', '10.0.0.1']",
-        ]),
-        any_of(&["", "", "", "unlimited = true"]),
-    ];
+    let maybe = |lines: &'static [&'static str]| prop_oneof![Just(""), select(lines)];
+    let quota = select(&["", "", "", "unlimited = true"][..]);
+    let lines = (maybe(KEYS), maybe(ENDPOINTS), select(VALUES), quota)
+        .prop_map(|lines| <[&str; 4]>::from(lines).join(";"));
     let names = Just(["name = 'o'", "name = 'p'", "name = 'q'"]).prop_shuffle();
-    let limit = any_of(&["", "", "endpoint = '/x*'", "keys = ['k1', 'k3']"]);
+    let limit = maybe(&["endpoint = '/x*'", "keys = ['k1', 'k3']"]);
     let files =
         (limit, names, prop::collection::vec(lines, 0..4)).prop_map(|(limit, names, all)| {
-            let overrides: Vec<_> = names
-                .iter()
-                .zip(all)
-                .map(|(name, it)| format!("{name};{}", it.join(";")))
-                .collect();
+            let overrides: Vec<_> =
+                names.iter().zip(all).map(|(name, lines)| format!("{name};{lines}")).collect();
             file(limit, &Vec::from_iter(overrides.iter().map(String::as_str)))
         });
-    files.prop_filter("a valid file", |it| read(it).is_ok())
+    files.prop_filter("two rules conflict", |it| !has_conflict(it))
+}
+
+/// Any other error must fail the test, so that no kind of condition drops out unnoticed.
+fn has_conflict(file: &str) -> bool {
+    let Err(error) = read(file) else { return false };
+    let error = error.to_string();
+    error.contains("neither is more specific") || error.contains("the limit itself does not apply")
+}
+
+/// Two random files differ in so much that one foreseen loss can hide an omitted one.
+#[test]
+fn the_preview_omits_no_loss_from_one_changed_condition() {
+    let conditions = [KEYS, ENDPOINTS, VALUES].concat();
+    let with = |condition| file("", &[&format!("name = 'o';{condition}")]);
+    for old in &conditions {
+        for new in &conditions {
+            assert_losses_are_foreseen(&with(old), &with(new));
+        }
+    }
 }
 
 proptest! {
@@ -202,10 +235,13 @@ proptest! {
 fn assert_losses_are_foreseen(old: &str, new: &str) {
     let mut requests = Vec::new();
     for key in ["k1", "k2", "k3"] {
-        for endpoint in ["/x", "/xy", "/z"] {
+        for endpoint in ["/x", "GET /x", "POST /x", "/xy", "GET /x/7", "POST /x/7", "/z"] {
             let request = Request::check(endpoint.as_bytes(), key.as_bytes());
             for ip in ["", "10.0.0.1", "10.0.0.2", "10.1.0.2", "192.0.2.1"] {
-                requests.push(request.clone().with_attribute(b"ip", ip.as_bytes()));
+                let request = request.clone().with_attribute(b"ip", ip.as_bytes());
+                for agent in ["", "bot", "app", "AppBot"] {
+                    requests.push(request.clone().with_attribute(b"agent", agent.as_bytes()));
+                }
             }
         }
     }
