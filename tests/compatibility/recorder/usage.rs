@@ -4,13 +4,13 @@ use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use testkit::fleet::{await_connected, await_reachable};
+use testkit::fleet::{await_connected, await_left, await_reachable};
 use testkit::resp::RespClient;
 use testkit::time::PATIENCE;
 use testkit::{Node, pause, wait_until};
 
 use super::tap::Tap;
-use super::{Recorder, make_calls, spawn_released};
+use super::{Recorder, make_calls, released, spawn_released};
 use crate::frames::{hex_of, open_session};
 use crate::handover::{Recorded, begin_restart, take_over};
 use crate::node::{SHOP_TOKEN, write_private};
@@ -140,6 +140,23 @@ fn gap() {
     record_journal(&recorder, &site, "a");
 }
 
+/// The member `a` gains a limit in which `b` already has usage.
+#[test]
+#[ignore = "records a release: see tests/compatibility/README.md"]
+fn fetch() {
+    let recorder = Recorder::new("fetch");
+    let site = Site::behind_fronts(&recorder.release, "fetch.toml", &["b"]);
+    let tap = Tap::start(&site);
+    let b = spawn_released(&site, "b").await_ready();
+    spend_one(&b);
+    let a = site.spawn_without_gained(released(&[])).await_ready();
+    pause(SETTLING);
+    site.reload_with_shared_file(&a);
+    await_left(&a, "other", 99);
+    pause(SETTLING);
+    recorder.write("link.txt", tap.link(["a", "b"]));
+}
+
 fn spend_one(node: &Node) {
     let body = br#"{"key": "other", "endpoint": "token"}"#;
     assert_eq!(node.connection().request("POST", "/v1/check", &[], body).json()["allowed"], true);
@@ -190,7 +207,10 @@ pub(super) fn record_handover(
 /// Lets the members query each other, and stops `b`, which is the first of `nodes`.
 fn record_link(recorder: &Recorder, tap: &Tap, nodes: [Node; 2]) {
     await_connected(&nodes);
+    let scenario = recorder.release.scenario();
+    make_calls(&scenario.link, &nodes[0]);
     for node in &nodes {
+        make_calls(&scenario.link_checks, node);
         for target in ["/v1/fleet", "/v1/top", "/v1/top?by=units"] {
             assert_eq!(node.connection().get(target).status, 200);
         }

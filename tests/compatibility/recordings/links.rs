@@ -2,20 +2,24 @@
 
 use serde_json::json;
 use testkit::Node;
-use testkit::fleet::{await_cluster, await_reachable};
+use testkit::fleet::{await_cluster, await_left, await_reachable, left};
+use testkit::process::rlnode;
 use wire::exact::{read_message, write_message};
 use wire::peer::{self, BatchWriter, PeerDecoded, PeerFrame, decode_peer};
 
 use super::Release;
 use super::played_peer::{PlayedPeer, Query};
+use super::scenario::await_answers;
 use super::site::Site;
-use super::transcript::{self, ACK, LEAVE, Line, RECEIPTS};
+use super::transcript::{self, ACK, LEAVE, Line, MERGE, RECEIPTS};
 use crate::frames::{assert_goaway, hex_of, open_session};
 use crate::node::spawn;
 use crate::pattern;
 use crate::promise::Promises;
 
 const LOSS: &str = "rolling upgrades: old and new members refuse each other, or count apart";
+/// The step of a merge that asks for the usage of some limits.
+const FETCH: u8 = 8;
 
 #[test]
 fn a_member_applies_the_batches_of_a_released_one() {
@@ -44,6 +48,28 @@ fn a_member_sends_clients_to_a_released_one_with_a_vacancy() {
     }
 }
 
+#[test]
+fn a_member_fetches_the_usage_of_a_gained_limit_from_a_released_one() {
+    for release in Release::since("0.6.0") {
+        let _promises = release.promises(LOSS);
+        let site = Site::cluster(&release, "fetch.toml", &["b"]);
+        let lines = transcript::read(&release.text("fetch/link.txt"));
+        let is_fetch = |it: &Line| it.frame.kind() == MERGE && it.frame.payload()[0] == FETCH;
+        let fetch = lines.iter().position(is_fetch).expect("`a` fetches");
+        let peer = PlayedPeer::start(&site, &lines);
+        let node = site.spawn_without_gained(rlnode(&[]));
+        peer.play(&lines[..fetch]);
+        let node = node.await_ready();
+        await_reachable(&node, 2);
+
+        site.reload_with_shared_file(&node);
+        assert_eq!(peer.receive(MERGE, &[FETCH]).0, lines[fetch].frame.0);
+        assert_eq!(left(&node, "other"), 100, "only the fetch brings the usage");
+        peer.play(&lines[fetch..]);
+        await_left(&node, "other", 99);
+    }
+}
+
 /// Starts `a`, and plays the part of `b` in `link` to it.
 pub(super) fn play_until_leave(site: &Site, link: &str) -> (PlayedPeer, Node) {
     let lines = transcript::read(link);
@@ -67,6 +93,7 @@ fn assert_follows(recording: &str) {
         let leave = lines.iter().position(|it| it.frame.kind() == LEAVE).expect("`b` leaves");
         let (peer, node) = play_until_leave(&site, &link);
         check_reports(&release, &node, &mut promises);
+        await_answers(&release.scenario().link_checks, "", &node, &mut promises);
         check_replies(&lines, &peer, &mut promises);
         // The node acknowledges with the type of frame that the release has used.
         let mut sent = lines.iter().filter(|it| it.from == "a").map(|it| it.frame.kind());
@@ -127,7 +154,8 @@ fn every_recorded_frame_is_written_as_it_was_read() {
             ["batches", "snapshot", "partition", "voters"].map(|it| format!("{it}/link.txt"));
         let receipts = (release.version != "0.3.0").then_some("partition/receipts.txt");
         let doubts = release.path("doubts.toml").exists().then_some("doubts/link.txt");
-        let others = ["voters/founding.txt"].into_iter().chain(receipts).chain(doubts);
+        let fetch = release.path("fetch.toml").exists().then_some("fetch/link.txt");
+        let others = ["voters/founding.txt"].into_iter().chain(receipts).chain(doubts).chain(fetch);
         for file in links.iter().map(String::as_str).chain(others) {
             for (number, line) in (1..).zip(transcript::read(&release.text(file))) {
                 let fault = match decode_peer(&line.frame.0) {

@@ -19,6 +19,10 @@ pub(crate) struct Scenario {
     pub(crate) apart: Vec<Call>,
     pub(super) checks: Vec<Call>,
     #[serde(default)]
+    pub(crate) link: Vec<Call>,
+    #[serde(default)]
+    pub(crate) link_checks: Vec<Call>,
+    #[serde(default)]
     pub(crate) standalone: Vec<Call>,
     #[serde(default)]
     pub(super) standalone_checks: Vec<Call>,

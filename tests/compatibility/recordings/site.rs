@@ -88,12 +88,28 @@ impl Site {
     }
 
     /// Starts the voter `a` by `command`, from a file that also has the limits of `added.toml`.
-    pub(crate) fn spawn_with_added(&self, release: &Release, mut command: Command) -> Node {
+    pub(crate) fn spawn_with_added(&self, release: &Release, command: Command) -> Node {
         let mut file = fs::read_to_string(self.path("cluster.toml")).expect("our own file");
         if release.path("added.toml").exists() {
             file += &release.text("added.toml");
         }
-        write_private(&self.path("a.toml"), &file);
+        self.spawn_with_own_file(&file, command)
+    }
+
+    /// Starts the member `a` by `command`, without the limit `gained` of `fetch.toml`.
+    pub(crate) fn spawn_without_gained(&self, command: Command) -> Node {
+        let file = fs::read_to_string(self.path("cluster.toml")).expect("our own file");
+        self.spawn_with_own_file(&file.replace("gained", "former"), command)
+    }
+
+    /// Gives the member `a` the file of the others.
+    pub(crate) fn reload_with_shared_file(&self, a: &Node) {
+        fs::copy(self.path("cluster.toml"), self.path("a.toml")).expect("our own files");
+        assert_eq!(a.connection().request("POST", "/v1/reload", &[], b"").status, 200);
+    }
+
+    fn spawn_with_own_file(&self, file: &str, mut command: Command) -> Node {
+        write_private(&self.path("a.toml"), file);
         command.args(["--config", "a.toml", "--node", "a"]).current_dir(self.folder.path());
         Node::spawn_unready(Fixture::shared(&self.folder, "a"), command)
     }
