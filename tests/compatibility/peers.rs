@@ -7,6 +7,7 @@ pub(crate) mod reader;
 
 use testkit::time::PATIENCE;
 use testkit::{Node, wait_until};
+use wire::peer::{PeerDecoded, PeerFrame, decode_peer, write_refused};
 
 use crate::frames::bytes_of;
 use crate::promise::{Promises, text};
@@ -136,11 +137,23 @@ fn frames_of_nodes_are_as_they_were() {
         let frame = written(&format!("../../crates/core/wire/tests/peer/vectors/{name}"));
         let found = format!("{} {:016x}", frame.len(), fnv(&frame));
         let other = (found != expected).then(|| "its bytes are others".to_owned());
-        let unread = wire::peer::decode_peer(&frame).err().map(|error| format!("{error:?}"));
+        let unread = decode_peer(&frame).err().map(|error| format!("{error:?}"));
         let faults: Vec<_> = other.into_iter().chain(unread).collect();
         promises.check(&format!("the frame `{name}`"), &faults);
     }
     promises.assert_kept();
+}
+
+#[test]
+fn a_refusal_names_its_sender_as_it_did() {
+    let _promise = Promises::new(LOSS);
+    let frame = written("peers/refused_named.hex");
+    let Ok(PeerDecoded::Frame(PeerFrame::Refused(read))) = decode_peer(&frame) else {
+        panic!("the frame is not read as a refusal");
+    };
+    let mut rewritten = Vec::new();
+    write_refused(&mut rewritten, read.refusal, &read.text, read.node.as_deref());
+    assert_eq!(rewritten, frame);
 }
 
 /// FNV-1a of 64 bits, which names bytes in a few lines.

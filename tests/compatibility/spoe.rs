@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use serde::Deserialize;
 use serde_json::Value;
 use testkit::Stopwatch;
-use testkit::spop::SpopClient;
+use testkit::spop::{SpopClient, notify};
 use testkit::time::PATIENCE;
 
 use crate::node::start;
@@ -68,4 +68,24 @@ fn haproxy_is_answered_as_it_was() {
     }
     promises.assert_kept();
     metrics::assert_kept("metrics/spoe.txt", node.metrics().text());
+}
+
+/// The variable `report` is opaque, so no file can hold this message.
+#[test]
+fn a_report_counts_as_it_did() {
+    let _promise = Promises::new(LOSS);
+    let limit = "name = 'traffic'\nrate = '1000/10d'\ncount = { status = [206], bytes = true }";
+    let node = start(&format!("{{listen}}\nspoe = '127.0.0.1:0'\n[[limit]]\n{limit}"));
+    let mut client = SpopClient::connect(&node);
+    let request = [("target", "/"), ("method", "GET"), ("address", "192.0.2.1")];
+    for (status, bytes) in [("200", "1000"), ("206", "600"), ("206", "400")] {
+        let ack = client.check(&request);
+        assert_eq!(ack.get("verdict"), Some("allowed"));
+        let token = &*ack.binaries["report"];
+        let report =
+            [("report", token), ("status", status.as_bytes()), ("bytes", bytes.as_bytes())];
+        client.send(&notify(1, &report));
+        client.receive();
+    }
+    assert_eq!(client.check(&request).get("denied_by"), Some("traffic"));
 }

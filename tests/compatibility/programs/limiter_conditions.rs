@@ -1,6 +1,6 @@
 //! Programs of release 0.6.0 that select requests by lists and wildcards.
 
-use limiter::{Limit, Plan, Quota, Selector, Unmatched};
+use limiter::{Limit, PATTERN_BYTES_MAX, PATTERNS_MAX, Plan, Quota, Selector, Unmatched};
 
 #[test]
 fn a_selector_takes_conditions_and_tells_them() {
@@ -17,4 +17,9 @@ fn a_selector_takes_conditions_and_tells_them() {
     assert_eq!(selector.exact_attributes().count(), 0);
     let limit = Limit { selector, ..Limit::new("bots", Quota::Deny) };
     assert!(Plan::compile(vec![limit], Unmatched::Allow).is_ok());
+}
+
+#[test]
+fn the_bounds_of_patterns_are_as_they_were() {
+    assert_eq!([PATTERN_BYTES_MAX, PATTERNS_MAX], [1_024_usize, 65_536]);
 }

@@ -45,3 +45,14 @@ async fn a_program_of_0_5_0_reads_what_needs_attention() {
     assert!(status.certificate_expiry.due_s < status.certificate_expiry.unix_s);
     assert_eq!(status.cluster.shares.passed_late, 0_u64);
 }
+
+#[tokio::test]
+async fn a_program_of_0_6_0_reads_the_load_of_replication() {
+    let _promise = Promises::new(LOSS);
+    let fleet = MemberFleet::new(&["a"]);
+    let status = fleet.start_all().await[0].status_now().await;
+    let _depend_on_the_machine: [u64; 2] = [status.busy_percent, status.cluster.behind_ms];
+    assert_eq!(status.cluster.fetching, Vec::<String>::new());
+    assert_eq!(status.cluster.counts.deltas_expired, 0_u64);
+    assert_eq!(status.transport.retried, 0_u64);
+}

@@ -114,3 +114,11 @@ async fn a_limiter_or_a_node_decides_as_it_did() {
     assert_eq!(get(&layer("absent.sock", OnSilence::Open), "/", &[]).await.status(), 200);
     assert_eq!(get(&layer("absent.sock", OnSilence::Closed), "/", &[]).await.status(), 503);
 }
+
+#[tokio::test]
+async fn a_layer_of_0_6_0_refuses_two_different_keys() {
+    let _promise = Promises::new(LOSS);
+    let layer = RateLimitLayer::new(Rate::per_hour(9)).key_header("key");
+    assert_eq!(get(&layer, "/", &[("key", "a"), ("key", "a")]).await.status(), 200);
+    assert_eq!(get(&layer, "/", &[("key", "a"), ("key", "b")]).await.status(), 400);
+}
