@@ -227,6 +227,27 @@ fn the_go_client_keeps_the_contract() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: scripts/gate timers"]
+fn the_default_time_out_suffices_on_a_quiet_machine() {
+    let verify = |program: &str, script: Option<&str>, arguments: &[&str], transports| {
+        let open = opener(|| {
+            let mut command = with_package(Command::new(program), false);
+            command.args(script.map(source)).args(arguments);
+            command
+        });
+        Contract { open: &open, transports }.verify_default_time_out();
+    };
+    for runtime in ["blocking", "asyncio"] {
+        verify("python3", Some("python/tests/adapter.py"), &[runtime], &ALL_TRANSPORTS);
+    }
+    if is_node_client_built() {
+        verify("node", Some("node/test/adapter.mjs"), &[], &[Listener::Udp, Listener::Stream]);
+    }
+    let Some(adapter) = downloaded("go-programs/adapter", "the Go client") else { return };
+    verify(&adapter.to_string_lossy(), None, &[], &ALL_TRANSPORTS);
+}
+
+#[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_go_example_limits() {
     let Some(programs) = downloaded("go-programs", "the Go client") else { return };
