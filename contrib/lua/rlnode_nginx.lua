@@ -131,7 +131,7 @@ function link:dequeue()
 end
 
 function link:may_send()
-    if self.queued == 0 or self.in_flight == self.options.in_flight_max then
+    if self.queued == 0 or self.in_flight == IN_FLIGHT_MAX then
         return false
     end
     -- Frames that were lost or given up never get a reply, and must not hold back others.
@@ -410,7 +410,6 @@ local function new(options)
         attributes = options.attributes or {},
         error_pages = options.error_pages,
         ambiguous_paths = options.ambiguous_paths,
-        in_flight_max = IN_FLIGHT_MAX,
         was_empty = {},
         unanswered = 0,
         warns_at_s = 0,

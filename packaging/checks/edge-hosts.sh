@@ -49,7 +49,10 @@ without_comments() { sed -E 's/ *#.*//; s/^ +//; /^$/d'; }
 query() { curl -fs http://127.0.0.1:9090/api/v1/query --data-urlencode "query=$1" | jq -r '.data.result[].value[1]'; }
 
 # A reload returns before the gateway's new workers serve.
-is_checking() { [[ $(statuses "http://$1/a/..;/b") == '1 400' ]]; }
+# Shadow mode serves even an ambiguous path, so only the node can tell that they have asked.
+is_checking() {
+    [[ $(statuses "http://$1/a/..;/b") =~ ^1\ (200|404)$ && $(on "$1" rlnode status) == *'would get 400'* ]]
+}
 
 certificate_end() { curl -fs "http://$1:7483/metrics" | sed -n 's/^rlnode_cluster_certificate_end_time_seconds //p'; }
 
@@ -120,6 +123,7 @@ run_next '/^shadow = true/d'
 prints ' (9[0-9]|1[0-3][0-9]) 200[[:space:]]+[0-9]+ 429$' cat block.log
 for host in "${ALL_HOSTS[@]}"; do
     prints ' 429$' statuses -H 'X-Api-Key: bob' "http://$host/?[1-20]"
+    prints '^1 400$' statuses "http://$host/a/..;/b"
 done
 
 claim "only their address limits callers without a key, and a reset clears both limits"
