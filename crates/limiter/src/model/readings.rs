@@ -40,40 +40,34 @@ impl<'a> Readings<'a> {
         std::iter::once(&self.key).chain(&self.attributes)
     }
 
-    /// Returns a request for each combination of a value of `key` with one of each of `attributes`.
-    /// An absent key is empty there.
-    pub(crate) fn combine<'r>(
-        &self,
-        endpoint: &'r [u8],
-        key: impl Iterator<Item = &'r [u8]>,
-        attributes: impl Iterator<Item = (&'r str, impl ExactSizeIterator<Item = &'r [u8]>)>,
-    ) -> Result<Vec<Request<'r>>, Ambiguity>
-    where
-        'a: 'r,
-    {
-        let mut keys = key.take(READINGS_MAX + 1);
-        let mut first = Request::check(endpoint, keys.next().unwrap_or_default());
-        first.costs.extend(self.costs.iter().copied());
-        first.details = self.details;
-        let mut requests = vec![first];
-        for key in keys {
+    /// Returns the request with the first key and no attributes. An absent key is empty there.
+    pub(crate) fn bare_request<'r>(&'r self, endpoint: &'r [u8]) -> Request<'r> {
+        let mut request = Request::check(endpoint, self.key.first());
+        request.costs.extend(self.costs.iter().copied());
+        request.details = self.details;
+        request
+    }
+
+    /// Returns a request for each combination of values, unless they or the attributes are too many.
+    pub(crate) fn combinations<'r>(&'r self, endpoint: &'r [u8]) -> Option<Vec<Request<'r>>> {
+        let mut requests = vec![self.bare_request(endpoint)];
+        for key in self.key.values().skip(1).take(READINGS_MAX) {
             requests.push(Request { key, ..requests[0].clone() });
         }
-        for (name, values) in attributes {
+        for field in &self.attributes {
             let before = requests.len();
-            let count = values.len();
+            let count = field.values.len();
             if before * count > READINGS_MAX {
-                return Err(Ambiguity::TooManyValues);
+                return None;
             }
             (1..count).for_each(|_| requests.extend_from_within(..before));
-            for (group, value) in requests.chunks_mut(before).zip(values) {
+            for (group, value) in requests.chunks_mut(before).zip(field.values()) {
                 for request in group.iter_mut().filter(|_| !value.is_empty()) {
-                    let pushed = request.attributes.try_push((name.as_bytes(), value));
-                    pushed.map_err(|_| Ambiguity::TooManyAttributes)?;
+                    request.attributes.try_push((field.name.as_bytes(), value)).ok()?;
                 }
             }
         }
-        if requests.len() > READINGS_MAX { Err(Ambiguity::TooManyValues) } else { Ok(requests) }
+        (requests.len() <= READINGS_MAX).then_some(requests)
     }
 }
 
@@ -115,5 +109,17 @@ impl<'a> Field<'a> {
 
     pub(crate) fn is_contradictory(&self) -> bool {
         !self.may_differ && self.values().filter(|value| !value.is_empty()).nth(1).is_some()
+    }
+}
+
+impl<'r> Request<'r> {
+    /// Gives the request one value of the [`Field`] `name`. An empty one leaves that field absent.
+    pub(crate) fn set_field(&mut self, name: &'r str, value: &'r [u8]) -> Result<(), Ambiguity> {
+        if name == KEY_FIELD {
+            self.key = value;
+        } else if !value.is_empty() && self.attributes.try_push((name.as_bytes(), value)).is_err() {
+            return Err(Ambiguity::TooManyAttributes);
+        }
+        Ok(())
     }
 }

@@ -1,17 +1,17 @@
 //! Turns the [`Readings`] of a request into the plain requests that the matcher takes.
 //!
 //! Usually, each combination of values becomes one. A form with several ticked boxes has too many
-//! for that. Values that the rules do not tell apart select the same buckets, so one of them then
-//! stands for all.
+//! for that. Combinations with the same [`Effect`] select the same buckets, so one of them then stands
+//! for all.
 
-use std::mem::discriminant;
+use std::collections::BTreeSet;
+use std::mem::{Discriminant, discriminant};
 
 use super::compiled::Plan;
 use super::lists::Listing;
 use super::matching::RuleIndex;
 use crate::model::{
-    ATTRIBUTES_MAX, Ambiguity, Field, KEY_FIELD, Objection, READINGS_MAX, Readings, Request,
-    Unmatched, ip,
+    Ambiguity, Field, KEY_FIELD, Objection, READINGS_MAX, Readings, Request, Unmatched, ip,
 };
 
 /// The most pairs of a value and a rule to test for one field, because the caller chooses the number
@@ -39,10 +39,9 @@ impl Plan {
         endpoint: &'r [u8],
         lookup: Lookup<'_>,
     ) -> Combinations<'r> {
-        let attributes = readings.attributes.iter().map(|field| (field.name, field.values()));
-        let mut found = match readings.combine(endpoint, readings.key.values(), attributes) {
-            Ok(requests) => Combinations { requests, objection: None },
-            Err(_) => Reduction { plan: self, readings, endpoint, lookup }.run(),
+        let mut found = match readings.combinations(endpoint) {
+            Some(requests) => Combinations { requests, objection: None },
+            None => Reduction { plan: self, readings, endpoint, lookup }.run(),
         };
         if let Some(ambiguity) = readings.ambiguity {
             found.objection = found.objection.max(self.objection_to(ambiguity));
@@ -77,22 +76,34 @@ impl<'r> Reduction<'_, 'r, '_> {
         Combinations { requests, objection }
     }
 
+    /// One request for each effect that a combination can have on `rules`.
     fn combine_for(&self, rules: &[RuleIndex]) -> Result<Vec<Request<'r>>, Ambiguity> {
-        let Readings { key, attributes, .. } = self.readings;
-        let keys = self.distinct_values(key, &self.readers_of(KEY_FIELD, rules))?;
-        let mut read = Vec::new();
+        let mut combined = vec![(Effect::default(), self.readings.bare_request(self.endpoint))];
         let mut unread = Vec::new();
-        for field in attributes.iter().filter(|it| !it.values().all(<[u8]>::is_empty)) {
+        for field in self.readings.fields() {
             let readers = self.readers_of(field.name, rules);
-            // Bans, lists and networks read the address.
-            if readers.is_empty() && field.name != ip::ATTRIBUTE {
-                unread.push((field.name, vec![field.first()].into_iter()));
-            } else {
-                read.push((field.name, self.distinct_values(field, &readers)?.into_iter()));
+            // Bans and lists read the key and the address.
+            if readers.is_empty() && ![KEY_FIELD, ip::ATTRIBUTE].contains(&field.name) {
+                unread.push(field);
+                continue;
+            }
+            let values = self.distinct_values(field, &readers)?;
+            for (effect, request) in std::mem::take(&mut combined) {
+                for (further, value) in &values {
+                    let mut request = request.clone();
+                    request.set_field(field.name, value)?;
+                    add_distinct(&mut combined, effect.with(further), request)?;
+                }
             }
         }
-        unread.truncate(ATTRIBUTES_MAX.saturating_sub(read.len()));
-        self.readings.combine(self.endpoint, keys.into_iter(), read.into_iter().chain(unread))
+        let mut requests: Vec<_> = combined.into_iter().map(|(_, request)| request).collect();
+        for request in &mut requests {
+            for field in &unread {
+                // None of `rules` misses a value that finds no room.
+                let _ = request.set_field(field.name, field.first());
+            }
+        }
+        Ok(requests)
     }
 
     /// Those of `rules` whose limit reads the field `name` anywhere. The limit's own rule belongs
@@ -112,56 +123,88 @@ impl<'r> Reduction<'_, 'r, '_> {
         readers
     }
 
-    /// One value of `field` for each way in which its `readers` and the lists can treat it.
+    /// One value of `field` for each effect that it can have.
     fn distinct_values(
         &self,
         field: &'r Field<'_>,
         readers: &[RuleIndex],
-    ) -> Result<Vec<&'r [u8]>, Ambiguity> {
+    ) -> Result<Vec<(Effect<'r>, &'r [u8])>, Ambiguity> {
         let names_bucket =
             readers.iter().any(|it| self.plan.rule_at(*it).template.reads(field.name));
-        if names_bucket || field.values().len() * readers.len() > TESTS_MAX {
-            return Ok(field.values().collect());
-        }
+        let keeps_all = names_bucket || field.values().len() * readers.len() > TESTS_MAX;
         // A value that fails all readers selects no further bucket, so it can be left out. But
         // `unmatched` may deny it, and such a key may be banned or be the one without an exemption.
-        let is_key = field.name == KEY_FIELD;
-        let keeps_misses = is_key || self.plan.unmatched() == Unmatched::Deny;
-        let mut treatments = Vec::new();
+        let keeps_misses = field.name == KEY_FIELD || self.plan.unmatched() == Unmatched::Deny;
         let mut values = Vec::new();
         for value in field.values() {
-            let accepted = self.accepted_by(readers, field.name, value);
-            if !keeps_misses && !accepted.contains(&true) {
-                continue;
+            let effect = if keeps_all {
+                Effect { kept_values: vec![value], ..Effect::default() }
+            } else {
+                self.effect_of(field.name, value, readers)
+            };
+            if keeps_misses || effect.failed_rules.len() < readers.len() {
+                add_distinct(&mut values, effect, value)?;
             }
-            let listing = if is_key { (self.lookup)(&Request::check(b"", value)) } else { None };
-            let treatment = (accepted, listing.as_ref().map(discriminant));
-            if treatments.contains(&treatment) {
-                continue;
-            }
-            if values.len() == READINGS_MAX {
-                return Err(Ambiguity::TooManyValues);
-            }
-            treatments.push(treatment);
-            values.push(value);
         }
         if values.is_empty() {
-            values.push(field.first());
+            values.push((self.effect_of(field.name, field.first(), readers), field.first()));
         }
         Ok(values)
     }
 
-    /// For each of `readers`, and for each `count` of theirs that tests the field `name`: whether
-    /// `value` meets its conditions on that field.
-    fn accepted_by(&self, readers: &[RuleIndex], name: &str, value: &[u8]) -> Vec<bool> {
-        let mut accepted = self.plan.matcher.accept_value(readers, name, value);
+    fn effect_of(&self, name: &str, value: &[u8], readers: &[RuleIndex]) -> Effect<'r> {
+        let failed_rules = self.plan.matcher.failed_by(readers, name, value);
+        let mut effect = Effect { failed_rules, ..Effect::default() };
         for index in readers {
             if let Some(count) = self.plan.rule_at(*index).response_matcher()
-                && count.tests_field(COUNT_RULES, name)
+                && !count.failed_by(COUNT_RULES, name, value).is_empty()
             {
-                accepted.extend(count.accept_value(COUNT_RULES, name, value));
+                effect.failed_counts.insert(*index);
             }
         }
-        accepted
+        if name == KEY_FIELD {
+            effect.listing = (self.lookup)(&Request::check(b"", value)).as_ref().map(discriminant);
+        }
+        effect
     }
+}
+
+/// All that the rules and the lists can tell about some values of a request.
+#[derive(Default, PartialEq)]
+struct Effect<'r> {
+    /// The rules whose conditions any of the values fails.
+    failed_rules: BTreeSet<RuleIndex>,
+    /// The same for the conditions of their `count`.
+    failed_counts: BTreeSet<RuleIndex>,
+    /// The values for which no other can stand, such as those that name a bucket.
+    kept_values: Vec<&'r [u8]>,
+    /// Whether the key is banned or allowed.
+    listing: Option<Discriminant<Listing>>,
+}
+
+impl Effect<'_> {
+    fn with(&self, further: &Self) -> Self {
+        Self {
+            failed_rules: &self.failed_rules | &further.failed_rules,
+            failed_counts: &self.failed_counts | &further.failed_counts,
+            kept_values: [&self.kept_values[..], &further.kept_values].concat(),
+            listing: self.listing.or(further.listing),
+        }
+    }
+}
+
+/// Adds `item`, unless another one has its `effect`.
+fn add_distinct<'r, T>(
+    known: &mut Vec<(Effect<'r>, T)>,
+    effect: Effect<'r>,
+    item: T,
+) -> Result<(), Ambiguity> {
+    if known.iter().any(|(other, _)| *other == effect) {
+        return Ok(());
+    }
+    if known.len() == READINGS_MAX {
+        return Err(Ambiguity::TooManyValues);
+    }
+    known.push((effect, item));
+    Ok(())
 }

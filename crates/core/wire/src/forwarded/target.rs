@@ -14,10 +14,14 @@ use crate::path::{normal, path_of, with_normal_escapes};
 const OTHER_METHOD: &[u8] = b"OTHER";
 /// The most spellings that the steps may make of a path. Each costs a search of the patterns.
 const SPELLINGS_MAX: usize = 16;
+/// A search costs more in a long path, so that gets only the spellings that `;` and `%2F` can cause.
+const LONG_PATH_SPELLINGS_MAX: usize = 6;
+const LONG_PATH_BYTES: usize = 2_048;
 
 /// The steps that change where segments end. A proxy and the application behind it can take any of
 /// them, in any order.
-const STEPS: [Step; 3] = [without_parameters, with_decoded_delimiters, without_backslashes];
+const STEPS: [Step; 4] =
+    [without_authority, without_parameters, with_decoded_delimiters, without_backslashes];
 /// The steps of [`normal`]. Their order matters if the path has a segment `.`, because a dot that
 /// stays can fill an `{id}`: a server that drops dots first takes `/./users/%2e` for `/users/.`.
 const NORMAL_STEPS: [Step; 3] =
@@ -107,8 +111,9 @@ fn has_dot_segment(path: &[u8]) -> Result<bool, Ambiguity> {
 
 /// All that any sequence of `steps` makes of `path`.
 fn spellings(path: &[u8], steps: &[Step]) -> Result<Vec<Vec<u8>>, Ambiguity> {
+    let spellings_max =
+        if path.len() > LONG_PATH_BYTES { LONG_PATH_SPELLINGS_MAX } else { SPELLINGS_MAX };
     let mut known = vec![path.to_vec()];
-    known.extend(after_authority(path));
     let mut next = 0;
     while next < known.len() {
         for step in steps {
@@ -117,7 +122,7 @@ fn spellings(path: &[u8], steps: &[Step]) -> Result<Vec<Vec<u8>>, Ambiguity> {
                 known.push(successor);
             }
         }
-        if known.len() > SPELLINGS_MAX {
+        if known.len() > spellings_max {
             return Err(Ambiguity::Path);
         }
         next += 1;
@@ -141,11 +146,13 @@ fn without_segments(path: &[u8], unwanted: &[u8]) -> Vec<u8> {
 
 /// An application that resolves the target as a relative URL reads `//host/login` as `/login`, and
 /// `//a.css` as `/`.
-fn after_authority(path: &[u8]) -> Option<Vec<u8>> {
+fn without_authority(path: &[u8]) -> Vec<u8> {
     let is_slash = |byte: &u8| matches!(byte, b'/' | b'\\');
-    let host_at = path.iter().position(|byte| !is_slash(byte)).filter(|at| *at > 1)?;
+    let Some(host_at @ 2..) = path.iter().position(|byte| !is_slash(byte)) else {
+        return path.to_vec();
+    };
     let rest = path[host_at..].splitn(2, is_slash).nth(1).unwrap_or_default();
-    Some([b"/", &without_backslashes(rest)[..]].concat())
+    [b"/", &without_backslashes(rest)[..]].concat()
 }
 
 fn without_parameters(path: &[u8]) -> Vec<u8> {

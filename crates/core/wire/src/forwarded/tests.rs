@@ -134,6 +134,13 @@ fn a_target_with_further_readings_is_ambiguous() {
 }
 
 #[test]
+fn a_long_path_may_have_fewer_spellings() {
+    let is_read = |start: &str, bytes| endpoints(&format!("GET {start:a<bytes$}")).is_ok();
+    assert_eq!([2_048, 2_049].map(|bytes| is_read("/a/./b//%61", bytes)), [true, false]);
+    assert!(is_read("/a;b%2Fc/d%3Be/", 60_000));
+}
+
+#[test]
 fn the_key_defaults_to_the_network_of_the_caller() {
     for (address, key) in [
         ("192.0.2.7", "192.0.2.7"),

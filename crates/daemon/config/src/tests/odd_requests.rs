@@ -15,7 +15,9 @@ fn numbered(text: &str, count: usize) -> String {
 fn a_dot_is_one_more_reading() {
     let site = Site::new(&limit("l", "endpoint = ['/login', '/users/{id}']"));
     assert_eq!(site.served("GET /./login"), 3);
-    for path in ["/login", "/%2e/login/.", "/.;a/login", "/./users/%2e", "//%75sers/."] {
+    for path in
+        ["/login", "/%2e/login/.", "/.;a/login", "/.//host/login", "/./users/%2e", "//%75sers/."]
+    {
         assert_eq!(site.served(&format!("GET {path}")), 0, "{path}");
     }
     for path in ["/repo/./libstdc%2b%2b.deb", "/search/.%2Fconfigure", "/bucket/./a//b%2Fc"] {
@@ -103,6 +105,17 @@ fn ticked_filters_count_once_however_many_they_are() {
         let site = Site::new(&(sources.clone() + &numbered(&limit("lN", condition), 8)));
         assert_eq!(site.served(&format!("GET /?{query}")), 3, "{condition}");
         assert_eq!(site.allowed()[..8], [3; 8], "{condition}");
+    }
+}
+
+#[test]
+fn an_override_may_name_all_filters() {
+    let sources = numbered("request.attributes.fN = 'query:fN'\n", 8);
+    let names = numbered("'fN',", 8);
+    for (settings, served) in [("unlimited = true, absent", 3), ("rate = '2/h', present", 2)] {
+        let exception = format!("override = [{{ {settings} = [{names}] }}]");
+        let site = Site::new(&(sources.clone() + &limit("l", &exception)));
+        assert_eq!(site.served(&format!("GET /?{}", numbered("fN[]=a&", 8))), served, "{settings}");
     }
 }
 

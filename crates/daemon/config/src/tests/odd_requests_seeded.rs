@@ -32,8 +32,9 @@ const HONEST: [&str; 6] = [
 type Step = fn(&str) -> String;
 
 /// The steps that kinds of servers take before they match a path.
-const ROUTERS: [(&str, &[Step]); 9] = [
+const ROUTERS: [(&str, &[Step]); 10] = [
     ("literal", &[]),
+    ("two URL parsers", &[cut_fragment, turn_backslashes, drop_host, resolve_dots, drop_host]),
     ("ignores case", &[cut_fragment, str::to_lowercase]),
     ("decodes", &[cut_fragment, decode]),
     ("merges and decodes", &[merge_slashes, decode_unreserved]),

@@ -1,7 +1,9 @@
 //! Tests the conditions that rules have on one field, apart from all their other conditions.
 
+use std::collections::BTreeSet;
+
 use super::matcher::{Matcher, RuleIndex};
-use crate::model::{KEY_FIELD, Request};
+use crate::model::Request;
 
 impl Matcher {
     /// Whether any of `rules` names the field in `attributes`, `match`, `present` or `absent`.
@@ -13,25 +15,27 @@ impl Matcher {
         })
     }
 
-    /// For each of `rules`, whether `value` meets those conditions. An empty value is absent.
-    pub(crate) fn accept_value(&self, rules: &[RuleIndex], name: &str, value: &[u8]) -> Vec<bool> {
+    /// The `rules` in which `value` fails one of those conditions. An empty value is absent.
+    pub(crate) fn failed_by(
+        &self,
+        rules: &[RuleIndex],
+        name: &str,
+        value: &[u8],
+    ) -> BTreeSet<RuleIndex> {
         let mut request = Request::check(b"", b"");
-        if name == KEY_FIELD {
-            request.key = value;
-        } else if !value.is_empty() {
-            request.attributes.push((name.as_bytes(), value));
-        }
+        request.set_field(name, value).expect("an empty request has room");
         let lists = self.values.matches(&request);
-        let mut accepted = Vec::with_capacity(rules.len());
+        let mut failed = BTreeSet::new();
         for index in rules {
             let rule = &self.rules[usize::from(*index)];
             let mut exact = rule.attributes.iter().filter(|(it, _)| it == name);
             let mut others = rule.values.iter().filter(|it| it.name == name);
-            accepted.push(
-                exact.all(|(_, wanted)| request.attribute(name) == Some(wanted))
-                    && others.all(|condition| condition.holds(&request, &lists)),
-            );
+            if exact.any(|(_, wanted)| request.attribute(name) != Some(wanted))
+                || others.any(|condition| !condition.holds(&request, &lists))
+            {
+                failed.insert(*index);
+            }
         }
-        accepted
+        failed
     }
 }
