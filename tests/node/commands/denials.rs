@@ -96,7 +96,7 @@ fn why_finds_a_forwarded_request_by_any_value_after_its_limits_are_gone() {
 fn why_and_the_status_show_ambiguous_requests_before_and_after_enforcement() {
     let limit = "[[limit]]\nname = 'login'\nendpoint = '/login'\nrate = '1/h'\nshadow = true\n";
     let node = Node::start(&Config::new(limit));
-    let send = |()| forward(&node, "/a/../é?token=secret", &[]);
+    let send = |()| forward(&node, "/a/../é;session=secret?token=secret", &[]);
     assert_eq!([(); 2].map(send), [200; 2]);
     let text = why(&node, "/a/../b");
     assert!(text.contains("status 200") && text.contains("it would get 400 once"), "{text}");
@@ -117,7 +117,7 @@ fn why_and_the_status_show_ambiguous_requests_before_and_after_enforcement() {
     for (words, part) in [
         ("status", "ambiguous: 2 requests with `..` or the like in the path would get 400"),
         ("status", "ambiguous: 3 requests with `..` or the like in the path got 400"),
-        ("status", "from 192.0.2.1, for /a/../\\xc3\\xa9\n"),
+        ("status", "from 192.0.2.1, for /a/../\\xc3\\xa9;\n"),
         ("status --fleet", "were ambiguous, and got 400"),
         ("status --fleet", "were ambiguous, and would get 400"),
     ] {

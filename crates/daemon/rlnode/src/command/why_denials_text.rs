@@ -17,12 +17,13 @@ pub(super) fn format_history(history: &DenialsJson) -> String {
     let ago = |ms: u64| format!("{} ago", whole_seconds(history.now_ms.saturating_sub(ms)));
     let nodes = display::count(history.nodes.len(), "node");
     let mut text = format!("denials of the last day on {nodes}:");
-    if history.denials.is_empty() {
+    let runs: Vec<_> = history.denials.iter().chain(&history.ambiguous).collect();
+    if runs.is_empty() {
         text.push_str(" none found\n");
     } else {
         let head = ["denied", "limit", "reason", "node", "counted by", "time (UTC)", "latest"];
         let mut rows = vec![head.map(str::to_owned).to_vec()];
-        rows.extend(history.denials.iter().map(|run| to_row(run, ago(run.last_ms))));
+        rows.extend(runs.iter().map(|run| to_row(run, ago(run.last_ms))));
         let _ = write!(text, "\n{}", align("  ", &rows, &[0]));
     }
     for name in history.missing.iter().map(|it| escaped(it)) {
@@ -42,7 +43,7 @@ pub(super) fn format_history(history: &DenialsJson) -> String {
     if history.gaps.len() > GAPS_SHOWN {
         let _ = writeln!(text, "  and {} more", history.gaps.len() - GAPS_SHOWN);
     }
-    text + &explain_reasons(|reason| history.denials.iter().any(|it| it.reason == reason))
+    text + &explain_reasons(|reason| runs.iter().any(|it| it.reason == reason))
 }
 
 fn to_row(run: &RunJson, latest: String) -> Vec<String> {

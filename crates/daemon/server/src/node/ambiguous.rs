@@ -23,7 +23,7 @@ pub(crate) struct AmbiguousRequests {
     pub(crate) count: u64,
     pub(crate) last_ns: u64,
     pub(crate) last_address: Vec<u8>,
-    /// It lacks the query, which may have a key.
+    /// It ends at any `?`, `;` or `#`, because a key or a session may follow.
     pub(crate) last_path: Vec<u8>,
 }
 
@@ -31,7 +31,8 @@ impl AmbiguousLog {
     pub(super) fn add(&self, now_ns: u64, objection: Objection, request: &RawRequest<'_>) {
         let cut = |text: &[u8]| text[..text.len().min(TEXT_BYTES_MAX)].to_vec();
         let last_address = cut(&address_key(request.address));
-        let last_path = cut(request.path());
+        let mut parts = request.path().split_inclusive(|byte| matches!(byte, b';' | b'#'));
+        let last_path = cut(parts.next().unwrap_or_default());
         let mut all = self.0.lock();
         let count = all.get(&objection).map_or(0, |it| it.count) + 1;
         all.insert(

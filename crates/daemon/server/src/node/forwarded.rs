@@ -263,8 +263,10 @@ fn warn_of_overruled_addition(now_ns: u64, listener: ListenerKind, name: &str) {
             "it takes the caller's address; behind a proxy, restore that address in the gateway, \
              as with `real_ip` in nginx or `set-src` in HAProxy"
         }
-        "host" => "it takes the request's `Host`; add the value under another name, such as `site`",
-        _ => "`[request]` names another source; remove that source, or the gateway's line",
+        "host" => {
+            "it takes the request's `Host`; add the value under another name, such as `server`"
+        }
+        _ => "`[request]` names another source; give one of the two values another name",
     };
     tracing::warn!(
         target: LOG_TARGET,

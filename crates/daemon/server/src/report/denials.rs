@@ -28,6 +28,9 @@ pub struct DenialsJson {
     pub nodes: Vec<String>,
     /// The latest comes first.
     pub denials: Vec<RunJson>,
+    /// The same for forwarded requests that got 400, or would without shadow mode.
+    #[serde(default)]
+    pub ambiguous: Vec<RunJson>,
     /// No later denial is missing. `None` means that a member has not searched.
     pub complete_since_ms: Option<u64>,
     /// Why that is less than a day ago. The latest comes first.
@@ -159,6 +162,7 @@ impl DenialsJson {
             now_ms: unix_ms(now_ns),
             nodes: vec![node.name().to_owned()],
             denials: runs.collect(),
+            ambiguous: Vec::new(),
             complete_since_ms: None,
             gaps: gaps.collect(),
             missing: denials.missing,
@@ -167,6 +171,7 @@ impl DenialsJson {
         own.gaps.truncate(ROWS_MAX);
         own.gaps.extend(own.denials.get(ROWS_MAX).map(|it| gap(GapCause::Cut, None, it.last_ms)));
         own.denials.truncate(ROWS_MAX);
+        own.ambiguous = own.denials.extract_if(.., |run| run.cause.is_some()).collect();
         let began_ns = denials.began_ns.expect("every node keeps a history");
         if now_ns < began_ns + KEPT_NS {
             own.gaps.push(gap(GapCause::Started, None, unix_ms(began_ns)));
@@ -177,6 +182,7 @@ impl DenialsJson {
     fn add(&mut self, other: Self) {
         self.nodes.extend(other.nodes);
         self.denials.extend(other.denials);
+        self.ambiguous.extend(other.ambiguous);
         self.gaps.extend(other.gaps);
         self.missing.extend(other.missing);
     }
@@ -188,6 +194,7 @@ impl DenialsJson {
     fn sort(&mut self) {
         self.nodes.sort();
         self.denials.sort_by_key(|it| Reverse(it.last_ms));
+        self.ambiguous.sort_by_key(|it| Reverse(it.last_ms));
         self.gaps.sort_by_key(|it| Reverse(it.until_ms.unwrap_or(u64::MAX)));
     }
 }

@@ -4,7 +4,8 @@
  * @typedef {{ node: string, limit_name: string, by: string, reason: string, count: number, first_ms: number,
  *   last_ms: number, peek: boolean, cause?: string }} DenialRun
  * @typedef {{ node: string, cause: string, limit: string | null, until_ms: number | null }} HistoryGap
- * @typedef {{ denials: DenialRun[], complete_since_ms: number | null, gaps: HistoryGap[], missing: string[] }} Denials
+ * @typedef {{ denials: DenialRun[], ambiguous: DenialRun[], complete_since_ms: number | null, gaps: HistoryGap[],
+ *   missing: string[] }} Denials
  */
 
 /** @type {Record<string, string | undefined>} */
@@ -52,8 +53,8 @@ function forgetSearch() {
  * @param {Denials} found
  * @param {boolean} isByAddress whether an address has stood for the key
  */
-function showDenials({ denials, complete_since_ms: sinceMs, gaps, missing }, isByAddress) {
-  const rows = denials.map((it) => [
+function showDenials({ denials, ambiguous, complete_since_ms: sinceMs, gaps, missing }, isByAddress) {
+  const rows = [...denials, ...ambiguous].map((it) => [
     cell(limitName(visible(it.limit_name), false), "text"),
     cell(grouped(it.count), "number"),
     cell(reasonText(it.limit_name, it.reason) + (it.peek ? " (peek)" : "") + (it.cause ? ` (${it.cause})` : "")),
