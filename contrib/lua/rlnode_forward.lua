@@ -224,8 +224,6 @@ local function new(options)
     -- `put_headers` needs these. If a version of the module lacks them, nginx must fail to start, and not in each request.
     assert(ffi.C.ngx_http_lua_ffi_req_get_headers_count and ffi.C.ngx_http_lua_ffi_req_get_headers)
     local self = setmetatable(client.new(options), forwarder)
-    -- Deferred checks can take only half of these places, so they hold up no other request.
-    self.in_flight_max = 2 * self.in_flight_max
     -- All ones ask for a notice. No node waits longer than a second.
     self.wait_us = self.wait == "announced" and 2 ^ 32 - 1 or floor(math.min(self.wait, 1e3) * 1e3)
     return self

@@ -236,8 +236,9 @@ fn old_links_clones_and_seeks_block_nobody() {
 fn costly_pages_count_on_each_of_their_routes() {
     let site = Site::new(CRAWLERS);
     let lines =
-        ["GET /search.json", "POST /search", "GET /index.php/search", "GET /index.phpsearch"];
+        ["GET /search/news", "POST /search", "GET /index.php/search", "GET /index.phpsearch"];
     assert_eq!(site.flood(200, |it| script(lines[it % 4], 200)), (120, vec!["costly-network"]));
+    site.assert_serves(&script("GET /search.js", 200));
     site.assert_serves(&script("GET /index.php/Research", 200));
 }
 

@@ -49,9 +49,12 @@ fn verified_users_have_their_own_limits_and_failed_sign_ons_are_bounded() {
     assert_eq!(reached(2, ("Answer-Header", "X-User: bob")), [40, 10]);
     assert_eq!(reached(3, ("Answer-Header", "X-User: ann")), [40, 0]);
     assert_eq!(reached(3, ("Answer-Status", "401")), [30, 0]);
+    assert_eq!(reached(4, ("Answer-Status", "403")), [30, 0]);
     assert_eq!(reached(3, ("Answer-Header", "X-User: guessed")), [0, 0]);
     assert_eq!(reached(2, ("Answer-Status", "200")), [40, 10], "a nameless user counts by address");
     assert_eq!(reached(2, ("Answer-Header", "X-User: banned")), [40, 0]);
+    proxy.connection().get("http://shop.example/");
+    assert!(application.take_requests().concat().contains("host: shop.example"));
 }
 
 #[test]
