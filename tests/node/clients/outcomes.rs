@@ -148,6 +148,8 @@ fn successful_logins_use_up_only_other_limits(site: &Site, caller: &str) {
     site.await_counted(caller, 21, 0);
 }
 
+/// They go to one shop, because the guide allows a burst at several members to let further guesses
+/// through. The other members must then count the five, and refuse the caller.
 fn five_of_fifty_overlapping_guesses_are_verified(site: &Site, caller: &str) {
     let guess = request_bytes("POST", "/login?password=wrong&ms=200", &headers(caller), b"");
     let send = |shop: &Shop| {
@@ -155,7 +157,7 @@ fn five_of_fifty_overlapping_guesses_are_verified(site: &Site, caller: &str) {
         connection.send(&guess).expect("the shop reads");
         thread::spawn(move || connection.receive().expect("a response").status)
     };
-    let guesses: Vec<_> = site.shops.iter().cycle().take(50).map(send).collect();
+    let guesses: Vec<_> = (0..50).map(|_| send(&site.shops[0])).collect();
     let statuses: Vec<_> = guesses.into_iter().map(|it| it.join().expect("a status")).collect();
     let count = |status| statuses.iter().filter(|it| **it == status).count();
     assert_eq!([401, 429].map(count), [5, 45], "{statuses:?}");
