@@ -223,7 +223,13 @@ impl<'n> StreamConnection<'n> {
                 }
                 read = stream.read_buf(&mut self.input) => match read? {
                     0 => return self.end(stream).await,
-                    _ => return Ok(()),
+                    1..READ_BYTES => return Ok(()),
+                    _ => {
+                        // A flooded gateway keeps its socket full. Its other workers would take
+                        // the node for silent if this connection kept the thread.
+                        tokio::task::yield_now().await;
+                        return Ok(());
+                    }
                 },
                 () = self.timeouts.next_poll() => {
                     if self.timeouts.is_expired(self.node.clock().now_ns()) {
@@ -455,6 +461,19 @@ mod tests {
             }
             other => panic!("not a reply: {other:?}"),
         }
+    }
+
+    /// One flooded worker of nginx once starved the others until they timed out.
+    #[tokio::test]
+    async fn a_connection_with_a_backlog_lets_other_tasks_run() {
+        let mut served = serve_pair(1);
+        let count = 5 * READ_BYTES / frame(1).len();
+        served.client.write_all(&frame(1).repeat(count)).await.expect("buffer space");
+        let answered = || served.node.counters().frames(ListenerKind::Stream);
+        while answered() == 0 {
+            tokio::task::yield_now().await;
+        }
+        assert!(answered() < count as u64);
     }
 
     #[tokio::test]
