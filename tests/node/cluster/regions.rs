@@ -49,9 +49,16 @@ fn across_regions(names: &[&str], settings: &str) -> (Fleet, Relay) {
 
 /// Uses `key` on `nodes` in turn, as a load balancer would, until all deny a whole frame. Returns
 /// the admitted units.
+///
+/// Usage in flight may cause an overshoot, so each frame waits until `nodes` know of the last one.
 fn exhaust(nodes: &[Node], key: &str) -> u64 {
-    let mut clients: Vec<_> = nodes.iter().map(|node| node.client(Listener::Stream)).collect();
-    let turn = || clients.iter_mut().map(|it| spend_batch(it, key, 20) as u64).sum::<u64>();
+    let spend = |node: &Node| {
+        wait_until("the region agrees", PATIENCE, || {
+            nodes.iter().all(|other| left(other, key) == left(node, key))
+        });
+        spend_batch(&mut node.client(Listener::Stream), key, 20) as u64
+    };
+    let turn = || nodes.iter().map(spend).sum::<u64>();
     std::iter::repeat_with(turn).take_while(|admitted| *admitted > 0).sum()
 }
 
