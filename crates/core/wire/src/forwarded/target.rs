@@ -14,7 +14,7 @@ use crate::path::{normal, path_of, with_normal_escapes};
 const OTHER_METHOD: &[u8] = b"OTHER";
 /// The most spellings that the steps may make of a path. Each costs a search of the patterns.
 const SPELLINGS_MAX: usize = 16;
-/// A search costs more in a long path, so that gets only the spellings that `;` and `%2F` can cause.
+/// A search costs more in a long path, so that gets only enough for one `;` and one `%2F`.
 const LONG_PATH_SPELLINGS_MAX: usize = 6;
 const LONG_PATH_BYTES: usize = 2_048;
 
@@ -145,14 +145,14 @@ fn without_segments(path: &[u8], unwanted: &[u8]) -> Vec<u8> {
 }
 
 /// An application that resolves the target as a relative URL reads `//host/login` as `/login`, and
-/// `//a.css` as `/`.
+/// `//a.css` as `/`. Only some of them end the host at a backslash, so that is a step of its own.
 fn without_authority(path: &[u8]) -> Vec<u8> {
-    let is_slash = |byte: &u8| matches!(byte, b'/' | b'\\');
+    let is_slash = |byte: &u8| *byte == b'/';
     let Some(host_at @ 2..) = path.iter().position(|byte| !is_slash(byte)) else {
         return path.to_vec();
     };
     let rest = path[host_at..].splitn(2, is_slash).nth(1).unwrap_or_default();
-    [b"/", &without_backslashes(rest)[..]].concat()
+    [b"/", rest].concat()
 }
 
 fn without_parameters(path: &[u8]) -> Vec<u8> {

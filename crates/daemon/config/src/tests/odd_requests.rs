@@ -31,6 +31,9 @@ fn a_partly_reduced_path_counts_and_is_not_exempt() {
     let limited = Site::new(&limit("l", "endpoint = '/users/{id}'"));
     let paths = ["/users/7", r"/users\a%2Fb", r"/users%2Fa\b", "//host/users/a%2Fb"];
     assert_eq!(paths.map(|it| limited.served(&format!("GET {it}"))), [3, 0, 0, 0]);
+    for path in [r"//a\b/users/7", r"//host/users/a\b", r"/\host\users/7"] {
+        assert_eq!(limited.served(&format!("GET {path}")), 0, "{path}");
+    }
     let exempting =
         Site::new(&limit("l", "override = [{ endpoint = ['*.css', '/a'], unlimited = true }]"));
     assert_eq!(

@@ -32,9 +32,10 @@ const HONEST: [&str; 6] = [
 type Step = fn(&str) -> String;
 
 /// The steps that kinds of servers take before they match a path.
-const ROUTERS: [(&str, &[Step]); 10] = [
+const ROUTERS: [(&str, &[Step]); 11] = [
     ("literal", &[]),
     ("two URL parsers", &[cut_fragment, turn_backslashes, drop_host, resolve_dots, drop_host]),
+    ("URI parser", &[cut_fragment, drop_host]),
     ("ignores case", &[cut_fragment, str::to_lowercase]),
     ("decodes", &[cut_fragment, decode]),
     ("merges and decodes", &[merge_slashes, decode_unreserved]),
