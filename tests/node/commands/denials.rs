@@ -114,6 +114,9 @@ fn why_and_the_status_show_ambiguous_requests_before_and_after_enforcement() {
         assert!(text.contains("3 - invalid (`..` or the like in the path)"), "{text}");
     }
     assert!(why(&node, "--ip 192.0.2.2").contains("none found"));
+    let found = search(&node, &json!({"attributes": {"ip": "192.0.2.1"}})).json();
+    assert_eq!(rows(&found["denials"], &["count"]), [""; 0]);
+    assert_eq!(rows(&found["ambiguous"], &["count", "reason"]), ["2 shadow_invalid", "3 invalid"]);
     for (words, part) in [
         ("status", "ambiguous: 2 requests with `..` or the like in the path would get 400"),
         ("status", "ambiguous: 3 requests with `..` or the like in the path got 400"),

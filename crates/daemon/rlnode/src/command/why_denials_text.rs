@@ -17,7 +17,8 @@ pub(super) fn format_history(history: &DenialsJson) -> String {
     let ago = |ms: u64| format!("{} ago", whole_seconds(history.now_ms.saturating_sub(ms)));
     let nodes = display::count(history.nodes.len(), "node");
     let mut text = format!("denials of the last day on {nodes}:");
-    let runs: Vec<_> = history.denials.iter().chain(&history.ambiguous).collect();
+    let mut runs: Vec<_> = history.denials.iter().chain(&history.ambiguous).collect();
+    runs.sort_by_key(|run| std::cmp::Reverse(run.last_ms));
     if runs.is_empty() {
         text.push_str(" none found\n");
     } else {

@@ -54,7 +54,8 @@ function forgetSearch() {
  * @param {boolean} isByAddress whether an address has stood for the key
  */
 function showDenials({ denials, ambiguous, complete_since_ms: sinceMs, gaps, missing }, isByAddress) {
-  const rows = [...denials, ...ambiguous].map((it) => [
+  const runs = [...denials, ...ambiguous].sort((a, b) => b.last_ms - a.last_ms);
+  const rows = runs.map((it) => [
     cell(limitName(visible(it.limit_name), false), "text"),
     cell(grouped(it.count), "number"),
     cell(reasonText(it.limit_name, it.reason) + (it.peek ? " (peek)" : "") + (it.cause ? ` (${it.cause})` : "")),
