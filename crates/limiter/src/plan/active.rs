@@ -12,7 +12,7 @@ use super::names::Names;
 use super::owners::MemoryBudget;
 use super::rule::{Rule, RuleGenerations};
 use crate::bucket::{Parameters, Space};
-use crate::model::{BucketId, RULES_MAX, RuleNumber};
+use crate::model::{BucketId, Quota, RULES_MAX, RuleNumber};
 use crate::repairs::BucketSet;
 
 /// A plan that a limiter has activated. A shard adopts it when it is first locked with it.
@@ -178,11 +178,28 @@ fn generations(old: Option<&Rule>, new: &Rule, generation: u32) -> RuleGeneratio
     let Some(old) = old.filter(|old| old.generations().is_some()) else {
         return RuleGenerations { gained: generation, changed: generation };
     };
-    let [old_plans, new_plans] = [old, new].map(|it| it.customers().map(CustomerTable::plans));
-    if old.quota == new.quota && old_plans == new_plans {
+    if old.quota == new.quota && !has_edited_plan(old, new) {
         return old.generations;
     }
     RuleGenerations { changed: generation, ..old.generations }
+}
+
+/// Whether a named plan has another quota in `new`. The quotas and billing days of single rows do not
+/// count: they change all the time, and [`ActivePlan::lengthened`] repairs only their buckets.
+fn has_edited_plan(old: &Rule, new: &Rule) -> bool {
+    let before = named_plans(old);
+    named_plans(new).iter().any(|(name, quota)| before.get(name).is_some_and(|it| it != quota))
+}
+
+fn named_plans(rule: &Rule) -> HashMap<&str, &Quota> {
+    let mut quotas = HashMap::new();
+    for plan in rule.customers().into_iter().flat_map(CustomerTable::plans) {
+        // A row may name a plan and replace its quota. The table has the original first.
+        if let Some(name) = plan.name.as_deref() {
+            quotas.entry(name).or_insert(&plan.quota);
+        }
+    }
+    quotas
 }
 
 fn activate(rule: &mut Rule, hasher: &BucketHasher) {

@@ -29,7 +29,7 @@ pub struct RuleAt {
 pub struct RuleGenerations {
     /// It has had buckets since this plan.
     pub gained: u32,
-    /// It has had its quota and its customers' plans since this one, which is never earlier.
+    /// Its quota and those of its named plans have stayed since this one, which is never earlier.
     pub changed: u32,
 }
 

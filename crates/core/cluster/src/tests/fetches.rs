@@ -247,6 +247,57 @@ fn what_a_trial_has_refilled_counts_again_when_it_is_undone() {
     assert_left(&net, 40);
 }
 
+/// Gives `name` the limit `l` with a table. Each row has a key, the name of any plan, and a quota.
+fn load_table(net: &Network, name: &str, rows: &[(&str, Option<&str>, &Quota)]) {
+    let limit = hourly("l");
+    let mut table = CustomerTable::builder(&limit).unwrap();
+    for &(key, plan, quota) in rows {
+        let id = table.add_plan(CustomerPlan { name: plan.map(Into::into), quota: quota.clone() });
+        table.add_row(key.as_bytes(), id.unwrap()).unwrap();
+    }
+    let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+    let plan = plan.with_customers("l", table.finish()).unwrap();
+    net.nodes[name].limiter.replace(net.now_ns, plan).unwrap();
+}
+
+/// One new quota in a table made all members fetch every key of its limit.
+#[test]
+fn a_customer_with_a_new_quota_moves_no_other_bucket() {
+    let usual = hourly("l").quota;
+    let slower = bucket("", 100, 7).quota;
+    for plan in [None, Some("pro"), Some("new")] {
+        let rows = [("bob", Some("pro"), &usual), ("alice", plan, &slower)];
+        let mut net = stable(&usual);
+        ALL.into_iter().for_each(|name| load_table(&net, name, &rows[..1]));
+        net.run(2 * SECOND);
+        (0..100_u8).for_each(|key| _ = net.spend_key("b", &[key], 1));
+        debit(&net, "b", 60);
+        for name in ALL {
+            net.run(SECOND);
+            load_table(&net, name, &rows);
+        }
+        net.run(4 * SECOND);
+        assert_left(&net, 40);
+        let given = ALL.map(|name| net.counts(name).buckets_given);
+        assert!(given.iter().all(|buckets| *buckets <= 2), "{plan:?}: {given:?}");
+    }
+}
+
+#[test]
+fn what_the_trial_of_a_plan_has_refilled_counts_again_when_it_is_undone() {
+    let usual = hourly("l").quota;
+    let rows = [("alice", Some("pro"), &usual)];
+    let mut net = stable(&usual);
+    ALL.into_iter().for_each(|name| load_table(&net, name, &rows));
+    net.run(2 * SECOND);
+    debit(&net, "b", 60);
+    load_table(&net, "a", &[("alice", Some("pro"), &bucket("", 100_000, 100_000).quota)]);
+    net.run(3 * SECOND);
+    load_table(&net, "a", &rows);
+    net.run(300 * MS);
+    assert_left(&net, 40);
+}
+
 #[test]
 fn a_customer_whose_plan_arrives_after_the_limit_is_fetched_again() {
     let [yearly, ..] = quotas();
