@@ -117,6 +117,7 @@ pub struct PeerStatus {
 
 /// A node as it sees itself and its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the states are independent")]
 pub struct Status {
     /// The node's name.
     pub node: String,
@@ -148,6 +149,9 @@ pub struct Status {
     /// The milliseconds by which the current sync round, or else the last one, has exceeded the
     /// sync interval. The usage of light keys reaches the peers that much later.
     pub behind_ms: u64,
+    /// Whether a sync round of this node or of a peer is far behind. The node then has longer
+    /// timeouts, and `when_late` admits without a wait.
+    pub is_saturated: bool,
     /// The number of this node's batches that some linked peer has not acknowledged.
     pub log_batches: u64,
     /// The size of the logs of sent and received batches, in bytes.

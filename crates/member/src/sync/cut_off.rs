@@ -159,6 +159,7 @@ mod tests {
             peers: Vec::new(),
             deferred: 0,
             behind_ms: 0,
+            is_saturated: false,
             log_batches: 0,
             log_bytes: 0,
             handshakes: 0,

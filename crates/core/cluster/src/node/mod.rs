@@ -343,6 +343,7 @@ impl ClusterNode {
             peers,
             deferred,
             behind_ms: self.flushes.behind_ns(cx) / MS,
+            is_saturated: cx.conditions.is_saturated,
             log_batches: replication.sender.log().len() as u64,
             log_bytes: (replication.sender.log().bytes() + replication.received.bytes()) as u64,
             handshakes: self.handshakes.len(),

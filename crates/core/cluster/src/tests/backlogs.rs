@@ -81,3 +81,24 @@ fn a_minute_of_too_much_traffic_costs_neither_service_nor_long_usage() {
         assert_eq!(used.sum::<u64>(), checks);
     }
 }
+
+/// Only the member whose own round was behind used to show it.
+#[test]
+fn an_idle_member_reports_that_a_peer_has_saturated_the_cluster() {
+    let mut net = Network::new();
+    for name in NAMES {
+        net.start_within(name, config(name, NAMES.len()), (plan(), 128 << 20));
+    }
+    net.run(1_500 * MS);
+    let saturated = |net: &Network| NAMES.map(|name| net.status(name).is_saturated);
+    assert!(!saturated(&net).contains(&true));
+
+    NAMES.iter().for_each(|name| net.node(name).ns_per_byte = NS_PER_BYTE);
+    (0..2 * CUSTOMERS).for_each(|key| _ = passes(&net, NAMES[0], &key.to_string()));
+    net.run(3 * SECOND);
+    assert!(!saturated(&net).contains(&false));
+    assert_eq!(net.status(NAMES[1]).behind_ms, 0);
+
+    net.run(30 * SECOND);
+    assert!(!saturated(&net).contains(&true));
+}

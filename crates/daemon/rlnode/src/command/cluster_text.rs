@@ -119,7 +119,9 @@ fn format_overshoot_causes(cluster: &ClusterStatusJson) -> String {
     if let Some(notice) = fetching_notice(&cluster.fetching) {
         let _ = writeln!(text, "{notice}");
     }
-    for warning in saturation::warnings(cluster.busy_percent, cluster.behind_ms) {
+    for warning in
+        saturation::warnings(cluster.busy_percent, cluster.behind_ms, cluster.is_saturated)
+    {
         let _ = writeln!(text, "** {}: {}", warning.problem, warning.remedy);
     }
     if skips > 0 {

@@ -190,6 +190,7 @@ pub(crate) fn sample() -> MemberReport {
         peers: vec![peer(Some("a"), PeerState::Counted), peer(Some("c"), PeerState::Missing)],
         deferred: 2,
         behind_ms: 0,
+        is_saturated: false,
         log_batches: 0,
         log_bytes: 0,
         handshakes: 0,

@@ -42,6 +42,9 @@ pub struct ClusterStatusJson {
     /// The milliseconds by which a sync round exceeds the sync interval.
     #[serde(default)]
     pub behind_ms: u64,
+    /// Whether the node has longer timeouts and weaker limits, because some member is far behind.
+    #[serde(default)]
+    pub is_saturated: bool,
     /// When the certificate of this node expires, in Unix seconds.
     pub certificate_ends_s: i64,
     /// When it should be renewed. A release before 0.5.0 does not say.
@@ -231,6 +234,7 @@ impl ClusterStatusJson {
             fetching: status.fetching.clone(),
             busy_percent: member.status.busy_percent,
             behind_ms: status.behind_ms,
+            is_saturated: status.is_saturated,
             certificate_ends_s: member.status.certificate_expiry.unix_s,
             certificate_due_s: Some(member.status.certificate_expiry.due_s),
             unresolved: member.status.unresolved.iter().cloned().collect(),

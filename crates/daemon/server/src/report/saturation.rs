@@ -15,8 +15,12 @@ pub struct SaturationWarning {
 }
 
 /// Returns the warnings of a member with this load of its replication thread, and this delay of its
-/// sync rounds.
-pub fn warnings(busy_percent: u64, behind_ms: u64) -> impl Iterator<Item = SaturationWarning> {
+/// sync rounds. `is_saturated` also holds on an idle member, while a peer is far behind.
+pub fn warnings(
+    busy_percent: u64,
+    behind_ms: u64,
+    is_saturated: bool,
+) -> impl Iterator<Item = SaturationWarning> {
     let busy = SaturationWarning {
         problem: "its replication thread is over 70 % busy",
         remedy: "give it a whole core; if it has one, follow \"Sizing\" in the manual",
@@ -25,7 +29,13 @@ pub fn warnings(busy_percent: u64, behind_ms: u64) -> impl Iterator<Item = Satur
         problem: "its sync rounds are over a second behind, so the limits are less accurate",
         remedy: "look for a member whose replication thread is busy, or for a slow link",
     };
+    let saturated = SaturationWarning {
+        problem: "the cluster is saturated, so it notices a dead member later, and `when_late` \
+                  admits without a wait",
+        remedy: "find the busy member with `rlnode status --fleet`, and see \"Too much traffic\" in \
+                 the manual",
+    };
     let busy = (busy_percent > BUSY_PERCENT_MAX).then_some(busy);
     let behind = (behind_ms > BEHIND_MS_MAX).then_some(behind);
-    busy.into_iter().chain(behind)
+    busy.into_iter().chain(behind).chain(is_saturated.then_some(saturated))
 }

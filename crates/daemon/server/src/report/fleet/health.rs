@@ -73,6 +73,8 @@ pub struct Health {
     pub busy_percent: u64,
     /// The milliseconds by which its sync round exceeds the sync interval.
     pub behind_ms: u64,
+    /// Whether it has longer timeouts and weaker limits, because some member is far behind.
+    pub is_saturated: bool,
     /// Its storage, if that is enabled.
     pub storage: Option<StorageHealth>,
     /// When its certificate expires, in Unix seconds. A standalone node has none.
@@ -196,6 +198,7 @@ impl Health {
             is_lagging: member.is_some_and(|member| lag_ms > usual_ms(member)),
             busy_percent: member.map_or(0, |it| it.status.busy_percent),
             behind_ms: status.map_or(0, |it| it.behind_ms),
+            is_saturated: status.is_some_and(|it| it.is_saturated),
             storage: node.storage().map(|it| it.status()).map(|it| StorageHealth {
                 bytes: it.bytes,
                 saved_ago_ms: clock::unix_ms().saturating_sub(it.saved_at_ms),

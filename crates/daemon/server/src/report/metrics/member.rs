@@ -292,6 +292,12 @@ fn encode_saturation(encoder: &mut DescriptorEncoder<'_>, status: &member::Statu
         status.cluster.behind_ms,
         1_000,
     )?;
+    gauge(
+        encoder,
+        "rlnode_cluster_saturated",
+        "1 while the timeouts are longer and the limits weaker, because some member is far behind",
+        status.cluster.is_saturated.into(),
+    )?;
     counter(
         encoder,
         "rlnode_cluster_deltas_expired",

@@ -254,7 +254,9 @@ impl Findings {
             let remedy = "look for packet loss, or a host that is short of CPU";
             self.add(LAG, name, "its peers acknowledge its usage late", remedy);
         }
-        for warning in saturation::warnings(health.busy_percent, health.behind_ms) {
+        for warning in
+            saturation::warnings(health.busy_percent, health.behind_ms, health.is_saturated)
+        {
             self.add(SATURATED, name, warning.problem, warning.remedy);
         }
     }
@@ -303,7 +305,7 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 25] = [
+        let faults: [(&str, Fault); 26] = [
             ("vanished", |it| it.reload_warnings = vec!["half are gone".into()]),
             ("customers", |it| {
                 it.customers.push(CustomersStatus {
@@ -334,6 +336,7 @@ mod tests {
             ("lag", |it| it.is_lagging = true),
             ("saturated", |it| it.busy_percent = 71),
             ("saturated", |it| it.behind_ms = 1_001),
+            ("saturated", |it| it.is_saturated = true),
             ("partition", |it| it.unreached = vec!["c".into(), "gone".into()]),
         ];
         let cluster = ClusterStatusJson::default();
