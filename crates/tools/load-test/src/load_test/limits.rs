@@ -1,5 +1,6 @@
 //! The limits under test, and which of them a call meets.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -171,6 +172,13 @@ impl Limits {
     pub(super) fn rules(&self) -> impl Iterator<Item = TestedRule<'_>> {
         let numbers = self.plan.rules().iter().map(Rule::rule_number);
         numbers.chain(self.customer_plans.iter().map(|it| it.number)).map(|it| self.rule(it))
+    }
+
+    /// The names of all rules but those with these `numbers`.
+    pub(super) fn names_without(&self, numbers: impl Iterator<Item = u16>) -> Vec<String> {
+        let numbers: BTreeSet<_> = numbers.collect();
+        let others = self.rules().filter(|rule| !numbers.contains(&rule.number()));
+        others.map(|rule| rule.name().to_owned()).collect()
     }
 
     pub(super) fn rule(&self, number: u16) -> TestedRule<'_> {

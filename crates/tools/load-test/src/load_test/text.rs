@@ -48,15 +48,15 @@ impl Verdict {
     /// What follows the word of the outcome.
     pub(super) fn summary(&self) -> String {
         let failed: Vec<_> = self.limits.iter().filter(|it| it.verdict == Outcome::Fails).collect();
-        let all = self.limits.len();
-        let limits = count(all, "limit");
+        let tested = self.limits.len();
+        let limits = count(tested + self.untested.len(), "limit");
         let TestedCluster { members, loaded, file_members, .. } = &self.cluster;
         let all_members = file_members.unwrap_or(members.len());
         let summary = match (self.outcome, &failed[..]) {
             (Outcome::Inconclusive, _) => "this run cannot tell whether the limits hold".into(),
             (Outcome::Holds, _) => match &self.caveats()[..] {
-                [] => format!("{all} of {limits} held"),
-                caveats => format!("{all} of {limits} held, but {}", caveats.join(", and ")),
+                [] => format!("{tested} of {limits} held"),
+                caveats => format!("{tested} of {limits} held, but {}", caveats.join(", and ")),
             },
             (Outcome::Fails, []) => "the nodes are not one cluster".into(),
             (Outcome::Fails, _) => format!("{} of {limits} did not hold", failed.len()),
@@ -71,7 +71,7 @@ impl Verdict {
 
     /// What somebody who reads only the first line of a `HOLDS` must know.
     fn caveats(&self) -> Vec<String> {
-        let mut caveats = Vec::new();
+        let mut caveats = Vec::from_iter(self.describe_untested());
         let part = |it: &RuleVerdict| it.figures.overshoot / it.burst.max(1) as f64;
         let large = self.limits.iter().filter(|it| !it.shadow && part(it) >= LARGE_OVERSHOOT);
         if let Some(worst) = large.max_by(|a, b| part(a).total_cmp(&part(b))) {
@@ -92,6 +92,17 @@ impl Verdict {
         let lenient = self.name_limits(RuleVerdict::passes_unconnected);
         caveats.extend(lenient.map(|limits| format!("unconnected nodes would pass {limits} too")));
         caveats
+    }
+
+    fn describe_untested(&self) -> Option<String> {
+        let names = match &self.untested[..] {
+            [] => return None,
+            [only] => format!("`{only}`"),
+            [first, second] => format!("`{first}` and `{second}`"),
+            [first, second, third] => format!("`{first}`, `{second}` and `{third}`"),
+            [first, second, more @ ..] => format!("`{first}`, `{second}` and {} more", more.len()),
+        };
+        Some(format!("{names} went untested"))
     }
 
     /// The name of the limit that `is_meant`, or their number if there are several.

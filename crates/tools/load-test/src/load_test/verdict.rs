@@ -85,6 +85,9 @@ pub struct Verdict {
     /// What is wrong with the run or the cluster, as sentences.
     pub(super) problems: Vec<String>,
     pub(super) limits: Vec<RuleVerdict>,
+    /// The other limits, overrides and plans of the file. `left_out` or `--limit` is the reason.
+    #[serde(skip)]
+    pub(super) untested: Vec<String>,
     pub(super) left_out: Vec<String>,
     pub(super) cluster: TestedCluster,
     pub(super) run: RunFigures,
@@ -162,6 +165,7 @@ impl Verdict {
         let rules = limits.rules().filter(|it| recording.rules.binary_search(&it.number()).is_ok());
         let judged = rules.map(|rule| (rule, judge.figures(rule, &StalledTimes::default())));
         let (met, unmet): (Vec<_>, Vec<_>) = judged.partition(|(_, figures)| figures.checks > 0);
+        let untested = limits.names_without(met.iter().map(|(rule, _)| rule.number()));
         let mut left_out = recording.left_out.clone();
         match &unmet[..] {
             [] => {}
@@ -207,7 +211,15 @@ impl Verdict {
                            give them the same [cluster] table, and read `rlnode status`";
             problems.insert(0, problem.into());
         }
-        Ok(Self { outcome, problems, limits, left_out, cluster: recording.cluster.clone(), run })
+        Ok(Self {
+            outcome,
+            problems,
+            limits,
+            untested,
+            left_out,
+            cluster: recording.cluster.clone(),
+            run,
+        })
     }
 
     /// Renders the report as JSON.

@@ -158,6 +158,11 @@ fn limits_with_count_are_left_out_and_change_no_other_verdict() {
         let verdict = judged(&answered(recording, file, limiters));
         assert_eq!((verdict.outcome, verdict.limits.len()), (outcome, 1), "{verdict}");
         assert_eq!(verdict.left_out.len(), 2, "{verdict}");
+        let summary = match outcome {
+            Outcome::Holds => "1 of 3 limits held, but `stubborn` and `errors` went untested",
+            _ => "1 of 3 limits did not hold",
+        };
+        assert_eq!(verdict.summary(), summary);
     }
     let error = running_test(&limits, &["errors"]).unwrap_err().to_string();
     assert!(error.contains("`errors`: it counts responses"), "{error}");
