@@ -53,6 +53,35 @@ fn a_node_refuses_an_emptied_list_and_notices_the_next_one() {
     wait_until("the longer list", PATIENCE, || !passes(&node, "curl/8"));
 }
 
+/// An empty list of bans used to fail every reload and start.
+#[test]
+fn a_list_of_bans_may_be_empty_and_a_blank_one_gets_a_notice() {
+    let tables = "[ban]\nips = { file = 'bots.txt' }\n[[limit]]\nname = 'a'\nrate = '100/h'\n";
+    let fixture = Fixture::new(&Config::new(tables));
+    publish(fixture.folder(), "");
+    let node = fixture.start();
+    let assert_state = |is_banned: bool, has_notice: bool| {
+        let request = check("GET /", "k").with_attribute(b"ip", b"192.0.2.7");
+        let answer = node.client(Listener::Http).decide_all(&[request]).remove(0);
+        assert_eq!(answer.expect("an answer").allowed, !is_banned);
+        for words in ["status", "status --fleet"] {
+            let text = command(&node, words, 0).stdout;
+            assert_eq!(text.contains("`bots.txt` is blank"), has_notice, "{text}");
+        }
+    };
+    assert_state(false, true);
+    for (list, is_banned) in [("192.0.2.7\n", true), ("", true), ("", true), ("# none\n", false)] {
+        publish(node.fixture().folder(), list);
+        let warnings = command(&node, "reload", 0).stderr;
+        assert_eq!(
+            warnings.matches("is blank").count(),
+            usize::from(list.is_empty()),
+            "{warnings}"
+        );
+        assert_state(is_banned, list.is_empty());
+    }
+}
+
 #[test]
 fn commands_explain_and_reach_a_limit_with_patterns() {
     let node = start_spent();

@@ -1,6 +1,7 @@
 //! The settings that need no step of their own in a reload.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use limiter::Plan;
 use toml::Spanned;
@@ -9,7 +10,7 @@ use wire::path::Paths;
 
 use crate::descriptor::DescriptorMappings;
 use crate::dialect::Dialects;
-use crate::syntax::error::Problems;
+use crate::syntax::error::{Problems, quoted};
 use crate::syntax::schema::{Schema, Setting, hash};
 use crate::syntax::section::ConfigSection;
 use crate::table::headers::read_headers;
@@ -42,6 +43,8 @@ pub struct LiveSettings {
     pub request: RequestReader,
     /// The `status` of each limit that has another than 429, by the limit's name.
     pub denial_statuses: BTreeMap<String, u16>,
+    /// The file of `ips` in `[ban]`, if it has not even a comment.
+    pub blank_ban_file: Option<PathBuf>,
 }
 
 impl LiveSettings {
@@ -68,6 +71,15 @@ impl LiveSettings {
             denial_statuses: statuses.filter(|(_, it)| *it != TOO_MANY_REQUESTS).collect(),
             ..self
         }
+    }
+
+    /// The notice about [`Self::blank_ban_file`].
+    pub fn blank_ban_notice(&self) -> Option<String> {
+        let file = quoted(&self.blank_ban_file.as_ref()?.file_name()?.to_string_lossy());
+        Some(format!(
+            "the list of bans {file} is blank: a reload keeps the former addresses, but a start \
+             bans none; write the list again, or a comment if nobody is banned"
+        ))
     }
 
     /// Whether `[request]` or a `status` asks for something that only forwarded requests can do.

@@ -8,11 +8,11 @@ mod read;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use limiter::{CARRIED, Lists, OnExpiry, Plan, RULES_MAX, Unmatched};
+use limiter::{CARRIED, Lists, OnExpiry, Plan, RULES_MAX, Subject, Unmatched};
 use toml::de::DeTable;
 use wire::forwarded::RequestReader;
 use wire::path::Paths;
@@ -69,7 +69,7 @@ pub(crate) const TOP: Schema<Config> = Schema {
         Setting::reload("paths", r#"paths = "normal""#, |it| hash(&it.live.paths)),
         Setting::reload("request", "[request]", |it| it.live.request_digest()),
         Setting::reload("allow", "[allow]", |it| hash(&it.lists.allow)),
-        Setting::reload("ban", "[ban]", |it| hash(&it.lists.ban)),
+        Setting::reload("ban", "[ban]", |it| hash(&BTreeSet::from_iter(&it.lists.ban))),
         Setting::reload("envoy", "[[envoy]]", |it| hash(&it.live.envoy)),
         Setting::table("listen", "[listen]", |it| LISTEN.values(&it.listen)),
         Setting::table("memory", "[memory]", |it| MEMORY.values(&it.memory)),
@@ -167,6 +167,22 @@ impl Config {
     pub fn customer_sources(&self) -> impl Iterator<Item = (usize, &CustomerSource)> {
         let settings = self.limit_settings.iter().enumerate();
         settings.filter_map(|(index, it)| Some((index, it.customers.as_ref()?)))
+    }
+
+    /// Takes the banned networks from the `former` plan, if their file is blank now.
+    #[must_use]
+    pub fn keeping_bans_of(mut self, former: &Plan) -> Self {
+        if self.live.blank_ban_file.is_none() {
+            return self;
+        }
+        let allowed = HashSet::<_>::from_iter(&self.lists.allow);
+        for subject in former.lists().ban {
+            if matches!(subject, Subject::Network(_)) && !allowed.contains(&subject) {
+                self.lists.ban.push(subject);
+            }
+        }
+        self.plan = self.plan.with_lists(self.lists.clone()).expect("no subject is in both lists");
+        self
     }
 
     /// The values of all settings but the limits, to compare them with those of another file.
@@ -304,7 +320,7 @@ fn read_document(
     }
     let secrets = secrets_of(request.as_ref());
     check_derived_names(&limits, &secrets, problems);
-    let lists = read_lists(&mut top, problems);
+    let (lists, blank_ban_file) = read_lists(&mut top, problems);
     top.finish(problems);
     if !problems.is_empty() {
         return None;
@@ -320,7 +336,7 @@ fn read_document(
     warnings.extend(cluster.iter().flat_map(|it| unreachable::for_cluster(&it.member, &listen)));
     warnings.extend(envoy_warning);
     warnings.extend(limits.iter().filter_map(ParsedLimit::suspension_warning));
-    let live = LiveSettings { paths, envoy, ..live }.with_policy(request.as_ref(), &limits, &plan);
+    let live = LiveSettings { paths, envoy, blank_ban_file, ..live };
     let mut config = Config {
         node: node.name.clone(),
         warnings,
@@ -333,7 +349,7 @@ fn read_document(
         audit,
         admin,
         access,
-        live,
+        live: live.with_policy(request.as_ref(), &limits, &plan),
         plan: plan.with_secrets(secrets),
         lists,
         limit_settings,
@@ -351,7 +367,7 @@ fn read_unmatched(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> U
 /// `request` is the table `[request]` as the file has it.
 fn limit_warnings(config: &Config, request: Option<&RequestReader>) -> Vec<String> {
     let Config { plan, cluster, limit_settings, .. } = config;
-    let mut all = Vec::new();
+    let mut all = Vec::from_iter(config.live.blank_ban_notice());
     if let Some(cluster) = cluster {
         all.extend(unstored_blocks_warning(plan).filter(|_| config.storage.is_none()));
         all.extend(warnings::for_limits(plan, cluster));

@@ -1,7 +1,7 @@
 //! Reads a list that is written in place, or that `{ file = "bots.txt" }` takes from a file.
 //!
 //! A file has one entry on each line. A file without any is an error, like `[]`: a download that
-//! failed must neither lift a condition nor end an exemption.
+//! failed must neither lift a condition nor end an exemption. Only a list of bans may be empty.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -28,6 +28,8 @@ pub(crate) struct ListOf<T> {
     pub(crate) comment_marks: &'static [char],
     /// Whether an entry matches nearly everything, as `*` does if `*bot*` is cut short.
     pub(crate) is_sweeping: fn(&T) -> bool,
+    /// Whether a file without entries is valid. The caller must then look for a [`blank_file`].
+    pub(crate) may_be_empty: bool,
 }
 
 impl<T> ListOf<T> {
@@ -76,7 +78,7 @@ impl<T> ListOf<T> {
         let path = file.path.display();
         let lines = (1_usize..).zip(file.text.split_inclusive('\n'));
         let mut lines = lines.filter_map(|(at, it)| Some((at, self.read_line(it)?))).peekable();
-        if lines.peek().is_none() {
+        if lines.peek().is_none() && !self.may_be_empty {
             problems.add_about_file(format!("{path}: {EMPTY}"));
         }
         let mut entries = Vec::new();
@@ -91,8 +93,6 @@ impl<T> ListOf<T> {
 
     /// Returns `None` for a line without an entry.
     fn read_line(&self, line: &str) -> Option<Result<T, String>> {
-        // Joined files have byte order marks within, and `copy` on Windows appends Ctrl-Z.
-        let is_padding = |it: char| it.is_whitespace() || matches!(it, '\u{feff}' | '\u{1a}');
         let mut before_marks = line.match_indices(self.comment_marks).map(|(at, _)| &line[..at]);
         let uncommented = before_marks.find(|it| it.is_empty() || it.ends_with(is_padding));
         let text = uncommented.unwrap_or(line).trim_matches(is_padding);
@@ -122,6 +122,19 @@ impl ListFile {
             Err(error) => Err(ConfigErrors::about_file(&path, error.to_string())),
         }
     }
+}
+
+/// The file that the setting `name` names, if it has not even a comment. A failed download leaves
+/// such a file, or a single line end if a script echoes the result.
+pub(crate) fn blank_file(section: &ConfigSection<'_, '_>, name: &str) -> Option<PathBuf> {
+    let table = section.table().get(name)?.get_ref().as_table()?;
+    let file = section.list_files()(table.get("file")?.get_ref().as_str()?).ok()?;
+    file.text.chars().all(is_padding).then(|| file.path.clone())
+}
+
+/// Joined files have byte order marks within, and `copy` on Windows appends Ctrl-Z.
+fn is_padding(character: char) -> bool {
+    character.is_whitespace() || matches!(character, '\u{feff}' | '\u{1a}')
 }
 
 const NO_FILE: &str =

@@ -1,11 +1,12 @@
 //! `[allow]` and `[ban]`: the keys and networks that are decided before any limit applies.
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 
 use limiter::{KEY_BYTES_MAX, Lists, Network, Subject};
 
 use crate::syntax::error::{Problems, SourceSpan};
-use crate::syntax::list::ListOf;
+use crate::syntax::list::{ListOf, blank_file};
 use crate::syntax::schema::{Schema, Setting};
 use crate::syntax::secrets::resembles_address;
 use crate::syntax::section::ConfigSection;
@@ -19,9 +20,16 @@ const LISTED: &[Setting<()>] = &[
 pub(crate) const ALLOW: Schema<()> = Schema { title: "in [allow]", settings: LISTED, refused: &[] };
 pub(crate) const BAN: Schema<()> = Schema { title: "in [ban]", settings: LISTED, refused: &[] };
 
-pub(crate) fn read_lists(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Lists {
-    let allow = read_list(top, "allow", &ALLOW, problems);
-    let ban = read_list(top, "ban", &BAN, problems);
+/// Also returns the file of the banned addresses, if that is [blank](blank_file).
+pub(crate) fn read_lists(
+    top: &mut ConfigSection<'_, '_>,
+    problems: &mut Problems,
+) -> (Lists, Option<PathBuf>) {
+    let allow =
+        read_list(top.take_section("allow", &ALLOW, problems), "allow", &NETWORKS, problems);
+    let section = top.take_section("ban", &BAN, problems);
+    let blank = section.as_ref().and_then(|section| blank_file(section, "ips"));
+    let ban = read_list(section, "ban", &BANNED_NETWORKS, problems);
     for (subject, at) in &ban {
         if let Some(other) = allow.get(subject) {
             let message =
@@ -29,19 +37,19 @@ pub(crate) fn read_lists(top: &mut ConfigSection<'_, '_>, problems: &mut Problem
             problems.add_pair(at, other, message);
         }
     }
-    Lists { allow: in_order(allow), ban: in_order(ban) }
+    (Lists { allow: in_order(allow), ban: in_order(ban) }, blank)
 }
 
 type SubjectSpans = HashMap<Subject, SourceSpan>;
 
 fn read_list(
-    top: &mut ConfigSection<'_, '_>,
-    name: &'static str,
-    schema: &'static Schema<()>,
+    section: Option<ConfigSection<'_, '_>>,
+    name: &str,
+    networks: &ListOf<Network>,
     problems: &mut Problems,
 ) -> SubjectSpans {
     let mut listed = SubjectSpans::new();
-    let Some(mut section) = top.take_section(name, schema, problems) else { return listed };
+    let Some(mut section) = section else { return listed };
     if !section.has("keys") && !section.has("ips") {
         let message = format!("`[{name}]` is empty; write `keys` or `ips`, or drop it");
         problems.add(section.span(), message);
@@ -53,7 +61,7 @@ fn read_list(
             problems.add(&key.span(), format!("this key is not 1 to {KEY_BYTES_MAX} bytes long"));
         }
     }
-    for network in NETWORKS.take(&mut section, "ips", problems) {
+    for network in networks.take(&mut section, "ips", problems) {
         listed.entry(Subject::Network(*network.get_ref())).or_insert(network.span());
     }
     section.finish(problems);
@@ -66,7 +74,11 @@ pub(super) const NETWORKS: ListOf<Network> = ListOf {
     comment_marks: &['#', ';'],
     // `192.0.0.0/24` is still valid without its last digit. The usual short prefix is `/8`.
     is_sweeping: |network| network.prefix < 8,
+    may_be_empty: false,
 };
+
+/// A job that writes this list may lift the last ban.
+const BANNED_NETWORKS: ListOf<Network> = ListOf { may_be_empty: true, ..NETWORKS };
 
 pub(super) fn parse_network(text: &str) -> Result<Network, String> {
     text.parse().map_err(|message| match resembles_address(text) {

@@ -86,6 +86,7 @@ const ENDPOINTS: ListOf<String> = ListOf {
         let path = pattern.split_once(' ').map_or(pattern.as_str(), |(_, path)| path);
         path.contains('*') && path.trim_matches(['*', '/']).is_empty()
     },
+    may_be_empty: false,
 };
 
 fn restricts_segment(foreign: &str) -> bool {
@@ -97,6 +98,7 @@ const VALUE_PATTERNS: ListOf<String> = ListOf {
     parse: |text| check_value_pattern(text).map(|()| text.to_owned()),
     comment_marks: &['#'],
     is_sweeping: |pattern| pattern.trim_matches('*').is_empty(),
+    may_be_empty: false,
 };
 
 const CALLER_NETWORKS: ListOf<Network> = ListOf { parse: parse_caller_network, ..NETWORKS };

@@ -43,13 +43,39 @@ fn a_file_means_the_same_as_its_entries_however_it_is_saved() {
 }
 
 #[test]
-fn a_file_without_entries_is_refused() {
-    for (place, _) in PLACES {
+fn a_file_without_entries_is_refused_unless_it_has_only_bans() {
+    let others = PLACES[..4].iter().map(|(place, _)| *place);
+    for place in others.chain(["ips = LIST\n[ban]\nips = LIST"]) {
         for text in ["", "\n \n", "# 10.0.0.0/8\n"] {
             let error = with_list(place, text.as_bytes()).unwrap_err();
             assert!(error.contains("etc/a.txt: the list is empty"), "{error}");
         }
     }
+}
+
+#[test]
+fn a_file_of_comments_lifts_all_bans_and_a_blank_one_lifts_none() {
+    let (ban, _) = PLACES[4];
+    let former = with_list(ban, b"192.0.2.7\n10.0.0.0/8\n").unwrap();
+    for (text, is_blank) in
+        [("# none", false), ("\n; none\n", false), ("", true), ("\u{feff}\r\n", true)]
+    {
+        let started = with_list(ban, text.as_bytes()).unwrap();
+        assert_eq!((started.plan.lists().ban.len(), started.warnings.len()), (0, is_blank.into()));
+        let reloaded = started.keeping_bans_of(&former.plan);
+        assert_eq!(reloaded.plan.lists().ban.len(), if is_blank { 2 } else { 0 }, "{text:?}");
+        let changed =
+            former.setting_values().differing(&reloaded.setting_values(), Applied::AtReload);
+        assert_eq!(changed.is_empty(), is_blank, "{text:?}");
+    }
+}
+
+#[test]
+fn a_blank_file_keeps_no_ban_that_the_configuration_itself_lifts() {
+    let former = with_list("[ban]\nkeys = 'ann'\nips = LIST", b"192.0.2.7\n10.0.0.0/8\n").unwrap();
+    let new = with_list("[allow]\nips = '192.0.2.7'\n[ban]\nips = LIST", b"").unwrap();
+    let kept = Subject::Network("10.0.0.0/8".parse().unwrap());
+    assert_eq!(new.keeping_bans_of(&former.plan).plan.lists().ban, [kept]);
 }
 
 #[test]

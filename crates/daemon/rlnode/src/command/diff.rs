@@ -59,6 +59,7 @@ impl DiffArgs {
     fn compare_files(&self, old: &Path, new: &Path) -> Result<DiffJson, String> {
         let (_, old) = load(old, self.node.clone())?;
         let (_, new) = load(new, self.node.clone())?;
+        let new = new.keeping_bans_of(&old.plan);
         let values = &old.setting_values();
         let old = Baseline { plan: &old.plan, live: &old.live, active: values, started: values };
         Ok(DiffJson::between(old, &new, self.show_keys))

@@ -141,7 +141,7 @@ pub struct FileStatus {
     /// Why the last reload kept the previous token or certificate, if it did.
     #[serde(default)]
     pub not_renewed: Vec<String>,
-    /// The warnings of the last successful reload about customers that vanished from a table.
+    /// Warnings about customers that vanished in the last reload, and about a blank list of bans.
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -158,7 +158,11 @@ impl FileStatus {
             error: state.failure.map(|failure| failure.error),
             needs_restart: state.needs_restart,
             not_renewed: state.not_renewed,
-            warnings: state.warnings,
+            warnings: state
+                .warnings
+                .into_iter()
+                .chain(node.settings().blank_ban_notice())
+                .collect(),
         }
     }
 }

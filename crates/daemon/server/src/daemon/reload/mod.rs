@@ -127,6 +127,7 @@ impl Reloader {
         if reloaded.limits.changed == 0 {
             reloaded.warnings.extend(earlier);
         }
+        reloaded.warnings.extend(node.settings().blank_ban_notice());
         Ok(reloaded)
     }
 
@@ -211,8 +212,8 @@ impl Reloader {
         // Tens of thousands of limits take long to activate, and would block a worker thread's
         // checks.
         let task = tokio::task::spawn_blocking(move || {
-            let values = config.setting_values();
             let mut config = prepare(&task_node, config, has_per_request_limit)?;
+            let values = config.setting_values();
             config.warnings.extend(loss_warnings(&task_node, &config));
             let warnings = vanished_rows(&task_node.limiter().plan(), &config.plan);
             config.warnings.extend_from_slice(&warnings);
@@ -235,9 +236,10 @@ impl Reloader {
 /// Fits a valid file to the running node.
 fn prepare(
     node: &Node,
-    mut config: Config,
+    config: Config,
     has_per_request_limit: bool,
 ) -> Result<Config, ReloadError> {
+    let mut config = config.keeping_bans_of(&node.limiter().plan());
     if has_per_request_limit {
         config.plan = with_per_request_limit(node, config.plan)?;
     }

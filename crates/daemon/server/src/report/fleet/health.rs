@@ -155,6 +155,7 @@ impl Health {
         };
         let mut notices: Vec<_> = node.access().notices().iter().map(|it| first_line(it)).collect();
         notices.extend(node.refusal_notices());
+        notices.extend(node.settings().blank_ban_notice());
         notices.extend(ambiguous::notices(node, node.clock().now_ns()));
         notices.extend(share_denials::notices(plan.rules(), node.clock().now_ns()));
         notices
