@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 use testkit::fleet::{left, spend};
 use testkit::time::PATIENCE;
-use testkit::{Config, Ended, Node, run_in};
+use testkit::{Config, Ended, Fixture, Node, run_in};
 
 const LIMITS: &str = "[[limit]]\nname = 'plan'\nrate = '1/day'\nburst = 10\n\
                       [[limit.override]]\nkeys = ['alice', 'bob']\nrate = '1/day'\nburst = 50\n";
@@ -116,4 +116,31 @@ fn keys_and_warnings_are_bounded_and_credentials_never_show() {
     assert!(!preview.stdout.contains("caller-"), "{preview:?}");
     assert_says(&apply_draft(&node), 0, "reloaded");
     assert!(node.log().wait_for("further losses of usage: 3", PATIENCE));
+}
+
+#[test]
+fn another_cluster_secret_loses_all_usage_and_another_certificate_loses_none() {
+    let address = testkit::address::on_loopback(1)[0];
+    let fixture = Fixture::new(&Config::new(&format!(
+        "{LIMITS}[cluster]\nname = 'c'\nlisten = '{address}'\npeers = '{address}'\n\
+         tls = {{ ca = 'ours/ca.pem', cert = 'ours/fleet.pem', key = 'ours/fleet.key' }}\n"
+    )));
+    for dir in ["ours", "other"] {
+        run_in(fixture.folder(), &["cert", "init", "--dir", dir]);
+        run_in(fixture.folder(), &["cert", "issue", "--dir", dir, "--node", "*"]);
+    }
+    run_in(fixture.folder(), &["cert", "issue", "--dir", "ours", "--node", "second"]);
+    let node = fixture.start();
+    let text = fs::read_to_string(node.fixture().config_path()).unwrap();
+    for (from, to, code, words) in [
+        ("ours", "other", 1, "all callers of `plan`: the cluster secret differs"),
+        ("fleet", "second", 0, "all usage stays"),
+        ("ours", "missing", 0, "all usage stays"),
+    ] {
+        fs::write(node.fixture().folder().join("new.toml"), text.replace(from, to)).unwrap();
+        assert_says(&rlnode(&node, "diff new.toml ADDR"), code, words);
+        let of_files = rlnode(&node, "diff cluster.toml new.toml");
+        assert_says(&of_files, code, words);
+        assert_eq!(of_files.stderr.contains("could not be read"), to == "missing", "{of_files:?}");
+    }
 }

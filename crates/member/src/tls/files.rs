@@ -163,7 +163,7 @@ pub(super) fn read_own(files: &TlsFiles) -> Result<MemberCertificate, Credential
     let secret = match &files.secret {
         Some(file) => {
             warnings.extend(warning_of(file));
-            secret(file, &read_text(file)?)?
+            read_secret(file)?
         }
         None => secret(&files.key, &text)?,
     };
@@ -191,6 +191,15 @@ pub fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Cr
 /// The file is unusable.
 pub fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, CredentialsError> {
     key(file, &read_text(file)?)
+}
+
+/// Reads the cluster secret in a PEM file.
+///
+/// # Errors
+/// The file is unusable.
+#[doc(hidden)]
+pub fn read_secret(file: &Path) -> Result<Secret, CredentialsError> {
+    secret(file, &read_text(file)?)
 }
 
 fn key(file: &Path, text: &str) -> Result<PrivateKeyDer<'static>, CredentialsError> {

@@ -24,7 +24,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 pub use cluster::Identity;
 pub use files::{
-    CredentialsError, Fault, read_certificates, read_key, shown_path, without_comments,
+    CredentialsError, Fault, read_certificates, read_key, read_secret, shown_path, without_comments,
 };
 pub use identity::NAME_LEN_MAX;
 pub(crate) use identity::certified_names;

@@ -43,6 +43,8 @@ pub enum Cause<'p> {
     Reread(&'p str),
     /// The buckets get another secret, because the node gains or loses `[cluster]`.
     Cluster,
+    /// The buckets get another secret, because the cluster secret differs.
+    Secret,
     /// Too many overrides differ to rule out a move.
     Unknown,
 }
@@ -55,7 +57,7 @@ impl Cause<'_> {
             Self::Redefined(_) | Self::Uncounted => "redefined",
             Self::Moved(_) => "moved",
             Self::Reread(_) => "reread",
-            Self::Cluster => "cluster",
+            Self::Cluster | Self::Secret => "cluster",
             Self::Unknown => "unknown",
         }
     }
@@ -85,6 +87,9 @@ impl fmt::Display for Loss<'_> {
             Cause::Moved(to) => write!(f, "requests that move to `{}` count anew", to.label()),
             Cause::Reread(field) => write!(f, "`{}` is read in another way", field.escape_debug()),
             Cause::Cluster => f.write_str("the restart adds or removes [cluster]"),
+            Cause::Secret => {
+                f.write_str("the cluster secret differs, for which all nodes must stop")
+            }
             Cause::Unknown => f.write_str("too many overrides differ to tell who moves"),
         }
     }

@@ -26,6 +26,8 @@ pub struct Baseline<'c> {
     pub active: &'c SettingValues,
     /// The settings that the node started with.
     pub started: &'c SettingValues,
+    /// Whether the new file is known to name another cluster secret.
+    pub has_other_secret: bool,
 }
 
 /// The effects of a new file.
@@ -49,6 +51,9 @@ impl<'c> Diff<'c> {
         let mut losses = losses(old.plan, old.live, new);
         if needs_restart.iter().any(|name| name == "cluster") {
             losses.extend(loss::of_all(configured(old.plan), &Cause::Cluster));
+        }
+        if old.has_other_secret {
+            losses.extend(loss::of_all(configured(old.plan), &Cause::Secret));
         }
         Self {
             limits: limits::changes(old.plan, &new.plan),

@@ -21,7 +21,13 @@ fn file(settings: &str, overrides: &[&str]) -> String {
 /// The changes and the losses, one line each.
 fn compare(old: &Config, new: &Config) -> (Vec<String>, Vec<String>) {
     let values = &old.setting_values();
-    let old = Baseline { plan: &old.plan, live: &old.live, active: values, started: values };
+    let old = Baseline {
+        plan: &old.plan,
+        live: &old.live,
+        active: values,
+        started: values,
+        has_other_secret: false,
+    };
     let diff = Diff::between(old, new);
     let changes = diff
         .limits

@@ -6,7 +6,9 @@ use clap::Args;
 use config::diff::Baseline;
 use config::display::{bytes, duration_ms, escaped, escaped_json};
 use config::{Bundle, Config};
+use member::tls::Secret;
 use serde_json::{Value, json};
+use server::host::credentials::{secret_file, secret_in};
 use server::report::diff::{DiffJson, LossJson, REQUEST_BYTES_MAX};
 
 use super::http_client::{COMMAND_TIMEOUT, FLEET_TIMEOUT, TargetArgs};
@@ -14,6 +16,8 @@ use super::{Console, host};
 use crate::exit::Exit;
 
 const USE_FILES: &str = "compare two files with `rlnode diff OLD NEW`";
+const UNKNOWN_SECRET: &str = "warning: the cluster secrets could not be read, and another one would \
+                              lose all usage; run `rlnode diff NEW` on a host that has the keys";
 
 /// Show what a new file would change, and whose usage it would lose
 #[derive(Debug, Args)]
@@ -46,7 +50,7 @@ impl DiffArgs {
     /// Compares, and prints the differences.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
         let diff = match &self.second {
-            Some(new) => self.compare_files(&self.first, new),
+            Some(new) => self.compare_files(&self.first, new, output),
             None => self.ask_node(&self.first),
         };
         output.print_verdict(diff.map(|diff| {
@@ -56,12 +60,28 @@ impl DiffArgs {
         }))
     }
 
-    fn compare_files(&self, old: &Path, new: &Path) -> Result<DiffJson, String> {
-        let (_, old) = load(old, self.node.clone())?;
-        let (_, new) = load(new, self.node.clone())?;
+    fn compare_files(
+        &self,
+        old_file: &Path,
+        new_file: &Path,
+        output: &mut Console<'_>,
+    ) -> Result<DiffJson, String> {
+        let (_, old) = load(old_file, self.node.clone())?;
+        let (_, new) = load(new_file, self.node.clone())?;
         let new = new.keeping_bans_of(&old.plan);
+        let secrets = secret_of(old_file, &old).zip(secret_of(new_file, &new));
+        let are_members = old.cluster.is_some() && new.cluster.is_some();
+        if are_members && secrets.is_none() && secret_file(&old) != secret_file(&new) {
+            output.print_error(&UNKNOWN_SECRET);
+        }
         let values = &old.setting_values();
-        let old = Baseline { plan: &old.plan, live: &old.live, active: values, started: values };
+        let old = Baseline {
+            plan: &old.plan,
+            live: &old.live,
+            active: values,
+            started: values,
+            has_other_secret: secrets.is_some_and(|(old, new)| old != new),
+        };
         Ok(DiffJson::between(old, &new, self.show_keys))
     }
 
@@ -88,6 +108,11 @@ impl DiffArgs {
 fn load(file: &Path, node: Option<String>) -> Result<(Bundle, Config), String> {
     let loaded = Bundle::load(file, &host(node)?);
     loaded.map_err(|errors| format!("`{}` cannot be compared:\n{errors}", file.display()))
+}
+
+/// Reads the cluster secret of `config`, whose paths are relative to its `file`.
+fn secret_of(file: &Path, config: &Config) -> Option<Secret> {
+    secret_in(&file.parent()?.join(secret_file(config)?))
 }
 
 fn describe(diff: &DiffJson) -> String {

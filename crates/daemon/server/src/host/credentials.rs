@@ -1,7 +1,10 @@
 //! Judges a member's certificate files without starting it.
 
+use std::path::Path;
+
+use config::Config;
 use member::Settings;
-use member::tls::{Credentials, Fault, TlsFiles};
+use member::tls::{Credentials, Fault, Secret, TlsFiles, read_secret};
 
 use super::certificate::expiry_warning;
 use super::clock::unix_s;
@@ -30,6 +33,21 @@ pub fn validate(settings: &Settings) -> Result<Vec<String>, String> {
         warnings.push(format!("`{file}` belongs to {names}; `{node}` cannot start with it"));
     }
     Ok(warnings)
+}
+
+/// The file with the cluster secret of `config`, if that is a member's.
+pub fn secret_file(config: &Config) -> Option<&Path> {
+    let tls = &config.cluster.as_ref()?.member.tls;
+    Some(tls.secret.as_ref().unwrap_or(&tls.key))
+}
+
+/// The cluster secret in `file`, if that is usable.
+pub fn secret_in(file: &Path) -> Option<Secret> {
+    // Reading a pipe or a device might never end.
+    if !file.is_file() {
+        return None;
+    }
+    read_secret(file).ok()
 }
 
 /// Fails if even a node with the same files would refuse `credentials`.

@@ -10,14 +10,15 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use config::Bundle;
 use config::diff::Baseline;
+use config::{Bundle, Config};
 use serde::Deserialize;
 use tokio::runtime::Handle;
 
 use super::check::{JsonObject, parse_json};
 use super::problem::ProblemDetails;
 use super::routes::{read_body_within, refuse_invalid};
+use crate::host::credentials::{secret_file, secret_in};
 use crate::node::Node;
 use crate::node::reloads::{Rehearsal, ReloadError};
 use crate::report::diff::{DiffJson, REQUEST_BYTES_MAX};
@@ -54,11 +55,19 @@ fn answer(node: &Node, body: &[u8]) -> Response {
     };
     match &Handle::current().block_on(node.reloads().rehearse(Bundle { text: toml, files })) {
         Ok(Rehearsal { new, plan, live, active, started }) => {
-            let old = Baseline { plan, live, active, started };
+            let has_other_secret = names_other_secret(node, new);
+            let old = Baseline { plan, live, active, started, has_other_secret };
             Json(DiffJson::between(old, new, show_keys)).into_response()
         }
         Err(error) => refuse(error),
     }
+}
+
+/// An unusable file does not count, because a reload would keep the node's credentials.
+fn names_other_secret(node: &Node, new: &Config) -> bool {
+    let Some(member) = node.member() else { return false };
+    let Some(secret) = secret_file(new).and_then(secret_in) else { return false };
+    secret != *member.credentials().secret()
 }
 
 fn refuse(error: &ReloadError) -> Response {
