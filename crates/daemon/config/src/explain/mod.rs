@@ -3,6 +3,7 @@
 //! It shows the effective parameters of the file. It knows nothing of live usage.
 
 mod accuracy;
+mod conditions;
 mod cost;
 mod customers;
 mod exact;
@@ -15,13 +16,13 @@ use std::fmt;
 
 use limiter::forwarded::CountedEvent;
 use limiter::{
-    CARRIED, Leeway, Limit, Lists, Missing, OnExpiry, Override, Quota, Rule, Selector, Subject,
-    Unmatched, WhenIsolated,
+    CARRIED, Leeway, Limit, Missing, OnExpiry, Override, Quota, Rule, Unmatched, WhenIsolated,
 };
 use wire::path::Paths;
 
 pub use self::accuracy::{ClusterMeasurement, StatedCluster};
 use self::accuracy::{Deployment, default_cluster, describe_mode};
+use self::conditions::{describe_lists, describe_selector};
 use self::cost::describe_cost;
 use self::customers::describe_customers;
 use self::exact::{describe_exact_limit, describe_voters};
@@ -40,8 +41,6 @@ use crate::table::region::RegionPart;
 use crate::table::reservations::counts_units;
 use crate::warnings;
 
-/// The most keys to show from one list. The rest are counted.
-const KEYS_SHOWN_MAX: usize = 5;
 /// The most limit names to list when an unknown name resembles none of them.
 const NAMES_SHOWN_MAX: usize = 8;
 
@@ -394,27 +393,6 @@ impl fmt::Display for ExplainedRule<'_> {
     }
 }
 
-/// Returns one line for each non-empty list.
-fn describe_lists(lists: &Lists) -> String {
-    let describe_list = |subjects: &[Subject], what: &str| {
-        if subjects.is_empty() {
-            return String::new();
-        }
-        let shown = subjects.iter().take(KEYS_SHOWN_MAX).map(|subject| match subject {
-            Subject::Key(key) => quoted(&String::from_utf8_lossy(key)),
-            Subject::Network(network) => quoted(&network.to_string()),
-        });
-        let shown = shown.collect::<Vec<_>>().join(", ");
-        let more = match subjects.len().saturating_sub(KEYS_SHOWN_MAX) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        format!("{what} ahead of every limit: {shown}{more}.\n")
-    };
-    describe_list(&lists.allow, "Always allowed, and charged nowhere,")
-        + &describe_list(&lists.ban, "Banned, for the reason `banned`,")
-}
-
 /// Returns a paragraph about the cluster, followed by a blank line.
 fn describe_cluster(cluster: &ClusterConfig) -> String {
     let peers: Vec<_> = cluster.member.peers.iter().map(|peer| quoted(peer)).collect();
@@ -436,47 +414,6 @@ fn describe_cluster(cluster: &ClusterConfig) -> String {
         show_time(cluster.member.sync_interval.as_nanos(), 1),
         show_time(cluster.member.forget_after.as_nanos(), 1),
     )
-}
-
-fn describe_selector(selector: &Selector, all: &str) -> String {
-    let mut parts = Vec::new();
-    if selector.endpoints().count() > 1 {
-        parts.extend(describe_choice("endpoint matches", selector.endpoints().map(String::from)));
-    } else if let Some(endpoint) = &selector.endpoint {
-        let what = match endpoint.ends_with('*') {
-            true => "endpoints that begin like",
-            false if endpoint.contains(['{', '*']) => "endpoints of the form",
-            false => "endpoint",
-        };
-        parts.push(format!("{what} {}", quoted(endpoint)));
-    }
-    for (name, value) in selector.exact_attributes() {
-        parts.push(format!("attribute {} is {}", quoted(name), quoted(value)));
-    }
-    let subject = |name: &str| match name {
-        Selector::KEY => "key".to_owned(),
-        _ => format!("attribute {}", quoted(name)),
-    };
-    for (name, patterns) in selector.value_patterns() {
-        let patterns = patterns.into_iter().map(String::from);
-        parts.extend(describe_choice(&format!("{} matches", subject(name)), patterns));
-    }
-    parts.extend(selector.present().iter().map(|name| format!("{} is present", subject(name))));
-    parts.extend(selector.absent().iter().map(|name| format!("{} is absent", subject(name))));
-    let networks = selector.networks().map(|network| network.to_string());
-    parts.extend(describe_choice("attribute `ip` is in", networks));
-    let keys = selector.keys.iter().map(|key| String::from_utf8_lossy(key).into_owned());
-    parts.extend(describe_choice("key is", keys));
-    if parts.is_empty() { all.into() } else { parts.join(", and ") }
-}
-
-/// Returns `subject` and the first few of `values`, if there are any.
-fn describe_choice(subject: &str, mut values: impl Iterator<Item = String>) -> Option<String> {
-    let mut shown: Vec<_> = values.by_ref().take(KEYS_SHOWN_MAX).map(|it| quoted(&it)).collect();
-    if let more @ 1.. = values.count() {
-        shown.push(format!("one of {more} more"));
-    }
-    (!shown.is_empty()).then(|| format!("{subject} {}", shown.join(" or ")))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! The text, the file name and the host are arguments. Only `read.rs` does I/O.
 
 mod bundle;
+mod compile;
 mod live;
 mod read;
 
@@ -12,12 +13,13 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use limiter::{CARRIED, Lists, OnExpiry, Plan, RULES_MAX, Subject, Unmatched};
+use limiter::{Lists, Plan, Subject, Unmatched};
 use toml::de::DeTable;
 use wire::forwarded::RequestReader;
 use wire::path::Paths;
 
 pub use self::bundle::Bundle;
+use self::compile::{divide_and_compile, with_listener_limits};
 pub use self::live::LiveSettings;
 pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
@@ -36,13 +38,11 @@ use crate::table::audit::{AUDIT, AuditSettings, read_audit};
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, ClusterConfig, NODE_CLUSTER};
 use crate::table::count::COUNT;
 use crate::table::customers::{CustomerSource, PLAN};
-use crate::table::envoy::{ENVOY, read_mappings, with_descriptor_limits};
+use crate::table::envoy::{ENVOY, read_mappings};
 use crate::table::exact::{
     EXACT, ExactConfig, read_exact, report_missing_voters, standalone_warning,
 };
-use crate::table::limits::{
-    LIMIT, LimitSettings, OVERRIDE, ParsedLimit, read_limits, report_plan_error,
-};
+use crate::table::limits::{LIMIT, LimitSettings, OVERRIDE, ParsedLimit, read_limits};
 use crate::table::listen::{HostContext, LISTEN, Listen, NODE_LISTEN};
 use crate::table::lists::{ALLOW, BAN, read_lists};
 use crate::table::lockout::unstored_blocks_warning;
@@ -117,10 +117,6 @@ pub(crate) const SCHEMAS: [&dyn Names; 23] = [
 /// The size limit of a configuration file. It leaves 1 KiB for each of [`limiter::RULES_MAX`]
 /// limits, and stops the node from reading the whole of a log file that was passed by mistake.
 pub const FILE_BYTES_MAX: usize = 64 << 20;
-
-/// The error message for a file without limits.
-const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least, such as\n\n\
-                            [[limit]]\nname = \"per-key\"\nrate = \"10/s\"";
 
 /// A fully validated configuration, ready to activate.
 #[derive(Debug)]
@@ -394,103 +390,6 @@ fn choose_paths(
     // The node normalises the path of a forwarded request in either mode.
     let expected = if has_request { Paths::Normal } else { paths };
     (paths, warning.into_iter().chain(warnings::for_paths(expected, plan, envoy)).collect())
-}
-
-/// Compiles this cluster's `share` of the limits, all of which were read without a problem.
-fn divide_and_compile(
-    limits: &mut [ParsedLimit<'_>],
-    share: Option<RegionPart>,
-    unmatched: Unmatched,
-    problems: &mut Problems,
-) -> Option<Plan> {
-    if limits.is_empty() {
-        problems.add_about_file(MINIMAL_FILE);
-    } else if let Some(share) = share {
-        limits.iter_mut().for_each(|limit| limit.divide(share, problems));
-    }
-    if problems.is_empty() { compile(limits, unmatched, problems) } else { None }
-}
-
-fn compile(
-    limits: &[ParsedLimit<'_>],
-    unmatched: Unmatched,
-    problems: &mut Problems,
-) -> Option<Plan> {
-    let list = limits.iter().map(|read| read.limit.clone()).collect();
-    let original_names = limits.iter().enumerate().flat_map(|(at, read)| read.original_names(at));
-    let plan = Plan::compile(list, unmatched).and_then(|it| it.with_original_names(original_names));
-    let plan = plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()?;
-    limits.iter().for_each(|read| read.check_exact(problems));
-    let mut exact = limits.iter().filter(|read| read.exact.is_some());
-    let plan = exact.try_fold(plan, |plan, read| plan.with_exact(&read.limit.name)).ok()?;
-    let mut evicting = limits.iter().filter_map(|read| Some((read, read.evict.as_ref()?)));
-    let plan = evicting.try_fold(plan, |plan, (read, span)| {
-        plan.with_eviction(&read.limit.name).map_err(|why| problems.add(span, why)).ok()
-    })?;
-    let mut grouping = limits.iter().filter_map(|read| Some((read, read.ipv4_prefix.as_ref()?)));
-    let plan = grouping.try_fold(plan, |plan, (read, bits)| {
-        let plan = plan.with_ipv4_prefix(&read.limit.name, *bits.get_ref());
-        plan.map_err(|why| problems.add(&bits.span(), why)).ok()
-    })?;
-    let mut blocking = limits.iter().filter_map(|read| Some((read, read.lockout.as_ref()?)));
-    let plan = blocking.try_fold(plan, |plan, (read, lockout)| {
-        let plan = plan.with_lockout(&read.limit.name, lockout.get_ref());
-        plan.map_err(|why| problems.add(&lockout.span(), why)).ok()
-    })?;
-    let plan = limits
-        .iter()
-        .try_fold(plan, |plan, read| read.overdraft.apply(plan, &read.limit.name, problems))?;
-    let plan = limits.iter().filter(|read| read.denies_in_overrides()).fold(plan, |plan, read| {
-        plan.with_deny_in_overrides(&read.limit.name).expect("the plan has this limit")
-    });
-    let mut counting = limits.iter().filter_map(|read| Some((read, read.count.as_ref()?)));
-    let plan = counting.try_fold(plan, |plan, (read, event)| {
-        let plan = plan.with_count(&read.limit.name, event.get_ref().clone());
-        plan.map_err(|why| read.report_count_error(event, &why, problems)).ok()
-    })?;
-    let others = limits.iter().filter(|read| read.on_expiry != OnExpiry::default());
-    Some(others.fold(plan, |plan, read| {
-        plan.with_on_expiry(&read.limit.name, read.on_expiry).expect("the plan has this limit")
-    }))
-}
-
-/// Adds the limits that the Redis and Envoy listeners need, with a warning about the latter.
-fn with_listener_limits(
-    mut plan: Plan,
-    listen: &Listen,
-    limits: &[ParsedLimit<'_>],
-    problems: &mut Problems,
-) -> Option<(Plan, Option<String>)> {
-    if listen.redis.unix || listen.has_port("redis") {
-        plan = with_per_request_limit(plan, limits, problems)?;
-    }
-    let has_envoy = listen.envoy.unix || listen.has_port("envoy");
-    Some(if has_envoy { with_descriptor_limits(plan) } else { (plan, None) })
-}
-
-/// Adds the per-request limit, which the Redis listener needs.
-fn with_per_request_limit(
-    plan: Plan,
-    limits: &[ParsedLimit<'_>],
-    problems: &mut Problems,
-) -> Option<Plan> {
-    if let Some(read) = limits.iter().find(|read| read.limit.name == CARRIED) {
-        let message = format!(
-            "`{CARRIED}` is reserved for the per-request limit of `[listen] redis`; rename this \
-             limit"
-        );
-        problems.add(&read.span, message);
-        return None;
-    }
-    let plan = plan.with_carried();
-    if !plan.rules().iter().any(limiter::Rule::is_carried) {
-        problems.add_about_file(format!(
-            "there are {RULES_MAX} limits and overrides, and `[listen] redis` needs one more for \
-             its per-request limit; remove one"
-        ));
-        return None;
-    }
-    Some(plan)
 }
 
 fn settings(

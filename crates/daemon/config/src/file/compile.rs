@@ -1,0 +1,110 @@
+//! Compiles the limits that were read into a plan, and gives the limiter's errors their positions.
+
+use limiter::{CARRIED, OnExpiry, Plan, RULES_MAX, Unmatched};
+
+use crate::syntax::error::Problems;
+use crate::table::envoy::with_descriptor_limits;
+use crate::table::limits::{ParsedLimit, report_plan_error};
+use crate::table::listen::Listen;
+use crate::table::region::RegionPart;
+
+/// The error message for a file without limits.
+const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least, such as\n\n\
+                            [[limit]]\nname = \"per-key\"\nrate = \"10/s\"";
+
+/// Compiles this cluster's `share` of the limits, all of which were read without a problem.
+pub(super) fn divide_and_compile(
+    limits: &mut [ParsedLimit<'_>],
+    share: Option<RegionPart>,
+    unmatched: Unmatched,
+    problems: &mut Problems,
+) -> Option<Plan> {
+    if limits.is_empty() {
+        problems.add_about_file(MINIMAL_FILE);
+    } else if let Some(share) = share {
+        limits.iter_mut().for_each(|limit| limit.divide(share, problems));
+    }
+    if problems.is_empty() { compile(limits, unmatched, problems) } else { None }
+}
+
+fn compile(
+    limits: &[ParsedLimit<'_>],
+    unmatched: Unmatched,
+    problems: &mut Problems,
+) -> Option<Plan> {
+    let list = limits.iter().map(|read| read.limit.clone()).collect();
+    let original_names = limits.iter().enumerate().flat_map(|(at, read)| read.original_names(at));
+    let plan = Plan::compile(list, unmatched).and_then(|it| it.with_original_names(original_names));
+    let plan = plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()?;
+    limits.iter().for_each(|read| read.check_exact(problems));
+    let mut exact = limits.iter().filter(|read| read.exact.is_some());
+    let plan = exact.try_fold(plan, |plan, read| plan.with_exact(&read.limit.name)).ok()?;
+    let mut evicting = limits.iter().filter_map(|read| Some((read, read.evict.as_ref()?)));
+    let plan = evicting.try_fold(plan, |plan, (read, span)| {
+        plan.with_eviction(&read.limit.name).map_err(|why| problems.add(span, why)).ok()
+    })?;
+    let mut grouping = limits.iter().filter_map(|read| Some((read, read.ipv4_prefix.as_ref()?)));
+    let plan = grouping.try_fold(plan, |plan, (read, bits)| {
+        let plan = plan.with_ipv4_prefix(&read.limit.name, *bits.get_ref());
+        plan.map_err(|why| problems.add(&bits.span(), why)).ok()
+    })?;
+    let mut blocking = limits.iter().filter_map(|read| Some((read, read.lockout.as_ref()?)));
+    let plan = blocking.try_fold(plan, |plan, (read, lockout)| {
+        let plan = plan.with_lockout(&read.limit.name, lockout.get_ref());
+        plan.map_err(|why| problems.add(&lockout.span(), why)).ok()
+    })?;
+    let plan = limits
+        .iter()
+        .try_fold(plan, |plan, read| read.overdraft.apply(plan, &read.limit.name, problems))?;
+    let plan = limits.iter().filter(|read| read.denies_in_overrides()).fold(plan, |plan, read| {
+        plan.with_deny_in_overrides(&read.limit.name).expect("the plan has this limit")
+    });
+    let mut counting = limits.iter().filter_map(|read| Some((read, read.count.as_ref()?)));
+    let plan = counting.try_fold(plan, |plan, (read, event)| {
+        let plan = plan.with_count(&read.limit.name, event.get_ref().clone());
+        plan.map_err(|why| read.report_count_error(event, &why, problems)).ok()
+    })?;
+    let others = limits.iter().filter(|read| read.on_expiry != OnExpiry::default());
+    Some(others.fold(plan, |plan, read| {
+        plan.with_on_expiry(&read.limit.name, read.on_expiry).expect("the plan has this limit")
+    }))
+}
+
+/// Adds the limits that the Redis and Envoy listeners need, with a warning about the latter.
+pub(super) fn with_listener_limits(
+    mut plan: Plan,
+    listen: &Listen,
+    limits: &[ParsedLimit<'_>],
+    problems: &mut Problems,
+) -> Option<(Plan, Option<String>)> {
+    if listen.redis.unix || listen.has_port("redis") {
+        plan = with_per_request_limit(plan, limits, problems)?;
+    }
+    let has_envoy = listen.envoy.unix || listen.has_port("envoy");
+    Some(if has_envoy { with_descriptor_limits(plan) } else { (plan, None) })
+}
+
+/// Adds the per-request limit, which the Redis listener needs.
+fn with_per_request_limit(
+    plan: Plan,
+    limits: &[ParsedLimit<'_>],
+    problems: &mut Problems,
+) -> Option<Plan> {
+    if let Some(read) = limits.iter().find(|read| read.limit.name == CARRIED) {
+        let message = format!(
+            "`{CARRIED}` is reserved for the per-request limit of `[listen] redis`; rename this \
+             limit"
+        );
+        problems.add(&read.span, message);
+        return None;
+    }
+    let plan = plan.with_carried();
+    if !plan.rules().iter().any(limiter::Rule::is_carried) {
+        problems.add_about_file(format!(
+            "there are {RULES_MAX} limits and overrides, and `[listen] redis` needs one more for \
+             its per-request limit; remove one"
+        ));
+        return None;
+    }
+    Some(plan)
+}
