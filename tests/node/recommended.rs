@@ -1,7 +1,7 @@
-//! The limit that users start with. Its text comes from `rlnode init`, so the two cannot differ.
+//! The limit that users start with. Its settings come from `rlnode init`, so the two cannot differ.
 
-/// The `[[limit]]` table that `rlnode init` writes for `rate` on three hosts, under another `name`.
-/// A caller may append lines to it.
+/// The limit of `rlnode init` for `rate` on three hosts, as a `[[limit]]` table under another `name`.
+/// It spells out what `fit_limits` chooses, so a caller may append an endpoint, or run an old release.
 ///
 /// It has `when_late` only if a minute refills its burst and at least 30 units.
 #[track_caller]
@@ -9,8 +9,16 @@ pub(crate) fn limit(name: &str, rate: &str) -> String {
     let peers = "127.0.0.1,127.0.0.2,127.0.0.3";
     let init = testkit::run(&["init", "--limit", rate, "--peer", peers, "--output", "-"]);
     assert_eq!(init.code, Some(0), "{init:?}");
-    let (_, table) = init.stdout.split_once("\n[[limit]]\n").expect("`init` writes a limit");
-    let settings = table.lines().filter(|it| !it.starts_with('#') && !it.starts_with("name = "));
-    let settings: Vec<_> = settings.collect();
-    format!("[[limit]]\nname = \"{name}\"\n{}\n", settings.join("\n"))
+    format!("[[limit]]\nname = \"{name}\"\nrate = \"{rate}\"\n{}", settings(&init.stdout))
+}
+
+/// The lines with `overdraft`, `evict` and `when_late` that the only limit of a file amounts to.
+pub(crate) fn settings(file: &str) -> String {
+    let host =
+        config::HostContext { name: "a".into(), environment: client::Environment::default() };
+    let config =
+        config::parse(file.as_bytes(), "cluster.toml".as_ref(), &host).expect("a valid file");
+    let is_fitted =
+        |line: &&str| ["overdraft", "evict", "when_late"].iter().any(|it| line.starts_with(it));
+    config::write_limits(&config.plan).split_inclusive('\n').filter(is_fitted).collect()
 }

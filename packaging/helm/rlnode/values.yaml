@@ -14,7 +14,8 @@ imagePullSecrets: []
 
 # The limits, and any other part of cluster.toml except [listen], [memory], [cluster], [exact], [tls],
 # [[caller]] and [access]. A change needs no restart.
-# Give your limits an `overdraft` (docs/guide/choosing.md), so that busy nodes deny no honest checks.
+# Begin yours with `fit_limits = true` (docs/guide/choosing.md), so that busy nodes deny no honest checks.
+# The default lacks that line, because images before 0.7.0 refuse it.
 config: |
   [[limit]]
   name = "per-key"

@@ -69,7 +69,7 @@ fn config(listen: &str) -> Config {
     // At the page's rate, a byte would come back during a slow test.
     let file =
         file.replace("unit = \"bytes\"\nrate = \"1000/h\"", "unit = \"bytes\"\nrate = \"1000/w\"");
-    let (_, limits) = file.split_once("\n\n").expect("the limits come after the listeners");
+    let limits = &file[file.find("[[limit]]").expect("the limits come after the listeners")..];
     Config::new(limits).listen(&format!("envoy = {listen}\n"))
 }
 
@@ -133,7 +133,7 @@ fn descriptors_of_one_request_are_spent_together() {
     // At the page's rate, a byte would come back during a slow test.
     let file =
         file.replace("unit = \"bytes\"\nrate = \"1000/h\"", "unit = \"bytes\"\nrate = \"1000/w\"");
-    let (_, limits) = file.split_once("\n\n").expect("the limits come after the listeners");
+    let limits = &file[file.find("[[limit]]").expect("the limits come after the listeners")..];
     let listen = "envoy = \"127.0.0.1:0\"\n";
     let node = Node::start(&Config::new(&format!("{limits}{USER}")).listen(listen));
     let application = Application::start();

@@ -31,8 +31,13 @@ fn the_overdraft_fits_the_rate_and_the_hosts() {
         // One name can stand for many hosts.
         ("30/min", 1, 2, true),
     ] {
-        let text = written(rate, peers);
-        assert!(text.contains(&format!("\noverdraft = {overdraft}\n")), "{text}");
+        let file = written(rate, peers);
+        let text = crate::recommended::settings(&file);
+        assert!(text.starts_with(&format!("overdraft = {overdraft}\nevict = true\n")), "{text}");
+        let uncommented = ["overdraft", "when_late", "evict"].iter().fold(file, |file, name| {
+            file.replacen(&format!("# {name} ="), &format!("{name} ="), 1)
+        });
+        assert_eq!(crate::recommended::settings(&uncommented), text);
         assert_eq!(text.contains("\nwhen_late = \"allow\"\n"), passes_late, "{text}");
     }
 }

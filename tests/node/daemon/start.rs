@@ -128,11 +128,12 @@ fn init_fits_the_overdraft_to_the_burst_and_passes_late_only_with_a_quick_refill
         (&["3/s"], 3, true),
         (&["100/min", "--burst", "101"], 8, false),
         (&["100/h"], 8, false),
-        (&["5/15m"], 1, false),
+        (&["5/15m", "--peer", "a,b,c"], 1, false),
     ] {
         let text =
             run_in(folder().path(), &[&["init", "-o", "-", "--limit"], flags].concat()).stdout;
-        assert!(text.contains(&format!("\noverdraft = {overdraft}\n")), "{text}");
+        let text = crate::recommended::settings(&text);
+        assert!(text.starts_with(&format!("overdraft = {overdraft}\n")), "{text}");
         assert_eq!(text.contains("\nwhen_late = \"allow\"\n"), is_late, "{text}");
     }
 }

@@ -34,6 +34,7 @@ mod decisions;
 mod diff;
 mod exact;
 mod fit;
+mod fit_limits;
 mod forwarded;
 mod lints;
 mod lockouts;

@@ -1,6 +1,8 @@
 //! What a member may admit before its peers know: the settings of a limit, and their result for one
 //! quota.
 
+use std::collections::BTreeMap;
+
 use super::limit::Quota;
 
 /// Lets members answer honest keys from their own memory. See [`crate::Plan::with_overdraft`].
@@ -8,8 +10,8 @@ use super::limit::Quota;
 pub struct Overdraft {
     units: u32,
     when_late: WhenLate,
-    overrides: Vec<(usize, u32)>,
-    plans: Vec<(String, u32)>,
+    overrides: BTreeMap<usize, u32>,
+    plans: BTreeMap<String, u32>,
 }
 
 /// What happens to a check that the known level covers, but that cannot wait for the peers.
@@ -47,16 +49,14 @@ impl Overdraft {
     /// Gives the override at `index` of [`crate::Limit::overrides`] its own overdraft.
     #[must_use]
     pub fn with_override(mut self, index: usize, units: u32) -> Self {
-        self.overrides.retain(|(other, _)| *other != index);
-        self.overrides.push((index, units));
+        self.overrides.insert(index, units);
         self
     }
 
     /// Gives the [`crate::CustomerPlan`] of this `name` its own overdraft.
     #[must_use]
     pub fn with_plan(mut self, name: &str, units: u32) -> Self {
-        self.plans.retain(|(other, _)| other != name);
-        self.plans.push((name.to_owned(), units));
+        self.plans.insert(name.to_owned(), units);
         self
     }
 
@@ -72,21 +72,21 @@ impl Overdraft {
 
     /// Returns the value of [`Self::with_override`], if there is one.
     pub fn of_override(&self, index: usize) -> Option<u32> {
-        self.overrides.iter().find(|(other, _)| *other == index).map(|(_, units)| *units)
+        self.overrides.get(&index).copied()
     }
 
     /// Returns the value of [`Self::with_plan`], if there is one.
     pub fn of_plan(&self, name: &str) -> Option<u32> {
-        self.plans.iter().find(|(other, _)| other == name).map(|(_, units)| *units)
+        self.plans.get(name).copied()
     }
 
     pub(crate) fn override_indices(&self) -> impl Iterator<Item = usize> {
-        self.overrides.iter().map(|(index, _)| *index)
+        self.overrides.keys().copied()
     }
 
     /// Whether some plan has an overdraft of its own above 0.
     pub(crate) fn has_plan_units(&self) -> bool {
-        self.plans.iter().any(|(_, units)| *units > 0)
+        self.plans.values().any(|units| *units > 0)
     }
 
     /// The leeway of `quota`, which inherits an overdraft of `units` that was written for `parent`.

@@ -13,9 +13,12 @@ pub struct Config {
 }
 
 impl Config {
-    /// A file with these TOML tables, usually limits.
+    /// A file with these TOML tables, usually limits. If they come from the manual, and have
+    /// `fit_limits`, that line moves to the top.
     pub fn new(tables: &str) -> Self {
-        Self { tables: tables.to_owned(), ..Self::default() }
+        let is_top = |line: &&str| line.starts_with("fit_limits ");
+        let (top, tables) = tables.split_inclusive('\n').partition(is_top);
+        Self { top, tables, ..Self::default() }
     }
 
     /// One limit `per-key` of `rate` for each key.

@@ -7,7 +7,12 @@ use limiter::{CalendarSpan, CustomerTable, Plan, Quota, Rule, Window};
 
 use super::configured;
 use crate::display::count;
+use crate::file::Config;
+use crate::fit::{describe_price, describe_settings};
+use crate::table::cluster::ClusterConfig;
 use crate::table::key_override::describe_override;
+use crate::table::reservations::counts_units;
+use crate::warnings::Capacity;
 use crate::write::settings_of;
 
 /// A limit or override that differs.
@@ -49,7 +54,9 @@ impl Change {
     }
 }
 
-pub(super) fn changes<'p>(old: &'p Plan, new: &'p Plan) -> Vec<LimitChange<'p>> {
+pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<'p>> {
+    let new = &config.plan;
+    let members = config.cluster.as_ref().and_then(ClusterConfig::expected_members);
     let alone = |rule: &'p Rule, change| LimitChange {
         name: rule.label(),
         change,
@@ -62,14 +69,23 @@ pub(super) fn changes<'p>(old: &'p Plan, new: &'p Plan) -> Vec<LimitChange<'p>> 
     let mut changes = Vec::new();
     let mut previous_index = None;
     for after in configured(new) {
+        let is_fitted = config.limit_settings[after.at().limit].fitted_hosts.is_some();
         let Some(before) = by_id.get(&after.id()).copied().or_else(|| gone.remove(after.name()))
         else {
-            changes.push(alone(after, Change::Appears));
+            let mut change = alone(after, Change::Appears);
+            if is_fitted && counts_units(after.quota()) {
+                change.details.push(describe_settings(after.leeway(), after.evicts()));
+                change.details.extend(price_of(after, members));
+            }
+            changes.push(change);
             continue;
         };
         let mut found = Differences::default();
         found.compare_quotas(before, after);
-        found.compare_settings(&settings_of(old, before), &settings_of(new, after));
+        found.compare_settings(&settings_of(old, before), &settings_of(new, after), is_fitted);
+        if is_fitted && (before.leeway(), before.quota()) != (after.leeway(), after.quota()) {
+            found.details.extend(price_of(after, members));
+        }
         found.compare_customers(before, after);
         found.compare_shadows(is_shadow(old, before), is_shadow(new, after));
         // The first of two equally specific overrides decides.
@@ -82,6 +98,16 @@ pub(super) fn changes<'p>(old: &'p Plan, new: &'p Plan) -> Vec<LimitChange<'p>> 
     }
     changes.extend(gone.into_values().map(|rule| alone(rule, Change::Vanishes)));
     changes
+}
+
+/// The price of the rule's overdraft. With `count`, each member may use all units anyway.
+fn price_of(rule: &Rule, members: Option<usize>) -> Option<String> {
+    if rule.leeway().overdraft == 0 || rule.counted_event().is_some() {
+        return None;
+    }
+    let burst = Capacity::of(rule.quota())?.units;
+    let price = describe_price(rule.leeway(), rule.quota(), burst, members);
+    Some(format!("price: a key that calls all members at once {price}"))
 }
 
 fn is_shadow(plan: &Plan, rule: &Rule) -> bool {
@@ -106,7 +132,12 @@ impl Differences {
         }
     }
 
-    fn compare_settings(&mut self, old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) {
+    fn compare_settings(
+        &mut self,
+        old: &BTreeMap<String, String>,
+        new: &BTreeMap<String, String>,
+        is_fitted: bool,
+    ) {
         let names: BTreeSet<_> = old.keys().chain(new.keys()).map(String::as_str).collect();
         for name in names.into_iter().filter(|name| !QUOTA_SETTINGS.contains(name)) {
             let [before, after] =
@@ -114,7 +145,8 @@ impl Differences {
             if before == after {
                 continue;
             }
-            if !NEUTRAL_SETTINGS.contains(&name) {
+            let follows_quota = is_fitted && FITTED_SETTINGS.contains(&name);
+            if !NEUTRAL_SETTINGS.contains(&name) && !follows_quota {
                 self.trends.extend(BOTH_WAYS);
             }
             let is_hidden = HIDDEN_SETTINGS.contains(&name.trim_start_matches("count."));
@@ -229,6 +261,8 @@ const QUOTA_SETTINGS: [&str; 6] = ["rate", "burst", "limit", "concurrency", "den
 /// tighter if all callers now share it.
 const NEUTRAL_SETTINGS: [&str; 7] =
     ["name", "original_name", "algorithm", "time_zone", "week_start", "queue", "lease"];
+/// The settings that `fit_limits` derives from a quota, so that a lower rate still tightens.
+const FITTED_SETTINGS: [&str; 3] = ["overdraft", "when_late", "evict"];
 /// The settings whose values may be keys, or long lists.
 const HIDDEN_SETTINGS: [&str; 6] =
     ["keys", "ips", "attributes", "match", "endpoint", "original_name"];

@@ -56,7 +56,7 @@ impl<'c> Diff<'c> {
             losses.extend(loss::of_all(configured(old.plan), &Cause::Secret));
         }
         Self {
-            limits: limits::changes(old.plan, &new.plan),
+            limits: limits::changes(old.plan, new),
             losses,
             also_changed: old.active.differing(&values, Applied::AtReload),
             needs_restart,

@@ -31,7 +31,7 @@ use self::overdraft::describe_overdraft;
 use self::quota::{describe_algorithm, describe_quota};
 pub use self::worst_found::worst_overshoot;
 use crate::file::Config;
-use crate::fit::overdraft_warning;
+use crate::fit::{describe_settings, overdraft_warning};
 use crate::syntax::error::quoted;
 use crate::syntax::section::nearest;
 use crate::syntax::value::show_time;
@@ -189,6 +189,7 @@ struct ExplainedRule<'c> {
     ipv4_prefix: u8,
     evicts: bool,
     leeway: Leeway,
+    fitted_hosts: Option<usize>,
     lockout: Option<String>,
     event: Option<&'c CountedEvent>,
     /// The status of its denials, unless that is the default.
@@ -234,6 +235,7 @@ impl<'c> ExplainedRule<'c> {
             is_exact: rule.is_exact(),
             evicts: rule.evicts(),
             leeway: rule.leeway(),
+            fitted_hosts: settings.fitted_hosts,
             lockout: rule.lockout().filter(|_| counts_units(quota)).map(describe_lockout),
             event: rule.counted_event(),
             status: config.live.denial_statuses.get(&limit.name).copied(),
@@ -372,6 +374,10 @@ impl fmt::Display for ExplainedRule<'_> {
         }
         if self.limit.missing == Missing::Deny {
             row("missing", "denies a request that lacks an attribute of the key")?;
+        }
+        if let Some(hosts) = self.fitted_hosts.filter(|_| counts_units(self.quota)) {
+            let settings = describe_settings(self.leeway, self.evicts);
+            row("fitted", &format!("to {hosts} hosts: {settings}"))?;
         }
         if self.evicts && counts_units(self.quota) {
             row("evicts", "keys that have used at most half, if memory is full")?;

@@ -3,7 +3,7 @@
 use limiter::{Leeway, Quota, WhenLate};
 
 use crate::display::count;
-use crate::syntax::value::show_time;
+use crate::fit::describe_price;
 use crate::warnings::Capacity;
 
 /// Returns the labelled lines about the `leeway` of `quota`. `members` is `None` if the size of the
@@ -28,7 +28,10 @@ pub(super) fn describe_overdraft(
         ),
         (
             "price",
-            format!("a key that calls all members at once {}", gain(alone, quota, burst, members)),
+            format!(
+                "a key that calls all members at once {}",
+                describe_price(alone, quota, burst, members)
+            ),
         ),
     ];
     if leeway.when_late == WhenLate::Allow {
@@ -39,7 +42,10 @@ pub(super) fn describe_overdraft(
                     "a check of up to {units} passes if it cannot wait, or the peers are too slow"
                 ),
             ),
-            ("price", format!("with that, such a key {}", gain(leeway, quota, burst, members))),
+            (
+                "price",
+                format!("with that, such a key {}", describe_price(leeway, quota, burst, members)),
+            ),
         ]);
     }
     lines
@@ -55,20 +61,9 @@ pub(super) fn describe_plan_overdraft(
     else {
         return String::new();
     };
-    format!("; overdraft {}, so a key {}", leeway.overdraft, gain(leeway, quota, burst, members))
-}
-
-/// What a key can get above the limit, and whether it pays for that.
-fn gain(leeway: Leeway, quota: &Quota, burst: u64, members: Option<usize>) -> String {
-    let members = members.filter(|members| *members > 1);
-    let price = leeway.price(members.unwrap_or(2), burst);
-    let each = if members.is_some() { "" } else { " for each member but the first" };
-    let repayment = match quota {
-        Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => {
-            let ns = u128::from(price) * u128::from(rate.period_ns);
-            format!("and then waits {} longer to repay that", show_time(ns, rate.count.into()))
-        }
-        _ => "and can do so again in every period".to_owned(),
-    };
-    format!("can get {} more than the limit{each}, {repayment}", count(price, "unit"))
+    format!(
+        "; overdraft {}, so a key {}",
+        leeway.overdraft,
+        describe_price(leeway, quota, burst, members)
+    )
 }

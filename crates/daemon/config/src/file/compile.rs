@@ -2,6 +2,7 @@
 
 use limiter::{CARRIED, OnExpiry, Plan, RULES_MAX, Unmatched};
 
+use crate::fit::fit_limit;
 use crate::syntax::error::Problems;
 use crate::table::envoy::with_descriptor_limits;
 use crate::table::limits::{ParsedLimit, report_plan_error};
@@ -12,10 +13,12 @@ use crate::table::region::RegionPart;
 const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least, such as\n\n\
                             [[limit]]\nname = \"per-key\"\nrate = \"10/s\"";
 
-/// Compiles this cluster's `share` of the limits, all of which were read without a problem.
+/// Compiles this cluster's `share` of the limits, all of which were read without a problem. With
+/// `fitted_hosts`, it fits them to a fleet of that size.
 pub(super) fn divide_and_compile(
     limits: &mut [ParsedLimit<'_>],
     share: Option<RegionPart>,
+    fitted_hosts: Option<usize>,
     unmatched: Unmatched,
     problems: &mut Problems,
 ) -> Option<Plan> {
@@ -23,6 +26,9 @@ pub(super) fn divide_and_compile(
         problems.add_about_file(MINIMAL_FILE);
     } else if let Some(share) = share {
         limits.iter_mut().for_each(|limit| limit.divide(share, problems));
+    }
+    if let Some(hosts) = fitted_hosts {
+        limits.iter_mut().for_each(|limit| fit_limit(limit, hosts, share));
     }
     if problems.is_empty() { compile(limits, unmatched, problems) } else { None }
 }

@@ -25,7 +25,7 @@ pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
 };
 use crate::descriptor::DescriptorMappings;
-use crate::fit::takeover_warning;
+use crate::fit::{fleet_size, takeover_warning};
 use crate::lint;
 use crate::syntax::characters::{string_warnings, syntax_cause};
 use crate::syntax::error::{ConfigErrors, LineIndex, Problems, quoted};
@@ -60,6 +60,7 @@ use crate::warnings;
 pub(crate) const TOP: Schema<Config> = Schema {
     title: "at the top of the file",
     settings: &[
+        Setting::plain("fit_limits", "fit_limits = true"),
         Setting::reload("unmatched", r#"unmatched = "allow""#, |it| hash(&it.plan.unmatched())),
         Setting::reload("show_keys", "show_keys = false", |it| hash(&it.live.show_keys)),
         Setting::reload("page", "page = true", |it| hash(&it.live.has_page)),
@@ -293,6 +294,7 @@ fn read_document(
     let live = LiveSettings::read(&mut top, problems);
     let paths = read_paths(&mut top, problems);
     let (listen, cluster) = read_listen_and_cluster(&mut top, file, node, problems);
+    let fitted_hosts = read_fit_limits(&mut top, cluster.as_ref(), problems);
     let memory = top.take_section("memory", &MEMORY, problems);
     let memory = memory.map(|section| read_memory(section, problems)).unwrap_or_default();
     let folder = file.parent().unwrap_or(Path::new(""));
@@ -322,7 +324,7 @@ fn read_document(
         return None;
     }
     let share = cluster.as_ref().and_then(|cluster| cluster.share);
-    let plan = divide_and_compile(&mut limits, share, unmatched, problems)?;
+    let plan = divide_and_compile(&mut limits, share, fitted_hosts, unmatched, problems)?;
     let (plan, envoy_warning) = with_listener_limits(plan, &listen, &limits, problems)?;
     // `read_lists` has already reported, with both lines, any subject that is in both lists.
     let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
@@ -353,6 +355,19 @@ fn read_document(
     config.warnings.extend(limit_warnings(&config, request.as_ref()));
     config.warnings.extend(path_warnings.into_iter().chain(string_warnings(root, lines)));
     Some(config)
+}
+
+/// Returns the size of the fleet to fit the limits to, if the file asks for that.
+fn read_fit_limits(
+    top: &mut ConfigSection<'_, '_>,
+    cluster: Option<&ClusterConfig>,
+    problems: &mut Problems,
+) -> Option<usize> {
+    let hosts = match cluster {
+        Some(cluster) => fleet_size(&cluster.member.peers, cluster.member.expect),
+        None => fleet_size(&[], None),
+    };
+    top.take_bool("fit_limits", problems)?.into_inner().then_some(hosts)
 }
 
 fn read_unmatched(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Unmatched {
@@ -403,5 +418,6 @@ fn settings(
         override_lines: read.override_spans.iter().map(|span| lines.line_at(span.start)).collect(),
         undivided_quotas: read.undivided_quotas.clone(),
         customers: read.customer_source(share, problems),
+        fitted_hosts: read.fitted_hosts,
     }
 }

@@ -1,13 +1,18 @@
-//! The settings that fit a rate and a fleet. `rlnode init` writes them, and a file that is far from
-//! them gets a warning.
+//! The settings that fit a rate and a fleet. `fit_limits` gives them to a file's limits, and a file
+//! that is far from them gets a warning.
 //!
 //! An overdraft trades two errors. A small one makes a page load wait for the peers. A large one lets
 //! a burst pass on every host, and the key is then denied until it has repaid that *price*.
+
+mod limits;
+mod text;
 
 use std::time::Duration;
 
 use limiter::{CustomerPlan, Leeway, Quota, Rate, Rule, WhenLate};
 
+pub(crate) use self::limits::fit_limit;
+pub(crate) use self::text::{describe_price, describe_settings};
 use crate::syntax::error::quoted;
 use crate::syntax::value::show_time;
 use crate::table::cluster::ClusterConfig;
@@ -27,13 +32,45 @@ const LARGE_PRICE_PART: u64 = 10;
 /// The size of a cluster that the file does not give, in the warning about such an overdraft.
 const ASSUMED_MEMBERS: usize = 3;
 
+/// The settings that suit one quota.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QuotaFit {
+    /// Its `overdraft`, which is 0 if even one unit costs too much.
+    pub overdraft: u32,
+    /// Whether it refills quickly enough for `when_late` and `evict`.
+    pub is_lenient: bool,
+}
+
+impl QuotaFit {
+    /// Fits `quota` to a fleet of so many `hosts`.
+    pub fn new(quota: &Quota, hosts: usize) -> Self {
+        let bucket = BucketFit::of(quota);
+        let most = match bucket {
+            Some(bucket) => bucket.fitting_overdraft(hosts),
+            None => window_limit(quota).map_or(0, |limit| window_overdraft_max(limit, hosts)),
+        };
+        Self {
+            overdraft: u32::try_from(most.min(PAGE_UNITS.into())).expect("it is at most a page"),
+            is_lenient: bucket.is_some_and(BucketFit::suits_when_late),
+        }
+    }
+}
+
+/// The size of the fleet to allow for, if a file has these `peers` and this `expect`. It never
+/// depends on the live members, because all hosts must arrive at the same limits.
+pub fn fleet_size(peers: &[String], expect: Option<usize>) -> usize {
+    // A single name may resolve to any number of hosts, and `expect` is then only the smallest.
+    let listed = if peers.len() > 1 { peers.len() } else { LARGE_FLEET };
+    listed.max(expect.unwrap_or(0))
+}
+
 /// A token or leaky bucket, for which to choose `overdraft` and `when_late`.
 #[derive(Clone, Copy, Debug)]
-pub struct BucketFit {
+pub(crate) struct BucketFit {
     /// The refill.
-    pub rate: Rate,
+    rate: Rate,
     /// The capacity, at least 1.
-    pub burst: u64,
+    burst: u64,
 }
 
 impl BucketFit {
@@ -46,24 +83,20 @@ impl BucketFit {
         }
     }
 
-    /// The settings to start with. `members` is `None` if the size of the fleet is unknown.
-    pub fn recommended(self, members: Option<usize>) -> Leeway {
-        let mut members = members.unwrap_or(LARGE_FLEET);
+    fn fitting_overdraft(self, members: usize) -> u64 {
+        if peers_of(members) > self.price_max() {
+            return 0;
+        }
         // A slow limit may guard a login, which even a pair should not double.
         if self.refill_per_minute() < self.burst {
-            members = members.max(LARGE_FLEET);
+            return self.overdraft_max(members.max(LARGE_FLEET));
         }
-        let overdraft = self.overdraft_max(members).min(PAGE_UNITS.into());
-        Leeway {
-            overdraft: u32::try_from(overdraft).expect("it is at most a page"),
-            when_late: if self.suits_when_late() { WhenLate::Allow } else { WhenLate::Deny },
-        }
+        self.overdraft_max(members)
     }
 
-    /// The largest overdraft whose price fits. One unit always does, or first checks would wait.
+    /// The largest overdraft whose price fits. A file may always ask for one unit, as for a first login.
     pub(crate) fn overdraft_max(self, members: usize) -> u64 {
-        let peers = members.saturating_sub(1).max(1) as u64;
-        (self.price_max() / peers).min(self.burst).max(1)
+        (self.price_max() / peers_of(members)).min(self.burst).max(1)
     }
 
     /// Warns if the `leeway` of the limit `name` costs too much on this many `members`.
@@ -135,16 +168,11 @@ pub(crate) fn overdraft_warning(
     if let Some(bucket) = BucketFit::of(quota) {
         return bucket.warning(name, leeway, members?);
     }
-    let (Quota::FixedWindow { limit, .. }
-    | Quota::SlidingWindow { limit, .. }
-    | Quota::SlidingLog { limit, .. }) = *quota
-    else {
-        return None;
-    };
+    let limit = window_limit(quota)?;
     let members = members.unwrap_or(ASSUMED_MEMBERS);
     let price = leeway.price(members, limit);
     (price > limit / LARGE_PRICE_PART).then(|| {
-        let remedy = match limit / LARGE_PRICE_PART / (members as u64 - 1) {
+        let remedy = match window_overdraft_max(limit, members) {
             0 => "write `overdraft = 0`".to_owned(),
             most => format!("lower `overdraft` to {most}"),
         };
@@ -156,6 +184,25 @@ pub(crate) fn overdraft_warning(
             limit.saturating_add(price),
         )
     })
+}
+
+/// The count of a window or log.
+fn window_limit(quota: &Quota) -> Option<u64> {
+    match *quota {
+        Quota::FixedWindow { limit, .. }
+        | Quota::SlidingWindow { limit, .. }
+        | Quota::SlidingLog { limit, .. } => Some(limit),
+        _ => None,
+    }
+}
+
+fn window_overdraft_max(limit: u64, members: usize) -> u64 {
+    limit / LARGE_PRICE_PART / peers_of(members)
+}
+
+/// A single member counts as a pair, because a second one may join.
+fn peers_of(members: usize) -> u64 {
+    members.saturating_sub(1).max(1) as u64
 }
 
 /// Whether the death of one host can isolate the rest of these `peers`. Their

@@ -143,6 +143,17 @@ impl CustomerSettings {
         }
     }
 
+    /// The name of each plan, and `share` of its quota. [`Self::to_source`] reports the other plans.
+    pub(super) fn plan_quotas(
+        &self,
+        share: Option<RegionPart>,
+    ) -> impl Iterator<Item = (&str, Quota)> {
+        self.plans.iter().filter_map(move |parsed| {
+            let CustomerPlan { name, quota } = parsed.plan.get_ref();
+            Some((name.as_deref()?, divide(quota, share).ok()?))
+        })
+    }
+
     fn billing_column(&self) -> Option<SourceSpan> {
         self.columns.iter().find(|it| it.0.get_ref() == BILLING_DAY).map(|it| it.0.span())
     }

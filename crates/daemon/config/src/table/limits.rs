@@ -141,6 +141,8 @@ pub struct LimitSettings {
     pub undivided_quotas: Vec<Quota>,
     /// The limit's table, if it has one.
     pub customers: Option<CustomerSource>,
+    /// The size of the fleet to which `fit_limits` has fitted the limit, if it has.
+    pub fitted_hosts: Option<usize>,
 }
 
 /// A limit with its positions in the file.
@@ -165,6 +167,8 @@ pub(crate) struct ParsedLimit<'v> {
     is_undivided: bool,
     /// See [`LimitSettings::undivided_quotas`].
     pub(crate) undivided_quotas: Vec<Quota>,
+    /// See [`LimitSettings::fitted_hosts`].
+    pub(crate) fitted_hosts: Option<usize>,
     customers: Option<CustomerSettings>,
 }
 
@@ -189,6 +193,20 @@ impl ParsedLimit<'_> {
             (share, self.exact.is_some()),
             problems,
         ))
+    }
+
+    /// Whether the limit's own table has `setting`, with any value.
+    pub(crate) fn names(&self, setting: &str) -> bool {
+        self.tables[0].get(setting).is_some()
+    }
+
+    /// The name of each plan, with its quota in a cluster that has `share`.
+    pub(crate) fn plan_quotas(
+        &self,
+        share: Option<RegionPart>,
+    ) -> impl Iterator<Item = (&str, Quota)> {
+        let share = share.filter(|_| !self.is_undivided);
+        self.customers.iter().flat_map(move |it| it.plan_quotas(share))
     }
 
     pub(crate) fn denies_in_overrides(&self) -> bool {
@@ -395,6 +413,7 @@ fn read_limit<'v>(
         tables,
         is_undivided,
         undivided_quotas: Vec::new(),
+        fitted_hosts: None,
         customers,
     })
 }

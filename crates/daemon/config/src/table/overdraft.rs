@@ -52,6 +52,20 @@ impl OverdraftSettings {
         }
     }
 
+    /// What the file says, until [`Self::replace`].
+    pub(crate) fn written(&self) -> &Overdraft {
+        &self.overdraft
+    }
+
+    /// Takes `overdraft` as if the file had it at `span`.
+    pub(crate) fn replace(&mut self, overdraft: Overdraft, span: &SourceSpan) {
+        self.units_span.get_or_insert(span.clone());
+        if overdraft.when_late() == WhenLate::Allow {
+            self.late_span.get_or_insert(span.clone());
+        }
+        self.overdraft = overdraft;
+    }
+
     /// Applies the settings to the limit `name`, which has all its other settings already.
     pub(crate) fn apply(&self, plan: Plan, name: &str, problems: &mut Problems) -> Option<Plan> {
         // Two steps show which of the settings the limit refuses.

@@ -19,7 +19,7 @@ fn file(settings: &str, overrides: &[&str]) -> String {
 }
 
 /// The changes and the losses, one line each.
-fn compare(old: &Config, new: &Config) -> (Vec<String>, Vec<String>) {
+pub(super) fn compare(old: &Config, new: &Config) -> (Vec<String>, Vec<String>) {
     let values = &old.setting_values();
     let old = Baseline {
         plan: &old.plan,

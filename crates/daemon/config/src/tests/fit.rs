@@ -1,9 +1,6 @@
 //! The warnings about settings that do not fit the fleet.
 
-use limiter::WhenLate;
-
 use super::accepted;
-use crate::fit::BucketFit;
 
 /// The warnings about a file with this many peers, these lines in `[cluster]`, and one limit.
 fn warnings(peers: usize, cluster: &str, limit: &str) -> Vec<String> {
@@ -44,22 +41,6 @@ fn a_slow_override_gets_a_warning_for_the_when_late_that_it_inherits() {
     let [warning] = warnings(3, "", limit).try_into().unwrap();
     assert!(warning.contains("`api/login`") && warning.contains("waits 30 min"), "{warning}");
     assert_eq!(warnings(3, "", &format!("{limit}\noverdraft = 0")), [""; 0]);
-}
-
-#[test]
-fn the_recommended_settings_get_no_warning() {
-    for rate in ["1/h", "5/15m", "5/min", "8/min", "100/min", "1/s", "1000000/s"] {
-        for burst in [1, 5, 100, u64::MAX] {
-            let bucket = BucketFit { rate: crate::parse_rate(rate).unwrap(), burst };
-            for members in 1..=crate::MEMBERS_MAX {
-                let leeway = bucket.recommended(Some(members));
-                assert_eq!(bucket.warning("api", leeway, members), None, "{rate}");
-                // An overdraft that a growing fleet lowers must leave page loads this way out.
-                let passes_late = leeway.when_late == WhenLate::Allow;
-                assert!(passes_late || rate != "100/min" || burst > 100, "{members}");
-            }
-        }
-    }
 }
 
 #[test]

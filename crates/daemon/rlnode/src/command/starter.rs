@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use clap::Args;
-use config::fit::{BucketFit, TAKEOVER, is_pair};
+use config::fit::{QuotaFit, TAKEOVER, fleet_size, is_pair};
 use config::{DEFAULT_HTTP, DEFAULT_UDP};
-use limiter::{Leeway, WhenLate};
+use limiter::Quota;
 
 /// The rate of a configuration that names none.
 pub(super) const DEFAULT_RATE: &str = "100/min";
@@ -62,11 +62,10 @@ impl StarterFlags {
             Some(burst) => format!("burst = {burst}  # the requests that a key may send at once"),
             None => "# burst = 20  # the requests at once; the default is the rate's count".into(),
         };
-        // A single name may resolve to any number of hosts.
-        let members = Some(peers.len()).filter(|count| *count > 1);
-        let overdraft = overdraft_lines(rate, self.burst, members);
+        let fitted = fitted_lines(rate, self.burst, peers, evicts);
         format!(
             r#"# A running node reloads its limits when you save this file. `rlnode validate` checks it.
+fit_limits = true  # a limit needs only a name and a rate; `rlnode explain` shows the rest, and its price
 
 [listen]
 {listen}{cluster}
@@ -75,8 +74,7 @@ impl StarterFlags {
 name = "per-key"
 rate = {rate:?}
 {burst}
-evict = {evicts}  # if memory is full, forget the keys that have used the least; not for logins
-{overdraft}
+{fitted}
 # A request must pass every limit that matches it. This one counts by the client's address.
 # [[limit]]
 # name = "login"
@@ -89,17 +87,19 @@ evict = {evicts}  # if memory is full, forget the keys that have used the least;
     }
 }
 
-/// Renders `overdraft` and `when_late`. The latter is only a comment where it does not fit.
-fn overdraft_lines(rate: &str, burst: Option<u64>, members: Option<usize>) -> String {
+/// Renders what `fit_limits` gives the limit, as comments for a reader who wants other values. Only
+/// `evict` can differ from that: this limit sees every key of a flood, whatever its rate.
+fn fitted_lines(rate: &str, burst: Option<u64>, peers: &[String], evicts: bool) -> String {
     let rate = config::parse_rate(rate).expect("the rate was checked");
-    let burst = burst.unwrap_or(rate.count);
-    let Leeway { overdraft, when_late } = BucketFit { rate, burst }.recommended(members);
-    let comment = if when_late == WhenLate::Allow { "" } else { "# " };
+    let quota = Quota::TokenBucket { rate, burst: burst.unwrap_or(rate.count) };
+    let QuotaFit { overdraft, is_lenient } = QuotaFit::new(&quota, fleet_size(peers, None));
+    let when_late = if is_lenient && overdraft > 0 { "allow" } else { "deny" };
+    let comment = if evicts && is_lenient { "# " } else { "" };
     format!(
-        r#"# In a cluster, each node admits this many of a key without asking the others. The key repays any excess.
-overdraft = {overdraft}
-# Admit more if a check cannot wait for them. A key can then get {burst} extra from each node; not for logins.
-{comment}when_late = "allow"
+        r#"# As written, this limit gets the values below. If you set `overdraft` yourself, set the other two as well.
+# overdraft = {overdraft}  # in a cluster, each node admits this many of a key without asking the others
+# when_late = "{when_late}"  # whether a node admits more if a check cannot wait for them
+{comment}evict = {evicts}  # if memory is full, forget the keys that have used the least; not for logins
 "#
     )
 }

@@ -1,0 +1,32 @@
+//! The words with which `explain` and `diff` show these settings and their price.
+
+use limiter::{Leeway, Quota, WhenLate};
+
+use crate::display::count;
+use crate::syntax::value::show_time;
+
+/// The three settings as a file spells them.
+pub(crate) fn describe_settings(leeway: Leeway, evicts: bool) -> String {
+    let when_late = if leeway.when_late == WhenLate::Allow { "allow" } else { "deny" };
+    format!("`overdraft = {}`, `when_late = \"{when_late}\"`, `evict = {evicts}`", leeway.overdraft)
+}
+
+/// What a key can get above the limit, and whether it pays for that.
+pub(crate) fn describe_price(
+    leeway: Leeway,
+    quota: &Quota,
+    burst: u64,
+    members: Option<usize>,
+) -> String {
+    let members = members.filter(|members| *members > 1);
+    let price = leeway.price(members.unwrap_or(2), burst);
+    let each = if members.is_some() { "" } else { " for each member but the first" };
+    let repayment = match quota {
+        Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => {
+            let ns = u128::from(price) * u128::from(rate.period_ns);
+            format!("and then waits {} longer to repay that", show_time(ns, rate.count.into()))
+        }
+        _ => "and can do so again in every period".to_owned(),
+    };
+    format!("can get {} more than the limit{each}, {repayment}", count(price, "unit"))
+}

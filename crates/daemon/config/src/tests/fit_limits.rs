@@ -1,0 +1,168 @@
+//! `fit_limits` is a shorthand for the settings that suit each quota.
+
+use limiter::{Leeway, WhenLate};
+
+use super::diff::compare;
+use super::*;
+
+const LINE: &str = "fit_limits = true\n";
+
+/// A file without the line, for so many `peers`. In `cluster` and `limit`, `;` separates lines.
+pub(super) fn file(peers: usize, cluster: &str, limit: &str) -> String {
+    let [name, listen, _, tls] = CLUSTER_LINES;
+    let peers: Vec<_> = (0..peers).map(|host| format!("edge-{host}:7401")).collect();
+    format!(
+        "[cluster];{name};{listen};{tls};peers = {peers:?};{cluster};[[limit]];name = 'a';{limit};"
+    )
+    .replace(';', "\n")
+}
+
+fn fitted(peers: usize, cluster: &str, limit: &str) -> Config {
+    accepted(&format!("{LINE}{}", file(peers, cluster, limit)))
+}
+
+/// The settings of each rule and then of each plan, such as `8 late evict, 0`.
+#[track_caller]
+fn settings(config: &Config) -> String {
+    let spelled_out = accepted(&write_limits(&config.plan));
+    assert_eq!(spelled_out.plan.fingerprint(), config.plan.fingerprint());
+    let describe = |leeway: Leeway, evicts: bool| {
+        let late = if leeway.when_late == WhenLate::Allow { " late" } else { "" };
+        format!("{}{late}{}", leeway.overdraft, if evicts { " evict" } else { "" })
+    };
+    let rules = config.plan.rules();
+    let mut all: Vec<_> = rules.iter().map(|it| describe(it.leeway(), it.evicts())).collect();
+    let plans = config.customer_sources().flat_map(|(_, source)| source.plans());
+    all.extend(plans.map(|plan| describe(rules[0].leeway_of_plan(plan), false)));
+    all.join(", ")
+}
+
+#[test]
+fn a_name_and_a_rate_get_what_suits_the_fleet() {
+    for (hosts, limit, want) in [
+        (5, "rate = '100/min'", "8 late evict"),
+        (16, "rate = '100/min'", "6 late evict"),
+        (64, "rate = '100/min'", "1 late evict"),
+        (64, "rate = '30/min'", "0 evict"),
+        (5, "rate = '3/s'", "3 late evict"),
+        (5, "rate = '100/min';burst = 101", "8"),
+        (2, "rate = '5/15m'", "1"),
+        (6, "rate = '5/15m'", "1"),
+        (7, "rate = '5/15m'", "0"),
+        (5, "rate = '1/30s'", "0"),
+        (5, "algorithm = 'sliding-log';limit = '39 per 1m'", "0"),
+        (5, "algorithm = 'sliding-window';limit = '100 per 1m'", "2"),
+        (5, "algorithm = 'fixed-window';limit = '9000 per calendar-month'", "8"),
+        (5, "deny = true", "0"),
+        (5, "concurrency = 100", "0"),
+    ] {
+        assert_eq!(settings(&fitted(hosts, "", limit)), want, "{limit} on {hosts}");
+        for top in ["", "fit_limits = false\n"] {
+            assert_eq!(settings(&accepted(&format!("{top}{}", file(hosts, "", limit)))), "0");
+        }
+    }
+}
+
+#[test]
+fn what_may_guard_a_login_or_names_its_own_settings_gets_less() {
+    for (lines, want) in [
+        ("endpoint = '/login'", "8"),
+        ("endpoint = ['/login', '/*/login']", "8"),
+        ("lockout = '1m'", "8"),
+        ("count.status = 401", "8"),
+        ("algorithm = 'leaky-bucket';queue = true", "8"),
+        ("overdraft = 0", "0"),
+        ("overdraft = 20", "20"),
+        ("accuracy = 'balanced'", "0"),
+        ("evict = false", "8 late"),
+        ("when_late = 'deny'", "8 evict"),
+        ("endpoint = '/a';evict = true", "8 evict"),
+        ("endpoint = '/a';when_late = 'allow'", "8 late"),
+    ] {
+        assert_eq!(settings(&fitted(5, "", &format!("rate = '100/min';{lines}"))), want, "{lines}");
+    }
+    assert_eq!(settings(&accepted(&format!("{LINE}{ONE_LIMIT}exact = true"))), "0");
+}
+
+#[test]
+fn each_override_and_plan_is_fitted_alone_and_no_strict_one_passes_late() {
+    let listed = "[[limit.override]];name = 'o';keys = 'k'";
+    let login = "[[limit.override]];endpoint = '/login'";
+    let plan = "customers = 'c.csv';[[limit.plan]];name = 'p'";
+    for (table, lines, want) in [
+        (listed, "rate = '1000/min'", "6 late evict, 8 late evict"),
+        (listed, "rate = '1000/min';overdraft = 50", "6 late evict, 50 late evict"),
+        (listed, "rate = '100/h'", "6 late, 0"),
+        (listed, "rate = '5/15m';overdraft = 1", "6, 1"),
+        (listed, "algorithm = 'fixed-window';limit = '300 per 1h'", "6 late, 2"),
+        (listed, "concurrency = 5", "6 late, 0"),
+        (login, "rate = '60/min'", "6 late, 0"),
+        (login, "unlimited = true", "6 late evict, 0 evict"),
+        (&format!("when_late = 'deny';{login}"), "rate = '60/min'", "6, 4"),
+        (&format!("when_late = 'allow';{login}"), "rate = '60/min'", "6 late, 0"),
+        (plan, "rate = '1000/min'", "6 late evict, 8 late"),
+        (plan, "rate = '100/h'", "6 late evict, 0"),
+    ] {
+        let limit = format!("rate = '100/min';{table};{lines}");
+        assert_eq!(settings(&fitted(16, "", &limit)), want, "{limit}");
+    }
+    let only_listed = fitted(16, "", &format!("unlimited = true;{listed};rate = '100/min'"));
+    assert_eq!(settings(&only_listed), "0 evict, 6 late evict");
+}
+
+#[test]
+fn the_fleet_is_the_largest_that_the_file_suggests() {
+    for (peers, cluster, want) in [
+        (3, "", "8"),
+        (3, "expect = 21", "1"),
+        (21, "expect = 3", "1"),
+        (1, "", "2"),
+        // The chart writes this for a DaemonSet of any size.
+        (1, "expect = 2", "2"),
+        (3, "share = '1 of 3'", "4"),
+    ] {
+        assert_eq!(settings(&fitted(peers, cluster, "rate = '24/min'")), want, "{peers} {cluster}");
+    }
+}
+
+#[test]
+fn no_size_of_the_fleet_causes_an_error_or_a_further_warning() {
+    let buckets = ["1/h", "5/15m", "5/min", "8/min", "30/min", "100/min", "1/s", "1000000/s"];
+    let mut limits = Vec::new();
+    for size in [1, 5, 100, 10_000] {
+        limits.extend(buckets.map(|rate| format!("rate = '{rate}';burst = {size}")));
+        limits.push(format!("algorithm = 'sliding-log';limit = '{size} per 1h'"));
+    }
+    for hosts in 1..=MEMBERS_MAX {
+        for limit in &limits {
+            assert_eq!(
+                fitted(hosts, "", limit).warnings,
+                accepted(&file(hosts, "", limit)).warnings
+            );
+        }
+        let late = fitted(hosts, "", "rate = '30/min';when_late = 'allow'");
+        assert!(settings(&late).contains("late"), "{hosts}");
+    }
+}
+
+#[test]
+fn explain_and_the_preview_show_the_values_with_their_price() {
+    let with = fitted(16, "", "rate = '100/min'");
+    let values = "`overdraft = 6`, `when_late = \"allow\"`, `evict = true`";
+    let price =
+        "can get 1500 units more than the limit, and then waits 15 min longer to repay that";
+    let text = explain(&with, None).unwrap();
+    assert!(text.contains(&format!("to 16 hosts: {values}")) && text.contains(price), "{text}");
+
+    let (changes, losses) = compare(&accepted(&file(16, "", "rate = '100/min'")), &with);
+    assert!(
+        changes[0].contains("`overdraft`: default -> 6") && changes[0].ends_with(price),
+        "{changes:?}"
+    );
+    assert_eq!(losses, [""; 0]);
+
+    let edited = fitted(16, "", "rate = '50/min';[[limit]];name = 'b';rate = '100/min'");
+    let [lowered, added] = compare(&with, &edited).0.try_into().unwrap();
+    assert!(lowered.starts_with("a tightens") && lowered.contains("6 -> 3"), "{lowered}");
+    assert!(added.contains(values) && added.ends_with(price), "{added}");
+}
