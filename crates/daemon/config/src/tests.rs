@@ -28,6 +28,7 @@ use crate::table::storage::STORAGE;
 use crate::*;
 
 mod access;
+mod answers;
 mod changes;
 mod conditions;
 mod decisions;

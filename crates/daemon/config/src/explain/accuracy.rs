@@ -198,7 +198,12 @@ pub(super) fn describe_accuracy(
     let mut found = describe_found(profile, limit.accuracy, burst, OvershootUnit::Units, is_short);
     let price = leeway.price(profile.members, burst);
     if price > 0 {
-        found.push(("", format!("the price above can add {} to that", count(price, "unit"))));
+        let [of_shares, _] = worst_found::worst_overshoot(limit.accuracy, profile.members, burst);
+        let sum = count(price.saturating_add(of_shares).min(ceiling), "unit");
+        let label = std::mem::take(&mut found[0].0);
+        let words =
+            format!("about {sum} above burst + rate x t with the price of {price}; without it:");
+        found.insert(0, (label, words));
     }
     if is_short {
         let proven = ("proven:", format!("{at_most}, while every member reaches all others"));

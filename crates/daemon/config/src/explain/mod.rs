@@ -3,6 +3,7 @@
 //! It shows the effective parameters of the file. It knows nothing of live usage.
 
 mod accuracy;
+mod answers;
 mod conditions;
 mod cost;
 mod customers;
@@ -69,6 +70,9 @@ impl std::error::Error for UnknownLimit {}
 ///
 /// ```text
 /// limit `search` (line 12)
+///   usually       a key gets 60 at once, and then 20/s
+///   at most       60 at once
+///   cut off       a single node has no peer to lose; give --members for a cluster
 ///   lets through  20/s sustained, burst 60, one per 50 ms; empty to full in 3 s
 ///   matches       endpoint `POST /search`
 ///   key           one bucket for each `{ip}`
@@ -336,6 +340,9 @@ impl fmt::Display for ExplainedRule<'_> {
         let kind = self.exception.map_or("limit", |_| "override");
         writeln!(f, "{kind} {} (line {})", quoted(self.name), self.line)?;
         let mut row = |what: &str, words: &str| writeln!(f, "  {what:<13} {words}");
+        for (what, words) in self.answers() {
+            row(what, &words)?;
+        }
         row("lets through", &describe_quota(self.quota))?;
         match self.share.filter(|_| self.quota.algorithm().is_some()) {
             Some((share, Some(whole))) => {
@@ -471,6 +478,9 @@ when_isolated = "allow"
         let words = explain(&config(), Some("per-key")).expect("an explanation");
         let want = "\
 limit `per-key` (line 4)
+  usually       a key gets 100 at once, and then 100/h
+  at most       100 at once
+  cut off       a single node has no peer to lose; give --members for a cluster
   lets through  100/h sustained, burst 100, one per 36 s; empty to full in 1 h
   matches       every request
   key           one bucket for each `{key}`
@@ -478,6 +488,9 @@ limit `per-key` (line 4)
   proven:       on a single node, at most 100 + 100/h x t in any window of t
 
 override `per-key/pro` (line 7)
+  usually       a key gets 40 at once, and then 10 per 3 s
+  at most       40 at once
+  cut off       a single node has no peer to lose; give --members for a cluster
   lets through  10 per 3 s sustained, burst 40, one per 300 ms; empty to full in 12 s
   matches       attribute `is` is `x`, and key is `a` or `b` or `c` or `d` or `e` or one of 1 more
   of            what limit `per-key` matches: every request
@@ -500,6 +513,9 @@ override `per-key//health/*` (line 14)
         let words = explain(&config(), Some("login")).expect("an explanation");
         let want = "\
 limit `login` (line 19)
+  usually       everything passes; without `shadow`, a key gets 5 at once, and then 5 per 15 min
+  at most       5 at once
+  cut off       a single node has no peer to lose; give --members for a cluster
   lets through  5 per 15 min sustained, burst 5, one per 3 min; empty to full in 15 min
   matches       endpoints of the form `POST /users/{id}/login`
   key           one bucket for each `{ip}`, IPv6 addresses by their first 64 bits

@@ -147,6 +147,9 @@ fn only_few_slots_in_fast_mode_cause_a_warning() {
 fn explains_slots_lease_and_memory() {
     let want = "\
 limit `a` (line 2)
+  usually       a key gets 10 calls at a time, each with a lease of 2 min
+  at most       10 at once
+  cut off       a single node has no peer to lose; give --members for a cluster
   lets through  10 calls at a time, each with a lease of 2 min
   algorithm     concurrency: a slot is free again when its reservation is settled or expires; \
                 80 B for a bucket with all slots taken, in addition to its entry and the \

@@ -1,0 +1,130 @@
+//! The three answers that begin each rule: what a key usually gets, the most that it gets at once,
+//! and what a host passes while it is cut off.
+
+use limiter::forwarded::CountedEvent;
+use limiter::{Quota, Rate, WhenIsolated};
+
+use super::ExplainedRule;
+use super::accuracy::Deployment;
+use super::quota::describe_quota;
+use super::worst_found::worst_overshoot;
+use crate::syntax::value::{show_rate, show_time};
+use crate::warnings::Capacity;
+
+const ASK_FOR_MEMBERS: &str = "give --members for a figure";
+
+impl ExplainedRule<'_> {
+    /// The labelled answers. A rule that counts nothing has none.
+    pub(super) fn answers(&self) -> Vec<(&'static str, String)> {
+        let Some(Capacity { units, .. }) = Capacity::of(self.quota) else { return Vec::new() };
+        vec![
+            ("usually", self.usual(units)),
+            ("at most", self.most(units)),
+            ("cut off", self.cut_off(units)),
+        ]
+    }
+
+    fn usual(&self, capacity: u64) -> String {
+        let who = if self.limit.key == "*" { "all callers together get" } else { "a key gets" };
+        let amount = match refill_of(self.quota) {
+            Some(rate) => format!("{capacity} at once, and then {}", show_rate(rate)),
+            None => describe_quota(self.quota),
+        };
+        if self.limit.shadow {
+            return format!("everything passes; without `shadow`, {who} {amount}");
+        }
+        format!("{who} {amount}")
+    }
+
+    fn most(&self, capacity: u64) -> String {
+        if matches!(self.event, Some(CountedEvent::Response { .. })) {
+            return "any number at once, because a request counts only after its response".into();
+        }
+        let edge = match self.quota {
+            Quota::FixedWindow { .. } => "; as many again as soon as the next window begins",
+            _ => "",
+        };
+        if self.is_exact || self.is_alone() {
+            return format!("{capacity} at once{edge}");
+        }
+        let Some(members) = self.deployment.members() else {
+            return format!("more than {capacity} at once, from several hosts; {ASK_FOR_MEMBERS}");
+        };
+        // No member admits more than its own copy of the bucket has.
+        let mut most = capacity.saturating_mul(members as u64);
+        if self.event.is_none() {
+            let [of_shares, _] = worst_overshoot(self.limit.accuracy, members, capacity);
+            let excess = of_shares.saturating_add(self.leeway.price(members, capacity));
+            most = most.min(capacity.saturating_add(excess));
+        }
+        format!("about {most} at once, in an attack on all {members} connected hosts{edge}")
+    }
+
+    fn cut_off(&self, capacity: u64) -> String {
+        let Some(cluster) = self.deployment.cluster().filter(|_| !self.is_alone()) else {
+            return "a single node has no peer to lose; give --members for a cluster".into();
+        };
+        let passed = match self.limit.when_isolated {
+            WhenIsolated::Allow => "everything".into(),
+            WhenIsolated::Deny => "nothing".into(),
+            WhenIsolated::Split if self.event.is_some() => {
+                return "a lone host allows the whole count".into();
+            }
+            WhenIsolated::Split => self.partition_quota(capacity),
+        };
+        if self.is_exact {
+            return format!("a host without a leader passes {passed}");
+        }
+        let mut text = format!("a lone host passes {passed}");
+        if let Some(time) = cluster.forget_isolated_after {
+            text += &format!("; after {}, the whole limit", show_time(time.as_nanos(), 1));
+        }
+        // Of two equal halves, the one with the first name is not isolated.
+        let forget_after = cluster.member.forget_after;
+        let are_alike = self.limit.when_isolated == WhenIsolated::Split
+            && cluster.forget_isolated_after == Some(forget_after);
+        if self.deployment.members() == Some(2) && !are_alike {
+            let time = show_time(forget_after.as_nanos(), 1);
+            text += &format!("; the first of the pair by name passes half, and all after {time}");
+        }
+        text
+    }
+
+    /// What one member has of a full bucket, and of its refill.
+    fn partition_quota(&self, capacity: u64) -> String {
+        let Some(members) = self.deployment.members() else {
+            return format!("1/N of the limit ({ASK_FOR_MEMBERS})");
+        };
+        let members = members as u64;
+        let at_once = match (capacity / members).max(self.leeway.overdraft.into()) {
+            0 => {
+                return format!("1 at once to {capacity} in {members} keys, and none to the others");
+            }
+            units => units,
+        };
+        let Some(rate) = refill_of(self.quota) else {
+            return format!("{at_once} of the {capacity}");
+        };
+        format!("{at_once} at once, and then {}", describe_part(rate, members))
+    }
+
+    fn is_alone(&self) -> bool {
+        matches!(self.deployment, Deployment::Standalone) || self.deployment.members() == Some(1)
+    }
+}
+
+fn refill_of(quota: &Quota) -> Option<Rate> {
+    match *quota {
+        Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => Some(rate),
+        _ => None,
+    }
+}
+
+/// The part of `rate` that one of so many `members` has.
+fn describe_part(rate: Rate, members: u64) -> String {
+    if rate.count.is_multiple_of(members) {
+        return show_rate(Rate { count: rate.count / members, ..rate });
+    }
+    let scaled_ns = u128::from(rate.period_ns) * u128::from(members);
+    format!("one per {}", show_time(scaled_ns, rate.count.into()))
+}

@@ -1,0 +1,69 @@
+//! The three answers with which `explain` begins each limit.
+
+use limiter::replication::{ShareConfig, View, ViewMember};
+use limiter::{Limiter, Request, StoreConfig};
+
+use super::fit_limits::file;
+use super::*;
+
+const LATE: &str = "rate = '100/min';overdraft = 8;when_late = 'allow'";
+
+/// The first three lines below the limit's name, with single spaces.
+fn answers(config: &Config) -> String {
+    let text = explain(config, Some("a")).unwrap();
+    let lines = text.lines().skip_while(|line| !line.starts_with("limit `a`")).skip(1).take(3);
+    lines.map(|line| Vec::from_iter(line.split_whitespace()).join(" ") + "\n").collect()
+}
+
+#[test]
+fn the_most_and_the_worst_found_include_the_price() {
+    let config = accepted(&file(5, "forget_isolated_after = '5m'", LATE));
+    let want = "\
+usually a key gets 100 at once, and then 100/min
+at most about 500 at once, in an attack on all 5 connected hosts
+cut off a lone host passes 20 at once, and then 20/min; after 5 min, the whole limit
+";
+    assert_eq!(answers(&config), want);
+    let text = explain(&config, None).unwrap();
+    assert!(text.contains("worst found:  about 401 units above"), "{text}");
+}
+
+#[test]
+fn each_kind_of_limit_has_its_own_answers() {
+    let window = "algorithm = 'fixed-window';limit = '100 per 1h'";
+    let exact = "rate = '5/h';exact = true;[exact];voters = ['a', 'b', 'c'];dir = 'd'";
+    for (peers, limit, want) in [
+        (16, "rate = '100/min'", "passes 6 at once, and then one per 9.6 s\n"),
+        (16, "rate = '5/15m'", "passes 1 at once to 5 in 16 keys, and none to the others\n"),
+        (5, "rate = '9/s';key = '*'", "all callers together get 9 at once"),
+        (5, "rate = '9/s';when_isolated = 'deny'", "passes nothing\n"),
+        (5, "rate = '9/s';count.status = 401", "at most any number at once"),
+        (5, window, "next window begins\ncut off a lone host passes 20 of the 100\n"),
+        (5, exact, "at most 5 at once\ncut off a host without a leader passes nothing\n"),
+        (2, "rate = '9/s'", "the first of the pair by name passes half, and all after 1 min"),
+        (1, "rate = '9/s'", "passes 1/N of the limit (give --members"),
+    ] {
+        let text = answers(&accepted(&file(peers, "", limit)));
+        assert!(text.contains(want), "{text}");
+    }
+}
+
+#[test]
+fn a_lone_member_passes_what_the_answer_says() {
+    for (size, limit) in
+        [(5, LATE), (16, LATE), (16, "rate = '100/min'"), (16, "rate = '1000/min'")]
+    {
+        let config = accepted(&file(size.into(), "", limit));
+        let text = answers(&config);
+        let members = (0..size).map(|index: u8| ViewMember { index, id: Some(index.into()) });
+        let view =
+            View { members: members.collect(), me: 0, reachable: (0..1).collect(), isolated: true };
+        let share = ShareConfig { sync_interval_ns: 200_000_000, view };
+        let limiter = Limiter::new_member(config.plan, StoreConfig::new(1 << 24, [7; 16]), share);
+        let passes =
+            |key: u8| limiter.decide(5, &Request::check(b"", &[key])).unwrap().verdict.allowed;
+        // Some keys get one unit more, from the remainder of the division.
+        let least = (0..20).map(|key| (0..200).filter(|_| passes(key)).count()).min().unwrap();
+        assert!(text.contains(&format!("a lone host passes {least} at once")), "{least}: {text}");
+    }
+}
