@@ -9,7 +9,6 @@ use super::configured;
 use crate::display::count;
 use crate::file::Config;
 use crate::fit::{describe_price, describe_settings};
-use crate::table::cluster::ClusterConfig;
 use crate::table::key_override::describe_override;
 use crate::table::reservations::counts_units;
 use crate::warnings::Capacity;
@@ -56,7 +55,6 @@ impl Change {
 
 pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<'p>> {
     let new = &config.plan;
-    let members = config.cluster.as_ref().and_then(ClusterConfig::expected_members);
     let alone = |rule: &'p Rule, change| LimitChange {
         name: rule.label(),
         change,
@@ -69,13 +67,14 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
     let mut changes = Vec::new();
     let mut previous_index = None;
     for after in configured(new) {
-        let is_fitted = config.limit_settings[after.at().limit].fitted_hosts.is_some();
+        let fitted_hosts = config.limit_settings[after.at().limit].fitted_hosts;
+        let is_fitted = fitted_hosts.is_some();
         let Some(before) = by_id.get(&after.id()).copied().or_else(|| gone.remove(after.name()))
         else {
             let mut change = alone(after, Change::Appears);
             if is_fitted && counts_units(after.quota()) {
-                change.details.push(describe_settings(after.leeway(), after.evicts()));
-                change.details.extend(price_of(after, members));
+                change.details.push(describe_settings(after));
+                change.details.extend(price_of(after, fitted_hosts));
             }
             changes.push(change);
             continue;
@@ -83,8 +82,8 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
         let mut found = Differences::default();
         found.compare_quotas(before, after);
         found.compare_settings(&settings_of(old, before), &settings_of(new, after), is_fitted);
-        if is_fitted && (before.leeway(), before.quota()) != (after.leeway(), after.quota()) {
-            found.details.extend(price_of(after, members));
+        if (before.leeway(), before.quota()) != (after.leeway(), after.quota()) {
+            found.details.extend(price_of(after, fitted_hosts));
         }
         found.compare_customers(before, after);
         found.compare_shadows(is_shadow(old, before), is_shadow(new, after));
@@ -100,14 +99,15 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
     changes
 }
 
-/// The price of the rule's overdraft. With `count`, each member may use all units anyway.
-fn price_of(rule: &Rule, members: Option<usize>) -> Option<String> {
+/// The price of a fitted overdraft. With `count`, each member may use all units anyway.
+fn price_of(rule: &Rule, fitted_hosts: Option<usize>) -> Option<String> {
+    let hosts = fitted_hosts?;
     if rule.leeway().overdraft == 0 || rule.counted_event().is_some() {
         return None;
     }
     let burst = Capacity::of(rule.quota())?.units;
-    let price = describe_price(rule.leeway(), rule.quota(), burst, members);
-    Some(format!("price: a key that calls all members at once {price}"))
+    let price = describe_price(rule.leeway(), rule.quota(), burst, Some(hosts));
+    Some(format!("price: a key that calls {hosts} members at once {price}"))
 }
 
 fn is_shadow(plan: &Plan, rule: &Rule) -> bool {
@@ -145,7 +145,8 @@ impl Differences {
             if before == after {
                 continue;
             }
-            let follows_quota = is_fitted && FITTED_SETTINGS.contains(&name);
+            // A fitted overdraft shrinks with the rate, and a lower rate should still tighten.
+            let follows_quota = is_fitted && name == "overdraft";
             if !NEUTRAL_SETTINGS.contains(&name) && !follows_quota {
                 self.trends.extend(BOTH_WAYS);
             }
@@ -261,8 +262,6 @@ const QUOTA_SETTINGS: [&str; 6] = ["rate", "burst", "limit", "concurrency", "den
 /// tighter if all callers now share it.
 const NEUTRAL_SETTINGS: [&str; 7] =
     ["name", "original_name", "algorithm", "time_zone", "week_start", "queue", "lease"];
-/// The settings that `fit_limits` derives from a quota, so that a lower rate still tightens.
-const FITTED_SETTINGS: [&str; 3] = ["overdraft", "when_late", "evict"];
 /// The settings whose values may be keys, or long lists.
 const HIDDEN_SETTINGS: [&str; 6] =
     ["keys", "ips", "attributes", "match", "endpoint", "original_name"];

@@ -98,7 +98,9 @@ impl ExplainedRule<'_> {
         let members = members as u64;
         let at_once = match (capacity / members).max(self.leeway.overdraft.into()) {
             0 => {
-                return format!("1 at once to {capacity} in {members} keys, and none to the others");
+                return format!(
+                    "1 at once to {capacity} in {members} keys, and none to the others"
+                );
             }
             units => units,
         };

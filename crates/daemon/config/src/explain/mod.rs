@@ -28,11 +28,11 @@ use self::cost::describe_cost;
 use self::customers::describe_customers;
 use self::exact::{describe_exact_limit, describe_voters};
 use self::forwarded::{describe_event, describe_event_accuracy, describe_request};
-use self::overdraft::describe_overdraft;
+use self::overdraft::{describe_fit, describe_overdraft};
 use self::quota::{describe_algorithm, describe_quota};
 pub use self::worst_found::worst_overshoot;
 use crate::file::Config;
-use crate::fit::{describe_settings, overdraft_warning};
+use crate::fit::overdraft_warning;
 use crate::syntax::error::quoted;
 use crate::syntax::section::nearest;
 use crate::syntax::value::show_time;
@@ -193,7 +193,8 @@ struct ExplainedRule<'c> {
     ipv4_prefix: u8,
     evicts: bool,
     leeway: Leeway,
-    fitted_hosts: Option<usize>,
+    /// The lines about what `fit_limits` has chosen.
+    fitted: Vec<(&'static str, String)>,
     lockout: Option<String>,
     event: Option<&'c CountedEvent>,
     /// The status of its denials, unless that is the default.
@@ -239,7 +240,7 @@ impl<'c> ExplainedRule<'c> {
             is_exact: rule.is_exact(),
             evicts: rule.evicts(),
             leeway: rule.leeway(),
-            fitted_hosts: settings.fitted_hosts,
+            fitted: describe_fit(rule, settings, deployment.members()),
             lockout: rule.lockout().filter(|_| counts_units(quota)).map(describe_lockout),
             event: rule.counted_event(),
             status: config.live.denial_statuses.get(&limit.name).copied(),
@@ -382,10 +383,7 @@ impl fmt::Display for ExplainedRule<'_> {
         if self.limit.missing == Missing::Deny {
             row("missing", "denies a request that lacks an attribute of the key")?;
         }
-        if let Some(hosts) = self.fitted_hosts.filter(|_| counts_units(self.quota)) {
-            let settings = describe_settings(self.leeway, self.evicts);
-            row("fitted", &format!("to {hosts} hosts: {settings}"))?;
-        }
+        self.fitted.iter().try_for_each(|(what, words)| row(what, words))?;
         if self.evicts && counts_units(self.quota) {
             row("evicts", "keys that have used at most half, if memory is full")?;
         }

@@ -1,10 +1,45 @@
 //! Describes an overdraft and its price.
 
-use limiter::{Leeway, Quota, WhenLate};
+use limiter::{Leeway, Quota, Rule, WhenLate};
 
 use crate::display::count;
-use crate::fit::describe_price;
+use crate::fit::{describe_price, describe_settings};
+use crate::syntax::error::quoted;
+use crate::table::limits::LimitSettings;
+use crate::table::reservations::counts_units;
 use crate::warnings::Capacity;
+
+/// Returns the labelled lines about the values that `fit_limits` has given `rule` and its plans. All
+/// other lines assume so many `members`.
+pub(super) fn describe_fit(
+    rule: &Rule,
+    settings: &LimitSettings,
+    members: Option<usize>,
+) -> Vec<(&'static str, String)> {
+    let is_limit = rule.at().override_index.is_none();
+    let has_values =
+        counts_units(rule.quota()) || (is_limit && (rule.overdraft().is_some() || rule.evicts()));
+    let Some(hosts) = settings.fitted_hosts.filter(|_| has_values) else { return Vec::new() };
+    let mut lines = vec![("fitted", format!("to {hosts} hosts: {}", describe_settings(rule)))];
+    if !is_limit {
+        return lines;
+    }
+    for plan in settings.customers.iter().flat_map(|source| source.plans()) {
+        if let Some(name) = plan.name.as_deref().filter(|_| counts_units(&plan.quota)) {
+            let units = rule.leeway_of_plan(plan).overdraft;
+            lines.push(("", format!("in the plan {}: `overdraft = {units}`", quoted(name))));
+        }
+    }
+    if rule.leeway().when_late == WhenLate::Allow {
+        let words =
+            "if you set `overdraft` or raise `burst`, write the other values too, to keep them";
+        lines.push(("", words.into()));
+    }
+    if let Some(members) = members.filter(|members| *members != hosts) {
+        lines.push(("", format!("the other figures are for {members} hosts; see --members")));
+    }
+    lines
+}
 
 /// Returns the labelled lines about the `leeway` of `quota`. `members` is `None` if the size of the
 /// cluster is unknown.

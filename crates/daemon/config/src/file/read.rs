@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::{Config, FILE_BYTES_MAX, parse_with_lists};
 use crate::customers::{CUSTOMER_FILE_BYTES_MAX, parse_with_warnings};
+use crate::fit::slow_rows_warning;
 use crate::syntax::error::ConfigErrors;
 use crate::table::listen::HostContext;
 
@@ -73,6 +74,12 @@ pub(super) fn with_tables(
         config.warnings.extend(warnings);
         let plan = config.plan.with_customers(&limit.name, table);
         config.plan = plan.expect("the table was built for this limit");
+    }
+    for rule in config.plan.rules().iter().filter(|rule| rule.customers().is_some()) {
+        if config.cluster.is_some() && config.limit_settings[rule.at().limit].fitted_hosts.is_some()
+        {
+            config.warnings.extend(slow_rows_warning(rule));
+        }
     }
     config.warnings.extend(config.memory.listed_warning(&config.plan, config.cluster.is_some()));
     Ok(config)

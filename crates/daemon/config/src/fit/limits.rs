@@ -22,31 +22,14 @@ pub(crate) fn fit_limit(parsed: &mut ParsedLimit<'_>, hosts: usize, share: Optio
         return;
     }
     let parts = parts_of(parsed, hosts, share);
-    let is_strict = has_endpoint(&parsed.limit.selector)
-        || parsed.lockout.is_some()
-        || parsed.count.is_some()
-        || parts.iter().any(|part| part.place == Place::Limit && part.is_strict);
-    if !parsed.names("evict") && !is_strict && suits_eviction(&parsed.limit, &parts) {
+    if !parsed.names("evict") && may_evict(&parsed.limit, &parts) {
         parsed.evict = Some(parsed.span.clone());
     }
-    let lateness = match parsed.overdraft.written().when_late() {
-        WhenLate::Allow => Lateness::Written,
-        WhenLate::Deny if parsed.names("when_late") || is_strict => Lateness::Denied,
-        WhenLate::Deny if suits_when_late(&parts) => Lateness::Fitted,
-        WhenLate::Deny => Lateness::Denied,
-    };
+    let lateness = choose_lateness(parsed, &parts);
     if parts.iter().any(|part| part.overdraft(lateness) > 0) {
         parsed.overdraft.replace(to_overdraft(&parts, lateness), &parsed.span);
     }
     parsed.fitted_hosts = Some(hosts);
-}
-
-/// Why a limit has `when_late = "allow"`, if it does.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Lateness {
-    Denied,
-    Fitted,
-    Written,
 }
 
 /// One quota of a limit that counts units.
@@ -54,8 +37,8 @@ struct Part {
     place: Place,
     /// The `overdraft` that the file gives it.
     written: Option<u32>,
-    /// The one that suits its rate.
-    fitting: u32,
+    fit: QuotaFit,
+    /// Its rate is slow, or it has an endpoint, a queue, a lockout or `count`.
     is_strict: bool,
     /// Only a token or leaky bucket follows `when_late`.
     is_bucket: bool,
@@ -68,53 +51,65 @@ enum Place {
     Plan(String),
 }
 
+/// Which buckets of a limit pass late, besides those whose overdraft the file sets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lateness {
+    /// None, because the limit has `when_late = "deny"`.
+    Denied,
+    /// Those that are not strict.
+    Fitted,
+    /// The file asks for it, so those with a quick refill do, even on an endpoint.
+    Quick,
+    /// The file asks for it although all are slow, so it means the limit's own.
+    Own,
+}
+
 impl Part {
     fn overdraft(&self, lateness: Lateness) -> u32 {
         if let Some(written) = self.written {
             return written;
         }
-        if lateness == Lateness::Denied || !self.is_bucket {
-            return self.fitting;
+        if !self.is_bucket {
+            return self.fit.overdraft;
         }
-        if self.is_strict && self.place != Place::Limit {
-            return 0;
+        // A written `when_late` is an error without an overdraft, and a further host must cause none.
+        let at_least_one = self.fit.overdraft.max(1);
+        match lateness {
+            Lateness::Denied => self.fit.overdraft,
+            Lateness::Fitted if !self.is_strict => self.fit.overdraft,
+            Lateness::Quick if self.fit.refills_quickly => at_least_one,
+            Lateness::Own if self.place == Place::Limit => at_least_one,
+            Lateness::Fitted | Lateness::Quick | Lateness::Own => 0,
         }
-        // `when_late` is an error without an overdraft, and a further host must not cause an error.
-        if lateness == Lateness::Written {
-            return self.fitting.max(1);
-        }
-        self.fitting
+    }
+
+    fn passes_late(&self, lateness: Lateness) -> bool {
+        self.is_bucket && self.overdraft(lateness) > 0
     }
 }
 
 fn parts_of(parsed: &ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) -> Vec<Part> {
+    let ParsedLimit { limit, lockout, count, .. } = parsed;
+    let are_all_strict = has_endpoint(&limit.selector) || lockout.is_some() || count.is_some();
     let mut parts = Vec::new();
-    let mut add = |place: Place, quota: &Quota, written: Option<u32>, has_endpoint: bool| {
+    let mut add = |place: Place, quota: &Quota, selector: &Selector, written: Option<u32>| {
         if !counts_units(quota) {
             return;
         }
         let fit = QuotaFit::new(quota, hosts);
         let is_queue = matches!(quota, Quota::LeakyBucket { queue: true, .. });
-        parts.push(Part {
-            place,
-            written,
-            fitting: fit.overdraft,
-            is_strict: has_endpoint || is_queue || !fit.is_lenient,
-            is_bucket: BucketFit::of(quota).is_some(),
-        });
+        let is_strict =
+            are_all_strict || has_endpoint(selector) || is_queue || !fit.refills_quickly;
+        let is_bucket = BucketFit::of(quota).is_some();
+        parts.push(Part { place, written, fit, is_strict, is_bucket });
     };
     let written = parsed.overdraft.written();
-    add(Place::Limit, &parsed.limit.quota, None, false);
-    for (index, it) in parsed.limit.overrides.iter().enumerate() {
-        add(
-            Place::Override(index),
-            &it.quota,
-            written.of_override(index),
-            has_endpoint(&it.selector),
-        );
+    add(Place::Limit, &limit.quota, &limit.selector, None);
+    for (index, it) in limit.overrides.iter().enumerate() {
+        add(Place::Override(index), &it.quota, &it.selector, written.of_override(index));
     }
     for (name, quota) in parsed.plan_quotas(share) {
-        add(Place::Plan(name.into()), &quota, written.of_plan(name), false);
+        add(Place::Plan(name.into()), &quota, &limit.selector, written.of_plan(name));
     }
     parts
 }
@@ -127,20 +122,29 @@ fn has_endpoint(selector: &Selector) -> bool {
     selector.endpoints().next().is_some()
 }
 
-/// Plans do not matter, because a limit never evicts the keys of its table.
-fn suits_eviction(limit: &Limit, parts: &[Part]) -> bool {
-    if limit.overrides.iter().any(|it| has_slots(&it.quota)) {
+fn may_evict(limit: &Limit, parts: &[Part]) -> bool {
+    if parts.is_empty() || limit.overrides.iter().any(|it| has_slots(&it.quota)) {
         return false;
     }
-    let is_safe = |part: &Part| !part.is_strict || matches!(part.place, Place::Plan(_));
-    !parts.is_empty() && parts.iter().all(is_safe)
+    // A limit never evicts the keys of its table.
+    parts.iter().all(|part| !part.is_strict || matches!(part.place, Place::Plan(_)))
 }
 
-/// Whether some bucket would pass late, and no strict one, whose overdraft the file may have set.
-fn suits_when_late(parts: &[Part]) -> bool {
-    let would_pass = |part: &&Part| part.is_bucket && part.overdraft(Lateness::Fitted) > 0;
-    let mut passing = parts.iter().filter(would_pass).peekable();
-    passing.peek().is_some() && passing.all(|part| !part.is_strict)
+fn choose_lateness(parsed: &ParsedLimit<'_>, parts: &[Part]) -> Lateness {
+    let has_effect = |lateness| parts.iter().any(|part| part.passes_late(lateness));
+    if parsed.overdraft.written().when_late() == WhenLate::Allow {
+        return if has_effect(Lateness::Quick) { Lateness::Quick } else { Lateness::Own };
+    }
+    if parsed.names("when_late") || !has_effect(Lateness::Fitted) {
+        return Lateness::Denied;
+    }
+    for part in parts.iter().filter(|part| part.is_strict) {
+        // The limit's own quota has most of the traffic, and so does not give up its overdraft.
+        if part.place == Place::Limit || part.passes_late(Lateness::Fitted) {
+            return Lateness::Denied;
+        }
+    }
+    Lateness::Fitted
 }
 
 fn to_overdraft(parts: &[Part], lateness: Lateness) -> Overdraft {
@@ -153,8 +157,8 @@ fn to_overdraft(parts: &[Part], lateness: Lateness) -> Overdraft {
             Place::Plan(name) => overdraft.with_plan(name, part.overdraft(lateness)),
         };
     }
-    match lateness {
-        Lateness::Denied => overdraft,
-        Lateness::Fitted | Lateness::Written => overdraft.with_when_late(WhenLate::Allow),
+    if lateness == Lateness::Denied {
+        return overdraft;
     }
+    overdraft.with_when_late(WhenLate::Allow)
 }

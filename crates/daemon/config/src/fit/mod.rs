@@ -16,6 +16,7 @@ pub(crate) use self::text::{describe_price, describe_settings};
 use crate::syntax::error::quoted;
 use crate::syntax::value::show_time;
 use crate::table::cluster::ClusterConfig;
+use crate::table::key_override::describe_override;
 
 /// The calls of a page load.
 const PAGE_UNITS: u32 = 8;
@@ -38,7 +39,7 @@ pub struct QuotaFit {
     /// Its `overdraft`, which is 0 if even one unit costs too much.
     pub overdraft: u32,
     /// Whether it refills quickly enough for `when_late` and `evict`.
-    pub is_lenient: bool,
+    pub refills_quickly: bool,
 }
 
 impl QuotaFit {
@@ -51,7 +52,7 @@ impl QuotaFit {
         };
         Self {
             overdraft: u32::try_from(most.min(PAGE_UNITS.into())).expect("it is at most a page"),
-            is_lenient: bucket.is_some_and(BucketFit::suits_when_late),
+            refills_quickly: bucket.is_some_and(BucketFit::suits_when_late),
         }
     }
 }
@@ -184,6 +185,23 @@ pub(crate) fn overdraft_warning(
             limit.saturating_add(price),
         )
     })
+}
+
+/// Warns if rows of the table of a fitted `rule` pass late although they are slow. Only the file
+/// decides the fitted settings, so a row with a quota of its own inherits them.
+pub(crate) fn slow_rows_warning(rule: &Rule) -> Option<String> {
+    let is_slow = |quota: &Quota| BucketFit::of(quota).is_some_and(|it| !it.suits_when_late());
+    let passes_late = |plan: &CustomerPlan| rule.leeway_of_plan(plan).when_late == WhenLate::Allow;
+    if is_slow(rule.quota()) {
+        return None;
+    }
+    let plan = rule.customers()?.plans().iter().find(|it| is_slow(&it.quota) && passes_late(it))?;
+    Some(format!(
+        "the table of the limit {} has the slow quota {}, which inherits `when_late`, so its key can \
+         get that burst on every member; give such keys a `[[limit.plan]]` without an `overdraft`",
+        quoted(rule.label()),
+        quoted(&describe_override(&plan.quota)),
+    ))
 }
 
 /// The count of a window or log.

@@ -1,14 +1,21 @@
 //! The words with which `explain` and `diff` show these settings and their price.
 
-use limiter::{Leeway, Quota, WhenLate};
+use limiter::{Leeway, Overdraft, Quota, Rule, WhenLate};
 
 use crate::display::count;
 use crate::syntax::value::show_time;
 
-/// The three settings as a file spells them.
-pub(crate) fn describe_settings(leeway: Leeway, evicts: bool) -> String {
-    let when_late = if leeway.when_late == WhenLate::Allow { "allow" } else { "deny" };
-    format!("`overdraft = {}`, `when_late = \"{when_late}\"`, `evict = {evicts}`", leeway.overdraft)
+/// The settings of a fitted `rule` as its table would spell them. Only a limit has all three.
+pub(crate) fn describe_settings(rule: &Rule) -> String {
+    let overdraft = format!("`overdraft = {}`", rule.leeway().overdraft);
+    if rule.at().override_index.is_some() {
+        return overdraft;
+    }
+    let when_late = match rule.overdraft().map(Overdraft::when_late) {
+        Some(WhenLate::Allow) => "allow",
+        Some(WhenLate::Deny) | None => "deny",
+    };
+    format!("{overdraft}, `when_late = \"{when_late}\"`, `evict = {}`", rule.evicts())
 }
 
 /// What a key can get above the limit, and whether it pays for that.

@@ -99,7 +99,8 @@ fn each_override_and_plan_is_fitted_alone_and_no_strict_one_passes_late() {
         (login, "rate = '60/min'", "6 late, 0"),
         (login, "unlimited = true", "6 late evict, 0 evict"),
         (&format!("when_late = 'deny';{login}"), "rate = '60/min'", "6, 4"),
-        (&format!("when_late = 'allow';{login}"), "rate = '60/min'", "6 late, 0"),
+        (&format!("when_late = 'allow';{login}"), "rate = '60/min'", "6 late, 4 late"),
+        (&format!("when_late = 'allow';{login}"), "rate = '20/min'", "6 late, 0"),
         (plan, "rate = '1000/min'", "6 late evict, 8 late"),
         (plan, "rate = '100/h'", "6 late evict, 0"),
     ] {
@@ -108,6 +109,29 @@ fn each_override_and_plan_is_fitted_alone_and_no_strict_one_passes_late() {
     }
     let only_listed = fitted(16, "", &format!("unlimited = true;{listed};rate = '100/min'"));
     assert_eq!(settings(&only_listed), "0 evict, 6 late evict");
+}
+
+#[test]
+fn a_written_when_late_reaches_a_slow_limit_only_if_it_can_mean_nothing_else() {
+    let login = "rate = '5/15m';when_late = 'allow'";
+    assert_eq!(settings(&fitted(16, "", login)), "1 late");
+    let office = "[[limit.override]];keys = 'office';rate = '600/min';overdraft = 8";
+    assert_eq!(settings(&fitted(3, "", &format!("{login};{office}"))), "0, 8 late");
+}
+
+#[test]
+fn a_slow_row_gets_a_warning_whose_advice_ends_it() {
+    let limit = "rate = '100/min';customers = 'c.csv';[[limit.plan]];name = 'slow';rate = '5/15m'";
+    let with_row = |row: &str| {
+        let files = [("c.csv".into(), format!("key,plan,rate\n{row}\n"))].into();
+        let bundle = Bundle { text: format!("{LINE}{}", file(3, "", limit)), files };
+        bundle.parse(Path::new("c.toml"), &node("a")).unwrap()
+    };
+    let [warning] = with_row("bob,,5/15m").warnings.try_into().unwrap();
+    assert!(warning.contains("`5 per 15 min burst 5`, which inherits `when_late`"), "{warning}");
+    let mended = with_row("bob,slow,\nann,,900/min");
+    assert_eq!(mended.warnings, [""; 0]);
+    assert!(explain(&mended, None).unwrap().contains("in the plan `slow`: `overdraft = 0`"));
 }
 
 #[test]
@@ -165,4 +189,7 @@ fn explain_and_the_preview_show_the_values_with_their_price() {
     let [lowered, added] = compare(&with, &edited).0.try_into().unwrap();
     assert!(lowered.starts_with("a tightens") && lowered.contains("6 -> 3"), "{lowered}");
     assert!(added.contains(values) && added.ends_with(price), "{added}");
+
+    let (changes, _) = compare(&fitted(16, "", "rate = '100/min';burst = 101"), &with);
+    assert!(changes[0].starts_with("a changes"), "a lower burst has brought `when_late`");
 }

@@ -92,9 +92,9 @@ rate = {rate:?}
 fn fitted_lines(rate: &str, burst: Option<u64>, peers: &[String], evicts: bool) -> String {
     let rate = config::parse_rate(rate).expect("the rate was checked");
     let quota = Quota::TokenBucket { rate, burst: burst.unwrap_or(rate.count) };
-    let QuotaFit { overdraft, is_lenient } = QuotaFit::new(&quota, fleet_size(peers, None));
-    let when_late = if is_lenient && overdraft > 0 { "allow" } else { "deny" };
-    let comment = if evicts && is_lenient { "# " } else { "" };
+    let QuotaFit { overdraft, refills_quickly } = QuotaFit::new(&quota, fleet_size(peers, None));
+    let when_late = if refills_quickly && overdraft > 0 { "allow" } else { "deny" };
+    let comment = if evicts && refills_quickly { "# " } else { "" };
     format!(
         r#"# As written, this limit gets the values below. If you set `overdraft` yourself, set the other two as well.
 # overdraft = {overdraft}  # in a cluster, each node admits this many of a key without asking the others

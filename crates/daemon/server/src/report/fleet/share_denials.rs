@@ -40,7 +40,10 @@ fn remedy(rule: &Rule) -> String {
         it if it.when_late == WhenLate::Deny && may_pass_late => {
             "raise its `overdraft`, or write `when_late = \"allow\"` unless it guards logins"
         }
-        _ => "let its callers wait longer, or raise its `overdraft` if that is below the burst",
+        _ => {
+            "let its callers wait longer, or raise its `overdraft` if that is below the burst, and then \
+             write `when_late` and `evict` too if `fit_limits` gave them"
+        }
     };
     format!("if those keys are honest, {change}; `rlnode explain` then states the price")
 }
