@@ -17,28 +17,33 @@ impl ExplainedRule<'_> {
     /// The labelled answers. A rule that counts nothing has none.
     pub(super) fn answers(&self) -> Vec<(&'static str, String)> {
         let Some(Capacity { units, .. }) = Capacity::of(self.quota) else { return Vec::new() };
-        vec![
+        let mut answers = vec![
             ("usually", self.usual(units)),
             ("at most", self.most(units)),
             ("cut off", self.cut_off(units)),
-        ]
+        ];
+        if self.limit.shadow {
+            answers.push(("", "all that only without `shadow`; today everything passes".into()));
+        }
+        answers
     }
 
     fn usual(&self, capacity: u64) -> String {
         let who = if self.limit.key == "*" { "all callers together get" } else { "a key gets" };
-        let amount = match refill_of(self.quota) {
-            Some(rate) => format!("{capacity} at once, and then {}", show_rate(rate)),
-            None => describe_quota(self.quota),
+        let Some(rate) = refill_of(self.quota) else {
+            return format!("{who} {}", describe_quota(self.quota));
         };
-        if self.limit.shadow {
-            return format!("everything passes; without `shadow`, {who} {amount}");
-        }
-        format!("{who} {amount}")
+        let what = match self.quota {
+            Quota::LeakyBucket { queue: true, .. } => "places in a queue",
+            _ if self.event.is_some() => "of what the limit counts",
+            _ => "at once",
+        };
+        format!("{who} {capacity} {what}, and then {}", show_rate(rate))
     }
 
     fn most(&self, capacity: u64) -> String {
         if matches!(self.event, Some(CountedEvent::Response { .. })) {
-            return "any number at once, because a request counts only after its response".into();
+            return "no bound, because a request counts only after its response".into();
         }
         let edge = match self.quota {
             Quota::FixedWindow { .. } => "; as many again as soon as the next window begins",
@@ -96,14 +101,15 @@ impl ExplainedRule<'_> {
             return format!("1/N of the limit ({ASK_FOR_MEMBERS})");
         };
         let members = members as u64;
-        let at_once = match (capacity / members).max(self.leeway.overdraft.into()) {
-            0 => {
-                return format!(
-                    "1 at once to {capacity} in {members} keys, and none to the others"
-                );
-            }
-            units => units,
-        };
+        // Each key gives the remainder of the division to other members.
+        let [least, most] = [capacity / members, capacity.div_ceil(members)]
+            .map(|units| units.max(self.leeway.overdraft.into()));
+        if least == 0 {
+            return format!(
+                "1 or nothing, since only {capacity} of the {members} hosts keep a unit"
+            );
+        }
+        let at_once = if least == most { least.to_string() } else { format!("{least} or {most}") };
         let Some(rate) = refill_of(self.quota) else {
             return format!("{at_once} of the {capacity}");
         };

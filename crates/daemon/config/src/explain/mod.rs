@@ -511,9 +511,10 @@ override `per-key//health/*` (line 14)
         let words = explain(&config(), Some("login")).expect("an explanation");
         let want = "\
 limit `login` (line 19)
-  usually       everything passes; without `shadow`, a key gets 5 at once, and then 5 per 15 min
+  usually       a key gets 5 at once, and then 5 per 15 min
   at most       5 at once
   cut off       a single node has no peer to lose; give --members for a cluster
+                all that only without `shadow`; today everything passes
   lets through  5 per 15 min sustained, burst 5, one per 3 min; empty to full in 15 min
   matches       endpoints of the form `POST /users/{id}/login`
   key           one bucket for each `{ip}`, IPv6 addresses by their first 64 bits

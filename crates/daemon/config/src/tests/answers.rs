@@ -1,5 +1,7 @@
 //! The three answers with which `explain` begins each limit.
 
+use std::collections::BTreeSet;
+
 use limiter::replication::{ShareConfig, View, ViewMember};
 use limiter::{Limiter, Request, StoreConfig};
 
@@ -33,11 +35,11 @@ fn each_kind_of_limit_has_its_own_answers() {
     let window = "algorithm = 'fixed-window';limit = '100 per 1h'";
     let exact = "rate = '5/h';exact = true;[exact];voters = ['a', 'b', 'c'];dir = 'd'";
     for (peers, limit, want) in [
-        (16, "rate = '100/min'", "passes 6 at once, and then one per 9.6 s\n"),
-        (16, "rate = '5/15m'", "passes 1 at once to 5 in 16 keys, and none to the others\n"),
+        (16, "rate = '100/min'", "passes 6 or 7 at once, and then one per 9.6 s\n"),
+        (16, "rate = '5/15m'", "passes 1 or nothing, since only 5 of the 16 hosts keep a unit\n"),
         (5, "rate = '9/s';key = '*'", "all callers together get 9 at once"),
         (5, "rate = '9/s';when_isolated = 'deny'", "passes nothing\n"),
-        (5, "rate = '9/s';count.status = 401", "at most any number at once"),
+        (5, "rate = '9/s';count.status = 401", "at most no bound"),
         (5, window, "next window begins\ncut off a lone host passes 20 of the 100\n"),
         (5, exact, "at most 5 at once\ncut off a host without a leader passes nothing\n"),
         (2, "rate = '9/s'", "the first of the pair by name passes half, and all after 1 min"),
@@ -62,8 +64,9 @@ fn a_lone_member_passes_what_the_answer_says() {
         let limiter = Limiter::new_member(config.plan, StoreConfig::new(1 << 24, [7; 16]), share);
         let passes =
             |key: u8| limiter.decide(5, &Request::check(b"", &[key])).unwrap().verdict.allowed;
-        // Some keys get one unit more, from the remainder of the division.
-        let least = (0..20).map(|key| (0..200).filter(|_| passes(key)).count()).min().unwrap();
-        assert!(text.contains(&format!("a lone host passes {least} at once")), "{least}: {text}");
+        let counts: BTreeSet<_> =
+            (0..50).map(|key| (0..200).filter(|_| passes(key)).count()).collect();
+        let counts = Vec::from_iter(counts.iter().map(usize::to_string)).join(" or ");
+        assert!(text.contains(&format!("a lone host passes {counts} at once")), "{counts}: {text}");
     }
 }
