@@ -175,7 +175,14 @@ fn a_response_survives_a_node_that_freezes_before_its_report() {
     caller.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").expect("it is sent");
     server.set_nonblocking(true).expect("an option");
     let mut accepted = None;
-    wait_until("the request passes", PATIENCE, || {
+    let waited = Stopwatch::start();
+    wait_until("the request passes", 2 * PATIENCE, || {
+        assert!(
+            waited.elapsed() < PATIENCE,
+            "HAProxy's own answer: {:?}\n{}",
+            caller.receive().map(|it| it.status),
+            proxy.log.text()
+        );
         accepted = server.accept().ok();
         accepted.is_some()
     });
