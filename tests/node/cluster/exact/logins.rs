@@ -10,7 +10,7 @@ use testkit::fleet::await_connected;
 use testkit::time::PATIENCE;
 use testkit::{Fleet, Node, check, pause, wait_until};
 
-use super::{CLUSTER, LOGIN, LOGINS, VOTERS, ask, await_voters, logins};
+use super::{CLUSTER, LOGIN, LOGINS, VOTERS, ask, await_voters, is_unanswered, logins};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 const ATTEMPTS: usize = 40;
@@ -24,6 +24,18 @@ const USERS_IN_FLIGHT: usize = 2;
 fn hasty_logins(socket: &Path, user: &str, count: usize) -> usize {
     let answers = ask(socket, &vec![check(LOGIN, user); count]).unwrap_or_default();
     answers.iter().filter(|answer| answer.allowed).count()
+}
+
+/// Like [`logins`], for a user whose earlier checks have met a fault. A node may have lost one with its
+/// link. Until it has learned its fate, it reports each denial of that user as unanswered.
+fn patient_logins(socket: &Path, user: &str, count: usize) -> usize {
+    let mut passed = 0;
+    wait_until("the fate of the lost checks", PATIENCE, || {
+        let answers = ask(socket, &vec![check(LOGIN, user); count]).expect("the node answers");
+        passed += answers.iter().filter(|answer| answer.allowed).count();
+        !answers.iter().any(|answer| is_unanswered(&answer.reason))
+    });
+    passed
 }
 
 /// Sends 40 attempts for each of `users` to all nodes at once, and runs `fault` meanwhile. Returns
@@ -82,7 +94,7 @@ fn ten_nodes_admit_five_logins_while_their_leader_is_killed_paused_and_cut_off()
         });
         await_connected(&nodes);
         await_voters(&nodes);
-        let after = attack(&sockets, &users, logins, || ());
+        let after = attack(&sockets, &users, patient_logins, || ());
         let totals: Vec<_> =
             during.iter().zip(&after).map(|(during, after)| during + after).collect();
         assert!(totals.iter().all(|passed| *passed <= 5), "{fault}: {during:?}, then {after:?}");
