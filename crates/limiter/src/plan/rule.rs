@@ -207,6 +207,13 @@ impl Rule {
         self.widest().map(Parameters::tick_parameters)
     }
 
+    /// Returns the parameters of the keys that the rule's table does not list, if it has a table.
+    #[doc(hidden)]
+    pub fn unlisted_tick_parameters(&self) -> Option<TickParameters> {
+        self.customers.as_ref()?;
+        self.parameters().map(Parameters::tick_parameters)
+    }
+
     /// Returns since when the rule has been as it is, unless the members replicate no usage of it.
     #[doc(hidden)]
     pub fn generations(&self) -> Option<RuleGenerations> {

@@ -25,6 +25,18 @@ fn customer_digests(limits: &[LimitParameters]) -> BTreeMap<u64, u64> {
     limits.iter().filter(|it| is_customers(it)).map(|it| (it.id, it.burst)).collect()
 }
 
+/// The identity of a second digest for the limit `id`: that of the parameters of its unlisted keys.
+/// The limit's own entry has those of its largest plan, and so can hide a new rate.
+fn unlisted_id(id: u64) -> u64 {
+    !id
+}
+
+fn unlisted_digest(parameters: TickParameters) -> u64 {
+    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let TickParameters { burst, per_ns, per_unit } = parameters;
+    [burst, per_ns, per_unit].into_iter().fold(0, |sum, it| (sum ^ it).wrapping_mul(MULTIPLIER))
+}
+
 /// This node's limits, by rule number.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OwnLimits {
@@ -58,6 +70,9 @@ impl OwnLimits {
             own.by_id.insert(id, rule.rule_number());
             own.replicated.extend(rule.generations().map(|it| (rule.rule_number(), it)));
             own.digests.extend(rule.customers_digest().map(|digest| (id, digest)));
+            if let Some(parameters) = rule.unlisted_tick_parameters() {
+                own.digests.insert(unlisted_id(id), unlisted_digest(parameters));
+            }
         }
         // Without room for a digest, the nodes treat their tables as different.
         let digests = own.digests.iter().take(LIMITS_MAX.saturating_sub(own.parameters.len()));
@@ -67,6 +82,14 @@ impl OwnLimits {
             ..CUSTOMERS
         }));
         own
+    }
+
+    /// Whether a peer's `digests` give some key of the limit `id` another quota.
+    fn has_other_customers(&self, id: u64, digests: &BTreeMap<u64, u64>) -> bool {
+        // A release before 0.7.0 sends no second digest.
+        let unlisted = digests.get(&unlisted_id(id));
+        digests.get(&id) != self.digests.get(&id)
+            || (unlisted.is_some() && unlisted != self.digests.get(&unlisted_id(id)))
     }
 
     /// Returns what has become of the `earlier` limits, in any number of reloads.
@@ -131,7 +154,7 @@ impl RuleMap {
             };
             let ours = &own.parameters[usize::from(rule_number)];
             is_missing[usize::from(rule_number)] = false;
-            let differs = ours != theirs || own.digests.get(&ours.id) != digests.get(&ours.id);
+            let differs = ours != theirs || own.has_other_customers(ours.id, &digests);
             if differs {
                 map.differing_limits.push(own.names[usize::from(rule_number)].clone());
             }

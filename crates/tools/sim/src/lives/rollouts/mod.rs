@@ -32,6 +32,13 @@ fn hosts_with_the_same_file_have_the_same_usage() {
     (0..12).for_each(run);
 }
 
+/// A customer's larger plan once hid a limit's new rate from the peers, which then corrected each
+/// other's levels in different ticks.
+#[test]
+fn a_new_rate_below_the_largest_plan_adds_no_usage() {
+    run(33);
+}
+
 #[test]
 #[ignore = "many seeds: scripts/long variants"]
 fn they_have_it_with_many_more_seeds() {
