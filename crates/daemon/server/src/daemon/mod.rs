@@ -2,13 +2,12 @@
 
 mod assembly;
 mod audit;
+mod diagnosis;
 pub mod exact;
 pub mod handover;
 mod listeners;
 pub mod reload;
 mod restart;
-mod uncharged;
-mod unforwarded;
 mod upkeep;
 
 use std::num::NonZero;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use member::Member;
 use tokio::task::JoinSet;
 
-use super::{LOG_TARGET, audit, uncharged};
+use super::{LOG_TARGET, audit, diagnosis};
 use crate::host::certificate::expiry_warning;
 use crate::host::clock;
 use crate::host::log::Throttle;
@@ -38,7 +38,7 @@ impl Upkeep {
         tasks.spawn(refresh_clock(Arc::clone(node), shutdown.clone()));
         tasks.spawn(sweep::run(Arc::clone(node), shutdown.clone()));
         tasks.spawn(warn_when_full(Arc::clone(node), shutdown.clone()));
-        tasks.spawn(uncharged::watch(Arc::clone(node), shutdown.clone()));
+        tasks.spawn(diagnosis::watch(Arc::clone(node), shutdown.clone()));
         tasks.spawn(warn_when_far(Arc::clone(node), shutdown.clone()));
         tasks.spawn(warn_of_expiry(Arc::clone(node), shutdown.clone()));
         tasks.spawn(record_traffic(Arc::clone(node), shutdown.clone()));

@@ -3,55 +3,23 @@
 //! It reads the counters of the metrics, so a check pays nothing for it.
 
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::time::Duration;
 
 use config::display::escaped;
 use limiter::{DEFAULT_UNIT, Plan, RuleCounts};
 
-use super::LOG_TARGET;
-use super::unforwarded::Unforwarded;
-use crate::host::shutdown::{Shutdown, ShutdownPhase};
-use crate::node::Node;
-
-const INTERVAL: Duration = Duration::from_secs(1);
 /// Fewer checks may be an operator's trials.
 const CHECKS_MIN: u64 = 10;
 /// A caller may check first, and debit the units when its call has ended.
 const DEBIT_WAIT_NS: u64 = 60_000_000_000;
 
-/// Logs one warning for each such limit or override, and those of [`Unforwarded`].
-pub(super) async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
-    let (mut uncharged, mut ticks) = (Uncharged::default(), tokio::time::interval(INTERVAL));
-    let mut unforwarded = Unforwarded::default();
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            () = shutdown.reached(ShutdownPhase::Closing) => return,
-        }
-        let plan = node.limiter().plan();
-        let counts = node.limiter().counts_of(&plan).rules;
-        let gateways = node.counters().gateways();
-        let has_settings = node.settings().needs_forwarded_requests();
-        let now_ns = node.clock().now_ns();
-        let mut warnings = uncharged.poll(now_ns, &plan, &counts);
-        warnings.extend(unforwarded.poll_settings(now_ns, has_settings, gateways));
-        warnings.extend(unforwarded.poll_reports(now_ns, gateways));
-        warnings.extend(unforwarded.poll_rules(now_ns, &plan, &counts, gateways));
-        for warning in warnings {
-            tracing::warn!(target: LOG_TARGET, "{warning}");
-        }
-    }
-}
-
 #[derive(Default)]
-struct Uncharged {
+pub(super) struct Uncharged {
     /// When the warning about an active rule is due, by the rule's id. `None` means that it is logged.
     due_ns: HashMap<u64, Option<u64>>,
 }
 
 impl Uncharged {
-    fn poll(&mut self, now_ns: u64, plan: &Plan, counts: &[RuleCounts]) -> Vec<String> {
+    pub(super) fn poll(&mut self, now_ns: u64, plan: &Plan, counts: &[RuleCounts]) -> Vec<String> {
         let (known, mut warnings) = (std::mem::take(&mut self.due_ns), Vec::new());
         for (rule, counts) in plan.rules().iter().zip(counts) {
             let is_uncharged =
