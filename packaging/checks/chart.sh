@@ -5,6 +5,7 @@ checks=${BASH_SOURCE[0]%/*}
 
 bash "$checks/chart-values.sh"
 bash "$checks/chart-upgrade.sh"
+bash "$checks/chart-gateways.sh"
 
 status=0
 output=$(mktemp)

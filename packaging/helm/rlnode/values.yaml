@@ -63,7 +63,7 @@ listeners:
   udp: false
   # The Redis protocol, at port 6379, or 6380 with TLS.
   redis: false
-  # Envoy's rate limit service, at port 8081, or 8443 with TLS.
+  # Envoy's ext_proc and rate limit services, at port 8081, or 8443 with TLS.
   envoy: false
   # The agent for HAProxy's SPOE, at port 7482, or 7444 with TLS.
   spoe: false
