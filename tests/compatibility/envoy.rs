@@ -302,6 +302,11 @@ fn paths_with_a_query_are_matched_as_they_were() {
 }
 
 #[test]
+fn denied_costs_are_charged_as_they_were() {
+    assert_answered("envoy/charges.toml");
+}
+
+#[test]
 fn hosts_are_matched_as_they_were() {
     assert_answered("envoy/hosts.toml");
 }

@@ -251,3 +251,46 @@ fn a_window_is_a_multiple_of_a_unit_for_a_caller_that_reads_multipliers() {
         "{reply:?}"
     );
 }
+
+/// Two budgets of 300 and 1,000, whose mappings charge as those of an import do.
+fn charging(settings: &str) -> (Node, GrpcClient) {
+    let budget = |name: &str, units: u64| {
+        format!(
+            "[[limit]]\nname = '{name}'\nendpoint = '{name}'\nrate = '1/day'\nburst = {units}\n\
+             {settings}\n[[envoy]]\ndescriptor = ['{name}']\nkey = '{{{name}}}'\n\
+             endpoint = '{name}'\nalways_charge = true\n"
+        )
+    };
+    let file = budget("user", 300) + &budget("tokens", 1_000);
+    let node = Node::start(&Config::new(&file).listen(LISTEN));
+    let client = GrpcClient::connect(&node);
+    (node, client)
+}
+
+/// A charge above what was left spent nothing, so an imported budget never ran out.
+#[test]
+fn a_budget_with_always_charge_runs_out_whatever_the_request_costs() {
+    let (_node, mut client) = charging("");
+    for (name, cost) in [("free", 0), ("paid", 1)] {
+        let mut served = 0;
+        while served < 30 && !ask(&mut client, &[user(name).with_hits(cost)]).is_over {
+            served += 1;
+            ask(&mut client, &[user(name).with_hits(70), tokens(name).with_hits(70)]);
+        }
+        assert_eq!(served, 5, "{name}");
+        let other = ask(&mut client, &[tokens(name).with_hits(0)]);
+        assert_eq!(other.statuses[0].remaining, 1_000 - 5 * 70, "a denied call charges all");
+    }
+}
+
+#[test]
+fn always_charge_stops_at_an_empty_bucket_and_charges_a_shadow_alike() {
+    for settings in ["", "shadow = true"] {
+        let (node, mut client) = charging(settings);
+        for _ in 0..9 {
+            ask(&mut client, &[user("alice").with_hits(70)]);
+        }
+        let charged = node.metrics().sum("rlnode_units_total", &[("limit", "user")]);
+        assert_eq!(charged, 5 * 70, "{settings}");
+    }
+}

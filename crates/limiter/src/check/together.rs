@@ -58,7 +58,8 @@ impl Limiter {
     ///
     /// Each request is treated as a check, regardless of its operation. A bucket that several
     /// requests match must cover their total cost. Each decision reflects only its own request's
-    /// limits, so it can say `allowed` although another request caused all to be denied.
+    /// limits, so it can say `allowed` although another request caused all to be denied. The
+    /// decisions have `details` if all requests ask for them.
     ///
     /// This never waits. A check that could be deferred is denied with [`crate::Reason::Share`].
     ///
@@ -94,7 +95,8 @@ impl Limiter {
             let checks = requests.iter().map(|it| rules.add(stages, it, u64::saturating_add));
             let checks = checks.collect::<Result<Vec<_>, _>>()?;
             let is_peek = rules.matches.iter().all(|it| it.cost == 0);
-            let intent = Intent { is_peek, may_defer, ..Intent::CHECK };
+            let details = requests.iter().all(|it| it.details);
+            let intent = Intent { is_peek, details, may_defer, ..Intent::CHECK };
             let callers = Callers::Requests(requests);
             if let Ok(answer) = attempt(stages, intent, callers, &rules, checks) {
                 return Ok(answer);
@@ -184,7 +186,7 @@ fn answer<'l>(
     let decisions = checks.iter().map(|check| match check {
         DecidedBy::Listing(listing) => stages.answer_listed(*listing),
         DecidedBy::Rules(own) => {
-            stages.answer(intent, Verdicts::of(false, own.iter().map(|at| all[*at])))
+            stages.answer(intent, Verdicts::of(intent.details, own.iter().map(|at| all[*at])))
         }
     });
     TogetherAnswer::Decided(decisions.collect())

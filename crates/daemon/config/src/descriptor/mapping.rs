@@ -46,6 +46,8 @@ pub struct DescriptorMapping {
     pub debit: bool,
     /// Whether a cost of 0 asks if a whole unit is left, even in a mapping with `debit`.
     pub peek_at_zero: bool,
+    /// Whether a denied check is charged too, as in Envoy's reference service.
+    pub always_charge: bool,
     /// Whether the configured limits decide even if the descriptor has its own.
     pub ignore_limit: bool,
     /// Whether responses may state a window as a multiple of a unit of time.
@@ -90,7 +92,8 @@ impl DescriptorMapping {
             key: key(self.key.fill(key_value)),
             attributes: attributes.collect(),
             debit: self.debit,
-            peek_at_zero: self.peek_at_zero,
+            peek_at_zero: self.peek_at_zero || self.always_charge,
+            always_charge: self.always_charge,
             unit_multiplier: self.unit_multiplier,
             unit: self.unit.clone(),
         }
@@ -148,6 +151,8 @@ pub struct MappedRequest {
     pub debit: bool,
     /// Whether a cost of 0 asks if a whole unit is left.
     pub peek_at_zero: bool,
+    /// See [`DescriptorMapping::always_charge`].
+    pub always_charge: bool,
     /// See [`DescriptorMapping::unit_multiplier`].
     pub unit_multiplier: bool,
     /// The unit of the cost. `None` means `requests`.
@@ -331,6 +336,7 @@ pub(super) fn unmapped(domain: &str, entries: &[NormalisedEntry<'_>]) -> MappedR
         attributes,
         debit: false,
         peek_at_zero: false,
+        always_charge: false,
         unit_multiplier: false,
         unit: None,
     }

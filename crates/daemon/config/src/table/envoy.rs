@@ -23,6 +23,7 @@ pub(crate) const ENVOY: Schema<()> = Schema {
         Setting::plain("attributes", r#"attributes = { ip = "{remote_address}" }"#),
         Setting::plain("debit", "debit = true"),
         Setting::plain("peek_at_zero", "peek_at_zero = true"),
+        Setting::plain("always_charge", "always_charge = true"),
         Setting::plain("ignore_limit", "ignore_limit = true"),
         Setting::plain("unit_multiplier", "unit_multiplier = true"),
         Setting::plain("unit", r#"unit = "bytes""#),
@@ -83,9 +84,13 @@ fn read_mapping(
         problems.add(section.span(), message);
     }
     let endpoint = section.take_parsed("endpoint", parse, problems);
-    let [debit, peek_at_zero, ignore_limit, unit_multiplier] =
-        ["debit", "peek_at_zero", "ignore_limit", "unit_multiplier"]
+    let [debit, peek_at_zero, always_charge, ignore_limit, unit_multiplier] =
+        ["debit", "peek_at_zero", "always_charge", "ignore_limit", "unit_multiplier"]
             .map(|name| section.take_bool(name, problems).is_some_and(Spanned::into_inner));
+    if debit && always_charge {
+        let message = "`debit` never denies a cost, but `always_charge` does; keep one of them";
+        problems.add(section.span(), message);
+    }
     let unit = section.take_parsed("unit", parse_unit, problems).map(Spanned::into_inner);
     let written = section.take_string_table("attributes", problems).unwrap_or_default();
     let attributes = read_attributes(written, parse, problems);
@@ -99,6 +104,7 @@ fn read_mapping(
         attributes: attributes?,
         debit,
         peek_at_zero,
+        always_charge,
         ignore_limit,
         unit_multiplier,
         unit,

@@ -178,10 +178,6 @@ fn read_descriptor(
         findings.differs(&location, "`share_threshold` without a `*` in `value`; left out");
         shares = false;
     }
-    if key.contains('*') {
-        findings.differs(&location, "a `*` in `key`; left out with its nested descriptors");
-        return None;
-    }
     let limit = node.at("rate_limit").and_then(|it| read_limit(it, is_shadow, &location, findings));
     if is_quota && limit.is_some() {
         let message = "`quota_mode`: Envoy's service denies only if all such descriptors of a \

@@ -453,3 +453,17 @@ proptest! {
         prop_assert_eq!(buckets.len(), seen.len(), "no two have one bucket here");
     }
 }
+
+/// Envoy Gateway names a descriptor after its route's host. Such a route was left out.
+#[test]
+fn a_star_in_a_key_is_literal() {
+    let imported = import(
+        "domain: d\ndescriptors:\n- key: route/*\n  value: route/*\n  \
+         rate_limit: { unit: day, requests_per_unit: 3 }\n",
+    );
+    assert_eq!(messages(&imported), [""; 0]);
+    let config = config(&imported);
+    assert!(bucket(&config, "d", &entries(&[("route/*", "route/*")])).is_some());
+    assert!(bucket(&config, "d", &entries(&[("route/a", "route/a")])).is_none());
+    assert!(config.live.envoy.iter().all(|it| it.always_charge));
+}

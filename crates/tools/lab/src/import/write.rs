@@ -79,6 +79,9 @@ fn write_mapping(text: &mut String, mapping: &MappingTable) {
         let attributes: Vec<_> = mapping.attributes.iter().map(attribute).collect();
         set(text, "attributes", &format!("{{ {} }}", attributes.join(", ")));
     }
+    if !mapping.is_dead_end {
+        set(text, "always_charge", "true");
+    }
 }
 
 fn set(text: &mut String, name: &str, value: &str) {

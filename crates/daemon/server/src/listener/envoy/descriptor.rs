@@ -21,6 +21,7 @@ pub(super) struct DescriptorRequest {
     limit: Option<SuppliedLimit>,
     position: usize,
     has_multiplier: bool,
+    wants_details: bool,
 }
 
 impl DescriptorRequest {
@@ -50,13 +51,25 @@ impl DescriptorRequest {
                 let (op, cost) = operation(descriptor, &mapped);
                 let has_multiplier =
                     mapped.unit_multiplier || descriptor.limit.is_some_and(|it| multiplier(it) > 1);
-                let mut request = Self { op, cost, mapped, limit: None, position, has_multiplier };
+                let mut request = Self {
+                    op,
+                    cost,
+                    mapped,
+                    limit: None,
+                    position,
+                    has_multiplier,
+                    wants_details: false,
+                };
                 request.limit = descriptor.limit.and_then(|sent| {
                     let identity = mappings.identity(paths, domain, descriptor.pairs())?;
                     SuppliedLimit::new(sent, &identity).filter(|it| request.is_decided_by(node, it))
                 });
                 requests.push(request);
             }
+        }
+        // Only the details show what a shadow limit has left, and all checks must ask for them.
+        if requests.iter().any(|it| it.mapped.always_charge) {
+            requests.iter_mut().for_each(|it| it.wants_details = true);
         }
         validate(domain, requests.len()).map(|()| requests)
     }
@@ -76,10 +89,28 @@ impl DescriptorRequest {
 
     /// The request to submit.
     pub(super) fn request(&self) -> Request<'_> {
-        match &self.limit {
+        let mut request = match &self.limit {
             Some(limit) => limit.request(self.op, self.cost),
             None => self.mapped_request(),
+        };
+        request.details = self.wants_details;
+        request
+    }
+
+    /// The debit that `always_charge` owes if the check with this `decision` has spent nothing.
+    pub(super) fn owed_debit(
+        &self,
+        decision: &Decision<'_>,
+        is_call_denied: bool,
+    ) -> Option<Request<'_>> {
+        if !self.mapped.always_charge || self.op != Op::Check || decision.details.is_empty() {
+            return None;
         }
+        let verdicts = &decision.details;
+        let has_spent = !is_call_denied && verdicts.iter().any(|it| it.allowed);
+        // An empty window denies anyway, and debits would keep an empty token bucket from refilling.
+        let is_empty = verdicts.iter().any(|it| !it.allowed && it.remaining.unwrap_or(0) == 0);
+        (!has_spent && !is_empty).then(|| self.request().with_op(Op::Debit))
     }
 
     fn mapped_request(&self) -> Request<'_> {

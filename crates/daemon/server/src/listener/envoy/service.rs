@@ -36,7 +36,23 @@ pub(super) async fn should_rate_limit(
     } else {
         decide_all(&node, &descriptors, max_wait).await?
     };
+    charge_denied(&node, &descriptors, &decided)?;
     Ok(response(call.descriptors.len(), &decided))
+}
+
+/// Applies `always_charge`. A check that passes needs no debit, and so keeps the cluster's bounds.
+fn charge_denied(
+    node: &Node,
+    descriptors: &[DescriptorRequest],
+    decided: &[DescriptorDecision<'_>],
+) -> Result<(), Undecided> {
+    let is_denied = decided.iter().any(|it| it.may_deny && !it.decision.verdict.allowed);
+    for (descriptor, decided) in descriptors.iter().zip(decided) {
+        if let Some(debit) = descriptor.owed_debit(&decided.decision, is_denied) {
+            submit_each(node, node.clock().now_ns(), &[debit])?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the decisions in the order of `descriptors`. The peeks are decided first, then the
