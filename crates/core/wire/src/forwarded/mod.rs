@@ -6,6 +6,7 @@
 //! fails, so nothing that a caller sends leads to a gateway's failure mode.
 
 mod credentials;
+mod proxies;
 mod source;
 mod target;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use std::collections::BTreeMap;
 use limiter::forwarded::{Ambiguity, Field, KEY_FIELD, Readings};
 use limiter::{Costs, Network, caller_network, forwarded_addresses};
 
+pub use self::proxies::TrustedProxies;
 pub use self::source::{InvalidSource, Source};
 use crate::normal_host;
 
@@ -67,6 +69,11 @@ impl<'a> RawRequest<'a> {
         })
     }
 
+    /// Returns whether the gateway has added a key.
+    pub fn has_added_key(&self) -> bool {
+        self.added("", KEY_FIELD).is_some()
+    }
+
     /// The last value that the gateway has added under `prefix` and `name`, unless it is empty.
     fn added(&self, prefix: &str, name: &str) -> Option<&'a [u8]> {
         let is_named =
@@ -97,6 +104,8 @@ pub struct RequestReader {
     pub attributes: BTreeMap<String, Source>,
     /// Whether the site tells `/Login` from `/login`.
     pub has_case_sensitive_paths: bool,
+    /// The proxies whose entries in `X-Forwarded-For` replace the gateway's address.
+    pub trusted_proxies: TrustedProxies,
 }
 
 impl RequestReader {
@@ -111,14 +120,20 @@ impl RequestReader {
             Ok(costs) => (costs, ambiguity),
             Err(invalid) => (Costs::new(), Some(invalid)),
         };
-        let address = if request.address.is_empty() { NO_ADDRESS } else { request.address };
+        let address = self.address_of(request);
         let key = match (&self.key, request.added("", KEY_FIELD)) {
             (Some(source), _) => source.read(KEY_FIELD, request),
             (None, Some(key)) => single(KEY_FIELD, key.into()),
-            (None, None) => single(KEY_FIELD, address_key(address)),
+            (None, None) => single(
+                KEY_FIELD,
+                match &address {
+                    Cow::Borrowed(sent) => address_key(sent),
+                    Cow::Owned(found) => address_key(found).into_owned().into(),
+                },
+            ),
         };
         let host = target::host_in(request.target).unwrap_or(request.host);
-        let built_in = [single(IP, address.into()), single(HOST, normal_host(host))];
+        let built_in = [single(IP, address), single(HOST, normal_host(host))];
         let named = self.attributes.iter().map(|(name, source)| source.read(name, request));
         Readings {
             endpoints,
@@ -128,6 +143,16 @@ impl RequestReader {
             costs,
             details: false,
             ambiguity,
+        }
+    }
+
+    /// Returns the address of the caller of `request`.
+    #[inline]
+    pub fn address_of<'a>(&self, request: &RawRequest<'a>) -> Cow<'a, [u8]> {
+        match self.trusted_proxies.caller_of(request) {
+            Some(caller) => caller.to_string().into_bytes().into(),
+            None if request.address.is_empty() => NO_ADDRESS.into(),
+            None => request.address.into(),
         }
     }
 

@@ -4,6 +4,7 @@ use limiter::forwarded::CountedEvent;
 use limiter::{Selector, WhenIsolated};
 use wire::forwarded::Source;
 
+use crate::display;
 use crate::file::LiveSettings;
 use crate::syntax::error::quoted;
 
@@ -20,6 +21,10 @@ pub(super) fn describe_request(live: &LiveSettings) -> Option<String> {
     text.extend(
         request.attributes.iter().map(|(name, it)| row(&quoted(name), &describe_source(it))),
     );
+    if let count @ 1.. = request.trusted_proxies.networks().len() {
+        let networks = display::count(count, "trusted network");
+        text += &row("`ip`", &format!("from `X-Forwarded-For`, behind proxies in {networks}"));
+    }
     let case = if request.has_case_sensitive_paths { "matters" } else { "does not matter" };
     Some(text + &row("endpoint", &format!("its method and its path, whose case {case}")))
 }

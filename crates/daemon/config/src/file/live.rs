@@ -96,9 +96,10 @@ impl LiveSettings {
 
     /// A hash of `[request]`. The attributes from the gateway follow from the limits instead.
     pub(crate) fn request_digest(&self) -> u64 {
-        let RequestReader { key, attributes, has_case_sensitive_paths } = &self.request;
+        let RequestReader { key, attributes, has_case_sensitive_paths, trusted_proxies } =
+            &self.request;
         let read: Vec<_> = attributes.iter().filter(|(_, it)| **it != Source::Gateway).collect();
-        hash(&(key, read, has_case_sensitive_paths))
+        hash(&(key, read, has_case_sensitive_paths, trusted_proxies))
     }
 
     /// A hash of how gateways' requests become checks. Only nodes of one version can compare it.

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use limiter::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, Plan};
 use toml::Spanned;
-use wire::forwarded::{BUILT_IN_ATTRIBUTES, RequestReader, Source};
+use wire::forwarded::{BUILT_IN_ATTRIBUTES, RequestReader, Source, TrustedProxies};
 
 use super::limits::ParsedLimit;
+use super::lists::NETWORKS;
 use crate::syntax::error::{Problems, quoted};
 use crate::syntax::schema::{Schema, Setting};
 use crate::syntax::section::ConfigSection;
@@ -17,6 +18,7 @@ pub(crate) const REQUEST: Schema<()> = Schema {
         Setting::plain("key", r#"key = "header:X-Api-Key""#),
         Setting::plain("attributes", r#"attributes = { agent = "header:User-Agent" }"#),
         Setting::plain("case_sensitive_paths", "case_sensitive_paths = true"),
+        Setting::plain("trusted_proxies", r#"trusted_proxies = ["10.0.0.0/24"]"#),
     ],
     refused: &[],
 };
@@ -37,6 +39,7 @@ pub(crate) fn read_request(
         has_case_sensitive_paths: section
             .take_bool("case_sensitive_paths", problems)
             .is_some_and(Spanned::into_inner),
+        trusted_proxies: read_proxies(&mut section, problems),
         ..RequestReader::default()
     };
     let attributes = section.take_string_table("attributes", problems).unwrap_or_default();
@@ -55,6 +58,18 @@ pub(crate) fn read_request(
     }
     section.finish(problems);
     Some(reader)
+}
+
+fn read_proxies(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> TrustedProxies {
+    let networks = NETWORKS.take(section, "trusted_proxies", problems);
+    if let Some(everybody) = networks.iter().find(|it| it.get_ref().prefix == 0) {
+        let message = format!(
+            "`{}` would let every caller choose its address; list only the networks of your proxies",
+            everybody.get_ref()
+        );
+        problems.add(&everybody.span(), message);
+    }
+    TrustedProxies::new(networks.into_iter().map(Spanned::into_inner))
 }
 
 /// Expects from the gateway each attribute of `plan` for which the file names no source.
