@@ -68,4 +68,7 @@ fn the_status_names_the_value_that_always_lacks_and_keeps_its_exit_code() {
     ] {
         assert!(status.stdout.contains(words), "{words}: {}", status.stdout);
     }
+    assert_eq!(node.metrics().sum("rlnode_rule_notices", &[("kind", "missing_attribute")]), 2);
+    let own = run(&["status", "--addr", &node.http_path().display().to_string()]);
+    assert!(own.stdout.contains("notice: the limit `login` has counted nothing"), "{own:?}");
 }

@@ -51,8 +51,8 @@ pub use explain::{
     ClusterMeasurement, StatedCluster, UnknownLimit, explain, explain_measured, worst_overshoot,
 };
 pub use file::{
-    Bundle, Config, FILE_BYTES_MAX, LiveSettings, load, open_table, parse, parse_with_lists, read,
-    read_customers, read_customers_from, read_list, read_table,
+    Bundle, Config, FILE_BYTES_MAX, LimitNeeds, LiveSettings, load, open_table, parse,
+    parse_with_lists, read, read_customers, read_customers_from, read_list, read_table,
 };
 pub use rights::{Right, Rights};
 pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use limiter::Plan;
+use limiter::{Lists, Plan};
 use toml::Spanned;
 use wire::forwarded::{RequestReader, Source};
 use wire::path::Paths;
 
+use super::needs::LimitNeeds;
 use crate::descriptor::DescriptorMappings;
 use crate::dialect::Dialects;
 use crate::syntax::error::{Problems, quoted};
@@ -45,6 +46,8 @@ pub struct LiveSettings {
     pub denial_statuses: BTreeMap<String, u16>,
     /// The file of `ips` in `[ban]`, if it has not even a comment.
     pub blank_ban_file: Option<PathBuf>,
+    /// What the limits need from their checks.
+    pub needs: LimitNeeds,
 }
 
 impl LiveSettings {
@@ -64,13 +67,13 @@ impl LiveSettings {
         request: Option<&RequestReader>,
         limits: &[ParsedLimit<'_>],
         plan: &Plan,
+        lists: &Lists,
     ) -> Self {
         let statuses = limits.iter().filter_map(|it| Some((it.limit.name.clone(), it.status?)));
-        Self {
-            request: with_gateway_attributes(request.cloned().unwrap_or_default(), plan),
-            denial_statuses: statuses.filter(|(_, it)| *it != TOO_MANY_REQUESTS).collect(),
-            ..self
-        }
+        let request = with_gateway_attributes(request.cloned().unwrap_or_default(), plan);
+        let denial_statuses = statuses.filter(|(_, it)| *it != TOO_MANY_REQUESTS).collect();
+        let needs = LimitNeeds::of(plan, lists, &request, &denial_statuses);
+        Self { request, denial_statuses, needs, ..self }
     }
 
     /// The notice about [`Self::blank_ban_file`].

@@ -5,6 +5,7 @@
 mod bundle;
 mod compile;
 mod live;
+mod needs;
 mod read;
 
 use std::borrow::Cow;
@@ -21,6 +22,7 @@ use wire::path::Paths;
 pub use self::bundle::Bundle;
 use self::compile::{divide_and_compile, with_listener_limits};
 pub use self::live::LiveSettings;
+pub use self::needs::LimitNeeds;
 pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
 };
@@ -347,7 +349,7 @@ fn read_document(
         audit,
         admin,
         access,
-        live: live.with_policy(request.as_ref(), &limits, &plan),
+        live: live.with_policy(request.as_ref(), &limits, &plan, &lists),
         plan: plan.with_secrets(secrets),
         lists,
         limit_settings,

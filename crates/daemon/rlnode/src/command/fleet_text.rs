@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use config::display::{self, escaped};
+use server::node::findings::FindingKind;
 use server::report::fleet::attention::Severity;
 use server::report::fleet::{FleetJson, FleetLimit, FleetMember, Health, MemberState};
 use server::report::query::NoReport;
@@ -31,7 +32,11 @@ const DIGEST_CHARS: usize = 8;
 /// Formats what needs attention, the members, and the limits.
 pub(super) fn format_fleet(fleet: &FleetJson) -> String {
     let may_pass_unlimited = fleet.notices.iter().any(|it| it.kind.is_some());
+    let proxy_address = Some(FindingKind::ProxyAddress.as_str());
     let verdict = match fleet.attention.len() {
+        0 if fleet.notices.iter().any(|it| it.kind.as_deref() == proxy_address) => {
+            "the nodes are healthy, but callers seem to share a proxy's address".to_owned()
+        }
         0 if may_pass_unlimited => {
             "the nodes are healthy, but requests may pass unlimited".to_owned()
         }

@@ -94,6 +94,9 @@ fn format_status(status: &NodeStatusJson) -> String {
         display::count(store.unmatched, "check"),
         store.missing_attribute
     );
+    for notice in &status.notices {
+        let _ = writeln!(text, "notice: {}", display::escaped(&notice.text));
+    }
     for requests in &status.ambiguous {
         let _ = writeln!(text, "ambiguous: {}", requests.describe(clock::unix_ms()));
     }

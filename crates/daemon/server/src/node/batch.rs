@@ -38,6 +38,7 @@ impl Node {
             });
             return;
         }
+        self.evidence.note_checks(requests);
         let mut outcomes = [0; CheckOutcome::ALL.len()];
         let wait = |index| wait_of(max_wait(index));
         let may_defer = |index| self.engine.may_defer(wait(index));

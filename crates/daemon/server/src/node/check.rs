@@ -46,6 +46,7 @@ impl Node {
         limits: Option<&mut Vec<ServiceLimit<'n>>>,
     ) -> Result<Submission<'n, Decision<'n>>, Undecided> {
         self.ensure_started(listener)?;
+        self.evidence.note_checks(std::slice::from_ref(request));
         let wait = wait_of(max_wait);
         let may_defer = self.engine.may_defer(wait);
         let answer = match limits {
@@ -102,6 +103,7 @@ impl Node {
             refuse(ListenerFault::Starting);
             return Err(Undecided::Starting);
         }
+        self.evidence.note_checks(requests);
         let wait = wait_of(Some(max_wait));
         let deferring = self.member().filter(|member| member.may_defer(wait));
         let answer = self.limiter().check_together(now_ns, requests, deferring.is_some());

@@ -132,6 +132,7 @@ impl Node {
         if let Some(name) = settings.request.overruled_addition(request) {
             warn_of_overruled_addition(now_ns, listener, name);
         }
+        self.evidence.note_forwarded(&settings.request, request);
         let mut readings = settings.request.read(request);
         readings.details = settings.headers.has(Dialect::RateLimit06);
         let checked = self.limiter().check_readings(now_ns, &readings, self.engine.may_defer(wait));
@@ -208,7 +209,8 @@ impl Node {
         request: &RawRequest<'_>,
     ) {
         static THROTTLE: Throttle = Throttle::new();
-        self.ambiguous.add(now_ns, objection, request);
+        let address = self.settings().request.address_of(request);
+        self.ambiguous.add(now_ns, objection, &RawRequest { address: &address, ..*request });
         let fault = objection.ambiguity();
         // Scanners cause the other faults all day, and an operator can do nothing about them.
         if matches!(fault, Ambiguity::Cost | Ambiguity::TooManyAttributes)

@@ -19,7 +19,9 @@ mod blocks;
 mod check;
 pub mod counters;
 pub mod engine;
+pub(crate) mod evidence;
 pub mod exact;
+pub mod findings;
 pub(crate) mod forwarded;
 pub mod headers;
 pub mod histogram;
@@ -33,7 +35,7 @@ pub(crate) mod reservation;
 pub mod restarts;
 #[cfg(test)]
 pub(crate) mod scripted;
-mod skips;
+pub(crate) mod skips;
 mod submission;
 pub(crate) mod sweep;
 pub mod traffic;
@@ -48,6 +50,7 @@ use arc_swap::{ArcSwap, Guard};
 use config::LiveSettings;
 use limiter::{Decision, Freshness, Limiter, Request, Wait};
 use member::Member;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use self::access::{Access, CallerActivity};
@@ -55,7 +58,9 @@ use self::ambiguous::AmbiguousLog;
 pub(crate) use self::check::wait_of;
 use self::counters::ListenerCounters;
 use self::engine::Engine;
+use self::evidence::Evidence;
 use self::exact::ExactState;
+use self::findings::Finding;
 pub use self::forwarded::GatewayAnswer;
 use self::labels::{ListenerAddress, ListenerKind};
 use self::member_report::MemberReport;
@@ -103,6 +108,8 @@ pub struct Node {
     reloads: Reloads,
     traffic: TrafficLog,
     ambiguous: AmbiguousLog,
+    evidence: Evidence,
+    findings: Mutex<Vec<Finding>>,
     queries: QueryRounds,
     exact: ExactState,
     /// Hashes keys for the log. Its random secret never leaves the process.
@@ -137,6 +144,8 @@ impl Node {
             reloads: Reloads::new(started_ns, clock::unix_ms()),
             traffic: TrafficLog::default(),
             ambiguous: AmbiguousLog::default(),
+            evidence: Evidence::default(),
+            findings: Mutex::default(),
             queries: QueryRounds::default(),
             exact: ExactState::default(),
             key_hasher: RandomState::new(),
@@ -229,6 +238,10 @@ impl Node {
 
     pub(crate) fn engine(&self) -> &Engine {
         &self.engine
+    }
+
+    pub(crate) fn evidence(&self) -> &Evidence {
+        &self.evidence
     }
 
     pub(crate) fn exact(&self) -> &ExactState {

@@ -32,6 +32,7 @@ impl Node {
         max_wait: Option<Duration>,
     ) -> Result<Submission<'_, Reserved<'_>>, Undecided> {
         self.ensure_started(listener)?;
+        self.evidence.note_checks(requests);
         let wait = wait_of(max_wait);
         let deferring = self.member().filter(|member| member.may_defer(wait));
         let answer = self.limiter().check_reserve(now_ns, requests, options, deferring.is_some());

@@ -12,6 +12,7 @@ use super::ambiguous::AmbiguousStatus;
 use super::cluster_status::ClusterStatusJson;
 use super::customers::CustomersStatus;
 use super::exact::ExactJson;
+use super::fleet::FleetNotice;
 use super::limits::limits_hash;
 use crate::disk::audit::AuditHandle;
 use crate::disk::storage::{Storage, StorageStatus};
@@ -63,6 +64,9 @@ pub struct NodeStatusJson {
     /// The forwarded requests that got 400, or would without shadow mode.
     #[serde(default)]
     pub ambiguous: Vec<AmbiguousStatus>,
+    /// The rules that cannot work with the checks that this node gets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<FleetNotice>,
     /// The table of each limit that has one.
     #[serde(default)]
     pub customers: Vec<CustomersStatus>,
@@ -304,6 +308,7 @@ impl NodeStatusJson {
             audit: node.audit().map(AuditStatus::new),
             limits: rules.map(|(rule, counts)| LimitStatus::new(rule, counts, audience)).collect(),
             ambiguous: AmbiguousStatus::of(node, audience),
+            notices: FleetNotice::of_rules(node),
             customers: CustomersStatus::of(&plan),
             listeners: ListenerKind::ALL.map(|listener| listener_status(node, listener)).into(),
         }

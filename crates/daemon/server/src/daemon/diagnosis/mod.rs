@@ -1,39 +1,123 @@
 //! Finds the rules that cannot work with the checks that the node really gets.
+//!
+//! Each module judges one cause from counters, once a second. A cause that lasts becomes a notice
+//! until it ends. Where a correct setup would look the same, a module stays silent.
 
+mod alarm;
+mod lost_keys;
+mod proxy;
+#[cfg(test)]
+mod tests;
 mod uncharged;
 mod unforwarded;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::LiveSettings;
+use config::display::escaped;
+use limiter::{Plan, RuleCounts};
+use tokio::time::MissedTickBehavior;
+
+use self::lost_keys::LostKeys;
+use self::proxy::ProxyAddress;
 use self::uncharged::Uncharged;
 use self::unforwarded::Unforwarded;
 use super::LOG_TARGET;
 use crate::host::shutdown::{Shutdown, ShutdownPhase};
 use crate::node::Node;
+use crate::node::counters::GatewayCounts;
+use crate::node::evidence::RequestSample;
+use crate::node::findings::{Finding, FindingKind};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Fewer checks may be an operator's trials.
+const CHECKS_MIN: u64 = 10;
+/// A notice names this many limits, and counts the others.
+const NAMES_MAX: usize = 5;
 
-/// Logs one warning for each such rule.
+/// Keeps the findings of `node` up to date, and logs the warnings.
 pub(super) async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
-    let (mut uncharged, mut ticks) = (Uncharged::default(), tokio::time::interval(INTERVAL));
-    let mut unforwarded = Unforwarded::default();
+    let mut diagnosis = Diagnosis::default();
+    let mut ticks = tokio::time::interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             () = shutdown.reached(ShutdownPhase::Closing) => return,
         }
-        let plan = node.limiter().plan();
-        let counts = node.limiter().counts_of(&plan).rules;
-        let gateways = node.counters().gateways();
-        let has_settings = node.settings().needs_forwarded_requests();
-        let now_ns = node.clock().now_ns();
-        let mut warnings = uncharged.poll(now_ns, &plan, &counts);
-        warnings.extend(unforwarded.poll_settings(now_ns, has_settings, gateways));
-        warnings.extend(unforwarded.poll_reports(now_ns, gateways));
-        warnings.extend(unforwarded.poll_rules(now_ns, &plan, &counts, gateways));
-        for warning in warnings {
+        for warning in diagnosis.poll(&node, node.clock().now_ns()) {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
+    }
+}
+
+#[derive(Default)]
+struct Diagnosis {
+    proxy: ProxyAddress,
+    unforwarded: Unforwarded,
+    uncharged: Uncharged,
+    lost_keys: LostKeys,
+}
+
+impl Diagnosis {
+    /// Replaces the findings of `node`, and returns the new warnings for the log.
+    fn poll(&mut self, node: &Node, now_ns: u64) -> Vec<String> {
+        let plan = node.limiter().plan();
+        let seen = Observation {
+            now_ns,
+            plan: &plan,
+            settings: &node.settings(),
+            rules: &node.limiter().counts_of(&plan).rules,
+            gateways: node.counters().gateways(),
+            sample: node.evidence().take_sample(),
+            has_endpoints: node.evidence().has_endpoints(),
+        };
+        let mut found = Found::default();
+        self.proxy.poll(&seen, &mut found);
+        self.unforwarded.poll(&seen, &mut found);
+        self.uncharged.poll(&seen, &mut found);
+        self.lost_keys.poll(&seen, &mut found);
+        node.set_findings(found.findings);
+        found.warnings
+    }
+}
+
+/// The node at one moment. All counts but the sample's are totals.
+struct Observation<'n> {
+    now_ns: u64,
+    plan: &'n Plan,
+    settings: &'n LiveSettings,
+    /// In the order of the plan's rules.
+    rules: &'n [RuleCounts],
+    gateways: GatewayCounts,
+    sample: RequestSample,
+    has_endpoints: bool,
+}
+
+#[derive(Default)]
+struct Found {
+    /// All that hold now.
+    findings: Vec<Finding>,
+    /// Each is given once.
+    warnings: Vec<String>,
+}
+
+impl Found {
+    /// Adds a finding, unless it concerns no limit. `describe` gets the limits as a phrase.
+    fn add(
+        &mut self,
+        kind: FindingKind,
+        limits: &[impl AsRef<str>],
+        describe: impl FnOnce(&str) -> String,
+    ) {
+        let shown = limits.iter().take(NAMES_MAX).map(|it| format!("`{}`", escaped(it.as_ref())));
+        let shown = Vec::from_iter(shown).join(", ");
+        let text = match limits.len() {
+            0 => return,
+            1..=NAMES_MAX => describe(&shown),
+            count => describe(&format!("{shown} and {} more", count - NAMES_MAX)),
+        };
+        self.findings.push(Finding { kind, text });
     }
 }

@@ -7,8 +7,10 @@ use std::collections::HashMap;
 use config::display::escaped;
 use limiter::{DEFAULT_UNIT, Plan, RuleCounts};
 
-/// Fewer checks may be an operator's trials.
-const CHECKS_MIN: u64 = 10;
+use super::alarm::Alarm;
+use super::{CHECKS_MIN, Found, Observation};
+use crate::node::findings::FindingKind;
+
 /// A caller may check first, and debit the units when its call has ended.
 const DEBIT_WAIT_NS: u64 = 60_000_000_000;
 
@@ -16,10 +18,30 @@ const DEBIT_WAIT_NS: u64 = 60_000_000_000;
 pub(super) struct Uncharged {
     /// When the warning about an active rule is due, by the rule's id. `None` means that it is logged.
     due_ns: HashMap<u64, Option<u64>>,
+    slots: Alarm,
 }
 
 impl Uncharged {
-    pub(super) fn poll(&mut self, now_ns: u64, plan: &Plan, counts: &[RuleCounts]) -> Vec<String> {
+    pub(super) fn poll(&mut self, seen: &Observation<'_>, found: &mut Found) {
+        found.warnings.extend(self.warnings(seen.now_ns, seen.plan, seen.rules));
+        // Another unit may belong to a rare event, so only the log speaks of it.
+        let rules = seen.plan.rules().iter().zip(seen.rules);
+        let unreserved =
+            rules.filter(|(it, _)| it.has_slots() && self.due_ns.contains_key(&it.id()));
+        let checks = unreserved.clone().map(|(_, counts)| counts.allowed).sum();
+        if !self.slots.poll(seen.now_ns, checks > 0, checks) {
+            return;
+        }
+        let limits = Vec::from_iter(unreserved.map(|(rule, _)| rule.label()));
+        found.add(FindingKind::NoReservations, &limits, |limits| {
+            format!(
+                "nothing counts in {limits}, because a check takes no slot; reserve instead, or \
+                 give the middleware the option `outcome`"
+            )
+        });
+    }
+
+    fn warnings(&mut self, now_ns: u64, plan: &Plan, counts: &[RuleCounts]) -> Vec<String> {
         let (known, mut warnings) = (std::mem::take(&mut self.due_ns), Vec::new());
         for (rule, counts) in plan.rules().iter().zip(counts) {
             let is_uncharged =
@@ -72,14 +94,16 @@ mod tests {
         let checked = RuleCounts { allowed: CHECKS_MIN, ..RuleCounts::default() };
         let later = [checked, RuleCounts { debits: 1, units: 9, ..checked }];
         let mut uncharged = Uncharged::default();
-        assert!(uncharged.poll(0, &plan, &[checked; 2]).is_empty());
-        let [warning] = uncharged.poll(DEBIT_WAIT_NS, &plan, &later).try_into().unwrap();
+        assert!(uncharged.warnings(0, &plan, &[checked; 2]).is_empty());
+        let [warning] = uncharged.warnings(DEBIT_WAIT_NS, &plan, &later).try_into().unwrap();
         assert!(warning.contains("had a cost in `failures`"), "{warning}");
-        assert!(uncharged.poll(9 * DEBIT_WAIT_NS, &plan, &later).is_empty());
+        assert!(uncharged.warnings(9 * DEBIT_WAIT_NS, &plan, &later).is_empty());
 
         let event = CountedEvent::Refusal { limit: "tokens".into() };
         let plan = plan.with_count("failures", event).unwrap();
         let mut uncharged = Uncharged::default();
-        assert!([0, DEBIT_WAIT_NS].iter().all(|ns| uncharged.poll(*ns, &plan, &later).is_empty()));
+        assert!(
+            [0, DEBIT_WAIT_NS].iter().all(|ns| uncharged.warnings(*ns, &plan, &later).is_empty())
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Warns about settings that have no effect, because gateways do not forward requests or do not
-//! report responses.
+//! Finds the settings that have no effect, because the callers do not forward requests, send no
+//! endpoints, or do not report responses.
 //!
 //! It never looks at a limit's usage: on a healthy site, no response may fail for days.
 
@@ -7,19 +7,16 @@ use std::collections::HashMap;
 
 use config::display::escaped;
 use limiter::forwarded::CountedEvent;
-use limiter::{Plan, RuleCounts};
 
+use super::alarm::Alarm;
+use super::{CHECKS_MIN, Found, Observation};
 use crate::node::counters::GatewayCounts;
+use crate::node::findings::FindingKind;
 
-/// Fewer checks may be an operator's trials.
-const CHECKS_MIN: u64 = 10;
-/// A response may take this long, and so may an operator who changes the file before the gateway.
-const PATIENCE_NS: u64 = 60_000_000_000;
-
-/// The state of the warnings. Each is given once.
 #[derive(Default)]
 pub(super) struct Unforwarded {
     settings: Alarm,
+    endpoints: Alarm,
     reports: Alarm,
     /// The counts when a report last arrived.
     answered: GatewayCounts,
@@ -31,118 +28,154 @@ struct WatchedRule {
     /// The least by which its checks have led the node's forwarded requests. The counters do not say
     /// how a check arrived, but only one that was not forwarded makes this lead grow.
     lead_min: i128,
+    /// The most checks that it has missed. The lead itself wavers while requests are under way.
+    missed_max: u64,
     alarm: Alarm,
 }
 
 impl Unforwarded {
-    /// Warns if the file has settings for forwarded requests, and all checks are of other kinds.
-    pub(super) fn poll_settings(
-        &mut self,
-        now_ns: u64,
-        has_settings: bool,
-        counts: GatewayCounts,
-    ) -> Option<String> {
-        let is_unused = has_settings && counts.forwarded == 0 && counts.unforwarded >= CHECKS_MIN;
-        self.settings.poll(now_ns, is_unused).then(|| {
-            format!(
-                "`[request]` and `status` have had no effect on this node: none of its {} checks \
-                 was a forwarded request; switch the gateway to a recipe that forwards requests",
-                counts.unforwarded
-            )
-        })
+    pub(super) fn poll(&mut self, seen: &Observation<'_>, found: &mut Found) {
+        self.poll_settings(seen, found);
+        self.poll_endpoints(seen, found);
+        self.poll_reports(seen, found);
+        self.poll_rules(seen, found);
     }
 
-    /// Warns if the node's requests for reports stay unanswered.
-    pub(super) fn poll_reports(&mut self, now_ns: u64, counts: GatewayCounts) -> Option<String> {
-        if counts.reported > self.answered.reported {
-            self.answered = counts;
+    /// Finds that the file has settings for forwarded requests, and all checks are of other kinds.
+    fn poll_settings(&mut self, seen: &Observation<'_>, found: &mut Found) {
+        let GatewayCounts { forwarded, unforwarded, .. } = seen.gateways;
+        let is_unused =
+            seen.settings.needs_forwarded_requests() && forwarded == 0 && unforwarded >= CHECKS_MIN;
+        if !self.settings.poll(seen.now_ns, is_unused, unforwarded) {
+            return;
         }
-        let unanswered = counts.reports_wanted - self.answered.reports_wanted;
-        self.reports.poll(now_ns, unanswered >= CHECKS_MIN).then(|| {
+        if self.settings.take_warning() {
+            found.warnings.push(format!(
+                "`[request]` and `status` have had no effect on this node: none of its \
+                 {unforwarded} checks was a forwarded request; switch the gateway to a recipe that \
+                 forwards requests"
+            ));
+        }
+        found.add(FindingKind::NotForwarded, &seen.settings.needs.forwarding, |limits| {
             format!(
+                "`[request]` and `status` do nothing for {limits}, because no check is a forwarded \
+                 request; use a gateway's current recipe, or let the middleware or client send \
+                 those values and remove the settings"
+            )
+        });
+    }
+
+    fn poll_endpoints(&mut self, seen: &Observation<'_>, found: &mut Found) {
+        let checks = seen.gateways.unforwarded;
+        if !self.endpoints.poll(seen.now_ns, !seen.has_endpoints && checks >= CHECKS_MIN, checks) {
+            return;
+        }
+        found.add(FindingKind::NoEndpoint, &seen.settings.needs.path, |limits| {
+            format!(
+                "the paths in {limits} match nothing, because no check has an endpoint; send the \
+                 method and the path, or use a gateway's current recipe"
+            )
+        });
+    }
+
+    /// Finds that the node's requests for reports stay unanswered.
+    fn poll_reports(&mut self, seen: &Observation<'_>, found: &mut Found) {
+        if seen.gateways.reported > self.answered.reported {
+            self.answered = seen.gateways;
+        }
+        let unanswered = seen.gateways.reports_wanted - self.answered.reports_wanted;
+        if !self.reports.poll(seen.now_ns, unanswered >= CHECKS_MIN, unanswered) {
+            return;
+        }
+        if self.reports.take_warning() {
+            found.warnings.push(format!(
                 "limits with `count` miss responses on this node: the gateway has reported none of \
                  the last {unanswered}; {REMEDY}"
+            ));
+        }
+        found.add(FindingKind::NoResponses, &seen.settings.needs.responses, |limits| {
+            format!(
+                "nothing counts in {limits}, because the gateway reports no responses; {REMEDY}"
             )
-        })
+        });
     }
 
-    /// Warns of each rule that counts responses, and admits checks that can have no report.
-    pub(super) fn poll_rules(
-        &mut self,
-        now_ns: u64,
-        plan: &Plan,
-        of_rules: &[RuleCounts],
-        counts: GatewayCounts,
-    ) -> Vec<String> {
+    /// Finds each rule that counts responses, and admits checks that can have no report.
+    fn poll_rules(&mut self, seen: &Observation<'_>, found: &mut Found) {
         let mut known = std::mem::take(&mut self.rules);
-        let mut warnings = Vec::new();
-        for (rule, own) in plan.rules().iter().zip(of_rules) {
+        let mut limits = Vec::new();
+        for (rule, own) in seen.plan.rules().iter().zip(seen.rules) {
             let counts_responses =
                 matches!(rule.counted_event(), Some(CountedEvent::Response { .. }));
             if !counts_responses || rule.quota().algorithm().is_none() {
                 continue;
             }
-            let lead = i128::from(own.allowed) - i128::from(counts.forwarded);
-            let new = WatchedRule { lead_min: lead, alarm: Alarm::default() };
-            let mut watched = known.remove(&rule.id()).unwrap_or(new);
+            let lead = i128::from(own.allowed) - i128::from(seen.gateways.forwarded);
+            let new = WatchedRule { lead_min: lead, missed_max: 0, alarm: Alarm::default() };
+            let watched = known.remove(&rule.id()).unwrap_or(new);
+            let watched = self.rules.entry(rule.id()).or_insert(watched);
             watched.lead_min = watched.lead_min.min(lead);
             // A forwarded request with several readings can count as several checks of a rule.
-            let missed = (lead - watched.lead_min).min(counts.unforwarded.into());
-            if watched.alarm.poll(now_ns, missed >= CHECKS_MIN.into()) {
-                warnings.push(format!(
+            let missed = (lead - watched.lead_min).min(seen.gateways.unforwarded.into());
+            let missed = u64::try_from(missed).expect("it lies between 0 and a count");
+            let is_wrong = missed >= CHECKS_MIN;
+            watched.missed_max = if is_wrong { watched.missed_max.max(missed) } else { 0 };
+            if !watched.alarm.poll(seen.now_ns, is_wrong, watched.missed_max) {
+                continue;
+            }
+            limits.push(rule.label());
+            if watched.alarm.take_warning() {
+                found.warnings.push(format!(
                     "the limit `{}` misses responses on this node: {missed} of its checks were not \
                      forwarded requests; {REMEDY}",
                     escaped(rule.label())
                 ));
             }
-            self.rules.insert(rule.id(), watched);
         }
-        warnings
+        found.add(FindingKind::NoResponses, &limits, |limits| {
+            format!(
+                "responses go uncounted in {limits}, because their checks are not forwarded \
+                 requests; {REMEDY}"
+            )
+        });
     }
 }
 
-#[derive(Default)]
-struct Alarm {
-    wrong_since_ns: Option<u64>,
-    has_rung: bool,
-}
-
-impl Alarm {
-    /// Returns `true` once, when something has been wrong for [`PATIENCE_NS`] without a break.
-    fn poll(&mut self, now_ns: u64, is_wrong: bool) -> bool {
-        self.wrong_since_ns = is_wrong.then(|| self.wrong_since_ns.unwrap_or(now_ns));
-        let is_due = self.wrong_since_ns.is_some_and(|ns| now_ns.saturating_sub(ns) >= PATIENCE_NS);
-        is_due && !std::mem::replace(&mut self.has_rung, true)
-    }
-}
-
-const REMEDY: &str = "use the current recipe for HAProxy or for nginx with Lua, which report them";
+const REMEDY: &str =
+    "count requests instead, or use nginx's module, HAProxy with SPOE or Envoy's `ext_proc`";
 
 #[cfg(test)]
 mod tests {
+    use limiter::RuleCounts;
+
+    use super::super::alarm::PATIENCE_NS;
     use super::*;
 
     /// The warnings after `minutes`, each with the rule's checks, the forwarded requests, the other
     /// checks, the reports wanted and those received.
     fn warnings(minutes: &[[u64; 5]]) -> Vec<String> {
-        let file = b"limit = [{ name = 'a', rate = '5/h', count = { status = 401 } },
+        let file = b"limit = [{ name = 'a', rate = '5/h', status = 403, count = { status = 401 } },
                               { name = 'b', rate = '5/h', count = { refusals = 'a' } }]";
         let host = config::HostContext { name: "a".into(), environment: Default::default() };
-        let plan = config::parse(file, "test.toml".as_ref(), &host).unwrap().plan;
+        let config = config::parse(file, "test.toml".as_ref(), &host).unwrap();
         let mut watch = Unforwarded::default();
         let mut totals = [0; 5];
-        let mut warnings = Vec::new();
+        let mut found = Found::default();
         for (minute, added) in (0..).zip([[0; 5]].iter().chain(minutes)) {
             totals = std::array::from_fn(|at| totals[at] + added[at]);
             let [allowed, forwarded, unforwarded, reports_wanted, reported] = totals;
-            let counts = GatewayCounts { forwarded, unforwarded, reports_wanted, reported };
-            let of_rules = [RuleCounts { allowed, ..RuleCounts::default() }; 2];
-            let now_ns = minute * PATIENCE_NS;
-            warnings.extend(watch.poll_settings(now_ns, true, counts));
-            warnings.extend(watch.poll_reports(now_ns, counts));
-            warnings.extend(watch.poll_rules(now_ns, &plan, &of_rules, counts));
+            let seen = Observation {
+                now_ns: minute * PATIENCE_NS,
+                plan: &config.plan,
+                settings: &config.live,
+                rules: &[RuleCounts { allowed, ..RuleCounts::default() }; 2],
+                gateways: GatewayCounts { forwarded, unforwarded, reports_wanted, reported },
+                sample: Default::default(),
+                has_endpoints: true,
+            };
+            watch.poll(&seen, &mut found);
         }
-        warnings
+        found.warnings
     }
 
     const HEALTHY: [u64; 5] = [50, 900, 0, 50, 50];

@@ -142,8 +142,8 @@ fn warn_of_missing_report(now_ns: u64) {
             target: LOG_TARGET,
             held_back,
             "a limit with `count` has missed a response, because a gateway that calls \
-             `/v1/request` cannot report any; count requests instead, or use nginx with Lua or \
-             HAProxy with SPOE"
+             `/v1/request` cannot report any; count requests instead, or use nginx's module, \
+             HAProxy with SPOE or Envoy's `ext_proc`"
         );
     }
 }

@@ -28,6 +28,7 @@ use super::query::{NoReport, Query, RankedBy, ask};
 use super::top::TopJson;
 use crate::host::clock;
 use crate::node::Node;
+use crate::node::findings::Finding;
 use crate::node::member_report::MemberReport;
 use crate::node::traffic::{TRAFFIC_STEP_S, TRAFFIC_STEPS_MAX, TrafficMinute, TrafficStep};
 
@@ -76,13 +77,30 @@ pub struct FleetJson {
 /// Something that may be intended, such as an open listener or a host without checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FleetNotice {
-    /// `missing_attribute` or `no_checks`, for the notices that requests may pass unlimited.
+    /// Why a limit cannot work: `no_checks`, or a [`FindingKind`](crate::node::findings::FindingKind).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
     /// The members that it concerns.
     pub subjects: Vec<String>,
     /// What happens, and which setting changes it.
     pub text: String,
+}
+
+impl FleetNotice {
+    /// The notices about rules that cannot work, as far as `node` can tell without its peers.
+    pub(crate) fn of_rules(node: &Node) -> Vec<Self> {
+        let skips = LimitSkips::of(node, node.clock().now_ns());
+        [Self::of_findings(node), skips::notices(skips.iter().map(|it| (node.name(), it)))].concat()
+    }
+
+    fn of_findings(node: &Node) -> Vec<Self> {
+        let to_notice = |Finding { kind, text }| Self {
+            kind: Some(kind.as_str().to_owned()),
+            subjects: vec![node.name().to_owned()],
+            text,
+        };
+        node.findings().into_iter().map(to_notice).collect()
+    }
 }
 
 /// One member of the fleet.
@@ -127,6 +145,9 @@ pub(super) struct MemberReply {
     stopped_for_s: Option<u64>,
     #[serde(default)]
     skips: Vec<LimitSkips>,
+    /// A release before 0.7.0 sends none.
+    #[serde(default)]
+    findings: Vec<FleetNotice>,
 }
 
 impl MemberReply {
@@ -140,6 +161,7 @@ impl MemberReply {
             traffic: node.traffic(),
             stopped_for_s: node.traffic_stopped_s().map(|at_s| unix_s.saturating_sub(at_s)),
             skips: LimitSkips::of(node, now_ns.saturating_sub(recent.window_ns)),
+            findings: FleetNotice::of_findings(node),
         }
     }
 }
@@ -222,14 +244,28 @@ fn list_members(
     all
 }
 
-/// Finds the limits and the hosts whose requests may pass unlimited.
+/// Finds the limits that cannot work, and the hosts whose requests may pass unlimited.
 fn find_unlimited(replies: &[(String, Result<MemberReply, NoReport>)]) -> Vec<FleetNotice> {
     let reports: BTreeMap<_, _> =
         replies.iter().filter_map(|(name, it)| Some((name.as_str(), it.as_ref().ok()?))).collect();
     let skips = reports.iter().flat_map(|(name, it)| it.skips.iter().map(|it| (*name, it)));
     let stops = reports.iter().filter_map(|(name, it)| Some((*name, it.stopped_for_s?)));
     let checks = reports.values().map(|it| TrafficMinute::of(&it.traffic, 0).checks);
-    [skips::notices(skips), stops::notices(stops, checks.fold(0, u64::saturating_add))].concat()
+    let stops = stops::notices(stops, checks.fold(0, u64::saturating_add));
+    [merge_findings(&reports), skips::notices(skips), stops].concat()
+}
+
+fn merge_findings(reports: &BTreeMap<&str, &MemberReply>) -> Vec<FleetNotice> {
+    let mut by_text = BTreeMap::<_, Vec<_>>::new();
+    for (name, report) in reports {
+        for FleetNotice { kind, text, .. } in report.findings.iter().cloned() {
+            by_text.entry((kind, text)).or_default().push((*name).to_owned());
+        }
+    }
+    by_text
+        .into_iter()
+        .map(|((kind, text), subjects)| FleetNotice { kind, subjects, text })
+        .collect()
 }
 
 fn merge_notices(members: &[FleetMember]) -> Vec<FleetNotice> {

@@ -7,11 +7,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use limiter::{Rule, RuleCounts};
 use serde::{Deserialize, Serialize};
 
 use super::FleetNotice;
 use crate::node::Node;
+use crate::node::findings::FindingKind;
+use crate::node::skips::keyed_checks;
 
 /// Fewer checks may be an operator's trials, or the first anonymous callers after a start.
 const SKIPPED_MIN: u64 = 100;
@@ -25,7 +26,7 @@ pub(super) struct LimitSkips {
     pub(super) name: String,
     /// Those in the time that the member's heavy hitters cover.
     pub(super) recent: u64,
-    /// Those since the member got the limit.
+    /// Those since the member got the limit, unless it has had only health checks.
     total: u64,
     /// The attribute that they lacked, or `key`.
     field: String,
@@ -38,6 +39,7 @@ impl LimitSkips {
     pub(super) fn of(node: &Node, recent_since_ns: u64) -> Vec<Self> {
         let plan = node.limiter().plan();
         let recent = node.skips_since(recent_since_ns);
+        let is_idle = has_only_health_checks(node);
         let mut by_limit = BTreeMap::<_, Self>::new();
         for rule in plan.rules() {
             let Some(field) = rule.lacking_field() else { continue };
@@ -48,12 +50,12 @@ impl LimitSkips {
                 is_optional: limit.selector.present().contains(field),
                 ..Self::default()
             });
-            skips.total += rule.skipped_count();
+            skips.total += if is_idle { 0 } else { rule.skipped_count() };
             skips.recent += recent.get(&rule.id()).unwrap_or(&0);
         }
         for (rule, counts) in plan.rules().iter().zip(node.limiter().counts_of(&plan).rules) {
             if let Some(skips) = by_limit.get_mut(&rule.at().limit) {
-                skips.is_optional |= has_had_key(rule, counts);
+                skips.is_optional |= keyed_checks(rule, &counts) > 0;
             }
         }
         let mut limits = Vec::from_iter(by_limit.into_values());
@@ -63,10 +65,10 @@ impl LimitSkips {
     }
 }
 
-fn has_had_key(rule: &Rule, counts: RuleCounts) -> bool {
-    // An override with `unlimited` or `deny` decides without a key.
-    let needs_key = rule.quota().algorithm().is_some();
-    needs_key && counts.allowed + counts.denied + counts.shadow_denied > 0
+/// Health checks have no key, and so say nothing about a limit.
+fn has_only_health_checks(node: &Node) -> bool {
+    let checks = node.counters().gateways();
+    checks.forwarded > 0 && checks.unforwarded == 0 && !node.evidence().has_visitors()
 }
 
 /// Judges the skips of all members, which come with the member's name.
@@ -85,7 +87,7 @@ pub(super) fn notices<'r>(
             continue;
         }
         notices.push(FleetNotice {
-            kind: Some("missing_attribute".to_owned()),
+            kind: Some(FindingKind::MissingAttribute.as_str().to_owned()),
             subjects: members.iter().map(|(member, _)| (*member).to_owned()).collect(),
             text: format!(
                 "the limit `{name}` has counted nothing, and has skipped {total} checks that \

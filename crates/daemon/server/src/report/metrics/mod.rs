@@ -8,6 +8,7 @@ mod audit;
 mod customers;
 mod exact;
 mod member;
+mod notices;
 mod reservations;
 mod storage;
 
@@ -86,6 +87,7 @@ impl Collector for NodeCollector {
         let counts = node.limiter().counts_of(&plan);
         encode_limits(&mut encoder, &plan, &counts)?;
         customers::encode(&mut encoder, &plan)?;
+        notices::encode(&mut encoder, node)?;
         encode_store(&mut encoder, &node.limiter().usage(), &counts)?;
         encode_memory(&mut encoder, node)?;
         encode_listeners(&mut encoder, node)?;

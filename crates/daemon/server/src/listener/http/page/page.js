@@ -277,7 +277,7 @@ function showAttention(fleet) {
     );
     return element("li", "", problem, element("p", "quiet", "→ ", ...withCode(it.remedy)));
   });
-  // A notice has a kind if requests may pass unlimited.
+  // A notice has a kind if a limit cannot work.
   const notices = fleet.notices.map(({ kind, subjects, text }) => {
     const label = element("span", kind ? "severity warning" : "severity", "notice");
     return element("li", kind ? "" : "quiet", label, listed(subjects), ": ", ...withCode(text));

@@ -1,0 +1,77 @@
+//! Lists what the limits need from their checks, so that a notice can name those that go without.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use limiter::forwarded::CountedEvent;
+use limiter::{Lists, Plan, Rule, Selector, Subject};
+use wire::forwarded::{RequestReader, Source};
+
+use crate::lint::{Conditions, has_bucket};
+use crate::table::count::counted_selector;
+use crate::table::selector::key_fields;
+
+/// The names of the limits with each need, in the order of the file.
+#[derive(Clone, Debug, Default)]
+pub struct LimitNeeds {
+    /// They read a value that `[request]` names, or have a `status`.
+    pub forwarding: Vec<String>,
+    /// They count responses.
+    pub responses: Vec<String>,
+    /// They or their overrides select requests by a path.
+    pub path: Vec<String>,
+    /// They read `ip`. `[allow]` and `[ban]` are among them if they list networks.
+    pub address: Vec<String>,
+    /// They count by the key, which is the address unless the gateway adds one.
+    pub address_as_key: Vec<String>,
+}
+
+impl LimitNeeds {
+    pub(super) fn of(
+        plan: &Plan,
+        lists: &Lists,
+        request: &RequestReader,
+        denial_statuses: &BTreeMap<String, u16>,
+    ) -> Self {
+        let mut needs = Self::default();
+        let rules = plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
+        for (limit, rules) in plan.limits().iter().zip(rules) {
+            if rules.iter().any(Rule::is_carried) {
+                continue;
+            }
+            let mut selectors = vec![&limit.selector];
+            selectors.extend(limit.overrides.iter().map(|it| &it.selector));
+            selectors.extend(counted_selector(&rules[0]));
+            let mut fields = BTreeSet::new();
+            for selector in &selectors {
+                fields.extend(selector.attribute_names());
+                fields.extend(Conditions::new(selector).fields());
+            }
+            if rules.iter().any(has_bucket) {
+                fields.extend(key_fields(&limit.key));
+            }
+
+            let mut read = request.sources().filter(|(_, source)| **source != Source::Gateway);
+            if read.any(|it| fields.contains(it.0)) || denial_statuses.contains_key(&limit.name) {
+                needs.forwarding.push(limit.name.clone());
+            }
+            if matches!(rules[0].counted_event(), Some(CountedEvent::Response { .. })) {
+                needs.responses.push(limit.name.clone());
+            }
+            // A name such as `export` is sent only with the checks that mean it, which may be rare.
+            if selectors.iter().flat_map(|it| it.endpoints()).any(|it| it.contains('/')) {
+                needs.path.push(limit.name.clone());
+            }
+            if fields.contains("ip") {
+                needs.address.push(limit.name.clone());
+            } else if fields.contains(Selector::KEY) && request.key.is_none() {
+                needs.address_as_key.push(limit.name.clone());
+            }
+        }
+        for (name, subjects) in [("[allow]", &lists.allow), ("[ban]", &lists.ban)] {
+            if subjects.iter().any(|it| matches!(it, Subject::Network(_))) {
+                needs.address.push(name.to_owned());
+            }
+        }
+        needs
+    }
+}

@@ -1,0 +1,54 @@
+//! Turns the counts of single seconds into judgements that neither flicker nor last for ever.
+
+/// A response may take this long, and so may an operator who changes the file before the gateway.
+pub(super) const PATIENCE_NS: u64 = 60_000_000_000;
+/// An alarm ends after this time without another check that shows its fault.
+const QUIET_NS: u64 = 2 * PATIENCE_NS;
+
+/// Is on while something has been wrong for [`PATIENCE_NS`] without a break.
+#[derive(Default)]
+pub(super) struct Alarm {
+    wrong_since_ns: Option<u64>,
+    symptoms: u64,
+    last_symptom_ns: u64,
+    has_warned: bool,
+}
+
+impl Alarm {
+    /// Returns whether the alarm is on. `symptoms` grows with each check that shows the fault.
+    pub(super) fn poll(&mut self, now_ns: u64, is_wrong: bool, symptoms: u64) -> bool {
+        if symptoms > std::mem::replace(&mut self.symptoms, symptoms) {
+            self.last_symptom_ns = now_ns;
+        }
+        self.wrong_since_ns = is_wrong.then(|| self.wrong_since_ns.unwrap_or(now_ns));
+        let is_due = self.wrong_since_ns.is_some_and(|ns| now_ns.saturating_sub(ns) >= PATIENCE_NS);
+        is_due && now_ns.saturating_sub(self.last_symptom_ns) < QUIET_NS
+    }
+
+    /// Returns `true` only the first time.
+    pub(super) fn take_warning(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_warned, true)
+    }
+}
+
+/// An exponential moving average of the events in a minute.
+#[derive(Clone, Copy, Default)]
+pub(super) struct RecentRate {
+    /// In thousandths of an event.
+    sum: u64,
+}
+
+impl RecentRate {
+    /// It follows a change within the minute that [`PATIENCE_NS`] leaves of two.
+    const TIME_CONSTANT_S: u64 = 20;
+
+    /// Adds the events of one second.
+    pub(super) fn add_second(&mut self, events: u64) {
+        self.sum -= self.sum.div_ceil(Self::TIME_CONSTANT_S);
+        self.sum = self.sum.saturating_add(events.saturating_mul(1_000));
+    }
+
+    pub(super) fn per_minute(self) -> u64 {
+        self.sum.saturating_mul(60 / Self::TIME_CONSTANT_S) / 1_000
+    }
+}

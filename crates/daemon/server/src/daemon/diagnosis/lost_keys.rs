@@ -1,0 +1,131 @@
+//! Finds the limits that have stopped getting a value of their key, while the traffic goes on.
+//!
+//! Health checks and anonymous callers lack the key too, and at night they may be all that is left.
+//! A key is therefore lost only if skipped checks have taken the place of the counted ones.
+//! The fleet's report judges the limits that have never had their key.
+
+use std::collections::{BTreeMap, HashMap};
+
+use config::display::escaped;
+use limiter::Rule;
+use wire::forwarded::Source;
+
+use super::alarm::{PATIENCE_NS, RecentRate};
+use super::{Found, NAMES_MAX, Observation};
+use crate::node::findings::FindingKind;
+use crate::node::skips::keyed_checks;
+
+/// Fewer checks a minute come and go by chance.
+const PER_MINUTE_MIN: u64 = 20;
+
+#[derive(Default)]
+pub(super) struct LostKeys {
+    /// The limits that have had checks, by the id of their first rule.
+    limits: HashMap<u64, KeyHistory>,
+    /// The sources in `[request]` at the last poll.
+    sources: Option<BTreeMap<String, Source>>,
+    /// When a reload has last changed the source of a field.
+    edited_ns: BTreeMap<String, u64>,
+}
+
+impl LostKeys {
+    pub(super) fn poll(&mut self, seen: &Observation<'_>, found: &mut Found) {
+        self.note_edits(seen);
+        let mut known = std::mem::take(&mut self.limits);
+        let mut by_field = BTreeMap::<_, Vec<_>>::new();
+        let mut counts = seen.rules.iter();
+        for rules in seen.plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit) {
+            let keyed = rules.iter().zip(&mut counts).map(|(it, own)| keyed_checks(it, own)).sum();
+            let skipped = rules.iter().map(Rule::skipped_count).sum();
+            if keyed == 0 && skipped == 0 {
+                continue;
+            }
+            let id = rules[0].id();
+            let history = self.limits.entry(id).or_insert(known.remove(&id).unwrap_or_default());
+            history.add_second(seen.now_ns, keyed, skipped);
+            let Some(field) = rules.iter().find_map(Rule::lacking_field) else { continue };
+            if history.poll_loss(seen.now_ns, self.edited_ns.get(field).copied()) {
+                by_field.entry(field).or_default().push(rules[0].limit_name());
+            }
+        }
+        for (field, limits) in by_field.into_iter().take(NAMES_MAX) {
+            found.add(FindingKind::MissingAttribute, &limits, |limits| {
+                format!(
+                    "checks skip {limits}, because they have stopped bringing `{}`; send that \
+                     value again, or correct its name in `[request]` or in the gateway",
+                    escaped(field)
+                )
+            });
+        }
+    }
+
+    fn note_edits(&mut self, seen: &Observation<'_>) {
+        let sources = seen.settings.request.sources();
+        let sources = BTreeMap::from_iter(sources.map(|(name, it)| (name.to_owned(), it.clone())));
+        self.edited_ns.retain(|name, _| sources.contains_key(name));
+        for (name, source) in &sources {
+            if self.sources.as_ref().is_some_and(|before| before.get(name) != Some(source)) {
+                self.edited_ns.insert(name.clone(), seen.now_ns);
+            }
+        }
+        self.sources = Some(sources);
+    }
+}
+
+#[derive(Default)]
+struct KeyHistory {
+    keyed_total: u64,
+    skipped_total: u64,
+    keyed: RecentRate,
+    skipped: RecentRate,
+    last_key: Option<LastKey>,
+}
+
+/// The traffic of a limit when a check last had its key.
+struct LastKey {
+    at_ns: u64,
+    keyed_per_minute: u64,
+    skipped_per_minute: u64,
+    /// Whether most checks had the key, and those were more than a few.
+    was_usual: bool,
+    is_lost: bool,
+}
+
+impl KeyHistory {
+    fn add_second(&mut self, now_ns: u64, keyed_total: u64, skipped_total: u64) {
+        // A total shrinks when a reload removes an override.
+        let keyed = keyed_total.saturating_sub(self.keyed_total);
+        let skipped = skipped_total.saturating_sub(self.skipped_total);
+        self.keyed_total = keyed_total;
+        self.skipped_total = skipped_total;
+        // The skips of this second may already belong to the fault.
+        let skipped_per_minute = self.skipped.per_minute();
+        self.keyed.add_second(keyed);
+        self.skipped.add_second(skipped);
+        if keyed == 0 {
+            return;
+        }
+        let keyed_per_minute = self.keyed.per_minute();
+        self.last_key = Some(LastKey {
+            at_ns: now_ns,
+            keyed_per_minute,
+            skipped_per_minute,
+            was_usual: keyed_per_minute >= self.skipped.per_minute().max(PER_MINUTE_MIN),
+            is_lost: false,
+        });
+    }
+
+    /// Returns whether the key is lost. A reload has changed its source at `edited_ns`.
+    fn poll_loss(&mut self, now_ns: u64, edited_ns: Option<u64>) -> bool {
+        let Some(last) = &mut self.last_key else { return false };
+        let is_missed = last.was_usual || edited_ns.is_some_and(|ns| ns >= last.at_ns);
+        if !is_missed || now_ns.saturating_sub(last.at_ns) < PATIENCE_NS {
+            return false;
+        }
+        let new_skips = self.skipped.per_minute().saturating_sub(last.skipped_per_minute);
+        // A loss stays one when the traffic fades in the evening.
+        let has_replaced_keys = last.is_lost || 2 * new_skips >= last.keyed_per_minute;
+        last.is_lost = has_replaced_keys && new_skips >= PER_MINUTE_MIN;
+        last.is_lost
+    }
+}

@@ -1,0 +1,228 @@
+//! Sends a node minutes of traffic on virtual time, and reads its notices.
+
+use limiter::Request;
+use limiter::forwarded::ResponsePart;
+use wire::forwarded::RawRequest;
+
+use super::*;
+use crate::node::Submission;
+use crate::node::labels::ListenerKind;
+use crate::report::fleet::FleetNotice;
+
+const BY_ADDRESS: &str = "[[limit]]\nname = 'per-address'\nkey = '{ip}'\nrate = '999/s'\n";
+const BY_KEY: &str =
+    "[[limit]]\nname = 'per-key'\nrate = '999/s'\n[request]\nkey = 'header:X-Api-Key'\n";
+const FAILURES: &str = "[[limit]]\nname = 'failures'\nrate = '5/h'\ncount = { status = 401 }\n";
+const LOGIN: &str = "[[limit]]\nname = 'login'\nendpoint = 'POST /login'\nrate = '5/h'\n";
+
+const HEALTH_CHECK: RawRequest<'_> = RawRequest {
+    method: b"GET",
+    target: b"/healthz",
+    address: b"10.0.0.1",
+    host: b"",
+    headers: &[],
+    added: &[],
+};
+const ANONYMOUS: RawRequest<'_> = RawRequest { method: b"POST", target: b"/", ..HEALTH_CHECK };
+const KEYED: RawRequest<'_> = RawRequest { headers: &[(b"x-api-key", b"ann")], ..ANONYMOUS };
+const RELAYED: RawRequest<'_> =
+    RawRequest { headers: &[(b"x-forwarded-for", b"192.0.2.1"), KEYED.headers[0]], ..ANONYMOUS };
+const RESTORED: RawRequest<'_> = RawRequest { address: b"192.0.2.1", ..RELAYED };
+
+/// Requests, each with its number in a second.
+type Traffic<'t> = &'t [(u64, RawRequest<'t>)];
+
+struct Site {
+    node: Arc<Node>,
+    diagnosis: Diagnosis,
+    now_ns: u64,
+    reports_responses: bool,
+    has_had_notice: bool,
+}
+
+impl Site {
+    fn new(file: &str) -> Self {
+        let mut site = Self {
+            node: Node::with_burst(1),
+            diagnosis: Diagnosis::default(),
+            now_ns: 0,
+            reports_responses: true,
+            has_had_notice: false,
+        };
+        site.reload(file);
+        site.end_second();
+        site
+    }
+
+    fn reload(&self, file: &str) {
+        let host = config::HostContext { name: "a".into(), environment: Default::default() };
+        let config = config::parse(file.as_bytes(), "test.toml".as_ref(), &host).unwrap();
+        self.node.limiter().replace(self.now_ns, config.plan).unwrap();
+        self.node.apply(config.live);
+    }
+
+    /// Returns the notices after `seconds` of `traffic`.
+    fn serve(&mut self, seconds: u64, traffic: Traffic<'_>) -> String {
+        for _ in 0..seconds {
+            for (count, request) in traffic {
+                (0..*count).for_each(|_| self.forward(request));
+            }
+            self.end_second();
+        }
+        self.notices()
+    }
+
+    /// Likewise, with one plain check in each second.
+    fn check(&mut self, seconds: u64, endpoint: &str) -> String {
+        let check = Request::check(endpoint.as_bytes(), b"ann");
+        for _ in 0..seconds {
+            self.node.decide(self.now_ns, &check, ListenerKind::Udp).unwrap();
+            self.end_second();
+        }
+        self.notices()
+    }
+
+    fn forward(&self, request: &RawRequest<'_>) {
+        let Self { node, now_ns, .. } = self;
+        let listener = ListenerKind::Http;
+        let Ok(Submission::Decided(answer)) =
+            node.submit_forwarded(*now_ns, request, listener, None)
+        else {
+            panic!("a standalone node decides at once");
+        };
+        if self.reports_responses && !answer.report.is_empty() {
+            node.report_response(*now_ns, &answer.report, 200, ResponsePart::Head, listener);
+        }
+    }
+
+    fn end_second(&mut self) {
+        self.now_ns += 1_000_000_000;
+        self.diagnosis.poll(&self.node, self.now_ns);
+        self.has_had_notice |= !self.notices().is_empty();
+    }
+
+    fn notices(&self) -> String {
+        let notices = FleetNotice::of_rules(&self.node).into_iter();
+        Vec::from_iter(notices.map(|it| format!("{}: {}", it.kind.unwrap(), it.text))).join("\n")
+    }
+}
+
+#[track_caller]
+fn assert_only_notice(notices: &str, kind: &str, words: &str) {
+    let is_right = notices.starts_with(kind) && notices.contains(words) && !notices.contains('\n');
+    assert!(is_right, "{notices:?}");
+}
+
+#[test]
+fn a_proxys_address_is_noticed_until_the_gateway_or_the_node_restores_the_callers() {
+    let shadow = format!("{BY_ADDRESS}shadow = true\n");
+    let exempt = format!("{BY_KEY}[allow]\nips = '10.0.0.0/8'\n");
+    for (file, name) in [(&*shadow, "`per-address`"), (&exempt, "in `[allow]`,"), (LOGIN, "login")]
+    {
+        let mut site = Site::new(file);
+        site.serve(200, &[(20, RESTORED)]);
+        let notices = site.serve(120, &[(1, HEALTH_CHECK), (20, RELAYED)]);
+        assert_only_notice(&notices, "proxy_address", name);
+        assert!(!notices.contains("10.0.0"), "{notices}");
+        assert_eq!(site.serve(10, &[(20, RESTORED)]), "");
+    }
+    let mut site = Site::new(BY_ADDRESS);
+    assert_ne!(site.serve(120, &[(1, RELAYED)]), "");
+    site.reload(&format!("{BY_ADDRESS}[request]\ntrusted_proxies = '10.0.0.0/8'\n"));
+    assert_eq!(site.serve(10, &[(1, RELAYED)]), "");
+}
+
+#[test]
+fn a_proxy_is_no_fault_if_nothing_counts_by_address() {
+    assert_eq!(Site::new(BY_KEY).serve(120, &[(5, RELAYED)]), "");
+    let with_key = RawRequest { added: &[(b"key", b"ann")], ..RELAYED };
+    assert_eq!(Site::new(LOGIN).serve(120, &[(5, with_key)]), "");
+}
+
+#[test]
+fn what_plain_checks_lack_is_noticed_until_they_end() {
+    let slots = "[[limit]]\nname = 'jobs'\nconcurrency = 5\n";
+    for (file, kind, name) in [
+        (BY_KEY, "not_forwarded", "`per-key`"),
+        (LOGIN, "no_endpoint", "`login`"),
+        (FAILURES, "no_responses", "`failures`"),
+        (slots, "no_reservations", "`jobs`"),
+    ] {
+        let mut site = Site::new(file);
+        assert_eq!(site.check(60, ""), "", "an operator may still be at work");
+        assert_only_notice(&site.check(60, ""), kind, name);
+        assert_only_notice(&site.check(600, ""), kind, name);
+        assert_eq!(site.serve(120, &[]), "");
+    }
+}
+
+#[test]
+fn a_gateway_that_forwards_and_reports_ends_those_notices() {
+    let mut site = Site::new(&[LOGIN, FAILURES, BY_KEY].concat());
+    assert_eq!(site.check(120, "").lines().count(), 3);
+    site.reports_responses = false;
+    assert_only_notice(&site.serve(120, &[(1, KEYED)]), "no_responses", "`failures`");
+    site.reports_responses = true;
+    assert_eq!(site.serve(1, &[(1, KEYED)]), "");
+}
+
+#[test]
+fn a_key_that_stops_is_noticed_until_it_returns() {
+    for rate in [1, 30] {
+        let mut site = Site::new(BY_KEY);
+        site.serve(100, &[(1, HEALTH_CHECK), (rate, KEYED)]);
+        let notices = site.serve(120, &[(1, HEALTH_CHECK), (rate, ANONYMOUS)]);
+        assert_only_notice(&notices, "missing_attribute", "`per-key`");
+        assert_eq!(site.serve(300, &[(1, HEALTH_CHECK), (1, ANONYMOUS)]), notices);
+        assert_eq!(site.serve(1, &[(1, KEYED)]), "");
+    }
+}
+
+#[test]
+fn a_typo_is_noticed_even_in_an_optional_key() {
+    let traffic = [(9, ANONYMOUS), (1, KEYED)];
+    let mut site = Site::new(BY_KEY);
+    assert_eq!(site.serve(200, &traffic), "");
+    site.reload(&BY_KEY.replace("X-Api-Key", "X-ApiKey"));
+    assert_only_notice(&site.serve(120, &traffic), "missing_attribute", "`key`");
+}
+
+#[test]
+fn a_key_that_never_comes_is_noticed_once_there_is_more_than_health_checks() {
+    let pages = [b"/a", b"/b", b"/c"].map(|target| (1, RawRequest { target, ..HEALTH_CHECK }));
+    for visitors in [&pages[..], &[(1, ANONYMOUS)], &[(8, HEALTH_CHECK)]] {
+        let mut site = Site::new(BY_KEY);
+        assert_eq!(site.serve(200, &[(3, HEALTH_CHECK)]), "");
+        assert_only_notice(&site.serve(1, visitors), "missing_attribute", "counted nothing");
+    }
+}
+
+#[test]
+fn a_correct_setup_never_gets_a_notice() {
+    let three_callers = [b"10.0.0.2", b"10.0.0.3", b"10.0.0.4"];
+    let three_callers = three_callers.map(|address| (3, RawRequest { address, ..KEYED }));
+    let days: [(&str, [Traffic<'_>; 2]); 6] = [
+        ("a proxy", [&[(9, RESTORED)]; 2]),
+        ("some callers have their own proxies", [&[(4, RELAYED), (4, KEYED)]; 2]),
+        ("an internal service", [&three_callers; 2]),
+        ("a quiet night", [&[(9, KEYED)], &[]]),
+        ("only health checks are left", [&[(2, HEALTH_CHECK), (9, KEYED)], &[(2, HEALTH_CHECK)]]),
+        ("an optional key", [&[(3, ANONYMOUS), (1, KEYED)], &[(20, ANONYMOUS)]]),
+    ];
+    for (name, phases) in days {
+        let mut site = Site::new(&[BY_ADDRESS, LOGIN, FAILURES, BY_KEY].concat());
+        for traffic in phases {
+            site.serve(200, traffic);
+        }
+        assert!(!site.has_had_notice, "{name}: {}", site.notices());
+    }
+    assert_eq!(Site::new(LOGIN).check(200, "GET /"), "", "a rare path");
+    assert_eq!(Site::new(&LOGIN.replace("POST /", "")).check(200, ""), "", "a rare name");
+}
+
+#[test]
+fn a_notice_names_the_first_limits_and_counts_the_others() {
+    let limits = (0..NAMES_MAX + 2).map(|at| LOGIN.replace("'login'", &format!("'l{at}'")));
+    let notices = Site::new(&String::from_iter(limits)).check(120, "");
+    assert_only_notice(&notices, "no_endpoint", "`l4` and 2 more");
+}
