@@ -62,7 +62,8 @@ const COMMANDS: [(Need, &[&str]); 5] = [
 ];
 
 /// Each method after its service, with what a descriptor with negative hits needs.
-const METHODS: [(&str, &str, Need, Option<Need>); 7] = [
+const METHODS: [(&str, &str, Need, Option<Need>); 8] = [
+    ("envoy.service.ext_proc.v3.ExternalProcessor", "Process", Check, None),
     (ENVOY, "ShouldRateLimit", Check, Some(Refund)),
     (KUADRANT, "CheckRateLimit", Check, Some(Check)),
     (KUADRANT, "Report", Check, Some(Refund)),

@@ -1,5 +1,5 @@
 //! Every descriptor of a decodable Envoy or Kuadrant request maps to a request within the limiter's
-//! bounds.
+//! bounds. The node can read any head that `ext_proc` brings.
 #![no_main]
 
 use config::descriptor::{DescriptorMapping, DescriptorMappings, Template, ValuePattern};
@@ -10,6 +10,8 @@ use server::listener::envoy::descriptor_limit::SuppliedLimit;
 use server::listener::envoy::messages::{
     Duration, KuadrantCommitRequest, KuadrantReserveRequest, RateLimitDescriptor, RateLimitRequest,
 };
+use server::listener::envoy::processor::head::Head;
+use wire::forwarded::{RequestReader, TrustedProxies};
 use wire::path::Paths;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -23,6 +25,15 @@ fuzz_target!(|bytes: &[u8]| {
     }
     if let Ok(call) = KuadrantCommitRequest::decode(bytes) {
         assert_valid(&call.domain, &call.descriptors);
+    }
+    match Head::decode(bytes.to_vec().into()) {
+        Ok(Head::Request(head)) => {
+            let trusted_proxies = TrustedProxies::new(["::/8".parse().expect("a network")]);
+            let reader = RequestReader { trusted_proxies, ..RequestReader::default() };
+            head.with_request(|request| assert!(!reader.read(request).endpoints.is_empty()));
+        }
+        Ok(Head::Response(head)) => _ = (head.status(), head.body_bytes()),
+        Ok(Head::Other) | Err(_) => {}
     }
 });
 

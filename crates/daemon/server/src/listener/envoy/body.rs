@@ -23,14 +23,14 @@ pub(super) const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The longest message of a stranger, who can only name a service in a health check.
 const STRANGER_BYTES_MAX: usize = 1024;
 /// The longest message that needs no permit, in bytes.
-const SHORT_BYTES_MAX: u32 = 256 * 1024;
+pub(super) const SHORT_BYTES_MAX: u32 = 256 * 1024;
 /// The maximum number of concurrent long messages per connection.
 const LONG_CALLS_MAX: usize = 4;
 /// The maximum number of fields in a long message and its descriptors. A field of two bytes
 /// occupies fifty once it is decoded.
 const LONG_FIELDS_MAX: usize = 64 * DESCRIPTORS_MAX;
 /// The size of the gRPC message prefix: a compression flag and the length.
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 
 /// The flow control window of one call, in bytes.
 pub(super) const CALL_WINDOW_BYTES: u32 = SHORT_BYTES_MAX;
@@ -84,7 +84,7 @@ impl LongMessagePermits {
 }
 
 /// The message length that the prefix declares, or 0 while the prefix is incomplete.
-fn declared_length(read: &[u8]) -> usize {
+pub(super) fn declared_length(read: &[u8]) -> usize {
     let length = read.get(1..PREFIX_BYTES).and_then(|length| length.try_into().ok());
     length.map_or(0, |length| u32::from_be_bytes(length) as usize)
 }

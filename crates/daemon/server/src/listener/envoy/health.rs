@@ -9,7 +9,7 @@ use tonic::Status;
 
 use super::calls::OpenCall;
 use super::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
-use super::{KUADRANT_SERVICE, RATE_LIMIT_SERVICE};
+use super::{KUADRANT_SERVICE, PROCESSOR_SERVICE, RATE_LIMIT_SERVICE};
 use crate::host::shutdown::{Shutdown, ShutdownPhase};
 use crate::node::{Node, NodeReadiness};
 
@@ -22,7 +22,8 @@ pub(super) type HealthStream =
     Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static>>;
 
 fn is_known(service: &str) -> bool {
-    ["", RATE_LIMIT_SERVICE, KUADRANT_SERVICE, REFERENCE_SERVICE].contains(&service)
+    ["", PROCESSOR_SERVICE, RATE_LIMIT_SERVICE, KUADRANT_SERVICE, REFERENCE_SERVICE]
+        .contains(&service)
 }
 
 fn serving(node: &Node) -> ServingStatus {

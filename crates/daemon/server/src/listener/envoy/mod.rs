@@ -1,10 +1,10 @@
-//! The Envoy listener: Envoy's rate limit service (version 3), Kuadrant's, and the gRPC health
-//! service, over HTTP/2 on TCP or a unix socket.
+//! The Envoy listener: Envoy's external processor and rate limit service (version 3), Kuadrant's
+//! service, and the gRPC health service, over HTTP/2 on TCP or a unix socket.
 //!
 //! This file routes calls and bounds each connection: concurrent streams, message size, time per
 //! frame and message, and idle time. `descriptor.rs` turns descriptors into requests,
 //! `service.rs` and `kuadrant.rs` decide them, and `response.rs` builds the response with its
-//! headers.
+//! headers. [`processor`] serves forwarded requests.
 
 mod body;
 mod calls;
@@ -15,6 +15,8 @@ mod guard;
 mod health;
 mod kuadrant;
 pub mod messages;
+pub mod processor;
+mod read_budget;
 mod refusals;
 mod response;
 mod service;
@@ -55,9 +57,11 @@ use calls::{CallExecutor, CallTracker, OpenCall, decoded_bytes};
 use frames::Http2Filter;
 use guard::GrpcClient;
 use messages::{HealthCheckRequest, HealthCheckResponse};
+use read_budget::take_turns;
 use refusals::RefusalReporter;
 
 const RATE_LIMIT_SERVICE: &str = "envoy.service.ratelimit.v3.RateLimitService";
+const PROCESSOR_SERVICE: &str = "envoy.service.ext_proc.v3.ExternalProcessor";
 const KUADRANT_SERVICE: &str = "kuadrant.service.ratelimit.v1.RateLimitService";
 const HEALTH_SERVICE: &str = "grpc.health.v1.Health";
 /// The maximum number of concurrent calls per connection. Further calls wait at the client.
@@ -75,6 +79,8 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// responds within [`KEEP_ALIVE_TIMEOUT`].
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A node that stops or restarts gives a flooded client this long to read its last replies.
+const HANG_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves connections until the shutdown closes them and all received calls are answered.
 pub(super) async fn serve<L>(socket: L, context: ListenerContext)
@@ -83,9 +89,12 @@ where
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
     let refusals = RefusalReporter::new(Arc::clone(&context.node));
-    serve_connections(socket, ListenerKind::Envoy, context, |io, _, node, shutdown| {
+    serve_connections(socket, ListenerKind::Envoy, context, |accepted, _, node, shutdown| {
+        let (io, origin, standing) = accepted;
+        let refusals = refusals.clone();
+        let serve = move |io| serve_connection((io, origin, standing), node, refusals, shutdown);
         // HTTP/2 has too much state to park. Its client reconnects instead.
-        serve_connection(io, node, refusals.clone(), shutdown).map(|()| None)
+        take_turns(io, serve).map(|()| None)
     })
     .await;
 }
@@ -96,7 +105,7 @@ async fn serve_connection(
     refusals: RefusalReporter,
     mut shutdown: Shutdown,
 ) {
-    let io = Http2Filter::new(WriteTimeout::new(io), refusals.clone());
+    let mut io = Http2Filter::new(WriteTimeout::new(io), refusals.clone());
     let calls = Arc::new(CallTracker::default());
     let context = Arc::new(CallContext {
         node: Arc::clone(&node),
@@ -123,8 +132,8 @@ async fn serve_connection(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-        .serve_connection(TokioIo::new(io), service);
-    let mut connection = std::pin::pin!(connection);
+        .serve_connection(TokioIo::new(&mut io), service);
+    let mut connection = Box::pin(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         () = WhenWoken::new(calls.idle()) => {
@@ -142,7 +151,9 @@ async fn serve_connection(
                 Ok(ended) => ended,
                 Err(_) => {
                     connection.as_mut().graceful_shutdown();
-                    connection.await
+                    let ended = connection.await;
+                    await_hang_up(&mut io).await;
+                    ended
                 }
             }
         }
@@ -152,6 +163,14 @@ async fn serve_connection(
     if ended.is_err_and(|error| error.is_timeout() || is_stalled(&error)) {
         node.counters().count_fault(ListenerKind::Envoy, ListenerFault::Timeout);
     }
+}
+
+/// Envoy resets each stream that the node has ended. A closed socket would answer that with a TCP
+/// reset, and Envoy would lose the replies that it has not read yet.
+async fn await_hang_up(io: &mut (impl AsyncRead + Unpin)) {
+    // However the wait ends, nothing is left to do.
+    let _ =
+        tokio::time::timeout(HANG_UP_TIMEOUT, tokio::io::copy(io, &mut tokio::io::sink())).await;
 }
 
 /// What the calls of a connection share.
@@ -185,12 +204,18 @@ async fn answer(
         timeout_of(call.headers()).map_or(DEFAULT_MAX_WAIT, |it| node.wait_needed().min(it / 2));
     let mut answered = std::pin::pin!(async {
         let (head, body) = call.into_parts();
+        if matches!(method, GrpcMethod::Process) {
+            return processor::process(&context, body, open)
+                .await
+                .unwrap_or_else(Status::into_http);
+        }
         let (message, _permit) = match permits.read(body, standing).await {
             Ok(read) => read,
             Err(status) => return status.into_http(),
         };
         let call = Request::from_parts(head, axum::body::Body::from(message));
         match method {
+            GrpcMethod::Process => unreachable!("its messages are read one by one"),
             GrpcMethod::ShouldRateLimit => {
                 let method = |node, call| {
                     let admitted = client.admit_refunds(&call);
@@ -254,6 +279,7 @@ fn is_refusal(status: &Status) -> bool {
 }
 
 enum GrpcMethod {
+    Process,
     ShouldRateLimit,
     CheckRateLimit,
     Report,
@@ -271,6 +297,7 @@ impl GrpcMethod {
 
     fn from_path(path: &str) -> Option<Self> {
         Some(match path.strip_prefix('/')?.split_once('/')? {
+            (PROCESSOR_SERVICE, "Process") => Self::Process,
             (RATE_LIMIT_SERVICE, "ShouldRateLimit") => Self::ShouldRateLimit,
             (KUADRANT_SERVICE, "CheckRateLimit") => Self::CheckRateLimit,
             (KUADRANT_SERVICE, "Report") => Self::Report,

@@ -30,7 +30,7 @@ impl RefusalReporter {
                 kind = fault.as_str(),
                 reason,
                 held_back,
-                "a call was refused; Envoy lets its request pass unless `failure_mode_deny` is set"
+                "a call was refused; Envoy lets its request pass unless its filter fails closed"
             );
         }
     }

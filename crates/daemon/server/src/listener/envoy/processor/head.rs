@@ -1,0 +1,148 @@
+//! Reads the head of a request or response from Envoy's message. Reading is pure.
+
+use std::borrow::Cow;
+
+use prost::bytes::Bytes;
+use prost::{DecodeError, Message};
+use wire::forwarded::{Pair, RawRequest};
+
+use super::messages::{HttpHeaders, Namespace, ProcessingRequest, Value};
+
+/// Envoy's attribute with the caller's address.
+const ADDRESS: &[u8] = b"source.address";
+/// The dynamic metadata in which other filters add values.
+const OWN_NAMESPACE: &[u8] = b"rlnode";
+
+/// What a message carries.
+#[derive(Debug)]
+pub enum Head {
+    /// The head of a request.
+    Request(RequestHead),
+    /// The head of its response.
+    Response(ResponseHead),
+    /// A body or trailers, which the node never asks for.
+    Other,
+}
+
+impl Head {
+    /// Decodes a `ProcessingRequest`.
+    ///
+    /// # Errors
+    /// The message is no valid protobuf.
+    pub fn decode(message: Bytes) -> Result<Self, DecodeError> {
+        let ProcessingRequest { request_headers, response_headers, metadata_context, attributes } =
+            ProcessingRequest::decode(message)?;
+        let metadata = metadata_context.filter_metadata;
+        Ok(match (request_headers, response_headers) {
+            (Some(headers), _) => Self::Request(RequestHead { headers, attributes, metadata }),
+            (None, Some(headers)) => Self::Response(ResponseHead(headers)),
+            (None, None) => Self::Other,
+        })
+    }
+}
+
+/// A caller's request, with the values that Envoy adds.
+#[derive(Debug)]
+pub struct RequestHead {
+    headers: HttpHeaders,
+    attributes: Vec<Namespace>,
+    metadata: Vec<Namespace>,
+}
+
+impl RequestHead {
+    /// Lends the request to `read`. Returns `None` if Envoy has not sent the caller's address.
+    pub fn with_request<T>(&self, read: impl FnOnce(&RawRequest<'_>) -> T) -> Option<T> {
+        let mut address = None;
+        let mut values: Vec<(Cow<'_, [u8]>, _)> = Vec::new();
+        for field in self.attributes.iter().flat_map(|it| &it.values.fields) {
+            match &*field.name {
+                ADDRESS => address = Some(&*field.value.text),
+                name => values.push(([b"attr.", name].concat().into(), to_text(&field.value))),
+            }
+        }
+        let own = self.metadata.iter().filter(|it| it.name == OWN_NAMESPACE);
+        for field in own.flat_map(|it| &it.values.fields) {
+            values.push(((*field.name).into(), to_text(&field.value)));
+        }
+        let added: Vec<Pair<'_>> = values.iter().map(|(name, it)| (&**name, &**it)).collect();
+        // No source can name a pseudo-header, so those may stay among the lines.
+        let headers: Vec<_> = lines(&self.headers).collect();
+        Some(read(&RawRequest {
+            method: value(&self.headers, ":method"),
+            target: value(&self.headers, ":path"),
+            address: without_port(address?),
+            host: value(&self.headers, ":authority"),
+            headers: &headers,
+            added: &added,
+        }))
+    }
+}
+
+/// The application's response.
+#[derive(Debug)]
+pub struct ResponseHead(HttpHeaders);
+
+impl ResponseHead {
+    /// The status, unless it is missing or no number.
+    pub fn status(&self) -> Option<u16> {
+        str::from_utf8(value(&self.0, ":status")).ok()?.parse().ok()
+    }
+
+    /// The `Content-Length`, if a body follows. None does after `HEAD`, or with the status 304.
+    pub fn body_bytes(&self) -> Option<u64> {
+        if self.0.end_of_stream {
+            return None;
+        }
+        str::from_utf8(value(&self.0, "content-length")).ok()?.parse().ok()
+    }
+
+    pub(super) fn lines(&self) -> impl Iterator<Item = Pair<'_>> {
+        lines(&self.0)
+    }
+}
+
+/// Envoy sends the names in lower case.
+fn lines(headers: &HttpHeaders) -> impl Iterator<Item = Pair<'_>> {
+    headers.headers.headers.iter().map(|line| (&*line.key, &*line.raw_value))
+}
+
+/// The value of the header `name`, which is empty if that is absent.
+fn value<'h>(headers: &'h HttpHeaders, name: &str) -> &'h [u8] {
+    lines(headers).find(|line| line.0 == name.as_bytes()).map_or(b"", |line| line.1)
+}
+
+fn to_text(value: &Value) -> Cow<'_, [u8]> {
+    match (value.number, value.boolean) {
+        (Some(number), _) => number.to_string().into_bytes().into(),
+        (_, Some(boolean)) => boolean.to_string().into_bytes().into(),
+        (None, None) => (*value.text).into(),
+    }
+}
+
+/// Envoy writes `192.0.2.7:4711` or `[2001:db8::7]:4711`. Rules and reports get the bare address,
+/// as from other gateways.
+fn without_port(address: &[u8]) -> &[u8] {
+    let colon = address.iter().rposition(|byte| *byte == b':');
+    match &address[..colon.unwrap_or(address.len())] {
+        [b'[', bare @ .., b']'] => bare,
+        bare if bare.contains(&b':') => address,
+        bare => bare,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_loses_only_its_port() {
+        for (sent, bare) in [
+            ("192.0.2.7:0", "192.0.2.7"),
+            ("[2001:db8::7]:4711", "2001:db8::7"),
+            ("2001:db8::7", "2001:db8::7"),
+            ("/run/envoy.sock", "/run/envoy.sock"),
+        ] {
+            assert_eq!(without_port(sent.as_bytes()), bare.as_bytes());
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The gRPC framing of both directions of a stream.
+//!
+//! `tonic` would keep two buffers of 8 KiB for each stream, and thousands may wait for a response.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures_util::future::BoxFuture;
+use hyper::Response;
+use hyper::body::{Body, Frame};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use prost::Message;
+use prost::bytes::{Buf, BufMut, Bytes, BytesMut};
+use tonic::Status;
+use tonic::metadata::GRPC_CONTENT_TYPE;
+
+use super::head::Head;
+use super::messages::ProcessingResponse;
+use crate::listener::envoy::body::{PREFIX_BYTES, SHORT_BYTES_MAX, declared_length};
+
+/// The messages from Envoy.
+pub(super) struct Heads<B> {
+    body: B,
+    unread: BytesMut,
+}
+
+/// Why there is no next [`Head`].
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum NoHead {
+    /// Envoy has ended the stream, as when the caller hangs up.
+    Ended,
+    /// The message exceeds [`SHORT_BYTES_MAX`].
+    TooLong,
+    /// It is compressed, or no valid protobuf.
+    Malformed,
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Heads<B> {
+    pub(super) fn new(body: B) -> Self {
+        Self { body, unread: BytesMut::new() }
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Head, NoHead> {
+        loop {
+            let length = declared_length(&self.unread);
+            if length > SHORT_BYTES_MAX as usize {
+                return Err(NoHead::TooLong);
+            }
+            if self.unread.len() >= PREFIX_BYTES + length {
+                return self.take(length);
+            }
+            let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await
+            else {
+                return Err(NoHead::Ended);
+            };
+            self.unread.extend_from_slice(frame.data_ref().ok_or(NoHead::Ended)?);
+        }
+    }
+
+    fn take(&mut self, length: usize) -> Result<Head, NoHead> {
+        let end = PREFIX_BYTES + length;
+        // A stream that waits for a response must not keep the memory of its request.
+        let rest = BytesMut::from(&self.unread[end..]);
+        let mut message = std::mem::replace(&mut self.unread, rest).freeze();
+        if message[0] != UNCOMPRESSED {
+            return Err(NoHead::Malformed);
+        }
+        message.truncate(end);
+        message.advance(PREFIX_BYTES);
+        Head::decode(message).map_err(|_| NoHead::Malformed)
+    }
+}
+
+/// The messages to Envoy: one about the request, and perhaps one about its response.
+pub(super) struct Replies {
+    first: Option<Bytes>,
+    second: Option<BoxFuture<'static, Option<ProcessingResponse>>>,
+    has_ended: bool,
+}
+
+impl Replies {
+    pub(super) fn new(first: &ProcessingResponse) -> Self {
+        Self { first: Some(framed(first)), second: None, has_ended: false }
+    }
+
+    /// Keeps the stream open until `second` is done.
+    pub(super) fn followed_by(
+        self,
+        second: impl Future<Output = Option<ProcessingResponse>> + Send + 'static,
+    ) -> Self {
+        Self { second: Some(Box::pin(second)), ..self }
+    }
+
+    pub(super) fn into_http(self) -> Response<tonic::body::Body> {
+        let mut response = Response::new(tonic::body::Body::new(self));
+        response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+        response
+    }
+}
+
+impl Body for Replies {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Some(Ok(Frame::data(first))));
+        }
+        if let Some(second) = &mut self.second {
+            let reply = ready!(second.as_mut().poll(cx));
+            self.second = None;
+            if let Some(reply) = reply {
+                return Poll::Ready(Some(Ok(Frame::data(framed(&reply)))));
+            }
+        }
+        if std::mem::replace(&mut self.has_ended, true) {
+            return Poll::Ready(None);
+        }
+        let ok = (Status::GRPC_STATUS, HeaderValue::from_static("0"));
+        Poll::Ready(Some(Ok(Frame::trailers(HeaderMap::from_iter([ok])))))
+    }
+}
+
+fn framed(message: &impl Message) -> Bytes {
+    let length = message.encoded_len();
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
+    bytes.put_u8(UNCOMPRESSED);
+    bytes.put_u32(length.try_into().expect("a reply has a few kilobytes"));
+    message.encode(&mut bytes).expect("a vector has room");
+    bytes.into()
+}
+
+/// The first byte of a message's prefix.
+const UNCOMPRESSED: u8 = 0;
+
+#[cfg(test)]
+mod tests {
+    use super::super::messages::{HttpHeaders, ProcessingRequest};
+    use super::*;
+
+    fn heads(bytes: &[u8], chunk_len: usize) -> Heads<axum::body::Body> {
+        let chunks: Vec<_> =
+            bytes.chunks(chunk_len).map(|it| Ok::<_, Infallible>(it.to_vec())).collect();
+        Heads::new(axum::body::Body::from_stream(futures_util::stream::iter(chunks)))
+    }
+
+    #[tokio::test]
+    async fn messages_are_read_however_they_are_cut() {
+        let headers = || Some(HttpHeaders::default());
+        let request = ProcessingRequest { request_headers: headers(), ..Default::default() };
+        let response = ProcessingRequest { response_headers: headers(), ..Default::default() };
+        let bytes = [framed(&request), framed(&()), framed(&response)].concat();
+        for chunk_len in 1..=bytes.len() {
+            let mut heads = heads(&bytes, chunk_len);
+            assert!(matches!(heads.next().await, Ok(Head::Request(_))));
+            assert!(matches!(heads.next().await, Ok(Head::Other)));
+            assert!(matches!(heads.next().await, Ok(Head::Response(_))));
+            assert_eq!(heads.next().await.unwrap_err(), NoHead::Ended);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_faulty_message_has_no_head() {
+        for (bytes, fault) in [
+            (&[0, 0, 4, 0, 0][..], NoHead::Ended),
+            (&[0, 0, 4, 0, 1], NoHead::TooLong),
+            (&[1, 0, 0, 0, 0], NoHead::Malformed),
+            (&[0, 0, 0, 0, 1, 0xff], NoHead::Malformed),
+        ] {
+            assert_eq!(heads(bytes, 9).next().await.unwrap_err(), fault);
+        }
+    }
+}
