@@ -8,15 +8,15 @@ spec:
   extProc:
     - backendRefs: [{ name: rlnode, namespace: rlnode, port: 8081 }]
       failOpen: true        # false denies requests when the nodes fail
-      messageTimeout: 5s    # a flooded Envoy is late itself
+      messageTimeout: 30s   # a flooded Envoy is late itself
       processingMode:
         request: { attributes: [source.address] }
-        response: {}        # this sends the response's headers
+        allowModeOverride: true   # the node asks for the responses that it needs
       backendSettings:
         timeout: { tcp: { connectTimeout: 5s } }
         # Without these two, a flood switches the limits off.
         circuitBreaker: { maxParallelRequests: 1000000, maxPendingRequests: 1000000 }
-        http2: { maxConcurrentStreams: 256 }
+        http2: { maxConcurrentStreams: 256, connectionKeepalive: { interval: 1s, timeout: 5s } }
         # Requests skip a frozen node, instead of each waiting for the timeout.
         healthCheck:
           panicThreshold: 0

@@ -19,9 +19,11 @@ spec:
             grpc_service:
               envoy_grpc: { cluster_name: rlnode }
             failure_mode_allow: true    # false denies requests when the nodes fail
-            message_timeout: 5s         # a flooded Envoy is late itself
+            message_timeout: 30s        # a flooded Envoy is late itself
             request_attributes: [source.address]
-            processing_mode: { request_header_mode: SEND, response_header_mode: SEND }
+            # The node asks for the responses that it needs.
+            processing_mode: { response_header_mode: SKIP }
+            allow_mode_override: true
     # Istio's own cluster for the service has no health checks.
     - applyTo: CLUSTER
       match: { context: GATEWAY }
@@ -45,7 +47,10 @@ spec:
           typed_extension_protocol_options:
             envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
               "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
-              explicit_http_config: { http2_protocol_options: { max_concurrent_streams: 256 } }
+              explicit_http_config:
+                http2_protocol_options:
+                  max_concurrent_streams: 256
+                  connection_keepalive: { interval: 1s, timeout: 5s }
           # Requests skip a frozen node, instead of each waiting for the timeout.
           common_lb_config: { healthy_panic_threshold: { value: 0 } }
           health_checks:

@@ -29,6 +29,7 @@ PAGE_NAMES = [
     "single-checks",
     "three-limits",
     "gateway-cpu",
+    "envoy-cpu",
     "busy-hosts",
     "sizing",
     "overshoot",

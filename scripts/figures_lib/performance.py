@@ -42,6 +42,9 @@ GATEWAY_CPU = (
     f"{NGINX_MODULE} rlbench added --cpu --pairs 9 --phase 400ms"
     " --keys 100000 --pin 0:1"
 )
+ENVOY_CPU = (
+    "rlbench added --cpu --front envoy --pairs 9 --phase 400ms --keys 100000 --pin 0:1"
+)
 NGINX = "rlbench added --pairs 5"
 ENVOY = "rlbench added --front envoy --rate 750 --stage whole,one-paused --pairs 5"
 ABUSE = "rlbench abuse --rounds 3 --phase 1s"
@@ -123,6 +126,13 @@ SECTIONS = [
         built-in limiter's time, or of Caddy's without a limit: at saturation, at 1,500
         requests a second, and while denying a flood.""",
         [GATEWAY_CPU, f"{CURRENT_GATEWAYS} {GATEWAY_CPU}"],
+    ),
+    Section(
+        "Envoy CPU",
+        """The method is the same, but the last three columns are multiples of the time
+        with descriptors. With rate limit headers, `ext_proc` also exchanges each
+        response's head with the node.""",
+        [ENVOY_CPU],
     ),
     Section(
         "Gateways",

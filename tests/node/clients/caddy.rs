@@ -16,7 +16,7 @@ use super::site::{
     assert_no_refusal_is_stored, assert_open_while_starting, assert_open_without_a_verdict,
     assert_site_is_unchanged, assert_stall_is_brief, example,
 };
-use super::{Application, free_port, hostile};
+use super::{Application, free_port, hostile, proxies};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/caddy.md");
 const SHIPPED: (&str, &str) =
@@ -43,12 +43,18 @@ fn recipe_of(site: &str, failure_mode: &str, node: &str, edits: &[(&str, &str)])
 /// Starts a file whose site is `:8000`, and whose application is at port 8080.
 #[track_caller]
 fn caddy(program: &Path, conf: &str, application: &Application) -> Proxy {
+    caddy_with(program, "", conf, application)
+}
+
+/// The same with further global `options`.
+#[track_caller]
+fn caddy_with(program: &Path, options: &str, conf: &str, application: &Application) -> Proxy {
     let port = free_port();
     // Another test's caller may have the same port at another loopback address.
     let listen = format!(":{port} {{\n\tbind 127.0.0.1");
     let at = application.address.to_string();
     let conf = replaced(conf, &[(":8000 {", &listen), ("127.0.0.1:8080", &at)]);
-    let conf = format!("{{\n\tadmin off\n}}\n{conf}");
+    let conf = format!("{{\n\tadmin off\n{options}}}\n{conf}");
     let files = [("Caddyfile", conf.as_str()), ("index.html", "the start page")];
     Proxy::start(port, &files, |_| {
         let mut command = Command::new(program);
@@ -266,4 +272,26 @@ fn a_key_that_connection_names_still_counts() {
 fn no_cache_may_store_a_refusal() {
     let Some((proxy, node, _application)) = run(&config(), "closed", &[]) else { return };
     assert_no_refusal_is_stored(&proxy, node, 503);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn callers_count_apart_behind_proxies() {
+    const METHOD: &str = "method GET\n";
+    let Some(program) = installed("caddy") else { return };
+    let version = Command::new(&program).arg("version").output().expect("it runs").stdout;
+    let version = String::from_utf8_lossy(&version);
+    let minor: u32 = version.split('.').nth(1).and_then(|it| it.parse().ok()).expect("a version");
+    for chain in proxies::CHAINS {
+        let (options, line, list) = if minor >= 8 {
+            (chain.lines("caddyfile", "caddy"), "caddy-check", String::new())
+        } else {
+            (String::new(), "older-caddy", chain.lines("toml", "node"))
+        };
+        let node = Node::start(&proxies::config(&list));
+        let check = METHOD.to_owned() + &chain.lines("caddyfile", line);
+        let conf = recipe("open", &node.http().to_string(), &[(METHOD, &check)]);
+        let proxy = caddy_with(&program, &options, &conf, &Application::start());
+        chain.assert_callers_count_apart(&proxy);
+    }
 }

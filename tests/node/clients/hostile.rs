@@ -210,12 +210,27 @@ pub(super) fn config() -> Config {
 /// must have allowed each of them at the listener `label`.
 #[track_caller]
 pub(super) fn assert_verdicts(proxy: &Proxy, application: &Application, node: &Node, label: &str) {
+    assert_verdicts_except(proxy, application, node, label, &[]);
+}
+
+/// The same for a gateway that refuses some requests with another status. Each of `refusals` has a
+/// part of such a row, and that status.
+#[track_caller]
+pub(super) fn assert_verdicts_except(
+    proxy: &Proxy,
+    application: &Application,
+    node: &Node,
+    label: &str,
+    refusals: &[(&str, u16)],
+) {
     let mut faults = Vec::new();
     let mut passed = 0;
     for (verdict, request) in TABLE {
         let status = send(proxy, request).status;
         let served = application.take_request_count();
-        if !verdict.contains(&status) || served != usize::from(*verdict == PASSES) {
+        let is_expected = verdict.contains(&status)
+            || refusals.iter().any(|(part, own)| request.contains(part) && status == *own);
+        if !is_expected || served != usize::from(*verdict == PASSES) {
             faults.push(format!("{request:?}: {status} for {verdict:?}, served {served} times"));
         }
         passed += u64::from(status == 200);

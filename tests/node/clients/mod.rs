@@ -17,6 +17,7 @@ mod nginx;
 mod outcomes;
 mod page;
 mod prometheus;
+mod proxies;
 mod proxy;
 mod redis;
 mod site;

@@ -1,11 +1,13 @@
 //! What a site with any recipe must do, whichever gateway serves it.
 
-use std::net::SocketAddr;
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use socket2::SockRef;
 use testkit::fleet::Fleet;
-use testkit::time::pause;
+use testkit::time::{PATIENCE, pause};
 use testkit::{Config, HttpConnection, Node, Response, Stopwatch};
 
 use super::Application;
@@ -216,4 +218,23 @@ pub(super) fn assert_no_refusal_is_stored(proxy: &Proxy, node: Node, status: u16
     assert_eq!(assert_refusal_is_not_stored(proxy), 429);
     node.crash();
     assert_eq!(assert_refusal_is_not_stored(proxy), status);
+}
+
+/// Asserts that a caller who has spent its five requests cannot reach the application by hanging up.
+#[track_caller]
+pub(super) fn assert_hanging_up_gains_nothing(proxy: &Proxy, application: &Application) {
+    assert_eq!(proxy.flood(6).0, [5, 1, 0], "{}", proxy.log.text());
+    for _ in 0..100 {
+        let mut caller = TcpStream::connect(proxy.address).expect("it listens");
+        caller.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        // The request and its end then arrive in one packet.
+        SockRef::from(&caller).set_tcp_cork(true).expect("a TCP socket");
+        caller
+            .write_all(b"POST / HTTP/1.1\r\nHost: shop\r\nContent-Length: 0\r\n\r\n")
+            .expect("it is sent");
+        caller.shutdown(Shutdown::Write).expect("it is connected");
+        // The gateway may answer, close or reset the connection.
+        let _ = caller.read(&mut [0]);
+    }
+    assert_eq!(application.take_request_count(), 5);
 }

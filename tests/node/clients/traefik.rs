@@ -18,7 +18,7 @@ use super::site::{
     assert_local_limit, assert_no_refusal_is_stored, assert_open_without_a_verdict,
     assert_site_is_unchanged, assert_stall_is_brief, example,
 };
-use super::{Application, folder, free_port, hostile};
+use super::{Application, folder, free_port, hostile, proxies};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/traefik.md");
 /// Traefik must contact no other host.
@@ -235,5 +235,24 @@ fn no_cache_may_store_a_refusal() {
         let node = Node::start(&config());
         let Some(proxy) = traefik(node.http(), &application, &[change]) else { return };
         assert_no_refusal_is_stored(&proxy, node, status);
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn callers_count_apart_behind_proxies() {
+    const ENTRY: &str = "    asDefault: true\n";
+    let start = PAGE.find("    rlnode:\n      forwardAuth").expect("the first middleware");
+    let end = PAGE.find("    rlnode-no-store:").expect("the one that stays");
+    let small = [("average: 100", "average: 1\n        period: 1h"), ("burst: 1000", "burst: 3")];
+    for chain in proxies::CHAINS {
+        let entry = chain.lines("yaml", "traefik-static") + ENTRY;
+        let middlewares = chain.lines("yaml", "traefik-dynamic");
+        let page = replaced(PAGE, &[(ENTRY, &entry), (&PAGE[start..end], &middlewares)]);
+        let node = Node::start(&proxies::config(&chain.lines("toml", "node")));
+        let Some(proxy) = traefik_of(&page, node.http(), &Application::start(), &small) else {
+            return;
+        };
+        chain.assert_also_without_node(&proxy, node);
     }
 }

@@ -1,11 +1,12 @@
-//! Runs Envoy on one thread with the configuration from `docs/connect/envoy.md`. A second listener
-//! of the same Envoy plays the application.
+//! Runs Envoy on one thread with the configuration from `docs/connect/envoy.md`. For the latency, a
+//! second listener of the same Envoy plays the application.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use bench::error::BenchError;
+use bench::pin::CpuList;
 use bench::process::{Folder, Process, free_tcp_port, ports};
 
 use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN};
@@ -16,15 +17,49 @@ const PAGE: &str = include_str!("../../../../docs/connect/envoy.md");
 const PAGE_FRONT: &str = "{ address: 127.0.0.1, port_value: 10000 }";
 const PAGE_APPLICATION: &str = "{ address: 127.0.0.1, port_value: 8080 }";
 const PAGE_NODE: &str = "{ address: 127.0.0.1, port_value: 7481 }";
-/// The documented action for the key, the end of the last action, and the first line of their route.
+/// The documented action for the key, and the first line of its route.
 const PAGE_ACTION: &str = "                    - remote_address: {}\n";
-const PAGE_LAST_ACTION: &str = "skip_if_absent: true }\n";
 const PAGE_ROUTE: &str = "              - match: { prefix: \"/\" }\n";
-/// Descriptor entries that the node maps to endpoint and key by default.
-const ACTIONS: &str =
-    "                    - request_headers: { header_name: \":method\", descriptor_key: method }
-                    - request_headers: { header_name: \":path\", descriptor_key: path }
-                    - request_headers: { header_name: x-api-key, descriptor_key: user }\n";
+const PAGE_PROCESSOR: &str = "          - name: envoy.filters.http.ext_proc\n";
+const PAGE_CLUSTERS: &str = "  clusters:\n";
+/// Without an address, the node takes the last entry of a descriptor as the key.
+const KEY_ACTION: &str =
+    "                    - request_headers: { header_name: x-api-key, descriptor_key: user }\n";
+
+/// How Envoy asks the node.
+#[derive(Clone, Copy)]
+pub(super) enum EnvoyFilter {
+    None,
+    Descriptors,
+    Processor,
+}
+
+impl EnvoyFilter {
+    /// The documented configuration with these addresses. Descriptors take the key from a header.
+    pub(super) fn conf(
+        self,
+        front: SocketAddr,
+        application: SocketAddr,
+        node: SocketAddr,
+    ) -> Result<String, BenchError> {
+        let recipe = block(PAGE, "envoy.yaml")?;
+        let text = match self {
+            Self::Processor => recipe.to_owned(),
+            Self::None => {
+                let disabled = format!("{PAGE_PROCESSOR}            disabled: true\n");
+                replaced(recipe, PAGE_PROCESSOR, &disabled)?
+            }
+            Self::Descriptors => {
+                let clusters = recipe.find(PAGE_CLUSTERS).expect("the page has clusters");
+                let listeners = replaced(block(PAGE, "descriptors")?, PAGE_ACTION, "")?;
+                [&listeners, KEY_ACTION, &recipe[clusters..]].concat()
+            }
+        };
+        let text = replaced(&text, PAGE_FRONT, &socket(front))?;
+        let text = replaced(&text, PAGE_APPLICATION, &socket(application))?;
+        replaced(&text, PAGE_NODE, &socket(node))
+    }
+}
 
 /// Starts `program`, or the Envoy in `PATH`, with `node` as its rate limit service.
 ///
@@ -34,19 +69,36 @@ pub(super) fn start(
     program: Option<&Path>,
     node: SocketAddr,
 ) -> Result<GatewayProcess, BenchError> {
-    let (program, version) = find(program)?;
     let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let [front, application] = *ports(2, free_tcp_port)? else {
         unreachable!("`ports` returns the requested number of ports");
     };
     let (front, application) = (local(front), local(application));
     let folder = Folder::new()?;
-    let file = folder.write("envoy.yaml", &conf(front, application, node)?)?;
+    let (process, version) = spawn(program, &folder, None, &conf(front, application, node)?)?;
+    GatewayProcess::ready(process, front, version, folder)
+}
+
+/// Starts `program`, or the Envoy in `PATH`, with `conf`. Returns the process and its version.
+///
+/// # Errors
+/// Fails if Envoy is missing.
+pub(super) fn spawn(
+    program: Option<&Path>,
+    folder: &Folder,
+    cpus: Option<&CpuList>,
+    conf: &str,
+) -> Result<(Process, String), BenchError> {
+    let (program, version) = find(program)?;
+    let file = folder.write("envoy.yaml", conf)?;
     let mut command = Command::new(program);
     command.arg("-c").arg(file);
     command.args(["--concurrency", "1", "--disable-hot-restart", "--log-level", "warning"]);
-    let process = Process::start("envoy", &mut command, &folder, None)?;
-    GatewayProcess::ready(process, front, version, folder)
+    Ok((Process::start("envoy", &mut command, folder, cpus)?, version))
+}
+
+fn socket(at: SocketAddr) -> String {
+    format!("{{ address: {}, port_value: {} }}", at.ip(), at.port())
 }
 
 /// Returns the path and version of Envoy.
@@ -69,22 +121,16 @@ fn find(named: Option<&Path>) -> Result<(PathBuf, String), BenchError> {
     version.map(|version| (program.clone(), version)).ok_or_else(fail)
 }
 
-/// Adapts the documented configuration. It replaces the addresses, takes the key from a header, and
-/// adds an unchecked route and the application.
+/// The configuration for descriptors, with an unchecked route and the application.
 fn conf(
     front: SocketAddr,
     application: SocketAddr,
     node: SocketAddr,
 ) -> Result<String, BenchError> {
-    let socket = |at: SocketAddr| format!("{{ address: {}, port_value: {} }}", at.ip(), at.port());
     let plain = format!(
         "              - match: {{ path: \"/{PLAIN}\" }}\n                route: {{ cluster: application }}\n"
     );
-    let text = replaced(block(PAGE, "envoy.yaml")?, PAGE_FRONT, &socket(front))?;
-    let text = replaced(&text, PAGE_APPLICATION, &socket(application))?;
-    let text = replaced(&text, PAGE_NODE, &socket(node))?;
-    let text = replaced(&text, PAGE_ACTION, "")?;
-    let text = replaced(&text, PAGE_LAST_ACTION, &format!("{PAGE_LAST_ACTION}{ACTIONS}"))?;
+    let text = EnvoyFilter::Descriptors.conf(front, application, node)?;
     let text = replaced(&text, PAGE_ROUTE, &format!("{plain}{PAGE_ROUTE}"))?;
     let answering = format!(
         "  - name: application
@@ -109,7 +155,7 @@ fn conf(
                 direct_response: {{ status: 200, body: {{ inline_string: {PAGE_BODY:?} }} }}\n",
         socket(application)
     );
-    replaced(&text, "  clusters:\n", &format!("{answering}  clusters:\n"))
+    replaced(&text, PAGE_CLUSTERS, &format!("{answering}{PAGE_CLUSTERS}"))
 }
 
 #[cfg(test)]

@@ -21,8 +21,9 @@ const GATEWAY_CONNECTIONS_MAX: u64 = 256;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AddedOptions {
     /// Measure the CPU time per request instead: of nginx, HAProxy and Caddy with their node, beside
-    /// their built-in limiters and Redis. Run it under `scripts/nginx-module`
-    #[arg(long, conflicts_with_all = ["rate", "stage", "listener", "front", "envoy"])]
+    /// their built-in limiters and Redis. Run it under `scripts/nginx-module`. With `--front envoy`,
+    /// compare Envoy's `ext_proc` with its descriptors
+    #[arg(long, conflicts_with_all = ["rate", "stage", "listener"])]
     pub(crate) cpu: bool,
     /// With --cpu: CPUs of the gateways and their node, and of all else, such as `0:1` [default: anywhere]
     #[arg(long, requires = "cpu", value_name = "SERVER:CLIENT")]

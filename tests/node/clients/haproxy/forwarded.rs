@@ -11,7 +11,7 @@ use testkit::{Config, Fixture, Response, Stopwatch, wait_until};
 use super::spoe::{FIRST_RULE, LAST_RULE, PAGE, start, start_all};
 use crate::clients::proxy::{Proxy, block, installed, replaced};
 use crate::clients::site::{RIGHT_PASSWORD, WRONG_PASSWORD};
-use crate::clients::{Application, hostile};
+use crate::clients::{Application, hostile, proxies};
 
 const FAILURES: &str = "[[limit]]\nname = 'failures'\nrate = '2/h'\ncount = { status = [401] }\n";
 const FAILING: (&str, &str) = ("Answer-Status", "401");
@@ -213,4 +213,16 @@ fn a_token_goes_with_checks_and_reports() {
     let proxy =
         start(&program, node.address("spoe"), &Application::start(), &[("defaults\n", &global)]);
     assert_eq!([(); 3].map(|()| get(&proxy, &[FAILING]).status), [401, 401, 429]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn callers_count_apart_behind_proxies() {
+    for chain in proxies::CHAINS {
+        let rules = chain.lines("haproxy", "haproxy") + FIRST_RULE;
+        let edits =
+            [(FIRST_RULE, &*rules), ("gpc1_rate(10s)", "gpc1_rate(1h)"), ("lt 1000", "lt 3")];
+        let Some((proxy, node, _)) = start_all(&proxies::config(""), &edits) else { return };
+        chain.assert_also_without_node(&proxy, node);
+    }
 }

@@ -5,8 +5,8 @@ use testkit::{Config, HttpConnection, Node, free_port};
 use super::recipe::MODULE_PAGE;
 use super::recipe::Recipe::Module;
 use super::{ONE_WORKER, start, upstream};
-use crate::clients::Application;
 use crate::clients::proxy::{block, replaced};
+use crate::clients::{Application, proxies};
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
@@ -81,4 +81,15 @@ fn downloads_count_by_their_bytes() {
     };
     let get = |()| proxy.connection().request("GET", "/", &[("Answer-Bytes", "600")], b"").status;
     assert_eq!([(); 3].map(get), [200, 200, 429]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn callers_count_apart_behind_proxies() {
+    for chain in proxies::CHAINS {
+        let edits = [("http {", "http { rlnode_local_limit 3 1h;")];
+        let site = Module.run(&proxies::config(""), &chain.lines("nginx", "nginx"), &edits);
+        let Some((proxy, node, _)) = site else { return };
+        chain.assert_also_without_node(&proxy, node);
+    }
 }

@@ -20,6 +20,8 @@ pub(super) struct Backends {
     /// The limit of each key.
     pub(super) per_minute: u64,
     fleet: LocalCluster,
+    /// The same without rate limit headers, if a site needs that.
+    bare_fleet: Option<LocalCluster>,
     redis: Server,
     script_digest: String,
 }
@@ -38,24 +40,37 @@ impl Backends {
             // Only nginx calls the script, and it passes its own limit.
             BucketScript::new(digest, LoadLimit::DEFAULT.period_ms, LoadLimit::DEFAULT.burst)
         })?;
-        let fleet = LocalCluster::start(&LocalClusterConfig {
-            pins: options.pin.as_ref(),
-            program: options.rlnode.as_deref(),
-            nodes: NODES,
-            relay: None,
-            optional: &[OptionalListener::Spoe],
-            memory_mib: MEMORY_MIB,
-            cluster: "",
-            limits: &format!(
-                "[request]\nkey = 'header:X-Api-Key'\n\
+        let start_fleet = |top: &str| {
+            LocalCluster::start(&LocalClusterConfig {
+                pins: options.pin.as_ref(),
+                program: options.rlnode.as_deref(),
+                nodes: NODES,
+                relay: None,
+                optional: &[OptionalListener::Spoe, OptionalListener::Envoy],
+                memory_mib: MEMORY_MIB,
+                cluster: "",
+                limits: &format!(
+                    "{top}\n[request]\nkey = 'header:X-Api-Key'\n\
                  [[limit]]\nname = 'per-key'\nrate = '{per_minute}/min'\n"
-            ),
-        })?;
-        Ok(Self { per_minute, fleet, redis, script_digest })
+                ),
+            })
+        };
+        let fleet = start_fleet("")?;
+        let is_bare_needed = Site::EnvoyProcessorBare.is_chosen(options);
+        let bare_fleet = is_bare_needed.then(|| start_fleet("headers = 'none'")).transpose()?;
+        Ok(Self { per_minute, fleet, bare_fleet, redis, script_digest })
     }
 
     pub(super) fn node(&self) -> &LocalNode {
         &self.fleet.nodes()[GATEWAY_NODE]
+    }
+
+    /// The node that `site` asks.
+    pub(super) fn node_of(&self, site: Site) -> &LocalNode {
+        match &self.bare_fleet {
+            Some(fleet) if site == Site::EnvoyProcessorBare => &fleet.nodes()[GATEWAY_NODE],
+            _ => self.node(),
+        }
     }
 
     /// The lines with which nginx checks each request in Redis.
@@ -73,7 +88,7 @@ impl Backends {
     pub(super) fn cpu_ns(&self, site: Site) -> Result<u64, BenchError> {
         let pid = match site {
             Site::NginxRedis => self.redis.pid(),
-            _ => site.has_backend().then(|| self.node().pid()),
+            _ => site.has_backend().then(|| self.node_of(site).pid()),
         };
         pid.map_or(Ok(0), procfs::cpu_ns)
     }
@@ -84,6 +99,7 @@ impl Backends {
     /// Fails if one does not exit cleanly in time.
     pub(super) fn stop(self) -> Result<(), BenchError> {
         self.redis.stop()?;
+        self.bare_fleet.map_or(Ok(()), LocalCluster::stop)?;
         self.fleet.stop()
     }
 }

@@ -18,12 +18,13 @@ use backends::Backends;
 use sites::Site;
 
 const PACED_REQUESTS_PER_S: u64 = 1_500;
-const GOALS: [(&str, Site, Traffic, f64); 5] = [
+const GOALS: [(&str, Site, Traffic, f64); 6] = [
     ("module, saturated", Site::NginxModule, Traffic::Saturated, 1.3),
     ("module, 1,500/s", Site::NginxModule, Traffic::Paced, 1.8),
     ("module, flood", Site::NginxModule, Traffic::Flood, 1.5),
     ("Lua, saturated", Site::NginxLua, Traffic::Saturated, 2.2),
     ("SPOE, saturated", Site::HaproxySpoe, Traffic::Saturated, 2.0),
+    ("ext_proc, no headers, saturated", Site::EnvoyProcessorBare, Traffic::Saturated, 1.3),
 ];
 
 /// Runs the benchmark.
@@ -82,7 +83,7 @@ fn compare(
     application: &GatewayProcess,
 ) -> Result<Vec<Row>, BenchError> {
     let mut turns = Vec::new();
-    for site in Site::ALL {
+    for site in Site::ALL.into_iter().filter(|it| it.is_chosen(options)) {
         if traffic == Traffic::Saturated || site.has_rival() {
             let gateway = site.start(options, backends, application)?;
             turns.push((Row::new(site, traffic, gateway.version.clone()), gateway));
@@ -106,7 +107,9 @@ fn measure(
     round: u64,
 ) -> Result<RequestCpu, BenchError> {
     let Row { site, traffic, .. } = *row;
-    let target = if site.has_backend() { gateway.checked("items?page=2") } else { gateway.plain() };
+    // Without headers, only the flood shows that the node decides.
+    let has_headers = site.has_backend() && site != Site::EnvoyProcessorBare;
+    let target = if has_headers { gateway.checked("items?page=2") } else { gateway.plain() };
     let connections = to_usize(options.connections);
     let checks_per_s = (traffic == Traffic::Paced).then_some(PACED_REQUESTS_PER_S);
     let shape = Shape { connections, window: 1, checks: 1, checks_per_s };
@@ -182,7 +185,7 @@ impl CpuReport {
             connections: options.connections,
             keys: options.keys,
             phase_seconds: options.phase.as_secs_f64(),
-            goals: GOALS.map(goal).into(),
+            goals: GOALS.into_iter().filter(|it| it.1.is_chosen(options)).map(goal).collect(),
             rows,
         }
     }
@@ -202,7 +205,8 @@ impl Report for CpuReport {
         let Self { machine, rlnode, connections, keys, phase_seconds, rows, goals } = self;
         let method = format!(
             "rlnode {rlnode} on {machine}\n{connections} connections for {keys} keys; medians of \
-             phases of {phase_seconds} s; ratios to the built-in limiter, or else to none"
+             phases of {phase_seconds} s; ratios to the built-in limiter or to descriptors, or \
+             else to none"
         );
         let costs = Table::of(rows.iter().filter(|it| it.traffic == Traffic::Saturated))
             .label("gateway", |it| it.gateway.clone())

@@ -13,7 +13,8 @@ use serde::Serialize;
 
 use super::backends::Backends;
 use crate::command::added::AddedOptions;
-use crate::command::added::gateway::{GatewayProcess, PAGE_BODY};
+use crate::command::added::envoy::{self, EnvoyFilter};
+use crate::command::added::gateway::{GatewayKind, GatewayProcess, PAGE_BODY};
 use crate::command::added::recipe::{block, front_server, replaced};
 use crate::server::nginx;
 
@@ -55,10 +56,15 @@ pub(super) enum Site {
     HaproxySpoe,
     Caddy,
     CaddyRecipe,
+    Envoy,
+    EnvoyDescriptors,
+    EnvoyProcessor,
+    /// Its node has `headers = "none"`, and so needs no response.
+    EnvoyProcessorBare,
 }
 
 impl Site {
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 15] = [
         Self::Nginx,
         Self::NginxLimitReq,
         Self::NginxModule,
@@ -70,11 +76,20 @@ impl Site {
         Self::HaproxySpoe,
         Self::Caddy,
         Self::CaddyRecipe,
+        Self::Envoy,
+        Self::EnvoyDescriptors,
+        Self::EnvoyProcessor,
+        Self::EnvoyProcessorBare,
     ];
+
+    /// Envoy is no system package, and so has a run of its own.
+    pub(super) fn is_chosen(self, options: &AddedOptions) -> bool {
+        (self.unlimited() == Self::Envoy) == (options.front == GatewayKind::Envoy)
+    }
 
     pub(super) fn limiter(self) -> &'static str {
         match self {
-            Self::Nginx | Self::Haproxy | Self::Caddy => "none",
+            Self::Nginx | Self::Haproxy | Self::Caddy | Self::Envoy => "none",
             Self::NginxLimitReq => "limit_req",
             Self::NginxModule => "module",
             Self::NginxLua => "Lua",
@@ -83,6 +98,9 @@ impl Site {
             Self::HaproxyStickTable => "stick table",
             Self::HaproxySpoe => "SPOE",
             Self::CaddyRecipe => "forward_auth",
+            Self::EnvoyDescriptors => "descriptors",
+            Self::EnvoyProcessor => "ext_proc",
+            Self::EnvoyProcessorBare => "ext_proc, no headers",
         }
     }
 
@@ -97,10 +115,14 @@ impl Site {
             | Self::NginxRedis => Self::Nginx,
             Self::Haproxy | Self::HaproxyStickTable | Self::HaproxySpoe => Self::Haproxy,
             Self::Caddy | Self::CaddyRecipe => Self::Caddy,
+            Self::Envoy
+            | Self::EnvoyDescriptors
+            | Self::EnvoyProcessor
+            | Self::EnvoyProcessorBare => Self::Envoy,
         }
     }
 
-    /// What this recipe is compared with: the gateway's own limiter, if it has one.
+    /// What this recipe is compared with: the gateway's own limiter, if it has one, or descriptors.
     pub(super) fn base(self) -> Option<Self> {
         match self {
             Self::NginxModule | Self::NginxLua | Self::NginxAuthRequest | Self::NginxRedis => {
@@ -108,13 +130,14 @@ impl Site {
             }
             Self::HaproxySpoe => Some(Self::HaproxyStickTable),
             Self::CaddyRecipe => Some(Self::Caddy),
+            Self::EnvoyProcessor | Self::EnvoyProcessorBare => Some(Self::EnvoyDescriptors),
             _ => None,
         }
     }
 
     /// Whether it asks a node or Redis.
     pub(super) fn has_backend(self) -> bool {
-        self.base().is_some()
+        self.base().is_some() || self == Self::EnvoyDescriptors
     }
 
     /// Whether it is one of several limiters of its gateway.
@@ -144,6 +167,16 @@ impl Site {
                 folder.write("forward.conf", HAPROXY_SPOE)?;
                 folder.write("haproxy.cfg", &self.haproxy_conf(backends, front, application)?)?;
                 spawn("haproxy", "-v", &["-db", "-f", "haproxy.cfg"], &folder, cpus)?
+            }
+            Self::Envoy => {
+                let filter = match self {
+                    Self::Envoy => EnvoyFilter::None,
+                    Self::EnvoyDescriptors => EnvoyFilter::Descriptors,
+                    _ => EnvoyFilter::Processor,
+                };
+                let conf =
+                    filter.conf(front, application, backends.node_of(self).listeners.envoy)?;
+                envoy::spawn(options.envoy.as_deref(), &folder, cpus, &conf)?
             }
             _ => {
                 folder.write(

@@ -1,8 +1,7 @@
-//! Runs the configuration from `docs/connect/envoy.md` in real Envoy.
+//! The older recipe, with Envoy's rate limit filter.
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -11,27 +10,22 @@ use testkit::http::request_bytes;
 use testkit::time::PATIENCE;
 use testkit::{Config, Fixture, HttpConnection, Node, wait_until};
 
-use super::flood::assert_flood_is_limited;
-use super::proxy::{Proxy, replaced};
-use super::site::{
+use super::{LISTEN, PAGE, address_of, block, program};
+use crate::clients::flood::assert_flood_is_limited;
+use crate::clients::proxy::{self, Proxy, RECIPES_0_6, replaced};
+use crate::clients::site::{
     NO_HEADER, PER_HOST, assert_limits_by_host, assert_no_refusal_is_stored,
     assert_repeated_key_gains_nothing, assert_site_is_unchanged, assert_stall_is_brief,
 };
-use super::{Application, downloaded, flood, free_port};
-
-const PAGE: &str = include_str!("../../../docs/connect/envoy.md");
+use crate::clients::{Application, flood, free_port};
 
 /// The documented rate limit actions for the client's address.
 const ADDRESS: &str = r#"                  - actions:
                     - remote_address: {}
                     - request_headers: { header_name: ":authority", descriptor_key: ":authority", skip_if_absent: true }
+                    - request_headers: { header_name: ":method", descriptor_key: method }
+                    - request_headers: { header_name: ":path", descriptor_key: path, skip_if_absent: true }
 "#;
-const LISTEN: &str = "envoy = \"127.0.0.1:0\"\n";
-
-#[track_caller]
-fn block(language: &str, name: &str) -> &'static str {
-    super::proxy::block(PAGE, language, name)
-}
 
 #[track_caller]
 fn start(program: &Path, node: &str, application: &Application, denies: bool) -> Proxy {
@@ -47,21 +41,10 @@ fn start_with(
     denies: bool,
     change: impl Fn(String) -> String,
 ) -> Proxy {
-    let port = free_port();
-    let socket = |port: u16| format!("{{ address: 127.0.0.1, port_value: {port} }}");
-    let pairs = [
-        (&*socket(10_000), &*socket(port)),
-        (&socket(8080), &socket(application.address.port())),
-        (&format!("socket_address: {}", socket(7481)), node),
-        ("failure_mode_deny: false", &format!("failure_mode_deny: {denies}")),
-    ];
-    let conf = change(replaced(block("yaml", "envoy.yaml"), &pairs));
-    Proxy::start(port, &[("envoy.yaml", &conf)], |_| {
-        let mut command = Command::new(program);
-        command.args(["-c", "envoy.yaml", "--concurrency", "1", "--disable-hot-restart"]);
-        command.args(["--log-level", "warning", "--file-flush-interval-msec", "100"]);
-        command
-    })
+    let (_, clusters) = block("yaml", "envoy.yaml").split_once("  clusters:").expect("clusters");
+    let conf = format!("{}  clusters:{clusters}", block("yaml", "descriptors"));
+    let mode = ("failure_mode_deny: false", &*format!("failure_mode_deny: {denies}"));
+    super::start(program, &change(replaced(&conf, &[mode])), node, application)
 }
 
 fn config(listen: &str) -> Config {
@@ -71,21 +54,6 @@ fn config(listen: &str) -> Config {
         file.replace("unit = \"bytes\"\nrate = \"1000/h\"", "unit = \"bytes\"\nrate = \"1000/w\"");
     let limits = &file[file.find("[[limit]]").expect("the limits come after the listeners")..];
     Config::new(limits).listen(&format!("envoy = {listen}\n"))
-}
-
-fn address_of(node: &Node) -> String {
-    let status = node.status();
-    let listeners = status["doors"].as_array().expect("listeners").clone();
-    let listener =
-        listeners.into_iter().find(|listener| listener["door"] == "envoy").expect("the listener");
-    let tcp =
-        listener["addresses"].as_array().expect("addresses").iter().filter_map(|it| it.as_str());
-    let tcp = tcp.filter_map(|it| it.parse::<SocketAddr>().ok()).next().expect("an address");
-    format!("socket_address: {{ address: 127.0.0.1, port_value: {} }}", tcp.port())
-}
-
-pub(super) fn program() -> Option<std::path::PathBuf> {
-    downloaded("venv/lib/*/site-packages/envoy/_bin/envoy", "Envoy")
 }
 
 /// Five requests pass and the rest get 429. Each documented header appears once, and no denied
@@ -413,7 +381,8 @@ fn envoy_asks_over_tls_with_a_token() {
         block("yaml", "tls").replace("/etc/envoy", &node.fixture().folder().to_string_lossy());
     for (token, statuses) in [("wrong", [0, 0, 110]), (&token, [100, 10, 0])] {
         let service = "cluster_name: rlnode }\n";
-        let with_token = service.to_owned() + &block("yaml", "token").replace("TOKEN", token);
+        let with_token =
+            service.to_owned() + "  " + &block("yaml", "token").replace("TOKEN", token);
         let change = |conf: String| conf.replace(service, &with_token) + &tls;
         let envoy = start_with(&program, &address_of(&node), &application, true, change);
         assert_eq!(flood(envoy.address, "/page", 110).0, statuses, "{}", envoy.log.text());
@@ -518,4 +487,24 @@ fn no_cache_may_store_a_refusal() {
     let node = Node::start(&config("\"127.0.0.1:0\""));
     let envoy = start(&program, &address_of(&node), &Application::start(), true);
     assert_no_refusal_is_stored(&envoy, node, 500);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_limit_on_a_path_holds() {
+    let Some(program) = program() else { return };
+    let node = three_an_hour("GET /search");
+    let envoy = start(&program, &address_of(&node), &Application::start(), true);
+    assert_eq!(flood(envoy.address, "/search?q=1", 5).0, [3, 2, 0]);
+    assert_eq!(flood(envoy.address, "/", 5).0, [5, 0, 0]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_recipe_of_the_last_release_limits() {
+    let Some(program) = program() else { return };
+    let node = Node::start(&config("\"127.0.0.1:0\""));
+    let conf = proxy::block(RECIPES_0_6, "yaml", "envoy.yaml");
+    let envoy = super::start(&program, conf, &address_of(&node), &Application::start());
+    assert_eq!(envoy.flood(8).0, [5, 3, 0], "{}", envoy.log.text());
 }
