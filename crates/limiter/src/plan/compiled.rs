@@ -1,6 +1,6 @@
 //! The plan: an immutable set of compiled limits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -21,6 +21,8 @@ use crate::model::{
 #[derive(Debug)]
 pub struct Plan {
     limits: Vec<Limit>,
+    /// Indices into `limits`. A file may have settings for tens of thousands.
+    by_name: BTreeMap<String, usize>,
     /// See [`Self::rules`] for the order.
     pub(super) rules: Vec<Rule>,
     /// The [block logs](super::lockout), in the order of their limits.
@@ -59,8 +61,10 @@ impl Plan {
     pub fn compile(limits: Vec<Limit>, unmatched: Unmatched) -> Result<Self, PlanError> {
         let (rules, matcher) = compile(&limits)?;
         let by_number = (0..rules.len()).map(|at| RuleIndex::try_from(at).ok()).collect();
+        let by_name = limits.iter().enumerate().map(|(at, it)| (it.name.clone(), at)).collect();
         Ok(Self {
             limits,
+            by_name,
             rules,
             block_logs: Vec::new(),
             by_number,
@@ -159,8 +163,7 @@ impl Plan {
     }
 
     pub(super) fn limit_index(&self, name: &str) -> Result<usize, String> {
-        let index = self.limits.iter().position(|limit| limit.name == name);
-        index.ok_or_else(|| format!("there is no limit `{name}`"))
+        self.by_name.get(name).copied().ok_or_else(|| format!("there is no limit `{name}`"))
     }
 
     /// The rules of the limit at `index`, for a change of their settings.

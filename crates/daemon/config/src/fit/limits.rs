@@ -40,6 +40,8 @@ struct Part {
     fit: QuotaFit,
     /// Its rate is slow, or it has an endpoint, a queue, a lockout or `count`.
     is_strict: bool,
+    /// It is an override with an endpoint of its own, such as a login within a site.
+    has_own_endpoint: bool,
     /// Only a token or leaky bucket follows `when_late`.
     is_bucket: bool,
 }
@@ -58,9 +60,9 @@ enum Lateness {
     Denied,
     /// Those that are not strict.
     Fitted,
-    /// The file asks for it, so those with a quick refill do, even on an endpoint.
+    /// The file asks for it, so those with a quick refill do, even on the limit's endpoint.
     Quick,
-    /// The file asks for it although all are slow, so it means the limit's own.
+    /// The file asks for it although none is such a bucket, so it means the limit's own.
     Own,
 }
 
@@ -77,7 +79,7 @@ impl Part {
         match lateness {
             Lateness::Denied => self.fit.overdraft,
             Lateness::Fitted if !self.is_strict => self.fit.overdraft,
-            Lateness::Quick if self.fit.refills_quickly => at_least_one,
+            Lateness::Quick if self.fit.refills_quickly && !self.has_own_endpoint => at_least_one,
             Lateness::Own if self.place == Place::Limit => at_least_one,
             Lateness::Fitted | Lateness::Quick | Lateness::Own => 0,
         }
@@ -101,7 +103,8 @@ fn parts_of(parsed: &ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) -
         let is_strict =
             are_all_strict || has_endpoint(selector) || is_queue || !fit.refills_quickly;
         let is_bucket = BucketFit::of(quota).is_some();
-        parts.push(Part { place, written, fit, is_strict, is_bucket });
+        let has_own_endpoint = matches!(place, Place::Override(_)) && has_endpoint(selector);
+        parts.push(Part { place, written, fit, is_strict, has_own_endpoint, is_bucket });
     };
     let written = parsed.overdraft.written();
     add(Place::Limit, &limit.quota, &limit.selector, None);

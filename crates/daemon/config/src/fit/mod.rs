@@ -192,7 +192,8 @@ pub(crate) fn overdraft_warning(
 pub(crate) fn slow_rows_warning(rule: &Rule) -> Option<String> {
     let is_slow = |quota: &Quota| BucketFit::of(quota).is_some_and(|it| !it.suits_when_late());
     let passes_late = |plan: &CustomerPlan| rule.leeway_of_plan(plan).when_late == WhenLate::Allow;
-    if is_slow(rule.quota()) {
+    // The file has then asked for that itself.
+    if is_slow(rule.quota()) && rule.leeway().when_late == WhenLate::Allow {
         return None;
     }
     let plan = rule.customers()?.plans().iter().find(|it| is_slow(&it.quota) && passes_late(it))?;

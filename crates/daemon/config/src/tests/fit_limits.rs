@@ -99,7 +99,7 @@ fn each_override_and_plan_is_fitted_alone_and_no_strict_one_passes_late() {
         (login, "rate = '60/min'", "6 late, 0"),
         (login, "unlimited = true", "6 late evict, 0 evict"),
         (&format!("when_late = 'deny';{login}"), "rate = '60/min'", "6, 4"),
-        (&format!("when_late = 'allow';{login}"), "rate = '60/min'", "6 late, 4 late"),
+        (&format!("when_late = 'allow';{login}"), "rate = '60/min'", "6 late, 0"),
         (&format!("when_late = 'allow';{login}"), "rate = '20/min'", "6 late, 0"),
         (plan, "rate = '1000/min'", "6 late evict, 8 late"),
         (plan, "rate = '100/h'", "6 late evict, 0"),
