@@ -29,3 +29,7 @@ jq -e '. as [$policy, $grant] | $policy.spec.extProc[0].backendRefs[0] as $servi
     | $grant.spec.from[0].namespace == $policy.metadata.namespace
     and $grant.metadata.namespace == $service.namespace
     and $grant.spec.to[0].name == $service.name' envoy-gateway.json >/dev/null
+
+claim "the keep-alive's timeout is below its interval, as Envoy Gateway requires"
+jq -e '.[0].spec.extProc[0].backendSettings.http2.connectionKeepalive
+    | map_values(rtrimstr("s") | tonumber) | .timeout < .interval' envoy-gateway.json >/dev/null

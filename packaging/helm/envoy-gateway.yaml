@@ -16,7 +16,7 @@ spec:
         timeout: { tcp: { connectTimeout: 5s } }
         # Without these two, a flood switches the limits off.
         circuitBreaker: { maxParallelRequests: 1000000, maxPendingRequests: 1000000 }
-        http2: { maxConcurrentStreams: 256, connectionKeepalive: { interval: 1s, timeout: 5s } }
+        http2: { maxConcurrentStreams: 256, connectionKeepalive: { interval: 6s, timeout: 5s } }
         # Requests skip a frozen node, instead of each waiting for the timeout.
         healthCheck:
           panicThreshold: 0

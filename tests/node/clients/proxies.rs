@@ -89,7 +89,14 @@ impl Chain {
         assert!(faults.is_empty(), "{self:?}:\n{}", faults.join("\n"));
     }
 
-    /// Asserts the same without the node. The local failure mode must allow three requests too.
+    /// Asserts that a caller cannot forge an address if the balancer's own entry is unreadable.
+    #[track_caller]
+    pub(super) fn assert_unreadable_entry_gains_nothing(proxy: &Proxy) {
+        Self { has_cdn: false }.assert_logins(proxy, &[Caller::Joined("unknown")]);
+    }
+
+    /// Asserts that callers count apart with and without the node. The local failure mode must
+    /// allow three requests too.
     #[track_caller]
     pub(super) fn assert_also_without_node(self, proxy: &Proxy, node: Node) {
         self.assert_callers_count_apart(proxy);

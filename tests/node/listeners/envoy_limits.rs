@@ -284,13 +284,13 @@ fn a_budget_with_always_charge_runs_out_whatever_the_request_costs() {
 }
 
 #[test]
-fn always_charge_stops_at_an_empty_bucket_and_charges_a_shadow_alike() {
+fn always_charge_spares_only_retries_and_charges_a_shadow_alike() {
     for settings in ["", "shadow = true"] {
         let (node, mut client) = charging(settings);
-        for _ in 0..9 {
-            ask(&mut client, &[user("alice").with_hits(70)]);
+        for cost in [280, 70, 1, 1, 1, 70] {
+            ask(&mut client, &[user("alice").with_hits(cost)]);
         }
         let charged = node.metrics().sum("rlnode_units_total", &[("limit", "user")]);
-        assert_eq!(charged, 5 * 70, "{settings}");
+        assert_eq!(charged, 280 + 2 * 70, "{settings}");
     }
 }

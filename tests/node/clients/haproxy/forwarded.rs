@@ -223,6 +223,7 @@ fn callers_count_apart_behind_proxies() {
         let edits =
             [(FIRST_RULE, &*rules), ("gpc1_rate(10s)", "gpc1_rate(1h)"), ("lt 1000", "lt 3")];
         let Some((proxy, node, _)) = start_all(&proxies::config(""), &edits) else { return };
+        proxies::Chain::assert_unreadable_entry_gains_nothing(&proxy);
         chain.assert_also_without_node(&proxy, node);
     }
 }

@@ -27,6 +27,8 @@ pub(crate) const REQUEST: Schema<()> = Schema {
 pub(crate) const OWN_ATTRIBUTES_MAX: usize = ATTRIBUTES_MAX - BUILT_IN_ATTRIBUTES.len();
 /// These mean something else in a key template, or to the matcher.
 pub(crate) const RESERVED_NAMES: [&str; 3] = ["key", "endpoint", "path-ignores"];
+/// The widest private network is `fc00::/7`.
+const PROXY_PREFIX_MIN: u8 = 7;
 
 /// Reads the table, if the file has it.
 pub(crate) fn read_request(
@@ -62,12 +64,12 @@ pub(crate) fn read_request(
 
 fn read_proxies(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> TrustedProxies {
     let networks = NETWORKS.take(section, "trusted_proxies", problems);
-    if let Some(everybody) = networks.iter().find(|it| it.get_ref().prefix == 0) {
+    if let Some(wide) = networks.iter().find(|it| it.get_ref().prefix < PROXY_PREFIX_MIN) {
         let message = format!(
-            "`{}` would let every caller choose its address; list only the networks of your proxies",
-            everybody.get_ref()
+            "`{}` would let strangers choose their address; list only the networks of your proxies",
+            wide.get_ref()
         );
-        problems.add(&everybody.span(), message);
+        problems.add(&wide.span(), message);
     }
     TrustedProxies::new(networks.into_iter().map(Spanned::into_inner))
 }
@@ -127,5 +129,22 @@ fn check_name(name: &str) -> Result<(), String> {
         Err(format!("the attribute name {shown} is not 1 to {ATTRIBUTE_NAME_BYTES_MAX} bytes"))
     } else {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{HostContext, parse};
+
+    #[test]
+    fn a_proxy_may_have_any_private_network_but_no_wider_one() {
+        let host = HostContext { name: "a".into(), environment: Default::default() };
+        for (network, is_valid) in [("fc00::/7", true), ("128.0.0.0/2", false), ("::/0", false)] {
+            let file = format!(
+                "request.trusted_proxies = '{network}'\nlimit = [{{ name = 'a', rate = '1/s' }}]"
+            );
+            let read = parse(file.as_bytes(), "f.toml".as_ref(), &host);
+            assert_eq!(read.is_ok(), is_valid, "{network}");
+        }
     }
 }

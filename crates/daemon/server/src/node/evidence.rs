@@ -1,7 +1,6 @@
 //! Notes what the checks carry, so that the daemon can find the rules that lack something.
 //!
-//! It inspects only the first few forwarded requests of each second. Any other check pays one read
-//! of a flag.
+//! It inspects at most a few checks in each second. Any other check only reads flags.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,26 +9,26 @@ use limiter::Request;
 use parking_lot::Mutex;
 use wire::forwarded::{RawRequest, RequestReader};
 
-/// The size of a full sample. Health checks alone do not fill one in a second.
+/// The forwarded requests that are inspected in a second.
 const SAMPLE_LEN: u64 = 8;
-/// Health checks ask for at most this many paths, such as for readiness, liveness and metrics.
-const PROBED_PATHS_MAX: usize = 3;
+/// Health checks are fewer than this in any second.
+const PROBES_PER_SECOND_MAX: u64 = SAMPLE_LEN;
+/// They ask for at most this many targets, such as for readiness, liveness and metrics.
+const PROBED_TARGETS_MAX: usize = 3;
+/// Fewer other checks may be those of a scanner at night.
+const VISITS_MIN: u64 = 50;
 
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
     has_endpoints: AtomicBool,
+    /// The checks since the start cannot all have been health checks.
+    has_visitors: AtomicBool,
+    probes: Mutex<Probes>,
     is_sample_full: AtomicBool,
-    inspected: Mutex<Inspected>,
+    sample: Mutex<RequestSample>,
 }
 
-#[derive(Debug, Default)]
-struct Inspected {
-    sample: RequestSample,
-    probed_paths: ArrayVec<Vec<u8>, PROBED_PATHS_MAX>,
-    has_visitors: bool,
-}
-
-/// Counts of some forwarded requests.
+/// Counts of one second's first forwarded requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RequestSample {
     pub(crate) requests: u64,
@@ -37,6 +36,17 @@ pub(crate) struct RequestSample {
     pub(crate) relayed: u64,
     /// The gateway has added their key.
     pub(crate) with_added_key: u64,
+    /// Further requests, which were refused because Envoy sent no address.
+    pub(crate) without_address: u64,
+}
+
+/// The checks so far, while they may be health checks.
+#[derive(Debug, Default)]
+struct Probes {
+    targets: ArrayVec<Vec<u8>, PROBED_TARGETS_MAX>,
+    checks_this_second: u64,
+    /// The checks that were certainly none.
+    visits: u64,
 }
 
 impl Evidence {
@@ -45,6 +55,9 @@ impl Evidence {
     pub(super) fn note_checks(&self, checks: &[Request<'_>]) {
         if !self.has_endpoints() && checks.iter().any(|it| !it.endpoint.is_empty()) {
             self.has_endpoints.store(true, Ordering::Relaxed);
+        }
+        if !self.has_visitors.load(Ordering::Relaxed) {
+            checks.iter().for_each(|check| self.note_target(check.endpoint));
         }
     }
 
@@ -55,46 +68,52 @@ impl Evidence {
         }
     }
 
+    pub(crate) fn note_missing_address(&self) {
+        self.sample.lock().without_address += 1;
+    }
+
     /// Whether any check since the start has had an endpoint.
     pub(crate) fn has_endpoints(&self) -> bool {
         self.has_endpoints.load(Ordering::Relaxed)
     }
 
-    /// Whether the forwarded requests since the start cannot all have been health checks.
-    pub(crate) fn has_visitors(&self) -> bool {
-        self.inspected.lock().has_visitors
+    /// Whether the node may have had little but health checks since its start.
+    pub(crate) fn has_only_health_checks(&self) -> bool {
+        !self.has_visitors.load(Ordering::Relaxed) && !self.probes.lock().targets.is_empty()
     }
 
     /// Returns the sample, and begins the next. The daemon calls this once a second.
     pub(crate) fn take_sample(&self) -> RequestSample {
-        let mut inspected = self.inspected.lock();
+        self.probes.lock().checks_this_second = 0;
+        let mut sample = self.sample.lock();
         self.is_sample_full.store(false, Ordering::Relaxed);
-        std::mem::take(&mut inspected.sample)
+        std::mem::take(&mut sample)
     }
 
     #[cold]
     fn inspect(&self, reader: &RequestReader, request: &RawRequest<'_>) {
         self.has_endpoints.store(true, Ordering::Relaxed);
+        self.note_target(&[request.method, request.target].join(&b' '));
         let is_relayed = reader.trusted_proxies.hides_caller(request);
-        let mut inspected = self.inspected.lock();
-        inspected.sample.requests += 1;
-        inspected.sample.relayed += u64::from(is_relayed);
-        inspected.sample.with_added_key += u64::from(request.has_added_key());
-        let is_full = inspected.sample.requests >= SAMPLE_LEN;
-        self.is_sample_full.store(is_full, Ordering::Relaxed);
-        if !inspected.has_visitors {
-            inspected.has_visitors = is_full || !inspected.add_probe(request);
-        }
+        let mut sample = self.sample.lock();
+        sample.requests += 1;
+        sample.relayed += u64::from(is_relayed);
+        sample.with_added_key += u64::from(request.has_added_key());
+        self.is_sample_full.store(sample.requests >= SAMPLE_LEN, Ordering::Relaxed);
     }
-}
 
-impl Inspected {
-    /// Returns `false` if `request` cannot be one more health check.
-    fn add_probe(&mut self, request: &RawRequest<'_>) -> bool {
-        if !matches!(request.method, b"GET" | b"HEAD" | b"OPTIONS") {
-            return false;
+    /// `target` begins with the method.
+    #[cold]
+    fn note_target(&self, target: &[u8]) {
+        let reads =
+            ["GET ", "HEAD ", "OPTIONS "].iter().any(|it| target.starts_with(it.as_bytes()));
+        let mut probes = self.probes.lock();
+        let is_known = probes.targets.iter().any(|it| it == target);
+        let is_probe = is_known || (reads && probes.targets.try_push(target.to_vec()).is_ok());
+        probes.visits += u64::from(!is_probe);
+        probes.checks_this_second += 1;
+        if probes.visits >= VISITS_MIN || probes.checks_this_second >= PROBES_PER_SECOND_MAX {
+            self.has_visitors.store(true, Ordering::Relaxed);
         }
-        let path = request.path().to_vec();
-        self.probed_paths.contains(&path) || self.probed_paths.try_push(path).is_ok()
     }
 }

@@ -16,6 +16,8 @@ pub(crate) struct Finding {
 pub enum FindingKind {
     /// Callers count under the address of a proxy.
     ProxyAddress,
+    /// Envoy does not send the caller's address.
+    NoAddress,
     /// No check is a forwarded request.
     NotForwarded,
     /// No check has an endpoint.
@@ -29,8 +31,9 @@ pub enum FindingKind {
 }
 
 impl FindingKind {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::ProxyAddress,
+        Self::NoAddress,
         Self::NotForwarded,
         Self::NoEndpoint,
         Self::NoResponses,
@@ -42,6 +45,7 @@ impl FindingKind {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::ProxyAddress => "proxy_address",
+            Self::NoAddress => "no_address",
             Self::NotForwarded => "not_forwarded",
             Self::NoEndpoint => "no_endpoint",
             Self::NoResponses => "no_responses",

@@ -11,6 +11,7 @@ pub(super) struct Alarm {
     wrong_since_ns: Option<u64>,
     symptoms: u64,
     last_symptom_ns: u64,
+    is_due: bool,
     has_warned: bool,
 }
 
@@ -21,13 +22,16 @@ impl Alarm {
             self.last_symptom_ns = now_ns;
         }
         self.wrong_since_ns = is_wrong.then(|| self.wrong_since_ns.unwrap_or(now_ns));
-        let is_due = self.wrong_since_ns.is_some_and(|ns| now_ns.saturating_sub(ns) >= PATIENCE_NS);
-        is_due && now_ns.saturating_sub(self.last_symptom_ns) < QUIET_NS
+        let since_ns = self.wrong_since_ns.unwrap_or(now_ns);
+        self.is_due = now_ns.saturating_sub(since_ns) >= PATIENCE_NS;
+        // One burst is no steady fault. A few callers may have hung up before their responses.
+        let has_recurred = self.last_symptom_ns.saturating_sub(since_ns) >= PATIENCE_NS / 2;
+        self.is_due && has_recurred && now_ns.saturating_sub(self.last_symptom_ns) < QUIET_NS
     }
 
-    /// Returns `true` only the first time.
+    /// Returns `true` once, when the fault has lasted. The log also warns of one that did not recur.
     pub(super) fn take_warning(&mut self) -> bool {
-        !std::mem::replace(&mut self.has_warned, true)
+        self.is_due && !std::mem::replace(&mut self.has_warned, true)
     }
 }
 

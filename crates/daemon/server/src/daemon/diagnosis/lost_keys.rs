@@ -17,6 +17,10 @@ use crate::node::skips::keyed_checks;
 
 /// Fewer checks a minute come and go by chance.
 const PER_MINUTE_MIN: u64 = 20;
+/// A key is not usual before so many checks have had it.
+const KEYED_MIN: u64 = 50;
+/// A rolling change of the gateways or callers may take this long to remove the key from all checks.
+const ROLLOUT_NS: u64 = 10 * PATIENCE_NS;
 
 #[derive(Default)]
 pub(super) struct LostKeys {
@@ -52,7 +56,8 @@ impl LostKeys {
             found.add(FindingKind::MissingAttribute, &limits, |limits| {
                 format!(
                     "checks skip {limits}, because they have stopped bringing `{}`; send that \
-                     value again, or correct its name in `[request]` or in the gateway",
+                     value again, or correct its name in `[request]` or in the gateway; if it is \
+                     optional, list it under `present`",
                     escaped(field)
                 )
             });
@@ -78,17 +83,18 @@ struct KeyHistory {
     skipped_total: u64,
     keyed: RecentRate,
     skipped: RecentRate,
-    last_key: Option<LastKey>,
+    /// The traffic when a check last had the key.
+    last_keyed: Option<Traffic>,
+    /// The same when most checks last had it, unless it has long been optional since.
+    last_usual: Option<Traffic>,
+    is_lost: bool,
 }
 
-/// The traffic of a limit when a check last had its key.
-struct LastKey {
+#[derive(Clone, Copy)]
+struct Traffic {
     at_ns: u64,
     keyed_per_minute: u64,
     skipped_per_minute: u64,
-    /// Whether most checks had the key, and those were more than a few.
-    was_usual: bool,
-    is_lost: bool,
 }
 
 impl KeyHistory {
@@ -106,26 +112,27 @@ impl KeyHistory {
             return;
         }
         let keyed_per_minute = self.keyed.per_minute();
-        self.last_key = Some(LastKey {
-            at_ns: now_ns,
-            keyed_per_minute,
-            skipped_per_minute,
-            was_usual: keyed_per_minute >= self.skipped.per_minute().max(PER_MINUTE_MIN),
-            is_lost: false,
-        });
+        self.last_keyed = Some(Traffic { at_ns: now_ns, keyed_per_minute, skipped_per_minute });
+        let is_usual = keyed_per_minute >= self.skipped.per_minute().max(PER_MINUTE_MIN);
+        if is_usual && keyed_total >= KEYED_MIN {
+            self.last_usual = self.last_keyed;
+        }
+        self.last_usual.take_if(|it| now_ns.saturating_sub(it.at_ns) > ROLLOUT_NS);
     }
 
     /// Returns whether the key is lost. A reload has changed its source at `edited_ns`.
     fn poll_loss(&mut self, now_ns: u64, edited_ns: Option<u64>) -> bool {
-        let Some(last) = &mut self.last_key else { return false };
-        let is_missed = last.was_usual || edited_ns.is_some_and(|ns| ns >= last.at_ns);
-        if !is_missed || now_ns.saturating_sub(last.at_ns) < PATIENCE_NS {
+        let was_lost = std::mem::take(&mut self.is_lost);
+        let Some(last) = self.last_keyed else { return false };
+        if now_ns.saturating_sub(last.at_ns) < PATIENCE_NS {
             return false;
         }
-        let new_skips = self.skipped.per_minute().saturating_sub(last.skipped_per_minute);
+        let is_edited = edited_ns.is_some_and(|ns| ns >= last.at_ns);
+        let Some(before) = is_edited.then_some(last).or(self.last_usual) else { return false };
+        let new_skips = self.skipped.per_minute().saturating_sub(before.skipped_per_minute);
         // A loss stays one when the traffic fades in the evening.
-        let has_replaced_keys = last.is_lost || 2 * new_skips >= last.keyed_per_minute;
-        last.is_lost = has_replaced_keys && new_skips >= PER_MINUTE_MIN;
-        last.is_lost
+        let has_replaced_keys = was_lost || 2 * new_skips >= before.keyed_per_minute;
+        self.is_lost = has_replaced_keys && new_skips >= PER_MINUTE_MIN;
+        self.is_lost
     }
 }

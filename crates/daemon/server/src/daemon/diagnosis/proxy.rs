@@ -8,7 +8,7 @@ use super::{CHECKS_MIN, Found, Observation};
 use crate::node::findings::FindingKind;
 
 /// The rest leaves room for the proxy's own health checks.
-const RELAYED_PERCENT_MIN: u64 = 80;
+const RELAYED_PERCENT_MIN: u64 = 66;
 
 #[derive(Default)]
 pub(super) struct ProxyAddress {
@@ -36,7 +36,7 @@ impl ProxyAddress {
         }
         found.add(FindingKind::ProxyAddress, &limits, |limits| {
             format!(
-                "callers seem to share a proxy's address in {limits}, because nearly all requests \
+                "callers seem to share a proxy's address in {limits}, because most requests \
                  name another caller in `X-Forwarded-For`; if a proxy of yours stands in front, \
                  follow \"Behind a CDN or load balancer\" in the manual, and take its networks from \
                  your provider, because anyone can forge that header"

@@ -124,12 +124,12 @@ fn a_proxys_address_is_noticed_until_the_gateway_or_the_node_restores_the_caller
         let notices = site.serve(120, &[(1, HEALTH_CHECK), (20, RELAYED)]);
         assert_only_notice(&notices, "proxy_address", name);
         assert!(!notices.contains("10.0.0"), "{notices}");
-        assert_eq!(site.serve(10, &[(20, RESTORED)]), "");
+        assert_eq!(site.serve(20, &[(20, RESTORED)]), "");
     }
     let mut site = Site::new(BY_ADDRESS);
-    assert_ne!(site.serve(120, &[(1, RELAYED)]), "");
+    assert_ne!(site.serve(120, &[(1, HEALTH_CHECK), (3, RELAYED)]), "");
     site.reload(&format!("{BY_ADDRESS}[request]\ntrusted_proxies = '10.0.0.0/8'\n"));
-    assert_eq!(site.serve(10, &[(1, RELAYED)]), "");
+    assert_eq!(site.serve(20, &[(3, RELAYED)]), "");
 }
 
 #[test]
@@ -179,6 +179,35 @@ fn a_key_that_stops_is_noticed_until_it_returns() {
 }
 
 #[test]
+fn a_key_that_a_rollout_removes_in_steps_is_noticed() {
+    let mut site = Site::new(BY_KEY);
+    for lacking in 0..4 {
+        assert_eq!(site.serve(60, &[(4 - lacking, KEYED), (lacking, ANONYMOUS)]), "");
+    }
+    assert_only_notice(&site.serve(120, &[(4, ANONYMOUS)]), "missing_attribute", "`per-key`");
+}
+
+#[test]
+fn an_envoy_that_sends_no_address_is_noticed() {
+    let mut site = Site::new(BY_ADDRESS);
+    for _ in 0..120 {
+        site.node.evidence().note_missing_address();
+        site.end_second();
+    }
+    assert_only_notice(&site.notices(), "no_address", "`per-address`");
+    assert_eq!(site.serve(120, &[(1, KEYED)]), "");
+}
+
+#[test]
+fn a_few_keys_or_one_burst_of_hang_ups_prove_nothing() {
+    let mut site = Site::new(&[FAILURES, BY_KEY].concat());
+    site.reports_responses = false;
+    site.serve(6, &[(2, KEYED)]);
+    site.serve(200, &[(1, ANONYMOUS)]);
+    assert!(!site.has_had_notice, "{}", site.notices());
+}
+
+#[test]
 fn a_typo_is_noticed_even_in_an_optional_key() {
     let traffic = [(9, ANONYMOUS), (1, KEYED)];
     let mut site = Site::new(BY_KEY);
@@ -189,11 +218,12 @@ fn a_typo_is_noticed_even_in_an_optional_key() {
 
 #[test]
 fn a_key_that_never_comes_is_noticed_once_there_is_more_than_health_checks() {
-    let pages = [b"/a", b"/b", b"/c"].map(|target| (1, RawRequest { target, ..HEALTH_CHECK }));
+    let pages = [b"/?a", b"/?b", b"/?c"].map(|target| (1, RawRequest { target, ..HEALTH_CHECK }));
     for visitors in [&pages[..], &[(1, ANONYMOUS)], &[(8, HEALTH_CHECK)]] {
         let mut site = Site::new(BY_KEY);
         assert_eq!(site.serve(200, &[(3, HEALTH_CHECK)]), "");
-        assert_only_notice(&site.serve(1, visitors), "missing_attribute", "counted nothing");
+        assert_eq!(site.serve(5, &[(1, ANONYMOUS)]), "", "a scanner");
+        assert_only_notice(&site.serve(60, visitors), "missing_attribute", "counted nothing");
     }
 }
 
@@ -216,6 +246,7 @@ fn a_correct_setup_never_gets_a_notice() {
         }
         assert!(!site.has_had_notice, "{name}: {}", site.notices());
     }
+    assert_eq!(Site::new(BY_ADDRESS).check(200, "GET /healthz"), "", "in a middleware");
     assert_eq!(Site::new(LOGIN).check(200, "GET /"), "", "a rare path");
     assert_eq!(Site::new(&LOGIN.replace("POST /", "")).check(200, ""), "", "a rare name");
 }

@@ -1,5 +1,5 @@
 //! Finds the settings that have no effect, because the callers do not forward requests, send no
-//! endpoints, or do not report responses.
+//! endpoints or addresses, or do not report responses.
 //!
 //! It never looks at a limit's usage: on a healthy site, no response may fail for days.
 
@@ -17,6 +17,8 @@ use crate::node::findings::FindingKind;
 pub(super) struct Unforwarded {
     settings: Alarm,
     endpoints: Alarm,
+    addresses: Alarm,
+    without_address: u64,
     reports: Alarm,
     /// The counts when a report last arrived.
     answered: GatewayCounts,
@@ -37,6 +39,7 @@ impl Unforwarded {
     pub(super) fn poll(&mut self, seen: &Observation<'_>, found: &mut Found) {
         self.poll_settings(seen, found);
         self.poll_endpoints(seen, found);
+        self.poll_addresses(seen, found);
         self.poll_reports(seen, found);
         self.poll_rules(seen, found);
     }
@@ -46,15 +49,16 @@ impl Unforwarded {
         let GatewayCounts { forwarded, unforwarded, .. } = seen.gateways;
         let is_unused =
             seen.settings.needs_forwarded_requests() && forwarded == 0 && unforwarded >= CHECKS_MIN;
-        if !self.settings.poll(seen.now_ns, is_unused, unforwarded) {
-            return;
-        }
+        let is_on = self.settings.poll(seen.now_ns, is_unused, unforwarded);
         if self.settings.take_warning() {
             found.warnings.push(format!(
                 "`[request]` and `status` have had no effect on this node: none of its \
                  {unforwarded} checks was a forwarded request; switch the gateway to a recipe that \
                  forwards requests"
             ));
+        }
+        if !is_on {
+            return;
         }
         found.add(FindingKind::NotForwarded, &seen.settings.needs.forwarding, |limits| {
             format!(
@@ -78,20 +82,36 @@ impl Unforwarded {
         });
     }
 
+    fn poll_addresses(&mut self, seen: &Observation<'_>, found: &mut Found) {
+        self.without_address += seen.sample.without_address;
+        let refused = self.without_address;
+        if !self.addresses.poll(seen.now_ns, refused >= CHECKS_MIN, refused) {
+            return;
+        }
+        let limits = Vec::from_iter(seen.plan.limits().iter().map(|it| &it.name));
+        found.add(FindingKind::NoAddress, &limits, |limits| {
+            format!(
+                "Envoy's requests do not reach {limits}, because they lack the caller's address; \
+                 give its filter `request_attributes: [source.address]`"
+            )
+        });
+    }
+
     /// Finds that the node's requests for reports stay unanswered.
     fn poll_reports(&mut self, seen: &Observation<'_>, found: &mut Found) {
         if seen.gateways.reported > self.answered.reported {
             self.answered = seen.gateways;
         }
         let unanswered = seen.gateways.reports_wanted - self.answered.reports_wanted;
-        if !self.reports.poll(seen.now_ns, unanswered >= CHECKS_MIN, unanswered) {
-            return;
-        }
+        let is_on = self.reports.poll(seen.now_ns, unanswered >= CHECKS_MIN, unanswered);
         if self.reports.take_warning() {
             found.warnings.push(format!(
                 "limits with `count` miss responses on this node: the gateway has reported none of \
                  the last {unanswered}; {REMEDY}"
             ));
+        }
+        if !is_on {
+            return;
         }
         found.add(FindingKind::NoResponses, &seen.settings.needs.responses, |limits| {
             format!(
@@ -120,10 +140,9 @@ impl Unforwarded {
             let missed = u64::try_from(missed).expect("it lies between 0 and a count");
             let is_wrong = missed >= CHECKS_MIN;
             watched.missed_max = if is_wrong { watched.missed_max.max(missed) } else { 0 };
-            if !watched.alarm.poll(seen.now_ns, is_wrong, watched.missed_max) {
-                continue;
+            if watched.alarm.poll(seen.now_ns, is_wrong, watched.missed_max) {
+                limits.push(rule.label());
             }
-            limits.push(rule.label());
             if watched.alarm.take_warning() {
                 found.warnings.push(format!(
                     "the limit `{}` misses responses on this node: {missed} of its checks were not \
@@ -141,8 +160,8 @@ impl Unforwarded {
     }
 }
 
-const REMEDY: &str =
-    "count requests instead, or use nginx's module, HAProxy with SPOE or Envoy's `ext_proc`";
+const REMEDY: &str = "count requests instead, or use nginx's module, HAProxy with SPOE, \
+                      or Envoy's `ext_proc` with `allow_mode_override`";
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,7 @@
 //! Turns the descriptors of a call into requests to the limiter, for every method.
 
 use config::descriptor::{MappedRequest, is_kuadrant_limit};
-use limiter::{ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT, Decision, Op, Request};
+use limiter::{ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT, Decision, Op, Reason, Request};
 use tonic::Status;
 
 use super::descriptor_limit::{SuppliedLimit, multiplier};
@@ -108,9 +108,9 @@ impl DescriptorRequest {
         }
         let verdicts = &decision.details;
         let has_spent = !is_call_denied && verdicts.iter().any(|it| it.allowed);
-        // An empty window denies anyway, and debits would keep an empty token bucket from refilling.
-        let is_empty = verdicts.iter().any(|it| !it.allowed && it.remaining.unwrap_or(0) == 0);
-        (!has_spent && !is_empty).then(|| self.request().with_op(Op::Debit))
+        // Charging each retry would keep an empty token bucket from ever refilling.
+        let is_retry = self.cost <= 1 && verdicts.iter().any(|it| it.reason == Reason::Limit);
+        (!has_spent && !is_retry).then(|| self.request().with_op(Op::Debit))
     }
 
     fn mapped_request(&self) -> Request<'_> {

@@ -39,7 +39,8 @@ impl LimitSkips {
     pub(super) fn of(node: &Node, recent_since_ns: u64) -> Vec<Self> {
         let plan = node.limiter().plan();
         let recent = node.skips_since(recent_since_ns);
-        let is_idle = has_only_health_checks(node);
+        // Health checks have no key, and so say nothing about a limit.
+        let is_idle = node.evidence().has_only_health_checks();
         let mut by_limit = BTreeMap::<_, Self>::new();
         for rule in plan.rules() {
             let Some(field) = rule.lacking_field() else { continue };
@@ -63,12 +64,6 @@ impl LimitSkips {
         limits.truncate(LIMITS_MAX);
         limits
     }
-}
-
-/// Health checks have no key, and so say nothing about a limit.
-fn has_only_health_checks(node: &Node) -> bool {
-    let checks = node.counters().gateways();
-    checks.forwarded > 0 && checks.unforwarded == 0 && !node.evidence().has_visitors()
 }
 
 /// Judges the skips of all members, which come with the member's name.

@@ -73,9 +73,12 @@ pub(super) async fn process(
 async fn decide(node: &Node, request: RequestHead) -> Result<GatewayAnswer<'_>, Status> {
     let is_sampled = node.counters().count_frame(ENVOY);
     let now_ns = node.clock().now_ns();
-    let submitted = request
-        .with_request(|it| node.submit_forwarded(now_ns, it, ENVOY, Some(MAX_WAIT)))
-        .ok_or_else(|| Status::invalid_argument(NO_ADDRESS))??;
+    let submitted =
+        request.with_request(|it| node.submit_forwarded(now_ns, it, ENVOY, Some(MAX_WAIT)));
+    let Some(submitted) = submitted.transpose()? else {
+        node.evidence().note_missing_address();
+        return Err(Status::invalid_argument(NO_ADDRESS));
+    };
     // A deferred check must not keep the headers.
     drop(request);
     Ok(timed(node, ENVOY, is_sampled.then_some(now_ns), pin!(submitted.decided())).await)
