@@ -22,7 +22,7 @@ pub(super) struct Backends {
     fleet: LocalCluster,
     /// The same without rate limit headers, if a site needs that.
     bare_fleet: Option<LocalCluster>,
-    redis: Server,
+    redis: Option<Server>,
     script_digest: String,
 }
 
@@ -35,11 +35,14 @@ impl Backends {
         let cpus = options.pin.as_ref().map(|pins| &pins.server);
         let config = RedisConfig { cpus, ..RedisConfig::plain(Path::new("redis-server")) };
         let mut script_digest = String::new();
-        let redis = Server::start_redis_with(config, |digest| {
-            script_digest.push_str(digest);
-            // Only nginx calls the script, and it passes its own limit.
-            BucketScript::new(digest, LoadLimit::DEFAULT.period_ms, LoadLimit::DEFAULT.burst)
-        })?;
+        let start_redis = || {
+            Server::start_redis_with(config, |digest| {
+                script_digest.push_str(digest);
+                // Only nginx calls the script, and it passes its own limit.
+                BucketScript::new(digest, LoadLimit::DEFAULT.period_ms, LoadLimit::DEFAULT.burst)
+            })
+        };
+        let redis = Site::NginxRedis.is_chosen(options).then(start_redis).transpose()?;
         let start_fleet = |top: &str| {
             LocalCluster::start(&LocalClusterConfig {
                 pins: options.pin.as_ref(),
@@ -75,7 +78,8 @@ impl Backends {
 
     /// The lines with which nginx checks each request in Redis.
     pub(super) fn redis_conf(&self) -> Result<String, BenchError> {
-        let address = self.redis.target(LoadListener::Redis).map(|it| it.address);
+        let redis = self.redis.as_ref().expect("its site is chosen");
+        let address = redis.target(LoadListener::Redis).map(|it| it.address);
         let Some(ServerAddress::Tcp(address)) = address else {
             unreachable!("a Redis without TLS has a TCP port");
         };
@@ -87,7 +91,7 @@ impl Backends {
     /// The CPU time so far of the process that `site` asks, or 0 if it asks none.
     pub(super) fn cpu_ns(&self, site: Site) -> Result<u64, BenchError> {
         let pid = match site {
-            Site::NginxRedis => self.redis.pid(),
+            Site::NginxRedis => self.redis.as_ref().and_then(Server::pid),
             _ => site.has_backend().then(|| self.node_of(site).pid()),
         };
         pid.map_or(Ok(0), procfs::cpu_ns)
@@ -98,7 +102,7 @@ impl Backends {
     /// # Errors
     /// Fails if one does not exit cleanly in time.
     pub(super) fn stop(self) -> Result<(), BenchError> {
-        self.redis.stop()?;
+        self.redis.map_or(Ok(()), Server::stop)?;
         self.bare_fleet.map_or(Ok(()), LocalCluster::stop)?;
         self.fleet.stop()
     }

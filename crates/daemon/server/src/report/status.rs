@@ -65,7 +65,7 @@ pub struct NodeStatusJson {
     #[serde(default)]
     pub ambiguous: Vec<AmbiguousStatus>,
     /// The rules that cannot work with the checks that this node gets.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub notices: Vec<FleetNotice>,
     /// The table of each limit that has one.
     #[serde(default)]

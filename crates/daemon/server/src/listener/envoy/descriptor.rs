@@ -67,7 +67,7 @@ impl DescriptorRequest {
                 requests.push(request);
             }
         }
-        // Only the details show what a shadow limit has left, and all checks must ask for them.
+        // Only the details show whether a shadow limit has spent, and all checks must ask for them.
         if requests.iter().any(|it| it.mapped.always_charge) {
             requests.iter_mut().for_each(|it| it.wants_details = true);
         }
