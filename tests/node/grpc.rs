@@ -203,6 +203,9 @@ impl GrpcClient {
             // Thousands of small answers may wait until the test reads them.
             let mut builder = h2::client::Builder::new();
             builder.initial_max_send_streams(100).data_frame_budget(16 << 20);
+            // An answer may cross its call's cancellation. By default `h2` remembers only 50
+            // cancelled streams, and hangs up after 1,024 frames for those that it has forgotten.
+            builder.max_concurrent_reset_streams(usize::MAX).reset_stream_duration(PATIENCE);
             let builder = builder.handshake(io).await;
             let (requests, mut connection) = builder.expect("HTTP/2");
             let pings = connection.ping_pong().expect("the ping handle is taken once");
