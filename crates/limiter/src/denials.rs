@@ -5,7 +5,8 @@
 //! that of a ban, is kept under hashes of the caller's key and address.
 //!
 //! The history also keeps how each rule hashes. A search thus finds the denials of a rule that a
-//! reload has removed, which is what follows a bad change.
+//! reload has removed, which is what follows a bad change. For the same reason, a rule's conditions
+//! rule a caller out only for the time since a reload last changed them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -34,6 +35,8 @@ const IPV6_PREFIX: u8 = 64;
 pub struct Denials {
     /// The denials that were found, in no particular order.
     pub found: Vec<FoundDenials>,
+    /// Further denials in the caller's buckets, by rules whose conditions the given values fail.
+    pub ruled_out: Vec<FoundDenials>,
     /// When the history began. `None` means that the limiter keeps none.
     pub began_ns: Option<u64>,
     /// The limits that may have overwritten denials of the caller, each with the latest such time.
@@ -72,6 +75,8 @@ struct Registry {
     bytes: usize,
     /// Each with the latest time at which its rule is known to have been active.
     deniers: BTreeMap<DenierId, (Arc<Denier>, u64)>,
+    /// When a reload last changed the conditions of a rule among the deniers, by the rule's id.
+    edited_ns: BTreeMap<u64, u64>,
 }
 
 /// The id of a rule, and the address prefixes of its buckets. A reload can change those alone.
@@ -167,7 +172,7 @@ impl DenialHistory {
         rule: Option<&Rule>,
         template: Option<&KeyTemplate>,
     ) -> DenialTable {
-        let Registry { tables, bytes, deniers } = &mut *self.registry.lock();
+        let Registry { tables, bytes, deniers, .. } = &mut *self.registry.lock();
         let limit_name = rule.map_or("", Rule::limit_name);
         let table = tables.entry(limit_name.to_owned()).or_insert_with(|| {
             let shares = plan.limits().len().max(SHARES_MIN);
@@ -189,8 +194,13 @@ impl DenialHistory {
 
     /// Forgets the rules that have been gone for a day, as the plan `old` ends. Only a reload
     /// brings new rules, so nothing else needs to make room.
-    pub(crate) fn handle_reload(&self, now_ns: u64, old: &ActivePlan) {
-        let Registry { tables, bytes, deniers } = &mut *self.registry.lock();
+    pub(crate) fn handle_reload(&self, now_ns: u64, old: &ActivePlan, new: &ActivePlan) {
+        // Long lists take a while to compare, so the registry must not stay locked.
+        let mut edited: BTreeSet<_> = self.registry.lock().deniers.keys().map(|it| it.0).collect();
+        edited.retain(|rule_id| is_edited(*rule_id, old, new));
+        let Registry { tables, bytes, deniers, edited_ns } = &mut *self.registry.lock();
+        edited_ns.retain(|_, at_ns| now_ns.saturating_sub(*at_ns) <= KEPT_NS);
+        edited_ns.extend(edited.into_iter().map(|rule_id| (rule_id, now_ns)));
         deniers.retain(|&(rule_id, _), (_, active_ns)| {
             if rule_id == NO_RULE || old.rule_by_id(rule_id).is_some() {
                 *active_ns = now_ns;
@@ -206,20 +216,24 @@ impl DenialHistory {
         self.registry.lock().bytes
     }
 
-    /// See [`crate::Limiter::denials`].
+    /// See [`crate::Limiter::denials`]. `ruled_out` has the ids of the rules that `readings` fail.
     pub(crate) fn search(
         &self,
         now_ns: u64,
         hasher: &BucketHasher,
         readings: &[Request<'_>],
+        ruled_out: &BTreeSet<u64>,
     ) -> Denials {
         // A rule's first denial needs the registry, so it must not stay locked.
         let deniers: Vec<_> =
             self.registry.lock().deniers.values().map(|(it, _)| Arc::clone(it)).collect();
+        let edited_ns = self.registry.lock().edited_ns.clone();
         let mut search = Search {
             hasher,
             readings,
             times_ns: now_ns.saturating_sub(KEPT_NS)..=now_ns,
+            ruled_out,
+            edited_ns,
             seen: BTreeSet::new(),
             result: Denials { began_ns: self.began_ns.get().copied(), ..Denials::default() },
         };
@@ -237,6 +251,12 @@ impl DenialHistory {
     }
 }
 
+/// Whether `new` has removed a rule of `old`, or has given it other conditions.
+fn is_edited(rule_id: u64, old: &ActivePlan, new: &ActivePlan) -> bool {
+    let Some(before) = old.rule_by_id(rule_id).filter(|it| !it.is_carried()) else { return false };
+    new.rule_by_id(rule_id).is_none_or(|after| old.selectors(before).ne(new.selectors(after)))
+}
+
 /// Takes the place of a rule's id in the hash of a caller, which must differ from that of a bucket.
 fn caller_id(rule_id: u64) -> u64 {
     !rule_id
@@ -246,6 +266,8 @@ struct Search<'a, 'r> {
     hasher: &'a BucketHasher,
     readings: &'a [Request<'r>],
     times_ns: RangeInclusive<u64>,
+    ruled_out: &'a BTreeSet<u64>,
+    edited_ns: BTreeMap<u64, u64>,
     /// The hashes that were looked up. Readings and deniers can share one.
     seen: BTreeSet<u64>,
     result: Denials,
@@ -254,7 +276,8 @@ struct Search<'a, 'r> {
 impl Search<'_, '_> {
     /// Tries `templates` until one finds denials, because the next would find those again.
     fn look_into(&mut self, denier: &Denier, id: u64, templates: &[KeyTemplate]) {
-        let found_before = self.result.found.len();
+        let runs_len = |result: &Denials| result.found.len() + result.ruled_out.len();
+        let found_before = runs_len(&self.result);
         let mut has_values = false;
         for template in templates {
             let complete = self.readings.iter().filter(|it| template.absent(it).next().is_none());
@@ -262,11 +285,11 @@ impl Search<'_, '_> {
                 complete.filter_map(|it| self.hasher.hash(id, template, it).ok()).collect();
             has_values |= !hashes.is_empty();
             hashes.into_iter().for_each(|(hash, _)| self.look_up(denier, template, hash));
-            if self.result.found.len() > found_before {
+            if runs_len(&self.result) > found_before {
                 return;
             }
         }
-        if !has_values {
+        if !has_values && self.may_have_applied(denier, *self.times_ns.start()) {
             let absent = |reading| templates[0].absent(reading).map(str::to_owned);
             let nearest = self.readings.iter().min_by_key(|it| absent(*it).count());
             self.result.missing.extend(nearest.into_iter().flat_map(absent));
@@ -278,15 +301,25 @@ impl Search<'_, '_> {
             return;
         }
         let found = denier.table.find(hash, &self.times_ns);
-        if let Some(lost_ns) = found.lost_ns {
+        if let Some(lost_ns) = found.lost_ns
+            && self.may_have_applied(denier, *self.times_ns.start())
+        {
             let latest_ns = self.result.overwritten.entry(denier.limit_name.clone()).or_default();
             *latest_ns = lost_ns.max(*latest_ns);
         }
-        self.result.found.extend(found.runs.into_iter().map(|(kind, run)| FoundDenials {
-            limit_name: denier.rule_name.clone(),
-            by: template.to_text(),
-            kind,
-            run,
-        }));
+        for (kind, run) in found.runs {
+            let list = match self.may_have_applied(denier, run.first_ns) {
+                true => &mut self.result.found,
+                false => &mut self.result.ruled_out,
+            };
+            let limit_name = denier.rule_name.clone();
+            list.push(FoundDenials { limit_name, by: template.to_text(), kind, run });
+        }
+    }
+
+    /// Whether the caller may have met the rule's conditions at some time since `since_ns`.
+    fn may_have_applied(&self, denier: &Denier, since_ns: u64) -> bool {
+        !self.ruled_out.contains(&denier.rule_id)
+            || self.edited_ns.get(&denier.rule_id).is_some_and(|at_ns| since_ns <= *at_ns)
     }
 }

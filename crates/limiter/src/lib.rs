@@ -78,6 +78,8 @@ pub use check::why::{Applied, Counted, LimitWhy, Why};
 pub use check::{Answer, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, NEAR_LIMIT_PERCENT, RuleCounts};
 pub use limiter::{Limiter, PlanDigests, Usage};
+#[doc(hidden)]
+pub use model::MatchEntry;
 pub use model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Accuracy, Attributes,
     BillingDay, BucketId, BucketState, CARRIED, COSTS_MAX, Calendar, CalendarSpan, Costs,

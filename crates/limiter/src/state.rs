@@ -156,7 +156,7 @@ impl LimiterState {
             plan.mark_per_request_used();
         }
         let (new, replaced) = old.next(plan, &self.names, &self.hasher)?;
-        self.denials.handle_reload(now_ns, &old);
+        self.denials.handle_reload(now_ns, &old, &new);
         if let Some(sync) = &self.sync {
             let kept = old.rules().iter().filter_map(|old| Some((old, new.rule(old.rule_number)?)));
             let kept = kept.flat_map(|(old, new)| {

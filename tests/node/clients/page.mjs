@@ -83,7 +83,10 @@ const added = {
   notices: [{ subjects: ["a"], text: "is open" }],
   traffic: [0, 600, 605].map((at_s) => ({ at_s, admitted: at_s ? 10 : 50000, denied: 0 })),
   limits: [{ name: "login", exact: true, checks: 21, denied: 21, skipped: 0, denials: { keys, unlisted_max: 0 } }],
-  denials: [{ node: "a", limit_name: "login/<img>", by: "*", reason: "share", count: 2, first_ms: 1, last_ms: 2 }],
+  denials: [
+    { node: "a", limit_name: "login/<img>", by: "*", shared: true, reason: "share", count: 2, first_ms: 1, last_ms: 2 },
+    { node: "a", limit_name: "mine", by: "{key}", shared: false, reason: "limit", count: 3, first_ms: 1, last_ms: 1 },
+  ],
   complete_since_ms: null,
   gaps: [{ node: "a", cause: "overwritten", limit: "login" }],
   missing: ["tenant"],
@@ -101,6 +104,7 @@ await press("ArrowDown");
 assert.doesNotMatch(await evaluate("chart.textContent"), /K/);
 await enter("search-key", "bob");
 await shows("#denials", /login\/<img>\s+2\s+the leader did not answer.*all callers together/);
+await shows("#denials", /mine\s+3.*may be those of others.*login/s);
 await shows("#search-note", /incomplete\. Gap on a \(login\): a flood.*count by tenant were not searched/);
 await press("Tab");
 await send("Input.insertText", { text: "acme" });

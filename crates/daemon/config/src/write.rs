@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use limiter::forwarded::CountedEvent;
 use limiter::{
-    Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, Missing, OnExpiry,
-    Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
+    Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, MatchEntry, Missing,
+    OnExpiry, Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate,
+    Window,
 };
 
 use crate::syntax::window::{CalendarUnit, WEEKDAYS};
@@ -179,8 +180,8 @@ impl Toml {
         }
         let exact = selector.exact_attributes();
         self.pairs("attributes", exact.map(|(name, value)| (name.as_str(), string(value))));
-        let patterns = selector.value_patterns().into_iter();
-        self.pairs("match", patterns.map(|(name, patterns)| (name, array(patterns))));
+        let patterns = selector.match_lists().into_iter();
+        self.pairs("match", patterns.map(|(name, patterns)| (name, match_list(&patterns))));
         self.texts("present", selector.present());
         self.texts("absent", selector.absent());
         self.texts("keys", selector.keys.iter().map(|key| String::from_utf8_lossy(key)));
@@ -294,6 +295,15 @@ fn has_billing_day(quota: &Quota) -> bool {
 fn array(texts: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let strings: Vec<String> = texts.into_iter().map(|text| string(text.as_ref())).collect();
     format!("[{}]", strings.join(", "))
+}
+
+fn match_list(entries: &[MatchEntry<'_>]) -> String {
+    let texts = |is_word| entries.iter().filter(move |it| it.is_word == is_word).map(|it| it.text);
+    let mut items: Vec<String> = texts(false).map(string).collect();
+    if items.len() < entries.len() {
+        items.push(format!("{{ words = {} }}", array(texts(true))));
+    }
+    format!("[{}]", items.join(", "))
 }
 
 /// A basic string of TOML.

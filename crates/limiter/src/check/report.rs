@@ -64,6 +64,10 @@ impl ReportToken {
         Some(Objection::Shadow(Ambiguity::TooManyValues))
     }
 
+    pub(super) fn contains(&self, rule: &Rule, hash: u64) -> bool {
+        self.buckets.contains(&[rule.id, hash].map(u64::to_le_bytes))
+    }
+
     pub(super) fn seal(self, hasher: &BucketHasher) -> WantedReport {
         let mut token = self.buckets.into_flattened().into_flattened();
         if !token.is_empty() {

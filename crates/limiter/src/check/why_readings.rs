@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::context::Stages;
-use super::intent::{Intent, KeyFaults};
-use super::why::{LimitWhy, Trial};
+use super::intent::{Intent, KeyFaults, RuleMatch};
+use super::readings::Selection;
+use super::why::{AppliedRule, LimitWhy, Trial};
 use crate::handle::Limiter;
 use crate::model::{Ambiguity, BucketId, Decision, KEY_FIELD, Readings, Request};
-use crate::plan::{Fit, Lack, Listing, Plan, Rule};
+use crate::plan::{Combinations, Fit, Lack, Listing, Plan, Rule};
 
 /// The result of [`Limiter::why_readings`].
 #[derive(Debug)]
@@ -74,7 +75,7 @@ impl Limiter {
         let combinations = stages.combinations(readings, &endpoint);
         let requests = &combinations.requests;
         let listing_of = |it: &Request<'_>| state.listing(now_ns, &plan, it).ok().flatten();
-        let selection = stages.select(readings, &combinations, listing_of, |_, _| ())?;
+        let selection = stages.select_without_counting(readings, &combinations)?;
         let intent = Intent::of(&requests[0], false);
         let Trial { results, next, may_wait } =
             stages.try_out(&intent, &selection.matches, selection.listing);
@@ -120,6 +121,40 @@ impl Limiter {
         let shadow_ambiguity = selection.shadow_ambiguity;
         let plan = Arc::clone(&(*plan).plan);
         Ok(ReadingsWhy { plan, readings: all, treatments, next, may_wait, shadow_ambiguity })
+    }
+
+    /// Like [`Limiter::applied_rules`], for `readings`. It calls `found` with each rule, and with
+    /// whether that counts the response. A request that gets 400 has no rules.
+    #[doc(hidden)]
+    pub fn visit_applied_rules(
+        &self,
+        readings: &Readings<'_>,
+        found: &mut dyn FnMut(AppliedRule, bool),
+    ) {
+        let state = &self.state;
+        let plan = state.plan();
+        let stages = Stages { state, plan: &plan, now_ns: 0 };
+        let endpoint = plan.endpoint_in_keys(readings);
+        let combinations = stages.combinations(readings, &endpoint);
+        let Ok(selection) = stages.select_without_counting(readings, &combinations) else { return };
+        for &RuleMatch { rule, hash, cost, .. } in &selection.matches {
+            let counts_response = hash.is_some_and(|it| selection.report.contains(rule, it));
+            found(
+                AppliedRule { rule_number: rule.rule_number, cost, bucket: hash },
+                counts_response,
+            );
+        }
+    }
+}
+
+impl<'l: 'p, 'p> Stages<'l, 'p> {
+    fn select_without_counting(
+        &self,
+        readings: &Readings<'_>,
+        combinations: &Combinations<'_>,
+    ) -> Result<Selection<'p>, Ambiguity> {
+        let listing_of = |it: &Request<'_>| self.state.listing(self.now_ns, self.plan, it).ok()?;
+        self.select(readings, combinations, listing_of, |_, _| ())
     }
 }
 

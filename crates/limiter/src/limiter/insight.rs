@@ -66,10 +66,11 @@ impl Limiter {
     }
 
     /// Returns the last day's denials of the caller whom `readings` describe. Their keys and
-    /// endpoints may be empty. It looks into every rule that has denied, whatever its conditions.
+    /// endpoints may be empty. A value that they lack fails no condition.
     #[doc(hidden)]
     pub fn denials(&self, now_ns: u64, readings: &[Request<'_>]) -> Denials {
-        self.state.denials.search(now_ns, &self.state.hasher, readings)
+        let endpoints: Vec<_> = readings.iter().map(|it| it.endpoint).collect();
+        self.search_denials(now_ns, readings, &endpoints)
     }
 
     /// Like [`Self::denials`], for the caller of a forwarded request.
@@ -78,7 +79,20 @@ impl Limiter {
         let plan = self.state.pin();
         let stages = Stages { state: &self.state, plan: &plan, now_ns };
         let endpoint = shared_spelling(&readings.endpoints[0], readings.is_case_sensitive);
-        self.denials(now_ns, &stages.combinations(readings, &endpoint).requests)
+        let spellings: Vec<_> = readings.endpoints.iter().map(Vec::as_slice).collect();
+        self.search_denials(now_ns, &stages.combinations(readings, &endpoint).requests, &spellings)
+    }
+
+    fn search_denials(
+        &self,
+        now_ns: u64,
+        readings: &[Request<'_>],
+        endpoints: &[&[u8]],
+    ) -> Denials {
+        let plan = self.state.plan();
+        let ruled_out = plan.matcher.ruled_out(readings, endpoints);
+        let ruled_out = ruled_out.into_iter().map(|index| plan.rule_at(index).id()).collect();
+        self.state.denials.search(now_ns, &self.state.hasher, readings, &ruled_out)
     }
 
     /// Returns the memory of the tables in the history of denials.

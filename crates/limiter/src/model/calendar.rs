@@ -166,7 +166,8 @@ impl Calendar {
 
     /// The start and end of the window that contains `unix_ms`, in Unix milliseconds. Windows are
     /// contiguous. The first is truncated at 1970, and the last of the year 9999 never ends.
-    pub(crate) fn window_at(&self, unix_ms: u64) -> (u64, u64) {
+    #[doc(hidden)]
+    pub fn window_at(&self, unix_ms: u64) -> (u64, u64) {
         let unix_ms = unix_ms.min(Timestamp::MAX.as_millisecond().unsigned_abs());
         let Some((mut first, mut start)) = self.window_of_date(unix_ms) else {
             return (0, u64::MAX);

@@ -23,7 +23,7 @@ pub enum CountedEvent {
 
 impl CountedEvent {
     /// The units that this `part` of a response with `status` costs.
-    pub(crate) fn cost_of_response(&self, status: u16, part: ResponsePart) -> u64 {
+    pub fn cost_of_response(&self, status: u16, part: ResponsePart) -> u64 {
         let Self::Response { statuses, by_bytes, .. } = self else { return 0 };
         if !statuses.is_empty() && !statuses.contains(&status) {
             return 0;

@@ -58,12 +58,14 @@ impl Selector {
         name: &str,
         patterns: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Self {
-        let patterns = distinct(patterns);
-        if patterns.is_empty() {
-            // Without an entry, the condition would vanish and every request would match.
-            return self.with_entry(MATCH, name, "");
-        }
-        patterns.iter().fold(self, |selector, it| selector.with_entry(MATCH, name, it))
+        self.with_list(MATCH, name, &distinct(patterns))
+    }
+
+    /// Adds words to the list of [`Self::with_match`]. A word matches anywhere in the value, unless a
+    /// letter, a digit or `_` continues it: `Bot` matches `a bot/1.0`, but not `robot`.
+    #[must_use]
+    pub fn with_words(self, name: &str, words: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        self.with_list(WORD, name, &distinct(words))
     }
 
     /// Requires the attribute `name`, with a value that is not empty.
@@ -101,6 +103,19 @@ impl Selector {
         patterns
     }
 
+    /// Returns the patterns and the words for each name.
+    #[doc(hidden)]
+    pub fn match_lists(&self) -> BTreeMap<&str, Vec<MatchEntry<'_>>> {
+        let mut lists: BTreeMap<&str, Vec<MatchEntry<'_>>> = BTreeMap::new();
+        for Entry { kind, name, pattern } in self.entries(MATCH).chain(self.entries(WORD)) {
+            lists
+                .entry(name)
+                .or_default()
+                .push(MatchEntry { text: pattern, is_word: kind == WORD });
+        }
+        lists
+    }
+
     /// Returns the names of [`Self::with_present`].
     pub fn present(&self) -> BTreeSet<&str> {
         self.entries(PRESENT).map(|it| it.name).collect()
@@ -123,7 +138,8 @@ impl Selector {
 
     /// Returns all attributes that the conditions read. Networks read `ip`. The key is no attribute.
     pub fn attribute_names(&self) -> BTreeSet<&str> {
-        let entries = [MATCH, PRESENT, ABSENT].into_iter().flat_map(|kind| self.entries(kind));
+        let entries =
+            [MATCH, WORD, PRESENT, ABSENT].into_iter().flat_map(|kind| self.entries(kind));
         let tested = entries.map(|it| it.name).filter(|name| *name != Self::KEY);
         self.named_pairs().map(|(name, _)| name.as_str()).chain(tested).collect()
     }
@@ -137,6 +153,14 @@ impl Selector {
         self.attributes.iter().filter(|pair| Entry::decode(pair).is_none())
     }
 
+    fn with_list(self, kind: &str, name: &str, entries: &BTreeSet<String>) -> Self {
+        if entries.is_empty() {
+            // Without an entry, the condition would vanish and every request would match.
+            return self.with_entry(kind, name, "");
+        }
+        entries.iter().fold(self, |selector, it| selector.with_entry(kind, name, it))
+    }
+
     fn with_entry(mut self, kind: &str, name: &str, pattern: &str) -> Self {
         self.attributes.push(Entry { kind, name, pattern }.encode());
         self
@@ -145,6 +169,15 @@ impl Selector {
     fn entries(&self, kind: &'static str) -> impl Iterator<Item = Entry<'_>> {
         self.attributes.iter().filter_map(Entry::decode).filter(move |it| it.kind == kind)
     }
+}
+
+/// One entry of a list in `match`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MatchEntry<'s> {
+    /// The pattern or the word, as it was written.
+    pub text: &'s str,
+    /// Whether it comes from [`Selector::with_words`].
+    pub is_word: bool,
 }
 
 /// A condition, or one item of its list. Its encoding is part of the plan's fingerprint.
@@ -168,7 +201,11 @@ impl<'s> Entry<'s> {
         let (kind, rest) = text.split_once(':')?;
         let (name_len, rest) = rest.split_once(':')?;
         let (name, pattern) = rest.split_at_checked(name_len.parse().ok()?)?;
-        [ENDPOINT, MATCH, PRESENT, ABSENT].contains(&kind).then_some(Self { kind, name, pattern })
+        [ENDPOINT, MATCH, WORD, PRESENT, ABSENT].contains(&kind).then_some(Self {
+            kind,
+            name,
+            pattern,
+        })
     }
 }
 
@@ -179,5 +216,6 @@ fn distinct(patterns: impl IntoIterator<Item = impl AsRef<str>>) -> BTreeSet<Str
 
 const ENDPOINT: &str = "endpoint";
 const MATCH: &str = "match";
+const WORD: &str = "word";
 const PRESENT: &str = "present";
 const ABSENT: &str = "absent";

@@ -344,6 +344,16 @@ impl Plan {
         &self.rules[usize::from(index)]
     }
 
+    /// Returns the entry that `value` matches in each list that the rule at `index` has for the field
+    /// `name`. The entries for a credential are secret too, and are left out.
+    #[doc(hidden)]
+    pub fn matched_entries(&self, index: u16, name: &str, value: &[u8]) -> Vec<&str> {
+        if self.is_secret(name) {
+            return Vec::new();
+        }
+        self.matcher.matched_entries(index, name, value)
+    }
+
     /// Returns the rule at `rule_number`, if it still exists.
     pub fn rule(&self, rule_number: u16) -> Option<&Rule> {
         let index = usize::from(self.by_number.get(usize::from(rule_number)).copied().flatten()?);

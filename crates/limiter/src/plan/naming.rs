@@ -39,8 +39,12 @@ pub(crate) fn override_name(over: &Override) -> Result<String, String> {
     parts.extend(pairs.iter().map(|(name, value)| {
         format!("{}={}", printable(name.as_bytes()), printable(value.as_bytes()))
     }));
-    for (name, patterns) in over.selector.value_patterns() {
-        parts.push(format!("{}~{}", printable(name.as_bytes()), listed(patterns)));
+    for (name, entries) in over.selector.match_lists() {
+        let texts = entries.iter().map(|it| match it.is_word {
+            true => format!("<{}>", it.text),
+            false => it.text.to_owned(),
+        });
+        parts.push(format!("{}~{}", printable(name.as_bytes()), listed(texts)));
     }
     for (word, names) in [("present", over.selector.present()), ("absent", over.selector.absent())]
     {
@@ -61,6 +65,16 @@ fn listed(entries: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
 /// An attribute with one of these in its name probably has a credential.
 const SECRET_WORDS: [&str; 5] = ["key", "token", "secret", "auth", "password"];
 
+impl Limit {
+    /// Returns whether the values of the field `name` may identify callers, or be their credentials.
+    #[doc(hidden)]
+    pub fn may_be_key(&self, name: &str) -> bool {
+        let lower = name.to_ascii_lowercase();
+        self.key.contains(&format!("{{{name}}}"))
+            || SECRET_WORDS.iter().any(|it| lower.contains(it))
+    }
+}
+
 /// What stands for a derived name that has a caller's key.
 #[derive(Debug)]
 pub(crate) struct MaskedName {
@@ -73,13 +87,9 @@ pub(crate) struct MaskedName {
 /// Returns the mask for the override of `limit` at `index`, if it needs one.
 pub(crate) fn masked_name(limit: &Limit, index: usize) -> Option<MaskedName> {
     let over = &limit.overrides[index];
-    let is_key = |name: &str| {
-        let lower = name.to_ascii_lowercase();
-        limit.key.contains(&format!("{{{name}}}"))
-            || SECRET_WORDS.iter().any(|it| lower.contains(it))
-    };
+    let is_key = |name: &str| limit.may_be_key(name);
     let networks = over.selector.network_texts().count();
-    let has_key_patterns = over.selector.value_patterns().into_keys().any(is_key);
+    let has_key_patterns = over.selector.match_lists().into_keys().any(is_key);
     let has_key = !over.selector.keys.is_empty()
         || networks > 0
         || has_key_patterns

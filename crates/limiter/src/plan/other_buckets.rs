@@ -137,9 +137,9 @@ impl Plan {
     pub fn example_attributes(&self, rule: &Rule) -> BTreeMap<&str, &str> {
         // Later values replace earlier ones, so the narrowest conditions come last.
         let present = self.selectors(rule).flat_map(Selector::present).map(|name| (name, "any"));
-        let patterns = self.selectors(rule).flat_map(Selector::value_patterns);
+        let patterns = self.selectors(rule).flat_map(Selector::match_lists);
         // A pattern matches its own text.
-        let made_up = present.chain(patterns.map(|(name, patterns)| (name, patterns[0])));
+        let made_up = present.chain(patterns.map(|(name, patterns)| (name, patterns[0].text)));
         let is_free =
             |name: &str| name != Selector::KEY && rule.template.attributes().all(|it| it != name);
         let exact = self.selectors(rule).flat_map(Selector::exact_attributes);

@@ -244,6 +244,12 @@ impl Rule {
         self.template.single_source().is_some() && !self.is_carried()
     }
 
+    /// Returns the key template with the values of `request`, for a person to read.
+    #[doc(hidden)]
+    pub fn key_text(&self, request: &Request<'_>) -> Vec<u8> {
+        self.template.fill(request, |_, value| value.into()).into_owned()
+    }
+
     /// Returns the bits of an IPv4 address that form its key. See [`crate::Plan::with_ipv4_prefix`].
     pub fn ipv4_prefix(&self) -> u8 {
         self.template.prefixes().v4

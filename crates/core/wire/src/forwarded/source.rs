@@ -42,6 +42,26 @@ impl Source {
         }
     }
 
+    /// Returns what the node reads from a value that somebody has copied from a request, with or
+    /// without its name: `abc` for `Bearer abc`, and for `Authorization: Bearer abc`.
+    pub fn read_pasted<'a>(&self, text: &'a [u8]) -> Cow<'a, [u8]> {
+        let text = text.trim_ascii();
+        let after_name = |wanted: &str, separator: u8| match split_once(text, separator) {
+            (name, value @ [_, ..]) if resembles(name, wanted) => value.trim_ascii(),
+            _ => text,
+        };
+        match self {
+            Self::Header(name) if CREDENTIAL_HEADERS.contains(&name.as_str()) => {
+                credentials(after_name(name, b':')).swap_remove(0)
+            }
+            Self::Header(name) => after_name(name, b':').into(),
+            Self::Cookie(name) => decode_cookie(after_name(name, b'=')),
+            Self::Parameter(name) => decode_form(after_name(name, b'=')),
+            Self::Query => decode_form(text),
+            Self::Gateway => text.into(),
+        }
+    }
+
     pub(super) fn read<'a>(&self, name: &'a str, request: &RawRequest<'a>) -> Field<'a> {
         let mut field = Field::new(name);
         match self {

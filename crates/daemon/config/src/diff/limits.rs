@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use limiter::{CalendarSpan, CustomerTable, Plan, Quota, Rule, Window};
 
 use super::configured;
+use super::lists::{ListChange, Lists};
 use crate::display::count;
 use crate::file::Config;
 use crate::fit::{describe_price, describe_settings};
@@ -23,6 +24,8 @@ pub struct LimitChange<'p> {
     pub change: Change,
     /// What differs, for people.
     pub details: Vec<String>,
+    /// What its lists gain and lose.
+    pub lists: Vec<ListChange<'p>>,
 }
 
 /// What happens to a limit or override.
@@ -59,11 +62,14 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
         name: rule.label(),
         change,
         details: vec![describe_override(rule.quota())],
+        lists: Vec::new(),
     };
     let by_id: HashMap<_, _> = configured(old).iter().map(|rule| (rule.id(), rule)).collect();
     let new_ids: HashSet<_> = new.rules().iter().map(Rule::id).collect();
     let gone = configured(old).iter().filter(|rule| !new_ids.contains(&rule.id()));
     let mut gone: BTreeMap<_, _> = gone.map(|rule| (rule.name(), rule)).collect();
+    let unnamed = gone.values().filter_map(|rule| Some((place_if_unnamed(old, rule)?, *rule)));
+    let gone_unnamed: HashMap<_, _> = unnamed.collect();
     let mut changes = Vec::new();
     let mut previous_index = None;
     for after in configured(new) {
@@ -72,6 +78,9 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
         let Some(before) = by_id.get(&after.id()).copied().or_else(|| gone.remove(after.name()))
         else {
             let mut change = alone(after, Change::Appears);
+            let former = place_if_unnamed(new, after).and_then(|it| gone_unnamed.get(&it));
+            let former = former.map(|rule| Lists::of_rule(old, rule)).unwrap_or_default();
+            change.lists = former.changes_to(&Lists::of_rule(new, after));
             if is_fitted && counts_units(after.quota()) {
                 change.details.push(describe_settings(after));
                 change.details.extend(price_of(after, fitted_hosts));
@@ -93,10 +102,18 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
             found.details.push("it has moved behind another override".into());
         }
         previous_index = index;
-        changes.extend(found.into_change(after.label()));
+        let lists = Lists::of_rule(old, before).changes_to(&Lists::of_rule(new, after));
+        changes.extend(found.into_change(after.label(), lists));
     }
     changes.extend(gone.into_values().map(|rule| alone(rule, Change::Vanishes)));
     changes
+}
+
+/// An unnamed override is named after its lists. After an edit, only its place tells what it was.
+fn place_if_unnamed<'p>(plan: &Plan, rule: &'p Rule) -> Option<(&'p str, usize)> {
+    let index = rule.at().override_index?;
+    let is_unnamed = plan.limits()[rule.at().limit].overrides[index].name.is_none();
+    is_unnamed.then(|| (rule.limit_name(), index))
 }
 
 /// The price of a fitted overdraft. With `count`, each member may use all units anyway.
@@ -150,11 +167,12 @@ impl Differences {
             if !NEUTRAL_SETTINGS.contains(&name) && !follows_quota {
                 self.trends.extend(BOTH_WAYS);
             }
-            let is_hidden = HIDDEN_SETTINGS.contains(&name.trim_start_matches("count."));
-            self.details.push(match is_hidden {
-                true => format!("`{name}` differs"),
-                false => format!("`{name}`: {before} -> {after}"),
-            });
+            let setting = name.trim_start_matches("count.");
+            if HIDDEN_SETTINGS.contains(&setting) {
+                self.details.push(format!("`{name}` differs"));
+            } else if !LIST_SETTINGS.contains(&setting) {
+                self.details.push(format!("`{name}`: {before} -> {after}"));
+            }
         }
     }
 
@@ -192,13 +210,14 @@ impl Differences {
         }
     }
 
-    fn into_change(self, name: &str) -> Option<LimitChange<'_>> {
+    fn into_change<'p>(self, name: &'p str, lists: Vec<ListChange<'p>>) -> Option<LimitChange<'p>> {
         let change = match BOTH_WAYS.map(|it| self.trends.contains(&it)) {
             [true, false] => Change::Tightens,
             [false, true] => Change::Loosens,
             _ => Change::Changes,
         };
-        (!self.details.is_empty()).then_some(LimitChange { name, change, details: self.details })
+        let differs = !self.details.is_empty() || !lists.is_empty();
+        differs.then_some(LimitChange { name, change, details: self.details, lists })
     }
 }
 
@@ -262,6 +281,7 @@ const QUOTA_SETTINGS: [&str; 6] = ["rate", "burst", "limit", "concurrency", "den
 /// tighter if all callers now share it.
 const NEUTRAL_SETTINGS: [&str; 7] =
     ["name", "original_name", "algorithm", "time_zone", "week_start", "queue", "lease"];
-/// The settings whose values may be keys, or long lists.
-const HIDDEN_SETTINGS: [&str; 6] =
-    ["keys", "ips", "attributes", "match", "endpoint", "original_name"];
+/// The settings whose values may be keys.
+const HIDDEN_SETTINGS: [&str; 2] = ["attributes", "original_name"];
+/// The settings that [`Lists`] compares entry by entry.
+const LIST_SETTINGS: [&str; 4] = ["keys", "ips", "match", "endpoint"];

@@ -1,9 +1,10 @@
 //! What a new file would change, and whose usage it would lose.
 //!
 //! A reload warns of the same [`losses`] that a preview shows. Texts name a rule by its label and
-//! repeat no condition, so they contain no key.
+//! repeat no condition, so they contain no key. Only a [`ListChange`] can name keys, on request.
 
 mod limits;
+mod lists;
 mod loss;
 mod moves;
 mod reading;
@@ -11,6 +12,7 @@ mod reading;
 use limiter::{Plan, Rule, Selector};
 
 pub use self::limits::{Change, LimitChange};
+pub use self::lists::ListChange;
 pub use self::loss::{Cause, Loss, losses, lost_usage};
 use crate::file::{Config, LiveSettings};
 use crate::syntax::schema::{Applied, SettingValues};
@@ -35,6 +37,8 @@ pub struct Baseline<'c> {
 pub struct Diff<'c> {
     /// The limits and overrides that differ.
     pub limits: Vec<LimitChange<'c>>,
+    /// What `[allow]`, `[ban]` and `trusted_proxies` gain and lose.
+    pub lists: Vec<ListChange<'c>>,
     /// The usage that would be lost.
     pub losses: Vec<Loss<'c>>,
     /// The other settings that a reload would change.
@@ -57,6 +61,7 @@ impl<'c> Diff<'c> {
         }
         Self {
             limits: limits::changes(old.plan, new),
+            lists: lists::global_changes(old, new),
             losses,
             also_changed: old.active.differing(&values, Applied::AtReload),
             needs_restart,

@@ -47,9 +47,13 @@ pub(super) fn describe_selector(selector: &Selector, all: &str) -> String {
         Selector::KEY => "key".to_owned(),
         _ => format!("attribute {}", quoted(name)),
     };
-    for (name, patterns) in selector.value_patterns() {
-        let patterns = patterns.into_iter().map(String::from);
-        parts.extend(describe_choice(&format!("{} matches", subject(name)), patterns));
+    for (name, entries) in selector.match_lists() {
+        let choices = [("matches", false), ("has the word", true)].map(|(verb, is_word)| {
+            let texts = entries.iter().filter(|it| it.is_word == is_word).map(|it| it.text.into());
+            describe_choice(verb, texts)
+        });
+        let choices: Vec<_> = choices.into_iter().flatten().collect();
+        parts.push(format!("{} {}", subject(name), choices.join(" or ")));
     }
     parts.extend(selector.present().iter().map(|name| format!("{} is present", subject(name))));
     parts.extend(selector.absent().iter().map(|name| format!("{} is absent", subject(name))));

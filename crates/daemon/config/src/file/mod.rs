@@ -168,18 +168,16 @@ impl Config {
         settings.filter_map(|(index, it)| Some((index, it.customers.as_ref()?)))
     }
 
-    /// Takes the banned networks from the `former` plan, if their file is blank now.
+    /// Takes the banned networks from the `former` plan, if one of their files is blank now.
     #[must_use]
     pub fn keeping_bans_of(mut self, former: &Plan) -> Self {
         if self.live.blank_ban_file.is_none() {
             return self;
         }
-        let allowed = HashSet::<_>::from_iter(&self.lists.allow);
-        for subject in former.lists().ban {
-            if matches!(subject, Subject::Network(_)) && !allowed.contains(&subject) {
-                self.lists.ban.push(subject);
-            }
-        }
+        let listed: HashSet<_> = self.lists.allow.iter().chain(&self.lists.ban).collect();
+        let mut kept = former.lists().ban;
+        kept.retain(|subject| matches!(subject, Subject::Network(_)) && !listed.contains(subject));
+        self.lists.ban.extend(kept);
         self.plan = self.plan.with_lists(self.lists.clone()).expect("no subject is in both lists");
         self
     }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::{Network, Selector};
+use limiter::{MatchEntry, Network, Selector};
 
 use super::Budget;
 
@@ -13,8 +13,10 @@ use super::Budget;
 pub(crate) struct Conditions<'p> {
     pub(super) endpoints: Vec<&'p str>,
     pub(super) exact: BTreeMap<&'p str, &'p str>,
-    /// In lower case.
+    /// In lower case. A word stands here as `*word*`, which matches more.
     pub(super) patterns: BTreeMap<&'p str, Vec<String>>,
+    /// The same lists as they were written.
+    pub(super) entries: BTreeMap<&'p str, Vec<MatchEntry<'p>>>,
     pub(super) present: BTreeSet<&'p str>,
     pub(super) absent: BTreeSet<&'p str>,
     pub(super) keys: &'p [Vec<u8>],
@@ -25,12 +27,19 @@ pub(crate) struct Conditions<'p> {
 
 impl<'p> Conditions<'p> {
     pub(crate) fn new(selector: &'p Selector) -> Self {
-        let fold = |list: Vec<&str>| list.into_iter().map(str::to_ascii_lowercase).collect();
-        let patterns = selector.value_patterns().into_iter();
+        let fold = |entry: &MatchEntry<'_>| match entry.is_word {
+            true => format!("*{}*", entry.text.to_ascii_lowercase()),
+            false => entry.text.to_ascii_lowercase(),
+        };
+        let entries = selector.match_lists();
         Self {
             endpoints: selector.endpoints().collect(),
             exact: selector.exact_attributes().map(|(name, it)| (&**name, &**it)).collect(),
-            patterns: patterns.map(|(name, list)| (name, fold(list))).collect(),
+            patterns: entries
+                .iter()
+                .map(|(name, it)| (*name, it.iter().map(fold).collect()))
+                .collect(),
+            entries,
             present: selector.present(),
             absent: selector.absent(),
             keys: &selector.keys,
@@ -57,6 +66,10 @@ impl<'p> Conditions<'p> {
     /// Whether every request of `other` meets these conditions. Both need the same key template.
     pub(crate) fn covers(&self, other: &Self, budget: &Budget) -> bool {
         let covers_values = |(name, own): (&&str, &Vec<String>)| {
+            if self.entries[name].iter().any(|it| it.is_word) {
+                let listed = other.entries.get(name).map_or(&[][..], Vec::as_slice);
+                return covers_list(&self.entries[name], listed, PartialEq::eq);
+            }
             covers_list(own, &other.values(name), |own, it| matches(own, it))
         };
         budget.affords(self.size.saturating_mul(other.size))

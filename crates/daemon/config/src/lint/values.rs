@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use limiter::{ATTRIBUTES_MAX, Missing, Rule, Selector, Subject};
+use limiter::{ATTRIBUTES_MAX, MatchEntry, Missing, Rule, Selector, Subject};
 use wire::forwarded::{BUILT_IN_ATTRIBUTES, Source};
 use wire::normal_host;
 
@@ -131,15 +131,19 @@ fn of_values(
     for (field, value) in &conditions.exact {
         add("attributes", field, of_value(field, value));
     }
-    for (field, patterns) in &conditions.patterns {
-        let is_agent =
-            matches!(policy.source(field), Some(Source::Header(it)) if it == "user-agent");
+    for (field, entries) in &conditions.entries {
+        let is_agent = is_agent(policy, field);
+        let texts: Vec<_> = entries.iter().map(|it| it.text.to_ascii_lowercase()).collect();
         // Other values, such as the names of users, can contain a `|`.
         let is_regex = |it: &String| resembles_regex(it) || (is_agent && it.contains('|'));
-        let regex = patterns.iter().any(is_regex).then(|| REGEX.to_owned());
-        let is_bare = is_agent && patterns.iter().all(|it| !it.contains(['*', '/']));
-        let fault = regex.or_else(|| is_bare.then(|| BARE_NAME.to_owned()));
-        add("match", field, fault.or_else(|| patterns.iter().find_map(|it| of_value(field, it))));
+        let fault = if texts.iter().any(is_regex) {
+            Some(REGEX.to_owned())
+        } else if is_agent && let Some(fault) = of_agents(entries) {
+            Some(fault)
+        } else {
+            texts.iter().find_map(|it| of_value(field, it))
+        };
+        add("match", field, fault);
     }
     // Only a key of one field can have `keys`.
     if let Some(field) = limit.key_fields.first() {
@@ -147,6 +151,30 @@ fn of_values(
         add("keys", field, keys.find_map(|it| of_value(field, &it)));
     }
     faults
+}
+
+fn is_agent(policy: &Policy<'_>, field: &str) -> bool {
+    match policy.source(field) {
+        Some(Source::Header(name)) => name == "user-agent",
+        _ => field.replace(['-', '_'], "").eq_ignore_ascii_case("useragent"),
+    }
+}
+
+/// Finds a published list of crawlers in a form that matches no user agent.
+fn of_agents(entries: &[MatchEntry<'_>]) -> Option<String> {
+    let is_directive = |entry: &&MatchEntry<'_>| {
+        let Some((name, _)) = entry.text.split_once(':') else { return false };
+        ROBOTS_DIRECTIVES.iter().any(|it| it.eq_ignore_ascii_case(name.trim()))
+    };
+    let (directives, others): (Vec<&MatchEntry<'_>>, Vec<_>) =
+        entries.iter().partition(is_directive);
+    let bare = others.iter().filter(|it| !it.is_word && !it.text.contains(['*', '/'])).count();
+    let futile = directives.len() + bare;
+    if futile <= (entries.len() / 2).min(WHOLE_AGENTS_MAX) {
+        return None;
+    }
+    let (fault, advice) = if directives.len() > bare { ROBOTS_FILE } else { BARE_NAME };
+    Some(format!("{fault} ({futile} of {} entries); {advice}", entries.len()))
 }
 
 fn resembles_regex(pattern: &str) -> bool {
@@ -184,8 +212,20 @@ fn of_lists(policy: &Policy<'_>) -> Vec<String> {
 
 const MASK: &str = "is a mask, which only `rlnode key ban` accepts; write the real value";
 const PUBLIC: &str = "any caller can send, and so escape all limits; allow addresses instead";
-const BARE_NAME: &str = "must be the whole agent; write a name within it like `*GPTBot*`, or move a \
-                         whole agent to `attributes`";
+/// A few agents really are one bare name. More suggest a published file, even beside longer lists.
+const WHOLE_AGENTS_MAX: usize = 20;
+const ROBOTS_DIRECTIVES: [&str; 5] = ["user-agent", "disallow", "allow", "sitemap", "crawl-delay"];
+const BARE_NAME: (&str, &str) = (
+    "must be the whole agent",
+    "to find names within it, write `{ words = { file = \"bots.txt\" } }` or \
+     `{ words = [\"GPTBot\"] }`, and move a whole agent to `attributes`",
+);
+const ROBOTS_FILE: (&str, &str) = (
+    "is a line of a `robots.txt`",
+    "extract the names with `grep -i 'user-agent: *[a-z0-9]' robots.txt | grep -v '^#' | \
+     cut -d: -f2 > bots.txt`, remove those that you welcome, and write \
+     `{ words = { file = \"bots.txt\" } }`",
+);
 const KEY_NEVER_ABSENT: &str = "selects requests without a key, but the address stands in for one; \
                                 name the source of `key` in `[request]`";
 const REGEX: &str = "looks like a regular expression, but only `*` is special; write a list of \

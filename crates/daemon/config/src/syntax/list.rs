@@ -1,4 +1,5 @@
-//! Reads a list that is written in place, or that `{ file = "bots.txt" }` takes from a file.
+//! Reads a list. Each of its items is an entry, a `{ file = "bots.txt" }` of entries, or in `match`
+//! also `{ words = LIST }`. A single item needs no brackets.
 //!
 //! A file has one entry on each line. A file without any is an error, like `[]`: a download that
 //! failed must neither lift a condition nor end an exemption. Only a list of bans may be empty.
@@ -7,7 +8,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use toml::Spanned;
-use toml::de::DeValue;
+use toml::de::{DeTable, DeValue};
 
 use super::error::{ConfigErrors, Problems, is_invisible};
 use super::section::ConfigSection;
@@ -22,7 +23,7 @@ pub(crate) struct ListFile {
 }
 
 /// What a list contains.
-pub(crate) struct ListOf<T> {
+pub(crate) struct ListOf<T: 'static> {
     pub(crate) parse: fn(&str) -> Result<T, String>,
     /// Each of these begins a comment, at the start of a line or after white space.
     pub(crate) comment_marks: &'static [char],
@@ -30,6 +31,10 @@ pub(crate) struct ListOf<T> {
     pub(crate) is_sweeping: fn(&T) -> bool,
     /// Whether a file without entries is valid. The caller must then look for a [`blank_file`].
     pub(crate) may_be_empty: bool,
+    /// What `{ words = LIST }` contains, if this list may have that.
+    pub(crate) words: Option<&'static Self>,
+    /// What to do about a file of JSON, if such lists are published like that.
+    pub(crate) json_advice: Option<&'static str>,
 }
 
 impl<T> ListOf<T> {
@@ -52,30 +57,64 @@ impl<T> ListOf<T> {
         value: &Spanned<DeValue<'_>>,
         problems: &mut Problems,
     ) -> Vec<Spanned<T>> {
+        let items = items_of(value);
+        if items.is_empty() {
+            problems.add(&value.span(), format!("`{name}` is empty; leave it out"));
+        }
         let mut entries = Vec::new();
-        let Some(table) = value.get_ref().as_table() else {
-            for text in section.strings(name, value, problems).unwrap_or_default() {
-                match (self.parse)(text.get_ref()) {
-                    Ok(entry) => entries.push(Spanned::new(text.span(), entry)),
-                    Err(why) => problems.add(&text.span(), why),
+        for item in items {
+            match item.get_ref() {
+                DeValue::String(text) => match (self.parse)(text) {
+                    Ok(entry) => entries.push(Spanned::new(item.span(), entry)),
+                    Err(why) => problems.add(&item.span(), why),
+                },
+                DeValue::Table(table) => {
+                    let table = Spanned::new(item.span(), table);
+                    entries.extend(self.read_table(section, name, &table, problems));
+                }
+                _ => {
+                    section.wrong_type::<()>(name, item, "a list of strings", problems);
+                    break;
                 }
             }
-            return entries;
-        };
-        let file = table.get("file").and_then(|it| it.get_ref().as_str());
-        match file.filter(|it| !it.is_empty() && table.len() == 1).map(section.list_files()) {
-            Some(Ok(file)) => {
-                let read = self.read_file(&file, problems);
-                entries.extend(read.into_iter().map(|it| Spanned::new(value.span(), it)));
-            }
-            Some(Err(errors)) => problems.add_about_file(errors.to_string()),
-            None => problems.add(&value.span(), NO_FILE),
         }
         entries
     }
 
+    fn read_table(
+        &self,
+        section: &ConfigSection<'_, '_>,
+        name: &'static str,
+        table: &Spanned<&DeTable<'_>>,
+        problems: &mut Problems,
+    ) -> Vec<Spanned<T>> {
+        let span = table.span();
+        let table = *table.get_ref();
+        if let Some((words, list)) = self.words.zip(table.get("words")) {
+            // A single string is more likely the name of a file than a word.
+            if table.len() == 1 && matches!(list.get_ref(), DeValue::Array(_) | DeValue::Table(_)) {
+                return words.read(section, name, list, problems);
+            }
+            problems.add(&span, NO_WORDS);
+            return Vec::new();
+        }
+        match file_name(table).map(section.list_files()) {
+            Some(Ok(file)) => {
+                let entries = self.read_file(&file, problems).into_iter();
+                return entries.map(|it| Spanned::new(span.clone(), it)).collect();
+            }
+            Some(Err(errors)) => problems.add_about_file(errors.to_string()),
+            None => problems.add(&span, NO_FILE),
+        }
+        Vec::new()
+    }
+
     fn read_file(&self, file: &ListFile, problems: &mut Problems) -> Vec<T> {
         let path = file.path.display();
+        if let Some(advice) = self.json_advice.filter(|_| is_json(&file.text)) {
+            problems.add_about_file(format!("{path}: {advice}"));
+            return Vec::new();
+        }
         let lines = (1_usize..).zip(file.text.split_inclusive('\n'));
         let mut lines = lines.filter_map(|(at, it)| Some((at, self.read_line(it)?))).peekable();
         if lines.peek().is_none() && !self.may_be_empty {
@@ -124,12 +163,26 @@ impl ListFile {
     }
 }
 
-/// The file that the setting `name` names, if it has not even a comment. A failed download leaves
-/// such a file, or a single line end if a script echoes the result.
+/// The first file of the setting `name` that has not even a comment. A failed download leaves such a
+/// file, or a single line end if a script echoes the result.
 pub(crate) fn blank_file(section: &ConfigSection<'_, '_>, name: &str) -> Option<PathBuf> {
-    let table = section.table().get(name)?.get_ref().as_table()?;
-    let file = section.list_files()(table.get("file")?.get_ref().as_str()?).ok()?;
-    file.text.chars().all(is_padding).then(|| file.path.clone())
+    items_of(section.table().get(name)?).iter().find_map(|item| {
+        let file = section.list_files()(file_name(item.get_ref().as_table()?)?).ok()?;
+        file.text.chars().all(is_padding).then(|| file.path.clone())
+    })
+}
+
+fn items_of<'v, 'i>(list: &'v Spanned<DeValue<'i>>) -> &'v [Spanned<DeValue<'i>>] {
+    list.get_ref().as_array().map_or(std::slice::from_ref(list), |array| array)
+}
+
+fn file_name<'t>(table: &'t DeTable<'_>) -> Option<&'t str> {
+    table.get("file")?.get_ref().as_str().filter(|it| !it.is_empty() && table.len() == 1)
+}
+
+fn is_json(text: &str) -> bool {
+    let mut start = text.chars().filter(|it| !is_padding(*it));
+    matches!((start.next(), start.next()), (Some('{' | '['), Some('"' | '{')))
 }
 
 /// Joined files have byte order marks within, and `copy` on Windows appends Ctrl-Z.
@@ -139,6 +192,8 @@ fn is_padding(character: char) -> bool {
 
 const NO_FILE: &str =
     "this table must name a file and nothing else; write `{ file = \"list.txt\" }`";
+const NO_WORDS: &str = "`words` stands alone in its table, and takes a list; write \
+                        `{ words = { file = \"bots.txt\" } }` or `{ words = [\"GPTBot\"] }`";
 const EMPTY: &str = "the list is empty; if you intend that, write an entry that matches nobody, \
                      such as `192.0.2.0`";
 const INVISIBLE: &str = "the entry has a tab or an invisible character; remove it";

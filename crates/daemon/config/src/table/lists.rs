@@ -20,7 +20,7 @@ const LISTED: &[Setting<()>] = &[
 pub(crate) const ALLOW: Schema<()> = Schema { title: "in [allow]", settings: LISTED, refused: &[] };
 pub(crate) const BAN: Schema<()> = Schema { title: "in [ban]", settings: LISTED, refused: &[] };
 
-/// Also returns the file of the banned addresses, if that is [blank](blank_file).
+/// Also returns a file of banned addresses that is [blank](blank_file).
 pub(crate) fn read_lists(
     top: &mut ConfigSection<'_, '_>,
     problems: &mut Problems,
@@ -75,7 +75,16 @@ pub(super) const NETWORKS: ListOf<Network> = ListOf {
     // `192.0.0.0/24` is still valid without its last digit. The usual short prefix is `/8`.
     is_sweeping: |network| network.prefix < 8,
     may_be_empty: false,
+    words: None,
+    json_advice: Some(JSON_ADVICE),
 };
+
+/// Each publisher has its own fields, so the filter takes every string that looks like a network.
+const JSON_ADVICE: &str = concat!(
+    "this is JSON, but a list has one network per line; convert it with `jq -r '.. | strings | ",
+    r#"select(test("^([0-9]+([.][0-9]+){3}|[0-9a-f]*(:[0-9a-f]*){2,})(/[0-9]+)?$"; "i"))' "#,
+    "list.json > list.txt`"
+);
 
 /// A job that writes this list may lift the last ban.
 const BANNED_NETWORKS: ListOf<Network> = ListOf { may_be_empty: true, ..NETWORKS };

@@ -34,9 +34,10 @@ impl RefusedRule<'_> {
         };
         let valid = || Limit::new(TRIAL, Quota::Unlimited);
         let endpoint = Selector { endpoint: selector.endpoint.clone(), ..Selector::default() };
-        let patterns = selector.value_patterns().into_iter();
-        let patterns =
-            patterns.fold(Selector::default(), |it, (name, list)| it.with_match(name, list));
+        let patterns = selector.match_lists().into_iter();
+        let patterns = patterns.fold(Selector::default(), |it, (name, list)| {
+            it.with_match(name, list.iter().map(|entry| entry.text))
+        });
         let present =
             selector.present().into_iter().fold(Selector::default(), Selector::with_present);
         let absent = selector.absent().into_iter().fold(Selector::default(), Selector::with_absent);

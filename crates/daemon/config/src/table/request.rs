@@ -100,7 +100,7 @@ pub(crate) fn check_derived_names(
             let selector = &unnamed.selector;
             let is_listed = |name: &&String| {
                 selector.exact_attributes().any(|(it, _)| it == *name)
-                    || selector.value_patterns().contains_key(name.as_str())
+                    || selector.match_lists().contains_key(name.as_str())
                     || (!selector.keys.is_empty() && limit.key == format!("{{{name}}}"))
             };
             if let Some(name) = secrets.iter().find(is_listed) {

@@ -36,15 +36,27 @@ pub(super) fn read_selector(
     if !endpoints.is_empty() {
         selector = selector.with_endpoints(endpoints.iter().map(Spanned::get_ref));
     }
-    for (name, patterns) in take_match(section, problems).unwrap_or_default() {
-        selector = selector.with_match(name, patterns.iter().map(Spanned::get_ref));
+    for (name, entries) in take_match(section, problems).unwrap_or_default() {
+        let (words, patterns): (Vec<_>, Vec<_>) =
+            entries.into_iter().map(Spanned::into_inner).partition(|it| it.is_word);
+        if !patterns.is_empty() {
+            selector = selector.with_match(name, patterns.iter().map(|it| &it.text));
+        }
+        if !words.is_empty() {
+            selector = selector.with_words(name, words.iter().map(|it| &it.text));
+        }
     }
     selector = take_names(section, "present", problems).fold(selector, Selector::with_present);
     selector = take_names(section, "absent", problems).fold(selector, Selector::with_absent);
     selector.with_networks(networks.collect::<BTreeSet<_>>())
 }
 
-type NamedPatterns<'v> = (&'v str, Vec<Spanned<String>>);
+type NamedPatterns<'v> = (&'v str, Vec<Spanned<ValuePattern>>);
+
+struct ValuePattern {
+    text: String,
+    is_word: bool,
+}
 
 fn take_match<'v>(
     section: &mut ConfigSection<'v, '_>,
@@ -87,6 +99,8 @@ const ENDPOINTS: ListOf<String> = ListOf {
         path.contains('*') && path.trim_matches(['*', '/']).is_empty()
     },
     may_be_empty: false,
+    words: None,
+    json_advice: None,
 };
 
 fn restricts_segment(foreign: &str) -> bool {
@@ -94,12 +108,32 @@ fn restricts_segment(foreign: &str) -> bool {
         || (foreign.contains('<') && foreign.contains(':'))
 }
 
-const VALUE_PATTERNS: ListOf<String> = ListOf {
-    parse: |text| check_value_pattern(text).map(|()| text.to_owned()),
+const VALUE_PATTERNS: ListOf<ValuePattern> =
+    ListOf { parse: parse_pattern, words: Some(&WORDS), ..WORDS };
+
+const WORDS: ListOf<ValuePattern> = ListOf {
+    parse: parse_word,
     comment_marks: &['#'],
-    is_sweeping: |pattern| pattern.trim_matches('*').is_empty(),
+    is_sweeping: |pattern| pattern.text.trim_matches('*').is_empty(),
     may_be_empty: false,
+    words: None,
+    json_advice: None,
 };
+
+fn parse_pattern(text: &str) -> Result<ValuePattern, String> {
+    check_value_pattern(text)?;
+    Ok(ValuePattern { text: text.to_owned(), is_word: false })
+}
+
+/// An entry with a `*` stays a pattern, so that people can add their own to a published list.
+fn parse_word(text: &str) -> Result<ValuePattern, String> {
+    let pattern = parse_pattern(text)?;
+    // `*` and `/` remain if somebody cuts the names out of a `robots.txt`.
+    if !text.contains(char::is_alphanumeric) {
+        return Err("this word has no letter or digit, and could match everybody; remove it".into());
+    }
+    Ok(ValuePattern { is_word: !text.contains('*'), ..pattern })
+}
 
 const CALLER_NETWORKS: ListOf<Network> = ListOf { parse: parse_caller_network, ..NETWORKS };
 
@@ -128,6 +162,11 @@ pub(super) fn read_ipv4_prefix(
 /// The names between the braces of a key template.
 pub(crate) fn key_fields(template: &str) -> impl Iterator<Item = &str> + Clone {
     template.split('{').skip(1).filter_map(|rest| rest.split('}').next())
+}
+
+/// Whether a key template names no value of the caller, so that all callers share its buckets.
+pub fn is_shared_key(template: &str) -> bool {
+    key_fields(template).all(|name| ["endpoint", "host"].contains(&name))
 }
 
 /// Rejects settings that refer to placeholders which the key template lacks.

@@ -36,7 +36,7 @@ pub(crate) struct DiffArgs {
     /// Name of the node that would read both files [default: $RLNODE_NODE, else the host name]
     #[arg(long, value_name = "NAME", requires = "second", conflicts_with = "addr")]
     node: Option<String>,
-    /// Show the listed keys that would lose usage, and names that contain keys
+    /// Show the keys that lists gain or lose, those that would lose usage, and names that contain keys
     #[arg(long)]
     show_keys: bool,
     /// Print JSON
@@ -124,6 +124,7 @@ fn describe(diff: &DiffJson) -> String {
         lines.push(format!("`{}` {}", limit.name, limit.change));
         lines.extend(limit.details.iter().map(|detail| format!("  {detail}")));
     }
+    lines.extend(diff.lists.iter().cloned());
     for (title, names) in
         [("also changes", &diff.also_changed), ("needs a restart", &diff.needs_restart)]
     {

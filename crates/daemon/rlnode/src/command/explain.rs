@@ -1,7 +1,7 @@
 //! `rlnode explain [LIMIT]`: describes the configured limits, with live figures if a node runs.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -50,6 +50,16 @@ pub(crate) struct ExplainArgs {
 impl ExplainArgs {
     /// Prints the description, and the live figures if there are any.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        // `validate` and `diff` take a file here. Yet a limit may have such a name too.
+        let hint = self.limit.as_deref().and_then(hint_for_file);
+        let exit = self.explain(output);
+        if let Some(hint) = hint.filter(|_| exit != Exit::Success) {
+            output.print_error(&hint);
+        }
+        exit
+    }
+
+    fn explain(self, output: &mut Console<'_>) -> Exit {
         let is_named = self.config.is_some();
         let file = match output.find_config(self.config) {
             Ok(file) => file,
@@ -118,6 +128,15 @@ impl ExplainArgs {
     }
 }
 
+fn hint_for_file(argument: &str) -> Option<String> {
+    let path = Path::new(argument);
+    if !path.is_file() && path.extension().is_none_or(|it| it != "toml") {
+        return None;
+    }
+    let file = display::escaped(argument);
+    Some(format!("the argument names a limit; for a file, type `rlnode explain --config {file}`"))
+}
+
 /// Whether the node's counters belong to `config`. It must have the file's limits, and either be a
 /// member of the file's cluster or listen on the file's ports.
 fn runs(status: &NodeStatusJson, config: &Config) -> bool {
@@ -162,8 +181,6 @@ fn measured_by(status: &NodeStatusJson, config: &Config) -> Option<ClusterMeasur
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
     use crate::command::samples;
 

@@ -20,7 +20,7 @@ use server::report::why_request::RequestJson;
 use super::check::parse_attribute;
 use super::costs::CostArgs;
 use super::http_client::{FLEET_TIMEOUT, Operator, READ_TIMEOUT, TargetArgs, percent_encoded};
-use super::why_curl::{CurlArgs, EXAMPLE_ADDRESS};
+use super::why_curl::CurlArgs;
 use super::why_denials_text::format_history;
 use super::why_text::{format_decision, format_why};
 use super::{Console, load_config};
@@ -102,15 +102,18 @@ impl WhyArgs {
         let search = match question {
             Question::Check(_) => self.search_by_values(),
             Question::Forwarded(it) => {
-                DenialSearch { request: Some(it), ..DenialSearch::default() }
+                // The example address would rule out the limits for other networks.
+                let address = self.curl.ip.map(|it| it.to_string()).unwrap_or_default();
+                DenialSearch {
+                    request: Some(RequestJson { address, ..it }),
+                    ..DenialSearch::default()
+                }
             }
         };
         let text = format_history(&find_denials(operator, &search)?);
         if search.request.is_some() && self.curl.ip.is_none() {
             let text = text.trim_end();
-            return Ok(format!(
-                "{text}\nthe address is {EXAMPLE_ADDRESS}; give the caller's with --ip"
-            ));
+            return Ok(format!("{text}\nthe search had no address; give the caller's with --ip"));
         }
         Ok(text)
     }

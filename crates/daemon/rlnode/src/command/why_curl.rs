@@ -14,7 +14,7 @@ use server::report::why_request::RequestJson;
 const HEADING: &str = "With a URL";
 const CALLER_HEADING: &str = "With a URL, or alone to list only past denials";
 /// The caller of a URL without `--ip`.
-pub(super) const EXAMPLE_ADDRESS: &str = "192.0.2.1";
+const EXAMPLE_ADDRESS: &str = "192.0.2.1";
 
 /// The options that describe a forwarded request.
 #[derive(Debug, Args)]

@@ -19,13 +19,27 @@ pub(super) fn format_history(history: &DenialsJson) -> String {
     let mut text = format!("denials of the last day on {nodes}:");
     let mut runs: Vec<_> = history.denials.iter().chain(&history.ambiguous).collect();
     runs.sort_by_key(|run| std::cmp::Reverse(run.last_ms));
-    if runs.is_empty() {
-        text.push_str(" none found\n");
-    } else {
+    let (shared, own): (Vec<&RunJson>, _) = runs.iter().partition(|run| run.shared);
+    let table = |runs: &[&RunJson]| {
         let head = ["denied", "limit", "reason", "node", "counted by", "time (UTC)", "latest"];
         let mut rows = vec![head.map(str::to_owned).to_vec()];
         rows.extend(runs.iter().map(|run| to_row(run, ago(run.last_ms))));
-        let _ = write!(text, "\n{}", align("  ", &rows, &[0]));
+        format!("\n{}", align("  ", &rows, &[0]))
+    };
+    match (own.is_empty(), shared.is_empty()) {
+        (true, true) => text.push_str(" none found\n"),
+        (true, false) => text.push_str(" none of the caller's own\n"),
+        (false, _) => text.push_str(&table(&own)),
+    }
+    if !shared.is_empty() {
+        text.push_str("in buckets that all callers share, so perhaps only of others:");
+        text.push_str(&table(&shared));
+    }
+    for name in history.left_out.iter().map(|it| escaped(it)) {
+        let _ = writeln!(
+            text,
+            "left out: `{name}` has denied other requests of this caller; give fewer values to list them"
+        );
     }
     for name in history.missing.iter().map(|it| escaped(it)) {
         let _ =

@@ -136,6 +136,10 @@ fn format_limit(limit: &LimitOfWhy, scope: &str, in_cluster: bool) -> String {
         write_row(&mut text, "", &format!("{} more overrides do not match", limit.left_out));
     }
     if let Some(applied) = &limit.applied {
+        for it in &applied.matched {
+            let words = format!("`{}` matches the entry `{}`", it.field, it.entry);
+            write_row(&mut text, "listed", &display::escaped(&words));
+        }
         write_row(&mut text, "counts", &format_counted(applied));
         if let Some(count) = applied.count.as_ref().filter(|it| it.refusals.is_none()) {
             write_row(&mut text, "response", &format_response(count));
@@ -361,6 +365,7 @@ mod tests {
             applied: Some(AppliedWhy {
                 customer: None,
                 count: None,
+                matched: Vec::new(),
                 exact: false,
                 limit_name: "per-key/pro".into(),
                 key: "{key}".into(),

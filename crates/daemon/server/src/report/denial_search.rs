@@ -1,6 +1,7 @@
 //! The body of `POST /v1/denials`, and the search on one node. Each member reads the body with its
 //! own file, so the search also works while the files differ.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -8,10 +9,10 @@ use std::net::IpAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use limiter::denials::Denials;
-use limiter::forwarded::shared_spelling;
+use limiter::forwarded::{Field, KEY_FIELD, shared_spelling};
 use limiter::{ATTRIBUTES_MAX, Request};
 use serde::{Deserialize, Serialize};
-use wire::forwarded::address_key;
+use wire::forwarded::{RequestReader, address_key};
 
 use super::why_request::RequestJson;
 use crate::node::Node;
@@ -70,6 +71,7 @@ impl DenialSearch {
         let sent = self.endpoint.as_bytes();
         let normal = settings.paths.endpoint(sent);
         let forwarded = shared_spelling(&normal, settings.request.has_case_sensitive_paths);
+        let pasted = read_pasted(&settings.request, &caller);
         let mut readings: Vec<Request<'_>> = Vec::new();
         for key in [Some(&key[..]), address, network.as_deref()].into_iter().flatten() {
             let reading = |endpoint| Request { key, endpoint, ..caller.clone() };
@@ -82,14 +84,50 @@ impl DenialSearch {
             attributes.filter(|it| it.0 == IP.as_bytes()).for_each(|it| it.1 = address);
             readings.extend(others);
         }
+        // A plain check has its values as they were sent, so both forms can have denials.
+        let as_read: Vec<_> = readings.iter().map(|it| with_values(it, &pasted)).collect();
+        readings.extend(as_read);
         Ok(node.limiter().denials(now_ns, &readings))
     }
+}
+
+type NamedValues<'a> = Vec<(&'a str, Cow<'a, [u8]>)>;
+
+/// What `reader` makes of the values of `caller`, if they were copied from a request.
+fn read_pasted<'a>(reader: &'a RequestReader, caller: &Request<'a>) -> NamedValues<'a> {
+    let mut values = NamedValues::new();
+    for (name, source) in reader.sources() {
+        let attribute = caller.attributes.iter().find(|it| it.0 == name.as_bytes());
+        let given = if name == KEY_FIELD { Some(caller.key) } else { attribute.map(|it| it.1) };
+        values.extend(given.map(|it| (name, source.read_pasted(it))));
+    }
+    values
+}
+
+fn with_values<'a>(request: &Request<'a>, values: &'a NamedValues<'_>) -> Request<'a> {
+    let mut request = request.clone();
+    for (name, value) in values {
+        if *name == KEY_FIELD {
+            request.key = value;
+        }
+        let attributes = request.attributes.iter_mut();
+        attributes.filter(|it| it.0 == name.as_bytes()).for_each(|it| it.1 = value);
+    }
+    request
 }
 
 fn by_request(node: &Node, now_ns: u64, sent: &RequestJson) -> Denials {
     let settings = node.settings();
     let pairs = sent.to_pairs();
-    let readings = settings.request.read(&sent.to_raw(&pairs));
+    let raw = sent.to_raw(&pairs);
+    let mut readings = settings.request.read(&raw);
+    // The reader has put in an address, and perhaps a key, which must fail no condition.
+    if raw.address.is_empty() {
+        readings.attributes.retain(|it| it.name != IP);
+        if settings.request.key.is_none() && !raw.has_added_key() {
+            readings.key = Field::new(KEY_FIELD);
+        }
+    }
     node.limiter().denials_of_readings(now_ns, &readings)
 }
 

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use config::is_shared_key;
 use limiter::Wait;
 use limiter::denials::{DenialKind, KEPT_NS};
 use limiter::forwarded::Objection;
@@ -37,6 +38,9 @@ pub struct DenialsJson {
     pub gaps: Vec<GapJson>,
     /// See [`limiter::denials::Denials::missing`].
     pub missing: BTreeSet<String>,
+    /// The rules that have denied this caller too, but whose conditions the given values fail.
+    #[serde(default)]
+    pub left_out: BTreeSet<String>,
 }
 
 /// Denials by one rule on one node, without a pause of ten minutes.
@@ -48,6 +52,9 @@ pub struct RunJson {
     pub limit_name: String,
     /// The key template that was looked up. The run has the denials of all who share those values.
     pub by: String,
+    /// Whether all callers share the bucket, so that the denials may be those of others.
+    #[serde(default)]
+    pub shared: bool,
     /// The reason, as in a decision. An ambiguous request has `invalid` if it got 400, and
     /// `shadow_invalid` if it would once the shadow limits are enforced.
     pub reason: String,
@@ -114,6 +121,8 @@ impl DenialsJson {
             }
         }
         unasked.into_iter().for_each(|name| all.add_absent(name, GapCause::Unreachable));
+        // A member of an earlier release does not say this.
+        all.denials.iter_mut().for_each(|run| run.shared = is_shared_key(&run.by));
         all.sort();
         let day_ago_ms = all.now_ms.saturating_sub(KEPT_MS);
         all.complete_since_ms = all.gaps.first().map_or(Some(day_ago_ms), |it| it.until_ms);
@@ -144,6 +153,7 @@ impl DenialsJson {
         let runs = denials.found.into_iter().map(|it| RunJson {
             node: node.name().to_owned(),
             limit_name: it.limit_name,
+            shared: is_shared_key(&it.by),
             by: it.by,
             reason: reason_of(it.kind).to_owned(),
             cause: match it.kind {
@@ -158,6 +168,7 @@ impl DenialsJson {
         let overwritten = denials.overwritten.into_iter();
         let gaps =
             overwritten.map(|(limit, ns)| gap(GapCause::Overwritten, Some(limit), unix_ms(ns)));
+        let left_out = denials.ruled_out.into_iter().filter(|it| !is_shared_key(&it.by));
         let mut own = Self {
             now_ms: unix_ms(now_ns),
             nodes: vec![node.name().to_owned()],
@@ -166,6 +177,7 @@ impl DenialsJson {
             complete_since_ms: None,
             gaps: gaps.collect(),
             missing: denials.missing,
+            left_out: left_out.take(ROWS_MAX).map(|it| it.limit_name).collect(),
         };
         own.sort();
         own.gaps.truncate(ROWS_MAX);
@@ -185,6 +197,7 @@ impl DenialsJson {
         self.ambiguous.extend(other.ambiguous);
         self.gaps.extend(other.gaps);
         self.missing.extend(other.missing);
+        self.left_out.extend(other.left_out);
     }
 
     fn add_absent(&mut self, node: String, cause: GapCause) {

@@ -1,7 +1,7 @@
 //! The preview of a new file, as JSON.
 
 use config::Config;
-use config::diff::{Baseline, Diff, Loss};
+use config::diff::{Baseline, Diff, ListChange, Loss};
 use serde::{Deserialize, Serialize};
 
 /// The longest request for a preview, which contains the lists and tables.
@@ -14,6 +14,9 @@ const KEYS_MAX: usize = 100;
 pub struct DiffJson {
     /// The limits and overrides that differ.
     pub limits: Vec<LimitChangeJson>,
+    /// What `[allow]`, `[ban]` and `trusted_proxies` gain and lose, for people.
+    #[serde(default)]
+    pub lists: Vec<String>,
     /// The usage that would be lost.
     pub losses: Vec<LossJson>,
     /// The other settings that a reload would change.
@@ -57,11 +60,12 @@ pub struct LossJson {
 impl DiffJson {
     /// Compares `new` with `old`. The result has no key, unless `show_keys` is set.
     pub fn between(old: Baseline<'_>, new: &Config, show_keys: bool) -> Self {
-        let Diff { limits, losses, also_changed, needs_restart } = Diff::between(old, new);
+        let Diff { limits, lists, losses, also_changed, needs_restart } = Diff::between(old, new);
+        let describe = |change: &ListChange<'_>| change.describe(show_keys);
         let limits = limits.into_iter().map(|it| LimitChangeJson {
             name: it.name.into(),
             change: it.change.as_str().into(),
-            details: it.details,
+            details: it.details.into_iter().chain(it.lists.iter().map(describe)).collect(),
         });
         let losses = losses.iter().map(|loss| {
             let has_credentials =
@@ -69,7 +73,13 @@ impl DiffJson {
             let json = LossJson::new(loss, show_keys);
             if has_credentials { LossJson { keys: Vec::new(), ..json } } else { json }
         });
-        Self { limits: limits.collect(), losses: losses.collect(), also_changed, needs_restart }
+        Self {
+            limits: limits.collect(),
+            lists: lists.iter().map(describe).collect(),
+            losses: losses.collect(),
+            also_changed,
+            needs_restart,
+        }
     }
 }
 

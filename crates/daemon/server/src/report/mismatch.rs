@@ -35,7 +35,7 @@ pub(super) fn describe_mismatch(
             (format!("the attribute `{}`", name.escape_debug()), name.as_str())
         }
     };
-    if selector.value_patterns().contains_key(name) {
+    if selector.match_lists().contains_key(name) {
         causes.push("matches none of its patterns".into());
     } else if selector.present().contains(name) {
         causes.push("is absent".into());

@@ -1,6 +1,6 @@
 //! The response of `/v1/why`, which explains a decision. `rlnode why` also reads it.
 
-use limiter::forwarded::CountedEvent;
+use limiter::forwarded::{CountedEvent, KEY_FIELD};
 use limiter::{
     Applied, BucketState, Counted, Fit, Lack, LimitWhy, OnExpiry, Plan, Quota, Request,
     RequestError, Verdict, Wait,
@@ -157,7 +157,22 @@ pub struct AppliedWhy {
     /// What the bucket counts in place of requests, if the limit has `count`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<CountWhy>,
+    /// The entries of the rule's `match` that the request has met.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub matched: Vec<MatchedWhy>,
 }
+
+/// An entry of a list in `match`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MatchedWhy {
+    /// The attribute, or `key`.
+    pub field: String,
+    /// The pattern or word.
+    pub entry: String,
+}
+
+/// The name and the value of the key and of each attribute.
+pub(super) type FieldValues<'a> = [(&'a str, &'a [u8])];
 
 /// The responses or refusals that a limit counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -266,13 +281,17 @@ impl WhyJson {
         let report = Self::of_node(node, audience).await;
         let why = node.limiter().why(node.clock().now_ns(), request)?;
         let met = node.limiter().applied_rules(request)?;
+        let attributes = request.attributes.iter();
+        let attributes =
+            attributes.filter_map(|(name, it)| Some((str::from_utf8(name).ok()?, *it)));
+        let values: Vec<_> = attributes.chain([(KEY_FIELD, request.key)]).collect();
         let limits = why.limits.iter().map(|limit| {
             let rule = limit.applied.as_ref().map(|it| &why.plan.rules()[usize::from(it.index)]);
             let with_table = rule.filter(|it| it.customers().is_some());
             let hash = with_table.and_then(|rule| {
                 met.iter().find(|it| it.rule_number == rule.rule_number())?.bucket
             });
-            let mut limit = limit_of(node, &why.plan, limit, hash, audience);
+            let mut limit = limit_of(node, &why.plan, limit, hash, &values, audience);
             limit.add_count_lack("the request is not a forwarded one".into());
             limit
         });
@@ -367,6 +386,7 @@ pub(super) fn limit_of(
     plan: &Plan,
     limit: &LimitWhy<'_>,
     hash: Option<u64>,
+    values: &FieldValues<'_>,
     audience: Audience,
 ) -> LimitOfWhy {
     let rules = limit.rules.iter().map(|rule| {
@@ -398,7 +418,7 @@ pub(super) fn limit_of(
         applied: limit
             .applied
             .as_ref()
-            .map(|applied| applied_of(node, plan, applied, hash, audience)),
+            .map(|applied| applied_of(node, plan, applied, hash, values, audience)),
         readings: Vec::new(),
     }
 }
@@ -408,6 +428,7 @@ fn applied_of(
     plan: &Plan,
     applied: &Applied<'_>,
     hash: Option<u64>,
+    values: &FieldValues<'_>,
     audience: Audience,
 ) -> AppliedWhy {
     let rule = &plan.rules()[usize::from(applied.index)];
@@ -446,7 +467,27 @@ fn applied_of(
         bucket: state.map(|state| bucket_of(&state, deferred)),
         lockout: bucket.and_then(|bucket| lockout_of(node, rule, bucket)),
         count: bucket.and(rule.counted_event()).map(CountWhy::new),
+        matched: matched_entries(plan, applied.index, values, audience),
     }
+}
+
+fn matched_entries(
+    plan: &Plan,
+    index: u16,
+    values: &FieldValues<'_>,
+    audience: Audience,
+) -> Vec<MatchedWhy> {
+    let limit = plan.limits().get(plan.rules()[usize::from(index)].at().limit);
+    let mut matched = Vec::new();
+    for &(field, value) in values {
+        // A pattern for keys tells what the keys of other callers look like.
+        if audience != Audience::Operator && limit.is_some_and(|it| it.may_be_key(field)) {
+            continue;
+        }
+        let entries = plan.matched_entries(index, field, value).into_iter();
+        matched.extend(entries.map(|it| MatchedWhy { field: field.into(), entry: it.into() }));
+    }
+    matched
 }
 
 fn lockout_of(node: &Node, rule: &limiter::Rule, bucket: limiter::BucketId) -> Option<LockoutWhy> {

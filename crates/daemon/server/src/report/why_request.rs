@@ -214,7 +214,9 @@ fn describe(
     audience: Audience,
 ) -> LimitOfWhy {
     let Treatment { readings, limit, bucket, count_lacks } = treatment;
-    let mut limit = limit_of(node, &why.plan, limit, bucket.map(|it| it.hash), audience);
+    let values = &why.readings[readings[0]].values;
+    let values: Vec<_> = values.iter().map(|(name, it)| (name.as_str(), it.as_slice())).collect();
+    let mut limit = limit_of(node, &why.plan, limit, bucket.map(|it| it.hash), &values, audience);
     limit.readings.clone_from(readings);
     let event = bucket.and_then(|it| why.plan.rule(it.rule_number)?.counted_event());
     if let Some(CountedEvent::Response { selector, .. }) = event {

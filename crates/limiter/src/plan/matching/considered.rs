@@ -84,6 +84,14 @@ impl Matcher {
         limits.map(|indices| self.consider(indices, request, endpoint, &lists)).collect()
     }
 
+    /// See [`crate::Plan::matched_entries`].
+    pub(crate) fn matched_entries(&self, index: RuleIndex, name: &str, value: &[u8]) -> Vec<&str> {
+        // The per-request limit has no conditions.
+        let Some(rule) = self.rules.get(usize::from(index)) else { return Vec::new() };
+        let conditions = rule.values.iter().filter(|it| it.name == name);
+        conditions.filter_map(|it| self.values.matched_entry(it, value)).collect()
+    }
+
     /// Evaluates one limit, whose rule is the first of `indices`.
     fn consider(
         &self,

@@ -6,12 +6,14 @@ mod foreign;
 mod index;
 mod matcher;
 mod networks;
+mod partial;
 mod pattern;
 mod precedence;
 mod routes;
 mod spelling;
 mod values;
 mod wildcard;
+mod words;
 
 pub use considered::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack};
 pub(crate) use index::PatternId;

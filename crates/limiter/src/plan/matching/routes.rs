@@ -10,8 +10,8 @@ use super::matcher::{Matched, Matcher, RuleIndex};
 use crate::model::{Readings, Request};
 
 /// Even a strict router answers `HEAD` with the handler of `GET`.
-const STRICT: &[u8] = b"method";
-const LENIENT: &[u8] = b"all";
+pub(super) const STRICT: &[u8] = b"method";
+pub(super) const LENIENT: &[u8] = b"all";
 const LENIENT_BUT_FOR_CASE: &[u8] = b"method,escapes,slash";
 
 /// The distinct routes of a request. There is at least one.
@@ -77,7 +77,7 @@ impl Matcher {
     }
 
     /// Whether `route` meets the conditions that the rule at `index` has on the endpoint.
-    fn takes_route(&self, index: RuleIndex, route: &Matches) -> bool {
+    pub(super) fn takes_route(&self, index: RuleIndex, route: &Matches) -> bool {
         let rule = &self.rules[usize::from(index)];
         rule.patterns.iter().all(|pattern| route.contains(pattern))
             && rule.is_in_endpoint_lists(route)

@@ -8,8 +8,9 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 
 use super::wildcard::{Wildcard, WildcardIndex};
+use super::words::WordIndex;
 use crate::model::{
-    ATTRIBUTE_NAME_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX, Request, Selector, ip,
+    ATTRIBUTE_NAME_BYTES_MAX, MatchEntry, PATTERN_BYTES_MAX, PATTERNS_MAX, Request, Selector, ip,
 };
 
 /// The number of a list of patterns for one name.
@@ -71,17 +72,25 @@ impl ValueCondition {
 /// Collects the lists of a plan. Rules with the same list share it.
 #[derive(Default)]
 pub(crate) struct ValueLists {
-    /// By name, then by the patterns in lower case.
-    ids: BTreeMap<String, BTreeMap<Vec<String>, ListId>>,
-    lists_len: usize,
+    /// By the name and the entries. Each entry is its text in lower case, and whether it is a word.
+    ids: BTreeMap<(String, Vec<(String, bool)>), ListId>,
+    /// By name.
+    entries: BTreeMap<String, Vec<ListedEntry>>,
     patterns_len: usize,
+}
+
+#[derive(Debug)]
+struct ListedEntry {
+    list: ListId,
+    text: Box<str>,
+    is_word: bool,
 }
 
 impl ValueLists {
     /// Compiles the conditions that `selector` puts on values.
     pub(crate) fn compile(&mut self, selector: &Selector) -> Result<Vec<ValueCondition>, String> {
         let mut tests = Vec::new();
-        for (name, patterns) in selector.value_patterns() {
+        for (name, patterns) in selector.match_lists() {
             tests.push((name, Test::Matches(self.add(name, &patterns)?)));
         }
         tests.extend(selector.present().into_iter().map(|name| (name, Test::Present)));
@@ -89,11 +98,11 @@ impl ValueLists {
         tests.into_iter().map(|(name, test)| ValueCondition::new(name, test)).collect()
     }
 
-    fn add(&mut self, name: &str, patterns: &[&str]) -> Result<ListId, String> {
-        patterns.iter().copied().try_for_each(check_value_pattern)?;
-        let patterns: Vec<String> = patterns.iter().map(|it| it.to_ascii_lowercase()).collect();
-        let lists = self.ids.entry(name.to_owned()).or_default();
-        if let Some(id) = lists.get(&patterns) {
+    fn add(&mut self, name: &str, patterns: &[MatchEntry<'_>]) -> Result<ListId, String> {
+        patterns.iter().try_for_each(|it| check_value_pattern(it.text))?;
+        let folded = patterns.iter().map(|it| (it.text.to_ascii_lowercase(), it.is_word));
+        let content = (name.to_owned(), folded.collect());
+        if let Some(id) = self.ids.get(&content) {
             return Ok(*id);
         }
         self.patterns_len += patterns.len();
@@ -102,10 +111,15 @@ impl ValueLists {
                 "the limits have more than {PATTERNS_MAX} patterns in `match`; shorten the lists"
             ));
         }
-        let id = ListId::try_from(self.lists_len).expect("each list has a pattern");
-        self.lists_len += 1;
-        lists.insert(patterns, id);
-        Ok(id)
+        let list = ListId::try_from(self.ids.len()).expect("each list has a pattern");
+        self.ids.insert(content, list);
+        let entries = patterns.iter().map(|it| ListedEntry {
+            list,
+            text: it.text.into(),
+            is_word: it.is_word,
+        });
+        self.entries.entry(name.to_owned()).or_default().extend(entries);
+        Ok(list)
     }
 }
 
@@ -125,54 +139,83 @@ pub fn check_value_pattern(pattern: &str) -> Result<(), String> {
 #[derive(Debug, Default)]
 pub(super) struct ValueIndex(Vec<PatternsOfName>);
 
+/// The numbers in its three indexes are positions in `entries`.
 #[derive(Debug)]
 struct PatternsOfName {
     name: String,
-    exact: HashMap<Vec<u8>, Vec<ListId>>,
+    entries: Vec<ListedEntry>,
+    exact: HashMap<Vec<u8>, Vec<u16>>,
     wildcards: Option<WildcardIndex>,
+    words: Option<WordIndex>,
 }
 
 impl ValueIndex {
     pub(super) fn new(lists: ValueLists) -> Self {
-        Self(lists.ids.into_iter().map(|(name, lists)| PatternsOfName::new(name, lists)).collect())
+        Self(lists.entries.into_iter().map(|(name, it)| PatternsOfName::new(name, it)).collect())
     }
 
     pub(super) fn matches(&self, request: &Request<'_>) -> MatchedLists {
         let mut found = MatchedLists::new();
-        for PatternsOfName { name, exact, wildcards } in &self.0 {
-            let Some(value) = value_of(request, name) else { continue };
-            let mut value: SmallVec<[u8; 256]> = SmallVec::from_slice(value);
-            value.make_ascii_lowercase();
-            if let Some(lists) = exact.get(value.as_slice()) {
-                found.extend_from_slice(lists);
-            }
-            if let Some(wildcards) = wildcards {
-                wildcards.find(&value, |list| found.push(list));
-            }
+        for patterns in &self.0 {
+            let Some(value) = value_of(request, &patterns.name) else { continue };
+            patterns.find(value, |entry| found.push(entry.list));
         }
         found.sort_unstable();
         found.dedup();
         found
     }
-}
 
-impl PatternsOfName {
-    fn new(name: String, lists: BTreeMap<Vec<String>, ListId>) -> Self {
-        let mut exact: HashMap<Vec<u8>, Vec<ListId>> = HashMap::new();
-        let mut wildcards = Vec::new();
-        for (patterns, id) in lists {
-            for pattern in patterns {
-                match Wildcard::from_value(&pattern) {
-                    Some(wildcard) => wildcards.push((wildcard, id)),
-                    None => exact.entry(pattern.into_bytes()).or_default().push(id),
-                }
+    /// The entry by which `value` meets `condition`. Of several, the longest says most about it.
+    pub(super) fn matched_entry(&self, condition: &ValueCondition, value: &[u8]) -> Option<&str> {
+        let list = condition.list().filter(|_| !value.is_empty())?;
+        let patterns = self.0.iter().find(|it| it.name == condition.name)?;
+        let mut longest: Option<&str> = None;
+        patterns.find(value, |entry| {
+            if entry.list == list && longest.is_none_or(|it| it.len() < entry.text.len()) {
+                longest = Some(&entry.text);
             }
-        }
-        Self { name, exact, wildcards: WildcardIndex::new(&wildcards) }
+        });
+        longest
     }
 }
 
-fn value_of<'r>(request: &Request<'r>, name: &str) -> Option<&'r [u8]> {
+impl PatternsOfName {
+    fn new(name: String, entries: Vec<ListedEntry>) -> Self {
+        let mut exact: HashMap<Vec<u8>, Vec<u16>> = HashMap::new();
+        let mut wildcards = Vec::new();
+        let mut words: BTreeMap<String, Vec<u16>> = BTreeMap::new();
+        for (number, entry) in (0..=u16::MAX).zip(&entries) {
+            let text = entry.text.to_ascii_lowercase();
+            if entry.is_word {
+                words.entry(text).or_default().push(number);
+            } else if let Some(wildcard) = Wildcard::from_value(&text) {
+                wildcards.push((wildcard, number));
+            } else {
+                exact.entry(text.into_bytes()).or_default().push(number);
+            }
+        }
+        let wildcards = WildcardIndex::new(&wildcards);
+        Self { name, entries, exact, wildcards, words: WordIndex::new(words) }
+    }
+
+    /// Calls `found` with each entry that matches `value`.
+    fn find<'p>(&'p self, value: &[u8], mut found: impl FnMut(&'p ListedEntry)) {
+        let mut found = |number: u16| found(&self.entries[usize::from(number)]);
+        let mut value: SmallVec<[u8; 256]> = SmallVec::from_slice(value);
+        value.make_ascii_lowercase();
+        if let Some(numbers) = self.exact.get(value.as_slice()) {
+            numbers.iter().copied().for_each(&mut found);
+        }
+        if let Some(wildcards) = &self.wildcards {
+            wildcards.find(&value, &mut found);
+        }
+        if let Some(words) = &self.words {
+            words.find(&value, found);
+        }
+    }
+}
+
+pub(super) fn value_of<'r>(request: &Request<'r>, name: &str) -> Option<&'r [u8]> {
     let value = if name == Selector::KEY { request.key } else { request.attribute(name)? };
     (!value.is_empty()).then_some(value)
 }

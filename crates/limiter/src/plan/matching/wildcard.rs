@@ -134,11 +134,7 @@ impl WildcardIndex {
                 None => always.push(*number),
             }
         }
-        let bytes: usize = groups.keys().map(|it| it.len()).sum();
-        let literals = AhoCorasick::builder()
-            .kind((bytes <= DFA_BYTES_MAX).then_some(AhoCorasickKind::DFA))
-            .build(groups.keys())
-            .expect("the bounds on patterns keep the states below 2^31");
+        let literals = automaton(groups.keys());
         Some(Self { literals, by_literal: groups.into_values().collect(), always })
     }
 
@@ -161,6 +157,15 @@ impl WildcardIndex {
             }
         }
     }
+}
+
+/// Builds what finds all of `literals` in one pass.
+pub(super) fn automaton(literals: impl Iterator<Item: AsRef<[u8]>> + Clone) -> AhoCorasick {
+    let bytes: usize = literals.clone().map(|it| it.as_ref().len()).sum();
+    AhoCorasick::builder()
+        .kind((bytes <= DFA_BYTES_MAX).then_some(AhoCorasickKind::DFA))
+        .build(literals)
+        .expect("the bounds on patterns keep the states below 2^31")
 }
 
 /// A DFA's speed does not depend on the number of literals, but each of their bytes takes about

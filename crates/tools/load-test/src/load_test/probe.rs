@@ -27,7 +27,7 @@ pub(super) struct Probe<'l> {
     /// The attributes that the selectors ask for.
     fixed: BTreeSet<&'l (String, String)>,
     /// A pattern for each name that the selectors have in `match`.
-    patterns: BTreeMap<&'l str, &'l str>,
+    patterns: BTreeMap<&'l str, String>,
     /// The networks to which alone the target applies, if it lists any.
     networks: Vec<Network>,
     identity: Identity,
@@ -44,12 +44,13 @@ impl<'l> Probe<'l> {
         let mut lists = target.selectors().map(|it| Vec::from_iter(it.networks()));
         let networks = lists.find(|it| !it.is_empty()).unwrap_or_default();
         let fixed: BTreeSet<_> = target.selectors().flat_map(|it| it.exact_attributes()).collect();
-        let mut patterns: BTreeMap<&str, &str> = BTreeMap::new();
-        for (name, list) in target.selectors().flat_map(Selector::value_patterns) {
-            // Only a `*` leaves room for a value of the test's own.
-            patterns
-                .entry(name)
-                .or_insert(list.iter().find(|it| it.contains('*')).unwrap_or(&list[0]));
+        let mut patterns: BTreeMap<&str, String> = BTreeMap::new();
+        for (name, list) in target.selectors().flat_map(Selector::match_lists) {
+            // Only a word or a `*` leaves room for a value of the test's own.
+            let entry =
+                list.iter().find(|it| it.is_word || it.text.contains('*')).unwrap_or(&list[0]);
+            let room = if entry.is_word { "/*" } else { "" };
+            patterns.entry(name).or_insert_with(|| format!("{}{room}", entry.text));
         }
         let probe = move |endpoint| Self {
             target,

@@ -199,7 +199,7 @@ fn reads(plan: &Plan, rule: &Rule, name: &str) -> bool {
     let tests = |selector: &Selector| {
         selector.attribute_names().contains(name)
             // The key is no attribute, but these conditions can test it too.
-            || selector.value_patterns().contains_key(name)
+            || selector.match_lists().contains_key(name)
             || selector.present().contains(name)
             || selector.absent().contains(name)
     };

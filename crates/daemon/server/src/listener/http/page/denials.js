@@ -2,10 +2,10 @@
 
 /**
  * @typedef {{ node: string, limit_name: string, by: string, reason: string, count: number, first_ms: number,
- *   last_ms: number, peek: boolean, cause?: string }} DenialRun
+ *   last_ms: number, peek: boolean, shared: boolean, cause?: string }} DenialRun
  * @typedef {{ node: string, cause: string, limit: string | null, until_ms: number | null }} HistoryGap
  * @typedef {{ denials: DenialRun[], ambiguous: DenialRun[], complete_since_ms: number | null, gaps: HistoryGap[],
- *   missing: string[] }} Denials
+ *   missing: string[], left_out: string[] }} Denials
  */
 
 /** @type {Record<string, string | undefined>} */
@@ -16,6 +16,8 @@ const GAP_CAUSES = {
   unreachable: "no answer",
   no_history: "an earlier release or an embedded member keeps no history",
 };
+
+const SHARED_NOTE = "All callers share the following buckets, so these denials may be those of others.";
 
 /** Roughly an address or a network. It only decides about a hint. */
 const ADDRESS = /^(\d+(\.\d+){3}|([\da-f]*:){2}[\da-f:.]*)(\/\d+)?$/i;
@@ -53,8 +55,28 @@ function forgetSearch() {
  * @param {Denials} found
  * @param {boolean} isByAddress whether an address has stood for the key
  */
-function showDenials({ denials, ambiguous, complete_since_ms: sinceMs, gaps, missing }, isByAddress) {
+function showDenials({ denials, ambiguous, complete_since_ms: sinceMs, gaps, missing, left_out: leftOut }, isByAddress) {
   const runs = [...denials, ...ambiguous].sort((a, b) => b.last_ms - a.last_ms);
+  const own = runs.filter((it) => !it.shared);
+  const shared = runs.filter((it) => it.shared);
+  const parts = own.length ? [denialTable(own)] : [];
+  if (shared.length) parts.push(element("p", "quiet", SHARED_NOTE), denialTable(shared));
+  fill("denials", ...parts);
+  const isComplete = sinceMs !== null && !missing.length;
+  const sentences = [
+    own.length ? "" : `No denials ${shared.length ? "of this caller's own " : ""}were found.`,
+    isComplete ? `The list is complete since ${dayAndTime(sinceMs)}.` : "The list is incomplete.",
+    ...describeGaps(gaps),
+    missing.length ? `Limits that count by ${listed(missing)} were not searched; fill in those values too.` : "",
+    leftOut.length ? `Other requests of this caller were denied by ${listed(leftOut)}; fill in fewer values.` : "",
+    isByAddress ? "This covers only the address; if the caller has a key, search for that too." : "",
+  ];
+  answer("search-note", isComplete ? "quiet" : "warning", sentences.filter(Boolean).join(" "));
+  missing.forEach(offerField);
+}
+
+/** @param {DenialRun[]} runs */
+function denialTable(runs) {
   const rows = runs.map((it) => [
     cell(limitName(visible(it.limit_name), false), "text"),
     cell(grouped(it.count), "number"),
@@ -64,17 +86,7 @@ function showDenials({ denials, ambiguous, complete_since_ms: sinceMs, gaps, mis
     cell(dayAndTime(it.last_ms)),
     cell(it.by === "*" ? "all callers together" : visible(it.by), "quiet"),
   ]);
-  if (rows.length) fill("denials", table(["Limit", "#Denied", "Why", "Host", "First", "Last", "Counted by"], rows));
-  const isComplete = sinceMs !== null && !missing.length;
-  const sentences = [
-    rows.length ? "" : "No denials were found.",
-    isComplete ? `The list is complete since ${dayAndTime(sinceMs)}.` : "The list is incomplete.",
-    ...describeGaps(gaps),
-    missing.length ? `Limits that count by ${listed(missing)} were not searched; fill in those values too.` : "",
-    isByAddress ? "This covers only the address; if the caller has a key, search for that too." : "",
-  ];
-  answer("search-note", isComplete ? "quiet" : "warning", sentences.filter(Boolean).join(" "));
-  missing.forEach(offerField);
+  return table(["Limit", "#Denied", "Why", "Host", "First", "Last", "Counted by"], rows);
 }
 
 /**
