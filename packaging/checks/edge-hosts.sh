@@ -105,6 +105,14 @@ for host in "${ALL_HOSTS[@]}"; do
     eventually is_checking "$host"
 done
 
+claim "a replay of yesterday's logs suggests a rate"
+for host in "${ALL_HOSTS[@]}"; do
+    printf '192.0.2.%s - - [01/Dec/2026:10:00:00 +0000] "GET / HTTP/1.1" 200 5\n' 1 1 2 |
+        on "$host" sh -c 'cat >/var/log/nginx/access.log.1'
+done
+run_next 'rlnode compare'
+prints 'per-address +2 +1000/min +0 +10/min' cat block.log
+
 claim "shadow mode denies nothing, and top and Prometheus show what it would deny"
 next_block '# In prometheus.yml'
 printf 'global: { scrape_interval: 1s, evaluation_interval: 1s }\n%s\n' "$block" >prometheus.yml

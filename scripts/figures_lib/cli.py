@@ -11,7 +11,7 @@ import argparse
 import time
 from pathlib import Path
 
-from . import accuracy, build, clients, cost, fleet, performance, simulation
+from . import accuracy, build, clients, cost, fleet, performance, replay, simulation
 from .page import NOT_MEASURED, ExistingPage, Reader, Section, paragraph
 from .runner import BROKEN_LINE, ROOT, Runner, Store, log
 
@@ -22,6 +22,7 @@ SECTIONS = [
     *accuracy.SECTIONS,
     *fleet.SECTIONS,
     *simulation.SECTIONS,
+    *replay.SECTIONS,
     *build.SECTIONS,
 ]
 BY_NAME = {section.name: section for section in SECTIONS}

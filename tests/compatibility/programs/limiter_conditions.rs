@@ -23,3 +23,12 @@ fn a_selector_takes_conditions_and_tells_them() {
 fn the_bounds_of_patterns_are_as_they_were() {
     assert_eq!([PATTERN_BYTES_MAX, PATTERNS_MAX], [1_024_usize, 65_536]);
 }
+
+/// Since release 0.7.0.
+#[test]
+fn a_selector_takes_words() {
+    let selector = Selector::default().with_words("agent", ["GPTBot"]);
+    assert_eq!(selector.attribute_names(), ["agent"].into());
+    let limit = Limit { selector, ..Limit::new("bots", Quota::Deny) };
+    assert!(Plan::compile(vec![limit], Unmatched::Allow).is_ok());
+}

@@ -181,6 +181,34 @@ fn a_log_is_run_through_the_limits_of_a_file() {
     assert_eq!(hours, [2, 2]);
 }
 
+#[test]
+fn each_plan_gets_its_own_suggestion_by_its_billing_days() {
+    let folder = folder();
+    let limits = "[[limit]]\nname = 'a'\nalgorithm = 'fixed-window'\ncustomers = 'keys.csv'
+        limit = '1 per calendar-month'\ncolumns.billing_day = 'day'
+        plan = [{ name = 'pro', limit = '9 per calendar-month' }]";
+    let keys = "key,plan,limit,day\nann,pro,,15\nbob,,7 per calendar-month,\n";
+    let calls = ["ann", "bob", "cy"]
+        .map(|key| [13, 14, 15].map(|day| format!("2026-12-{day}T12:00:00Z,{key}\n")).concat());
+    for (name, text) in [("c.toml", limits), ("keys.csv", keys), ("log", &calls.concat())] {
+        fs::write(folder.path().join(name), text).expect("a file");
+    }
+    let replay = |flag| run_in(folder.path(), &["compare", "--config=c.toml", "--trace=log", flag]);
+    let ended = replay("--svg=rates.svg");
+    let text = Vec::from_iter(ended.stdout.split_whitespace()).join(" ");
+    for part in [
+        "a 1 1 per calendar-month 1 3 per calendar-month",
+        "a (plan pro) 1 9 per calendar-month 0 2 per calendar-month",
+        "left out: 1 customer",
+    ] {
+        assert!(text.contains(part), "{part}: {ended:?}");
+    }
+    let chart = fs::read_to_string(folder.path().join("rates.svg")).expect("a chart");
+    assert!(chart.contains("a (plan pro): 1 caller"), "{chart}");
+    let plain = replay("--no-suggestions").stdout;
+    assert!(plain.contains("would have passed") && !plain.contains("spares"), "{plain}");
+}
+
 /// Each log is longer than any reorder buffer, and alone it stays within the limit.
 #[test]
 fn the_logs_of_a_fleet_are_merged_by_time() {

@@ -94,3 +94,9 @@ fn commands_explain_and_reach_a_limit_with_patterns() {
         assert!(why.contains(cause), "{why}");
     }
 }
+
+#[test]
+fn explain_says_how_to_name_a_file() {
+    let ended = run(&["explain", "site.toml"]);
+    assert!(ended.stderr.contains("`rlnode explain --config site.toml`"), "{ended:?}");
+}

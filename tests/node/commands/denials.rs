@@ -93,6 +93,43 @@ fn why_finds_a_forwarded_request_by_any_value_after_its_limits_are_gone() {
 }
 
 #[test]
+fn why_tells_the_denials_of_a_customer_from_those_of_crawlers() {
+    let limits = "[request]
+        key = 'header:Authorization'
+        attributes.agent = 'header:User-Agent'
+        [[limit]]
+        name = 'crawlers'
+        match.agent.words = ['GPTBot', 'Code']
+        key = '*'
+        rate = '1/30d'
+        [[limit]]
+        name = 'api'
+        endpoint = '/api'
+        ips = '192.0.2.0/24'
+        rate = '1/30d'\n";
+    let node = Node::start(&Config::new(limits));
+    let agents = ["x (GPTBot/1.2)", "Decoder", "Code/1.9"];
+    assert_eq!(agents.map(|it| forward(&node, "/", &[("User-Agent", it)])), [200, 200, 429]);
+    let send = |()| forward(&node, "/api", &[("Authorization", "Bearer abc")]);
+    assert_eq!([(); 3].map(send), [200, 429, 429]);
+    for (words, part) in [
+        ("/ -A Firefox", "none found the list is complete"),
+        ("/ -A Code/1.9", "`agent` matches the entry `Code`"),
+        ("/ -A Code/1.9", "none of the caller's own in buckets that all callers share"),
+        ("/api -H Authorization:abc", "2 api limit"),
+        ("/ -A Firefox -H Authorization:abc", "none found left out: `api` has denied other"),
+    ] {
+        let text = why(&node, words);
+        assert!(text.contains(part), "{words}: {text}");
+    }
+    for key in ["abc", "Bearer abc", " authorization: bearer  abc\n"] {
+        let found = search(&node, &json!({"key": key})).json();
+        let found = rows(&found["denials"], &["limit_name", "count", "shared"]);
+        assert_eq!(found, ["api 2 false", "crawlers 1 true"], "{key}");
+    }
+}
+
+#[test]
 fn why_and_the_status_show_ambiguous_requests_before_and_after_enforcement() {
     let limit = "[[limit]]\nname = 'login'\nendpoint = '/login'\nrate = '1/h'\nshadow = true\n";
     let node = Node::start(&Config::new(limit));

@@ -93,6 +93,10 @@ impl Svg {
 
 /// Escapes `text` for use between tags or double quotes, in XML or HTML.
 pub fn escape(text: &str) -> String {
+    // XML cannot express these characters, and a reader would refuse the whole document.
+    let is_illegal =
+        |it| matches!(it, '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}') && !"\t\n\r".contains(it);
+    let text = text.replace(is_illegal, "\u{fffd}");
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 

@@ -43,6 +43,65 @@ fn a_file_means_the_same_as_its_entries_however_it_is_saved() {
 }
 
 #[test]
+fn a_list_mixes_entries_and_files() {
+    for (place, [one, two]) in PLACES {
+        let hash = |list: &str| {
+            with_list(&place.replace("LIST", list), two.as_bytes()).unwrap().plan.fingerprint()
+        };
+        assert_eq!(hash(&format!("[LIST, '{one}', LIST]")), hash(&format!("['{one}', '{two}']")));
+    }
+    let error = with_list("ips = ['::1', LIST]", b"").unwrap_err();
+    assert!(error.contains("the list is empty"), "a failed download hides in a list: {error}");
+    let former = with_list("[ban]\nips = ['::1', LIST]", b"::2").unwrap();
+    let blank = with_list("[ban]\nips = ['::1', '::3', LIST]", b"").unwrap();
+    assert_eq!(blank.keeping_bans_of(&former.plan).lists.ban.len(), 3);
+}
+
+#[test]
+fn only_words_turn_bare_names_into_words() {
+    let words_of = |lines| {
+        let plan = with_list(lines, b"Bot\nspider/2\ncurl/*").unwrap().plan;
+        let lists = plan.limits()[0].selector.match_lists();
+        Vec::from_iter(lists["agent"].iter().filter(|it| it.is_word).map(|it| it.text)).join(" ")
+    };
+    assert_eq!(words_of("match.agent = LIST"), "");
+    assert_eq!(words_of("match.agent.words = LIST"), "Bot spider/2");
+    assert_eq!(words_of("match.agent = ['A', { words = ['B', LIST] }]"), "B Bot spider/2");
+    for (lines, part) in [
+        ("match.agent.words = 'bots.txt'", "takes a list"),
+        ("match.agent = { file = 'a.txt', words = true }", "stands alone"),
+        ("match.agent.words = []", "is empty"),
+        ("match.agent.words = LIST", "a.txt:2: this word has no letter"),
+        ("endpoint.words = ['a']", "must name a file"),
+    ] {
+        let error = with_list(lines, b"Bot\n*\n").unwrap_err();
+        assert!(error.contains(part), "{lines}: {error}");
+    }
+}
+
+#[test]
+fn a_published_list_that_cannot_match_gets_advice() {
+    let warnings = |list: &str, file: &str| {
+        let lines = format!("match.user_agent = {list}");
+        with_list(&lines, file.as_bytes()).unwrap().warnings.concat()
+    };
+    let names = "OneBot\nOtherBot\nspider/2.0\n";
+    assert!(warnings("LIST", names).contains("(2 of 3 entries); to find names within it"));
+    assert_eq!(warnings("{ words = LIST }", names), "");
+    assert_eq!(warnings("LIST", "node\n*bot*\n"), "");
+    let outnumbered: String = (0..21).map(|it| format!("bot{it}\n*a{it}*\n*b{it}*\n")).collect();
+    assert!(warnings("LIST", &outnumbered).contains("21 of 63"));
+    for list in ["LIST", "{ words = LIST }"] {
+        let robots = "User-agent: OneBot\nDisallow: /\n\nUser-agent: *\nAllow: /\n";
+        assert!(warnings(list, robots).contains("`robots.txt`"));
+    }
+    for json in ["{\n \"prefixes\": [\n{\"ipv4Prefix\": \"10.0.0.0/8\"}]}", "\u{feff}[\"::1\"]"] {
+        let error = with_list("[allow]\nips = LIST", json.as_bytes()).unwrap_err();
+        assert_eq!(error.matches("list.json > list.txt").count(), 1, "{error}");
+    }
+}
+
+#[test]
 fn a_file_without_entries_is_refused_unless_it_has_only_bans() {
     let others = PLACES[..4].iter().map(|(place, _)| *place);
     for place in others.chain(["ips = LIST\n[ban]\nips = LIST"]) {

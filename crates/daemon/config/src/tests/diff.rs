@@ -29,10 +29,12 @@ pub(super) fn compare(old: &Config, new: &Config) -> (Vec<String>, Vec<String>) 
         has_other_secret: false,
     };
     let diff = Diff::between(old, new);
-    let changes = diff
-        .limits
-        .iter()
-        .map(|it| format!("{} {}: {}", it.name, it.change.as_str(), it.details.join("; ")));
+    let changes = diff.limits.iter().map(|it| {
+        let lists = it.lists.iter().map(|list| list.describe(false));
+        let details: Vec<_> = it.details.iter().cloned().chain(lists).collect();
+        format!("{} {}: {}", it.name, it.change.as_str(), details.join("; "))
+    });
+    let changes = changes.chain(diff.lists.iter().map(|it| it.describe(true)));
     let losses = diff.losses.iter().map(|it| {
         let keys = it.keys.iter().map(|key| std::str::from_utf8(key).unwrap());
         Vec::from_iter([it.rule.label(), it.cause.as_str()].into_iter().chain(keys)).join(" ")
@@ -42,6 +44,50 @@ pub(super) fn compare(old: &Config, new: &Config) -> (Vec<String>, Vec<String>) 
 
 fn lost(old: &str, new: &str) -> String {
     compare(&accepted(old), &accepted(new)).1.join("; ")
+}
+
+#[test]
+fn a_list_names_what_it_gains_and_loses_with_the_widest_first() {
+    let secret = "[request];key = 'header:Authorization'";
+    for (place, old, new, expected) in [
+        (
+            "endpoint = LIST",
+            "'/a'",
+            "'/b', 'GET /*'",
+            "gains 2 entries: `GET /*`, `/b`; `endpoint` loses 1 entry: `/a`",
+        ),
+        ("count.endpoint = LIST", "'/a'", "'/a', '/b'", "`count.endpoint` gains 1 entry: `/b`"),
+        (
+            "ips = LIST",
+            "'::1'",
+            "'::1', '::2', '10.0.0.0/24', 'fd00::/32', '128.0.0.0/1'",
+            "gains 4 entries: `128.0.0.0/1`, `fd00::/32`, `10.0.0.0/24` and 1 more (--show-keys",
+        ),
+        (
+            "match.agent = LIST",
+            "'z'",
+            "'a', 'b', 'c', 'd', '*long*', { words = ['z'] }",
+            "gains 6 entries: the word `z`, `*long*`, `a`, `b`, `c` and 1 more",
+        ),
+        ("match.key = LIST", "'a*'", "'hidden*', '*'", "gains 2 entries: `*` and 1 more"),
+        (
+            "[[limit.override]];rate = '1/s';endpoint = LIST",
+            "'/a'",
+            "'/a', '/*'",
+            "gains 1 entry: `/*`",
+        ),
+        ("[allow];ips = LIST", "'::1'", "'::2'", "`allow.ips` loses 1 entry: `::1"),
+        ("[request];trusted_proxies = LIST", "'::1'", "'fd00::/8'", "gains 1 entry: `fd00::/8`"),
+        ("[ban];keys = LIST", "'a'", "'b'", "`ban.keys` gains 1 entry: `b`"),
+        (&format!("{secret};[ban];keys = LIST"), "'a'", "'b'", "gains 1 entry (credentials"),
+    ] {
+        let [old, new] = [old, new].map(|entries| {
+            let lines = place.replace("LIST", &format!("[{entries}]"));
+            accepted(&file(&format!("rate = '9/h';{lines}"), &[]))
+        });
+        let changes = compare(&old, &new).0.join("\n");
+        assert!(changes.contains(expected), "{changes}");
+    }
 }
 
 #[test]
@@ -60,7 +106,7 @@ fn a_limit_tightens_or_loosens_only_if_burst_and_rate_agree() {
         ("rate = '200/h';lockout = '1h'", "a changes"),
         ("rate = '90/h';endpoint = '/x'", "a changes"),
         ("concurrency = 100", "a changes"),
-        ("keys = 'hidden'", "a changes: `keys` differs"),
+        ("keys = 'hidden'", "a changes: `keys` appears with 1 entry (--show-keys"),
     ] {
         let (changes, _) = compare(&accepted(&file("", &[])), &accepted(&file(new, &[])));
         assert!(changes.len() == 1 && changes[0].starts_with(start), "{new}: {changes:?}");

@@ -2,12 +2,14 @@
 //! configuration.
 
 use std::fs;
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use lab::compare::trace::TraceOptions;
 use lab::compare::{
-    ComparisonReport, GRID, ReplayReport, page, picture, replay, replay_to_text, run_trace, to_text,
+    ComparisonReport, GRID, Progress, ReplayReport, page, picture, replay, replay_to_text,
+    run_trace, suggestions_to_svg, to_text,
 };
 use limiter::Rate;
 use serde::Serialize;
@@ -22,13 +24,17 @@ use crate::exit::Exit;
 
 /// Maximum number of keys shown per limit.
 const TOP_MAX: u64 = 1_000;
+/// The defaults of `--top`.
+const MOST_DENIED: usize = 5;
+const BUSIEST: usize = 20;
 /// The default of `--node`. Any name works, because every node has the same limits.
 const NODE: &str = "compare";
 
 /// Compare the algorithms, or replay a log against a configuration
 ///
 /// This runs the node's own algorithms on virtual time. Without --trace, it generates traffic for
-/// one key. With --config, it reports which keys in the trace that configuration would have denied.
+/// one key. With --config, it reports which keys in the trace that configuration would have denied,
+/// and suggests the limits that would have spared them.
 #[derive(Debug, Args)]
 #[command(after_help = "Exit codes: 0 if the comparison ran, 1 if the file of --config is \
                         invalid, 2 if the trace is unusable or a result cannot be written.")]
@@ -56,28 +62,30 @@ pub(crate) struct CompareArgs {
         long,
         value_name = "FILE",
         requires = "trace",
-        conflicts_with_all = ["limit", "burst", "algorithms", "nodes", "seed", "svg", "html"]
+        conflicts_with_all = ["limit", "burst", "algorithms", "nodes", "seed", "html"]
     )]
     config: Option<PathBuf>,
     /// Node name for reading the configuration, if it is valid only for certain nodes
     #[arg(long, value_name = "NAME", requires = "config")]
     node: Option<String>,
-    /// Number of keys to show per limit with --config, most denied first
+    /// Number of keys to show per limit with --config, most denied or busiest first [default: 5 and 20]
     #[arg(
         long,
         value_name = "COUNT",
-        default_value_t = 5,
         requires = "config",
         value_parser = clap::value_parser!(u64).range(1..=TOP_MAX)
     )]
-    top: u64,
+    top: Option<u64>,
+    /// Only replay, which takes less time and temporary space
+    #[arg(long, requires = "config", conflicts_with = "svg")]
+    no_suggestions: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t = CompareFormat::Text)]
     format: CompareFormat,
     /// Print JSON, like `--format json`
     #[arg(long, conflicts_with = "format")]
     json: bool,
-    /// Write a chart to an SVG file
+    /// Write a chart to an SVG file; with --config, it shows how many callers each limit would hit
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
     /// Write an HTML page with charts for several limits and every kind of traffic
@@ -124,6 +132,7 @@ impl CompareArgs {
             Some(config) => self.replay(config),
             None => self.compare(),
         };
+        progress().finish();
         match result {
             Ok(text) => {
                 output.print_line(&text.trim_end());
@@ -194,7 +203,8 @@ impl CompareArgs {
         parameters: &ComparedParameters,
     ) -> Result<ComparisonReport, (Exit, String)> {
         let run = |calls: &mut _| run_trace(calls, parameters, &self.chosen());
-        let (found, trace) = self.traces.run(TraceOptions::default(), run).map_err(setup_error)?;
+        let options = TraceOptions { progress: progress(), ..TraceOptions::default() };
+        let (found, trace) = self.traces.run(options, run).map_err(setup_error)?;
         let mut report = ComparisonReport::new(self.traces.names(), parameters, &found);
         report.trace = Some(trace);
         Ok(report)
@@ -227,21 +237,40 @@ impl CompareArgs {
     fn replay(&self, file: &Path) -> Result<String, (Exit, String)> {
         let node = self.node.clone().unwrap_or_else(|| NODE.to_owned());
         let config = load_config(file, Some(node)).map_err(|why| (Exit::Refused, why))?;
-        let options = self.traces.options_for(&config);
-        let (replay, trace) =
-            self.traces.run(options, |calls| replay(calls, config)).map_err(setup_error)?;
+        let top = self.top.map(|it| usize::try_from(it).expect("clap limits --top to TOP_MAX"));
+        let busiest = (!self.no_suggestions).then(|| top.unwrap_or(BUSIEST));
+        let mut options = TraceOptions { progress: progress(), ..self.traces.options_for(&config) };
+        if busiest.is_some() {
+            options.wanted = options.wanted.with_agents();
+        }
+        let (replay, trace) = self
+            .traces
+            .run(options, |calls| replay(calls, config, busiest))
+            .map_err(setup_error)?;
         let report = ReplayReport::new(
             file.display().to_string(),
             self.traces.names(),
             trace,
             &replay,
-            usize::try_from(self.top).expect("clap limits --top to TOP_MAX"),
+            top.unwrap_or(MOST_DENIED),
         );
+        if let Some((file, suggestions)) = self.svg.as_ref().zip(report.suggestions.as_ref()) {
+            write(file, &suggestions_to_svg(suggestions))?;
+        }
         match self.format() {
             CompareFormat::Text => Ok(replay_to_text(&report)),
             CompareFormat::Json => json(&report),
         }
     }
+}
+
+/// Shows the progress in one line, if standard error is a terminal.
+fn progress() -> Progress {
+    if !io::stderr().is_terminal() {
+        return Progress::default();
+    }
+    // The run goes on without its terminal.
+    Progress::new(|line| drop(write!(io::stderr(), "\r\x1b[K{line}")))
 }
 
 fn setup_error(why: String) -> (Exit, String) {

@@ -93,7 +93,8 @@ impl TraceArgs {
             } else if file == "-" {
                 reader.read(&name, io::stdin().lock())
             } else {
-                File::open(file).and_then(|file| reader.read(&name, BufReader::new(file)))
+                File::open(file)
+                    .and_then(|file| reader.read(&name, BufReader::with_capacity(64 << 10, file)))
             };
             read.map_err(|error| explain(&name, &error))?;
         }

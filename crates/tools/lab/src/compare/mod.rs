@@ -8,29 +8,29 @@
 //! |---|---|
 //! | `trace/` | reads calls from access logs, CSV and JSON lines |
 //! | `algorithms.rs` | runs a trace through every algorithm |
-//! | `replay.rs`, `replay_node.rs` | run a trace through the limits of a configuration |
-//! | `report.rs`, `replay_report.rs` | define the JSON reports |
-//! | `text.rs`, `replay_text.rs` | format the reports as text |
+//! | `replay/` | runs a trace through the limits of a configuration |
+//! | `suggest/` | finds the limits that the callers of a replay need |
+//! | `sort.rs`, `record.rs` | sort more records than fit into memory |
+//! | `report.rs`, `text.rs` | define the JSON report of a comparison, and format it as text |
 //! | `picture.rs`, `page.rs` | render a comparison as SVG and HTML |
 
 mod algorithms;
 mod page;
 mod picture;
+mod progress;
+mod record;
 mod replay;
-mod replay_node;
-mod replay_report;
-#[cfg(test)]
-mod replay_tests;
-mod replay_text;
 mod report;
+mod sort;
+mod suggest;
 mod text;
 pub mod trace;
 
 pub use algorithms::run_trace;
 pub use page::{GRID, page};
 pub use picture::picture;
-pub use replay::{DENIED_KEYS_MAX, Replay, needs_endpoints, replay};
-pub use replay_report::ReplayReport;
-pub use replay_text::replay_to_text;
+pub use progress::Progress;
+pub use replay::{DENIED_KEYS_MAX, Replay, ReplayReport, needs_endpoints, replay, replay_to_text};
 pub use report::ComparisonReport;
+pub use suggest::{Suggestions, suggestions_to_svg};
 pub use text::to_text;

@@ -20,7 +20,7 @@ pub struct AbsentValue {
 }
 
 pub(super) struct AbsenceCounts {
-    calls: u64,
+    pub(super) calls: u64,
     /// A count for each wanted text, and then for each wanted number.
     absent: Vec<u64>,
 }

@@ -4,9 +4,11 @@
 
 use std::borrow::Cow;
 
+use memchr::{memchr, memchr2};
+
 use super::TraceOptions;
 use super::address::{client_in, is_address, without_port};
-use super::fields::{LineFields, split_request};
+use super::fields::{LineFields, USUAL_FIELDS, split_request};
 use super::lines::with_latin_1;
 use LogToken::{Bracketed, Quoted, Word};
 
@@ -53,8 +55,8 @@ pub(super) fn fields<'a>(line: &'a str, options: &TraceOptions) -> Option<LineFi
         };
         Some((token.text(), parts?, after))
     })?;
-    let decoded =
-        |text: &'a str| if parts.is_literal { Cow::Borrowed(text) } else { unescaped(text) };
+    let is_literal = parts.is_literal || memchr(b'\\', line.as_bytes()).is_none();
+    let decoded = |text: &'a str| if is_literal { Cow::Borrowed(text) } else { unescaped(text) };
     let mut fields = LineFields::default();
     fields.push("time", parts.arrival.filter(|it| is_time(it)).unwrap_or(time));
     let values = [
@@ -263,7 +265,7 @@ impl<'a> LogToken<'a> {
 }
 
 fn tokens(line: &str) -> Vec<LogToken<'_>> {
-    let mut tokens = Vec::new();
+    let mut tokens = Vec::with_capacity(USUAL_FIELDS);
     let mut rest = line.trim_start();
     while !rest.is_empty() && tokens.len() < TOKENS_MAX {
         let (token, after) = split_quoted(rest)
@@ -281,12 +283,11 @@ fn tokens(line: &str) -> Vec<LogToken<'_>> {
 
 fn split_quoted(text: &str) -> Option<(LogToken<'_>, &str)> {
     let text = text.strip_prefix('"')?;
-    let mut is_escaped = false;
-    let end = text.bytes().position(|byte| {
-        let is_end = byte == b'"' && !is_escaped;
-        is_escaped = byte == b'\\' && !is_escaped;
-        is_end
-    })?;
+    let bytes = text.as_bytes();
+    let mut end = memchr2(b'"', b'\\', bytes)?;
+    while bytes[end] == b'\\' {
+        end += 2 + memchr2(b'"', b'\\', bytes.get(end + 2..)?)?;
+    }
     Some((Quoted(&text[..end]), &text[end + 1..]))
 }
 

@@ -1,6 +1,6 @@
 //! One call of a trace.
 
-use limiter::forwarded::{Ambiguity, KEY_FIELD};
+use limiter::forwarded::{Ambiguity, KEY_FIELD, ResponsePart};
 
 /// One call of a trace. Its key and its endpoint each have at most 8 KiB.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,6 +15,8 @@ pub struct TraceCall {
     pub cost: u64,
     /// The address of the client. Empty if unknown.
     pub address: Vec<u8>,
+    /// The start of the user agent. Empty if it is unknown, or not [wanted](super::WantedValues::with_agents).
+    pub agent: Vec<u8>,
     /// How the call reaches a node.
     pub kind: CallKind,
     /// The attributes that limits read, but for `ip`. A forwarded request also has its `key` and
@@ -66,6 +68,13 @@ impl TraceCall {
             }
             _ => self.value(name).map(CallValue::first),
         }
+    }
+
+    /// The status and the size. An unknown status is in no limit's list, and an unknown size is free.
+    pub(crate) fn response(&self) -> (u16, ResponsePart) {
+        let status =
+            self.number(STATUS).unwrap_or(0).try_into().expect("a status has three digits");
+        (status, ResponsePart::Whole { bytes: self.number(BYTES).unwrap_or(0) })
     }
 
     pub(crate) fn number(&self, name: &str) -> Option<u64> {

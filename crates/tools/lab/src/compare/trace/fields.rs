@@ -29,8 +29,12 @@ pub struct FieldNames {
 }
 
 /// The names and values of one line.
-#[derive(Debug, Default)]
-pub(super) struct LineFields<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
+#[derive(Debug)]
+pub(super) struct LineFields<'a> {
+    pairs: Vec<(Cow<'a, str>, Cow<'a, str>)>,
+    /// The [`name_bit`] of each name. A line is asked for some fifty names, and has few of them.
+    name_bits: u128,
+}
 
 /// A call, and how sure the reader is about it.
 #[derive(Debug)]
@@ -85,9 +89,17 @@ impl FieldNames {
     }
 }
 
+impl Default for LineFields<'_> {
+    fn default() -> Self {
+        Self { pairs: Vec::with_capacity(USUAL_FIELDS), name_bits: 0 }
+    }
+}
+
 impl<'a> LineFields<'a> {
     pub(super) fn push(&mut self, name: impl Into<Cow<'a, str>>, value: impl Into<Cow<'a, str>>) {
-        self.0.push((name.into(), value.into()));
+        let name = name.into();
+        self.name_bits |= name_bit(&name);
+        self.pairs.push((name, value.into()));
     }
 
     /// Returns the first of `names` that has a value, and that value. Logs write `-` for none.
@@ -104,7 +116,7 @@ impl<'a> LineFields<'a> {
     pub(super) fn all<'s>(&'s self, names: &'s [String]) -> impl Iterator<Item = &'s str> {
         let name = names.iter().find(|name| self.value(name).is_some());
         let fields =
-            self.0.iter().filter(move |it| name.is_some_and(|name| is_same_name(&it.0, name)));
+            self.pairs.iter().filter(move |it| name.is_some_and(|name| is_same_name(&it.0, name)));
         fields.map(|(_, value)| value.trim()).filter(|it| !["", "-", "REDACTED"].contains(it))
     }
 
@@ -118,8 +130,13 @@ impl<'a> LineFields<'a> {
     }
 
     fn value(&self, name: &str) -> Option<&str> {
-        let similar = self.0.iter().filter(|(it, _)| is_same_name(it, name));
-        similar.min_by_key(|(it, _)| it != name).map(|(_, value)| value.as_ref())
+        if self.name_bits & name_bit(name) == 0 {
+            return None;
+        }
+        let exact = self.pairs.iter().find(|(it, _)| it == name);
+        let (_, value) =
+            exact.or_else(|| self.pairs.iter().find(|(it, _)| is_same_name(it, name)))?;
+        Some(value)
     }
 
     pub(super) fn to_call(&self, options: &TraceOptions) -> Result<ParsedCall, String> {
@@ -139,12 +156,14 @@ impl<'a> LineFields<'a> {
         } else {
             (key, self.address(&names.address, key)?)
         };
+        let agent = self.all(&options.wanted.agent_fields).next().unwrap_or_default();
         let mut call = TraceCall {
             unix_ns,
             key: key.into(),
             endpoint,
             cost: self.cost(&names.cost)?,
             address: if address.len() <= ADDRESS_BYTES_MAX { address.into() } else { Vec::new() },
+            agent: agent[..agent.floor_char_boundary(AGENT_BYTES_MAX)].into(),
             ..TraceCall::default()
         };
         options.wanted.add_texts(&mut call, self, request);
@@ -176,7 +195,8 @@ impl<'a> LineFields<'a> {
         };
         // Caddy and Traefik write no field for a header that the caller has not sent.
         let may_omit_field = named.is_some() || options.wanted.has_key_source();
-        may_omit_field && !endpoint.is_empty() || self.0.iter().any(|(name, _)| is_for_key(name))
+        may_omit_field && !endpoint.is_empty()
+            || self.pairs.iter().any(|(name, _)| is_for_key(name))
     }
 
     fn time(&self, options: &TraceOptions) -> Result<LoggedTime, String> {
@@ -252,7 +272,7 @@ impl<'a> LineFields<'a> {
 
     /// Explains that the line lacks the part which the flag `--{flag}` names.
     fn missing(&self, flag: &str, named: &Option<String>) -> String {
-        let names: Vec<_> = self.0.iter().map(|(name, _)| name.as_ref()).collect();
+        let names: Vec<_> = self.pairs.iter().map(|(name, _)| name.as_ref()).collect();
         match named {
             Some(name) if self.value(name).is_some() => format!("its `{name}` is empty"),
             Some(name) => format!("it has no field `{name}`, only {}", listed(&names)),
@@ -262,7 +282,7 @@ impl<'a> LineFields<'a> {
 }
 
 /// Lists field names in a message.
-pub(super) fn listed(names: &[impl Borrow<str>]) -> String {
+pub(in crate::compare) fn listed(names: &[impl Borrow<str>]) -> String {
     printable(&format!("`{}`", names.join("`, `")), LIST_CHARS_MAX)
 }
 
@@ -272,8 +292,17 @@ fn candidates<'n>(named: &'n Option<String>, usual: &'n [&str]) -> impl Iterator
 
 /// Compares names as people do: `Client IP` is `client_ip`.
 pub(super) fn is_same_name(a: &str, b: &str) -> bool {
-    let plain = |it: u8| if matches!(it, b'-' | b' ') { b'_' } else { it.to_ascii_lowercase() };
-    a.len() == b.len() && a.bytes().map(plain).eq(b.bytes().map(plain))
+    a.len() == b.len() && iter::zip(a.bytes(), b.bytes()).all(|(a, b)| plain(a) == plain(b))
+}
+
+fn plain(byte: u8) -> u8 {
+    if matches!(byte, b'-' | b' ') { b'_' } else { byte.to_ascii_lowercase() }
+}
+
+/// A cheap hash, which is equal for the [same names](is_same_name).
+fn name_bit(name: &str) -> u128 {
+    let last = name.bytes().next_back().map_or(0, plain);
+    1 << ((27 * name.len() + usize::from(last)) % 128)
 }
 
 /// Returns the method and the target of a request line such as `GET /search?q=x HTTP/1.1`.
@@ -309,6 +338,10 @@ fn parse_cost(text: &str) -> Result<u64, &'static str> {
 pub(super) const TEXT_BYTES_MAX: usize = 8 << 10;
 /// No real address or host name is longer.
 pub(super) const ADDRESS_BYTES_MAX: usize = 256;
+/// Crawlers give their names at the end of about 200 bytes.
+const AGENT_BYTES_MAX: usize = 256;
+/// Room for this many saves the lists of a combined log line from growing.
+pub(super) const USUAL_FIELDS: usize = 12;
 const LIST_CHARS_MAX: usize = 400;
 const YEAR_2000_NS: u64 = 946_684_800_000_000_000;
 

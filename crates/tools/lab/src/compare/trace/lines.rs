@@ -5,6 +5,7 @@ use std::io::{self, BufRead, Chain, Cursor, Read};
 use std::mem;
 
 use config::encoding::{DecodeTextError, TextEncoding};
+use memchr::{memchr, memchr2};
 
 /// The lines of one file, with a look-ahead.
 pub(super) struct TraceLines<R> {
@@ -87,12 +88,15 @@ impl<R: BufRead> TraceLines<R> {
         }
         self.count += 1;
         let is_too_long = bytes.len() > LINE_BYTES_MAX;
-        let (text, is_latin_1) = match String::from_utf8(bytes) {
+        let (mut text, is_latin_1) = match String::from_utf8(bytes) {
             Ok(text) => (text, false),
             Err(error) => (with_latin_1(error.as_bytes()), true),
         };
         // Joined files have a mark on a later line, and `copytruncate` leaves zeros before a line.
-        let text = without_colours(text.trim_start_matches(['\u{feff}', '\0']));
+        let unmarked = text.trim_start_matches(['\u{feff}', '\0']);
+        if unmarked.len() < text.len() || memchr(0x1b, text.as_bytes()).is_some() {
+            text = without_colours(unmarked);
+        }
         Ok(Some(TraceLine { number: self.count, text, is_too_long, is_latin_1 }))
     }
 
@@ -100,7 +104,7 @@ impl<R: BufRead> TraceLines<R> {
     fn read_utf_8(&mut self, line: &mut Vec<u8>) -> io::Result<Option<u8>> {
         loop {
             let buffer = self.input.fill_buf()?;
-            let len = buffer.iter().take_while(|byte| !matches!(byte, b'\r' | b'\n')).count();
+            let len = memchr2(b'\r', b'\n', buffer).unwrap_or(buffer.len());
             let end = buffer.get(len).copied();
             line.extend(&buffer[..len.min(LINE_BYTES_MAX + 1 - line.len())]);
             self.input.consume(len + usize::from(end.is_some()));

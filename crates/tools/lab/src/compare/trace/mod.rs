@@ -9,10 +9,10 @@
 //! | `wanted.rs` | lists the further values that a configuration reads |
 //! | `request.rs` | finds those values with the node's own reader |
 //! | `absent.rs` | names the limits whose values are absent |
-//! | `call.rs` | defines the result |
+//! | `call.rs`, `masks.rs` | define the result, and hide its credentials |
 //! | `timestamp.rs`, `decimal.rs`, `address.rs` | parse single values |
 //! | `review.rs` | judges whether a file was understood, and reports assumptions |
-//! | `sort.rs`, `spill.rs` | sort the calls of all files |
+//! | `sorted.rs` | sorts the calls of all files |
 
 mod absent;
 mod access;
@@ -23,11 +23,11 @@ mod decimal;
 mod fields;
 mod json;
 mod lines;
+mod masks;
 mod request;
 mod review;
-mod sort;
+mod sorted;
 mod source;
-mod spill;
 #[cfg(test)]
 mod tests;
 mod timestamp;
@@ -35,16 +35,20 @@ mod wanted;
 
 use std::io::{self, BufRead};
 
+use config::display::escaped;
 use serde::Serialize;
 use wire::path::Paths;
 
+use super::progress::Progress;
+use super::sort::Sorter;
 use absent::AbsenceCounts;
 pub use absent::AbsentValue;
 pub(super) use call::{BYTES, COST_PREFIX, ENDPOINT, IP, NO_KEY, STATUS};
 pub use call::{CallKind, CallValue, TraceCall};
 pub use fields::FieldNames;
-use sort::CallSorter;
-pub use sort::SortedCalls;
+pub(super) use fields::listed;
+pub(super) use masks::Masks;
+pub use sorted::SortedCalls;
 pub use timestamp::TimeSyntax;
 pub(super) use wanted::response_selector;
 pub use wanted::{UnreadValue, WantedValues};
@@ -52,7 +56,7 @@ pub use wanted::{UnreadValue, WantedValues};
 /// Collects the calls of one or more files.
 pub struct TraceReader {
     options: TraceOptions,
-    sorter: CallSorter,
+    sorter: Sorter,
     absences: AbsenceCounts,
     report: TraceReport,
 }
@@ -72,6 +76,8 @@ pub struct TraceOptions {
     pub needs_endpoints: bool,
     /// Whether to accept a file that looks misread.
     pub is_forced: bool,
+    /// Hears of the reading, and of each pass over the calls.
+    pub progress: Progress,
 }
 
 /// Statistics from reading all files of a trace.
@@ -108,7 +114,7 @@ impl TraceReader {
     /// Creates a reader without calls.
     pub fn new(options: TraceOptions) -> Self {
         let absences = AbsenceCounts::new(&options.wanted);
-        Self { options, sorter: CallSorter::default(), absences, report: TraceReport::default() }
+        Self { options, sorter: Sorter::default(), absences, report: TraceReport::default() }
     }
 
     /// Adds the calls of the file `name`. It skips and counts a few unreadable lines, because real
@@ -117,10 +123,16 @@ impl TraceReader {
     /// # Errors
     /// Fails on an I/O error, or if the file is not text or looks misread. The reader then holds a
     /// part of the file.
-    pub fn read(&mut self, name: &str, input: impl BufRead) -> io::Result<()> {
+    pub fn read(&mut self, name: &str, mut input: impl BufRead) -> io::Result<()> {
+        // Generic code would be compiled in the command's crate, which is barely optimised.
+        self.read_from(name, &mut input)
+    }
+
+    fn read_from(&mut self, name: &str, input: &mut dyn BufRead) -> io::Result<()> {
         let review = source::read(input, &self.options, |call| {
-            self.absences.handle_call(&self.options.wanted, &call);
-            self.sorter.push(call)
+            self.absences.handle_call(&self.options.wanted, call);
+            self.options.progress.handle_read(self.absences.calls);
+            self.sorter.push(call.unix_ns, |record| sorted::write_call(record, call))
         })?;
         review.conclude(name, &mut self.report).map_err(io::Error::other)
     }
@@ -131,16 +143,16 @@ impl TraceReader {
     /// Fails if the temporary file of a long trace is unreadable.
     pub fn finish(mut self) -> io::Result<(SortedCalls, TraceReport)> {
         self.absences.conclude(self.options.wanted, &mut self.report);
-        Ok((self.sorter.finish()?, self.report))
+        Ok((SortedCalls::new(self.sorter.finish()?, self.options.progress)?, self.report))
     }
 }
 
-/// Shortens `text` and replaces control characters, so that a terminal can show it safely.
+/// Shortens `text` and replaces control and invisible characters, so that a terminal can show it safely.
 pub(super) fn printable_excerpt(text: &str) -> String {
     printable(text, EXCERPT_CHARS_MAX)
 }
 
-fn printable(text: &str, chars_max: usize) -> String {
+pub(super) fn printable(text: &str, chars_max: usize) -> String {
     let shown = |c: char| match c {
         '\t' => '\u{2192}',
         _ if c.is_control() => '\u{fffd}',
@@ -149,7 +161,7 @@ fn printable(text: &str, chars_max: usize) -> String {
     let mut chars = text.chars();
     let mut excerpt: String = chars.by_ref().take(chars_max).map(shown).collect();
     excerpt.extend(chars.next().map(|_| '…'));
-    excerpt
+    escaped(&excerpt)
 }
 
 /// The most characters quoted from a line or key in a report.

@@ -13,7 +13,7 @@ use super::{TraceCall, TraceOptions, access, json};
 pub(super) fn read<'o>(
     input: impl BufRead,
     options: &'o TraceOptions,
-    mut handle_call: impl FnMut(TraceCall) -> io::Result<()>,
+    mut handle_call: impl FnMut(&TraceCall) -> io::Result<()>,
 ) -> io::Result<FileReview<'o>> {
     let lines = TraceLines::new(input)?;
     let review = FileReview::new(options);
@@ -31,7 +31,7 @@ pub(super) fn read<'o>(
         match parsed {
             Ok(Some(parsed)) => {
                 file.review.handle_call(&line, &parsed);
-                iter::repeat_n(parsed.call, count.into()).try_for_each(&mut handle_call)?;
+                iter::repeat_n(&parsed.call, count.into()).try_for_each(&mut handle_call)?;
             }
             Ok(None) => {}
             Err(why) => file.review.handle_unreadable(&line, why),

@@ -1,5 +1,6 @@
 //! Parses the times of logs and spreadsheets. It refuses a date that could mean two days.
 
+use std::cell::RefCell;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ use super::printable_excerpt;
 pub struct TimeSyntax {
     zone: Option<TimeZone>,
     format: Option<String>,
+    /// The last date that was read. An access log asks twice for each, and repeats it for a second.
+    last: RefCell<Option<(String, LoggedTime)>>,
 }
 
 /// A time that was read.
@@ -35,7 +38,7 @@ impl TimeSyntax {
                 format!("there is no time zone `{zone}`; write one such as `Europe/Berlin`")
             })
         };
-        Ok(Self { zone: zone.map(find).transpose()?, format })
+        Ok(Self { zone: zone.map(find).transpose()?, format, last: RefCell::default() })
     }
 
     pub(super) fn zone_name(&self) -> &str {
@@ -50,6 +53,11 @@ impl TimeSyntax {
 
     /// Like [`Self::parse`], but a bare number is not a time.
     pub(super) fn parse_date(&self, text: &str) -> Option<LoggedTime> {
+        if let Some((known, time)) = &*self.last.borrow()
+            && known == text
+        {
+            return Some(*time);
+        }
         let (civil, offset) = self.formatted(text).or_else(|| date_and_time(text))?;
         let time = match (offset, &self.zone) {
             (Some(offset), _) => offset.to_timestamp(civil),
@@ -57,7 +65,9 @@ impl TimeSyntax {
             (None, None) => Offset::UTC.to_timestamp(civil),
         };
         let unix_ns = time.ok()?.as_nanosecond().try_into().ok()?;
-        Some(LoggedTime { unix_ns, is_zone_assumed: offset.is_none() })
+        let time = LoggedTime { unix_ns, is_zone_assumed: offset.is_none() };
+        self.last.replace(Some((text.to_owned(), time)));
+        Some(time)
     }
 
     fn formatted(&self, text: &str) -> Option<(DateTime, Option<Offset>)> {

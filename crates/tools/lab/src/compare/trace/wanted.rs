@@ -23,6 +23,8 @@ pub struct WantedValues {
     pub(super) numbers: BTreeMap<String, WantedValue>,
     /// The fields that may have the whole header `Cookie`, if a value comes from there.
     pub(super) cookie_fields: Vec<String>,
+    /// The fields that may have the user agent, if it is wanted for a person to read.
+    pub(super) agent_fields: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -55,7 +57,20 @@ impl WantedValues {
         if let Some(field) = key_field {
             texts.get_mut(KEY_FIELD).expect("the key is always wanted").name_field(field);
         }
-        Self { reader, is_forwarded, texts, numbers: numbers_of(&config.plan), cookie_fields }
+        Self {
+            reader,
+            is_forwarded,
+            texts,
+            numbers: numbers_of(&config.plan),
+            cookie_fields,
+            agent_fields: Vec::new(),
+        }
+    }
+
+    /// Also keeps the user agent of each call, whether a limit reads it or not.
+    #[must_use]
+    pub fn with_agents(self) -> Self {
+        Self { agent_fields: header_fields("user-agent"), ..self }
     }
 
     /// Leaves out responses and the costs in other units, for a command that cannot use them.

@@ -1,11 +1,11 @@
 //! Puts the calls of a trace to one exact node, as their gateway or application would.
 
 use config::Config;
-use limiter::forwarded::{Ambiguity, Field, KEY_FIELD, Readings, ResponsePart};
-use limiter::{Answer, Decision, Limiter, Request, StoreConfig};
+use limiter::forwarded::{Ambiguity, Field, KEY_FIELD, Readings};
+use limiter::{Answer, AppliedRule, Decision, Limiter, Request, StoreConfig};
 use sim::compare::ExactNode;
 
-use super::trace::{BYTES, COST_PREFIX, CallKind, CallValue, ENDPOINT, IP, STATUS, TraceCall};
+use crate::compare::trace::{COST_PREFIX, CallKind, CallValue, ENDPOINT, IP, TraceCall};
 
 pub(super) struct ReplayNode {
     node: ExactNode,
@@ -21,7 +21,7 @@ impl ReplayNode {
             secret: *b"compare, no node",
         };
         Self {
-            node: ExactNode::new(config.plan, store, start_unix_ns),
+            node: ExactNode::new(config.plan, store, start_unix_ns).with_rare_sweeps(),
             has_case_sensitive_paths: config.live.request.has_case_sensitive_paths,
         }
     }
@@ -32,25 +32,31 @@ impl ReplayNode {
 
     /// Decides `call`, and counts its response. Returns `None` if a node would answer 400.
     pub(super) fn decide(&mut self, call: &TraceCall) -> Option<Decision<'_>> {
-        let mut check = Request::check(&call.endpoint, &call.key).with_cost(call.cost);
-        check.details = true;
-        for (name, cost) in &call.numbers {
-            if let Some(unit) = name.strip_prefix(COST_PREFIX) {
-                check.costs.try_push((unit.as_bytes(), *cost)).ok()?;
-            }
-        }
+        let check = to_check(call)?;
         match call.kind {
-            CallKind::Check => {
-                let named = call.attributes().map(|it| (it.name.as_str(), it.first()));
-                for (name, value) in named.chain(call.text(IP).map(|address| (IP, address))) {
-                    check.attributes.try_push((name.as_bytes(), value)).ok()?;
-                }
-                self.node.decide(call.unix_ns, &check).ok()
-            }
+            CallKind::Check => self.node.decide(call.unix_ns, &check).ok(),
             CallKind::Forwarded(ambiguity) => {
                 self.forward(call, &self.readings(call, check, ambiguity))
             }
         }
+    }
+
+    /// The rules that apply to `call`, each with whether it counts the response.
+    pub(super) fn applied_rules(&self, call: &TraceCall) -> Vec<(AppliedRule, bool)> {
+        let mut applied = Vec::new();
+        let Some(check) = to_check(call) else { return applied };
+        match call.kind {
+            CallKind::Check => {
+                let rules = self.limiter().applied_rules(&check).unwrap_or_default();
+                applied.extend(rules.into_iter().map(|rule| (rule, false)));
+            }
+            CallKind::Forwarded(ambiguity) => {
+                let readings = self.readings(call, check, ambiguity);
+                let mut add = |rule, counts_response| applied.push((rule, counts_response));
+                self.limiter().visit_applied_rules(&readings, &mut add);
+            }
+        }
+        applied
     }
 
     fn readings<'c>(
@@ -85,14 +91,29 @@ impl ReplayNode {
         };
         let token = checked.report.token;
         if decision.verdict.allowed && !token.is_empty() {
-            // An unknown status is in no limit's list, and an unknown size costs nothing.
-            let status = call.number(STATUS).unwrap_or(0);
-            let status = status.try_into().expect("a status has three digits");
-            let part = ResponsePart::Whole { bytes: call.number(BYTES).unwrap_or(0) };
+            let (status, part) = call.response();
             limiter.report(now_ns, &token, status, part).expect("this limiter issued the token");
         }
         Some(decision)
     }
+}
+
+/// A forwarded request has its attributes in its readings instead. `None` means too many values.
+fn to_check(call: &TraceCall) -> Option<Request<'_>> {
+    let mut check = Request::check(&call.endpoint, &call.key).with_cost(call.cost);
+    check.details = true;
+    for (name, cost) in &call.numbers {
+        if let Some(unit) = name.strip_prefix(COST_PREFIX) {
+            check.costs.try_push((unit.as_bytes(), *cost)).ok()?;
+        }
+    }
+    if call.kind == CallKind::Check {
+        let named = call.attributes().map(|it| (it.name.as_str(), it.first()));
+        for (name, value) in named.chain(call.text(IP).map(|address| (IP, address))) {
+            check.attributes.try_push((name.as_bytes(), value)).ok()?;
+        }
+    }
+    Some(check)
 }
 
 fn to_field(value: &CallValue) -> Field<'_> {

@@ -4,12 +4,15 @@ use std::fmt::Write;
 
 use config::display::duration_ms;
 
-use super::replay_report::{HourReport, ReplayLimitReport, ReplayReport};
-use super::text::{bars, table, utc, write_trace_notes};
+use super::report::{HourReport, ReplayLimitReport, ReplayReport};
+use crate::compare::suggest::write_suggestions;
+use crate::compare::text::{bars, table, utc, write_trace_notes};
 use crate::number::grouped;
 
 /// The most rows in the table of hours.
 const HOURS_MAX: usize = 48;
+/// The most entries shown for one limit. Those that match honest clients are rarely at the top.
+const ENTRIES_MAX: usize = 100;
 
 /// Formats `report` for a terminal.
 pub fn replay_to_text(report: &ReplayReport) -> String {
@@ -61,8 +64,27 @@ pub fn replay_to_text(report: &ReplayReport) -> String {
         );
     }
     write_limits(&mut text, &report.limits);
+    report.limits.iter().for_each(|limit| write_entries(&mut text, limit));
     write_hours(&mut text, &report.hours);
+    report.suggestions.iter().for_each(|it| write_suggestions(&mut text, it));
     text
+}
+
+fn write_entries(text: &mut String, limit: &ReplayLimitReport) {
+    if limit.matched.is_empty() {
+        return;
+    }
+    let _ = writeln!(text, "\nentries of {} that matched:", limit.limit);
+    let mut rows = vec![["  entry", "calls", "denied", "for example"].map(String::from).to_vec()];
+    for it in limit.matched.iter().take(ENTRIES_MAX) {
+        let example = format!("{}: {}", it.field, it.example);
+        rows.push(vec![format!("  {}", it.entry), grouped(it.calls), grouped(it.denied), example]);
+    }
+    table(text, &rows);
+    if limit.matched.len() > ENTRIES_MAX {
+        let _ =
+            writeln!(text, "  and {} more, which --json lists", limit.matched.len() - ENTRIES_MAX);
+    }
 }
 
 fn write_limits(text: &mut String, limits: &[ReplayLimitReport]) {

@@ -4,12 +4,18 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::trace::{FieldNames, TraceOptions, TraceReader, WantedValues};
-use super::{ReplayReport, needs_endpoints, replay};
+use super::{Replay, ReplayReport, needs_endpoints, replay};
+use crate::compare::trace::{FieldNames, TraceOptions, TraceReader, WantedValues, calls_of};
 
 const BY_HEADER: &str = "request.key = 'header:X-Api-Key'\n";
 const ONCE: &str = "limit = [{ name = 'a', rate = '1/h' }]";
 const COMMON: &str = r#"192.0.2.8 - - [05/Oct/2026:06:07:08 +0000] "GET / HTTP/1.1" 401 90"#;
+
+pub(in crate::compare) fn config_of(file: &str) -> config::Config {
+    let environment = server::host::environment::of_process();
+    let host = config::HostContext { name: "compare".into(), environment };
+    config::parse(file.as_bytes(), Path::new("t.toml"), &host).unwrap()
+}
 
 fn try_run(
     file: &str,
@@ -17,12 +23,10 @@ fn try_run(
     key: Option<&str>,
     describe: impl FnOnce(&mut WantedValues),
 ) -> Result<ReplayReport, String> {
-    let environment = server::host::environment::of_process();
-    let host = config::HostContext { name: "compare".into(), environment };
-    let config = config::parse(file.as_bytes(), Path::new("t.toml"), &host).unwrap();
+    let config = config_of(file);
     let mut options = TraceOptions {
         names: FieldNames { key: key.map(String::from), ..FieldNames::default() },
-        wanted: WantedValues::new(&config, key, false),
+        wanted: WantedValues::new(&config, key, false).with_agents(),
         needs_endpoints: needs_endpoints(&config),
         ..TraceOptions::default()
     };
@@ -30,17 +34,17 @@ fn try_run(
     let mut reader = TraceReader::new(options);
     reader.read("log", log.as_bytes()).map_err(|error| error.to_string())?;
     let (mut calls, trace) = reader.finish().unwrap();
-    let replay = replay(&mut calls, config).unwrap();
+    let replay = replay(&mut calls, config, Some(9)).unwrap();
     Ok(ReplayReport::new(String::new(), String::new(), trace, &replay, 9))
 }
 
 #[track_caller]
-fn run(file: &str, log: &str) -> ReplayReport {
+pub(in crate::compare) fn run(file: &str, log: &str) -> ReplayReport {
     try_run(file, log, None, |_| {}).unwrap()
 }
 
 /// A line of JSON for each object, which may replace the usual fields.
-fn log_of(objects: &[Value]) -> String {
+pub(in crate::compare) fn log_of(objects: &[Value]) -> String {
     let to_line = |object: &Value| {
         let mut line = json!({"time": 1, "ip": "192.0.2.8", "method": "GET", "uri": "/"});
         line.as_object_mut().unwrap().extend(object.as_object().unwrap().clone());
@@ -332,4 +336,98 @@ fn a_line_without_a_user_counts_only_as_a_forwarded_request() {
     let log = log.repeat(2) + COMMON;
     let allowed = |file: &str| try_run(file, &log, Some("user"), |_| {}).unwrap().allowed;
     assert_eq!([allowed(ONCE), allowed(&[BY_HEADER, ONCE].concat())], [1, 2]);
+}
+
+const FILE: &str = r#"
+        unmatched = "deny"
+        [[limit]]
+        name = "per-key"
+        endpoint = "GET /a"
+        rate = "2/min"
+        [[limit]]
+        name = "login"
+        endpoint = "POST /login"
+        key = "{ip}"
+        rate = "1/h"
+        [[limit]]
+        name = "all"
+        key = "*"
+        rate = "3/h"
+        shadow = true
+    "#;
+
+fn run_table(trace: &str) -> Replay {
+    run_under(FILE, trace)
+}
+
+fn run_under(file: &str, trace: &str) -> Replay {
+    replay(&mut calls_of(trace), config_of(file), None).expect("calls")
+}
+
+#[test]
+fn reports_denied_keys_and_first_denials_per_limit() {
+    let replay = run_table(
+        "0,alice,GET /a\n1,alice,GET /a\n2,alice,GET /a\n3,alice,GET /a\n\
+                          4,192.0.2.1,POST /login\n5,192.0.2.1,POST /login\n\
+                          6,bob,POST /login\n\
+                          3600,bob,GET /else\n\
+                          3601,alice,GET /a\n",
+    );
+    assert_eq!((replay.allowed, replay.denied), (4, 5));
+    // No enforcing limit matches `/else`, or a login without an address.
+    assert_eq!((replay.counts.unmatched, replay.unmatched_denied), (2, 2));
+    assert_eq!(replay.counts.missing, 1);
+    let names: Vec<_> =
+        replay.rules.iter().map(|(name, shadow)| (name.as_str(), *shadow)).collect();
+    assert_eq!(names, [("per-key", false), ("login", false), ("all", true)]);
+    let of = |limit: &str, key: &str| {
+        let denials = &replay.denials[limit];
+        (denials.first_unix_ns, denials.keys[key.as_bytes()])
+    };
+    assert_eq!(of("per-key", "alice"), (2_000_000_000, (2, 2_000_000_000)));
+    assert_eq!(of("login", "192.0.2.1"), (5_000_000_000, (1, 5_000_000_000)));
+    let by_hour: Vec<_> =
+        replay.hours.bins().iter().map(|it| (it.requested, it.admitted)).collect();
+    assert_eq!(by_hour, [(7, 3), (2, 1)]);
+}
+
+#[test]
+fn a_lockout_applies_unless_the_trace_lacks_its_unit() {
+    let file = "[[limit]]\nname = 'a'\nrate = '1/s'\nlockout = ['1m']\n";
+    let trace = "0,a,GET /a\n0,a,GET /a\n30,a,GET /a\n61,a,GET /a\n";
+    assert_eq!(run_under(file, trace).denied, 2);
+    let replay = run_under(&format!("{file}unit = 'failures'"), trace);
+    assert_eq!(replay.denied, 0);
+}
+
+#[test]
+fn notices_that_no_endpoint_matches() {
+    assert_eq!(run_table("0,a,app.view\n").unmatched_endpoint, Some(b"app.view".to_vec()));
+    assert_eq!(run_table("0,a,app.view\n1,a,GET /a\n").unmatched_endpoint, None);
+}
+
+#[test]
+fn a_shadow_limit_counts_but_never_denies() {
+    let replay = run_table("0,a,GET /a\n0,b,GET /a\n0,c,GET /a\n1,d,GET /a\n");
+    assert_eq!((replay.allowed, replay.denied), (4, 0));
+    let counts = replay.counts.rules[2];
+    assert_eq!((counts.allowed, counts.denied, counts.shadow_denied), (3, 0, 1));
+    assert_eq!(replay.denials["all"].keys[&b"d"[..]], (1, 1_000_000_000));
+    assert_eq!(replay.shadow_hours.bins()[0].admitted, 1);
+}
+
+#[test]
+fn names_the_entries_that_calls_have_matched_but_no_credential() {
+    let file = "request.attributes = { agent = 'header:User-Agent', token = 'cookie:t' }
+        [[limit]]
+        name = 'bots'
+        match = { agent = ['curl/*', { words = ['Code', 'Bot-Code'] }], token = 'secret*' }
+        key = '*'
+        rate = '2/h'";
+    let agents = ["Editor code/1.9", "Bot-Code", "Decoder", "x (Bot-Code)", "curl/8"];
+    let report = run(file, &log_of(&agents.map(|it| json!({"agent": it, "cookie": "t=secret"}))));
+    let rows = report.limits[0].matched.iter().map(|it| (&*it.entry, it.calls, it.denied));
+    assert_eq!(Vec::from_iter(rows), [("Bot-Code", 2, 1), ("Code", 1, 0), ("curl/*", 1, 1)]);
+    let text = super::replay_to_text(&report);
+    assert!(text.contains("Editor code/1.9") && !text.contains("secret"), "{text}");
 }

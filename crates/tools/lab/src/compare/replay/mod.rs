@@ -1,7 +1,13 @@
 //! Replays a trace against a configuration, to find which keys each limit would deny, and when.
 
+mod entries;
+mod node;
+mod report;
+#[cfg(test)]
+pub(super) mod tests;
+mod text;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 
 use config::Config;
@@ -9,8 +15,12 @@ use limiter::forwarded::KEY_FIELD;
 use limiter::{Counts, Plan, Reason, Rule};
 use sim::compare::Series;
 
-use super::replay_node::ReplayNode;
-use super::trace::{CallKind, SortedCalls, TraceCall, response_selector};
+use self::entries::EntryCounts;
+use self::node::ReplayNode;
+pub use self::report::ReplayReport;
+pub use self::text::replay_to_text;
+use crate::compare::suggest::{Demands, Suggestions};
+use crate::compare::trace::{CallKind, Masks, SortedCalls, TraceCall, response_selector};
 
 /// The most (limit, key) pairs with their own denial count. Further keys share one count per limit.
 pub const DENIED_KEYS_MAX: usize = 100_000;
@@ -39,8 +49,9 @@ pub struct Replay {
     /// The names of the concurrency limits and overrides. A trace has no durations, so its calls
     /// are plain checks, which take no slot.
     pub concurrency_rules: BTreeSet<String>,
-    /// Masks credentials. With a fixed secret, a reader of the report could test guesses.
-    masks: RandomState,
+    masks: Masks,
+    entries: EntryCounts,
+    suggestions: Option<Suggestions>,
     /// The denials, by rule name.
     pub denials: BTreeMap<String, Denials>,
     /// All calls and allowed calls, by hour.
@@ -71,11 +82,17 @@ pub fn needs_endpoints(config: &Config) -> bool {
 }
 
 /// Runs `trace` through the limits of `config`, on one exact node that starts at the first call.
+/// With `listed_callers`, it also suggests limits, and lists up to that many callers for each.
 ///
 /// # Errors
 /// Fails if the trace is unreadable or contains no valid call.
-pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
+pub fn replay(
+    trace: &mut SortedCalls,
+    config: Config,
+    listed_callers: Option<usize>,
+) -> io::Result<Replay> {
     let first = trace.first_call()?;
+    let mut demands = listed_callers.map(|listed| Demands::new(&config, first.unix_ns, listed));
     let mut node = ReplayNode::new(config, first.unix_ns);
     let plan = node.limiter().plan();
     let hour_ns = first.unix_ns - first.unix_ns % HOUR_NS;
@@ -89,18 +106,28 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
         counts: Counts::default(),
         rules: Vec::new(),
         concurrency_rules: BTreeSet::new(),
-        masks: RandomState::new(),
+        masks: Masks::default(),
+        entries: EntryCounts::new(&plan),
+        suggestions: None,
         denials: BTreeMap::new(),
         unmatched_endpoint: Some(first.endpoint.clone()),
         hours: Series::new(hour_ns, HOUR_NS),
         shadow_hours: Series::new(hour_ns, HOUR_NS),
     };
-    let (mut pairs, mut next) = (0, Some(first));
-    while let Some(call) = next {
+    let mut pairs = 0;
+    let mut call = first;
+    loop {
         replay.handle_call(&mut node, &plan, &call, &mut pairs);
-        next = trace.next_call()?;
+        if let Some(demands) = &mut demands {
+            demands.handle_call(&plan, &call, &node.applied_rules(&call))?;
+        }
+        if !trace.advance(&mut call)? {
+            break;
+        }
     }
     replay.counts = node.limiter().counts();
+    drop(node);
+    replay.suggestions = demands.map(|it| it.suggest(&plan, trace, &replay.masks)).transpose()?;
     let is_shadow = |rule: &Rule| plan.limits().get(rule.at().limit).is_some_and(|it| it.shadow);
     let rules = plan.rules().iter();
     replay.rules = rules.map(|rule| (rule.answer_name().to_owned(), is_shadow(rule))).collect();
@@ -115,21 +142,14 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
 
 /// Who `rule_name` has denied. A forwarded request often has no key, so the values by which the
 /// limit counts stand for its caller.
-fn denied_key(plan: &Plan, rule_name: &str, call: &TraceCall, masks: &RandomState) -> Vec<u8> {
+fn denied_key(plan: &Plan, rule_name: &str, call: &TraceCall, masks: &Masks) -> Vec<u8> {
     if call.kind == CallKind::Check {
         return call.key.clone();
     }
     let limit_name = rule_name.split_once('/').map_or(rule_name, |(limit, _)| limit);
     let limit = plan.limits().iter().find(|it| it.name == limit_name);
     let names = limit.into_iter().flat_map(|it| it.key.split(['{', '}']).skip(1).step_by(2));
-    let shown = |name: &str| -> Option<Vec<u8>> {
-        let text = call.text(name)?;
-        Some(if plan.is_secret(name) {
-            format!("hidden-{:016x}", masks.hash_one(text)).into_bytes()
-        } else {
-            text.to_vec()
-        })
-    };
+    let shown = |name: &str| masks.shown(plan, call, name);
     let values: Vec<_> = names.filter_map(shown).collect();
     if values.is_empty() {
         shown(KEY_FIELD).unwrap_or_else(|| call.key.clone())
@@ -169,6 +189,7 @@ impl Replay {
             self.denied += 1;
             self.unmatched_denied += u64::from(decision.verdict.reason == Reason::Unmatched);
         }
+        self.entries.handle_decision(plan, call, &decision);
         let mut by_shadow = false;
         for verdict in decision.details.iter().filter(|verdict| !verdict.allowed) {
             by_shadow |= verdict.shadow;
@@ -188,94 +209,5 @@ impl Replay {
             }
         }
         self.shadow_hours.admitted(at_ns, u64::from(by_shadow));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use super::*;
-    use crate::compare::trace::calls_of;
-
-    const FILE: &str = r#"
-        unmatched = "deny"
-        [[limit]]
-        name = "per-key"
-        endpoint = "GET /a"
-        rate = "2/min"
-        [[limit]]
-        name = "login"
-        endpoint = "POST /login"
-        key = "{ip}"
-        rate = "1/h"
-        [[limit]]
-        name = "all"
-        key = "*"
-        rate = "3/h"
-        shadow = true
-    "#;
-
-    fn run(trace: &str) -> Replay {
-        run_under(FILE, trace)
-    }
-
-    fn run_under(file: &str, trace: &str) -> Replay {
-        let node = config::HostContext {
-            name: "compare".to_owned(),
-            environment: server::host::environment::of_process(),
-        };
-        let config = config::parse(file.as_bytes(), Path::new("t.toml"), &node).expect("a file");
-        replay(&mut calls_of(trace), config).expect("calls")
-    }
-
-    #[test]
-    fn reports_denied_keys_and_first_denials_per_limit() {
-        let replay = run("0,alice,GET /a\n1,alice,GET /a\n2,alice,GET /a\n3,alice,GET /a\n\
-                          4,192.0.2.1,POST /login\n5,192.0.2.1,POST /login\n\
-                          6,bob,POST /login\n\
-                          3600,bob,GET /else\n\
-                          3601,alice,GET /a\n");
-        assert_eq!((replay.allowed, replay.denied), (4, 5));
-        // No enforcing limit matches `/else`, or a login without an address.
-        assert_eq!((replay.counts.unmatched, replay.unmatched_denied), (2, 2));
-        assert_eq!(replay.counts.missing, 1);
-        let names: Vec<_> =
-            replay.rules.iter().map(|(name, shadow)| (name.as_str(), *shadow)).collect();
-        assert_eq!(names, [("per-key", false), ("login", false), ("all", true)]);
-        let of = |limit: &str, key: &str| {
-            let denials = &replay.denials[limit];
-            (denials.first_unix_ns, denials.keys[key.as_bytes()])
-        };
-        assert_eq!(of("per-key", "alice"), (2_000_000_000, (2, 2_000_000_000)));
-        assert_eq!(of("login", "192.0.2.1"), (5_000_000_000, (1, 5_000_000_000)));
-        let by_hour: Vec<_> =
-            replay.hours.bins().iter().map(|it| (it.requested, it.admitted)).collect();
-        assert_eq!(by_hour, [(7, 3), (2, 1)]);
-    }
-
-    #[test]
-    fn a_lockout_applies_unless_the_trace_lacks_its_unit() {
-        let file = "[[limit]]\nname = 'a'\nrate = '1/s'\nlockout = ['1m']\n";
-        let trace = "0,a,GET /a\n0,a,GET /a\n30,a,GET /a\n61,a,GET /a\n";
-        assert_eq!(run_under(file, trace).denied, 2);
-        let replay = run_under(&format!("{file}unit = 'failures'"), trace);
-        assert_eq!(replay.denied, 0);
-    }
-
-    #[test]
-    fn notices_that_no_endpoint_matches() {
-        assert_eq!(run("0,a,app.view\n").unmatched_endpoint, Some(b"app.view".to_vec()));
-        assert_eq!(run("0,a,app.view\n1,a,GET /a\n").unmatched_endpoint, None);
-    }
-
-    #[test]
-    fn a_shadow_limit_counts_but_never_denies() {
-        let replay = run("0,a,GET /a\n0,b,GET /a\n0,c,GET /a\n1,d,GET /a\n");
-        assert_eq!((replay.allowed, replay.denied), (4, 0));
-        let counts = replay.counts.rules[2];
-        assert_eq!((counts.allowed, counts.denied, counts.shadow_denied), (3, 0, 1));
-        assert_eq!(replay.denials["all"].keys[&b"d"[..]], (1, 1_000_000_000));
-        assert_eq!(replay.shadow_hours.bins()[0].admitted, 1);
     }
 }

@@ -3,8 +3,10 @@
 use limiter::RuleCounts;
 use serde::Serialize;
 
-use super::replay::{Denials, Replay};
-use super::trace::{TraceReport, printable_excerpt};
+use super::Replay;
+use super::entries::EntryReport;
+use crate::compare::suggest::Suggestions;
+use crate::compare::trace::{TraceReport, printable_excerpt};
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -39,6 +41,8 @@ pub struct ReplayReport {
     pub limits: Vec<ReplayLimitReport>,
     /// The counts per hour, or per longer span in a long trace.
     pub hours: Vec<HourReport>,
+    /// The limits that the callers need, unless the user has declined them.
+    pub suggestions: Option<Suggestions>,
 }
 
 /// The decisions of one limit or override.
@@ -64,6 +68,8 @@ pub struct ReplayLimitReport {
     pub denied_others: u64,
     /// The keys with the most denials.
     pub most_denied: Vec<KeyReport>,
+    /// The entries of its `match` that calls have met, the most frequent first.
+    pub matched: Vec<EntryReport>,
 }
 
 /// The denials of one key.
@@ -117,7 +123,7 @@ impl ReplayReport {
             !replay.concurrency_rules.contains(name) || replay.denials.contains_key(name)
         });
         let limits = limits.map(|((name, shadow), counts)| {
-            ReplayLimitReport::new(name, *shadow, counts, replay.denials.get(name), keys)
+            ReplayLimitReport::new(name, *shadow, counts, replay, keys)
         });
         Self {
             config,
@@ -134,18 +140,14 @@ impl ReplayReport {
             full: replay.counts.full,
             limits: limits.collect(),
             hours: hours(replay),
+            suggestions: replay.suggestions.clone(),
         }
     }
 }
 
 impl ReplayLimitReport {
-    fn new(
-        name: &str,
-        shadow: bool,
-        counts: &RuleCounts,
-        denials: Option<&Denials>,
-        keys: usize,
-    ) -> Self {
+    fn new(name: &str, shadow: bool, counts: &RuleCounts, replay: &Replay, keys: usize) -> Self {
+        let denials = replay.denials.get(name);
         let mut most_denied: Vec<_> = denials
             .into_iter()
             .flat_map(|denials| &denials.keys)
@@ -170,6 +172,7 @@ impl ReplayLimitReport {
             denied_keys: denials.map_or(0, |denials| denials.keys.len() as u64),
             denied_others: denials.map_or(0, |denials| denials.untracked),
             most_denied: most_denied.into_iter().map(key).collect(),
+            matched: replay.entries.of_rule(name),
         }
     }
 }
