@@ -88,6 +88,14 @@ pub(crate) fn peak_rss_bytes(pid: Pid) -> Result<u64, BenchError> {
     status_bytes(pid, "VmHWM")
 }
 
+/// The resident memory of `pid` that maps files, in bytes: the program and its libraries.
+///
+/// # Errors
+/// Fails if the process is gone.
+pub(crate) fn code_bytes(pid: Pid) -> Result<u64, BenchError> {
+    status_bytes(pid, "RssFile")
+}
+
 fn status_bytes(pid: Pid, field: &str) -> Result<u64, BenchError> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).map_err(|error| BenchError::because(&path, error))?;

@@ -86,6 +86,7 @@ typedef struct {
     ngx_str_t                  reason;
     ngx_str_t                  body;
     ngx_str_t                  token;         /* Empty unless the node wants a report. */
+    ngx_str_t                  statuses;      /* Those that count, in two bytes each. Empty for all. */
     ngx_flag_t                 counts_bytes;
     ngx_keyval_t              *headers;
     ngx_uint_t                 header_count;
@@ -94,6 +95,7 @@ typedef struct {
 /* Returns NGX_DECLINED if the frame would be too long. */
 ngx_int_t ngx_http_rlnode_encode_request(ngx_str_t *frame, ngx_http_request_t *r,
     ngx_array_t *added, uint32_t wait_us);
+ngx_flag_t ngx_http_rlnode_counts_status(const ngx_http_rlnode_answer_t *answer, ngx_uint_t status);
 void ngx_http_rlnode_encode_report(ngx_str_t *frame, ngx_str_t *token, ngx_uint_t status,
     off_t bytes);
 void ngx_http_rlnode_encode_probe(ngx_str_t *frame);

@@ -13,6 +13,7 @@ enum { KIND_REQUEST = 1, KIND_REPLY = 2, KIND_NOTICE = 4 };
 enum { OPERATION_PEEK = 2, OPERATION_FORWARD = 9, OPERATION_REPORT = 10 };
 enum { STATUS_DECIDED = 0, STATUS_UNSUPPORTED = 1, STATUS_STARTING = 8 };
 enum { FLAG_COUNTS_BYTES = 0x20 };
+enum { EXTRA_STATUSES = 'S' };
 
 #define DEFAULT_WAIT  0xffffffff
 #define MALFORMED     "the reply is malformed"
@@ -173,7 +174,8 @@ ngx_http_rlnode_encode_request(ngx_str_t *frame, ngx_http_request_t *r, ngx_arra
 
     put_number(count_at, count, 2);
 
-    size_t record_end = put_headers(at, &r->headers_in.headers);
+    at = put_headers(at, &r->headers_in.headers);
+    size_t record_end = put_number(at, EXTRA_STATUSES, 1);
     at = put_bytes(record_end, "WAIT", 4);
     at = put_number(at, wait_us, 4);
 
@@ -342,6 +344,11 @@ ngx_http_rlnode_decode_answer(ngx_http_rlnode_answer_t *answer, ngx_str_t *reply
         found.headers[i].value = read_header_text(&reader);
     }
 
+    /* The list is optional, and the frame's trailer may stand in its place. */
+    size_t record_end = RECORD_AT + load(reply->data + RECORD_AT, 2);
+    ngx_flag_t has_statuses = reply->len - reader.left < record_end;
+    found.statuses = read_bytes(&reader, has_statuses ? 2 * read_number(&reader) : 0);
+
     if (reader.has_failed) {
         return MALFORMED;
     }
@@ -349,4 +356,16 @@ ngx_http_rlnode_decode_answer(ngx_http_rlnode_answer_t *answer, ngx_str_t *reply
     *answer = found;
 
     return NULL;
+}
+
+ngx_flag_t
+ngx_http_rlnode_counts_status(const ngx_http_rlnode_answer_t *answer, ngx_uint_t status)
+{
+    for (size_t at = 0; at < answer->statuses.len; at += 2) {
+        if (load(answer->statuses.data + at, 2) == status) {
+            return 1;
+        }
+    }
+
+    return answer->statuses.len == 0;
 }

@@ -364,15 +364,20 @@ static void
 report(check_t *check, off_t bytes)
 {
     ngx_http_request_t *r = check->request;
-    const char *fault = ngx_http_rlnode_link_fault();
+    ngx_uint_t status = status_of(r);
     ngx_str_t frame;
 
+    if (!ngx_http_rlnode_counts_status(&check->answer, status)) {
+        return;
+    }
+
+    const char *fault = ngx_http_rlnode_link_fault();
     if (fault) {
         count_unanswered(r, fault);
         return;
     }
 
-    ngx_http_rlnode_encode_report(&frame, &check->answer.token, status_of(r), bytes);
+    ngx_http_rlnode_encode_report(&frame, &check->answer.token, status, bytes);
 
     if (ngx_http_rlnode_link_submit(&frame, NULL, NULL) == NULL) {
         count_unanswered(r, OVERLOADED);

@@ -40,7 +40,8 @@ PAGE = [BY_NAME[name] for name in PAGE_NAMES]
 INTRODUCTION = """`scripts/figures` generates this page; do not edit it.
 [bench/README.md](../../bench/README.md) explains the methods, and has the commands for
 all other figures. All processes share one machine, so no figure
-includes a real network."""
+includes a real network. The packages have the build profile `dist`, and `cargo install`
+has `release`, which optimises less."""
 
 
 def parse_arguments() -> argparse.Namespace:

@@ -67,6 +67,7 @@ SECTIONS = [
         turns at 50,000 checks/s, in batches of 64. `redis` is Valkey with a script for
         the same limits, and `one-bucket` is a standalone node with a single limit. A key
         has up to three buckets at the peak, and only its month once memory has settled.
+        The code is that of the program and its libraries, and does not grow with keys.
         CPU times include waking up for each batch, so they exceed those at full speed.
         A server that needs 20 µs per check cannot keep the rate, and its queue grows.""",
         [THREE_BATCHES],
@@ -124,7 +125,8 @@ SECTIONS = [
         """Each gateway shares one CPU with its node, a member of three, or with Redis.
         The times cover both, at saturation. The last three columns are multiples of the
         built-in limiter's time, or of Caddy's without a limit: at saturation, at 1,500
-        requests a second, and while denying a flood.""",
+        requests a second, and while denying a flood. Requests have a browser's headers.
+        A node has one limit, or a whole policy of eight.""",
         [GATEWAY_CPU, f"{CURRENT_GATEWAYS} {GATEWAY_CPU}"],
     ),
     Section(

@@ -128,7 +128,9 @@ class Runner:
                 else execute([*wrappers, str(self.binaries / program), *arguments])
             )
             seconds = time.monotonic() - started
-            result = Result(command, machine(), status, stdout, stderr, seconds)
+            # Cargo names the folder of a build after its profile.
+            setup = f"{machine()}; build profile `{self.binaries.name}`"
+            result = Result(command, setup, status, stdout, stderr, seconds)
             self.store.save(result)
             log(f"{seconds:5.0f} s  {command}")
             if result.problem is None:

@@ -154,7 +154,12 @@ fn resident((pid, empty_bytes): (Pid, u64)) -> Result<ResidentMemory, BenchError
     let settled_bytes = procfs::rss_bytes(pid)?;
     // The kernel's counters of pages are approximate, so its mark can lie below a later reading.
     let peak_bytes = procfs::peak_rss_bytes(pid)?.max(settled_bytes);
-    Ok(ResidentMemory { empty_bytes, peak_bytes, settled_bytes })
+    Ok(ResidentMemory {
+        empty_bytes,
+        peak_bytes,
+        settled_bytes,
+        code_bytes: procfs::code_bytes(pid)?,
+    })
 }
 
 /// Resumes `server` for the duration of `work`. It stays paused otherwise, because a node's sweeps

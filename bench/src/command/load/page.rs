@@ -85,6 +85,7 @@ impl LoadReport {
             .column("empty MiB", |it| it.1.empty_bytes as f64 / BYTES_PER_MIB)
             .column("peak MiB", |it| it.1.peak_bytes as f64 / BYTES_PER_MIB)
             .column("settled MiB", |it| it.1.settled_bytes as f64 / BYTES_PER_MIB)
+            .column("of that, code", |it| it.1.code_bytes as f64 / BYTES_PER_MIB)
             .column("peak bytes/key", |it| per_key(it.1.empty_bytes, it.1.peak_bytes, keys))
             .column("settled bytes/key", |it| per_key(it.1.empty_bytes, it.1.settled_bytes, keys))
     }

@@ -77,6 +77,8 @@ pub(crate) struct MeasuredServer {
 pub(crate) struct ResidentMemory {
     /// Before the first check.
     pub(crate) empty_bytes: u64,
+    /// The part that the program's own code takes, at the end.
+    pub(crate) code_bytes: u64,
     /// The kernel's high-water mark.
     pub(crate) peak_bytes: u64,
     /// After the wait that follows the last check.

@@ -5,6 +5,7 @@
 //! decided ends in [`outcome`].
 
 pub(crate) mod batch;
+mod bystander;
 pub(crate) mod callers;
 pub(crate) mod context;
 pub(crate) mod deferred;

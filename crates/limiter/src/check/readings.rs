@@ -236,13 +236,17 @@ impl<'p> Selection<'p> {
             self.heed(Some(Objection::new(Ambiguity::TwoKeys, rule.shadow)))?;
         }
         let Some(counted) = rule.response_matcher() else { return Ok(()) };
-        let routes =
-            self.counted_routes.entry(rule.at.limit).or_insert_with(|| counted.routes(readings));
-        if !counted.matched_on(routes, request).is_empty() {
-            let objection = self.report.add(rule, hash);
-            self.heed(objection)?;
+        if counted.has_conditions() {
+            let routes = self
+                .counted_routes
+                .entry(rule.at.limit)
+                .or_insert_with(|| counted.routes(readings));
+            if counted.matched_on(routes, request).is_empty() {
+                return Ok(());
+            }
         }
-        Ok(())
+        let objection = self.report.add(rule, hash);
+        self.heed(objection)
     }
 
     fn heed(&mut self, objection: Option<Objection>) -> Result<(), Ambiguity> {

@@ -29,6 +29,8 @@ pub struct WantedReport {
     pub token: Vec<u8>,
     /// Whether a limit counts bytes. Otherwise a report of the head is enough.
     pub needs_bytes: bool,
+    /// The statuses that count, sorted. Without any, all do.
+    pub statuses: Vec<u16>,
 }
 
 /// A token that is being written.
@@ -38,13 +40,18 @@ pub(super) struct ReportToken {
     buckets: Vec<NamedBucket>,
     enforced_len: usize,
     needs_bytes: bool,
+    statuses: Vec<u16>,
+    counts_any_status: bool,
 }
 
 impl ReportToken {
     /// Adds a bucket, and objects if the token is too small for all.
     pub(super) fn add(&mut self, rule: &Rule, hash: u64) -> Option<Objection> {
-        self.needs_bytes |=
-            matches!(rule.counted_event(), Some(CountedEvent::Response { by_bytes: true, .. }));
+        if let Some(CountedEvent::Response { statuses, by_bytes, .. }) = rule.counted_event() {
+            self.needs_bytes |= by_bytes;
+            self.counts_any_status |= statuses.is_empty();
+            self.statuses.extend(statuses);
+        }
         let bucket = [rule.id, hash].map(u64::to_le_bytes);
         if self.buckets.contains(&bucket) {
             return None;
@@ -73,7 +80,10 @@ impl ReportToken {
         if !token.is_empty() {
             token.extend(checksum(hasher, &token));
         }
-        WantedReport { token, needs_bytes: self.needs_bytes }
+        let mut statuses = if self.counts_any_status { Vec::new() } else { self.statuses };
+        statuses.sort_unstable();
+        statuses.dedup();
+        WantedReport { token, needs_bytes: self.needs_bytes, statuses }
     }
 }
 

@@ -3,6 +3,8 @@
 //! Each bucket is locked and tested, and then asks the buckets after it whether the check is
 //! refused. The last one knows, so the buckets commit and unlock in the reverse order.
 //!
+//! A limit with `count` takes no part in that while it is a [bystander](super::bystander).
+//!
 //! A check that needs more, such as an earmark, an eviction or a partition quota, gets `None`
 //! before any bucket has spent or counted. The [full stages](super::stages) then take over. Both
 //! ways give the same results, which `tests/behaviour/short_path.rs` checks.
@@ -70,7 +72,10 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let ending = |is_refused| Ending { intent: &Intent::CHECK, callers, is_refused };
         if let [matched] = *matches {
             // A single bucket needs no order, so all of its check can stay in registers.
-            let check = BucketCheck::new(matched, wants_next_unit)?;
+            let Some(check) = BucketCheck::new(matched, wants_next_unit) else {
+                report(self.pass_lone_bystander(callers, matched)?, Wait::ZERO);
+                return Some(());
+            };
             let result = check.decide(self, store.shard_of(check.id.hash), Some)?;
             let outcome = RuleOutcome::counted(result.denial, result.reading);
             let verdict = ending(result.denial.is_some()).record(*self, matched, &outcome);
@@ -79,19 +84,31 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         let mut checks = ArrayVec::<_, RULES_MAX>::new();
         let mut order = ArrayVec::<usize, RULES_MAX>::new();
-        for (index, matched) in matches.iter().enumerate() {
-            let check = BucketCheck::new(*matched, wants_next_unit)?;
+        let mut may_refuse = true;
+        for matched in matches {
+            let Some(check) = BucketCheck::new(*matched, wants_next_unit) else {
+                self.confirm_bystander(callers, matched)?;
+                // Only the full stages can count a refusal.
+                may_refuse &= matched.rule.watched_limit().is_none();
+                continue;
+            };
             // Inserting without branches is faster than a sort, because the shards are random.
-            let mut last = store.shard_of(check.id.hash) * RULES_MAX + index;
+            let mut last = store.shard_of(check.id.hash) * RULES_MAX + checks.len();
             for earlier in &mut order {
                 last = last.max(std::mem::replace(earlier, last.min(*earlier)));
             }
             order.push(last);
             checks.push((check, None));
         }
-        let is_refused = self.decide_in_order(&order, &mut checks, false)?;
-        for (matched, (_, result)) in matches.iter().zip(&checks) {
-            let result = result.as_ref().expect("every bucket has decided");
+        let is_refused =
+            !order.is_empty() && self.decide_in_order(&order, &mut checks, false, may_refuse)?;
+        let mut results = checks.iter().map(|(_, result)| result.as_ref());
+        for matched in matches {
+            if matched.cost == 0 {
+                report(self.record_bystander(callers, matched, is_refused), Wait::ZERO);
+                continue;
+            }
+            let result = results.next().flatten().expect("every bucket has decided");
             let outcome = RuleOutcome::counted(result.denial, result.reading);
             report(ending(is_refused).record(*self, *matched, &outcome), result.next_unit);
         }
@@ -105,6 +122,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         order: &[usize],
         checks: &mut [(BucketCheck<'p>, Option<BucketResult>)],
         mut is_refused: bool,
+        may_refuse: bool,
     ) -> Option<bool> {
         let (first, others) = order.split_first().expect("a check has a bucket");
         let shard = first / RULES_MAX;
@@ -118,7 +136,11 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
                 match others.first() {
                     // Only open buckets can share a lock.
                     Some(next) if next / RULES_MAX == shard => return cold_none(),
-                    Some(_) => is_refused = self.decide_in_order(others, checks, is_refused)?,
+                    Some(_) => {
+                        is_refused =
+                            self.decide_in_order(others, checks, is_refused, may_refuse)?;
+                    }
+                    None if is_refused && !may_refuse => return cold_none(),
                     None => {}
                 }
                 Some(is_refused)

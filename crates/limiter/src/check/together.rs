@@ -157,6 +157,7 @@ fn attempt<'l: 'p, 'p>(
     let mut all = SmallVec::<[Verdict<'l>; 4]>::new();
     if is_refused
         || intent.is_retry
+        || intent.is_peek
         || stages.decide_short(callers, &rules.matches, false, |it, _| all.push(it)).is_none()
     {
         let report = &mut |verdict| all.push(verdict);

@@ -6,13 +6,16 @@
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
+use limiter::forwarded::{CountedEvent, Field, KEY_FIELD, Readings, ResponsePart};
 use limiter::replication::{
     Conditions, Delta, LoadMode, Loss, Members, SaveScope, SavedBucket, Sender, ShareConfig,
 };
 use limiter::{
-    Accuracy, Answer, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation, Overdraft, Plan,
-    Quota, Request, StoreConfig, Ticket, Unmatched, WhenLate, Window,
+    Accuracy, Answer, CustomerPlan, CustomerTable, Limit, Limiter, Lockout, Op, Operation,
+    Overdraft, Plan, Quota, Request, Selector, StoreConfig, Ticket, Unmatched, WhenIsolated,
+    WhenLate, Window,
 };
 use rng::Rng;
 
@@ -20,6 +23,8 @@ use crate::share::{ALL, INTERVAL, view};
 use crate::support::{HOUR, MS, SECOND, START, bucket};
 use crate::witness::Recorder;
 
+/// From this seed on, plans have limits with `count`, and gateways forward requests.
+const COUNT_SEEDS: u64 = 1_000_000;
 const STEPS: usize = 2_000;
 /// Several shards, so that the buckets of a check sometimes share one, and mostly do not.
 const MEMORY_BYTES: u64 = 16 << 20;
@@ -30,9 +35,14 @@ fn the_short_path_equals_the_full_stages() {
 }
 
 #[test]
+fn the_short_path_equals_the_full_stages_under_limits_with_count() {
+    (COUNT_SEEDS..COUNT_SEEDS + 120).for_each(compare);
+}
+
+#[test]
 #[ignore = "slow; run `scripts/long variants`"]
 fn the_short_path_equals_the_full_stages_with_many_seeds() {
-    (120..2_000).for_each(compare);
+    (120..2_000).chain(COUNT_SEEDS + 120..COUNT_SEEDS + 2_000).for_each(compare);
 }
 
 fn compare(seed: u64) {
@@ -102,6 +112,7 @@ impl Fleet {
             0..200 if self.members > 0 => self.replicate(at),
             200..215 => self.save(at),
             215..222 => self.disturb(at),
+            222..600 if self.seed >= COUNT_SEEDS => self.forward(at),
             _ => self.request(at),
         };
         format!("{result} {}", self.nodes[at].limiter.flush_wanted())
@@ -145,6 +156,33 @@ impl Fleet {
             tickets.push_back(ticket);
         }
         shown
+    }
+
+    /// Checks a forwarded request, and reports its response.
+    fn forward(&mut self, at: usize) -> String {
+        let Self { rng, now_ns, .. } = self;
+        let limiter = &self.nodes[at].limiter;
+        let keys = rng.one_of(&[1, 8, 200]);
+        let mut key = Field::new(KEY_FIELD);
+        key.add(rng.below(keys).to_string().into_bytes());
+        let readings = Readings {
+            endpoints: [b"GET /".to_vec()].into(),
+            is_case_sensitive: false,
+            key,
+            attributes: Vec::new(),
+            costs: Request::check(b"", b"").with_cost(rng.chance(950_000).into()).costs,
+            details: rng.chance(500_000),
+            ambiguity: None,
+        };
+        let checked = limiter.check_readings(*now_ns, &readings, false).unwrap();
+        let Answer::Decided(decision) = checked.answer else { unreachable!("it may not wait") };
+        let quotas = limiter.read_quotas(*now_ns, checked.quotas, &decision);
+        if decision.verdict.allowed && !checked.report.token.is_empty() {
+            let status = rng.one_of(&[200, 200, 401]);
+            let part = ResponsePart::Whole { bytes: 2 };
+            limiter.report(*now_ns, &checked.report.token, status, part).unwrap();
+        }
+        show((decision, quotas, checked.report))
     }
 
     fn replicate(&mut self, at: usize) -> String {
@@ -295,6 +333,13 @@ fn plan(seed: u64, factor: u64) -> Plan {
     if factor == 4 {
         limits.truncate(1);
     }
+    let plain_len = limits.len();
+    let counting = counting_limits(seed);
+    if !counting.is_empty() && seed.is_multiple_of(4) {
+        // Other keys may then meet only limits with `count`.
+        limits[0].selector.keys = vec![b"0".to_vec(), b"1".to_vec()];
+    }
+    limits.extend(counting.iter().map(|(limit, _, _)| limit.clone()));
     let mut table = CustomerTable::builder(&limits[0]).unwrap();
     for (key, quota) in [("2", listed.unwrap()), ("5", Quota::Deny), ("6", Quota::Unlimited)] {
         let plan = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
@@ -303,7 +348,7 @@ fn plan(seed: u64, factor: u64) -> Plan {
     let table = table.finish();
     let plan = Plan::compile(limits, rng.one_of(&[Unmatched::Allow, Unmatched::Deny])).unwrap();
     let mut plan = plan.with_customers("0", table).unwrap();
-    for index in (0..plan.limits().len()).filter(|_| seed % 3 == 2) {
+    for index in (0..plain_len).filter(|_| seed % 3 == 2) {
         let is_late =
             matches!(plan.limits()[index].quota, Quota::TokenBucket { .. }) && rng.chance(500_000);
         let when_late = if is_late { WhenLate::Allow } else { WhenLate::Deny };
@@ -312,7 +357,47 @@ fn plan(seed: u64, factor: u64) -> Plan {
         let overdraft = Overdraft::new(units).with_when_late(when_late);
         plan = plan.with_overdraft(&index.to_string(), &overdraft).unwrap();
     }
+    for (limit, event, lockout) in counting {
+        if let Some(lockout) = lockout {
+            plan = plan.with_lockout(&limit.name, &lockout).unwrap();
+        }
+        plan = plan.with_count(&limit.name, event).unwrap();
+    }
     plan
+}
+
+fn counting_limits(seed: u64) -> Vec<(Limit, CountedEvent, Option<Lockout>)> {
+    let mut rng = Rng::new(seed).fork(2);
+    let mut limits = Vec::new();
+    for index in (0..rng.between(1, 2)).filter(|_| seed >= COUNT_SEEDS) {
+        let limit = rng.one_of(&[1, 3, 40]);
+        let period_ns = rng.one_of(&[SECOND / 5, HOUR]);
+        let quota = match rng.below(4) {
+            0 => Quota::FixedWindow { limit, window: Window::Period(period_ns) },
+            1 => Quota::SlidingLog { limit, period_ns },
+            _ => bucket(limit, limit, period_ns),
+        };
+        let event = match rng.below(3) {
+            0 => CountedEvent::Refusal { limit: "0".into() },
+            kind => CountedEvent::Response {
+                selector: Selector::default(),
+                statuses: vec![401],
+                by_bytes: kind == 1,
+            },
+        };
+        let limit = Limit {
+            unit: "events".into(),
+            shadow: rng.chance(150_000),
+            when_isolated: rng.one_of(&[WhenIsolated::Split, WhenIsolated::Deny]),
+            ..Limit::new(format!("count-{index}"), quota)
+        };
+        // These blocks outlast the usage of the shorter period.
+        let lockout = rng
+            .chance(500_000)
+            .then(|| Lockout::new([2, 9].map(Duration::from_secs).into()).unwrap());
+        limits.push((limit, event, lockout));
+    }
+    limits
 }
 
 fn saved<T>(save: impl FnOnce(&mut Vec<SavedBucket>) -> T) -> Vec<SavedBucket> {

@@ -205,6 +205,22 @@ fn a_guesser_is_blocked_on_three_hosts_and_a_user_is_served() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
+fn only_the_statuses_that_count_are_reported() {
+    let limits = "[[limit]]\nname = 'a'\nrate = '9/h'\ncount.status = [401, 422]\n\
+                  [[limit]]\nname = 'b'\nrate = '2/h'\ncount.status = 404\n";
+    let Some((proxy, node, _application)) = Module.run(&Config::new(limits), "", &[ONE_WORKER])
+    else {
+        return;
+    };
+    let mut connection = proxy.connection();
+    let statuses = ["200", "403", "422", "404", "200", "404", "200"]
+        .map(|status| connection.request("GET", "/", &[("Answer-Status", status)], b"").status);
+    assert_eq!(statuses, [200, 403, 422, 404, 200, 404, 429]);
+    assert_eq!(node.metrics().sum("rlnode_frames_total", &[("door", "stream")]), 7 + 3);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
 fn a_withheld_body_does_not_put_off_the_bytes() {
     // The page has 14 bytes.
     let config = Config::new("[[limit]]\nname = 'a'\nrate = '20/day'\ncount = { bytes = true }\n");

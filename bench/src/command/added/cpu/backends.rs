@@ -14,14 +14,19 @@ use crate::server::{LoadLimit, LoadListener, RedisConfig, Server};
 use crate::traffic::codec::BucketScript;
 
 const REDIS_CONF: &str = include_str!("redis.conf");
+/// The sites that need a cluster of their own, each with what its file has beside the one limit.
+const OWN_FILES: [(Site, &str); 2] = [
+    (Site::NginxPolicy, include_str!("policy.toml")),
+    (Site::EnvoyProcessorBare, "headers = 'none'"),
+];
 
 /// A running cluster and Redis.
 pub(super) struct Backends {
     /// The limit of each key.
     pub(super) per_minute: u64,
     fleet: LocalCluster,
-    /// The same without rate limit headers, if a site needs that.
-    bare_fleet: Option<LocalCluster>,
+    /// See [`OWN_FILES`].
+    own_fleets: Vec<(Site, LocalCluster)>,
     redis: Option<Server>,
     script_digest: String,
 }
@@ -53,15 +58,17 @@ impl Backends {
                 memory_mib: MEMORY_MIB,
                 cluster: "",
                 limits: &format!(
-                    "{top}\n[request]\nkey = 'header:X-Api-Key'\n\
+                    "request.key = 'header:X-Api-Key'\n{top}\n\
                  [[limit]]\nname = 'per-key'\nrate = '{per_minute}/min'\n"
                 ),
             })
         };
         let fleet = start_fleet("")?;
-        let is_bare_needed = Site::EnvoyProcessorBare.is_chosen(options);
-        let bare_fleet = is_bare_needed.then(|| start_fleet("headers = 'none'")).transpose()?;
-        Ok(Self { per_minute, fleet, bare_fleet, redis, script_digest })
+        let mut own_fleets = Vec::new();
+        for (site, top) in OWN_FILES.into_iter().filter(|(site, _)| site.is_chosen(options)) {
+            own_fleets.push((site, start_fleet(top)?));
+        }
+        Ok(Self { per_minute, fleet, own_fleets, redis, script_digest })
     }
 
     pub(super) fn node(&self) -> &LocalNode {
@@ -70,10 +77,8 @@ impl Backends {
 
     /// The node that `site` asks.
     pub(super) fn node_of(&self, site: Site) -> &LocalNode {
-        match &self.bare_fleet {
-            Some(fleet) if site == Site::EnvoyProcessorBare => &fleet.nodes()[GATEWAY_NODE],
-            _ => self.node(),
-        }
+        let own = self.own_fleets.iter().find(|(it, _)| *it == site);
+        own.map_or(self.node(), |(_, fleet)| &fleet.nodes()[GATEWAY_NODE])
     }
 
     /// The lines with which nginx checks each request in Redis.
@@ -103,7 +108,7 @@ impl Backends {
     /// Fails if one does not exit cleanly in time.
     pub(super) fn stop(self) -> Result<(), BenchError> {
         self.redis.map_or(Ok(()), Server::stop)?;
-        self.bare_fleet.map_or(Ok(()), LocalCluster::stop)?;
+        self.own_fleets.into_iter().try_for_each(|(_, fleet)| fleet.stop())?;
         self.fleet.stop()
     }
 }

@@ -23,7 +23,7 @@ const GOALS: [(&str, Site, Traffic, f64); 6] = [
     ("module, 1,500/s", Site::NginxModule, Traffic::Paced, 1.8),
     ("module, flood", Site::NginxModule, Traffic::Flood, 1.5),
     ("Lua, saturated", Site::NginxLua, Traffic::Saturated, 2.2),
-    ("SPOE, saturated", Site::HaproxySpoe, Traffic::Saturated, 2.0),
+    ("whole policy, saturated", Site::NginxPolicy, Traffic::Saturated, 1.5),
     ("ext_proc, no headers, saturated", Site::EnvoyProcessorBare, Traffic::Saturated, 1.3),
 ];
 
@@ -242,6 +242,6 @@ mod tests {
         let options = crate::arguments::parse::<AddedOptions>("--cpu").unwrap();
         let report = CpuReport::new(&options, String::new(), rows);
         assert_eq!(ratio(&report.rows, Site::NginxLua, Traffic::Saturated), Some(2.0));
-        assert!(report.goals[3].is_met && !report.holds(), "HAProxy has no figure");
+        assert!(report.goals[3].is_met && !report.holds(), "the module has no figure");
     }
 }

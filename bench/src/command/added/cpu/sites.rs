@@ -48,6 +48,8 @@ pub(super) enum Site {
     Nginx,
     NginxLimitReq,
     NginxModule,
+    /// The module, with a whole policy in place of one limit.
+    NginxPolicy,
     NginxLua,
     NginxAuthRequest,
     NginxRedis,
@@ -64,10 +66,11 @@ pub(super) enum Site {
 }
 
 impl Site {
-    pub(super) const ALL: [Self; 15] = [
+    pub(super) const ALL: [Self; 16] = [
         Self::Nginx,
         Self::NginxLimitReq,
         Self::NginxModule,
+        Self::NginxPolicy,
         Self::NginxLua,
         Self::NginxAuthRequest,
         Self::NginxRedis,
@@ -92,6 +95,7 @@ impl Site {
             Self::Nginx | Self::Haproxy | Self::Caddy | Self::Envoy => "none",
             Self::NginxLimitReq => "limit_req",
             Self::NginxModule => "module",
+            Self::NginxPolicy => "module, whole policy",
             Self::NginxLua => "Lua",
             Self::NginxAuthRequest => "auth_request",
             Self::NginxRedis => "Redis script",
@@ -110,6 +114,7 @@ impl Site {
             Self::Nginx
             | Self::NginxLimitReq
             | Self::NginxModule
+            | Self::NginxPolicy
             | Self::NginxLua
             | Self::NginxAuthRequest
             | Self::NginxRedis => Self::Nginx,
@@ -125,9 +130,11 @@ impl Site {
     /// What this recipe is compared with: the gateway's own limiter, if it has one, or descriptors.
     pub(super) fn base(self) -> Option<Self> {
         match self {
-            Self::NginxModule | Self::NginxLua | Self::NginxAuthRequest | Self::NginxRedis => {
-                Some(Self::NginxLimitReq)
-            }
+            Self::NginxModule
+            | Self::NginxPolicy
+            | Self::NginxLua
+            | Self::NginxAuthRequest
+            | Self::NginxRedis => Some(Self::NginxLimitReq),
             Self::HaproxySpoe => Some(Self::HaproxyStickTable),
             Self::CaddyRecipe => Some(Self::Caddy),
             Self::EnvoyProcessor | Self::EnvoyProcessorBare => Some(Self::EnvoyDescriptors),
@@ -196,12 +203,12 @@ impl Site {
         front: SocketAddr,
         application: SocketAddr,
     ) -> Result<String, BenchError> {
-        let node = &backends.node().listeners;
+        let node = &backends.node_of(self).listeners;
         let per_minute = backends.per_minute.to_string();
         let listen = format!("listen {front};");
         let (http, server) = match self {
             Self::NginxLimitReq => (LIMIT_REQ.replace("PER_MINUTE", &per_minute), listen),
-            Self::NginxModule => {
+            Self::NginxModule | Self::NginxPolicy => {
                 (format!("rlnode on; rlnode_socket {};", node.unix.display()), listen)
             }
             Self::NginxRedis => (backends.redis_conf()?, listen),

@@ -51,6 +51,8 @@ pub struct RawRequest<'a> {
     /// What the gateway adds: `key`, `endpoint`, `cost`, `cost.UNIT` and `attr.NAME`. The caller
     /// must have no way to add a pair.
     pub added: &'a [Pair<'a>],
+    /// Whether the gateway asks which statuses count, and will report no others.
+    pub wants_statuses: bool,
 }
 
 impl<'a> RawRequest<'a> {

@@ -12,7 +12,9 @@ use smallvec::smallvec;
 use super::RawRequest;
 use super::credentials::credentials;
 use super::target::queries_in;
-use super::text::{decode, decode_cookie, decode_form, decode_where, split_once};
+use super::text::{
+    decode, decode_cookie, decode_form, decode_where, may_have_whitespace, split, split_once,
+};
 
 const COOKIE: &str = "cookie";
 const CREDENTIAL_HEADERS: [&str; 2] = ["authorization", "proxy-authorization"];
@@ -96,7 +98,7 @@ fn read_header<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>
 }
 
 fn read_cookie<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>) {
-    let cookies = cookie_lines(request).flat_map(|line| line.split(|byte| *byte == b';'));
+    let cookies = cookie_lines(request).flat_map(|line| split(line, b';'));
     let read = |cookie: &'a [u8], is_whole: bool| {
         let (name, value) = split_once(cookie, b'=');
         let is_exact = is_whole && name == wanted.as_bytes();
@@ -106,7 +108,8 @@ fn read_cookie<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>
     let found = cookies.map(<[u8]>::trim_ascii).flat_map(|cookie| {
         // Python's parser begins another cookie after a space.
         let words = cookie.split(u8::is_ascii_whitespace);
-        let has_several = words.clone().skip(1).any(|word| word.contains(&b'='));
+        let has_several =
+            may_have_whitespace(cookie) && words.clone().skip(1).any(|word| word.contains(&b'='));
         let inner = has_several.then_some(words).into_iter().flatten();
         read(cookie, true).into_iter().chain(inner.filter_map(move |word| read(word, false)))
     });

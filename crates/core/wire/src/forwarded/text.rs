@@ -12,6 +12,21 @@ pub(super) fn split_once(text: &[u8], delimiter: u8) -> (&[u8], &[u8]) {
     }
 }
 
+/// Like [`slice::split`], but fast enough for kilobytes of cookies.
+pub(super) fn split(text: &[u8], delimiter: u8) -> impl Iterator<Item = &[u8]> {
+    let mut start = 0;
+    memchr::memchr_iter(delimiter, text).chain([text.len()]).map(move |end| {
+        let part = &text[start..end];
+        start = end + 1;
+        part
+    })
+}
+
+/// This reads on after a hit, because the compiler can then test many bytes at once.
+pub(super) fn may_have_whitespace(text: &[u8]) -> bool {
+    text.iter().fold(false, |found, byte| found | (*byte <= b' '))
+}
+
 /// Decodes the escapes of the bytes that `is_wanted` accepts. A malformed escape stays as it is.
 pub(super) fn decode_where(mut text: &[u8], is_wanted: fn(u8) -> bool) -> Cow<'_, [u8]> {
     if !text.contains(&b'%') {

@@ -2,6 +2,8 @@
 //!
 //! They follow the fields of an empty check, so that an older node can answer with a status.
 
+use std::borrow::Cow;
+
 use limiter::Wait;
 
 use super::OP_FORWARD;
@@ -10,6 +12,8 @@ use crate::forwarded::{Pair, RawRequest};
 
 /// The size of a pair whose name and value are empty.
 const PAIR_BYTES_MIN: usize = 4;
+/// This byte after the headers means [`RawRequest::wants_statuses`].
+const EXTRA_STATUSES: u8 = b'S';
 
 /// A record that only a gateway sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +54,7 @@ impl<'a> GatewayCall<'a> {
                 }
                 append_pairs(&mut out, &record.added)?;
                 append_pairs(&mut out, &record.headers)?;
+                out.extend(record.wants_statuses.then_some(EXTRA_STATUSES));
             }
             Self::Report { token, status, bytes } => {
                 out.extend_from_slice(&status.to_le_bytes());
@@ -70,19 +75,36 @@ pub struct ForwardedRecord<'a> {
     host: &'a [u8],
     added: Vec<Pair<'a>>,
     headers: Vec<Pair<'a>>,
+    wants_statuses: bool,
 }
 
 impl<'a> ForwardedRecord<'a> {
     /// Copies the lists of `request`.
     pub fn from_request(request: &RawRequest<'a>) -> Self {
-        let RawRequest { method, target, address, host, added, headers } = *request;
-        Self { method, target, address, host, added: added.to_vec(), headers: headers.to_vec() }
+        let RawRequest { method, target, address, host, added, headers, wants_statuses } = *request;
+        Self {
+            method,
+            target,
+            address,
+            host,
+            added: added.to_vec(),
+            headers: headers.to_vec(),
+            wants_statuses,
+        }
     }
 
     /// Returns the request that the record carries.
     pub fn to_request(&self) -> RawRequest<'_> {
-        let Self { method, target, address, host, added, headers } = self;
-        RawRequest { method, target, address, host, headers, added }
+        let Self { method, target, address, host, added, headers, wants_statuses } = self;
+        RawRequest {
+            method,
+            target,
+            address,
+            host,
+            headers,
+            added,
+            wants_statuses: *wants_statuses,
+        }
     }
 
     fn read(fields: &mut ByteReader<'a>) -> Option<Self> {
@@ -93,6 +115,7 @@ impl<'a> ForwardedRecord<'a> {
             host: read_string(fields)?,
             added: read_pairs(fields)?,
             headers: read_pairs(fields)?,
+            wants_statuses: fields.u8() == Some(EXTRA_STATUSES),
         })
     }
 }
@@ -116,6 +139,8 @@ pub struct GatewayReply<'a> {
     pub token: &'a [u8],
     /// Whether a limit counts bytes, so that the body needs a second report.
     pub report_needs_bytes: bool,
+    /// The only statuses that need a report. Without any, all do.
+    pub report_statuses: Cow<'a, [u16]>,
 }
 
 impl<'a> GatewayReply<'a> {
@@ -135,6 +160,7 @@ impl<'a> GatewayReply<'a> {
             token: read_string(&mut fields)?,
             body: read_string(&mut fields)?,
             headers: read_pairs(&mut fields)?,
+            report_statuses: read_statuses(&mut fields).unwrap_or_default().into(),
         })
     }
 
@@ -144,8 +170,17 @@ impl<'a> GatewayReply<'a> {
         for string in [self.reason, self.token, self.body] {
             append_string(out, string)?;
         }
-        append_pairs(out, &self.headers)
+        append_pairs(out, &self.headers)?;
+        if !self.report_statuses.is_empty() {
+            out.extend_from_slice(&u16::try_from(self.report_statuses.len()).ok()?.to_le_bytes());
+            out.extend(self.report_statuses.iter().flat_map(|status| status.to_le_bytes()));
+        }
+        Some(())
     }
+}
+
+fn read_statuses(fields: &mut ByteReader<'_>) -> Option<Vec<u16>> {
+    (0..fields.u16()?).map(|_| fields.u16()).collect()
 }
 
 fn read_string<'a>(fields: &mut ByteReader<'a>) -> Option<&'a [u8]> {

@@ -17,6 +17,7 @@ const LOGIN: RawRequest<'_> = RawRequest {
     host: b"shop.example",
     added: &[(b"attr.user", b"ann")],
     headers: &[(b"Cookie", b"a=1"), (b"cookie", b"b=2")],
+    wants_statuses: false,
 };
 const REPORT: GatewayCall<'_> =
     GatewayCall::Report { token: b"opaque", status: 401, bytes: 5_000_000_000 };
@@ -68,6 +69,7 @@ fn answers_have_the_bytes_of_their_vectors() {
         body: b"",
         token: b"opaque",
         report_needs_bytes: true,
+        report_statuses: Vec::new().into(),
     };
     let refused = GatewayReply {
         status: 403,
@@ -78,7 +80,12 @@ fn answers_have_the_bytes_of_their_vectors() {
         body: br#"{"status":403}"#,
         token: b"",
         report_needs_bytes: false,
+        report_statuses: Vec::new().into(),
     };
+    let selective = GatewayReply { report_statuses: vec![401, 422].into(), ..allowed.clone() };
+    let frame = encoded_reply(|writer| writer.forwarded(&selective));
+    assert!(frame.ends_with(b"10\x02\x00\x91\x01\xa6\x01"));
+    assert_eq!(reply(&frame).answers().next().unwrap().unwrap().forwarded(), Some(selective));
     for (answer, vector) in [
         (allowed, bytes(include_str!("vectors/gateway_reply_allowed.hex"))),
         (refused, bytes(include_str!("vectors/gateway_reply_refused.hex"))),

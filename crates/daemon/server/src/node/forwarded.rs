@@ -41,6 +41,8 @@ pub struct GatewayAnswer<'n> {
     pub report: Vec<u8>,
     /// Whether the node wants the size of the body too.
     pub report_needs_bytes: bool,
+    /// The only statuses to report, if the gateway has asked for them. Without any, all are wanted.
+    pub report_statuses: Vec<u16>,
     fault: Option<Ambiguity>,
 }
 
@@ -136,7 +138,10 @@ impl Node {
         let mut readings = settings.request.read(request);
         readings.details = settings.headers.has(Dialect::RateLimit06);
         let checked = self.limiter().check_readings(now_ns, &readings, self.engine.may_defer(wait));
-        let CheckedReadings { answer, quotas, report, shadow_ambiguity } = checked?;
+        let CheckedReadings { answer, quotas, mut report, shadow_ambiguity } = checked?;
+        if !request.wants_statuses {
+            report.statuses.clear();
+        }
         if let Some(ambiguity) = shadow_ambiguity {
             self.note_objection(now_ns, listener, Objection::Shadow(ambiguity), request);
         }
@@ -183,10 +188,12 @@ impl Node {
             ),
             report: report.token,
             report_needs_bytes: report.needs_bytes,
+            report_statuses: report.statuses,
             fault: None,
         };
         if verdict.allowed {
-            if !passing.report.is_empty() {
+            // A gateway that reports only some statuses may rightly stay silent for days.
+            if !passing.report.is_empty() && passing.report_statuses.is_empty() {
                 self.counters().count_wanted_report();
             }
             return passing;
@@ -196,6 +203,7 @@ impl Node {
             denied_by: verdict.limit_name,
             report: Vec::new(),
             report_needs_bytes: false,
+            report_statuses: Vec::new(),
             ..passing
         }
     }
@@ -234,6 +242,7 @@ impl Node {
             headers: RateLimitHeaders::default(),
             report: Vec::new(),
             report_needs_bytes: false,
+            report_statuses: Vec::new(),
             fault: Some(fault),
         }
     }

@@ -137,6 +137,7 @@ impl RequestJson {
             host: self.host.as_bytes(),
             headers,
             added,
+            wants_statuses: false,
         }
     }
 }

@@ -170,7 +170,7 @@ pub(crate) struct Matcher {
     /// Whether every rule is [plain](Conditions::is_plain).
     is_plain: bool,
     /// The rules without conditions, which apply to every request.
-    always: Vec<RuleIndex>,
+    pub(super) always: Vec<RuleIndex>,
     /// The rules with conditions, but without an anchor. Every request tests them.
     unanchored: Vec<RuleIndex>,
     by_values: HashMap<ListId, Vec<RuleIndex>>,
@@ -266,11 +266,17 @@ impl Matcher {
         request: &Request<'_>,
         buffer: &'a mut Matched,
     ) -> &'a [RuleIndex] {
-        if self.always.len() == self.rules.len() {
+        if !self.has_conditions() {
             return &self.always;
         }
         self.search(request, buffer);
         buffer
+    }
+
+    /// Whether any rule applies to only some requests.
+    #[inline]
+    pub(crate) fn has_conditions(&self) -> bool {
+        self.always.len() != self.rules.len()
     }
 
     /// The rules that list a key of `request` and no networks, whatever their other conditions are.

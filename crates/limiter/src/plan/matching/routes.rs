@@ -65,6 +65,9 @@ impl Matcher {
     /// The rules that apply to `request` on any of `routes`, in configuration order. A limit can be
     /// there with several of its rules.
     pub(crate) fn matched_on(&self, routes: &[Matches], request: &Request<'_>) -> Matched {
+        if !self.has_conditions() {
+            return Matched::from_slice(&self.always);
+        }
         let mut all = Matched::new();
         let mut found = Matched::new();
         for route in routes {

@@ -39,19 +39,22 @@ impl EndpointPatterns {
         let ignores = |what: &[u8]| {
             ignored == b"all" || ignored.split(|byte| *byte == b',').any(|it| it == what)
         };
-        let mut spellings = Spellings::from_iter([Spelling::from(endpoint)]);
-        if ignores(b"method") {
+        let mut spellings = Spellings::new();
+        spellings.push(Spelling::from_slice(endpoint));
+        // Each forwarded request gets here twice, and most have no other spelling to copy.
+        if ignores(b"method") && !endpoint.starts_with(b"GET ") {
             respell(&mut spellings, routed_method);
         }
-        if ignores(b"escapes") {
+        if ignores(b"escapes") && endpoint.contains(&b'%') {
             respell(&mut spellings, decode_reserved);
         }
         let mut index = &self.as_written;
         if ignores(b"case") {
             for spelling in &mut spellings {
-                let (method, path) =
-                    spelling.split_at(spelling.len() - split_method(spelling).1.len());
-                *spelling = method.iter().copied().chain(fold(path)).collect();
+                let path = split_method(spelling).1;
+                let folded = fold(path);
+                spelling.truncate(spelling.len() - path.len());
+                spelling.extend_from_slice(&folded);
             }
             index = self.folded.as_ref().unwrap_or(index);
         }
@@ -108,7 +111,10 @@ fn routed_method(endpoint: &[u8]) -> Spelling {
     match endpoint.split_at(letters) {
         (method, rest @ [b' ', b'/', ..]) => {
             let method = if method.eq_ignore_ascii_case(b"HEAD") { b"GET" } else { method };
-            method.iter().map(u8::to_ascii_uppercase).chain(rest.iter().copied()).collect()
+            let mut routed = Spelling::from_slice(method);
+            routed.make_ascii_uppercase();
+            routed.extend_from_slice(rest);
+            routed
         }
         _ => endpoint.into(),
     }

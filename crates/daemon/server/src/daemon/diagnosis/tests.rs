@@ -22,6 +22,7 @@ const HEALTH_CHECK: RawRequest<'_> = RawRequest {
     host: b"",
     headers: &[],
     added: &[],
+    wants_statuses: false,
 };
 const ANONYMOUS: RawRequest<'_> = RawRequest { method: b"POST", target: b"/", ..HEALTH_CHECK };
 const KEYED: RawRequest<'_> = RawRequest { headers: &[(b"x-api-key", b"ann")], ..ANONYMOUS };
@@ -164,6 +165,13 @@ fn a_gateway_that_forwards_and_reports_ends_those_notices() {
     assert_only_notice(&site.serve(120, &[(1, KEYED)]), "no_responses", "`failures`");
     site.reports_responses = true;
     assert_eq!(site.serve(1, &[(1, KEYED)]), "");
+}
+
+#[test]
+fn a_gateway_that_has_no_failure_to_report_gets_no_notice() {
+    let mut site = Site::new(&[FAILURES, BY_KEY].concat());
+    site.reports_responses = false;
+    assert_eq!(site.serve(120, &[(1, RawRequest { wants_statuses: true, ..KEYED })]), "");
 }
 
 #[test]

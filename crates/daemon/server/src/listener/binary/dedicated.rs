@@ -9,6 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::ioctl_fionbio;
 use rustix::net::SendFlags;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
@@ -29,6 +30,16 @@ const THREADS_MAX: usize = 64;
 
 /// A reply never waits for room in its socket, not even on a thread of its own.
 pub(super) const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
+
+/// Waits like a blocking read. On a unix stream, such a read also wakes whenever the client reads a
+/// reply, only to sleep again.
+pub(super) fn wait_for_input(socket: BorrowedFd<'_>) -> io::Result<()> {
+    let timeout = Timespec::try_from(PAUSE_MAX).expect("milliseconds fit");
+    if poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&timeout))? == 0 {
+        return Err(io::ErrorKind::WouldBlock.into());
+    }
+    Ok(())
+}
 
 /// The threads that the sockets of a node may take: one for each worker. Further busy sockets stay
 /// with the workers, which serve many sockets in one wake-up.

@@ -2,6 +2,7 @@
 
 pub(super) mod dedicated;
 mod frame;
+mod quiet_stream;
 pub(super) mod seqpacket;
 pub(super) mod stream;
 pub(super) mod tcp;

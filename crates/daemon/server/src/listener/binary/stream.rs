@@ -5,7 +5,7 @@
 //! write.
 
 use std::io;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,11 +20,12 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use wire::RequestFrame;
 
-use super::dedicated::{DedicatedThread, SEND_FLAGS, Traffic};
+use super::dedicated::{DedicatedThread, SEND_FLAGS, Traffic, wait_for_input};
 use super::frame::{
     DEFERRED_FRAMES_MAX, DeferredReply, FrameOrigin, WRITE_BYTES, answer_frame, answer_frames,
     refuse_frame,
 };
+use super::quiet_stream::QuietStream;
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::listener::accept::serve_connections;
 use crate::listener::timeouts::ConnectionTimeouts;
@@ -55,18 +56,21 @@ async fn serve_connection(
     shutdown: Shutdown,
     traffic: Traffic,
 ) -> Option<ParkedConnection> {
-    StreamConnection::new(&node, ORIGIN, state.input).run(stream, shutdown, traffic).await
+    StreamConnection::new(&node, ORIGIN, state.input)
+        .run(QuietStream::new(stream), shutdown, traffic)
+        .await
 }
 
 /// A connection that carries frames one after the other.
 pub(super) trait FrameStream: AsyncRead + AsyncWrite + Unpin + Send {
     /// Whether a client that has stopped sending has also stopped reading.
-    fn has_disconnected(&self) -> impl Future<Output = bool> + Send;
+    fn has_disconnected(&mut self) -> impl Future<Output = bool> + Send;
 }
 
-impl FrameStream for UnixStream {
-    async fn has_disconnected(&self) -> bool {
-        has_disconnected(self).await
+impl FrameStream for QuietStream {
+    async fn has_disconnected(&mut self) -> bool {
+        let Ok(stream) = self.both_ways() else { return true };
+        has_disconnected(stream).await
     }
 }
 
@@ -117,7 +121,7 @@ impl<'n> StreamConnection<'n> {
 
     async fn run(
         mut self,
-        mut stream: UnixStream,
+        mut stream: QuietStream,
         mut shutdown: Shutdown,
         mut traffic: Traffic,
     ) -> Option<ParkedConnection> {
@@ -132,7 +136,9 @@ impl<'n> StreamConnection<'n> {
                     false => break self.finish(&mut stream, FINAL_READ).await,
                 },
             };
-            stream = thread.serve_connection(stream, &shutdown, |it| self.serve_read(it)).ok()?;
+            let socket = stream.take_socket().ok()?;
+            thread.serve(socket.as_fd(), &shutdown, || self.serve_read(socket.as_fd())).ok()?;
+            stream.put_socket(socket).ok()?;
         };
         if matches!(ended, StreamCloseReason::Timeout) {
             self.node.counters().count_fault(ListenerKind::Stream, ListenerFault::Timeout);
@@ -144,7 +150,7 @@ impl<'n> StreamConnection<'n> {
     /// method is cancel safe.
     async fn serve_until_busy(
         &mut self,
-        stream: &mut UnixStream,
+        stream: &mut QuietStream,
         traffic: &mut Traffic,
     ) -> Result<DedicatedThread, StreamCloseReason> {
         loop {
@@ -162,6 +168,7 @@ impl<'n> StreamConnection<'n> {
     /// to do. The runtime handles all the rest, including the end of the input.
     fn serve_read(&mut self, socket: BorrowedFd<'_>) -> io::Result<bool> {
         self.reserve_input();
+        wait_for_input(socket)?;
         if read(socket, spare_capacity(&mut self.input))? == 0 {
             return Ok(false);
         }
@@ -205,10 +212,10 @@ impl<'n> StreamConnection<'n> {
     }
 
     /// Answers the frames that were read, and passes the connection on.
-    async fn park(mut self, mut stream: UnixStream) -> Option<ParkedConnection> {
+    async fn park(mut self, mut stream: QuietStream) -> Option<ParkedConnection> {
         self.finish_frames(&mut stream).await.ok()?;
         let state = ConnectionState { input: self.input, ..ConnectionState::default() };
-        ParkedConnection::new(ListenerKind::Stream, stream.into_std(), state)
+        ParkedConnection::new(ListenerKind::Stream, stream.take_socket(), state)
     }
 
     /// Waits for input or for a deferred reply.

@@ -48,7 +48,7 @@ where
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> FrameStream for WriteTimeout<S> {
     /// TCP cannot tell, and a client that has left must not pay for its deferred checks.
-    fn has_disconnected(&self) -> impl Future<Output = bool> + Send {
+    fn has_disconnected(&mut self) -> impl Future<Output = bool> + Send {
         std::future::ready(true)
     }
 }

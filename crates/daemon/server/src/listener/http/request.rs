@@ -128,6 +128,7 @@ fn to_raw_request<'r>(
         host: host.single(HOST)?.unwrap_or_default(),
         headers: lines,
         added,
+        wants_statuses: false,
     })
 }
 

@@ -95,6 +95,7 @@ impl<'f> RequestMessage<'f> {
             host: &self.host,
             headers: &self.headers,
             added: &added,
+            wants_statuses: false,
         })
     }
 }

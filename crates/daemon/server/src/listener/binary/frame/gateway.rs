@@ -70,6 +70,7 @@ pub(super) fn write_forwarded(reply: &mut ReplyWriter<'_>, answer: &GatewayAnswe
         body: body.as_bytes(),
         token: &answer.report,
         report_needs_bytes: answer.report_needs_bytes,
+        report_statuses: answer.report_statuses.as_slice().into(),
     });
 }
 

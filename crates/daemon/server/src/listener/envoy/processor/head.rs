@@ -74,6 +74,7 @@ impl RequestHead {
             host: value(&self.headers, ":authority"),
             headers: &headers,
             added: &added,
+            wants_statuses: false,
         }))
     }
 }

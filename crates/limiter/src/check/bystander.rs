@@ -1,0 +1,63 @@
+//! Keeps a limit with `count` on the short path for callers of whom it has counted nothing.
+//!
+//! Such a limit is a *bystander*: it passes the check, spends nothing and reports no quota. So its
+//! lock need not last for the check. A report that slips in between has simply come later.
+
+use super::callers::Callers;
+use super::context::Stages;
+use super::intent::{Intent, RuleMatch, RuleOutcome};
+use super::outcome::Ending;
+use crate::model::{BucketId, Request, Verdict, Wait};
+
+// None of these is inlined, so that the checks of other limits keep their registers.
+impl<'l: 'p, 'p> Stages<'l, 'p> {
+    /// Returns `None` unless the rule of `matched` is a bystander. It changes nothing.
+    #[inline(never)]
+    pub(super) fn confirm_bystander(
+        &self,
+        callers: Callers<'_, '_>,
+        matched: &RuleMatch<'p>,
+    ) -> Option<()> {
+        let RuleMatch { rule, hash, cost, .. } = *matched;
+        let Callers::Requests(requests) = callers else { return None };
+        // A peek asks for the quota.
+        if rule.count.is_none() || cost > 0 || requests.iter().any(Request::is_peek) {
+            return None;
+        }
+        let hash = hash?;
+        // A table of customers may deny the key.
+        rule.allowance_of(hash).parameters()?;
+        let store = &self.state.store;
+        let mut shard = store.lock(store.shard_of(hash), self.now_ns, self.plan).ok()?;
+        let is_unknown = !shard.has_record(hash)
+            && !shard.remembers(BucketId { rule_number: rule.rule_number, hash })
+            // A block can outlast the usage that has caused it.
+            && shard.lockout_standing(rule, hash).blocked_for == Wait::ZERO;
+        let has_whole_limit = !shard.replicates() || shard.peers().has_whole_limit(self.now_ns);
+        (is_unknown && has_whole_limit).then_some(())
+    }
+
+    /// Counts the check in a bystander, and returns its verdict.
+    #[inline(never)]
+    pub(super) fn record_bystander(
+        &self,
+        callers: Callers<'_, '_>,
+        matched: &RuleMatch<'p>,
+        is_refused: bool,
+    ) -> Verdict<'l> {
+        let outcome =
+            RuleOutcome { denial: None, reading: None, delay: Wait::ZERO, is_blocked: false };
+        Ending { intent: &Intent::CHECK, callers, is_refused }.record(*self, *matched, &outcome)
+    }
+
+    /// Decides a check whose only rule is a bystander.
+    #[inline(never)]
+    pub(super) fn pass_lone_bystander(
+        self,
+        callers: Callers<'_, '_>,
+        matched: RuleMatch<'p>,
+    ) -> Option<Verdict<'l>> {
+        self.confirm_bystander(callers, &matched)?;
+        Some(self.record_bystander(callers, &matched, false))
+    }
+}
