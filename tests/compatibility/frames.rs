@@ -245,6 +245,7 @@ fn read_forwarded(record: &[u8]) -> Value {
         .collect();
     json!({
         "allowed": record[3] & 1 != 0,
+        "last_bytes": record[record.len() - 4..],
         "needs_bytes": record[3] & 32 != 0,
         "delay_ns": number(record, 48, 8),
         "limit_name": text(record, 64, name_bytes),

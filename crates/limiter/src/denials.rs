@@ -251,10 +251,12 @@ impl DenialHistory {
     }
 }
 
-/// Whether `new` has removed a rule of `old`, or has given it other conditions.
+/// Whether `new` has removed a rule of `old`, or has given it other conditions. A list that only grows
+/// does not count, because a caller who fails it now has failed it before.
 fn is_edited(rule_id: u64, old: &ActivePlan, new: &ActivePlan) -> bool {
     let Some(before) = old.rule_by_id(rule_id).filter(|it| !it.is_carried()) else { return false };
-    new.rule_by_id(rule_id).is_none_or(|after| old.selectors(before).ne(new.selectors(after)))
+    let Some(after) = new.rule_by_id(rule_id) else { return true };
+    !old.selectors(before).zip(new.selectors(after)).all(|(old, new)| old.is_extended_by(new))
 }
 
 /// Takes the place of a rule's id in the hash of a caller, which must differ from that of a bucket.

@@ -97,6 +97,8 @@ fn commands_explain_and_reach_a_limit_with_patterns() {
 
 #[test]
 fn explain_says_how_to_name_a_file() {
-    let ended = run(&["explain", "site.toml"]);
-    assert!(ended.stderr.contains("`rlnode explain --config site.toml`"), "{ended:?}");
+    let fixture = Fixture::new(&Config::new(BOTS));
+    let file = fixture.config_path().display().to_string();
+    let ended = run(&["explain", &file]);
+    assert!(ended.stderr.contains(&format!("`rlnode explain --config {file}`")), "{ended:?}");
 }

@@ -106,16 +106,26 @@ fn why_tells_the_denials_of_a_customer_from_those_of_crawlers() {
         name = 'api'
         endpoint = '/api'
         ips = '192.0.2.0/24'
-        rate = '1/30d'\n";
+        rate = '1/30d'
+        [[limit]]
+        name = 'anonymous'
+        endpoint = '/closed'
+        absent = ['key']
+        attributes.host = 'example.com'
+        deny = true\n";
     let node = Node::start(&Config::new(limits));
     let agents = ["x (GPTBot/1.2)", "Decoder", "Code/1.9"];
     assert_eq!(agents.map(|it| forward(&node, "/", &[("User-Agent", it)])), [200, 200, 429]);
     let send = |()| forward(&node, "/api", &[("Authorization", "Bearer abc")]);
     assert_eq!([(); 3].map(send), [200, 429, 429]);
+    assert_eq!(forward(&node, "/closed", &[]), 429);
+    let pasted = node.connection().get("/v1/why?endpoint=/api&key=Bearer%20abc&attr.ip=192.0.2.1");
+    assert_eq!(pasted.json()["next"]["allowed"], false);
     for (words, part) in [
+        ("--key 192.0.2.1 --attribute host=Example.com:443", "1 anonymous deny"),
         ("/ -A Firefox", "none found the list is complete"),
         ("/ -A Code/1.9", "`agent` matches the entry `Code`"),
-        ("/ -A Code/1.9", "none of the caller's own in buckets that all callers share"),
+        ("/ -A Code/1.9", "none of the caller's own all callers share these buckets"),
         ("/api -H Authorization:abc", "2 api limit"),
         ("/ -A Firefox -H Authorization:abc", "none found left out: `api` has denied other"),
     ] {

@@ -144,6 +144,22 @@ impl Selector {
         self.named_pairs().map(|(name, _)| name.as_str()).chain(tested).collect()
     }
 
+    /// Whether `other` has the same conditions, and at most further entries in their lists.
+    pub(crate) fn is_extended_by(&self, other: &Self) -> bool {
+        if self == other {
+            return true;
+        }
+        let [own, others] = [self, other].map(Self::match_lists);
+        self.exact_attributes().eq(other.exact_attributes())
+            && self.present() == other.present()
+            && self.absent() == other.absent()
+            && is_extended(self.endpoints(), other.endpoints())
+            && is_extended(self.network_texts(), other.network_texts())
+            && is_extended(self.keys.iter(), other.keys.iter())
+            && own.keys().eq(others.keys())
+            && own.values().zip(others.values()).all(|(a, b)| is_extended(a.iter(), b.iter()))
+    }
+
     pub(crate) fn network_texts(&self) -> impl Iterator<Item = &str> {
         self.attributes.iter().filter(|(name, _)| name == ip::ATTRIBUTE).map(|(_, it)| it.as_str())
     }
@@ -207,6 +223,13 @@ impl<'s> Entry<'s> {
             pattern,
         })
     }
+}
+
+/// An empty list is no condition, so a first entry does not extend it.
+fn is_extended<T: Ord>(old: impl Iterator<Item = T>, new: impl Iterator<Item = T>) -> bool {
+    let old: BTreeSet<T> = old.collect();
+    let new: BTreeSet<T> = new.collect();
+    old.is_empty() == new.is_empty() && old.is_subset(&new)
 }
 
 /// Neither the order of a list nor a repeated entry may change a derived name or the fingerprint.

@@ -71,8 +71,8 @@ fn only_an_enforced_denial_in_an_enabled_history_takes_memory() {
 
 #[test]
 fn only_a_given_value_rules_a_limit_out_and_only_since_its_last_edit() {
-    let bots = |pattern| {
-        let selector = at("/a").with_match("agent", [pattern]).with_absent("user");
+    let bots = |patterns: &str| {
+        let selector = at("GET /a").with_match("agent", patterns.split(' ')).with_absent("user");
         let mut selector = selector.with_networks(["10.0.0.0/8".parse().unwrap()]);
         selector.attributes.push(("plan".into(), "free".into()));
         vec![Limit { selector, key: "*".into(), ..once("bots") }]
@@ -84,15 +84,15 @@ fn only_a_given_value_rules_a_limit_out_and_only_since_its_last_edit() {
     };
     let crawler =
         with("agent", "bot").with_attribute(b"ip", b"10.0.0.1").with_attribute(b"plan", b"free");
-    let crawler = Request { endpoint: b"/a", ..crawler }.with_cost(2);
+    let crawler = Request { endpoint: b"GET /a", ..crawler }.with_cost(2);
     assert!(!submit(&limiter, START, &crawler).allowed);
     let runs = |caller| limiter.denials(START + 2 * HOUR, &[caller]).found.len();
-    assert_eq!([blank(), crawler.clone(), Request::check(b"GET /A/", b"")].map(runs), [1; 3]);
+    assert_eq!([blank(), crawler.clone(), Request::check(b"/A/", b"")].map(runs), [1; 3]);
     let others = [("agent", "fox"), ("user", "u"), ("ip", "::1"), ("plan", "pro")];
     assert_eq!(others.map(|(name, value)| runs(with(name, value))), [0; 4]);
     assert_eq!(runs(Request::check(b"/b", b"")), 0);
 
-    reload(&limiter, START + MINUTE, bots("*bot*"));
+    reload(&limiter, START + MINUTE, bots("*bot* *spider*"));
     assert_eq!(runs(with("agent", "fox")), 0);
     reload(&limiter, START + MINUTE, bots("bot"));
     assert!(!submit(&limiter, START + HOUR, &crawler).allowed);

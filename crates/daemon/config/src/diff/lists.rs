@@ -46,9 +46,11 @@ struct List<'p> {
     secrecy: Secrecy,
 }
 
-/// Lists by the names of their settings.
 #[derive(Default)]
-pub(super) struct Lists<'p>(BTreeMap<String, List<'p>>);
+pub(super) struct Lists<'p> {
+    by_setting: BTreeMap<String, List<'p>>,
+    are_conditions: bool,
+}
 
 impl ListChange<'_> {
     /// Puts the change into words. They have keys only if `show_keys`, and never a credential.
@@ -69,7 +71,7 @@ impl ListChange<'_> {
         if !hidden.is_empty() {
             text += match self.secrecy {
                 Secrecy::Credentials => " (credentials stay hidden)",
-                Secrecy::Public | Secrecy::Keys => " (--show-keys names keys and single addresses)",
+                Secrecy::Public | Secrecy::Keys => " (--show-keys names those that may be keys)",
             };
         }
         text
@@ -99,6 +101,8 @@ impl Entry<'_> {
                 Secrecy::Public
             }
             Self::Value(it) if it.text.trim_matches('*').is_empty() => Secrecy::Public,
+            // A literal value may be a token, whatever its header is called.
+            Self::Value(it) if !it.is_word && !it.text.contains('*') => of_list.max(Secrecy::Keys),
             _ => of_list,
         }
     }
@@ -121,7 +125,7 @@ pub(super) fn global_changes(old: Baseline<'_>, new: &Config) -> Vec<ListChange<
 impl<'p> Lists<'p> {
     /// The lists in the conditions and in the `count` of `rule`.
     pub(super) fn of_rule(plan: &'p Plan, rule: &'p Rule) -> Self {
-        let mut lists = Self::default();
+        let mut lists = Self { are_conditions: true, ..Self::default() };
         lists.add_selector("", selector_of(plan, rule), plan, rule);
         if rule.at().override_index.is_none()
             && let Some(CountedEvent::Response { selector, .. }) = rule.counted_event()
@@ -175,16 +179,20 @@ impl<'p> Lists<'p> {
         secrecy: Secrecy,
         entries: impl IntoIterator<Item = Entry<'p>>,
     ) {
-        self.0.insert(name, List { entries: entries.into_iter().collect(), secrecy });
+        self.by_setting.insert(name, List { entries: entries.into_iter().collect(), secrecy });
     }
 
     pub(super) fn changes_to(&self, new: &Self) -> Vec<ListChange<'p>> {
         let none = List::default();
         let mut changes = Vec::new();
-        for setting in self.0.keys().chain(new.0.keys()).collect::<BTreeSet<_>>() {
-            let [before, after] = [self, new].map(|it| it.0.get(setting).unwrap_or(&none));
-            let gains = if before.entries.is_empty() { "appears with" } else { "gains" };
-            let loses = if after.entries.is_empty() { "vanishes with" } else { "loses" };
+        for setting in self.by_setting.keys().chain(new.by_setting.keys()).collect::<BTreeSet<_>>()
+        {
+            let [before, after] = [self, new].map(|it| it.by_setting.get(setting).unwrap_or(&none));
+            // A condition without entries matches everything.
+            let is_absent = |list: &List<'_>| new.are_conditions && list.entries.is_empty();
+            let gains = if is_absent(before) { "becomes a condition, with" } else { "gains" };
+            let loses =
+                if is_absent(after) { "is no longer a condition, and had" } else { "loses" };
             for (verb, with, without) in [(gains, after, before), (loses, before, after)] {
                 let mut entries: Vec<_> = with.entries.difference(&without.entries).collect();
                 if entries.is_empty() {

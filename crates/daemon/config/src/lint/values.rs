@@ -162,19 +162,30 @@ fn is_agent(policy: &Policy<'_>, field: &str) -> bool {
 
 /// Finds a published list of crawlers in a form that matches no user agent.
 fn of_agents(entries: &[MatchEntry<'_>]) -> Option<String> {
-    let is_directive = |entry: &&MatchEntry<'_>| {
-        let Some((name, _)) = entry.text.split_once(':') else { return false };
-        ROBOTS_DIRECTIVES.iter().any(|it| it.eq_ignore_ascii_case(name.trim()))
-    };
-    let (directives, others): (Vec<&MatchEntry<'_>>, Vec<_>) =
-        entries.iter().partition(is_directive);
-    let bare = others.iter().filter(|it| !it.is_word && !it.text.contains(['*', '/'])).count();
-    let futile = directives.len() + bare;
-    if futile <= (entries.len() / 2).min(WHOLE_AGENTS_MAX) {
+    let mut faults: Vec<_> = entries.iter().filter_map(of_agent).collect();
+    if faults.len() <= (entries.len() / 2).min(WHOLE_AGENTS_MAX) {
         return None;
     }
-    let (fault, advice) = if directives.len() > bare { ROBOTS_FILE } else { BARE_NAME };
-    Some(format!("{fault} ({futile} of {} entries); {advice}", entries.len()))
+    faults.sort_unstable();
+    let (fault, advice) = faults.chunk_by(PartialEq::eq).max_by_key(|it| it.len())?[0];
+    Some(format!("{fault} ({} of {} entries); {advice}", faults.len(), entries.len()))
+}
+
+/// Why one entry matches no user agent, and what to do.
+fn of_agent(
+    &MatchEntry { text, is_word }: &MatchEntry<'_>,
+) -> Option<(&'static str, &'static str)> {
+    if let Some((name, _)) = text.split_once(':')
+        && ROBOTS_DIRECTIVES.iter().any(|it| it.eq_ignore_ascii_case(name.trim()))
+    {
+        return Some(ROBOTS_FILE);
+    }
+    // A whole agent has commas too, but only in its parentheses.
+    let has_cells = text.contains([',', ';', '"']) && !text.contains(['(', '*']);
+    if has_cells || text.starts_with("- ") {
+        return Some(OTHER_FORMAT);
+    }
+    (!is_word && !text.contains(['*', '/'])).then_some(BARE_NAME)
 }
 
 fn resembles_regex(pattern: &str) -> bool {
@@ -219,6 +230,10 @@ const BARE_NAME: (&str, &str) = (
     "must be the whole agent",
     "to find names within it, write `{ words = { file = \"bots.txt\" } }` or \
      `{ words = [\"GPTBot\"] }`, and move a whole agent to `attributes`",
+);
+const OTHER_FORMAT: (&str, &str) = (
+    "looks like CSV, JSON or YAML",
+    "put one bare name on each line of the file, and write `{ words = { file = \"bots.txt\" } }`",
 );
 const ROBOTS_FILE: (&str, &str) = (
     "is a line of a `robots.txt`",

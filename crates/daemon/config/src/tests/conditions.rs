@@ -94,6 +94,9 @@ fn a_published_list_that_cannot_match_gets_advice() {
     for list in ["LIST", "{ words = LIST }"] {
         let robots = "User-agent: OneBot\nDisallow: /\n\nUser-agent: *\nAllow: /\n";
         assert!(warnings(list, robots).contains("`robots.txt`"));
+        for other in ["[\"OneBot\"]", "OneBot,Maker", "- OneBot"] {
+            assert!(warnings(list, other).contains("one bare name on each line"), "{other}");
+        }
     }
     for json in ["{\n \"prefixes\": [\n{\"ipv4Prefix\": \"10.0.0.0/8\"}]}", "\u{feff}[\"::1\"]"] {
         let error = with_list("[allow]\nips = LIST", json.as_bytes()).unwrap_err();

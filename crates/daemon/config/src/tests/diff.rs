@@ -67,7 +67,7 @@ fn a_list_names_what_it_gains_and_loses_with_the_widest_first() {
             "match.agent = LIST",
             "'z'",
             "'a', 'b', 'c', 'd', '*long*', { words = ['z'] }",
-            "gains 6 entries: the word `z`, `*long*`, `a`, `b`, `c` and 1 more",
+            "gains 6 entries: the word `z`, `*long*` and 4 more (--show-keys",
         ),
         ("match.key = LIST", "'a*'", "'hidden*', '*'", "gains 2 entries: `*` and 1 more"),
         (
@@ -106,7 +106,7 @@ fn a_limit_tightens_or_loosens_only_if_burst_and_rate_agree() {
         ("rate = '200/h';lockout = '1h'", "a changes"),
         ("rate = '90/h';endpoint = '/x'", "a changes"),
         ("concurrency = 100", "a changes"),
-        ("keys = 'hidden'", "a changes: `keys` appears with 1 entry (--show-keys"),
+        ("keys = 'hidden'", "a changes: `keys` becomes a condition, with 1 entry (--show-keys"),
     ] {
         let (changes, _) = compare(&accepted(&file("", &[])), &accepted(&file(new, &[])));
         assert!(changes.len() == 1 && changes[0].starts_with(start), "{new}: {changes:?}");

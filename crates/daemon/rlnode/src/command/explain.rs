@@ -50,16 +50,16 @@ pub(crate) struct ExplainArgs {
 impl ExplainArgs {
     /// Prints the description, and the live figures if there are any.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
-        // `validate` and `diff` take a file here. Yet a limit may have such a name too.
-        let hint = self.limit.as_deref().and_then(hint_for_file);
-        let exit = self.explain(output);
-        if let Some(hint) = hint.filter(|_| exit != Exit::Success) {
-            output.print_error(&hint);
+        // `validate` and `diff` take a file here.
+        if let Some(file) =
+            self.limit.as_deref().filter(|it| self.config.is_none() && is_toml_file(it))
+        {
+            output.print_error(&format_args!(
+                "the argument names a limit; for a file, type `rlnode explain --config {}`",
+                display::escaped(file)
+            ));
+            return Exit::Refused;
         }
-        exit
-    }
-
-    fn explain(self, output: &mut Console<'_>) -> Exit {
         let is_named = self.config.is_some();
         let file = match output.find_config(self.config) {
             Ok(file) => file,
@@ -128,13 +128,9 @@ impl ExplainArgs {
     }
 }
 
-fn hint_for_file(argument: &str) -> Option<String> {
+fn is_toml_file(argument: &str) -> bool {
     let path = Path::new(argument);
-    if !path.is_file() && path.extension().is_none_or(|it| it != "toml") {
-        return None;
-    }
-    let file = display::escaped(argument);
-    Some(format!("the argument names a limit; for a file, type `rlnode explain --config {file}`"))
+    path.extension().is_some_and(|it| it == "toml") && path.is_file()
 }
 
 /// Whether the node's counters belong to `config`. It must have the file's limits, and either be a

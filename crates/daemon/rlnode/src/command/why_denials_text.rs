@@ -32,7 +32,7 @@ pub(super) fn format_history(history: &DenialsJson) -> String {
         (false, _) => text.push_str(&table(&own)),
     }
     if !shared.is_empty() {
-        text.push_str("in buckets that all callers share, so perhaps only of others:");
+        text.push_str("all callers share these buckets, so the denials may be those of others:");
         text.push_str(&table(&shared));
     }
     for name in history.left_out.iter().map(|it| escaped(it)) {

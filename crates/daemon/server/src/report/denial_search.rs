@@ -13,11 +13,13 @@ use limiter::forwarded::{Field, KEY_FIELD, shared_spelling};
 use limiter::{ATTRIBUTES_MAX, Request};
 use serde::{Deserialize, Serialize};
 use wire::forwarded::{RequestReader, address_key};
+use wire::normal_host;
 
 use super::why_request::RequestJson;
 use crate::node::Node;
 
 const IP: &str = "ip";
+const HOST: &str = "host";
 
 /// Whose denials to find: a caller with these values, or else the one who sends `request`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +75,9 @@ impl DenialSearch {
         let forwarded = shared_spelling(&normal, settings.request.has_case_sensitive_paths);
         let pasted = read_pasted(&settings.request, &caller);
         let mut readings: Vec<Request<'_>> = Vec::new();
-        for key in [Some(&key[..]), address, network.as_deref()].into_iter().flatten() {
+        // A caller who is known by its address may have sent any key, or none.
+        let unknown = address.map(|_| &b""[..]);
+        for key in [Some(&key[..]), address, network.as_deref(), unknown].into_iter().flatten() {
             let reading = |endpoint| Request { key, endpoint, ..caller.clone() };
             readings.extend([sent, &normal, &forwarded].map(reading));
         }
@@ -95,10 +99,11 @@ type NamedValues<'a> = Vec<(&'a str, Cow<'a, [u8]>)>;
 
 /// What `reader` makes of the values of `caller`, if they were copied from a request.
 fn read_pasted<'a>(reader: &'a RequestReader, caller: &Request<'a>) -> NamedValues<'a> {
-    let mut values = NamedValues::new();
+    let attribute =
+        |name: &str| Some(caller.attributes.iter().find(|it| it.0 == name.as_bytes())?.1);
+    let mut values = NamedValues::from_iter(attribute(HOST).map(|it| (HOST, normal_host(it))));
     for (name, source) in reader.sources() {
-        let attribute = caller.attributes.iter().find(|it| it.0 == name.as_bytes());
-        let given = if name == KEY_FIELD { Some(caller.key) } else { attribute.map(|it| it.1) };
+        let given = if name == KEY_FIELD { Some(caller.key) } else { attribute(name) };
         values.extend(given.map(|it| (name, source.read_pasted(it))));
     }
     values
@@ -107,7 +112,7 @@ fn read_pasted<'a>(reader: &'a RequestReader, caller: &Request<'a>) -> NamedValu
 fn with_values<'a>(request: &Request<'a>, values: &'a NamedValues<'_>) -> Request<'a> {
     let mut request = request.clone();
     for (name, value) in values {
-        if *name == KEY_FIELD {
+        if *name == KEY_FIELD && !request.key.is_empty() {
             request.key = value;
         }
         let attributes = request.attributes.iter_mut();

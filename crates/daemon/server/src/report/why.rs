@@ -6,6 +6,7 @@ use limiter::{
     RequestError, Verdict, Wait,
 };
 use serde::{Deserialize, Serialize};
+use wire::forwarded::Source;
 
 use super::Audience;
 use super::cluster_status::PeerStatusJson;
@@ -276,6 +277,12 @@ impl WhyJson {
         audience: Audience,
     ) -> Result<Self, RequestError> {
         request.validate()?;
+        // Support pastes a key as the customer sends it, such as `Bearer abc`.
+        let key = match &node.settings().request.key {
+            Some(header @ Source::Header(_)) => header.read_pasted(request.key),
+            _ => request.key.into(),
+        };
+        let request = &Request { key: &key, ..request.clone() };
         // Without an answer, the report shows that there is no leader.
         let _ = node.refresh_exact(&node.limiter().exact_buckets(request, None)).await;
         let report = Self::of_node(node, audience).await;

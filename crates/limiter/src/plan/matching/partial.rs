@@ -9,6 +9,9 @@ use super::routes::{LENIENT, STRICT};
 use super::values::{MatchedLists, value_of};
 use crate::model::Request;
 
+/// What may have stood before a bare path. The routers take `HEAD` for `GET` too.
+const METHODS: [&str; 6] = ["HEAD ", "POST ", "PUT ", "PATCH ", "DELETE ", "OPTIONS "];
+
 impl Matcher {
     /// The rules whose conditions all `readings` fail, with each spelling in `endpoints`.
     pub(crate) fn ruled_out(
@@ -18,7 +21,11 @@ impl Matcher {
     ) -> Vec<RuleIndex> {
         let mut routes: Vec<Matches> = Vec::new();
         for endpoint in BTreeSet::from_iter(endpoints).into_iter().filter(|it| !it.is_empty()) {
-            routes.extend([STRICT, LENIENT].map(|it| self.index.matches_ignoring(endpoint, it)));
+            let methods = if endpoint.starts_with(b"/") { &METHODS[..] } else { &[""] };
+            for method in methods {
+                let whole = [method.as_bytes(), endpoint].concat();
+                routes.extend([STRICT, LENIENT].map(|it| self.index.matches_ignoring(&whole, it)));
+            }
         }
         let lists: Vec<_> = readings.iter().map(|it| self.values.matches(it)).collect();
         let mut ruled_out = Vec::new();

@@ -430,4 +430,7 @@ fn names_the_entries_that_calls_have_matched_but_no_credential() {
     assert_eq!(Vec::from_iter(rows), [("Bot-Code", 2, 1), ("Code", 1, 0), ("curl/*", 1, 1)]);
     let text = super::replay_to_text(&report);
     assert!(text.contains("Editor code/1.9") && !text.contains("secret"), "{text}");
+    let cloudfront = "#Fields: date time c-ip cs(User-Agent) cs(Cookie)\n\
+                      2026-12-01\t08:00:00\t::1\tmy%20Code\tt=secret\n";
+    assert_eq!(run(file, cloudfront).limits[0].matched[0].example, "my Code");
 }

@@ -8,9 +8,10 @@ use limiter::{LOG_MAX, Plan, Rule};
 
 use super::demands::Bucket;
 use super::peak::{Kind, Shape};
+use super::report::CallerReport;
 use super::tally::Tally;
 use crate::compare::text::period;
-use crate::compare::trace::listed;
+use crate::compare::trace::{NO_KEY, listed};
 use crate::number::grouped;
 
 const MS: u64 = 1_000_000;
@@ -23,6 +24,12 @@ const TIMES_PER_PERIOD_MIN: u128 = 10;
 const FEW_CALLERS: u64 = 100;
 /// One person or program rarely has this many user agents.
 const AGENTS_OF_A_CROWD: u32 = 8;
+/// So few public addresses with so many calls suggest proxies, even in a log without user agents.
+const BALANCERS_MAX: u64 = 16;
+const BALANCED_CALLS_MIN: u64 = 1_000;
+const SMALL_BURST: &str = "with so small a burst, one page load can need more than a scraper; each \
+                           figure needs both its `rate` and its `burst`, and a replay without \
+                           `burst` ranks the callers by their rate";
 
 /// The time that a trace covers, and how finely.
 #[derive(Clone, Copy)]
@@ -70,13 +77,25 @@ impl ProxySigns {
     }
 }
 
-pub(super) fn of_limit(tally: &Tally<'_>, coverage: Coverage) -> Vec<String> {
+pub(super) fn of_limit(
+    tally: &Tally<'_>,
+    busiest: &[CallerReport],
+    coverage: Coverage,
+) -> Vec<String> {
     let mut warnings = Vec::from_iter(of_proxies(tally));
     warnings.extend(of_length(tally.shape, coverage));
     warnings.extend(of_resolution(tally.shape, coverage));
     if !tally.is_shared() && tally.callers < FEW_CALLERS {
         warnings
             .push(format!("below {FEW_CALLERS} callers, the busiest one sets all three figures"));
+    }
+    if busiest.iter().any(|it| it.key == NO_KEY) {
+        warnings.push(format!(
+            "the caller `{NO_KEY}` stands for all who sent no key; `--forwarded` counts them by address"
+        ));
+    }
+    if tally.shape.burst_at(tally.shape.configured) < tally.shape.configured {
+        warnings.push(SMALL_BURST.into());
     }
     if matches!(tally.shape.kind, Kind::Log { .. }) && tally.sparing(1_000) > LOG_MAX {
         let most = grouped(LOG_MAX);
@@ -98,11 +117,13 @@ fn of_proxies(tally: &Tally<'_>) -> Option<String> {
         "a few private or trusted addresses"
     } else if tally.rule.ipv4_prefix() == 32 && signs.are_nearly_all(signs.of_crowds) {
         "addresses with many user agents each"
+    } else if tally.callers <= BALANCERS_MAX && signs.calls >= BALANCED_CALLS_MIN {
+        "a handful of addresses"
     } else {
         return None;
     };
     Some(format!(
-        "nearly all calls come from {origin}, which are probably proxies; log the caller's address, \
+        "nearly all calls come from {origin}, which may be proxies; log the caller's address, \
          or name its field, as in `--address x_forwarded_for`"
     ))
 }

@@ -68,10 +68,10 @@ impl Demands {
 
         let tallies: Vec<_> = tallies.into_values().collect();
         let callers = callers::describe(&tallies, plan, trace, masks)?;
-        let limits = tallies
-            .iter()
-            .zip(callers)
-            .map(|(tally, callers)| tally.to_report(callers, doubts::of_limit(tally, coverage)));
+        let limits = tallies.iter().zip(callers).map(|(tally, callers)| {
+            let warnings = doubts::of_limit(tally, &callers, coverage);
+            tally.to_report(callers, warnings)
+        });
         let notes = doubts::of_file(plan, &tallies, own_quotas, is_regional);
         Ok(Suggestions { limits: limits.collect(), notes })
     }

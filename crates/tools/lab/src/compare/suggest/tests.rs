@@ -146,6 +146,12 @@ fn warns_of_a_log_that_is_short_or_coarse_or_shows_proxies() {
     let same: fn(u64) -> Value = |_| json!({});
     for (settings, change, expected) in [
         ("rate = '9/min'", same, ""),
+        ("rate = '9/min', burst = 3", same, "its `burst`"),
+        (
+            "rate = '9/min'",
+            |it| json!({"key": if it < 50 { "-".into() } else { it.to_string() }}),
+            "no key",
+        ),
         ("rate = '9/h'", same, "too short"),
         ("rate = '9/s'", same, "too coarse"),
         ("rate = '600/min', burst = 5", same, "too coarse"),
@@ -167,6 +173,9 @@ fn warns_of_a_log_that_is_short_or_coarse_or_shows_proxies() {
         assert_eq!(warnings.is_empty(), expected.is_empty(), "{settings}: {warnings:?}");
         assert!(warnings.first().is_none_or(|it| it.contains(expected)), "{warnings:?}");
     }
+    let log = log_of(&visitors(|it| json!({"ip": format!("192.0.2.{}", it % 3)}))).repeat(5);
+    let found = suggest("limit = [{ name = 'a', rate = '9/min' }]", &log);
+    assert!(found.limits[0].warnings[0].contains("a handful of addresses"));
 }
 
 #[test]

@@ -100,6 +100,7 @@ fn write_callers(text: &mut String, limit: &Suggestion) {
 
 fn path_of(caller: &CallerReport) -> String {
     match &caller.endpoint {
+        Some(endpoint) if caller.endpoint_percent == 1 => format!("many, such as {endpoint}"),
         Some(endpoint) => format!("{endpoint} ({} %)", caller.endpoint_percent),
         None => "-".into(),
     }

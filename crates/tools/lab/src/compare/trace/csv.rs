@@ -92,8 +92,14 @@ impl CsvColumns {
         };
         let (mut fields, mut cells) = (LineFields::default(), cells.into_iter());
         for (name, cell) in self.names.iter().zip(&mut cells) {
-            // The W3C format defines its times as UTC.
-            fields.push(name, if self.is_w3c && name == "time" { cell + "Z" } else { cell });
+            let cell = match name.as_str() {
+                // The W3C format defines its times as UTC.
+                "time" if self.is_w3c => cell + "Z",
+                // CloudFront escapes spaces, and the escape's `0` would continue the next word.
+                "cs(User-Agent)" if self.is_w3c => cell.replace("%20", " ").into(),
+                _ => cell,
+            };
+            fields.push(name, cell);
         }
         Ok((fields, cells.any(|cell| !cell.is_empty())))
     }
