@@ -107,6 +107,11 @@ impl Fleet {
     fn step(&mut self) -> String {
         let pause_ns_max = if self.rng.chance(2_000) { 5 * SECOND } else { 4 * MS };
         self.now_ns += self.rng.below(pause_ns_max);
+        // The journal rounds the ages in a log to milliseconds. Without tallies, an acknowledgement
+        // saves an unchanged log once more, which must not round it differently.
+        if self.seed >= COUNT_SEEDS {
+            self.now_ns = self.now_ns.next_multiple_of(MS);
+        }
         let at = self.rng.index(self.nodes.len());
         let result = match self.rng.below(1_000) {
             0..200 if self.members > 0 => self.replicate(at),

@@ -56,7 +56,12 @@ fn a_list_names_what_it_gains_and_loses_with_the_widest_first() {
             "'/b', 'GET /*'",
             "gains 2 entries: `GET /*`, `/b`; `endpoint` loses 1 entry: `/a`",
         ),
-        ("count.endpoint = LIST", "'/a'", "'/a', '/b'", "`count.endpoint` gains 1 entry: `/b`"),
+        (
+            "count.status = 401;count.endpoint = LIST",
+            "'/a'",
+            "'/a', '/b'",
+            "`count.endpoint` gains 1 entry: `/b`",
+        ),
         (
             "ips = LIST",
             "'::1'",

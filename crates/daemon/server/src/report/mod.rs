@@ -22,6 +22,7 @@ pub mod status;
 pub mod top;
 pub mod why;
 pub mod why_request;
+pub mod why_values;
 
 /// Who reads a report that anyone may request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

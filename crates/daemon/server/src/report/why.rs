@@ -1,18 +1,18 @@
 //! The response of `/v1/why`, which explains a decision. `rlnode why` also reads it.
 
-use limiter::forwarded::{CountedEvent, KEY_FIELD};
+use limiter::forwarded::CountedEvent;
 use limiter::{
     Applied, BucketState, Counted, Fit, Lack, LimitWhy, OnExpiry, Plan, Quota, Request,
     RequestError, Verdict, Wait,
 };
 use serde::{Deserialize, Serialize};
-use wire::forwarded::Source;
 
 use super::Audience;
 use super::cluster_status::PeerStatusJson;
 use super::exact::ExactJson;
 use super::mismatch::describe_mismatch;
 use super::why_request::RequestWhy;
+use super::why_values::{FieldValues, MatchedWhy, matched_entries, pasted_key, values_of};
 use crate::node::member_report::MemberReport;
 use crate::node::{Node, NodeReadiness};
 
@@ -163,18 +163,6 @@ pub struct AppliedWhy {
     pub matched: Vec<MatchedWhy>,
 }
 
-/// An entry of a list in `match`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MatchedWhy {
-    /// The attribute, or `key`.
-    pub field: String,
-    /// The pattern or word.
-    pub entry: String,
-}
-
-/// The name and the value of the key and of each attribute.
-pub(super) type FieldValues<'a> = [(&'a str, &'a [u8])];
-
 /// The responses or refusals that a limit counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CountWhy {
@@ -277,21 +265,14 @@ impl WhyJson {
         audience: Audience,
     ) -> Result<Self, RequestError> {
         request.validate()?;
-        // Support pastes a key as the customer sends it, such as `Bearer abc`.
-        let key = match &node.settings().request.key {
-            Some(header @ Source::Header(_)) => header.read_pasted(request.key),
-            _ => request.key.into(),
-        };
+        let key = pasted_key(node, request.key);
         let request = &Request { key: &key, ..request.clone() };
         // Without an answer, the report shows that there is no leader.
         let _ = node.refresh_exact(&node.limiter().exact_buckets(request, None)).await;
         let report = Self::of_node(node, audience).await;
         let why = node.limiter().why(node.clock().now_ns(), request)?;
         let met = node.limiter().applied_rules(request)?;
-        let attributes = request.attributes.iter();
-        let attributes =
-            attributes.filter_map(|(name, it)| Some((str::from_utf8(name).ok()?, *it)));
-        let values: Vec<_> = attributes.chain([(KEY_FIELD, request.key)]).collect();
+        let values = values_of(request);
         let limits = why.limits.iter().map(|limit| {
             let rule = limit.applied.as_ref().map(|it| &why.plan.rules()[usize::from(it.index)]);
             let with_table = rule.filter(|it| it.customers().is_some());
@@ -418,14 +399,12 @@ pub(super) fn limit_of(
         RuleWhy { name: name.to_owned(), fit: fit.to_owned(), lacks }
     });
     let rules: Vec<_> = rules.collect();
+    let applied = limit.applied.as_ref();
     LimitOfWhy {
         name: rules.last().expect("the limit itself is the last of its rules").name.clone(),
         rules,
         left_out: limit.left_out as u64,
-        applied: limit
-            .applied
-            .as_ref()
-            .map(|applied| applied_of(node, plan, applied, hash, values, audience)),
+        applied: applied.map(|applied| applied_of(node, plan, applied, hash, values, audience)),
         readings: Vec::new(),
     }
 }
@@ -476,25 +455,6 @@ fn applied_of(
         count: bucket.and(rule.counted_event()).map(CountWhy::new),
         matched: matched_entries(plan, applied.index, values, audience),
     }
-}
-
-fn matched_entries(
-    plan: &Plan,
-    index: u16,
-    values: &FieldValues<'_>,
-    audience: Audience,
-) -> Vec<MatchedWhy> {
-    let limit = plan.limits().get(plan.rules()[usize::from(index)].at().limit);
-    let mut matched = Vec::new();
-    for &(field, value) in values {
-        // A pattern for keys tells what the keys of other callers look like.
-        if audience != Audience::Operator && limit.is_some_and(|it| it.may_be_key(field)) {
-            continue;
-        }
-        let entries = plan.matched_entries(index, field, value).into_iter();
-        matched.extend(entries.map(|it| MatchedWhy { field: field.into(), entry: it.into() }));
-    }
-    matched
 }
 
 fn lockout_of(node: &Node, rule: &limiter::Rule, bucket: limiter::BucketId) -> Option<LockoutWhy> {

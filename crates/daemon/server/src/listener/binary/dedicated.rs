@@ -1,6 +1,6 @@
-//! Gives a busy socket a thread of its own, which blocks in `recv`.
+//! Gives a busy socket a thread of its own, which blocks until a request comes.
 //!
-//! A check then takes two system calls instead of four, and never moves between workers.
+//! A check then takes two or three system calls instead of four, and never moves between workers.
 //! `rlbench load --echo` shows the effect. The socket returns to the runtime as soon as it pauses
 //! or must wait for anything but its next request, so an idle node has no such thread.
 

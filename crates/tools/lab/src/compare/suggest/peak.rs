@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use config::describe_override;
-use limiter::{BillingDay, Calendar, Quota, Rate, Window};
+use limiter::{BillingDay, Calendar, CalendarSpan, Quota, Rate, Window};
 
 const MS: u64 = 1_000_000;
 
@@ -112,7 +112,15 @@ impl<'q> Shape<'q> {
             Kind::Fixed { period_ns } | Kind::Sliding { period_ns } | Kind::Log { period_ns } => {
                 Window::Period(period_ns)
             }
-            Kind::Calendar(it) => Window::Calendar(it.clone().with_billing_day(BillingDay::FIRST)),
+            Kind::Calendar(calendar) => {
+                let span = match calendar.span() {
+                    CalendarSpan::Day => "day",
+                    CalendarSpan::Week(_) => "week",
+                    CalendarSpan::Month => "month",
+                    CalendarSpan::Year => "year",
+                };
+                return format!("{limit} per calendar-{span}");
+            }
         };
         describe_override(&Quota::FixedWindow { limit, window })
     }
