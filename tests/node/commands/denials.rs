@@ -119,8 +119,8 @@ fn why_tells_the_denials_of_a_customer_from_those_of_crawlers() {
     let send = |()| forward(&node, "/api", &[("Authorization", "Bearer abc")]);
     assert_eq!([(); 3].map(send), [200, 429, 429]);
     assert_eq!(forward(&node, "/closed", &[]), 429);
-    let pasted = node.connection().get("/v1/why?endpoint=/api&key=Bearer%20abc&attr.ip=192.0.2.1");
-    assert_eq!(pasted.json()["next"]["allowed"], false);
+    let direct = run(&["why", "/api", "Bearer abc", "--addr", &format!("http://{}", node.http())]);
+    assert!(direct.stdout.contains("the whole text as its key"), "{direct:?}");
     for (words, part) in [
         ("--key 192.0.2.1 --attribute host=Example.com:443", "1 anonymous deny"),
         ("/ -A Firefox", "none found the list is complete"),

@@ -181,7 +181,8 @@ fn of_agent(
         return Some(ROBOTS_FILE);
     }
     // A whole agent has commas too, but only in its parentheses.
-    let has_cells = text.contains([',', ';', '"']) && !text.contains(['(', '*']);
+    let has_cells =
+        (text.contains([',', ';', '"']) || text.contains(": ")) && !text.contains(['(', '*']);
     if has_cells || text.starts_with("- ") {
         return Some(OTHER_FORMAT);
     }
@@ -232,7 +233,7 @@ const BARE_NAME: (&str, &str) = (
      `{ words = [\"GPTBot\"] }`, and move a whole agent to `attributes`",
 );
 const OTHER_FORMAT: (&str, &str) = (
-    "looks like CSV, JSON or YAML",
+    "looks like CSV, JSON, YAML or the error of a download",
     "put one bare name on each line of the file, and write `{ words = { file = \"bots.txt\" } }`",
 );
 const ROBOTS_FILE: (&str, &str) = (

@@ -82,7 +82,7 @@ pub(super) const NETWORKS: ListOf<Network> = ListOf {
 /// Each publisher has its own fields, so the filter takes every string that looks like a network.
 const JSON_ADVICE: &str = concat!(
     "this is JSON, but a list has one network per line; convert it with `jq -r '.. | strings | ",
-    r#"select(test("^([0-9]+([.][0-9]+){3}|[0-9a-f:]*::[0-9a-f:]*|"#,
+    r#"select(test("^([0-9]+([.][0-9]+){3}|[0-9a-f:]*::[0-9a-f:.]*|"#,
     r#"[0-9a-f]+(:[0-9a-f]+){7})(/[0-9]+)?$"; "i"))' "#,
     "list.json > list.txt`"
 );

@@ -94,7 +94,7 @@ fn a_published_list_that_cannot_match_gets_advice() {
     for list in ["LIST", "{ words = LIST }"] {
         let robots = "User-agent: OneBot\nDisallow: /\n\nUser-agent: *\nAllow: /\n";
         assert!(warnings(list, robots).contains("`robots.txt`"));
-        for other in ["[\"OneBot\"]", "OneBot,Maker", "- OneBot"] {
+        for other in ["[\"OneBot\"]", "OneBot,Maker", "- OneBot", "404: Not Found"] {
             assert!(warnings(list, other).contains("one bare name on each line"), "{other}");
         }
     }

@@ -26,6 +26,9 @@ use super::why_text::{format_decision, format_why};
 use super::{Console, load_config};
 use crate::exit::Exit;
 
+const LITERAL_KEY: &str = "note: this explains a direct check with the whole text as its key; for a \
+                           gateway's request, type `rlnode why URL -H 'Authorization: ...'`\n";
+
 /// Show why a request is allowed or denied, and find past denials
 #[derive(Debug, Args)]
 #[command(mut_arg("cost", |cost| cost.help("Cost of the request; may be repeated [default: 1]")))]
@@ -77,7 +80,11 @@ impl WhyArgs {
         if self.json {
             return Ok(serde_json::to_string_pretty(&why)?);
         }
-        let text = format_why(&why, clock::unix_ms());
+        let mut text = format_why(&why, clock::unix_ms());
+        // A direct check keeps the scheme in its key, so this bucket may not be the one that is meant.
+        if self.key.as_deref().is_some_and(has_scheme) {
+            text.insert_str(0, LITERAL_KEY);
+        }
         let denials = if why.may_find_denials {
             self.denials_for(question, &operator)
         } else {
@@ -215,6 +222,11 @@ impl Question {
             }
         })
     }
+}
+
+fn has_scheme(key: &str) -> bool {
+    let Some((word, _)) = key.trim_start().split_once(' ') else { return false };
+    ["authorization:", "basic", "bearer", "token"].iter().any(|it| it.eq_ignore_ascii_case(word))
 }
 
 fn find_denials(operator: &Operator, search: &DenialSearch) -> Result<DenialsJson, String> {

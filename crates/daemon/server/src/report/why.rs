@@ -12,7 +12,7 @@ use super::cluster_status::PeerStatusJson;
 use super::exact::ExactJson;
 use super::mismatch::describe_mismatch;
 use super::why_request::RequestWhy;
-use super::why_values::{FieldValues, MatchedWhy, matched_entries, pasted_key, values_of};
+use super::why_values::{FieldValues, MatchedWhy, matched_entries, values_of};
 use crate::node::member_report::MemberReport;
 use crate::node::{Node, NodeReadiness};
 
@@ -265,8 +265,6 @@ impl WhyJson {
         audience: Audience,
     ) -> Result<Self, RequestError> {
         request.validate()?;
-        let key = pasted_key(node, request.key);
-        let request = &Request { key: &key, ..request.clone() };
         // Without an answer, the report shows that there is no leader.
         let _ = node.refresh_exact(&node.limiter().exact_buckets(request, None)).await;
         let report = Self::of_node(node, audience).await;

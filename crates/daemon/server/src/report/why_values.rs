@@ -1,14 +1,10 @@
 //! The values of an explained request, and the entries of `match` that they meet.
 
-use std::borrow::Cow;
-
 use limiter::forwarded::KEY_FIELD;
 use limiter::{Plan, Request};
 use serde::{Deserialize, Serialize};
-use wire::forwarded::Source;
 
 use super::Audience;
-use crate::node::Node;
 
 /// An entry of a list in `match`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,14 +17,6 @@ pub struct MatchedWhy {
 
 /// The name and the value of the key and of each attribute.
 pub(super) type FieldValues<'a> = [(&'a str, &'a [u8])];
-
-/// Support pastes a key as the customer sends it, such as `Bearer abc`.
-pub(super) fn pasted_key<'k>(node: &Node, key: &'k [u8]) -> Cow<'k, [u8]> {
-    match &node.settings().request.key {
-        Some(header @ Source::Header(_)) => header.read_pasted(key),
-        _ => key.into(),
-    }
-}
 
 pub(super) fn values_of<'r>(request: &Request<'r>) -> Vec<(&'r str, &'r [u8])> {
     let attributes = request.attributes.iter();
