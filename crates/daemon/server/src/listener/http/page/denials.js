@@ -55,7 +55,10 @@ function forgetSearch() {
  * @param {Denials} found
  * @param {boolean} isByAddress whether an address has stood for the key
  */
-function showDenials({ denials, ambiguous, complete_since_ms: sinceMs, gaps, missing, left_out: leftOut }, isByAddress) {
+function showDenials(
+  { denials, ambiguous, complete_since_ms: sinceMs, gaps, missing, left_out: leftOut },
+  isByAddress,
+) {
   const runs = [...denials, ...ambiguous].sort((a, b) => b.last_ms - a.last_ms);
   const own = runs.filter((it) => !it.shared);
   const shared = runs.filter((it) => it.shared);
