@@ -1,6 +1,7 @@
 //! Addresses that no other test uses, although all tests run in parallel.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The peer port of every node. Nodes differ in their IP addresses.
@@ -25,5 +26,8 @@ pub fn free_port() -> u16 {
     let address = listener.local_addr().expect("its address");
     let _client = TcpStream::connect(address).expect("our own listener");
     drop(listener.accept().expect("our own client"));
+    // A child that another thread is spawning holds a copy of the listener, which would look like
+    // the awaited server. Linux shuts all copies down; other systems refuse the call.
+    let _ = TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both);
     address.port()
 }
