@@ -62,7 +62,7 @@ static ngx_inline size_t
 put_bytes(size_t at, const void *bytes, size_t len)
 {
     /* An empty string of nginx may have a null pointer, which memcpy must not get. */
-    if (len > 0 && at + len <= sizeof(buffer)) {
+    if (len > 0 && len <= sizeof(buffer) && at <= sizeof(buffer) - len) {
         ngx_memcpy(buffer + at, bytes, len);
     }
 
