@@ -9,7 +9,7 @@ use super::intent::{Intent, RuleMatch, RuleOutcome};
 use super::outcome::Ending;
 use crate::model::{BucketId, Request, Verdict, Wait};
 
-// None of these is inlined, so that the checks of other limits keep their registers.
+// Neither is inlined, so that the checks of other limits keep their registers.
 impl<'l: 'p, 'p> Stages<'l, 'p> {
     /// Returns `None` unless the rule of `matched` is a bystander. It changes nothing.
     #[inline(never)]
@@ -48,16 +48,5 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let outcome =
             RuleOutcome { denial: None, reading: None, delay: Wait::ZERO, is_blocked: false };
         Ending { intent: &Intent::CHECK, callers, is_refused }.record(*self, *matched, &outcome)
-    }
-
-    /// Decides a check whose only rule is a bystander.
-    #[inline(never)]
-    pub(super) fn pass_lone_bystander(
-        self,
-        callers: Callers<'_, '_>,
-        matched: RuleMatch<'p>,
-    ) -> Option<Verdict<'l>> {
-        self.confirm_bystander(callers, &matched)?;
-        Some(self.record_bystander(callers, &matched, false))
     }
 }

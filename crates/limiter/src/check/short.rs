@@ -70,12 +70,9 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         let store = &self.state.store;
         let ending = |is_refused| Ending { intent: &Intent::CHECK, callers, is_refused };
-        if let [matched] = *matches {
+        if let [matched @ RuleMatch { cost: 1.., .. }] = *matches {
             // A single bucket needs no order, so all of its check can stay in registers.
-            let Some(check) = BucketCheck::new(matched, wants_next_unit) else {
-                report(self.pass_lone_bystander(callers, matched)?, Wait::ZERO);
-                return Some(());
-            };
+            let check = BucketCheck::new(matched, wants_next_unit)?;
             let result = check.decide(self, store.shard_of(check.id.hash), Some)?;
             let outcome = RuleOutcome::counted(result.denial, result.reading);
             let verdict = ending(result.denial.is_some()).record(*self, matched, &outcome);

@@ -182,6 +182,10 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         matched: RuleMatch<'p>,
         faults: KeyFaults,
     ) -> Option<Verdict<'l>> {
+        // The code for a bystander would cost every other check 5 %, so `finish` has it.
+        if matched.cost == 0 {
+            return cold_none();
+        }
         let mut only = None;
         self.check_short(request, (&[matched], faults), false, |it, _| only = Some(it))?;
         only
@@ -230,8 +234,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         Some(())
     }
 
-    /// Answers a matched request on the full stages. One plan decides all of it: if a reload
-    /// overtakes the request, it starts again.
+    /// Answers a matched request on the full stages, unless its only rule is a bystander. One plan
+    /// decides all of it: if a reload overtakes the request, it starts again.
     #[inline(never)]
     pub(super) fn finish(
         &self,
@@ -240,6 +244,11 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         matches: &[RuleMatch<'p>],
         faults: KeyFaults,
     ) -> Result<Answer<'l>, RequestError> {
+        if let [RuleMatch { cost: 0, .. }] = matches
+            && let Some(decision) = self.try_short(request, matches, faults)
+        {
+            return Ok(Answer::Decided(decision));
+        }
         self.attempt(request, may_defer, matches, faults)
             .or_else(|StalePlan| self.restart(request, may_defer))
     }
