@@ -44,7 +44,7 @@ class Reader:
 
     def tables(self, command: str) -> str:
         """Renders a command and the Markdown that it has printed."""
-        return f"{shell(command)}\n\n{self.text(command, str.strip)}"
+        return f"{shell(command)}\n\n{self.text(command, without_goals)}"
 
 
 @dataclass(frozen=True)
@@ -97,6 +97,12 @@ class ExistingPage:
             for titles, machine in re.findall(line, self.text, re.MULTILINE)
             if not titles or title in titles.split(", ")
         ]
+
+
+def without_goals(output: str) -> str:
+    """Drops a benchmark's table of goals, which only its developers need."""
+    blocks = output.strip().split("\n\n")
+    return "\n\n".join(it for it in blocks if not it.startswith("| goal |"))
 
 
 def paragraph(text: str) -> str:
