@@ -10,17 +10,19 @@ use std::hint::black_box;
 use std::net::Ipv4Addr;
 use std::ops::ControlFlow;
 
+use limiter::forwarded::CountedEvent;
 use limiter::replication::{Delta, Sender, ShareConfig, StorePart, View, ViewMember, member_id};
 use limiter::{
     Answer, Calendar, CalendarSpan, Limit, Limiter, Op, Plan, Quota, Rate, Request, RequestError,
     Selector, StoreConfig, Ticket, Unmatched, WhenFull, Window,
 };
 
-const WORKLOADS: [(&str, Node, Limits); 9] = [
+const WORKLOADS: [(&str, Node, Limits); 10] = [
     ("member-three-limits", Node::Member, Limits::Three),
     ("member-three-tight", Node::Member, Limits::ThreeTight),
     ("member-ten-a-second", Node::Member, Limits::TenASecond),
     ("member-denied", Node::Member, Limits::Drained),
+    ("member-login", Node::Member, Limits::Login),
     ("standalone-batches", Node::Standalone, Limits::One),
     ("standalone-single", Node::StandaloneUnbatched, Limits::One),
     ("standalone-denied", Node::Standalone, Limits::Drained),
@@ -68,6 +70,8 @@ enum Limits {
     TenASecond,
     /// A bucket per key that is empty throughout.
     Drained,
+    /// The bucket of `One`, and a limit on failed logins, of which no caller has any.
+    Login,
     /// The bucket of `One`, and a limit for this many patterns of user agents.
     Agents(usize),
 }
@@ -88,7 +92,7 @@ fn main() -> Result<(), String> {
     let (_, node, limits) = workload.ok_or(format!("there is no workload `{name}`"))?;
     let Outcome { admitted, deltas, .. } = run(node, limits);
     let expected = match limits {
-        Limits::One | Limits::Three | Limits::Agents(_) => CHECKS..=CHECKS,
+        Limits::One | Limits::Login | Limits::Three | Limits::Agents(_) => CHECKS..=CHECKS,
         Limits::ThreeTight | Limits::TenASecond => CHECKS / 10..=CHECKS * 9 / 10,
         Limits::Drained => 0..=0,
     };
@@ -190,7 +194,15 @@ impl Outcome {
 
 /// Creates the member with the index `me`, or else a standalone limiter.
 fn start(limits: Limits, me: Option<u8>) -> Limiter {
-    let plan = Plan::compile(limits.to_vec(), Unmatched::Deny).expect("the limits are valid");
+    let mut plan = Plan::compile(limits.to_vec(), Unmatched::Deny).expect("the limits are valid");
+    if limits == Limits::Login {
+        let event = CountedEvent::Response {
+            selector: Selector::default(),
+            statuses: vec![401],
+            by_bytes: false,
+        };
+        plan = plan.with_count("failures", event).expect("the limit can count");
+    }
     let store = StoreConfig {
         memory_bytes: 1 << 30,
         entries_max: None,
@@ -228,6 +240,10 @@ impl Limits {
         };
         match self {
             Self::One => vec![bucket("per-key", 1_000_000, MINUTE_NS)],
+            Self::Login => vec![
+                bucket("per-key", 1_000_000, MINUTE_NS),
+                Limit { unit: "events".into(), ..bucket("failures", 5, MINUTE_NS) },
+            ],
             Self::Three => three(1_000_000, MINUTE_NS),
             Self::ThreeTight => three(100, SECOND_NS),
             Self::TenASecond => vec![bucket("per-key", 10, SECOND_NS)],

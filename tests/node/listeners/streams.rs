@@ -236,3 +236,31 @@ fn a_half_closed_connection_is_answered_to_its_end() {
     assert_counts_down(&answers);
     assert_eq!(stream.read(&mut [0; 1]).expect("an end"), 0);
 }
+
+/// Returns how often the threads of `node` have gone to sleep.
+fn sleeps(node: &Node) -> u64 {
+    let mut sleeps = 0;
+    for task in std::fs::read_dir(format!("/proc/{}/task", node.id())).unwrap() {
+        let status = std::fs::read_to_string(task.unwrap().path().join("status")).unwrap();
+        let count = status.lines().find_map(|it| it.strip_prefix("voluntary_ctxt_switches:"));
+        sleeps += count.unwrap().trim().parse::<u64>().unwrap();
+    }
+    sleeps
+}
+
+#[test]
+#[ignore = "counts wake-ups: scripts/gate timers"]
+fn reading_a_reply_does_not_wake_the_node_on_a_quiet_machine() {
+    let node = Node::start(&Config::with_plenty());
+    let mut stream = UnixStream::connect(node.stream_path()).unwrap();
+    let before = sleeps(&node);
+    for _ in 0..300 {
+        stream.write_all(&frames(1, "k")).unwrap();
+        // The node must be asleep again, before the read and after it.
+        std::thread::sleep(Duration::from_millis(3));
+        read_frame(&mut stream).unwrap();
+        std::thread::sleep(Duration::from_millis(3));
+    }
+    let woken = sleeps(&node) - before;
+    assert!(woken < 500, "{woken} wake-ups for 300 checks");
+}

@@ -59,6 +59,14 @@ fn calls_have_the_bytes_of_their_vectors() {
 }
 
 #[test]
+fn a_last_byte_asks_for_the_statuses() {
+    let call = forward(&RawRequest { wants_statuses: true, ..LOGIN });
+    let frame = encoded(std::slice::from_ref(&call)).unwrap();
+    assert!(frame.ends_with(b"b=2S"));
+    assert_eq!(decoded(&frame), [Ok(call)]);
+}
+
+#[test]
 fn answers_have_the_bytes_of_their_vectors() {
     let allowed = GatewayReply {
         status: 200,
