@@ -171,7 +171,7 @@ impl VirtualNode {
         limiter.set_wall(START_NS, START_UNIX_NS);
         let incarnation = index as u64 + 1;
         let mut cluster = Cluster::new(settings, Arc::clone(&limiter), incarnation, START_NS);
-        cluster.set_wall_clock(START_NS, START_UNIX_NS / NS_PER_MS);
+        cluster.set_wall_clock(START_NS, START_UNIX_NS);
         Self { cluster, limiter, due_ns: START_NS, frames: 0, wakeups: 0 }
     }
 

@@ -18,7 +18,7 @@ pub struct Clock {
     /// Reads the limiter's monotonic clock, in nanoseconds. The clock must keep running while the
     /// machine is suspended, as `CLOCK_BOOTTIME` does.
     pub now_ns: fn() -> u64,
-    /// Reads Unix time, in nanoseconds. It sets window boundaries, and peers report its skew.
+    /// Reads Unix time, in nanoseconds. It aligns windows and sync rounds, and peers report its skew.
     pub unix_ns: fn() -> u64,
 }
 

@@ -59,12 +59,12 @@ impl<W> Cluster<W> {
         Membership::new(&config.node, config.expect, 0).view()
     }
 
-    /// Sets the wall clock, in Unix milliseconds. Peers use it only to report skew.
+    /// Sets the wall clock, in Unix nanoseconds. It puts sync rounds in step, and peers report its skew.
     ///
     /// With one call per second, a clock step shows within a few seconds. Without any call, no skew
-    /// is reported.
-    pub fn set_wall_clock(&mut self, now_ns: u64, unix_ms: u64) {
-        self.node.clocks.set_wall_clock(now_ns, unix_ms);
+    /// is reported, and the rounds have a random phase.
+    pub fn set_wall_clock(&mut self, now_ns: u64, unix_ns: u64) {
+        self.node.set_wall_clock(now_ns, unix_ns);
     }
 
     /// Handles a new outgoing or incoming connection. `names` come from the peer's certificate.

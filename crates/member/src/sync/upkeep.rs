@@ -104,12 +104,12 @@ impl SyncLoop {
         self.machine.set_silent_seeds(self.has_silent_seeds);
     }
 
-    /// Samples the wall clock, which aligns windows and lets peers measure the skew.
+    /// Samples the wall clock, which aligns windows and sync rounds, and lets peers measure the skew.
     pub(super) fn read_wall_clock(&mut self) {
         // Read both clocks together, because a gap would look like a clock step.
         let (now_ns, unix_ns) = (self.now_ns(), (self.shared.clock.unix_ns)());
         self.shared.limiter.follow_wall(now_ns, unix_ns);
-        self.machine.set_wall_clock(now_ns, unix_ns / 1_000_000);
+        self.machine.set_wall_clock(now_ns, unix_ns);
     }
 
     /// Replaces the configured peers and stops dialling the removed ones. A linked peer stays

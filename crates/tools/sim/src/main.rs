@@ -48,6 +48,7 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
         large, small                only this size of burst
         draws=K steps=K             random attacks and mutations per climb
         burst=K                     the largest burst to attack
+        in-step                     put the sync rounds in step; by default the seed sets them
         overdraft=K, late           attack a limit with these settings; the figures then leave out
                                     their price, and must not exceed the committed finds
         known                       also start from the committed finds
@@ -208,7 +209,13 @@ fn attack(words: &[String], sizes: Vec<usize>, emit: &mut impl FnMut(&str)) -> R
         accuracies: Vec::new(),
         scales: Vec::new(),
         seeds: (0, 0),
-        effort: Effort { draws: 60, steps: 240, burst_max: u64::MAX, leeway: Leeway::default() },
+        effort: Effort {
+            draws: 60,
+            steps: 240,
+            burst_max: u64::MAX,
+            is_in_step: false,
+            leeway: Leeway::default(),
+        },
         is_from_known: false,
     };
     let (mut numbers, mut is_data) = (Vec::new(), false);
@@ -224,6 +231,7 @@ fn attack(words: &[String], sizes: Vec<usize>, emit: &mut impl FnMut(&str)) -> R
                 session.effort.leeway.overdraft =
                     units.map_err(|_| format!("`{word}` is too large"))?;
             }
+            "in-step" => session.effort.is_in_step = true,
             "late" => session.effort.leeway.when_late = WhenLate::Allow,
             "date" => finds.searched.date = value.into(),
             "commit" => finds.searched.commit = value.into(),

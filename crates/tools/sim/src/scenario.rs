@@ -216,6 +216,8 @@ pub struct Scenario {
     pub clocks: Vec<DriftingClock>,
     /// The wall clock of each node.
     pub walls: Vec<Wall>,
+    /// Whether light sync rounds follow the wall clocks. Otherwise the seed chooses their phases.
+    pub has_rounds_in_step: bool,
     /// The true Unix time when the run begins, in ns.
     pub unix_ns: u64,
     /// The scripted actions, with their times in ns.
@@ -261,6 +263,7 @@ impl Scenario {
             links: LinkMatrix::even(nodes, MS),
             clocks: (0..nodes).map(|node| clock_of(node, 0)).collect(),
             walls: vec![Wall::default(); nodes],
+            has_rounds_in_step: true,
             unix_ns: MIDNIGHT_NS,
             script: Vec::new(),
             arrivals: Vec::new(),

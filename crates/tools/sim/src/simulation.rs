@@ -359,12 +359,16 @@ impl Simulation {
         self.queue.push(self.now_ns + SWEEP_EVERY_NS, SimEvent::Sweep(id));
     }
 
-    /// Passes the node's wall clock to its limiter.
+    /// Passes the node's wall clock to its limiter and its cluster.
     fn read_wall(&mut self, id: ProcessId) {
         let local_ns = self.scenario.clocks[id.node].local(self.now_ns);
         let unix_ns = self.scenario.wall_ns(id.node, self.now_ns);
+        let is_in_step = self.scenario.has_rounds_in_step;
         let Some(process) = self.process(id) else { return };
         process.limiter.set_wall(local_ns, unix_ns);
+        if is_in_step {
+            process.cluster.set_wall_clock(local_ns, unix_ns);
+        }
         self.queue.push(self.now_ns + WALL_EVERY_NS, SimEvent::Wall(id));
     }
 

@@ -31,8 +31,8 @@ pub(crate) struct SkewMonitor {
 }
 
 impl SkewMonitor {
-    pub(crate) fn set_wall_clock(&mut self, now_ns: u64, unix_ms: u64) {
-        self.wall = Some((now_ns, unix_ms));
+    pub(crate) fn set_wall_clock(&mut self, now_ns: u64, unix_ns: u64) {
+        self.wall = Some((now_ns, unix_ns / MS));
     }
 
     /// Returns this node's wall clock, if it was ever set.

@@ -116,6 +116,11 @@ impl ClusterNode {
         self.joining.restore(self.cx.now_ns, restored.age_ns.is_some());
     }
 
+    pub(crate) fn set_wall_clock(&mut self, now_ns: u64, unix_ns: u64) {
+        self.clocks.set_wall_clock(now_ns, unix_ns);
+        self.flushes.set_wall_clock(now_ns, unix_ns);
+    }
+
     /// Sets the time, which must precede every input. Returns `false` if the node has left.
     pub(crate) fn advance(&mut self, now_ns: u64) -> bool {
         self.cx.now_ns = now_ns;

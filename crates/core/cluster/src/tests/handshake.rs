@@ -274,8 +274,8 @@ fn handshakes_are_bounded_in_time_and_number() {
 #[test]
 fn the_handshake_measures_skew_and_links_regardless() {
     let mut net = pair(config("b", 2));
-    net.node("a").cluster.set_wall_clock(START_NS, 5_000);
-    net.node("b").cluster.set_wall_clock(START_NS, 65_000);
+    net.node("a").cluster.set_wall_clock(START_NS, 5_000 * MS);
+    net.node("b").cluster.set_wall_clock(START_NS, 65_000 * MS);
     net.dial("b", "a");
     net.run(10 * MS);
     // Each estimate is off by the transit time of the hello.

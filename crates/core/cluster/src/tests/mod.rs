@@ -36,6 +36,7 @@ mod repairs;
 mod reservations;
 mod resets;
 mod restarts;
+mod rounds;
 mod scenarios;
 mod status;
 mod stored;

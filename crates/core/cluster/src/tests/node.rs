@@ -178,6 +178,6 @@ impl TestNode {
         let off_ns = off_ms * i64::try_from(MS).unwrap();
         let unix_ns = right_ns.checked_add_signed(off_ns).unwrap();
         self.limiter.set_wall(now_ns, unix_ns);
-        self.cluster.set_wall_clock(now_ns, unix_ns / MS);
+        self.cluster.set_wall_clock(now_ns, unix_ns);
     }
 }

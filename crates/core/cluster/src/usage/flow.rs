@@ -53,6 +53,7 @@ pub(super) struct FlowControl {
     overflows: bool,
     gaps: u64,
     last_step_ns: u64,
+    paused_until_ns: u64,
     /// The deltas of the last step, of this round so far, and of the round before.
     last_step_len: usize,
     round_len: usize,
@@ -97,6 +98,16 @@ impl FlowControl {
         self.last_step_len
     }
 
+    /// Returns whether the current round is too large to go in step with those of the `members`.
+    pub(super) fn is_heavy(&self, members: &Membership) -> bool {
+        self.round_len >= in_step_deltas(members)
+    }
+
+    /// Lets the next step wait until `until_ns`.
+    pub(super) fn pause(&mut self, until_ns: u64) {
+        self.paused_until_ns = until_ns;
+    }
+
     /// Returns by how much the current round, or else the last one, has exceeded the sync interval.
     pub(super) fn behind_ns(&self, cx: &NodeContext) -> u64 {
         self.running_ns(cx).max(self.last_round_ns).saturating_sub(cx.config.sync_interval_ns)
@@ -125,7 +136,7 @@ impl FlowControl {
     }
 
     fn step_ns(&self) -> Option<u64> {
-        self.gap_ns.map(|gap_ns| self.last_step_ns + gap_ns)
+        self.gap_ns.map(|gap_ns| self.paused_until_ns.max(self.last_step_ns + gap_ns))
     }
 
     /// Lets the light usage of a round that is behind expire, if that is due.
@@ -184,6 +195,11 @@ impl FlowControl {
         let most_ns = if self.overflows { u64::MAX } else { budget_gap_ns(members.size()) / 2 };
         even_ns.min(left_ns).min(most_ns)
     }
+}
+
+/// Returns how many deltas each of the `members` may send at the same moment. Together they make one step.
+pub(super) fn in_step_deltas(members: &Membership) -> usize {
+    STEP_DELTAS / members.size()
 }
 
 /// Returns the peers whose queues a round heeds. A slow member could never return during a flood

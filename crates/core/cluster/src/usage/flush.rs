@@ -3,15 +3,17 @@
 //! An early flush is *awaited* if a deferred check needs it, here or at a peer. It then goes within
 //! two milliseconds. Any other waits for the budget.
 //!
-//! A sync round goes in steps, whose times [`flow`](super::flow) decides. While a round is far behind,
-//! [`saturation`](super::saturation) also makes early flushes wait.
+//! A sync round begins when [`rounds`](super::rounds) says so. It goes in steps, whose times
+//! [`flow`](super::flow) decides. While a round is far behind, [`saturation`](super::saturation) also
+//! makes early flushes wait.
 
 use limiter::BucketId;
 use limiter::replication::{Delta, LedgerReader, StorePart};
 use wire::peer::LedgerStep;
 
-use super::flow::FlowControl;
+use super::flow::{FlowControl, in_step_deltas};
 use super::replication::Replication;
+use super::rounds::RoundTimer;
 use super::saturation::Saturation;
 use crate::config::MS;
 use crate::context::NodeContext;
@@ -31,6 +33,7 @@ const AWAITED_GAP_NS: u64 = 2 * MS;
 
 #[derive(Debug)]
 pub(crate) struct FlushSchedule {
+    rounds: RoundTimer,
     pace: FlushPace,
     flow: FlowControl,
     saturation: Saturation,
@@ -38,21 +41,30 @@ pub(crate) struct FlushSchedule {
 
 impl FlushSchedule {
     pub(crate) fn new(cx: &mut NodeContext) -> Self {
-        let pace = FlushPace::new(cx.config.sync_interval_ns, cx.incarnation, cx.now_ns);
-        cx.conditions.next_round_ns = pace.next_round_ns;
-        Self { pace, flow: FlowControl::default(), saturation: Saturation::default() }
+        let rounds = RoundTimer::new(cx.config.sync_interval_ns, cx.incarnation, cx.now_ns);
+        cx.conditions.next_round_ns = rounds.next_ns();
+        Self {
+            rounds,
+            pace: FlushPace::new(),
+            flow: FlowControl::default(),
+            saturation: Saturation::default(),
+        }
+    }
+
+    pub(crate) fn set_wall_clock(&mut self, now_ns: u64, unix_ns: u64) {
+        self.rounds.set_wall_clock(now_ns, unix_ns);
     }
 
     /// Returns what [`Self::advance`] will return.
     pub(crate) fn is_round_due(&self, now_ns: u64) -> bool {
-        now_ns >= self.pace.next_round_ns
+        now_ns >= self.rounds.next_ns()
     }
 
     /// Returns whether a sync interval has ended. If so, a round begins.
     pub(crate) fn advance(&mut self, cx: &mut NodeContext) -> bool {
-        let is_due = self.pace.take_round(cx.now_ns);
+        let is_due = self.rounds.take_round(cx.now_ns);
         if is_due {
-            cx.conditions.next_round_ns = self.pace.next_round_ns;
+            cx.conditions.next_round_ns = self.rounds.next_ns();
             self.flow.begin_round(cx);
         }
         is_due
@@ -71,8 +83,15 @@ impl FlushSchedule {
         self.flow.review(cx);
         self.saturation.update(cx, members, &self.flow);
         self.flow.observe(cx, members, replication);
-        if let Some(step) = self.flow.due_step(now_ns) {
-            self.step_round(cx, members, replication, step);
+        if let Some((from, mut deltas_max)) = self.flow.due_step(now_ns) {
+            if self.rounds.is_in_step(now_ns) {
+                deltas_max = deltas_max.min(in_step_deltas(members));
+            }
+            self.step_round(cx, members, replication, (from, deltas_max));
+            if self.flow.is_heavy(members) {
+                self.flow.pause(self.rounds.leave_step(now_ns));
+                cx.conditions.next_round_ns = self.rounds.next_ns();
+            }
         }
         let room = self.saturation.flush_room(cx, members, replication.sender(), &self.flow);
         let is_awaited = self.plan_early(cx, replication, room);
@@ -106,7 +125,7 @@ impl FlushSchedule {
 
     pub(crate) fn due_ns(&self) -> u64 {
         let step_ns = self.flow.due_ns();
-        step_ns.into_iter().chain(self.pace.early_ns).fold(self.pace.next_round_ns, u64::min)
+        step_ns.into_iter().chain(self.pace.early_ns).fold(self.rounds.next_ns(), u64::min)
     }
 
     /// See [`FlowControl::behind_ns`].
@@ -193,11 +212,9 @@ pub(crate) fn collect_urgent(cx: &NodeContext, buckets: &[BucketId]) -> Vec<Delt
     deltas
 }
 
-/// The timing of flushes.
+/// The timing of early flushes.
 #[derive(Debug)]
 struct FlushPace {
-    interval_ns: u64,
-    next_round_ns: u64,
     /// When the next early flush is planned, if any.
     early_ns: Option<u64>,
     last_early_ns: Option<u64>,
@@ -207,27 +224,13 @@ struct FlushPace {
 }
 
 impl FlushPace {
-    /// The rounds have a random phase, so that nodes that start together do not send together.
-    fn new(interval_ns: u64, seed: u64, now_ns: u64) -> Self {
-        let interval_ns = interval_ns.max(1);
-        let next_round_ns = now_ns.saturating_add(rng::Rng::new(seed).below(interval_ns));
+    fn new() -> Self {
         Self {
-            interval_ns,
-            next_round_ns,
             early_ns: None,
             last_early_ns: None,
             budget: FlushBucket { gap_ns: budget_gap_ns(1), full_ns: 0 },
             bound: FlushBucket { gap_ns: AWAITED_GAP_NS, full_ns: 0 },
         }
-    }
-
-    /// Returns whether a round is due, and plans the next one. Missed rounds are skipped.
-    fn take_round(&mut self, now_ns: u64) -> bool {
-        let Some(late_ns) = now_ns.checked_sub(self.next_round_ns) else { return false };
-        let rounds = late_ns / self.interval_ns + 1;
-        self.next_round_ns =
-            self.next_round_ns.saturating_add(rounds.saturating_mul(self.interval_ns));
-        true
     }
 
     /// Plans an early flush from `wanted_ns` on, unless an earlier one is planned.
@@ -288,23 +291,9 @@ mod tests {
     use super::*;
     use crate::config::SECOND;
 
-    #[test]
-    fn sync_rounds_have_a_fixed_interval_and_a_random_phase() {
-        let mut pace = FlushPace::new(200 * MS, 1, SECOND);
-        let first_ns = pace.next_round_ns;
-        assert!((SECOND..SECOND + 200 * MS).contains(&first_ns));
-        assert_ne!(first_ns, FlushPace::new(200 * MS, 2, SECOND).next_round_ns);
-        assert!(!pace.take_round(first_ns - 1));
-        assert!(pace.take_round(first_ns));
-        assert!(!pace.take_round(first_ns));
-        // Two rounds are missed; the phase stays.
-        assert!(pace.take_round(first_ns + 650 * MS));
-        assert_eq!(pace.next_round_ns, first_ns + 800 * MS);
-    }
-
     /// Requests early flushes for two seconds, and returns their times in tenths of a millisecond.
     fn early_flushes(is_awaited: bool) -> Vec<u64> {
-        let mut pace = FlushPace::new(SECOND, 1, 0);
+        let mut pace = FlushPace::new();
         let is_sent = |step: &u64| {
             let now_ns = SECOND + step * MS / 10;
             pace.request_early(now_ns + COALESCE_NS, is_awaited);

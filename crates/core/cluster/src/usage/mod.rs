@@ -12,4 +12,5 @@ pub(crate) mod deferred;
 mod flow;
 pub(crate) mod flush;
 pub(crate) mod replication;
+mod rounds;
 mod saturation;

@@ -39,7 +39,7 @@ impl BootClock {
     /// Updates the offset from the wall clock. Returns the current time in nanoseconds, both on
     /// this clock and as Unix time.
     ///
-    /// The wall clock affects only reported times and the alignment of the limiter's windows.
+    /// The wall clock affects only reported times, and the alignment of windows and sync rounds.
     pub fn refresh(&self) -> (u64, u64) {
         let (now_ns, unix_ns) = (self.now_ns(), read_ns(ClockId::Realtime));
         let offset_ns = i128::from(unix_ns) - i128::from(now_ns);

@@ -22,6 +22,8 @@ pub struct Effort {
     pub burst_max: u64,
     /// The `overdraft` and `when_late` of the attacked limit.
     pub leeway: Leeway,
+    /// Whether every attack meets sync rounds in step.
+    pub is_in_step: bool,
 }
 
 /// The result of a climb.
@@ -110,6 +112,7 @@ impl Climb {
     fn evaluate(&mut self, mut attack: Attack) -> Result<(), String> {
         bound_burst(&mut attack, self.effort.burst_max);
         attack.leeway = self.effort.leeway;
+        attack.is_in_step = self.effort.is_in_step;
         let damage = attack.run()?;
         self.runs += 1;
         if let Some(what) = damage.violations.first() {

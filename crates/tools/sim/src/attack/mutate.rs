@@ -32,6 +32,7 @@ pub(super) fn draw(target: &AttackTarget, rng: &mut Rng) -> Attack {
         seed: rng.below(1 << 20),
         accuracy: target.accuracy,
         leeway: Leeway::default(),
+        is_in_step: false,
         burst: draw_burst(target.scale, rng),
         window_ms: rng.one_of(&WINDOWS_MS),
         wait_ms: if target.accuracy == Accuracy::Fast { 0 } else { rng.one_of(&WAITS_MS) },

@@ -106,6 +106,8 @@ pub struct Attack {
     pub nodes: usize,
     /// The seed of the run. It mainly sets the phases of the sync rounds.
     pub seed: u64,
+    /// Whether the sync rounds are in step instead, as in a fleet with little other traffic.
+    pub is_in_step: bool,
     /// The accuracy mode of the limit.
     pub accuracy: Accuracy,
     /// Its `overdraft` and `when_late`.
@@ -168,6 +170,7 @@ impl Attack {
     /// Builds the scenario. Drops the requests beyond `REQUESTS_MAX`.
     pub fn scenario(&self) -> Scenario {
         let mut scenario = Scenario::new(self.nodes, self.spec(), self.seed);
+        scenario.has_rounds_in_step = self.is_in_step;
         let hot = LimitSpec::balanced(50, 1000, SECOND);
         let keys = self.moves.iter().map(|step| step.key + 1).max().unwrap_or(1);
         if keys > 1 {
@@ -268,6 +271,7 @@ mod tests {
             seed: 1,
             accuracy: Accuracy::Balanced,
             leeway: Leeway::default(),
+            is_in_step: false,
             burst: 100,
             window_ms: 1_000,
             wait_ms: 5,

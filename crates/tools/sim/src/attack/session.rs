@@ -128,7 +128,13 @@ mod tests {
             accuracies: vec![Accuracy::Balanced],
             scales: vec![BurstScale::Small],
             seeds: (0, 4),
-            effort: Effort { draws: 8, steps: 8, burst_max: u64::MAX, leeway: Leeway::default() },
+            effort: Effort {
+                draws: 8,
+                steps: 8,
+                burst_max: u64::MAX,
+                is_in_step: false,
+                leeway: Leeway::default(),
+            },
             is_from_known: false,
         };
         let run = || {

@@ -38,6 +38,9 @@ pub fn mode_of(word: &str) -> Option<Accuracy> {
 impl Display for Attack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "N={} seed={} mode={}", self.nodes, self.seed, mode_name(self.accuracy))?;
+        if self.is_in_step {
+            write!(f, " rounds=in-step")?;
+        }
         if self.leeway.overdraft > 0 {
             let is_late = self.leeway.when_late == WhenLate::Allow;
             write!(f, " overdraft={}:{}", self.leeway.overdraft, u8::from(is_late))?;
@@ -82,6 +85,7 @@ impl Attack {
             seed: 0,
             accuracy: Accuracy::Balanced,
             leeway: Leeway::default(),
+            is_in_step: false,
             burst: 0,
             window_ms: 0,
             wait_ms: 0,
@@ -107,6 +111,7 @@ impl Attack {
         let mut next = || numbers.next();
         match name {
             "N" => self.nodes = number(next())?,
+            "rounds" if next()? == "in-step" => self.is_in_step = true,
             "seed" => self.seed = number(next())?,
             "mode" => self.accuracy = mode_of(next()?)?,
             "overdraft" => {

@@ -218,7 +218,7 @@ fn a_short_search_finds_nothing_above_the_price() {
             accuracies: vec![limiter::Accuracy::Balanced],
             scales: vec![BurstScale::Small],
             seeds: (1, 1),
-            effort: Effort { draws: 12, steps: 24, burst_max: u64::MAX, leeway },
+            effort: Effort { draws: 12, steps: 24, burst_max: u64::MAX, is_in_step: false, leeway },
             is_from_known: true,
         };
         let mut lines = Vec::new();
