@@ -62,9 +62,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 57,
         },
         disturbed: Find {
-            permille: 510,
+            permille: 514,
             class: "disturbed",
-            seed: 600,
+            seed: 700,
             units: 90,
             units_class: "disturbed",
             units_seed: 601,
@@ -97,9 +97,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 501,
         },
         disturbed: Find {
-            permille: 827,
+            permille: 832,
             class: "disturbed",
-            seed: 600,
+            seed: 700,
             units: 49,
             units_class: "disturbed",
             units_seed: 17,
@@ -183,12 +183,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 27,
         },
         fast_disturbed: Find {
-            permille: 1636,
+            permille: 1674,
             class: "disturbed",
-            seed: 502,
-            units: 154,
+            seed: 702,
+            units: 165,
             units_class: "disturbed",
-            units_seed: 503,
+            units_seed: 703,
         },
     },
     Worst {
@@ -202,9 +202,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 501,
         },
         disturbed: Find {
-            permille: 1712,
+            permille: 1739,
             class: "disturbed",
-            seed: 600,
+            seed: 700,
             units: 184,
             units_class: "disturbed",
             units_seed: 1,
@@ -218,12 +218,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 1651,
+            permille: 1794,
             class: "disturbed",
-            seed: 502,
-            units: 164,
+            seed: 702,
+            units: 169,
             units_class: "disturbed",
-            units_seed: 303,
+            units_seed: 703,
         },
     },
     Worst {
@@ -299,7 +299,7 @@ pub const WORST: [Worst; 7] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2027-01-01", commit: "48c83e2c", runs: 235_935 };
+pub const SEARCHED: Searched = Searched { date: "2027-01-02", commit: "92608a8f", runs: 238_150 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.

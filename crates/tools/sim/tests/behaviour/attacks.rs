@@ -79,6 +79,21 @@ fn the_finds_for_fifty_nodes_reproduce() {
 }
 
 #[test]
+fn no_find_exceeds_its_figure_with_rounds_in_step() {
+    let mut worse = Vec::new();
+    for find in AttackFinds::committed().unwrap().finds.iter().filter(|it| it.target().nodes <= 10)
+    {
+        let scenario = Scenario { has_rounds_in_step: true, ..find.scenario() };
+        let damage = AttackDamage::of(&scenario, &Simulation::run(scenario.clone()).unwrap());
+        let figure = damage.figure(find.target().scale);
+        if figure > find.figure || !damage.violations.is_empty() {
+            worse.push((find.target(), find.figure, figure, damage.violations));
+        }
+    }
+    assert!(worse.is_empty(), "{worse:?}");
+}
+
+#[test]
 fn the_published_figures_match_the_finds() {
     let finds = AttackFinds::committed().unwrap();
     assert_eq!(WORST.map(|worst| worst.members), SIZES, "rlnode-sim found");
