@@ -98,9 +98,9 @@ impl FlowControl {
         self.last_step_len
     }
 
-    /// Returns whether the current round is too large to go in step with those of the `members`.
-    pub(super) fn is_heavy(&self, members: &Membership) -> bool {
-        self.round_len >= in_step_deltas(members)
+    /// Returns the deltas of the current round so far.
+    pub(super) fn round_len(&self) -> usize {
+        self.round_len
     }
 
     /// Lets the next step wait until `until_ns`.
@@ -195,11 +195,6 @@ impl FlowControl {
         let most_ns = if self.overflows { u64::MAX } else { budget_gap_ns(members.size()) / 2 };
         even_ns.min(left_ns).min(most_ns)
     }
-}
-
-/// Returns how many deltas each of the `members` may send at the same moment. Together they make one step.
-pub(super) fn in_step_deltas(members: &Membership) -> usize {
-    STEP_DELTAS / members.size()
 }
 
 /// Returns the peers whose queues a round heeds. A slow member could never return during a flood

@@ -11,7 +11,7 @@ use limiter::BucketId;
 use limiter::replication::{Delta, LedgerReader, StorePart};
 use wire::peer::LedgerStep;
 
-use super::flow::{FlowControl, in_step_deltas};
+use super::flow::FlowControl;
 use super::replication::Replication;
 use super::rounds::RoundTimer;
 use super::saturation::Saturation;
@@ -78,6 +78,7 @@ impl FlushSchedule {
         replication: &mut Replication,
     ) {
         let now_ns = cx.now_ns;
+        self.rounds.set_members(members.size());
         self.pace.budget.gap_ns = budget_gap_ns(members.size());
         cx.conditions.ack_delay_ns = ack_delay_max_ns(members.size());
         self.flow.review(cx);
@@ -85,10 +86,10 @@ impl FlushSchedule {
         self.flow.observe(cx, members, replication);
         if let Some((from, mut deltas_max)) = self.flow.due_step(now_ns) {
             if self.rounds.is_in_step(now_ns) {
-                deltas_max = deltas_max.min(in_step_deltas(members));
+                deltas_max = deltas_max.min(self.rounds.heavy_deltas());
             }
             self.step_round(cx, members, replication, (from, deltas_max));
-            if self.flow.is_heavy(members) {
+            if self.flow.round_len() >= self.rounds.heavy_deltas() {
                 self.flow.pause(self.rounds.leave_step(now_ns));
                 cx.conditions.next_round_ns = self.rounds.next_ns();
             }

@@ -8,6 +8,11 @@
 
 use crate::config::MS;
 
+/// A larger cluster forms groups of about this size, which take turns. Behind 63 batches, an
+/// acknowledgement could wait until its sender counts as late.
+const GROUP_MEMBERS: usize = 16;
+/// The deltas that a group may send at one moment. A peer applies them in about a millisecond.
+const GROUP_DELTAS: usize = 1_024;
 /// A heavy round keeps this many rounds out of step, since a change of phase may cost an extra round.
 const APART_ROUNDS: u64 = 50;
 /// A reading of the wall clock that moves the phase by no more than this is ignored as jitter.
@@ -17,9 +22,10 @@ const JITTER_NS: u64 = MS / 2;
 #[derive(Debug)]
 pub(super) struct RoundTimer {
     interval_ns: u64,
+    members: usize,
     next_ns: u64,
     own_phase_ns: u64,
-    /// The phase of rounds in step, once the wall clock is known.
+    /// The phase of the first group, once the wall clock is known.
     common_phase_ns: Option<u64>,
     apart_until_ns: u64,
 }
@@ -29,11 +35,27 @@ impl RoundTimer {
         let interval_ns = interval_ns.max(1);
         let next_ns = now_ns.saturating_add(rng::Rng::new(seed).below(interval_ns));
         let own_phase_ns = next_ns % interval_ns;
-        Self { interval_ns, next_ns, own_phase_ns, common_phase_ns: None, apart_until_ns: 0 }
+        Self {
+            interval_ns,
+            members: 1,
+            next_ns,
+            own_phase_ns,
+            common_phase_ns: None,
+            apart_until_ns: 0,
+        }
     }
 
     pub(super) fn next_ns(&self) -> u64 {
         self.next_ns
+    }
+
+    pub(super) fn set_members(&mut self, members: usize) {
+        self.members = members.max(1);
+    }
+
+    /// Returns the number of deltas that makes a round heavy.
+    pub(super) fn heavy_deltas(&self) -> usize {
+        GROUP_DELTAS / self.members.min(GROUP_MEMBERS)
     }
 
     /// Takes the common phase from a reading of the wall clock.
@@ -74,11 +96,17 @@ impl RoundTimer {
     /// Returns the time of the first round after `now_ns`.
     fn after(&self, now_ns: u64) -> u64 {
         let phase_ns = match self.common_phase_ns {
-            Some(phase_ns) if self.is_in_step(now_ns) => phase_ns,
+            Some(phase_ns) if self.is_in_step(now_ns) => phase_ns + self.group_offset_ns(),
             _ => self.own_phase_ns,
         };
         let from_ns = now_ns.saturating_add(1);
         from_ns.saturating_add(self.until(from_ns, phase_ns))
+    }
+
+    /// Returns how long this node's group sends after the first. Its random phase chooses the group.
+    fn group_offset_ns(&self) -> u64 {
+        let turn_ns = self.interval_ns.div_ceil(self.members.div_ceil(GROUP_MEMBERS) as u64);
+        self.own_phase_ns / turn_ns * turn_ns
     }
 
     /// Returns how long a clock that shows `time_ns` takes to reach `phase_ns`.
@@ -89,6 +117,8 @@ impl RoundTimer {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::config::SECOND;
 
@@ -121,6 +151,23 @@ mod tests {
         // Two rounds are missed; the phase stays.
         assert!(timer.take_round(first_ns + 650 * MS));
         assert_eq!(timer.next_ns(), first_ns + 800 * MS);
+    }
+
+    #[test]
+    fn a_large_cluster_sends_in_groups() {
+        for (members, expected_ms) in [(16, &[100][..]), (17, &[0, 100]), (64, &[0, 50, 100, 150])]
+        {
+            let mut groups = BTreeMap::<u64, usize>::new();
+            for seed in 0..members as u64 {
+                let mut timer = RoundTimer::new(INTERVAL_NS, seed, 0);
+                timer.set_members(members);
+                timer.set_wall_clock(0, 0);
+                assert!(timer.take_round(SECOND));
+                *groups.entry(timer.next_ns() % INTERVAL_NS / MS).or_default() += 1;
+            }
+            assert!(groups.keys().eq(expected_ms), "{groups:?}");
+            assert!(groups.values().all(|size| *size < 2 * GROUP_MEMBERS), "{groups:?}");
+        }
     }
 
     #[test]
