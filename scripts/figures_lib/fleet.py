@@ -51,7 +51,8 @@ SECTIONS = [
         logins, pages of four calls and pages of six, all far below their limits. `local`
         rows have an overdraft, and those of the pages also `when_late`. Throttled
         members stop for 30 ms of every 100. CPU is that of all members together, less
-        their idle use; `script` is one Redis under the same checks. In a separate
+        their idle use, and then with it. Batches replace pings, so a light load can cost
+        less than none. `script` is one Redis under the same checks. In a separate
         phase, one key of each limit floods all members for 12 s. The price is N - 1
         overdrafts. [bench/README.md](../../bench/README.md#busy) has the method.""",
         BUSY_COMMANDS,

@@ -114,6 +114,7 @@ struct HonestRun {
     undecided_percent: f64,
     /// Of all processes of the server, less their idle use.
     cpu_us_per_check: f64,
+    cpu_us_per_check_with_idle: f64,
     nodes: Option<NodeFigures>,
 }
 
@@ -206,8 +207,8 @@ impl BusyOptions {
         };
         let (_, idle, _) = phase(&[])?;
         let (seen, nodes, elapsed_ns) = phase(frames)?;
-        let cpus = (nodes.cpu_percent - idle.cpu_percent) / 100.0 * members as f64;
-        let run = self.count(members, &seen, cpus * elapsed_ns as f64);
+        let cpu_ns = |percent: f64| percent / 100.0 * members as f64 * elapsed_ns as f64;
+        let run = self.count(members, &seen, cpu_ns(nodes.cpu_percent), cpu_ns(idle.cpu_percent));
         Ok(HonestRun { limits: kind.as_str(), version, is_throttled, nodes: Some(nodes), ..run })
     }
 
@@ -231,13 +232,13 @@ impl BusyOptions {
         };
         let (_, idle_ns) = phase(&[])?;
         let (seen, cpu_ns) = phase(frames)?;
-        let run = self.count(members, &seen, cpu_ns - idle_ns);
+        let run = self.count(members, &seen, cpu_ns, idle_ns);
         let name = program.file_name().expect("a program has a name").display();
         Ok(HonestRun { limits: "script", version: format!("{name} {}", redis.version), ..run })
     }
 
-    /// The figures that any server has. `cpu_ns` is its CPU time for the checks.
-    fn count(&self, members: usize, seen: &[FrameRecord], cpu_ns: f64) -> HonestRun {
+    /// The figures that any server has. It has used `cpu_ns` with the checks, and `idle_ns` without.
+    fn count(&self, members: usize, seen: &[FrameRecord], cpu_ns: f64, idle_ns: f64) -> HonestRun {
         let checks = seen.len() as u64;
         let denied: u64 = seen.iter().map(|it| it.answered.denied).sum();
         let decided = denied + seen.iter().map(|it| it.answered.allowed).sum::<u64>();
@@ -246,7 +247,8 @@ impl BusyOptions {
             checks_per_s: self.rate * members as u64,
             denied_percent: percent(denied, checks),
             undecided_percent: percent(checks - decided, checks),
-            cpu_us_per_check: cpu_ns / 1e3 / decided.max(1) as f64,
+            cpu_us_per_check: (cpu_ns - idle_ns) / 1e3 / decided.max(1) as f64,
+            cpu_us_per_check_with_idle: cpu_ns / 1e3 / decided.max(1) as f64,
             ..HonestRun::default()
         }
     }
@@ -388,6 +390,7 @@ impl Report for BusyReport {
             .column("undecided %", |it| it.undecided_percent)
             .column("batches/s", |it| it.nodes.map(|it| it.batches_per_s))
             .column("CPU µs/check", |it| it.cpu_us_per_check)
+            .column("with idle use", |it| it.cpu_us_per_check_with_idle)
             .column("machine idle %", |it| it.nodes.map(|it| it.idle_percent));
         let floods = Table::of(&self.floods)
             .column("members", |it| it.members)
