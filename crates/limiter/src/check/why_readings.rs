@@ -9,7 +9,7 @@ use super::intent::{Intent, KeyFaults, RuleMatch};
 use super::readings::Selection;
 use super::why::{AppliedRule, LimitWhy, Trial};
 use crate::handle::Limiter;
-use crate::model::{Ambiguity, BucketId, Decision, KEY_FIELD, Readings, Request};
+use crate::model::{Ambiguity, BucketId, Decision, KEY_FIELD, Readings, Reason, Request};
 use crate::plan::{Combinations, Fit, Lack, Listing, Plan, Rule};
 
 /// The result of [`Limiter::why_readings`].
@@ -113,6 +113,10 @@ impl Limiter {
                         count_lacks = lacks_of_count(rule, readings, request).unwrap_or_default();
                         results.get(&(rule_number, hash)).copied()
                     });
+                    // A request that the file denies as unmatched reaches no bucket.
+                    if bucket.is_some() && next.verdict.reason == Reason::Unmatched {
+                        continue;
+                    }
                     Treatment { readings: vec![index], limit, bucket, count_lacks }.add_to(known);
                 }
             }

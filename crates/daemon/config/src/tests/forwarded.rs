@@ -273,6 +273,16 @@ fn a_request_is_unmatched_if_one_spelling_is() {
 }
 
 #[test]
+fn an_unmatched_request_is_not_explained_as_one_that_lacks_its_key() {
+    let limits = limit("a", "shadow = true") + &limit("b", "endpoint = '/b'");
+    let site = Site::new(&format!("unmatched = 'deny'\n{limits}"));
+    let request =
+        RawRequest { method: b"GET", target: b"/", address: b"192.0.2.7", ..RawRequest::default() };
+    let why = site.limiter.why_readings(SECOND, &site.reader.read(&request)).unwrap();
+    assert_eq!(why.treatments.iter().map(|it| it.bucket).collect::<Vec<_>>(), [None]);
+}
+
+#[test]
 fn a_router_may_ignore_the_slash_but_not_the_case() {
     let exemption = "[[limit.override]]\nendpoint = '/users/me'\nunlimited = true";
     let site = Site::new(&limit("l", &format!("endpoint = '/users/{{id}}'\n{exemption}")));

@@ -223,7 +223,7 @@ fn format_verdict(
     let mut text = if allowed { "allowed" } else { "denied" }.to_owned();
     let _ = match limit_name {
         "" if reason == Some(Reason::Banned) => write!(text, " before any limit"),
-        "" => write!(text, ": no limit matches"),
+        "" => write!(text, ": no enforced limit matches"),
         name => write!(text, " by `{name}`"),
     };
     // A rule that denies without counting may have a capacity, but showing it would mislead.
@@ -381,7 +381,7 @@ mod tests {
     fn an_answer_without_a_limit_says_so() {
         let unmatched =
             Answer { limit_name: String::new(), limit: None, remaining: None, ..answer() };
-        assert_eq!(format_decision(&unmatched), "allowed: no limit matches");
+        assert_eq!(format_decision(&unmatched), "allowed: no enforced limit matches");
     }
 
     #[test]

@@ -90,7 +90,7 @@ fn format_status(status: &NodeStatusJson) -> String {
     );
     let _ = writeln!(
         text,
-        "{} matched no limit; {} lacked an attribute",
+        "{} matched no enforced limit; {} lacked an attribute",
         display::count(store.unmatched, "check"),
         store.missing_attribute
     );

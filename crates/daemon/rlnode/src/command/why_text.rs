@@ -75,7 +75,7 @@ pub(super) fn format_decision(why: &WhyJson) -> String {
 fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
     let by = match next.limit_name.as_str() {
         "" if next.reason == "banned" => " before any limit".to_owned(),
-        "" => ": no limit matches".to_owned(),
+        "" => ": no enforced limit matches".to_owned(),
         name => format!(" by `{name}`"),
     };
     if next.allowed {
@@ -486,7 +486,10 @@ clock: the node's wall clock matches this host's; only window algorithms use it
         }
         let none = NextWhy { limit_name: String::new(), ..next("unmatched") };
         let words = format_next_check(&none, &[]);
-        assert!(words.starts_with("denied: no limit matches (unmatched): the file"), "{words}");
+        assert!(
+            words.starts_with("denied: no enforced limit matches (unmatched): the file"),
+            "{words}"
+        );
     }
 
     #[test]

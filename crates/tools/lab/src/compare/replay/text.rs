@@ -40,7 +40,8 @@ pub fn replay_to_text(report: &ReplayReport) -> String {
             0 => String::new(),
             denied => format!(" and {} of them are denied for it", grouped(denied)),
         };
-        let _ = writeln!(text, "no limit matches {} calls{denied}", grouped(report.unmatched));
+        let _ =
+            writeln!(text, "no enforced limit matches {} calls{denied}", grouped(report.unmatched));
     }
     if report.invalid > 0 {
         let _ = writeln!(
