@@ -36,7 +36,34 @@ jobs:
           path: ${{ env.CARGO_TARGET_DIR }}/package
           if-no-files-found: error
 
-  # Only this job may write, and it runs no code of a dependency.
+  # arm64 is experimental, so the draft does not wait for it.
+  packages-arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    env:
+      CARGO_TARGET_DIR: /var/tmp/rlnode-release
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/container
+      - run: .ci/run install
+      - run: scripts/check-packages
+      - name: Leave the chart and the name SHA256SUMS to the other job
+        run: |
+          cd "$CARGO_TARGET_DIR/package"
+          grep -v '\.tgz$' SHA256SUMS >SHA256SUMS-arm64
+          rm SHA256SUMS rlnode-*.tgz
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages-arm64
+          path: ${{ env.CARGO_TARGET_DIR }}/package
+          if-no-files-found: error
+
+  # Only the last two jobs may write, and they run no code of a dependency.
   draft:
     needs: packages
     runs-on: ubuntu-24.04
@@ -52,5 +79,20 @@ jobs:
       - run: |
           awk -v version="${GITHUB_REF_NAME#v}" '/^## / { is_wanted = $2 == version; next } is_wanted' CHANGELOG.md >notes.md
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file notes.md packages/*
+        env:
+          GH_TOKEN: ${{ github.token }}
+
+  attach-arm64:
+    needs: [draft, packages-arm64]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: packages-arm64
+          path: packages
+      - run: gh release upload "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" packages/*
         env:
           GH_TOKEN: ${{ github.token }}
