@@ -93,6 +93,6 @@ jobs:
         with:
           name: packages-arm64
           path: packages
-      - run: gh release upload "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" packages/*
+      - run: gh release upload "$GITHUB_REF_NAME" --clobber --repo "$GITHUB_REPOSITORY" packages/*
         env:
           GH_TOKEN: ${{ github.token }}
