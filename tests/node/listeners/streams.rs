@@ -10,7 +10,7 @@ use testkit::client::{json_of, read_frame};
 use testkit::config::PLENTY;
 use testkit::http::request_bytes;
 use testkit::process::open_files;
-use testkit::time::PATIENCE;
+use testkit::time::{PATIENCE, pause};
 use testkit::{Config, HttpConnection, Listener, Node, Response, check, frame_of, wait_until};
 
 /// Encodes `count` frames that each check `key`, with ids from 0.
@@ -240,10 +240,11 @@ fn a_half_closed_connection_is_answered_to_its_end() {
 /// Returns how often the threads of `node` have gone to sleep.
 fn sleeps(node: &Node) -> u64 {
     let mut sleeps = 0;
-    for task in std::fs::read_dir(format!("/proc/{}/task", node.id())).unwrap() {
-        let status = std::fs::read_to_string(task.unwrap().path().join("status")).unwrap();
+    for task in std::fs::read_dir(format!("/proc/{}/task", node.id())).expect("the node runs") {
+        let path = task.expect("a thread").path().join("status");
+        let status = std::fs::read_to_string(path).expect("its status");
         let count = status.lines().find_map(|it| it.strip_prefix("voluntary_ctxt_switches:"));
-        sleeps += count.unwrap().trim().parse::<u64>().unwrap();
+        sleeps += count.expect("a count").trim().parse::<u64>().expect("a number");
     }
     sleeps
 }
@@ -257,9 +258,9 @@ fn reading_a_reply_does_not_wake_the_node_on_a_quiet_machine() {
     for _ in 0..300 {
         stream.write_all(&frames(1, "k")).unwrap();
         // The node must be asleep again, before the read and after it.
-        std::thread::sleep(Duration::from_millis(3));
+        pause(Duration::from_millis(3));
         read_frame(&mut stream).unwrap();
-        std::thread::sleep(Duration::from_millis(3));
+        pause(Duration::from_millis(3));
     }
     let woken = sleeps(&node) - before;
     assert!(woken < 500, "{woken} wake-ups for 300 checks");
