@@ -70,8 +70,14 @@ fuzz_target!(|bytes: &[u8]| {
     for (address, header) in SPENT {
         let mut headers = others.clone();
         headers.insert(bytes.len() % (others.len() + 1), header);
-        let request =
-            RawRequest { method, target, address, host: target, headers: &headers, added: &[] };
+        let request = RawRequest {
+            method,
+            target,
+            address,
+            host: target,
+            headers: &headers,
+            ..RawRequest::default()
+        };
         assert!(!SITE.passes(&request));
     }
 });
