@@ -4,12 +4,13 @@ use std::fs;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use testkit::fleet::{
-    HUNDRED_PER_HOUR, await_all_reachable, await_cluster, await_connected, await_left, spend,
-};
+use testkit::fleet::{await_all_reachable, await_cluster, await_connected, await_left, spend};
 use testkit::process::{self, memory_kib, open_files, threads};
 use testkit::time::PATIENCE;
 use testkit::{Fleet, Node, pause, wait_until};
+
+/// No unit of this limit refills during the long run.
+const LIMIT: &str = "[[limit]]\nname = \"per-key\"\nrate = \"100/30d\"\n";
 
 /// How long the nodes get to dial an absent peer. They dial an address five times a second.
 const DIAL_TIME: Duration = Duration::from_millis(100);
@@ -47,7 +48,7 @@ fn reload(node: &Node) {
 /// the first round. In the middle round, the peer really joins and leaves.
 #[track_caller]
 fn change_peers(times: usize) {
-    let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
+    let fleet = Fleet::new(&["a", "b", "c"], LIMIT);
     set_peers(&fleet, 2);
     let nodes = ["a", "b"].map(|name| fleet.spawn(name)).map(Node::await_ready);
     await_connected(&nodes);
