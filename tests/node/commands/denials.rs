@@ -76,7 +76,7 @@ fn why_finds_a_forwarded_request_by_any_value_after_its_limits_are_gone() {
         ("/ 192.0.2.1", "2 net limit n1 {ip}"),
         ("--ip 192.0.2.1", "2 caller limit n1 {key}"),
         ("--ip 192.0.2.1", "not searched: the limits that count by `session`"),
-        ("--ip 192.0.2.1", "if the caller has another, give --key"),
+        ("--ip 192.0.2.1", "if the caller has an API key, give --key too"),
         ("--key other --attribute ip=192.0.2.1/32", "2 net limit n1 {ip}"),
         ("--key other", "too apart from those, the list is complete since 2"),
         ("/cart -b sid=t --ip 192.0.2.2", "none found the list is complete since 2"),

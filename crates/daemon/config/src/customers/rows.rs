@@ -250,7 +250,8 @@ pub(super) fn key_of(cell: &str) -> Result<&str, &'static str> {
              that column as text")
     } else if has_thousands(cell) {
         Err("a spreadsheet has grouped the digits of this key, like `1,234,567`; export it again, \
-             with that column as text, or write the key as `=\"KEY\"`")
+             with that column as text, or write the key as `=\"KEY\"`, which a file with commas \
+             must quote: `\"=\"\"KEY\"\"\"`")
     } else {
         Ok(cell)
     }

@@ -138,7 +138,8 @@ impl WhyArgs {
         }
         let text = format_history(&denials);
         if search.key.is_empty() && search.attributes.contains_key("ip") {
-            let hint = "the address also stands for the key; if the caller has another, give --key";
+            let hint = "limits that count by key were searched only for this address; if the \
+                        caller has an API key, give --key too";
             return Ok(format!("{}\n{hint}", text.trim_end()));
         }
         Ok(text)

@@ -274,7 +274,8 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
     let share = &format!(
         "may admit {} before the peers acknowledge, has used {}: {} not sent yet, {} in {} \
          unacknowledged batches; {} reserved",
-        bucket.allowance,
+        // The share of a bucket in debt is negative.
+        bucket.allowance.max(0),
         bucket.in_flight,
         bucket.unpublished,
         bucket.unacknowledged,
@@ -444,6 +445,14 @@ configuration: read 90 s ago
 clock: the node's wall clock matches this host's; only window algorithms use it
 ";
         assert_eq!(format_why(&why(vec![limit(bucket())]), NOW_MS + 7), want);
+    }
+
+    #[test]
+    fn a_bucket_in_debt_may_admit_nothing() {
+        let mut bucket = bucket();
+        bucket.allowance = -1;
+        let text = format_why(&why(vec![limit(bucket)]), NOW_MS);
+        assert!(text.contains("may admit 0 before"), "{text}");
     }
 
     #[test]
