@@ -109,7 +109,20 @@ pub(super) const ROWS: &[RequirementRow] = &[
             Figure::new("overshoot at 20x", 1).at_most(0.0),
             Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
         ],
-        sizes: &SIZES,
+        sizes: &[3, 5, 10, 50],
+        measure: |runner, nodes| small(runner, nodes, LimitSpec::balanced(5, 5, SECOND)),
+    },
+    // A burst of 2 N or more has shares beside the ranks, so a flood can get one unit too early.
+    RequirementRow {
+        number: 9,
+        scenario: "B = 5, 5/s, on a pair",
+        figures: &[
+            Figure::new("utilisation at 0.9x", 1).at_least(95.0),
+            Figure::new("at 1.5x", 1).at_least(95.0),
+            Figure::new("overshoot at 20x", 1).at_most(20.0),
+            Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
+        ],
+        sizes: &[2],
         measure: |runner, nodes| small(runner, nodes, LimitSpec::balanced(5, 5, SECOND)),
     },
     RequirementRow {

@@ -40,10 +40,18 @@ pub(super) const ROWS: &[RequirementRow] = &[
     },
     RequirementRow {
         number: 11,
-        scenario: "1.5 B on all nodes, 0.1 to 2.5 s after a resync",
+        scenario: "1.5 B on all nodes, 0.1 to 2.5 s after a resync, rounds at random phases",
         figures: &[OVERSHOOT.at_most(10.0), UTILISATION.at_least(98.0)],
         sizes: &SOME,
-        measure: burst_after_resync,
+        measure: |runner, nodes| burst_after_resync(runner, nodes, false),
+    },
+    // The first burst meets a round that brings the last usage of all peers, before any has refilled.
+    RequirementRow {
+        number: 11,
+        scenario: "the same bursts, with sync rounds in step",
+        figures: &[OVERSHOOT.at_most(10.0), UTILISATION.at_least(95.0)],
+        sizes: &SOME,
+        measure: |runner, nodes| burst_after_resync(runner, nodes, true),
     },
     RequirementRow {
         number: 11,
@@ -207,9 +215,12 @@ pub(super) fn resync_and_burst(nodes: usize, seeds: u64) -> Vec<Scenario> {
     scenarios
 }
 
-fn burst_after_resync(runner: &mut RowRunner, nodes: usize) -> Measured {
-    let seeds = runner.extent(10, 1);
-    worst_of(runner, resync_and_burst(nodes, seeds))
+fn burst_after_resync(runner: &mut RowRunner, nodes: usize, is_in_step: bool) -> Measured {
+    let mut scenarios = resync_and_burst(nodes, runner.extent(10, 1));
+    for scenario in &mut scenarios {
+        scenario.has_rounds_in_step = is_in_step;
+    }
+    worst_of(runner, scenarios)
 }
 
 /// The highest overshoot and the lowest utilisation of `scenarios`.
