@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use limiter::Op;
-use testkit::fleet::{HUNDRED_PER_HOUR, await_connected, await_isolated, left};
+use testkit::fleet::{HUNDRED_PER_HOUR, await_connected, await_isolated, await_left, left};
 use testkit::time::PATIENCE;
 use testkit::{Fleet, Listener, Node, Stopwatch, check, pause, process, wait_until};
 
@@ -46,7 +46,8 @@ fn the_tail_grows_with_keys_and_origins_but_not_with_time() {
     let clock = Stopwatch::start();
     await_connected(&nodes);
     process::report(&format!("whole again after {:?}", clock.elapsed()));
-    assert_eq!((left(&nodes[2], "7"), metric("tail_overflows_total")), (89, 0));
+    await_left(&nodes[2], "7", 89);
+    assert_eq!(metric("tail_overflows_total"), 0);
 }
 
 /// A log has a row for each batch. Levels would reach the bound on unreplicated buckets first.
@@ -67,8 +68,9 @@ fn a_full_tail_is_dropped_and_no_usage_is_lost() {
     let passes = passes.expect("the tail overflows");
     relay.rejoin(2);
     await_connected(&nodes);
+    // The shards leave their partition quota one after another, just after the nodes have connected.
     for key in ["0", "7", "19999"] {
-        assert!(nodes.iter().all(|node| left(node, key) == 100 - passes), "{key}");
+        nodes.iter().for_each(|node| await_left(node, key, 100 - passes));
     }
 }
 
