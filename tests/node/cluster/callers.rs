@@ -107,6 +107,7 @@ pub(super) struct Callers {
     clock: Stopwatch,
     traffic: Traffic<Vec<Frame>>,
     crashes: Vec<Crash>,
+    cuts: Vec<Duration>,
 }
 
 impl Callers {
@@ -134,7 +135,7 @@ impl Callers {
                 Some(visit.send_all())
             });
         }
-        Self { clock, traffic, crashes: Vec::new() }
+        Self { clock, traffic, crashes: Vec::new(), cuts: Vec::new() }
     }
 
     /// Kills the `node` at `index`, which may lose the usage of its last `loss_max`.
@@ -144,11 +145,16 @@ impl Callers {
         self.crashes.push(Crash { node: index, lost: since..self.clock.elapsed() });
     }
 
+    /// Notes that a node has just been frozen or cut off, and may be forgotten before it returns.
+    pub(super) fn note_cut(&mut self) {
+        self.cuts.push(self.clock.elapsed());
+    }
+
     pub(super) fn stop(self) -> Record {
         let clients = self.traffic.stop();
         let members = clients.len();
         let frames = clients.into_iter().flatten().flat_map(|it| it.result);
-        Record::new(self.clock, members, frames, self.crashes)
+        Record::new(self.clock, members, frames, self.crashes, self.cuts)
     }
 }
 

@@ -28,6 +28,8 @@ pub(crate) struct Record {
     members: usize,
     buckets: Vec<Bucket>,
     crashes: Vec<Crash>,
+    /// When a node was frozen or cut off.
+    cuts: Vec<Duration>,
     /// No node was in a partition after this time.
     healed: Duration,
     has_relied_on_storage: bool,
@@ -46,6 +48,7 @@ impl Record {
         members: usize,
         frames: impl Iterator<Item = Frame>,
         crashes: Vec<Crash>,
+        cuts: Vec<Duration>,
     ) -> Self {
         let frames: Vec<_> = frames.collect();
         let healed = (0..members).map(|node| healed(&frames, node)).max().unwrap_or_default();
@@ -56,7 +59,7 @@ impl Record {
             bucket.frames.push(frame);
         }
         let buckets = buckets.into_values().collect();
-        Self { clock, members, buckets, crashes, healed, has_relied_on_storage: false }
+        Self { clock, members, buckets, crashes, cuts, healed, has_relied_on_storage: false }
     }
 
     /// Notes that nodes have stopped while no peer could take their usage.
@@ -175,8 +178,10 @@ impl Record {
         if frame.answers.is_none() {
             return frame.checks;
         }
-        // The peers must count the earmarks of a crashed node as used.
-        let is_stranded = self.crashes.iter().any(|it| it.hides(frame, EARMARK_MAX));
+        // The peers must count the earmarks of a crashed or forgotten node as used.
+        let earmarked = frame.sent..frame.ended + EARMARK_MAX;
+        let is_stranded = self.crashes.iter().any(|it| it.hides(frame, EARMARK_MAX))
+            || self.cuts.iter().any(|it| earmarked.contains(it));
         frame.count(|it| it.allowed || (is_stranded && it.reason == "share"))
     }
 }
