@@ -50,6 +50,9 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
+      # That test needs a network namespace, which Ubuntu denies to ordinary users.
+      - if: matrix.name == 'starved'
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # Naming the shell turns on `pipefail`, so that `tee` cannot hide a failure.
       - shell: bash
         run: scripts/long "$NAME" | tee "$RUNNER_TEMP/output"
