@@ -179,7 +179,9 @@ pub(super) const ROWS: &[RequirementRow] = &[
         scenario: "8 calls in 1 ms, with one peer 22 ms away",
         figures: &[
             Figure::new("utilisation with a wait of 5 ms", 1),
-            Figure::new("of 40 ms", 1).at_least(99.0),
+            // Above ten nodes this limit has no shares, and most checks wait for a second round trip.
+            Figure::new("of 40 ms", 1).at_least(99.0).up_to_nodes(10),
+            Figure::new("of 50 ms", 1).at_least(99.0),
         ],
         sizes: &[3, 5, 10, 50],
         measure: far_peer,
@@ -352,7 +354,7 @@ fn large_costs(runner: &mut RowRunner, nodes: usize) -> Measured {
 
 fn far_peer(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut figures = Vec::new();
-    for wait_ms in [5, 40] {
+    for wait_ms in [5, 40, 50] {
         let spec = LimitSpec::balanced(20, 1, SECOND).with_max_wait(wait_ms * MS);
         let mut scenario = Scenario::new(nodes, spec, 1);
         let loads = if nodes > 10 { 20 } else { runner.extent(100, 10) };
