@@ -62,12 +62,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 57,
         },
         disturbed: Find {
-            permille: 514,
+            permille: 517,
             class: "disturbed",
-            seed: 700,
-            units: 90,
+            seed: 0,
+            units: 91,
             units_class: "disturbed",
-            units_seed: 601,
+            units_seed: 1,
         },
         fast_undisturbed: Find {
             permille: 134,
@@ -92,9 +92,9 @@ pub const WORST: [Worst; 7] = [
             permille: 135,
             class: "undisturbed",
             seed: 500,
-            units: 11,
+            units: 12,
             units_class: "undisturbed",
-            units_seed: 501,
+            units_seed: 1,
         },
         disturbed: Find {
             permille: 832,
@@ -202,10 +202,10 @@ pub const WORST: [Worst; 7] = [
             units_seed: 501,
         },
         disturbed: Find {
-            permille: 1739,
+            permille: 1843,
             class: "disturbed",
-            seed: 700,
-            units: 184,
+            seed: 0,
+            units: 186,
             units_class: "disturbed",
             units_seed: 1,
         },
@@ -299,7 +299,7 @@ pub const WORST: [Worst; 7] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2027-01-02", commit: "92608a8f", runs: 238_150 };
+pub const SEARCHED: Searched = Searched { date: "2027-01-03", commit: "b6d21baf", runs: 238_150 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.
