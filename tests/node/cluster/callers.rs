@@ -27,6 +27,8 @@ use crate::recommended;
 pub(super) const BURST: u32 = 100;
 /// The pause between the visits of the callers. It is below the time that detects a partition.
 pub(super) const BEAT: Duration = Duration::from_millis(330);
+/// How long a node keeps units for a check that it has denied for `share`.
+pub(super) const EARMARK_MAX: Duration = Duration::from_secs(2);
 /// More checks than any share covers.
 const MANY: u32 = BURST * 6 / 10;
 

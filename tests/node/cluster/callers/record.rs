@@ -12,11 +12,9 @@ use testkit::process::report;
 use testkit::time::PATIENCE;
 use testkit::{Answer, Listener, Node, NodeClient, Stopwatch, check, pause};
 
-use super::{Caller, Crash, Frame, Limit};
+use super::{Caller, Crash, EARMARK_MAX, Frame, Limit};
 use crate::load::ns;
 
-/// How long a node keeps units for a check that it has denied for `share`.
-const EARMARK_MAX: Duration = Duration::from_secs(2);
 /// Storage leaves out the limits that refill within this time.
 const UNSTORED_MAX: Duration = Duration::from_mins(1);
 /// Answers have whole milliseconds.
