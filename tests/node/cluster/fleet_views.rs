@@ -412,6 +412,22 @@ fn a_failed_reload_shows_its_line_only_to_the_operator_who_asked() {
     }
 }
 
+/// For five minutes after `shadow` was removed, both commands still said that nothing was denied.
+#[test]
+fn a_limit_is_labelled_with_the_mode_that_it_has_now() {
+    let config =
+        |is_shadow: bool| Config::new(&format!("{HUNDRED_PER_HOUR}shadow = {is_shadow}\n"));
+    let node = Node::start(&config(true));
+    node.client(Listener::Stream).decide_all(&vec![check("", "alice"); 102]);
+    for is_shadow in [false, true] {
+        fs::write(node.fixture().config_path(), config(is_shadow).text()).expect("a file");
+        assert_eq!(command(&node, &["reload"]).code, Some(0));
+        assert_eq!(top(&node, &[])["limits"][0]["shadow"], is_shadow);
+        assert_eq!(over_tcp(&node, "/v1/fleet").json()["limits"][0]["shadow"], is_shadow);
+        node.client(Listener::Stream).decide_all(&[check("", "alice")]);
+    }
+}
+
 #[test]
 fn the_page_loads_nothing_from_elsewhere_and_a_reload_turns_it_off() {
     let config = Config::of_rate("1/h");

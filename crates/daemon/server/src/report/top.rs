@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use limiter::{KeyCount, KeyRanking, LimitTop, Reason, TOP_MINUTES_MAX, Top};
+use limiter::{KeyCount, KeyRanking, LimitTop, Plan, Reason, TOP_MINUTES_MAX, Top};
 use serde::{Deserialize, Serialize};
 use wire::peer::QUERY_BODY_BYTES_MAX;
 
@@ -45,7 +45,8 @@ pub struct TopJson {
 pub struct LimitTopJson {
     /// The limit's name. The empty name has the denials that belong to no limit, such as bans.
     pub name: String,
-    /// Whether its denials stopped no request.
+    /// Whether it is now a shadow limit on the asked node. The counts may begin before a change of
+    /// its mode.
     pub shadow: bool,
     /// The checks that it denied.
     pub denials: RankingJson,
@@ -105,6 +106,7 @@ impl TopJson {
                 }
             }
             top.truncate(count.into());
+            label_modes(&mut top, &node.limiter().plan());
             nodes.sort();
             let peers = member.iter().flat_map(|it| peers_within(it, top.window_ns));
             let lacking = peers.filter(|it| !nodes.contains(it)).cloned();
@@ -209,6 +211,16 @@ fn own_top(node: &Node, options: &TopOptions) -> Top {
     let mut top = node.limiter().top(node.clock().now_ns(), minutes, CONTRIBUTED_KEYS);
     top.limits.retain(|name, _| options.limit.as_ref().is_none_or(|wanted| name == wanted));
     top
+}
+
+/// Labels each limit with the mode that it has in `plan`. The counts can reach back to before a
+/// reload, and their own label would call a limit a shadow while it already denies requests.
+pub(super) fn label_modes(top: &mut Top, plan: &Plan) {
+    for limit in plan.limits() {
+        if let Some(counts) = top.limits.get_mut(&limit.name) {
+            counts.is_shadow = limit.shadow;
+        }
+    }
 }
 
 /// Encodes `top`, and halves its rankings until it fits in a reply. That widens their bounds.

@@ -15,7 +15,8 @@ use super::skips::LimitSkips;
 pub struct FleetLimit {
     /// The limit's name. The empty name has the denials that belong to no limit, such as bans.
     pub name: String,
-    /// Whether its denials stopped no request.
+    /// Whether it is now a shadow limit on the asked node. The counts may begin before a change of
+    /// its mode.
     pub shadow: bool,
     /// Whether it is an exact limit on the asked node.
     pub exact: bool,

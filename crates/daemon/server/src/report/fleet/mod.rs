@@ -25,7 +25,7 @@ use self::skips::LimitSkips;
 use super::cluster_status::{AbsentJson, ClusterStatusJson};
 use super::exact::ExactJson;
 use super::query::{NoReport, Query, RankedBy, ask};
-use super::top::TopJson;
+use super::top::{TopJson, label_modes};
 use crate::host::clock;
 use crate::node::Node;
 use crate::node::findings::Finding;
@@ -180,8 +180,10 @@ impl FleetJson {
         let reports = || replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
         let mut recent = limiter::Top::default();
         reports().for_each(|report| recent.add(report.recent.to_top()));
+        let plan = node.limiter().plan();
+        label_modes(&mut recent, &plan);
         let skips = reports().flat_map(|report| &report.skips);
-        let (limits, idle_limits) = limits::list(&node.limiter().plan(), &recent, skips)
+        let (limits, idle_limits) = limits::list(&plan, &recent, skips)
             .into_iter()
             .partition(|it| it.checks > 0 || it.denied > 0);
         let traffic = add_up(reports().flat_map(|report| &report.traffic), at_ms / 1_000);
