@@ -126,7 +126,7 @@ fn it_counts_nothing() {
 fn a_file_alone_explains_the_values_and_each_limit() {
     let fixture = Fixture::new(&Config::new(POLICY));
     #[rustfmt::skip]
-    let cases: [(&str, &[&str]); 7] = [
+    let cases: [(&str, &[&str]); 8] = [
         ("https://Example.com/login#top -sS -d a=b -A Firefox -b sid=1", &[
             "endpoint   `POST /login` (target)",
             "key        absent (header:x-api-key)",
@@ -148,9 +148,13 @@ fn a_file_alone_explains_the_values_and_each_limit() {
         ("/ --attribute user=ann --cost 10 --key k --attribute agent=bot", &[
             "status 429: denied by `members`",
             "`ann` (gateway)",
-            "no `attr.agent` from the gateway",
-            "no `key` from the gateway",
+            "`agent` was ignored: the file reads it from the request, so give -H 'user-agent: VALUE'",
+            "`key` was ignored: the file reads it from the request, so give -H 'x-api-key: VALUE'",
             "the request does not pass",
+        ]),
+        ("/ --attribute session=s --attribute plan=pro", &[
+            "so give -b 'sid=VALUE'",
+            "`plan` was ignored: the file takes none from the gateway",
         ]),
         ("/ -H X-Api-Key:a -H X-Api-Key:b", &["status 400: the request has two", "`a` or `b`"]),
         ("/cart -H X-Api-Key:monitor", &["status 200: allowed by [allow]"]),

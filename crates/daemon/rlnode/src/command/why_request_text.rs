@@ -14,7 +14,7 @@ pub(super) fn format_request(request: &RequestWhy) -> String {
         let _ = writeln!(text, "  {:<10} {} ({source})", escaped(name), values.join(" or "));
     }
     for name in &request.ignored {
-        let _ = writeln!(text, "ignored: the file takes no `{}` from the gateway", escaped(name));
+        let _ = writeln!(text, "** {}", format_ignored(name, &request.fields));
     }
     if request.readings.len() > 1 {
         for (number, reading) in (1..).zip(&request.readings) {
@@ -23,6 +23,20 @@ pub(super) fn format_request(request: &RequestWhy) -> String {
         }
     }
     text
+}
+
+/// Warns that the answer is not about the added value `name`, and says how to give that value.
+fn format_ignored(name: &str, fields: &[FieldWhy]) -> String {
+    let name = name.strip_prefix("attr.").unwrap_or(name);
+    let source = fields.iter().find(|it| it.name == name).and_then(|it| it.source.split_once(':'));
+    let name = escaped(name);
+    let option = match source {
+        Some(("header", header)) => format!("-H '{header}: VALUE'"),
+        Some(("cookie", cookie)) => format!("-b '{cookie}=VALUE'"),
+        Some(("query", parameter)) => format!("`?{parameter}=VALUE` in the URL"),
+        _ => return format!("your `{name}` was ignored: the file takes none from the gateway"),
+    };
+    format!("your `{name}` was ignored: the file reads it from the request, so give {option}")
 }
 
 /// Names only the fields in which readings can differ.
