@@ -146,6 +146,20 @@ nothing of the kind
 192.0.2.2 - - [01/Dec/2026:11:00:00 +0100] \"GET / HTTP/1.1\" 200 5 \"-\" \"curl\"
 ";
 
+/// The totals alone said that nothing would have been denied.
+#[test]
+fn a_replay_sums_up_what_shadow_limits_would_deny() {
+    let folder = folder();
+    let file = "limit = [{ name = 'trial', rate = '1/h', shadow = true }]";
+    fs::write(folder.path().join("cluster.toml"), file).expect("a file");
+    fs::write(folder.path().join("access.log"), LOG).expect("a file");
+    let arguments = ["compare", "--config", "cluster.toml", "--trace", "access.log"];
+    let ended = run_in(folder.path(), &arguments);
+    let totals = "4 would have passed, 0 would have been denied\n\
+                  2 times a limit would have denied a call, but is in shadow mode\n";
+    assert!(ended.stdout.contains(totals), "{ended:?}");
+}
+
 /// Shows which callers a new configuration would have denied.
 #[test]
 fn a_log_is_run_through_the_limits_of_a_file() {

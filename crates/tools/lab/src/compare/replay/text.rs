@@ -35,6 +35,14 @@ pub fn replay_to_text(report: &ReplayReport) -> String {
         grouped(report.allowed),
         grouped(report.denied)
     );
+    let shadow_denied: u64 = report.limits.iter().map(|limit| limit.shadow_denied).sum();
+    if shadow_denied > 0 {
+        let _ = writeln!(
+            text,
+            "{} times a limit would have denied a call, but is in shadow mode",
+            grouped(shadow_denied)
+        );
+    }
     if report.unmatched > 0 {
         let denied = match report.unmatched_denied {
             0 => String::new(),
