@@ -36,9 +36,11 @@ has_replaced() { [[ $(main_pid) != @(0|"$1") ]] && is_ready 127.0.0.1; }
 
 deb=$(package 'rlnode_*.deb')
 # lintian is slow, so it runs next to the other steps. The tags have these reasons: the maintainer's
-# address is a placeholder unless DEBEMAIL is set, and one static binary serves all packages.
+# address is a placeholder unless DEBEMAIL is set, and one static binary serves all packages. On
+# x86-64 that binary is position-independent, so lintian has another tag for it than on arm64.
 lintian --allow-root --fail-on error,warning \
-    --suppress-tags bogus-mail-host,bogus-mail-host-in-debian-changelog,shared-library-lacks-prerequisites \
+    --suppress-tags bogus-mail-host,bogus-mail-host-in-debian-changelog \
+    --suppress-tags shared-library-lacks-prerequisites,statically-linked-binary \
     "$deb" &>lintian.log &
 lintian=$!
 

@@ -6,7 +6,8 @@ source "${BASH_SOURCE[0]%/*}/lib.sh"
 claim "the image has one executable file, which needs no library"
 unpack_image
 prints '^image/usr/bin/rlnode$' find image -type f -executable
-prints 'static' ldd image/usr/bin/rlnode
+# The binary is position-independent on x86-64 but not on arm64, and ldd has a phrase for each.
+prints 'statically linked|not a dynamic executable' ldd image/usr/bin/rlnode
 prints 'LESSER GENERAL PUBLIC' grep LESSER image/usr/share/doc/rlnode/THIRD-PARTY-LICENSES
 
 claim "it finds peers in /etc/hosts and DNS, and ignores the modules of nsswitch.conf"
