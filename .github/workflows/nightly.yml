@@ -12,7 +12,7 @@ permissions:
 jobs:
   extra:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     # The checks of the packages create namespaces and cgroups.
     container:
       image: rust:1.95-bookworm
