@@ -152,8 +152,10 @@ fn a_file_alone_explains_the_values_and_each_limit() {
             "`key` was ignored: the file reads it from the request, so give -H 'x-api-key: VALUE'",
             "the request does not pass",
         ]),
-        ("/ --attribute session=s --attribute plan=pro", &[
+        ("/ --attribute session=s --attribute ip=::1 --attribute host=a --attribute plan=pro", &[
             "so give -b 'sid=VALUE'",
+            "so give --ip ADDRESS",
+            "so give it in the URL",
             "`plan` was ignored: the file takes none from the gateway",
         ]),
         ("/ -H X-Api-Key:a -H X-Api-Key:b", &["status 400: the request has two", "`a` or `b`"]),

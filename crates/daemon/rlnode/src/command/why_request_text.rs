@@ -28,12 +28,13 @@ pub(super) fn format_request(request: &RequestWhy) -> String {
 /// Warns that the answer is not about the added value `name`, and says how to give that value.
 fn format_ignored(name: &str, fields: &[FieldWhy]) -> String {
     let name = name.strip_prefix("attr.").unwrap_or(name);
-    let source = fields.iter().find(|it| it.name == name).and_then(|it| it.source.split_once(':'));
+    let source = fields.iter().find(|it| it.name == name).map_or("", |it| &it.source);
     let name = escaped(name);
-    let option = match source {
-        Some(("header", header)) => format!("-H '{header}: VALUE'"),
-        Some(("cookie", cookie)) => format!("-b '{cookie}=VALUE'"),
-        Some(("query", parameter)) => format!("`?{parameter}=VALUE` in the URL"),
+    let option = match source.split_once(':').unwrap_or((source, "")) {
+        ("header", header) => format!("-H '{header}: VALUE'"),
+        ("cookie", cookie) => format!("-b '{cookie}=VALUE'"),
+        ("address", _) => "--ip ADDRESS".to_owned(),
+        ("query" | "host", _) => "it in the URL".to_owned(),
         _ => return format!("your `{name}` was ignored: the file takes none from the gateway"),
     };
     format!("your `{name}` was ignored: the file reads it from the request, so give {option}")
