@@ -281,6 +281,12 @@ impl HotState {
         if spent < 0 {
             self.rare.get_or_insert_default().returned = self.returned().saturating_add(spent);
         }
+        // The sums may be off, because a delta can outlive its bucket: two reloads remove the rule and
+        // bring it back. That error must not stay in the new bucket's share.
+        if self.open_deltas == 0 {
+            self.in_flight = 0;
+            self.rare.iter_mut().for_each(|rare| rare.returned = 0);
+        }
         if let Some(earmarks) = self.earmarks_mut() {
             earmarks.acknowledged();
         }

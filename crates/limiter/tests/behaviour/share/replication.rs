@@ -234,6 +234,28 @@ fn a_delta_of_a_removed_rule_leaves_the_new_rules_bucket_alone() {
 /// The peer's sum of a segment was smaller than the node's own, because the peer had removed an
 /// expired batch. The merge took the difference for a refund, and filled the bucket.
 #[test]
+fn a_delta_that_outlives_its_rule_leaves_the_share_unchanged_when_the_rule_returns() {
+    let limit = Limit::new("l", bucket(100, 100, HOUR));
+    let share_after = |op: Op| {
+        let group = Group::of(3, &limit);
+        let node = &group.nodes[0];
+        assert_eq!(group.passes(0, START, "alice", 9), 9);
+        group.sync_round(START);
+        node.decide(START, &Request::check(b"", b"alice").with_cost(9).with_op(op)).unwrap();
+        let outdated = group.due(0, START);
+        for limits in [vec![], vec![limit.clone()]] {
+            node.replace(START, Plan::compile(limits, Unmatched::Allow).unwrap()).unwrap();
+        }
+        assert_eq!(group.passes(0, START, "alice", 1), 1);
+        let current = group.due(0, START);
+        node.replica().acknowledged(START, &outdated);
+        node.replica().acknowledged(START, &current);
+        group.passes(0, START, "alice", 100)
+    };
+    assert_eq!([Op::Debit, Op::Refund].map(share_after), [share_after(Op::Peek); 2]);
+}
+
+#[test]
 fn a_batch_that_only_the_peer_has_expired_is_no_refund_in_a_merge() {
     let group = Group::sharing(2, bucket(100, 100, SECOND));
     let spend = |at: usize, now_ns: u64, units: usize| {
