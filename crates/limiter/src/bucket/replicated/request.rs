@@ -39,6 +39,10 @@ impl ReplicatedBucket<'_> {
     /// Like [`Self::test`] for a new check, but without the denials that only the share causes.
     #[inline(never)]
     pub(crate) fn test_limit(&self, share: &Share, cost: u64) -> Option<BucketDenial> {
+        // This test denies no check, so the key keeps its overdraft and can take the first unit.
+        if cost == 1 && share.has_overdraft() && !share.group_has(self.parameters.ticks(cost)) {
+            return Some(self.denial_until_refill(share, cost, Wait::ZERO));
+        }
         self.test(share, cost, CheckTurn::New).filter(|(reason, _)| *reason == Reason::Limit)
     }
 

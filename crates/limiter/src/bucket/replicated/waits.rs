@@ -15,7 +15,18 @@ impl ReplicatedBucket<'_> {
         // This denial may overload the bucket. The first unit can then go to another node.
         let may_overload = cost == 1 && share.can_overload(self.parameters);
         let own_unit = if may_overload { self.until_own_unit(share) } else { Wait::ZERO };
-        let wait = self.or_after_cut(self.until_covered(share, cost, 0).max(own_unit));
+        self.denial_until_refill(share, cost, own_unit)
+    }
+
+    /// The denial that lasts until the group has `cost` units, and at least for `least`.
+    #[inline(always)]
+    pub(super) fn denial_until_refill(
+        &self,
+        share: &Share,
+        cost: u64,
+        least: Wait,
+    ) -> BucketDenial {
+        let wait = self.or_after_cut(self.until_covered(share, cost, 0).max(least));
         (Reason::Limit, self.or_after_partition(share, cost, wait))
     }
 

@@ -23,6 +23,11 @@ impl Share {
         }
     }
 
+    /// Whether the key may use any of its overdraft at present.
+    pub(crate) fn has_overdraft(&self) -> bool {
+        self.overdraft > 0
+    }
+
     /// Whether nothing shows that the nodes compete for the bucket.
     fn is_quiet(&self) -> bool {
         !self.has_recent_denial && self.earmarked == 0 && self.demand.1 < IDLE

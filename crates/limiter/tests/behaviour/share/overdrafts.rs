@@ -5,7 +5,7 @@ use std::time::Duration;
 use limiter::replication::{Loss, Members, View};
 use limiter::{
     CustomerPlan, CustomerTable, Leeway, Limit, Lockout, Overdraft, Override, Plan, Quota, Reason,
-    Request, ReserveOptions, Selector, Unmatched, WhenIsolated, WhenLate,
+    Request, ReserveOptions, Selector, Unmatched, Wait, WhenIsolated, WhenLate,
 };
 
 use super::{Group, decided, deferred, view};
@@ -64,6 +64,17 @@ fn the_known_level_must_cover_the_overdraft() {
     assert_eq!(group.passes(0, START, "alice", 8), 8);
     group.sync_round(START);
     assert_eq!(group.passes(1, START, "alice", 8), 2);
+}
+
+#[test]
+fn a_quiet_key_that_has_taken_its_last_unit_is_told_when_the_next_one_refills() {
+    let group = five(&Limit::new("l", bucket(10, 10, SECOND)), &Overdraft::new(10));
+    let (node, request) = (&group.nodes[0], alice().with_cost(10));
+    let decision = node.decide(START, &request).unwrap();
+    let [limit] = node.service_limits(START, &request, &decision).try_into().unwrap();
+    assert_eq!((limit.remaining, limit.more_after), (0, Some(Wait::from_ns(100 * MS))));
+    group.sync_round(START);
+    assert_eq!(reason(&group, 1, START + 100 * MS, 1), Reason::Ok);
 }
 
 #[test]
