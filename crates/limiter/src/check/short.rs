@@ -249,7 +249,9 @@ impl<'p> BucketCheck<'p> {
             bucket.commit(&mut share, Op::Check, self.cost, None);
         }
         let reading = bucket.read_after(&share, self.cost, denial);
-        Some(self.result(denial, reading, |units| bucket.test_limit(&bucket.share(), units)))
+        Some(
+            self.result(denial, reading, |units| bucket.test_limit(&bucket.share(), units, denial)),
+        )
     }
 
     #[inline(always)]

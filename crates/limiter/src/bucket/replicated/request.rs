@@ -37,10 +37,18 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Like [`Self::test`] for a new check, but without the denials that only the share causes.
+    /// `previous` is this bucket's denial of the check before, if any.
     #[inline(never)]
-    pub(crate) fn test_limit(&self, share: &Share, cost: u64) -> Option<BucketDenial> {
-        // This test denies no check, so the key keeps its overdraft and can take the first unit.
-        if cost == 1 && share.has_overdraft() && !share.group_has(self.parameters.ticks(cost)) {
+    pub(crate) fn test_limit(
+        &self,
+        share: &Share,
+        cost: u64,
+        previous: Option<BucketDenial>,
+    ) -> Option<BucketDenial> {
+        // A quiet key with an overdraft can take its last unit on the short path. That reports only
+        // the refill, and both ways must agree.
+        let is_quiet = previous.is_none() && share.has_overdraft();
+        if is_quiet && cost == 1 && !share.group_has(self.parameters.ticks(cost)) {
             return Some(self.denial_until_refill(share, cost, Wait::ZERO));
         }
         self.test(share, cost, CheckTurn::New).filter(|(reason, _)| *reason == Reason::Limit)

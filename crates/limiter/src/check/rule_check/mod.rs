@@ -323,7 +323,8 @@ impl<'p> RuleCheck<'p> {
         let denial = match &self.counting {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).test(units),
             Counting::Replicated(share) => {
-                request.shards[self.shard].replicated(&mut self.bucket).test_limit(share, units)
+                let bucket = request.shards[self.shard].replicated(&mut self.bucket);
+                bucket.test_limit(share, units, self.denial)
             }
             &(Counting::Overflow { weight } | Counting::Mirrored { weight, .. }) => {
                 self.weighted(request).test(units.saturating_mul(weight))

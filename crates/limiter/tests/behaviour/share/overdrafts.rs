@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use limiter::replication::{Loss, Members, View};
 use limiter::{
-    CustomerPlan, CustomerTable, Leeway, Limit, Lockout, Overdraft, Override, Plan, Quota, Reason,
-    Request, ReserveOptions, Selector, Unmatched, Wait, WhenIsolated, WhenLate,
+    CustomerPlan, CustomerTable, Leeway, Limit, Lockout, Op, Overdraft, Override, Plan, Quota,
+    Reason, Request, ReserveOptions, Selector, Unmatched, Wait, WhenIsolated, WhenLate,
 };
 
 use super::{Group, decided, deferred, view};
@@ -73,6 +73,12 @@ fn a_quiet_key_that_has_taken_its_last_unit_is_told_when_the_next_one_refills() 
     let decision = node.decide(START, &request).unwrap();
     let [limit] = node.service_limits(START, &request, &decision).try_into().unwrap();
     assert_eq!((limit.remaining, limit.more_after), (0, Some(Wait::from_ns(100 * MS))));
+
+    let peek = alice().with_op(Op::Peek);
+    let denied = node.decide(START, &peek).unwrap();
+    let [limit] = node.service_limits(START, &peek, &denied).try_into().unwrap();
+    assert_eq!(limit.more_after, Some(denied.verdict.retry_after));
+
     group.sync_round(START);
     assert_eq!(reason(&group, 1, START + 100 * MS, 1), Reason::Ok);
 }

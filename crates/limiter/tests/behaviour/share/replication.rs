@@ -231,8 +231,6 @@ fn a_delta_of_a_removed_rule_leaves_the_new_rules_bucket_alone() {
     assert_eq!(group.left(START, "k")[0], 95);
 }
 
-/// The peer's sum of a segment was smaller than the node's own, because the peer had removed an
-/// expired batch. The merge took the difference for a refund, and filled the bucket.
 #[test]
 fn a_delta_that_outlives_its_rule_leaves_the_share_unchanged_when_the_rule_returns() {
     let limit = Limit::new("l", bucket(100, 100, HOUR));
@@ -246,7 +244,8 @@ fn a_delta_that_outlives_its_rule_leaves_the_share_unchanged_when_the_rule_retur
         for limits in [vec![], vec![limit.clone()]] {
             node.replace(START, Plan::compile(limits, Unmatched::Allow).unwrap()).unwrap();
         }
-        assert_eq!(group.passes(0, START, "alice", 1), 1);
+        // Fewer units would get a tally, which ignores the amount of an acknowledged delta.
+        assert_eq!(group.passes(0, START, "alice", 30), 30);
         let current = group.due(0, START);
         node.replica().acknowledged(START, &outdated);
         node.replica().acknowledged(START, &current);
@@ -255,6 +254,8 @@ fn a_delta_that_outlives_its_rule_leaves_the_share_unchanged_when_the_rule_retur
     assert_eq!([Op::Debit, Op::Refund].map(share_after), [share_after(Op::Peek); 2]);
 }
 
+/// The peer's sum of a segment was smaller than the node's own, because the peer had removed an
+/// expired batch. The merge took the difference for a refund, and filled the bucket.
 #[test]
 fn a_batch_that_only_the_peer_has_expired_is_no_refund_in_a_merge() {
     let group = Group::sharing(2, bucket(100, 100, SECOND));
