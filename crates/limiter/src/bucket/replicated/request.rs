@@ -37,7 +37,7 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Like [`Self::test`] for a new check, but without the denials that only the share causes.
-    /// `previous` is this bucket's denial of the check before, if any.
+    /// `previous` is this bucket's denial of the check that has just been decided, if any.
     #[inline(never)]
     pub(crate) fn test_limit(
         &self,
@@ -45,8 +45,8 @@ impl ReplicatedBucket<'_> {
         cost: u64,
         previous: Option<BucketDenial>,
     ) -> Option<BucketDenial> {
-        // A quiet key with an overdraft can take its last unit on the short path. That reports only
-        // the refill, and both ways must agree.
+        // Such a key can also take its last unit as a bare bucket, whose wait is only the time to
+        // refill. The wait must be the same here.
         let is_quiet = previous.is_none() && share.has_overdraft();
         if is_quiet && cost == 1 && !share.group_has(self.parameters.ticks(cost)) {
             return Some(self.denial_until_refill(share, cost, Wait::ZERO));
