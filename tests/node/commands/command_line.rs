@@ -93,6 +93,33 @@ fn check_finds_the_default_socket() {
     }
 }
 
+/// An operator tries a node by hand, kills it, and starts the real one with its sockets elsewhere.
+#[test]
+fn the_sockets_of_a_killed_node_do_not_hide_a_running_one() {
+    let fixture = Fixture::with_text(
+        "[listen]\nudp = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\n\
+         [[limit]]\nname = \"only-in-this-test\"\nrate = \"100/h\"\n",
+    );
+    let start = |command| {
+        let node = Node::spawn_unready(fixture.clone(), command);
+        assert!(node.is_ready(), "{}", node.log().text());
+        node
+    };
+    let mut by_hand = fixture.command();
+    by_hand.env("XDG_RUNTIME_DIR", fixture.folder());
+    start(by_hand).crash();
+    assert!(fixture.folder().join("rlnode/rlnode.http").exists());
+
+    let _running = start(fixture.command());
+    for arguments in [&["check", "GET /", "alice"][..], &["status"]] {
+        let mut command = process::rlnode_in(fixture.folder(), arguments);
+        command.env("XDG_RUNTIME_DIR", fixture.folder());
+        let ended = process::finish(command);
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        assert!(ended.stdout.contains("only-in-this-test"), "{ended:?}");
+    }
+}
+
 /// `--json` uses the field names of the HTTP API.
 #[test]
 fn check_prints_json() {

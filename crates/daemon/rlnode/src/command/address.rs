@@ -7,11 +7,14 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::address::{is_private_folder, private_folder};
+use client::address::{
+    DEFAULT_UDP_PORT, SOCKET_FILE_NAME, is_private_folder, private_folder, socket_folders,
+};
 use client::{Address, Addresses, Environment};
 use config::DEFAULT_HTTP;
 use rustix::fs::{Access, access};
 use server::host::port_owner::Transport;
+use server::host::socket_file::is_live;
 
 use super::http_client::{HTTP_EXTENSION, HttpTarget, NO_NODE, OTHER_PORTS};
 use super::local_node::{PortOwner, http_socket_behind, owner_of};
@@ -63,43 +66,21 @@ impl NodeAddress {
         explicit.or(variable).map(Self::parse).transpose()
     }
 
-    /// Returns the first default stream socket that exists, or else the default UDP port.
+    /// Returns the stream socket of the default node, or else the default UDP port.
     pub(super) fn default_frames(environment: &Environment) -> Address {
-        match Address::choose(None, environment).expect("the environment names no address") {
-            port @ Address::Udp { .. } => service_socket("sock").map_or(port, Address::Stream),
-            socket => socket,
+        match own_socket(environment, "sock").or_else(|| service_socket("sock")) {
+            Some(path) => Address::Stream(path),
+            None => Address::Udp { host: "127.0.0.1".into(), port: DEFAULT_UDP_PORT },
         }
     }
 
     /// Finds the HTTP listener of the default node, as [`Self::find_http`] does for a given one.
-    pub(super) fn find_default_http(
-        environment: &Environment,
-        timeout: Duration,
-    ) -> Result<HttpTarget, String> {
-        match Self::default_http(environment) {
-            // The node may have its sockets elsewhere, and only there does it recognise root.
-            Self::Http(port) => {
-                Ok(http_socket_behind(&port).map_or(HttpTarget::Tcp(port), HttpTarget::Unix))
-            }
-            socket => socket.find_http(timeout),
-        }
-    }
-
-    /// Returns the first default HTTP socket that exists, or else the default HTTP port.
-    fn default_http(environment: &Environment) -> Self {
-        // Any user can create this folder, and would then receive the commands and the token.
-        let shared = private_folder(environment);
-        let is_trusted = |path: &Path| {
-            path.parent() != Some(&shared)
-                || is_private_folder(&shared, environment.user_id).unwrap_or(false)
-        };
-        let found = Address::defaults(environment).into_iter().find_map(|address| {
-            let Address::Stream(path) = address else { return None };
-            let path = path.with_extension(HTTP_EXTENSION);
-            (path.exists() && is_trusted(&path)).then_some(Self::Stream(path))
-        });
-        let found = found.or_else(|| service_socket(HTTP_EXTENSION).map(Self::Stream));
-        found.unwrap_or_else(|| Self::Http(DEFAULT_HTTP.to_owned()))
+    pub(super) fn find_default_http(environment: &Environment) -> HttpTarget {
+        // The node may have its sockets elsewhere, and only there does it recognise root.
+        own_socket(environment, HTTP_EXTENSION)
+            .or_else(|| service_socket(HTTP_EXTENSION))
+            .or_else(|| http_socket_behind(DEFAULT_HTTP))
+            .map_or_else(|| HttpTarget::Tcp(DEFAULT_HTTP.to_owned()), HttpTarget::Unix)
     }
 
     fn parse(text: &str) -> Result<Self, String> {
@@ -180,16 +161,34 @@ impl NodeAddress {
     }
 }
 
-/// Returns a socket of the packaged service, if this user may connect to it.
+/// Returns the first of this user's default sockets at which a node listens.
+fn own_socket(environment: &Environment, extension: &str) -> Option<PathBuf> {
+    let mut folders = socket_folders(environment);
+    // Any user can create this folder, and would then receive the commands and the token.
+    let shared = private_folder(environment);
+    if !is_private_folder(&shared, environment.user_id).unwrap_or(false) {
+        folders.retain(|folder| *folder != shared);
+    }
+    let socket_in = |folder: PathBuf| folder.join(SOCKET_FILE_NAME).with_extension(extension);
+    folders.into_iter().map(socket_in).find(|path| has_listener(path))
+}
+
+/// Returns a socket of the packaged service, if that runs and this user may connect to it.
 fn service_socket(extension: &str) -> Option<PathBuf> {
     let path = Path::new(SERVICE_SOCKET).with_extension(extension);
-    access(&path, Access::WRITE_OK).is_ok().then_some(path)
+    (access(&path, Access::WRITE_OK).is_ok() && has_listener(&path)).then_some(path)
+}
+
+/// A node that was killed leaves its socket files behind, so a file alone proves nothing.
+fn has_listener(path: &Path) -> bool {
+    path.exists() && is_live(path).unwrap_or(true)
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::net::UnixListener;
 
     use super::*;
 
@@ -237,10 +236,7 @@ mod tests {
         assert_eq!(given(Some("/run/n.sock, b:1")), given(Some("/run/n.sock")));
         assert_eq!(given(Some("/run/a,b")), Ok(Some(NodeAddress::Stream("/run/a,b".into()))));
         assert_eq!(given(None), Ok(None));
-        // The host that runs this test may have the packaged service.
-        let service = service_socket(HTTP_EXTENSION).map(NodeAddress::Stream);
-        let default = NodeAddress::default_http(&environment(None));
-        assert_eq!(default, service.unwrap_or(NodeAddress::Http(DEFAULT_HTTP.to_owned())));
+        assert_eq!(own_socket(&environment(None), HTTP_EXTENSION), None);
     }
 
     #[test]
@@ -253,11 +249,11 @@ mod tests {
         };
         let folder = private_folder(&environment);
         fs::create_dir(&folder).unwrap();
-        fs::write(folder.join("rlnode.http"), "").unwrap();
+        let _listener = UnixListener::bind(folder.join("rlnode.http")).unwrap();
         for (mode, is_used) in [(0o700, true), (0o777, false)] {
             fs::set_permissions(&folder, Permissions::from_mode(mode)).unwrap();
-            let default = NodeAddress::default_http(&environment);
-            assert_eq!(default == NodeAddress::Stream(folder.join("rlnode.http")), is_used);
+            let found = own_socket(&environment, HTTP_EXTENSION);
+            assert_eq!(found, is_used.then(|| folder.join("rlnode.http")));
         }
     }
 }

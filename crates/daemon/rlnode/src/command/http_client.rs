@@ -112,7 +112,7 @@ impl Operator {
         let environment = environment::of_process();
         let target = match NodeAddress::given(address, &environment)? {
             Some(given) => given.find_http(READ_TIMEOUT)?,
-            None => NodeAddress::find_default_http(&environment, READ_TIMEOUT)?,
+            None => NodeAddress::find_default_http(&environment),
         };
         Self::at(target, credentials)
     }

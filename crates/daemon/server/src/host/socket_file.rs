@@ -334,7 +334,10 @@ fn remove_stale(path: &Path) -> Result<(), SocketFileFault> {
 
 /// Whether a process listens at the socket file `path`. Only a refused connection proves that none
 /// does.
-fn is_live(path: &Path) -> io::Result<bool> {
+///
+/// # Errors
+/// Fails if the path is too long for a socket, or no socket can be opened.
+pub fn is_live(path: &Path) -> io::Result<bool> {
     let probe = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     probe.set_nonblocking(true)?;
     match probe.connect(&SockAddr::unix(path)?) {
