@@ -127,7 +127,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
                 Some(matched(Some(hash)))
             }
             Err(MissingAttribute) => {
-                faults.missing += 1;
+                // A probe never has attributes, and the shipped alert fires on any count.
+                faults.missing += u32::from(!request.is_probe());
                 (rule.missing == Missing::Deny).then(|| matched(None))
             }
         }

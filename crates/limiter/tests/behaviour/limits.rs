@@ -245,6 +245,20 @@ fn a_limit_whose_attribute_is_missing_does_not_apply_unless_it_denies() {
 }
 
 #[test]
+fn a_probe_does_not_count_as_a_missing_attribute_but_another_peek_does() {
+    let mut limit = Limit::new("per-address", bucket(1, 1, HOUR));
+    limit.key = "{ip}".into();
+    let limiter = limiter(vec![limit]);
+    let peek = |endpoint| Request::check(endpoint, b"-").with_op(Op::Peek);
+    for (request, missing) in
+        [(peek(b""), 0), (peek(b"/login"), 1), (peek(b"").with_attribute(b"addr", b"::1"), 2)]
+    {
+        assert!(submit(&limiter, START, &request).allowed);
+        assert_eq!(limiter.counts().missing, missing);
+    }
+}
+
+#[test]
 fn a_request_that_nothing_matches_is_allowed_or_denied_as_the_file_says() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
     limit.selector = at("/x");
