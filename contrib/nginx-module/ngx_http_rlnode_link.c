@@ -25,7 +25,8 @@
 
 #define NO_ACCESS \
     "nginx may not open the socket; add the node's user to nginx's group, and set that " \
-    "`unix_group` and `unix_mode = 0o660` in the node's [listen]"
+    "`unix_group` and `unix_mode = 0o660` in the node's [listen]; " \
+    "nginx must also be able to enter the socket's directory"
 
 struct ngx_http_rlnode_call_s {
     ngx_queue_t                   queue;
