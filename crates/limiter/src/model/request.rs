@@ -139,9 +139,12 @@ impl<'a> Request<'a> {
         self.op == Op::Peek || (self.op == Op::Check && !self.costs.is_empty() && costs_nothing())
     }
 
-    /// Whether this is the empty peek by which clients and gateways test that the node is alive.
+    /// Whether this is the peek by which clients and gateways test that the node is alive.
     pub(crate) fn is_probe(&self) -> bool {
-        self.op == Op::Peek && self.endpoint.is_empty() && self.attributes.is_empty()
+        self.op == Op::Peek
+            && self.key == b"-"
+            && self.endpoint.is_empty()
+            && self.attributes.is_empty()
     }
 
     /// The cost in `unit`. It defaults to 1 for [`DEFAULT_UNIT`], and to 0 for other units.

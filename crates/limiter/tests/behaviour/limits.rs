@@ -249,10 +249,14 @@ fn a_probe_does_not_count_as_a_missing_attribute_but_another_peek_does() {
     let mut limit = Limit::new("per-address", bucket(1, 1, HOUR));
     limit.key = "{ip}".into();
     let limiter = limiter(vec![limit]);
-    let peek = |endpoint| Request::check(endpoint, b"-").with_op(Op::Peek);
-    for (request, missing) in
-        [(peek(b""), 0), (peek(b"/login"), 1), (peek(b"").with_attribute(b"addr", b"::1"), 2)]
-    {
+    let peek = |endpoint, key| Request::check(endpoint, key).with_op(Op::Peek);
+    for (request, missing) in [
+        (peek(b"", b"-"), 0),
+        (peek(b"", b"alice"), 1),
+        (peek(b"/login", b"-"), 2),
+        (peek(b"", b"-").with_attribute(b"addr", b"::1"), 3),
+        (Request::check(b"", b"-"), 4),
+    ] {
         assert!(submit(&limiter, START, &request).allowed);
         assert_eq!(limiter.counts().missing, missing);
     }
