@@ -67,8 +67,8 @@ impl ClusterNode {
                 download.states.add(frame.first, frame.snapshot_entries(cx.now_ns))?;
             }
             PeerFrame::Limits(frame) => {
-                if limits.handle_frame(cx, members, peer, frame)? {
-                    self.handle_gain();
+                if let Some(former) = limits.handle_frame(cx, members, peer, frame)? {
+                    self.handle_peer_reload(peer, &former);
                 }
             }
             PeerFrame::Terms(frame) => {

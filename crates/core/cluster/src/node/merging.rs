@@ -6,7 +6,7 @@ use wire::peer::{MergeFrame, MergeStep};
 use super::ClusterNode;
 use crate::event::ClusterEvent;
 use crate::link::hello::is_name;
-use crate::link::limits::ReloadedRules;
+use crate::link::limits::{ReloadedRules, RuleMap};
 use crate::link::vectors::send_step;
 use crate::output::LinkRefusal;
 
@@ -41,8 +41,16 @@ impl ClusterNode {
         }
     }
 
+    /// Handles that `peer` has replaced the limits which `former` translated.
+    pub(super) fn handle_peer_reload(&mut self, peer: u8, former: &RuleMap) {
+        self.merges.fetches.handle_peer_reload(&self.limits, peer, &former.equal());
+        if !former.unshared.is_subset(&self.limits.rule_map(peer).unshared) {
+            self.handle_gain();
+        }
+    }
+
     /// Handles that this node or a peer has gained a rule.
-    pub(super) fn handle_gain(&mut self) {
+    fn handle_gain(&mut self) {
         // A merge subtracts two nodes' sums of one segment, and one of them now lacks its start.
         self.replication.close_segment(&self.cx);
         // No comparison has slots.

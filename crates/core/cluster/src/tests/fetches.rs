@@ -283,6 +283,59 @@ fn a_customer_with_a_new_quota_moves_no_other_bucket() {
     }
 }
 
+/// A new rate for a plan with one customer made each member fetch every key of its limit.
+#[test]
+fn the_rollout_of_a_plan_moves_no_other_bucket() {
+    let usual = hourly("l").quota;
+    let slow =
+        Quota::TokenBucket { rate: Rate { count: 1, period_ns: 3_600 * SECOND }, burst: 100 };
+    let larger = bucket("", 200, 200).quota;
+    let mut net = stable(&usual);
+    ALL.into_iter().for_each(|name| load_table(&net, name, &[("alice", Some("pro"), &usual)]));
+    net.run(2 * SECOND);
+    (0..100_u8).for_each(|key| _ = net.spend_key("b", &[key], 1));
+    debit(&net, "b", 60);
+    for (quota, left) in [(&larger, 140), (&slow, 40), (&usual, 40)] {
+        for name in ALL {
+            net.run(SECOND);
+            load_table(&net, name, &[("alice", Some("pro"), quota)]);
+        }
+        net.run(4 * SECOND);
+        assert_left(&net, left);
+        let given = ALL.map(|name| net.counts(name).buckets_given);
+        assert!(given.iter().all(|buckets| *buckets <= 4), "{quota:?}: {given:?}");
+    }
+}
+
+#[test]
+fn the_rollout_of_a_higher_rate_moves_no_bucket() {
+    let mut net = stable(&hourly("l").quota);
+    debit(&net, "b", 60);
+    for name in ALL {
+        net.run(SECOND);
+        gain(&net, name, &bucket("", 200, 200).quota);
+    }
+    net.run(4 * SECOND);
+    assert_left(&net, 140);
+    assert_eq!(ALL.map(|name| net.counts(name).buckets_given), [0; 3]);
+}
+
+#[test]
+fn a_member_that_joins_a_rollout_after_a_trial_of_its_own_fetches() {
+    let raised = bucket("", 200, 200).quota;
+    let mut net = stable(&hourly("l").quota);
+    debit(&net, "b", 60);
+    net.run(SECOND);
+    gain(&net, "b", &raised);
+    gain(&net, "c", &raised);
+    net.run(SECOND);
+    gain(&net, "a", &bucket("", 100_000, 100_000).quota);
+    net.run(3 * SECOND);
+    gain(&net, "a", &raised);
+    net.run(300 * MS);
+    assert_left(&net, 140);
+}
+
 #[test]
 fn what_the_trial_of_a_plan_has_refilled_counts_again_when_it_is_undone() {
     let usual = hourly("l").quota;

@@ -100,29 +100,28 @@ impl LimitTables {
         Some(self.own.since(&earlier))
     }
 
-    /// Handles a part of a peer's reloaded limits. The last part activates them. Returns whether
-    /// the peer has gained any of this node's rules.
+    /// Handles a part of a peer's reloaded limits. The last part activates them, and returns the
+    /// translation that they replace.
     pub(crate) fn handle_frame(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         peer: u8,
         frame: LimitsFrame,
-    ) -> Result<bool, LinkRefusal> {
+    ) -> Result<Option<RuleMap>, LinkRefusal> {
         let limits = &mut self.peers[peer];
         if usize::from(frame.first) != limits.incoming.len() {
             return Err(LinkRefusal::malformed("a part of the limits is missing"));
         }
         limits.incoming.extend(frame.limits);
         if !frame.is_last {
-            return Ok(false);
+            return Ok(None);
         }
         limits.active = std::mem::take(&mut limits.incoming);
         let rule_map = RuleMap::new(&self.own, &limits.active);
-        let has_gained = !limits.rule_map.unshared.is_subset(&rule_map.unshared);
-        limits.rule_map = rule_map;
+        let former = std::mem::replace(&mut limits.rule_map, rule_map);
         self.report_differences(cx, members, peer);
-        Ok(has_gained)
+        Ok(Some(former))
     }
 
     /// Translates a peer's batch to local rule numbers, and drops unknown limits.

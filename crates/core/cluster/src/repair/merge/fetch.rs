@@ -28,6 +28,9 @@ struct FetchLink {
     /// The rules that were fetched under another quota than the peer's, which may have had no room
     /// for their usage. They are due again once the quotas are equal.
     differing: BTreeSet<u16>,
+    /// The rules that were equal until the peer changed them. It has listed the buckets that its
+    /// change affects, and sends them once this node has followed.
+    ahead: BTreeSet<u16>,
     /// Whether the last request was incomplete. The next one waits for a review.
     is_resting: bool,
 }
@@ -51,11 +54,26 @@ impl Fetches {
     }
 
     /// Fetches `rules` from the peers that already have their new quotas. This node's former quotas
-    /// may have refilled what those peers still count.
+    /// may have refilled what those peers still count. A peer that is only ahead in a rollout needs
+    /// no fetch, which would move every key of the rule.
     pub(crate) fn add_changed(&mut self, limits: &LimitTables, rules: &BTreeSet<u16>) {
         for (peer, link) in self.links.iter_mut() {
-            link.due.extend(rules & &limits.rule_map(peer).equal());
+            let rule_map = limits.rule_map(peer);
+            link.due.extend(&(rules - &link.ahead) & &rule_map.equal());
+            // If this node has changed a rule in another way, the peer's list no longer covers it.
+            link.ahead = &(&link.ahead - rules) & &rule_map.differing_rules();
         }
+    }
+
+    /// Handles a reload of `peer`, whose rules `were_equal` to this node's before it.
+    pub(crate) fn handle_peer_reload(
+        &mut self,
+        limits: &LimitTables,
+        peer: u8,
+        were_equal: &BTreeSet<u16>,
+    ) {
+        let link = &mut self.links[peer];
+        link.ahead = &(&link.ahead | were_equal) & &limits.rule_map(peer).differing_rules();
     }
 
     /// Finds the fetches that are due again. Call this once per report.
