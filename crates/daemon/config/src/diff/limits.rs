@@ -3,7 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use limiter::{CalendarSpan, CustomerTable, Plan, Quota, Rule, Window};
+use limiter::{CalendarSpan, CustomerPlan, CustomerTable, Plan, Quota, Rule, Window};
 
 use super::configured;
 use super::lists::{ListChange, Lists};
@@ -84,6 +84,7 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
             if is_fitted && counts_units(after.quota()) {
                 change.details.push(describe_settings(after));
                 change.details.extend(price_of(after, fitted_hosts));
+                change.details.extend(largest_price_in_table(after, fitted_hosts));
             }
             changes.push(change);
             continue;
@@ -91,8 +92,13 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
         let mut found = Differences::default();
         found.compare_quotas(before, after);
         found.compare_settings(&settings_of(old, before), &settings_of(new, after), is_fitted);
-        if (before.leeway(), before.quota()) != (after.leeway(), after.quota()) {
+        let has_new_price = (before.leeway(), before.quota()) != (after.leeway(), after.quota());
+        if has_new_price {
             found.details.extend(price_of(after, fitted_hosts));
+        }
+        let in_table = largest_price_in_table(after, fitted_hosts);
+        if has_new_price || in_table != largest_price_in_table(before, fitted_hosts) {
+            found.details.extend(in_table);
         }
         found.compare_customers(before, after);
         found.compare_shadows(is_shadow(old, before), is_shadow(new, after));
@@ -125,6 +131,25 @@ fn price_of(rule: &Rule, fitted_hosts: Option<usize>) -> Option<String> {
     let burst = Capacity::of(rule.quota())?.units;
     let price = describe_price(rule.leeway(), rule.quota(), burst, Some(hosts));
     Some(format!("price: a key that calls {hosts} members at once {price}"))
+}
+
+/// The largest price of a plan or row in the table of `rule`, if it exceeds the rule's own.
+fn largest_price_in_table(rule: &Rule, fitted_hosts: Option<usize>) -> Option<String> {
+    let hosts = fitted_hosts.filter(|_| rule.counted_event().is_none())?;
+    let burst_of = |quota: &Quota| Capacity::of(quota).map_or(0, |it| it.units);
+    let price_in =
+        |plan: &CustomerPlan| rule.leeway_of_plan(plan).price(hosts, burst_of(&plan.quota));
+    let plan = rule.customers()?.plans().iter().max_by_key(|plan| price_in(plan))?;
+    if price_in(plan) <= rule.leeway().price(hosts, burst_of(rule.quota())) {
+        return None;
+    }
+    let owner = match &plan.name {
+        Some(name) => format!("of the plan `{name}`"),
+        None => format!("with its own quota ({})", describe_override(&plan.quota)),
+    };
+    let leeway = rule.leeway_of_plan(plan);
+    let price = describe_price(leeway, &plan.quota, burst_of(&plan.quota), Some(hosts));
+    Some(format!("largest price: a key {owner} that calls {hosts} members at once {price}"))
 }
 
 fn is_shadow(plan: &Plan, rule: &Rule) -> bool {

@@ -32,7 +32,7 @@ use self::overdraft::{describe_fit, describe_overdraft};
 use self::quota::{describe_algorithm, describe_quota};
 pub use self::worst_found::worst_overshoot;
 use crate::file::Config;
-use crate::fit::overdraft_warning;
+use crate::fit::{Debtor, overdraft_warning};
 use crate::syntax::error::quoted;
 use crate::syntax::section::nearest;
 use crate::syntax::value::show_time;
@@ -265,7 +265,7 @@ impl<'c> ExplainedRule<'c> {
             return lines.into_iter().flatten().chain(warned).collect();
         }
         let members = self.deployment.members();
-        warned.extend(overdraft_warning(&quoted(name), leeway, quota, members));
+        warned.extend(overdraft_warning(&quoted(name), leeway, quota, members, Debtor::of(limit)));
         let mut lines = self.modes();
         lines.extend(describe_overdraft(leeway, quota, members));
         if self.is_exact {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::{Config, FILE_BYTES_MAX, parse_with_lists};
 use crate::customers::{CUSTOMER_FILE_BYTES_MAX, parse_with_warnings};
-use crate::fit::slow_rows_warning;
+use crate::fit::{Debtor, slow_rows_warning};
 use crate::syntax::error::ConfigErrors;
 use crate::table::listen::HostContext;
 
@@ -76,9 +76,12 @@ pub(super) fn with_tables(
         config.plan = plan.expect("the table was built for this limit");
     }
     for rule in config.plan.rules().iter().filter(|rule| rule.customers().is_some()) {
-        if config.cluster.is_some() && config.limit_settings[rule.at().limit].fitted_hosts.is_some()
+        let index = rule.at().limit;
+        if config.cluster.is_some()
+            && let Some(hosts) = config.limit_settings[index].fitted_hosts
         {
-            config.warnings.extend(slow_rows_warning(rule));
+            let debtor = Debtor::of(&config.plan.limits()[index]);
+            config.warnings.extend(slow_rows_warning(rule, hosts, debtor));
         }
     }
     config.warnings.extend(config.memory.listed_warning(&config.plan, config.cluster.is_some()));

@@ -7,10 +7,13 @@
 //! those two settings hold for a whole limit. A strict override therefore keeps its limit from
 //! evicting, and stays out of `when_late` by having no overdraft. That costs less than to take
 //! `when_late` from the limit's page loads.
+//!
+//! A bucket that visitors share stays out of `when_late` in the same way, unless it repays that price
+//! within seconds. It may still evict.
 
 use limiter::{Limit, Overdraft, Quota, Selector, WhenLate};
 
-use super::{BucketFit, QuotaFit};
+use super::{BucketFit, Debtor, QuotaFit};
 use crate::table::limits::ParsedLimit;
 use crate::table::region::RegionPart;
 use crate::table::reservations::counts_units;
@@ -40,6 +43,8 @@ struct Part {
     fit: QuotaFit,
     /// Its rate is slow, or it has an endpoint, a queue, a lockout or `count`.
     is_strict: bool,
+    /// It is not strict, and whoever repays the price of `when_late` can afford it.
+    suits_when_late: bool,
     /// It is an override with an endpoint of its own, such as a login within a site.
     has_own_endpoint: bool,
     /// Only a token or leaky bucket follows `when_late`.
@@ -58,7 +63,7 @@ enum Place {
 enum Lateness {
     /// None, because the limit has `when_late = "deny"`.
     Denied,
-    /// Those that are not strict.
+    /// Those that it suits.
     Fitted,
     /// The file asks for it, so those with a quick refill do, even on the limit's endpoint.
     Quick,
@@ -78,7 +83,7 @@ impl Part {
         let at_least_one = self.fit.overdraft.max(1);
         match lateness {
             Lateness::Denied => self.fit.overdraft,
-            Lateness::Fitted if !self.is_strict => self.fit.overdraft,
+            Lateness::Fitted if self.suits_when_late => self.fit.overdraft,
             Lateness::Quick if self.fit.refills_quickly && !self.has_own_endpoint => at_least_one,
             Lateness::Own if self.place == Place::Limit => at_least_one,
             Lateness::Fitted | Lateness::Quick | Lateness::Own => 0,
@@ -98,13 +103,24 @@ fn parts_of(parsed: &ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) -
         if !counts_units(quota) {
             return;
         }
-        let fit = QuotaFit::new(quota, hosts);
         let is_queue = matches!(quota, Quota::LeakyBucket { queue: true, .. });
-        let is_strict =
-            are_all_strict || has_endpoint(selector) || is_queue || !fit.refills_quickly;
-        let is_bucket = BucketFit::of(quota).is_some();
+        let is_strict_at_any_rate = are_all_strict || has_endpoint(selector) || is_queue;
+        let fit = QuotaFit::with_strictness(quota, hosts, is_strict_at_any_rate);
+        let is_strict = is_strict_at_any_rate || !fit.refills_quickly;
+        let bucket = BucketFit::of(quota);
+        let suits_when_late =
+            !is_strict && bucket.is_some_and(|it| it.suits_when_late(hosts, Debtor::of(limit)));
+        let is_bucket = bucket.is_some();
         let has_own_endpoint = matches!(place, Place::Override(_)) && has_endpoint(selector);
-        parts.push(Part { place, written, fit, is_strict, has_own_endpoint, is_bucket });
+        parts.push(Part {
+            place,
+            written,
+            fit,
+            is_strict,
+            suits_when_late,
+            has_own_endpoint,
+            is_bucket,
+        });
     };
     let written = parsed.overdraft.written();
     add(Place::Limit, &limit.quota, &limit.selector, None);
@@ -141,7 +157,7 @@ fn choose_lateness(parsed: &ParsedLimit<'_>, parts: &[Part]) -> Lateness {
     if parsed.names("when_late") || !has_effect(Lateness::Fitted) {
         return Lateness::Denied;
     }
-    for part in parts.iter().filter(|part| part.is_strict) {
+    for part in parts.iter().filter(|part| !part.suits_when_late) {
         // The limit's own quota has most of the traffic, and so does not give up its overdraft.
         if part.place == Place::Limit || part.passes_late(Lateness::Fitted) {
             return Lateness::Denied;

@@ -9,7 +9,7 @@ mod text;
 
 use std::time::Duration;
 
-use limiter::{CustomerPlan, Leeway, Quota, Rate, Rule, WhenLate};
+use limiter::{CustomerPlan, Leeway, Limit, Quota, Rate, Rule, WhenLate};
 
 pub(crate) use self::limits::fit_limit;
 pub(crate) use self::text::{describe_price, describe_settings};
@@ -17,11 +17,14 @@ use crate::syntax::error::quoted;
 use crate::syntax::value::show_time;
 use crate::table::cluster::ClusterConfig;
 use crate::table::key_override::describe_override;
+use crate::table::selector::is_shared_key;
 
 /// The calls of a page load.
 const PAGE_UNITS: u32 = 8;
 /// A lower rate per minute guards single actions, such as a login, and not page loads.
 const PAGE_RATE_MIN: u64 = 30;
+/// All visitors wait while a bucket that they share repays its price, so that must not take longer.
+const SHARED_REPAYMENT_MAX: Duration = Duration::from_secs(10);
 /// The time after which either host of a pair takes over from the other.
 pub const TAKEOVER: Duration = Duration::from_secs(10);
 /// The fleet to allow for in doubt. It is the largest in which `100/min` affords a page load.
@@ -30,7 +33,7 @@ const LARGE_FLEET: usize = 13;
 const WARNING_FACTOR: u64 = 2;
 /// An overdraft that is never repaid is large if its price exceeds this fraction of the limit.
 const LARGE_PRICE_PART: u64 = 10;
-/// The size of a cluster that the file does not give, in the warning about such an overdraft.
+/// The size of a cluster that the file does not give, in the warnings that hold for most sizes.
 const ASSUMED_MEMBERS: usize = 3;
 
 /// The settings that suit one quota.
@@ -43,17 +46,41 @@ pub struct QuotaFit {
 }
 
 impl QuotaFit {
-    /// Fits `quota` to a fleet of so many `hosts`.
+    /// Fits `quota` to a fleet of so many `hosts`, for a limit that has only a name and a rate.
     pub fn new(quota: &Quota, hosts: usize) -> Self {
+        Self::with_strictness(quota, hosts, false)
+    }
+
+    /// Whether such a limit gets `when_late = "allow"`, which needs an overdraft.
+    pub fn passes_late(self) -> bool {
+        self.refills_quickly && self.overdraft > 0
+    }
+
+    /// A quota `is_strict` if something besides its rate shows that it may guard a login.
+    fn with_strictness(quota: &Quota, hosts: usize, is_strict: bool) -> Self {
         let bucket = BucketFit::of(quota);
+        let refills_quickly = bucket.is_some_and(BucketFit::refills_quickly);
         let most = match bucket {
-            Some(bucket) => bucket.fitting_overdraft(hosts),
+            Some(bucket) => bucket.fitting_overdraft(hosts, is_strict || !refills_quickly),
             None => window_limit(quota).map_or(0, |limit| window_overdraft_max(limit, hosts)),
         };
-        Self {
-            overdraft: u32::try_from(most.min(PAGE_UNITS.into())).expect("it is at most a page"),
-            refills_quickly: bucket.is_some_and(BucketFit::suits_when_late),
-        }
+        let overdraft = u32::try_from(most.min(PAGE_UNITS.into())).expect("it is at most a page");
+        Self { overdraft, refills_quickly }
+    }
+}
+
+/// Who is denied while a bucket repays its price.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Debtor {
+    /// The key that got the excess.
+    Key,
+    /// All visitors, because they share the bucket.
+    Everybody,
+}
+
+impl Debtor {
+    pub(crate) fn of(limit: &Limit) -> Self {
+        if is_shared_key(&limit.key) { Self::Everybody } else { Self::Key }
     }
 }
 
@@ -84,12 +111,12 @@ impl BucketFit {
         }
     }
 
-    fn fitting_overdraft(self, members: usize) -> u64 {
+    fn fitting_overdraft(self, members: usize, is_strict: bool) -> u64 {
         if peers_of(members) > self.price_max() {
             return 0;
         }
-        // A slow limit may guard a login, which even a pair should not double.
-        if self.refill_per_minute() < self.burst {
+        // Even a pair should not double the tries of a login.
+        if is_strict {
             return self.overdraft_max(members.max(LARGE_FLEET));
         }
         self.overdraft_max(members)
@@ -101,7 +128,7 @@ impl BucketFit {
     }
 
     /// Warns if the `leeway` of the limit `name` costs too much on this many `members`.
-    pub(crate) fn warning(self, name: &str, leeway: Leeway, members: usize) -> Option<String> {
+    fn warning(self, name: &str, leeway: Leeway, members: usize, debtor: Debtor) -> Option<String> {
         if members < 2 {
             return None;
         }
@@ -111,7 +138,7 @@ impl BucketFit {
         if u64::from(leeway.overdraft) > most && price / WARNING_FACTOR >= self.price_max() {
             remedies.push(format!("lower `overdraft` to {most}"));
         }
-        if leeway.when_late == WhenLate::Allow && !self.suits_when_late() {
+        if leeway.when_late == WhenLate::Allow && !self.suits_when_late(members, debtor) {
             price = leeway.price(members, self.burst);
             remedies.push("give this rate a limit without `when_late`".to_owned());
         }
@@ -119,9 +146,13 @@ impl BucketFit {
             return None;
         }
         let scaled_ns = u128::from(price) * u128::from(self.rate.period_ns);
+        let (taker, waiter) = match debtor {
+            Debtor::Key => ("a key", "waits"),
+            Debtor::Everybody => ("one caller", "all visitors wait"),
+        };
         Some(format!(
-            "the limit {name} has a burst of {}, but on {members} members a key can get {price} \
-             more, and then waits {} to repay that; {}",
+            "the limit {name} has a burst of {}, but on {members} members {taker} can get {price} \
+             more, and then {waiter} {} to repay that; {}",
             self.burst,
             show_time(scaled_ns, self.rate.count.into()),
             remedies.join(", and "),
@@ -133,14 +164,25 @@ impl BucketFit {
         self.burst.max(self.refill_per_minute())
     }
 
-    /// `when_late` costs a burst for each peer, so the burst must refill quickly. Only the honest
-    /// bursts of page loads are worth that price.
-    fn suits_when_late(self) -> bool {
+    /// `when_late` costs a burst for each peer. A key may have to repay that for minutes, but a
+    /// whole site must not.
+    fn suits_when_late(self, members: usize, debtor: Debtor) -> bool {
+        let price = self.burst.saturating_mul(peers_of(members));
+        self.refills_quickly()
+            && (debtor == Debtor::Key || price <= self.refill_in(SHARED_REPAYMENT_MAX))
+    }
+
+    /// Whether the burst is that of page loads, which alone are worth the price of `when_late`.
+    fn refills_quickly(self) -> bool {
         self.refill_per_minute() >= self.burst.max(PAGE_RATE_MIN)
     }
 
     fn refill_per_minute(self) -> u64 {
-        let scaled = u128::from(self.rate.count) * Duration::from_mins(1).as_nanos();
+        self.refill_in(Duration::from_mins(1))
+    }
+
+    fn refill_in(self, time: Duration) -> u64 {
+        let scaled = u128::from(self.rate.count) * time.as_nanos();
         u64::try_from(scaled / u128::from(self.rate.period_ns)).unwrap_or(u64::MAX)
     }
 }
@@ -150,12 +192,13 @@ pub(crate) fn overdraft_warnings(
     rule: &Rule,
     plans: &[CustomerPlan],
     members: Option<usize>,
+    debtor: Debtor,
 ) -> impl Iterator<Item = String> {
     let name = quoted(rule.label());
-    let own = overdraft_warning(&name, rule.leeway(), rule.quota(), members);
+    let own = overdraft_warning(&name, rule.leeway(), rule.quota(), members, debtor);
     own.into_iter().chain(plans.iter().filter_map(move |plan| {
         let name = format!("{name} in its plan {}", quoted(plan.name.as_deref()?));
-        overdraft_warning(&name, rule.leeway_of_plan(plan), &plan.quota, members)
+        overdraft_warning(&name, rule.leeway_of_plan(plan), &plan.quota, members, debtor)
     }))
 }
 
@@ -165,9 +208,12 @@ pub(crate) fn overdraft_warning(
     leeway: Leeway,
     quota: &Quota,
     members: Option<usize>,
+    debtor: Debtor,
 ) -> Option<String> {
     if let Some(bucket) = BucketFit::of(quota) {
-        return bucket.warning(name, leeway, members?);
+        // A debt that closes the site is worth a warning even if the size of the fleet is unknown.
+        let assumed = (debtor == Debtor::Everybody).then_some(ASSUMED_MEMBERS);
+        return bucket.warning(name, leeway, members.or(assumed)?, debtor);
     }
     let limit = window_limit(quota)?;
     let members = members.unwrap_or(ASSUMED_MEMBERS);
@@ -187,10 +233,11 @@ pub(crate) fn overdraft_warning(
     })
 }
 
-/// Warns if rows of the table of a fitted `rule` pass late although they are slow. Only the file
-/// decides the fitted settings, so a row with a quota of its own inherits them.
-pub(crate) fn slow_rows_warning(rule: &Rule) -> Option<String> {
-    let is_slow = |quota: &Quota| BucketFit::of(quota).is_some_and(|it| !it.suits_when_late());
+/// Warns if rows of the table of `rule`, which is fitted to so many `hosts`, pass late although they
+/// are slow. Only the file decides the fitted settings, so a row with a quota of its own inherits them.
+pub(crate) fn slow_rows_warning(rule: &Rule, hosts: usize, debtor: Debtor) -> Option<String> {
+    let is_slow =
+        |quota: &Quota| BucketFit::of(quota).is_some_and(|it| !it.suits_when_late(hosts, debtor));
     let passes_late = |plan: &CustomerPlan| rule.leeway_of_plan(plan).when_late == WhenLate::Allow;
     // The file has then asked for that itself.
     if is_slow(rule.quota()) && rule.leeway().when_late == WhenLate::Allow {

@@ -28,6 +28,19 @@ fn a_burst_that_passes_on_every_host_gets_a_warning_whose_advice_ends_it() {
 }
 
 #[test]
+fn a_when_late_that_can_close_the_site_gets_a_warning() {
+    let late = "key = '*'\noverdraft = 8\nwhen_late = 'allow'";
+    let slow = format!("{late}\nrate = '600/min'");
+    let want = "the limit `api` has a burst of 600, but on 5 members one caller can get 2400 more, \
+                and then all visitors wait 4 min to repay that; give this rate a limit without \
+                `when_late`";
+    assert_eq!(warnings(5, "", &slow), [want]);
+    assert!(warnings(1, "", &slow)[0].contains("on 3 members"));
+    let quick = format!("{late}\nrate = '3000/s'");
+    assert_eq!([11, 12].map(|hosts| warnings(hosts, "", &quick).len()), [0, 1]);
+}
+
+#[test]
 fn a_fleet_can_grow_until_the_price_has_doubled() {
     let limit = "rate = '100/min'\noverdraft = 8\nwhen_late = 'allow'";
     assert_eq!(warnings(25, "", limit), [""; 0]);

@@ -84,6 +84,45 @@ fn what_may_guard_a_login_or_names_its_own_settings_gets_less() {
     assert_eq!(settings(&accepted(&format!("{LINE}{ONE_LIMIT}exact = true"))), "0");
 }
 
+/// A login of `30/min` with a burst of 5 got an overdraft of 5, and so 25 tries on five hosts.
+#[test]
+fn a_strict_bucket_in_a_small_fleet_gets_the_overdraft_of_a_large_one() {
+    let quick = "rate = '30/min';burst = 5";
+    for (hosts, limit, want) in [
+        (5, quick.to_owned(), "5 late evict"),
+        (5, format!("{quick};endpoint = '/login'"), "2"),
+        (5, format!("{quick};algorithm = 'leaky-bucket';queue = true"), "2"),
+        (2, "rate = '5/min';lockout = '1h'".into(), "1"),
+        (2, "rate = '24/min'".into(), "2"),
+        (3, "rate = '10/s';endpoint = '/a'".into(), "8"),
+        (3, "rate = '100/min';endpoint = '/a'".into(), "8"),
+        (3, "algorithm = 'sliding-log';limit = '100 per 1m';endpoint = '/a'".into(), "5"),
+    ] {
+        assert_eq!(settings(&fitted(hosts, "", &limit)), want, "{limit} on {hosts}");
+    }
+}
+
+/// One burst at five hosts made all visitors of a bucket of `600/min` wait for four minutes.
+#[test]
+fn a_shared_bucket_passes_late_only_if_it_repays_that_within_ten_seconds() {
+    let office = "[[limit.override]];name = 'o';ips = '192.0.2.0/24'";
+    for (hosts, key, lines, want) in [
+        (5, "*", "rate = '600/min'".to_owned(), "8 evict"),
+        (5, "{host}/{endpoint}", "rate = '600/min'".into(), "8 evict"),
+        (5, "{host}/{ip}", "rate = '600/min'".into(), "8 late evict"),
+        (5, "*", "rate = '600/min';burst = 25".into(), "8 late evict"),
+        (5, "*", "rate = '600/min';burst = 26".into(), "8 evict"),
+        (5, "*", "rate = '3000/s'".into(), "8 late evict"),
+        (12, "*", "rate = '3000/s'".into(), "8 evict"),
+        (5, "*", format!("rate = '3000/s';{office};rate = '600/min'"), "8 late evict, 0 evict"),
+        (5, "*", format!("rate = '600/min';{office};rate = '3000/s'"), "8 evict, 8 evict"),
+    ] {
+        let config = fitted(hosts, "", &format!("key = '{key}';{lines}"));
+        assert_eq!(settings(&config), want, "{key} {lines} on {hosts}");
+        assert_eq!(config.warnings, [""; 0]);
+    }
+}
+
 #[test]
 fn each_override_and_plan_is_fitted_alone_and_no_strict_one_passes_late() {
     let listed = "[[limit.override]];name = 'o';keys = 'k'";
@@ -143,9 +182,10 @@ fn the_fleet_is_the_largest_that_the_file_suggests() {
         (1, "", "2"),
         // The chart writes this for a DaemonSet of any size.
         (1, "expect = 2", "2"),
-        (3, "share = '1 of 3'", "4"),
+        (3, "share = '1 of 3'", "1"),
     ] {
-        assert_eq!(settings(&fitted(peers, cluster, "rate = '24/min'")), want, "{peers} {cluster}");
+        let all = settings(&fitted(peers, cluster, "rate = '30/min'"));
+        assert_eq!(all.split(' ').next(), Some(want), "{peers} {cluster}");
     }
 }
 
@@ -192,4 +232,29 @@ fn explain_and_the_preview_show_the_values_with_their_price() {
 
     let (changes, _) = compare(&fitted(16, "", "rate = '100/min';burst = 101"), &with);
     assert!(changes[0].starts_with("a changes"), "a lower burst has brought `when_late`");
+}
+
+/// The preview named the limit's price of 240, where a plan's was 4,000.
+#[test]
+fn the_preview_shows_the_largest_price_in_a_table() {
+    let config = |top: &str, plan: &str, row: &str| {
+        let limit = format!(
+            "rate = '60/min';customers = 'c.csv';[[limit.plan]];name = 'pro';rate = '{plan}'"
+        );
+        let files = [("c.csv".into(), format!("key,plan,rate\nbob,pro,\n{row}"))].into();
+        let bundle = Bundle { text: format!("{top}{}", file(5, "", &limit)), files };
+        bundle.parse(Path::new("c.toml"), &node("a")).unwrap()
+    };
+    let with = config(LINE, "1000/min", "");
+    for (old, new, owner, price) in [
+        (&config("", "1000/min", ""), &with, "of the plan `pro`", 4000),
+        (&with, &config(LINE, "2000/min", ""), "of the plan `pro`", 8000),
+        (&with, &config(LINE, "1000/min", "ann,,50/s\ncy,,3000/min"), "burst 3000)", 12000),
+    ] {
+        let [change] = compare(old, new).0.try_into().unwrap();
+        let want = format!("{owner} that calls 5 members at once can get {price} units more");
+        assert!(change.contains(&want), "{change}");
+    }
+    let [change] = compare(&with, &config(LINE, "1000/min", "ann,pro,")).0.try_into().unwrap();
+    assert!(!change.contains("price"), "{change}");
 }

@@ -92,8 +92,9 @@ rate = {rate:?}
 fn fitted_lines(rate: &str, burst: Option<u64>, peers: &[String], evicts: bool) -> String {
     let rate = config::parse_rate(rate).expect("the rate was checked");
     let quota = Quota::TokenBucket { rate, burst: burst.unwrap_or(rate.count) };
-    let QuotaFit { overdraft, refills_quickly } = QuotaFit::new(&quota, fleet_size(peers, None));
-    let when_late = if refills_quickly && overdraft > 0 { "allow" } else { "deny" };
+    let fit = QuotaFit::new(&quota, fleet_size(peers, None));
+    let QuotaFit { overdraft, refills_quickly } = fit;
+    let when_late = if fit.passes_late() { "allow" } else { "deny" };
     let comment = if evicts && refills_quickly { "# " } else { "" };
     format!(
         r#"# As written, this limit gets the values below. If you set `overdraft` yourself, set the other two as well.
