@@ -67,6 +67,20 @@ impl ClusterProfile {
         };
         Some(ceiling_with(&circumstances, leeway))
     }
+
+    /// The most late members that the others can skip. Those must remain a majority.
+    pub(crate) fn skippable(&self) -> usize {
+        self.members.saturating_sub(1) / 2
+    }
+}
+
+/// The most units that a member can admit beyond the ceiling while its peers skip it.
+pub(crate) fn excess_of_skipped(accuracy: Accuracy, burst: u64) -> u64 {
+    match accuracy {
+        Accuracy::Balanced => burst.div_ceil(2),
+        // Its share has no cap.
+        Accuracy::Fast => burst,
+    }
 }
 
 #[cfg(test)]

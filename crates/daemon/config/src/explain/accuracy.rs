@@ -120,7 +120,7 @@ impl<'c> Deployment<'c> {
         format!(
             "Bounds are for {} members, {source}, `sync_interval` {}, {round_trip}:\nmembers are \
              assumed to acknowledge within {} ms, and checks to wait for {} ms at most.\n\
-             They assume that no late peer is skipped: {skipping}.\n",
+             The lines `proven` also assume that no late peer is skipped: {skipping}.\n",
             profile.members,
             show_time(cluster.member.sync_interval.as_nanos(), 1),
             profile.acknowledged_within_ms(),
@@ -197,9 +197,10 @@ pub(super) fn describe_accuracy(
     let at_most = format!("at most {exact} + {ceiling} in any window of t");
     let mut found = describe_found(profile, limit.accuracy, burst, OvershootUnit::Units, is_short);
     let price = leeway.price(profile.members, burst);
-    if price > 0 {
+    if price > 0 && worst_found::scales_to(burst) {
         let [of_shares, _] = worst_found::worst_overshoot(limit.accuracy, profile.members, burst);
-        let sum = count(price.saturating_add(of_shares).min(ceiling), "unit");
+        let of_other_copies = burst.saturating_mul(profile.members as u64 - 1);
+        let sum = count(price.saturating_add(of_shares).min(ceiling).min(of_other_copies), "unit");
         let label = std::mem::take(&mut found[0].0);
         let words =
             format!("about {sum} above burst + rate x t with the price of {price}; without it:");
@@ -518,8 +519,8 @@ mod tests {
             by_file,
             "Bounds are for 3 members, as the file says, `sync_interval` 200 ms, no round trip \
              measured, since no node was asked:\nmembers are assumed to acknowledge within 20 ms, \
-             and checks to wait for 50 ms at most.\nThey assume that no late peer is skipped: \
-             only `wait_for_late_peers = true` in [cluster] ensures that.\n"
+             and checks to wait for 50 ms at most.\nThe lines `proven` also assume that no late peer \
+             is skipped: only `wait_for_late_peers = true` in [cluster] ensures that.\n"
         );
         let waiting = ClusterConfig { wait_for_late_peers: true, ..three.clone() };
         let words =

@@ -7,7 +7,8 @@ use limiter::{Quota, Rate, WhenIsolated};
 use super::ExplainedRule;
 use super::accuracy::Deployment;
 use super::quota::describe_quota;
-use super::worst_found::worst_overshoot;
+use super::worst_found::estimated_overshoot;
+use crate::ceiling::excess_of_skipped;
 use crate::syntax::value::{show_rate, show_time};
 use crate::warnings::Capacity;
 
@@ -52,17 +53,29 @@ impl ExplainedRule<'_> {
         if self.is_exact || self.is_alone() {
             return format!("{capacity} at once{edge}");
         }
-        let Some(members) = self.deployment.members() else {
+        let Deployment::Cluster(cluster, profile) = &self.deployment else {
             return format!("more than {capacity} at once, from several hosts; {ASK_FOR_MEMBERS}");
         };
+        let (members, accuracy) = (profile.members, self.limit.accuracy);
+        let attack = format!("in an attack on all {members} connected hosts");
         // No member admits more than its own copy of the bucket has.
-        let mut most = capacity.saturating_mul(members as u64);
-        if self.event.is_none() {
-            let [of_shares, _] = worst_overshoot(self.limit.accuracy, members, capacity);
-            let excess = of_shares.saturating_add(self.leeway.price(members, capacity));
-            most = most.min(capacity.saturating_add(excess));
+        let of_all_copies = capacity.saturating_mul(members as u64);
+        // With `count`, the members do not divide the units.
+        if self.event.is_some() {
+            return format!("{of_all_copies} at once, {attack}{edge}");
         }
-        format!("about {most} at once, in an attack on all {members} connected hosts{edge}")
+        let skippable = if cluster.wait_for_late_peers { 0 } else { profile.skippable() };
+        let of_skipped = excess_of_skipped(accuracy, capacity).saturating_mul(skippable as u64);
+        let most_with = |overshoot: u64| {
+            capacity.saturating_add(overshoot).saturating_add(of_skipped).min(of_all_copies)
+        };
+        if let Some(ceiling) = profile.ceiling(accuracy, self.leeway, self.quota) {
+            return format!("{} at once, {attack}", most_with(ceiling));
+        }
+        let price = self.leeway.price(members, capacity);
+        let most =
+            most_with(estimated_overshoot(accuracy, members, capacity).saturating_add(price));
+        format!("about {most} at once, {attack} (an estimate, and no bound){edge}")
     }
 
     fn cut_off(&self, capacity: u64) -> String {

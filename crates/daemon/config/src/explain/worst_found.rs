@@ -1,5 +1,5 @@
 //! Describes the worst overshoot that the simulator's adversarial search found. It is not a proven
-//! bound, but it is the figure to plan with.
+//! bound, and the line `at most` is the figure to plan with.
 
 use limiter::Accuracy;
 
@@ -36,8 +36,11 @@ pub(super) fn describe(
     counted: OvershootUnit,
     is_short: bool,
 ) -> Vec<String> {
+    let [unit, capacity, bound] = counted.words();
+    if !scales_to(burst) {
+        return vec![format!("no figure for a {capacity} below {LARGE_BURST_MIN}; see `at most`")];
+    }
     let [undisturbed, disturbed] = finds(accuracy, members, burst);
-    let [unit, _, bound] = counted.words();
     if is_short {
         return vec![format!(
             "{} {unit} above {bound}, {} with partitions, crashes, pauses and restarts",
@@ -59,18 +62,38 @@ pub(super) fn describe(
     lines
 }
 
+/// Whether the finds say anything about this `burst`. All smaller ones share a single result, which
+/// is that of some other limit.
+pub(super) fn scales_to(burst: u64) -> bool {
+    burst >= LARGE_BURST_MIN
+}
+
+/// A guess at the overshoot of a quota without a ceiling: the worst found for large buckets, scaled
+/// to its `capacity`, and the single unit that each peer may have in flight.
+pub(super) fn estimated_overshoot(accuracy: Accuracy, members: usize, capacity: u64) -> u64 {
+    let [undisturbed, _] = finds(accuracy, members, capacity);
+    undisturbed.units.saturating_add(members.saturating_sub(1) as u64)
+}
+
 /// The worst overshoot found for this burst and cluster size, in units: first while every member
 /// reached all others, and then with partitions, crashes, pauses and restarts.
 pub fn worst_overshoot(accuracy: Accuracy, members: usize, burst: u64) -> [u64; 2] {
-    finds(accuracy, members, burst).map(|find| find.units)
+    if scales_to(burst) {
+        return finds(accuracy, members, burst).map(|find| find.units);
+    }
+    selectors(accuracy)
+        .map(|select| select(worst_found(members, |worst| select(worst).units)).units.into())
 }
 
 fn finds(accuracy: Accuracy, members: usize, burst: u64) -> [ScaledFind; 2] {
-    let selectors: [FindSelector; 2] = match accuracy {
+    selectors(accuracy).map(|select| ScaledFind::new(select, members, burst))
+}
+
+fn selectors(accuracy: Accuracy) -> [FindSelector; 2] {
+    match accuracy {
         Accuracy::Balanced => [|worst| worst.undisturbed, |worst| worst.disturbed],
         Accuracy::Fast => [|worst| worst.fast_undisturbed, |worst| worst.fast_disturbed],
-    };
-    selectors.map(|select| ScaledFind::new(select, members, burst))
+    }
 }
 
 /// Selects one scenario from the search results for a cluster size.
@@ -79,8 +102,8 @@ type FindSelector = fn(&Worst) -> Find;
 /// A search result, scaled to one burst.
 struct ScaledFind {
     units: u64,
-    /// The overshoot in thousandths of the burst, for large bursts only.
-    permille: Option<u32>,
+    /// The overshoot in thousandths of the burst.
+    permille: u32,
     members: usize,
     class: &'static str,
     seed: u64,
@@ -88,25 +111,16 @@ struct ScaledFind {
 
 impl ScaledFind {
     fn new(select: FindSelector, members: usize, burst: u64) -> Self {
-        if burst < LARGE_BURST_MIN {
-            let worst = worst_found(members, |worst| select(worst).units);
-            let Find { units, units_class, units_seed, .. } = select(worst);
-            let (units, members) = (units.into(), worst.members);
-            return Self { units, permille: None, members, class: units_class, seed: units_seed };
-        }
         let worst = worst_found(members, |worst| select(worst).permille);
         let Find { permille, class, seed, .. } = select(worst);
         let units = (u128::from(burst) * u128::from(permille)).div_ceil(1_000);
         let units = u64::try_from(units).unwrap_or(u64::MAX);
-        Self { units, permille: Some(permille), members: worst.members, class, seed }
+        Self { units, permille, members: worst.members, class, seed }
     }
 
     fn describe(&self, counted: OvershootUnit) -> String {
         let [unit, capacity, _] = counted.words();
-        let part = match self.permille {
-            Some(permille) => format!("{}.{} % of the {capacity}; ", permille / 10, permille % 10),
-            None => String::new(),
-        };
+        let part = format!("{}.{} % of the {capacity}; ", self.permille / 10, self.permille % 10);
         let Self { units, members, class, seed, .. } = self;
         format!(
             "{units} {unit} ({part}{members} simulated members, scenario `{class}`, seed {seed})"
@@ -137,11 +151,12 @@ mod tests {
 
     #[test]
     fn small_bursts_and_fast_have_their_own_figures() {
-        let small = describe(Accuracy::Balanced, 2, 99, OvershootUnit::Units, true);
         let worst = worst_found(2, |worst| worst.undisturbed.units).undisturbed.units;
-        assert!(small[0].starts_with(&format!("{worst} units above")), "{small:?}");
-        let fast = describe(Accuracy::Fast, 10, 20, OvershootUnit::Units, true);
+        assert_eq!(worst_overshoot(Accuracy::Balanced, 2, 99)[0], u64::from(worst));
         let worst = worst_found(10, |worst| worst.fast_undisturbed.units).fast_undisturbed.units;
+        assert_eq!(worst_overshoot(Accuracy::Fast, 10, 20)[0], u64::from(worst));
+        let fast = describe(Accuracy::Fast, 10, 1_000, OvershootUnit::Units, true);
+        let worst = worst_found(10, |it| it.fast_undisturbed.permille).fast_undisturbed.permille;
         assert!(fast[0].starts_with(&format!("{worst} units above")), "{fast:?}");
         assert_eq!(describe(Accuracy::Balanced, 3, u64::MAX, OvershootUnit::Units, true).len(), 1);
     }

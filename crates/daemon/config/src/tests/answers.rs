@@ -22,12 +22,51 @@ fn the_most_and_the_worst_found_include_the_price() {
     let config = accepted(&file(5, "forget_isolated_after = '5m'", LATE));
     let want = "\
 usually a key gets 100 at once, and then 100/min
-at most about 500 at once, in an attack on all 5 connected hosts
+at most 500 at once, in an attack on all 5 connected hosts
 cut off a lone host passes 20 at once, and then 20/min; after 5 min, the whole limit
 ";
     assert_eq!(answers(&config), want);
     let text = explain(&config, None).unwrap();
-    assert!(text.contains("worst found:  about 401 units above"), "{text}");
+    assert!(text.contains("worst found:  about 400 units above"), "{text}");
+}
+
+/// One pause of a host gave a key 1,333 units where the line said 1,151.
+#[test]
+fn the_most_allows_for_each_member_that_can_be_skipped() {
+    let most = |peers, cluster, limit| {
+        let text = answers(&accepted(&file(peers, cluster, limit)));
+        text.lines().nth(1).unwrap().to_owned()
+    };
+    assert!(most(3, "", "rate = '1000/h'").starts_with("at most 3000 at once"));
+    // The ceiling is 3,427, and seven members can be late.
+    assert!(most(16, "wait_for_late_peers = true", "rate = '1000/h'").starts_with("at most 4427 "));
+    assert!(most(16, "", "rate = '1000/h'").starts_with("at most 7927 "));
+    assert!(most(2, "", "rate = '1000/h'").starts_with("at most 1901 "));
+
+    let log = "algorithm = 'sliding-log';limit = '1000 per 1h'";
+    let estimates = ["wait_for_late_peers = true", ""].map(|cluster| {
+        let line = most(3, cluster, log);
+        assert!(line.ends_with("(an estimate, and no bound)"), "{line}");
+        line.split(' ').nth(3).unwrap().parse::<u64>().unwrap()
+    });
+    assert_eq!(estimates[0] + 500, estimates[1]);
+}
+
+/// A limit of one unit was said to have been exceeded by six.
+#[test]
+fn a_small_limit_gets_no_figure_of_another() {
+    for (limit, want) in [
+        ("rate = '1/30s'", "a burst below 100"),
+        ("rate = '5/15m';overdraft = 1", "a burst below 100"),
+        ("concurrency = 2", "a limit below 100"),
+    ] {
+        let config = accepted(&file(2, "", limit));
+        for name in [None, Some("a")] {
+            let text = explain(&config, name).unwrap();
+            let want = format!("worst found:  no figure for {want}; see `at most`\n");
+            assert!(text.contains(&want) && !text.contains("crashes"), "{text}");
+        }
+    }
 }
 
 #[test]

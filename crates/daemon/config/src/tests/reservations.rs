@@ -174,9 +174,9 @@ fn explains_on_expiry_where_it_returns_units() {
 fn states_the_accuracy_of_a_cluster_in_slots() {
     use crate::attack_results::worst_found;
 
-    let text = member("expect = 3", "concurrency = 10");
-    let linked = worst_found(3, |worst| worst.undisturbed.units).undisturbed.units;
-    let faulty = worst_found(3, |worst| worst.disturbed.units).disturbed.units;
+    let text = member("expect = 3", "concurrency = 1000");
+    let linked = worst_found(3, |worst| worst.undisturbed.permille).undisturbed.permille;
+    let faulty = worst_found(3, |worst| worst.disturbed.permille).disturbed.permille;
     let short = explained(&text, None);
     let want = format!("worst found:  {linked} slots above the limit, {faulty} with partitions");
     assert!(short.contains(&want), "{short}");
@@ -191,7 +191,7 @@ fn states_the_accuracy_of_a_cluster_in_slots() {
         assert!(long.contains(want), "{want}: {long}");
     }
     assert!(!short.contains("burst") && !long.contains("rate x t"), "{short}{long}");
-    let open = explained(&text.replace("= 10", "= 10\nwhen_isolated = \"allow\""), Some("a"));
+    let open = explained(&text.replace("= 1000", "= 1000\nwhen_isolated = \"allow\""), Some("a"));
     assert!(open.contains("an isolated member allows everything"), "{open}");
     let alone = explained(&member("expect = 1", "concurrency = 1"), Some("a"));
     assert!(alone.contains("1 slot taken at a time, while it is the only member"), "{alone}");

@@ -20,6 +20,7 @@ mod replay;
 mod restarts;
 mod seeds;
 mod stragglers;
+mod worst_case;
 
 use sim::clock::SECOND;
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
