@@ -11,6 +11,8 @@ use bench::keys::draw_below;
 use bench::local::{LocalCluster, LocalClusterConfig, throttle_steps};
 use bench::units::percent;
 use clap::{Args, ValueEnum, value_parser};
+use config::fit::QuotaFit;
+use limiter::Quota;
 use rng::Rng;
 use serde::Serialize;
 use sim::exact::Exact;
@@ -26,9 +28,9 @@ use crate::traffic::playback::{self, FrameRecord, RequestNames, ScheduledFrame};
 
 /// Each gets a third of the honest checks. A key's number selects its limit, by its remainder.
 const MIX: [MixedLimit; 3] = [
-    MixedLimit { rate: "5/15m", calls: 1, overdraft: 1, when_late: "deny" },
-    MixedLimit { rate: "10/s", calls: 4, overdraft: 8, when_late: "allow" },
-    MixedLimit { rate: "100/min", calls: 6, overdraft: 8, when_late: "allow" },
+    MixedLimit { rate: "5/15m", calls: 1, written_overdraft: Some(1) },
+    MixedLimit { rate: "10/s", calls: 4, written_overdraft: None },
+    MixedLimit { rate: "100/min", calls: 6, written_overdraft: None },
 ];
 /// The calls of a page are this far apart, so that no client or server can batch them.
 const CALL_GAP_NS: u64 = 2 * NS_PER_MS;
@@ -83,12 +85,12 @@ enum LimitKind {
     Balanced,
 }
 
-/// A token bucket, the calls of one honest caller, and the settings that make it local.
+/// A token bucket, and the calls of one honest caller.
 struct MixedLimit {
     rate: &'static str,
     calls: u64,
-    overdraft: u64,
-    when_late: &'static str,
+    /// What `rlnode init` writes for a login. Other limits are local by the choice of `fit_limits`.
+    written_overdraft: Option<u32>,
 }
 
 /// The result of `rlbench busy`.
@@ -162,7 +164,8 @@ pub(crate) fn run(options: &BusyOptions) -> Result<BusyReport, BenchError> {
 impl BusyOptions {
     fn start(&self, members: usize, kind: LimitKind) -> Result<LocalCluster, BenchError> {
         let before = self.before.as_deref().filter(|_| kind == LimitKind::Balanced);
-        let limits = MIX.iter().enumerate().map(|(index, limit)| limit.to_toml(index, kind));
+        let limits =
+            MIX.iter().enumerate().map(|(index, limit)| limit.to_toml(index, kind, members));
         let cluster = LocalCluster::start(&LocalClusterConfig {
             program: before.or(self.rlnode.as_deref()),
             pins: None,
@@ -264,8 +267,20 @@ impl LimitKind {
 }
 
 impl MixedLimit {
-    fn to_toml(&self, index: usize, kind: LimitKind) -> String {
-        let Self { rate, overdraft, when_late, .. } = self;
+    /// The `overdraft` and `when_late` of the local limit. The file must spell them out, because
+    /// `fit_limits` would take the endpoint that selects the limit for that of a login.
+    fn local_settings(&self, members: usize) -> (u32, &'static str) {
+        if let Some(overdraft) = self.written_overdraft {
+            return (overdraft, "deny");
+        }
+        let rate = config::parse_rate(self.rate).expect("the mix has valid rates");
+        let fit = QuotaFit::new(&Quota::TokenBucket { rate, burst: rate.count }, members);
+        (fit.overdraft, if fit.passes_late() { "allow" } else { "deny" })
+    }
+
+    fn to_toml(&self, index: usize, kind: LimitKind, members: usize) -> String {
+        let rate = self.rate;
+        let (overdraft, when_late) = self.local_settings(members);
         let limit =
             format!("[[limit]]\nname = 'l{index}'\nendpoint = '/{index}'\nrate = '{rate}'\n");
         match kind {
@@ -291,7 +306,8 @@ impl FloodRun {
             let own = || frames.iter().zip(seen).filter(|(it, _)| it.key == key).map(|(_, it)| it);
             let decided = own().filter(|it| it.answered.allowed + it.answered.denied > 0);
             let passed = decided.filter_map(|it| it.sent_ns).filter(|ns| exact.try_spend(*ns, 1));
-            let overdraft = if kind == LimitKind::Local { limit.overdraft } else { 0 };
+            let overdraft =
+                if kind == LimitKind::Local { limit.local_settings(members).0 } else { 0 };
             Self {
                 members,
                 limits: kind.as_str(),
@@ -299,7 +315,7 @@ impl FloodRun {
                 asked: own().count() as u64,
                 admitted: own().map(|it| it.answered.allowed).sum(),
                 exact: passed.count() as u64,
-                price: overdraft * (members as u64 - 1),
+                price: u64::from(overdraft) * (members as u64 - 1),
             }
         };
         (0..).zip(&MIX).map(of_key).collect()
@@ -423,6 +439,13 @@ mod tests {
             assert_eq!(frames.iter().filter(|it| it.key == index).count() as u64, limit.calls);
         }
         assert!(frames.iter().all(|it| it.at_ns < 2 * NS_PER_S));
+    }
+
+    #[test]
+    fn the_local_limits_follow_the_fleet() {
+        let settings = |members| MIX.map(|limit| limit.local_settings(members));
+        assert_eq!(settings(3), [(1, "deny"), (8, "allow"), (8, "allow")]);
+        assert_eq!(settings(16), [(1, "deny"), (8, "allow"), (6, "allow")]);
     }
 
     #[test]
