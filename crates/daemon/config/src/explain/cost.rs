@@ -6,7 +6,7 @@ use limiter::{Accuracy, Leeway, Quota, Rate, WhenLate};
 
 use crate::ceiling::ClusterProfile;
 use crate::display::{self, count};
-use crate::fit::BucketFit;
+use crate::fit::{BucketFit, Debtor};
 use crate::wait::{DEFAULT_MAX_WAIT, exceeds_fixed_wait};
 use crate::warnings::Capacity;
 
@@ -20,6 +20,7 @@ pub(super) fn describe_cost(
     profile: &ClusterProfile,
     (accuracy, leeway): (Accuracy, Leeway),
     quota: &Quota,
+    debtor: Debtor,
     is_short: bool,
 ) -> Vec<(&'static str, String)> {
     let members = profile.members as u64;
@@ -61,6 +62,7 @@ pub(super) fn describe_cost(
             (Err(_), _) => format!("raise `{word}`"),
             (Ok(()), 0) => format!("raise `{word}`, or give the limit an `overdraft`"),
             (Ok(()), overdraft) if u64::from(overdraft) >= most => format!("raise `{word}`"),
+            (Ok(()), _) if debtor == Debtor::Everybody => format!("raise `{word}`"),
             (Ok(()), _) => format!("raise `{word}` or `overdraft`"),
         };
         lines.push(("to wait less", advice));
@@ -126,7 +128,7 @@ mod tests {
     fn render(members: usize, us: Option<u64>, accuracy: Accuracy, quota: &Quota) -> String {
         let profile = ClusterProfile { members, sync_interval_ns: 200_000_000, round_trip_us: us };
         let line = |(what, words): (&str, String)| format!("{what:<13} {words}\n");
-        describe_cost(&profile, (accuracy, Leeway::default()), quota, false)
+        describe_cost(&profile, (accuracy, Leeway::default()), quota, Debtor::Key, false)
             .into_iter()
             .map(line)
             .collect()

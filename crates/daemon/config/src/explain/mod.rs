@@ -265,7 +265,8 @@ impl<'c> ExplainedRule<'c> {
             return lines.into_iter().flatten().chain(warned).collect();
         }
         let members = self.deployment.members();
-        warned.extend(overdraft_warning(&quoted(name), leeway, quota, members, Debtor::of(limit)));
+        let debtor = Debtor::of(limit);
+        warned.extend(overdraft_warning(&quoted(name), leeway, quota, members, debtor));
         let mut lines = self.modes();
         lines.extend(describe_overdraft(leeway, quota, members));
         if self.is_exact {
@@ -276,7 +277,8 @@ impl<'c> ExplainedRule<'c> {
         } else if let Deployment::Cluster(cluster, profile) = &self.deployment {
             // No check waits for a shadow limit.
             if !limit.shadow {
-                lines.extend(describe_cost(profile, (limit.accuracy, leeway), quota, is_short));
+                let mode = (limit.accuracy, leeway);
+                lines.extend(describe_cost(profile, mode, quota, debtor, is_short));
             }
             warned.extend(warnings::for_rule(name, quota, limit.accuracy, profile));
             warned.extend(warnings::for_rule_across_regions(

@@ -121,6 +121,11 @@ fn a_shared_bucket_passes_late_only_if_it_repays_that_within_ten_seconds() {
         assert_eq!(settings(&config), want, "{key} {lines} on {hosts}");
         assert_eq!(config.warnings, [""; 0]);
     }
+    let advises_more = |key: &str| {
+        let config = fitted(5, "", &format!("key = '{key}';rate = '600/min'"));
+        explain(&config, Some("a")).unwrap().contains("raise `burst` or `overdraft`")
+    };
+    assert_eq!(["{ip}", "*"].map(advises_more), [true, false]);
 }
 
 #[test]

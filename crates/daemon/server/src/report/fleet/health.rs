@@ -157,7 +157,7 @@ impl Health {
         notices.extend(node.refusal_notices());
         notices.extend(node.settings().blank_ban_notice());
         notices.extend(ambiguous::notices(node, node.clock().now_ns()));
-        notices.extend(share_denials::notices(plan.rules(), node.clock().now_ns()));
+        notices.extend(share_denials::notices(&plan, node.clock().now_ns()));
         notices
             .extend(status.and_then(|it| fetching_notice(&it.fetching)).as_deref().map(first_line));
         let listener_expiry = node.access().certificate_expiry();

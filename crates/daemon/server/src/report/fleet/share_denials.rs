@@ -1,31 +1,38 @@
 //! Names the remedy for limits that deny checks although their keys have units left.
 
-use limiter::{Quota, Rule, WhenLate};
+use config::is_shared_key;
+use limiter::{Plan, Quota, Rule, WhenLate};
 
 /// A denial counts as recent for this long.
 const RECENT_NS: u64 = 5 * 60_000_000_000;
 /// The most limits to name, so that a report fits in a reply.
 const NOTICES_MAX: usize = 5;
 
-/// A notice for each of `rules` that has denied for `share` shortly before `now_ns`.
-pub(super) fn notices(rules: &[Rule], now_ns: u64) -> impl Iterator<Item = String> {
+/// A notice for each rule of `plan` that has denied for `share` shortly before `now_ns`.
+pub(super) fn notices(plan: &Plan, now_ns: u64) -> impl Iterator<Item = String> {
     let is_recent = move |at_ns| now_ns.saturating_sub(at_ns) < RECENT_NS;
-    let denying = rules.iter().filter(move |it| it.share_denied_at_ns().is_some_and(is_recent));
+    let denying =
+        plan.rules().iter().filter(move |it| it.share_denied_at_ns().is_some_and(is_recent));
     denying.take(NOTICES_MAX).map(|rule| {
         format!(
             "in the last 5 minutes, the limit `{}` has denied checks for `share`: their keys had \
              units left, but the peers did not agree in time; {}",
             rule.label(),
-            remedy(rule)
+            remedy(plan, rule)
         )
     })
 }
 
-fn remedy(rule: &Rule) -> String {
+fn remedy(plan: &Plan, rule: &Rule) -> String {
     if rule.has_slots() {
         return "let its callers wait longer, with `max_wait`".to_owned();
     } else if rule.is_carried() {
         return "write it into the file as a `[[limit]]` with an `overdraft`".to_owned();
+    }
+    // A larger overdraft or `when_late` would let one caller put all visitors in debt.
+    if is_shared_key(&plan.limits()[rule.at().limit].key) && rule.leeway().overdraft > 0 {
+        return "all visitors share its bucket, so let its callers wait longer, or raise the limit"
+            .to_owned();
     }
     let is_bucket = matches!(rule.quota(), Quota::TokenBucket { .. } | Quota::LeakyBucket { .. });
     let may_pass_late = is_bucket && rule.lockout().is_none();
@@ -51,7 +58,7 @@ fn remedy(rule: &Rule) -> String {
 #[cfg(test)]
 mod tests {
     use limiter::replication::{ShareConfig, View, ViewMember};
-    use limiter::{Limit, Limiter, Plan, Rate, Reason, Request, StoreConfig, Unmatched};
+    use limiter::{Limit, Limiter, Overdraft, Rate, Reason, Request, StoreConfig, Unmatched};
 
     use super::*;
 
@@ -63,7 +70,7 @@ mod tests {
         let view = View { members, me: 0, reachable: (0..3).collect(), isolated: false };
         let share = ShareConfig { sync_interval_ns: 200_000_000, view };
         let limiter = Limiter::new_member(plan, StoreConfig::new(1 << 20, [7; 16]), share);
-        let at = |now_ns| notices(limiter.plan().rules(), now_ns).collect::<Vec<_>>();
+        let at = |now_ns| notices(&limiter.plan(), now_ns).collect::<Vec<_>>();
         assert!(at(5).is_empty());
 
         let denied = limiter.decide(5, &Request::check(b"", b"k").with_cost(9)).unwrap();
@@ -71,5 +78,17 @@ mod tests {
         let [notice] = at(RECENT_NS).try_into().unwrap();
         assert!(notice.contains("`api`") && notice.contains("give it an `overdraft`"), "{notice}");
         assert!(at(RECENT_NS + 5).is_empty());
+    }
+
+    #[test]
+    fn a_shared_bucket_is_not_advised_to_pass_late() {
+        let advises_late = |key: &str| {
+            let rate = Rate { count: 600, period_ns: 60_000_000_000 };
+            let limit = Limit::new("api", Quota::TokenBucket { rate, burst: 600 });
+            let plan = Plan::compile(vec![Limit { key: key.into(), ..limit }], Unmatched::Allow);
+            let plan = plan.unwrap().with_overdraft("api", &Overdraft::new(8)).unwrap();
+            remedy(&plan, &plan.rules()[0]).contains("when_late")
+        };
+        assert_eq!(["{key}", "*", "{host}"].map(advises_late), [true, false, false]);
     }
 }
