@@ -57,7 +57,8 @@ impl TrustedProxies {
         self.caller_of(request).or_else(|| request.parsed_address()) != Some(farthest)
     }
 
-    fn contains(&self, address: IpAddr) -> bool {
+    /// Whether `address` is that of a trusted proxy.
+    pub fn contains(&self, address: IpAddr) -> bool {
         let end = self.networks.partition_point(|network| network.address <= address);
         self.networks[..end].last().is_some_and(|network| network.contains(address))
     }
