@@ -249,7 +249,7 @@ fn the_logs_of_a_fleet_are_merged_by_time() {
 fn a_misread_log_stops_the_command_until_its_fields_are_named() {
     let folder = folder();
     let line =
-        r#"{"ts": "2026-12-01 09:00:00", "ip": "::1", "http": {"m": "POST", "p": "/login"}}"#;
+        r#"{"ts": "2026-12-01 09:00:00", "ip": "192.0.2.1", "http": {"m": "POST", "p": "/login"}}"#;
     fs::write(folder.path().join("cluster.toml"), FILE).expect("a file");
     fs::write(folder.path().join("log"), [line; 4].join("\n")).expect("a file");
     let replay = |options: &str| {
@@ -258,11 +258,14 @@ fn a_misread_log_stops_the_command_until_its_fields_are_named() {
     };
     let ended = replay("");
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(2), ""));
-    assert_eq!(ended.stderr.matches("key `::1`, no endpoint").count(), 3, "{ended:?}");
+    assert_eq!(ended.stderr.matches("key `192.0.2.1`, no endpoint").count(), 3, "{ended:?}");
     assert!(replay("--force").stdout.contains("log: calls without an endpoint"));
     let text = replay("--method http.m --path http.p --time-zone Asia/Tokyo").stdout;
     assert!(text.contains("log: times without a zone were read as Asia/Tokyo"), "{text}");
-    assert!(text.contains("most denied by logins:\n  ::1  3  first 2026-12-01 00:00:00"), "{text}");
+    assert!(
+        text.contains("most denied by logins:\n  192.0.2.1  3  first 2026-12-01 00:00:00"),
+        "{text}"
+    );
 }
 
 /// The example is valid only for a node that has its own table in it.

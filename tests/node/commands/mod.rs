@@ -18,5 +18,6 @@ mod masks;
 mod misses;
 pub(crate) mod operations;
 pub(crate) mod protected;
+mod replayed_callers;
 mod validate;
 mod why;

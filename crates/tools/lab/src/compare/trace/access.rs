@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use memchr::{memchr, memchr2};
 
 use super::TraceOptions;
-use super::address::{client_in, is_address, without_port};
+use super::address::{begins_with_address, has_address, is_address, without_port};
 use super::fields::{LineFields, USUAL_FIELDS, split_request};
 use super::lines::with_latin_1;
 use LogToken::{Bracketed, Quoted, Word};
@@ -23,6 +23,8 @@ enum LogToken<'a> {
 #[derive(Default)]
 struct AccessLine<'a> {
     address: &'a str,
+    /// The whole forwarding list, if `address` begins one.
+    list: Option<String>,
     user: &'a str,
     request: &'a str,
     agent: &'a str,
@@ -59,16 +61,17 @@ pub(super) fn fields<'a>(line: &'a str, options: &TraceOptions) -> Option<LineFi
     let decoded = |text: &'a str| if is_literal { Cow::Borrowed(text) } else { unescaped(text) };
     let mut fields = LineFields::default();
     fields.push("time", parts.arrival.filter(|it| is_time(it)).unwrap_or(time));
+    let fixed = |value: &'a str| decoded(if value == "-" { "" } else { value });
     let values = [
-        parts.address,
-        parts.user,
-        parts.request,
-        parts.agent,
-        parts.forwarded_for,
-        parts.last_address,
+        parts.list.map_or_else(|| fixed(parts.address), Cow::Owned),
+        fixed(parts.user),
+        fixed(parts.request),
+        fixed(parts.agent),
+        fixed(parts.forwarded_for),
+        fixed(parts.last_address),
     ];
     for (name, value) in FIXED_FIELDS.into_iter().zip(values) {
-        fields.push(name, decoded(if value == "-" { "" } else { value }));
+        fields.push(name, value);
     }
     for (name, value) in [
         ("referer", parts.referer),
@@ -131,8 +134,10 @@ fn common<'a>(before: &[LogToken<'a>], after: &[LogToken<'a>]) -> Option<AccessL
     };
     let quoted = |index| after[start..].iter().filter_map(LogToken::quoted).nth(index);
     let before = without_log_prefix(before);
+    let address = client(before)?;
     Some(AccessLine {
-        address: client(before)?,
+        address,
+        list: list_from(address, before),
         last_address: before.iter().nth_back(2).map_or("", LogToken::text),
         arrival: None,
         is_literal: false,
@@ -143,7 +148,8 @@ fn common<'a>(before: &[LogToken<'a>], after: &[LogToken<'a>]) -> Option<AccessL
         bytes: number_at(after, start + 2),
         referer: quoted(1).unwrap_or_default(),
         agent: quoted(2).unwrap_or_default(),
-        forwarded_for: quoted(3).and_then(client_in).unwrap_or_default(),
+        // Traefik has the name of its router here.
+        forwarded_for: quoted(3).filter(|it| has_address(it)).unwrap_or_default(),
     })
 }
 
@@ -153,11 +159,27 @@ fn client<'a>(tokens: &[LogToken<'a>]) -> Option<&'a str> {
     // An address with a port is more likely Apache's virtual host.
     let bare = texts().filter_map(|text| text.split(',').next()).find(|text| is_address(text));
     // `grep` writes the name of the file before each line.
-    let after_file = || texts().find_map(|text| client_in(text.split_once(':')?.1));
+    let after_colons = || texts().filter_map(|text| Some(text.split_once(':')?.1));
+    let after_file = || after_colons().find(|text| begins_with_address(text));
     let host_name = texts().nth(texts().skip(1).position(|ident| ident == "-").unwrap_or(0));
     // The word before the ident is the client, even if the virtual host before it is an address.
-    let with_port = || texts().find_map(client_in).and(host_name.filter(|name| *name != "-"));
+    let with_port =
+        || texts().find(|it| begins_with_address(it)).and(host_name.filter(|name| *name != "-"));
     bare.or_else(with_port).or_else(after_file).or(host_name)
+}
+
+/// Joins the forwarding list that begins with `client`. Without quotes, it spans several tokens.
+fn list_from(client: &str, tokens: &[LogToken<'_>]) -> Option<String> {
+    let start = tokens.iter().position(|token| token.text().contains(client))?;
+    let first = Some(tokens[start].text()).filter(|text| text.contains(','))?;
+    let mut list = first[first.find(client)?..].to_owned();
+    for token in &tokens[start + 1..] {
+        if !list.ends_with(',') {
+            break;
+        }
+        list.push_str(token.text());
+    }
+    Some(list)
 }
 
 /// Removes the prefix of syslog, journald or Docker Compose. Its host may be an address.
@@ -169,7 +191,7 @@ fn without_log_prefix<'t, 'a>(tokens: &'t [LogToken<'a>]) -> &'t [LogToken<'a>] 
         _ => false,
     };
     match tokens {
-        [first, ..] if client_in(first.text()).is_some() => tokens,
+        [first, ..] if begins_with_address(first.text()) => tokens,
         // RFC 5424 begins with `<priority>1 time host program process id`.
         [Word(version), _, _, _, _, _, rest @ ..] if version.ends_with(">1") => rest,
         // The search leaves out the user, whose name the client chooses.
@@ -196,7 +218,7 @@ fn envoy<'a>(after: &[LogToken<'a>]) -> Option<AccessLine<'a>> {
         return None;
     };
     // Istio continues with the cluster, two local addresses and the client.
-    let peer = istio.get(3).and_then(|token| client_in(token.text()));
+    let peer = istio.get(3).map(LogToken::text).filter(|it| begins_with_address(it));
     let address = peer.unwrap_or(forwarded_for);
     let status = number_at(after, 1);
     // Two durations stand between the size and the headers.
@@ -238,7 +260,7 @@ fn load_balancer<'a>(after: &[LogToken<'a>]) -> Option<AccessLine<'a>> {
     else {
         return None;
     };
-    let address = client_in(without_port(peer)?)?;
+    let address = without_port(peer).filter(|it| begins_with_address(it))?;
     // An Application Load Balancer has `request_creation_time` here.
     let arrival = after.get(19).map(LogToken::text);
     let status = number_at(after, 6);

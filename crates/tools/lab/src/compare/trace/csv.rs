@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 
 use config::csv::{SEPARATORS, UNCLOSED, cells};
 
-use super::TraceOptions;
 use super::fields::{LineFields, listed};
+use super::{TraceOptions, agent};
 
 /// The separator and the column names of a table.
 #[derive(Debug)]
@@ -85,8 +85,9 @@ impl CsvColumns {
 
     /// Returns the fields of `row`, and whether it has values beyond the last column.
     pub(super) fn fields<'a>(&'a self, row: &'a str) -> Result<(LineFields<'a>, bool), String> {
+        let is_spaced = self.is_w3c && !row.contains('\t');
         let cells = if self.is_w3c {
-            row.split(if row.contains('\t') { '\t' } else { ' ' }).map(Cow::from).collect()
+            row.split(if is_spaced { ' ' } else { '\t' }).map(Cow::from).collect()
         } else {
             cells(row, self.separator)?
         };
@@ -95,9 +96,9 @@ impl CsvColumns {
             let cell = match name.as_str() {
                 // The W3C format defines its times as UTC.
                 "time" if self.is_w3c => cell + "Z",
-                // CloudFront escapes spaces, and the escape's `0` would continue the next word.
-                "cs(User-Agent)" if self.is_w3c => cell.replace("%20", " ").into(),
-                _ => cell,
+                _ if !agent::is_encoded(name) => cell,
+                _ if is_spaced => agent::decode_pluses(&cell).into(),
+                _ => agent::decode_escapes(&cell).into(),
             };
             fields.push(name, cell);
         }

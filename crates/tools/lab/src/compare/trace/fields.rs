@@ -3,13 +3,13 @@
 use std::borrow::{Borrow, Cow};
 use std::iter;
 
-use wire::forwarded::Source;
+use wire::forwarded::{Source, address_key};
 use wire::path::{Paths, normal};
 
-use super::address::client_in;
+use super::address::{Caller, Choice, first_in, is_forwarded_for};
 use super::decimal::Decimal;
 use super::timestamp::{LoggedTime, is_time_of_day};
-use super::{NO_KEY, TraceCall, TraceOptions, printable, printable_excerpt};
+use super::{CallKind, NO_KEY, TraceCall, TraceOptions, printable, printable_excerpt};
 
 /// The field that holds each part of a call. With `None`, the reader tries the usual names.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +45,11 @@ pub(super) struct ParsedCall {
     pub(super) is_key_declared: bool,
     /// Whether the reader had to choose between addresses that could each be the client.
     pub(super) is_address_ambiguous: bool,
+    pub(super) choice: Choice,
+    /// Whether an IP address stands in for the key.
+    pub(super) is_keyed_by_address: bool,
+    /// Why the peer stands in for the address in a named field.
+    pub(super) why_peer: Option<String>,
     /// Why the line has no key. If no line has one, the field is probably wrong.
     pub(super) why_keyless: Option<String>,
 }
@@ -84,8 +89,26 @@ impl FieldNames {
     }
 
     fn keys(&self) -> impl Iterator<Item = &str> {
-        let addresses = candidates(&self.address, &ADDRESSES).filter(|_| self.key.is_none());
-        candidates(&self.key, &[KEY]).chain(addresses)
+        let addresses = self.addresses().filter(|_| self.key.is_none());
+        let peers = if self.is_key_forwarded_for() { &PEERS[..] } else { &[] };
+        candidates(&self.key, &[KEY]).chain(addresses).chain(peers.iter().copied())
+    }
+
+    /// A request that has passed no proxy, such as a health check, lacks the proxy's header. A node
+    /// then counts its peer.
+    fn addresses(&self) -> impl Iterator<Item = &str> {
+        let usual = if self.address.is_some() { &PEERS[..] } else { &ADDRESSES };
+        self.address.as_deref().into_iter().chain(usual.iter().copied())
+    }
+
+    fn is_key_forwarded_for(&self) -> bool {
+        self.key.as_deref().is_some_and(is_forwarded_for)
+    }
+
+    /// Whether a key from the field `name` is the caller's address.
+    fn is_address(&self, name: &str) -> bool {
+        let mut fields = self.address.as_deref().into_iter().chain(ADDRESSES).chain(FORWARDED_FOR);
+        fields.any(|it| is_same_name(it, name))
     }
 }
 
@@ -113,8 +136,8 @@ impl<'a> LineFields<'a> {
 
     /// Returns all values of the first of `names` that the line has. Caddy and Traefik write
     /// `REDACTED` for a credential, which would make one caller of all.
-    pub(super) fn all<'s>(&'s self, names: &'s [String]) -> impl Iterator<Item = &'s str> {
-        let name = names.iter().find(|name| self.value(name).is_some());
+    pub(super) fn all<'s>(&'s self, names: &'s [impl AsRef<str>]) -> impl Iterator<Item = &'s str> {
+        let name = names.iter().map(AsRef::as_ref).find(|name| self.value(name).is_some());
         let fields =
             self.pairs.iter().filter(move |it| name.is_some_and(|name| is_same_name(&it.0, name)));
         fields.map(|(_, value)| value.trim()).filter(|it| !["", "-", "REDACTED"].contains(it))
@@ -124,7 +147,7 @@ impl<'a> LineFields<'a> {
     fn key<'n>(&self, names: &'n FieldNames) -> Option<(&'n str, &str)> {
         let own = names.key.as_deref().unwrap_or(KEY);
         match self.value(own) {
-            Some("-") => Some((own, "-")),
+            Some("-") if !names.is_key_forwarded_for() => Some((own, "-")),
             _ => self.first(names.keys()),
         }
     }
@@ -148,14 +171,17 @@ impl<'a> LineFields<'a> {
             return Err(self.missing("key", &names.key));
         }
         let (key_name, key) = found.unwrap_or((names.key.as_deref().unwrap_or(KEY), NO_KEY));
-        let is_key_an_address = found.is_some()
-            && candidates(&names.address, &ADDRESSES).any(|it| is_same_name(it, key_name));
-        let (key, address) = if is_key_an_address {
-            let client = client_in(key).unwrap_or(key);
-            (client, client)
-        } else {
-            (key, self.address(&names.address, key)?)
+        let key_as_caller = found
+            .filter(|(name, _)| names.is_address(name))
+            .map(|field| Caller::of_field(self, field, &options.wanted.reader));
+        // Only two options can give the key another field than the address.
+        let has_one_field = names.key.is_none() || names.address.is_none();
+        let caller = match &key_as_caller {
+            Some(caller) if has_one_field => caller,
+            _ => &self.caller(options, key)?,
         };
+        let key = key_as_caller.as_ref().map_or(key, |it| &it.address);
+        let address = &*caller.address;
         let agent = self.all(&options.wanted.agent_fields).next().unwrap_or_default();
         let mut call = TraceCall {
             unix_ns,
@@ -168,6 +194,12 @@ impl<'a> LineFields<'a> {
         };
         options.wanted.add_texts(&mut call, self, request);
         options.wanted.add_numbers(&mut call, self)?;
+        let is_keyed_by_address = !options.wanted.has_key_source()
+            && key_as_caller.as_ref().is_some_and(|it| it.choice != Choice::NoAddress);
+        // The node's reader has already done this for a forwarded request.
+        if is_keyed_by_address && call.kind == CallKind::Check {
+            call.key = address_key(key.as_bytes()).into_owned();
+        }
         for (part, len) in [("key", call.key.len()), ("endpoint", call.endpoint.len())] {
             if len > TEXT_BYTES_MAX {
                 return Err(format!("its {part} is longer than {TEXT_BYTES_MAX} bytes"));
@@ -175,14 +207,19 @@ impl<'a> LineFields<'a> {
         }
         let is_keyless =
             found.is_none() && (names.key.is_some() || !options.wanted.has_key_source());
-        let is_address_named = names.address.is_some() || names.key.is_some() && is_key_an_address;
+        let is_address_named =
+            names.address.is_some() || names.key.is_some() && key_as_caller.is_some();
+        let is_open =
+            !is_address_named && matches!(caller.choice, Choice::Single | Choice::NoAddress);
         let others = OTHER_ADDRESSES.iter().filter_map(|name| self.value(name)).chain([key]);
         Ok(ParsedCall {
             call,
             is_zone_assumed,
             is_key_declared: is_same_name(key_name, KEY),
-            is_address_ambiguous: !is_address_named
-                && others.filter_map(client_in).any(|it| it != address),
+            is_address_ambiguous: is_open && others.filter_map(first_in).any(|it| it != address),
+            choice: caller.choice,
+            is_keyed_by_address,
+            why_peer: self.why_peer(names),
             why_keyless: is_keyless.then(|| self.missing("key", &names.key)),
         })
     }
@@ -214,16 +251,29 @@ impl<'a> LineFields<'a> {
         Ok(iter::once(first).chain(times.flatten()).find(is_dated).unwrap_or(first))
     }
 
-    fn address<'s>(&'s self, named: &Option<String>, key: &'s str) -> Result<&'s str, String> {
-        match self.first(candidates(named, &ADDRESSES)) {
-            // A field that the user did not name may have a street or e-mail address.
-            Some((_, address)) => {
-                let key = || client_in(key).filter(|_| named.is_none());
-                Ok(client_in(address).or_else(key).unwrap_or(address))
-            }
-            None if named.is_some() => Err(self.missing("address", named)),
-            None => Ok(client_in(key).unwrap_or_default()),
+    /// Finds the caller of a line whose `key` is not from the field of its address.
+    fn caller<'s>(&'s self, options: &TraceOptions, key: &'s str) -> Result<Caller<'s>, String> {
+        let named = &options.names.address;
+        let field = self.first(options.names.addresses());
+        let caller = field.map(|field| Caller::of_field(self, field, &options.wanted.reader));
+        if named.is_some() {
+            return caller.ok_or_else(|| self.missing("address", named));
         }
+        // A field that the user did not name may have a street or e-mail address.
+        let caller = caller.unwrap_or(Caller::without_address(""));
+        if caller.choice == Choice::NoAddress
+            && let Some(address) = first_in(key)
+        {
+            return Ok(Caller { address, choice: Choice::Single });
+        }
+        Ok(caller)
+    }
+
+    /// Explains that the line lacks the field of the address, if the user has named one.
+    fn why_peer(&self, names: &FieldNames) -> Option<String> {
+        let named = if names.is_key_forwarded_for() { &names.key } else { &names.address };
+        let is_absent = self.first([named.as_deref()?]).is_none();
+        is_absent.then(|| self.missing("address", named))
     }
 
     fn endpoint(&self, names: &FieldNames, paths: Paths) -> Option<(Vec<u8>, RequestLine<'_>)> {
@@ -380,6 +430,15 @@ const ADDRESSES: [&str; 16] = [
     "request.headers.X-Forwarded-For",
     "last_address",
 ];
+/// The first twelve have the address that has connected to the gateway.
+pub(super) const PEERS: [&str; 12] = *ADDRESSES.first_chunk().expect("the list is longer");
+pub(super) const FORWARDED_FOR: [&str; 5] = [
+    "x_forwarded_for",
+    "http_x_forwarded_for",
+    "request.headers.X-Forwarded-For",
+    "request_X-Forwarded-For",
+    "cs(X-Forwarded-For)",
+];
 /// The last four may name another client than the field before them.
 const OTHER_ADDRESSES: &[&str; 4] = ADDRESSES.last_chunk().expect("the list is longer");
 const METHODS: [&str; 6] =
@@ -442,7 +501,7 @@ mod tests {
     #[test]
     fn the_manual_lists_the_usual_names_in_order() {
         let manual = include_str!("../../../formats.md");
-        for names in [&TIMES[..], &ADDRESSES, &METHODS, &PATHS] {
+        for names in [&TIMES[..], &ADDRESSES, &FORWARDED_FOR, &METHODS, &PATHS] {
             assert!(manual.contains(&listed(names)), "{}", listed(names));
         }
     }

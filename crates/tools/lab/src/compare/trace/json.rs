@@ -3,6 +3,7 @@
 use limiter::forwarded::READINGS_MAX;
 use serde_json::{Map, Value};
 
+use super::agent;
 use super::fields::LineFields;
 use super::timestamp::is_time_of_day;
 
@@ -54,6 +55,9 @@ fn flatten(name: String, value: Value, fields: &mut LineFields<'_>) {
             }
         }
         Value::Array(list) => flatten(name, list.into_iter().next().unwrap_or_default(), fields),
+        Value::String(text) if agent::is_encoded(&name) => {
+            fields.push(name, agent::decode_escapes(&text));
+        }
         Value::String(text) => fields.push(name, text),
         Value::Null => fields.push(name, ""),
         Value::Number(_) | Value::Bool(_) => fields.push(name, value.to_string()),

@@ -6,17 +6,19 @@
 //! | `source.rs` | reads one file, and chooses a parser for each line |
 //! | `access.rs`, `json.rs`, `csv.rs` | split a line into named fields |
 //! | `fields.rs` | finds the time, key, endpoint and cost among these fields |
+//! | `address.rs` | finds the caller with the node's own functions |
 //! | `wanted.rs` | lists the further values that a configuration reads |
 //! | `request.rs` | finds those values with the node's own reader |
 //! | `absent.rs` | names the limits whose values are absent |
 //! | `call.rs`, `masks.rs` | define the result, and hide its credentials |
-//! | `timestamp.rs`, `decimal.rs`, `address.rs` | parse single values |
+//! | `timestamp.rs`, `decimal.rs`, `agent.rs` | parse single values |
 //! | `review.rs` | judges whether a file was understood, and reports assumptions |
 //! | `sorted.rs` | sorts the calls of all files |
 
 mod absent;
 mod access;
 mod address;
+mod agent;
 mod call;
 mod csv;
 mod decimal;

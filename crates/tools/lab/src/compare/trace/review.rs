@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
 use std::ops::Range;
 
-use super::address::is_address;
+use super::address::{Choice, is_address};
 use super::fields::{ParsedCall, split_request};
 use super::lines::TraceLine;
 use super::{
@@ -47,6 +47,9 @@ pub(super) enum Doubt {
     UnusualEndpoint,
     NotAnAddress,
     SeveralAddresses,
+    FirstEntry,
+    HiddenCaller,
+    Peer,
 }
 
 impl<'o> FileReview<'o> {
@@ -93,6 +96,9 @@ impl<'o> FileReview<'o> {
         // On many sites, nearly all callers are anonymous.
         if call.key == NO_KEY.as_bytes() {
             self.anonymous += 1;
+        } else if parsed.is_keyed_by_address {
+            // Many addresses of one IPv6 network share a key, but are no sign of a wrong field.
+            self.count_key(&call.address);
         } else {
             self.count_key(&call.key);
         }
@@ -104,6 +110,9 @@ impl<'o> FileReview<'o> {
             (SPREADSHEET_DAYS.contains(&(call.unix_ns / 1_000_000_000)), Doubt::SpreadsheetDays),
             (line.is_latin_1, Doubt::Latin1),
             (parsed.is_address_ambiguous, Doubt::SeveralAddresses),
+            (parsed.choice == Choice::FirstEntry, Doubt::FirstEntry),
+            (parsed.choice == Choice::ByProxies { hides_caller: true }, Doubt::HiddenCaller),
+            (parsed.why_peer.is_some(), Doubt::Peer),
             (lacks_endpoint, Doubt::NoEndpoint),
             (needs_endpoint && is_unusual(&call.endpoint), Doubt::UnusualEndpoint),
             (!address.is_empty() && !is_address(&address), Doubt::NotAnAddress),
@@ -112,9 +121,11 @@ impl<'o> FileReview<'o> {
         }
         let examples =
             if lacks_endpoint { &mut self.bad_examples } else { &mut self.good_examples };
-        add_example(examples, line, || match &parsed.why_keyless {
-            Some(why) => format!("{}; {why}", describe(call)),
-            None => describe(call),
+        add_example(examples, line, || {
+            match parsed.why_keyless.as_ref().or(parsed.why_peer.as_ref()) {
+                Some(why) => format!("{}; {why}", describe(call)),
+                None => describe(call),
+            }
         });
     }
 
@@ -158,11 +169,16 @@ impl<'o> FileReview<'o> {
             let advice = "name its field with `--key`";
             return Err(self.refusal("no line has a key", self.good_examples.iter(), advice));
         }
+        if self.has_calls() && self.lines_with(Doubt::Peer) == self.calls && !is_forced {
+            let why = "no line has an address in the named field";
+            return Err(self.refusal(why, self.good_examples.iter(), "name another field"));
+        }
         let mut notes: Vec<_> =
             self.doubts.iter().filter_map(|(doubt, lines)| self.note(*doubt, *lines)).collect();
         if let Some(why) = self.single_key() {
             if !is_forced && self.declared_keys < self.calls {
-                let advice = "if that is a proxy, name the client's field with `--key`";
+                let advice = "if that is a proxy, list it in `trusted_proxies`, or name the \
+                              client's field with `--key`";
                 return Err(self.refusal(&why, self.good_examples.iter(), advice));
             }
             notes.push(why);
@@ -177,9 +193,13 @@ impl<'o> FileReview<'o> {
         Ok(())
     }
 
+    fn lines_with(&self, doubt: Doubt) -> u64 {
+        self.doubts.get(&doubt).map_or(0, |(_, count)| *count)
+    }
+
     fn too_few_lines(&self) -> Option<String> {
         let all = self.calls + self.unreadable;
-        let good = self.calls - self.doubts.get(&Doubt::NoEndpoint).map_or(0, |(_, count)| *count);
+        let good = self.calls - self.lines_with(Doubt::NoEndpoint);
         // Any log can end in half a line, so one bad line among good ones is never too many.
         if is_nearly_all(good, all) || (good > 1 && good + 1 == all) {
             return None;
@@ -240,9 +260,23 @@ impl<'o> FileReview<'o> {
             Doubt::UnknownHeader => "columns were read as `time,key,endpoint,cost`; \
                  `--time` and `--key` name those of a header"
                 .to_owned(),
-            Doubt::SeveralAddresses => "the client may be another address of the line; \
-                 `--address` names its field, such as `x_forwarded_for` or `last_address`"
+            Doubt::SeveralAddresses => "the client may be another address of the line; list your \
+                 proxies in `trusted_proxies`, or name its field with `--address`, such as \
+                 `x_forwarded_for` or `last_address`"
                 .to_owned(),
+            Doubt::FirstEntry => "the first of several forwarded addresses was counted, although \
+                 a caller can forge it and a node may count another; list your proxies in \
+                 `trusted_proxies` of `--config`"
+                .to_owned(),
+            // Some callers always forge the header, or have a proxy of their own.
+            Doubt::HiddenCaller if count * 100 < self.calls * HIDDEN_PERCENT_MIN => return None,
+            Doubt::HiddenCaller => "`X-Forwarded-For` begins with another address than a node \
+                 would count; if a proxy of yours is missing from `trusted_proxies`, add it"
+                .to_owned(),
+            Doubt::Peer => {
+                "without an address in the named field, the one that connected was counted"
+                    .to_owned()
+            }
             Doubt::SurplusCells => "cells beyond the last column were ignored".to_owned(),
             Doubt::NoEndpoint => {
                 "calls without an endpoint match no limit that names one".to_owned()
@@ -295,6 +329,8 @@ fn shown(bytes: &[u8]) -> String {
 }
 
 const NEARLY_ALL_PERCENT: u64 = 95;
+/// A node gives its notice `proxy_address` from this part of the requests on.
+const HIDDEN_PERCENT_MIN: u64 = 66;
 /// A few calls of one client are no sign of a wrong field.
 const SINGLE_KEY_CALLS_MIN: u64 = 10;
 /// With this many counters, the share of a key is at most 0.1 % too low.

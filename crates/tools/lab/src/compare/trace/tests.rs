@@ -1,5 +1,7 @@
 //! Reads whole files: every format, prefix and way of saving, and the files that must be refused.
 
+mod callers;
+
 use std::io::BufReader;
 use std::iter;
 
@@ -126,7 +128,10 @@ fn reads_every_log_format_behind_every_prefix() {
         "[  812.004711] web-1 proxy[71]: ",
         "\x1b[36mproxy-1  |\x1b[0m ",
     ];
-    for (ip, peer) in [("192.0.2.8", "192.0.2.8:4711"), ("2001:db8::8", "[2001:db8::8]:4711")] {
+    for (key, ip, peer) in [
+        ("192.0.2.8", "192.0.2.8", "192.0.2.8:4711"),
+        ("2001:db8::/64", "2001:db8::8", "[2001:db8::8]:4711"),
+    ] {
         for line in log_lines(ip, peer) {
             let mut texts = prefixes.map(|prefix| format!("{prefix}{line}")).to_vec();
             texts.extend([
@@ -136,7 +141,7 @@ fn reads_every_log_format_behind_every_prefix() {
                 json!({"MESSAGE": line, "_HOSTNAME": "web-1"}).to_string(),
             ]);
             for text in texts {
-                assert_eq!(read(&text).0, [call(ip, ip)], "{text}");
+                assert_eq!(read(&text).0, [call(key, ip)], "{text}");
             }
         }
     }
@@ -154,8 +159,8 @@ fn reads_w3c_extended_logs() {
 #[test]
 fn a_repeated_message_counts_each_time() {
     let text = format!("-- Boot 1f --\nOct 5 a b: message repeated 3 times: [ ::1 {COMMON}]");
-    assert_eq!(keys(&read(text).0), ["::1"; 3]);
-    assert_eq!(keys(&read(format!("::1 {COMMON} message repeated 3 times: [ x]")).0), ["::1"]);
+    assert_eq!(keys(&read(text).0), ["::/64"; 3]);
+    assert_eq!(keys(&read(format!("::1 {COMMON} message repeated 3 times: [ x]")).0), ["::/64"]);
 }
 
 #[test]
@@ -188,7 +193,7 @@ fn a_message_does_not_replace_the_call_of_its_line() {
         assert_eq!(keys(&force(line.to_string()).0), ["a"]);
     }
     let line = json!({"time": 7, "ip": "::1", "message": r#"search {"q": "x"}"#});
-    assert_eq!(keys(&force(line.to_string()).0), ["::1"]);
+    assert_eq!(keys(&force(line.to_string()).0), ["::/64"]);
 }
 
 #[test]
@@ -287,7 +292,7 @@ fn a_table_means_the_same_however_it_is_saved() {
 fn a_log_means_the_same_however_it_is_saved() {
     let lines = log_lines("::1", "[::1]:9");
     for bytes in saved(&lines.join("\n")) {
-        assert_eq!(force(bytes).0, vec![call("::1", "::1"); lines.len()]);
+        assert_eq!(force(bytes).0, vec![call("::/64", "::1"); lines.len()]);
     }
     assert_eq!(force("1,a\r\n\r\n2,b\r3,c\n").1.lines, 4);
 }
@@ -427,6 +432,6 @@ proptest! {
         let (front, back) = line.split_at(place.index(line.len()));
         let text = format!("::a {COMMON}\n{front}{damage}{back}\n{front}\n{back}\n::b {COMMON}");
         let (calls, _) = force(text);
-        prop_assert!(calls.contains(&call("::a", "::a")) && calls.contains(&call("::b", "::b")));
+        prop_assert!(calls.contains(&call("::/64", "::a")) && calls.contains(&call("::/64", "::b")));
     }
 }

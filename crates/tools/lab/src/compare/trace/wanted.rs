@@ -50,6 +50,7 @@ impl WantedValues {
             || config.live.needs_forwarded_requests()
             || reader.key.is_some()
             || reader.has_case_sensitive_paths
+            || !reader.trusted_proxies.networks().is_empty()
             || config.plan.rules().iter().any(|rule| response_selector(rule).is_some());
         let reads_cookies = reader.sources().any(|(_, it)| matches!(it, Source::Cookie(_)));
         let cookie_fields = if reads_cookies { header_fields("cookie") } else { Vec::new() };
