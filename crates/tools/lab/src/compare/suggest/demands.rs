@@ -1,12 +1,13 @@
 //! Notes what each call demands of each of its buckets, whatever the replay decides.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::io;
 use std::net::IpAddr;
 
 use config::Config;
-use limiter::{AppliedRule, Network, Plan};
+use limiter::{AppliedRule, Plan};
 use rng::Rng;
+use wire::forwarded::TrustedProxies;
 
 use super::doubts::Coverage;
 use super::peak::Demand;
@@ -25,7 +26,7 @@ const SAMPLES_MAX: usize = 1_000;
 pub(in crate::compare) struct Demands {
     sorter: Sorter,
     calls: u64,
-    proxies: Vec<Network>,
+    proxies: TrustedProxies,
     pub(super) coverage: Coverage,
     pub(super) listed_max: usize,
     /// Whether the plan has only this cluster's part of each limit.
@@ -55,8 +56,12 @@ pub(super) struct Bucket {
     pub(super) keyed_by_address: u64,
     /// The calls from private addresses and trusted proxies.
     pub(super) internal: u64,
+    /// The calls from trusted proxies alone.
+    pub(super) trusted: u64,
     /// Each user agent sets one bit, by its hash.
     pub(super) agent_bits: u64,
+    /// Likewise each pair of an endpoint and a user agent that comes from a trusted proxy.
+    pub(super) trusted_bits: u64,
     /// How often `demands` was halved.
     halvings: u32,
     calls_in_last: u64,
@@ -67,7 +72,7 @@ impl Demands {
         Self {
             sorter: Sorter::default(),
             calls: 0,
-            proxies: config.live.request.trusted_proxies.networks().to_vec(),
+            proxies: config.live.request.trusted_proxies.clone(),
             coverage: Coverage::new(from_unix_ns),
             listed_max,
             is_regional: config.cluster.as_ref().is_some_and(|it| it.share.is_some()),
@@ -82,9 +87,11 @@ impl Demands {
         rules: &[(AppliedRule, bool)],
     ) -> io::Result<()> {
         self.coverage.handle_time(call.unix_ns);
-        let agent_bit = BuildHasherDefault::<DefaultHasher>::new().hash_one(&call.agent) % 64;
+        let agent_bit = bit_of(&call.agent);
         let address = str::from_utf8(&call.address).ok().and_then(|it| it.parse().ok());
-        let is_internal = address.is_some_and(|it| self.is_internal(it));
+        let address = address.map(|it: IpAddr| it.to_canonical());
+        let is_trusted = address.is_some_and(|it| self.proxies.contains(it));
+        let is_internal = is_trusted || address.is_some_and(is_private);
         // The key of an IPv6 caller is its network.
         let is_keyed_by_address = call.key == call.address || call.key.ends_with(b"::/64");
         for &(AppliedRule { rule_number, cost, bucket }, counts_response) in rules {
@@ -105,21 +112,14 @@ impl Demands {
                 record.number(is_keyed_by_address.into());
                 record.number(is_internal.into());
                 record.number(agent_bit);
+                record.number(is_trusted.into());
+                if is_trusted {
+                    record.number(bit_of((&call.endpoint, &call.agent)));
+                }
             })?;
         }
         self.calls += 1;
         Ok(())
-    }
-
-    fn is_internal(&self, address: IpAddr) -> bool {
-        let address = address.to_canonical();
-        let is_private = match address {
-            IpAddr::V4(it) => it.is_private() || it.is_link_local(),
-            IpAddr::V6(it) => it.is_unique_local() || it.is_unicast_link_local(),
-        };
-        // The networks are sorted and disjoint.
-        let below = &self.proxies[..self.proxies.partition_point(|it| it.address <= address)];
-        is_private || address.is_loopback() || below.last().is_some_and(|it| it.contains(address))
     }
 
     pub(super) fn into_buckets(self, progress: Progress) -> io::Result<Buckets> {
@@ -129,6 +129,17 @@ impl Demands {
             bucket: Bucket::default(),
             rng: Rng::new(0),
         })
+    }
+}
+
+fn bit_of(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value) % 64
+}
+
+fn is_private(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(it) => it.is_private() || it.is_link_local() || it.is_loopback(),
+        IpAddr::V6(it) => it.is_unique_local() || it.is_unicast_link_local() || it.is_loopback(),
     }
 }
 
@@ -165,6 +176,10 @@ impl Bucket {
         self.keyed_by_address += record.number();
         self.internal += record.number();
         self.agent_bits |= 1 << record.number();
+        if record.number() != 0 {
+            self.trusted += 1;
+            self.trusted_bits |= 1 << record.number();
+        }
         // Reservoir sampling (Vitter, 1985).
         if self.samples.len() < SAMPLES_MAX {
             self.samples.push(position);

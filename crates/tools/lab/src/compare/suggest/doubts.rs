@@ -9,6 +9,7 @@ use limiter::{LOG_MAX, Plan, Rule};
 use super::demands::Bucket;
 use super::peak::{Kind, Shape};
 use super::report::CallerReport;
+use super::swarm::Swarm;
 use super::tally::Tally;
 use crate::compare::text::period;
 use crate::compare::trace::{NO_KEY, listed};
@@ -27,6 +28,8 @@ const AGENTS_OF_A_CROWD: u32 = 8;
 /// So few public addresses with so many calls suggest proxies, even in a log without user agents.
 const BALANCERS_MAX: u64 = 16;
 const BALANCED_CALLS_MIN: u64 = 1_000;
+/// A balancer's health checks have no more pairs of an endpoint and a user agent.
+const HEALTH_CHECK_KINDS_MAX: u32 = 2;
 const SMALL_BURST: &str = "with so small a burst, one page load can need more than a scraper; each \
                            figure needs both its `rate` and its `burst`, and a replay without \
                            `burst` ranks the callers by their rate";
@@ -60,6 +63,11 @@ pub(super) struct ProxySigns {
     keyed_by_address: u64,
     internal: u64,
     of_crowds: u64,
+    trusted: u64,
+    /// The part of `trusted` that is too varied for health checks.
+    trusted_and_varied: u64,
+    /// The callers, not the calls, that have a trusted address.
+    trusted_callers: u64,
 }
 
 impl ProxySigns {
@@ -70,6 +78,17 @@ impl ProxySigns {
         if bucket.agent_bits.count_ones() >= AGENTS_OF_A_CROWD {
             self.of_crowds += bucket.calls;
         }
+        self.trusted += bucket.trusted;
+        self.trusted_callers += u64::from(bucket.trusted > 0);
+        if bucket.trusted_bits.count_ones() > HEALTH_CHECK_KINDS_MAX {
+            self.trusted_and_varied += bucket.trusted;
+        }
+    }
+
+    /// The calls that trusted proxies seem to have passed on for others.
+    fn relayed(&self) -> u64 {
+        // A CDN has so many addresses that each may show only a few requests.
+        if self.trusted_callers > BALANCERS_MAX { self.trusted } else { self.trusted_and_varied }
     }
 
     fn are_nearly_all(&self, calls: u64) -> bool {
@@ -82,7 +101,11 @@ pub(super) fn of_limit(
     busiest: &[CallerReport],
     coverage: Coverage,
 ) -> Vec<String> {
-    let mut warnings = Vec::from_iter(of_proxies(tally));
+    let mut warnings = Vec::new();
+    if counts_by_address(tally) {
+        // The addresses of proxies say nothing about a swarm.
+        warnings.extend(of_proxies(tally).or_else(|| of_swarm(tally)));
+    }
     warnings.extend(of_length(tally.shape, coverage));
     warnings.extend(of_resolution(tally.shape, coverage));
     if !tally.is_shared() && tally.callers < FEW_CALLERS {
@@ -106,12 +129,20 @@ pub(super) fn of_limit(
     warnings
 }
 
-fn of_proxies(tally: &Tally<'_>) -> Option<String> {
+fn counts_by_address(tally: &Tally<'_>) -> bool {
     let signs = &tally.proxy_signs;
     let key = &tally.limit.key;
-    let is_key_an_address = key.contains("{key}") && signs.are_nearly_all(signs.keyed_by_address);
-    if !key.contains("{ip}") && !is_key_an_address {
-        return None;
+    key.contains("{ip}") || key.contains("{key}") && signs.are_nearly_all(signs.keyed_by_address)
+}
+
+fn of_proxies(tally: &Tally<'_>) -> Option<String> {
+    let signs = &tally.proxy_signs;
+    if signs.relayed() * 10 >= signs.calls {
+        return Some(format!(
+            "{} % of the calls count under addresses in `trusted_proxies`, and not under their \
+             callers; log the caller's address, or `X-Forwarded-For`",
+            signs.relayed() * 100 / signs.calls
+        ));
     }
     let origin = if tally.callers < FEW_CALLERS && signs.are_nearly_all(signs.internal) {
         "a few private or trusted addresses"
@@ -125,6 +156,24 @@ fn of_proxies(tally: &Tally<'_>) -> Option<String> {
     Some(format!(
         "nearly all calls come from {origin}, which may be proxies; log the caller's address, \
          or name its field, as in `--address x_forwarded_for`"
+    ))
+}
+
+fn of_swarm(tally: &Tally<'_>) -> Option<String> {
+    // Most honest callers fail a login only once or twice, so they should set that figure.
+    if tally.rule.counted_event().is_some() {
+        return None;
+    }
+    let figure = tally.sparing(990);
+    let Swarm { percent, regulars, calls_above, hits } = tally.swarm_signs.find(figure)?;
+    Some(format!(
+        "{percent} % of the callers made one or two calls, so {} hits {} of the {} who made more \
+         than {}; choose the rate by the listed callers, and stop a swarm of addresses with a \
+         shared limit, as in the cookbook's \"A site under AI crawlers\"",
+        tally.shape.describe(figure),
+        grouped(hits),
+        grouped(regulars),
+        grouped(calls_above)
     ))
 }
 

@@ -11,6 +11,7 @@
 //! | `tally.rs` | sums up the peaks of one limit |
 //! | `callers.rs` | looks up who the busiest callers are |
 //! | `doubts.rs` | warns of a trace that cannot answer the question |
+//! | `swarm.rs` | notices that one-time callers set the figures |
 //! | `report.rs`, `text.rs`, `chart.rs` | show the result as JSON, text and SVG |
 
 mod callers;
@@ -19,6 +20,7 @@ mod demands;
 mod doubts;
 mod peak;
 mod report;
+mod swarm;
 mod tally;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ use super::demands::Bucket;
 use super::doubts::ProxySigns;
 use super::peak::Shape;
 use super::report::{CallerReport, Candidate, Suggestion};
+use super::swarm::SwarmSigns;
 
 /// Peaks that differ by less than one part in this many share a point of the curve.
 const CURVE_STEPS: u64 = 50;
@@ -25,6 +26,7 @@ pub(super) struct Tally<'p> {
     busiest: BTreeMap<Reverse<Rank>, Vec<u64>>,
     listed_max: usize,
     pub(super) proxy_signs: ProxySigns,
+    pub(super) swarm_signs: SwarmSigns,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +54,7 @@ impl<'p> Tally<'p> {
             busiest: BTreeMap::new(),
             listed_max,
             proxy_signs: ProxySigns::default(),
+            swarm_signs: SwarmSigns::default(),
         }
     }
 
@@ -59,6 +62,7 @@ impl<'p> Tally<'p> {
         self.callers += 1;
         *self.callers_by_peak.entry(peak).or_default() += 1;
         self.proxy_signs.add(bucket);
+        self.swarm_signs.add(bucket.calls, peak);
         let rank = Rank { peak, calls: bucket.calls, hash: bucket.hash };
         self.busiest.insert(Reverse(rank), bucket.samples.clone());
         if self.busiest.len() > self.listed_max {

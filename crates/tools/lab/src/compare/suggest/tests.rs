@@ -178,6 +178,87 @@ fn warns_of_a_log_that_is_short_or_coarse_or_shows_proxies() {
     assert!(found.limits[0].warnings[0].contains("a handful of addresses"));
 }
 
+/// The warnings for a limit by address, where each item of `callers` has an address, its number of
+/// calls and its number of paths. The callers come one after the other.
+fn warnings_for(settings: &str, callers: impl Iterator<Item = (String, u64, u64)>) -> Vec<String> {
+    let mut log = String::from("time,ip,endpoint\n");
+    for (second, (address, calls, paths)) in (1..).zip(callers) {
+        log.extend((0..calls).map(|call| format!("{second},{address},GET /{}\n", call % paths)));
+    }
+    let file = format!("{settings}\nlimit = [{{ name = 'a', key = '{{ip}}', rate = '9/min' }}]");
+    let found = suggest(&file, &log);
+    let chart = suggestions_to_svg(&found);
+    let warnings = found.limits[0].warnings.clone();
+    assert_eq!(chart.matches("Warning: ").count(), warnings.len());
+    warnings
+}
+
+/// `count` callers in the /16 `network`.
+fn group(network: &str, count: u64, calls: u64, paths: u64) -> Vec<(String, u64, u64)> {
+    (0..count).map(|it| (format!("{network}.{}.{}", it / 256, it % 256), calls, paths)).collect()
+}
+
+/// Trusted addresses counted only below 100 callers, and from 90 % of the calls.
+#[test]
+fn warns_of_trusted_addresses_unless_they_only_check_health() {
+    for (proxies, calls, paths, is_warned) in [
+        (400, 2, 1, true),
+        (2, 100, 50, true),
+        (20, 1, 1, false),
+        (2, 2_000, 1, false),
+        (16, 100, 2, false),
+    ] {
+        let callers = [group("198.18", 200, 5, 5), group("198.19", proxies, calls, paths)].concat();
+        let warnings =
+            warnings_for("request.trusted_proxies = ['198.19.0.0/16']", callers.into_iter());
+        assert_eq!(warnings.len(), usize::from(is_warned), "{proxies}: {warnings:?}");
+        assert!(warnings.iter().all(|it| it.contains("in `trusted_proxies`")), "{warnings:?}");
+    }
+}
+
+/// A swarm made the first figure `1/min`, without a warning.
+#[test]
+fn warns_of_one_time_callers_that_set_the_figure_for_regular_ones() {
+    let swarm = [group("198.18", 4_000, 1, 1), group("198.19", 500, 2, 2)].concat();
+    let busier = [swarm.clone(), group("100.65", 90, 3, 3), group("100.66", 9, 6, 6)].concat();
+    for (swarm, calls, words) in [
+        (&swarm, 25, "so 2/min hits 40 of the 40 who made more than 4;"),
+        (&swarm, 6, "so 2/min hits 40 of the 40 who made more than 4;"),
+        (&busier, 25, "hits 40 of the 40 who made more than 8;"),
+    ] {
+        let callers = swarm.iter().cloned().chain(group("100.64", 40, calls, calls));
+        let warnings = warnings_for("", callers);
+        assert!(matches!(&warnings[..], [only] if only.contains(words)), "{warnings:?}");
+    }
+}
+
+#[test]
+fn honest_sites_get_no_warning() {
+    // The callers with `n` calls are as frequent as `1 / n^power`.
+    let thinning = |power: u32| -> Vec<_> {
+        let of_size = |n: u64| group(&format!("11.{n}"), 4_000 / n.pow(power), n, n);
+        (1..60).flat_map(of_size).collect()
+    };
+    for (site, callers) in [
+        ("most visitors call once", thinning(2)),
+        ("nearly all call once", thinning(3)),
+        (
+            "short links and a few scrapers",
+            [group("198.18", 4_000, 1, 1), group("198.19", 9, 90, 9)].concat(),
+        ),
+        (
+            "feed readers beside visitors",
+            [group("198.18", 2_000, 1, 1), group("198.19", 400, 9, 9)].concat(),
+        ),
+        ("two mobile carriers", [group("198.18", 300, 9, 9), group("198.19", 200, 5, 5)].concat()),
+        ("an internal API", group("10.4", 300, 12, 3)),
+    ] {
+        for settings in ["", "request.trusted_proxies = ['192.0.2.0/24']"] {
+            assert_eq!(warnings_for(settings, callers.iter().cloned()), [""; 0], "{site}");
+        }
+    }
+}
+
 #[test]
 fn a_bucket_with_too_many_calls_keeps_its_peak_and_its_usual_path() {
     let path = |number: u64| if number < 2_000 { "early" } else { "usual" };
