@@ -184,7 +184,8 @@ fn throttled_members_deny_first_logins_unless_the_limit_has_an_overdraft() {
     let run = |settings: &str, code| {
         let limit = format!("[[limit]]\nname = 'login'\nrate = '2/15m'\n{settings}");
         fs::write(folder.path().join("cluster.toml"), limit).expect("a writable folder");
-        report(folder.path(), "--throttle --members 8 --trace log.csv", code)
+        // Unconnected nodes would meet the default threshold, so it gives no verdict here.
+        report(folder.path(), "--throttle --members 8 --trace log.csv --max-overshoot 6", code)
     };
     let balanced = run("", 1);
     assert_eq!(balanced["cluster"]["is_throttled"], true);

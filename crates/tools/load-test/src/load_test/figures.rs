@@ -21,9 +21,6 @@ pub(super) struct RuleFigures {
     pub(super) lasting_overshoot: Option<f64>,
     /// The overshoot of the same checks on nodes that share nothing, if several nodes got load.
     pub(super) unconnected_overshoot: Option<f64>,
-    /// The lasting overshoot that their admissions and waits would reveal.
-    #[serde(skip)]
-    pub(super) unconnected_lasting: Option<f64>,
     pub(super) honest_checks: u64,
     pub(super) honest_denied: u64,
     /// The key that lost the largest part of its honest checks, if any lost [`KEY_DENIALS_MIN`].

@@ -41,7 +41,6 @@ struct ExactDecision {
     /// The numbers of the rules that deny it, including shadow ones.
     deniers: Vec<u16>,
     is_admitted: bool,
-    wait_ns: u64,
 }
 
 /// A rule's number and the hash of a bucket.
@@ -270,7 +269,7 @@ impl<'r> Judge<'r> {
         [figures.p50_ms, figures.p99_ms] = quantiles_ms(&mut latencies.concat(), [50, 99]);
         figures.lasting_overshoot = self.lasting_overshoot(&quota, rule, excused);
         if self.recording.cluster.loaded.len() > 1 {
-            self.measure_unconnected(&quota, rule, &mut figures);
+            figures.unconnected_overshoot = self.unconnected_overshoot(&quota, rule);
         }
         figures.lockout = self.lockout_figures(rule, excused);
         figures
@@ -301,33 +300,15 @@ impl<'r> Judge<'r> {
         (most > 0.0 || !may_be_hidden).then_some(most)
     }
 
-    fn measure_unconnected(
-        &self,
-        quota: &ExactQuota<'_>,
-        rule: TestedRule<'_>,
-        figures: &mut RuleFigures,
-    ) {
-        let lasting = LastingJudge::new(rule, self.recording);
-        let offer = |check: &(usize, u64)| {
-            let decision = &self.sent[check.0].unconnected;
-            if decision.deniers.contains(&rule.number()) {
-                return Offer::of_wait(rule, self.decided(quota, *check)?, decision.wait_ns);
-            }
-            self.admitted_unconnected(quota, rule, *check).map(Offer::of_admission)
-        };
-        let raise =
-            |most: &mut Option<f64>, units: f64| *most = Some(most.unwrap_or(0.0).max(units));
-        for (_, checks) in self.buckets_of(rule).filter(|((_, hash), _)| hash.is_some()) {
-            let admitted =
-                checks.iter().filter_map(|it| self.admitted_unconnected(quota, rule, *it));
-            let admitted: Vec<_> = admitted.collect();
-            raise(&mut figures.unconnected_overshoot, quota.overshoot(&admitted));
-            if let Some(lasting) = &lasting {
-                let offers = checks.iter().filter_map(offer);
-                let units = lasting.overshoot(&admitted, offers, &StalledTimes::default());
-                raise(&mut figures.unconnected_lasting, units);
-            }
-        }
+    /// `None` means that `rule` has no bucket.
+    fn unconnected_overshoot(&self, quota: &ExactQuota<'_>, rule: TestedRule<'_>) -> Option<f64> {
+        let overshoots =
+            self.buckets_of(rule).filter(|((_, hash), _)| hash.is_some()).map(|(_, checks)| {
+                let admitted =
+                    checks.iter().filter_map(|it| self.admitted_unconnected(quota, rule, *it));
+                quota.overshoot(&Vec::from_iter(admitted))
+            });
+        overshoots.reduce(f64::max)
     }
 
     fn lockout_figures(
@@ -395,7 +376,6 @@ fn decide_exactly(
     ExactDecision {
         deniers: met.iter().map(|it| it.rule_number).filter(denies).collect(),
         is_admitted: decision.verdict.allowed,
-        wait_ns: decision.verdict.retry_after.to_ns(),
     }
 }
 

@@ -27,20 +27,6 @@ pub(super) struct Offer {
 }
 
 impl Offer {
-    pub(super) fn of_admission(decision: DecisionInterval) -> Self {
-        Self { decision, wait_ns: 0 }
-    }
-
-    /// What a denial by `rule` for its limit says about the bucket, if anything.
-    pub(super) fn of_wait(
-        rule: TestedRule<'_>,
-        decision: DecisionInterval,
-        wait_ns: u64,
-    ) -> Option<Self> {
-        let can_fit = (1..=capacity(rule.quota())).contains(&decision.units);
-        (can_fit && rule.repays_debt()).then_some(Self { decision, wait_ns })
-    }
-
     /// What `answer` says about the bucket of `rule`, if anything.
     pub(super) fn of_answer(
         rule: TestedRule<'_>,
@@ -52,10 +38,11 @@ impl Offer {
             return None;
         }
         if answer.admits(rule) {
-            return Some(Self::of_admission(decision));
+            return Some(Self { decision, wait_ns: 0 });
         }
         let awaits_refill = answer.blames(rule) == Some(Reason::Limit.as_str());
-        Self::of_wait(rule, decision, answer.retry_after_ns.filter(|_| awaits_refill)?)
+        let wait_ns = answer.retry_after_ns.filter(|_| awaits_refill && rule.repays_debt())?;
+        Some(Self { decision, wait_ns })
     }
 }
 

@@ -10,11 +10,12 @@
 //! | send them, and record the answers | `play.rs`, `recording.rs` |
 //! | notice when the machine does not keep up | `watch.rs`, `stalls.rs` |
 //! | compare the answers with an exact limiter | `judge.rs`, `lasting.rs`, `blocks.rs`, `figures.rs` |
-//! | apply the thresholds, and advise | `promise.rs`, `verdict.rs`, `advice.rs` |
+//! | apply the thresholds, and advise | `promise.rs`, `baseline.rs`, `verdict.rs`, `advice.rs` |
 //! | present the result | `text.rs`, `html.rs` |
 
 mod advice;
 mod attacks;
+mod baseline;
 mod blocks;
 mod caps;
 mod customers;

@@ -48,15 +48,19 @@ impl Verdict {
     /// What follows the word of the outcome.
     pub(super) fn summary(&self) -> String {
         let failed: Vec<_> = self.limits.iter().filter(|it| it.verdict == Outcome::Fails).collect();
-        let tested = self.limits.len();
-        let limits = count(tested + self.untested.len(), "limit");
+        let limits = count(self.limits.len() + self.untested.len(), "limit");
+        let held = match self.limits.iter().filter(|it| it.verdict == Outcome::Holds).count() {
+            // Only a user's own threshold lets a run pass without a tested limit.
+            0 => "no figure is above your thresholds".into(),
+            held => format!("{held} of {limits} held"),
+        };
         let TestedCluster { members, loaded, file_members, .. } = &self.cluster;
         let all_members = file_members.unwrap_or(members.len());
         let summary = match (self.outcome, &failed[..]) {
             (Outcome::Inconclusive, _) => "this run cannot tell whether the limits hold".into(),
             (Outcome::Holds, _) => match &self.caveats()[..] {
-                [] => format!("{tested} of {limits} held"),
-                caveats => format!("{tested} of {limits} held, but {}", caveats.join(", and ")),
+                [] => held,
+                caveats => format!("{held}, but {}", caveats.join(", and ")),
             },
             (Outcome::Fails, []) => "the nodes are not one cluster".into(),
             (Outcome::Fails, _) => format!("{} of {limits} did not hold", failed.len()),
@@ -89,7 +93,7 @@ impl Verdict {
         if untested > 0 {
             caveats.push(format!("{} went untested", count(untested, "lockout")));
         }
-        let lenient = self.name_limits(RuleVerdict::passes_unconnected);
+        let lenient = self.name_limits(|it| it.not_shown.is_some() && !it.is_unreached());
         caveats.extend(lenient.map(|limits| format!("unconnected nodes would pass {limits} too")));
         caveats
     }
@@ -258,6 +262,7 @@ impl RuleVerdict {
             let text = format!("unconnected nodes would overshoot by {}", self.amount(units));
             finding("baseline", false, text, None)
         }));
+        findings.extend(self.not_shown.clone().map(|why| finding("not shown", false, why, None)));
         findings
     }
 

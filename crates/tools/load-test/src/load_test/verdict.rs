@@ -6,6 +6,7 @@ use limiter::WhenIsolated;
 use serde::Serialize;
 
 use super::advice::{self, ON_STALLS};
+use super::baseline;
 use super::blocks::{LOCKOUT_THRESHOLDS, LockoutThresholds};
 use super::figures::RuleFigures;
 use super::judge::Judge;
@@ -39,8 +40,6 @@ const LATE_PERCENT_MAX: f64 = 5.0;
 const LATE_NS: u64 = 50 * NS_PER_MS;
 /// The same for checks without a decision, apart from those of a node that a fault has stopped.
 const UNANSWERED_PERCENT_MAX: f64 = 1.0;
-/// A run of this many sync intervals shows any overshoot that lasts, so a longer one cannot help.
-const SYNC_INTERVALS_MIN: u64 = 10;
 
 /// The bounds that the user has set. `None` selects the default.
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,7 +71,7 @@ pub enum Outcome {
     Holds,
     /// A figure exceeds its threshold, or the nodes are not one cluster.
     Fails,
-    /// The run says nothing about the limits.
+    /// The run cannot tell.
     Inconclusive,
 }
 
@@ -124,6 +123,8 @@ pub(super) struct RuleVerdict {
     /// The figures that exceed their thresholds.
     pub(super) exceeded: Vec<Measure>,
     pub(super) advice: Vec<String>,
+    /// Why the run has not tested its overshoot, and what to do.
+    pub(super) not_shown: Option<String>,
     /// `None` for a shadow limit in a cluster. No check waits for it, so nothing bounds it.
     pub(super) promised: Option<Promise>,
     pub(super) thresholds: AppliedThresholds,
@@ -186,17 +187,8 @@ impl Verdict {
         problems.extend(
             limits.is_empty().then(|| "no request that matches a limit got a decision".into()),
         );
-        if problems.is_empty()
-            && limits.iter().all(|it| it.is_unreached() && it.exceeded.is_empty())
-        {
-            problems.push(
-                "no key reached a limit, so no overshoot was tested; remove stricter limits on the \
-                 same key from a copy of the file, or raise --rate or --duration"
-                    .into(),
-            );
-        }
         if problems.is_empty() {
-            problems.extend(too_short(recording, &limits));
+            problems.extend(baseline::nothing_shown(&limits, thresholds));
         }
         let is_whole = recording.cluster.is_one_cluster;
         let outcome = if !is_whole || limits.iter().any(|it| it.verdict == Outcome::Fails) {
@@ -279,15 +271,6 @@ impl RunFigures {
 }
 
 impl RuleVerdict {
-    /// Whether a key has reached it, and nodes that share nothing would still meet its thresholds.
-    pub(super) fn passes_unconnected(&self) -> bool {
-        let Self { figures, thresholds, .. } = self;
-        let overshoot = figures.unconnected_overshoot.zip(thresholds.overshoot);
-        !self.is_unreached()
-            && overshoot.is_some_and(|(units, most)| units <= most)
-            && !thresholds.lasts(figures.unconnected_lasting)
-    }
-
     /// Why it has no verdict, although the run as a whole went well.
     fn doubt(&self, run: &RunFigures) -> Option<String> {
         let name = &self.name;
@@ -304,27 +287,16 @@ impl RuleVerdict {
                 "this machine sent checks so unevenly that honest callers exceeded `{name}`; \
                  {ON_STALLS}"
             ))
-        } else {
+        } else if is_crowded_out(&self.figures) {
             Some(format!(
                 "other limits left `{name}` no honest check, so its denials are untested; choose \
                  limits with --limit, or raise --duration"
             ))
+        } else {
+            // It has only `not_shown`, which leaves the other limits their verdict.
+            None
         }
     }
-}
-
-/// Says so if the run ended before any limit could show that the members share their usage.
-fn too_short(recording: &Recording, limits: &[RuleVerdict]) -> Option<String> {
-    let needed_ms = recording.cluster.sync_interval_ms.saturating_mul(SYNC_INTERVALS_MIN);
-    if recording.length_ns / NS_PER_MS >= needed_ms {
-        return None;
-    }
-    let mut reached = limits.iter().filter(|it| it.figures.keys_above.keys > 0 && !it.shadow);
-    let is_expected = reached.clone().any(|it| it.thresholds.lasting_overshoot.is_some());
-    let problem = "unconnected nodes would pass this run too; raise --duration to ten times \
-                   `sync_interval` or more";
-    (is_expected && reached.all(|it| it.exceeded.is_empty() && it.passes_unconnected()))
-        .then(|| problem.into())
 }
 
 /// Says so if long stalls took enough of the run to hide a failure. One outside of them still counts.
@@ -337,6 +309,10 @@ fn long_stalls(recording: &Recording) -> Option<String> {
     })
 }
 
+fn is_crowded_out(figures: &RuleFigures) -> bool {
+    figures.honest_checks == 0 && figures.crowded_out > 0
+}
+
 fn is_spoiled(figures: &RuleFigures) -> bool {
     percent(figures.spoiled, (figures.spoiled + figures.honest_checks).max(1)) > LATE_PERCENT_MAX
 }
@@ -346,7 +322,10 @@ impl AppliedThresholds {
         let lockout = figures.lockout.zip(self.lockout);
         match measure {
             Measure::Overshoot => self.overshoot.is_some_and(|most| figures.overshoot > most),
-            Measure::LastingOvershoot => self.lasts(figures.lasting_overshoot),
+            Measure::LastingOvershoot => {
+                let lasting = figures.lasting_overshoot.zip(self.lasting_overshoot);
+                lasting.is_some_and(|(units, most)| units > most)
+            }
             Measure::Denied => self.denies_too_many(figures) || self.starves_a_key(figures),
             Measure::Latency => self.p99_ms.is_some_and(|most| figures.p99_ms > most),
             Measure::MissedBlocks => lockout.is_some_and(|(it, most)| it.missed > most.missed),
@@ -354,10 +333,6 @@ impl AppliedThresholds {
                 lockout.is_some_and(|(it, most)| it.honest_keys_blocked > most.honest_keys_blocked)
             }
         }
-    }
-
-    fn lasts(&self, lasting_overshoot: Option<f64>) -> bool {
-        lasting_overshoot.zip(self.lasting_overshoot).is_some_and(|(units, most)| units > most)
     }
 
     pub(super) fn denies_too_many(&self, figures: &RuleFigures) -> bool {
@@ -421,7 +396,14 @@ impl Context<'_> {
             !self.is_in_doubt
                 && thresholds.is_exceeded(*measure, &self.judge.figures(rule, &excused))
         };
-        let is_crowded_out = figures.honest_checks == 0 && figures.crowded_out > 0;
+        let not_shown = baseline::why_not_shown(
+            self.recording,
+            rule,
+            &figures,
+            thresholds.overshoot,
+            self.thresholds,
+        );
+        let is_tested = not_shown.is_none() && !is_crowded_out(&figures) && !is_spoiled(&figures);
         let advise = |measure: &Measure| match measure {
             Measure::Overshoot => advice::on_overshoot(self.recording, rule).into(),
             Measure::LastingOvershoot => advice::ON_LASTING_OVERSHOOT.into(),
@@ -437,11 +419,12 @@ impl Context<'_> {
             burst,
             shadow: rule.limit.shadow,
             verdict: match exceeded[..] {
-                [] if !is_crowded_out && !is_spoiled(&figures) => Outcome::Holds,
+                [] if is_tested => Outcome::Holds,
                 _ if exceeded.iter().any(is_certain) => Outcome::Fails,
                 _ => Outcome::Inconclusive,
             },
             advice: exceeded.iter().map(advise).collect(),
+            not_shown,
             exceeded,
             promised,
             thresholds,

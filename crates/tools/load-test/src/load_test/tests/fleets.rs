@@ -82,7 +82,10 @@ fn a_report_says_that_only_one_running_node_got_load() {
     let limits = Limits::parse(LOCAL).unwrap();
     let planned = TestPlan::draw(&limits, &nodes(&["a"], 1 << 20), &options(&[])).unwrap();
     let text = judged(&answered(planned.recording, LOCAL, 1)).to_string();
-    assert!(text.contains("on only 1 of 3 members\n") && text.contains("--nodes"), "{text}");
+    assert!(
+        text.starts_with("INCONCLUSIVE") && text.contains("only one member got load"),
+        "{text}"
+    );
 }
 
 #[test]

@@ -115,7 +115,7 @@ fn unconnected_nodes_fail_every_algorithm_whatever_its_overdraft() {
     ] {
         let limit = format!("[[limit]]\nname = 'a'\noverdraft = 20\n{quota}");
         let one = judged(&answered(planned(&limit), &limit, 1));
-        assert_eq!(one.summary(), "1 of 1 limit held", "{one}");
+        assert_eq!(one.limits[0].exceeded, [], "{one}");
         let five = judged(&answered(planned(&limit), &limit, 5));
         assert!(five.limits[0].exceeded.contains(&Measure::LastingOvershoot), "{five}");
         let predicted = one.limits[0].figures.unconnected_overshoot;
@@ -126,19 +126,19 @@ fn unconnected_nodes_fail_every_algorithm_whatever_its_overdraft() {
 #[test]
 fn late_usage_fails_unless_the_interval_an_outage_or_a_stall_explains_it() {
     let late = replicated(planned(&LATE.replace("/min", "/h")), Members::Sound, 1_100);
-    let outcome = |change: fn(&mut Recording)| {
+    let exceeded = |change: fn(&mut Recording)| {
         let mut recording = late.clone();
         change(&mut recording);
-        judged(&recording).outcome
+        judged(&recording).limits.remove(0).exceeded
     };
-    assert_eq!(outcome(|_| {}), Outcome::Fails);
-    assert_eq!(outcome(|it| it.cluster.sync_interval_ms = 500), Outcome::Holds);
-    assert_eq!(outcome(|it| it.cluster.round_trip_us = Some(300_000)), Outcome::Holds);
+    assert_eq!(judged(&late).outcome, Outcome::Fails);
+    assert_eq!(exceeded(|it| it.cluster.sync_interval_ms = 500), []);
+    assert_eq!(exceeded(|it| it.cluster.round_trip_us = Some(300_000)), []);
     let cut = |it: &mut Recording| {
         let fault = Fault { kind: FaultKind::Partition, node: "a".into(), from_ms: 0, to_ms: 900 };
         it.cluster.faults.push(fault);
     };
-    assert_eq!(outcome(cut), Outcome::Holds);
+    assert_eq!(exceeded(cut), []);
     for (lost_ms, outcome) in [(40, Outcome::Fails), (60, Outcome::Inconclusive)] {
         let stalls = (0..6).map(|second| stall(1_000 * second, lost_ms)).collect();
         assert_eq!(judged(&Recording { stalls, ..late.clone() }).outcome, outcome);
@@ -152,7 +152,7 @@ fn a_run_that_unconnected_nodes_would_pass_has_no_verdict() {
     recording.cluster.sync_interval_ms = 3_000;
     let verdict = judged(&recording);
     assert_eq!(verdict.outcome, Outcome::Inconclusive, "{verdict}");
-    assert!(verdict.problems[0].contains("raise --duration"), "{verdict}");
+    assert!(verdict.problems[0].contains("unconnected nodes"), "{verdict}");
 }
 
 #[test]
@@ -162,8 +162,8 @@ fn an_own_bound_and_an_old_recording_are_judged_by_the_overshoot_alone() {
     let own = Thresholds { overshoot: Some(OvershootBound::Units(400)), ..Thresholds::default() };
     let old = Recording { judges_lasting: false, ..unconnected.clone() };
     for verdict in [Verdict::of(&unconnected, &own).unwrap(), judged(&old)] {
-        assert_eq!(verdict.outcome, Outcome::Holds, "{verdict}");
-        assert!(verdict.summary().ends_with("unconnected nodes would pass `a` too"), "{verdict}");
+        let limit = &verdict.limits[0];
+        assert!(limit.exceeded.is_empty() && limit.not_shown.is_some(), "{verdict}");
     }
 }
 
@@ -219,23 +219,23 @@ fn a_split_cluster_does_not_show_that_nothing_lasts() {
 }
 
 #[test]
-fn a_limit_that_forgets_usage_before_it_settles_can_hold() {
+fn a_limit_that_forgets_usage_before_it_settles_is_not_shown_to_hold() {
     let limit =
         "[[limit]]\nname = 'a'\nalgorithm = 'sliding-log'\nlimit = '5 per 1s'\noverdraft = 5";
     let mut recording = answered(planned(limit), limit, 1);
     recording.cluster.sync_interval_ms = 500;
-    let summary = judged(&recording).summary();
-    assert_eq!(summary, "1 of 1 limit held, but unconnected nodes would pass `a` too");
+    let verdict = judged(&recording);
+    assert_eq!(verdict.outcome, Outcome::Inconclusive, "{verdict}");
+    assert!(verdict.to_string().contains("the price of `overdraft`"), "{verdict}");
 }
 
 #[test]
-fn the_baseline_counts_the_waits_of_unconnected_nodes() {
+fn the_waits_of_unconnected_nodes_fail_them_even_in_a_short_run() {
     let limit = LATE.replace("/min", "/h");
-    for (limiters, outcome) in [(1, Outcome::Holds), (5, Outcome::Fails)] {
+    for (limiters, outcome) in [(1, Outcome::Inconclusive), (5, Outcome::Fails)] {
         let mut recording = answered(planned(&limit), &limit, limiters);
         recording.cluster.sync_interval_ms = 2_000;
-        let verdict = judged(&recording);
-        assert!(verdict.outcome == outcome && !verdict.limits[0].passes_unconnected(), "{verdict}");
+        assert_eq!(judged(&recording).outcome, outcome);
     }
 }
 
