@@ -141,6 +141,16 @@ fn logs_are_replayed_with_their_values() {
 }
 
 #[test]
+fn limits_are_fitted_as_they_were() {
+    assert_run("commands/fitting.toml");
+}
+
+#[test]
+fn lists_are_read_and_shown_as_they_were() {
+    assert_run("commands/lists.toml");
+}
+
+#[test]
 fn addresses_and_blocks_are_reached_as_they_were() {
     assert_run("commands/addresses.toml");
 }

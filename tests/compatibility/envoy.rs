@@ -182,7 +182,7 @@ const ASK: &str = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit"
 const KUADRANT: &str = "/kuadrant.service.ratelimit.v1.RateLimitService";
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 /// A message has five bytes before it.
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 impl Call {
     /// Asks over a connection of its own and gives what Envoy reads.
@@ -260,7 +260,7 @@ impl Call {
     }
 }
 
-fn status_of(headers: &HeaderMap) -> Option<i32> {
+pub(crate) fn status_of(headers: &HeaderMap) -> Option<i32> {
     headers.get("grpc-status")?.to_str().ok()?.parse().ok()
 }
 

@@ -6,6 +6,7 @@ mod audit;
 mod cluster;
 mod commands;
 mod envoy;
+mod ext_proc;
 mod frames;
 mod handover;
 mod http;

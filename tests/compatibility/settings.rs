@@ -147,6 +147,11 @@ fn the_settings_of_0_6_0_have_the_defaults_that_they_had() {
     assert_defaults("settings/defaults-0.6.0.toml");
 }
 
+#[test]
+fn the_settings_of_0_7_0_have_the_defaults_that_they_had() {
+    assert_defaults("settings/defaults-0.7.0.toml");
+}
+
 #[track_caller]
 fn assert_defaults(file: &str) {
     /// The name of the default socket, by which the node is found.

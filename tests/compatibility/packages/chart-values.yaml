@@ -1,4 +1,4 @@
-# Every value of the charts up to release 0.6.0, with its default.
+# Every value of the charts up to release 0.7.0, with its default.
 nameOverride: ""
 fullnameOverride: ""
 image:

@@ -56,3 +56,11 @@ async fn a_program_of_0_6_0_reads_the_load_of_replication() {
     assert_eq!(status.cluster.counts.deltas_expired, 0_u64);
     assert_eq!(status.transport.retried, 0_u64);
 }
+
+#[tokio::test]
+async fn a_program_of_0_7_0_reads_whether_the_cluster_is_saturated() {
+    let _promise = Promises::new(LOSS);
+    let fleet = MemberFleet::new(&["a"]);
+    let status = fleet.start_all().await[0].status_now().await;
+    let _depends_on_the_machine: bool = status.cluster.is_saturated;
+}

@@ -1,5 +1,6 @@
 //! The calls in a release's `scenario.toml`, which also explains each list.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -57,15 +58,22 @@ impl Call {
 
     /// Sends the request with `id` in place of `{id}`. A check gets the longest wait.
     pub(super) fn send(&self, node: &Node, id: &str) -> HttpConnection {
+        let mut connection = node.connection();
+        connection.send(&self.to_bytes(id)).expect("the node listens");
+        connection
+    }
+
+    fn to_bytes(&self, id: &str) -> Vec<u8> {
+        let target = format!("/v1/{}", self.route);
+        if self.route == "request" {
+            let headers: BTreeMap<&str, &str> = serde_json::from_str(&self.body).expect("headers");
+            return request_bytes("GET", &target, &Vec::from_iter(headers), b"");
+        }
         let mut body: Value = serde_json::from_str(&self.body.replace("{id}", id)).expect("JSON");
         if matches!(&*self.route, "check" | "reserve") {
             body["max_wait_ms"] = 1_000.into();
         }
-        let target = format!("/v1/{}", self.route);
-        let request = request_bytes("POST", &target, &[], body.to_string().as_bytes());
-        let mut connection = node.connection();
-        connection.send(&request).expect("the node listens");
-        connection
+        request_bytes("POST", &target, &[], body.to_string().as_bytes())
     }
 
     pub(crate) fn ask(&self, node: &Node, id: &str) -> Value {
