@@ -75,6 +75,8 @@ pub use check::service_limits::ServiceLimit;
 #[doc(hidden)]
 pub use check::why::AppliedRule;
 pub use check::why::{Applied, Counted, LimitWhy, Why};
+#[doc(hidden)]
+pub use check::why_ban::MatchedBan;
 pub use check::{Answer, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, NEAR_LIMIT_PERCENT, RuleCounts};
 pub use limiter::{Limiter, PlanDigests, Usage};
@@ -94,6 +96,8 @@ pub use model::{
 };
 pub use model::{PATTERN_BYTES_MAX, PATTERNS_MAX};
 pub use operator::{Banned, Overridden};
+#[doc(hidden)]
+pub use plan::NetworkTie;
 pub use plan::{
     CONSIDERED_MAX, CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, Consideration,
     Considered, CustomerError, CustomerPlan, CustomerPlanId, CustomerTable, CustomerTableBuilder,

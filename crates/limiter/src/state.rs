@@ -14,7 +14,7 @@ use crate::history::SharedHistory;
 use crate::ledger::Ledger;
 use crate::model::{BucketId, Freshness, Request, StorePart, View, WhenFull, Witness, part_of};
 use crate::plan::{
-    ActivePlan, Bans, BucketHasher, CustomerTable, Listing, Names, OpaqueAddress, Plan,
+    ActivePlan, Bans, BucketHasher, CustomerTable, ListedBy, Listing, Names, OpaqueAddress, Plan,
     ReplaceError, Replaced,
 };
 use crate::reactions::Reactions;
@@ -236,6 +236,18 @@ impl LimiterState {
             plan.lists.as_deref(),
             self.hasher.digester(),
         )
+    }
+
+    /// See [`Listing::find_entry`]. An address that cannot be read is in no list.
+    pub(crate) fn listed_by(
+        &self,
+        now_ns: u64,
+        plan: &Plan,
+        request: &Request<'_>,
+    ) -> Option<(Listing, ListedBy)> {
+        let bans = self.bans.load();
+        let digester = self.hasher.digester();
+        Listing::find_entry(now_ns, request, &bans, plan.lists.as_deref(), digester).ok()?
     }
 
     #[inline]

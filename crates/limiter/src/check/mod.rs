@@ -27,6 +27,7 @@ pub(crate) mod ticket;
 mod together;
 pub(crate) mod verdicts;
 pub(crate) mod why;
+pub(crate) mod why_ban;
 pub(crate) mod why_readings;
 
 pub use ticket::{Answer, Ticket};

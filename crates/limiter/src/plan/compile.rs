@@ -42,10 +42,29 @@ impl std::fmt::Display for PlanError {
 
 impl std::error::Error for PlanError {}
 
-pub(super) fn compile(limits: &[Limit]) -> Result<(Vec<Rule>, Matcher), PlanError> {
+/// A network that two equally specific overrides of one limit both list.
+#[derive(Clone, Copy, Debug)]
+pub struct NetworkTie {
+    /// The index of the limit.
+    pub limit: usize,
+    /// The index of the override that comes first.
+    pub earlier: usize,
+    /// The index of the other override.
+    pub later: usize,
+    /// The network.
+    pub network: Network,
+}
+
+/// Says whether the earlier override may decide a tie. Otherwise the tie is an error.
+pub(super) type AcceptsTie<'a> = &'a mut dyn FnMut(NetworkTie) -> bool;
+
+pub(super) fn compile(
+    limits: &[Limit],
+    accepts_tie: AcceptsTie<'_>,
+) -> Result<(Vec<Rule>, Matcher), PlanError> {
     let mut compiler = Compiler::default();
     for (index, limit) in limits.iter().enumerate() {
-        compiler.add_limit(index, limit)?;
+        compiler.add_limit(index, limit, accepts_tie)?;
     }
     Ok((compiler.rules, Matcher::new(compiler.conditions, compiler.patterns, compiler.values)))
 }
@@ -69,7 +88,12 @@ struct Compiler {
 }
 
 impl Compiler {
-    fn add_limit(&mut self, index: usize, limit: &Limit) -> Result<(), PlanError> {
+    fn add_limit(
+        &mut self,
+        index: usize,
+        limit: &Limit,
+        accepts_tie: AcceptsTie<'_>,
+    ) -> Result<(), PlanError> {
         let at = RuleAt { limit: index, override_index: None };
         let refuse = |message| PlanError { at, with: None, message };
         check_name(&limit.name).map_err(refuse)?;
@@ -96,19 +120,26 @@ impl Compiler {
             let refuse = |message| PlanError { at, with: None, message };
             let own = self.conditions(index, &over.selector, &template).map_err(refuse)?;
             let name = format!("{}/{}", limit.name, override_name(over).map_err(refuse)?);
-            let merged = self.merge(&own, &base).map_err(refuse)?;
+            let mut merged = self.merge(&own, &base).map_err(refuse)?;
             // It does not matter which of two exemptions decides, or which of two denials.
             let is_uncounted = matches!(over.quota, Quota::Unlimited | Quota::Deny);
             let agrees = |other: usize| is_uncounted && limit.overrides[other].quota == over.quota;
-            if let Some(other) = ties.find(self, &own, agrees) {
-                let with = Some(RuleAt { limit: index, override_index: Some(other) });
-                let shared = shared_network(&ties.seen[other], &own);
-                let message = format!(
-                    "two overrides could decide the same request{} and neither is more specific; \
-                     change what one of them matches",
-                    shared.map(|network| format!(" from `{network}`")).unwrap_or_default()
-                );
-                return Err(PlanError { at, with, message });
+            for earlier in ties.find(self, &own, agrees) {
+                let accepts = |network| {
+                    accepts_tie(NetworkTie {
+                        limit: index,
+                        earlier,
+                        later: override_index,
+                        network,
+                    })
+                };
+                let with = Some(RuleAt { limit: index, override_index: Some(earlier) });
+                check_tie(&ties.seen[earlier], &own, accepts).map_err(|message| PlanError {
+                    at,
+                    with,
+                    message,
+                })?;
+                merged.is_tied = true;
             }
             ties.add(own);
             let allowance = Allowance::new(&over.quota, limit.accuracy).map_err(refuse)?;
@@ -192,6 +223,7 @@ impl Compiler {
             endpoints: (!endpoints.is_empty()).then(|| Arc::new(endpoints)),
             limit_endpoints: None,
             values,
+            is_tied: false,
         })
     }
 
@@ -251,18 +283,19 @@ struct TieDetector {
 }
 
 impl TieDetector {
+    /// The earlier overrides with which `own` ties, in their order.
     fn find(
         &self,
         compiler: &Compiler,
         own: &Conditions,
         agrees: impl Fn(usize) -> bool,
-    ) -> Option<usize> {
+    ) -> Vec<usize> {
         let is_tie = |other: &usize| {
             let seen = &self.seen[*other];
             seen.rank == own.rank && !agrees(*other) && compiler.overlap(seen, own)
         };
         let sharing = Self::subjects(own).into_iter().filter_map(|it| self.by_subject.get(&it));
-        sharing.flatten().copied().collect::<BTreeSet<_>>().into_iter().find(is_tie)
+        sharing.flatten().copied().collect::<BTreeSet<_>>().into_iter().filter(is_tie).collect()
     }
 
     fn add(&mut self, own: Conditions) {
@@ -285,9 +318,28 @@ impl TieDetector {
     }
 }
 
-fn shared_network(one: &Conditions, other: &Conditions) -> Option<Network> {
-    let others = other.networks.as_ref()?.entries();
-    one.networks.as_ref()?.entries().keys().copied().filter(|it| others.contains_key(it)).min()
+/// Refuses two tied overrides, unless they share networks and the caller `accepts` each of those.
+fn check_tie(
+    one: &Conditions,
+    other: &Conditions,
+    mut accepts: impl FnMut(Network) -> bool,
+) -> Result<(), String> {
+    let describe = |origin: &str| {
+        format!(
+            "two overrides could decide the same request{origin} and neither is more specific; \
+             change what one of them matches"
+        )
+    };
+    let (Some(one), Some(other)) = (&one.networks, &other.networks) else {
+        return Err(describe(""));
+    };
+    let shared = one.entries().keys().copied().filter(|it| other.entries().contains_key(it));
+    for network in shared.collect::<BTreeSet<_>>() {
+        if !accepts(network) {
+            return Err(describe(&format!(" from `{network}`")));
+        }
+    }
+    Ok(())
 }
 
 fn attributes(selector: &Selector) -> Result<Vec<(String, Vec<u8>)>, String> {

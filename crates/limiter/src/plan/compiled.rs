@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::compile::{PlanError, compile, unmatched_rule};
+use super::compile::{NetworkTie, PlanError, compile, unmatched_rule};
 use super::customers::{CustomerTable, Customers};
 use super::identity::BucketHasher;
 use super::lists::CompiledLists;
@@ -59,7 +59,20 @@ impl Plan {
     /// Reports the first rejected rule: an invalid name, pattern, template or rate, two overrides
     /// that could tie, an override that can never match, or too many rules.
     pub fn compile(limits: Vec<Limit>, unmatched: Unmatched) -> Result<Self, PlanError> {
-        let (rules, matcher) = compile(&limits)?;
+        Self::compile_with_ties(limits, unmatched, &mut |_| false)
+    }
+
+    /// Like [`Self::compile`], but the earlier override decides each tie that the caller `accepts`.
+    ///
+    /// # Errors
+    /// As [`Self::compile`].
+    #[doc(hidden)]
+    pub fn compile_with_ties(
+        limits: Vec<Limit>,
+        unmatched: Unmatched,
+        accepts: &mut dyn FnMut(NetworkTie) -> bool,
+    ) -> Result<Self, PlanError> {
+        let (rules, matcher) = compile(&limits, accepts)?;
         let by_number = (0..rules.len()).map(|at| RuleIndex::try_from(at).ok()).collect();
         let by_name = limits.iter().enumerate().map(|(at, it)| (it.name.clone(), at)).collect();
         Ok(Self {
@@ -333,6 +346,12 @@ impl Plan {
     #[doc(hidden)]
     pub fn precedence(&self, at: RuleAt) -> Precedence {
         self.matcher.precedence(self.index_of(at))
+    }
+
+    /// Returns whether the override at `at` is the later one of an [accepted](Self::compile_with_ties) tie.
+    #[doc(hidden)]
+    pub fn is_tied(&self, at: RuleAt) -> bool {
+        self.matcher.is_tied(self.index_of(at))
     }
 
     pub(super) fn index_of(&self, at: RuleAt) -> usize {

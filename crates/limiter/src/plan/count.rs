@@ -48,7 +48,8 @@ impl Plan {
                     ipv6_prefix: limit.ipv6_prefix,
                     ..Limit::new(name, Quota::Unlimited)
                 };
-                let (_, matcher) = compile(&[selecting]).map_err(CountError::Selector)?;
+                let (_, matcher) =
+                    compile(&[selecting], &mut |_| false).map_err(CountError::Selector)?;
                 Trigger::Response(Box::new(matcher))
             }
             CountedEvent::Refusal { limit } => {

@@ -50,6 +50,15 @@ pub(crate) enum Listing {
     Banned(Wait),
 }
 
+/// The entry that gives a request its [`Listing`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ListedBy {
+    /// Whether it is an operator's ban, and not in the plan's lists.
+    pub(crate) is_operator: bool,
+    /// The prefix length of its network. `None` means that it is the key.
+    pub(crate) prefix: Option<u8>,
+}
+
 /// The request's attribute `ip` is not an address, so it matches no network.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpaqueAddress;
@@ -102,6 +111,19 @@ impl Listing {
         lists: Option<&CompiledLists>,
         digester: &Digester,
     ) -> Result<Option<Self>, OpaqueAddress> {
+        let found = Self::find_entry(now_ns, request, bans, lists, digester)?;
+        Ok(found.map(|(listing, _)| listing))
+    }
+
+    /// Like [`Self::find`], with the entry that decides. Inlined, so that a check does not build it.
+    #[inline(always)]
+    pub(crate) fn find_entry(
+        now_ns: u64,
+        request: &Request<'_>,
+        bans: &Bans,
+        lists: Option<&CompiledLists>,
+        digester: &Digester,
+    ) -> Result<Option<(Self, ListedBy)>, OpaqueAddress> {
         let by_ban = |until: &Option<u64>| match until {
             None => Some(Self::Banned(Wait::NEVER)),
             Some(until) if *until > now_ns => Some(Self::Banned(Wait::from_ns(until - now_ns))),
@@ -116,7 +138,7 @@ impl Listing {
             banned = bans.keys.get(&*digester.mask(request.key)).and_then(by_ban);
         }
         if let Some(listing) = banned.or_else(|| lists?.keys.get(request.key).map(by_list)) {
-            return Ok(Some(listing));
+            return Ok(Some((listing, ListedBy { is_operator: banned.is_some(), prefix: None })));
         }
         let has_networks = bans.has_networks() || lists.is_some_and(Subjects::has_networks);
         let Some(text) = request.attribute(ip::ATTRIBUTE).filter(|_| has_networks) else {
@@ -127,11 +149,13 @@ impl Listing {
         let banned = banned.and_then(|(prefix, until)| Some((prefix, by_ban(until)?)));
         let lists = lists.and_then(|lists| lists.networks.containing(address).next());
         let lists = lists.map(|(prefix, is_banned)| (prefix, by_list(is_banned)));
-        Ok(match (banned, lists) {
-            (Some((ban, _)), Some((list, listing))) if list > ban => Some(listing),
-            (Some((_, listing)), _) | (None, Some((_, listing))) => Some(listing),
-            (None, None) => None,
-        })
+        let (is_operator, (prefix, listing)) = match (banned, lists) {
+            (Some(ban), Some(list)) if list.0 > ban.0 => (false, list),
+            (Some(ban), _) => (true, ban),
+            (None, Some(list)) => (false, list),
+            (None, None) => return Ok(None),
+        };
+        Ok(Some((listing, ListedBy { is_operator, prefix: Some(prefix) })))
     }
 
     pub(crate) fn verdict(self) -> Verdict<'static> {

@@ -27,7 +27,7 @@ mod template;
 pub(crate) use active::{ActivePlan, RuleChange};
 pub use active::{ReplaceError, Replaced};
 pub(crate) use combinations::Combinations;
-pub use compile::{OVERRIDES_MAX, PlanError};
+pub use compile::{NetworkTie, OVERRIDES_MAX, PlanError};
 pub use compiled::Plan;
 pub use count::CountError;
 pub use customers::{
@@ -35,7 +35,7 @@ pub use customers::{
     CustomerPlanId, CustomerTable, CustomerTableBuilder,
 };
 pub(crate) use identity::{BucketHasher, unit_id, unkeyed_hash};
-pub(crate) use lists::{Bans, Listing, OpaqueAddress};
+pub(crate) use lists::{Bans, ListedBy, Listing, OpaqueAddress};
 pub(crate) use long::Digester;
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub(crate) use matching::{Matched, Routes, RuleIndex};

@@ -62,6 +62,8 @@ pub(crate) struct Conditions {
     /// The same for the limit. They do not affect the rank.
     pub(crate) limit_endpoints: Option<Arc<EndpointList>>,
     pub(crate) values: Vec<ValueCondition>,
+    /// Whether this plain override loses an accepted tie to an earlier one.
+    pub(crate) is_tied: bool,
 }
 
 /// Patterns of which the endpoint must match one, each with its rank.
@@ -289,12 +291,17 @@ impl Matcher {
         let mut ordered = Vec::new();
         let mut start = 0;
         for rules in self.rules.chunk_by(|a, b| a.limit == b.limit) {
-            if !rules.iter().all(Conditions::is_plain) {
+            if rules.iter().any(|rule| !rule.is_plain() || rule.is_tied) {
                 ordered.push(start + 1..start + rules.len());
             }
             start += rules.len();
         }
         ordered
+    }
+
+    /// See [`Conditions::is_tied`].
+    pub(crate) fn is_tied(&self, index: usize) -> bool {
+        self.rules[index].is_tied
     }
 
     fn search(&self, request: &Request<'_>, found: &mut Matched) {
