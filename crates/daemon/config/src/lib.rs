@@ -56,6 +56,7 @@ pub use file::{
 };
 pub use rights::{Right, Rights};
 pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};
+pub use syntax::list::FileLine;
 pub use syntax::schema::{Applied, SettingValues};
 pub use syntax::secrets::hide_secrets;
 pub use syntax::value::{NODE_NAME_BYTES_MAX, is_node_name, parse_rate, show_rate};
@@ -73,6 +74,7 @@ pub use table::memory::{
     DEFAULT_MEMORY_BYTES, ENTRIES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, MemoryConfig,
     RESERVATIONS_MAX,
 };
+pub use table::network_lines::NetworkLines;
 pub use table::region::{PARTS_MAX, RegionPart};
 pub use table::selector::is_shared_key;
 pub use table::unix::{DEFAULT_UNIX_MODE, UnixSocket};

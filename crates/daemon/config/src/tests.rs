@@ -38,6 +38,7 @@ mod fit;
 mod fit_limits;
 mod forwarded;
 mod lints;
+mod list_conflicts;
 mod lockouts;
 mod messages;
 mod odd_requests;

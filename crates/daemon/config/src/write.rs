@@ -7,8 +7,8 @@ use std::time::Duration;
 use limiter::forwarded::CountedEvent;
 use limiter::{
     Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, MatchEntry, Missing,
-    OnExpiry, Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate,
-    Window,
+    Network, OnExpiry, Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated,
+    WhenLate, Window,
 };
 
 use crate::syntax::window::{CalendarUnit, WEEKDAYS};
@@ -57,7 +57,7 @@ pub fn write_limits_with_plans<'p>(
             }
             continue;
         };
-        toml.exception(limit, index, rule);
+        toml.exception(limit, index, rule, plan.is_tied(rule.at()));
     }
     toml.0
 }
@@ -67,7 +67,7 @@ pub(crate) fn settings_of(plan: &Plan, rule: &Rule) -> BTreeMap<String, String> 
     let limit = &plan.limits()[rule.at().limit];
     let mut toml = Toml::default();
     if let Some(index) = rule.at().override_index {
-        toml.exception(limit, index, rule);
+        toml.exception(limit, index, rule, false);
     } else {
         toml.limit(limit, rule);
         let when_late = rule.overdraft().map(Overdraft::when_late);
@@ -124,12 +124,15 @@ impl Toml {
         }
     }
 
-    fn exception(&mut self, limit: &Limit, index: usize, rule: &Rule) {
+    fn exception(&mut self, limit: &Limit, index: usize, rule: &Rule, is_tied: bool) {
         let exception = &limit.overrides[index];
         self.table("[[limit.override]]");
         exception.name.iter().for_each(|name| self.text("name", name));
         rule.original_name().iter().for_each(|name| self.text("original_name", name));
-        self.selector(&exception.selector);
+        self.conditions(&exception.selector);
+        // A tie needs a list from a file, or else a repeated first entry: see `table/ties.rs`.
+        let repeated = exception.selector.networks().next().filter(|_| is_tied);
+        self.networks(repeated.into_iter().chain(exception.selector.networks()));
         self.quota(&exception.quota);
         self.overdraft(rule.overdraft().and_then(|it| it.of_override(index)));
     }
@@ -174,6 +177,12 @@ impl Toml {
     }
 
     fn selector(&mut self, selector: &Selector) {
+        self.conditions(selector);
+        self.networks(selector.networks());
+    }
+
+    /// Writes all of `selector` but its networks.
+    fn conditions(&mut self, selector: &Selector) {
         match Vec::from_iter(selector.endpoints())[..] {
             [only] => self.text("endpoint", only),
             ref endpoints => self.texts("endpoint", endpoints),
@@ -185,7 +194,10 @@ impl Toml {
         self.texts("present", selector.present());
         self.texts("absent", selector.absent());
         self.texts("keys", selector.keys.iter().map(|key| String::from_utf8_lossy(key)));
-        self.texts("ips", selector.networks().map(|network| network.to_string()));
+    }
+
+    fn networks(&mut self, networks: impl Iterator<Item = Network>) {
+        self.texts("ips", networks.map(|network| network.to_string()));
     }
 
     fn quota(&mut self, quota: &Quota) {

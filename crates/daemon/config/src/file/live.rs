@@ -16,6 +16,7 @@ use crate::syntax::schema::{Schema, Setting, hash};
 use crate::syntax::section::ConfigSection;
 use crate::table::headers::read_headers;
 use crate::table::limits::{LIMIT, ParsedLimit};
+use crate::table::network_lines::NetworkLines;
 use crate::table::request::with_gateway_attributes;
 
 const TOO_MANY_REQUESTS: u16 = 429;
@@ -46,6 +47,8 @@ pub struct LiveSettings {
     pub denial_statuses: BTreeMap<String, u16>,
     /// The file of `ips` in `[ban]`, if it has not even a comment.
     pub blank_ban_file: Option<PathBuf>,
+    /// The file and line of each network that `[ban]` has from a file.
+    pub ban_lines: NetworkLines,
     /// What the limits need from their checks.
     pub needs: LimitNeeds,
 }

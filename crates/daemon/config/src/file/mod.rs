@@ -46,7 +46,7 @@ use crate::table::exact::{
 };
 use crate::table::limits::{LIMIT, LimitSettings, OVERRIDE, ParsedLimit, read_limits};
 use crate::table::listen::{HostContext, LISTEN, Listen, NODE_LISTEN};
-use crate::table::lists::{ALLOW, BAN, read_lists};
+use crate::table::lists::{ALLOW, BAN, ParsedLists, read_lists};
 use crate::table::lockout::unstored_blocks_warning;
 use crate::table::memory::{MEMORY, MemoryConfig, read_memory};
 use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
@@ -318,23 +318,24 @@ fn read_document(
     }
     let secrets = secrets_of(request.as_ref());
     check_derived_names(&limits, &secrets, problems);
-    let (lists, blank_ban_file) = read_lists(&mut top, problems);
+    let ParsedLists { lists, ban_lines, blank_ban_file, warnings: list_warnings } =
+        read_lists(&mut top, problems);
     top.finish(problems);
     if !problems.is_empty() {
         return None;
     }
     let share = cluster.as_ref().and_then(|cluster| cluster.share);
-    let plan = divide_and_compile(&mut limits, share, fitted_hosts, unmatched, problems)?;
+    let (plan, ties) = divide_and_compile(&mut limits, share, fitted_hosts, unmatched, problems)?;
     let (plan, envoy_warning) = with_listener_limits(plan, &listen, &limits, problems)?;
-    // `read_lists` has already reported, with both lines, any subject that is in both lists.
+    // `read_lists` has already settled or reported any subject that is in both lists.
     let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
     let (paths, path_warnings) = choose_paths(paths, &plan, &envoy, request.is_some());
     let limit_settings = limits.iter().map(|it| settings(it, share, lines, problems)).collect();
     let mut warnings = access.warnings(&listen);
     warnings.extend(cluster.iter().flat_map(|it| unreachable::for_cluster(&it.member, &listen)));
-    warnings.extend(envoy_warning);
+    warnings.extend(envoy_warning.into_iter().chain(list_warnings).chain(ties));
     warnings.extend(limits.iter().filter_map(ParsedLimit::suspension_warning));
-    let live = LiveSettings { paths, envoy, blank_ban_file, ..live };
+    let live = LiveSettings { paths, envoy, blank_ban_file, ban_lines, ..live };
     let mut config = Config {
         node: node.name.clone(),
         warnings,

@@ -274,6 +274,32 @@ impl Problems {
     }
 }
 
+/// Warnings of one kind. Keeps the first [`WARNINGS_MAX`] and counts the rest.
+#[derive(Default)]
+pub(crate) struct BoundedWarnings {
+    kept: Vec<String>,
+    omitted: usize,
+}
+
+impl BoundedWarnings {
+    /// Builds the warning only if it will be shown.
+    pub(crate) fn add(&mut self, warning: impl FnOnce() -> String) {
+        if self.kept.len() < WARNINGS_MAX {
+            self.kept.push(warning());
+        } else {
+            self.omitted += 1;
+        }
+    }
+
+    /// Ends the warnings with the number of omitted ones, which are about `topic`.
+    pub(crate) fn finish(mut self, topic: &str) -> Vec<String> {
+        if self.omitted > 0 {
+            self.kept.push(format!("{} more warnings about {topic}", self.omitted));
+        }
+        self.kept
+    }
+}
+
 /// Puts `value` in backticks for a message, truncated and escaped. A token is hidden.
 pub(crate) fn quoted(value: &str) -> String {
     let value = if resembles_token(value) { "***" } else { value };

@@ -4,22 +4,47 @@
 //! A file has one entry on each line. A file without any is an error, like `[]`: a download that
 //! failed must neither lift a condition nor end an exemption. Only a list of bans may be empty.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::error::{ConfigErrors, Problems, is_invisible};
+use super::error::{ConfigErrors, Problems, SourceSpan, is_invisible};
 use super::section::ConfigSection;
+use crate::display::escaped;
 
 /// Returns the file with the name that the configuration gives.
 pub(crate) type ListFiles<'f> = &'f dyn Fn(&str) -> Result<Rc<ListFile>, ConfigErrors>;
 
 /// A decoded file, whose lines end in `\n`.
 pub(crate) struct ListFile {
-    path: PathBuf,
+    path: Arc<PathBuf>,
     text: String,
+}
+
+/// One entry of a list.
+pub(crate) struct ListEntry<T> {
+    pub(crate) value: T,
+    /// The item of the list that is the entry, or that names its file.
+    pub(crate) span: SourceSpan,
+    /// `None` means that the entry is written in the configuration.
+    pub(crate) line: Option<FileLine>,
+}
+
+/// A line of a list's file. It shows as `blocked.txt:7`.
+#[derive(Clone, Debug)]
+pub struct FileLine {
+    path: Arc<PathBuf>,
+    number: usize,
+}
+
+impl fmt::Display for FileLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", escaped(&self.path.to_string_lossy()), self.number)
+    }
 }
 
 /// What a list contains.
@@ -33,8 +58,8 @@ pub(crate) struct ListOf<T: 'static> {
     pub(crate) may_be_empty: bool,
     /// What `{ words = LIST }` contains, if this list may have that.
     pub(crate) words: Option<&'static Self>,
-    /// What to do about a file of JSON, if such lists are published like that.
-    pub(crate) json_advice: Option<&'static str>,
+    /// Says what to do about a file with this JSON, if such lists are published like that.
+    pub(crate) json_advice: Option<fn(&str) -> &'static str>,
 }
 
 impl<T> ListOf<T> {
@@ -44,19 +69,19 @@ impl<T> ListOf<T> {
         section: &mut ConfigSection<'_, '_>,
         name: &'static str,
         problems: &mut Problems,
-    ) -> Vec<Spanned<T>> {
+    ) -> Vec<ListEntry<T>> {
         let Some(value) = section.take(name) else { return Vec::new() };
         self.read(section, name, value, problems)
     }
 
-    /// Reads `value`, which stands in the setting `name`. The entries of a file get its span.
+    /// Reads `value`, which stands in the setting `name`.
     pub(crate) fn read(
         &self,
         section: &ConfigSection<'_, '_>,
         name: &'static str,
         value: &Spanned<DeValue<'_>>,
         problems: &mut Problems,
-    ) -> Vec<Spanned<T>> {
+    ) -> Vec<ListEntry<T>> {
         let items = items_of(value);
         if items.is_empty() {
             problems.add(&value.span(), format!("`{name}` is empty; leave it out"));
@@ -65,7 +90,7 @@ impl<T> ListOf<T> {
         for item in items {
             match item.get_ref() {
                 DeValue::String(text) => match (self.parse)(text) {
-                    Ok(entry) => entries.push(Spanned::new(item.span(), entry)),
+                    Ok(value) => entries.push(ListEntry { value, span: item.span(), line: None }),
                     Err(why) => problems.add(&item.span(), why),
                 },
                 DeValue::Table(table) => {
@@ -87,7 +112,7 @@ impl<T> ListOf<T> {
         name: &'static str,
         table: &Spanned<&DeTable<'_>>,
         problems: &mut Problems,
-    ) -> Vec<Spanned<T>> {
+    ) -> Vec<ListEntry<T>> {
         let span = table.span();
         let table = *table.get_ref();
         if let Some((words, list)) = self.words.zip(table.get("words")) {
@@ -99,20 +124,23 @@ impl<T> ListOf<T> {
             return Vec::new();
         }
         match file_name(table).map(section.list_files()) {
-            Some(Ok(file)) => {
-                let entries = self.read_file(&file, problems).into_iter();
-                return entries.map(|it| Spanned::new(span.clone(), it)).collect();
-            }
+            Some(Ok(file)) => return self.read_file(&file, &span, problems),
             Some(Err(errors)) => problems.add_about_file(errors.to_string()),
             None => problems.add(&span, NO_FILE),
         }
         Vec::new()
     }
 
-    fn read_file(&self, file: &ListFile, problems: &mut Problems) -> Vec<T> {
+    fn read_file(
+        &self,
+        file: &ListFile,
+        span: &SourceSpan,
+        problems: &mut Problems,
+    ) -> Vec<ListEntry<T>> {
         let path = file.path.display();
         if let Some(advice) = self.json_advice.filter(|_| is_json(&file.text)) {
-            problems.add_about_file(format!("{path}: {advice}"));
+            let json = file.text.trim_matches(is_padding);
+            problems.add_about_file(format!("{path}: {}", advice(json)));
             return Vec::new();
         }
         let lines = (1_usize..).zip(file.text.split_inclusive('\n'));
@@ -123,7 +151,10 @@ impl<T> ListOf<T> {
         let mut entries = Vec::new();
         for (number, entry) in lines {
             match entry {
-                Ok(entry) => entries.push(entry),
+                Ok(value) => {
+                    let line = Some(FileLine { path: Arc::clone(&file.path), number });
+                    entries.push(ListEntry { value, span: span.clone(), line });
+                }
                 Err(why) => problems.add_about_file(format!("{path}:{number}: {why}")),
             }
         }
@@ -157,7 +188,10 @@ impl<T> ListOf<T> {
 impl ListFile {
     pub(crate) fn decode(path: PathBuf, bytes: &[u8]) -> Result<Self, ConfigErrors> {
         match crate::encoding::decode(bytes) {
-            Ok(text) => Ok(Self { path, text: text.replace("\r\n", "\n").replace('\r', "\n") }),
+            Ok(text) => Ok(Self {
+                path: Arc::new(path),
+                text: text.replace("\r\n", "\n").replace('\r', "\n"),
+            }),
             Err(error) => Err(ConfigErrors::about_file(&path, error.to_string())),
         }
     }
@@ -168,7 +202,7 @@ impl ListFile {
 pub(crate) fn blank_file(section: &ConfigSection<'_, '_>, name: &str) -> Option<PathBuf> {
     items_of(section.table().get(name)?).iter().find_map(|item| {
         let file = section.list_files()(file_name(item.get_ref().as_table()?)?).ok()?;
-        file.text.chars().all(is_padding).then(|| file.path.clone())
+        file.text.chars().all(is_padding).then(|| file.path.to_path_buf())
     })
 }
 

@@ -21,7 +21,10 @@ use super::overdraft::OverdraftSettings;
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
 use super::reservations::ReservationSettings;
-use super::selector::{check_key_settings, read_ipv4_prefix, read_selector};
+use super::selector::{
+    check_key_settings, read_ipv4_prefix, read_selector, read_selector_and_networks,
+};
+use super::ties::{OverrideNetworks, name_twins};
 use crate::syntax::error::{Problems, SourceSpan, printable, quoted};
 use crate::syntax::schema::{Schema, Setting};
 use crate::syntax::section::ConfigSection;
@@ -161,6 +164,7 @@ pub(crate) struct ParsedLimit<'v> {
     pub(crate) span: SourceSpan,
     pub(crate) override_spans: Vec<SourceSpan>,
     original_names: Vec<Option<&'v str>>,
+    pub(super) override_networks: Vec<OverrideNetworks>,
     /// The tables of the limit and then of its overrides.
     tables: Vec<&'v DeTable<'v>>,
     /// Set by `share = "all"`: each cluster enforces the whole limit.
@@ -381,7 +385,10 @@ fn read_limit<'v>(
     let read = |it| read_override(it, &options, &mut overdraft, problems);
     let overrides: Vec<_> = sections.into_iter().enumerate().map(read).collect();
 
-    let (name, overrides) = (name?, overrides.into_iter().collect::<Option<_>>()?);
+    let name = name?;
+    let (mut overrides, override_networks): (Vec<_>, Vec<_>) =
+        overrides.into_iter().collect::<Option<_>>()?;
+    name_twins(&mut overrides, &override_networks);
     let quota = customers.iter().fold(quota?, |quota, it| it.billed(quota));
     let default = Limit::new(*name.get_ref(), quota);
     let limit = Limit {
@@ -410,6 +417,7 @@ fn read_limit<'v>(
         span: name.span(),
         override_spans: spans,
         original_names,
+        override_networks,
         tables,
         is_undivided,
         undivided_quotas: Vec::new(),
@@ -423,13 +431,13 @@ fn read_override<'v>(
     inherited: &AlgorithmOptions<'v>,
     overdraft: &mut OverdraftSettings,
     problems: &mut Problems,
-) -> Option<Override> {
+) -> Option<(Override, OverrideNetworks)> {
     let name = section.take_string("name", problems).map(|name| name.into_inner().to_owned());
-    let selector = read_selector(&mut section, problems);
+    let (selector, networks) = read_selector_and_networks(&mut section, problems);
     let (_, quota) = read_quota(&mut section, inherited, problems);
     overdraft.read_override(&mut section, (index, quota.as_ref()), problems);
     section.finish(problems);
-    Some(Override { name, selector, quota: quota? })
+    Some((Override { name, selector, quota: quota? }, OverrideNetworks::of(&networks)))
 }
 
 fn read_name<'v>(

@@ -1,12 +1,14 @@
 //! `[allow]` and `[ban]`: the keys and networks that are decided before any limit applies.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 
 use limiter::{KEY_BYTES_MAX, Lists, Network, Subject};
 
-use crate::syntax::error::{Problems, SourceSpan};
-use crate::syntax::list::{ListOf, blank_file};
+use super::json_list;
+use super::network_lines::NetworkLines;
+use crate::syntax::error::{BoundedWarnings, Problems, SourceSpan};
+use crate::syntax::list::{FileLine, ListEntry, ListOf, blank_file};
 use crate::syntax::schema::{Schema, Setting};
 use crate::syntax::secrets::resembles_address;
 use crate::syntax::section::ConfigSection;
@@ -20,53 +22,146 @@ const LISTED: &[Setting<()>] = &[
 pub(crate) const ALLOW: Schema<()> = Schema { title: "in [allow]", settings: LISTED, refused: &[] };
 pub(crate) const BAN: Schema<()> = Schema { title: "in [ban]", settings: LISTED, refused: &[] };
 
-/// Also returns a file of banned addresses that is [blank](blank_file).
-pub(crate) fn read_lists(
-    top: &mut ConfigSection<'_, '_>,
-    problems: &mut Problems,
-) -> (Lists, Option<PathBuf>) {
-    let allow =
+/// Both tables. No subject is in both `lists`.
+pub(crate) struct ParsedLists {
+    pub(crate) lists: Lists,
+    pub(crate) ban_lines: NetworkLines,
+    /// A file of banned addresses that is [blank](blank_file).
+    pub(crate) blank_ban_file: Option<PathBuf>,
+    pub(crate) warnings: Vec<String>,
+}
+
+pub(crate) fn read_lists(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> ParsedLists {
+    let mut allow =
         read_list(top.take_section("allow", &ALLOW, problems), "allow", &NETWORKS, problems);
     let section = top.take_section("ban", &BAN, problems);
-    let blank = section.as_ref().and_then(|section| blank_file(section, "ips"));
-    let ban = read_list(section, "ban", &BANNED_NETWORKS, problems);
-    for (subject, at) in &ban {
-        if let Some(other) = allow.get(subject) {
-            let message =
-                format!("{} is both allowed and banned; take it out of one list", shown(subject));
-            problems.add_pair(at, other, message);
-        }
-    }
-    (Lists { allow: in_order(allow), ban: in_order(ban) }, blank)
+    let blank_ban_file = section.as_ref().and_then(|section| blank_file(section, "ips"));
+    let mut ban = read_list(section, "ban", &BANNED_NETWORKS, problems);
+    let mut warnings = settle_conflicts(&mut allow, &mut ban, problems);
+    let lists = Lists { allow: in_order(allow.spans), ban: in_order(ban.spans) };
+    warnings.extend(private_ban_warning(&lists.ban, &ban.lines));
+    ParsedLists { lists, ban_lines: ban.lines, blank_ban_file, warnings }
 }
 
 type SubjectSpans = HashMap<Subject, SourceSpan>;
+
+/// One of the two tables.
+#[derive(Default)]
+struct Listed {
+    spans: SubjectSpans,
+    lines: NetworkLines,
+}
+
+impl Listed {
+    /// `None` means that `subject` is written in the configuration, as every key is.
+    fn line_of(&self, subject: &Subject) -> Option<&FileLine> {
+        match subject {
+            Subject::Key(_) => None,
+            Subject::Network(network) => self.lines.find(*network),
+        }
+    }
+}
 
 fn read_list(
     section: Option<ConfigSection<'_, '_>>,
     name: &str,
     networks: &ListOf<Network>,
     problems: &mut Problems,
-) -> SubjectSpans {
-    let mut listed = SubjectSpans::new();
-    let Some(mut section) = section else { return listed };
+) -> Listed {
+    let Some(mut section) = section else { return Listed::default() };
+    let mut spans = SubjectSpans::new();
     if !section.has("keys") && !section.has("ips") {
         let message = format!("`[{name}]` is empty; write `keys` or `ips`, or drop it");
         problems.add(section.span(), message);
     }
     for key in section.take_strings("keys", problems).unwrap_or_default() {
         if (1..=KEY_BYTES_MAX).contains(&key.get_ref().len()) {
-            listed.entry(Subject::Key(key.get_ref().as_bytes().to_vec())).or_insert(key.span());
+            spans.entry(Subject::Key(key.get_ref().as_bytes().to_vec())).or_insert(key.span());
         } else {
             problems.add(&key.span(), format!("this key is not 1 to {KEY_BYTES_MAX} bytes long"));
         }
     }
-    for network in networks.take(&mut section, "ips", problems) {
-        listed.entry(Subject::Network(*network.get_ref())).or_insert(network.span());
+    let networks = networks.take(&mut section, "ips", problems);
+    let lines = NetworkLines::of(&networks);
+    for ListEntry { value, span, line } in networks {
+        // An error about a written network must point at it, even if a file has it too.
+        if line.is_none() || lines.find(value).is_some() {
+            spans.entry(Subject::Network(value)).or_insert(span);
+        }
     }
     section.finish(problems);
-    listed
+    Listed { spans, lines }
 }
+
+/// Takes each subject of both lists out of one, and returns the warnings about that. A download can
+/// bring such a conflict at night, so it is an error only if the subject is written in both.
+fn settle_conflicts(allow: &mut Listed, ban: &mut Listed, problems: &mut Problems) -> Vec<String> {
+    let conflicts: BTreeSet<Subject> =
+        ban.spans.keys().filter(|it| allow.spans.contains_key(it)).cloned().collect();
+    let mut warnings = BoundedWarnings::default();
+    for subject in &conflicts {
+        let entry = shown(subject);
+        match (allow.line_of(subject), ban.line_of(subject)) {
+            (None, None) => {
+                let message =
+                    format!("{entry} is both allowed and banned; take it out of one list");
+                problems.add_pair(&ban.spans[subject], &allow.spans[subject], message);
+            }
+            (Some(allowed), None) => {
+                warnings.add(|| {
+                    format!(
+                        "{allowed}: {entry} stays banned, because it is written in `[ban]`; to \
+                         exempt it, remove it there"
+                    )
+                });
+                allow.spans.remove(subject);
+            }
+            (None, Some(banned)) => {
+                warnings.add(|| {
+                    format!(
+                        "{banned}: {entry} is not banned, because it is written in `[allow]`; to \
+                         ban it, remove it there"
+                    )
+                });
+                ban.spans.remove(subject);
+            }
+            // Anybody can report an address to a block list, even that of a search engine.
+            (Some(allowed), Some(banned)) => {
+                warnings.add(|| {
+                    format!(
+                        "{banned}: {entry} is not banned, because {allowed} exempts it; to ban it, \
+                         write it in `[ban]`"
+                    )
+                });
+                ban.spans.remove(subject);
+            }
+        }
+    }
+    warnings.finish("entries in both `[allow]` and `[ban]`")
+}
+
+/// Block lists for border routers have all private networks, in which a site's own hosts are.
+fn private_ban_warning(banned: &[Subject], lines: &NetworkLines) -> Option<String> {
+    let private = PRIVATE_NETWORKS.map(|it| it.parse::<Network>().expect("a valid network"));
+    for subject in banned {
+        let Subject::Network(network) = *subject else { continue };
+        let covers = |it: &Network| network.prefix <= it.prefix && network.contains(it.address);
+        if private.iter().any(covers)
+            && let Some(line) = lines.find(network)
+        {
+            return Some(format!(
+                "{line}: `{network}` bans a whole private network, and so perhaps your own proxies \
+                 and monitors; remove the private networks from the file, or write those that you \
+                 mean in `[ban]`"
+            ));
+        }
+    }
+    None
+}
+
+/// From RFC 1918 and RFC 4193, and loopback.
+const PRIVATE_NETWORKS: [&str; 5] =
+    ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7", "127.0.0.0/8"];
 
 pub(super) const NETWORKS: ListOf<Network> = ListOf {
     parse: parse_network,
@@ -76,16 +171,8 @@ pub(super) const NETWORKS: ListOf<Network> = ListOf {
     is_sweeping: |network| network.prefix < 8,
     may_be_empty: false,
     words: None,
-    json_advice: Some(JSON_ADVICE),
+    json_advice: Some(json_list::advice),
 };
-
-/// Each publisher has its own fields, so the filter takes every string that looks like a network.
-const JSON_ADVICE: &str = concat!(
-    "this is JSON, but a list has one network per line; convert it with `jq -r '.. | strings | ",
-    r#"select(test("^([0-9]+([.][0-9]+){3}|[0-9a-f:]*::[0-9a-f:.]*|"#,
-    r#"[0-9a-f]+(:[0-9a-f]+){7})(/[0-9]+)?$"; "i"))' "#,
-    "list.json > list.txt`"
-);
 
 /// A job that writes this list may lift the last ban.
 const BANNED_NETWORKS: ListOf<Network> = ListOf { may_be_empty: true, ..NETWORKS };

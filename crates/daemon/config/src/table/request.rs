@@ -64,14 +64,14 @@ pub(crate) fn read_request(
 
 fn read_proxies(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> TrustedProxies {
     let networks = NETWORKS.take(section, "trusted_proxies", problems);
-    if let Some(wide) = networks.iter().find(|it| it.get_ref().prefix < PROXY_PREFIX_MIN) {
+    if let Some(wide) = networks.iter().find(|it| it.value.prefix < PROXY_PREFIX_MIN) {
         let message = format!(
             "`{}` would let strangers choose their address; list only the networks of your proxies",
-            wide.get_ref()
+            wide.value
         );
-        problems.add(&wide.span(), message);
+        problems.add(&wide.span, message);
     }
-    TrustedProxies::new(networks.into_iter().map(Spanned::into_inner))
+    TrustedProxies::new(networks.into_iter().map(|it| it.value))
 }
 
 /// Expects from the gateway each attribute of `plan` for which the file names no source.

@@ -8,7 +8,7 @@ use toml::Spanned;
 use super::limits::PLAN_MESSAGE_CHARS_MAX;
 use super::lists::{NETWORKS, parse_network};
 use crate::syntax::error::{Problems, printable, quoted};
-use crate::syntax::list::ListOf;
+use crate::syntax::list::{ListEntry, ListOf};
 use crate::syntax::section::ConfigSection;
 
 /// Drops repeated entries, so that they change neither a derived name nor the hash of the limits.
@@ -16,6 +16,14 @@ pub(super) fn read_selector(
     section: &mut ConfigSection<'_, '_>,
     problems: &mut Problems,
 ) -> Selector {
+    read_selector_and_networks(section, problems).0
+}
+
+/// Like [`read_selector`], and also returns the entries of `ips` as they stand in the list.
+pub(super) fn read_selector_and_networks(
+    section: &mut ConfigSection<'_, '_>,
+    problems: &mut Problems,
+) -> (Selector, Vec<ListEntry<Network>>) {
     let endpoints = ENDPOINTS.take(section, "endpoint", problems);
     let attributes = section.take_string_table("attributes", problems).unwrap_or_default();
     if let Some((name, _)) = attributes.iter().find(|(name, _)| *name.get_ref() == "ip") {
@@ -26,7 +34,6 @@ pub(super) fn read_selector(
     let mut seen = HashSet::new();
     keys.retain(|key| seen.insert(*key.get_ref()));
     let networks = CALLER_NETWORKS.take(section, "ips", problems);
-    let networks = networks.into_iter().map(Spanned::into_inner);
     let owned = |text: Spanned<&str>| text.into_inner().to_owned();
     let mut selector = Selector {
         endpoint: None,
@@ -34,11 +41,11 @@ pub(super) fn read_selector(
         keys: keys.into_iter().map(|key| key.into_inner().as_bytes().to_vec()).collect(),
     };
     if !endpoints.is_empty() {
-        selector = selector.with_endpoints(endpoints.iter().map(Spanned::get_ref));
+        selector = selector.with_endpoints(endpoints.iter().map(|it| &it.value));
     }
     for (name, entries) in take_match(section, problems).unwrap_or_default() {
         let (words, patterns): (Vec<_>, Vec<_>) =
-            entries.into_iter().map(Spanned::into_inner).partition(|it| it.is_word);
+            entries.into_iter().map(|it| it.value).partition(|it| it.is_word);
         if !patterns.is_empty() {
             selector = selector.with_match(name, patterns.iter().map(|it| &it.text));
         }
@@ -48,10 +55,11 @@ pub(super) fn read_selector(
     }
     selector = take_names(section, "present", problems).fold(selector, Selector::with_present);
     selector = take_names(section, "absent", problems).fold(selector, Selector::with_absent);
-    selector.with_networks(networks.collect::<BTreeSet<_>>())
+    let distinct: BTreeSet<Network> = networks.iter().map(|it| it.value).collect();
+    (selector.with_networks(distinct), networks)
 }
 
-type NamedPatterns<'v> = (&'v str, Vec<Spanned<ValuePattern>>);
+type NamedPatterns<'v> = (&'v str, Vec<ListEntry<ValuePattern>>);
 
 struct ValuePattern {
     text: String,
