@@ -19,6 +19,7 @@ mod page;
 mod prometheus;
 mod proxies;
 mod proxy;
+mod published_lists;
 mod redis;
 mod site;
 mod tier;

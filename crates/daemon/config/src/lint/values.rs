@@ -134,9 +134,10 @@ fn of_values(
     for (field, entries) in &conditions.entries {
         let is_agent = is_agent(policy, field);
         let texts: Vec<_> = entries.iter().map(|it| it.text.to_ascii_lowercase()).collect();
-        // Other values, such as the names of users, can contain a `|`.
-        let is_regex = |it: &String| resembles_regex(it) || (is_agent && it.contains('|'));
-        let fault = if texts.iter().any(is_regex) {
+        let is_regex = |it: &String| resembles_regex(it) || (is_agent && is_regex_for_agents(it));
+        let fault = if let Some(fault) = of_escapes(entries) {
+            Some(fault)
+        } else if texts.iter().any(is_regex) {
             Some(REGEX.to_owned())
         } else if is_agent && let Some(fault) = of_agents(entries) {
             Some(fault)
@@ -193,6 +194,28 @@ fn resembles_regex(pattern: &str) -> bool {
     ["^", "~*", ".*", "(?"].iter().any(|it| pattern.starts_with(it)) || pattern.contains(r"\.")
 }
 
+/// Other values, such as the names of users, can contain any of these. Agents do have brackets.
+fn is_regex_for_agents(lower_case: &str) -> bool {
+    // `[Ww]` has become `[ww]`.
+    let is_class = |it: &[u8]| matches!(*it, [b'[', one, other, b']'] if one == other);
+    lower_case.contains(['|', '\\'])
+        || lower_case.ends_with('$')
+        || ["[0-9", "[a-z"].iter().any(|range| lower_case.contains(range))
+        || lower_case.as_bytes().windows(4).any(is_class)
+}
+
+/// Finds a list of names that was published for a web server's regular expressions.
+fn of_escapes(entries: &[MatchEntry<'_>]) -> Option<String> {
+    // A backslash before a letter may be part of a name, as in `SHOP\ann`.
+    let is_escape =
+        |it: &[u8]| matches!(*it, [b'\\', next] if next == b' ' || next.is_ascii_punctuation());
+    let words = entries.iter().filter(|it| it.is_word);
+    let count = words.filter(|it| it.text.as_bytes().windows(2).any(is_escape)).count();
+    (count > 0).then(|| {
+        format!("has an escape such as `\\ ` ({count} of {} entries), {UNESCAPE}", entries.len())
+    })
+}
+
 fn of_host(written: &str) -> Option<String> {
     let address = written.split_once("://").map_or(written, |(_, rest)| rest);
     let authority = address.split_once('/').map_or(address, |(authority, _)| authority);
@@ -241,6 +264,10 @@ const ROBOTS_FILE: (&str, &str) = (
     "extract the names with `grep -i 'user-agent: *[a-z0-9]' robots.txt | grep -v '^#' | \
      cut -d: -f2 > bots.txt`, remove those that you welcome, and write \
      `{ words = { file = \"bots.txt\" } }`",
+);
+const UNESCAPE: &str = concat!(
+    "but a backslash matches only itself; remove those backslashes, in a file with ",
+    r"`sed -i 's/\\\([[:punct:] ]\)/\1/g' bots.txt`"
 );
 const KEY_NEVER_ABSENT: &str = "selects requests without a key, but the address stands in for one; \
                                 name the source of `key` in `[request]`";

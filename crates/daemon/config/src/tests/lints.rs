@@ -81,6 +81,14 @@ fn warns_of_values_that_the_node_never_reads() {
         [ban]; keys = 'masked-3f9c01d27be4a658' => is a mask
         match.agent = ['OneBot', 'OtherBot'] => the whole agent
         match.agent = 'a|b' => regular expression
+        match.agent.words = ['OneBot', 'secret\\ walker'] => (1 of 2 entries), but a backslash
+        match.user.words = ['secret\\-team'] => but a backslash
+        match.agent.words = ['secret/\\d'] => regular expression
+        match.agent.words = ['secret$'] => regular expression
+        match.agent.words = ['[Ss]ecret'] => regular expression
+        match.agent.words = ['secret/[0-9]'] => regular expression
+        match.agent.words = ['web walker', 'Reader [en]']
+        match.user.words = ['SHOP\\ann', 'host$']
         match.query = '?secret=*' => `?`
         attributes.session = 'secret%3D' => decodes
         match.query = '*=100%'
