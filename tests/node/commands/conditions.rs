@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use testkit::time::PATIENCE;
-use testkit::{Config, Fixture, Listener, Node, check, run, wait_until};
+use testkit::{Config, Fixture, HttpConnection, Listener, Node, check, run, wait_until};
 
 use super::customers::command;
 
@@ -80,6 +80,38 @@ fn a_list_of_bans_may_be_empty_and_a_blank_one_gets_a_notice() {
         );
         assert_state(is_banned, list.is_empty());
     }
+}
+
+/// One address in a downloaded list of each kind used to fail every reload and start.
+#[test]
+fn a_ban_of_an_exempt_address_stops_nothing_and_why_names_each_ban() {
+    let tables = "[allow]\nips = { file = 'search.txt' }\n[ban]\nips = { file = 'bots.txt' }\n\
+                  keys = 'thief'\n[[limit]]\nname = 'a'\nrate = '100/h'\n";
+    let fixture = Fixture::new(&Config::new(tables));
+    fs::write(fixture.folder().join("search.txt"), "192.0.2.7\n").expect("a writable folder");
+    publish(fixture.folder(), "# none\n");
+    let node = fixture.start();
+    publish(fixture.folder(), "# tonight\n192.0.2.7\n203.0.113.0/24\n");
+    command(&node, "reload", 0);
+    let assert_why = |node: &Node, words: &str, part: &str| {
+        let text = command(node, &format!("why {words}"), 0).stdout;
+        assert!(text.contains(part), "{text}");
+    };
+    assert_why(&node, "/ --ip 203.0.113.9", "`203.0.113.0/24` is banned in [ban], from ");
+    node.stop();
+
+    let node = fixture.start();
+    let warning = "bots.txt:2: `192.0.2.7` is not banned";
+    assert!(node.log().wait_for(warning, PATIENCE), "{}", node.log().text());
+    assert_why(&node, "/ --ip 192.0.2.7", "status 200: allowed by [allow]");
+    assert_why(&node, "/ k --attribute ip=203.0.113.9", "bots.txt:3\n");
+    assert_why(&node, "/ thief --attribute ip=203.0.113.9", "ban: the key is banned in [ban]\n");
+    command(&node, "key ban --ip 192.0.2.7", 0);
+    assert_why(&node, "/ --ip 192.0.2.7", "ban: `192.0.2.7` is banned by an operator");
+
+    let mut stranger = HttpConnection::tcp(node.http()).expect("the node listens");
+    let why = stranger.get("/v1/why?key=k&attr.ip=203.0.113.9").json();
+    assert!(why["next"]["reason"] == "banned" && why.get("ban").is_none(), "{why}");
 }
 
 #[test]

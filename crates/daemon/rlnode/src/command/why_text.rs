@@ -7,6 +7,7 @@ use server::report::why::{
     AppliedWhy, BucketWhy, ClusterWhy, CustomerWhy, LimitOfWhy, LockoutWhy, NextWhy, RuleWhy,
     WhyJson,
 };
+use server::report::why_ban::BanWhy;
 
 use super::cluster_text::format_peer;
 use super::exact_text::format_voters;
@@ -54,6 +55,7 @@ pub(super) fn format_decision(why: &WhyJson) -> String {
         Some(status) => format!("status {status}: {answer}\n"),
         None => format!("next check: {answer}\n"),
     };
+    text.extend(why.ban.as_ref().map(format_ban));
     if let Some(fault) = request.and_then(|it| it.shadow_fault.as_ref()) {
         let _ = writeln!(text, "** it would get 400 once the shadow limits are enforced: {fault}");
     }
@@ -120,6 +122,16 @@ fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
         false => "",
     };
     format!("denied{by} ({}): {because}; {after}{deferral}", next.reason)
+}
+
+fn format_ban(BanWhy { network, by_operator, line }: &BanWhy) -> String {
+    let entry = network.as_ref().map_or_else(|| "the key".to_owned(), |it| format!("`{it}`"));
+    let origin = match line {
+        Some(line) => format!("in [ban], from {line}"),
+        None if *by_operator => "by an operator; `rlnode key unban` ends that".to_owned(),
+        None => "in [ban]".to_owned(),
+    };
+    display::escaped(&format!("ban: {entry} is banned {origin}")) + "\n"
 }
 
 fn format_limit(limit: &LimitOfWhy, scope: &str, in_cluster: bool) -> String {
@@ -407,6 +419,7 @@ mod tests {
                 may_wait: true,
             }),
             limits,
+            ban: None,
             other_limits: 2,
             exact: None,
             request: None,

@@ -21,6 +21,8 @@ pub mod saturation;
 pub mod status;
 pub mod top;
 pub mod why;
+pub mod why_ban;
+mod why_key;
 pub mod why_request;
 pub mod why_values;
 

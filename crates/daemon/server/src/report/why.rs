@@ -2,8 +2,8 @@
 
 use limiter::forwarded::CountedEvent;
 use limiter::{
-    Applied, BucketState, Counted, Fit, Lack, LimitWhy, OnExpiry, Plan, Quota, Request,
-    RequestError, Verdict, Wait,
+    Applied, Counted, Fit, Lack, LimitWhy, OnExpiry, Plan, Quota, Request, RequestError, Verdict,
+    Wait,
 };
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +11,8 @@ use super::Audience;
 use super::cluster_status::PeerStatusJson;
 use super::exact::ExactJson;
 use super::mismatch::describe_mismatch;
+use super::why_ban::BanWhy;
+use super::why_key::{bucket_of, customer_of, lockout_of};
 use super::why_request::RequestWhy;
 use super::why_values::{FieldValues, MatchedWhy, matched_entries, values_of};
 use crate::node::member_report::MemberReport;
@@ -37,6 +39,9 @@ pub struct WhyJson {
     pub now_ms: Option<u64>,
     /// The decision that the check would get. `None` means that the node is still starting.
     pub next: Option<NextWhy>,
+    /// The ban that denies the request, if the reader is an operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ban: Option<BanWhy>,
     /// The limits that apply, and those that name the endpoint or the key but do not apply, in file
     /// order. A forwarded request has every limit, once for each way in which it treats a reading.
     pub limits: Vec<LimitOfWhy>,
@@ -268,7 +273,8 @@ impl WhyJson {
         // Without an answer, the report shows that there is no leader.
         let _ = node.refresh_exact(&node.limiter().exact_buckets(request, None)).await;
         let report = Self::of_node(node, audience).await;
-        let why = node.limiter().why(node.clock().now_ns(), request)?;
+        let now_ns = node.clock().now_ns();
+        let why = node.limiter().why(now_ns, request)?;
         let met = node.limiter().applied_rules(request)?;
         let values = values_of(request);
         let limits = why.limits.iter().map(|limit| {
@@ -283,6 +289,7 @@ impl WhyJson {
         });
         Ok(Self {
             next: report.is_deciding().then(|| NextWhy::new(&why.next.verdict, why.may_wait)),
+            ban: BanWhy::of(node, node.limiter().matched_ban(now_ns, request), audience),
             limits: limits.collect(),
             other_limits: why.others as u64,
             ..report
@@ -303,6 +310,7 @@ impl WhyJson {
             configuration_age_ms: age_ns / NS_PER_MS,
             now_ms: node.clock().unix_ms(node.clock().now_ns(), Wait::ZERO),
             next: None,
+            ban: None,
             limits: Vec::new(),
             other_limits: 0,
             cluster: member.as_ref().map(ClusterWhy::new),
@@ -452,47 +460,5 @@ fn applied_of(
         lockout: bucket.and_then(|bucket| lockout_of(node, rule, bucket)),
         count: bucket.and(rule.counted_event()).map(CountWhy::new),
         matched: matched_entries(plan, applied.index, values, audience),
-    }
-}
-
-fn lockout_of(node: &Node, rule: &limiter::Rule, bucket: limiter::BucketId) -> Option<LockoutWhy> {
-    let standing = node.limiter().lockout_standing(node.clock().now_ns(), bucket)?;
-    let steps = rule.lockout()?.steps();
-    Some(LockoutWhy {
-        step: standing.step as u64,
-        blocked_for_ms: standing.blocked_for.to_ms()?,
-        forgotten_after_ms: standing.forgotten_after.to_ms()?,
-        next_block_ms: steps.get(standing.step).or(steps.last())?.as_millis().try_into().ok()?,
-    })
-}
-
-fn customer_of(rule: &limiter::Rule, hash: u64) -> CustomerWhy {
-    let row = rule.customer_plan(hash);
-    CustomerWhy {
-        is_listed: row.is_some(),
-        plan: row.and_then(|plan| plan.name.clone()),
-        quota: config::describe_override(row.map_or(rule.quota(), |plan| &plan.quota)),
-    }
-}
-
-fn bucket_of(state: &BucketState, deferred: usize) -> BucketWhy {
-    let per_unit = i128::from(state.per_unit.max(1));
-    let saturate =
-        |units: i128| i64::try_from(units).unwrap_or(if units < 0 { i64::MIN } else { i64::MAX });
-    BucketWhy {
-        has_entry: state.has_entry,
-        level: saturate(state.level.div_euclid(per_unit)),
-        part: state.part,
-        remaining: state.remaining,
-        allowance: state.allowance,
-        in_flight: state.flying,
-        unpublished: state.unpublished,
-        unacknowledged: state.in_flight,
-        earmarked: state.earmarked,
-        open_batches: state.open_batches,
-        unreplicated: saturate(-(-i128::from(state.unreplicated)).div_euclid(per_unit)),
-        demand: state.demand,
-        demand_of_peers: state.demand_of_peers,
-        deferred: deferred as u64,
     }
 }

@@ -12,6 +12,7 @@ use wire::forwarded::{Pair, RawRequest, RequestReader, Source};
 use super::Audience;
 use super::mismatch::describe_mismatch;
 use super::why::{LimitOfWhy, NextWhy, WhyJson, limit_of};
+use super::why_ban::BanWhy;
 use crate::node::Node;
 use crate::node::forwarded::{BAD_REQUEST, INVALID, PASS};
 
@@ -95,8 +96,11 @@ impl WhyJson {
             RequestWhy { ignored: ignored.cloned().collect(), ..RequestWhy::default() };
         let readings = reader.read(&raw);
         request.fields = fields_of(node, reader, sent, &readings);
-        let (status, next) = match node.limiter().why_readings(node.clock().now_ns(), &readings) {
+        let now_ns = node.clock().now_ns();
+        let (status, next) = match node.limiter().why_readings(now_ns, &readings) {
             Ok(why) => {
+                let ban = node.limiter().matched_ban_of_readings(now_ns, &readings);
+                report.ban = BanWhy::of(node, ban, audience);
                 let limits = why.treatments.iter().map(|it| describe(node, &why, it, audience));
                 report.limits = limits.collect();
                 request.shadow_fault = why.shadow_ambiguity.map(|it| it.to_string());

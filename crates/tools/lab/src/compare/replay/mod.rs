@@ -1,5 +1,6 @@
 //! Replays a trace against a configuration, to find which keys each limit would deny, and when.
 
+mod bans;
 mod entries;
 mod node;
 mod report;
@@ -15,6 +16,7 @@ use limiter::forwarded::KEY_FIELD;
 use limiter::{Counts, Plan, Reason, Rule};
 use sim::compare::Series;
 
+use self::bans::BanCounts;
 use self::entries::EntryCounts;
 use self::node::ReplayNode;
 pub use self::report::ReplayReport;
@@ -51,6 +53,7 @@ pub struct Replay {
     pub concurrency_rules: BTreeSet<String>,
     masks: Masks,
     entries: EntryCounts,
+    bans: BanCounts,
     suggestions: Option<Suggestions>,
     /// The denials, by rule name.
     pub denials: BTreeMap<String, Denials>,
@@ -73,6 +76,20 @@ pub struct Denials {
     pub untracked: u64,
 }
 
+impl Denials {
+    /// Counts a denial of `key`. `pairs` is the number of keys that all such tables track.
+    fn add(&mut self, key: Vec<u8>, at_ns: u64, pairs: &mut usize) {
+        if let Some((count, _)) = self.keys.get_mut(&key) {
+            *count += 1;
+        } else if *pairs < DENIED_KEYS_MAX {
+            *pairs += 1;
+            self.keys.insert(key, (1, at_ns));
+        } else {
+            self.untracked += 1;
+        }
+    }
+}
+
 /// Returns whether any decision under `config` depends on the endpoint.
 pub fn needs_endpoints(config: &Config) -> bool {
     let plan = &config.plan;
@@ -93,6 +110,7 @@ pub fn replay(
 ) -> io::Result<Replay> {
     let first = trace.first_call()?;
     let mut demands = listed_callers.map(|listed| Demands::new(&config, first.unix_ns, listed));
+    let bans = BanCounts::new(config.live.ban_lines.clone());
     let mut node = ReplayNode::new(config, first.unix_ns);
     let plan = node.limiter().plan();
     let hour_ns = first.unix_ns - first.unix_ns % HOUR_NS;
@@ -108,6 +126,7 @@ pub fn replay(
         concurrency_rules: BTreeSet::new(),
         masks: Masks::default(),
         entries: EntryCounts::new(&plan),
+        bans,
         suggestions: None,
         denials: BTreeMap::new(),
         unmatched_endpoint: Some(first.endpoint.clone()),
@@ -198,16 +217,14 @@ impl Replay {
                 self.denials.insert(verdict.limit_name.to_owned(), first);
             }
             let denials = self.denials.get_mut(verdict.limit_name).expect("inserted above");
-            let key = denied_key(plan, verdict.limit_name, call, &self.masks);
-            if let Some((count, _)) = denials.keys.get_mut(&key) {
-                *count += 1;
-            } else if *pairs < DENIED_KEYS_MAX {
-                *pairs += 1;
-                denials.keys.insert(key, (1, at_ns));
-            } else {
-                denials.untracked += 1;
-            }
+            denials.add(denied_key(plan, verdict.limit_name, call, &self.masks), at_ns, pairs);
         }
         self.shadow_hours.admitted(at_ns, u64::from(by_shadow));
+        let is_banned = decision.verdict.reason == Reason::Banned;
+        drop(decision);
+        if is_banned {
+            let ban = node.matched_ban(call).expect("a ban has denied the call");
+            self.bans.handle_denial(ban, call, (plan, &self.masks), pairs);
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use config::Config;
 use limiter::forwarded::{Ambiguity, Field, KEY_FIELD, Readings};
-use limiter::{Answer, AppliedRule, Decision, Limiter, Request, StoreConfig};
+use limiter::{Answer, AppliedRule, Decision, Limiter, MatchedBan, Request, StoreConfig};
 use sim::compare::ExactNode;
 
 use crate::compare::trace::{COST_PREFIX, CallKind, CallValue, ENDPOINT, IP, TraceCall};
@@ -57,6 +57,17 @@ impl ReplayNode {
             }
         }
         applied
+    }
+
+    /// The entry of `[ban]` that denies `call`. Such bans never end, so the time does not matter.
+    pub(super) fn matched_ban(&self, call: &TraceCall) -> Option<MatchedBan> {
+        let check = to_check(call)?;
+        match call.kind {
+            CallKind::Check => self.limiter().matched_ban(0, &check),
+            CallKind::Forwarded(ambiguity) => {
+                self.limiter().matched_ban_of_readings(0, &self.readings(call, check, ambiguity))
+            }
+        }
     }
 
     fn readings<'c>(

@@ -3,12 +3,13 @@
 use limiter::RuleCounts;
 use serde::Serialize;
 
-use super::Replay;
+use super::bans::BansReport;
 use super::entries::EntryReport;
+use super::{Denials, Replay};
 use crate::compare::suggest::Suggestions;
 use crate::compare::trace::{TraceReport, printable_excerpt};
 
-const NS_PER_MS: u64 = 1_000_000;
+pub(super) const NS_PER_MS: u64 = 1_000_000;
 
 /// The decisions that a configuration would have made for a trace.
 #[derive(Debug, Serialize)]
@@ -39,6 +40,8 @@ pub struct ReplayReport {
     pub full: u64,
     /// Each limit and override, except for concurrency limits.
     pub limits: Vec<ReplayLimitReport>,
+    /// The calls that `[ban]` denied, if there are any. They reach no limit.
+    pub bans: Option<BansReport>,
     /// The counts per hour, or per longer span in a long trace.
     pub hours: Vec<HourReport>,
     /// The limits that the callers need, unless the user has declined them.
@@ -139,6 +142,7 @@ impl ReplayReport {
             missing: replay.counts.missing,
             full: replay.counts.full,
             limits: limits.collect(),
+            bans: replay.bans.to_report(keys),
             hours: hours(replay),
             suggestions: replay.suggestions.clone(),
         }
@@ -148,19 +152,6 @@ impl ReplayReport {
 impl ReplayLimitReport {
     fn new(name: &str, shadow: bool, counts: &RuleCounts, replay: &Replay, keys: usize) -> Self {
         let denials = replay.denials.get(name);
-        let mut most_denied: Vec<_> = denials
-            .into_iter()
-            .flat_map(|denials| &denials.keys)
-            .map(|(key, (denied, first_ns))| (*denied, *first_ns, key))
-            .collect();
-        // The earlier first denial breaks a tie.
-        most_denied.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
-        most_denied.truncate(keys);
-        let key = |(denied, first_ns, key): (u64, u64, &Vec<u8>)| KeyReport {
-            key: printable_excerpt(&String::from_utf8_lossy(key)),
-            denied,
-            first_denied_unix_ms: first_ns / NS_PER_MS,
-        };
         Self {
             limit: name.to_owned(),
             shadow,
@@ -171,10 +162,25 @@ impl ReplayLimitReport {
             first_denied_unix_ms: denials.map(|denials| denials.first_unix_ns / NS_PER_MS),
             denied_keys: denials.map_or(0, |denials| denials.keys.len() as u64),
             denied_others: denials.map_or(0, |denials| denials.untracked),
-            most_denied: most_denied.into_iter().map(key).collect(),
+            most_denied: denials.map(|denials| most_denied(denials, keys)).unwrap_or_default(),
             matched: replay.entries.of_rule(name),
         }
     }
+}
+
+/// The `count` keys with the most `denials`.
+pub(super) fn most_denied(denials: &Denials, count: usize) -> Vec<KeyReport> {
+    let mut keys: Vec<_> =
+        denials.keys.iter().map(|(key, (denied, first_ns))| (*denied, *first_ns, key)).collect();
+    // The earlier first denial breaks a tie.
+    keys.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
+    keys.truncate(count);
+    let to_report = |(denied, first_ns, key): (u64, u64, &Vec<u8>)| KeyReport {
+        key: printable_excerpt(&String::from_utf8_lossy(key)),
+        denied,
+        first_denied_unix_ms: first_ns / NS_PER_MS,
+    };
+    keys.into_iter().map(to_report).collect()
 }
 
 fn hours(replay: &Replay) -> Vec<HourReport> {

@@ -434,3 +434,34 @@ fn names_the_entries_that_calls_have_matched_but_no_credential() {
                       2026-12-01\t08:00:00\t::1\tmy%20Code\tt=secret\n";
     assert_eq!(run(file, cloudfront).limits[0].matched[0].example, "my Code");
 }
+
+/// Such calls once stood only in the total.
+#[test]
+fn bans_are_counted_by_caller_and_by_network() {
+    let lists =
+        "allow.ips = '10.0.0.5'\nban = { ips = ['10.0.0.0/8', '10.1.0.0/16'], keys = 'k' }\n";
+    let addresses = ["10.1.2.3", "10.1.2.3", "10.1.2.4", "10.9.9.9", "10.0.0.5"];
+    let mut lines = addresses.map(|ip| json!({"ip": ip})).to_vec();
+    lines.push(json!({"key": "k"}));
+    for source in ["", BY_HEADER] {
+        let report = run(&format!("{source}{lists}{ONCE}"), &log_of(&lines));
+        let text = super::replay_to_text(&report);
+        let bans = report.bans.expect("the bans have a report");
+        assert_eq!((report.denied, bans.denied, bans.denied_keys), (5, 5, 4));
+        let callers = Vec::from_iter(bans.most_denied.iter().map(|it| (&*it.key, it.denied)));
+        assert_eq!(callers, [("10.1.2.3", 2), ("10.1.2.4", 1), ("10.9.9.9", 1), ("k", 1)]);
+        let networks = Vec::from_iter(bans.networks.iter().map(|it| (&*it.network, it.denied)));
+        assert_eq!(networks, [("10.1.0.0/16", 3), ("10.0.0.0/8", 1)]);
+        for part in ["\n[ban]  ", "most denied by [ban]:\n  10.1.2.3  2", "\n  10.1.0.0/16  "] {
+            assert!(text.contains(part), "{text}");
+        }
+    }
+    assert!(run(ONCE, &log_of(&lines)).bans.is_none());
+}
+
+#[test]
+fn a_banned_credential_stays_hidden() {
+    let file = format!("request.key = 'header:Authorization'\nban.keys = 'opensesame'\n{ONCE}");
+    let report = run(&file, &log_of(&[json!({"http_authorization": "Bearer opensesame"})]));
+    assert!(report.bans.expect("a ban").most_denied[0].key.starts_with("hidden-"));
+}

@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use config::display::duration_ms;
 
-use super::report::{HourReport, ReplayLimitReport, ReplayReport};
+use super::bans::BansReport;
+use super::report::{HourReport, KeyReport, ReplayLimitReport, ReplayReport};
 use crate::compare::suggest::write_suggestions;
 use crate::compare::text::{bars, table, utc, write_trace_notes};
 use crate::number::grouped;
@@ -13,6 +14,8 @@ use crate::number::grouped;
 const HOURS_MAX: usize = 48;
 /// The most entries shown for one limit. Those that match honest clients are rarely at the top.
 const ENTRIES_MAX: usize = 100;
+/// Stands for the bans in place of a limit's name.
+const BANS: &str = "[ban]";
 
 /// Formats `report` for a terminal.
 pub fn replay_to_text(report: &ReplayReport) -> String {
@@ -72,7 +75,8 @@ pub fn replay_to_text(report: &ReplayReport) -> String {
             grouped(report.full)
         );
     }
-    write_limits(&mut text, &report.limits);
+    write_limits(&mut text, &report.limits, report.bans.as_ref());
+    report.bans.iter().for_each(|bans| write_bans(&mut text, bans));
     report.limits.iter().for_each(|limit| write_entries(&mut text, limit));
     write_hours(&mut text, &report.hours);
     report.suggestions.iter().for_each(|it| write_suggestions(&mut text, it));
@@ -90,13 +94,10 @@ fn write_entries(text: &mut String, limit: &ReplayLimitReport) {
         rows.push(vec![format!("  {}", it.entry), grouped(it.calls), grouped(it.denied), example]);
     }
     table(text, &rows);
-    if limit.matched.len() > ENTRIES_MAX {
-        let _ =
-            writeln!(text, "  and {} more, which --json lists", limit.matched.len() - ENTRIES_MAX);
-    }
+    write_further_entries(text, limit.matched.len());
 }
 
-fn write_limits(text: &mut String, limits: &[ReplayLimitReport]) {
+fn write_limits(text: &mut String, limits: &[ReplayLimitReport], bans: Option<&BansReport>) {
     let head = ["limit", "allowed", "denied", "shadow only", "keys denied", "first denied"];
     let mut rows = vec![head.map(ToOwned::to_owned).to_vec()];
     rows.extend(limits.iter().map(|limit| {
@@ -109,29 +110,66 @@ fn write_limits(text: &mut String, limits: &[ReplayLimitReport]) {
             limit.first_denied_unix_ms.map_or_else(|| "never".to_owned(), utc),
         ]
     }));
+    if let Some(bans) = bans {
+        rows.push(vec![
+            BANS.to_owned(),
+            "-".to_owned(),
+            grouped(bans.denied),
+            "-".to_owned(),
+            grouped(bans.denied_keys),
+            utc(bans.first_denied_unix_ms),
+        ]);
+    }
     text.push('\n');
     table(text, &rows);
-    for limit in limits.iter().filter(|limit| !limit.most_denied.is_empty()) {
-        let _ = writeln!(text, "\nmost denied by {}:", limit.limit);
-        let rows: Vec<_> = limit
-            .most_denied
-            .iter()
-            .map(|key| {
-                vec![
-                    format!("  {}", key.key),
-                    grouped(key.denied),
-                    format!("first {}", utc(key.first_denied_unix_ms)),
-                ]
-            })
-            .collect();
-        table(text, &rows);
-        if limit.denied_others > 0 {
-            let _ = writeln!(
-                text,
-                "  {} further denials are not tracked by key: there were too many keys",
-                grouped(limit.denied_others)
-            );
-        }
+    for limit in limits {
+        write_most_denied(text, &limit.limit, &limit.most_denied, limit.denied_others);
+    }
+}
+
+fn write_most_denied(text: &mut String, name: &str, keys: &[KeyReport], denied_others: u64) {
+    if keys.is_empty() {
+        return;
+    }
+    let _ = writeln!(text, "\nmost denied by {name}:");
+    let rows: Vec<_> = keys
+        .iter()
+        .map(|key| {
+            vec![
+                format!("  {}", key.key),
+                grouped(key.denied),
+                format!("first {}", utc(key.first_denied_unix_ms)),
+            ]
+        })
+        .collect();
+    table(text, &rows);
+    if denied_others > 0 {
+        let _ = writeln!(
+            text,
+            "  {} further denials are not tracked by key: there were too many keys",
+            grouped(denied_others)
+        );
+    }
+}
+
+fn write_bans(text: &mut String, bans: &BansReport) {
+    write_most_denied(text, BANS, &bans.most_denied, bans.denied_others);
+    if bans.networks.is_empty() {
+        return;
+    }
+    let _ = writeln!(text, "\nnetworks of {BANS} that matched:");
+    let mut rows = vec![["  entry", "denied", "for example", "from"].map(String::from).to_vec()];
+    for it in bans.networks.iter().take(ENTRIES_MAX) {
+        let from = it.line.as_deref().unwrap_or("the configuration").to_owned();
+        rows.push(vec![format!("  {}", it.network), grouped(it.denied), it.example.clone(), from]);
+    }
+    table(text, &rows);
+    write_further_entries(text, bans.networks.len());
+}
+
+fn write_further_entries(text: &mut String, count: usize) {
+    if count > ENTRIES_MAX {
+        let _ = writeln!(text, "  and {} more, which --json lists", count - ENTRIES_MAX);
     }
 }
 
