@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use limiter::WhenLate;
+
 use crate::parse_config;
 use crate::site::{Site, Visit, policy};
 
@@ -243,6 +245,35 @@ fn costly_pages_count_on_each_of_their_routes() {
 }
 
 #[test]
+fn costly_pages_count_in_each_format() {
+    let paths =
+        ["/search.html", "/search.json?q=a", "/search.atom", "/search.php/a", "/a/history.json"];
+    for path in paths {
+        let line = format!("GET {path}");
+        let site = Site::new(CRAWLERS);
+        assert_eq!(
+            site.flood(200, |_| script(&line, 200)),
+            (120, vec!["costly-network"]),
+            "{path}"
+        );
+        let swarm = |it| Visit::new(&format!("2001:db8:{it}::1"), &line, 200);
+        assert_eq!(site.flood(700, swarm), (480, vec!["costly-anonymous"]), "{path}");
+        for honest in ["/searchlight", "/search.min.js", "/search.css", "/js/history.js"] {
+            site.assert_serves(&script(&format!("GET {honest}"), 200));
+        }
+    }
+}
+
+/// One burst on every host would keep all visitors waiting for minutes.
+#[test]
+fn no_shared_bucket_of_the_costly_pages_passes_late() {
+    let plan = parse_config(policy(CRAWLERS)).expect("a valid policy").plan;
+    let leeway_of = |name| plan.rules().iter().find(|it| it.name() == name).expect(name).leeway();
+    assert_eq!(leeway_of("costly-anonymous").when_late, WhenLate::Deny);
+    assert_eq!(leeway_of("costly-network").when_late, WhenLate::Allow);
+}
+
+#[test]
 fn a_scanner_loses_only_the_traps() {
     let site = Site::new(LOGIN);
     let probes = ["GET /.env", "GET /app/.git/config", "GET /%2eenv.bak"];
@@ -253,6 +284,14 @@ fn a_scanner_loses_only_the_traps() {
 /// The rules that the cookbook no longer has keep their meaning for those who have copied them.
 mod copied {
     use super::*;
+
+    #[test]
+    fn a_shared_bucket_with_when_late_still_stops_a_swarm() {
+        let site = Site::copied_from_0_7(CRAWLERS);
+        let swarm = |it| Visit::new(&format!("2001:db8:{it}::1"), "GET /search?q=a", 200);
+        assert_eq!(site.flood(700, swarm), (600, vec!["costly-anonymous"]));
+        assert_office_is_served(&site);
+    }
 
     #[test]
     fn a_greedy_key_uses_up_only_its_own_calls_and_bytes() {

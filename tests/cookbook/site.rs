@@ -66,6 +66,11 @@ impl Site {
         Self::with_file(title, policy_in(include_str!("policies-0.6.0.md"), title))
     }
 
+    /// The same for release 0.7.0.
+    pub(crate) fn copied_from_0_7(title: &'static str) -> Self {
+        Self::with_file(title, policy_in(include_str!("policies-0.7.0.md"), title))
+    }
+
     fn with_file(title: &'static str, file: &str) -> Self {
         let config = parse_config(file).expect(title);
         let when_full = WhenFull::Overflow;
