@@ -19,6 +19,8 @@ local PASSES = 200
 local HUNG_UP = 499
 -- In place of a report's bytes.
 local HEAD = 0
+-- A code has two digits. A longer value is cut, so that its report fits.
+local GRPC_STATUS_BYTES_MAX = 16
 
 -- Offsets in a frame with one record: in any, in a request, and in a reply.
 local KIND_AT, LENGTH_AT, ID_AT, RECORD_AT = 3, 4, 8, 20
@@ -144,6 +146,9 @@ local function encode_report(call)
     local at = put16(FIELDS_AT, call.status)
     at = put64(at, call.bytes)
     at = put_string(at, call.token)
+    if call.grpc_status then
+        at = put_string(at, call.grpc_status)
+    end
     return to_frame(call.id, REPORT, at, at)
 end
 
@@ -279,6 +284,15 @@ local function response_status()
     return status
 end
 
+-- The first `grpc-status` in the response's head, or nil.
+local function grpc_status()
+    local value = header["grpc-status"]
+    if type(value) == "table" then
+        value = value[1]
+    end
+    return value and sub(value, 1, GRPC_STATUS_BYTES_MAX)
+end
+
 -- Sends the report whose token is in `variable`, unless it has been sent.
 local function report(self, variable, bytes)
     local token = var[variable]
@@ -286,7 +300,8 @@ local function report(self, variable, bytes)
         return
     end
     var[variable] = ""
-    local _, fault = self.link:submit({ token = token, status = response_status(), bytes = bytes }, encode_report)
+    local call = { token = token, status = response_status(), grpc_status = grpc_status(), bytes = bytes }
+    local _, fault = self.link:submit(call, encode_report)
     if fault then
         self:count_unanswered(fault)
     end

@@ -97,7 +97,7 @@ ngx_int_t ngx_http_rlnode_encode_request(ngx_str_t *frame, ngx_http_request_t *r
     ngx_array_t *added, uint32_t wait_us);
 ngx_flag_t ngx_http_rlnode_counts_status(const ngx_http_rlnode_answer_t *answer, ngx_uint_t status);
 void ngx_http_rlnode_encode_report(ngx_str_t *frame, ngx_str_t *token, ngx_uint_t status,
-    off_t bytes);
+    ngx_str_t grpc_status, off_t bytes);
 void ngx_http_rlnode_encode_probe(ngx_str_t *frame);
 void ngx_http_rlnode_set_id(u_char *frame, uint64_t id);
 

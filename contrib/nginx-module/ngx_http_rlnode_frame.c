@@ -18,6 +18,9 @@ enum { EXTRA_STATUSES = 'S' };
 #define DEFAULT_WAIT  0xffffffff
 #define MALFORMED     "the reply is malformed"
 
+/* A code has two digits. A longer value is cut, so that its report fits. */
+#define GRPC_STATUS_BYTES_MAX  16
+
 /* Beyond its end it yields zeros and empty strings, so its user needs only one test, at the end. */
 typedef struct {
     u_char      *pos;
@@ -184,12 +187,18 @@ ngx_http_rlnode_encode_request(ngx_str_t *frame, ngx_http_request_t *r, ngx_arra
 
 /* A report always fits, because it is shorter than the reply that has brought its token. */
 void
-ngx_http_rlnode_encode_report(ngx_str_t *frame, ngx_str_t *token, ngx_uint_t status, off_t bytes)
+ngx_http_rlnode_encode_report(ngx_str_t *frame, ngx_str_t *token, ngx_uint_t status,
+    ngx_str_t grpc_status, off_t bytes)
 {
     size_t at = begin_frame(OPERATION_REPORT);
     at = put_number(at, status, 2);
     at = put_number(at, bytes, 8);
     at = put_string(at, *token);
+
+    if (grpc_status.len > 0) {
+        grpc_status.len = ngx_min(grpc_status.len, GRPC_STATUS_BYTES_MAX);
+        at = put_string(at, grpc_status);
+    }
 
     (void) end_frame(frame, at, at);
 }

@@ -360,14 +360,37 @@ status_of(ngx_http_request_t *r)
     return status;
 }
 
+/* The value of `grpc-status` in the response's head. It is empty without that header. */
+static ngx_str_t
+grpc_status_of(ngx_http_request_t *r)
+{
+    static char  name[] = "grpc-status";
+
+    for (ngx_list_part_t *part = &r->headers_out.headers.part; part; part = part->next) {
+        ngx_table_elt_t *lines = part->elts;
+
+        for (ngx_uint_t i = 0; i < part->nelts; i++) {
+            ngx_str_t *key = &lines[i].key;
+
+            if (lines[i].hash && key->len == sizeof(name) - 1 && starts_with(key, name)) {
+                return lines[i].value;
+            }
+        }
+    }
+
+    return (ngx_str_t) ngx_null_string;
+}
+
 static void
 report(check_t *check, off_t bytes)
 {
     ngx_http_request_t *r = check->request;
     ngx_uint_t status = status_of(r);
+    ngx_str_t grpc_status = grpc_status_of(r);
     ngx_str_t frame;
 
-    if (!ngx_http_rlnode_counts_status(&check->answer, status)) {
+    /* Only the node knows which status a gRPC failure counts as. */
+    if (grpc_status.len == 0 && !ngx_http_rlnode_counts_status(&check->answer, status)) {
         return;
     }
 
@@ -377,7 +400,7 @@ report(check_t *check, off_t bytes)
         return;
     }
 
-    ngx_http_rlnode_encode_report(&frame, &check->answer.token, status, bytes);
+    ngx_http_rlnode_encode_report(&frame, &check->answer.token, status, grpc_status, bytes);
 
     if (ngx_http_rlnode_link_submit(&frame, NULL, NULL) == NULL) {
         count_unanswered(r, OVERLOADED);

@@ -11,6 +11,7 @@ spec:
       messageTimeout: 30s   # a flooded Envoy is late itself
       processingMode:
         request: { attributes: [source.address] }
+        response: { attributes: [response.code] }
         allowModeOverride: true   # the node asks for the responses that it needs
       backendSettings:
         timeout: { tcp: { connectTimeout: 5s } }

@@ -21,6 +21,7 @@ spec:
             failure_mode_allow: true    # false denies requests when the nodes fail
             message_timeout: 30s        # a flooded Envoy is late itself
             request_attributes: [source.address]
+            response_attributes: [response.code]
             # The node asks for the responses that it needs.
             processing_mode: { response_header_mode: SKIP }
             allow_mode_override: true

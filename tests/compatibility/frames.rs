@@ -311,6 +311,17 @@ fn frames_over_a_seqpacket_socket_are_answered_as_they_were() {
 /// The token is opaque, so no file can hold this report.
 #[test]
 fn a_report_over_tcp_counts_as_it_did() {
+    assert_report_counts_as_401("9101", "");
+}
+
+#[test]
+fn a_report_may_end_with_a_grpc_status() {
+    assert_report_counts_as_401("c800", "02003136");
+}
+
+/// Both arguments are in hex: the HTTP status, and the fields after the token.
+#[track_caller]
+fn assert_report_counts_as_401(status: &str, end: &str) {
     let Frames { file, frames, .. } = data("frames/gateways.toml");
     let login = bytes_of(&frames.last().expect("the entry for a login").ask);
     let node = start(&file);
@@ -321,12 +332,12 @@ fn a_report_over_tcp_counts_as_it_did() {
     };
     let answer = ask(&login);
     let token = answer["token"].as_str().expect("a token");
-    let [frame_len, record_len, token_len] =
-        [46, 26, 0].map(|fixed| hex_of(&(fixed + token.len() / 2).to_le_bytes()[..2]));
+    let [frame_len, record_len, token_len] = [46 + end.len() / 2, 26 + end.len() / 2, 0]
+        .map(|fixed| hex_of(&(fixed + token.len() / 2).to_le_bytes()[..2]));
     ask(&bytes_of(&format!(
         "524c 01 01 {frame_len}0000 0700000000000000 0000 0100
          {record_len} 0a 00 ffffffff 000000000000  # report
-         9101 0000000000000000 {token_len} {token}  # status 401, no bytes"
+         {status} 0000000000000000 {token_len} {token} {end}  # no bytes"
     )));
     assert_eq!(ask(&login)["limit_name"], "failures");
 }

@@ -89,3 +89,17 @@ fn a_report_counts_as_it_did() {
     }
     assert_eq!(client.check(&request).get("denied_by"), Some("traffic"));
 }
+
+#[test]
+fn a_report_may_have_a_grpc_status() {
+    let _promise = Promises::new(LOSS);
+    let limit = "name = 'failures'\nrate = '1/10d'\ncount = { status = [401] }";
+    let node = start(&format!("{{listen}}\nspoe = '127.0.0.1:0'\n[[limit]]\n{limit}"));
+    let mut client = SpopClient::connect(&node);
+    let request = [("target", "/"), ("method", "POST"), ("address", "192.0.2.1")];
+    let ack = client.check(&request);
+    let report = [("report", &*ack.binaries["report"]), ("status", b"200"), ("grpc_status", b"16")];
+    client.send(&notify(1, &report));
+    client.receive();
+    assert_eq!(client.check(&request).get("denied_by"), Some("failures"));
+}

@@ -8,6 +8,7 @@ mod caddy;
 mod contract;
 mod envoy;
 mod flood;
+mod grpc_failures;
 mod haproxy;
 mod hostile;
 mod languages;

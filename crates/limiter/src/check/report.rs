@@ -102,6 +102,22 @@ impl Limiter {
         status: u16,
         part: ResponsePart,
     ) -> Result<(), InvalidToken> {
+        self.report_as(now_ns, token, &[status], part)
+    }
+
+    /// Like [`Limiter::report`], for a response that stands for several `statuses`. It counts once
+    /// in each limit that lists any of them.
+    ///
+    /// # Errors
+    /// See [`Limiter::report`].
+    #[doc(hidden)]
+    pub fn report_as(
+        &self,
+        now_ns: u64,
+        token: &[u8],
+        statuses: &[u16],
+        part: ResponsePart,
+    ) -> Result<(), InvalidToken> {
         let (body, sum) = token.split_last_chunk().ok_or(InvalidToken)?;
         if token.len() > REPORT_TOKEN_BYTES_MAX || *sum != checksum(&self.state.hasher, body) {
             return Err(InvalidToken);
@@ -113,7 +129,9 @@ impl Limiter {
             let to_match = |bucket: &NamedBucket| {
                 let [rule_id, hash] = bucket.map(u64::from_le_bytes);
                 let rule = plan.rule_by_id(rule_id).filter(|it| it.parameters().is_some())?;
-                let cost = rule.counted_event()?.cost_of_response(status, part);
+                let event = rule.counted_event()?;
+                let costs = statuses.iter().map(|status| event.cost_of_response(*status, part));
+                let cost = costs.max()?;
                 (cost > 0).then_some(RuleMatch { rule, hash: Some(hash), cost, place: None })
             };
             let matches: RuleMatches<'_> = buckets.iter().filter_map(to_match).collect();

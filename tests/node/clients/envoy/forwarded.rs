@@ -57,7 +57,7 @@ fn metadata_filter(values: &str) -> String {
     filter("set_metadata", "Config", &settings)
 }
 
-fn password_filter() -> String {
+pub(super) fn password_filter() -> String {
     let users = "users: { inline_string: 'ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=' }";
     filter("basic_auth", "BasicAuth", users)
 }

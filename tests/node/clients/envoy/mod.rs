@@ -3,6 +3,7 @@
 mod descriptors;
 mod floods;
 mod forwarded;
+mod reports;
 
 use std::net::SocketAddr;
 use std::path::Path;

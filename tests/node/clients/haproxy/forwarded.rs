@@ -11,7 +11,7 @@ use testkit::{Config, Fixture, Response, Stopwatch, wait_until};
 use super::spoe::{FIRST_RULE, LAST_RULE, PAGE, start, start_all};
 use crate::clients::proxy::{Proxy, block, installed, replaced};
 use crate::clients::site::{RIGHT_PASSWORD, WRONG_PASSWORD};
-use crate::clients::{Application, hostile, proxies};
+use crate::clients::{Application, grpc_failures, hostile, proxies};
 
 const FAILURES: &str = "[[limit]]\nname = 'failures'\nrate = '2/h'\ncount = { status = [401] }\n";
 const FAILING: (&str, &str) = ("Answer-Status", "401");
@@ -129,6 +129,13 @@ fn a_failure_counts_although_the_site_replaces_the_response() {
     let Some((proxy, ..)) = &start_all(&Config::new(FAILURES), &edits) else { return };
     assert_eq!(proxy.flood(5).0, [5, 0, 0]);
     assert_eq!([(); 3].map(|()| get(proxy, &[FAILING]).status), [302, 302, 429]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_failure_of_grpc_counts() {
+    let Some((proxy, ..)) = &start_all(&grpc_failures::config(), &[]) else { return };
+    grpc_failures::assert_failures_count(proxy);
 }
 
 #[test]

@@ -166,6 +166,7 @@ macro_rules! shared_tests {
             shared::a_waiting_request_holds_no_slot_of_limit_conn,
             shared::the_node_warns_of_an_added_address,
             reports::each_failure_counts_once_however_nginx_comes_to_it,
+            reports::a_failure_of_grpc_counts,
             reports::a_hang_up_during_auth_delay_is_a_failure,
             reports::a_hung_sign_on_service_blocks_nobody,
             reports::a_withheld_body_does_not_put_off_the_report,

@@ -28,6 +28,8 @@ pub enum GatewayCall<'a> {
         status: u16,
         /// 0 reports the response's head. Any other number reports only its body, of this size.
         bytes: u64,
+        /// The value of `grpc-status` in the response's head. It is empty without that header.
+        grpc_status: &'a [u8],
     },
 }
 
@@ -41,6 +43,7 @@ impl<'a> GatewayCall<'a> {
             status: fields.u16()?,
             bytes: fields.u64()?,
             token: read_string(&mut fields)?,
+            grpc_status: read_string(&mut fields).unwrap_or_default(),
         })
     }
 
@@ -56,10 +59,13 @@ impl<'a> GatewayCall<'a> {
                 append_pairs(&mut out, &record.headers)?;
                 out.extend(record.wants_statuses.then_some(EXTRA_STATUSES));
             }
-            Self::Report { token, status, bytes } => {
+            Self::Report { token, status, bytes, grpc_status } => {
                 out.extend_from_slice(&status.to_le_bytes());
                 out.extend_from_slice(&bytes.to_le_bytes());
                 append_string(&mut out, token)?;
+                if !grpc_status.is_empty() {
+                    append_string(&mut out, grpc_status)?;
+                }
             }
         }
         Some(out)

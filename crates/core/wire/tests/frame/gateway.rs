@@ -20,7 +20,7 @@ const LOGIN: RawRequest<'_> = RawRequest {
     wants_statuses: false,
 };
 const REPORT: GatewayCall<'_> =
-    GatewayCall::Report { token: b"opaque", status: 401, bytes: 5_000_000_000 };
+    GatewayCall::Report { token: b"opaque", status: 401, bytes: 5_000_000_000, grpc_status: b"" };
 
 fn forward<'a>(request: &RawRequest<'a>) -> GatewayCall<'a> {
     GatewayCall::Forward(ForwardedRecord::from_request(request))
@@ -63,6 +63,14 @@ fn a_last_byte_asks_for_the_statuses() {
     let call = forward(&RawRequest { wants_statuses: true, ..LOGIN });
     let frame = encoded(std::slice::from_ref(&call)).unwrap();
     assert!(frame.ends_with(b"b=2S"));
+    assert_eq!(decoded(&frame), [Ok(call)]);
+}
+
+#[test]
+fn a_report_may_end_with_a_grpc_status() {
+    let call = GatewayCall::Report { token: b"opaque", status: 200, bytes: 0, grpc_status: b"16" };
+    let frame = encoded(std::slice::from_ref(&call)).unwrap();
+    assert!(frame.ends_with(b"opaque\x02\x0016"));
     assert_eq!(decoded(&frame), [Ok(call)]);
 }
 

@@ -15,6 +15,7 @@ use wire::problem::ABOUT_BLANK;
 use super::check::wait_of;
 use super::headers::{RateLimitHeaders, rate_limit_headers};
 use super::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use super::response_status::ResponseStatus;
 use super::{LOG_TARGET, Node, Submission, Undecided};
 use crate::host::log::Throttle;
 
@@ -109,14 +110,14 @@ impl Node {
         &self,
         now_ns: u64,
         token: &[u8],
-        status: u16,
+        status: ResponseStatus<'_>,
         part: ResponsePart,
         listener: ListenerKind,
     ) {
         if self.ensure_started(listener).is_err() {
             return;
         }
-        match self.limiter().report(now_ns, token, status, part) {
+        match self.limiter().report_as(now_ns, token, &status.counts_as(), part) {
             Ok(()) => self.counters().count_report(listener),
             Err(_) => self.count_undecided(listener, ListenerFault::BadCheck),
         }

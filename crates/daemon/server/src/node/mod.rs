@@ -32,6 +32,7 @@ mod queries;
 mod readiness;
 pub mod reloads;
 pub(crate) mod reservation;
+pub mod response_status;
 pub mod restarts;
 #[cfg(test)]
 pub(crate) mod scripted;

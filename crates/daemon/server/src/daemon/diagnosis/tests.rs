@@ -7,6 +7,7 @@ use wire::forwarded::RawRequest;
 use super::*;
 use crate::node::Submission;
 use crate::node::labels::ListenerKind;
+use crate::node::response_status::ResponseStatus;
 use crate::report::fleet::FleetNotice;
 
 const BY_ADDRESS: &str = "[[limit]]\nname = 'per-address'\nkey = '{ip}'\nrate = '999/s'\n";
@@ -92,7 +93,8 @@ impl Site {
             panic!("a standalone node decides at once");
         };
         if self.reports_responses && !answer.report.is_empty() {
-            node.report_response(*now_ns, &answer.report, 200, ResponsePart::Head, listener);
+            let status = ResponseStatus { http: 200, grpc: b"" };
+            node.report_response(*now_ns, &answer.report, status, ResponsePart::Head, listener);
         }
     }
 

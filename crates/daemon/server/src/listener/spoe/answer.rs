@@ -21,6 +21,7 @@ use crate::listener::strangers::Standing;
 use crate::listener::timed;
 use crate::node::access::{ClientOrigin, TokenDigest};
 use crate::node::labels::{CheckOutcome, ListenerFault};
+use crate::node::response_status::ResponseStatus;
 use crate::node::{Node, Submission, Undecided};
 
 const LOG_TARGET: &str = "rlnode::endpoint::spoe";
@@ -69,7 +70,8 @@ impl<'n> MessageResponder<'n, '_> {
             Notification::Request(request) => self.answer_request(arrival, request, out),
             Notification::Report(response) => {
                 let part = ResponsePart::Whole { bytes: response.bytes };
-                node.report_response(now_ns, &response.report, response.status, part, SPOE);
+                let status = ResponseStatus { http: response.status, grpc: &response.grpc_status };
+                node.report_response(now_ns, &response.report, status, part, SPOE);
                 write_verdict(out, id, None)
             }
         }

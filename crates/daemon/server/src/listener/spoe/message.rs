@@ -122,9 +122,9 @@ impl fmt::Display for InvalidMessage<'_> {
                  attr.NAME, delay_ms and token",
                 name[..name.len().min(NAME_BYTES_SHOWN)].escape_ascii()
             ),
-            Self::Report => {
-                f.write_str("a report takes only a token, and the numbers status and bytes")
-            }
+            Self::Report => f.write_str(
+                "a report takes only a token, grpc_status, and the numbers status and bytes",
+            ),
             Self::TooMany => {
                 write!(f, "it may have at most {ATTRIBUTES_MAX} attributes and {COSTS_MAX} costs")
             }

@@ -106,6 +106,7 @@ pub struct ReportMessage<'f> {
     /// The variable `report` of that answer.
     pub(super) report: Text<'f>,
     pub(super) status: u16,
+    pub(super) grpc_status: Text<'f>,
     pub(super) bytes: u64,
     token: Option<Text<'f>>,
 }
@@ -119,6 +120,7 @@ impl<'f> ReportMessage<'f> {
             match name {
                 b"report" => message.report = text,
                 b"status" => message.status = to_number(&text)?,
+                b"grpc_status" => message.grpc_status = text,
                 b"bytes" => message.bytes = to_number(&text)?,
                 b"token" => message.token = Some(text),
                 _ => return Err(InvalidMessage::Report),

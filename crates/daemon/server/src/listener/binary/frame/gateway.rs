@@ -9,6 +9,7 @@ use super::answer::{RecordAnswer, RecordSubmission};
 use super::wait::max_wait;
 use super::{FrameOrigin, FrameResponder};
 use crate::node::labels::ListenerFault;
+use crate::node::response_status::ResponseStatus;
 use crate::node::{GatewayAnswer, Submission};
 
 impl<'n> FrameResponder<'n, '_> {
@@ -27,7 +28,8 @@ impl<'n> FrameResponder<'n, '_> {
                 let submitted = self.forward(&forwarded.to_request(), max_wait_us);
                 self.push_record(submitted, None);
             }
-            Ok(GatewayCall::Report { token, status, bytes }) => {
+            Ok(GatewayCall::Report { token, status, bytes, grpc_status }) => {
+                let status = ResponseStatus { http: status, grpc: grpc_status };
                 let part =
                     if bytes == 0 { ResponsePart::Head } else { ResponsePart::Body { bytes } };
                 self.node.report_response(self.now_ns, token, status, part, self.origin.listener);

@@ -7,9 +7,12 @@ use prost::{DecodeError, Message};
 use wire::forwarded::{Pair, RawRequest};
 
 use super::messages::{HttpHeaders, Namespace, ProcessingRequest, Value};
+use crate::node::response_status::ResponseStatus;
 
 /// Envoy's attribute with the caller's address.
 const ADDRESS: &[u8] = b"source.address";
+/// Envoy's attribute with a response's status, before any rewording for gRPC.
+const RESPONSE_CODE: &[u8] = b"response.code";
 /// The dynamic metadata in which other filters add values.
 const OWN_NAMESPACE: &[u8] = b"rlnode";
 
@@ -35,7 +38,7 @@ impl Head {
         let metadata = metadata_context.filter_metadata;
         Ok(match (request_headers, response_headers) {
             (Some(headers), _) => Self::Request(RequestHead { headers, attributes, metadata }),
-            (None, Some(headers)) => Self::Response(ResponseHead(headers)),
+            (None, Some(headers)) => Self::Response(ResponseHead { headers, attributes }),
             (None, None) => Self::Other,
         })
     }
@@ -81,24 +84,39 @@ impl RequestHead {
 
 /// The application's response.
 #[derive(Debug)]
-pub struct ResponseHead(HttpHeaders);
+pub struct ResponseHead {
+    headers: HttpHeaders,
+    attributes: Vec<Namespace>,
+}
 
 impl ResponseHead {
     /// The status, unless it is missing or no number.
-    pub fn status(&self) -> Option<u16> {
-        str::from_utf8(value(&self.0, ":status")).ok()?.parse().ok()
+    pub fn status(&self) -> Option<ResponseStatus<'_>> {
+        let sent = to_status(value(&self.headers, ":status"))?;
+        let grpc = value(&self.headers, "grpc-status");
+        // If a request claims to be gRPC, Envoy rewords its own response as 200 with a gRPC code,
+        // and most statuses share one code. Otherwise `:status` prevails, which a filter may have set.
+        let may_be_reworded = sent == 200 && !grpc.is_empty();
+        let http = if may_be_reworded { self.original_status().unwrap_or(sent) } else { sent };
+        Some(ResponseStatus { http, grpc })
+    }
+
+    fn original_status(&self) -> Option<u16> {
+        let mut fields = self.attributes.iter().flat_map(|it| &it.values.fields);
+        let code = fields.find(|field| field.name == RESPONSE_CODE)?;
+        to_status(&to_text(&code.value))
     }
 
     /// The `Content-Length`, if a body follows. None does after `HEAD`, or with the status 304.
     pub fn body_bytes(&self) -> Option<u64> {
-        if self.0.end_of_stream {
+        if self.headers.end_of_stream {
             return None;
         }
-        str::from_utf8(value(&self.0, "content-length")).ok()?.parse().ok()
+        str::from_utf8(value(&self.headers, "content-length")).ok()?.parse().ok()
     }
 
     pub(super) fn lines(&self) -> impl Iterator<Item = Pair<'_>> {
-        lines(&self.0)
+        lines(&self.headers)
     }
 }
 
@@ -110,6 +128,10 @@ fn lines(headers: &HttpHeaders) -> impl Iterator<Item = Pair<'_>> {
 /// The value of the header `name`, which is empty if that is absent.
 fn value<'h>(headers: &'h HttpHeaders, name: &str) -> &'h [u8] {
     lines(headers).find(|line| line.0 == name.as_bytes()).map_or(b"", |line| line.1)
+}
+
+fn to_status(text: &[u8]) -> Option<u16> {
+    str::from_utf8(text).ok()?.parse().ok()
 }
 
 fn to_text(value: &Value) -> Cow<'_, [u8]> {

@@ -14,7 +14,7 @@ pub(super) struct ProcessingRequest {
     pub(super) response_headers: Option<HttpHeaders>,
     #[prost(message, required, tag = "8")]
     pub(super) metadata_context: Metadata,
-    /// The filter's `request_attributes`, under the filter's name.
+    /// The filter's `request_attributes` or `response_attributes`, under the filter's name.
     #[prost(message, repeated, tag = "9")]
     pub(super) attributes: Vec<Namespace>,
 }
