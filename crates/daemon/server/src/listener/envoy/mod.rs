@@ -73,8 +73,10 @@ const RESETS_MAX: usize = 16_384;
 /// its client controls must fit. With tracing enabled, Envoy forwards `tracestate`, which may fill
 /// its whole limit of 60 KiB.
 const HEADER_BYTES_MAX: u32 = 80 * 1024;
-/// The message of a call must be complete this long after its header.
+/// The first message of a call must be complete this long after the call's header, and a second one
+/// this long after its own first byte.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
+const INCOMPLETE: &str = "the message was not complete in time";
 /// The node pings a connection that has been silent for this long, and closes it unless the client
 /// responds within [`KEEP_ALIVE_TIMEOUT`].
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
@@ -257,8 +259,8 @@ async fn answer(
         None => tokio::time::timeout(MESSAGE_TIMEOUT, answered).await,
     };
     let Ok(response) = answered else {
-        refusals.report(ListenerFault::Timeout, "the message was not complete in time");
-        return Status::deadline_exceeded("the message was not complete in time").into_http();
+        refusals.report(ListenerFault::Timeout, INCOMPLETE);
+        return Status::deadline_exceeded(INCOMPLETE).into_http();
     };
     if let Some(status) = Status::from_header_map(response.headers()).filter(is_refusal) {
         refusals.report(ListenerFault::Malformed, status.message());

@@ -23,8 +23,8 @@ use tonic::body::Body;
 use self::head::{Head, RequestHead};
 use self::messages::ProcessingResponse;
 use self::stream::{Heads, NoHead, Replies};
-use super::CallContext;
 use super::calls::OpenCall;
+use super::{CallContext, INCOMPLETE};
 use crate::host::shutdown::ShutdownPhase;
 use crate::listener::timed;
 use crate::node::headers::RateLimitHeaders;
@@ -104,8 +104,12 @@ impl PassedRequest {
         let mut shutdown = self.context.shutdown.clone();
         let head = tokio::select! {
             biased;
-            head = self.heads.next() => head,
+            head = self.heads.next_in_time() => head,
             () = shutdown.reached(ShutdownPhase::Closing) => return None,
+        };
+        let Ok(head) = head else {
+            self.context.refusals.report(ListenerFault::Timeout, INCOMPLETE);
+            return None;
         };
         let Ok(Head::Response(response)) = head else { return None };
         if !self.report.is_empty() {

@@ -13,11 +13,13 @@ use hyper::body::{Body, Frame};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use prost::Message;
 use prost::bytes::{Buf, BufMut, Bytes, BytesMut};
+use tokio::time::error::Elapsed;
 use tonic::Status;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::head::Head;
 use super::messages::ProcessingResponse;
+use crate::listener::envoy::MESSAGE_TIMEOUT;
 use crate::listener::envoy::body::{PREFIX_BYTES, SHORT_BYTES_MAX, declared_length};
 
 /// The messages from Envoy.
@@ -51,12 +53,27 @@ impl<B: Body<Data = Bytes> + Unpin> Heads<B> {
             if self.unread.len() >= PREFIX_BYTES + length {
                 return self.take(length);
             }
-            let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await
-            else {
-                return Err(NoHead::Ended);
-            };
-            self.unread.extend_from_slice(frame.data_ref().ok_or(NoHead::Ended)?);
+            self.read_frame().await?;
         }
+    }
+
+    /// Like [`Self::next`], for a message that may begin at any time. Once it has begun, it holds
+    /// memory, and must be complete within [`MESSAGE_TIMEOUT`].
+    pub(super) async fn next_in_time(&mut self) -> Result<Result<Head, NoHead>, Elapsed> {
+        while self.unread.is_empty() {
+            if let Err(ended) = self.read_frame().await {
+                return Ok(Err(ended));
+            }
+        }
+        tokio::time::timeout(MESSAGE_TIMEOUT, self.next()).await
+    }
+
+    async fn read_frame(&mut self) -> Result<(), NoHead> {
+        let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await else {
+            return Err(NoHead::Ended);
+        };
+        self.unread.extend_from_slice(frame.data_ref().ok_or(NoHead::Ended)?);
+        Ok(())
     }
 
     fn take(&mut self, length: usize) -> Result<Head, NoHead> {
@@ -162,6 +179,23 @@ mod tests {
             assert!(matches!(heads.next().await, Ok(Head::Response(_))));
             assert_eq!(heads.next().await.unwrap_err(), NoHead::Ended);
         }
+    }
+
+    /// An incomplete second message used to keep its memory for as long as its connection lasted.
+    #[tokio::test(start_paused = true)]
+    async fn a_message_has_a_deadline_only_once_it_has_begun() {
+        let slow_response = 100 * MESSAGE_TIMEOUT;
+        let trickle = futures_util::stream::unfold(0, move |sent| async move {
+            let (pause, chunk) = match sent {
+                0 => (slow_response, vec![0, 0, 0, 1, 0]),
+                _ => (MESSAGE_TIMEOUT / 4, vec![0]),
+            };
+            tokio::time::sleep(pause).await;
+            Some((Ok::<_, Infallible>(chunk), sent + 1))
+        });
+        let began = crate::node::scripted::virtual_now();
+        assert!(Heads::new(axum::body::Body::from_stream(trickle)).next_in_time().await.is_err());
+        assert_eq!(began.elapsed().as_secs(), (slow_response + MESSAGE_TIMEOUT).as_secs());
     }
 
     #[tokio::test]
