@@ -38,6 +38,8 @@ pub(crate) struct RequestSample {
     pub(crate) with_added_key: u64,
     /// Further requests, which were refused because Envoy sent no address.
     pub(crate) without_address: u64,
+    /// All of that second's requests whose answer Envoy ignores.
+    pub(crate) ignored_answers: u64,
 }
 
 /// The checks so far, while they may be health checks.
@@ -70,6 +72,10 @@ impl Evidence {
 
     pub(crate) fn note_missing_address(&self) {
         self.sample.lock().without_address += 1;
+    }
+
+    pub(crate) fn note_ignored_answer(&self) {
+        self.sample.lock().ignored_answers += 1;
     }
 
     /// Whether any check since the start has had an endpoint.

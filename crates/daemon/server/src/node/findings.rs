@@ -18,6 +18,8 @@ pub enum FindingKind {
     ProxyAddress,
     /// Envoy does not send the caller's address.
     NoAddress,
+    /// Envoy ignores the node's answers.
+    NotEnforced,
     /// No check is a forwarded request.
     NotForwarded,
     /// No check has an endpoint.
@@ -31,9 +33,10 @@ pub enum FindingKind {
 }
 
 impl FindingKind {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::ProxyAddress,
         Self::NoAddress,
+        Self::NotEnforced,
         Self::NotForwarded,
         Self::NoEndpoint,
         Self::NoResponses,
@@ -46,6 +49,7 @@ impl FindingKind {
         match self {
             Self::ProxyAddress => "proxy_address",
             Self::NoAddress => "no_address",
+            Self::NotEnforced => "not_enforced",
             Self::NotForwarded => "not_forwarded",
             Self::NoEndpoint => "no_endpoint",
             Self::NoResponses => "no_responses",

@@ -209,6 +209,17 @@ fn an_envoy_that_sends_no_address_is_noticed() {
 }
 
 #[test]
+fn an_envoy_that_ignores_the_answers_is_noticed() {
+    let mut site = Site::new(BY_ADDRESS);
+    for _ in 0..120 {
+        site.node.evidence().note_ignored_answer();
+        site.serve(1, &[(1, KEYED)]);
+    }
+    assert_only_notice(&site.notices(), "not_enforced", "`per-address`");
+    assert_eq!(site.serve(120, &[(1, KEYED)]), "");
+}
+
+#[test]
 fn a_few_keys_or_one_burst_of_hang_ups_prove_nothing() {
     let mut site = Site::new(&[FAILURES, BY_KEY].concat());
     site.reports_responses = false;

@@ -1,5 +1,5 @@
 //! Finds the settings that have no effect, because the callers do not forward requests, send no
-//! endpoints or addresses, or do not report responses.
+//! endpoints or addresses, ignore the answers, or do not report responses.
 //!
 //! It never looks at a limit's usage: on a healthy site, no response may fail for days.
 
@@ -19,6 +19,8 @@ pub(super) struct Unforwarded {
     endpoints: Alarm,
     addresses: Alarm,
     without_address: u64,
+    answers: Alarm,
+    ignored_answers: u64,
     reports: Alarm,
     /// The counts when a report last arrived.
     answered: GatewayCounts,
@@ -40,6 +42,7 @@ impl Unforwarded {
         self.poll_settings(seen, found);
         self.poll_endpoints(seen, found);
         self.poll_addresses(seen, found);
+        self.poll_answers(seen, found);
         self.poll_reports(seen, found);
         self.poll_rules(seen, found);
     }
@@ -93,6 +96,21 @@ impl Unforwarded {
             format!(
                 "Envoy's requests do not reach {limits}, because they lack the caller's address; \
                  give its filter `request_attributes: [source.address]`"
+            )
+        });
+    }
+
+    fn poll_answers(&mut self, seen: &Observation<'_>, found: &mut Found) {
+        self.ignored_answers += seen.sample.ignored_answers;
+        let ignored = self.ignored_answers;
+        if !self.answers.poll(seen.now_ns, ignored >= CHECKS_MIN, ignored) {
+            return;
+        }
+        let limits = Vec::from_iter(seen.plan.limits().iter().map(|it| &it.name));
+        found.add(FindingKind::NotEnforced, &limits, |limits| {
+            format!(
+                "Envoy's requests pass despite {limits}, because it ignores the node's answers; \
+                 remove `observability_mode` from its filter, and try limits with `shadow` instead"
             )
         });
     }

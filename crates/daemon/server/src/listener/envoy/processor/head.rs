@@ -33,11 +33,21 @@ impl Head {
     /// # Errors
     /// The message is no valid protobuf.
     pub fn decode(message: Bytes) -> Result<Self, DecodeError> {
-        let ProcessingRequest { request_headers, response_headers, metadata_context, attributes } =
-            ProcessingRequest::decode(message)?;
+        let ProcessingRequest {
+            request_headers,
+            response_headers,
+            metadata_context,
+            attributes,
+            observability_mode,
+        } = ProcessingRequest::decode(message)?;
         let metadata = metadata_context.filter_metadata;
         Ok(match (request_headers, response_headers) {
-            (Some(headers), _) => Self::Request(RequestHead { headers, attributes, metadata }),
+            (Some(headers), _) => Self::Request(RequestHead {
+                headers,
+                attributes,
+                metadata,
+                is_only_observed: observability_mode,
+            }),
             (None, Some(headers)) => Self::Response(ResponseHead { headers, attributes }),
             (None, None) => Self::Other,
         })
@@ -50,6 +60,8 @@ pub struct RequestHead {
     headers: HttpHeaders,
     attributes: Vec<Namespace>,
     metadata: Vec<Namespace>,
+    /// Whether Envoy lets the request pass whatever the node replies.
+    pub(super) is_only_observed: bool,
 }
 
 impl RequestHead {
@@ -156,6 +168,15 @@ fn without_port(address: &[u8]) -> &[u8] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_request_says_whether_envoy_only_observes() {
+        // Empty `request_headers`, and then the field 10 or nothing.
+        for (bytes, is_only_observed) in [(&b"\x12\x00\x50\x01"[..], true), (b"\x12\x00", false)] {
+            let Ok(Head::Request(head)) = Head::decode(bytes.into()) else { panic!("{bytes:?}") };
+            assert_eq!(head.is_only_observed, is_only_observed);
+        }
+    }
 
     #[test]
     fn an_address_loses_only_its_port() {

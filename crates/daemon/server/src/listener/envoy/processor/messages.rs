@@ -17,6 +17,9 @@ pub(super) struct ProcessingRequest {
     /// The filter's `request_attributes` or `response_attributes`, under the filter's name.
     #[prost(message, repeated, tag = "9")]
     pub(super) attributes: Vec<Namespace>,
+    /// Whether Envoy goes on without waiting for a reply.
+    #[prost(bool, tag = "10")]
+    pub(super) observability_mode: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

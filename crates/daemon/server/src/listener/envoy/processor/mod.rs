@@ -73,6 +73,9 @@ pub(super) async fn process(
 async fn decide(node: &Node, request: RequestHead) -> Result<GatewayAnswer<'_>, Status> {
     let is_sampled = node.counters().count_frame(ENVOY);
     let now_ns = node.clock().now_ns();
+    if request.is_only_observed {
+        node.evidence().note_ignored_answer();
+    }
     let submitted =
         request.with_request(|it| node.submit_forwarded(now_ns, it, ENVOY, Some(MAX_WAIT)));
     let Some(submitted) = submitted.transpose()? else {
