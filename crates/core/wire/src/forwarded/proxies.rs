@@ -65,6 +65,12 @@ impl TrustedProxies {
 }
 
 impl RawRequest<'_> {
+    /// Whether the address that the gateway has given is an entry of `X-Forwarded-For`.
+    pub fn is_address_forwarded(&self) -> bool {
+        let address = self.parsed_address();
+        self.senders().any(|sender| Some(sender) == address)
+    }
+
     fn parsed_address(&self) -> Option<IpAddr> {
         forwarded_addresses(self.address).next()?
     }

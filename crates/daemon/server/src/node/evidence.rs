@@ -9,6 +9,8 @@ use limiter::Request;
 use parking_lot::Mutex;
 use wire::forwarded::{RawRequest, RequestReader};
 
+use super::labels::ListenerKind;
+
 /// The forwarded requests that are inspected in a second.
 const SAMPLE_LEN: u64 = 8;
 /// Health checks are fewer than this in any second.
@@ -64,9 +66,14 @@ impl Evidence {
     }
 
     #[inline]
-    pub(super) fn note_forwarded(&self, reader: &RequestReader, request: &RawRequest<'_>) {
+    pub(super) fn note_forwarded(
+        &self,
+        reader: &RequestReader,
+        request: &RawRequest<'_>,
+        listener: ListenerKind,
+    ) {
         if !self.is_sample_full.load(Ordering::Relaxed) {
-            self.inspect(reader, request);
+            self.inspect(reader, request, listener);
         }
     }
 
@@ -97,10 +104,13 @@ impl Evidence {
     }
 
     #[cold]
-    fn inspect(&self, reader: &RequestReader, request: &RawRequest<'_>) {
+    fn inspect(&self, reader: &RequestReader, request: &RawRequest<'_>, listener: ListenerKind) {
         self.has_endpoints.store(true, Ordering::Relaxed);
         self.note_target(&[request.method, request.target].join(&b' '));
-        let is_relayed = reader.trusted_proxies.hides_caller(request);
+        // Over HTTP, only `ip_header` gives an address that `X-Forwarded-For` lacks. The gateway has
+        // then replaced that header with the address of the proxy, which is no evidence.
+        let is_named_elsewhere = listener == ListenerKind::Http && !request.is_address_forwarded();
+        let is_relayed = !is_named_elsewhere && reader.trusted_proxies.hides_caller(request);
         let mut sample = self.sample.lock();
         sample.requests += 1;
         sample.relayed += u64::from(is_relayed);

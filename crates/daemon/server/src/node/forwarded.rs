@@ -135,7 +135,7 @@ impl Node {
         if let Some(name) = settings.request.overruled_addition(request) {
             warn_of_overruled_addition(now_ns, listener, name);
         }
-        self.evidence.note_forwarded(&settings.request, request);
+        self.evidence.note_forwarded(&settings.request, request, listener);
         let mut readings = settings.request.read(request);
         readings.details = settings.headers.has(Dialect::RateLimit06);
         let checked = self.limiter().check_readings(now_ns, &readings, self.engine.may_defer(wait));

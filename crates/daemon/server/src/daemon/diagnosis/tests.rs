@@ -38,6 +38,7 @@ struct Site {
     node: Arc<Node>,
     diagnosis: Diagnosis,
     now_ns: u64,
+    listener: ListenerKind,
     reports_responses: bool,
     has_had_notice: bool,
 }
@@ -48,6 +49,7 @@ impl Site {
             node: Node::with_burst(1),
             diagnosis: Diagnosis::default(),
             now_ns: 0,
+            listener: ListenerKind::Spoe,
             reports_responses: true,
             has_had_notice: false,
         };
@@ -86,7 +88,7 @@ impl Site {
 
     fn forward(&self, request: &RawRequest<'_>) {
         let Self { node, now_ns, .. } = self;
-        let listener = ListenerKind::Http;
+        let listener = self.listener;
         let Ok(Submission::Decided(answer)) =
             node.submit_forwarded(*now_ns, request, listener, None)
         else {
@@ -133,6 +135,24 @@ fn a_proxys_address_is_noticed_until_the_gateway_or_the_node_restores_the_caller
     assert_ne!(site.serve(120, &[(1, HEALTH_CHECK), (3, RELAYED)]), "");
     site.reload(&format!("{BY_ADDRESS}[request]\ntrusted_proxies = '10.0.0.0/8'\n"));
     assert_eq!(site.serve(20, &[(3, RELAYED)]), "");
+}
+
+/// Traefik behind a CDN used to get the notice, although `ip_header` named each caller.
+#[test]
+fn over_http_only_an_address_among_the_senders_can_be_a_proxys() {
+    for (address, senders, is_noticed) in [
+        ("192.0.2.1", "203.0.113.9", false),
+        ("2001:db8::1", "203.0.113.9, 10.0.0.1", false),
+        ("192.0.2.1", "192.0.2.1, 10.0.0.1", false),
+        ("203.0.113.9", "192.0.2.1, 203.0.113.9, 10.0.0.1", true),
+        ("192.0.2.1, 10.0.0.1", "192.0.2.1, 10.0.0.1", true),
+    ] {
+        let headers = [(&b"x-forwarded-for"[..], senders.as_bytes())];
+        let request = RawRequest { address: address.as_bytes(), headers: &headers, ..ANONYMOUS };
+        let mut site = Site { listener: ListenerKind::Http, ..Site::new(BY_ADDRESS) };
+        let notices = site.serve(120, &[(3, request)]);
+        assert_eq!(notices.starts_with("proxy_address"), is_noticed, "{address} after {senders}");
+    }
 }
 
 #[test]
