@@ -1,5 +1,7 @@
 # Sends the requests of the Gateway `front` in the namespace `shop` to the release `rlnode` in the
 # namespace `rlnode`. "Envoy Gateway and Istio" in docs/operate/kubernetes.md says what to change.
+# Envoy Gateway allows a caller 100 requests on each connection. Let no ClientTrafficPolicy raise
+# `http2.maxConcurrentStreams`, or a small flood switches the limits off.
 apiVersion: gateway.envoyproxy.io/v1alpha1
 kind: EnvoyExtensionPolicy
 metadata: { name: rlnode, namespace: shop }

@@ -25,6 +25,19 @@ spec:
             # The node asks for the responses that it needs.
             processing_mode: { response_header_mode: SKIP }
             allow_mode_override: true
+    # With more requests on each connection, a small flood switches the limits off.
+    - applyTo: NETWORK_FILTER
+      match:
+        context: GATEWAY
+        listener:
+          filterChain:
+            filter: { name: envoy.filters.network.http_connection_manager }
+      patch:
+        operation: MERGE
+        value:
+          typed_config:
+            "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+            http2_protocol_options: { max_concurrent_streams: 100 }
     # Istio's own cluster for the service has no health checks.
     - applyTo: CLUSTER
       match: { context: GATEWAY }
@@ -56,6 +69,8 @@ spec:
           common_lb_config: { healthy_panic_threshold: { value: 0 } }
           health_checks:
             - grpc_health_check: {}
+              # In a rollout, only a new connection reaches the new pod.
+              reuse_connection: false
               timeout: 2s
               interval: 0.5s
               no_traffic_interval: 0.5s

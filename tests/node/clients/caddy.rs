@@ -295,3 +295,17 @@ fn callers_count_apart_behind_proxies() {
         chain.assert_callers_count_apart(&proxy);
     }
 }
+
+/// From 2.8 on, Caddy itself would skip `[2001:db8::7]:4711`, and believe the entry before it.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_nodes_list_reads_entries_with_a_port() {
+    const METHOD: &str = "method GET\n";
+    let Some(program) = installed("caddy") else { return };
+    for chain in proxies::CHAINS {
+        let node = Node::start(&proxies::config(&chain.lines("toml", "node")));
+        let check = METHOD.to_owned() + &chain.lines("caddyfile", "older-caddy");
+        let conf = recipe("open", &node.http().to_string(), &[(METHOD, &check)]);
+        chain.assert_ports_gain_nothing(&caddy_with(&program, "", &conf, &Application::start()));
+    }
+}

@@ -89,6 +89,12 @@ impl Chain {
         assert!(faults.is_empty(), "{self:?}:\n{}", faults.join("\n"));
     }
 
+    /// Asserts that callers whose entries have a port count apart, and cannot forge an address.
+    #[track_caller]
+    pub(super) fn assert_ports_gain_nothing(self, proxy: &Proxy) {
+        self.assert_logins(proxy, &["192.0.2.9:4711", "[2001:db8:9::1]:4711"].map(Caller::Joined));
+    }
+
     /// Asserts that a caller cannot forge an address if the balancer's own entry is unreadable.
     #[track_caller]
     pub(super) fn assert_unreadable_entry_gains_nothing(proxy: &Proxy) {

@@ -8,7 +8,7 @@ use testkit::fleet::HUNDRED_PER_HOUR;
 use testkit::time::PATIENCE;
 use testkit::{Config, Fixture, HttpConnection, Node, Response};
 
-use super::{LISTEN, PAGE, address_of, block, program};
+use super::{ISTIO, LISTEN, PAGE, address_of, block, program};
 use crate::clients::proxy::{
     Proxy, assert_large_cost_passes, assert_limits, assert_outage, config, replaced,
 };
@@ -63,13 +63,13 @@ pub(super) fn password_filter() -> String {
 }
 
 /// Envoy's own counters.
-struct Admin {
+pub(super) struct Admin {
     address: SocketAddr,
     lines: String,
 }
 
 impl Admin {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let port = free_port();
         let socket = format!("{{ address: 127.0.0.1, port_value: {port} }}");
         let lines =
@@ -77,11 +77,11 @@ impl Admin {
         Self { address: ([127, 0, 0, 1], port).into(), lines }
     }
 
-    fn edit(&self) -> (&str, &str) {
+    pub(super) fn edit(&self) -> (&str, &str) {
         ("static_resources:", &self.lines)
     }
 
-    fn count(&self, name: &str) -> u64 {
+    pub(super) fn count(&self, name: &str) -> u64 {
         let stats = HttpConnection::tcp(self.address).expect("it listens").get("/stats").text();
         let count = stats.lines().find_map(|it| it.strip_prefix(name)?.strip_prefix(": "));
         count.expect(name).parse().expect("a count")
@@ -263,6 +263,24 @@ fn a_head_beyond_the_nodes_bound_is_refused() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
+fn a_connection_carries_a_hundred_requests_at_once() {
+    // The setting `MAX_CONCURRENT_STREAMS` of HTTP/2, with its value.
+    const BOUND: [u8; 6] = [0, 3, 0, 0, 0, 100];
+    let line = "http2_protocol_options: { max_concurrent_streams: 100 }";
+    assert!(ISTIO.contains(line) && block("yaml", "descriptors").contains(line));
+    let Some((proxy, ..)) = &start_all(&config(), &[]) else { return };
+    let mut caller = TcpStream::connect(proxy.address).expect("it listens");
+    caller.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    caller.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").expect("it is sent");
+    let mut header = [0; 9];
+    caller.read_exact(&mut header).expect("a frame");
+    let mut settings = vec![0; header[2].into()];
+    caller.read_exact(&mut settings).expect("its settings");
+    assert!(settings.chunks(BOUND.len()).any(|it| it == BOUND), "{settings:?}");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
 fn a_frozen_node_delays_briefly_and_envoy_counts_the_requests() {
     let admin = Admin::new();
     let Some((proxy, node, _)) = &start_all(&config(), &[admin.edit()]) else { return };
@@ -319,6 +337,7 @@ fn callers_count_apart_behind_proxies() {
         let listing = proxies::config(&chain.lines("toml", "node"));
         let Some((proxy, ..)) = &start_all(&listing, &[]) else { return };
         chain.assert_callers_count_apart(proxy);
+        chain.assert_ports_gain_nothing(proxy);
 
         let hops = [(MANAGER, &*(chain.lines("yaml", "envoy") + MANAGER))];
         let Some((proxy, ..)) = &start_all(&proxies::config(""), &hops) else { return };

@@ -3,6 +3,7 @@
 mod descriptors;
 mod floods;
 mod forwarded;
+mod health;
 mod reports;
 
 use std::net::SocketAddr;
@@ -15,6 +16,7 @@ use super::proxy::{Proxy, replaced};
 use super::{Application, downloaded, free_port};
 
 const PAGE: &str = include_str!("../../../../docs/connect/envoy.md");
+const ISTIO: &str = include_str!("../../../../packaging/helm/istio.yaml");
 const LISTEN: &str = "envoy = \"127.0.0.1:0\"\n";
 
 #[track_caller]

@@ -2,6 +2,7 @@
 
 use testkit::Config;
 
+use super::ISTIO;
 use super::forwarded::{ROUTER, password_filter, start_all};
 use crate::clients::grpc_failures;
 use crate::clients::proxy::Proxy;
@@ -44,6 +45,8 @@ fn a_reworded_401_counts_even_without_the_attribute() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn any_reworded_status_counts_with_the_attribute() {
+    let envoy_gateway = include_str!("../../../../packaging/helm/envoy-gateway.yaml");
+    assert!([ISTIO, envoy_gateway].iter().all(|it| it.contains("attributes: [response.code]")));
     for (status, mode) in [(200, "SKIP"), (400, "SKIP"), (429, "SKIP"), (422, "SEND")] {
         let own = format!("direct_response: {{ status: {status} }}");
         let mode = format!("response_header_mode: {mode}");
@@ -51,4 +54,23 @@ fn any_reworded_status_counts_with_the_attribute() {
         let Some((proxy, ..)) = &start_all(&two_of(status), &edits) else { return };
         assert_eq!(guesses_as_grpc(proxy), 2, "{status}");
     }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn each_step_of_an_internal_redirect_is_a_request_and_the_last_response_counts() {
+    let config = Config::new(
+        "[[limit]]\nname = 'a'\nrate = '9/h'\n\
+         [[limit]]\nname = 'b'\nendpoint = '/last'\nrate = '1/h'\ncount = { status = 401 }\n",
+    );
+    let routes = "route: { cluster: application, internal_redirect_policy: {} }
+              - match: { path: /last }
+                direct_response: { status: 401 }";
+    let edits = [("{ prefix: \"/\" }", "{ path: /first }"), (ROUTE, routes)];
+    let Some((proxy, node, _)) = &start_all(&config, &edits) else { return };
+    let headers = [("Answer-Status", "302"), ("Answer-Header", "Location: http://localhost/last")];
+    let status = || proxy.connection().request("GET", "/first", &headers, b"").status;
+    assert_eq!(status(), 401);
+    assert_eq!(node.metrics().checks("envoy", "allowed"), 2);
+    assert_eq!(status(), 429);
 }

@@ -234,3 +234,13 @@ fn callers_count_apart_behind_proxies() {
         chain.assert_also_without_node(&proxy, node);
     }
 }
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_nodes_list_reads_entries_with_a_port() {
+    for chain in proxies::CHAINS {
+        let listing = proxies::config(&chain.lines("toml", "node"));
+        let Some((proxy, ..)) = &start_all(&listing, &[]) else { return };
+        chain.assert_ports_gain_nothing(proxy);
+    }
+}
