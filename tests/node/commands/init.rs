@@ -21,9 +21,10 @@ fn written(rate: &str, peers: usize) -> String {
 fn the_overdraft_fits_the_rate_and_the_hosts() {
     for (rate, peers, overdraft, passes_late) in [
         ("5/min", 5, 1, false),
-        ("5/min", 3, 2, false),
+        ("5/min", 3, 1, false),
         ("5/15m", 2, 1, false),
-        ("10/min", 5, 2, false),
+        ("10/min", 5, 1, false),
+        ("24/min", 2, 2, false),
         ("10/s", 64, 8, true),
         ("100/min", 64, 1, true),
         ("100/h", 26, 4, false),
