@@ -217,7 +217,11 @@ impl Parameters {
             Counter::Log(_) => None,
         };
         let has_other_day = day_of(self).is_some_and(|day| Some(day) != day_of(other));
-        self.would_last(self.full()) && (has_other_day || self.lifetime_ns() > other.lifetime_ns())
+        // A lower rate usually comes with a lower burst, which leaves the lifetime as it was.
+        let is_slower = self.counter().is_none()
+            && self.refill_ns(self.capacity) > other.refill_ns(self.capacity);
+        let lasts_longer = is_slower || self.lifetime_ns() > other.lifetime_ns();
+        self.would_last(self.full()) && (has_other_day || lasts_longer)
     }
 
     /// How many of `units` a token or leaky bucket has not refilled at `now_ns`, rounded up. `when`

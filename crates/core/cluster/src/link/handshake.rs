@@ -14,7 +14,8 @@ use wire::peer::{
 };
 
 use super::hello::{
-    self, FETCHES, FORMED_ALONE, Greeting, MERGES, READS_EARMARKS, RECEIPTS, REMEMBERED, STARTING,
+    self, FETCHES, FORMED_ALONE, Greeting, LISTS_SLOWER, MERGES, READS_EARMARKS, RECEIPTS,
+    REMEMBERED, STARTING,
 };
 use super::limits::LimitTables;
 use super::membership::Membership;
@@ -292,6 +293,7 @@ impl OwnState<'_> {
                 | RECEIPTS
                 | REMEMBERED
                 | FETCHES
+                | LISTS_SLOWER
                 | if self.is_starting { STARTING } else { 0 }
                 | if self.has_formed_alone { FORMED_ALONE } else { 0 },
             cluster: cx.config.cluster.clone(),

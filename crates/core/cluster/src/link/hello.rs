@@ -28,6 +28,8 @@ pub(crate) const STARTING: u64 = 1 << 4;
 pub(crate) const REMEMBERED: u64 = 1 << 5;
 /// The capability bit for [`Greeting::fetches`].
 pub(crate) const FETCHES: u64 = 1 << 6;
+/// The capability bit for [`Greeting::lists_slower`].
+pub(crate) const LISTS_SLOWER: u64 = 1 << 7;
 
 /// A peer's description of itself at the time of the handshake.
 #[derive(Clone, Debug)]
@@ -53,6 +55,9 @@ pub(crate) struct Greeting {
     /// Whether the peer fetches the rules that it gains, and serves such requests. Releases up to
     /// 0.5.0 do not.
     pub(crate) fetches: bool,
+    /// Whether the peer lists every bucket that its reload makes refill more slowly. Releases up to
+    /// 0.7.0 leave out those whose burst falls with the rate.
+    pub(crate) lists_slower: bool,
     /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
     /// The peer's limits, by rule number.
@@ -87,6 +92,7 @@ impl Greeting {
             is_starting: hello.capabilities & STARTING != 0,
             reports_remembered: hello.capabilities & REMEMBERED != 0,
             fetches: hello.capabilities & FETCHES != 0,
+            lists_slower: hello.capabilities & LISTS_SLOWER != 0,
             members: hello.members,
             limits: hello.limits,
             skew_ms: ours_ms.map(|ours_ms| skew_ms(hello.unix_ms, ours_ms)),

@@ -43,7 +43,9 @@ impl ClusterNode {
 
     /// Handles that `peer` has replaced the limits which `former` translated.
     pub(super) fn handle_peer_reload(&mut self, peer: u8, former: &RuleMap) {
-        self.merges.fetches.handle_peer_reload(&self.limits, peer, &former.equal());
+        if self.members.link(peer).greeting.lists_slower {
+            self.merges.fetches.handle_peer_reload(&self.limits, peer, &former.equal());
+        }
         if !former.unshared.is_subset(&self.limits.rule_map(peer).unshared) {
             self.handle_gain();
         }

@@ -10,7 +10,7 @@ use super::disk::{Disk, quotas};
 use super::network::{Network, bucket, config, hourly};
 use super::reservations::release;
 use crate::config::{MS, SECOND};
-use crate::link::hello::FETCHES;
+use crate::link::hello::{FETCHES, LISTS_SLOWER};
 
 const ALL: [&str; 3] = ["a", "b", "c"];
 
@@ -318,6 +318,34 @@ fn the_rollout_of_a_higher_rate_moves_no_bucket() {
     net.run(4 * SECOND);
     assert_left(&net, 140);
     assert_eq!(ALL.map(|name| net.counts(name).buckets_given), [0; 3]);
+}
+
+/// The members that followed later had refilled at the former rate, and kept those units.
+#[test]
+fn the_rollout_of_a_lower_rate_and_burst_keeps_what_the_first_member_has_counted() {
+    let (usual, quick) = (hourly("l").quota, bucket("", 36_000, 36_000).quota);
+    for (is_plan, is_first_old) in [(false, false), (true, false), (false, true), (true, true)] {
+        let load = |net: &Network, name, quota| match is_plan {
+            true => load_table(net, name, &[("alice", Some("pro"), quota)]),
+            false => gain(net, name, quota),
+        };
+        let mut net = Network::new();
+        net.without_receipts = is_first_old.then_some("a");
+        net.hidden_capabilities = LISTS_SLOWER;
+        start_all(&mut net, &usual);
+        ALL.into_iter().for_each(|name| load(&net, name, &quick));
+        net.run(2 * SECOND);
+        load(&net, "a", &usual);
+        net.run(SECOND);
+        debit(&net, "a", 60);
+        net.run(10 * SECOND);
+        load(&net, "b", &usual);
+        net.touch("b");
+        assert_eq!(net.status("b").fetching.is_empty(), !is_first_old);
+        load(&net, "c", &usual);
+        net.run(3 * SECOND);
+        assert_left(&net, 40);
+    }
 }
 
 #[test]
