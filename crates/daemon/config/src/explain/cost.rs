@@ -57,7 +57,8 @@ pub(super) fn describe_cost(
     }
     if !is_short {
         lines.push(("per node", describe_throughput(profile, quota, units)));
-        let most = BucketFit::of(quota).map_or(units, |it| it.overdraft_max(profile.members));
+        let most =
+            BucketFit::of(quota, debtor).map_or(units, |it| it.overdraft_max(profile.members));
         let advice = match (quota.check_overdraft(), leeway.overdraft) {
             (Err(_), _) => format!("raise `{word}`"),
             (Ok(()), 0) => format!("raise `{word}`, or give the limit an `overdraft`"),

@@ -98,6 +98,7 @@ impl Part {
 fn parts_of(parsed: &ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) -> Vec<Part> {
     let ParsedLimit { limit, lockout, count, .. } = parsed;
     let are_all_strict = has_endpoint(&limit.selector) || lockout.is_some() || count.is_some();
+    let debtor = Debtor::of(limit);
     let mut parts = Vec::new();
     let mut add = |place: Place, quota: &Quota, selector: &Selector, written: Option<u32>| {
         if !counts_units(quota) {
@@ -105,11 +106,10 @@ fn parts_of(parsed: &ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) -
         }
         let is_queue = matches!(quota, Quota::LeakyBucket { queue: true, .. });
         let is_strict_at_any_rate = are_all_strict || has_endpoint(selector) || is_queue;
-        let fit = QuotaFit::with_strictness(quota, hosts, is_strict_at_any_rate);
+        let fit = QuotaFit::for_limit(quota, hosts, is_strict_at_any_rate, debtor);
         let is_strict = is_strict_at_any_rate || !fit.refills_quickly;
-        let bucket = BucketFit::of(quota);
-        let suits_when_late =
-            !is_strict && bucket.is_some_and(|it| it.suits_when_late(hosts, Debtor::of(limit)));
+        let bucket = BucketFit::of(quota, debtor);
+        let suits_when_late = !is_strict && bucket.is_some_and(|it| it.suits_when_late(hosts));
         let is_bucket = bucket.is_some();
         let has_own_endpoint = matches!(place, Place::Override(_)) && has_endpoint(selector);
         parts.push(Part {

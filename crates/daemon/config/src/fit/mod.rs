@@ -23,7 +23,8 @@ use crate::table::selector::is_shared_key;
 const PAGE_UNITS: u32 = 8;
 /// A lower rate per minute guards single actions, such as a login, and not page loads.
 const PAGE_RATE_MIN: u64 = 30;
-/// All visitors wait while a bucket that they share repays its price, so that must not take longer.
+/// All visitors wait while a bucket that they share repays the price of `when_late`, so that must not
+/// take longer.
 const SHARED_REPAYMENT_MAX: Duration = Duration::from_secs(10);
 /// The time after which either host of a pair takes over from the other.
 pub const TAKEOVER: Duration = Duration::from_secs(10);
@@ -48,7 +49,7 @@ pub struct QuotaFit {
 impl QuotaFit {
     /// Fits `quota` to a fleet of so many `hosts`, for a limit that has only a name and a rate.
     pub fn new(quota: &Quota, hosts: usize) -> Self {
-        Self::with_strictness(quota, hosts, false)
+        Self::for_limit(quota, hosts, false, Debtor::Key)
     }
 
     /// Whether such a limit gets `when_late = "allow"`, which needs an overdraft.
@@ -57,8 +58,8 @@ impl QuotaFit {
     }
 
     /// A quota `is_strict` if something besides its rate shows that it may guard a login.
-    fn with_strictness(quota: &Quota, hosts: usize, is_strict: bool) -> Self {
-        let bucket = BucketFit::of(quota);
+    fn for_limit(quota: &Quota, hosts: usize, is_strict: bool, debtor: Debtor) -> Self {
+        let bucket = BucketFit::of(quota, debtor);
         let refills_quickly = bucket.is_some_and(BucketFit::refills_quickly);
         let most = match bucket {
             Some(bucket) => bucket.fitting_overdraft(hosts, is_strict || !refills_quickly),
@@ -99,13 +100,14 @@ pub(crate) struct BucketFit {
     rate: Rate,
     /// The capacity, at least 1.
     burst: u64,
+    debtor: Debtor,
 }
 
 impl BucketFit {
-    pub(crate) fn of(quota: &Quota) -> Option<Self> {
+    pub(crate) fn of(quota: &Quota, debtor: Debtor) -> Option<Self> {
         match *quota {
             Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
-                Some(Self { rate, burst })
+                Some(Self { rate, burst, debtor })
             }
             _ => None,
         }
@@ -128,7 +130,7 @@ impl BucketFit {
     }
 
     /// Warns if the `leeway` of the limit `name` costs too much on this many `members`.
-    fn warning(self, name: &str, leeway: Leeway, members: usize, debtor: Debtor) -> Option<String> {
+    fn warning(self, name: &str, leeway: Leeway, members: usize) -> Option<String> {
         if members < 2 {
             return None;
         }
@@ -138,7 +140,7 @@ impl BucketFit {
         if u64::from(leeway.overdraft) > most && price / WARNING_FACTOR >= self.price_max() {
             remedies.push(format!("lower `overdraft` to {most}"));
         }
-        if leeway.when_late == WhenLate::Allow && !self.suits_when_late(members, debtor) {
+        if leeway.when_late == WhenLate::Allow && !self.suits_when_late(members) {
             price = leeway.price(members, self.burst);
             remedies.push("give this rate a limit without `when_late`".to_owned());
         }
@@ -146,7 +148,7 @@ impl BucketFit {
             return None;
         }
         let scaled_ns = u128::from(price) * u128::from(self.rate.period_ns);
-        let (taker, waiter) = match debtor {
+        let (taker, waiter) = match self.debtor {
             Debtor::Key => ("a key", "waits"),
             Debtor::Everybody => ("one caller", "all visitors wait"),
         };
@@ -159,17 +161,21 @@ impl BucketFit {
         ))
     }
 
-    /// A price fits if it at most doubles the burst, or is repaid within a minute.
+    /// An overdraft's price fits if it is repaid within a minute. A key may also double its burst,
+    /// however long it then waits.
     fn price_max(self) -> u64 {
-        self.burst.max(self.refill_per_minute())
+        match self.debtor {
+            Debtor::Key => self.burst.max(self.refill_per_minute()),
+            Debtor::Everybody => self.refill_per_minute(),
+        }
     }
 
     /// `when_late` costs a burst for each peer. A key may have to repay that for minutes, but a
     /// whole site must not.
-    fn suits_when_late(self, members: usize, debtor: Debtor) -> bool {
+    fn suits_when_late(self, members: usize) -> bool {
         let price = self.burst.saturating_mul(peers_of(members));
         self.refills_quickly()
-            && (debtor == Debtor::Key || price <= self.refill_in(SHARED_REPAYMENT_MAX))
+            && (self.debtor == Debtor::Key || price <= self.refill_in(SHARED_REPAYMENT_MAX))
     }
 
     /// Whether the burst is that of page loads, which alone are worth the price of `when_late`.
@@ -210,10 +216,10 @@ pub(crate) fn overdraft_warning(
     members: Option<usize>,
     debtor: Debtor,
 ) -> Option<String> {
-    if let Some(bucket) = BucketFit::of(quota) {
+    if let Some(bucket) = BucketFit::of(quota, debtor) {
         // A debt that closes the site is worth a warning even if the size of the fleet is unknown.
         let assumed = (debtor == Debtor::Everybody).then_some(ASSUMED_MEMBERS);
-        return bucket.warning(name, leeway, members.or(assumed)?, debtor);
+        return bucket.warning(name, leeway, members.or(assumed)?);
     }
     let limit = window_limit(quota)?;
     let members = members.unwrap_or(ASSUMED_MEMBERS);
@@ -237,7 +243,7 @@ pub(crate) fn overdraft_warning(
 /// are slow. Only the file decides the fitted settings, so a row with a quota of its own inherits them.
 pub(crate) fn slow_rows_warning(rule: &Rule, hosts: usize, debtor: Debtor) -> Option<String> {
     let is_slow =
-        |quota: &Quota| BucketFit::of(quota).is_some_and(|it| !it.suits_when_late(hosts, debtor));
+        |quota: &Quota| BucketFit::of(quota, debtor).is_some_and(|it| !it.suits_when_late(hosts));
     let passes_late = |plan: &CustomerPlan| rule.leeway_of_plan(plan).when_late == WhenLate::Allow;
     // The file has then asked for that itself.
     if is_slow(rule.quota()) && rule.leeway().when_late == WhenLate::Allow {

@@ -102,6 +102,24 @@ fn a_strict_bucket_in_a_small_fleet_gets_the_overdraft_of_a_large_one() {
     }
 }
 
+/// An overdraft of 8 on five hosts closed a shared bucket of `100/h` for twelve minutes.
+#[test]
+fn a_shared_bucket_repays_its_overdraft_within_a_minute() {
+    for (lines, of_a_key, shared) in [
+        ("rate = '100/h'", "8", "0"),
+        ("rate = '1000/h'", "8", "1"),
+        ("rate = '100/min';endpoint = '/a'", "8", "8"),
+        ("rate = '10/s';endpoint = '/a'", "8", "8"),
+    ] {
+        let configs = ["{ip}", "*"].map(|key| fitted(5, "", &format!("key = '{key}';{lines}")));
+        assert_eq!(configs.each_ref().map(settings), [of_a_key, shared], "{lines}");
+        assert_eq!(configs[1].warnings, [""; 0]);
+    }
+    let [warning] =
+        fitted(5, "", "key = '*';rate = '100/h';overdraft = 8").warnings.try_into().unwrap();
+    assert!(warning.contains("all visitors wait 19 min 12 s"), "{warning}");
+}
+
 /// One burst at five hosts made all visitors of a bucket of `600/min` wait for four minutes.
 #[test]
 fn a_shared_bucket_passes_late_only_if_it_repays_that_within_ten_seconds() {
