@@ -97,7 +97,7 @@ pub use model::{
 pub use model::{PATTERN_BYTES_MAX, PATTERNS_MAX};
 pub use operator::{Banned, Overridden};
 #[doc(hidden)]
-pub use plan::NetworkTie;
+pub use plan::NetworkConflict;
 pub use plan::{
     CONSIDERED_MAX, CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, Consideration,
     Considered, CustomerError, CustomerPlan, CustomerPlanId, CustomerTable, CustomerTableBuilder,

@@ -7,11 +7,12 @@ use std::time::Duration;
 use limiter::forwarded::CountedEvent;
 use limiter::{
     Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, MatchEntry, Missing,
-    Network, OnExpiry, Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated,
-    WhenLate, Window,
+    OnExpiry, Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate,
+    Window,
 };
 
 use crate::syntax::window::{CalendarUnit, WEEKDAYS};
+use crate::table::conflicts::COPIED_LISTS;
 use crate::table::customers::BILLING_DAY;
 use crate::table::selector::key_fields;
 
@@ -35,6 +36,9 @@ pub fn write_limits_with_plans<'p>(
     table_of: impl Fn(&Rule) -> Option<(String, Vec<&'p CustomerPlan>)>,
 ) -> String {
     let mut toml = Toml::default();
+    if plan.has_conflicts() {
+        toml.0 = format!("{COPIED_LISTS}\n");
+    }
     toml.text_if(plan.unmatched() == Unmatched::Deny, "unmatched", "deny");
     if plan.limits().iter().any(needs_key_source) {
         toml.text("request.key", "gateway");
@@ -57,7 +61,7 @@ pub fn write_limits_with_plans<'p>(
             }
             continue;
         };
-        toml.exception(limit, index, rule, plan.is_tied(rule.at()));
+        toml.exception(limit, index, rule);
     }
     toml.0
 }
@@ -67,7 +71,7 @@ pub(crate) fn settings_of(plan: &Plan, rule: &Rule) -> BTreeMap<String, String> 
     let limit = &plan.limits()[rule.at().limit];
     let mut toml = Toml::default();
     if let Some(index) = rule.at().override_index {
-        toml.exception(limit, index, rule, false);
+        toml.exception(limit, index, rule);
     } else {
         toml.limit(limit, rule);
         let when_late = rule.overdraft().map(Overdraft::when_late);
@@ -124,15 +128,12 @@ impl Toml {
         }
     }
 
-    fn exception(&mut self, limit: &Limit, index: usize, rule: &Rule, is_tied: bool) {
+    fn exception(&mut self, limit: &Limit, index: usize, rule: &Rule) {
         let exception = &limit.overrides[index];
         self.table("[[limit.override]]");
         exception.name.iter().for_each(|name| self.text("name", name));
         rule.original_name().iter().for_each(|name| self.text("original_name", name));
-        self.conditions(&exception.selector);
-        // A tie needs a list from a file, or else a repeated first entry: see `table/ties.rs`.
-        let repeated = exception.selector.networks().next().filter(|_| is_tied);
-        self.networks(repeated.into_iter().chain(exception.selector.networks()));
+        self.selector(&exception.selector);
         self.quota(&exception.quota);
         self.overdraft(rule.overdraft().and_then(|it| it.of_override(index)));
     }
@@ -177,12 +178,6 @@ impl Toml {
     }
 
     fn selector(&mut self, selector: &Selector) {
-        self.conditions(selector);
-        self.networks(selector.networks());
-    }
-
-    /// Writes all of `selector` but its networks.
-    fn conditions(&mut self, selector: &Selector) {
         match Vec::from_iter(selector.endpoints())[..] {
             [only] => self.text("endpoint", only),
             ref endpoints => self.texts("endpoint", endpoints),
@@ -194,10 +189,7 @@ impl Toml {
         self.texts("present", selector.present());
         self.texts("absent", selector.absent());
         self.texts("keys", selector.keys.iter().map(|key| String::from_utf8_lossy(key)));
-    }
-
-    fn networks(&mut self, networks: impl Iterator<Item = Network>) {
-        self.texts("ips", networks.map(|network| network.to_string()));
+        self.texts("ips", selector.networks().map(|network| network.to_string()));
     }
 
     fn quota(&mut self, quota: &Quota) {

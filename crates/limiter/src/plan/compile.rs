@@ -42,29 +42,42 @@ impl std::fmt::Display for PlanError {
 
 impl std::error::Error for PlanError {}
 
-/// A network that two equally specific overrides of one limit both list.
+/// An error that depends only on which networks the lists of a limit have. Each number is an index.
 #[derive(Clone, Copy, Debug)]
-pub struct NetworkTie {
-    /// The index of the limit.
-    pub limit: usize,
-    /// The index of the override that comes first.
-    pub earlier: usize,
-    /// The index of the other override.
-    pub later: usize,
-    /// The network.
-    pub network: Network,
+pub enum NetworkConflict {
+    /// Two equally specific overrides both list a network. If that is accepted, the earlier decides.
+    Tie {
+        /// The limit.
+        limit: usize,
+        /// The override that comes first.
+        earlier: usize,
+        /// The other override.
+        later: usize,
+        /// The network.
+        network: Network,
+    },
+    /// An override has none of its limit's networks. If that is accepted, it matches nothing.
+    Outside {
+        /// The limit.
+        limit: usize,
+        /// The override.
+        index: usize,
+    },
 }
 
-/// Says whether the earlier override may decide a tie. Otherwise the tie is an error.
-pub(super) type AcceptsTie<'a> = &'a mut dyn FnMut(NetworkTie) -> bool;
+/// Says whether a conflict may stand. Otherwise it is an error.
+pub(super) type AcceptsConflict<'a> = &'a mut dyn FnMut(NetworkConflict) -> bool;
+
+const NEVER_MATCHES: &str = "the override can never match: the limit itself does not apply to what \
+                             it selects; widen the limit or move the override";
 
 pub(super) fn compile(
     limits: &[Limit],
-    accepts_tie: AcceptsTie<'_>,
+    accepts_conflict: AcceptsConflict<'_>,
 ) -> Result<(Vec<Rule>, Matcher), PlanError> {
     let mut compiler = Compiler::default();
     for (index, limit) in limits.iter().enumerate() {
-        compiler.add_limit(index, limit, accepts_tie)?;
+        compiler.add_limit(index, limit, accepts_conflict)?;
     }
     Ok((compiler.rules, Matcher::new(compiler.conditions, compiler.patterns, compiler.values)))
 }
@@ -92,7 +105,7 @@ impl Compiler {
         &mut self,
         index: usize,
         limit: &Limit,
-        accepts_tie: AcceptsTie<'_>,
+        accepts_conflict: AcceptsConflict<'_>,
     ) -> Result<(), PlanError> {
         let at = RuleAt { limit: index, override_index: None };
         let refuse = |message| PlanError { at, with: None, message };
@@ -121,12 +134,21 @@ impl Compiler {
             let own = self.conditions(index, &over.selector, &template).map_err(refuse)?;
             let name = format!("{}/{}", limit.name, override_name(over).map_err(refuse)?);
             let mut merged = self.merge(&own, &base).map_err(refuse)?;
+            let networks = own.networks.as_ref().zip(base.limit_networks.as_ref());
+            if networks.is_some_and(|(own, base)| !own.overlaps(base))
+                && !accepts_conflict(NetworkConflict::Outside {
+                    limit: index,
+                    index: override_index,
+                })
+            {
+                return Err(refuse(NEVER_MATCHES.into()));
+            }
             // It does not matter which of two exemptions decides, or which of two denials.
             let is_uncounted = matches!(over.quota, Quota::Unlimited | Quota::Deny);
             let agrees = |other: usize| is_uncounted && limit.overrides[other].quota == over.quota;
             for earlier in ties.find(self, &own, agrees) {
                 let accepts = |network| {
-                    accepts_tie(NetworkTie {
+                    accepts_conflict(NetworkConflict::Tie {
                         limit: index,
                         earlier,
                         later: override_index,
@@ -239,15 +261,10 @@ impl Compiler {
         Ok(id)
     }
 
-    /// Combines the conditions of an override and its limit. Fails if no request can satisfy both.
+    /// Combines the conditions of an override and its limit. Fails if they do not [overlap](Self::overlap).
     fn merge(&self, own: &Conditions, base: &Conditions) -> Result<Conditions, String> {
-        let networks = own.networks.as_ref().zip(base.limit_networks.as_ref());
-        if !self.overlap(own, base) || networks.is_some_and(|(own, base)| !own.overlaps(base)) {
-            return Err(
-                "the override can never match: the limit itself does not apply to what it \
-                        selects; widen the limit or move the override"
-                    .into(),
-            );
+        if !self.overlap(own, base) {
+            return Err(NEVER_MATCHES.into());
         }
         let mut merged = own.clone();
         merged.limit_networks.clone_from(&base.limit_networks);

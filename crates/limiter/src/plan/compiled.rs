@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::compile::{NetworkTie, PlanError, compile, unmatched_rule};
+use super::compile::{NetworkConflict, PlanError, compile, unmatched_rule};
 use super::customers::{CustomerTable, Customers};
 use super::identity::BucketHasher;
 use super::lists::CompiledLists;
@@ -20,6 +20,7 @@ use crate::model::{
 /// An immutable set of compiled limits.
 #[derive(Debug)]
 pub struct Plan {
+    has_conflicts: bool,
     limits: Vec<Limit>,
     /// Indices into `limits`. A file may have settings for tens of thousands.
     by_name: BTreeMap<String, usize>,
@@ -59,23 +60,29 @@ impl Plan {
     /// Reports the first rejected rule: an invalid name, pattern, template or rate, two overrides
     /// that could tie, an override that can never match, or too many rules.
     pub fn compile(limits: Vec<Limit>, unmatched: Unmatched) -> Result<Self, PlanError> {
-        Self::compile_with_ties(limits, unmatched, &mut |_| false)
+        Self::compile_with_conflicts(limits, unmatched, &mut |_| false)
     }
 
-    /// Like [`Self::compile`], but the earlier override decides each tie that the caller `accepts`.
+    /// Like [`Self::compile`], but lets each conflict stand that the caller `accepts`.
     ///
     /// # Errors
     /// As [`Self::compile`].
     #[doc(hidden)]
-    pub fn compile_with_ties(
+    pub fn compile_with_conflicts(
         limits: Vec<Limit>,
         unmatched: Unmatched,
-        accepts: &mut dyn FnMut(NetworkTie) -> bool,
+        accepts: &mut dyn FnMut(NetworkConflict) -> bool,
     ) -> Result<Self, PlanError> {
-        let (rules, matcher) = compile(&limits, accepts)?;
+        // A conflict that is not accepted ends the compilation.
+        let mut has_conflicts = false;
+        let (rules, matcher) = compile(&limits, &mut |conflict| {
+            has_conflicts = true;
+            accepts(conflict)
+        })?;
         let by_number = (0..rules.len()).map(|at| RuleIndex::try_from(at).ok()).collect();
         let by_name = limits.iter().enumerate().map(|(at, it)| (it.name.clone(), at)).collect();
         Ok(Self {
+            has_conflicts,
             limits,
             by_name,
             rules,
@@ -348,10 +355,10 @@ impl Plan {
         self.matcher.precedence(self.index_of(at))
     }
 
-    /// Returns whether the override at `at` is the later one of an [accepted](Self::compile_with_ties) tie.
+    /// Returns whether the plan has an [accepted](Self::compile_with_conflicts) conflict.
     #[doc(hidden)]
-    pub fn is_tied(&self, at: RuleAt) -> bool {
-        self.matcher.is_tied(self.index_of(at))
+    pub fn has_conflicts(&self) -> bool {
+        self.has_conflicts
     }
 
     pub(super) fn index_of(&self, at: RuleAt) -> usize {

@@ -27,7 +27,7 @@ mod template;
 pub(crate) use active::{ActivePlan, RuleChange};
 pub use active::{ReplaceError, Replaced};
 pub(crate) use combinations::Combinations;
-pub use compile::{NetworkTie, OVERRIDES_MAX, PlanError};
+pub use compile::{NetworkConflict, OVERRIDES_MAX, PlanError};
 pub use compiled::Plan;
 pub use count::CountError;
 pub use customers::{

@@ -3,26 +3,27 @@
 use limiter::{CARRIED, OnExpiry, Plan, RULES_MAX, Unmatched};
 
 use crate::fit::fit_limit;
-use crate::syntax::error::{BoundedWarnings, Problems};
+use crate::syntax::error::Problems;
+use crate::table::conflicts::Conflicts;
 use crate::table::envoy::with_descriptor_limits;
 use crate::table::limits::{ParsedLimit, report_plan_error};
 use crate::table::listen::Listen;
 use crate::table::region::RegionPart;
-use crate::table::ties::accepts_tie;
 
 /// The error message for a file without limits.
 const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least, such as\n\n\
                             [[limit]]\nname = \"per-key\"\nrate = \"10/s\"";
 
 /// Compiles this cluster's `share` of the limits, all of which were read without a problem. With
-/// `fitted_hosts`, it fits them to a fleet of that size. Also returns the warnings about tied overrides.
+/// `fitted_hosts`, it fits them to a fleet of that size.
 pub(super) fn divide_and_compile(
     limits: &mut [ParsedLimit<'_>],
     share: Option<RegionPart>,
     fitted_hosts: Option<usize>,
     unmatched: Unmatched,
+    conflicts: &mut Conflicts,
     problems: &mut Problems,
-) -> Option<(Plan, Vec<String>)> {
+) -> Option<Plan> {
     if limits.is_empty() {
         problems.add_about_file(MINIMAL_FILE);
     } else if let Some(share) = share {
@@ -31,25 +32,19 @@ pub(super) fn divide_and_compile(
     if let Some(hosts) = fitted_hosts {
         limits.iter_mut().for_each(|limit| fit_limit(limit, hosts, share));
     }
-    if !problems.is_empty() {
-        return None;
-    }
-    let mut ties = BoundedWarnings::default();
-    let plan = compile(limits, unmatched, &mut ties, problems)?;
-    Some((plan, ties.finish("networks in two overrides")))
+    if problems.is_empty() { compile(limits, unmatched, conflicts, problems) } else { None }
 }
 
 fn compile(
     limits: &[ParsedLimit<'_>],
     unmatched: Unmatched,
-    ties: &mut BoundedWarnings,
+    conflicts: &mut Conflicts,
     problems: &mut Problems,
 ) -> Option<Plan> {
     let list = limits.iter().map(|read| read.limit.clone()).collect();
     let original_names = limits.iter().enumerate().flat_map(|(at, read)| read.original_names(at));
-    let plan = Plan::compile_with_ties(list, unmatched, &mut |tie| {
-        accepts_tie(tie, &limits[tie.limit], ties)
-    });
+    let plan =
+        Plan::compile_with_conflicts(list, unmatched, &mut |it| conflicts.accepts(it, limits));
     let plan = plan.and_then(|it| it.with_original_names(original_names));
     let plan = plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()?;
     limits.iter().for_each(|read| read.check_exact(problems));

@@ -38,6 +38,7 @@ use crate::table::access::{ACCESS, AccessConfig, CALLER, TLS, read_access};
 use crate::table::admin::{ADMIN, read_admin};
 use crate::table::audit::{AUDIT, AuditSettings, read_audit};
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, ClusterConfig, NODE_CLUSTER};
+use crate::table::conflicts::Conflicts;
 use crate::table::count::COUNT;
 use crate::table::customers::{CustomerSource, PLAN};
 use crate::table::envoy::{ENVOY, read_mappings};
@@ -325,7 +326,9 @@ fn read_document(
         return None;
     }
     let share = cluster.as_ref().and_then(|cluster| cluster.share);
-    let (plan, ties) = divide_and_compile(&mut limits, share, fitted_hosts, unmatched, problems)?;
+    let mut conflicts = Conflicts::new(lines.text());
+    let plan =
+        divide_and_compile(&mut limits, share, fitted_hosts, unmatched, &mut conflicts, problems)?;
     let (plan, envoy_warning) = with_listener_limits(plan, &listen, &limits, problems)?;
     // `read_lists` has already settled or reported any subject that is in both lists.
     let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
@@ -333,7 +336,8 @@ fn read_document(
     let limit_settings = limits.iter().map(|it| settings(it, share, lines, problems)).collect();
     let mut warnings = access.warnings(&listen);
     warnings.extend(cluster.iter().flat_map(|it| unreachable::for_cluster(&it.member, &listen)));
-    warnings.extend(envoy_warning.into_iter().chain(list_warnings).chain(ties));
+    warnings
+        .extend(envoy_warning.into_iter().chain(list_warnings).chain(conflicts.into_warnings()));
     warnings.extend(limits.iter().filter_map(ParsedLimit::suspension_warning));
     let live = LiveSettings { paths, envoy, blank_ban_file, ban_lines, ..live };
     let mut config = Config {

@@ -176,6 +176,10 @@ impl<'t> LineIndex<'t> {
         Self { text, starts }
     }
 
+    pub(crate) fn text(&self) -> &'t str {
+        self.text
+    }
+
     /// Line of the byte at `offset`, from 1. An offset beyond the end is on the last line.
     pub(crate) fn line_at(&self, offset: usize) -> usize {
         self.starts.partition_point(|start| *start <= offset)

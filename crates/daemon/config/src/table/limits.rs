@@ -12,19 +12,18 @@ use limiter::{
 use toml::Spanned;
 use toml::de::DeTable;
 
+use super::conflicts::name_twins;
 use super::count::{default_unit, read_count, read_denial_status};
 use super::customers::{CustomerSettings, CustomerSource};
 use super::exact::{check_exact_quota, read_exact_flag};
 use super::locate::{RefusedRule, value_span};
 use super::lockout::read_lockout;
+use super::network_lines::NetworkLines;
 use super::overdraft::OverdraftSettings;
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
 use super::reservations::ReservationSettings;
-use super::selector::{
-    check_key_settings, read_ipv4_prefix, read_selector, read_selector_and_networks,
-};
-use super::ties::{OverrideNetworks, name_twins};
+use super::selector::{check_key_settings, read_ipv4_prefix, read_selector_and_networks};
 use crate::syntax::error::{Problems, SourceSpan, printable, quoted};
 use crate::syntax::schema::{Schema, Setting};
 use crate::syntax::section::ConfigSection;
@@ -164,7 +163,9 @@ pub(crate) struct ParsedLimit<'v> {
     pub(crate) span: SourceSpan,
     pub(crate) override_spans: Vec<SourceSpan>,
     original_names: Vec<Option<&'v str>>,
-    pub(super) override_networks: Vec<OverrideNetworks>,
+    /// Where the `ips` of the limit and of each override come from.
+    pub(super) network_lines: NetworkLines,
+    pub(super) override_lines: Vec<NetworkLines>,
     /// The tables of the limit and then of its overrides.
     tables: Vec<&'v DeTable<'v>>,
     /// Set by `share = "all"`: each cluster enforces the whole limit.
@@ -354,7 +355,7 @@ fn read_limit<'v>(
     problems: &mut Problems,
 ) -> Option<ParsedLimit<'v>> {
     let name = read_name(&mut section, problems);
-    let selector = read_selector(&mut section, problems);
+    let (selector, networks) = read_selector_and_networks(&mut section, problems);
     let key = section.take_string("key", problems).map(Spanned::into_inner);
     let unit = section.take_string("unit", problems).map(Spanned::into_inner);
     let count = read_count(&mut section, problems);
@@ -386,9 +387,9 @@ fn read_limit<'v>(
     let overrides: Vec<_> = sections.into_iter().enumerate().map(read).collect();
 
     let name = name?;
-    let (mut overrides, override_networks): (Vec<_>, Vec<_>) =
+    let (mut overrides, override_lines): (Vec<_>, Vec<_>) =
         overrides.into_iter().collect::<Option<_>>()?;
-    name_twins(&mut overrides, &override_networks);
+    name_twins(&mut overrides, &override_lines);
     let quota = customers.iter().fold(quota?, |quota, it| it.billed(quota));
     let default = Limit::new(*name.get_ref(), quota);
     let limit = Limit {
@@ -417,7 +418,8 @@ fn read_limit<'v>(
         span: name.span(),
         override_spans: spans,
         original_names,
-        override_networks,
+        network_lines: NetworkLines::of(&networks),
+        override_lines,
         tables,
         is_undivided,
         undivided_quotas: Vec::new(),
@@ -431,13 +433,13 @@ fn read_override<'v>(
     inherited: &AlgorithmOptions<'v>,
     overdraft: &mut OverdraftSettings,
     problems: &mut Problems,
-) -> Option<(Override, OverrideNetworks)> {
+) -> Option<(Override, NetworkLines)> {
     let name = section.take_string("name", problems).map(|name| name.into_inner().to_owned());
     let (selector, networks) = read_selector_and_networks(&mut section, problems);
     let (_, quota) = read_quota(&mut section, inherited, problems);
     overdraft.read_override(&mut section, (index, quota.as_ref()), problems);
     section.finish(problems);
-    Some((Override { name, selector, quota: quota? }, OverrideNetworks::of(&networks)))
+    Some((Override { name, selector, quota: quota? }, NetworkLines::of(&networks)))
 }
 
 fn read_name<'v>(

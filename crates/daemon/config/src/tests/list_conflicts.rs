@@ -175,3 +175,36 @@ fn the_hash_has_the_order_of_a_tie_and_survives_writing() {
     assert_eq!(one, other, "a file without a tie keeps its released hash");
     hashes([SHARED; 2]);
 }
+
+#[test]
+fn an_override_may_lose_its_last_network_within_the_limit() {
+    let with = |limit: &str, exception: &str| {
+        let lines = format!("ips = {limit}\n[[limit.override]]\nips = {exception}\ndeny = true");
+        with_files(&lines, ["198.51.100.0/24\n", SHARED])
+    };
+    for (limit, exception, place) in [
+        ("ONE", "TWO", "etc/two.txt:1"),
+        ("'198.51.100.0/24'", "TWO", "etc/two.txt:1"),
+        ("ONE", "'192.0.2.7'", "etc/one.txt:1"),
+    ] {
+        let config = with(limit, exception).unwrap();
+        let want = format!("{place}: override 1 of the limit `a` matches nobody");
+        assert!(matches!(&config.warnings[..], [only] if only.starts_with(&want)), "{config:?}");
+        assert_eq!(
+            accepted(&write_limits(&config.plan)).plan.fingerprint(),
+            config.plan.fingerprint()
+        );
+        let limiter = limiter_of(config);
+        assert_eq!(decider(&limiter, "/", "198.51.100.1"), "a");
+        assert_ne!(decider(&limiter, "/", SHARED), "a/ip=192.0.2.7");
+    }
+    let errors = with("'198.51.100.0/24'", "'192.0.2.7'").unwrap_err();
+    assert!(errors.to_string().contains("can never match"), "{errors}");
+}
+
+#[test]
+fn a_written_tie_stays_an_error_whatever_its_lists_repeat() {
+    let conditions = ["ips = '192.0.2.7'", "ips = ['192.0.2.7', '192.0.2.7']"];
+    let errors = with_files(&overrides(conditions), [""; 2]).unwrap_err();
+    assert!(errors.to_string().contains("neither is more specific"), "{errors}");
+}

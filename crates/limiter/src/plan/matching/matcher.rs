@@ -299,11 +299,6 @@ impl Matcher {
         ordered
     }
 
-    /// See [`Conditions::is_tied`].
-    pub(crate) fn is_tied(&self, index: usize) -> bool {
-        self.rules[index].is_tied
-    }
-
     fn search(&self, request: &Request<'_>, found: &mut Matched) {
         self.search_with(request, &self.index.matches(request), found);
     }

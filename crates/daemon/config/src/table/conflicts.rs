@@ -1,0 +1,110 @@
+//! Overrides whose networks conflict with each other's, or with those of their limit.
+//!
+//! That is an error if the networks are written in the configuration. But nobody controls what two
+//! downloaded lists have in common, so a conflict with a file only gets a warning.
+
+use std::collections::HashMap;
+
+use limiter::{Network, NetworkConflict, Override};
+
+use super::limits::ParsedLimit;
+use super::network_lines::NetworkLines;
+use crate::syntax::error::{BoundedWarnings, quoted};
+
+/// [`crate::write_limits`] has the lists' entries in place of their files. This line lets the nodes
+/// of a load test read that text, as the node that wrote it has read the files.
+pub(crate) const COPIED_LISTS: &str =
+    "# rlnode has copied these networks from list files, and so accepts their conflicts.";
+
+/// Decides which conflicts may stand, and collects the warnings about them.
+pub(crate) struct Conflicts {
+    are_lists_copied: bool,
+    warnings: BoundedWarnings,
+}
+
+impl Conflicts {
+    /// For the configuration with this `text`.
+    pub(crate) fn new(text: &str) -> Self {
+        let are_lists_copied = text.lines().any(|line| line == COPIED_LISTS);
+        Self { are_lists_copied, warnings: BoundedWarnings::default() }
+    }
+
+    pub(crate) fn accepts(
+        &mut self,
+        conflict: NetworkConflict,
+        limits: &[ParsedLimit<'_>],
+    ) -> bool {
+        match conflict {
+            NetworkConflict::Tie { limit, earlier, later, network } => {
+                self.accepts_tie(&limits[limit], [earlier, later], network)
+            }
+            NetworkConflict::Outside { limit, index } => {
+                self.accepts_outside(&limits[limit], index)
+            }
+        }
+    }
+
+    pub(crate) fn into_warnings(self) -> Vec<String> {
+        self.warnings.finish("the networks of overrides")
+    }
+
+    fn accepts_tie(
+        &mut self,
+        parsed: &ParsedLimit<'_>,
+        tied: [usize; 2],
+        network: Network,
+    ) -> bool {
+        let line_in = |index: usize| parsed.override_lines[index].find(network);
+        if !self.are_lists_copied && tied.iter().all(|index| line_in(*index).is_none()) {
+            return false;
+        }
+        self.warnings.add(|| {
+            let [earlier, later] = tied.map(|index| match line_in(index) {
+                Some(line) => format!("override {} ({line})", index + 1),
+                None => format!("override {}", index + 1),
+            });
+            format!(
+                "the limit {} has `{network}` in {earlier} and in {later}, and neither is more \
+                 specific; the earlier one decides, so swap them if you prefer the other",
+                quoted(&parsed.limit.name),
+            )
+        });
+        true
+    }
+
+    fn accepts_outside(&mut self, parsed: &ParsedLimit<'_>, index: usize) -> bool {
+        let line = parsed.override_lines[index].first().or(parsed.network_lines.first());
+        if !self.are_lists_copied && line.is_none() {
+            return false;
+        }
+        self.warnings.add(|| {
+            format!(
+                "{}override {} of the limit {} matches nobody, because the limit has none of its \
+                 networks; check both lists",
+                line.map(|line| format!("{line}: ")).unwrap_or_default(),
+                index + 1,
+                quoted(&parsed.limit.name),
+            )
+        });
+        true
+    }
+}
+
+/// Names an unnamed override after its position, if a file gives it the same conditions as an earlier
+/// one. Both would otherwise derive the same name, which is an error.
+pub(super) fn name_twins(overrides: &mut [Override], lines: &[NetworkLines]) {
+    let mut first_indices = HashMap::new();
+    for (index, Override { name, selector, .. }) in overrides.iter_mut().enumerate() {
+        if name.is_some() || selector.networks().next().is_none() {
+            continue;
+        }
+        let mut keys = selector.keys.clone();
+        keys.sort_unstable();
+        let conditions = (&selector.endpoint, &selector.attributes, keys);
+        let first = *first_indices.entry(conditions).or_insert(index);
+        let has_file = !lines[first].is_empty() || !lines[index].is_empty();
+        if first != index && has_file {
+            *name = Some(format!("~{}", index + 1));
+        }
+    }
+}
