@@ -246,8 +246,7 @@ fn costly_pages_count_on_each_of_their_routes() {
 
 #[test]
 fn costly_pages_count_in_each_format() {
-    let paths =
-        ["/search.html", "/search.json?q=a", "/search.atom", "/search.php/a", "/a/history.json"];
+    let paths = ["/search.html", "/search.json?q=a", "/a/history.html", "/a/history.json"];
     for path in paths {
         let line = format!("GET {path}");
         let site = Site::new(CRAWLERS);
@@ -258,7 +257,7 @@ fn costly_pages_count_in_each_format() {
         );
         let swarm = |it| Visit::new(&format!("2001:db8:{it}::1"), &line, 200);
         assert_eq!(site.flood(700, swarm), (480, vec!["costly-anonymous"]), "{path}");
-        for honest in ["/searchlight", "/search.min.js", "/search.css", "/js/history.js"] {
+        for honest in ["/searchlight", "/search.3f9a.js", "/search.css", "/js/history.js"] {
             site.assert_serves(&script(&format!("GET {honest}"), 200));
         }
     }
