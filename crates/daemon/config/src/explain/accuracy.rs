@@ -197,7 +197,7 @@ pub(super) fn describe_accuracy(
     let at_most = format!("at most {exact} + {ceiling} in any window of t");
     let mut found = describe_found(profile, limit.accuracy, burst, OvershootUnit::Units, is_short);
     let price = leeway.price(profile.members, burst);
-    if price > 0 && worst_found::scales_to(burst) {
+    if price > 0 && worst_found::has_worst_found(burst) {
         let [of_shares, _] = worst_found::worst_overshoot(limit.accuracy, profile.members, burst);
         let of_other_copies = burst.saturating_mul(profile.members as u64 - 1);
         let sum = count(price.saturating_add(of_shares).min(ceiling).min(of_other_copies), "unit");

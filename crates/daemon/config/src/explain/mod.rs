@@ -30,7 +30,7 @@ use self::exact::{describe_exact_limit, describe_voters};
 use self::forwarded::{describe_event, describe_event_accuracy, describe_request};
 use self::overdraft::{describe_fit, describe_overdraft};
 use self::quota::{describe_algorithm, describe_quota};
-pub use self::worst_found::worst_overshoot;
+pub use self::worst_found::{has_worst_found, worst_overshoot};
 use crate::file::Config;
 use crate::fit::{Debtor, overdraft_warning};
 use crate::syntax::error::quoted;

@@ -37,7 +37,7 @@ pub(super) fn describe(
     is_short: bool,
 ) -> Vec<String> {
     let [unit, capacity, bound] = counted.words();
-    if !scales_to(burst) {
+    if !has_worst_found(burst) {
         return vec![format!("no figure for a {capacity} below {LARGE_BURST_MIN}; see `at most`")];
     }
     let [undisturbed, disturbed] = finds(accuracy, members, burst);
@@ -64,7 +64,7 @@ pub(super) fn describe(
 
 /// Whether the finds say anything about this `burst`. All smaller ones share a single result, which
 /// is that of some other limit.
-pub(super) fn scales_to(burst: u64) -> bool {
+pub fn has_worst_found(burst: u64) -> bool {
     burst >= LARGE_BURST_MIN
 }
 
@@ -78,7 +78,7 @@ pub(super) fn estimated_overshoot(accuracy: Accuracy, members: usize, capacity: 
 /// The worst overshoot found for this burst and cluster size, in units: first while every member
 /// reached all others, and then with partitions, crashes, pauses and restarts.
 pub fn worst_overshoot(accuracy: Accuracy, members: usize, burst: u64) -> [u64; 2] {
-    if scales_to(burst) {
+    if has_worst_found(burst) {
         return finds(accuracy, members, burst).map(|find| find.units);
     }
     selectors(accuracy)

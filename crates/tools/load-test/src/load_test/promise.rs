@@ -9,7 +9,7 @@ use super::recording::Recording;
 use crate::clock::NS_PER_MS;
 use crate::exact::capacity;
 
-/// The overshoot that `rlnode explain` gives for a cluster, in units.
+/// The overshoot to expect of a cluster while no member is skipped, in units.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Promise {
     /// The size of that cluster.

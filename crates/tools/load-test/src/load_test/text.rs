@@ -24,7 +24,7 @@ const LEGEND: [&str; 6] = [
     "An `exact limiter` is one central counter. An `honest` check comes from a key within its limit.",
     "`flooded` counts the keys that asked for more than their limit.",
     "A `threshold` is the highest figure with which a limit passes this test.",
-    "`in theory` is the worst case, and no result of this run; `rlnode explain` gives its conditions.",
+    "`in theory` is no result of this run; for the worst case, see `at most` in `rlnode explain`.",
 ];
 
 /// One line about a limit.
@@ -115,7 +115,7 @@ impl Verdict {
         match meant[..] {
             [] => None,
             [only] => Some(format!("`{}`", only.name)),
-            _ => Some(format!("{} of them", meant.len())),
+            _ => Some(format!("{} limits", meant.len())),
         }
     }
 
@@ -309,7 +309,10 @@ impl RuleVerdict {
         };
         let Promise { proven, worst_found, price, setting, .. } = promised;
         let bucket = if proven.is_some() { "" } else { " on such a bucket" };
-        let mut gain = format!("simulated attacks{bucket} gained up to {}", grouped(worst_found));
+        let mut gain = match config::has_worst_found(self.burst) {
+            true => format!("simulated attacks{bucket} gained up to {}", grouped(worst_found)),
+            false => "the simulator has no figure for so small a limit".to_owned(),
+        };
         if price > 0 {
             gain = format!(
                 "a key can gain {} through `{setting}`; without an overdraft, {gain}",

@@ -44,7 +44,7 @@ const UNANSWERED_PERCENT_MAX: f64 = 1.0;
 /// The bounds that the user has set. `None` selects the default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Thresholds {
-    /// By default, the lowest figure that `rlnode explain` gives, plus the price of any overdraft.
+    /// By default, the worst overshoot that the simulator has found, plus the price of any overdraft.
     /// Only that default also demands that no overshoot lasts.
     pub overshoot: Option<OvershootBound>,
     /// The honest checks that may be denied, in parts per million. By default 0.5 %, and no bound
