@@ -117,7 +117,7 @@ fn a_shared_bucket_repays_its_overdraft_within_a_minute() {
     }
     let [warning] =
         fitted(5, "", "key = '*';rate = '100/h';overdraft = 8").warnings.try_into().unwrap();
-    assert!(warning.contains("all visitors wait 19 min 12 s"), "{warning}");
+    assert!(warning.contains("all visitors wait 19.2 min"), "{warning}");
 }
 
 /// One burst at five hosts made all visitors of a bucket of `600/min` wait for four minutes.

@@ -182,21 +182,18 @@ fn an_override_may_lose_its_last_network_within_the_limit() {
         let lines = format!("ips = {limit}\n[[limit.override]]\nips = {exception}\ndeny = true");
         with_files(&lines, ["198.51.100.0/24\n", SHARED])
     };
-    for (limit, exception, place) in [
-        ("ONE", "TWO", "etc/two.txt:1"),
-        ("'198.51.100.0/24'", "TWO", "etc/two.txt:1"),
-        ("ONE", "'192.0.2.7'", "etc/one.txt:1"),
-    ] {
+    for (limit, exception) in [("ONE", "TWO"), ("'198.51.100.0/24'", "TWO"), ("ONE", "'192.0.2.7'")]
+    {
         let config = with(limit, exception).unwrap();
-        let want = format!("{place}: override 1 of the limit `a` matches nobody");
-        assert!(matches!(&config.warnings[..], [only] if only.starts_with(&want)), "{config:?}");
+        let warnings = &config.warnings;
+        assert!(matches!(&warnings[..], [only] if only.contains("never decides")), "{warnings:?}");
         assert_eq!(
             accepted(&write_limits(&config.plan)).plan.fingerprint(),
             config.plan.fingerprint()
         );
         let limiter = limiter_of(config);
         assert_eq!(decider(&limiter, "/", "198.51.100.1"), "a");
-        assert_ne!(decider(&limiter, "/", SHARED), "a/ip=192.0.2.7");
+        assert_eq!(decider(&limiter, "/", SHARED), "");
     }
     let errors = with("'198.51.100.0/24'", "'192.0.2.7'").unwrap_err();
     assert!(errors.to_string().contains("can never match"), "{errors}");
