@@ -18,7 +18,7 @@ fn the_price_of_when_late_counts_only_if_peers_are_late_or_callers_do_not_wait()
     let report = judged(&healthy);
     assert!(report.to_string().contains("gain 16 through `overdraft`"), "{report}");
     for text in [report.to_string(), report.to_html()] {
-        assert!(text.contains("is the worst case, and no result of this run"), "{text}");
+        assert!(text.contains("is no result of this run; for the worst case"), "{text}");
     }
     let waiting = |us| threshold(&Recording { max_wait_us: Some(us), ..healthy.clone() });
     assert_eq!(waiting(50_000), found + 16.0);
