@@ -154,10 +154,19 @@ impl ActivePlan {
             }
         }
         for (number, change) in &self.changes {
-            if let (RuleChange::From(from), Some(rule)) = (change, replicated(*number))
-                && rule.all_parameters().any(|to| to.outlasts(from))
-            {
+            let (RuleChange::From(from), Some(rule)) = (change, replicated(*number)) else {
+                continue;
+            };
+            if rule.parameters().is_some_and(|to| to.outlasts(from)) {
                 changes.add_rule(*number);
+                continue;
+            }
+            // A new row has no move if its limit has changed in the same reload.
+            let rows = rule.customers.iter().flat_map(|it| it.hashes());
+            for hash in rows.filter(|hash| self.moves.find(*hash).is_none()) {
+                if rule.parameters_of(hash).is_some_and(|to| to.outlasts(from)) {
+                    changes.add(BucketId { rule_number: *number, hash });
+                }
             }
         }
         changes

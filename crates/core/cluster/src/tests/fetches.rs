@@ -249,8 +249,11 @@ fn what_a_trial_has_refilled_counts_again_when_it_is_undone() {
 
 /// Gives `name` the limit `l` with a table. Each row has a key, the name of any plan, and a quota.
 fn load_table(net: &Network, name: &str, rows: &[(&str, Option<&str>, &Quota)]) {
-    let limit = hourly("l");
-    let mut table = CustomerTable::builder(&limit).unwrap();
+    load_table_in(net, name, &hourly("l"), rows);
+}
+
+fn load_table_in(net: &Network, name: &str, limit: &Limit, rows: &[(&str, Option<&str>, &Quota)]) {
+    let mut table = CustomerTable::builder(limit).unwrap();
     for &(key, plan, quota) in rows {
         let id = table.add_plan(CustomerPlan { name: plan.map(Into::into), quota: quota.clone() });
         table.add_row(key.as_bytes(), id.unwrap()).unwrap();
@@ -318,6 +321,29 @@ fn the_rollout_of_a_higher_rate_moves_no_bucket() {
     net.run(4 * SECOND);
     assert_left(&net, 140);
     assert_eq!(ALL.map(|name| net.counts(name).buckets_given), [0; 3]);
+}
+
+/// A plan that was slower than the limit's former rate made the members send each other every key.
+#[test]
+fn a_higher_rate_beside_a_slower_plan_moves_only_the_new_rows() {
+    let (quick, free) = (bucket("l", 36_000, 36_000), hourly("l").quota);
+    let rows = [("bob", Some("free"), &free), ("alice", Some("free"), &free)];
+    let mut net = stable(&quick.quota);
+    ALL.into_iter().for_each(|name| load_table_in(&net, name, &quick, &rows[..1]));
+    net.run(2 * SECOND);
+    let given = |net: &Network| ALL.map(|name| net.counts(name).buckets_given);
+    let before = given(&net);
+    let quicker = bucket("l", 40_000, 40_000);
+    load_table_in(&net, "a", &quicker, &rows);
+    (0..100_u8).for_each(|key| _ = net.spend_key("a", &[key], 1_000));
+    debit(&net, "a", 60);
+    net.run(10 * SECOND);
+    load_table_in(&net, "b", &quicker, &rows);
+    load_table_in(&net, "c", &quicker, &rows);
+    net.run(3 * SECOND);
+    assert_left(&net, 40);
+    let after = given(&net);
+    assert!(after.iter().zip(before).all(|(now, then)| now - then <= 2), "{before:?} {after:?}");
 }
 
 /// The members that followed later had refilled at the former rate, and kept those units.
