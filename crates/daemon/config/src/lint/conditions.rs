@@ -84,14 +84,21 @@ impl<'p> Conditions<'p> {
 
     /// Whether no request meets both.
     pub(crate) fn excludes(&self, other: &Self, budget: &Budget) -> bool {
-        let contradicts =
-            |name| are_apart(&self.values(name), &other.values(name), |a, b| meet(a, b));
         let overlap = |a: &Network, b: &Network| covers_network(a, b) || covers_network(b, a);
         budget.affords(self.size.saturating_mul(other.size))
-            && (are_apart(&self.endpoints, &other.endpoints, |a, b| endpoints_may_meet(a, b))
-                || self.needed().any(|name| other.absent.contains(name) || contradicts(name))
-                || other.needed().any(|name| self.absent.contains(name))
-                || are_apart(&self.networks, &other.networks, overlap))
+            && (self.contradicts(other) || are_apart(&self.networks, &other.networks, overlap))
+    }
+
+    /// Like [`Self::excludes`], whatever the address of the request.
+    pub(super) fn excludes_at_any_address(&self, other: &Self, budget: &Budget) -> bool {
+        budget.affords(self.size.saturating_mul(other.size)) && self.contradicts(other)
+    }
+
+    fn contradicts(&self, other: &Self) -> bool {
+        let differs = |name| are_apart(&self.values(name), &other.values(name), |a, b| meet(a, b));
+        are_apart(&self.endpoints, &other.endpoints, |a, b| endpoints_may_meet(a, b))
+            || self.needed().any(|name| other.absent.contains(name) || differs(name))
+            || other.needed().any(|name| self.absent.contains(name))
     }
 
     /// Whether only their order separates two overrides, for any request that meets both.

@@ -32,7 +32,8 @@ pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
 
 fn of_override(limit: &LintedLimit<'_>, index: usize, budget: &Budget) -> Option<String> {
     let (rule, conditions) = &limit.overrides[index];
-    if conditions.excludes(&limit.conditions, budget) {
+    // The limiter has compared the networks already, however long their lists are.
+    if conditions.excludes_at_any_address(&limit.conditions, budget) {
         return Some(OVERRIDE_OUTSIDE.into());
     }
     // The limiter has refused the ties among overrides without such conditions.

@@ -45,7 +45,7 @@ impl Conflicts {
     }
 
     pub(crate) fn into_warnings(self) -> Vec<String> {
-        self.warnings.finish("networks in two overrides")
+        self.warnings.finish("the networks of overrides")
     }
 
     fn accepts_tie(
@@ -72,10 +72,21 @@ impl Conflicts {
         true
     }
 
-    /// This needs no warning here, because any override that never decides gets one.
-    fn accepts_outside(&self, parsed: &ParsedLimit<'_>, index: usize) -> bool {
-        let has_file = !parsed.network_lines.is_empty() || !parsed.override_lines[index].is_empty();
-        has_file || self.are_lists_copied
+    fn accepts_outside(&mut self, parsed: &ParsedLimit<'_>, index: usize) -> bool {
+        let line = parsed.override_lines[index].first().or(parsed.network_lines.first());
+        if !self.are_lists_copied && line.is_none() {
+            return false;
+        }
+        self.warnings.add(|| {
+            format!(
+                "{}override {} of the limit {} matches nobody, because the limit has none of its \
+                 networks; check both lists",
+                line.map(|line| format!("{line}: ")).unwrap_or_default(),
+                index + 1,
+                quoted(&parsed.limit.name),
+            )
+        });
+        true
     }
 }
 

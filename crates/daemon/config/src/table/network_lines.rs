@@ -34,6 +34,11 @@ impl NetworkLines {
         Some(&self.lines[index].1)
     }
 
+    /// The line of the lowest network, if any is from a file.
+    pub(super) fn first(&self) -> Option<&FileLine> {
+        self.lines.first().map(|(_, line)| line)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.lines.is_empty()
     }

@@ -186,7 +186,10 @@ fn an_override_may_lose_its_last_network_within_the_limit() {
     {
         let config = with(limit, exception).unwrap();
         let warnings = &config.warnings;
-        assert!(matches!(&warnings[..], [only] if only.contains("never decides")), "{warnings:?}");
+        assert!(
+            matches!(&warnings[..], [only] if only.contains(".txt:1: override 1 of")),
+            "{warnings:?}"
+        );
         assert_eq!(
             accepted(&write_limits(&config.plan)).plan.fingerprint(),
             config.plan.fingerprint()
@@ -197,6 +200,17 @@ fn an_override_may_lose_its_last_network_within_the_limit() {
     }
     let errors = with("'198.51.100.0/24'", "'192.0.2.7'").unwrap_err();
     assert!(errors.to_string().contains("can never match"), "{errors}");
+}
+
+#[test]
+fn such_an_override_gets_its_warning_however_long_the_lists_are() {
+    let list = |net: u8| -> String {
+        (0..2_000).map(|host| format!("198.{net}.{}.{}\n", host / 250, host % 250)).collect()
+    };
+    let lines = "ips = ONE\n[[limit.override]]\nips = TWO\ndeny = true";
+    let warnings = with_files(lines, [&list(18), &list(19)]).unwrap().warnings;
+    let want = "etc/two.txt:1: override 1 of the limit `a` matches nobody";
+    assert!(matches!(&warnings[..], [only] if only.starts_with(want)), "{warnings:?}");
 }
 
 #[test]
