@@ -61,9 +61,9 @@ pub(super) fn describe_cost(
             BucketFit::of(quota, debtor).map_or(units, |it| it.overdraft_max(profile.members));
         let advice = match (quota.check_overdraft(), leeway.overdraft) {
             (Err(_), _) => format!("raise `{word}`"),
+            (Ok(()), _) if debtor == Debtor::Everybody => format!("raise `{word}`"),
             (Ok(()), 0) => format!("raise `{word}`, or give the limit an `overdraft`"),
             (Ok(()), overdraft) if u64::from(overdraft) >= most => format!("raise `{word}`"),
-            (Ok(()), _) if debtor == Debtor::Everybody => format!("raise `{word}`"),
             (Ok(()), _) => format!("raise `{word}` or `overdraft`"),
         };
         lines.push(("to wait less", advice));

@@ -114,6 +114,7 @@ fn a_shared_bucket_repays_its_overdraft_within_a_minute() {
         let configs = ["{ip}", "*"].map(|key| fitted(5, "", &format!("key = '{key}';{lines}")));
         assert_eq!(configs.each_ref().map(settings), [of_a_key, shared], "{lines}");
         assert_eq!(configs[1].warnings, [""; 0]);
+        assert!(explain(&configs[1], Some("a")).unwrap().contains("to wait less  raise `burst`\n"));
     }
     let [warning] =
         fitted(5, "", "key = '*';rate = '100/h';overdraft = 8").warnings.try_into().unwrap();

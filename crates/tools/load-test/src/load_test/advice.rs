@@ -126,11 +126,11 @@ fn with_overdraft(rule: TestedRule<'_>, cause: &str, remedy: &str) -> String {
     let may_allow = refills_soon && rule.rule.lockout().is_none();
     let first = match u64::from(leeway.overdraft) {
         _ if rule.rule.is_exact() || rule.rule.has_slots() => "",
+        // Either setting would let one caller put all visitors in debt.
+        _ if config::is_shared_key(&rule.limit.key) => "",
         0 if rule.repays_debt() => "set an `overdraft`, such as 8, or 1 for logins; or else ",
         0 => "set an `overdraft`, and make it a token bucket if its count is small; or else ",
         units if units >= burst => "",
-        // Either setting would let one caller put all visitors in debt.
-        _ if config::is_shared_key(&rule.limit.key) => "",
         _ if may_allow && leeway.when_late == WhenLate::Deny => {
             "raise `overdraft`, or set `when_late = \"allow\"` unless it guards logins; or else "
         }

@@ -29,8 +29,8 @@ fn remedy(plan: &Plan, rule: &Rule) -> String {
     } else if rule.is_carried() {
         return "write it into the file as a `[[limit]]` with an `overdraft`".to_owned();
     }
-    // A larger overdraft or `when_late` would let one caller put all visitors in debt.
-    if is_shared_key(&plan.limits()[rule.at().limit].key) && rule.leeway().overdraft > 0 {
+    // An overdraft or `when_late` would let one caller put all visitors in debt.
+    if is_shared_key(&plan.limits()[rule.at().limit].key) {
         return "all visitors share its bucket, so let its callers wait longer, or raise the limit"
             .to_owned();
     }
