@@ -3,15 +3,16 @@
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
+use testkit::Turn;
 
-use crate::{rlnode, take_turn};
+use crate::rlnode;
 
 const LISTENERS: [&str; 6] = ["udp", "stream", "seqpacket", "http", "redis", "envoy"];
 
 /// The listeners run in parallel, because starting and stopping nodes takes most of the time.
 #[test]
 fn every_listener_answers_a_client_despite_garbage() {
-    let _turn = take_turn();
+    let _turn = Turn::take();
     let rlnode = rlnode();
     let runs = LISTENERS.map(|listener| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));

@@ -10,9 +10,9 @@ mod sync;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use testkit::Turn;
 use testkit::stall::repeat_after_stall;
 
 /// Returns the daemon next to `rlbench`, building it if it is missing. `cargo test --workspace`
@@ -32,18 +32,11 @@ fn rlnode() -> PathBuf {
     rlnode
 }
 
-/// Waits until no other benchmark runs. Several at once keep 60 threads busy, and a node then gets
-/// too little of the CPU to answer in time.
-fn take_turn() -> MutexGuard<'static, ()> {
-    static MACHINE: Mutex<()> = Mutex::new(());
-    MACHINE.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Runs a benchmark in its turn. `run` returns `None` if a member has lost a peer, which only a stall
 /// of the machine excuses.
 #[track_caller]
 fn without_partition<T>(mut run: impl FnMut() -> Option<T>) -> T {
-    let _turn = take_turn();
+    let _turn = Turn::take();
     // A member loses a peer after 500 ms of silence.
     let margin = Duration::from_millis(250);
     repeat_after_stall("a run without a partition", margin, |_| run())

@@ -5,12 +5,13 @@
 use std::process::Command;
 
 use serde_json::Value;
+use testkit::Turn;
 
-use crate::{rlnode, take_turn};
+use crate::rlnode;
 
 /// Runs the benchmark and returns its JSON report.
 fn overshoot(arguments: &[&str]) -> Value {
-    let _turn = take_turn();
+    let _turn = Turn::take();
     let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));
     command.arg("overshoot").args(arguments).arg("--json").arg("--rlnode").arg(rlnode());
     let output = command.output().unwrap();

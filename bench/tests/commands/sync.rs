@@ -3,12 +3,13 @@
 use std::process::Command;
 
 use serde_json::Value;
+use testkit::Turn;
 
-use crate::{rlnode, take_turn, without_partition};
+use crate::{rlnode, without_partition};
 
 #[test]
 fn usage_reaches_every_peer() {
-    let _turn = take_turn();
+    let _turn = Turn::take();
     let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));
     command.args(["sync", "--peers", "2", "--keys", "200", "--interval", "100ms"]);
     let output = command.args(["--duration", "500ms", "--json"]).output().unwrap();

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,7 +12,7 @@ use testkit::log::Log;
 use testkit::process::{Background, finish_within, rlnode_in};
 use testkit::stall::repeat_after_stall;
 use testkit::time::{PATIENCE, unix_ms};
-use testkit::{Config, Ended, Fleet, Node, wait_until};
+use testkit::{Config, Ended, Fleet, Node, Turn, wait_until};
 
 use super::operations::node_with_token;
 
@@ -42,8 +41,7 @@ fn folder() -> tempfile::TempDir {
 
 #[track_caller]
 fn bench(folder: &Path, arguments: &str) -> Ended {
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = Turn::take();
     let arguments: Vec<_> = ["bench"].into_iter().chain(arguments.split(' ')).collect();
     finish_within(rlnode_in(folder, &arguments), 4 * PATIENCE)
 }

@@ -12,6 +12,7 @@
 //! | read what a node reports | [`log`], [`metrics`] |
 //! | run a command | [`process`] |
 //! | wait for a state | [`wait_until`], and the `await_` functions of [`fleet`] |
+//! | load the machine beside other such tests | [`Turn`] |
 //! | repeat what a stalled machine has spoiled | [`stall`] |
 #![expect(missing_docs, reason = "many accessors for tests would only repeat their names")]
 
@@ -36,6 +37,7 @@ pub mod stall;
 pub mod time;
 pub mod tls;
 pub mod traffic;
+pub mod turn;
 
 pub use address::free_port;
 pub use answer::{Answer, Refusal};
@@ -49,3 +51,4 @@ pub use node::{Fixture, Node};
 pub use process::{Ended, run, run_in};
 pub use time::{Stopwatch, pause, wait_until};
 pub use traffic::{Sample, Traffic};
+pub use turn::Turn;
