@@ -33,7 +33,10 @@ impl Simulation {
         let answer = {
             let request = self.key_requests[arrival.key].costing(arrival.cost);
             match process.limiter.check(local_ns, &request, may_defer) {
-                Ok(Answer::Decided(decision)) => Ok(Ok(decided(&decision, self.now_ns, false))),
+                Ok(Answer::Decided(decision)) => {
+                    self.fingerprint.add_decision(self.now_ns, node, &decision);
+                    Ok(Ok(decided(&decision, self.now_ns, false)))
+                }
                 Ok(Answer::Held(ticket)) => Ok(Err(ticket)),
                 Err(error) => Err(error),
             }
@@ -60,7 +63,7 @@ impl Simulation {
     /// Defers `request` until an acknowledgement arrives, for at most `max_wait_ns`.
     pub(crate) fn defer(&mut self, node: usize, request: DeferredRequest, max_wait_ns: u64) {
         let (index, bucket) = request.index_and_bucket();
-        self.fingerprint.add(&[4, self.now_ns, node as u64, index as u64]);
+        self.fingerprint.add(self.now_ns, node, "defers", &[index as u64]);
         let process = self.nodes[node].process.as_mut().expect("a running node deferred it");
         let waiter = process.waiters;
         process.waiters += 1;
@@ -84,6 +87,7 @@ impl Simulation {
             DeferredRequest::Check { arrival, ticket } => {
                 match limiter.retry(local_ns, ticket, last) {
                     Answer::Decided(decision) => {
+                        self.fingerprint.add_decision(self.now_ns, node, &decision);
                         return self.finish(node, arrival, decided(&decision, self.now_ns, true));
                     }
                     Answer::Held(ticket) => DeferredRequest::Check { arrival, ticket },
@@ -108,8 +112,7 @@ impl Simulation {
     /// Records the decision on a request.
     pub(crate) fn finish(&mut self, node: usize, index: usize, outcome: SimOutcome) {
         let arrival = self.scenario.arrivals[index];
-        let allowed = u64::from(outcome.allowed);
-        self.fingerprint.add(&[5, self.now_ns, node as u64, index as u64, allowed]);
+        self.fingerprint.add(self.now_ns, node, "ends the request", &[index as u64]);
         self.record.decided(node, index, arrival.at_ns, outcome);
         if outcome.allowed {
             let ahead_ns = self.scenario.walls[node].ahead_ns(self.now_ns);
@@ -165,6 +168,7 @@ impl Simulation {
     fn handle_output(&mut self, node: usize, output: Output<usize>) {
         match output {
             Output::Send { link, channel, frame } => {
+                self.fingerprint.add_frame(self.now_ns, node, link.0, &frame);
                 let Some(process) = self.nodes[node].process.as_ref() else { return };
                 let Some(end) = process.end(link) else { return };
                 let channel = match channel {
@@ -263,7 +267,10 @@ impl Simulation {
         let request = self.key_requests[key].costing(0);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         match process.cluster.operate(local_ns, &Operation::Reset { request, limit: None }) {
-            Ok(operated) => self.inspector.refunded(self.now_ns, key, operated.units),
+            Ok(operated) => {
+                self.fingerprint.add_answer(self.now_ns, node, "resets", &operated);
+                self.inspector.refunded(self.now_ns, key, operated.units);
+            }
             Err(error) => {
                 self.inspector.violated(self.now_ns, format!("node {node}: reset failed: {error}"));
             }

@@ -23,6 +23,8 @@ pub mod report;
 pub mod scenario;
 pub mod search;
 #[cfg(feature = "experiments")]
+pub mod suite;
+#[cfg(feature = "experiments")]
 pub mod table;
 pub mod workload;
 

@@ -10,6 +10,7 @@ use sim::clock::{MS, SECOND};
 use sim::fleet::FleetTable;
 use sim::gateway::GatewayLoad;
 use sim::search::{self, Class, SearchOptions};
+use sim::suite::Suite;
 use sim::workload::Arrival;
 use sim::{RunRecord, Scenario, SimAlgorithm, Simulation, gateway, lives, simulate, table};
 
@@ -41,6 +42,10 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
       Check in random scenarios that reservations lose no unit and no slot, and free none twice.
   rlnode-sim lives SEEDS [FIRST]
       Check in random scenarios that usage counts once across restarts, handovers and partitions.
+  rlnode-sim fingerprints SUITE SEEDS [FIRST]
+      Print the seed, the fingerprint and the number of events of each run of a suite.
+  rlnode-sim events SUITE SEED
+      Print each event that the fingerprint of one run covers.
   rlnode-sim attack SEEDS [FIRST] [N=SIZE...] [OPTION...]
       Search for the schedules with the worst overshoot, by hill climbing. Options:
         balanced, fast              only this accuracy
@@ -66,6 +71,7 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
 
 Default sizes:   2, 3, 5, 7, 10, 32, 50 (tables omit 7 and 32)
 Search classes:  fault-free, delays, large-costs, faults, clients
+Suites:          search, gateways, lives
 Attack classes:  undisturbed, disturbed
 Algorithms:      token-bucket, leaky-bucket, leaky-queue, fixed-window, sliding-window, sliding-log
 ";
@@ -114,6 +120,8 @@ fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
         }
         "gateways" => gateway::search(seeds(command, &rest)?, emit),
         "lives" => lives::search(seeds(command, &rest)?, emit),
+        "fingerprints" => fingerprints(&rest, emit),
+        "events" => events(&rest, emit),
         "attack" => attack(&rest, sizes, emit),
         "found" => {
             let finds = AttackFinds::committed()?;
@@ -199,6 +207,30 @@ fn seeds(command: &str, words: &[String]) -> Result<std::ops::Range<u64>, String
 
 fn class(word: &str) -> Result<Class, String> {
     Class::from_word(word).ok_or_else(|| format!("unknown class `{word}`"))
+}
+
+fn suite(word: &str) -> Result<Suite, String> {
+    Suite::from_word(word).ok_or_else(|| format!("unknown suite `{word}`"))
+}
+
+fn fingerprints(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
+    let (name, numbers) = words.split_first().ok_or("`fingerprints` needs a suite")?;
+    let suite = suite(name)?;
+    for seed in seeds("fingerprints", numbers)? {
+        let fingerprint = suite.fingerprint(seed, false)?;
+        emit(&format!("{seed} {:016x} {}", fingerprint.hash(), fingerprint.events()));
+    }
+    Ok(0)
+}
+
+fn events(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
+    let [name, number] = words else {
+        return Err("`events` needs a suite and a seed".into());
+    };
+    for line in suite(name)?.fingerprint(seed(number)?, true)?.lines() {
+        emit(line);
+    }
+    Ok(0)
 }
 
 fn attack(words: &[String], sizes: Vec<usize>, emit: &mut impl FnMut(&str)) -> Result<u64, String> {

@@ -11,7 +11,7 @@ use rng::Rng;
 use crate::ceiling;
 use crate::client::RetryPromise;
 use crate::clock::{MS, SECOND};
-use crate::fingerprint::{RunFingerprint, digest};
+use crate::fingerprint::RunFingerprint;
 use crate::gateway::GatewayJudge;
 use crate::invariants::Inspector;
 use crate::network::{NetworkEvent, SimNetwork, TimedDelivery};
@@ -85,7 +85,7 @@ impl Simulation {
             record: RunRecord::new(&scenario),
             inspector: Inspector::new(&scenario, buckets),
             judge: None,
-            fingerprint: RunFingerprint::default(),
+            fingerprint: RunFingerprint::new(scenario.keep_notes),
             promised: vec![RetryPromise::Nothing; scenario.keys.len()],
             planned: 0..scenario.arrivals.len(),
             scenario,
@@ -205,7 +205,7 @@ impl Simulation {
                     && process.poll_at_ns == now_ns
                 {
                     process.poll_at_ns = u64::MAX;
-                    self.fingerprint.add(&[1, now_ns, id.node as u64]);
+                    self.fingerprint.add(now_ns, id.node, "polls", &[]);
                     self.settle(id.node);
                 }
             }
@@ -269,7 +269,7 @@ impl Simulation {
             self.network.vanish(end);
             return;
         };
-        let digested = match &timed.delivery {
+        let what = match &timed.delivery {
             NetworkEvent::Connected => {
                 process.ends.insert(link.0, end);
                 if end.dialed() {
@@ -277,7 +277,7 @@ impl Simulation {
                 }
                 let identity = cluster::Identity::Named(name(peer));
                 process.cluster.connected(local_ns, link, end.dialed(), identity);
-                1
+                "is connected"
             }
             NetworkEvent::Frame(crate::network::SimChannel::Liveness, _) => {
                 process.cluster.heard(local_ns, link);
@@ -288,16 +288,16 @@ impl Simulation {
                     self.record.acknowledged(within_ns);
                 }
                 process.cluster.received(local_ns, link, frame);
-                digest(frame)
+                "receives"
             }
             NetworkEvent::Closed => {
                 process.ends.remove(&link.0);
                 process.dialing[peer] = process.dialing[peer].filter(|dialed| *dialed != end);
                 process.cluster.closed(local_ns, link);
-                2
+                "is disconnected"
             }
         };
-        self.fingerprint.add(&[2, self.now_ns, node as u64, link.0, digested]);
+        self.fingerprint.add(self.now_ns, node, what, &[link.0]);
         self.settle(node);
     }
 
@@ -380,7 +380,7 @@ impl Simulation {
 
     fn run_action(&mut self, index: usize) {
         let (_, action) = self.scenario.script[index];
-        self.fingerprint.add(&[3, self.now_ns, index as u64]);
+        self.fingerprint.add(self.now_ns, 0, "follows the script", &[index as u64]);
         match action {
             ScriptAction::Crash(node) => self.stop(node, false),
             ScriptAction::Pause(node, until_ns) => self.nodes[node].paused_until_ns = until_ns,

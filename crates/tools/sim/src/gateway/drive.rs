@@ -77,7 +77,7 @@ impl Simulation {
         };
         let (origin, call) = (self.origin(node), self.gateway_load().calls[index].clone());
         let (reason, granted) = (reserved.decision.verdict.reason, &reserved.reservation);
-        self.fingerprint.add(&[6, self.now_ns, index as u64, u64::from(granted.is_some())]);
+        self.fingerprint.add_answer(self.now_ns, node, "reserves", &reserved);
         self.record.narrate(self.now_ns, node, || {
             format!(
                 "key {} call {index}: reserve {}: {reason:?} {granted:?}",
@@ -121,7 +121,7 @@ impl Simulation {
         let ((process, local_ns), origin) = (self.running(node), self.origin(node));
         let settled = process.limiter.settle_reservation(local_ns, id, &settlement);
         let settled = settled.expect("the costs are valid");
-        self.fingerprint.add(&[7, self.now_ns, index as u64, settled.outcome as u64]);
+        self.fingerprint.add_answer(self.now_ns, node, "settles", &settled);
         let text = || format!("key {key} call {index}: {:?}: {settled:?}", step.action);
         self.record.narrate(self.now_ns, node, text);
         if let Some(fact) = self.judge().account(index).contradiction(self.now_ns, settled.outcome)

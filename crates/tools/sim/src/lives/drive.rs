@@ -127,6 +127,7 @@ impl LifeDriver {
             tally: self.tally,
             violations: self.violations,
             story: [head].into_iter().chain(story).collect(),
+            fingerprint: record.fingerprint,
         })
     }
 
@@ -189,8 +190,11 @@ impl LifeDriver {
         let (cost, kind) = (self.rng.between(1, 5), self.rng.below(16));
         let (request, signed) = (self.keys[key].0.costing(cost), cost.cast_signed());
         let may_return = key < WILD_KEYS || self.oracle.has_returns(node, key);
+        let fingerprint = &mut self.simulation.fingerprint;
         let mut operate = |operation| {
-            process.cluster.operate(local_ns, &operation).map_or(0, |it| -it.units.cast_signed())
+            let operated = process.cluster.operate(local_ns, &operation);
+            fingerprint.add_answer(now_ns, node, "operates", &operated);
+            operated.map_or(0, |it| -it.units.cast_signed())
         };
         let units = match kind {
             0 if may_return => operate(Operation::Reset { request, limit: None }),
@@ -199,10 +203,12 @@ impl LifeDriver {
             2 if may_return && self.oracle.least_at(node, key) > signed => process
                 .limiter
                 .decide(local_ns, &request.with_op(Op::Refund))
+                .inspect(|it| fingerprint.add_decision(now_ns, node, it))
                 .map_or(0, |_| -signed),
             _ => process
                 .limiter
                 .decide(local_ns, &request)
+                .inspect(|it| fingerprint.add_decision(now_ns, node, it))
                 .map_or(0, |it| signed * i64::from(it.verdict.allowed)),
         };
         if units != 0 {

@@ -15,6 +15,7 @@ use std::fmt;
 use std::ops::Range;
 
 use self::drive::LifeDriver;
+use crate::fingerprint::RunFingerprint;
 
 /// The figures of one or more runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,6 +75,8 @@ pub struct LifeRun {
     pub violations: Vec<String>,
     /// What happened, if the run was asked to narrate.
     pub story: Vec<String>,
+    /// Its answers and frames.
+    pub fingerprint: RunFingerprint,
 }
 
 /// Runs `seed`.
