@@ -56,6 +56,19 @@ impl RunFingerprint {
         });
     }
 
+    /// Adds bytes of another format than the peers' frames, which `describe` puts into words.
+    pub fn add_bytes(
+        &mut self,
+        at_ns: u64,
+        node: usize,
+        what: &str,
+        bytes: &[u8],
+        describe: impl FnOnce() -> String,
+    ) {
+        self.absorb(&[digest(bytes)]);
+        self.end_event(at_ns, node, what, describe);
+    }
+
     /// The fingerprint.
     pub fn hash(&self) -> u64 {
         self.hash

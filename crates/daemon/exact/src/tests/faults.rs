@@ -3,6 +3,7 @@
 
 use limiter::{Quota, Rate, Window};
 use rng::Rng;
+use sim::RunFingerprint;
 
 use super::fleet::{Fleet, WAIT_MS, simulate, sleep_ms};
 use super::host::{MS, SECOND, machine_of};
@@ -27,11 +28,21 @@ fn quotas() -> [Quota; 6] {
     ]
 }
 
-/// Returns the checks that have passed, and the terms.
-async fn play(seed: u64) -> (usize, u64) {
+/// What a seed has shown.
+pub(super) struct Flood {
+    /// The checks that have passed, without the logins of the users.
+    admitted: u64,
+    terms: u64,
+    objections: Vec<String>,
+    pub(super) fingerprint: RunFingerprint,
+}
+
+/// Plays `seed`, and adds its events to `fingerprint`.
+pub(super) async fn play(seed: u64, fingerprint: RunFingerprint) -> Flood {
     let mut rng = Rng::new(seed).fork(1);
     let (voters, offset_ms_max) = (rng.one_of(&[3, 3, 5]), rng.one_of(&[0, OFFSET_MS_MAX]));
     let mut fleet = Fleet::new(seed, voters, &quotas(), None);
+    fleet.world().fingerprint = fingerprint;
     fleet.world().link_ms = rng.one_of(&[(1, 1), (1, 5), (1, 20), (50, 80)]);
     fleet.world().disk_ms = (0, rng.one_of(&[1, 10, 30]));
     (0..fleet.machines()).for_each(|machine| set_clock(&fleet, &mut rng, machine, offset_ms_max));
@@ -58,20 +69,32 @@ async fn play(seed: u64) -> (usize, u64) {
     fleet.heal();
     fleet.whole().await;
     sleep_ms(3_000).await;
-    assert_eq!(
-        fleet.passes(0, KEYS, 2 * LOGINS).await,
-        LOGINS,
-        "seed {seed}: {:?}",
-        fleet.status()
-    );
+    judge(&fleet, offset_ms_max).await
+}
+
+async fn judge(fleet: &Fleet, offset_ms_max: u64) -> Flood {
+    let mut objections = Vec::new();
+    let passes = fleet.passes(0, KEYS, 2 * LOGINS).await;
+    if passes != LOGINS {
+        objections.push(format!("a new key gets {passes} logins: {:?}", fleet.status()));
+    }
     let admitted = fleet.admitted() - USERS.map(|user| fleet.admitted_of(user)).sum::<usize>();
     futures_util::future::join_all(USERS.map(|user| fleet.passes(0, user, LOGINS))).await;
-    for user in USERS {
-        assert_eq!(fleet.admitted_of(user), LOGINS, "seed {seed}, user {user}");
+    for user in USERS.filter(|user| fleet.admitted_of(*user) != LOGINS) {
+        objections.push(format!("user {user} gets {} logins", fleet.admitted_of(user)));
     }
-    let overshoot = fleet.overshoot(offset_ms_max * MS);
-    assert!(overshoot.is_none(), "seed {seed}, clocks off by {offset_ms_max} ms: {overshoot:?}");
-    (admitted, fleet.status().group.expect("a group").term)
+    if let Some(overshoot) = fleet.overshoot(offset_ms_max * MS) {
+        objections.push(format!("overshoot, clocks off by {offset_ms_max} ms: {overshoot:?}"));
+    }
+    let terms = fleet.status().group.expect("a group").term;
+    let fingerprint = std::mem::take(&mut fleet.world().fingerprint);
+    Flood { admitted: admitted as u64, terms, objections, fingerprint }
+}
+
+fn assert_holds(seed: u64) -> Flood {
+    let flood = simulate(play(seed, RunFingerprint::default()));
+    assert!(flood.objections.is_empty(), "seed {seed}: {:?}", flood.objections);
+    flood
 }
 
 fn set_clock(fleet: &Fleet, rng: &mut Rng, machine: usize, offset_ms_max: u64) {
@@ -116,8 +139,9 @@ async fn strike(fleet: &mut Fleet, rng: &mut Rng, offset_ms_max: u64) {
 #[expect(clippy::print_stdout, reason = "the manual states these figures")]
 fn play_seeds(seeds: std::ops::Range<u64>) {
     let count = seeds.end - seeds.start;
-    let played = seeds.map(|seed| simulate(play(seed)));
-    let (admitted, terms) = played.fold((0, 0), |sum, it| (sum.0 + it.0 as u64, sum.1 + it.1));
+    let floods: Vec<_> = seeds.map(assert_holds).collect();
+    let admitted: u64 = floods.iter().map(|flood| flood.admitted).sum();
+    let terms: u64 = floods.iter().map(|flood| flood.terms).sum();
     println!("{count} seeds admitted {admitted} checks in {terms} terms, without overshoot");
     assert!(admitted > 100 * count && terms > 3 * count, "the seeds test too little");
 }
@@ -130,7 +154,7 @@ fn random_faults_cause_no_overshoot() {
 /// A withdrawal emptied a new window, and the next leader's clock was still in the previous one.
 #[test]
 fn a_withdrawal_does_not_reopen_the_previous_window() {
-    simulate(play(403));
+    assert_holds(403);
 }
 
 #[test]

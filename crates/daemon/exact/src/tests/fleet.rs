@@ -10,10 +10,10 @@ use limiter::{
     ShareConfig, StoreConfig, Unmatched, View, ViewMember, WhenIsolated,
 };
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::host::{Life, MS, Process, World, machine_of, name_of, now};
+use super::host::{Life, Lifeline, MS, Process, World, machine_of, name_of, now};
 use super::judge::{Admitted, find_overshoot};
 use crate::rules::Rule;
 use crate::{Exact, Host, Settings, Status, VoterState};
@@ -115,14 +115,14 @@ impl Fleet {
     /// Starts a process on `machine`, or ends its pause.
     pub(super) fn start(&mut self, machine: usize) {
         if let Some(node) = &self.nodes[machine] {
-            node.process.life.send_replace(Life::Running);
+            node.process.life.set(Life::Running);
             return;
         }
         let process = Arc::new(Process {
             world: Arc::clone(&self.world),
             machine,
             limiter: Arc::new(self.limiter()),
-            life: watch::Sender::new(Life::Running),
+            life: Lifeline::running(),
             started: now(),
         });
         process.limiter.set_wall(process.now_ns(), process.unix_ns());
@@ -134,11 +134,11 @@ impl Fleet {
         self.world().machines[machine].inbox = Some(sender);
         let (running, own) = (Arc::clone(&service), Arc::clone(&process));
         tokio::spawn(async move {
-            let (mut run, mut life) = (pin!(running.run(inbox)), own.life.subscribe());
+            let mut run = pin!(running.run(inbox));
             while own.runs().await {
                 tokio::select! {
                     biased;
-                    _ = life.wait_for(|it| *it != Life::Running) => {}
+                    _ = own.life.wait_for(|life| life != Life::Running) => {}
                     () = &mut run => break,
                 }
             }
@@ -149,7 +149,7 @@ impl Fleet {
     pub(super) fn kill(&mut self, machine: usize) {
         self.world().machines[machine].inbox = None;
         if let Some(node) = self.nodes[machine].take() {
-            node.process.life.send_replace(Life::Killed);
+            node.process.life.set(Life::Killed);
         }
     }
 
@@ -175,7 +175,7 @@ impl Fleet {
 
     pub(super) fn pause(&self, machine: usize) {
         if let Some(node) = &self.nodes[machine] {
-            node.process.life.send_replace(Life::Paused);
+            node.process.life.set(Life::Paused);
         }
     }
 
@@ -267,6 +267,7 @@ impl Fleet {
                     process.limiter.give_up(process.now_ns(), ticket)
                 }
             };
+            process.record_decision(&decision);
             if decision.verdict.reason == Reason::Ok {
                 let to_ns = process.world.lock().now_ns();
                 admitted.lock().push(Admitted { quota, key, from_ns, to_ns, cost });

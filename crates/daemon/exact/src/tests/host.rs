@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use limiter::Limiter;
+use limiter::{Decision, Limiter};
 use parking_lot::Mutex;
 use rng::Rng;
-use tokio::sync::{mpsc, watch};
+use sim::RunFingerprint;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep};
+use wire::exact::read_message;
 
 use crate::{Folder, Host};
 
@@ -34,6 +36,8 @@ pub(super) struct World {
     /// The least and the most time that a message takes, and then the same for a write.
     pub(super) link_ms: (u64, u64),
     pub(super) disk_ms: (u64, u64),
+    /// Covers the answers, the messages and the writes of all processes.
+    pub(super) fingerprint: RunFingerprint,
     started: Instant,
 }
 
@@ -57,13 +61,21 @@ pub(super) enum Life {
     Killed,
 }
 
+/// The [`Life`] of a process. A `watch` channel would wake the tasks that wait for it in a random
+/// order, so a seed would name several runs.
+#[derive(Debug)]
+pub(super) struct Lifeline {
+    life: Mutex<Life>,
+    changed: Notify,
+}
+
 /// One process. What it does while paused waits, and what it does after its death has no effect.
 #[derive(Clone, Debug)]
 pub(super) struct Process {
     pub(super) world: Arc<Mutex<World>>,
     pub(super) machine: usize,
     pub(super) limiter: Arc<Limiter>,
-    pub(super) life: watch::Sender<Life>,
+    pub(super) life: Arc<Lifeline>,
     pub(super) started: Instant,
 }
 
@@ -93,6 +105,7 @@ impl World {
             loss_ppm: 0,
             link_ms: (1, 2),
             disk_ms: (1, 3),
+            fingerprint: RunFingerprint::default(),
             started: now(),
         }
     }
@@ -103,11 +116,53 @@ impl World {
     }
 }
 
+impl Lifeline {
+    pub(super) fn running() -> Arc<Self> {
+        Arc::new(Self { life: Mutex::new(Life::Running), changed: Notify::new() })
+    }
+
+    pub(super) fn set(&self, life: Life) {
+        *self.life.lock() = life;
+        self.changed.notify_waiters();
+    }
+
+    pub(super) async fn wait_for(&self, is_awaited: impl Fn(Life) -> bool) -> Life {
+        loop {
+            let life = *self.life.lock();
+            if is_awaited(life) {
+                return life;
+            }
+            // All tasks run on one thread, so no change can come in between.
+            self.changed.notified().await;
+        }
+    }
+}
+
 impl Process {
     /// Waits for the end of a pause, and returns whether the process lives.
     pub(super) async fn runs(&self) -> bool {
-        let mut life = self.life.subscribe();
-        life.wait_for(|it| *it != Life::Paused).await.is_ok_and(|it| *it == Life::Running)
+        self.life.wait_for(|life| life != Life::Paused).await == Life::Running
+    }
+
+    /// Adds an event of this process to the fingerprint. `add` gets the true time and the machine.
+    pub(super) fn record(&self, add: impl FnOnce(&mut RunFingerprint, u64, usize)) {
+        let mut world = self.world.lock();
+        let at_ns = world.now_ns();
+        add(&mut world.fingerprint, at_ns, self.machine);
+    }
+
+    pub(super) fn record_decision(&self, decision: &Decision<'_>) {
+        self.record(|events, at_ns, machine| events.add_decision(at_ns, machine, decision));
+    }
+
+    fn record_message(&self, what: &str, message: &[u8]) {
+        let describe = || format!("{:?}", read_message(message));
+        self.record(|events, at_ns, node| events.add_bytes(at_ns, node, what, message, describe));
+    }
+
+    fn record_write(&self, what: &str, bytes: &[u8]) {
+        let describe = || format!("{} bytes", bytes.len());
+        self.record(|events, at_ns, node| events.add_bytes(at_ns, node, what, bytes, describe));
     }
 
     fn send_to(&self, to: usize, message: Bytes) -> bool {
@@ -141,8 +196,7 @@ impl Process {
             if !process.runs().await {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
-            let (mut life, (least, most)) =
-                (process.life.subscribe(), process.world.lock().disk_ms);
+            let (least, most) = process.world.lock().disk_ms;
             let ms = process.world.lock().rng.between(least, most);
             let ms = ms + process.world.lock().machines[process.machine].disk_delay_ms;
             let is_hung = || process.world.lock().machines[process.machine].is_disk_hung;
@@ -154,7 +208,7 @@ impl Process {
             };
             let is_killed = tokio::select! {
                 biased;
-                _ = life.wait_for(|it| *it == Life::Killed) => true,
+                _ = process.life.wait_for(|life| life == Life::Killed) => true,
                 () = work => false,
             };
             if is_hung() {
@@ -192,10 +246,12 @@ impl Host for Process {
     }
 
     fn send(&self, peer: &str, message: &[u8]) -> bool {
+        self.record_message(&format!("tells node {peer}"), message);
         self.send_to(machine_of(peer), Bytes::copy_from_slice(message))
     }
 
     fn broadcast(&self, message: &[u8]) {
+        self.record_message("tells all", message);
         let machines = self.world.lock().machines.len();
         for to in (0..machines).filter(|to| *to != self.machine) {
             self.send_to(to, Bytes::copy_from_slice(message));
@@ -215,6 +271,7 @@ impl Folder for Process {
     }
 
     fn replace(&self, name: &'static str, content: Bytes) -> BoxFuture<'static, io::Result<()>> {
+        self.record_write(&format!("replaces `{name}` with"), &content);
         self.store(content, move |machine, content, is_whole| {
             if is_whole {
                 machine.files.insert(name, content.to_vec());
@@ -228,6 +285,7 @@ impl Folder for Process {
         offset: u64,
         bytes: Bytes,
     ) -> BoxFuture<'static, io::Result<()>> {
+        self.record_write(&format!("writes to `{name}` at {offset}"), &bytes);
         self.store(bytes, move |machine, bytes, _| {
             let file = machine.files.entry(name).or_default();
             file.resize(offset.try_into().expect("a file is small"), 0);

@@ -5,6 +5,7 @@
 //! | `host`, `fleet` | simulated links, disks and clocks; the processes and their clients |
 //! | `judge` | overshoot, judged from the answers alone |
 //! | `faults` | seeds of random faults |
+//! | `fingerprints` | the events of a seed, for `scripts/fingerprints` |
 //! | `mistakes` | each rule of exactness, dropped in turn |
 //! | `late` | answers that come late, or never |
 //! | `emptied` | windows that are emptied just after their start |
@@ -15,6 +16,7 @@
 mod billing;
 mod emptied;
 mod faults;
+mod fingerprints;
 mod fitness;
 mod fleet;
 mod group;
