@@ -1,13 +1,13 @@
 //! Answers that come late, or never. Denied checks were once charged then, and refunds were lost.
 
-use limiter::Reason;
 use limiter::replication::TAKE_AGE_NS_MAX;
+use limiter::{Quota, Reason};
 use tokio::sync::mpsc;
 use wire::exact::{Beacon, ExactMessage, read_message};
 
 use super::fleet::{Fleet, simulate, sleep_ms};
 use super::group::{ASKER, LOGINS};
-use super::host::name_of;
+use super::host::{MS, SECOND, name_of};
 use crate::context::encode;
 
 const CHECKED: u64 = 0;
@@ -68,6 +68,28 @@ fn a_late_grant_is_no_reason_to_report_the_limit_as_spent() {
         assert_eq!(retry.await.unwrap(), Some(Reason::Share));
         assert_eq!(fleet.passes(ASKER, CHECKED, 9).await, 5);
     });
+}
+
+/// The refund took the unit of the late grant, which was the newest, and the withdrawal found none.
+#[test]
+fn a_late_grant_is_withdrawn_after_the_refund_of_an_earlier_unit() {
+    const PERIOD_MS: u64 = 8_000;
+    for quota in [LOGINS, Quota::SlidingWindow { limit: 5, period_ns: 8 * SECOND }] {
+        simulate(async {
+            let mut fleet = Fleet::started(quota.clone(), None).await;
+            let leader = fleet.whole().await;
+            assert_eq!(fleet.passes(4, CHECKED, 1).await, 1);
+            let now_ms = fleet.world().now_ns() / MS;
+            sleep_ms(PERIOD_MS - now_ms).await;
+            lose_answers(&fleet, leader);
+            assert_eq!(fleet.check_within(50, ASKER, (0, CHECKED), 1).await, Some(Reason::Share));
+            fleet.refund(4, CHECKED);
+            sleep_ms(50).await;
+            fleet.heal();
+            sleep_ms(3_000).await;
+            assert_eq!(fleet.passes(4, CHECKED, 9).await, 5, "{quota:?}");
+        });
+    }
 }
 
 #[test]

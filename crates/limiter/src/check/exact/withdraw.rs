@@ -39,6 +39,11 @@ pub(super) fn remove_grant(
             let granted_ms = granted.unix_ns / 1_000_000;
             let began_ms = window.start_ms_of(*start_ms);
             match began_ms.saturating_sub(granted_ms) {
+                0 if window.is_sliding() => {
+                    // A refund takes the newest units. If those were the grant's, it has left its own.
+                    let removed = lower(current, units);
+                    removed + lower(previous, units - removed)
+                }
                 0 => lower(current, units),
                 before_ms if window.is_sliding() && before_ms <= *length_ms => {
                     lower(previous, units)
@@ -47,8 +52,12 @@ pub(super) fn remove_grant(
             }
         }
         SavedUsage::Log(entries) if age_ns < bucket.read().window.to_ns() => {
-            let oldest_first = entries.iter_mut().rev().filter(|(age, _)| *age <= age_ns);
-            let removed = oldest_first.fold(0, |sum, (_, own)| sum + lower(own, units - sum));
+            let newer_len = entries.partition_point(|(age, _)| *age <= age_ns);
+            let (since_grant, before_grant) = entries.split_at_mut(newer_len);
+            // A refund or a return may have taken the grant's entries in place of its own. Those are
+            // then the newest before the grant.
+            let candidates = since_grant.iter_mut().rev().chain(before_grant);
+            let removed = candidates.fold(0, |sum, (_, own)| sum + lower(own, units - sum));
             entries.retain(|(_, units)| *units > 0);
             removed
         }
