@@ -20,8 +20,11 @@ const MAY_IMPORT: [(&str, &[&str]); 24] = [
     ("rlnode-cluster", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
     ("rlnode-persist", &["rlnode-limiter", "rlnode-wire"]),
     ("rlnode-member", &["rlnode-limiter", "rlnode-wire", "rlnode-cluster", TESTKIT]),
-    // Only its tests import the simulator, for its independent models.
-    ("rlnode-exact", &["rlnode-limiter", "rlnode-wire", "rlnode-rng", "rlnode-sim"]),
+    // Only its tests import the cluster, and the simulator for its models and fingerprints.
+    (
+        "rlnode-exact",
+        &["rlnode-limiter", "rlnode-wire", "rlnode-cluster", "rlnode-rng", "rlnode-sim"],
+    ),
     ("rlnode-tower", &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-member"]),
     (
         "rlnode-config",

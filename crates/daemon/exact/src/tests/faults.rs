@@ -40,12 +40,7 @@ pub(super) struct Flood {
 /// Plays `seed`, and adds its events to `fingerprint`.
 pub(super) async fn play(seed: u64, fingerprint: RunFingerprint) -> Flood {
     let mut rng = Rng::new(seed).fork(1);
-    let (voters, offset_ms_max) = (rng.one_of(&[3, 3, 5]), rng.one_of(&[0, OFFSET_MS_MAX]));
-    let mut fleet = Fleet::new(seed, voters, &quotas(), None);
-    fleet.world().fingerprint = fingerprint;
-    fleet.world().link_ms = rng.one_of(&[(1, 1), (1, 5), (1, 20), (50, 80)]);
-    fleet.world().disk_ms = (0, rng.one_of(&[1, 10, 30]));
-    (0..fleet.machines()).for_each(|machine| set_clock(&fleet, &mut rng, machine, offset_ms_max));
+    let (mut fleet, offset_ms_max) = draw_fleet(seed, &mut rng, &quotas(), fingerprint);
     fleet.heal();
     let mut fault_ns = 0;
     while fleet.world().now_ns() < RUN_NS {
@@ -62,7 +57,11 @@ pub(super) async fn play(seed: u64, fingerprint: RunFingerprint) -> Flood {
         tokio::spawn(fleet.check_within(rng.one_of(&[5, 200]), fleet.machines() - 1, (0, user), 1));
         sleep_ms(rng.between(1, 40)).await;
         if fleet.world().now_ns() >= fault_ns {
-            strike(&mut fleet, &mut rng, offset_ms_max).await;
+            // Its file lacks some limits, or has them again. The others must stay exact.
+            let edit_file = |fleet: &mut Fleet, rng: &mut Rng, machine| {
+                fleet.replace_limits(machine, &quotas()[..rng.one_of(&[1, 3, 6])]);
+            };
+            strike(&mut fleet, &mut rng, offset_ms_max, edit_file).await;
             fault_ns = fleet.world().now_ns() + rng.between(1, 2_000) * MS;
         }
     }
@@ -97,13 +96,35 @@ fn assert_holds(seed: u64) -> Flood {
     flood
 }
 
+/// Returns a fleet that has yet to start, and how far its clocks may be from the true time, in
+/// milliseconds.
+pub(super) fn draw_fleet(
+    seed: u64,
+    rng: &mut Rng,
+    quotas: &[Quota],
+    fingerprint: RunFingerprint,
+) -> (Fleet, u64) {
+    let (voters, offset_ms_max) = (rng.one_of(&[3, 3, 5]), rng.one_of(&[0, OFFSET_MS_MAX]));
+    let fleet = Fleet::new(seed, voters, quotas, None);
+    fleet.world().fingerprint = fingerprint;
+    fleet.world().link_ms = rng.one_of(&[(1, 1), (1, 5), (1, 20), (50, 80)]);
+    fleet.world().disk_ms = (0, rng.one_of(&[1, 10, 30]));
+    (0..fleet.machines()).for_each(|machine| set_clock(&fleet, rng, machine, offset_ms_max));
+    (fleet, offset_ms_max)
+}
+
 fn set_clock(fleet: &Fleet, rng: &mut Rng, machine: usize, offset_ms_max: u64) {
     let offset_ms = rng.between(0, 2 * offset_ms_max).cast_signed() - offset_ms_max.cast_signed();
     fleet.world().machines[machine].clock_offset_ns = offset_ms * MS.cast_signed();
 }
 
-/// Half of the faults hit the leader.
-async fn strike(fleet: &mut Fleet, rng: &mut Rng, offset_ms_max: u64) {
+/// Half of the faults hit the leader. One of them lets `edit_file` change the limits of a machine.
+pub(super) async fn strike(
+    fleet: &mut Fleet,
+    rng: &mut Rng,
+    offset_ms_max: u64,
+    edit_file: impl FnOnce(&mut Fleet, &mut Rng, usize),
+) {
     let (status, machines) = (fleet.status(), fleet.machines());
     let any = rng.index(machines - 1);
     let victim = status.leader.as_deref().filter(|_| rng.chance(500_000)).map_or(any, machine_of);
@@ -130,8 +151,7 @@ async fn strike(fleet: &mut Fleet, rng: &mut Rng, offset_ms_max: u64) {
             fleet.start(victim);
         }
         13 => fleet.world().machines[victim].disk_delay_ms = rng.between(100, 1_000),
-        // Its file lacks some limits, or has them again. The others must stay exact.
-        14 | 15 => fleet.replace_limits(victim, &quotas()[..rng.one_of(&[1, 3, 6])]),
+        14 | 15 => edit_file(fleet, rng, victim),
         _ => fleet.heal(),
     }
 }

@@ -4,11 +4,20 @@
 
 use sim::RunFingerprint;
 
-use super::faults;
 use super::fleet::simulate;
+use super::{customers, faults};
+
+/// One seed in this many is a flood. It costs several times as much as one of customers, and has
+/// fewer features, but only it has quotas that refill within seconds.
+const FLOOD_EVERY: u64 = 5;
 
 fn fingerprint(seed: u64, lists_events: bool) -> RunFingerprint {
-    simulate(faults::play(seed, RunFingerprint::new(lists_events))).fingerprint
+    let fingerprint = RunFingerprint::new(lists_events);
+    if seed.is_multiple_of(FLOOD_EVERY) {
+        simulate(faults::play(seed, fingerprint)).fingerprint
+    } else {
+        customers::fingerprint(seed, fingerprint)
+    }
 }
 
 /// The numbers in the variable `name`, if it is set.
@@ -22,9 +31,10 @@ pub(super) fn numbers_in<const N: usize>(name: &str) -> Option<[u64; N]> {
 
 #[test]
 fn a_seed_names_one_run() {
-    let [first, again, other] = [0, 0, 1].map(|seed| fingerprint(seed, false));
-    assert_eq!(first, again);
-    assert_ne!(first.hash(), other.hash());
+    let [flood, customers, other] = [0, 1, 2].map(|seed| fingerprint(seed, false));
+    assert_eq!(flood, fingerprint(0, false));
+    assert_eq!(customers, fingerprint(1, false));
+    assert_ne!(customers.hash(), other.hash());
 }
 
 /// `RLNODE_FINGERPRINTS="SEEDS FIRST"` prints a line for each seed, and `RLNODE_EVENTS=SEED` one

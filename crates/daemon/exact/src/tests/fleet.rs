@@ -2,9 +2,10 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cluster::Cluster;
 use limiter::{
     Answer, CustomerTable, Limit, Limiter, Members, Op, Plan, Quota, Reason, Request, Selector,
     ShareConfig, StoreConfig, Unmatched, View, ViewMember, WhenIsolated,
@@ -13,8 +14,10 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::host::{Life, Lifeline, MS, Process, World, machine_of, name_of, now};
+use super::customers::File;
+use super::host::{Life, Lifeline, Process, World, machine_of, name_of};
 use super::judge::{Admitted, find_overshoot};
+use super::peers::{self, SECRET, SYNC_INTERVAL_NS, Standing};
 use crate::rules::Rule;
 use crate::{Exact, Host, Settings, Status, VoterState};
 
@@ -22,11 +25,13 @@ const FAILURE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) const WAIT_MS: u64 = 3_000;
 
 pub(super) struct Fleet {
-    world: Arc<Mutex<World>>,
+    pub(super) world: Arc<Mutex<World>>,
     /// Each is the quota of one limit, whose endpoint is its index.
     pub(super) quotas: Vec<Quota>,
     /// Builds the table of the first limit.
     pub(super) customers: Option<fn() -> CustomerTable>,
+    /// The file of each machine, in place of the quotas. With these, the processes form a cluster.
+    pub(super) files: Vec<File>,
     pub(super) settings: Settings,
     dropped: Option<Rule>,
     nodes: Vec<Option<Node>>,
@@ -56,6 +61,7 @@ impl Fleet {
             world: Arc::new(Mutex::new(World::new(seed, machines))),
             quotas: quotas.to_vec(),
             customers: None,
+            files: Vec::new(),
             settings: Settings { voters, dir: "voter".into(), table_bytes_max: 64 << 20 },
             dropped,
             nodes: std::iter::repeat_with(|| None).take(machines).collect(),
@@ -105,11 +111,24 @@ impl Fleet {
         }
     }
 
-    fn limiter(&self) -> Limiter {
+    /// Lets the process on `machine` load that machine's entry of [`Self::files`].
+    pub(super) fn reload_file(&self, machine: usize) {
+        if let Some(Node { process, .. }) = &self.nodes[machine] {
+            let plan = self.files[machine].compile();
+            process.limiter.replace(process.now_ns(), plan).expect("few rules");
+        }
+    }
+
+    fn limiter(&self, machine: usize) -> Limiter {
+        let store = StoreConfig::new(16 << 20, SECRET);
+        let share = |view| ShareConfig { sync_interval_ns: SYNC_INTERVAL_NS, view };
+        if let Some(file) = self.files.get(machine) {
+            let view = Cluster::<()>::initial_view(&peers::settings(machine, self.machines()));
+            return Limiter::new_member(file.compile(), store, share(view));
+        }
         let members = vec![ViewMember { index: 0, id: None }];
         let view = View { members, me: 0, reachable: Members::only(0), isolated: false };
-        let share = ShareConfig { sync_interval_ns: 200 * MS, view };
-        Limiter::new_member(self.plan(&self.quotas), StoreConfig::new(16 << 20, [7; 16]), share)
+        Limiter::new_member(self.plan(&self.quotas), store, share(view))
     }
 
     /// Starts a process on `machine`, or ends its pause.
@@ -121,9 +140,9 @@ impl Fleet {
         let process = Arc::new(Process {
             world: Arc::clone(&self.world),
             machine,
-            limiter: Arc::new(self.limiter()),
+            limiter: Arc::new(self.limiter(machine)),
             life: Lifeline::running(),
-            started: now(),
+            started: self.world().started,
         });
         process.limiter.set_wall(process.now_ns(), process.unix_ns());
         let host = Arc::clone(&process);
@@ -132,6 +151,10 @@ impl Fleet {
         service.seat.rules.dropped = self.dropped;
         let (service, (sender, inbox)) = (Arc::new(service), mpsc::channel(1_024));
         self.world().machines[machine].inbox = Some(sender);
+        self.world().machines[machine].process = Arc::downgrade(&process);
+        if !self.files.is_empty() {
+            tokio::spawn(peers::run(Arc::clone(&process)));
+        }
         let (running, own) = (Arc::clone(&service), Arc::clone(&process));
         tokio::spawn(async move {
             let mut run = pin!(running.run(inbox));
@@ -147,10 +170,23 @@ impl Fleet {
     }
 
     pub(super) fn kill(&mut self, machine: usize) {
-        self.world().machines[machine].inbox = None;
+        self.end_process(machine);
+        let mut world = self.world();
+        world.machines[machine].crashed_ns = Some(world.now_ns());
+    }
+
+    fn end_process(&mut self, machine: usize) {
         if let Some(node) = self.nodes[machine].take() {
             node.process.life.set(Life::Killed);
         }
+        let mut world = self.world();
+        let now_ns = world.now_ns();
+        world.refuse_callers(machine);
+        let machine = &mut world.machines[machine];
+        machine.inbox = None;
+        machine.process = Weak::new();
+        machine.standing = Standing::Starting;
+        machine.stopped_ns = Some(now_ns);
     }
 
     /// Stops the process in order, and starts one that inherits its takes.
@@ -161,7 +197,7 @@ impl Fleet {
         self.service(machine).stop();
         sleep_ms(310).await;
         let owed = limiter(self).uplink().take_owed();
-        self.kill(machine);
+        self.end_process(machine);
         self.start(machine);
         limiter(self).uplink().inherit(owed);
     }
@@ -226,6 +262,18 @@ impl Fleet {
         // Beacons that say otherwise may be under way.
         sleep(2 * FAILURE_TIMEOUT).await;
         self.wait_for(|it| is_whole(it).then(|| it.leader.as_deref().map(machine_of))?).await
+    }
+
+    /// Waits until all processes serve, and reach each other in their cluster.
+    pub(super) async fn joined(&self) {
+        let standings = || self.world().machines.iter().map(|it| it.standing).collect::<Vec<_>>();
+        for _ in 0..2_000 {
+            if standings().iter().all(|standing| *standing == Standing::ReachesAll) {
+                return;
+            }
+            sleep_ms(10).await;
+        }
+        panic!("no whole cluster after 20 s: {:?}", standings());
     }
 
     /// Sends a check. The result is `None` if the process is down, or dies before it answers.

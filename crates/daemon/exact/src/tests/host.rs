@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster::LinkId;
 use futures_util::future::BoxFuture;
 use limiter::{Decision, Limiter};
 use parking_lot::Mutex;
@@ -16,14 +17,16 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep};
 use wire::exact::read_message;
 
+use super::peers::{ConnectionEnd, Standing};
 use crate::{Folder, Host};
 
 pub(super) const MS: u64 = 1_000_000;
 pub(super) const SECOND: u64 = 1_000 * MS;
+pub(super) const DAY: u64 = 86_400 * SECOND;
 /// The true Unix time at the start. It is the edge of every window of these tests.
 pub(super) const UNIX_START_NS: u64 = 1_800_000_000 * SECOND;
-/// See [`Host::now_ns`].
-const HEAD_START_NS: u64 = 86_400 * SECOND;
+/// See [`Host::now_ns`]. Each machine has booted a day before the previous one.
+const HEAD_START_NS: u64 = 400 * DAY;
 
 /// What outlives the processes.
 #[derive(Debug)]
@@ -36,9 +39,11 @@ pub(super) struct World {
     /// The least and the most time that a message takes, and then the same for a write.
     pub(super) link_ms: (u64, u64),
     pub(super) disk_ms: (u64, u64),
+    /// The ends of the cluster's connections, by their [`LinkId`].
+    pub(super) ends: Vec<ConnectionEnd>,
     /// Covers the answers, the messages and the writes of all processes.
     pub(super) fingerprint: RunFingerprint,
-    started: Instant,
+    pub(super) started: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -52,6 +57,15 @@ pub(super) struct Machine {
     pub(super) reads: u64,
     pub(super) clock_offset_ns: i64,
     pub(super) inbox: Option<mpsc::Sender<(Arc<str>, Bytes)>>,
+    /// Its process, while that lives.
+    pub(super) process: Weak<Process>,
+    pub(super) standing: Standing,
+    /// The connections that its process has yet to accept.
+    pub(super) callers: Vec<LinkId>,
+    /// The true time at which its last process ended.
+    pub(super) stopped_ns: Option<u64>,
+    /// The same, for a process that has left nothing to its successor.
+    pub(super) crashed_ns: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +90,7 @@ pub(super) struct Process {
     pub(super) machine: usize,
     pub(super) limiter: Arc<Limiter>,
     pub(super) life: Arc<Lifeline>,
+    /// The start of the run. The monotonic clock of a machine outlives its processes.
     pub(super) started: Instant,
 }
 
@@ -105,6 +120,7 @@ impl World {
             loss_ppm: 0,
             link_ms: (1, 2),
             disk_ms: (1, 3),
+            ends: Vec::new(),
             fingerprint: RunFingerprint::default(),
             started: now(),
         }
@@ -121,6 +137,10 @@ impl Lifeline {
         Arc::new(Self { life: Mutex::new(Life::Running), changed: Notify::new() })
     }
 
+    pub(super) fn now(&self) -> Life {
+        *self.life.lock()
+    }
+
     pub(super) fn set(&self, life: Life) {
         *self.life.lock() = life;
         self.changed.notify_waiters();
@@ -128,7 +148,7 @@ impl Lifeline {
 
     pub(super) async fn wait_for(&self, is_awaited: impl Fn(Life) -> bool) -> Life {
         loop {
-            let life = *self.life.lock();
+            let life = self.now();
             if is_awaited(life) {
                 return life;
             }
@@ -232,7 +252,7 @@ impl Host for Process {
     }
 
     fn now_ns(&self) -> u64 {
-        HEAD_START_NS + elapsed_ns(self.started)
+        HEAD_START_NS + self.machine as u64 * DAY + elapsed_ns(self.started)
     }
 
     fn unix_ns(&self) -> u64 {
