@@ -31,10 +31,10 @@ pub(super) fn numbers_in<const N: usize>(name: &str) -> Option<[u64; N]> {
 
 #[test]
 fn a_seed_names_one_run() {
-    let [flood, customers, other] = [0, 1, 2].map(|seed| fingerprint(seed, false));
+    let [flood, customers] = [0, 1].map(|seed| fingerprint(seed, false));
+    assert_ne!(flood.hash(), customers.hash());
     assert_eq!(flood, fingerprint(0, false));
     assert_eq!(customers, fingerprint(1, false));
-    assert_ne!(customers.hash(), other.hash());
 }
 
 /// `RLNODE_FINGERPRINTS="SEEDS FIRST"` prints a line for each seed, and `RLNODE_EVENTS=SEED` one

@@ -138,7 +138,7 @@ impl Attempts<'_> {
     fn may_end_in_block(&self) -> bool {
         // Faults can delay the news of a reservation by "over 400 ms", and keep a block from the
         // leader for longer than the "two more sync intervals" of `design.md`.
-        if !self.round.is_calm {
+        if !self.round.is_calm || self.may_spend_after_withdrawal() {
             return self.may_exceed_by(u64::MAX);
         }
         // Otherwise only settled usage counts, and "the withdrawal ends the block" of a late grant.
@@ -162,9 +162,18 @@ impl Attempts<'_> {
             call.may_wait && self.charges.usage(Moment::Grant(position), Side::Old).least >= excess
         };
         self.round.is_calm
+            && !self.reserves_after_denial()
             && !self.may_withdraw()
             && !self.calls.iter().any(|call| self.may_return(call))
             && self.denials().any(is_certain)
+    }
+
+    /// A node with a pending block is not certain either if the key reserves again, because that
+    /// reservation may have got returned units.
+    fn reserves_after_denial(&self) -> bool {
+        let grants = self.calls.iter().filter(|call| call.reply.is_some_and(|it| it.granted > 0));
+        let last_ns = grants.map(|call| call.to_ns).max().unwrap_or(0);
+        self.key.reserves_logins() && self.denials().any(|denial| denial.call.from_ns <= last_ns)
     }
 
     /// The answers that report a block which cannot have ended or died with its process.
@@ -179,6 +188,17 @@ impl Attempts<'_> {
     /// "At a withdrawal the leader ends the key's blocks that began since the grant", says `design.md`.
     fn may_withdraw(&self) -> bool {
         self.calls.iter().any(Call::may_be_withdrawn)
+    }
+
+    /// A withdrawal ends a block "unless the key spends again before the leader has heard of that
+    /// block", says `docs/guide/exact.md`.
+    fn may_spend_after_withdrawal(&self) -> bool {
+        let mut withdrawn = self.calls.iter().filter(|call| call.may_be_withdrawn());
+        let Some(late) = withdrawn.next() else { return false };
+        let is_later_grant = |call: &Call| {
+            call.to_ns >= late.from_ns && call.reply.is_some_and(|reply| reply.granted > 0)
+        };
+        withdrawn.next().is_some() || self.calls.iter().any(is_later_grant)
     }
 
     fn may_return(&self, call: &Call) -> bool {

@@ -188,13 +188,15 @@ impl<'r> Charges<'r> {
 
     fn add_sequel(&mut self, call: Call, grant: Charge) {
         match (call.question, call.sequel) {
-            (_, Some(Sequel::Refund { machine, at_ns })) => self.charges.push(Charge {
-                units: -grant.units,
-                from_ns: at_ns,
-                side: self.side_from(at_ns),
-                fate: self.fate_at(machine, at_ns, Fate::Arrives),
-                ..grant
-            }),
+            (_, Some(Sequel::Refund { machine, at_ns })) => {
+                let side = self.side_from(at_ns);
+                // A later period may lack the units, and "a bucket never rises above full", says
+                // `docs/reference/semantics.md`.
+                let fate = if side == grant.side { Fate::Arrives } else { Fate::Unknown };
+                let fate = self.fate_at(machine, at_ns, fate);
+                let units = -grant.units;
+                self.charges.push(Charge { units, from_ns: at_ns, side, fate, ..grant });
+            }
             (Question::Reserve { .. }, _) => self.add_settlement(call, grant),
             _ => {}
         }
@@ -202,13 +204,14 @@ impl<'r> Charges<'r> {
 
     /// Adds how a reservation ends. The quotations here are from `docs/guide/reservations.md`.
     fn add_settlement(&mut self, call: Call, grant: Charge) {
-        let returns_on_expiry = self.round.file.on_expiry == OnExpiry::Return;
+        let round = self.round;
+        let returns_on_expiry = round.file.on_expiry == OnExpiry::Return;
         // "A crash loses the reservations that the keeper had not yet sent to its peers. Their commits
         // charge nothing." These nodes have no storage, so that holds for any stop.
-        let mut is_at_risk = self.round.has_stopped(call.machine, call.from_ns);
+        let mut is_at_risk = round.has_stopped(call.machine, call.from_ns);
         let (cost, at_ns) = match call.sequel {
             Some(Sequel::Settlement { machine, at_ns, cost }) => {
-                is_at_risk |= self.round.has_stopped(machine, at_ns);
+                is_at_risk |= round.has_stopped(machine, at_ns);
                 (cost.cast_signed(), at_ns)
             }
             _ => (if returns_on_expiry { 0 } else { grant.units }, call.to_ns),
@@ -216,21 +219,30 @@ impl<'r> Charges<'r> {
         let fate = if is_at_risk { Fate::Unknown } else { Fate::Arrives };
         let fate = self.fate_at(call.machine, call.from_ns, fate);
         // "Units reserved in one window are never returned to a later window."
-        let returned =
-            Charge { units: (cost - grant.units).min(0), from_ns: call.to_ns, fate, ..grant };
-        let side = self.side_from(at_ns);
-        let debited =
-            Charge { units: (cost - grant.units).max(0), from_ns: at_ns, side, ..returned };
-        self.charges.extend([returned, debited]);
-        // If the reservation expires first, "the commit still charges the real cost, once".
-        if returns_on_expiry {
-            let kept = cost.min(grant.units);
-            let is_sure = fate == Fate::Arrives && side == grant.side;
-            let fate = if is_sure { Fate::Undone } else { Fate::Unknown };
-            self.charges.push(Charge { units: -kept, fate, ..returned });
-            if side != grant.side {
-                self.charges.push(Charge { units: kept, side: Side::New, fate, ..debited });
-            }
+        let of_return = Charge { from_ns: call.to_ns, fate, ..grant };
+        let of_debit = Charge { from_ns: at_ns, side: self.side_from(at_ns), fate, ..grant };
+        let mut add = |units, fate, like| self.charges.push(Charge { units, fate, ..like });
+
+        // A bucket "can return too little if the key has moved to a slower rate".
+        let [former, capacity] = round.capacities(self.key);
+        let may_slow_down = round.file.is_bucket(self.key.service()) && former != capacity;
+        let return_fate = if may_slow_down { Fate::Unknown } else { fate };
+        add((cost - grant.units).min(0), return_fate, of_return);
+        let excess = (cost - grant.units).max(0);
+        add(excess, fate, of_debit);
+
+        // If the expiry has returned the estimate first, "the commit still charges the real cost,
+        // once". That differs from a timely commit only if one of the two steps miscarries.
+        let recharged = if returns_on_expiry { cost.min(grant.units) } else { 0 };
+        let is_in_one_period = of_debit.side == grant.side;
+        let is_sure = fate == Fate::Arrives && is_in_one_period;
+        add(-recharged, if is_sure { Fate::Undone } else { Fate::Unknown }, of_return);
+        if may_slow_down || !is_in_one_period {
+            add(recharged, Fate::Unknown, of_debit);
+        }
+        // "A commit can count twice if its keeper applies it, and then stops."
+        if round.has_stopped(call.machine, at_ns) {
+            add(excess + recharged, Fate::Unknown, of_debit);
         }
     }
 

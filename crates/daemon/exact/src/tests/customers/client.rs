@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rng::Rng;
 use tokio::time::timeout;
 
-use super::file::{Key, Service};
+use super::file::{Key, Service, UNJUDGED};
 use crate::Host;
 use crate::tests::fleet::sleep_ms;
 use crate::tests::host::{Process, World};
@@ -100,6 +100,16 @@ impl Client {
             _ => None,
         };
         Some(call)
+    }
+
+    /// Sends a check that the model does not judge.
+    pub(super) async fn stray(mut self) {
+        let Some(process) = self.any_process().await else { return };
+        let request = Request::check(self.rng.one_of(&UNJUDGED).as_bytes(), b"stray");
+        let wait_ms = self.rng.one_of(&[0, WAIT_MS_MAX]);
+        let asking =
+            Asking { process: &process, key: self.key, wait_ms, hangs_up: false, id: None };
+        asking.check(&request, 1).await;
     }
 
     pub(super) async fn peek(self, machine: usize) -> Option<Call> {

@@ -18,6 +18,8 @@ pub(super) const PERIOD_NS: u64 = 18_660 * SECOND;
 /// shorter than one step, and a suspension is longer than any block.
 pub(super) const STEP_NS: u64 = DAY;
 pub(super) const STEPS: u64 = 3;
+/// Limits that promise no exactness, and their endpoints. Only the fingerprint sees their answers.
+pub(super) const UNJUDGED: [&str; 3] = ["lenient", "divided", "watched"];
 const LOGINS: u64 = 5;
 const KEYS: usize = 28;
 
@@ -95,6 +97,7 @@ pub(super) enum Tier {
     /// The limit's own quota, for a key without a row.
     Unlisted = 16,
     Small = 4,
+    Tiny = 2,
     /// A window of [`PERIOD_NS`] in place of a month, which only remembers the monthly usage.
     Brief = 500,
 }
@@ -177,18 +180,25 @@ impl File {
         service != Service::Billed && matches!(algorithm, Algorithm::TokenBucket | Algorithm::Queue)
     }
 
-    /// Besides the services, it has an ordinary limit that nobody reaches, and a shadow limit that
-    /// most do. Neither may change what the services count.
+    /// Two services share their requests with another limit: an ordinary one that nobody reaches, and
+    /// a shadow limit that most do. Neither may change what the services count.
     pub(in crate::tests) fn compile(&self) -> Plan {
         let mut services = vec![Service::Billed, Service::Login];
         let ordinary = Algorithm::TokenBucket.quota(1_000_000);
-        let mut limits = vec![limit("ordinary", Service::Billed, ordinary)];
+        let mut limits = vec![limit("ordinary", Service::Billed.name(), ordinary)];
         if !self.lacks_metered {
             services.push(Service::Metered);
         }
         limits.extend(services.iter().map(|service| self.limit(*service)));
-        let trial = limit("trial", Service::Metered, Algorithm::SlidingLog.quota(6));
-        limits.push(Limit { shadow: true, ..trial });
+        let few = |name, endpoint| limit(name, endpoint, Algorithm::SlidingLog.quota(6));
+        let [lenient, divided, watched] = UNJUDGED;
+        limits.extend([
+            Limit { shadow: true, ..few("trial", Service::Metered.name()) },
+            Limit { when_isolated: WhenIsolated::Allow, ..few(lenient, lenient) },
+            Limit { when_isolated: WhenIsolated::Split, ..few(divided, divided) },
+            Limit { shadow: true, ..few(watched, watched) },
+            limit("beside-the-shadow", watched, Algorithm::TokenBucket.quota(1_000_000)),
+        ]);
 
         let mut plan = Plan::compile(limits, Unmatched::Deny).expect("valid limits");
         for service in services {
@@ -201,12 +211,13 @@ impl File {
             .expect("valid settings");
             plan = plan.with_exact(name).expect("exact quotas");
         }
-        plan.with_exact("trial").expect("an exact quota")
+        let mut others = UNJUDGED.into_iter().chain(["trial"]);
+        others.try_fold(plan, Plan::with_exact).expect("exact quotas")
     }
 
     fn limit(&self, service: Service) -> Limit {
         let quota = self.quota(service, Tier::Unlisted);
-        Limit { when_isolated: WhenIsolated::Deny, ..limit(service.name(), service, quota) }
+        Limit { when_isolated: WhenIsolated::Deny, ..limit(service.name(), service.name(), quota) }
     }
 
     fn quota(&self, service: Service, tier: Tier) -> Quota {
@@ -242,6 +253,7 @@ fn edited_row(row: Row, service: Service, rng: &mut Rng) -> Row {
         _ if !row.is_listed => row,
         0..5 if row.tier != Tier::Large => Row { tier: Tier::Large, ..row },
         _ if row.tier == Tier::Brief => row,
+        5 | 7 if row.tier == Tier::Small => Row { tier: Tier::Tiny, ..row },
         0 | 5 => Row { tier: Tier::Small, ..row },
         1 if is_billed => Row { tier: Tier::Brief, ..row },
         2 | 6 if is_billed => Row { day: rng.one_of(&DAYS), ..row },
@@ -250,8 +262,8 @@ fn edited_row(row: Row, service: Service, rng: &mut Rng) -> Row {
     }
 }
 
-fn limit(name: &str, service: Service, quota: Quota) -> Limit {
-    let selector = Selector { endpoint: Some(service.name().into()), ..Selector::default() };
+fn limit(name: &str, endpoint: &str, quota: Quota) -> Limit {
+    let selector = Selector { endpoint: Some(endpoint.into()), ..Selector::default() };
     Limit { selector, ..Limit::new(name, quota) }
 }
 

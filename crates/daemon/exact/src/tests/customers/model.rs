@@ -99,16 +99,22 @@ impl Account {
         let key = self.key;
         let ending = self.periods.iter().filter(|period| Some(period.end) == round.tonight).count();
         let is_brief = [&round.former, &round.file].iter().any(|it| it.tier(key) == Tier::Brief);
+        // "Changing the day back before the period ends restores the former end", which may have passed.
+        let under_table = |period: &Period| period.under(round.today(), round.file.day(key));
+        let is_cut_short =
+            |period: &Period| under_table(period).end < period.end.min(round.today().after(1));
+        let may_end_early = self.periods.iter().any(is_cut_short);
         // A brief quota only remembers usage that the key had at its move, and carries its own
         // usage along, also into a new period. See "Remembered usage" in `docs/operate/customers.md`.
-        let is_vague = (ending > 0 && ending < self.periods.len())
+        let is_vague = may_end_early
+            || (ending > 0 && ending < self.periods.len())
             || (is_brief && (self.usage.least == 0 || ending > 0));
         let edge_ns = round.tonight.filter(|_| ending > 0 && !is_vague).map(Date::run_ns);
         let mut charges = Charges::new(round, key, self.usage, edge_ns);
         if is_vague {
             charges.doubt_all();
         }
-        self.follow_tables(round, ending > 0);
+        self.follow_tables(round, ending > 0 || may_end_early);
         self.has_residue |= round.file.is_bucket(key.service())
             && round.calls[key.0].iter().any(Call::may_be_withdrawn);
 
@@ -122,11 +128,12 @@ impl Account {
 
         let side = if edge_ns.is_some() { Side::New } else { Side::Old };
         self.usage = charges.usage(Moment::Settled, side);
-        self.periods.retain(|period| Some(period.end) != round.tonight);
         // All members have the table now, so its days apply, also to a customer who is idle.
-        let under_table = |period: &Period| period.under(round.today(), round.file.day(key));
-        self.periods = self.periods.iter().map(under_table).collect();
-        for audit in &round.audits[key.0] {
+        let is_running = |period: &Period| period.end > round.today();
+        let running = self.periods.iter().filter(|period| is_running(period));
+        self.periods = running.map(under_table).filter(is_running).collect();
+        // The leader answers for all nodes, so one peek tells the usage.
+        if let Some(audit) = round.audits[key.0].first() {
             self.adopt(round, audit, tally).map_err(|objection| (objection, *audit))?;
         }
         tally.note(Feature::EndOfPeriod, edge_ns.is_some());
@@ -220,6 +227,10 @@ impl Account {
         let Some(capacity) = reply.capacity.filter(|_| is_decided && step_of(reply) == 0) else {
             return Ok(None);
         };
+        // "A cost above the limit's capacity is always denied", says `docs/reference/semantics.md`.
+        if least_cost > capacity && reply.reason == Reason::Limit {
+            return Ok(None);
+        }
         let used = capacity.cast_signed() - (reply.remaining + reply.granted).cast_signed();
         let mut seen = Bounds::exactly(used);
         // Real units have hardly begun to refill, so a last unit that nearly has is a residue.
@@ -258,7 +269,7 @@ impl Account {
         let Some(seen) = seen else { return Ok(()) };
         let allowed = self.usage;
         self.usage = seen.and(allowed).ok_or(Objection::Usage { seen, allowed })?;
-        tally.note_audit(allowed);
+        tally.note_audit(allowed.least == allowed.most && seen.least == seen.most);
         if let Some(periods) = self.named_periods(audit, reply) {
             if periods.is_empty() {
                 return Err(Objection::OtherPeriod);

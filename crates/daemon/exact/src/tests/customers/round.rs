@@ -18,6 +18,8 @@ use crate::tests::host::{MS, SECOND};
 
 /// The clients begin their calls within this time.
 const STORM_MS: u64 = 2_500;
+/// The checks of a round that the model does not judge.
+const STRAYS: usize = 12;
 /// A suspension ends this long before the storm, which has the midnight in its middle.
 const WAKING_MS: u64 = 2_500;
 /// A restarted keeper settles once it "has been in contact with all members for two seconds", says
@@ -122,6 +124,7 @@ impl Stage {
 
         let is_active: Vec<_> = Key::all().map(|key| self.draw_activity(key)).collect();
         let clients = self.start_clients(&is_active);
+        self.start_strays();
         let lacks_metered = self.storm(outdated, is_calm, restarts).await;
         let calls = collect(clients).await;
         self.fleet.joined().await;
@@ -228,6 +231,17 @@ impl Stage {
             clients.push((0..calls).map(start).collect());
         }
         clients
+    }
+
+    fn start_strays(&mut self) {
+        for _ in 0..STRAYS {
+            let client = self.client(Key(0));
+            let delay_ms = self.rng.below(STORM_MS);
+            tokio::spawn(async move {
+                sleep_ms(delay_ms).await;
+                client.stray().await;
+            });
+        }
     }
 
     /// Every node has its own copy of a block, so each is asked for the logins.

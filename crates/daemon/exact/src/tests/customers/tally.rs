@@ -39,7 +39,7 @@ impl Feature {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Judgements {
     pub(super) all: u64,
-    /// Those in which the model has allowed a single answer.
+    /// Those in which one unit more or less, or a block, would have caused an objection.
     pub(super) exact: u64,
 }
 
@@ -76,8 +76,8 @@ impl Tally {
         judgements.add(allowed.least == allowed.most);
     }
 
-    pub(super) fn note_audit(&mut self, allowed: Bounds) {
-        self.audits.add(allowed.least == allowed.most);
+    pub(super) fn note_audit(&mut self, is_exact: bool) {
+        self.audits.add(is_exact);
     }
 
     pub(super) fn note_block_judgement(&mut self, is_exact: bool) {
