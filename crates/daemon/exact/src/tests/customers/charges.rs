@@ -132,6 +132,20 @@ impl<'r> Charges<'r> {
         Bounds { least: usage.least.max(0), ..usage }
     }
 
+    /// The most usage that the key can have had at any moment.
+    pub(super) fn peak(&self) -> i64 {
+        self.before.most + self.charges.iter().map(|charge| charge.units.max(0)).sum::<i64>()
+    }
+
+    /// The most units that can have come back.
+    pub(super) fn returned(&self) -> i64 {
+        let returned = |charge: &Charge| match charge.fate {
+            Fate::Granted(_) | Fate::Arrives => (-charge.units).max(0),
+            Fate::Undone | Fate::Unknown => charge.units.abs(),
+        };
+        self.charges.iter().map(returned).sum()
+    }
+
     /// The side in which the leader has counted the grant of `call`, as its `reply` tells.
     pub(super) fn side_of_grant(&self, reply: Reply) -> Side {
         let ends_soon = reply.reset_after_ns < 60 * SECOND;
@@ -258,8 +272,7 @@ impl<'r> Charges<'r> {
     /// Debt from debits ends at "one burst, or one window's limit", and "the rest is dropped", says
     /// `docs/reference/semantics.md`.
     fn doubt_deep_debits(&mut self) {
-        let spent: i64 = self.charges.iter().map(|charge| charge.units.max(0)).sum();
-        if self.before.most + spent <= 2 * self.round.least_capacity(self.key) {
+        if self.peak() <= 2 * self.round.least_capacity(self.key) {
             return;
         }
         for charge in &mut self.charges {

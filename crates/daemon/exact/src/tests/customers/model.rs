@@ -26,10 +26,28 @@ pub(super) struct Account {
     periods: BTreeSet<Period>,
     /// The billing day of its latest row, even if that has vanished.
     last_day: Option<u8>,
-    /// Its token or leaky bucket may hold a part of a withdrawn unit: "a part of the charge has
-    /// refilled by then, and the node withdraws only the rest", says `docs/guide/exact.md`.
-    has_residue: bool,
+    bucket: BucketHistory,
     blocks: Blocks,
+}
+
+/// What a token or leaky bucket has been through since it was last full. Other algorithms have none.
+#[derive(Clone, Copy, Debug, Default)]
+struct BucketHistory {
+    /// It may hold a part of a withdrawn unit: "a part of the charge has refilled by then, and the
+    /// node withdraws only the rest", says `docs/guide/exact.md`.
+    has_residue: bool,
+    /// The most usage that it can have had.
+    peak: i64,
+    /// The most units that can have come back.
+    returned: i64,
+}
+
+/// Whether a key's billing period ends in a round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    No,
+    Tonight,
+    Perhaps,
 }
 
 /// An answer that the manual does not allow.
@@ -62,7 +80,7 @@ impl Account {
             usage: Bounds::default(),
             periods,
             last_day: file.day(key),
-            has_residue: false,
+            bucket: BucketHistory::default(),
             blocks: Blocks::default(),
         }
     }
@@ -70,7 +88,7 @@ impl Account {
     /// Follows a suspension of the fleet that has lasted until after the midnight `today`.
     pub(super) fn handle_suspension(&mut self, today: Date, file: &File) {
         self.blocks.handle_suspension();
-        self.has_residue = false;
+        self.bucket = BucketHistory::default();
         match self.key.service() {
             Service::Billed => self.end_periods(today, file),
             _ => self.usage = Bounds::default(),
@@ -97,38 +115,37 @@ impl Account {
     /// Judges the key's calls in `round`, and then takes over what the audit has read.
     pub(super) fn judge(&mut self, round: &Round, tally: &mut Tally) -> Result<(), Box<Finding>> {
         let key = self.key;
-        let ending = self.periods.iter().filter(|period| Some(period.end) == round.tonight).count();
-        let is_brief = [&round.former, &round.file].iter().any(|it| it.tier(key) == Tier::Brief);
-        // "Changing the day back before the period ends restores the former end", which may have passed.
-        let under_table = |period: &Period| period.under(round.today(), round.file.day(key));
-        let is_cut_short =
-            |period: &Period| under_table(period).end < period.end.min(round.today().after(1));
-        let may_end_early = self.periods.iter().any(is_cut_short);
+        let ending = self.ending_in(round);
         // A brief quota only remembers usage that the key had at its move, and carries its own
         // usage along, also into a new period. See "Remembered usage" in `docs/operate/customers.md`.
-        let is_vague = may_end_early
-            || (ending > 0 && ending < self.periods.len())
-            || (is_brief && (self.usage.least == 0 || ending > 0));
-        let edge_ns = round.tonight.filter(|_| ending > 0 && !is_vague).map(Date::run_ns);
+        let is_brief = [&round.former, &round.file].iter().any(|it| it.tier(key) == Tier::Brief);
+        let may_forget = is_brief && (self.usage.least == 0 || ending != Ending::No);
+        let is_vague = may_forget || ending == Ending::Perhaps;
+        let edge_ns =
+            round.tonight.filter(|_| ending == Ending::Tonight && !is_vague).map(Date::run_ns);
         let mut charges = Charges::new(round, key, self.usage, edge_ns);
         if is_vague {
             charges.doubt_all();
         }
-        self.follow_tables(round, ending > 0 || may_end_early);
-        self.has_residue |= round.file.is_bucket(key.service())
-            && round.calls[key.0].iter().any(Call::may_be_withdrawn);
+        self.follow_tables(round, ending);
+        if round.file.is_bucket(key.service()) {
+            self.bucket.has_residue |= round.calls[key.0].iter().any(Call::may_be_withdrawn);
+            self.bucket.peak = self.bucket.peak.max(charges.peak());
+            self.bucket.returned += charges.returned();
+        }
 
         for (position, call) in round.calls[key.0].iter().enumerate() {
             let judged = self.judge_call(round, &charges, position, edge_ns, tally);
             judged.map_err(|objection| (objection, *call))?;
         }
         if key.service() == Service::Login {
-            self.blocks.judge(round, key, &charges, self.has_residue, tally)?;
+            self.blocks.judge(round, key, &charges, self.bucket.has_residue, tally)?;
         }
 
         let side = if edge_ns.is_some() { Side::New } else { Side::Old };
         self.usage = charges.usage(Moment::Settled, side);
         // All members have the table now, so its days apply, also to a customer who is idle.
+        let under_table = |period: &Period| period.under(round.today(), round.file.day(key));
         let is_running = |period: &Period| period.end > round.today();
         let running = self.periods.iter().filter(|period| is_running(period));
         self.periods = running.map(under_table).filter(is_running).collect();
@@ -140,15 +157,32 @@ impl Account {
         Ok(())
     }
 
+    fn ending_in(&self, round: &Round) -> Ending {
+        // "Changing the day back before the period ends restores the former end", says
+        // `docs/operate/customers.md`, and that end may have passed.
+        let ends_early = |period: &Period| {
+            let end = period.under(round.today(), round.file.day(self.key)).end;
+            end < period.end && end <= round.today()
+        };
+        if self.periods.iter().any(ends_early) {
+            return Ending::Perhaps;
+        }
+        match self.periods.iter().filter(|period| Some(period.end) == round.tonight).count() {
+            0 => Ending::No,
+            ending if ending == self.periods.len() => Ending::Tonight,
+            _ => Ending::Perhaps,
+        }
+    }
+
     /// Adds the periods that the two editions of a rollout can make, in any order.
-    fn follow_tables(&mut self, round: &Round, may_end: bool) {
+    fn follow_tables(&mut self, round: &Round, ending: Ending) {
         if self.key.service() != Service::Billed {
             return;
         }
         let days = [&round.former, &round.file].map(|file| file.day(self.key));
         // A day also applies at once "if the customer has used nothing in this period and the
         // previous one". The model does not keep the previous one.
-        if self.usage.least == 0 || may_end {
+        if self.usage.least == 0 || ending != Ending::No {
             self.add_new_periods(round.today(), &round.former);
             self.add_new_periods(round.today(), &round.file);
         }
@@ -190,13 +224,21 @@ impl Account {
         if self.is_cut_needlessly(round, charges, position, reply) {
             return Err(Objection::RangeCutWithRoom);
         }
-        // What a brief quota has taken over depends on the time of the move.
-        if is_of_brief_quota(reply) {
+        if self.may_hide_usage(reply) {
             allowed.least = 0;
         }
         seen.and(allowed).ok_or(Objection::Usage { seen, allowed })?;
         tally.note_judgement(reply.granted > 0, allowed);
         Ok(())
+    }
+
+    /// Whether the quota of `reply` may count less than the key has used, and only remember the rest.
+    fn may_hide_usage(&self, reply: Reply) -> bool {
+        let Some(capacity) = reply.capacity.map(u64::cast_signed) else { return false };
+        // "Debt beyond one burst does not count", says `docs/operate/running.md`. That shows once
+        // returns have repaid the burst that does count.
+        let has_cut_debt = self.bucket.peak > 2 * capacity && self.bucket.returned > capacity;
+        has_cut_debt || is_of_brief_quota(reply)
     }
 
     /// Whether a reservation has got less of its range than was left. The node first tests it "in
@@ -212,7 +254,7 @@ impl Account {
             return false;
         };
         let used = charges.usage(Moment::Reading(position), Side::Either).most;
-        let left = round.least_capacity(self.key) - used - i64::from(self.has_residue);
+        let left = round.least_capacity(self.key) - used - i64::from(self.bucket.has_residue);
         (1..estimate).contains(&reply.granted) && reply.granted.cast_signed() < left
     }
 
@@ -235,7 +277,7 @@ impl Account {
         let mut seen = Bounds::exactly(used);
         // Real units have hardly begun to refill, so a last unit that nearly has is a residue.
         let unit_ns = PERIOD_NS / capacity;
-        if self.has_residue && (1..unit_ns / 2).contains(&(reply.reset_after_ns % unit_ns)) {
+        if self.bucket.has_residue && (1..unit_ns / 2).contains(&(reply.reset_after_ns % unit_ns)) {
             seen = Bounds::exactly(used - 1);
         }
         if reply.reason == Reason::Limit && reply.remaining >= least_cost {
@@ -265,7 +307,7 @@ impl Account {
         if reply.capacity != Some(round.file.capacity(self.key)) {
             return Err(Objection::OtherQuota);
         }
-        let seen = self.read(audit, reply)?.filter(|_| !is_of_brief_quota(reply));
+        let seen = self.read(audit, reply)?.filter(|_| !self.may_hide_usage(reply));
         let Some(seen) = seen else { return Ok(()) };
         let allowed = self.usage;
         self.usage = seen.and(allowed).ok_or(Objection::Usage { seen, allowed })?;
