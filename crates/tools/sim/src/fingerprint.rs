@@ -1,6 +1,7 @@
 //! The fingerprint of a run. Runs with equal fingerprints had the same events in the same order.
 //!
-//! It covers what others can see of a node: each whole answer, and each byte of each frame.
+//! It covers what others can see of a node: each whole answer, and each byte of each frame, journal
+//! and handover.
 //! `scripts/fingerprints` compares it between two commits.
 
 use std::fmt::Debug;
@@ -121,7 +122,7 @@ impl RunFingerprint {
 }
 
 /// The FNV-1a hash of `bytes`.
-fn digest(bytes: &[u8]) -> u64 {
+pub(crate) fn digest(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
     })

@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use persist::journal::JournalDisk;
 
+use crate::fingerprint::digest;
+
 /// Its clones share the files.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SimFolder(Arc<Mutex<FolderState>>);
@@ -18,6 +20,8 @@ struct FolderState {
     newest: String,
     /// The bytes that still reach the disk before the crash, if one is coming.
     bytes_left: Option<usize>,
+    /// The offset and the digest of each read and write that [`SimFolder::take_traffic`] has yet to report.
+    traffic: Vec<u64>,
 }
 
 impl SimFolder {
@@ -34,6 +38,11 @@ impl SimFolder {
     /// Lets the changes succeed again.
     pub(super) fn recover(&self) {
         self.state().bytes_left = None;
+    }
+
+    /// Returns numbers that identify all bytes that were read or written since the last call.
+    pub(super) fn take_traffic(&self) -> Vec<u64> {
+        std::mem::take(&mut self.state().traffic)
     }
 
     fn state(&self) -> MutexGuard<'_, FolderState> {
@@ -63,9 +72,11 @@ impl JournalDisk for SimFolder {
     }
 
     fn read(&self, name: &str, offset: u64, bytes_max: u64, out: &mut Vec<u8>) -> io::Result<()> {
-        let state = self.state();
-        let rest = &state.files.get(name).ok_or(ErrorKind::NotFound)?[to_usize(offset)..];
-        out.extend_from_slice(&rest[..rest.len().min(to_usize(bytes_max))]);
+        let FolderState { files, traffic, .. } = &mut *self.state();
+        let rest = &files.get(name).ok_or(ErrorKind::NotFound)?[to_usize(offset)..];
+        let bytes = &rest[..rest.len().min(to_usize(bytes_max))];
+        traffic.extend([offset, digest(bytes)]);
+        out.extend_from_slice(bytes);
         Ok(())
     }
 
@@ -77,12 +88,13 @@ impl JournalDisk for SimFolder {
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.change(|FolderState { files, newest, bytes_left }| {
+        self.change(|FolderState { files, newest, bytes_left, traffic }| {
             let written = bytes_left.map_or(bytes.len(), |left| left.min(bytes.len()));
             *bytes_left = bytes_left.map(|left| left - written);
             let file = files.get_mut(newest).expect("a file was created");
             file.truncate(to_usize(offset));
             file.extend_from_slice(&bytes[..written]);
+            traffic.extend([offset, digest(&bytes[..written])]);
         })
     }
 

@@ -116,9 +116,13 @@ impl LifeDriver {
             HostPhase::Stopping { limiter, is_unshared, handover } if has_ended => {
                 let mut storage = host.storage.take().expect("a process has storage");
                 storage.finish(&limiter, is_unshared, clocks);
-                if let Some(handover) = handover {
+                self.note_disk(node);
+                let host = &mut self.hosts[node];
+                if let Some(mut handover) = handover {
                     let started = storage.inherit(&host.folder.0, is_unshared);
-                    self.launch(node, handover.end(&limiter, clocks.boot_ns), started);
+                    handover.end(&limiter, clocks.boot_ns);
+                    self.simulation.fingerprint.add(now_ns, node, "hands over", &handover.traffic);
+                    self.launch(node, handover.successor, started);
                 } else {
                     host.folder.1 = now_ns + 1;
                     self.go_down(node);
@@ -168,6 +172,16 @@ impl LifeDriver {
             host.folder.1 = host.folder.1.max(now_ns - UNPUBLISHED_NS);
         }
         host.save_at_ns = now_ns + SECOND;
+        self.note_disk(node);
+    }
+
+    /// Adds what the process has read from its folder or written to it to the fingerprint.
+    fn note_disk(&mut self, node: usize) {
+        let traffic = self.hosts[node].folder.0.take_traffic();
+        if !traffic.is_empty() {
+            let now_ns = self.simulation.now_ns;
+            self.simulation.fingerprint.add(now_ns, node, "uses its folder", &traffic);
+        }
     }
 
     fn launch(
@@ -179,6 +193,7 @@ impl LifeDriver {
         process.cluster.restore(self.clocks(node).node_ns(), restored);
         process.cluster.set_silent_seeds(true);
         (self.hosts[node].storage, self.hosts[node].forks) = (Some(storage), 0);
+        self.note_disk(node);
         self.narrate(node, || "starts".into());
         self.simulation.launch(node, process);
     }

@@ -7,6 +7,7 @@ use persist::handover::{UsageList, UsageReceiver, UsageSender};
 use persist::journal::{JournalFolder, JournalIndex, JournalInput, JournalWriter, UsageIdentity};
 
 use super::folder::SimFolder;
+use crate::fingerprint::digest;
 use crate::process::SimProcess;
 
 /// The storage of one process.
@@ -56,6 +57,8 @@ pub(super) struct SimHandover {
     pub(super) successor: SimProcess,
     sender: UsageSender,
     receiver: UsageReceiver,
+    /// The kind and the digest of each list that the successor has got.
+    pub(super) traffic: Vec<u64>,
 }
 
 impl SimHandover {
@@ -64,7 +67,7 @@ impl SimHandover {
         let (mut receiver, mut lists) = (UsageReceiver::new(old.fingerprint()), Vec::new());
         receiver.catch_up(&successor.limiter, boot_ns, true);
         let sender = UsageSender::begin(old, boot_ns, &mut lists);
-        let mut handover = Self { successor, sender, receiver };
+        let mut handover = Self { successor, sender, receiver, traffic: Vec::new() };
         handover.deliver(boot_ns, &lists);
         handover.send_changes(old, boot_ns);
         handover.receiver.catch_up(&handover.successor.limiter, boot_ns, true);
@@ -74,7 +77,7 @@ impl SimHandover {
     }
 
     /// Copies the last usage and the history, after `old` has left its cluster.
-    pub(super) fn end(mut self, old: &Limiter, boot_ns: u64) -> SimProcess {
+    pub(super) fn end(&mut self, old: &Limiter, boot_ns: u64) {
         self.send_changes(old, boot_ns);
         let (mut next, mut lists) = (Some(0), Vec::new());
         while let Some(from) = next {
@@ -82,7 +85,6 @@ impl SimHandover {
         }
         self.deliver(boot_ns, &lists);
         self.receiver.end_history(&self.successor.limiter, boot_ns);
-        self.successor
     }
 
     fn send_changes(&mut self, old: &Limiter, boot_ns: u64) {
@@ -93,6 +95,7 @@ impl SimHandover {
 
     fn deliver(&mut self, boot_ns: u64, lists: &[UsageList]) {
         for list in lists {
+            self.traffic.extend([list.kind.into(), digest(&list.payload)]);
             self.receiver
                 .receive(&self.successor.limiter, boot_ns, list)
                 .expect("the list is whole");

@@ -156,11 +156,12 @@ impl RolloutFleet {
             self.start(node, plan, folder);
         } else {
             let successor = self.simulation.prepare_with(node, plan, Some(nodes));
-            let handover =
+            let mut handover =
                 SimHandover::begin(&old, successor, self.simulation.host_clocks(node).boot_ns);
             self.stop(node, &old, &mut storage);
             let clocks = self.simulation.host_clocks(node);
-            let mut process = handover.end(&old, clocks.boot_ns);
+            handover.end(&old, clocks.boot_ns);
+            let mut process = handover.successor;
             let (storage, restored) = storage.inherit(&folder, false);
             process.cluster.restore(clocks.node_ns(), restored);
             self.simulation.launch(node, process);
