@@ -41,7 +41,8 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
   rlnode-sim gateways SEEDS [FIRST]
       Check in random scenarios that reservations lose no unit and no slot, and free none twice.
   rlnode-sim lives SEEDS [FIRST]
-      Check in random scenarios that usage counts once across restarts, handovers and partitions.
+      Check in random scenarios that usage counts once across restarts, handovers and partitions,
+      also with lockouts, billing days and changing quotas.
   rlnode-sim fingerprints SUITE SEEDS [FIRST]
       Print the seed, the fingerprint and the number of events of each run of a suite.
   rlnode-sim events SUITE SEED

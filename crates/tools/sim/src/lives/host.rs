@@ -1,12 +1,14 @@
 //! Starts, saves, stops and replaces the process of each host.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use cluster::Restored;
-use limiter::Limiter;
+use limiter::{Limiter, Plan};
 use persist::{HEAD_START_NS, HostClocks};
 
 use super::drive::{LifeDriver, TICK_NS};
+use super::features::FeatureFile;
 use super::folder::SimFolder;
 use super::saving::{SimHandover, SimStorage};
 use crate::clock::{MS, SECOND};
@@ -30,6 +32,12 @@ pub(super) struct SimHost {
     reboots: u64,
     /// The forks of its process that the oracle knows of.
     forks: u64,
+    /// Its configuration file. Without one, it has the limits of the scenario.
+    pub(super) file: Option<Rc<FeatureFile>>,
+    /// The file that its latest process has loaded.
+    pub(super) loaded: Option<Rc<FeatureFile>>,
+    /// How many processes it has begun to start.
+    pub(super) starts: u64,
 }
 
 #[derive(Default)]
@@ -42,6 +50,13 @@ pub(super) enum HostPhase {
     Down(u64),
 }
 
+impl SimHost {
+    fn load_file(&mut self) -> Option<Plan> {
+        self.loaded.clone_from(&self.file);
+        Some(self.file.as_ref()?.to_plan())
+    }
+}
+
 impl LifeDriver {
     /// Gives the first process of `node` an empty folder.
     pub(super) fn begin(&mut self, node: usize) {
@@ -50,6 +65,15 @@ impl LifeDriver {
         let process = self.simulation.nodes[node].process.as_mut().expect("every node starts");
         host.storage = Some(SimStorage::start((&host.folder.0, id), &process.limiter, clocks).0);
         process.cluster.set_silent_seeds(true);
+    }
+
+    /// Replaces the first process of each host by one that has `file`, before any has run.
+    pub(super) fn begin_with(&mut self, file: &Rc<FeatureFile>) {
+        for (node, host) in self.hosts.iter_mut().enumerate() {
+            self.simulation.stop(node, false);
+            let file = Some(Rc::clone(file));
+            *host = SimHost { phase: HostPhase::Down(0), file, ..SimHost::default() };
+        }
     }
 
     pub(super) fn stop(&mut self, node: usize, hands_over: bool) -> Result<(), String> {
@@ -63,8 +87,7 @@ impl LifeDriver {
             (Arc::clone(&process.limiter), process.cluster.has_unshared_usage());
         let inherited = process.accepting.then_some(process.cluster.members_and_reached().0);
         let status = process.cluster.status(now_ns);
-        let successor =
-            hands_over.then(|| self.simulation.prepare((node, 0), inherited)).transpose()?;
+        let successor = hands_over.then(|| self.prepare(node, inherited)).transpose()?;
         if let Some(it) = successor.as_ref().filter(|it| it.accepting && !status.isolated) {
             let missing = status.members - status.reached;
             it.limiter.sync_state().conditions.inherit_view(now_ns, missing);
@@ -72,6 +95,7 @@ impl LifeDriver {
         let handover = successor.map(|it| Box::new(SimHandover::begin(&limiter, it, boot_ns)));
         *if hands_over { &mut self.tally.handovers } else { &mut self.tally.stops } += 1;
         self.hosts[node].phase = HostPhase::Stopping { limiter, is_unshared, handover };
+        self.is_whole = false;
         self.simulation.leave(node);
         Ok(())
     }
@@ -85,6 +109,7 @@ impl LifeDriver {
         self.narrate(node, || "is killed".into());
         self.simulation.stop(node, false);
         self.tally.kills += 1;
+        self.is_whole = false;
         self.go_down(node);
     }
 
@@ -100,7 +125,10 @@ impl LifeDriver {
             _ => {}
         }
         let since_ns = host.folder.1;
-        self.oracle.lost(node, since_ns);
+        if since_ns <= self.simulation.now_ns {
+            self.oracle.lost(node, since_ns);
+            self.lost_ns = self.simulation.now_ns;
+        }
         self.narrate(node, || format!("is down, with a folder of {} ms", since_ns / MS));
     }
 
@@ -112,6 +140,7 @@ impl LifeDriver {
             (self.simulation.nodes[node].process.is_none(), self.is_awake(node));
         let host = &mut self.hosts[node];
         match std::mem::take(&mut host.phase) {
+            HostPhase::Running if is_awake && host.loaded != host.file => self.reload(node),
             HostPhase::Running if is_awake && now_ns >= host.save_at_ns => self.save(node),
             HostPhase::Stopping { limiter, is_unshared, handover } if has_ended => {
                 let mut storage = host.storage.take().expect("a process has storage");
@@ -129,14 +158,32 @@ impl LifeDriver {
                 }
             }
             HostPhase::Down(until_ns) if now_ns >= until_ns => {
-                let (process, id) =
-                    (self.simulation.prepare((node, 0), None)?, self.rng.next_u64() | 1);
-                let started = SimStorage::start((&host.folder.0, id), &process.limiter, clocks);
+                let process = self.prepare(node, None)?;
+                let folder = (&self.hosts[node].folder.0, self.rng.next_u64() | 1);
+                let started = SimStorage::start(folder, &process.limiter, clocks);
                 self.launch(node, process, started);
             }
             phase => host.phase = phase,
         }
         Ok(())
+    }
+
+    /// Builds the next process of `node`, with the host's present file.
+    fn prepare(&mut self, node: usize, inherited: Option<usize>) -> Result<SimProcess, String> {
+        self.hosts[node].starts += 1;
+        match self.hosts[node].load_file() {
+            Some(plan) => Ok(self.simulation.prepare_with(node, plan, inherited)),
+            None => self.simulation.prepare((node, 0), inherited),
+        }
+    }
+
+    fn reload(&mut self, node: usize) {
+        let plan = self.hosts[node].load_file().expect("only a file can change");
+        let (process, local_ns) = self.simulation.running(node);
+        process.limiter.replace(local_ns, plan).expect("the memory suffices for every file");
+        self.tally.reloads += 1;
+        self.narrate(node, || "reloads".into());
+        self.simulation.settle(node);
     }
 
     /// Tells the process when all its seeds have answered, and the oracle of its forks.

@@ -1,70 +1,28 @@
 //! Runs in which nodes stop, crash, hand over and start from any folder, while the network splits.
 //!
-//! `drive` draws the faults and the requests. `host` ends and starts the processes. `saving` runs
-//! their real journals and handovers, on the disks of `folder`. `oracle` knows the right usage from the answers alone.
+//! A seed has two *lives*, which differ only in their clients. Those of `plain` use limits that never
+//! change. Those of `features` meet lockouts, billing days and changing quotas.
+//!
+//! `drive` draws the faults, and `client` sends the requests. `host` ends, starts and reloads the
+//! processes. `saving` runs their real journals and handovers, on the disks of `folder`. `oracle`
+//! knows the right usage from the answers alone.
 
+mod client;
 mod drive;
+mod features;
 mod folder;
 mod host;
 mod oracle;
+mod plain;
 #[cfg(test)]
 mod rollouts;
 mod saving;
+mod tally;
 
-use std::fmt;
 use std::ops::Range;
 
-use self::drive::LifeDriver;
+pub use self::tally::{Judgements, LifeTally};
 use crate::fingerprint::RunFingerprint;
-
-/// The figures of one or more runs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LifeTally {
-    /// The runs.
-    pub runs: u64,
-    /// The processes that were killed.
-    pub kills: u64,
-    /// The processes that stopped cleanly.
-    pub stops: u64,
-    /// The processes that handed over to a successor.
-    pub handovers: u64,
-    /// The partitions and pauses.
-    pub splits: u64,
-    /// The resets, grants and refunds.
-    pub returns: u64,
-    /// The merges that could only keep the larger usage.
-    pub forks: u64,
-    /// The times that a key was judged.
-    pub keys: u64,
-    /// Those of them at which the right usage was a range, instead of one number.
-    pub keys_in_doubt: u64,
-}
-
-impl LifeTally {
-    fn add(&mut self, other: Self) {
-        self.runs += other.runs;
-        self.kills += other.kills;
-        self.stops += other.stops;
-        self.handovers += other.handovers;
-        self.splits += other.splits;
-        self.returns += other.returns;
-        self.forks += other.forks;
-        self.keys += other.keys;
-        self.keys_in_doubt += other.keys_in_doubt;
-    }
-}
-
-impl fmt::Display for LifeTally {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { runs, kills, stops, handovers, splits, returns, forks, keys, keys_in_doubt } =
-            self;
-        write!(
-            f,
-            "{runs} runs, {kills} kills, {stops} stops, {handovers} handovers, {splits} splits, "
-        )?;
-        write!(f, "{returns} returns; {forks} forks; in doubt: {keys_in_doubt} of {keys} keys")
-    }
-}
 
 /// The outcome of one run.
 #[derive(Clone, Debug)]
@@ -75,16 +33,21 @@ pub struct LifeRun {
     pub violations: Vec<String>,
     /// What happened, if the run was asked to narrate.
     pub story: Vec<String>,
-    /// Its answers and frames.
+    /// Its answers, frames and saved bytes.
     pub fingerprint: RunFingerprint,
 }
 
-/// Runs `seed`.
+/// Runs both lives of `seed`, the plain one first.
 ///
 /// # Errors
 /// Fails if the limiter rejects the parameters.
 pub fn run(seed: u64, narrates: bool) -> Result<LifeRun, String> {
-    LifeDriver::new(seed, narrates)?.run()
+    let mut run = plain::run(seed, narrates)?;
+    let second = features::run(seed, narrates, run.fingerprint)?;
+    run.tally.add(second.tally);
+    run.violations.extend(second.violations);
+    run.story.extend(second.story);
+    Ok(LifeRun { fingerprint: second.fingerprint, ..run })
 }
 
 /// Runs `seeds`. Passes `emit` one line per failed run, and a summary. Returns the number of failed

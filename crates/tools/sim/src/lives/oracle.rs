@@ -1,24 +1,35 @@
 //! Knows the right usage of each key, from the answers and the faults. It never reads a node.
 //!
-//! The right usage is the sum of all answers. It becomes a range in four cases:
+//! The right usage of an *account* is the sum of its answers. It becomes a range in the cases of
+//! "What stays approximate" in `docs/reference/accuracy.md`:
 //!
 //! - Every node that surely had an answer has lost its state.
 //! - Two returns overlap, so that both may cancel the same usage.
 //! - A merge forks, while some node may lack an answer.
-//! - A level returns one unit, although it may have been full: it rounds any fraction up.
+//! - The caller knows another exception that the manual states, and puts the answer in doubt.
 
 use std::ops::RangeInclusive;
 
 #[derive(Debug)]
 pub(super) struct UsageOracle {
     nodes: usize,
-    keys: Vec<Vec<CountedAnswer>>,
+    accounts: Vec<Vec<CountedAnswer>>,
+}
+
+/// Names an answer. One without units marks an event, such as the start of a block.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AnswerId {
+    account: usize,
+    index: usize,
 }
 
 #[derive(Debug)]
 struct CountedAnswer {
     /// Negative for a return.
     units: i64,
+    at_ns: u64,
+    /// Present if all nodes have shown this usage then. It stands for all earlier answers.
+    total: Option<i64>,
     /// Since when each node surely has it.
     held_ns: Vec<Option<u64>>,
     is_in_doubt: bool,
@@ -28,65 +39,148 @@ impl CountedAnswer {
     fn is_everywhere(&self) -> bool {
         self.held_ns.iter().all(Option::is_some)
     }
+
+    fn is_sure_at(&self, node: usize) -> bool {
+        !self.is_in_doubt && self.held_ns[node].is_some()
+    }
 }
 
 impl UsageOracle {
-    pub(super) fn new(nodes: usize, keys: usize) -> Self {
-        Self { nodes, keys: (0..keys).map(|_| Vec::new()).collect() }
+    pub(super) fn new(nodes: usize, accounts: usize) -> Self {
+        Self { nodes, accounts: (0..accounts).map(|_| Vec::new()).collect() }
     }
 
-    /// Records that `node` has admitted `units` of `key`, or returned them if they are negative.
-    pub(super) fn answered(&mut self, now_ns: u64, (node, key): (usize, usize), units: i64) {
+    /// Records that `node` has admitted `units` of `account`, or returned them if they are negative.
+    pub(super) fn answered(
+        &mut self,
+        now_ns: u64,
+        (node, account): (usize, usize),
+        units: i64,
+    ) -> AnswerId {
         let mut is_in_doubt = false;
-        for other in self.keys[key].iter_mut().filter(|it| units < 0 && it.units < 0) {
+        for other in self.accounts[account].iter_mut().filter(|it| units < 0 && it.units < 0) {
             if other.held_ns[node].is_none() {
                 (other.is_in_doubt, is_in_doubt) = (true, true);
             }
         }
-        let held_ns = (0..self.nodes).map(|it| (it == node).then_some(now_ns)).collect();
-        self.keys[key].push(CountedAnswer { units, held_ns, is_in_doubt });
+        let id = self.announced(now_ns, account, units);
+        let answer = &mut self.accounts[account][id.index];
+        answer.held_ns[node] = Some(now_ns);
+        answer.is_in_doubt = is_in_doubt;
+        id
     }
 
-    /// Records that the last return of `key` may have cancelled only a fraction of a unit.
-    pub(super) fn rounded_up(&mut self, key: usize) {
-        self.keys[key].last_mut().expect("the key has an answer").is_in_doubt = true;
+    /// Records `units` that some node will count, although none is known to have them yet.
+    pub(super) fn announced(&mut self, now_ns: u64, account: usize, units: i64) -> AnswerId {
+        let held_ns = vec![None; self.nodes];
+        let answer =
+            CountedAnswer { units, at_ns: now_ns, total: None, held_ns, is_in_doubt: false };
+        self.accounts[account].push(answer);
+        AnswerId { account, index: self.accounts[account].len() - 1 }
     }
 
-    /// Returns whether `node` surely has every return of `key`.
-    pub(super) fn has_returns(&self, node: usize, key: usize) -> bool {
-        self.keys[key].iter().all(|it| it.units > 0 || it.held_ns[node].is_some())
+    /// Records that every node has shown the usage `total`, which ends all doubt so far.
+    pub(super) fn agreed(&mut self, now_ns: u64, account: usize, total: i64) {
+        let held_ns = vec![Some(now_ns); self.nodes];
+        let total = Some(total);
+        self.accounts[account].push(CountedAnswer {
+            units: 0,
+            at_ns: now_ns,
+            total,
+            held_ns,
+            is_in_doubt: false,
+        });
     }
 
-    /// Returns the least usage of `key` that `node` can have.
-    pub(super) fn least_at(&self, node: usize, key: usize) -> i64 {
-        let counts =
-            |it: &&CountedAnswer| it.units < 0 || (!it.is_in_doubt && it.held_ns[node].is_some());
-        self.keys[key].iter().filter(counts).map(|it| it.units).sum()
+    /// Records that the answer `id` may count or not.
+    pub(super) fn doubt(&mut self, id: AnswerId) {
+        self.accounts[id.account][id.index].is_in_doubt = true;
+    }
+
+    /// The same for each answer of `account` that some node may lack, if its units are `affected`.
+    pub(super) fn doubt_unspread(&mut self, account: usize, affected: fn(i64) -> bool) {
+        for answer in self.accounts[account].iter_mut().filter(|it| affected(it.units)) {
+            answer.is_in_doubt |= !answer.is_everywhere();
+        }
+    }
+
+    pub(super) fn is_sure(&self, id: AnswerId) -> bool {
+        !self.accounts[id.account][id.index].is_in_doubt
+    }
+
+    pub(super) fn is_everywhere(&self, id: AnswerId) -> bool {
+        self.accounts[id.account][id.index].is_everywhere()
+    }
+
+    /// Returns whether the answer `id` counts at `node` beyond doubt.
+    pub(super) fn is_sure_at(&self, node: usize, id: AnswerId) -> bool {
+        self.accounts[id.account][id.index].is_sure_at(node)
+    }
+
+    /// Returns whether `node` surely has every return of `account`.
+    pub(super) fn has_returns(&self, node: usize, account: usize) -> bool {
+        self.accounts[account].iter().all(|it| it.units >= 0 || it.held_ns[node].is_some())
+    }
+
+    /// Returns the least usage of `account` that `node` can have.
+    pub(super) fn least_at(&self, node: usize, account: usize) -> i64 {
+        *self.usage(account, |it| it.is_sure_at(node)).start()
+    }
+
+    /// Returns the most usage of `account` that `node` can have.
+    pub(super) fn most_at(&self, node: usize, account: usize) -> i64 {
+        *self.usage(account, |it| it.is_sure_at(node)).end()
     }
 
     /// Records that `node` has lost what it learned from `since_ns` on.
     pub(super) fn lost(&mut self, node: usize, since_ns: u64) {
-        for answer in self.keys.iter_mut().flatten() {
+        (0..self.accounts.len()).for_each(|account| self.lost_in(account, node, since_ns));
+    }
+
+    /// The same for one account.
+    pub(super) fn lost_in(&mut self, account: usize, node: usize, since_ns: u64) {
+        for answer in &mut self.accounts[account] {
             answer.held_ns[node].take_if(|held_ns| *held_ns >= since_ns);
             answer.is_in_doubt |= answer.held_ns.iter().all(Option::is_none);
         }
     }
 
     pub(super) fn forked(&mut self) {
-        self.keys.iter_mut().flatten().for_each(|it| it.is_in_doubt |= !it.is_everywhere());
+        self.accounts.iter_mut().flatten().for_each(|it| it.is_in_doubt |= !it.is_everywhere());
     }
 
     /// Records that all nodes have had the time to learn every answer.
     pub(super) fn spread(&mut self, now_ns: u64) {
-        let places = self.keys.iter_mut().flatten().flat_map(|answer| &mut answer.held_ns);
+        self.spread_until(now_ns, now_ns);
+    }
+
+    /// The same for the answers up to `until_ns`.
+    pub(super) fn spread_until(&mut self, now_ns: u64, until_ns: u64) {
+        let answers = self.accounts.iter_mut().flatten().filter(|it| it.at_ns <= until_ns);
+        let places = answers.flat_map(|answer| &mut answer.held_ns);
         places.for_each(|held_ns| *held_ns = held_ns.or(Some(now_ns)));
     }
 
-    pub(super) fn right(&self, key: usize) -> RangeInclusive<i64> {
-        let sum = |counts: fn(&CountedAnswer) -> bool| {
-            self.keys[key].iter().filter(|it| counts(it)).map(|it| it.units).sum::<i64>().max(0)
-        };
-        sum(|it| !it.is_in_doubt || it.units < 0)..=sum(|it| !it.is_in_doubt || it.units > 0)
+    pub(super) fn right(&self, account: usize) -> RangeInclusive<i64> {
+        let usage = self.usage(account, |it| !it.is_in_doubt);
+        0.max(*usage.start())..=0.max(*usage.end())
+    }
+
+    /// The least and the most usage, if only the answers that are `sure` must count.
+    fn usage(&self, account: usize, sure: impl Fn(&CountedAnswer) -> bool) -> RangeInclusive<i64> {
+        let (mut least, mut most) = (0, 0);
+        for answer in self.accounts[account].iter().rev() {
+            if !sure(answer) {
+                least += answer.units.min(0);
+                most += answer.units.max(0);
+            } else if let Some(total) = answer.total {
+                return least + total..=most + total;
+            } else {
+                least += answer.units;
+                most += answer.units;
+            }
+        }
+        least..=most
     }
 }
 
@@ -106,6 +200,18 @@ mod tests {
         assert_eq!(oracle.right(0), 10..=15);
         oracle.lost(1, 2);
         assert_eq!(oracle.right(0), 0..=15);
+    }
+
+    #[test]
+    fn an_agreed_usage_ends_the_doubt_for_as_long_as_a_node_has_it() {
+        let mut oracle = UsageOracle::new(2, 1);
+        oracle.answered(1, (0, 0), 10);
+        oracle.lost(0, 0);
+        oracle.agreed(2, 0, 10);
+        oracle.lost(0, 2);
+        assert_eq!((oracle.right(0), oracle.least_at(0, 0)), (10..=10, 0));
+        oracle.lost(1, 2);
+        assert_eq!(oracle.right(0), 0..=10);
     }
 
     #[test]

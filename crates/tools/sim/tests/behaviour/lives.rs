@@ -1,16 +1,30 @@
 //! Usage counts once across restarts, handovers and partitions. `rlnode-sim lives` runs more seeds.
 
-use sim::lives::{run, search};
+use sim::lives::{Judgements, LifeTally, run, search};
 
+const QUICK_SEEDS: u64 = 40;
+
+/// One pass over the seeds also shows that the runs test something, which would otherwise take as long again.
 #[test]
-fn usage_counts_once_whatever_restarts_returns_or_joins() {
-    assert_usage_counts_once(0..60);
+fn usage_counts_once_and_blocks_hold_whatever_restarts_returns_or_joins() {
+    let mut total = LifeTally::default();
+    for seed in 0..QUICK_SEEDS {
+        let run = run(seed, false).unwrap();
+        assert_eq!(run.violations, [""; 0], "see `rlnode-sim replay lives {seed}`");
+        total.add(run.tally);
+    }
+    for (event, count) in total.events() {
+        assert!(*count > 0, "the lives have no {event}");
+    }
+    for (judged, Judgements { all, in_doubt }) in total.judgements() {
+        assert!(2 * *in_doubt < *all, "{in_doubt} of {all} {judged} are in doubt");
+    }
 }
 
 #[test]
 #[ignore = "slow; run `scripts/long variants`"]
 fn usage_counts_once_in_more_seeds() {
-    assert_usage_counts_once(60..120);
+    assert_usage_counts_once(QUICK_SEEDS..500);
 }
 
 #[test]
@@ -39,11 +53,5 @@ fn assert_usage_counts_once(seeds: std::ops::Range<u64>) {
 fn a_seed_names_one_run() {
     let [first, again] = [7; 2].map(|seed| run(seed, true).unwrap());
     assert_eq!((&first.story, first.tally), (&again.story, again.tally));
-}
-
-#[test]
-fn the_oracle_judges_most_keys_exactly() {
-    let tallies: Vec<_> = (0..20).map(|seed| run(seed, false).unwrap().tally).collect();
-    let in_doubt: u64 = tallies.iter().map(|it| it.keys_in_doubt).sum();
-    assert!(in_doubt * 2 < tallies.iter().map(|it| it.keys).sum(), "{tallies:?}");
+    assert_eq!(first.fingerprint.hash(), run(7, false).unwrap().fingerprint.hash());
 }

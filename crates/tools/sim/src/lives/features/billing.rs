@@ -1,0 +1,245 @@
+//! A customer with a monthly quota, whose row comes, goes and changes its billing day.
+//!
+//! Each life passes the midnight at which 15 January begins. The model follows "Billing days" in
+//! `docs/operate/customers.md`. While the tables differ, it keeps every period that one of them gives
+//! the customer. A judgement then reads the period's end from the answers, and demands its usage.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use super::file::DAY_NS;
+use super::key::FeatureKey;
+use crate::clock::{MS, SECOND};
+use crate::lives::client::{LifeClient, Reply};
+use crate::lives::drive::LifeDriver;
+use crate::scenario::MIDNIGHT_NS;
+
+/// The billing days of the rows. Half of them come within the life.
+pub(super) const DAYS: [u8; 4] = [5, 15, 15, 20];
+const MIDNIGHT: Date = Date { month: 1, day: 15 };
+/// The days from 1970 to the first of each month, from December 2026 on.
+const MONTHS: [u64; 5] = [20_788, 20_819, 20_850, 20_878, 20_909];
+/// `semantics.md`: a window's end moves by up to 10 ms whenever a node loads it.
+const EDGE_NS: u64 = 100 * MS;
+
+pub(super) struct BilledCustomer {
+    pub(super) key: FeatureKey,
+    /// The periods that the customer may be in.
+    periods: BTreeSet<Period>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Period {
+    start: Date,
+    /// `None` means the calendar month of a key without a row.
+    day: Option<u8>,
+    /// Whether it follows a period that has ended at midnight, and so lacks that one's usage.
+    is_next: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Date {
+    /// An index of [`MONTHS`].
+    month: usize,
+    day: u8,
+}
+
+/// When a node has admitted units. Each case has an account.
+#[derive(Clone, Copy)]
+enum Admitted {
+    BeforeMidnight,
+    /// After midnight, in a period that was lengthened beyond it.
+    InLongerPeriod,
+    AfterMidnight,
+}
+
+impl Admitted {
+    const ALL: [Self; 3] = [Self::BeforeMidnight, Self::InLongerPeriod, Self::AfterMidnight];
+}
+
+impl BilledCustomer {
+    pub(super) fn new(key: FeatureKey, driver: &LifeDriver) -> Self {
+        let mut customer = Self { key, periods: BTreeSet::new() };
+        customer.periods.insert(Period::at(unix_ns(driver), customer.day(driver, 0)));
+        customer
+    }
+
+    pub(super) fn act(&mut self, client: &mut LifeClient<'_>) {
+        let unix_ns = unix_ns(client.driver);
+        if unix_ns.abs_diff(MIDNIGHT_NS) < EDGE_NS {
+            return;
+        }
+        let cost = client.driver.rng.between(1, 5).cast_signed();
+        let reply = client.decide(&self.key.check(cost));
+        self.key.handle_reply(client.now_ns(), reply, cost);
+        let days_left = reply.reset_ns.div_ceil(DAY_NS);
+        client.driver.narrate(client.node, || {
+            format!("{}: {} left for {days_left} days", self.key, reply.remaining)
+        });
+        if !reply.is_allowed() {
+            return;
+        }
+        let ends_a_longer_period = |day| {
+            let ending = Period::at(MIDNIGHT_NS - 1, Some(MIDNIGHT.day));
+            Period { day: Some(day), ..ending }.is_end_in(reply, unix_ns)
+        };
+        let admitted = if unix_ns < MIDNIGHT_NS {
+            Admitted::BeforeMidnight
+        } else if DAYS.into_iter().any(ends_a_longer_period) {
+            Admitted::InLongerPeriod
+        } else {
+            Admitted::AfterMidnight
+        };
+        self.key.count_in(client, self.account(admitted), cost);
+    }
+
+    /// Adds the periods that the hosts' present tables give the customer.
+    pub(super) fn follow(&mut self, driver: &mut LifeDriver) {
+        let unix_ns = unix_ns(driver);
+        let is_past = unix_ns >= MIDNIGHT_NS;
+        let now = if is_past { Admitted::AfterMidnight } else { Admitted::BeforeMidnight };
+        self.key.follow_set_aside(driver, self.account(now));
+        for node in 0..driver.hosts.len() {
+            let day = self.day(driver, node);
+            let is_unused =
+                Admitted::ALL.iter().all(|it| driver.oracle.least_at(node, self.account(*it)) == 0);
+            let fresh = Period::at(unix_ns, day);
+            for period in self.periods.clone() {
+                let period = period.with_row(day, unix_ns);
+                self.periods.insert(period);
+                // "Give all members the new table before a customer's old billing day comes."
+                let has_ended = is_past && period.end() == MIDNIGHT;
+                // "A billing day applies at once [...] if the customer has used nothing."
+                if has_ended || is_unused {
+                    self.periods.insert(Period { is_next: has_ended || period.is_next, ..fresh });
+                }
+            }
+        }
+    }
+
+    pub(super) fn judge(&mut self, driver: &mut LifeDriver) {
+        let unix_ns = unix_ns(driver);
+        if unix_ns.abs_diff(MIDNIGHT_NS) < EDGE_NS {
+            return;
+        }
+        let replies = self.key.peek_everywhere(driver);
+        let day = self.day(driver, 0);
+        // "A customer whose row vanishes [...] keeps the running period."
+        self.periods.retain(|it| it.end().unix_ns() > unix_ns && (day.is_none() || it.day == day));
+        let possible = self.periods.clone();
+        // An unused period has no end to report.
+        let is_used = replies.iter().any(|it| it.reset_ns > 0);
+        if is_used {
+            self.periods.retain(|period| replies.iter().all(|it| period.is_end_in(*it, unix_ns)));
+        }
+        let usages = self.periods.iter().map(|it| self.usage_in(driver, *it));
+        let Some(right) = usages.reduce(|a, b| *a.start().min(b.start())..=*a.end().max(b.end()))
+        else {
+            let days_left: Vec<_> = replies.iter().map(|it| it.reset_ns.div_ceil(DAY_NS)).collect();
+            let key = &self.key;
+            driver
+                .violated(&format!("{key}: {days_left:?} days are left, in none of {possible:?}"));
+            self.periods = possible;
+            return;
+        };
+        let is_in_doubt = self.key.judge_usage(driver, &replies, &right);
+        driver.tally.billing.count(is_in_doubt || (is_used && possible.len() > 1));
+        if let Some(usage) = self.key.shown_usage(driver, &replies) {
+            self.go_on_from(driver, usage);
+        }
+        if let Some(period) = self.periods.first().filter(|_| unix_ns > MIDNIGHT_NS) {
+            driver.tally.periods_begun += u64::from(period.is_next);
+            driver.tally.periods_lengthened +=
+                u64::from(period.day != Some(period.start.day) && period.day.is_some());
+        }
+    }
+
+    /// Tells the oracle the `usage` that all nodes have shown, if its period is known.
+    fn go_on_from(&self, driver: &mut LifeDriver, usage: i64) {
+        let totals = if unix_ns(driver) < MIDNIGHT_NS {
+            [usage, 0, 0]
+        } else if self.periods.iter().all(|it| it.is_next) {
+            [0, 0, usage]
+        } else if self.periods.iter().all(|it| !it.is_next) {
+            [0, usage, 0]
+        } else {
+            return;
+        };
+        for (admitted, total) in Admitted::ALL.into_iter().zip(totals) {
+            driver.oracle.agreed(driver.simulation.now_ns, self.account(admitted), total);
+        }
+    }
+
+    fn usage_in(&self, driver: &LifeDriver, period: Period) -> RangeInclusive<i64> {
+        let [before, longer, after] = Admitted::ALL.map(|it| driver.oracle.right(self.account(it)));
+        if period.is_next {
+            // "Changing the day back [...] restores the former end", so the longer period is over.
+            return *after.start()..=after.end() + longer.end();
+        }
+        before.start() + longer.start() + after.start()..=before.end() + longer.end() + after.end()
+    }
+
+    fn day(&self, driver: &LifeDriver, node: usize) -> Option<u8> {
+        self.key.entry(driver, node).rows[self.key.index].map(|row| row.day)
+    }
+
+    fn account(&self, admitted: Admitted) -> usize {
+        self.key.account() + admitted as usize
+    }
+}
+
+impl Period {
+    /// The period of a new key with the billing `day`.
+    fn at(unix_ns: u64, day: Option<u8>) -> Self {
+        let in_january = Date { month: MIDNIGHT.month, day: day.unwrap_or(1) };
+        let has_come = in_january.unix_ns() <= unix_ns;
+        let start = if has_come { in_january } else { Date { month: 0, ..in_january } };
+        Self { start, day, is_next: false }
+    }
+
+    /// What becomes of it under a table whose row has `day`.
+    fn with_row(self, day: Option<u8>, unix_ns: u64) -> Self {
+        match (self.day, day) {
+            (_, None) => self,
+            // "A billing day applies at once, without a longer period, if the key had no row before."
+            (None, Some(_)) => Self { is_next: self.is_next, ..Self::at(unix_ns, day) },
+            (Some(_), Some(_)) => Self { day, ..self },
+        }
+    }
+
+    /// "The period runs for its full month or year, and then on to the new billing day."
+    fn end(self) -> Date {
+        let day = self.day.unwrap_or(1);
+        Date { month: self.start.month + if day < self.start.day { 2 } else { 1 }, day }
+    }
+
+    /// Whether a `reply` from the time `unix_ns` names its end.
+    fn is_end_in(self, reply: Reply, unix_ns: u64) -> bool {
+        self.end().unix_ns().abs_diff(unix_ns.saturating_add(reply.reset_ns)) < SECOND
+    }
+}
+
+impl Date {
+    fn unix_ns(self) -> u64 {
+        (MONTHS[self.month] + u64::from(self.day) - 1) * DAY_NS
+    }
+}
+
+/// All wall clocks are right.
+fn unix_ns(driver: &LifeDriver) -> u64 {
+    driver.simulation.scenario.wall_ns(0, driver.simulation.now_ns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_day_lengthens_the_period_and_the_former_one_restores_its_end() {
+        assert_eq!(MIDNIGHT.unix_ns(), MIDNIGHT_NS);
+        let unix_ns = MIDNIGHT_NS - SECOND;
+        let period = Period::at(unix_ns, Some(15));
+        let ends = [20, 5, 15].map(|day| period.with_row(Some(day), unix_ns).end());
+        assert_eq!(ends, [Date { month: 1, day: 20 }, Date { month: 2, day: 5 }, MIDNIGHT]);
+    }
+}

@@ -1,0 +1,300 @@
+//! A caller who tries passwords under a limit with a lockout. This module sends the attempts and
+//! counts their usage, and `blocks.rs` judges the blocks.
+
+use limiter::{Costs, Op, Operation, Reason, ReservationId, Settlement};
+
+use super::blocks::BlockModel;
+use super::file::FEW_TRIES;
+use super::key::FeatureKey;
+use crate::clock::{MS, SECOND};
+use crate::lives::client::{LifeClient, Reply};
+use crate::lives::drive::LifeDriver;
+use crate::lives::oracle::AnswerId;
+
+pub(super) const FAILED_STATUS: u16 = 401;
+/// The time to live of a reservation that nobody will settle. The others outlast the life.
+const ABANDONED_NS: u64 = SECOND;
+const SETTLED_TTL_NS: u64 = 3_600 * SECOND;
+/// The first key of each limit knows its password, and makes at most this many typos. The second
+/// one often fails, and the others always do.
+const TYPOS_MAX: i64 = FEW_TRIES.units - 1;
+/// `semantics.md`: the debt from debits is at most "one burst, or one window's limit". A reload to a
+/// smaller quota cuts any debt to that too.
+const COUNTED_UNITS_MAX: i64 = 2 * FEW_TRIES.units;
+
+/// How a limit learns of failures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LoginKind {
+    /// Every attempt is a check that spends a unit.
+    Checks,
+    /// An attempt reserves a unit, which a success releases.
+    Reservations,
+    /// A gateway reports the response, and the limit counts the failed ones.
+    Responses,
+    /// The limit counts the refusals of another.
+    Refusals,
+}
+
+pub(super) struct LoginCaller {
+    pub(super) key: FeatureKey,
+    kind: LoginKind,
+    blocks: BlockModel,
+    typos: i64,
+    /// The admitted attempts that the application has yet to answer.
+    calls: Vec<Call>,
+    settlements: Vec<SentSettlement>,
+    /// When an operator has last returned units.
+    returned_ns: u64,
+    /// The caller sends nothing before this time.
+    resumes_ns: u64,
+}
+
+struct Call {
+    began_ns: u64,
+    ends_ns: u64,
+    succeeds: bool,
+    end: CallEnd,
+}
+
+/// A commit or release that may not have reached all nodes.
+struct SentSettlement {
+    answer: AnswerId,
+    is_release: bool,
+    reserved_ns: u64,
+}
+
+enum CallEnd {
+    Settle(ReservationId),
+    Expire,
+    Report { token: Vec<u8> },
+}
+
+impl LoginCaller {
+    pub(super) fn new(key: FeatureKey, kind: LoginKind, client: &mut LifeClient<'_>) -> Self {
+        if kind == LoginKind::Refusals {
+            // This spends the one unit of the limit whose refusals count.
+            client.decide(&key.check(1).with_op(Op::Debit));
+        }
+        Self {
+            key,
+            kind,
+            blocks: BlockModel::default(),
+            typos: 0,
+            calls: Vec::new(),
+            settlements: Vec::new(),
+            returned_ns: 0,
+            resumes_ns: 0,
+        }
+    }
+
+    /// An operator resets most keys that the last judgement has found blocked.
+    pub(super) fn begin_round(&mut self, driver: &mut LifeDriver) {
+        if self.blocks.was_blocked && driver.rng.chance(700_000) {
+            self.reset(&mut driver.any_client().expect("every node of a whole cluster serves"));
+        }
+    }
+
+    /// Sends an attempt, a burst of them, or an operator's command.
+    pub(super) fn act(&mut self, driver: &mut LifeDriver) {
+        if driver.simulation.now_ns < self.resumes_ns {
+            return;
+        }
+        let choice = driver.rng.below(60);
+        let attempts = if choice < 45 { 1 } else { driver.rng.between(2, 8) };
+        for _ in 0..attempts {
+            let Some(mut client) = driver.any_client() else { continue };
+            match choice {
+                0 => self.reset(&mut client),
+                1 => self.grant(&mut client, 2),
+                _ => self.attempt(&mut client),
+            }
+        }
+    }
+
+    fn attempt(&mut self, client: &mut LifeClient<'_>) {
+        let succeeds = self.draw_success(client.driver);
+        let began_ns = client.now_ns();
+        let ends_ns = began_ns + client.driver.rng.one_of(&[0, 40, 400, 1_600]) * MS;
+        let call = |ends_ns, end| Call { began_ns, ends_ns, succeeds, end };
+        // These limits would count an attempt that succeeds, too.
+        let is_peek = succeeds && matches!(self.kind, LoginKind::Checks | LoginKind::Refusals);
+        let reply = match self.kind {
+            _ if is_peek => client.decide(&self.key.peek(1)),
+            LoginKind::Checks | LoginKind::Refusals => client.decide(&self.key.check(1)),
+            LoginKind::Reservations if !succeeds && client.driver.rng.chance(200_000) => {
+                let (reply, id) = client.reserve(self.key.check(1), ABANDONED_NS);
+                self.calls.extend(id.map(|_| call(began_ns + ABANDONED_NS, CallEnd::Expire)));
+                reply
+            }
+            LoginKind::Reservations => {
+                let (reply, id) = client.reserve(self.key.check(1), SETTLED_TTL_NS);
+                self.calls.extend(id.map(|id| call(ends_ns, CallEnd::Settle(id))));
+                reply
+            }
+            LoginKind::Responses => {
+                let (reply, token) = client.forward(&self.key.check(1));
+                self.calls
+                    .extend(reply.is_allowed().then(|| call(ends_ns, CallEnd::Report { token })));
+                reply
+            }
+        };
+        if !is_peek {
+            self.key.handle_reply(began_ns, reply, 1);
+            self.count_attempt(client, reply);
+        }
+        if !is_peek && reply.reason == Reason::Limit {
+            let returning = self.returning_at(client);
+            self.blocks.handle_denial(&self.key, client, returning);
+            // A caller who goes on would start any block that this denial has failed to start.
+            self.resumes_ns = began_ns + client.driver.rng.one_of(&[0, 1, 4]) * SECOND;
+        }
+        self.blocks.judge_reply(&self.key, client, reply);
+    }
+
+    fn draw_success(&mut self, driver: &mut LifeDriver) -> bool {
+        if self.key.index > 0 {
+            return self.key.index == 1 && driver.rng.chance(400_000);
+        }
+        let is_typo = self.typos < TYPOS_MAX && driver.rng.chance(300_000);
+        self.typos += i64::from(is_typo);
+        !is_typo
+    }
+
+    /// Counts what an attempt has spent at once.
+    fn count_attempt(&self, client: &mut LifeClient<'_>, reply: Reply) {
+        match self.kind {
+            LoginKind::Checks | LoginKind::Reservations if reply.is_allowed() => {
+                self.spend(client);
+            }
+            LoginKind::Refusals if reply.is_allowed() && reply.overall == Reason::Limit => {
+                let answer = self.spend(client);
+                client.driver.tally.counted += 1;
+                // `policies.md`: denials do not count "while a missing member has reduced the limit".
+                if !client.driver.is_whole {
+                    client.driver.oracle.doubt(answer);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn spend(&self, client: &mut LifeClient<'_>) -> AnswerId {
+        let answer = self.key.count(client, 1);
+        let oracle = &mut client.driver.oracle;
+        let most = |node| oracle.most_at(node, self.key.account());
+        if (0..client.driver.hosts.len()).any(|node| most(node) > COUNTED_UNITS_MAX) {
+            oracle.doubt(answer);
+        }
+        answer
+    }
+
+    /// The reserved units that the client's node may still count, although they will come back.
+    fn returning_at(&self, client: &LifeClient<'_>) -> i64 {
+        let open =
+            self.calls.iter().filter(|it| it.succeeds && matches!(it.end, CallEnd::Settle(_)));
+        let oracle = &client.driver.oracle;
+        let releases = self.settlements.iter().filter(|it| it.is_release);
+        let on_their_way = releases.filter(|it| oracle.is_sure(it.answer));
+        i64::try_from(open.count() + on_their_way.count()).expect("there are few")
+    }
+
+    fn grant(&mut self, client: &mut LifeClient<'_>, units: u64) {
+        let limit = self.key.limit_name();
+        let request = self.key.check(1);
+        let account = self.key.account();
+        let least = client.driver.oracle.least_at(client.node, account);
+        let units = client.operate(&Operation::Grant { request, limit: Some(&limit), units });
+        self.returned_ns = client.now_ns();
+        self.blocks.handle_return(client.now_ns());
+        if units > 0 {
+            let answer = self.key.count(client, -units);
+            // `accuracy.md`: the node rounds a partly refilled unit up.
+            if units == 1 && least <= 0 {
+                client.driver.oracle.doubt(answer);
+            }
+        }
+    }
+
+    /// The answer to a reset adds the units and the steps up, so a grant takes the units first.
+    fn reset(&mut self, client: &mut LifeClient<'_>) {
+        self.grant(client, 1_000);
+        let limit = self.key.limit_name();
+        client.operate(&Operation::Reset { request: self.key.check(1), limit: Some(&limit) });
+        self.blocks.handle_reset(&self.key, client);
+    }
+
+    /// Ends the calls that are due, and follows what faults do to the usage and the blocks.
+    pub(super) fn follow(&mut self, driver: &mut LifeDriver) {
+        self.key.follow_set_aside(driver, self.key.account());
+        for call in std::mem::take(&mut self.calls) {
+            let is_due = call.ends_ns <= driver.simulation.now_ns;
+            match is_due.then(|| driver.any_client()).flatten() {
+                Some(mut client) => self.end_call(&mut client, &call),
+                None => self.calls.push(call),
+            }
+        }
+        self.settlements.retain(|sent| {
+            // `replication.md`: a crash between a record and its usage "can lose a refund".
+            if driver.lost_ns >= sent.reserved_ns {
+                driver.oracle.doubt(sent.answer);
+                self.blocks.may_stay_pending = true;
+                return false;
+            }
+            !driver.oracle.is_everywhere(sent.answer)
+        });
+        let is_reserved = self.kind == LoginKind::Reservations && !self.calls.is_empty();
+        self.blocks.follow(&self.key, driver, is_reserved);
+    }
+
+    fn end_call(&mut self, client: &mut LifeClient<'_>, call: &Call) {
+        match &call.end {
+            CallEnd::Expire => {}
+            CallEnd::Report { token } if call.succeeds => client.report(token, 200),
+            CallEnd::Report { token } => {
+                client.report(token, FAILED_STATUS);
+                client.driver.tally.counted += 1;
+                self.spend(client);
+            }
+            CallEnd::Settle(id) => self.settle(client, *id, call),
+        }
+    }
+
+    fn settle(&mut self, client: &mut LifeClient<'_>, id: ReservationId, call: &Call) {
+        let how =
+            if call.succeeds { Settlement::Release } else { Settlement::Commit(Costs::new()) };
+        let outcome = client.settle(id, &how);
+        let now_ns = client.now_ns();
+        let driver = &mut *client.driver;
+        driver.tally.settlements += 1;
+        driver.narrate(client.node, || format!("{}: {how:?} is {outcome:?}", self.key));
+        // Only a crash loses a reservation.
+        if !outcome.is_accepted() && driver.lost_ns < call.began_ns {
+            driver.violated(&format!("{}: a settlement is {outcome:?}", self.key));
+        }
+        // The keeper applies it, whichever node that is.
+        let answer = driver.oracle.announced(now_ns, self.key.account(), -i64::from(call.succeeds));
+        // `reservations.md`: "the key gets back only units that still count against it".
+        if self.returned_ns >= call.began_ns {
+            driver.oracle.doubt(answer);
+        }
+        let reserved_ns = call.began_ns;
+        self.settlements.push(SentSettlement { answer, is_release: call.succeeds, reserved_ns });
+        if call.succeeds {
+            self.blocks.handle_return(now_ns);
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.calls.is_empty()
+    }
+
+    pub(super) fn judge(&mut self, driver: &mut LifeDriver) {
+        let replies = self.key.peek_everywhere(driver);
+        // A block hides the usage.
+        if self.blocks.judge(&self.key, driver, &replies) {
+            return;
+        }
+        let is_in_doubt = self.key.judge_account(driver, &replies);
+        driver.tally.logins.count(is_in_doubt);
+    }
+}

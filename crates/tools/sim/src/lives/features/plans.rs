@@ -1,0 +1,122 @@
+//! A customer whose quota shrinks or gets a shorter period, and later returns.
+//!
+//! The model is that of "Remembered usage" in `docs/operate/customers.md`: once the customer has a
+//! large quota again, all usage counts, also that of the time in between.
+
+use limiter::Operation;
+
+use super::file::{BRIEF, KEYS, SMALL};
+use super::key::FeatureKey;
+use crate::lives::client::LifeClient;
+use crate::lives::drive::LifeDriver;
+use crate::scenario::SimAlgorithm;
+
+/// Only these first keys of a limit get units back.
+const RETURNING_KEYS: usize = KEYS / 2;
+
+pub(super) struct PlanCustomer {
+    pub(super) key: FeatureKey,
+    /// Whether some host has had the brief quota since the last judgement.
+    was_brief: bool,
+    /// Whether the small or brief quota has hidden usage since a large one was last judged.
+    was_shrunk: bool,
+    /// The starts of each host that the model has seen.
+    starts: Vec<u64>,
+}
+
+impl PlanCustomer {
+    pub(super) fn new(key: FeatureKey, driver: &LifeDriver) -> Self {
+        let starts = driver.hosts.iter().map(|host| host.starts).collect();
+        Self { key, was_brief: false, was_shrunk: false, starts }
+    }
+
+    /// Sends a random check, grant or reset.
+    pub(super) fn act(&mut self, client: &mut LifeClient<'_>) {
+        let LifeDriver { rng, oracle, .. } = &mut *client.driver;
+        let cost = rng.between(1, 5).cast_signed();
+        let may_return =
+            self.key.index < RETURNING_KEYS && oracle.has_returns(client.node, self.key.account());
+        let choice = rng.below(24);
+        if choice > 2 || !may_return {
+            return self.check(client, cost);
+        }
+        let request = self.key.check(cost);
+        let operation = match choice {
+            0 => Operation::Reset { request, limit: None },
+            _ => Operation::Grant { request, limit: None, units: 5 },
+        };
+        let units = client.operate(&operation);
+        if units > 0 {
+            self.key.count(client, -units);
+        }
+    }
+
+    fn check(&mut self, client: &mut LifeClient<'_>, cost: i64) {
+        let reply = client.decide(&self.key.check(cost));
+        self.key.handle_reply(client.now_ns(), reply, cost);
+        if reply.is_allowed() {
+            self.key.count(client, cost);
+        }
+        if self.shows_usage(client.driver, client.node) {
+            let least = client.driver.oracle.least_at(client.node, self.key.account());
+            self.key.judge_reply(client, reply, least);
+        }
+    }
+
+    /// Puts in doubt what the manual does not promise while hosts have the brief quota.
+    pub(super) fn follow(&mut self, driver: &mut LifeDriver) {
+        let account = self.key.account();
+        self.key.follow_set_aside(driver, account);
+        let mut nodes = 0..driver.hosts.len();
+        for node in nodes.clone() {
+            let starts = driver.hosts[node].starts;
+            let has_started = std::mem::replace(&mut self.starts[node], starts) < starts;
+            // "If a sliding log gets a shorter period at a start [...], the node does not remember
+            // the log's usage."
+            if has_started
+                && self.key.entry(driver, node).algorithm == SimAlgorithm::SlidingLog
+                && self.key.size(driver, node) == BRIEF
+            {
+                driver.oracle.lost_in(account, node, 0);
+            }
+        }
+        let has_size = |size| nodes.clone().any(|node| self.key.size(driver, node) == size);
+        let is_brief = has_size(BRIEF);
+        self.was_shrunk |= is_brief || has_size(SMALL);
+        self.was_brief |= is_brief;
+        // "The node remembers usage for as long as the former quota would have counted it." A node
+        // without such usage remembers nothing, so what it counts next expires with the brief quota.
+        if is_brief && nodes.any(|node| driver.oracle.least_at(node, account) <= 0) {
+            driver.oracle.doubt_unspread(account, |units| units > 0);
+        }
+        // "If a key is reset and also moves to a quota with a shorter period while a member is away,
+        // that member can undo the reset when it returns."
+        if self.was_brief && !driver.is_whole {
+            driver.oracle.doubt_unspread(account, |units| units < 0);
+        }
+    }
+
+    pub(super) fn judge(&mut self, driver: &mut LifeDriver) {
+        let replies = self.key.peek_everywhere(driver);
+        self.was_brief = false;
+        if !self.shows_usage(driver, 0) {
+            return;
+        }
+        let right = driver.oracle.right(self.key.account());
+        let is_in_doubt = self.key.judge_account(driver, &replies);
+        driver.tally.plans.count(is_in_doubt);
+        if self.key.size(driver, 0) != SMALL && std::mem::take(&mut self.was_shrunk) {
+            driver.tally.recalls += u64::from(*right.start() > BRIEF.units);
+        }
+    }
+
+    /// Whether the quota at `node` must count all usage. The brief one forgets it. Under the small
+    /// one, "debt beyond one burst does not count" (`running.md`), so a return may free other units.
+    fn shows_usage(&self, driver: &LifeDriver, node: usize) -> bool {
+        match self.key.size(driver, node) {
+            BRIEF => false,
+            SMALL => self.key.index >= RETURNING_KEYS,
+            _ => true,
+        }
+    }
+}
