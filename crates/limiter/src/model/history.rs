@@ -176,10 +176,11 @@ impl PartSet {
 /// Which buckets a chunk lists, besides those whose usage the receiver lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkScope {
-    /// No others.
-    Lacking,
-    /// Those in which a difference between two nodes would last.
-    Lasting,
+    /// No others. The receiver has missed batches, and catches up.
+    CatchUp,
+    /// Those in which a difference between two nodes would last. The receiver compares its own
+    /// with them, although it has missed no batch.
+    AntiEntropy,
     /// All. A bucket that is not listed is full.
     All,
 }

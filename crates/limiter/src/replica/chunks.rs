@@ -28,7 +28,7 @@ impl Replica<'_> {
         self.read_selected(now_ns, step, theirs, (scope, &|_| true)).0
     }
 
-    /// Like [`Self::read_chunk`]. [`ChunkScope::Lasting`] adds only the buckets that are `wanted`.
+    /// Like [`Self::read_chunk`]. [`ChunkScope::AntiEntropy`] adds only the buckets that are `wanted`.
     /// It also returns the work, in entries.
     pub fn read_selected(
         &self,
@@ -71,7 +71,7 @@ impl Replica<'_> {
         let listed = rows.iter().filter(|row| chunk.scope == ChunkScope::All || is_unseen(row));
         let mut ids: Vec<_> = listed.map(|row| row.bucket).collect();
         let mut skipped = self.history.with_rows(|history| history.rows_len(parts));
-        if chunk.scope != ChunkScope::Lacking {
+        if chunk.scope != ChunkScope::CatchUp {
             let mut all = self.buckets_in(now_ns, parts);
             let is_compared = |id| wanted(id) && !self.reactions.repairs.has_new_ticks(now_ns, id);
             ids.extend(all.extract_if(.., |id| chunk.scope == ChunkScope::All || is_compared(*id)));

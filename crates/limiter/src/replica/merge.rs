@@ -49,7 +49,8 @@ impl Replica<'_> {
             {
                 // In a comparison, the late rows are so new that both sums are exact. The larger
                 // wins.
-                let is_comparison = chunk.scope == ChunkScope::Lasting && base == MergeBase::Either;
+                let is_comparison =
+                    chunk.scope == ChunkScope::AntiEntropy && base == MergeBase::Either;
                 // A state with a gap must not replace usage that the other one has.
                 let has_gap = match base {
                     MergeBase::Theirs => self.is_gap_in(now_ns, &chunk.vector),
@@ -83,7 +84,7 @@ impl Replica<'_> {
             }
             parts.start = end;
         }
-        if chunk.scope == ChunkScope::Lasting {
+        if chunk.scope == ChunkScope::AntiEntropy {
             crate::billing::handle_comparison(self.reactions, &self.plan, now_ns, &chunk.states);
         }
     }
@@ -217,7 +218,7 @@ impl Replica<'_> {
         // that its vector names.
         let is_stored = remembers || bucket.parameters.is_in(SaveScope::Lasting);
         let may_lack = !is_stored && !own.entries.is_empty();
-        let is_doubtful = run.chunk.scope == ChunkScope::Lasting
+        let is_doubtful = run.chunk.scope == ChunkScope::AntiEntropy
             && self.reactions.repairs.has_new_ticks(now_ns, bucket.id);
         let base = if is_doubtful {
             MergeBase::Own
@@ -274,7 +275,8 @@ impl PartMerge<'_> {
     /// lacked the limit then. A comparison puts that usage into the buckets. The tail needs it too,
     /// or the segment's next sum would add it again.
     fn missed_rows(&self, own_rows: &[TailRow]) -> impl Iterator<Item = TailRow> {
-        let is_comparison = self.chunk.scope == ChunkScope::Lasting && self.base == MergeBase::Fork;
+        let is_comparison =
+            self.chunk.scope == ChunkScope::AntiEntropy && self.base == MergeBase::Fork;
         let rows = if is_comparison { &self.chunk.rows[..] } else { &[] };
         let is_seen_sum = move |row: &&TailRow| {
             let seen = self.own.of(row.origin).seen;

@@ -271,7 +271,7 @@ impl ScriptedPeers {
                 peer.reports_due_ns.push_back(now_ns + REPORT_GAP_NS * index as u64);
             }
             // The member compares its buckets with each peer's after the start.
-            MergeStep::Request(ChunkScope::Lasting) | MergeStep::Fetch(_) => {
+            MergeStep::Request(ChunkScope::AntiEntropy) | MergeStep::Fetch(_) => {
                 let members = self.names();
                 let size = u8::try_from(members.len()).expect("a cluster has at most 64 members");
                 write_merge(out, now_ns, &MergeStep::End { size, members });

@@ -149,7 +149,7 @@ impl ClusterNode {
                     }
                     cx.outbox.event(ClusterEvent::JoinedWithGap);
                 }
-                if finished.scope != ChunkScope::Lasting {
+                if finished.scope != ChunkScope::AntiEntropy {
                     self.finish_merge(peer, is_snapshot, size.into(), &names);
                 }
             }

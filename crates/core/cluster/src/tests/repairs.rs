@@ -55,7 +55,7 @@ fn given_in(net: &mut Network, ns: u64) -> u64 {
 fn a_comparison_and_listed_buckets_take_turns_at_one_pace() {
     let mut net = filled(&["a", "b"]);
     list_all(&mut net);
-    request(&mut net, ChunkScope::Lasting);
+    request(&mut net, ChunkScope::AntiEntropy);
     let steps: Vec<_> =
         (0..4_000).map(|ms| (ms, given_in(&mut net, MS))).filter(|(_, given)| *given > 0).collect();
     assert!(steps.windows(2).all(|it| it[1].0 - it[0].0 >= 50 && it[0].1 <= STEP), "{steps:?}");
@@ -92,7 +92,7 @@ fn a_peer_that_confirms_no_chunk_gets_no_further_step_of_any_cause() {
     net.lost.push(("a", MERGE_FRAME));
     // The states that precede a chunk must go with it.
     net.lost.push(("a", 0x03));
-    request(&mut net, ChunkScope::Lasting);
+    request(&mut net, ChunkScope::AntiEntropy);
     assert_eq!(given_in(&mut net, 2 * SECOND), 0);
     assert_eq!(net.members("a"), (2, 2));
 }

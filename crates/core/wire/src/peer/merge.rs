@@ -30,7 +30,7 @@ const LINKS: u8 = 6;
 const REMEMBERED: u8 = 7;
 const FETCH: u8 = 8;
 
-const SCOPES: [ChunkScope; 3] = [ChunkScope::Lacking, ChunkScope::Lasting, ChunkScope::All];
+const SCOPES: [ChunkScope; 3] = [ChunkScope::CatchUp, ChunkScope::AntiEntropy, ChunkScope::All];
 
 /// Origins with their versions, at most [`ORIGINS_MAX`].
 pub type OriginVersions = Vec<(u64, OriginVersion)>;

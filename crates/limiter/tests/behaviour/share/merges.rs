@@ -52,7 +52,7 @@ fn a_chunk_ends_after_much_searching_even_if_it_lists_nothing() {
     node.replica().record(START, &place, &deltas);
     let theirs = node.replica().vector();
     // The first passes the rows that the peer has. The second also opens buckets that will soon be full.
-    for (scope, max) in [(ChunkScope::Lacking, 50), (ChunkScope::Lasting, 500)] {
+    for (scope, max) in [(ChunkScope::CatchUp, 50), (ChunkScope::AntiEntropy, 500)] {
         let (chunk, work) =
             node.replica().read_selected(START, (0..PARTS, max), &theirs, (scope, &|_| true));
         assert_eq!(chunk.entries(), 0, "{scope:?}");
@@ -77,10 +77,10 @@ fn crash_with_earmark(group: &Group, informed: &[usize]) {
 fn a_batch_and_a_merge_with_the_same_usage_count_once_in_either_order() {
     let group = three();
     let (place, deltas) = publish(&group, 0, 10);
-    merge(&group, 0, 1, ChunkScope::Lacking);
+    merge(&group, 0, 1, ChunkScope::CatchUp);
     assert_eq!(group.nodes[1].replica().record(START, &place, &deltas), PartSet::EMPTY);
 
-    let chunk = read(&group, 0, 2, ChunkScope::Lacking);
+    let chunk = read(&group, 0, 2, ChunkScope::CatchUp);
     assert_eq!(chunk.rows.len(), 1);
     let replica = group.nodes[2].replica();
     assert_eq!(replica.record(START, &place, &deltas), PartSet::ALL);
@@ -93,10 +93,10 @@ fn a_batch_and_a_merge_with_the_same_usage_count_once_in_either_order() {
 fn an_older_state_that_arrives_during_a_merge_lets_no_batch_count_again() {
     let group = three();
     publish(&group, 0, 10);
-    let older = read(&group, 0, 1, ChunkScope::Lacking);
+    let older = read(&group, 0, 1, ChunkScope::CatchUp);
     let (place, deltas) = publish(&group, 0, 5);
     let part = part_of(deltas[0].bucket.hash);
-    let newer = MergeChunk { parts: part..part + 1, ..read(&group, 0, 1, ChunkScope::Lacking) };
+    let newer = MergeChunk { parts: part..part + 1, ..read(&group, 0, 1, ChunkScope::CatchUp) };
     let replica = group.nodes[1].replica();
     for chunk in [newer, older] {
         replica.merge(START, chunk, |_| true, Some);
@@ -111,8 +111,8 @@ fn usage_that_came_in_a_snapshot_is_passed_on_in_a_snapshot() {
     let group = three();
     publish(&group, 0, 10);
     group.nodes[0].replica().drop_tail(|_, version| segment_end(version.seen));
-    merge(&group, 0, 1, ChunkScope::Lacking);
-    merge(&group, 1, 2, ChunkScope::Lacking);
+    merge(&group, 0, 1, ChunkScope::CatchUp);
+    merge(&group, 1, 2, ChunkScope::CatchUp);
     assert_eq!(group.left(START, "alice"), [90; 3]);
 }
 
@@ -123,7 +123,7 @@ fn the_earmark_of_a_crashed_peer_counts_once() {
     crash_with_earmark(&group, &[0, 1]);
     group.nodes[0].replica().spend_stranded(START, Members::only(2));
     assert_eq!(group.left(START, "alice")[..2], [40, 100]);
-    merge(&group, 0, 1, ChunkScope::Lasting);
+    merge(&group, 0, 1, ChunkScope::AntiEntropy);
     assert_eq!(group.left(START, "alice")[..2], [40, 40]);
     group.nodes[1].replica().spend_stranded(START, Members::only(2));
     assert_eq!(group.left(START, "alice")[..2], [40, 40]);
@@ -137,6 +137,6 @@ fn a_comparison_adds_the_earmark_of_a_crashed_peer_to_the_newest_usage() {
     group.nodes[0].replica().spend_stranded(START, Members::only(2));
     publish(&group, 1, 5);
     assert_eq!(group.left(START, "alice")[..2], [40, 95]);
-    merge(&group, 0, 1, ChunkScope::Lasting);
+    merge(&group, 0, 1, ChunkScope::AntiEntropy);
     assert_eq!(group.left(START, "alice")[1], 35);
 }

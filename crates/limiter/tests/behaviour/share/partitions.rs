@@ -39,7 +39,7 @@ fn sync_within(group: &Group, now_ns: u64, groups: &[Members]) {
 /// Merges the state of `from` into `to`.
 fn merge(group: &Group, now_ns: u64, from: u8, to: u8) {
     let [from, to] = [from, to].map(|at| group.nodes[usize::from(at)].replica());
-    let chunk = from.read_chunk(now_ns, (0..PARTS, usize::MAX), &to.vector(), ChunkScope::Lacking);
+    let chunk = from.read_chunk(now_ns, (0..PARTS, usize::MAX), &to.vector(), ChunkScope::CatchUp);
     to.merge(now_ns, chunk, |_| true, Some);
 }
 

@@ -281,7 +281,7 @@ fn a_batch_that_only_the_peer_has_expired_is_no_refund_in_a_merge() {
     for _ in 0..PARTS {
         peer.tidy_history(now_ns);
     }
-    let chunk = peer.read_chunk(now_ns, (0..PARTS, usize::MAX), &own.vector(), ChunkScope::Lacking);
+    let chunk = peer.read_chunk(now_ns, (0..PARTS, usize::MAX), &own.vector(), ChunkScope::CatchUp);
     assert_eq!(chunk.rows.iter().map(|row| row.units).collect::<Vec<_>>(), [2]);
     own.merge(now_ns, chunk, |_| true, Some);
     // The sums cannot show the peer's last unit.

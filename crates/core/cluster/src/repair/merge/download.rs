@@ -66,7 +66,7 @@ impl MergeDownload {
 
     /// Returns the scope and the start of the open request, unless that is a comparison.
     pub(super) fn urgent(&self) -> Option<(ChunkScope, u64)> {
-        let request = self.request.as_ref().filter(|it| it.scope != ChunkScope::Lasting)?;
+        let request = self.request.as_ref().filter(|it| it.scope != ChunkScope::AntiEntropy)?;
         Some((request.scope, request.since_ns))
     }
 
@@ -84,7 +84,7 @@ impl MergeDownload {
 
     /// Asks for a comparison of `rules`. An earlier release can only compare all.
     pub(super) fn fetch(&mut self, cx: &mut NodeContext, link: &PeerLink, rules: Vec<u16>) {
-        let scope = ChunkScope::Lasting;
+        let scope = ChunkScope::AntiEntropy;
         let step =
             if link.greeting.fetches { MergeStep::Fetch(rules) } else { MergeStep::Request(scope) };
         send_step(cx, link.id, &step);
@@ -124,7 +124,7 @@ impl MergeDownload {
         let mut replica = cx.limiter.replica();
         if let Some(request) = self.request.as_mut().filter(|_| is_requested) {
             request.has_gap |= replica.is_gap_in(cx.now_ns, &chunk.vector);
-            if request.scope != ChunkScope::Lasting && chunk.scope == ChunkScope::All {
+            if request.scope != ChunkScope::AntiEntropy && chunk.scope == ChunkScope::All {
                 replica.inherit_gap(cx.now_ns, &chunk.vector);
             }
             request.gap_changes.take_if(|_| !rule_map.unknown_there.is_empty());
@@ -132,7 +132,8 @@ impl MergeDownload {
                 replica = replica.loading_whole();
             }
         }
-        let is_urgent = |it: &&mut MergeRequest| is_requested && it.scope != ChunkScope::Lasting;
+        let is_urgent =
+            |it: &&mut MergeRequest| is_requested && it.scope != ChunkScope::AntiEntropy;
         let (mut request, shared) = (self.request.as_mut().filter(is_urgent), rule_map.shared());
         if let Some(request) = &mut request {
             request.buckets += count_buckets(&chunk.states);
@@ -140,7 +141,7 @@ impl MergeDownload {
         let has_new_ticks =
             |it: &SnapshotEntry| cx.limiter.repairs().has_new_ticks(cx.now_ns, it.bucket);
         let mut has_skipped =
-            chunk.scope == ChunkScope::Lasting && chunk.states.iter().any(has_new_ticks);
+            chunk.scope == ChunkScope::AntiEntropy && chunk.states.iter().any(has_new_ticks);
         let choose = |base: MergeBase| match &mut request {
             Some(request) => {
                 let base = request.base.unwrap_or(base);
@@ -170,14 +171,14 @@ impl MergeDownload {
     ) -> Option<MergeRequest> {
         let request = self.request.take()?;
         let MergeRequest { scope, buckets, has_forked, has_gap, gap_changes, .. } = request;
-        if scope != ChunkScope::Lacking
+        if scope != ChunkScope::CatchUp
             && !has_gap
             && members.link(peer).greeting.reports_gaps()
             && gap_changes == Some(cx.limiter.replica().gap_changes(cx.now_ns))
         {
             cx.limiter.replica().close_gap();
         }
-        cx.counts.merges += u64::from(scope != ChunkScope::Lasting);
+        cx.counts.merges += u64::from(scope != ChunkScope::AntiEntropy);
         if has_forked {
             cx.counts.forks += 1;
             cx.outbox.event(ClusterEvent::Forked { peer: members.name(peer) });

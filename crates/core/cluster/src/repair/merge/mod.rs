@@ -112,7 +112,7 @@ impl Merges {
     ) -> Option<MergeRequest> {
         let link = &mut self.links[peer];
         let finished = link.download.finish(cx, members, peer)?;
-        if finished.scope != ChunkScope::Lasting {
+        if finished.scope != ChunkScope::AntiEntropy {
             link.has_merged = true;
             self.expects_small = finished.buckets < LARGE_BUCKETS_MIN;
         }
@@ -160,7 +160,7 @@ impl Merges {
             needs_tail = best_source(cx, members, vectors, &own, &needs_tail).into_iter().collect();
         }
         for peer in &needs_tail {
-            self.request(cx, members, vectors, *peer, ChunkScope::Lacking, None);
+            self.request(cx, members, vectors, *peer, ChunkScope::CatchUp, None);
         }
         let Some(&peer) =
             needs_snapshot.iter().min_by_key(|peer| base(vectors, **peer) == MergeBase::Fork)
@@ -180,7 +180,7 @@ impl Merges {
             base(vectors, peer) == MergeBase::Fork && is_early && !members.reachable().is_empty();
         match bridge {
             _ if !needs_tail.is_empty() => {}
-            Some(bridge) => self.request(cx, members, vectors, bridge, ChunkScope::Lacking, None),
+            Some(bridge) => self.request(cx, members, vectors, bridge, ChunkScope::CatchUp, None),
             None if may_bridge => {}
             None => {
                 cx.counts.joins += 1;
@@ -266,7 +266,7 @@ impl Merges {
             self.to_compare.iter().next().filter(|_| is_idle && members.reaches_all())
         {
             self.to_compare = self.to_compare.without(peer);
-            self.request(cx, members, vectors, peer, ChunkScope::Lasting, None);
+            self.request(cx, members, vectors, peer, ChunkScope::AntiEntropy, None);
         }
     }
 
@@ -281,11 +281,11 @@ impl Merges {
         base: Option<MergeBase>,
     ) {
         let download = &mut self.links[peer].download;
-        if download.scope() == Some(ChunkScope::Lasting) {
+        if download.scope() == Some(ChunkScope::AntiEntropy) {
             self.to_compare = self.to_compare.with(peer);
         }
         self.fetches.finish(peer, false);
-        if scope != ChunkScope::Lasting {
+        if scope != ChunkScope::AntiEntropy {
             (self.wanted, self.progress_ns) = (self.wanted.without(peer), cx.now_ns);
         }
         vectors.report_vector(cx, members);

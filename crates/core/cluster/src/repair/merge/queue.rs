@@ -93,7 +93,7 @@ impl RepairQueues {
 
     /// Like [`Self::handle_request`], for a comparison of only `rules`.
     pub(crate) fn handle_fetch(&mut self, cx: &mut NodeContext, peer: u8, rules: BTreeSet<u16>) {
-        self.handle_request(cx, peer, ChunkScope::Lasting);
+        self.handle_request(cx, peer, ChunkScope::AntiEntropy);
         self.queues[peer].fetched = Some(rules);
     }
 
@@ -153,7 +153,8 @@ impl RepairQueues {
         let mut total_work = 0;
         while let Some((_, peer)) = self.next(members).filter(|(due_ns, _)| *due_ns <= cx.now_ns) {
             let queue = &mut self.queues[peer];
-            queue.is_urgent = queue.request.is_some_and(|(scope, _)| scope != ChunkScope::Lasting);
+            queue.is_urgent =
+                queue.request.is_some_and(|(scope, _)| scope != ChunkScope::AntiEntropy);
             let is_small = !queue.is_urgent && cx.limiter.replica().has_gap(cx.now_ns);
             let budget = if is_small { SMALL_STEP_ENTRIES } else { STEP_ENTRIES };
             let mut step = Step { members, vectors, peer, budget, work: 0, chunks: 0 };
@@ -245,7 +246,7 @@ impl Step<'_> {
         let theirs = &self.vectors.of(self.peer).vector;
         let mut send_part = |part: u16, is_listed: &dyn Fn(BucketId) -> bool| {
             let extent = (part..part + 1, usize::MAX);
-            let selection = (ChunkScope::Lasting, is_listed);
+            let selection = (ChunkScope::AntiEntropy, is_listed);
             let (chunk, _) =
                 cx.limiter.replica().read_selected(cx.now_ns, extent, theirs, selection);
             self.work += search_work + chunk.entries();

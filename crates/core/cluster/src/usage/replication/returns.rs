@@ -60,7 +60,7 @@ impl ReturnOrder {
             self.causes_left = causes_left;
             let step = (part..part + 1, usize::MAX);
             let chunk =
-                cx.limiter.replica().read_chunk(cx.now_ns, step, &self.seen, ChunkScope::Lacking);
+                cx.limiter.replica().read_chunk(cx.now_ns, step, &self.seen, ChunkScope::CatchUp);
             for peer in vectors.merging().iter() {
                 vectors.send_chunk(cx, members.link(peer), &chunk, false);
             }
