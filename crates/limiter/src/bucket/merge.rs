@@ -1,9 +1,26 @@
-//! Merges two states of one bucket.
+//! The arithmetic of a merge: it turns two states of one bucket into one usage.
+//! `replica/merge.rs` is the entry, and defines the terms.
 //!
-//! Each side has *late* rows, which the other has not seen. One side is the *base*: the result is
-//! its usage plus the late rows of the other. That is exact for windows and logs. A level cannot
-//! tell how much of a late row has refilled, so it takes the base that needs the smaller
-//! correction.
+//! Each side has a *total*, which is all its published usage, and *late* rows, which are the part
+//! of that total that the other side has not seen. [`UsageMath::merge`] takes the total of one side,
+//! the *base*, and adds the late rows of the other. It then raises that sum to the *floors*: usage
+//! that the result must have in any case.
+//!
+//! Take a bucket of 100 that hardly refills, with 20 used. During a partition, `a` spends 10 more,
+//! and `b` spends 5. Their totals are then 30 and 25.
+//!
+//! | situation | late on `a`, `b` | [`MergeBase`] | used afterwards |
+//! |---|---|---|---|
+//! | Both have kept their rows. | 10, 5 | `Either` | 30 + 5 = 35 |
+//! | Only `b` has kept them. | 0, 5 | `Own` on `a`, `Theirs` on `b` | 30 + 5 = 35 |
+//! | Both have dropped them. | 0, 0 | `Fork` | the larger of 30 and 25, so 5 are lost |
+//! | Both have kept them, but `b` has reset the key instead of spending. | 10, -20 | `Either` | 0 + 10 = 10 |
+//!
+//! The caller also passes `Fork` where a side may lack usage although it has missed no batch, as in a
+//! comparison. Both sums are then computed, and the larger one stays.
+//!
+//! The sum is exact for windows and logs, whose rows say when their usage ends. A level, which is a
+//! token or leaky bucket, cannot tell how much of a late row has refilled, so its sum is an estimate.
 
 use super::parameters::Parameters;
 use super::spent::Spent;
@@ -19,6 +36,13 @@ const EXPIRING_PART: u64 = 8;
 
 /// Ticks, each with the time of its usage. They are negative for units that were returned.
 pub(crate) type TimedTicks = Vec<(When, i128)>;
+
+/// What this node and the peer each bring to a merge.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sides<T> {
+    pub(crate) own: T,
+    pub(crate) theirs: T,
+}
 
 /// One node's state of a bucket.
 #[derive(Clone, Copy, Debug)]
@@ -49,62 +73,117 @@ pub(crate) struct UsageMath<'a> {
 /// A side with its usage added up.
 struct SummedSide<'a> {
     entries: &'a [SnapshotEntry],
+    /// All its published usage, including the late one.
     total: Spent,
+    /// Its late rows, added up by time. A level has one sum, in which returns offset usage, and
+    /// which is at most its total.
     late: TimedTicks,
     /// Whether it is a level that has refilled some of its late usage.
     has_refilled: bool,
 }
 
+impl SummedSide<'_> {
+    /// The ticks by which its late rows would move the other side's total, in either direction.
+    fn late_size(&self) -> i128 {
+        self.late.iter().map(|(_, ticks)| ticks.abs()).sum()
+    }
+}
+
 impl UsageMath<'_> {
-    /// Returns the merged usage, or `None` if that is this node's own.
+    /// Returns the merged usage, or `None` if this node's own stays as it is.
+    ///
+    /// 1. It chooses one side as the base, as far as `base` leaves a choice.
+    /// 2. It adds the late rows of the other side to the total of that one.
+    /// 3. It raises the sum to each floor that [exceeds](Self::exceeds) it.
     pub(crate) fn merge(
         self,
-        [own, theirs]: [MergeSide<'_>; 2],
+        sides: Sides<MergeSide<'_>>,
         base: MergeBase,
     ) -> Option<PublishedUsage> {
-        let [own, theirs] = [own, theirs].map(|side| self.sum(side));
-        let correction =
-            |side: &SummedSide<'_>| side.late.iter().map(|it| it.1.abs()).sum::<i128>();
-        let is_own = match base {
-            MergeBase::Either if self.began_anew(&own, &theirs) => false,
-            MergeBase::Either if self.began_anew(&theirs, &own) => true,
-            MergeBase::Either => correction(&theirs) <= correction(&own),
-            MergeBase::Own | MergeBase::Fork => true,
-            MergeBase::Theirs => false,
-        };
-        let (first, second) = if is_own { (&own, &theirs) } else { (&theirs, &own) };
-        let mut total = self.plus(first.total.clone(), &second.late);
-        let mut has_changed = !is_own || !theirs.late.is_empty();
+        let own = self.sum(sides.own);
+        let theirs = self.sum(sides.theirs);
+        let is_own_base = self.is_own_base(base, &own, &theirs);
+        let (base_side, other_side) = if is_own_base { (&own, &theirs) } else { (&theirs, &own) };
 
-        // A side has no way to return the units that it has not seen.
-        let unseen = [&own, &theirs].map(|side| self.parts(&self.unseen(side))).concat();
-        let mut floors = vec![self.plus(Spent::Nothing, &unseen)];
-        let is_billed = self.parameters.window().is_some_and(|it| it.row_day().is_some());
-        match base {
-            MergeBase::Fork => floors.push(self.plus(second.total.clone(), &first.late)),
-            // A side with the former billing day may have ended a period that the other continues.
-            MergeBase::Either if is_billed => {
-                floors.push(self.plus(second.total.clone(), &first.late));
-            }
-            // One side may have lost usage, such as to a full table. Only returns may lower the
-            // other.
-            MergeBase::Either => {
-                let returns: TimedTicks =
-                    first.late.iter().copied().filter(|it| it.1 < 0).collect();
-                floors.push(self.plus(second.total.clone(), &returns));
-            }
-            MergeBase::Own | MergeBase::Theirs => {}
-        }
-        for floor in floors {
+        let mut total = self.plus(base_side.total.clone(), &other_side.late);
+        let mut has_changed = !is_own_base || !theirs.late.is_empty();
+
+        let floors = [
+            Some(self.floor_of_late_usage(&own, &theirs)),
+            self.floor_of_other_side(base, base_side, other_side),
+        ];
+        for floor in floors.into_iter().flatten() {
             if self.exceeds(&floor, &total) {
-                (total, has_changed) = (total.larger(floor, self.parameters, self.now), true);
+                total = total.larger(floor, self.parameters, self.now);
+                has_changed = true;
             }
         }
-        let unreplicated = first.entries.iter().map(|it| (it.when, it.unreplicated.max(0).into()));
-        let apart = unreplicated.chain(second.late.iter().copied()).filter(|it| it.1 != 0);
-        has_changed.then(|| PublishedUsage { total, apart: apart.collect() })
+        if !has_changed {
+            return None;
+        }
+
+        // Members that are still missing may lack what the base had kept apart from them, and what
+        // the base itself has lacked until now.
+        let unreplicated =
+            base_side.entries.iter().map(|entry| (entry.when, entry.unreplicated.max(0).into()));
+        let apart = unreplicated.chain(other_side.late.iter().copied());
+        Some(PublishedUsage { total, apart: apart.filter(|(_, ticks)| *ticks != 0).collect() })
     }
 
+    /// Whether the sum starts from this node's total, and not from the peer's.
+    fn is_own_base(self, base: MergeBase, own: &SummedSide<'_>, theirs: &SummedSide<'_>) -> bool {
+        match base {
+            MergeBase::Own => true,
+            MergeBase::Theirs => false,
+            // A fork computes both sums. The peer's comes in as a floor.
+            MergeBase::Fork => true,
+            // A side that began anew lacks common usage, which no late row would bring back.
+            MergeBase::Either if self.began_anew(own, theirs) => false,
+            MergeBase::Either if self.began_anew(theirs, own) => true,
+            // Only the added rows are an estimate, so the base is the side that needs less added.
+            MergeBase::Either => theirs.late_size() <= own.late_size(),
+        }
+    }
+
+    /// The late usage of both sides together. A side cannot have returned units that it has not
+    /// seen, so its late returns must not cancel those.
+    fn floor_of_late_usage(self, own: &SummedSide<'_>, theirs: &SummedSide<'_>) -> Spent {
+        let mut late = self.parts(&self.unseen(own));
+        late.extend(self.parts(&self.unseen(theirs)));
+        self.plus(Spent::Nothing, &late)
+    }
+
+    /// The usage for which the side that is not the base vouches, if any.
+    fn floor_of_other_side(
+        self,
+        base: MergeBase,
+        base_side: &SummedSide<'_>,
+        other_side: &SummedSide<'_>,
+    ) -> Option<Spent> {
+        let other_total_plus = |late: &TimedTicks| Some(self.plus(other_side.total.clone(), late));
+        let has_billing_day =
+            self.parameters.window().is_some_and(|window| window.row_day().is_some());
+        match base {
+            // The other side cannot be brought up to date. It may have missed a return, so its total
+            // proves nothing.
+            MergeBase::Own | MergeBase::Theirs => None,
+            // Either sum may lack usage, so the larger one stays.
+            MergeBase::Fork => other_total_plus(&base_side.late),
+            // A base with the customer's former billing day may have ended a period that the other
+            // side continues. If that one has 100 used, and the base has spent 10 in its new period,
+            // then 110 count. `algorithm/window/billing.rs` says which period prevails.
+            MergeBase::Either if has_billing_day => other_total_plus(&base_side.late),
+            // The base may have lost usage, such as to a full table. Only its returns may take the
+            // result below the other side's total.
+            MergeBase::Either => {
+                let returns: TimedTicks =
+                    base_side.late.iter().copied().filter(|(_, ticks)| *ticks < 0).collect();
+                other_total_plus(&returns)
+            }
+        }
+    }
+
+    /// Adds up the entries of a side, and its late rows.
     fn sum<'e>(self, MergeSide { entries, late }: MergeSide<'e>) -> SummedSide<'e> {
         let usage = entries
             .iter()

@@ -52,7 +52,7 @@ pub(crate) use footprint::{
 pub(crate) use group::GroupView;
 pub(crate) use hot::HotState;
 pub(crate) use local::{BucketDenial, BucketReading, Committed, LocalBucket};
-pub(crate) use merge::{MergeSide, PublishedUsage};
+pub(crate) use merge::{MergeSide, PublishedUsage, Sides};
 pub(crate) use parameters::{Allowance, Parameters};
 pub(crate) use peers::ShardPeers;
 pub(crate) use record::{BucketRecord, BucketUsage};

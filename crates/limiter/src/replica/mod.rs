@@ -10,6 +10,7 @@ mod gap;
 mod handle;
 mod history;
 mod merge;
+mod merge_bucket;
 mod parameters;
 mod partition;
 mod regroup;

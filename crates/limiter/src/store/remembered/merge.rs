@@ -1,10 +1,14 @@
-//! Merges what two members remember of one bucket.
+//! Merges what two members [remember](super) of one bucket.
 //!
 //! The rule is that of `bucket/merge.rs`: one side's usage, plus the late rows of the other. If both
-//! sides can be the base, the larger result stays.
+//! sides can be the base, or neither can, the larger result stays.
+//!
+//! Say both members remember 900 units of a monthly quota, and the key now has a quota per minute.
+//! During a partition, `a` admits 10 units and `b` admits 5, so they remember 910 and 905. After the
+//! merge both remember 915, even if those units have long expired in the bucket itself.
 
 use super::usage::{RememberedUsage, TOLERANCE_NS};
-use crate::bucket::{MergeSide, Parameters, saturated};
+use crate::bucket::{MergeSide, Parameters, Sides, saturated};
 use crate::model::{BucketId, MergeBase};
 use crate::store::locked::LockedShard;
 
@@ -39,7 +43,7 @@ impl RememberedSide {
         Self { usage, units, late: late.min(units), has_late_return }
     }
 
-    /// Its usage with the late rows of `other`.
+    /// Its usage with the late rows of `other`, or `None` if it remembers nothing.
     fn plus(self, other: Self, raise: Option<&Parameters>, now_ns: u64) -> Option<RememberedUsage> {
         let mut usage = self.usage?;
         usage.add(other.late, raise, now_ns);
@@ -54,13 +58,53 @@ impl RememberedSide {
         raise: Option<&Parameters>,
         now_ns: u64,
     ) -> Option<RememberedUsage> {
-        self.plus(other, raise, now_ns).or_else(|| {
-            let mut usage = other.plus(self, raise, now_ns)?;
-            let confirmed = i128::from(self.units) + i128::from(other.late);
-            let excess = i128::from(usage.returnable(now_ns)) - confirmed;
-            usage.add(saturated(-excess.max(0)), raise, now_ns);
-            Some(usage)
-        })
+        if self.usage.is_some() {
+            return self.plus(other, raise, now_ns);
+        }
+        let mut usage = other.plus(self, raise, now_ns)?;
+        let confirmed = i128::from(self.units) + i128::from(other.late);
+        let excess = i128::from(usage.returnable(now_ns)) - confirmed;
+        usage.add(saturated(-excess.max(0)), raise, now_ns);
+        Some(usage)
+    }
+}
+
+impl Sides<RememberedSide> {
+    /// The published usage to remember after the merge, or `None` if neither side remembers any.
+    /// `raise` is as in [`RememberedUsage::add`].
+    fn merged(
+        self,
+        base: MergeBase,
+        raise: Option<&Parameters>,
+        now_ns: u64,
+    ) -> Option<RememberedUsage> {
+        let Self { own, theirs } = self;
+        // A return takes off a raise's usage first, so their order matters. Only the side that has
+        // seen the return knows that order, and it is the base.
+        let order_matters = raise.is_some() && own.has_late_return != theirs.has_late_return;
+        match base {
+            MergeBase::Own => own.overrule(theirs, raise, now_ns),
+            MergeBase::Theirs => theirs.overrule(own, raise, now_ns),
+            MergeBase::Either if order_matters && own.has_late_return => {
+                own.overrule(theirs, raise, now_ns)
+            }
+            MergeBase::Either if order_matters => theirs.overrule(own, raise, now_ns),
+            MergeBase::Either | MergeBase::Fork => self.larger_sum(raise, now_ns),
+        }
+    }
+
+    /// Adds the late rows of each side to the usage of the other, and returns the larger sum.
+    fn larger_sum(self, raise: Option<&Parameters>, now_ns: u64) -> Option<RememberedUsage> {
+        let own_sum = self.own.plus(self.theirs, raise, now_ns);
+        let their_sum = self.theirs.plus(self.own, raise, now_ns);
+        let (Some(own_sum), Some(their_sum)) = (own_sum, their_sum) else {
+            return own_sum.or(their_sum);
+        };
+        // The peer's copy has not refilled in transit. Two members must not trade that difference.
+        let their_units = their_sum.units(now_ns.saturating_add(TOLERANCE_NS));
+        let is_theirs_larger =
+            their_sum.supersedes(&own_sum, now_ns) && their_units > own_sum.units(now_ns);
+        Some(if is_theirs_larger { their_sum } else { own_sum })
     }
 }
 
@@ -85,51 +129,34 @@ impl LockedShard<'_> {
         }
     }
 
-    /// Follows the merge of the bucket `id` itself. The sides are from before that merge.
+    /// Merges what the two `sides` remember of the bucket `id`, and stores the result. This follows
+    /// the merge of the bucket itself, but the sides are from before that.
     pub(crate) fn merge_remembered(
         &mut self,
         id: BucketId,
-        own: RememberedSide,
-        theirs: RememberedSide,
+        sides: Sides<RememberedSide>,
         base: MergeBase,
     ) {
         let now_ns = self.now.ns;
         let unpublished = self.unpublished(id);
         let raise = self.raise(id, None);
-        let kept = own.plus(theirs, raise, now_ns);
-        // The peer's copy has not refilled in transit. Two members must not trade that difference.
-        let is_larger = |it: &RememberedUsage| {
-            let units = it.units(now_ns.saturating_add(TOLERANCE_NS));
-            kept.is_none_or(|kept| it.supersedes(&kept, now_ns) && units > kept.units(now_ns))
-        };
-        let merged = match base {
-            MergeBase::Own => own.overrule(theirs, raise, now_ns),
-            MergeBase::Theirs => theirs.overrule(own, raise, now_ns),
-            // A return takes off a raise's usage first, so their order matters. Its own side knows that.
-            MergeBase::Either
-                if raise.is_some() && own.has_late_return != theirs.has_late_return =>
-            {
-                match own.has_late_return {
-                    true => own.overrule(theirs, raise, now_ns),
-                    false => theirs.overrule(own, raise, now_ns),
-                }
-            }
-            MergeBase::Either | MergeBase::Fork => {
-                theirs.plus(own, raise, now_ns).filter(is_larger).or(kept)
-            }
-        };
-        let Some(mut usage) = merged.filter(|_| merged != own.usage) else { return };
-        usage.add(unpublished, raise, now_ns);
-        self.shard.remember(id, usage, self.plan);
-        if own.usage.is_none() {
-            // This member's quota may be one that can hold the usage.
-            self.with(id, |it, bucket| {
-                it.advance(bucket);
-                if let Some((parameters, usage)) = bucket.split() {
-                    it.shard.reconcile((id, usage), (None, parameters), (it.plan, it.now));
-                }
-            });
+        let Some(mut merged) = sides.merged(base, raise, now_ns) else { return };
+        if sides.own.usage == Some(merged) {
+            return;
         }
+        // The sides had only what batches have carried.
+        merged.add(unpublished, raise, now_ns);
+        self.shard.remember(id, merged, self.plan);
+        if sides.own.usage.is_some() {
+            return;
+        }
+        // The usage is new to this member, whose quota may be one that can hold it.
+        self.with(id, |locked, bucket| {
+            locked.advance(bucket);
+            if let Some((parameters, usage)) = bucket.split() {
+                locked.shard.reconcile((id, usage), (None, parameters), (locked.plan, locked.now));
+            }
+        });
     }
 
     fn unpublished(&mut self, id: BucketId) -> i64 {

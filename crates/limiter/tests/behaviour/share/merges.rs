@@ -3,10 +3,10 @@
 use limiter::replication::{
     BatchPlace, ChunkScope, Delta, Members, MergeChunk, PARTS, PartSet, part_of, segment_end,
 };
-use limiter::{Op, Request};
+use limiter::{Limit, Op, Plan, Quota, Request, Unmatched};
 
 use super::{Group, sender};
-use crate::support::{DAY, START, bucket, submit};
+use crate::support::{DAY, HOUR, SECOND, START, bucket, submit};
 
 fn three() -> Group {
     Group::sharing(3, bucket(100, 1, DAY))
@@ -14,8 +14,11 @@ fn three() -> Group {
 
 /// Spends `units` at the node `at`, and returns its batch, which no peer has yet.
 fn publish(group: &Group, at: usize, units: u64) -> (BatchPlace, Vec<Delta>) {
-    let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(units);
-    submit(&group.nodes[at], START, &debit);
+    publish_op(group, at, Op::Debit, units)
+}
+
+fn publish_op(group: &Group, at: usize, op: Op, cost: u64) -> (BatchPlace, Vec<Delta>) {
+    submit(&group.nodes[at], START, &Request::check(b"", b"alice").with_op(op).with_cost(cost));
     let deltas = group.due(at, START);
     let replica = group.nodes[at].replica();
     let origin = at as u64;
@@ -34,6 +37,60 @@ fn read(group: &Group, from: usize, to: usize, scope: ChunkScope) -> MergeChunk 
 
 fn merge(group: &Group, from: usize, to: usize, scope: ChunkScope) {
     group.nodes[to].replica().merge(START, read(group, from, to, scope), |_| true, Some);
+}
+
+/// Two nodes each read a chunk for the other, and then merge the one that they get.
+fn merge_both_ways(group: &Group, now_ns: u64) {
+    let [a, b] = [0, 1].map(|at| group.nodes[at].replica());
+    let everything = || (0..PARTS, usize::MAX);
+    let for_a = b.read_chunk(now_ns, everything(), &a.vector(), ChunkScope::CatchUp);
+    let for_b = a.read_chunk(now_ns, everything(), &b.vector(), ChunkScope::CatchUp);
+    a.merge(now_ns, for_a, |_| true, Some);
+    b.merge(now_ns, for_b, |_| true, Some);
+}
+
+/// This is the example in `bucket/merge.rs`.
+#[test]
+fn a_healed_partition_adds_up_usage_unless_both_sides_have_dropped_their_rows() {
+    let left_after = |op_of_b: Op, dropping: &[usize]| {
+        let group = Group::sharing(2, bucket(100, 1, DAY));
+        publish(&group, 0, 20);
+        merge(&group, 0, 1, ChunkScope::CatchUp);
+        publish(&group, 0, 10);
+        publish_op(&group, 1, op_of_b, 5);
+        for at in dropping {
+            group.nodes[*at].replica().drop_tail(|_, version| segment_end(version.seen));
+        }
+        merge_both_ways(&group, START);
+        group.left(START, "alice")
+    };
+    assert_eq!(left_after(Op::Debit, &[]), [65; 2]);
+    assert_eq!(left_after(Op::Debit, &[0]), [65; 2]);
+    assert_eq!(left_after(Op::Debit, &[0, 1]), [70; 2]);
+    assert_eq!(left_after(Op::Reset, &[]), [90; 2]);
+}
+
+/// This is the example in `store/remembered/merge.rs`.
+#[test]
+fn remembered_usage_gains_the_late_rows_that_have_expired_in_the_bucket() {
+    let long = bucket(1_000, 1, DAY);
+    let group = Group::sharing(2, long.clone());
+    let reload = |now_ns, quota: &Quota| {
+        for node in &group.nodes {
+            let plan = Plan::compile(vec![Limit::new("l", quota.clone())], Unmatched::Allow);
+            node.replace(now_ns, plan.unwrap()).unwrap();
+        }
+    };
+    let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(900);
+    submit(&group.nodes[0], START - HOUR, &debit);
+    group.sync_round(START - HOUR);
+    reload(START - HOUR, &bucket(100, 100, 60 * SECOND));
+    publish(&group, 0, 10);
+    publish(&group, 1, 5);
+    merge_both_ways(&group, START + HOUR);
+    assert_eq!(group.left(START + HOUR, "alice"), [100; 2]);
+    reload(START + HOUR, &long);
+    assert_eq!(group.left(START + HOUR, "alice"), [85; 2]);
 }
 
 /// A search that listed nothing counted as no work, so one step could take a tenth of a second.

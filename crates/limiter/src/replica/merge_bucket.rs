@@ -1,0 +1,321 @@
+//! Takes one bucket through a [merge](super::merge), which defines the terms.
+//!
+//! This module gathers what the two sides have, and stores the result. `bucket/merge.rs` has the
+//! arithmetic.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::chunks::{counts, of_bucket};
+use super::handle::Replica;
+use crate::bucket::{MergeSide, PublishedUsage, ReplicatedBucket, Sides};
+use crate::model::{
+    BucketId, ChunkScope, MergeBase, MergeChunk, SaveScope, SnapshotEntry, TailRow, VersionVector,
+    When,
+};
+use crate::reactions;
+use crate::store::{Filling, LockedShard, RememberedSide, RememberedUsage};
+
+/// A *run*: some parts of a peer's chunk, for which this node has one vector.
+pub(super) struct PartMerge<'a> {
+    pub(super) now_ns: u64,
+    pub(super) parts: Range<u16>,
+    /// The batches that those parts contained before the merge.
+    pub(super) own_vector: &'a VersionVector,
+    pub(super) chunk: &'a MergeChunk,
+    /// What the peer's buckets remember of former quotas.
+    pub(super) their_remembered: &'a BTreeMap<BucketId, RememberedUsage>,
+    /// [`Replica::base_of_bucket`] has the exceptions for single buckets.
+    pub(super) base: MergeBase,
+}
+
+/// What both sides have of one bucket before the merge.
+struct BucketSides<'a> {
+    /// The published usage. A full bucket without demand has no entry.
+    own_entries: Vec<SnapshotEntry>,
+    their_entries: &'a [SnapshotEntry],
+    /// The rows of each side that the other one has not seen.
+    late: Sides<Vec<TailRow>>,
+    /// Present if either side remembers usage of a former quota.
+    remembering: Option<Remembering>,
+}
+
+/// Remembered usage outlasts the bucket's own, so it needs rows that have expired in the bucket.
+struct Remembering {
+    /// What each side remembers, with all its late rows.
+    sides: Sides<RememberedSide>,
+    /// Those of the late rows that also count in the bucket itself.
+    late_in_bucket: Sides<Vec<TailRow>>,
+}
+
+impl Replica<'_> {
+    /// Merges the bucket `id`, and returns the peer's late rows, which this node has thus gained.
+    /// `own_rows` are those of all buckets in `run`.
+    ///
+    /// 1. It reads what both sides have, and finds their late rows.
+    /// 2. It merges the two into one usage.
+    /// 3. It declines that usage if the shard is full, and would evict it anyway.
+    /// 4. It stores the usage, and the demand that a snapshot reports.
+    /// 5. It merges what the sides remember of a former quota.
+    pub(super) fn merge_bucket(
+        &self,
+        shard: &mut LockedShard<'_>,
+        run: &PartMerge<'_>,
+        id: BucketId,
+        own_rows: &[TailRow],
+    ) -> Vec<TailRow> {
+        let rows = Sides {
+            own: of_bucket(own_rows, id, |row| row.bucket),
+            theirs: of_bucket(&run.chunk.rows, id, |row| row.bucket),
+        };
+        let remembered = Sides {
+            own: shard.published_remembered(id),
+            theirs: run.their_remembered.get(&id).copied(),
+        };
+        let outcome = shard.read_replicated(id, |bucket| {
+            let sides = BucketSides::read(run, bucket, rows, remembered);
+            let merged = self.merged_usage(run, bucket, &sides);
+            let accepted = merged.filter(|usage| !self.declines(bucket, &sides, usage));
+            (sides, accepted)
+        });
+        let (sides, accepted) = match outcome {
+            Some(outcome) => outcome,
+            // The bucket has no parameters here, like a full one of the per-request limit. It can
+            // take no usage, but the tail still needs the rows.
+            None => (BucketSides::without_parameters(run, id, rows), None),
+        };
+        store_merged(shard, run, id, &sides, accepted);
+        update_remembered(shard, run, id, &sides);
+        sides.late.theirs
+    }
+
+    /// Returns the usage of `bucket` after the merge, or `None` if its own stays as it is.
+    fn merged_usage(
+        &self,
+        run: &PartMerge<'_>,
+        bucket: &ReplicatedBucket<'_>,
+        sides: &BucketSides<'_>,
+    ) -> Option<PublishedUsage> {
+        let base = self.base_of_bucket(run, bucket, sides);
+        let late = sides.late_in_bucket();
+        let own = MergeSide { entries: &sides.own_entries, late: &late.own };
+        let mut theirs = MergeSide { entries: sides.their_entries, late: &late.theirs };
+        // A base's late rows are in its total already, and only protect that usage from the returns
+        // of the other side. A starting node's returns come from members that knew more than it
+        // does, so they also cancel usage that is new to this node.
+        let is_starting = self.filling == Filling::Load;
+        if is_starting && base == MergeBase::Theirs {
+            theirs.late = &[];
+        }
+        bucket.math().merge(Sides { own, theirs }, base)
+    }
+
+    /// Returns the base of `run`, unless the peer's total of this `bucket` cannot be trusted.
+    fn base_of_bucket(
+        &self,
+        run: &PartMerge<'_>,
+        bucket: &ReplicatedBucket<'_>,
+        sides: &BucketSides<'_>,
+    ) -> MergeBase {
+        // An override has just changed the length of the bucket's ticks, and the peer's total may
+        // still be in the former ones. Its rows are in units, so they count. Another comparison
+        // follows.
+        let is_comparison = run.chunk.scope == ChunkScope::AntiEntropy;
+        if is_comparison && self.reactions.repairs.has_new_ticks(run.now_ns, bucket.id) {
+            return MergeBase::Own;
+        }
+        // A journal leaves out a bucket that refills within a minute, unless that remembers usage. A
+        // peer that has started from one may thus lack usage that its vector names. It must not
+        // replace what this node has, so the larger usage stays.
+        let is_in_journal =
+            sides.remembering.is_some() || bucket.parameters.is_in(SaveScope::Lasting);
+        if run.base == MergeBase::Theirs && !is_in_journal && !sides.own_entries.is_empty() {
+            return MergeBase::Fork;
+        }
+        run.base
+    }
+
+    /// Whether this node does without the `merged` usage, and counts it as dropped. It does if the
+    /// usage finds room only by evicting other buckets, and is so light that it could be evicted too.
+    /// Full nodes would otherwise trade the keys of a flood for each other's.
+    fn declines(
+        &self,
+        bucket: &ReplicatedBucket<'_>,
+        sides: &BucketSides<'_>,
+        merged: &PublishedUsage,
+    ) -> bool {
+        // A starting node loads its first state whole.
+        if self.filling != Filling::Rationed {
+            return false;
+        }
+        // A key with usage on this node has its room already.
+        if !sides.own_entries.is_empty() {
+            return false;
+        }
+        let rule = self.plan.rule(bucket.id.rule_number);
+        rule.is_some_and(|rule| rule.may_evict(bucket.id.hash)) && bucket.declines_light(merged)
+    }
+}
+
+impl<'a> BucketSides<'a> {
+    /// Reads this node's `bucket` and the peer's entries, and picks the late ones of their `rows`.
+    fn read(
+        run: &PartMerge<'a>,
+        bucket: &ReplicatedBucket<'_>,
+        rows: Sides<&[TailRow]>,
+        remembered: Sides<Option<RememberedUsage>>,
+    ) -> Self {
+        let remembers = remembered.own.is_some() || remembered.theirs.is_some();
+        // The peer has left out its expired rows by the same rule.
+        let mut own_rows = rows.own.to_vec();
+        own_rows.retain(|row| remembers || counts(bucket, row));
+        let late = Sides {
+            own: late_rows(&own_rows, rows.theirs, &run.chunk.vector),
+            theirs: late_rows(rows.theirs, &own_rows, run.own_vector),
+        };
+        let mut own_entries = Vec::new();
+        bucket.read_published(&mut own_entries);
+        let their_entries = of_bucket(&run.chunk.states, bucket.id, |entry| entry.bucket);
+        if !remembers {
+            return Self { own_entries, their_entries, late, remembering: None };
+        }
+
+        let own = MergeSide { entries: &own_entries, late: &late.own };
+        let theirs = MergeSide { entries: their_entries, late: &late.theirs };
+        let sides = Sides {
+            own: RememberedSide::new(remembered.own, own, bucket.parameters, run.now_ns),
+            theirs: RememberedSide::new(remembered.theirs, theirs, bucket.parameters, run.now_ns),
+        };
+        let late_in_bucket = Sides {
+            own: rows_in_bucket(bucket, &late.own),
+            theirs: rows_in_bucket(bucket, &late.theirs),
+        };
+        let remembering = Some(Remembering { sides, late_in_bucket });
+        Self { own_entries, their_entries, late, remembering }
+    }
+
+    /// Like [`Self::read`], for a bucket that this node cannot read. Only the peer has a side.
+    fn without_parameters(run: &PartMerge<'a>, id: BucketId, rows: Sides<&[TailRow]>) -> Self {
+        let their_late = late_rows(rows.theirs, rows.own, run.own_vector);
+        Self {
+            own_entries: Vec::new(),
+            their_entries: of_bucket(&run.chunk.states, id, |entry| entry.bucket),
+            late: Sides { own: Vec::new(), theirs: their_late },
+            remembering: None,
+        }
+    }
+
+    /// The late rows, without those that count only for remembered usage.
+    fn late_in_bucket(&self) -> &Sides<Vec<TailRow>> {
+        match &self.remembering {
+            Some(remembering) => &remembering.late_in_bucket,
+            None => &self.late,
+        }
+    }
+
+    /// Estimates the units for which the merged bucket needs more room. Only a log needs memory for
+    /// each unit, and its ticks are units. Any other bucket needs at most an entry, for which one
+    /// unit asks.
+    fn added_units(&self) -> i64 {
+        let total = |entries: &[SnapshotEntry]| {
+            let each = entries.iter().map(|entry| entry.missing.saturating_add(entry.unreplicated));
+            each.fold(0, i64::saturating_add)
+        };
+        let their_lead = total(self.their_entries).saturating_sub(total(&self.own_entries));
+        let late = self.late_in_bucket().theirs.iter().map(|row| row.units);
+        their_lead.max(late.fold(0, i64::saturating_add)).max(1)
+    }
+}
+
+/// Gives the bucket `id` its `merged` usage, and the demand that the peer knows of. That may evict
+/// other buckets. If there is still no room, the usage counts as dropped.
+fn store_merged(
+    shard: &mut LockedShard<'_>,
+    run: &PartMerge<'_>,
+    id: BucketId,
+    sides: &BucketSides<'_>,
+    merged: Option<PublishedUsage>,
+) {
+    // A node that needs a snapshot has also missed the claims on which its peers' shares rest. The
+    // first entry of a bucket has their sum.
+    let is_snapshot = run.chunk.scope == ChunkScope::All;
+    let with_demand = sides.their_entries.first().filter(|entry| is_snapshot && entry.others > 0);
+    if merged.is_none() && with_demand.is_none() {
+        return;
+    }
+    shard.with_room(id, sides.added_units(), |bucket| {
+        if let Some(merged) = merged {
+            write_merged(bucket, merged, &sides.late_in_bucket().theirs);
+        }
+        if let Some(entry) = with_demand {
+            bucket.adopt_demand(entry);
+        }
+    });
+}
+
+/// Replaces the published usage of `bucket` by that of a merge, which has added the `late` rows.
+fn write_merged(bucket: &mut ReplicatedBucket<'_>, merged: PublishedUsage, late: &[TailRow]) {
+    let parameters = bucket.parameters;
+    let level_before = bucket.level();
+    bucket.write_published(merged);
+    // Usage that no row explains may be the earmark of a crashed node, which the peer has charged.
+    // This node must then not charge it again.
+    let explained: i128 = late.iter().map(|row| parameters.signed_ticks(row.units)).sum();
+    let unexplained = parameters.units((level_before - bucket.level() - explained).max(0));
+    if let Some(earmarks) = bucket.earmarks() {
+        earmarks.presume_spent(u64::try_from(unexplained).unwrap_or(u64::MAX));
+    }
+}
+
+/// Brings what the bucket `id` remembers of a former quota up to date, if it remembers anything.
+fn update_remembered(
+    shard: &mut LockedShard<'_>,
+    run: &PartMerge<'_>,
+    id: BucketId,
+    sides: &BucketSides<'_>,
+) {
+    // A peer of an earlier release does not tell what it remembers, so its silence proves nothing.
+    let peer_tells = run.chunk.remembered.is_some();
+    if peer_tells && let Some(remembering) = &sides.remembering {
+        shard.merge_remembered(id, remembering.sides, run.base);
+        return;
+    }
+    // With nothing to compare, the late rows count as their deltas would have.
+    for row in &sides.late.theirs {
+        reactions::handle_usage(shard, id, row.units);
+    }
+}
+
+/// Returns what the `rows` of one bucket add to a state with the rows `copies` and `vector`.
+///
+/// A row is the sum of several batches of one segment. If that state has seen the first of them, its
+/// own copy of the row comes off: a row of 15 units adds 5 to a state whose copy has 10.
+fn late_rows(rows: &[TailRow], copies: &[TailRow], vector: &VersionVector) -> Vec<TailRow> {
+    let is_late = |row: &&TailRow| {
+        let version = vector.of(row.origin);
+        // A state that has dropped a segment has no copy that could come off.
+        row.position >= version.seen.max(version.dropped)
+    };
+    rows.iter().filter(is_late).filter_map(|row| beyond_copy(row, copies)).collect()
+}
+
+/// Returns what `row` has beyond its copy among the `copies` of its bucket, which must be in the
+/// order of [`crate::history::sum_rows`]. The rows of a log are no sums, and have no copies.
+///
+/// Each node removes expired batches at its own times, so the copy can be the larger sum although it
+/// ends earlier. The row then adds nothing: the difference would turn usage into a refund, or a
+/// refund into usage.
+pub(super) fn beyond_copy(row: &TailRow, copies: &[TailRow]) -> Option<TailRow> {
+    let is_log = matches!(row.when, When::At { .. });
+    let at = copies.binary_search_by_key(&row.sum_key(), TailRow::sum_key);
+    let copy = at.ok().filter(|_| !is_log).map(|at| &copies[at]);
+    let units = row.units.saturating_sub(copy.map_or(0, |copy| copy.units));
+    (units.signum() * row.units.signum() > 0).then_some(TailRow { units, ..*row })
+}
+
+/// Returns the `rows` without those that count only for remembered usage. A level needs them all,
+/// because its debt from the former quota can outlast them.
+fn rows_in_bucket(bucket: &ReplicatedBucket<'_>, rows: &[TailRow]) -> Vec<TailRow> {
+    let is_level = bucket.parameters.level().is_some();
+    rows.iter().copied().filter(|row| is_level || counts(bucket, row)).collect()
+}
