@@ -1,4 +1,16 @@
 //! Collects this node's deltas, applies those of peers, and handles acknowledgements.
+//!
+//! [`Replica::receive`] is the entry for a peer's deltas. Each takes the first of three ways that is
+//! open to it. They have the same effect, and the first two only save work, so read the third.
+//!
+//! | way | serves | where |
+//! |---|---|---|
+//! | bare | usage without a claim or an earmark, in a bucket that has plenty left and stores nothing but its usage | `receive_bare` in `store/bare.rs` |
+//! | in place | most other deltas of a token or leaky bucket that has its rule's quota, while no member is missing | [`ReplicatedBucket::receive`], inside the table |
+//! | opened | any bucket | [`ReplicatedBucket::receive`], after the shard has made room |
+//!
+//! `bucket/replicated/sync.rs` has that function. Its last step is in `retest.rs` beside it, with an
+//! example in numbers.
 
 use std::sync::atomic::Ordering;
 
@@ -123,13 +135,16 @@ impl Replica<'_> {
         publish: &mut Vec<BucketId>,
     ) {
         let each = |shard: &mut LockedShard<'_>, delta: &Delta| {
+            // What the bucket remembers of a former quota lies beside it, whichever way follows.
             if sender.adds_usage {
                 reactions::handle_usage(shard, delta.bucket, delta.spent);
             }
+            // A bucket with plenty still covers its own usage, so it never has to publish first.
             if self.has_short_path && sender.adds_usage && shard.receive_bare(delta).is_some() {
                 return;
             }
             let receive = |bucket: &mut ReplicatedBucket<'_>| bucket.receive(delta, sender);
+            // Only a window has a billing period, and no window is changed in place.
             let receive_any = |bucket: &mut ReplicatedBucket<'_>| {
                 let must_publish = receive(bucket);
                 billing::handle_delta(self.reactions, bucket, delta.when);

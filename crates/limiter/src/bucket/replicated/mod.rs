@@ -22,6 +22,7 @@
 //! On a first reading, assume a token bucket, which has no `counter`, and pass over these:
 //!
 //! - [`earmarking`]: a check above the share waits while the peers set its units aside.
+//! - [`retest`]: a node whose share has shrunk below its usage publishes before it acknowledges.
 //! - *Bare* buckets and [tallies](super::tally): short cuts for keys that are far from their limit.
 //! - *Overload*: a key that has *drained* its level gets fewer messages, and its checks do not wait.
 //! - *Skipped* peers: a minority that acknowledges so late that the others stop waiting for it.
@@ -34,6 +35,7 @@ mod flush;
 mod level;
 mod published;
 mod request;
+mod retest;
 mod returns;
 mod room;
 mod sync;

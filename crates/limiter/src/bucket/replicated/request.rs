@@ -77,7 +77,7 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Applies `op` to the level, and queues the change for the peers. A deferred check gives up
-    /// its `place`.
+    /// its `place`. Afterwards `share` shows what is left, for the verdict.
     #[inline(always)]
     pub(crate) fn commit(
         &mut self,
@@ -86,30 +86,43 @@ impl ReplicatedBucket<'_> {
         cost: u64,
         place: Option<PlaceId>,
     ) -> Committed {
-        let (parameters, wanted) = (self.parameters, saturated(cost.into()));
+        let parameters = self.parameters;
         if op == Op::Check && (place.is_some() || share.has_kept_units()) {
+            // The units may be earmarked, for this deferred check or for the retry of a denied one.
             self.use_earmark(share, cost, place);
         } else if matches!(op, Op::Refund | Op::Reset) {
+            // The level before the return tells whether peers may be waiting for the units.
             self.flush_return();
         }
-        let units = match (op, parameters.counter()) {
+        let units = self.change_level(share, op, cost);
+        if units != 0 {
+            self.schedule(share, false);
+            share.spend(parameters.signed_ticks(units));
+        }
+        let is_clipped = op == Op::Debit && units < saturated(cost.into());
+        // An admitted check has got its whole cost, even if the maximum debt has cut the charge.
+        Committed { units: if op == Op::Check { cost } else { units.unsigned_abs() }, is_clipped }
+    }
+
+    /// Spends or returns the units of `op`, and returns how many. They are negative for a return.
+    #[inline(always)]
+    fn change_level(&mut self, share: &Share, op: Op, cost: u64) -> i64 {
+        let parameters = self.parameters;
+        let wanted = saturated(cost.into());
+        match (op, parameters.counter()) {
             (Op::Peek, _) => 0,
             (Op::Check, _) if share.group_has(parameters.ticks(cost)) => self.spend(wanted),
             // A check that `when_isolated = "allow"` admits is a debit, with one burst of debt.
             (Op::Check | Op::Debit, _) => {
                 self.spend(wanted.min(self.whole_units(self.level() + parameters.full())))
             }
+            // A level returns at most what it has used. At a peer, more would cancel other usage.
             (Op::Refund, None) => self.spend(-wanted.min(self.units_used())),
             (Op::Reset, None) => self.spend(-self.units_used()),
+            // A window or log must also tell the peers the times of the returned units.
             (Op::Refund, Some(counter)) => -self.refund_count(counter, cost),
             (Op::Reset, Some(counter)) => -self.refund_count(counter, u64::MAX),
-        };
-        if units != 0 {
-            self.schedule(share, false);
-            share.spend(parameters.signed_ticks(units));
         }
-        let is_clipped = op == Op::Debit && units < wanted;
-        Committed { units: if op == Op::Check { cost } else { units.unsigned_abs() }, is_clipped }
     }
 
     /// Reads what the group has left, which is more than this node's share.

@@ -161,54 +161,76 @@ impl ReplicatedBucket<'_> {
 
     /// Applies a peer's `delta`. Returns whether this node must publish before it acknowledges.
     /// Otherwise both nodes could use the same share.
+    ///
+    /// 1. It charges the peer's usage to the level.
+    /// 2. It adds the peer's claim to the demand, by which the shares are divided.
+    /// 3. It records the peer's earmark.
+    /// 4. It [retests](super::retest) its own unpublished usage against the share that is left.
     pub(crate) fn receive(&mut self, delta: &Delta, sender: Sender) -> bool {
-        let (parameters, reach) = (self.parameters, self.peers.group.reach);
+        // If a merge brings the usage instead, the claim and the earmark still count.
         if sender.adds_usage {
-            match parameters.signed_ticks(delta.spent) {
-                ticks @ ..0 => self.return_remote(-ticks, delta.when),
-                ticks => self.charge_remote(ticks, delta.when),
-            }
-            if let level @ ..0 = self.common_level() {
-                self.report(BucketEvent::InDebt { ticks: level.unsigned_abs() });
-            }
-            if let Some(level) =
-                delta.level.filter(|_| sender.is_calm && parameters.level().is_some())
-            {
-                self.correct_level(sender.index, level.into());
-            }
+            self.receive_usage(delta, sender);
         }
-
-        let claim =
-            parameters.scale.convert(delta.demand, delta.shift).min(parameters.scale.fair(1));
-        if (claim > 0 || delta.earmarked.is_some_and(|units| units > 0)) && self.heat().is_none() {
-            self.count(SyncEvent::RowsFull);
-        }
-        let is_denial = claim > parameters.scale.demand(delta.spent.max(0).unsigned_abs())
-            && self.share_in_group().remembers_denial(parameters);
-        let Some(hot) = &mut self.usage.hot else { return false };
-        if is_denial {
-            hot.record_denial();
-        }
-        let peers = u32::try_from(reach - 1).expect("there are at most 64 members").max(1);
-        let shrinks_share =
-            hot.receive_demand(claim, parameters.scale.fair(reach).saturating_mul(peers));
-        let (unpublished, wants_flush) = (hot.unpublished, hot.wants_early_flush());
+        let shrinks_share = self.receive_claim(delta);
+        // A bucket that is not hot has no unpublished usage, and no earmark.
+        let Some(hot) = &self.usage.hot else { return false };
         let has_earmarks = delta.earmarked.is_some() || hot.earmarks().is_some();
         if has_earmarks && self.receive_earmark(sender.index, delta) {
+            // The peer must learn of this node's earmark, whatever the retest would say.
             return true;
         }
-        if unpublished <= 0 {
-            return false;
+        self.fails_retest(delta, shrinks_share)
+    }
+
+    /// Applies the units that a peer has spent or returned, and then compares the levels. Those units
+    /// are admitted already, so they count even if they take the bucket into debt.
+    #[inline(always)]
+    fn receive_usage(&mut self, delta: &Delta, sender: Sender) {
+        let parameters = self.parameters;
+        match parameters.signed_ticks(delta.spent) {
+            ticks @ ..0 => self.return_remote(-ticks, delta.when),
+            ticks => self.charge_remote(ticks, delta.when),
         }
-        let share = self.share_in_group();
-        // Under overload the level is low, and more deltas would drain what quiet nodes need of it.
-        // A flush that only waits for the budget adds none.
-        let hides_much = || {
-            unpublished >= parameters.unpublished_max(reach)
-                && (wants_flush || share.is_worth_flushing(parameters))
-        };
-        !share.covers_unseen(parameters)
-            && (shrinks_share || delta.earmarked.is_some() || (delta.spent > 0 && hides_much()))
+        if let level @ ..0 = self.common_level() {
+            self.report(BucketEvent::InDebt { ticks: level.unsigned_abs() });
+        }
+        // Soon after a change of the group, levels differ for other reasons than their clocks.
+        if let Some(their_level) = delta.level
+            && sender.is_calm
+            && parameters.level().is_some()
+        {
+            self.correct_level(sender.index, their_level.into());
+        }
+    }
+
+    /// Adds the claim in `delta` to the peers' demand, and notes a denial that it shows. Returns
+    /// whether the claims have shrunk the share by so much that unpublished usage needs a retest.
+    #[inline(always)]
+    fn receive_claim(&mut self, delta: &Delta) -> bool {
+        let parameters = self.parameters;
+        let reach = self.peers.group.reach;
+        // No node can claim more than one that has the whole limit to itself.
+        let claim =
+            parameters.scale.convert(delta.demand, delta.shift).min(parameters.scale.fair(1));
+        // Only a hot bucket can store a claim or an earmark.
+        let needs_hot_state = claim > 0 || delta.earmarked.is_some_and(|units| units > 0);
+        if needs_hot_state && self.heat().is_none() {
+            self.count(SyncEvent::RowsFull);
+        }
+        // A delta has no flag for a denial. But a node claims the cost of the checks that it has
+        // refused too, and without those it never claims more than it has spent: see
+        // `HotState::claimable`. So a claim above the usage shows that the peer has refused a check.
+        let has_peer_denied = claim > parameters.scale.demand(delta.spent.max(0).unsigned_abs());
+        // That counts like a denial here: as a sign of overload, and against the overdraft.
+        let remembers_denial =
+            has_peer_denied && self.share_in_group().remembers_denial(parameters);
+        let Some(hot) = &mut self.usage.hot else { return false };
+        if remembers_denial {
+            hot.record_denial();
+        }
+        // Demand outlasts a lost peer, so only as much counts as the reachable ones can claim.
+        let peers = u32::try_from(reach - 1).expect("there are at most 64 members").max(1);
+        hot.receive_demand(claim, parameters.scale.fair(reach).saturating_mul(peers))
     }
 
     /// Applies a peer's return. Notes the bucket if so much of it is cut off that this would last.

@@ -37,6 +37,22 @@ fn the_cluster_stays_within_the_limit_between_sync_rounds() {
     assert_eq!(check(&group.nodes[0], START, "alice").reason, Reason::Share);
 }
 
+/// This is the example in `bucket/replicated/retest.rs`.
+#[test]
+fn a_claim_forces_a_flush_only_of_usage_that_the_new_share_does_not_cover() {
+    for (unpublished, must_publish) in [(10, false), (12, false), (13, true), (20, true)] {
+        let group = Group::sharing(2, bucket(100, 1, 24 * HOUR));
+        assert_eq!(group.passes(0, START, "alice", 30), 30);
+        assert_eq!(group.passes(1, START, "alice", unpublished), unpublished);
+        let deltas = group.due(0, START);
+        assert_eq!((deltas[0].spent, deltas[0].demand), (30, 4 * 256));
+        let mut publish = Vec::new();
+        group.nodes[1].replica().receive(START, &deltas, super::sender(0), &mut publish);
+        assert_eq!(!publish.is_empty(), must_publish, "{unpublished}");
+        assert_eq!(group.left(START, "alice")[1], 70 - unpublished as u64);
+    }
+}
+
 #[test]
 fn a_node_alone_with_the_load_gets_the_whole_rate() {
     let group = Group::sharing(3, bucket(1_000, 1_000, SECOND));
