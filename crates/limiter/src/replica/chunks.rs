@@ -8,6 +8,7 @@ use crate::history::sum_rows;
 use crate::model::{
     BucketId, ChunkScope, MergeChunk, SavedBucket, TailRow, VersionVector, part_of, segment_start,
 };
+use crate::store::LockedShard;
 
 /// To look up this many buckets, or to sort as many rows, is about as much work as to send one entry.
 const LOOKUPS_PER_ENTRY: usize = 4;
@@ -59,6 +60,8 @@ impl Replica<'_> {
     }
 
     /// Appends the buckets and rows of `parts` to `chunk`, and returns the work of finding them.
+    ///
+    /// It first gathers the buckets that the scope may list, and then [reads](Self::read_bucket) each.
     fn read_parts(
         &self,
         now_ns: u64,
@@ -67,54 +70,79 @@ impl Replica<'_> {
         chunk: &mut MergeChunk,
     ) -> usize {
         let rows = self.open_rows(parts.clone(), |_| true, &chunk.vector, theirs);
-        let is_unseen = |row: &&TailRow| row.position >= theirs.of(row.origin).seen;
-        let listed = rows.iter().filter(|row| chunk.scope == ChunkScope::All || is_unseen(row));
-        let mut ids: Vec<_> = listed.map(|row| row.bucket).collect();
+        // A bucket that is full again has no record, so only its rows show that it has news.
+        let needed = rows.iter().filter(|row| needs_row(chunk.scope, theirs, row));
+        let mut ids: Vec<_> = needed.map(|row| row.bucket).collect();
         let mut skipped = self.history.with_rows(|history| history.rows_len(parts));
-        if chunk.scope != ChunkScope::CatchUp {
-            let mut all = self.buckets_in(now_ns, parts);
-            let is_compared = |id| wanted(id) && !self.reactions.repairs.has_new_ticks(now_ns, id);
-            ids.extend(all.extract_if(.., |id| chunk.scope == ChunkScope::All || is_compared(*id)));
-            skipped += all.len();
+        match chunk.scope {
+            ChunkScope::CatchUp => {}
+            ChunkScope::AntiEntropy => {
+                // The receiver would misread a bucket whose ticks an override has just changed.
+                let is_compared =
+                    |id| wanted(id) && !self.reactions.repairs.has_new_ticks(now_ns, id);
+                let mut stored = self.buckets_in(now_ns, parts);
+                ids.extend(stored.extract_if(.., |id| is_compared(*id)));
+                skipped += stored.len();
+            }
+            ChunkScope::All => ids.extend(self.buckets_in(now_ns, parts)),
         }
         sort_buckets(&mut ids);
-        let remembered = chunk.remembered.get_or_insert_default();
+
+        // Even an empty list tells the receiver something: that these buckets remember nothing.
+        chunk.remembered.get_or_insert_default();
         self.visit(
             now_ns,
             &ids,
             |id| *id,
             |shard, id| {
                 let rows = of_bucket(&rows, *id, |row| row.bucket);
-                let remembers = shard.remembers(*id);
-                let is_listed = remembers
-                    || chunk.scope == ChunkScope::All
-                    || rows.iter().any(|row| is_unseen(&row));
-                remembered.extend(shard.published_remembered(*id).and_then(|usage| {
-                    let rule = self.plan.rule(id.rule_number)?.id;
-                    Some(SavedBucket {
-                        rule,
-                        hash: id.hash,
-                        terms: None,
-                        usage: usage.save(shard.now.ns),
-                    })
-                }));
-                let listed = shard.read_replicated(*id, |bucket| {
-                    if is_listed || has_lasting_usage(bucket) {
-                        bucket.read_published(&mut chunk.states);
-                        chunk.rows.extend(rows.iter().filter(|row| counts(bucket, row)));
-                    }
-                    if remembers {
-                        chunk
-                            .remembered_rows
-                            .extend(rows.iter().filter(|row| !counts(bucket, row)));
-                    }
-                });
-                // A full bucket of the per-request limit has no parameters, but its reset must
-                // travel.
-                chunk.rows.extend(rows.iter().filter(|_| listed.is_none() && is_listed));
+                self.read_bucket(shard, *id, rows, theirs, chunk);
             },
         );
         (ids.len() + rows.len()) / LOOKUPS_PER_ENTRY + skipped / SKIPS_PER_ENTRY
+    }
+
+    /// Appends the bucket `id` to `chunk`: what it remembers, its published usage and its `rows`. A
+    /// comparison leaves it out if the receiver has all those rows, and no difference would last.
+    fn read_bucket(
+        &self,
+        shard: &mut LockedShard<'_>,
+        id: BucketId,
+        rows: &[TailRow],
+        theirs: &VersionVector,
+        chunk: &mut MergeChunk,
+    ) {
+        // A difference in remembered usage lasts, however soon the bucket itself refills.
+        let remembers = shard.remembers(id);
+        let is_needed = remembers
+            || chunk.scope == ChunkScope::All
+            || rows.iter().any(|row| needs_row(chunk.scope, theirs, row));
+        if let Some(saved) = self.saved_remembered(shard, id) {
+            chunk.remembered.get_or_insert_default().push(saved);
+        }
+        let read = shard.read_replicated(id, |bucket| {
+            if !is_needed && !has_lasting_usage(bucket) {
+                return;
+            }
+            bucket.read_published(&mut chunk.states);
+            // The receiver also needs the rows that it has seen, to tell what its own add to them.
+            chunk.rows.extend(rows.iter().filter(|row| counts(bucket, row)));
+            if remembers {
+                chunk.remembered_rows.extend(rows.iter().filter(|row| !counts(bucket, row)));
+            }
+        });
+        // A full bucket of the per-request limit has no parameters, but its reset must travel.
+        let has_parameters = read.is_some();
+        if is_needed && !has_parameters {
+            chunk.rows.extend(rows);
+        }
+    }
+
+    /// Returns the published usage that the bucket `id` remembers, in the form of a chunk.
+    fn saved_remembered(&self, shard: &mut LockedShard<'_>, id: BucketId) -> Option<SavedBucket> {
+        let usage = shard.published_remembered(id)?.save(shard.now.ns);
+        let rule = self.plan.rule(id.rule_number)?.id;
+        Some(SavedBucket { rule, hash: id.hash, terms: None, usage })
     }
 
     /// Returns the buckets of `parts` that have a record or remembered usage. Some may repeat.
@@ -143,6 +171,11 @@ impl Replica<'_> {
         sum_rows(&mut rows);
         rows
     }
+}
+
+/// Whether a chunk of `scope` must list the bucket of `row`, for a receiver with the vector `theirs`.
+fn needs_row(scope: ChunkScope, theirs: &VersionVector, row: &TailRow) -> bool {
+    scope == ChunkScope::All || row.position >= theirs.of(row.origin).seen
 }
 
 /// Whether the usage in `row` can still count on some node.

@@ -1,5 +1,6 @@
 //! What any node may do to a record: note a settlement, and merge another copy.
 
+use std::cmp::Ordering;
 use std::time::Duration;
 
 use crate::algorithm::Now;
@@ -66,44 +67,72 @@ impl ReservationRecord {
             ReservationExpiry { version: (time << 16) | (member & 0xffff), at_ns, ttl_ns };
     }
 
-    /// Takes over what `other` knows better. Returns whether anything changed.
+    /// Takes over what `other` knows better. The expiry, the closing, the booking and the amendments
+    /// each have their own order, so the result can have some from either copy.
+    ///
+    /// Returns whether it has taken any of those four.
     pub(super) fn merge(&mut self, other: Self) -> bool {
-        let (mine, theirs) = (self.progress(), other.progress());
-        let newest_version = self.expiry.version.max(other.expiry.version);
-        let is_first_booking = mine.0 == BookingStage::Unseen && theirs > mine;
-        let has_newer_expiry = other.expiry.version > self.expiry.version
-            || (is_first_booking && other.expiry.version == self.expiry.version);
-        // The closing that the keeper has applied is final.
-        let has_better_closing = match (mine.0, theirs.0) {
-            (BookingStage::Settled, _) => false,
-            (_, BookingStage::Settled) => true,
-            _ => other.closing > self.closing,
-        };
-        if theirs > mine {
-            self.booking = other.booking;
-        } else if theirs == mine {
+        let booking_order = other.progress().cmp(&self.progress());
+        let latest_progress = self.progress().max(other.progress());
+        let latest_version = self.expiry.version.max(other.expiry.version);
+
+        // These two depend on this copy's stage, so they precede the booking.
+        let has_new_expiry = self.merge_expiry(&other);
+        let has_new_closing = self.merge_closing(other.closing, other.booking.stage);
+        match booking_order {
+            Ordering::Greater => self.booking = other.booking,
             // A copy from a release before 0.3.0 names no returner.
-            self.booking.returner = self.booking.returner.max(other.booking.returner);
+            Ordering::Equal => {
+                self.booking.returner = self.booking.returner.max(other.booking.returner);
+            }
+            Ordering::Less => {}
         }
         let is_amended = self.amend(other.amendments.into_vec());
-        let latest_ns = self.expiry.at_ns.max(other.expiry.at_ns);
-        if has_newer_expiry {
-            self.expiry = other.expiry;
-        }
-        // A node that renews an unseen reservation does not know how long it lasts anyway.
-        let renewed_stage = if has_newer_expiry { theirs.0 } else { mine.0 };
-        if self.expiry.version > 0 && renewed_stage == BookingStage::Unseen {
-            self.expiry.at_ns = latest_ns;
-        }
-        if has_better_closing {
-            self.closing = other.closing;
-        }
         debug_assert_eq!(
             (self.progress(), self.expiry.version),
-            (mine.max(theirs), newest_version),
+            (latest_progress, latest_version),
             "a merged record has the later booking and the later renewal"
         );
-        theirs > mine || has_newer_expiry || has_better_closing || is_amended
+        has_new_expiry || has_new_closing || booking_order.is_gt() || is_amended
+    }
+
+    /// Keeps the expiry of the later renewal. Returns whether that is the one of `other`.
+    fn merge_expiry(&mut self, other: &Self) -> bool {
+        let is_theirs = match other.expiry.version.cmp(&self.expiry.version) {
+            Ordering::Greater => true,
+            // Until the keeper's booking arrives, this copy has only a guess of the expiry.
+            Ordering::Equal => {
+                self.booking.stage == BookingStage::Unseen && other.progress() > self.progress()
+            }
+            Ordering::Less => false,
+        };
+        let latest_ns = self.expiry.at_ns.max(other.expiry.at_ns);
+        let mut stage_of_source = self.booking.stage;
+        if is_theirs {
+            self.expiry = other.expiry;
+            stage_of_source = other.booking.stage;
+        }
+        // A node that renews an unseen reservation does not know how long that lasts anyway, and
+        // must not shorten it.
+        let is_renewed = self.expiry.version > 0;
+        if is_renewed && stage_of_source == BookingStage::Unseen {
+            self.expiry.at_ns = latest_ns;
+        }
+        is_theirs
+    }
+
+    /// Takes the `closing` of a copy at `their_stage` if that prevails, and returns whether it does.
+    fn merge_closing(&mut self, closing: Option<Closing>, their_stage: BookingStage) -> bool {
+        // The closing that the keeper has applied is final.
+        if self.booking.stage == BookingStage::Settled {
+            return false;
+        }
+        // Until then the greater one wins, so that all copies agree in any order of arrival.
+        let prevails = their_stage == BookingStage::Settled || closing > self.closing;
+        if prevails {
+            self.closing = closing;
+        }
+        prevails
     }
 
     /// Adds the amendments `new`. Returns whether any was unknown.

@@ -71,26 +71,48 @@ pub(super) fn could_evict(shard: &Shard, now_ns: u64, plan: &Plan) -> bool {
 #[inline]
 fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<BucketId> {
     let (id, RecordPeek { own, full_at, count, hot, unreplicated }) = shard.table.peek(position)?;
+    // Draining unreplicated usage needs the time at which the level became full.
+    if unreplicated.is_some() {
+        return None;
+    }
     let parameters = own.and_then(Allowance::parameters).or_else(|| plan.parameters_of(id));
+    let algorithm = parameters.map(|parameters| &parameters.algorithm);
     let has_terms = own.and_then(Allowance::terms).is_some();
-    let is_idle = match (full_at, count.as_deref(), parameters.map(|it| &it.algorithm)) {
-        (None, None, _) => hot.is_none() && has_terms,
+    let is_idle = match (full_at, count.as_deref(), algorithm) {
+        // Without usage, only per-request parameters are left to drop. A hot state still needs them.
+        (None, None, _) => has_terms && hot.is_none(),
         (Some(full_at), _, Some(Algorithm::Level(level))) => {
-            let is_full = |at_ns| TokenBucket::missing(full_at, level.tick(at_ns)) == 0;
             let has_grace = has_terms && shard.peers.is_some();
-            is_full(now_ns) && (!has_grace || is_full(now_ns.wrapping_sub(TERMS_GRACE_NS)))
+            is_level_idle(level, full_at, has_grace, now_ns)
         }
-        // Only a listed customer has a billing day that can change, and room to remember it.
-        (_, Some(Count::Window(count)), Some(Algorithm::Count(Counter::Window(window))))
-            if window.is_only_anchor(count, now_ns) && plan.owner_of(id) != BucketOwner::Listed =>
-        {
-            true
+        (_, Some(count), Some(Algorithm::Count(counter))) => {
+            is_count_idle(counter, count, id, now_ns, plan)
         }
-        (_, Some(count), Some(Algorithm::Count(counter))) => counter.is_idle(count, now_ns),
+        // No parameters can read this usage any more, so it decides nothing.
         _ => true,
     };
-    // Draining unreplicated usage needs the time at which the level became full.
-    (is_idle && unreplicated.is_none()).then_some(id)
+    is_idle.then_some(id)
+}
+
+/// Whether a level is full. If it `has_grace`, it must have been so for [`TERMS_GRACE_NS`].
+#[inline(always)]
+fn is_level_idle(level: &TokenBucket, full_at: u64, has_grace: bool, now_ns: u64) -> bool {
+    let is_full = |at_ns| TokenBucket::missing(full_at, level.tick(at_ns)) == 0;
+    is_full(now_ns) && (!has_grace || is_full(now_ns.wrapping_sub(TERMS_GRACE_NS)))
+}
+
+/// Whether the window or log of the bucket `id` has nothing left that could decide a check.
+#[inline(always)]
+fn is_count_idle(counter: &Counter, count: &Count, id: BucketId, now_ns: u64, plan: &Plan) -> bool {
+    // A billing period outlasts its usage, to tell when it began in case its day changes. Only a
+    // listed customer has a billing day that can change, and room to keep the period.
+    if let (Counter::Window(window), Count::Window(count)) = (counter, count)
+        && window.is_only_anchor(count, now_ns)
+        && plan.owner_of(id) != BucketOwner::Listed
+    {
+        return true;
+    }
+    counter.is_idle(count, now_ns)
 }
 
 /// Ages all unreplicated usage up to `now`.

@@ -78,31 +78,45 @@ impl BucketTable {
         let BucketUsage { spent, hot, unreplicated } = &record.usage;
         let is_bare = record.own.is_none() && hot.is_none() && unreplicated.is_none();
         let place = match spent {
+            // A level lives in its entry, unless its rule number is the tag of all other entries.
             Spent::Level(full_at) if is_bare && id.rule_number != NO_LEVEL => {
                 RecordPlace::Level(*full_at)
             }
+            // So does a window, if its numbers are small and the shard can store its bounds.
             Spent::Count(Count::Window(count))
                 if is_bare
                     && let Some(packed) = self.pools.get_or_insert_default().bounds.pack(count) =>
             {
                 RecordPlace::Window(packed)
             }
+            // A bucket without an entry is full, so this one needs none.
             Spent::Nothing if is_bare => {
                 self.remove(id.hash);
                 return false;
             }
+            // Any other record is too large for an entry.
             _ => {
                 let (shape, row) =
                     self.pools.get_or_insert_default().insert(id, std::mem::take(record));
                 RecordPlace::Pooled(shape, row)
             }
         };
-        // Another bucket of the same request may have moved the entries.
-        match position.and_then(|position| self.entries.get_bucket_mut(position)) {
-            Some(entry) if entry.hash == id.hash => *entry = TableEntry::new(id, place),
-            _ => return self.insert(TableEntry::new(id, place)),
+        self.set_entry(id, position, place)
+    }
+
+    /// Makes the entry of `id` name `place`. It looks at `position` first. Returns whether the entries
+    /// have moved.
+    #[inline(always)]
+    fn set_entry(&mut self, id: BucketId, position: Option<usize>, place: RecordPlace) -> bool {
+        // Another bucket of the same request may have moved the entries, so the hash must confirm it.
+        if let Some(position) = position
+            && let Some(entry) = self.entries.get_bucket_mut(position)
+            && entry.hash == id.hash
+        {
+            *entry = TableEntry::new(id, place);
+            return false;
         }
-        false
+        self.insert(TableEntry::new(id, place))
     }
 
     #[inline(always)]

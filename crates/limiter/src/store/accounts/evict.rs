@@ -7,9 +7,10 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::algorithm::{Algorithm, TokenBucket};
-use crate::bucket::{Allowance, Spent};
+use crate::bucket::{Allowance, Parameters, Spent};
 use crate::counters::RuleEvent;
 use crate::model::{BucketId, BucketOwner};
+use crate::plan::Rule;
 use crate::store::locked::LockedShard;
 use crate::store::pools::RecordPeek;
 
@@ -43,12 +44,17 @@ struct VictimSearch {
     age_min: u8,
 }
 
-/// A bucket after its rank in the order of eviction. From the highest bit, a rank has:
-///
-/// - whether the bucket is in use, because its key may be about to spend more;
-/// - the used part of its capacity in 2^-16, in 31 bits;
-/// - a lot that breaks ties differently each time, so that no key is always the first to go.
-type Candidate = (u64, BucketId);
+/// A bucket that may be evicted. The least one goes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    /// From the highest bit, a rank has:
+    ///
+    /// - whether the bucket is in use, because its key may be about to spend more;
+    /// - the used part of its capacity in 2^-16, in 31 bits;
+    /// - a lot that breaks ties differently each time, so that no key is always the first to go.
+    rank: u64,
+    id: BucketId,
+}
 
 impl LockedShard<'_> {
     /// Evicts buckets of `owner` until that `is_enough`, and returns how many.
@@ -77,7 +83,7 @@ impl LockedShard<'_> {
         let positions = self.shard.table.positions();
         let mut candidates: BinaryHeap<_> = self.candidates(search).map(Reverse).collect();
         while !is_enough(self) {
-            let Some(Reverse((_, id))) = candidates.pop() else {
+            let Some(Reverse(Candidate { id, .. })) = candidates.pop() else {
                 let requests = positions / POSITIONS_PER_BACKOFF;
                 let unpaid = requests.saturating_sub(evicted);
                 self.accounts().backoff.insert(owner, unpaid);
@@ -91,7 +97,7 @@ impl LockedShard<'_> {
     /// The table is in the order of a secret hash, so its first candidates are a fair sample.
     fn median_age(&self, search: VictimSearch) -> u8 {
         let sample = self.candidates(search).take(SAMPLE_LEN);
-        let mut ages: Vec<_> = sample.map(|(_, id)| self.age_of(id)).collect();
+        let mut ages: Vec<_> = sample.map(|candidate| self.age_of(candidate.id)).collect();
         ages.sort_unstable();
         ages.get(ages.len() / 2).copied().unwrap_or_default()
     }
@@ -113,7 +119,7 @@ impl LockedShard<'_> {
             let position = self.accounts().lots.index(positions);
             let found = self.shard.table.peek(position);
             let victim = found.and_then(|(id, it)| self.candidate(id, &it, search));
-            match victim.is_some_and(|(_, id)| self.drop_unreserved(search.owner, id)) {
+            match victim.is_some_and(|victim| self.drop_unreserved(search.owner, victim.id)) {
                 true => (evicted, misses) = (evicted + 1, 0),
                 false => misses += 1,
             }
@@ -121,6 +127,7 @@ impl LockedShard<'_> {
         evicted
     }
 
+    /// Ranks the bucket `id`, if it is one of the victims that `search` looks for.
     #[inline(always)]
     fn candidate(
         &self,
@@ -129,36 +136,48 @@ impl LockedShard<'_> {
         search: VictimSearch,
     ) -> Option<Candidate> {
         let VictimSearch { owner, victims, age_min } = search;
-        let rule = self.plan.rule(id.rule_number).filter(|rule| rule.owner == owner)?;
-        let has_operator_quota = record.own.is_some() && !rule.is_carried();
-        if has_operator_quota || rule.owner_of(id.hash) != owner || record.footprint().entries == 0
-        {
+        let rule = self.plan.rule(id.rule_number)?;
+        if !makes_room_for(owner, rule, id, record) {
             return None;
         }
         let own = record.own.and_then(Allowance::parameters);
         // Only in a shadow limit can a table list a candidate.
         let of_rule = if rule.shadow { rule.parameters_of(id.hash) } else { rule.parameters() };
         let parameters = own.or(of_rule)?;
+        let ticks = self.used_ticks(record, parameters);
+        // An evicted key gets its units again, so a limit must opt in, and keeps its heavy keys.
+        if victims != Victims::Any && !(rule.evicts && parameters.is_light(ticks)) {
+            return None;
+        }
+        let is_in_use = self.is_hot(id, record) || self.age_of(id) < age_min;
+        // Such victims go without a ranking, so none may be worth more than another candidate.
+        if victims == Victims::Lightest && (is_in_use || ticks > parameters.ticks(1)) {
+            return None;
+        }
+        let used = u64::from(parameters.used_part(ticks).min(u32::MAX >> 1));
+        let lot = id.hash.wrapping_mul(self.now.ns | 1) >> 32;
+        Some(Candidate { rank: u64::from(is_in_use) << 63 | used << 32 | lot, id })
+    }
+
+    /// The usage that evicting `record` would forget, common and unreplicated.
+    #[inline(always)]
+    fn used_ticks(&self, record: &RecordPeek<'_>, parameters: &Parameters) -> i128 {
         let common = match &parameters.algorithm {
             Algorithm::Level(level) => {
                 record.full_at.map_or(0, |at| TokenBucket::missing(at, level.tick(self.now.ns)))
             }
             Algorithm::Count(counter) => counter.missing(record.count.as_deref(), self.now),
         };
-        let ticks = i128::from(common) + i128::from(record.unreplicated.map_or(0, |it| it.ticks));
-        if victims != Victims::Any && !(rule.evicts && parameters.is_light(ticks)) {
-            return None;
-        }
+        let unreplicated = record.unreplicated.map_or(0, |unreplicated| unreplicated.ticks);
+        i128::from(common) + i128::from(unreplicated)
+    }
+
+    /// Whether the bucket `id` has usage or demand to replicate, in a tally or in its hot state.
+    #[inline(always)]
+    fn is_hot(&self, id: BucketId, record: &RecordPeek<'_>) -> bool {
         let has_tally =
-            self.shard.peers.as_ref().is_some_and(|it| it.find_tally(id.hash).is_some());
-        let is_hot = has_tally || record.hot.is_some_and(|hot| !hot.is_idle());
-        let is_in_use = is_hot || self.age_of(id) < age_min;
-        if victims == Victims::Lightest && (is_in_use || ticks > parameters.ticks(1)) {
-            return None;
-        }
-        let used = u64::from(parameters.used_part(ticks).min(u32::MAX >> 1));
-        let lot = id.hash.wrapping_mul(self.now.ns | 1) >> 32;
-        Some((u64::from(is_in_use) << 63 | used << 32 | lot, id))
+            self.shard.peers.as_ref().is_some_and(|peers| peers.find_tally(id.hash).is_some());
+        has_tally || record.hot.is_some_and(|hot| !hot.is_idle())
     }
 
     /// Returns whether it has dropped the usage. A hot state stays, so that the peers still get it.
@@ -178,4 +197,23 @@ impl LockedShard<'_> {
         rule.counters().add(RuleEvent::Evicted, 1);
         true
     }
+}
+
+/// Whether evicting the bucket `id` of `rule` would free room of `owner`, and lose only usage.
+#[inline(always)]
+fn makes_room_for(owner: BucketOwner, rule: &Rule, id: BucketId, record: &RecordPeek<'_>) -> bool {
+    if rule.owner != owner {
+        return false;
+    }
+    // An operator's override would go with the record. Per-request parameters come again.
+    let has_override = record.own.is_some() && !rule.is_carried();
+    if has_override {
+        return false;
+    }
+    // A key that the rule's table lists has another owner than its rule.
+    if rule.owner_of(id.hash) != owner {
+        return false;
+    }
+    // A record without usage, such as one that is only hot, takes no entry.
+    record.footprint().entries > 0
 }

@@ -1,4 +1,10 @@
 //! Moves a bucket from one quota to another, and keeps its [`RememberedUsage`].
+//!
+//! Say a key has spent 900 units of 1,000 a month, and a reload gives it 10 a second. The bucket
+//! would forget that usage within seconds, so the shard *remembers* it beside the bucket, for as long
+//! as the former quota would have counted it. Only the bucket decides checks, but what it admits is
+//! remembered too: 7 more units make 907. When the monthly quota returns, the bucket *recalls* that
+//! usage, and has 93 units left.
 
 mod merge;
 mod usage;
@@ -62,39 +68,74 @@ impl Shard {
         }
     }
 
-    /// Gives the bucket its remembered usage if `parameters` can hold that. Then it remembers
-    /// `offered` if they cannot, unless it has remembered more before.
+    /// Moves usage between a bucket and what it remembers, now that the bucket has `parameters`.
+    /// `offered` describes what the bucket had before, and its `usage` is what it has kept of that.
+    ///
+    /// 1. The bucket recalls what it has remembered so far, if `parameters` can hold that.
+    /// 2. It remembers `offered` if they cannot hold that, unless it remembers more already.
     fn reconcile(
         &mut self,
         (id, usage): (BucketId, &mut BucketUsage),
         (offered, parameters): (Option<RememberedUsage>, &Parameters),
         (plan, now): (&ActivePlan, Now),
     ) {
+        // Any request may change the parameters that it brings, so they are no quota that could
+        // return. Slots are no usage: reservations hold them.
         if parameters.terms.is_some() || parameters.counter().is_some_and(Counter::has_slots) {
             return;
         }
-        let members = self.group().map(|it| it.size);
-        // A member keeps what a reset has emptied, so that its tail keeps the reset for absent peers.
-        let stays_empty = |it: &RememberedUsage| {
-            members.is_some() && it.units(now.ns) == 0 && it.outlasts(parameters)
-        };
-        if let Some(&remembered) = self.remembered(id).filter(|it| !stays_empty(it))
-            && let Some(recalled) = remembered.recall(parameters, members, now)
-        {
-            self.set_remembered(id, remembered.after_recall(parameters, now.ns));
-            usage.include(recalled, parameters, now);
-            if let Some(peers) = &self.peers {
-                peers.sync.observer.handle(id, parameters, now, BucketEvent::Raised);
-            }
-        }
+        self.recall_into(id, usage, parameters, now);
+
         let Some(offered) = offered else { return };
-        let bucket = LocalBucket { parameters, spent: &mut usage.spent, now };
-        // The common level alone does not show that unreplicated usage is held too.
-        let is_held = offered.is_held_by(&bucket)
-            || (usage.unreplicated.is_some() && offered.recall(parameters, members, now).is_some());
-        if !is_held && self.remembered(id).is_none_or(|it| offered.supersedes(it, now.ns)) {
-            self.remember(id, offered, plan);
+        if self.is_held(&offered, usage, parameters, now) {
+            return;
         }
+        // A bucket remembers only one former quota.
+        if self.remembered(id).is_some_and(|earlier| !offered.supersedes(earlier, now.ns)) {
+            return;
+        }
+        self.remember(id, offered, plan);
+    }
+
+    /// Raises the `usage` of the bucket `id` to what it remembers, if `parameters` can hold that.
+    /// The two describe the same units, so they do not add up.
+    fn recall_into(
+        &mut self,
+        id: BucketId,
+        usage: &mut BucketUsage,
+        parameters: &Parameters,
+        now: Now,
+    ) {
+        let Some(&remembered) = self.remembered(id) else { return };
+        let members = self.group().map(|group| group.size);
+        // A member keeps what a reset has emptied, so that its tail keeps the reset for absent peers.
+        let is_emptied = remembered.units(now.ns) == 0;
+        if members.is_some() && is_emptied && remembered.outlasts(parameters) {
+            return;
+        }
+        let Some(recalled) = remembered.recall(parameters, members, now) else { return };
+        self.set_remembered(id, remembered.after_recall(parameters, now.ns));
+        usage.include(recalled, parameters, now);
+        // No delta carries recalled usage, so a comparison must bring it to the peers.
+        if let Some(peers) = &self.peers {
+            peers.sync.observer.handle(id, parameters, now, BucketEvent::Raised);
+        }
+    }
+
+    /// Whether a bucket with `usage` counts all of `offered` itself, and for long enough.
+    fn is_held(
+        &self,
+        offered: &RememberedUsage,
+        usage: &mut BucketUsage,
+        parameters: &Parameters,
+        now: Now,
+    ) -> bool {
+        if offered.is_held_by(&LocalBucket { parameters, spent: &mut usage.spent, now }) {
+            return true;
+        }
+        // The common level alone does not show that unreplicated usage is held too.
+        let members = self.group().map(|group| group.size);
+        usage.unreplicated.is_some() && offered.recall(parameters, members, now).is_some()
     }
 
     /// Without room, the usage counts as evicted.
