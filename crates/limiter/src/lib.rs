@@ -22,7 +22,8 @@
 //! | `released` | former names |
 //! | `limiter`, [`replication`], `forwarded` | the ordinary methods of [`Limiter`]; the items that only a cluster needs; those for gateways |
 //! | `reservations`, `saver` | the grant, settlement and expiry of reservations; saving and loading |
-//! | `check` | requests, with exact limits in `check/exact/` |
+//! | `check` | requests, with a member's side of exact limits in `check/exact/` |
+//! | `leader` | the leader's decision on the buckets of exact limits |
 //! | `handle` | the type [`Limiter`], to which the modules above add methods |
 //! | `replica`, `operator` | replication; operator commands |
 //! | `billing` | spreads a changed billing day among members |
@@ -48,6 +49,7 @@ pub mod denials;
 pub mod forwarded;
 mod handle;
 mod history;
+mod leader;
 mod ledger;
 mod limiter;
 mod lockout;
@@ -69,14 +71,14 @@ mod uplink;
 pub use jiff::civil::Weekday;
 
 pub use bucket::bound;
-pub use check::batch::BATCH_MAX;
-pub use check::key_usage::{KeyStanding, KeyUsage, UsageReader};
+pub use check::explain::key_usage::{KeyStanding, KeyUsage, UsageReader};
+#[doc(hidden)]
+pub use check::explain::why::AppliedRule;
+pub use check::explain::why::{Applied, Counted, LimitWhy, Why};
+#[doc(hidden)]
+pub use check::explain::why_ban::MatchedBan;
+pub use check::fast::batch::BATCH_MAX;
 pub use check::service_limits::ServiceLimit;
-#[doc(hidden)]
-pub use check::why::AppliedRule;
-pub use check::why::{Applied, Counted, LimitWhy, Why};
-#[doc(hidden)]
-pub use check::why_ban::MatchedBan;
 pub use check::{Answer, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, NEAR_LIMIT_PERCENT, RuleCounts};
 pub use limiter::{Limiter, PlanDigests, Usage};

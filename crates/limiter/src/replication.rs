@@ -3,8 +3,8 @@
 //! A program that decides requests needs none of it, and it may change in any release.
 
 pub use crate::bucket::{Conditions, FlushQueue, SharedConditions, SyncState};
-pub use crate::check::exact::{DaySweep, TakeClock};
 pub use crate::history::HistoryGuard;
+pub use crate::leader::{DaySweep, TakeClock};
 pub use crate::model::{
     AMENDMENTS_MAX, Amendment, BacklogEntry, BatchPlace, Booking, BookingStage, BucketHold,
     BucketOwner, ChunkScope, Closing, Delta, DoubtedTakes, EXACT_LISTED_PERCENT, EXACT_LOG_MAX,

@@ -5,8 +5,8 @@
 use arrayvec::ArrayVec;
 
 use super::context::Stages;
+use super::fast::short::RULES_MAX;
 use super::intent::{Intent, RuleMatch, RuleMatches};
-use super::short::RULES_MAX;
 use super::ticket::Answer;
 use super::verdicts::{Verdicts, verdict};
 use crate::handle::Limiter;

@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 pub use self::insight::PlanDigests;
 use crate::billing;
 use crate::bucket::Spent;
-use crate::check::{Answer, Ticket, batch, deferred, stages};
+use crate::check::fast::{batch, shortcuts};
+use crate::check::{Answer, Ticket, deferred};
 use crate::counters::LimiterEvent;
 pub use crate::handle::Limiter;
 use crate::model::{
@@ -110,7 +111,7 @@ impl Limiter {
     /// # Errors
     /// Fails without changing anything if the request violates a bound.
     pub fn decide(&self, now_ns: u64, request: &Request<'_>) -> Result<Decision<'_>, RequestError> {
-        stages::check(&self.state, now_ns, request, false, decided)
+        shortcuts::check(&self.state, now_ns, request, false, decided)
     }
 
     /// Like [`Limiter::decide`], but if `may_defer` is set, defers a check that only lacks the
@@ -124,7 +125,7 @@ impl Limiter {
         request: &Request<'_>,
         may_defer: bool,
     ) -> Result<Answer<'_>, RequestError> {
-        stages::check(&self.state, now_ns, request, may_defer, |answer| answer)
+        shortcuts::check(&self.state, now_ns, request, may_defer, |answer| answer)
     }
 
     /// Decides `requests` in order, exactly as [`Limiter::decide`] would, and passes each result to

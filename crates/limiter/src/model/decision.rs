@@ -32,6 +32,9 @@ impl Wait {
     }
 }
 
+/// The wait for a denial whose end the node cannot know: a full store, or isolation.
+pub(crate) const UNKNOWN_WAIT: Wait = Wait::from_ns(1_000_000_000);
+
 /// The reason for a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]

@@ -29,6 +29,7 @@ mod witness;
 pub use ambiguity::*;
 pub use calendar::*;
 pub use counted::*;
+pub(crate) use decision::UNKNOWN_WAIT;
 pub use decision::*;
 pub use delta::*;
 pub(crate) use history::GAP_ORIGIN;

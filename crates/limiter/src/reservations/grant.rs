@@ -16,7 +16,7 @@ use crate::check::exact::ConcludedRule;
 use crate::check::gather::{DecidedBy, GatheredRules};
 use crate::check::holds::{hold_of, protect};
 use crate::check::intent::{Intent, RuleMatch};
-use crate::check::rule_check::{RuleCheck, UNKNOWN_WAIT};
+use crate::check::rule_check::RuleCheck;
 use crate::check::ticket::Ticket;
 use crate::check::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
@@ -24,8 +24,8 @@ use crate::handle::Limiter;
 use crate::ledger::ns;
 use crate::model::{
     BucketHold, BucketId, COSTS_MAX, Costs, DEFAULT_TTL, Decision, HOLDS_MAX, Reason, Request,
-    RequestError, Reservation, ReserveOptions, Reserved, TTL_MAX, Unmatched, Verdict, Wait,
-    validate_costs,
+    RequestError, Reservation, ReserveOptions, Reserved, TTL_MAX, UNKNOWN_WAIT, Unmatched, Verdict,
+    Wait, validate_costs,
 };
 use crate::plan::{Listing, Rule, unit_id};
 use crate::uplink::PendingReply;

@@ -4,12 +4,13 @@ use crate::bucket::BucketDenial;
 use crate::check::callers::Callers;
 use crate::check::holds::{self, hold_of};
 use crate::check::intent::{RuleMatch, RuleOutcome};
-use crate::check::rule_check::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
+use crate::check::rule_check::{Counting, LockedRequest, RuleCheck};
 use crate::check::ticket::{Ticket, TicketState};
 use crate::ledger::ReservedGuard;
 use crate::lockout::blocked_denial;
 use crate::model::{
-    BucketHold, Op, Reason, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp, Wait, WhenIsolated,
+    BucketHold, Op, Reason, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp, UNKNOWN_WAIT, Wait,
+    WhenIsolated,
 };
 use crate::plan::Rule;
 use crate::state::LimiterState;

@@ -1,7 +1,7 @@
 //! The calls through which our own crates connect exact limits to the leader.
 
-use super::leader::rule_of;
 use crate::handle::Limiter;
+use crate::leader::rule_of;
 use crate::model::{
     BucketId, Reason, Request, Spend, SpendKind, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp,
     TakenBucket,

@@ -1,8 +1,8 @@
 //! The rule check of an exact limit on a member. It works on a copy of the bucket from the mirror.
 
 use crate::check::intent::Intent;
-use crate::check::rule_check::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
-use crate::model::{Op, Reason, Wait, WhenIsolated};
+use crate::check::rule_check::{Counting, LockedRequest, RuleCheck};
+use crate::model::{Op, Reason, UNKNOWN_WAIT, Wait, WhenIsolated};
 
 impl<'p> RuleCheck<'p> {
     /// Like [`Self::open`], with a copy of the bucket from the mirror.

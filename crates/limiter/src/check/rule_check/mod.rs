@@ -16,14 +16,11 @@ use crate::bucket::{
 };
 use crate::counters::LimiterEvent;
 use crate::lockout::blocked_reading;
-use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenIsolated};
+use crate::model::{BucketId, Op, Reason, Terms, UNKNOWN_WAIT, Wait, WhenIsolated};
 use crate::plan::ActivePlan;
 use crate::reactions;
 use crate::state::LimiterState;
 use crate::store::{LockedShard, OpenBucket, OverflowBuckets};
-
-/// The wait for a denial whose end the node cannot know: a full store, or isolation.
-pub(crate) const UNKNOWN_WAIT: Wait = Wait::from_ns(1_000_000_000);
 
 /// A request while it holds the locks of all its buckets.
 pub(crate) struct LockedRequest<'a, 'p> {

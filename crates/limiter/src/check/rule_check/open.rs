@@ -2,8 +2,8 @@
 
 use super::{Counting, LockedRequest, RuleCheck};
 use crate::bucket::{Allowance, Parameters};
+use crate::check::explain::why::Counted;
 use crate::check::intent::Intent;
-use crate::check::why::Counted;
 use crate::counters::LimiterEvent;
 use crate::model::{Op, Terms};
 use crate::store::LockedShard;

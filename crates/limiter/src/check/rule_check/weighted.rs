@@ -1,8 +1,8 @@
 //! The rule check in a bucket that stands in for the key's own, where a unit may weigh more than one.
 
-use super::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
+use super::{Counting, LockedRequest, RuleCheck};
 use crate::bucket::{Committed, LocalBucket, Parameters};
-use crate::model::{Reason, WhenFull};
+use crate::model::{Reason, UNKNOWN_WAIT, WhenFull};
 
 impl<'p> RuleCheck<'p> {
     /// Applies `when_full`. An exact limit admits nothing that its bucket does not count.

@@ -1,6 +1,6 @@
 //! Finds the ban that denies a request, for our own tools. It changes and counts nothing.
 
-use super::context::Stages;
+use crate::check::context::Stages;
 use crate::handle::Limiter;
 use crate::model::{Network, Readings, Request, ip};
 use crate::plan::{ListedBy, Listing, Plan};

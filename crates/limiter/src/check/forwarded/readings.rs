@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::callers::Callers;
-use super::context::Stages;
-use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
 use super::report::{ReportToken, WantedReport};
-use super::service_limits::{ServiceLimit, ShortResults, read_matches};
-use super::ticket::{Answer, TicketMatch, rematch};
+use crate::check::callers::Callers;
+use crate::check::context::Stages;
+use crate::check::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
+use crate::check::service_limits::{ServiceLimit, ShortResults, read_matches};
+use crate::check::ticket::{Answer, TicketMatch, rematch};
 use crate::denials::DenialKind;
 use crate::handle::Limiter;
 use crate::model::{
@@ -39,12 +39,12 @@ pub struct Quotas<'l> {
 
 /// What the readings of a request select.
 #[derive(Default)]
-pub(super) struct Selection<'p> {
+pub(in crate::check) struct Selection<'p> {
     /// The ban of any reading, or the allow list if it has all readings.
-    pub(super) listing: Option<Listing>,
-    pub(super) matches: RuleMatches<'p>,
-    pub(super) report: ReportToken,
-    pub(super) shadow_ambiguity: Option<Ambiguity>,
+    pub(in crate::check) listing: Option<Listing>,
+    pub(in crate::check) matches: RuleMatches<'p>,
+    pub(in crate::check) report: ReportToken,
+    pub(in crate::check) shadow_ambiguity: Option<Ambiguity>,
     faults: KeyFaults,
     /// The request's routes in the `count` of each limit. All combinations of values share them.
     counted_routes: BTreeMap<usize, Routes>,
@@ -128,7 +128,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     /// Stages 1 and 2 for the `combinations` of `readings`.
-    pub(super) fn select(
+    pub(in crate::check) fn select(
         &self,
         readings: &Readings<'_>,
         combinations: &Combinations<'_>,
@@ -170,7 +170,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     /// Like [`Self::hash`], but an absent key is like an absent attribute.
-    pub(super) fn hash_reading(
+    pub(in crate::check) fn hash_reading(
         &self,
         rule: &'p Rule,
         request: &Request<'_>,

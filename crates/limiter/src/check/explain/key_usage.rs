@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::context::Stages;
 use crate::bucket::Allowance;
+use crate::check::context::Stages;
 use crate::handle::Limiter;
 use crate::lockout::blocked_reading;
 use crate::model::{BucketId, Quota, Request, Wait};

@@ -3,10 +3,10 @@
 //! Such a limit is a *bystander*: it passes the check, spends nothing and reports no quota. So its
 //! lock need not last for the check. A report that slips in between has simply come later.
 
-use super::callers::Callers;
-use super::context::Stages;
-use super::intent::{Intent, RuleMatch, RuleOutcome};
-use super::outcome::Ending;
+use crate::check::callers::Callers;
+use crate::check::context::Stages;
+use crate::check::intent::{Intent, RuleMatch, RuleOutcome};
+use crate::check::outcome::Ending;
 use crate::model::{BucketId, Request, Verdict, Wait};
 
 // Neither is inlined, so that the checks of other limits keep their registers.

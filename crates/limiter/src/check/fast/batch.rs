@@ -9,9 +9,9 @@ use std::ops::ControlFlow;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
-use super::context::Stages;
-use super::intent::RuleMatch;
-use super::ticket::Answer;
+use crate::check::context::Stages;
+use crate::check::intent::RuleMatch;
+use crate::check::ticket::Answer;
 use crate::model::{Request, RequestError};
 use crate::plan::Rule;
 use crate::state::LimiterState;

@@ -6,27 +6,27 @@
 //! A limit with `count` takes no part in that while it is a [bystander](super::bystander).
 //!
 //! A check that needs more, such as an earmark, an eviction or a partition quota, gets `None`
-//! before any bucket has spent or counted. The [full stages](super::stages) then take over. Both
+//! before any bucket has spent or counted. The [full stages](crate::check::stages) then take over. Both
 //! ways give the same results, which `tests/behaviour/short_path.rs` checks.
 
 use std::hint::cold_path;
 
 use arrayvec::ArrayVec;
 
-use super::callers::Callers;
-use super::context::Stages;
-use super::intent::{Intent, RuleMatch, RuleOutcome};
-use super::outcome::Ending;
 use crate::algorithm::{Algorithm, Counter};
 use crate::bucket::{
     BareBucket, BareLevel, BareWindow, BucketDenial, BucketReading, CheckTurn, Parameters,
     ReplicatedBucket,
 };
+use crate::check::callers::Callers;
+use crate::check::context::Stages;
+use crate::check::intent::{Intent, RuleMatch, RuleOutcome};
+use crate::check::outcome::Ending;
 use crate::model::{BucketId, Op, Reason, Verdict, Wait};
 use crate::store::{FoundBare, LockedShard};
 
 /// The most rules of a check on the short path. Each takes one level of recursion.
-pub(super) const RULES_MAX: usize = 16;
+pub(in crate::check) const RULES_MAX: usize = 16;
 
 /// A bucket's question to the others. It says whether the check is refused so far, and learns
 /// whether it is refused in the end.
@@ -56,7 +56,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     /// Decides a check of `matches`, and passes each rule's verdict to `report` in their order.
     /// With `wants_next_unit`, it also passes the time until the bucket has one more unit.
     #[inline(always)]
-    pub(super) fn decide_short(
+    pub(in crate::check) fn decide_short(
         &self,
         callers: Callers<'_, '_>,
         matches: &[RuleMatch<'p>],

@@ -6,9 +6,9 @@
 
 use std::fmt;
 
-use super::callers::Callers;
-use super::context::Stages;
-use super::intent::{Intent, RuleMatch, RuleMatches};
+use crate::check::callers::Callers;
+use crate::check::context::Stages;
+use crate::check::intent::{Intent, RuleMatch, RuleMatches};
 use crate::handle::Limiter;
 use crate::model::{Ambiguity, CountedEvent, Objection, Op, ResponsePart};
 use crate::plan::{BucketHasher, Rule};
@@ -35,7 +35,7 @@ pub struct WantedReport {
 
 /// A token that is being written.
 #[derive(Default)]
-pub(super) struct ReportToken {
+pub(in crate::check) struct ReportToken {
     /// Those of enforced limits come first, so that a shadow limit takes none of their places.
     buckets: Vec<NamedBucket>,
     enforced_len: usize,
@@ -71,7 +71,7 @@ impl ReportToken {
         Some(Objection::Shadow(Ambiguity::TooManyValues))
     }
 
-    pub(super) fn contains(&self, rule: &Rule, hash: u64) -> bool {
+    pub(in crate::check) fn contains(&self, rule: &Rule, hash: u64) -> bool {
         self.buckets.contains(&[rule.id, hash].map(u64::to_le_bytes))
     }
 

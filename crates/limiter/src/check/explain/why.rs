@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use super::context::Stages;
-use super::intent::{Intent, RuleMatch, RuleMatches};
-use super::refusal::is_worth_waiting;
-use super::verdicts::{Verdicts, verdict};
+use crate::check::context::Stages;
+use crate::check::intent::{Intent, RuleMatch, RuleMatches};
+use crate::check::refusal::is_worth_waiting;
+use crate::check::verdicts::{Verdicts, verdict};
 use crate::handle::Limiter;
 use crate::model::{BucketId, BucketState, Decision, Request, RequestError, Verdict};
 use crate::plan::{Consideration, Considered, Fit, Listing, Plan, Rule};

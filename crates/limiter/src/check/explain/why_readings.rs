@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::context::Stages;
-use super::intent::{Intent, KeyFaults, RuleMatch};
-use super::readings::Selection;
 use super::why::{AppliedRule, LimitWhy, Trial};
+use crate::check::context::Stages;
+use crate::check::forwarded::readings::Selection;
+use crate::check::intent::{Intent, KeyFaults, RuleMatch};
 use crate::handle::Limiter;
 use crate::model::{Ambiguity, BucketId, Decision, KEY_FIELD, Readings, Reason, Request};
 use crate::plan::{Combinations, Fit, Lack, Listing, Plan, Rule};

@@ -2,19 +2,29 @@
 //!
 //! It loads each bucket from the voters' table, applies the operations of a standalone node, and
 //! writes the result back. The store has no part in it, except for an operator's override.
+//!
+//! With [`marks`], it lets the return of a reservation count only once.
+//! With [`withdraw`], it takes back a grant that came too late for its request.
+//! With [`emptied`], it keeps its successor from reopening a window that has ended.
+//! With [`days`], it applies new billing days to customers who send no request.
+
+mod days;
+mod emptied;
+mod marks;
+mod withdraw;
 
 use smallvec::SmallVec;
 
-use super::emptied::{self, CLOCK_SPREAD_NS, NewWindow};
-use super::{marks, withdraw};
+pub use self::days::DaySweep;
+use self::emptied::{CLOCK_SPREAD_NS, NewWindow};
 use crate::algorithm::{Count, Counter, Now};
 use crate::billing::{self, AnnouncedRow};
 use crate::bucket::{Allowance, BucketDenial, LocalBucket, Parameters, Spent};
-use crate::check::rule_check::UNKNOWN_WAIT;
 use crate::handle::Limiter;
 use crate::model::{
     Accuracy, BucketId, BucketOwner, ExactTable, ExactUsage, LeaderTime, Op, Quota, Reason,
-    RuleNumber, SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, Wait, When,
+    RuleNumber, SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, UNKNOWN_WAIT, Wait,
+    When,
 };
 use crate::plan::Rule;
 use crate::reactions::Reactions;
@@ -99,7 +109,7 @@ fn cut_to_fit(buckets: &mut [LoadedBucket]) {
 }
 
 /// This node's rule and parameters for a bucket of a take, if it has that limit.
-pub(super) fn rule_of<'p>(
+pub(crate) fn rule_of<'p>(
     plan: &'p PinnedPlan<'_>,
     now_ns: u64,
     asked: &TakeBucket,

@@ -1,0 +1,9 @@
+//! Tells an operator or a caller how a key stands. Nothing here changes a bucket or a counter.
+//!
+//! [`why`] explains the decision on a request, and [`why_readings`] that on a forwarded one.
+//! [`why_ban`] finds the ban that denies either. [`key_usage`] reads what one key has used.
+
+pub(crate) mod key_usage;
+pub(crate) mod why;
+pub(crate) mod why_ban;
+pub(crate) mod why_readings;
