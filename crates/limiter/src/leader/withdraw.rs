@@ -3,9 +3,10 @@
 //! The bucket must not end up with more room than it would have without the grant. So the grant
 //! counts as being as old as it can be, and nothing is rounded in the key's favour.
 
-use crate::bucket::LocalBucket;
+use super::bucket::LoadedBucket;
+use crate::bucket::{LocalBucket, Spent};
 use crate::handle::Limiter;
-use crate::model::{ExactTable, LeaderTime, SavedUsage, TakeBucket, TakeOp};
+use crate::model::{ExactTable, LeaderTime, Op, SavedUsage, TakeBucket, TakeOp};
 use crate::state::PinnedPlan;
 use crate::uplink::WithdrawnGrant;
 
@@ -13,11 +14,26 @@ use crate::uplink::WithdrawnGrant;
 /// it has already.
 const WITHDRAWN_MAX: usize = 4_096;
 
+impl LoadedBucket {
+    /// Takes back the cost that a leader has `granted` at that time, and returns the freed units.
+    pub(super) fn withdraw(&mut self, granted: LeaderTime, table: &mut dyn ExactTable) -> u64 {
+        // After the clocks have gone back, nothing says whether the grant still counts.
+        let Some(age_ns) = table.age_ns_max(granted) else { return 0 };
+        let TakeBucket { hash, cost, .. } = self.asked;
+        let unchanged_ns = table.read(hash).map_or(0, |(_, age_ns)| age_ns.max(0).unsigned_abs());
+        let mut usage = self.spent.to_exact(&self.limit.parameters, self.now);
+        let units = remove_grant(&mut usage.0, cost, granted, age_ns, unchanged_ns, &self.local());
+        self.spent = Spent::from_exact((&usage, 0), &self.limit.parameters, self.now);
+        self.update_remembered(Op::Refund, units, table);
+        units
+    }
+}
+
 /// Removes `units` that were `granted` at most `age_ns` ago from `usage`, as far as they certainly
 /// still count. Returns how many, with a part of a unit as one.
 ///
 /// `usage` describes `bucket`, which has not changed for at least `unchanged_ns`.
-pub(super) fn remove_grant(
+fn remove_grant(
     usage: &mut SavedUsage,
     units: u64,
     granted: LeaderTime,

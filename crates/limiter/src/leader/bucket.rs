@@ -1,0 +1,96 @@
+//! One bucket of a take, while the leader decides: how it is loaded, tested and charged.
+
+use super::limit::BucketLimit;
+use super::{emptied, periods};
+use crate::algorithm::Now;
+use crate::bucket::{BucketDenial, LocalBucket, Parameters, Spent};
+use crate::model::{
+    ExactTable, ExactUsage, Op, Reason, SavedUsage, TakeBucket, UNKNOWN_WAIT, Wait,
+};
+
+/// The denial of a bucket for which the voters' table has no room.
+pub(super) const TABLE_FULL: BucketDenial = (Reason::Full, UNKNOWN_WAIT);
+
+/// One bucket of a take.
+pub(super) struct LoadedBucket {
+    /// What the member has asked. Step 3 may lower its cost.
+    pub(super) asked: TakeBucket,
+    pub(super) limit: BucketLimit,
+    /// The usage under the present quota. It reaches the table only in step 5.
+    pub(super) spent: Spent,
+    pub(super) now: Now,
+    /// The time since the row was written, or zero without a row.
+    pub(super) row_age: Wait,
+    /// The row was written under another rate, or for another billing period.
+    pub(super) is_row_outdated: bool,
+    /// Step 2 has made the usage differ from the row, which must therefore be written.
+    pub(super) has_followed_quota: bool,
+    /// Why this bucket denies the take, whatever the others say.
+    pub(super) denial: Option<BucketDenial>,
+}
+
+impl LoadedBucket {
+    /// Step 1: turns the `row`, which comes with its age, into usage under the quota of `limit`.
+    ///
+    /// A row counts units, so they stay spent if the quota has changed: 8 of 10 become 8 of 20, or 8
+    /// of 5 with nothing left. A token or leaky bucket has refilled at the row's own rate until now,
+    /// and at most twice its new burst stays spent. A fixed window that has ended has no usage left.
+    pub(super) fn new(
+        asked: TakeBucket,
+        limit: BucketLimit,
+        row: Option<(&ExactUsage, i64)>,
+        now: Now,
+    ) -> Self {
+        let mut bucket = Self {
+            asked,
+            limit,
+            spent: Spent::Nothing,
+            now,
+            row_age: Wait::ZERO,
+            is_row_outdated: false,
+            has_followed_quota: false,
+            denial: None,
+        };
+        let Some((usage, age_ns)) = row else { return bucket };
+        bucket.spent = emptied::load((usage, age_ns), &bucket.limit.parameters, now);
+        // The age is negative if a leader with a faster clock has written the row.
+        bucket.row_age = Wait::from_ns(age_ns.max(0).unsigned_abs());
+        bucket.is_row_outdated = has_other_rate(usage, &bucket.limit.parameters)
+            || periods::names_other_period(usage, &bucket.local());
+        bucket
+    }
+
+    /// The bucket as a standalone node would have it. That does all the arithmetic.
+    pub(super) fn local(&mut self) -> LocalBucket<'_> {
+        LocalBucket { parameters: &self.limit.parameters, spent: &mut self.spent, now: self.now }
+    }
+
+    /// Step 4: finds whether the bucket denies its cost. This spends nothing.
+    pub(super) fn test(&mut self, table: &mut dyn ExactTable) {
+        let TakeBucket { hash, cost, .. } = self.asked;
+        self.denial = self.local().test(cost);
+        // An exact limit must not admit what it cannot store.
+        if self.denial.is_none() && !table.has_room(hash, self.limit.owner) {
+            self.denial = Some(TABLE_FULL);
+        }
+    }
+
+    /// Whether this bucket stops the whole take. That of a shadow limit never does.
+    pub(super) fn refuses(&self) -> bool {
+        self.denial.is_some() && !self.asked.is_shadow
+    }
+
+    /// Spends or refunds `cost`, and returns the units that the bucket has moved. Those are fewer if a
+    /// debit reaches the maximum debt, or a refund fills the bucket.
+    pub(super) fn commit(&mut self, op: Op, cost: u64, table: &mut dyn ExactTable) -> u64 {
+        self.update_remembered(op, cost, table);
+        self.local().commit(op, cost).units
+    }
+}
+
+/// Whether `row` is that of a token or leaky bucket whose rate is not that of `parameters`.
+fn has_other_rate(row: &ExactUsage, parameters: &Parameters) -> bool {
+    let SavedUsage::Level { per_ns, per_unit, .. } = row.0 else { return false };
+    let Some(level) = parameters.level() else { return false };
+    per_ns != level.per_ns() || per_unit != level.per_unit()
+}
