@@ -76,7 +76,10 @@ fn defer<'p>(
     Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for, question: None }))
 }
 
+/// Ends a refused check that does not wait. It leaves all queues. If only shares refuse it, the node
+/// also tries to get the units for the client's retry, and tells the client when to come back.
 fn deny<'p>(request: &mut LockedRequest<'_, 'p>, rule_checks: &mut [RuleCheck<'p>]) {
+    // A retry may pass only if every refusing limit has the units somewhere in the group.
     let may_pass =
         rule_checks.iter().filter(|rule_check| rule_check.refuses()).all(RuleCheck::is_short);
     for rule_check in &mut *rule_checks {
@@ -84,26 +87,46 @@ fn deny<'p>(request: &mut LockedRequest<'_, 'p>, rule_checks: &mut [RuleCheck<'p
         if !may_pass && rule_check.refuses() && rule_check.is_short() {
             rule_check.denial = None;
         }
-        let check = rule_check.refused(may_pass);
-        if (check.place.is_some() || (may_pass && check.is_refused_here))
-            && let Some((mut bucket, share)) = rule_check.replicated(request)
-            && let Some(wait) = bucket.deny(share, check)
-        {
-            rule_check.denial = rule_check.denial.and(Some((Reason::Share, wait)));
+        rule_check.deny_in_bucket(request, may_pass);
+    }
+    count_share_denials(request, rule_checks);
+}
+
+/// Counts a denial for the share in each rule that has caused it, but only once for the node.
+#[inline(always)]
+fn count_share_denials(request: &LockedRequest<'_, '_>, rule_checks: &[RuleCheck<'_>]) {
+    let mut has_share_denial = false;
+    for rule_check in rule_checks {
+        if rule_check.refuses() && rule_check.is_short() {
+            let now_ns = request.shards[rule_check.shard].now.ns;
+            rule_check.matched.rule.counters().add_share_denial(now_ns);
+            has_share_denial = true;
         }
     }
-    let short =
-        || rule_checks.iter().filter(|rule_check| rule_check.refuses() && rule_check.is_short());
-    for rule_check in short() {
-        let now_ns = request.shards[rule_check.shard].now.ns;
-        rule_check.matched.rule.counters().add_share_denial(now_ns);
-    }
-    if short().next().is_some() {
+    if has_share_denial {
         request.state.reactions.statistics.count(SyncEvent::ShareDenied);
     }
 }
 
 impl<'p> RuleCheck<'p> {
+    /// Tells this rule's bucket that the check is denied. The bucket frees the check's place, and may
+    /// keep its cost for a retry that `may_pass`.
+    #[inline(always)]
+    fn deny_in_bucket(&mut self, request: &mut LockedRequest<'_, 'p>, may_pass: bool) {
+        let check = self.refused(may_pass);
+        // Units that are kept for a retry which another limit refuses would only hold up other checks.
+        let wants_units = may_pass && check.is_refused_here;
+        if check.place.is_none() && !wants_units {
+            return;
+        }
+        let Some((mut bucket, share)) = self.replicated(request) else { return };
+        let Some(wait) = bucket.deny(share, check) else { return };
+        // The bucket now knows when it will have the units. A rule that has not denied still does not.
+        if self.denial.is_some() {
+            self.denial = Some((Reason::Share, wait));
+        }
+    }
+
     fn refused(&self, may_earmark: bool) -> RefusedCheck {
         let RuleMatch { cost, place, .. } = self.matched;
         RefusedCheck { cost, place, is_refused_here: self.refuses(), may_earmark }

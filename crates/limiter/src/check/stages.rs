@@ -3,14 +3,17 @@
 //! | stage | function | what happens |
 //! |---|---|---|
 //! | 1. match | `match_rules` | The plan finds the rules that apply. |
-//! | 2. hash | `hash` | Each rule names a bucket. A ban or list may then end the request. |
-//! | 3. lock | `with_locks` | The shards of those buckets are locked. |
-//! | 4. test | `test_and_commit` | Every bucket is tested. A member may defer the check here. |
-//! | 5. commit | `test_and_commit` | All buckets spend, or none. |
+//! | 2. hash | `hash`, in [`super::hashes`] | Each rule names a bucket. A ban or list may then end the request. |
+//! | 3. lock | `with_locks`, in [`super::locks`] | The shards of those buckets are locked. |
+//! | 4. test | `test` | Every bucket is tested. A member may then defer the request. |
+//! | 5. commit | `commit` | All buckets spend, or none. |
 //! | 6. answer | `answer` | The strictest rule's verdict becomes the decision. |
 //!
-//! Most requests are checks of levels and windows. For them, the [fast path](super::fast) runs
-//! stages 3 to 5 directly on the stored records.
+//! A rule *denies* a request for which it lacks the units. A check is *refused* if an enforced rule
+//! denies it. A shadow limit may deny too, but refuses nothing.
+//!
+//! A request enters through the [fast path](super::fast), which gives the same results. That runs
+//! stages 1 and 2 itself, and continues at `attempt` unless it can decide on the stored records.
 
 use super::callers::Callers;
 use super::context::Stages;
@@ -27,15 +30,18 @@ use crate::plan::{Matched, Rule};
 use crate::store::StalePlan;
 
 impl<'l: 'p, 'p> Stages<'l, 'p> {
+    /// Takes a request through all stages. One plan decides all of it, so the request starts again
+    /// whenever a reload overtakes it. The fast path comes here only after such a reload.
     #[cold]
-    pub(super) fn restart(
+    pub(super) fn run(
         &self,
         request: &Request<'_>,
         may_defer: bool,
     ) -> Result<Answer<'l>, RequestError> {
         loop {
             let plan = self.state.plan();
-            let (stages, mut matches) = (Stages { plan: &plan, ..*self }, RuleMatches::new());
+            let stages = Stages { plan: &plan, ..*self };
+            let mut matches = RuleMatches::new();
             let faults = stages.match_rules(request, |matched| matches.push(matched), |_| ())?;
             if let Ok(answer) = stages.attempt(request, may_defer, &matches, faults) {
                 return Ok(answer);
@@ -101,15 +107,51 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     /// Stages 4 and 5. Passes each rule's verdict to `report`, or returns the ticket of a deferred
-    /// check. `is_refused` means that the request fails whatever its buckets say.
+    /// request. `is_refused` means that the request fails whatever its buckets say.
     pub(crate) fn test_and_commit(
         &self,
         request: &mut LockedRequest<'_, 'p>,
         callers: Callers<'_, '_>,
         rule_checks: &mut [RuleCheck<'p>],
-        mut is_refused: bool,
+        is_refused: bool,
         report: &mut dyn FnMut(Verdict<'l>),
     ) -> Option<Ticket> {
+        let intent = request.intent;
+        let Tested { mut is_refused, needs_leader } =
+            self.test(request, callers, rule_checks, is_refused);
+
+        // The leader has the last word on exact limits, but cannot save a check that is refused here.
+        if needs_leader && !is_refused {
+            if let Some(ticket) = exact::ask(request, callers, rule_checks) {
+                return Some(ticket);
+            }
+            // The request does not wait for the answer, so its exact limits may deny it now.
+            is_refused = intent.op == Op::Check && rule_checks.iter().any(RuleCheck::refuses);
+        }
+
+        // On a member, a check that lacks only this node's share may pass once the peers have answered.
+        if is_refused
+            && self.state.sync.is_some()
+            && let Some(ticket) = handle_refusal(request, callers, rule_checks)
+        {
+            rule_checks.iter_mut().for_each(|rule_check| rule_check.close(request));
+            return Some(ticket);
+        }
+
+        self.commit(request, Ending { intent, callers, is_refused }, rule_checks, report);
+        None
+    }
+
+    /// Stage 4: opens and tests every bucket, even after one has denied, because each rule gives its
+    /// own verdict. No bucket spends yet, but a denial may start the block of a lockout.
+    #[inline(always)]
+    fn test(
+        &self,
+        request: &mut LockedRequest<'_, 'p>,
+        callers: Callers<'_, '_>,
+        rule_checks: &mut [RuleCheck<'p>],
+        mut is_refused: bool,
+    ) -> Tested {
         let intent = request.intent;
         let mut needs_leader = false;
         for rule_check in &mut *rule_checks {
@@ -129,32 +171,26 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         // Only a check is all or nothing. A peek changes nothing, and the other operations apply.
         is_refused &= intent.op == Op::Check;
+        Tested { is_refused, needs_leader }
+    }
 
-        if needs_leader && !is_refused {
-            if let Some(ticket) = exact::ask(request, callers, rule_checks) {
-                return Some(ticket);
-            }
-            is_refused = intent.op == Op::Check && rule_checks.iter().any(RuleCheck::refuses);
-        }
-
-        if is_refused
-            && self.state.sync.is_some()
-            && let Some(ticket) = handle_refusal(request, callers, rule_checks)
-        {
-            rule_checks.iter_mut().for_each(|rule_check| rule_check.close(request));
-            return Some(ticket);
-        }
-
-        let ending = Ending { intent, callers, is_refused };
+    /// Stage 5: applies the request to every bucket unless it is refused, and reports the verdicts.
+    #[inline(always)]
+    fn commit(
+        &self,
+        request: &mut LockedRequest<'_, 'p>,
+        ending: Ending<'_, '_>,
+        rule_checks: &mut [RuleCheck<'p>],
+        report: &mut dyn FnMut(Verdict<'l>),
+    ) {
         for rule_check in &mut *rule_checks {
-            let outcome = rule_check.apply(request, is_refused);
+            let outcome = rule_check.apply(request, ending.is_refused);
             report(ending.record(*self, rule_check.matched, &outcome));
         }
-        // One limit refuses, and it takes a second to count that.
-        if is_refused && rule_checks.len() > 1 && !intent.is_peek {
+        // A limit may count the refusals of another, so that takes at least two rules.
+        if ending.is_refused && rule_checks.len() > 1 && !ending.intent.is_peek {
             debit_refusal(request, rule_checks);
         }
-        None
     }
 
     /// Stage 6: the strictest verdict decides. Without one, the setting `unmatched` does.
@@ -171,4 +207,12 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         };
         Decision { details: details.unwrap_or_default(), ..self.decision(verdict) }
     }
+}
+
+/// The result of stage 4.
+struct Tested {
+    /// The request is a check that cannot pass now.
+    is_refused: bool,
+    /// It has an exact limit that only the leader can decide.
+    needs_leader: bool,
 }

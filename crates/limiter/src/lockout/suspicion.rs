@@ -50,6 +50,12 @@ pub(super) enum Finding {
     Dismissed,
 }
 
+impl Finding {
+    fn pending(now_ns: u64, wait_ns: u64) -> Self {
+        Self::Pending { due_ns: now_ns.saturating_add(wait_ns) }
+    }
+}
+
 impl Suspicion {
     pub(super) fn new(
         shard: &LockedShard<'_>,
@@ -70,8 +76,8 @@ impl Suspicion {
         }
     }
 
-    /// Passes all waits that are over. At the end it reads the bucket again, because no event reports
-    /// a higher quota, a merged reset, or what others have returned to the leader.
+    /// Passes all waits that are over, in the order of [`Awaited`]. The result is pending at the first
+    /// that is not. After the last one, no return can come any more, and [`Self::verify`] decides.
     pub(super) fn review(
         &mut self,
         shard: &mut LockedShard<'_>,
@@ -80,40 +86,70 @@ impl Suspicion {
         hash: u64,
     ) -> Finding {
         let now_ns = shard.now.ns;
-        let after = |ns| Finding::Pending { due_ns: now_ns.saturating_add(ns) };
+        // A node that may be cut off would not hear of a return, so its waits prove nothing.
         if shard.replicates() && !shard.peers().sync.conditions.is_connected(now_ns) {
-            if self.is_contested {
-                // The other attempts have probably timed out, so only the bucket can confirm this.
-                self.fits_ns = u64::MAX;
+            self.start_over(shard, hash);
+            return Finding::pending(now_ns, REVIEW_NS);
+        }
+        if let Awaited::Known { newest_ns } = self.awaited {
+            if self.may_be_reserved(shard, hash, newest_ns) {
+                return Finding::pending(now_ns, REVIEW_NS);
             }
-            self.awaited = Awaited::Known { newest_ns: newest_hold_ns(shard, hash) };
-            return after(REVIEW_NS);
+            self.awaited = Awaited::News { until_ns: now_ns.saturating_add(news_lag_ns(shard)) };
         }
-        loop {
-            self.awaited = match self.awaited {
-                Awaited::Known { newest_ns } | Awaited::Learnt { newest_ns }
-                    if shard.store.reserved.may_have(hash, self.since_ns..=newest_ns, 1) =>
-                {
-                    return after(REVIEW_NS);
-                }
-                Awaited::Known { .. } => {
-                    Awaited::News { until_ns: now_ns.saturating_add(news_lag_ns(shard)) }
-                }
-                Awaited::News { until_ns } if now_ns < until_ns => return after(until_ns - now_ns),
-                Awaited::News { .. } => Awaited::Learnt { newest_ns: newest_hold_ns(shard, hash) },
-                Awaited::Learnt { .. } if now_ns >= self.fits_ns => return Finding::Confirmed,
-                Awaited::Learnt { .. } if rule.is_remote => {
-                    Awaited::Leader { asked_ns: now_ns, reply: self.peek(uplink, rule, hash) }
-                }
-                Awaited::Learnt { .. } => return self.read_bucket(shard, rule, hash),
-                Awaited::Leader { asked_ns, ref reply } => {
-                    if reply.poll_end(&Context::from_waker(Waker::noop())).is_pending() {
-                        return after((now_ns - asked_ns).clamp(ANSWER_NS, REVIEW_NS));
-                    }
-                    return self.read_answer(reply, asked_ns);
-                }
-            };
+        if let Awaited::News { until_ns } = self.awaited {
+            if now_ns < until_ns {
+                return Finding::Pending { due_ns: until_ns };
+            }
+            self.awaited = Awaited::Learnt { newest_ns: newest_hold_ns(shard, hash) };
         }
+        if let Awaited::Learnt { newest_ns } = self.awaited
+            && self.may_be_reserved(shard, hash, newest_ns)
+        {
+            return Finding::pending(now_ns, REVIEW_NS);
+        }
+        self.verify(shard, uplink, rule, hash)
+    }
+
+    /// Goes back to the first wait.
+    fn start_over(&mut self, shard: &LockedShard<'_>, hash: u64) {
+        if self.is_contested {
+            // The other attempts have probably timed out, so only the bucket can confirm this.
+            self.fits_ns = u64::MAX;
+        }
+        self.awaited = Awaited::Known { newest_ns: newest_hold_ns(shard, hash) };
+    }
+
+    /// Whether a reservation up to `newest_ns` may still be open, and may have a part in the denial.
+    fn may_be_reserved(&self, shard: &LockedShard<'_>, hash: u64, newest_ns: u64) -> bool {
+        shard.store.reserved.may_have(hash, self.since_ns..=newest_ns, 1)
+    }
+
+    /// Finds whether the bucket still lacks the cost. It must be read again, because no event reports
+    /// a higher quota, a merged reset, or what others have returned to the leader.
+    fn verify(
+        &mut self,
+        shard: &mut LockedShard<'_>,
+        uplink: &Uplink,
+        rule: &Rule,
+        hash: u64,
+    ) -> Finding {
+        let now_ns = shard.now.ns;
+        if let Awaited::Leader { asked_ns, ref reply } = self.awaited {
+            return self.poll_answer(reply, asked_ns, now_ns);
+        }
+        // By now the refill alone could have brought the cost, so the bucket can no longer clear the key.
+        if now_ns >= self.fits_ns {
+            return Finding::Confirmed;
+        }
+        if !rule.is_remote {
+            return self.read_bucket(shard, rule, hash);
+        }
+        let reply = self.peek(uplink, rule, hash);
+        // A full queue ends the call at once.
+        let finding = self.poll_answer(&reply, now_ns, now_ns);
+        self.awaited = Awaited::Leader { asked_ns: now_ns, reply };
+        finding
     }
 
     fn read_bucket(&self, shard: &mut LockedShard<'_>, rule: &Rule, hash: u64) -> Finding {
@@ -135,6 +171,14 @@ impl Suspicion {
         let cost = self.cost;
         let bucket = TakeBucket { rule: rule.id, hash, cost, least: cost, is_shadow: false };
         uplink.send(Take::new(TakeOp::Peek, vec![bucket]), false)
+    }
+
+    /// Reads the leader's answer once its call has ended. No answer wakes a review, so this polls.
+    fn poll_answer(&self, reply: &PendingReply, asked_ns: u64, now_ns: u64) -> Finding {
+        if reply.poll_end(&Context::from_waker(Waker::noop())).is_pending() {
+            return Finding::pending(now_ns, (now_ns - asked_ns).clamp(ANSWER_NS, REVIEW_NS));
+        }
+        self.read_answer(reply, asked_ns)
     }
 
     /// If the bucket has changed since the denial, a new reservation may have taken returned units.

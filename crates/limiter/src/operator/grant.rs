@@ -2,13 +2,15 @@
 
 use crate::bucket::{Spent, saturated};
 use crate::model::{BucketId, Op, Operated, OperationError, Request, Spend, SpendKind};
-use crate::plan::Matched;
+use crate::plan::{Matched, Rule};
 use crate::reactions;
 use crate::state::LimiterState;
 use crate::store::LockedShard;
 
 /// Returns up to `units` to each bucket of `request`, or only to that of `limit`. `u64::MAX` resets
 /// them, and ends their blocks. Appends to `granted` the buckets that had usage.
+///
+/// It takes the rules one by one, each under its own lock, so it is not all or nothing.
 pub(super) fn grant(
     state: &LimiterState,
     now_ns: u64,
@@ -18,11 +20,13 @@ pub(super) fn grant(
     granted: &mut Vec<BucketId>,
 ) -> Result<Operated, OperationError> {
     request.validate().map_err(OperationError::Request)?;
-    let (plan, mut buffer) = (state.pin(), Matched::new());
+    let plan = state.pin();
+    let mut buffer = Matched::new();
+    // The key may have a bucket in the per-request limit too, which no condition matches.
     let rules = plan.matched(request, &mut buffer).chain(plan.per_request());
-    let (mut operated, mut lacks_room) = (Operated::default(), false);
-    let mut ended = Vec::new();
+    let mut grant = Grant::new(state, units, granted);
     for rule in rules.filter(|rule| limit.is_none_or(|name| plan.has_name(rule, name))) {
+        // A command for all limits passes over the slots, but one that names their limit is a mistake.
         if rule.has_slots() {
             let Some(name) = limit else { continue };
             return Err(OperationError::Quota(format!(
@@ -30,37 +34,85 @@ pub(super) fn grant(
                  frees a slot; override the key to give it more"
             )));
         }
+        // Without a value that the rule's key needs, the command names none of its buckets.
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
         let mut shard = plan.lock(now_ns, hash);
-        state.reactions.lockouts.forget_denials(hash);
-        if units == u64::MAX {
-            ended.extend(shard.end_blocks(rule, hash).ok_or(OperationError::NoRoom)?);
+        grant.clear_lockout(&mut shard, rule, hash)?;
+        grant.return_units(shard, rule, hash);
+    }
+    grant.finish(limit.is_some())
+}
+
+/// A grant or reset on its way through the buckets of a key.
+struct Grant<'g> {
+    state: &'g LimiterState,
+    /// The most units for each bucket. `u64::MAX` is a reset.
+    units: u64,
+    /// The buckets that have got units back.
+    granted: &'g mut Vec<BucketId>,
+    /// The buckets of the lockout steps that a reset has cleared.
+    cleared_steps: Vec<BucketId>,
+    operated: Operated,
+    /// A bucket has stayed as it was, because it could not become hot.
+    lacks_room: bool,
+}
+
+impl<'g> Grant<'g> {
+    fn new(state: &'g LimiterState, units: u64, granted: &'g mut Vec<BucketId>) -> Self {
+        let operated = Operated::default();
+        Self { state, units, granted, cleared_steps: Vec::new(), operated, lacks_room: false }
+    }
+
+    /// Any grant keeps the key's earlier denials from starting a block, as a return does. Only a reset
+    /// also ends a running block.
+    fn clear_lockout(
+        &mut self,
+        shard: &mut LockedShard<'_>,
+        rule: &Rule,
+        hash: u64,
+    ) -> Result<(), OperationError> {
+        self.state.reactions.lockouts.forget_denials(hash);
+        if self.units == u64::MAX {
+            let steps = shard.end_blocks(rule, hash).ok_or(OperationError::NoRoom)?;
+            self.cleared_steps.extend(steps);
         }
+        Ok(())
+    }
+
+    /// Returns the units to the bucket `hash`, and unlocks its `shard`.
+    fn return_units(&mut self, mut shard: LockedShard<'_>, rule: &Rule, hash: u64) {
         if rule.is_remote {
             // The caller asks the leader for these units.
-            operated.changed += 1;
-            continue;
+            self.operated.changed += 1;
+            return;
         }
         let id = BucketId { rule_number: rule.rule_number, hash };
-        let (result, at_ns) = (grant_to(&mut shard, id, units), shard.now.ns);
+        let result = grant_to(&mut shard, id, self.units);
+        let at_ns = shard.now.ns;
         drop(shard);
-        lacks_room |= result == Err(OperationError::NoRoom);
-        let Ok(units) = result else { continue };
-        operated.changed += 1;
-        operated.units = operated.units.saturating_add(units);
+        self.lacks_room |= result == Err(OperationError::NoRoom);
+        // A bucket without room, or one that counts nothing, does not stop the others.
+        let Ok(units) = result else { return };
+        self.operated.changed += 1;
+        self.operated.units = self.operated.units.saturating_add(units);
         if units > 0 {
-            granted.push(id);
-            tell_witness(state, at_ns, id, units);
+            self.granted.push(id);
+            tell_witness(self.state, at_ns, id, units);
         }
     }
-    operated.units = operated.units.saturating_add(ended.len() as u64);
-    // A peer that ended a block before it had the units back would start the next one.
-    granted.extend(ended);
-    // The command succeeds if any bucket changed, even if another could not become hot.
-    match operated.changed {
-        0 if lacks_room => Err(OperationError::NoRoom),
-        0 if limit.is_some() => Err(OperationError::NoLimit),
-        _ => Ok(operated),
+
+    /// The result of the command. One that `names_limit` fails if it has found no bucket of it.
+    fn finish(mut self, names_limit: bool) -> Result<Operated, OperationError> {
+        self.operated.units = self.operated.units.saturating_add(self.cleared_steps.len() as u64);
+        // The steps come last. A peer that ended a block before it had the units back would start the
+        // next one.
+        self.granted.extend(self.cleared_steps);
+        // The command succeeds if any bucket changed, even if another could not become hot.
+        match self.operated.changed {
+            0 if self.lacks_room => Err(OperationError::NoRoom),
+            0 if names_limit => Err(OperationError::NoLimit),
+            _ => Ok(self.operated),
+        }
     }
 }
 

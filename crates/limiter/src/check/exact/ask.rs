@@ -9,12 +9,12 @@ use crate::check::ticket::{Ticket, TicketState};
 use crate::ledger::ReservedGuard;
 use crate::lockout::blocked_denial;
 use crate::model::{
-    BucketHold, Op, Reason, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp, UNKNOWN_WAIT, Wait,
-    WhenIsolated,
+    BucketHold, BucketId, Op, Reason, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp, UNKNOWN_WAIT,
+    Wait, WhenIsolated,
 };
 use crate::plan::Rule;
 use crate::state::LimiterState;
-use crate::uplink::PendingReply;
+use crate::uplink::{PendingReply, Uplink};
 
 /// What a request has asked the leader, and what it has done in its other limits meanwhile.
 #[derive(Debug)]
@@ -41,8 +41,15 @@ pub(super) struct AskedRule {
     pub(super) is_shadow: bool,
 }
 
-/// Sends the tested rules that need the leader, and returns a ticket if the request waits for the
-/// answer. Otherwise those rules may now deny.
+/// Asks the leader about the tested rules that need it. Returns a ticket if the request waits for
+/// the answer. Otherwise the caller goes on at once, and those rules may now deny.
+///
+/// | request | what happens |
+/// |---|---|
+/// | a check whose exact limits are all shadow limits | It is sent, and does not wait. |
+/// | one that may wait, and can expect an answer | It is sent, spends in its other limits, and waits. |
+/// | any other debit, refund or reset | It is *owed*: it is queued for the leader, and does not wait. |
+/// | any other check or peek | It is not sent, and counts as unanswered. |
 #[cold]
 pub(in crate::check) fn ask<'p>(
     request: &mut LockedRequest<'_, 'p>,
@@ -51,40 +58,77 @@ pub(in crate::check) fn ask<'p>(
 ) -> Option<Ticket> {
     let intent = *request.intent;
     let uplink = &request.state.uplink;
-    let asked = rule_checks.iter().filter(|it| it.needs_leader(&intent));
+    let asked = rule_checks.iter().filter(|rule_check| rule_check.needs_leader(&intent));
     let waits_for = asked.clone().next()?.bucket.id;
-    let buckets: Vec<_> = asked.map(|it| it.to_take(intent.op)).collect();
-    let op = match intent.op {
+    let buckets: Vec<_> = asked.map(|rule_check| rule_check.to_take(intent.op)).collect();
+    let op = to_take_op(intent.op);
+
+    // A shadow limit must not delay a check. The mirror has given its verdict already.
+    let is_enforced = buckets.iter().any(|bucket| !bucket.is_shadow);
+    if intent.op == Op::Check && !is_enforced {
+        to_takes(op, &buckets).for_each(|take| uplink.send_trial(take));
+        return None;
+    }
+    // A request waits for one answer, and only one take is all or nothing.
+    let fits = buckets.len() <= TAKE_BUCKETS_MAX;
+    let is_owed = !intent.can_be_denied();
+    if intent.may_defer && fits && expects_answer(uplink, is_owed, is_enforced) {
+        let reply = uplink.send(Take::new(op, buckets), is_owed);
+        let question = spend_meanwhile(request, rule_checks, reply);
+        return Some(to_ticket(request, callers, rule_checks, waits_for, question));
+    }
+    if is_owed {
+        to_takes(op, &buckets).for_each(|take| drop(uplink.send(take, is_owed)));
+        return None;
+    }
+    uplink.count_unanswered();
+    for rule_check in rule_checks.iter_mut().filter(|rule_check| rule_check.needs_leader(&intent)) {
+        rule_check.decide_unanswered(request.state, fits);
+    }
+    None
+}
+
+fn to_take_op(op: Op) -> TakeOp {
+    match op {
         Op::Check => TakeOp::Check,
         Op::Peek => TakeOp::Peek,
         Op::Debit => TakeOp::Debit,
+        // A reset is a refund of the largest cost.
         Op::Refund | Op::Reset => TakeOp::Refund,
-    };
-    let takes = || buckets.chunks(TAKE_BUCKETS_MAX).map(|it| Take::new(op, it.to_vec()));
-    let is_owed = !intent.can_be_denied();
-    let is_enforced = buckets.iter().any(|it| !it.is_shadow);
-    let fits = buckets.len() <= TAKE_BUCKETS_MAX;
-    let expects_answer =
-        || if is_owed { is_enforced && !uplink.is_isolated() } else { uplink.has_room() };
-    if intent.op == Op::Check && !is_enforced {
-        takes().for_each(|take| uplink.send_trial(take));
-    } else if intent.may_defer && fits && expects_answer() {
-        let reply = uplink.send(Take::new(op, buckets), is_owed);
-        let question = Some(spend_meanwhile(request, rule_checks, reply));
-        let matches = rule_checks.iter().map(|it| {
-            let matched = RuleMatch { place: None, ..it.matched };
-            callers.to_ticket_match(request.state, request.plan, matched, it.terms)
-        });
-        let matches = matches.collect();
-        return Some(Ticket(Box::new(TicketState { intent, matches, waits_for, question })));
-    } else if is_owed {
-        takes().for_each(|take| drop(uplink.send(take, is_owed)));
-    } else {
-        uplink.count_unanswered();
-        let asked = rule_checks.iter_mut().filter(|it| it.needs_leader(&intent));
-        asked.for_each(|it| it.decide_unanswered(request.state, fits));
     }
-    None
+}
+
+/// Divides `buckets` among as few takes as can hold them.
+fn to_takes(op: TakeOp, buckets: &[TakeBucket]) -> impl Iterator<Item = Take> {
+    buckets.chunks(TAKE_BUCKETS_MAX).map(move |chunk| Take::new(op, chunk.to_vec()))
+}
+
+/// Whether waiting for the leader is of use to a request.
+fn expects_answer(uplink: &Uplink, is_owed: bool, is_enforced: bool) -> bool {
+    if is_owed {
+        // It counts whether it waits or not. It waits only to report what an enforced limit has left.
+        return is_enforced && !uplink.is_isolated();
+    }
+    // A full queue would give the take up at once.
+    uplink.has_room()
+}
+
+/// The ticket with which the caller resumes a request that has asked `question`.
+fn to_ticket<'p>(
+    request: &LockedRequest<'_, 'p>,
+    callers: Callers<'_, '_>,
+    rule_checks: &[RuleCheck<'p>],
+    waits_for: BucketId,
+    question: LeaderQuestion,
+) -> Ticket {
+    let matches = rule_checks.iter().map(|rule_check| {
+        // The check has spent in its other limits, so it no longer has a place in their queues.
+        let matched = RuleMatch { place: None, ..rule_check.matched };
+        callers.to_ticket_match(request.state, request.plan, matched, rule_check.terms)
+    });
+    let matches = matches.collect();
+    let intent = *request.intent;
+    Ticket(Box::new(TicketState { intent, matches, waits_for, question: Some(question) }))
 }
 
 /// Commits the rules that do not need the leader, and closes all.

@@ -24,59 +24,52 @@ pub(crate) struct ConcludedRule<'l, 'p> {
     pub(crate) hold: Option<BucketHold>,
 }
 
-/// Decides a request that has asked the leader, whether the answer has come or not. A rule that
-/// a reload has removed still has its say, because its successor has not counted the request.
+/// A rule of the request, while it is concluded.
+struct ResumedRule<'p> {
+    /// `None` if a reload has removed the rule meanwhile.
+    matched: Option<RuleMatch<'p>>,
+    asked: AskedRule,
+}
+
+/// The leader has lowered the cost of a reservation in one unit to what was left.
+struct CostCut {
+    unit_id: u64,
+    units: u64,
+}
+
+/// Decides a request that has asked the leader, whether the answer has come or not.
+///
+/// 1. Each exact rule takes the leader's word, or goes unanswered. A denial may start a block.
+/// 2. A check is refused if any enforced rule denies it. A rule that a reload has removed still has
+///    its say, because its successor has not counted the request.
+/// 3. The other limits have spent the whole cost in advance. They return all of it if the check is
+///    refused, and otherwise what the leader has cut off. Then each rule gives its verdict.
 pub(in crate::check) fn conclude<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     plan: &'p PinnedPlan<'_>,
     ticket: &Ticket,
     LeaderQuestion { reply, rules, _guard }: LeaderQuestion,
 ) -> Vec<ConcludedRule<'l, 'p>> {
-    let (state, intent, taken) = (stages.state, &ticket.0.intent, reply.take());
-    if taken.is_none() && intent.can_be_denied() {
-        state.uplink.count_unanswered();
+    let intent = &ticket.0.intent;
+    let answer = reply.take();
+    if answer.is_none() && intent.can_be_denied() {
+        stages.state.uplink.count_unanswered();
     }
-    let (mut taken, mut cuts) = (taken.into_iter().flatten(), Vec::new());
-    let rules = ticket.0.matches.iter().zip(rules).map(|(matched, mut asked)| {
-        let taken = asked.is_asked.then(|| taken.next()).flatten();
-        let matched = rematch(plan, matched);
-        if let Some(taken) = &taken {
-            let cut = matched.filter(|it| intent.op == Op::Check && taken.units < it.cost);
-            cuts.extend(cut.map(|it| (it.rule.unit_id, taken.units)));
-            asked.adopt(taken, intent.can_be_denied());
-        } else if asked.is_asked && intent.can_be_denied() {
-            asked.outcome.denial = unanswered(state, matched.map(|it| it.rule));
-        }
-        if let Some(matched) = matched.filter(|it| it.rule.lockout.is_some()) {
-            asked.apply_lockout(stages, plan, (intent, matched), taken.as_ref());
-        }
-        (matched, asked)
-    });
-    let rules: Vec<_> = rules.collect();
-    let refuses = |(_, asked): &(_, AskedRule)| asked.outcome.denial.is_some() && !asked.is_shadow;
-    let is_refused = intent.op == Op::Check && rules.iter().any(refuses);
-    let ending = Ending { intent, callers: Callers::Deferred(ticket), is_refused };
+    // The answer has an entry only for the rules that were in the take, in their order.
+    let mut taken_buckets = answer.into_iter().flatten();
+    let mut cuts = Vec::new();
+    let mut resumed = Vec::with_capacity(rules.len());
+    for (kept, asked) in ticket.0.matches.iter().zip(rules) {
+        let taken = if asked.is_asked { taken_buckets.next() } else { None };
+        let mut rule = ResumedRule { matched: rematch(plan, kept), asked };
+        cuts.extend(rule.cut(intent, taken.as_ref()));
+        rule.follow_leader(stages, plan, intent, taken.as_ref());
+        resumed.push(rule);
+    }
 
-    let conclude = |(matched, mut asked): (Option<RuleMatch<'p>>, AskedRule)| {
-        let Some(mut matched) = matched else {
-            let (name, outcome) = (state.names.get(asked.name_at), asked.outcome);
-            let verdict = verdict(name, asked.is_shadow, outcome.denial, outcome.reading);
-            return ConcludedRule { matched: None, verdict, hold: None };
-        };
-        let rule = matched.rule;
-        let cut = cuts.iter().find(|(unit, _)| *unit == rule.unit_id && !rule.has_slots());
-        matched.cost = cut.map_or(matched.cost, |(_, units)| matched.cost.min(*units));
-        asked.keep(stages, plan, rule, if is_refused { 0 } else { matched.cost });
-        let mut outcome = asked.outcome;
-        if let Some((reason, _)) = outcome.denial {
-            outcome.delay = Wait::ZERO;
-            let is_short = reason == Reason::Share && !rule.shadow;
-            rule.counters().add(RuleEvent::ShareDenied, is_short.into());
-        }
-        let verdict = ending.record(stages, matched, &outcome);
-        ConcludedRule { matched: Some(matched), verdict, hold: asked.hold }
-    };
-    rules.into_iter().map(conclude).collect()
+    let is_refused = intent.op == Op::Check && resumed.iter().any(ResumedRule::refuses);
+    let ending = Ending { intent, callers: Callers::Deferred(ticket), is_refused };
+    resumed.into_iter().map(|rule| rule.finish(stages, plan, ending, &cuts)).collect()
 }
 
 /// Returns what a request that no longer waits for the leader has spent. If the answer has yet to
@@ -100,6 +93,78 @@ pub(in crate::check) fn abandon(
         if let Some(matched) = rematch(plan, matched) {
             asked.keep(stages, plan, matched.rule, 0);
         }
+    }
+}
+
+impl<'p> ResumedRule<'p> {
+    /// The cut that the leader has made in this rule's bucket, if it has `taken` less than the cost.
+    fn cut(&self, intent: &Intent, taken: Option<&TakenBucket>) -> Option<CostCut> {
+        let RuleMatch { rule, cost, .. } = self.matched?;
+        let units = taken?.units;
+        (intent.op == Op::Check && units < cost).then_some(CostCut { unit_id: rule.unit_id, units })
+    }
+
+    /// Step 1. `taken` is `None` if the rule was not in the take, or if no answer has come.
+    fn follow_leader(
+        &mut self,
+        stages: Stages<'_, '_>,
+        plan: &PinnedPlan<'_>,
+        intent: &Intent,
+        taken: Option<&TakenBucket>,
+    ) {
+        if let Some(taken) = taken {
+            self.asked.adopt(taken, intent.can_be_denied());
+        } else if self.asked.is_asked && intent.can_be_denied() {
+            let rule = self.matched.map(|matched| matched.rule);
+            self.asked.outcome.denial = unanswered(stages.state, rule);
+        }
+        if let Some(matched) = self.matched
+            && matched.rule.lockout.is_some()
+        {
+            self.asked.apply_lockout(stages, plan, (intent, matched), taken);
+        }
+    }
+
+    /// Whether this rule stops the request. A shadow limit never does.
+    fn refuses(&self) -> bool {
+        self.asked.outcome.denial.is_some() && !self.asked.is_shadow
+    }
+
+    /// Step 3: returns the units that the request must not keep, counts the outcome, and gives the verdict.
+    fn finish<'l>(
+        self,
+        stages: Stages<'l, '_>,
+        plan: &PinnedPlan<'_>,
+        ending: Ending<'_, '_>,
+        cuts: &[CostCut],
+    ) -> ConcludedRule<'l, 'p> {
+        let Self { matched, mut asked } = self;
+        let Some(mut matched) = matched else {
+            // The rule's buckets and counters have gone with it, so only its verdict is left.
+            let name = stages.state.names.get(asked.name_at);
+            let verdict =
+                verdict(name, asked.is_shadow, asked.outcome.denial, asked.outcome.reading);
+            return ConcludedRule { matched: None, verdict, hold: None };
+        };
+        let rule = matched.rule;
+        // A cut applies to all limits of its unit. But a reservation takes one slot, whatever it costs.
+        if !rule.has_slots()
+            && let Some(cut) = cuts.iter().find(|cut| cut.unit_id == rule.unit_id)
+        {
+            matched.cost = matched.cost.min(cut.units);
+        }
+        asked.keep(stages, plan, rule, if ending.is_refused { 0 } else { matched.cost });
+
+        let mut outcome = asked.outcome;
+        if let Some((reason, _)) = outcome.denial {
+            // In a denial, the leader's delay is the age of the usage, which is only for the lockout.
+            outcome.delay = Wait::ZERO;
+            // A check without an answer is denied with the reason `share`, and counts as such.
+            let is_short = reason == Reason::Share && !rule.shadow;
+            rule.counters().add(RuleEvent::ShareDenied, is_short.into());
+        }
+        let verdict = ending.record(stages, matched, &outcome);
+        ConcludedRule { matched: Some(matched), verdict, hold: asked.hold }
     }
 }
 

@@ -9,6 +9,9 @@
 //! 3. [`crate::leader`] decides the take on the leading voter, and [`calls`] receives the answer.
 //! 4. [`conclude()`] joins the results when the request is retried.
 //!
+//! Lockouts are the member's business, not the leader's. [`conclude()`] starts a block once the leader
+//! has denied the key. While that lasts, [`mirrored`] and [`ask()`] see to it that no check spends.
+//!
 //! [`owed`] sends what a reservation changes later.
 
 mod ask;

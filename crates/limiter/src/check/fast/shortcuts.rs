@@ -166,6 +166,6 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             return Ok(Answer::Decided(decision));
         }
         self.attempt(request, may_defer, matches, faults)
-            .or_else(|StalePlan| self.restart(request, may_defer))
+            .or_else(|StalePlan| self.run(request, may_defer))
     }
 }

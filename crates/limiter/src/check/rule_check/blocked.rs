@@ -71,7 +71,7 @@ impl<'p> RuleCheck<'p> {
             rule,
             hash,
             // A check that costs nothing in any unit is no attempt.
-            cost: if intent.is_peek { self.matched.cost } else { self.tested_cost() },
+            cost: if intent.is_peek { self.matched.cost } else { self.matched.tested_cost() },
             is_reservation: intent.is_reservation,
             denial: self.denial,
         })

@@ -5,6 +5,7 @@ mod blocked;
 mod crowded;
 mod open;
 mod refusals;
+mod replicated;
 mod weighted;
 
 use parking_lot::MutexGuard;
@@ -16,7 +17,7 @@ use crate::bucket::{
 };
 use crate::counters::LimiterEvent;
 use crate::lockout::blocked_reading;
-use crate::model::{BucketId, Op, Reason, Terms, UNKNOWN_WAIT, Wait, WhenIsolated};
+use crate::model::{BucketId, Op, Reason, Terms, Wait};
 use crate::plan::ActivePlan;
 use crate::reactions;
 use crate::state::LimiterState;
@@ -127,58 +128,18 @@ impl<'p> RuleCheck<'p> {
         self.terms.or(intent.terms)
     }
 
-    /// Whether this is a concurrency limit in which the request takes no slot.
-    #[inline(always)]
-    fn only_tests_slots(&self) -> bool {
-        self.matched.cost == 0 && self.matched.rule.has_slots()
-    }
-
-    /// Whether the rule counts what follows the request, which only needs a unit to be left.
-    #[inline(always)]
-    fn counts_afterwards(&self) -> bool {
-        self.matched.cost == 0 && self.matched.rule.count.is_some()
-    }
-
-    /// The units that the bucket must have.
-    #[inline(always)]
-    fn tested_cost(&self) -> u64 {
-        if self.only_tests_slots() || self.counts_afterwards() { 1 } else { self.matched.cost }
-    }
-
     /// Finds whether this rule denies the request. It changes no bucket.
+    ///
+    /// Whatever counts the request tests the cost first. Two exceptions may then lift a denial that
+    /// only this node's share has caused. The block of a lockout comes last, so that none lifts it.
     #[inline(always)]
     pub(crate) fn test(&mut self, request: &mut LockedRequest<'_, 'p>) {
-        let only_tests_slots = self.only_tests_slots();
-        let counts_afterwards = self.counts_afterwards();
-        let cost = self.tested_cost();
+        let cost = self.matched.tested_cost();
         self.denial = match &self.counting {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).test(cost),
             Counting::Replicated(share) => {
                 let bucket = request.shards[self.shard].replicated(&mut self.bucket);
-                let rule = self.matched.rule;
-                // A peek or a shadow limit earmarks nothing, so it answers as if it had.
-                let is_excused = |(reason, _): &BucketDenial| {
-                    let would_obtain = || {
-                        (request.intent.op == Op::Peek || rule.shadow)
-                            && share.is_obtainable(bucket.parameters, cost)
-                    };
-                    *reason == Reason::Share && (only_tests_slots || would_obtain())
-                };
-                let turn = bucket.turn(self.matched.place);
-                match (bucket.peers.is_isolated(bucket.now.ns), rule.when_isolated) {
-                    (true, WhenIsolated::Allow) => None,
-                    (true, WhenIsolated::Deny) => Some((Reason::Isolated, UNKNOWN_WAIT)),
-                    // An inherited view must not make such a limit deny a key that has the units.
-                    (false, WhenIsolated::Allow)
-                        if bucket.peers.group.view.isolated
-                            && share.group_has(bucket.parameters.ticks(cost)) =>
-                    {
-                        None
-                    }
-                    // Such a limit may cover a whole site, which a small partition quota would close.
-                    _ if counts_afterwards && bucket.level() >= bucket.parameters.ticks(1) => None,
-                    _ => bucket.test(share, cost, turn).filter(|denial| !is_excused(denial)),
-                }
+                replicated::test(&bucket, share, &self.matched, cost, request.intent)
             }
             &(Counting::Overflow { weight } | Counting::Mirrored { weight, .. }) => {
                 self.weighted(request).test(cost.saturating_mul(weight))
@@ -189,6 +150,8 @@ impl<'p> RuleCheck<'p> {
         if self.is_short() {
             self.pass_late(request);
         }
+        // A flood has taken all waiting places. It must not shut out a key whose usage is so light that
+        // eviction may forget it anyway.
         if request.intent.has_no_place
             && self.is_short()
             && self.stays_evictable(&mut request.shards[self.shard], request.intent)
@@ -235,7 +198,8 @@ impl<'p> RuleCheck<'p> {
             self.commit(request);
         }
         // Its quota says nothing of how many more checks may pass.
-        let is_bystander = self.counts_afterwards() && self.denial.is_none() && !intent.is_peek;
+        let is_bystander =
+            self.matched.counts_afterwards() && self.denial.is_none() && !intent.is_peek;
         let reading = if is_bystander { None } else { self.read(request) };
         self.close(request);
         let is_blocked = matches!(self.counting, Counting::Blocked { .. });
@@ -258,7 +222,7 @@ impl<'p> RuleCheck<'p> {
     /// Applies the request to the bucket.
     #[inline(always)]
     fn commit(&mut self, request: &mut LockedRequest<'_, 'p>) {
-        if self.only_tests_slots() {
+        if self.matched.only_tests_slots() {
             return;
         }
         let (op, cost) = (request.intent.op, self.matched.cost);
@@ -365,5 +329,25 @@ impl<'p> RuleCheck<'p> {
     /// Whether an acknowledgement may lift this rule's denial.
     pub(crate) fn is_worth_waiting(&self) -> bool {
         self.is_short() && self.bucket.parameters().is_some_and(Parameters::may_wait)
+    }
+}
+
+impl RuleMatch<'_> {
+    /// Whether this is a concurrency limit in which the request takes no slot.
+    #[inline(always)]
+    fn only_tests_slots(&self) -> bool {
+        self.cost == 0 && self.rule.has_slots()
+    }
+
+    /// Whether the rule counts what follows the request, which only needs a unit to be left.
+    #[inline(always)]
+    fn counts_afterwards(&self) -> bool {
+        self.cost == 0 && self.rule.count.is_some()
+    }
+
+    /// The units that the bucket must have.
+    #[inline(always)]
+    fn tested_cost(&self) -> u64 {
+        if self.only_tests_slots() || self.counts_afterwards() { 1 } else { self.cost }
     }
 }

@@ -40,7 +40,7 @@ impl<'p> RuleCheck<'p> {
                 }
                 // Honest callers have no entry in a limit that counts afterwards, and need none.
                 // They must not share the overflow bucket with those who have filled the store.
-                let mut has_room = self.counts_afterwards() || self.book(shard, intent);
+                let mut has_room = self.matched.counts_afterwards() || self.book(shard, intent);
                 if has_room && shard.group().is_some() {
                     has_room = self.open_replicated(shard, intent);
                 }
@@ -52,19 +52,37 @@ impl<'p> RuleCheck<'p> {
         }
     }
 
-    /// Like [`Self::open`], but only estimates whether there is room. Unless the rule check
-    /// `is_copy`, the caller must close it.
+    /// Like [`Self::open`], for a caller that only reads: it books no memory, and estimates whether
+    /// there would be room. Returns where the rule would count the request.
+    ///
+    /// Unless the rule check `is_copy`, the caller must close it. A request with its own parameters
+    /// needs a copy, because those must not reach the stored bucket.
     pub(crate) fn probe(&mut self, request: &mut LockedRequest<'_, 'p>, is_copy: bool) -> Counted {
         let rule = self.matched.rule;
-        let id = self.bucket.id;
-        if self.matched.hash.is_none() {
-            return rule.parameters().map_or(Counted::Nothing, |_| Counted::MissingAttribute);
-        } else if rule.is_remote {
-            self.open_mirrored(request);
-            let state = request.shards[self.shard].local_state(&self.bucket);
-            let state = state.filter(|_| !self.counting.is_unconditional());
-            return state.map_or(Counted::Nothing, |state| Counted::Bucket(self.bucket.id, state));
+        match self.matched.hash {
+            // A rule that has buckets names none only if the request lacks a value of its key.
+            None if rule.parameters().is_some() => Counted::MissingAttribute,
+            None => Counted::Nothing,
+            Some(_) if rule.is_remote => self.probe_mirrored(request),
+            Some(_) => self.probe_stored(request, is_copy),
         }
+    }
+
+    /// The leader has the bucket of an exact limit, so it needs no room on this node.
+    fn probe_mirrored(&mut self, request: &mut LockedRequest<'_, 'p>) -> Counted {
+        self.open_mirrored(request);
+        if self.counting.is_unconditional() {
+            return Counted::Nothing;
+        }
+        match request.shards[self.shard].local_state(&self.bucket) {
+            Some(state) => Counted::Bucket(self.bucket.id, state),
+            None => Counted::Nothing,
+        }
+    }
+
+    #[inline(always)]
+    fn probe_stored(&mut self, request: &mut LockedRequest<'_, 'p>, is_copy: bool) -> Counted {
+        let id = self.bucket.id;
         let shard = &mut request.shards[self.shard];
         self.look_up(shard);
         if is_copy {
@@ -73,20 +91,21 @@ impl<'p> RuleCheck<'p> {
         if self.follow_operator() {
             return Counted::Nothing;
         }
+        // The result describes the bucket as it is stored, before the request's parameters apply.
         let mut state = shard.state(&mut self.bucket);
-        if let Some(terms) = self.terms(request.intent) {
+        let terms = self.terms(request.intent);
+        if let Some(terms) = terms {
             shard.assume_terms(&mut self.bucket, terms);
+            // A new bucket of the per-request limit has had no parameters until now.
             state = state.or_else(|| shard.state(&mut self.bucket));
         }
         self.find_share(shard);
-        let (state, parameters) = state.zip(self.bucket.parameters()).expect("the bucket counts");
-        let growth = self.bucket.record.usage.growth(parameters, 1);
-        let has_room = (state.has_entry || shard.could_book(id, growth))
-            && (!shard.replicates()
-                || rule.may_evict(id.hash)
-                || shard.replicated(&mut self.bucket).can_be_hot()
-                || self.outruns_peers(shard, request.intent));
-        if has_room || self.counts_afterwards() || self.terms(request.intent).is_some() {
+        let state = state.expect("the bucket counts");
+
+        let has_room = self.would_have_room(shard, request.intent, state.has_entry);
+        // A limit that counts afterwards needs no entry for a check. A request with its own parameters
+        // gets the bucket that it has just been given, even if a check would find no room for that.
+        if has_room || self.matched.counts_afterwards() || terms.is_some() {
             return Counted::Bucket(id, state);
         }
         self.fall_back(request);
@@ -94,6 +113,29 @@ impl<'p> RuleCheck<'p> {
             Counting::Overflow { .. } => Counted::Overflow(id),
             _ => Counted::NoRoom(id),
         }
+    }
+
+    /// Estimates whether a check would find the memory for its usage, and on a member for its
+    /// replication state.
+    #[inline(always)]
+    fn would_have_room(
+        &mut self,
+        shard: &mut LockedShard<'p>,
+        intent: &Intent,
+        has_entry: bool,
+    ) -> bool {
+        let id = self.bucket.id;
+        let parameters = self.bucket.parameters().expect("the bucket counts");
+        if !has_entry && !shard.could_book(id, self.bucket.record.usage.growth(parameters, 1)) {
+            return false;
+        }
+        if !shard.replicates() {
+            return true;
+        }
+        // A light key passes without a hot row if its limit evicts, or if it may outrun slow peers.
+        self.matched.rule.may_evict(id.hash)
+            || shard.replicated(&mut self.bucket).can_be_hot()
+            || self.outruns_peers(shard, intent)
     }
 
     /// Takes the bucket's record out of the table, until [`Self::close`].
