@@ -148,37 +148,65 @@ impl LedgerExchange {
         vectors: &VectorExchange,
         is_stable: bool,
     ) {
-        let is_settled = cx.elapsed_ns(members.changed_ns()) >= RESTORE_AFTER_NS;
-        let restores = is_settled && cx.now_ns >= self.restore_at_ns;
-        let has_work = self.has_orphans || !self.inheritance.is_empty();
-        let adopts = has_work && is_stable && cx.now_ns >= self.adopt_at_ns;
-        let is_partial = |it: &LedgerTransfer| it.is_receiving || it.is_in_flush;
-        let has_all = || members.reaches_all() && self.transfers.select(is_partial).is_empty();
-        if !((restores || adopts) && has_all()) {
+        let restores = self.is_restoration_due(cx, members);
+        let takes_over = is_stable && self.is_takeover_due(cx.now_ns);
+        if !restores && !takes_over {
             return;
         }
-        let ledger = cx.limiter.ledger();
+        // Without some member's records, this node would free slots that are taken, or repeat a refund
+        // that their keeper has made.
+        if !self.has_all_ledgers(members) {
+            return;
+        }
         if restores {
             let delivered = vectors.delivered(members);
+            let ledger = cx.limiter.ledger();
             let pause_ns = ledger.restore_slots(cx.now_ns, &mut self.restoration, &delivered);
             self.restore_at_ns = cx.now_ns.saturating_add(pause_ns);
         }
-        if adopts {
-            // A node that a peer is linked with still keeps its reservations, and inherits its
-            // part.
-            let indirect = vectors.indirect(cx, members);
-            let peers = [&peer_ids(members)[..], &indirect].concat();
-            // Each search reads the whole ledger, so a takeover in progress ends first.
-            if self.inheritance.is_empty() {
-                self.inheritance = ledger.inheritance(&peers);
-                self.has_orphans = !indirect.is_empty();
-            }
-            let first = self.inheritance.len().saturating_sub(ADOPTIONS_MAX);
-            ledger.adopt(cx.now_ns, &peers, &self.inheritance.split_off(first));
-            let is_waiting = self.inheritance.is_empty() && !indirect.is_empty();
-            let pause_ns = if is_waiting { INDIRECT_PAUSE_NS } else { ADOPTION_PAUSE_NS };
-            self.adopt_at_ns = cx.now_ns.saturating_add(pause_ns);
+        if takes_over {
+            self.continue_takeover(cx, members, vectors);
         }
+    }
+
+    fn is_restoration_due(&self, cx: &NodeContext, members: &Membership) -> bool {
+        cx.elapsed_ns(members.changed_ns()) >= RESTORE_AFTER_NS && cx.now_ns >= self.restore_at_ns
+    }
+
+    fn is_takeover_due(&self, now_ns: u64) -> bool {
+        let has_work = self.has_orphans || !self.inheritance.is_empty();
+        has_work && now_ns >= self.adopt_at_ns
+    }
+
+    /// Returns whether every member is reachable, and none is in the middle of its ledger or a flush.
+    fn has_all_ledgers(&self, members: &Membership) -> bool {
+        let is_partial = |transfer: &LedgerTransfer| transfer.is_receiving || transfer.is_in_flush;
+        members.reaches_all() && self.transfers.select(is_partial).is_empty()
+    }
+
+    /// Takes over the next reservations that this node inherits, and plans the step after that.
+    fn continue_takeover(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        vectors: &VectorExchange,
+    ) {
+        let ledger = cx.limiter.ledger();
+        // A node that a peer is linked with still keeps its reservations, and inherits its part.
+        let indirect = vectors.indirect(cx, members);
+        let peers = [&peer_ids(members)[..], &indirect].concat();
+        // Each search reads the whole ledger, so a takeover in progress ends first.
+        if self.inheritance.is_empty() {
+            self.inheritance = ledger.inheritance(&peers);
+            // This node would not see the end of an indirect keeper, so it must search again.
+            self.has_orphans = !indirect.is_empty();
+        }
+        let first = self.inheritance.len().saturating_sub(ADOPTIONS_MAX);
+        ledger.adopt(cx.now_ns, &peers, &self.inheritance.split_off(first));
+
+        let awaits_indirect = self.inheritance.is_empty() && !indirect.is_empty();
+        let pause_ns = if awaits_indirect { INDIRECT_PAUSE_NS } else { ADOPTION_PAUSE_NS };
+        self.adopt_at_ns = cx.now_ns.saturating_add(pause_ns);
     }
 }
 

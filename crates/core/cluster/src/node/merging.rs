@@ -1,7 +1,9 @@
 //! Runs joins and merges: which peers this node merges from, and what follows from their frames.
 
+use std::ops::Range;
+
 use limiter::replication::{ChunkScope, Members, MergeChunk};
-use wire::peer::{MergeFrame, MergeStep};
+use wire::peer::{MergeFrame, MergeStep, OriginVersions};
 
 use super::ClusterNode;
 use crate::event::ClusterEvent;
@@ -98,6 +100,13 @@ impl ClusterNode {
         self.merges.progress_ns().max(self.repairs.progress_ns()).max(self.legacy.progress_ns())
     }
 
+    /// Handles one step of the merges with `peer`, which run in both directions.
+    ///
+    /// - `Report` and `Links` say what the peer has, and whom it is linked with.
+    /// - `Request`, `Fetch` and `Taken` drive the chunks that this node sends.
+    /// - The others bring the peer's chunks. The states of a chunk come first, in frames of their own
+    ///   (`TimedSnapshot`). They wait in the download with its `Rows` and `Remembered`, until `Chunk`
+    ///   completes it. `End` follows the last chunk of a request.
     pub(super) fn handle_merge(
         &mut self,
         peer: u8,
@@ -120,40 +129,75 @@ impl ClusterNode {
             MergeStep::Rows(rows) => download.add_rows(cx, limits.rule_map(peer), &rows)?,
             MergeStep::Remembered(buckets) => download.remembered.add(0, buckets.into_iter())?,
             MergeStep::Chunk { parts, changes, scope, is_requested } => {
-                let states = download.states.take(parts.start.into())?;
-                let states = limits.to_local_entries(cx, peer, states.into_iter());
-                let mut vector = vectors.of(peer).vector.clone();
-                vector.0.extend(changes);
-                let is_reported = members.link(peer).greeting.reports_remembered;
-                let remembered = is_reported.then_some(download.remembered.take(0)?);
-                let chunk =
-                    MergeChunk { states, remembered, ..MergeChunk::new(parts, vector, scope) };
-                download.merge(cx, limits.rule_map(peer), chunk, is_requested);
-                if is_requested {
-                    send_step(cx, members.link(peer).id, &MergeStep::Taken);
-                }
+                self.handle_chunk(peer, parts, changes, scope, is_requested)?;
             }
             MergeStep::End { size, members: names } => {
-                if !names.iter().all(|name| is_name(name)) {
-                    return Err(LinkRefusal::malformed("a member has an invalid name"));
-                }
-                let Some(finished) = self.merges.finish(cx, members, peer) else { return Ok(()) };
-                self.merges.fetch_next(cx, members, limits, vectors);
-                self.merges.compare_next(cx, members, vectors);
-                let synced = self.resyncs.synced();
-                let is_snapshot = finished.scope == ChunkScope::All;
-                let joins = !self.joining.is_synced() && is_snapshot;
-                if joins && finished.has_gap && synced.contains(peer) {
-                    if self.joining.handle_gap(members, peer, synced) {
-                        return Ok(());
-                    }
-                    cx.outbox.event(ClusterEvent::JoinedWithGap);
-                }
-                if finished.scope != ChunkScope::AntiEntropy {
-                    self.finish_merge(peer, is_snapshot, size.into(), &names);
-                }
+                self.handle_end(peer, size.into(), &names)?;
             }
         }
+        Ok(())
+    }
+
+    /// Assembles the chunk of `parts` from the frames that preceded it, merges it, and confirms it.
+    fn handle_chunk(
+        &mut self,
+        peer: u8,
+        parts: Range<u16>,
+        changes: OriginVersions,
+        scope: ChunkScope,
+        is_requested: bool,
+    ) -> Result<(), LinkRefusal> {
+        let Self { cx, members, limits, replication, .. } = self;
+        let link = members.link(peer);
+        let download = self.merges.download(cx.now_ns, peer);
+        let states = download.states.take(parts.start.into())?;
+        let states = limits.to_local_entries(cx, peer, states.into_iter());
+        // The frame has only the versions in which these parts differ from the peer's reports.
+        let mut vector = replication.vectors.of(peer).vector.clone();
+        vector.0.extend(changes);
+        // An earlier release sends no remembered usage. An empty list would claim that it has none.
+        let remembered = download.remembered.take(0)?;
+        let remembered = link.greeting.reports_remembered.then_some(remembered);
+
+        let chunk = MergeChunk { states, remembered, ..MergeChunk::new(parts, vector, scope) };
+        download.merge(cx, limits.rule_map(peer), chunk, is_requested);
+        // The peer's queue pauses while too many of its chunks are open, so this node also confirms
+        // one that it has skipped. An unrequested chunk does not come from that queue.
+        if is_requested {
+            send_step(cx, link.id, &MergeStep::Taken);
+        }
+        Ok(())
+    }
+
+    /// Ends the open request to `peer`, whose cluster has `size` members with these `names`. It starts
+    /// the next fetch or comparison. A starting node then joins, unless it wants another snapshot.
+    fn handle_end(&mut self, peer: u8, size: usize, names: &[String]) -> Result<(), LinkRefusal> {
+        if !names.iter().all(|name| is_name(name)) {
+            return Err(LinkRefusal::malformed("a member has an invalid name"));
+        }
+        let Self { cx, members, limits, replication, merges, .. } = self;
+        // A request that replaces another can get two ends, and the first has closed it.
+        let Some(request) = merges.finish(cx, members, peer) else { return Ok(()) };
+        merges.fetch_next(cx, members, limits, &mut replication.vectors);
+        merges.compare_next(cx, members, &mut replication.vectors);
+        // Only an urgent merge can complete a join, or teach this node the peer's members.
+        if request.scope == ChunkScope::AntiEntropy {
+            return Ok(());
+        }
+
+        let is_snapshot = request.scope == ChunkScope::All;
+        let synced = self.resyncs.synced();
+        let would_join = !self.joining.is_synced() && is_snapshot && synced.contains(peer);
+        if would_join && request.has_gap {
+            // Another peer may have the usage for which this one had no room. The node then stays
+            // unsynced, and `poll_join` asks for the next snapshot.
+            let tries_another = self.joining.handle_gap(members, peer, synced);
+            if tries_another {
+                return Ok(());
+            }
+            cx.outbox.event(ClusterEvent::JoinedWithGap);
+        }
+        self.finish_merge(peer, is_snapshot, size, names);
         Ok(())
     }
 

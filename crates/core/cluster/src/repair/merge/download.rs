@@ -1,7 +1,7 @@
 //! Receives the chunks of one peer, and merges them into the limiter.
 
 use limiter::replication::{
-    ChunkScope, MergeBase, MergeChunk, SavedBucket, SnapshotEntry, TailRow,
+    ChunkScope, MergeBase, MergeChunk, Replica, SavedBucket, SnapshotEntry, TailRow,
 };
 use wire::peer::MergeStep;
 
@@ -28,6 +28,7 @@ pub(crate) struct MergeDownload {
 #[derive(Debug)]
 pub(crate) struct MergeRequest {
     pub(crate) scope: ChunkScope,
+    /// The base that applies whatever the vectors suggest.
     base: Option<MergeBase>,
     since_ns: u64,
     pub(super) buckets: u64,
@@ -56,6 +57,59 @@ impl MergeRequest {
             gap_changes: Some(cx.limiter.replica().gap_changes(cx.now_ns)),
         }
     }
+
+    fn is_urgent(&self) -> bool {
+        self.scope != ChunkScope::AntiEntropy
+    }
+
+    /// Records what `chunk` means for this node's gap, which [`MergeDownload::finish`] may close.
+    fn track_gap(
+        &mut self,
+        now_ns: u64,
+        replica: &Replica<'_>,
+        rule_map: &RuleMap,
+        chunk: &MergeChunk,
+    ) {
+        self.has_gap |= replica.is_gap_in(now_ns, &chunk.vector);
+        // After a snapshot, this node counts the peer's batches as seen, including the usage for which
+        // the peer had no room.
+        if self.is_urgent() && chunk.scope == ChunkScope::All {
+            replica.inherit_gap(now_ns, &chunk.vector);
+        }
+        // This node's gap may be in a limit that the peer lacks, so this merge must not close it.
+        if !rule_map.unknown_there.is_empty() {
+            self.gap_changes = None;
+        }
+    }
+}
+
+/// Why a chunk has arrived. That decides how much it may change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ChunkPurpose {
+    /// This node has asked for a catch-up or a snapshot.
+    Urgent { forced_base: Option<MergeBase> },
+    /// This node has asked for a comparison or a fetch, or the peer sends [listed](super::queue)
+    /// buckets of its own accord.
+    Comparison,
+    /// The peer is about to return units, and first sends the usage that they cancel. A release before
+    /// 0.5.0 also sends its listed buckets in this way.
+    Unrequested,
+}
+
+impl ChunkPurpose {
+    /// Returns the base for parts whose vectors suggest `suggested`. `None` leaves them as they are.
+    fn choose_base(self, suggested: MergeBase) -> Option<MergeBase> {
+        match self {
+            // The node has asked because it needs these batches, so it accepts even a fork.
+            Self::Urgent { forced_base } => Some(forced_base.unwrap_or(suggested)),
+            // A fork loses usage, and the missing batches may be on their way.
+            Self::Comparison if suggested == MergeBase::Fork => None,
+            // The peer's buckets must not replace this node's unasked, because a starting node has
+            // yet to decide what becomes of its stored usage.
+            Self::Unrequested if suggested.needs_snapshot() => None,
+            Self::Comparison | Self::Unrequested => Some(suggested),
+        }
+    }
 }
 
 impl MergeDownload {
@@ -66,7 +120,7 @@ impl MergeDownload {
 
     /// Returns the scope and the start of the open request, unless that is a comparison.
     pub(super) fn urgent(&self) -> Option<(ChunkScope, u64)> {
-        let request = self.request.as_ref().filter(|it| it.scope != ChunkScope::AntiEntropy)?;
+        let request = self.request.as_ref().filter(|request| request.is_urgent())?;
         Some((request.scope, request.since_ns))
     }
 
@@ -109,7 +163,19 @@ impl MergeDownload {
         Ok(())
     }
 
-    /// Merges `chunk` with the rows that preceded it.
+    /// Merges `chunk` into the limiter, with the rows that preceded it.
+    ///
+    /// 1. It finds the [purpose](ChunkPurpose) of the chunk. A chunk does not name its request, so one
+    ///    that `is_requested` counts towards whichever request is open.
+    /// 2. It notes in that request what the chunk means for gaps, and how many buckets it has.
+    /// 3. The limiter compares the vectors of the chunk's parts, and suggests a *base*: the side to whose
+    ///    usage it would add the other side's rows. The purpose [decides](ChunkPurpose::choose_base)
+    ///    whether it merges those parts.
+    /// 4. It notes in the open request whether parts have forked, or were not compared.
+    ///
+    /// The scope of the chunk may differ from that of the request. A peer whose tail turns out not to be
+    /// enough sends all buckets of those parts instead. Only with such a chunk does the limiter accept a
+    /// base that [needs a snapshot](MergeBase::needs_snapshot), whatever the purpose.
     pub(crate) fn merge(
         &mut self,
         cx: &NodeContext,
@@ -120,45 +186,53 @@ impl MergeDownload {
         chunk.rows = std::mem::take(&mut self.rows);
         // No peer can know more of this node's batches than it has sent.
         let sent = cx.limiter.replica().version(cx.incarnation).seen;
-        chunk.vector.0.entry(cx.incarnation).and_modify(|it| it.seen = it.seen.min(sent));
+        if let Some(version) = chunk.vector.0.get_mut(&cx.incarnation) {
+            version.seen = version.seen.min(sent);
+        }
+
+        let purpose = self.purpose_of_chunk(is_requested);
         let mut replica = cx.limiter.replica();
-        if let Some(request) = self.request.as_mut().filter(|_| is_requested) {
-            request.has_gap |= replica.is_gap_in(cx.now_ns, &chunk.vector);
-            if request.scope != ChunkScope::AntiEntropy && chunk.scope == ChunkScope::All {
-                replica.inherit_gap(cx.now_ns, &chunk.vector);
-            }
-            request.gap_changes.take_if(|_| !rule_map.unknown_there.is_empty());
+        if is_requested && let Some(request) = &mut self.request {
+            request.track_gap(cx.now_ns, &replica, rule_map, &chunk);
+            // A starting node has next to no buckets of its own, so the snapshot may fill its store.
             if request.is_first_state {
                 replica = replica.loading_whole();
             }
-        }
-        let is_urgent =
-            |it: &&mut MergeRequest| is_requested && it.scope != ChunkScope::AntiEntropy;
-        let (mut request, shared) = (self.request.as_mut().filter(is_urgent), rule_map.shared());
-        if let Some(request) = &mut request {
-            request.buckets += count_buckets(&chunk.states);
-        }
-        let has_new_ticks =
-            |it: &SnapshotEntry| cx.limiter.repairs().has_new_ticks(cx.now_ns, it.bucket);
-        let mut has_skipped =
-            chunk.scope == ChunkScope::AntiEntropy && chunk.states.iter().any(has_new_ticks);
-        let choose = |base: MergeBase| match &mut request {
-            Some(request) => {
-                let base = request.base.unwrap_or(base);
-                request.has_forked |= base == MergeBase::Fork;
-                Some(base)
+            if request.is_urgent() {
+                request.buckets += count_buckets(&chunk.states);
             }
-            // A fork loses usage, and the missing batches may be on their way.
-            None if is_requested => {
-                has_skipped |= base != MergeBase::Either;
-                Some(base).filter(|base| *base != MergeBase::Fork)
-            }
-            // A starting node has yet to decide what becomes of its stored usage.
-            None => Some(base).filter(|base| !base.needs_snapshot()),
+        }
+
+        let mut has_forked = false;
+        let mut has_skipped = has_incomparable_bucket(cx, &chunk);
+        let choose_base = |suggested: MergeBase| {
+            let base = purpose.choose_base(suggested);
+            has_forked |= base == Some(MergeBase::Fork);
+            // The limiter compares two buckets only if each side can catch up with the other.
+            has_skipped |= purpose == ChunkPurpose::Comparison && suggested != MergeBase::Either;
+            base
         };
-        replica.merge(cx.now_ns, chunk, |rule_number| shared.contains(&rule_number), choose);
+        let shared = rule_map.shared();
+        replica.merge(cx.now_ns, chunk, |rule_number| shared.contains(&rule_number), choose_base);
+
+        // At the end of the request, the node warns of a fork, and repeats a fetch that has skipped.
         if let Some(request) = &mut self.request {
+            request.has_forked |= has_forked;
             request.has_skipped |= has_skipped;
+        }
+    }
+
+    fn purpose_of_chunk(&self, is_requested: bool) -> ChunkPurpose {
+        if !is_requested {
+            return ChunkPurpose::Unrequested;
+        }
+        match &self.request {
+            Some(request) if request.is_urgent() => {
+                ChunkPurpose::Urgent { forced_base: request.base }
+            }
+            // Listed buckets need no open request. Their chunks say that they are requested so that
+            // this node confirms them.
+            Some(_) | None => ChunkPurpose::Comparison,
         }
     }
 
@@ -189,4 +263,12 @@ impl MergeDownload {
         }
         Some(request)
     }
+}
+
+/// Returns whether the limiter will leave a bucket of `chunk` out of a comparison, because the peer may
+/// still count it in other ticks.
+fn has_incomparable_bucket(cx: &NodeContext, chunk: &MergeChunk) -> bool {
+    let has_new_ticks =
+        |entry: &SnapshotEntry| cx.limiter.repairs().has_new_ticks(cx.now_ns, entry.bucket);
+    chunk.scope == ChunkScope::AntiEntropy && chunk.states.iter().any(has_new_ticks)
 }

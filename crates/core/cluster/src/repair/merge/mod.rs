@@ -4,26 +4,29 @@
 //! That covers joining, the end of a partition, stored usage, a handover, and the last batches of a
 //! crashed node. `limiter` merges the buckets. This module decides when, and with which peer.
 //!
-//! - A new link needs a merge, unless the peer's report shows nothing new.
-//! - Large merges take turns, because each brings much of what the others would.
-//! - A node merges again if it stays behind a peer's reports.
-//! - After each change of the membership, it compares its buckets with each peer's in turn. That
-//!   evens out what a merge can only estimate, such as refill.
-//! - It compares the buckets of a rule that it has gained at once. That is a [`fetch`].
+//! A node sends a peer one of these requests. The first two are *urgent*, because the node lacks batches.
+//!
+//! | request | scope | when | where |
+//! |---|---|---|---|
+//! | a *catch-up* | `CatchUp` | A link is new, or the node has stayed behind the peer's reports. The peer's tail has the batches that the node lacks. | [`urgent`] |
+//! | a *snapshot* | `All` | The same, but the tail no longer has them. A starting node also [joins](super::join) by one. | [`urgent`] |
+//! | a *comparison* | `AntiEntropy` | The membership has changed and is stable again, and every member is reachable. The node asks each peer in turn, which evens out what a merge can only estimate, such as refill. | [`Merges::review`] |
+//! | a *fetch* | `AntiEntropy` | The node has gained a rule, and compares its buckets at once. | [`fetch`] |
+//!
+//! The peer answers from its [`queue`], with *chunks* that each cover some parts of the hash space, and
+//! then with an *end*. `node/merging.rs` receives those frames, and [`download`] merges each chunk.
 
 mod download;
 mod fetch;
 mod queue;
+mod urgent;
 
-use limiter::replication::{
-    ChunkScope, Members, MergeBase, VersionVector, rendezvous, segment_start,
-};
+use limiter::replication::{ChunkScope, Members, MergeBase, VersionVector};
 
 pub(crate) use self::download::{MergeDownload, MergeRequest};
 use self::fetch::Fetches;
 pub(crate) use self::queue::{RepairQueues, count_buckets};
 use crate::context::NodeContext;
-use crate::event::ClusterEvent;
 use crate::link::limits::LimitTables;
 use crate::link::membership::{Membership, PerLink};
 use crate::link::vectors::VectorExchange;
@@ -38,7 +41,7 @@ pub(crate) struct Merges {
     pub(crate) fetches: Fetches,
     /// The peers that may have usage which this node has lacked since their link began.
     behind: Members,
-    /// The peers with which a merge is due for another reason.
+    /// The peers whose reports this node has stayed behind for a failure timeout. See [`Self::review`].
     wanted: Members,
     to_compare: Members,
     /// The change of the membership that caused the comparison.
@@ -52,6 +55,7 @@ pub(crate) struct Merges {
 #[derive(Debug, Default)]
 struct MergeLink {
     download: MergeDownload,
+    /// Whether an urgent merge has ended since the link began, or since [`Merges::recheck`].
     has_merged: bool,
     /// What the peer had at some time, and this node still lacks.
     lag: Option<(u64, VersionVector)>,
@@ -118,89 +122,6 @@ impl Merges {
         }
         self.fetches.finish(peer, !finished.has_skipped);
         Some(finished)
-    }
-
-    /// Starts the merges that are due with `sources`.
-    pub(crate) fn poll(
-        &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
-        vectors: &mut VectorExchange,
-        sources: Members,
-    ) {
-        let is_source = |peer: &u8| sources.contains(*peer) && vectors.of(*peer).position.is_some();
-        let pending: Members = self.behind.union(self.wanted).iter().filter(is_source).collect();
-        if pending.is_empty()
-            || self.busy().iter().any(|peer| self.blocks_others(cx, members, peer))
-        {
-            return;
-        }
-        let (own, since_ns) =
-            (cx.limiter.replica().vector(), cx.limiter.replica().horizon_ns(cx.now_ns));
-        let base = |vectors: &VectorExchange, peer| {
-            MergeBase::of(&own, &vectors.of(peer).vector, since_ns)
-        };
-        let mut needs_snapshot = Vec::new();
-        let mut needs_tail = Vec::new();
-        for peer in pending.minus(self.busy()).iter() {
-            let (theirs, origin) = (vectors.of(peer), members.link(peer).greeting.incarnation);
-            let is_following = Some(own.of(origin).seen) >= theirs.position;
-            let lacks_nothing = own.lacking(&theirs.vector, since_ns).next().is_none();
-            if is_following
-                && (lacks_nothing || (self.links[peer].has_merged && !self.wanted.contains(peer)))
-            {
-                (self.behind, self.wanted) = (self.behind.without(peer), self.wanted.without(peer));
-            } else if base(vectors, peer).needs_snapshot() {
-                needs_snapshot.push(peer);
-            } else {
-                needs_tail.push(peer);
-            }
-        }
-        if !self.expects_small {
-            needs_tail = best_source(cx, members, vectors, &own, &needs_tail).into_iter().collect();
-        }
-        for peer in &needs_tail {
-            self.request(cx, members, vectors, *peer, ChunkScope::CatchUp, None);
-        }
-        let Some(&peer) =
-            needs_snapshot.iter().min_by_key(|peer| base(vectors, **peer) == MergeBase::Fork)
-        else {
-            return;
-        };
-        // The tail of another peer may have the batches that this one has dropped.
-        let theirs = &vectors.of(peer).vector;
-        let is_bridge = |other: &u8| {
-            let between = &vectors.of(*other).vector;
-            own.can_catch_up(between, since_ns) && between.can_catch_up(theirs, since_ns)
-        };
-        let bridge = vectors.merging().iter().filter(|it| sources.contains(*it)).find(is_bridge);
-        // A third node may be about to report that it bridges a fork.
-        let is_early = cx.elapsed_ns(members.link(peer).since_ns) < cx.timeouts().fork_ns();
-        let may_bridge =
-            base(vectors, peer) == MergeBase::Fork && is_early && !members.reachable().is_empty();
-        match bridge {
-            _ if !needs_tail.is_empty() => {}
-            Some(bridge) => self.request(cx, members, vectors, bridge, ChunkScope::CatchUp, None),
-            None if may_bridge => {}
-            None => {
-                cx.counts.joins += 1;
-                cx.outbox.event(ClusterEvent::Rejoins { peer: members.name(peer) });
-                self.request(cx, members, vectors, peer, ChunkScope::All, None);
-            }
-        }
-    }
-
-    /// Returns whether other merges wait for the one with `peer`, which brings most of what they would.
-    fn blocks_others(&self, cx: &NodeContext, members: &Membership, peer: u8) -> bool {
-        let is_recent = |at_ns| cx.elapsed_ns(at_ns) < cx.timeouts().failure_ns();
-        match self.links[peer].download.urgent() {
-            None => false,
-            Some((ChunkScope::All, _)) => true,
-            // This node has many merges to do, and would finish none if it began them all.
-            Some(_) if members.is_isolated() => is_recent(members.link(peer).heard_ns),
-            // One slow peer must not keep the others out of the majority.
-            Some((_, since_ns)) => is_recent(since_ns),
-        }
     }
 
     /// Finds the peers behind which this node has stayed, and starts the next comparison. Call this
@@ -291,27 +212,4 @@ impl Merges {
         vectors.report_vector(cx, members);
         download.request(cx, members.link(peer).id, scope, base);
     }
-}
-
-/// Returns the one of `peers` from which a node with the vector `own` should merge first.
-fn best_source(
-    cx: &NodeContext,
-    members: &Membership,
-    vectors: &VectorExchange,
-    own: &VersionVector,
-    peers: &[u8],
-) -> Option<u8> {
-    let since_ns = cx.limiter.replica().horizon_ns(cx.now_ns);
-    peers.iter().copied().max_by_key(|peer| {
-        let greeting = &members.link(*peer).greeting;
-        let is_returning = !members.reachable().contains(*peer);
-        let is_near = greeting.region == cx.config.region;
-        // A peer that has merged with others saves this node those merges. A lead within one segment
-        // does not count, because any batch on its way causes that.
-        let lacking = own.lacking(&vectors.of(*peer).vector, since_ns);
-        let gained = lacking.filter(|(origin, it)| own.of(*origin).seen < segment_start(it.seen));
-        // Nodes that return together should not all ask the same peer.
-        let lot = rendezvous(greeting.incarnation, cx.incarnation);
-        (is_returning, is_near, gained.count(), lot)
-    })
 }
