@@ -7,8 +7,8 @@ use super::customers::CustomerPlan;
 use super::identity::unkeyed_hash;
 use super::rule::Rule;
 use crate::model::{
-    Accuracy, CalendarSpan, CountedEvent, Leeway, Limit, Missing, OnExpiry, Override, Quota,
-    Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
+    Accuracy, BillingDay, CalendarSpan, CountedEvent, Leeway, Limit, Missing, OnExpiry, Override,
+    Quota, Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
 };
 
 impl Plan {
@@ -156,6 +156,8 @@ impl SettingsEncoder {
         }
     }
 
+    /// Appends a code for the kind of `quota`, and three numbers of which the unused ones are 0. Nodes of
+    /// different versions compare the hash, so the codes and their order must never change.
     fn quota(&mut self, quota: &Quota) {
         let (kind, numbers) = match quota {
             Quota::Deny => (0, [0; 3]),
@@ -166,17 +168,9 @@ impl SettingsEncoder {
             }
             Quota::FixedWindow { limit, window: Window::Period(ns) } => (5, [*limit, *ns, 0]),
             Quota::FixedWindow { limit, window: Window::Calendar(calendar) } => {
-                let span = match calendar.span() {
-                    CalendarSpan::Day => 0,
-                    CalendarSpan::Month => 1,
-                    CalendarSpan::Year => 2,
-                    CalendarSpan::Week(day) => {
-                        3 + u64::from(day.to_monday_zero_offset().unsigned_abs())
-                    }
-                };
+                // The zone is no number, so it precedes the code.
                 self.bytes(calendar.zone().as_bytes());
-                let day = calendar.billing_day().map_or([0; 2], |it| [it.month(), it.day()]);
-                (6, [*limit, span, u16::from_le_bytes(day).into()])
+                (6, [*limit, span_code(calendar.span()), billing_day_code(calendar.billing_day())])
             }
             Quota::SlidingWindow { limit, period_ns } => (7, [*limit, *period_ns, 0]),
             Quota::SlidingLog { limit, period_ns } => (8, [*limit, *period_ns, 0]),
@@ -225,6 +219,22 @@ impl SettingsEncoder {
     fn hash(&self) -> u64 {
         unkeyed_hash(&self.0)
     }
+}
+
+/// The weeks have the codes 3 to 9, for a start on Monday to Sunday.
+fn span_code(span: CalendarSpan) -> u64 {
+    match span {
+        CalendarSpan::Day => 0,
+        CalendarSpan::Month => 1,
+        CalendarSpan::Year => 2,
+        CalendarSpan::Week(start) => 3 + u64::from(start.to_monday_zero_offset().unsigned_abs()),
+    }
+}
+
+/// Months and days count from 1, which leaves the code 0 for a calendar without a billing day.
+fn billing_day_code(billing_day: Option<BillingDay>) -> u64 {
+    let Some(billing_day) = billing_day else { return 0 };
+    u16::from_le_bytes([billing_day.month(), billing_day.day()]).into()
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Looks callers up in the bans and lists, which take precedence over all limits.
 
+use std::net::IpAddr;
+
 use hashbrown::HashMap;
 
 use super::long::Digester;
@@ -83,6 +85,13 @@ impl CompiledLists {
         Ok(subjects)
     }
 
+    /// Returns the smallest listed network around `address`.
+    #[inline(always)]
+    fn find_network(&self, address: IpAddr) -> Option<ListedNetwork> {
+        let (prefix, is_banned) = self.networks.containing(address).next()?;
+        Some(ListedNetwork { listing: Listing::from_list(*is_banned), prefix, is_operator: false })
+    }
+
     /// All subjects in sorted order, each with whether it is banned.
     pub(crate) fn sorted(&self) -> Vec<(Subject, bool)> {
         let Self { keys, networks, .. } = self;
@@ -97,6 +106,41 @@ impl CompiledLists {
 
 /// The subjects that operators have banned, each with the end of its ban, if it has one.
 pub(crate) type Bans = Subjects<Option<u64>>;
+
+impl Bans {
+    /// Returns the effect of the ban of `key`, if one applies at `now_ns`.
+    #[inline(always)]
+    fn find_key(&self, now_ns: u64, key: &[u8], digester: &Digester) -> Option<Listing> {
+        // A ban has a long key in its abbreviated form.
+        if let Some(until_ns) = self.keys.get(&*digester.name(key))
+            && let Some(listing) = Listing::from_ban(now_ns, *until_ns)
+        {
+            return Some(listing);
+        }
+        // The ban of a credential has only its mask, which costs a hash to compute.
+        if !self.has_masks {
+            return None;
+        }
+        let until_ns = self.keys.get(&*digester.mask(key))?;
+        Listing::from_ban(now_ns, *until_ns)
+    }
+
+    /// Returns the smallest banned network around `address`, unless that ban has ended at `now_ns`.
+    #[inline(always)]
+    fn find_network(&self, now_ns: u64, address: IpAddr) -> Option<ListedNetwork> {
+        let (prefix, until_ns) = self.networks.containing(address).next()?;
+        let listing = Listing::from_ban(now_ns, *until_ns)?;
+        Some(ListedNetwork { listing, prefix, is_operator: true })
+    }
+}
+
+/// A network of a ban or list that contains the request's address.
+#[derive(Clone, Copy, Debug)]
+struct ListedNetwork {
+    listing: Listing,
+    prefix: u8,
+    is_operator: bool,
+}
 
 impl Listing {
     /// Looks `request` up in the bans and lists. `None` means that the limits decide. Of two
@@ -116,6 +160,9 @@ impl Listing {
     }
 
     /// Like [`Self::find`], with the entry that decides. Inlined, so that a check does not build it.
+    ///
+    /// The narrowest entry decides, and a key is narrower than any network. The order is therefore an
+    /// operator's ban of the key, the key in the lists, and the smallest network in either.
     #[inline(always)]
     pub(crate) fn find_entry(
         now_ns: u64,
@@ -124,38 +171,48 @@ impl Listing {
         lists: Option<&CompiledLists>,
         digester: &Digester,
     ) -> Result<Option<(Self, ListedBy)>, OpaqueAddress> {
-        let by_ban = |until: &Option<u64>| match until {
-            None => Some(Self::Banned(Wait::NEVER)),
-            Some(until) if *until > now_ns => Some(Self::Banned(Wait::from_ns(until - now_ns))),
-            Some(_) => None,
-        };
-        let by_list = |is_banned: &bool| match is_banned {
-            true => Self::Banned(Wait::NEVER),
-            false => Self::Allowed,
-        };
-        let mut banned = bans.keys.get(&*digester.name(request.key)).and_then(by_ban);
-        if bans.has_masks && banned.is_none() {
-            banned = bans.keys.get(&*digester.mask(request.key)).and_then(by_ban);
+        if let Some(listing) = bans.find_key(now_ns, request.key, digester) {
+            return Ok(Some((listing, ListedBy { is_operator: true, prefix: None })));
         }
-        if let Some(listing) = banned.or_else(|| lists?.keys.get(request.key).map(by_list)) {
-            return Ok(Some((listing, ListedBy { is_operator: banned.is_some(), prefix: None })));
+        if let Some(lists) = lists
+            && let Some(is_banned) = lists.keys.get(request.key)
+        {
+            let listing = Self::from_list(*is_banned);
+            return Ok(Some((listing, ListedBy { is_operator: false, prefix: None })));
         }
+
+        // Without networks, a check need not parse its address, and one that cannot be read is no error.
         let has_networks = bans.has_networks() || lists.is_some_and(Subjects::has_networks);
-        let Some(text) = request.attribute(ip::ATTRIBUTE).filter(|_| has_networks) else {
+        if !has_networks {
             return Ok(None);
-        };
+        }
+        let Some(text) = request.attribute(ip::ATTRIBUTE) else { return Ok(None) };
         let address = ip::parse(text).ok_or(OpaqueAddress)?;
-        let banned = bans.networks.containing(address).next();
-        let banned = banned.and_then(|(prefix, until)| Some((prefix, by_ban(until)?)));
-        let lists = lists.and_then(|lists| lists.networks.containing(address).next());
-        let lists = lists.map(|(prefix, is_banned)| (prefix, by_list(is_banned)));
-        let (is_operator, (prefix, listing)) = match (banned, lists) {
-            (Some(ban), Some(list)) if list.0 > ban.0 => (false, list),
-            (Some(ban), _) => (true, ban),
-            (None, Some(list)) => (false, list),
+        let in_bans = bans.find_network(now_ns, address);
+        let in_lists = lists.and_then(|lists| lists.find_network(address));
+        let smallest = match (in_bans, in_lists) {
+            // The longer prefix is the smaller network. An operator's ban wins a tie.
+            (Some(banned), Some(listed)) if listed.prefix > banned.prefix => listed,
+            (Some(network), _) | (None, Some(network)) => network,
             (None, None) => return Ok(None),
         };
+        let ListedNetwork { listing, prefix, is_operator } = smallest;
         Ok(Some((listing, ListedBy { is_operator, prefix: Some(prefix) })))
+    }
+
+    /// Returns `None` if the ban has ended. It stays among the bans until a sweep removes it.
+    #[inline(always)]
+    fn from_ban(now_ns: u64, until_ns: Option<u64>) -> Option<Self> {
+        let Some(until_ns) = until_ns else { return Some(Self::Banned(Wait::NEVER)) };
+        if until_ns <= now_ns {
+            return None;
+        }
+        Some(Self::Banned(Wait::from_ns(until_ns - now_ns)))
+    }
+
+    #[inline(always)]
+    fn from_list(is_banned: bool) -> Self {
+        if is_banned { Self::Banned(Wait::NEVER) } else { Self::Allowed }
     }
 
     pub(crate) fn verdict(self) -> Verdict<'static> {

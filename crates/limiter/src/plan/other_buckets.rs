@@ -65,63 +65,101 @@ impl Plan {
         rules
     }
 
+    /// Returns the buckets that the key of `given` has in `rule`, and that `given` does not reach.
+    /// `None` means that there are none. `is_matched` says that `given` meets the rule's conditions.
+    ///
+    /// 1. The key template shows whether the rule counts this key, and in one bucket or in several.
+    /// 2. For one bucket, it builds an *example*: a request with that key, which should reach the bucket.
+    /// 3. It matches the example like a check, because another rule of the limit may outrank this one.
     fn find_other<'a>(
         &'a self,
         rule: &'a Rule,
         given: &Request<'a>,
         is_matched: bool,
     ) -> Option<OtherBuckets<'a>> {
-        let mut request = Request::check(given.endpoint, given.key);
-        request.attributes = given.attributes.clone();
-        let is_given = |source: &KeySource| match source {
-            KeySource::Key => true,
-            KeySource::Endpoint => !given.endpoint.is_empty(),
-            KeySource::Attribute(name) => given.attribute(name).is_some(),
-        };
-        let is_complete = rule.template.sources().all(is_given);
-        if is_matched && is_complete {
+        let is_filled = fills_template(rule, given);
+        // The request selects a bucket here itself, so a command leaves nothing out.
+        if is_matched && is_filled {
             return None;
         }
-        match rule.template.single_source() {
+        let mut example = Request::check(given.endpoint, given.key);
+        example.attributes = given.attributes.clone();
+        let has_key = rule.template.sources().any(|source| *source == KeySource::Key);
+        match (has_key, is_filled) {
+            // The key has one bucket, and only the rule's conditions keep the request from it.
+            (true, true) => {}
+            // Under `{key}:{endpoint}`, the key has a bucket for each value of the missing field.
+            (true, false) => return Some(OtherBuckets { rule, request: None }),
+            // The bucket belongs to the given endpoint or attributes, or under `*` to everybody.
+            (false, true) => return None,
             // A limit by `{tenant}` counts this key only if its table says that it is a tenant.
-            Some(KeySource::Attribute(name)) if !is_complete => {
-                rule.customers().filter(|table| table.contains(given.key))?;
-                set_attribute(&mut request, name.as_bytes(), given.key);
+            (false, false) => {
+                let name = attribute_of_customer(rule, given.key)?;
+                set_attribute(&mut example, name.as_bytes(), given.key);
             }
-            _ if !rule.template.sources().any(|it| *it == KeySource::Key) => return None,
-            _ if !is_complete => return Some(OtherBuckets { rule, request: None }),
-            _ => {}
         }
-        for selector in self.selectors(rule) {
-            if !selector.keys.is_empty() && !selector.keys.iter().any(|key| key == given.key) {
-                return None;
+        if !self.applies_to_key(rule, given.key) {
+            return None;
+        }
+        example.endpoint = self.example_endpoint(rule, given.endpoint);
+        self.set_example_attributes(rule, &mut example);
+
+        match self.deciding_in(rule.at.limit, &example) {
+            Some(deciding) if deciding.id == rule.id => {
+                Some(OtherBuckets { rule, request: Some(example) })
             }
-            // A pattern matches its own text.
-            request.endpoint =
-                selector.endpoint.as_ref().map_or(request.endpoint, |it| it.as_bytes());
-        }
-        // An attribute that the operator gave may select another override of the same limit.
-        let is_counted = |name: &[u8]| rule.template.attributes().any(|it| it.as_bytes() == name);
-        request.attributes.retain(|(name, _)| is_counted(name));
-        for (name, value) in self.example_attributes(rule) {
-            set_attribute(&mut request, name.as_bytes(), value.as_bytes());
-        }
-        if let Some(network) = self.selectors(rule).rev().flat_map(Selector::network_texts).next()
-            && !is_counted(ip::ATTRIBUTE.as_bytes())
-        {
-            let address = network.split_once('/').map_or(network, |(address, _)| address);
-            set_attribute(&mut request, ip::ATTRIBUTE.as_bytes(), address.as_bytes());
-        }
-        if self.selectors(rule).all(|it| it.endpoint.is_none())
-            && rule.template.sources().all(|it| *it != KeySource::Endpoint)
-        {
-            request.endpoint = b"";
-        }
-        match self.deciding_in(rule.at.limit, &request) {
-            Some(it) if it.id == rule.id => Some(OtherBuckets { rule, request: Some(request) }),
             // An override that lists the key takes all of its requests from this rule.
-            Some(it) if self.selectors(it).skip(1).any(|it| !it.keys.is_empty()) => None,
-            _ => Some(OtherBuckets { rule, request: None }),
+            Some(deciding) if self.is_override_for_keys(deciding) => None,
+            // The example has failed, but some other request may still reach the rule.
+            Some(_) | None => Some(OtherBuckets { rule, request: None }),
+        }
+    }
+
+    /// Returns whether `key` is in every list of keys that `rule` or its limit has.
+    fn applies_to_key(&self, rule: &Rule, key: &[u8]) -> bool {
+        self.selectors(rule).all(|selector| {
+            selector.keys.is_empty() || selector.keys.iter().any(|listed| listed == key)
+        })
+    }
+
+    /// Returns whether `rule` is an override with its own list of keys.
+    fn is_override_for_keys(&self, rule: &Rule) -> bool {
+        let of_override = self.selectors(rule).nth(1);
+        of_override.is_some_and(|selector| !selector.keys.is_empty())
+    }
+
+    /// Returns an endpoint that meets the conditions of `rule`.
+    fn example_endpoint<'a>(&'a self, rule: &Rule, given: &'a [u8]) -> &'a [u8] {
+        // A pattern matches its own text. An override's is usually narrower than its limit's.
+        let pattern = self.selectors(rule).rev().find_map(|selector| selector.endpoint.as_ref());
+        if let Some(pattern) = pattern {
+            return pattern.as_bytes();
+        }
+        if rule.template.sources().any(|source| *source == KeySource::Endpoint) {
+            return given;
+        }
+        // The rule does not read the endpoint, and the given one may select another override.
+        b""
+    }
+
+    /// Gives `example` the attributes that meet the conditions of `rule`. Of its own attributes, it keeps
+    /// only those that select the bucket.
+    fn set_example_attributes<'a>(&'a self, rule: &Rule, example: &mut Request<'a>) {
+        // An attribute that the operator gave may select another override of the same limit.
+        let is_in_template =
+            |name: &[u8]| rule.template.attributes().any(|counted| counted.as_bytes() == name);
+        example.attributes.retain(|(name, _)| is_in_template(name));
+        for (name, value) in self.example_attributes(rule) {
+            set_attribute(example, name.as_bytes(), value.as_bytes());
+        }
+        // Where the address selects the bucket, a made-up one would name another caller's bucket.
+        if is_in_template(ip::ATTRIBUTE.as_bytes()) {
+            return;
+        }
+        // A network contains its first address. An override's are usually narrower than its limit's.
+        if let Some(network) = self.selectors(rule).rev().flat_map(Selector::network_texts).next() {
+            let address = network.split_once('/').map_or(network, |(address, _)| address);
+            set_attribute(example, ip::ATTRIBUTE.as_bytes(), address.as_bytes());
         }
     }
 
@@ -156,6 +194,21 @@ impl Plan {
         let own = rule.at.override_index.map(|index| &limit.overrides[index].selector);
         std::iter::once(&limit.selector).chain(own)
     }
+}
+
+/// Returns whether `request` has a value for every field in the key template of `rule`.
+fn fills_template(rule: &Rule, request: &Request<'_>) -> bool {
+    rule.template.sources().all(|source| match source {
+        KeySource::Key => true,
+        KeySource::Endpoint => !request.endpoint.is_empty(),
+        KeySource::Attribute(name) => request.attribute(name).is_some(),
+    })
+}
+
+/// Returns the one attribute by which `rule` counts, if its table of customers lists `key`.
+fn attribute_of_customer<'r>(rule: &'r Rule, key: &[u8]) -> Option<&'r str> {
+    let KeySource::Attribute(name) = rule.template.single_source()? else { return None };
+    rule.customers()?.contains(key).then_some(name)
 }
 
 /// Sets an attribute. Without room for it the request stays as it is, and fails to match.

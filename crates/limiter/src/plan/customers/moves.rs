@@ -25,44 +25,54 @@ struct CustomerMove {
 }
 
 impl CustomerMoves {
-    /// Compares two versions of a rule that counts. If its own quota `has_changed`, a bucket
-    /// without a move counts as having had the old one, so every old row needs a move.
+    /// Adds the moves between two versions of a rule, of which `new` counts. `has_changed` says whether
+    /// the rule's own quota or accuracy has changed.
+    ///
+    /// A bucket without a move counts as having had the old rule's own parameters if those have changed,
+    /// and otherwise its present ones. A move corrects that assumption:
+    ///
+    /// | the rule itself | a key with a row in the old table | a key whose row is new |
+    /// |---|---|---|
+    /// | has changed | always moves | needs no move |
+    /// | is the same | moves if it [counts differently](counts_differently) | likewise |
     pub(crate) fn add(&mut self, old: &Rule, new: &Rule, has_changed: bool) {
-        let is_same = !has_changed && old.customers_digest() == new.customers_digest();
-        let Some(of_rule) = old.parameters().filter(|_| !is_same) else { return };
-        let (before, after) = (old.customers.as_deref(), new.customers.as_deref());
-        if before.or(after).is_none() {
+        // Equal digests save the walk through both tables.
+        if !has_changed && old.customers_digest() == new.customers_digest() {
             return;
         }
-        let first = self.parameters.len();
+        // A rule that counted nothing has no buckets.
+        let Some(of_rule) = old.parameters() else { return };
+        if old.customers.is_none() && new.customers.is_none() {
+            return;
+        }
+        let of_rule_at = self.parameters.len();
         self.parameters.push(of_rule.clone());
-        if let Some(Customers { allowances, ages_by, .. }) = before {
-            let of_plans = ages_by.iter().map(|at| allowances[(*at)?].parameters());
-            self.parameters.extend(of_plans.map(|it| it.unwrap_or(of_rule).clone()));
-        }
 
-        let mut push = |hash, from: usize| {
-            let from = u32::try_from(from).expect("fewer than 2^16 rules have 2^16 plans each");
-            self.moves.push(CustomerMove { hash, rule_number: old.rule_number, from });
-        };
-        // A row gives a period its billing day, even if its quota equals that of the limit.
-        let lacks_day =
-            |rule: &Rule, hash| rule.parameters_of(hash).is_some_and(Parameters::is_unlisted);
-        let has_moved = |hash| {
-            counted_by(old, hash) != counted_by(new, hash)
-                || (lacks_day(old, hash) && !lacks_day(new, hash))
-        };
-        for (hash, plan) in before.iter().flat_map(|it| it.index.entries()) {
-            if has_changed || has_moved(hash) {
-                push(hash, first + 1 + plan.index());
+        if let Some(old_table) = &old.customers {
+            let of_plans_at = self.parameters.len();
+            self.parameters.extend(ageing_parameters(old_table, of_rule).cloned());
+            for (hash, plan) in old_table.index.entries() {
+                if has_changed || counts_differently(old, new, hash) {
+                    self.push(old, hash, of_plans_at + plan.index());
+                }
             }
         }
-        let is_new = |hash| before.is_none_or(|it: &Customers| it.index.find(hash).is_none());
-        for (hash, _) in after.iter().flat_map(|it| it.index.entries()) {
-            if !has_changed && is_new(hash) && has_moved(hash) {
-                push(hash, first);
+        // A key without an old row had the rule's own parameters, as a change of the rule assumes.
+        if has_changed {
+            return;
+        }
+        let Some(new_table) = &new.customers else { return };
+        for hash in new_table.hashes() {
+            if !has_row(old, hash) && counts_differently(old, new, hash) {
+                self.push(old, hash, of_rule_at);
             }
         }
+    }
+
+    /// Records that the bucket `hash` of `rule` had the parameters at the index `from`.
+    fn push(&mut self, rule: &Rule, hash: u64, from: usize) {
+        let from = u32::try_from(from).expect("fewer than 2^16 rules have 2^16 plans each");
+        self.moves.push(CustomerMove { hash, rule_number: rule.rule_number, from });
     }
 
     /// Call this after the last [`Self::add`].
@@ -89,6 +99,31 @@ impl CustomerMoves {
             (BucketId { rule_number, hash }, &self.parameters[from as usize])
         })
     }
+}
+
+/// The parameters by which usage ages in each plan of `table`. `of_rule` are those of its limit.
+fn ageing_parameters<'a>(
+    table: &'a Customers,
+    of_rule: &'a Parameters,
+) -> impl Iterator<Item = &'a Parameters> {
+    table.ages_by.iter().map(move |ages_by| {
+        let of_plan = ages_by.and_then(|plan| table.allowances[plan].parameters());
+        of_plan.unwrap_or(of_rule)
+    })
+}
+
+fn has_row(rule: &Rule, hash: u64) -> bool {
+    rule.customers.as_ref().is_some_and(|table| table.index.find(hash).is_some())
+}
+
+/// Whether the bucket `hash` has another quota under `new` than under `old`, or gains a billing day.
+fn counts_differently(old: &Rule, new: &Rule, hash: u64) -> bool {
+    if counted_by(old, hash) != counted_by(new, hash) {
+        return true;
+    }
+    // A row gives a period its billing day, even if its quota equals that of the limit.
+    let lacks_day = |rule: &Rule| rule.parameters_of(hash).is_some_and(Parameters::is_unlisted);
+    lacks_day(old) && !lacks_day(new)
 }
 
 /// The quota by which the usage of the bucket `hash` ages.

@@ -12,6 +12,15 @@ pub(super) enum Translation {
     Methods(String),
 }
 
+/// The methods that the text before a path selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ForeignMethods<'a> {
+    Every,
+    /// This method, in any case.
+    One(&'a str),
+    Several,
+}
+
 /// The meaning of a path segment in other tools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ForeignSegment<'a> {
@@ -34,31 +43,56 @@ const UNNAMED: &str = "name";
 const EVERY_METHOD: [&str; 2] = ["ANY", "ALL"];
 
 /// Returns `None` unless `text` is another tool's pattern.
+///
+/// Such a pattern is a path, and perhaps a *head* before it: methods as in `GET,POST /users`, or a
+/// modifier of nginx's `location` as in `~ ^/users/`. The two are translated separately.
 pub(super) fn translate(text: &str) -> Option<Translation> {
     let (head, path) = split(text)?;
+    // The parser's own error explains a space in the path.
     if path.contains(char::is_whitespace) {
         return None;
     }
     let head = head.trim();
-    let native = match head {
+    let native_path = translate_path(head, path);
+    let native = match methods_in(head)? {
+        ForeignMethods::Every => native_path,
+        ForeignMethods::One(method) => format!("{} {native_path}", method.to_ascii_uppercase()),
+        // No single pattern has several methods.
+        ForeignMethods::Several => return Some(Translation::Methods(native_path)),
+    };
+    // A text that translates to itself is one of rlnode's own patterns.
+    if native == text {
+        return None;
+    }
+    Some(Translation::Pattern(native))
+}
+
+/// Translates `path` as a prefix, a regular expression or a route. Its `head` may say which it is.
+fn translate_path(head: &str, path: &str) -> String {
+    match head {
+        // In nginx, `^~` marks a prefix. `~` and `~*` mark a regular expression.
         "^~" => prefix(&from_route(path)),
         "~" | "~*" => from_regex(path),
         _ if path.starts_with('^') => from_regex(path),
         _ => from_route(path),
-    };
-    let is_method = |it: &str| it.bytes().all(|byte| byte.is_ascii_alphabetic());
-    let is_every_method =
-        |it: &str| EVERY_METHOD.iter().any(|every| it.eq_ignore_ascii_case(every));
-    let native = match head {
-        "" | "*" | "=" | "~" | "~*" | "^~" => native,
-        method if is_every_method(method) => native,
-        method if is_method(method) => format!("{} {native}", method.to_ascii_uppercase()),
-        methods if methods.split([',', '|', ' ']).all(is_method) => {
-            return Some(Translation::Methods(native));
-        }
-        _ => return None,
-    };
-    (native != text).then_some(Translation::Pattern(native))
+    }
+}
+
+/// Returns the methods that `head` selects. `None` means that it is no head of a known tool.
+fn methods_in(head: &str) -> Option<ForeignMethods<'_>> {
+    // The modifiers of nginx concern only the path.
+    if matches!(head, "" | "=" | "~" | "~*" | "^~") {
+        return Some(ForeignMethods::Every);
+    }
+    if head == "*" || EVERY_METHOD.iter().any(|every| head.eq_ignore_ascii_case(every)) {
+        return Some(ForeignMethods::Every);
+    }
+    let has_only_letters = |word: &str| word.bytes().all(|byte| byte.is_ascii_alphabetic());
+    if has_only_letters(head) {
+        return Some(ForeignMethods::One(head));
+    }
+    // An empty word passes too, such as the one between the separators of `GET, POST`.
+    head.split([',', '|', ' ']).all(has_only_letters).then_some(ForeignMethods::Several)
 }
 
 /// Whether `text` has a regular expression or a variable such as `:id` or `<id>`, and so matches no
