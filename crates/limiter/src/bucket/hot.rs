@@ -14,7 +14,7 @@ use super::tally::Tally;
 use crate::algorithm::{Counter, later};
 use crate::model::When;
 
-/// A node publishes before it acknowledges a claim of this percentage of all demand.
+/// A node retests its usage before it acknowledges a claim of this percentage of all demand.
 const CLAIM_PERCENT: u64 = 3;
 /// It also does so once smaller claims add up to this fraction of all demand. The proof of the
 /// ceiling needs that bound on the claims that cause no retest.
@@ -298,8 +298,8 @@ impl HotState {
         self.own_demand = self.own_demand.saturating_add(known);
     }
 
-    /// Adds a peer's `claim` of demand, up to `total_max`. Returns whether this node must publish
-    /// first, because its unpublished usage relied on a share that the claims have reduced.
+    /// Adds a peer's `claim` of demand, up to `total_max`. Returns whether this node has unpublished
+    /// usage, and the claims are so large that it must retest its share.
     pub(super) fn receive_demand(&mut self, claim: u32, total_max: u32) -> bool {
         self.peer_demand = self.peer_demand.saturating_add(claim).min(total_max);
         if self.unpublished <= 0 {

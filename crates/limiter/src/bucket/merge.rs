@@ -11,16 +11,18 @@
 //!
 //! | situation | late on `a`, `b` | [`MergeBase`] | used afterwards |
 //! |---|---|---|---|
-//! | Both have kept their rows. | 10, 5 | `Either` | 30 + 5 = 35 |
+//! | Both have kept their rows. | 10, 5 | `Either`, so `a`, which needs less added | 30 + 5 = 35 |
 //! | Only `b` has kept them. | 0, 5 | `Own` on `a`, `Theirs` on `b` | 30 + 5 = 35 |
 //! | Both have dropped them. | 0, 0 | `Fork` | the larger of 30 and 25, so 5 are lost |
+//! | Both have dropped them, and then spent 2 and 3 more. | 2, 3 | `Fork` | the larger of 32 + 3 and 28 + 2 |
 //! | Both have kept them, but `b` has reset the key instead of spending. | 10, -20 | `Either` | 0 + 10 = 10 |
 //!
 //! The caller also passes `Fork` where a side may lack usage although it has missed no batch, as in a
 //! comparison. Both sums are then computed, and the larger one stays.
 //!
-//! The sum is exact for windows and logs, whose rows say when their usage ends. A level, which is a
-//! token or leaky bucket, cannot tell how much of a late row has refilled, so its sum is an estimate.
+//! The sum is exact for windows and logs, whose rows say when their usage ends. A token or leaky
+//! bucket, here called a *level*, cannot tell how much of a late row has refilled, so its sum is an
+//! estimate. Either sum counts the ticks that are *missing* from a full bucket.
 
 use super::parameters::Parameters;
 use super::spent::Spent;
@@ -57,7 +59,7 @@ pub(crate) struct MergeSide<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct PublishedUsage {
     pub(crate) total: Spent,
-    /// The part of it that missing members may lack.
+    /// The part of it that unreachable members may lack.
     pub(crate) apart: TimedTicks,
 }
 
@@ -122,7 +124,7 @@ impl UsageMath<'_> {
             return None;
         }
 
-        // Members that are still missing may lack what the base had kept apart from them, and what
+        // Members that are still unreachable may lack what the base had kept apart from them, and what
         // the base itself has lacked until now.
         let unreplicated =
             base_side.entries.iter().map(|entry| (entry.when, entry.unreplicated.max(0).into()));
@@ -148,8 +150,8 @@ impl UsageMath<'_> {
     /// The late usage of both sides together. A side cannot have returned units that it has not
     /// seen, so its late returns must not cancel those.
     fn floor_of_late_usage(self, own: &SummedSide<'_>, theirs: &SummedSide<'_>) -> Spent {
-        let mut late = self.parts(&self.unseen(own));
-        late.extend(self.parts(&self.unseen(theirs)));
+        let mut late = self.parts(&self.late_usage(own));
+        late.extend(self.parts(&self.late_usage(theirs)));
         self.plus(Spent::Nothing, &late)
     }
 
@@ -161,7 +163,7 @@ impl UsageMath<'_> {
         other_side: &SummedSide<'_>,
     ) -> Option<Spent> {
         let other_total_plus = |late: &TimedTicks| Some(self.plus(other_side.total.clone(), late));
-        let has_billing_day =
+        let has_customers_day =
             self.parameters.window().is_some_and(|window| window.row_day().is_some());
         match base {
             // The other side cannot be brought up to date. It may have missed a return, so its total
@@ -172,7 +174,7 @@ impl UsageMath<'_> {
             // A base with the customer's former billing day may have ended a period that the other
             // side continues. If that one has 100 used, and the base has spent 10 in its new period,
             // then 110 count. `algorithm/window/billing.rs` says which period prevails.
-            MergeBase::Either if has_billing_day => other_total_plus(&base_side.late),
+            MergeBase::Either if has_customers_day => other_total_plus(&base_side.late),
             // The base may have lost usage, such as to a full table. Only its returns may take the
             // result below the other side's total.
             MergeBase::Either => {
@@ -223,6 +225,8 @@ impl UsageMath<'_> {
 
     /// The whole units, in ticks, that `late` rows have returned to a level, and that the other
     /// side has refilled since. They must not cancel newer usage too.
+    ///
+    /// The times since those rows overlap, so a sum could count one refill twice. The largest counts.
     fn refilled_returns(self, late: &[TailRow]) -> i128 {
         let parameters = self.parameters;
         let refilled = |row: &TailRow| {
@@ -235,7 +239,7 @@ impl UsageMath<'_> {
     /// Whether `side` has only late usage, although `other` still counts some that both have seen.
     /// It has then gained the limit or dropped the bucket while they were apart, and is no base.
     fn began_anew(self, side: &SummedSide<'_>, other: &SummedSide<'_>) -> bool {
-        let has_common = |it: &SummedSide<'_>| self.exceeds(&it.total, &self.unseen(it));
+        let has_common = |it: &SummedSide<'_>| self.exceeds(&it.total, &self.late_usage(it));
         // The rows of a short limit expire during a partition, so their usage would look common.
         self.parameters.is_in(SaveScope::Lasting)
             && !side.late.is_empty()
@@ -247,7 +251,7 @@ impl UsageMath<'_> {
     }
 
     /// The usage of `side` that the other side has not seen.
-    fn unseen(self, side: &SummedSide<'_>) -> Spent {
+    fn late_usage(self, side: &SummedSide<'_>) -> Spent {
         let late = self.plus(Spent::Nothing, &side.late);
         if self.missing(&late) > self.missing(&side.total) { side.total.clone() } else { late }
     }

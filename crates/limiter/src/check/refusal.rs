@@ -79,7 +79,7 @@ fn defer<'p>(
 /// Ends a refused check that does not wait. It leaves all queues. If only shares refuse it, the node
 /// also tries to get the units for the client's retry, and tells the client when to come back.
 fn deny<'p>(request: &mut LockedRequest<'_, 'p>, rule_checks: &mut [RuleCheck<'p>]) {
-    // A retry may pass only if every refusing limit has the units somewhere in the group.
+    // A retry may pass only if every limit that has denied has the units somewhere in the group.
     let may_pass =
         rule_checks.iter().filter(|rule_check| rule_check.refuses()).all(RuleCheck::is_short);
     for rule_check in &mut *rule_checks {
@@ -109,12 +109,12 @@ fn count_share_denials(request: &LockedRequest<'_, '_>, rule_checks: &[RuleCheck
 }
 
 impl<'p> RuleCheck<'p> {
-    /// Tells this rule's bucket that the check is denied. The bucket frees the check's place, and may
+    /// Tells this rule's bucket that the check is refused. The bucket frees the check's place, and may
     /// keep its cost for a retry that `may_pass`.
     #[inline(always)]
     fn deny_in_bucket(&mut self, request: &mut LockedRequest<'_, 'p>, may_pass: bool) {
         let check = self.refused(may_pass);
-        // Units that are kept for a retry which another limit refuses would only hold up other checks.
+        // Units that are kept for a retry which another limit denies would only hold up other checks.
         let wants_units = may_pass && check.is_refused_here;
         if check.place.is_none() && !wants_units {
             return;

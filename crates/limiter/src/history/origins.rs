@@ -130,7 +130,7 @@ impl OriginTable {
         let state = &mut self.places[usize::from(index)];
         state.marks.resize(PARTS.into(), state.marks[0]);
         for mark in &mut state.marks[parts.start.into()..parts.end.into()] {
-            if mark.seen < theirs.base() {
+            if mark.seen < theirs.catch_up_from() {
                 mark.dropped = mark.dropped.max(segment_end(theirs.dropped));
             }
             mark.seen = mark.seen.max(theirs.seen);

@@ -1,6 +1,6 @@
 //! Gives the periods of idle customers the billing days of the leader's table.
 //!
-//! A stored period follows its row only in a take, and a customer may send none before the former day.
+//! A stored period follows its customer's day only in a take, and a customer may send none before the former day.
 //! So the leader peeks at every customer, once all members have its table.
 
 use std::collections::BTreeMap;

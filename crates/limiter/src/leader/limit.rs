@@ -2,7 +2,7 @@
 //!
 //! The hosts reload one by one, so the leader's file may differ from the sender's. The leader's own
 //! limit prevails, with the key's plan or an operator's override. Only if it has none does it use
-//! the quota that the member has sent.
+//! the quota that the member has sent. A sent billing day is the exception: see [`super::periods`].
 
 use crate::billing::AnnouncedRow;
 use crate::bucket::{Allowance, Parameters};

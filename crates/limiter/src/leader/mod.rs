@@ -20,9 +20,10 @@
 //!   again. The crate `exact` sees to it that each message is applied at most once. Only the return
 //!   of a reservation can come from two members, so [`marks`] lets that count once.
 //! - **Lockouts.** It neither starts a block nor looks for one, so a block changes no row. The member
-//!   does both, in `check/exact/`, where the leader's denial may start a block. For a blocked key, the
-//!   member denies by itself, or asks for the cost `u64::MAX`, which no bucket has. The leader only
-//!   tells the age of the row with a denial, and ends the blocks that a withdrawn grant has caused.
+//!   does both: the leader's denial may start a block in `check/exact/conclude.rs`, and a block denies
+//!   in `check/rule_check/blocked.rs`. If the member asks for a blocked key anyway, it sends the cost
+//!   `u64::MAX`, which no bucket has. The leader only tells the age of the row with a denial, and ends
+//!   the blocks that a withdrawn grant has caused.
 //!
 //! # Special cases
 //!
@@ -128,8 +129,9 @@ impl Limiter {
     }
 }
 
-/// Step 3: lowers each cost that has a range to what all enforced buckets of its unit have left.
-/// It never goes below the least cost, for which the test may then deny.
+/// Step 3: lowers each cost that has a range to what all enforced buckets have left that count the same
+/// thing, such as tokens. It never goes below the least cost, for which the test may then deny. A
+/// shadow bucket's cost is cut too, but cuts no other.
 fn cut_to_fit(buckets: &mut [LoadedBucket]) {
     for at in 0..buckets.len() {
         let TakeBucket { cost, least, .. } = buckets[at].asked;

@@ -17,7 +17,8 @@ use crate::reactions::Reactions;
 
 impl BucketLimit {
     /// Gives the bucket the latest billing day, because the leader's table of customers may be older
-    /// than a member's. That day is `announced` in this take, or an earlier one has left it in the `row`.
+    /// than a member's. This take may have `announced` the member's entry for the customer. Or an earlier
+    /// take has left the day in the bucket's `row`.
     pub(super) fn follow_billing_day(
         &mut self,
         reactions: &Reactions,

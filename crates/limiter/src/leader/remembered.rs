@@ -1,16 +1,18 @@
 //! Step 2: keeps a change of the quota from forgiving usage.
 //!
-//! A quota cannot *hold* usage that it would forget sooner than the former quota. Nor can a token
-//! bucket, leaky bucket or fixed window hold more than twice its capacity. The leader keeps such usage
+//! A window or log cannot *hold* usage that it would forget sooner than the former quota. A token or
+//! leaky bucket cannot hold usage that would have lasted for more than twice its own refill time. Nor
+//! can such a bucket or a fixed window hold more than twice its capacity. The leader keeps such usage
 //! as [`RememberedUsage`] in a second row, for as long as the former quota would have counted it. It
-//! is *recalled* into the bucket once a quota suits it again.
+//! is *recalled* into the bucket once a quota *suits* it, which `store/remembered/usage.rs` defines.
 //!
 //! Take a token bucket that hardly refills, and has spent 80 of 100 units. If its burst falls to 10,
 //! it is loaded with 20 spent units, which is its maximum debt, and the 80 are remembered. If the
-//! burst returns to 100, the 80 are recalled, and 20 units are left.
+//! burst returns to 100, the 80 are recalled, and 20 units are left. A refund of 5 in between
+//! comes off both, which leaves 15 spent and 75 remembered.
 //!
-//! No reload visits the table. A bucket meets its new quota in its next take, even if that is a peek
-//! or is refused.
+//! A bucket meets its new quota in its next take, even if that is a peek or is refused. A reload
+//! causes no take, except the peeks of [`days`](super::days).
 
 use super::bucket::LoadedBucket;
 use crate::bucket::Spent;

@@ -41,7 +41,7 @@ pub struct Delta {
     pub bucket: BucketId,
     /// The units spent. The value is negative if refunds exceeded usage.
     pub spent: i64,
-    /// The requested cost, admitted or not, capped at the sender's fair share. It is measured in
+    /// The requested cost, admitted or not, capped at the sender's `Scale::fair`. It is measured in
     /// 1/256 of 2^`shift` units.
     pub demand: u32,
     /// See `demand`.

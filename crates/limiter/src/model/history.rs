@@ -67,7 +67,7 @@ impl OriginVersion {
     }
 
     /// Returns the position that another state must have seen to catch up from the tail.
-    pub fn base(self) -> u64 {
+    pub fn catch_up_from(self) -> u64 {
         self.dropped.min(self.seen)
     }
 }
@@ -99,7 +99,7 @@ impl VersionVector {
     pub fn can_catch_up(&self, other: &Self, since_ns: u64) -> bool {
         self.lacking(other, since_ns).all(|(origin, it)| {
             let own = self.of(origin);
-            own.seen >= it.base().max(own.dropped)
+            own.seen >= it.catch_up_from().max(own.dropped)
         })
     }
 
@@ -235,7 +235,8 @@ pub enum MergeBase {
     Own,
     /// Only the peer's.
     Theirs,
-    /// Neither, because both have dropped batches that the other lacks. The larger usage stays.
+    /// Neither, because both have dropped batches that the other lacks. Each side adds the rows that
+    /// the other has kept, and the larger sum stays.
     Fork,
 }
 

@@ -134,7 +134,8 @@ pub struct TakeBucket {
 pub struct TakenBucket {
     /// [`Reason::Ok`], or why this bucket denies.
     pub reason: Reason,
-    /// The cost of a check, cut to what is left. Otherwise the units that were debited or returned.
+    /// For a check or peek, the cost that was tested, even if nothing was spent. Otherwise the units
+    /// that were debited or returned.
     pub units: u64,
     /// As [`crate::Verdict::limit`].
     pub limit: u64,

@@ -124,8 +124,8 @@ impl Plan {
 
     /// Returns whether `rule` is an override with its own list of keys.
     fn is_override_for_keys(&self, rule: &Rule) -> bool {
-        let of_override = self.selectors(rule).nth(1);
-        of_override.is_some_and(|selector| !selector.keys.is_empty())
+        let Some(index) = rule.at.override_index else { return false };
+        !self.limits()[rule.at.limit].overrides[index].selector.keys.is_empty()
     }
 
     /// Returns an endpoint that meets the conditions of `rule`.

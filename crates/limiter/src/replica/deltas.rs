@@ -1,5 +1,7 @@
 //! Collects this node's deltas, applies those of peers, and handles acknowledgements.
 //!
+//! The crate `cluster` receives a batch in `usage/replication/mod.rs`, and acknowledges it in `acks.rs`.
+//!
 //! [`Replica::receive`] is the entry for a peer's deltas. Each takes the first of three ways that is
 //! open to it. They have the same effect, and the first two only save work, so read the third.
 //!

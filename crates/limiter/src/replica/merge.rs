@@ -6,7 +6,7 @@
 //!
 //! - Its *vector* says which batches of each process, or *origin*, its buckets contain.
 //! - Its *tail* has the batches that some member may lack, as *rows*. A row has the units that one
-//!   origin has spent in one bucket. It is *late* if the other node's vector does not cover it.
+//!   origin has spent in one bucket. It is *late* if the other node has not seen it.
 //! - A node can be the *base* if the other one still has rows for all batches that it lacks. Its
 //!   usage plus those late rows is then the whole usage. [`MergeBase`] says which nodes can.
 //!
@@ -20,6 +20,7 @@
 //!
 //! | where | what it does |
 //! |---|---|
+//! | `repair/merge/mod.rs` in the crate `cluster` | decides when to merge, and with whom |
 //! | [`Replica::merge`] | chooses the base for some parts, visits their buckets, and records the gained batches |
 //! | [`merge_bucket`](super::merge_bucket) | takes one bucket through the steps of a merge |
 //! | `bucket/merge.rs` | computes the merged usage, and has an example with numbers |

@@ -100,9 +100,9 @@ impl Replica<'_> {
         let late = sides.late_in_bucket();
         let own = MergeSide { entries: &sides.own_entries, late: &late.own };
         let mut theirs = MergeSide { entries: sides.their_entries, late: &late.theirs };
-        // A base's late rows are in its total already, and only protect that usage from the returns
-        // of the other side. A starting node's returns come from members that knew more than it
-        // does, so they also cancel usage that is new to this node.
+        // The late rows of a base are in its total already. They only serve as a floor: if the peer has
+        // 30 late units, a reset on this node cannot have meant those, and 30 stay. But the returns that
+        // a starting node has came from members that knew those units, so that floor must not apply.
         let is_starting = self.filling == Filling::Load;
         if is_starting && base == MergeBase::Theirs {
             theirs.late = &[];
@@ -148,7 +148,7 @@ impl Replica<'_> {
         if self.filling != Filling::Rationed {
             return false;
         }
-        // A key with usage on this node has its room already.
+        // A key with published usage or demand is in use here, and no mere key of the peer's flood.
         if !sides.own_entries.is_empty() {
             return false;
         }

@@ -60,7 +60,7 @@ impl ReplicatedBucket<'_> {
         self.parameters.full() - i128::from(self.missing())
     }
 
-    /// The level including unreplicated usage. All nodes of a group should agree on it.
+    /// The common level, less the unreplicated usage. All nodes of a group should agree on it.
     #[inline]
     pub(crate) fn level(&self) -> i128 {
         self.common_level() - i128::from(self.unreplicated_ticks())

@@ -5,6 +5,9 @@
 //! [`ReplicatedBucket::receive`] *retests* that usage against the new share. If the retest fails, this
 //! node publishes before it acknowledges, and the peer learns of the usage in time.
 //!
+//! The retest covers all *unseen* usage, whether unpublished or in flight. But only a node with some
+//! unpublished usage can fail it, since another has nothing to publish.
+//!
 //! Take two nodes and a full bucket of 100 that hardly refills, without an overdraft. `a` spends 30
 //! units. Its delta has those, and claims a demand of 4, which is the cap for so slow a limit. The
 //! claim is not above the usage, so it shows no denial. The share of `b` was half of 100. By the
@@ -27,7 +30,7 @@ impl ReplicatedBucket<'_> {
     pub(super) fn fails_retest(&self, delta: &Delta, shrinks_share: bool) -> bool {
         let parameters = self.parameters;
         let Some(hot) = &self.usage.hot else { return false };
-        // Usage that is published already reaches the peer before the acknowledgement does.
+        // If all usage is published, it reaches the peer before the acknowledgement does.
         if hot.unpublished <= 0 {
             return false;
         }

@@ -165,7 +165,7 @@ impl ReplicatedBucket<'_> {
     /// 1. It charges the peer's usage to the level.
     /// 2. It adds the peer's claim to the demand, by which the shares are divided.
     /// 3. It records the peer's earmark.
-    /// 4. It [retests](super::retest) its own unpublished usage against the share that is left.
+    /// 4. It [retests](super::retest) the usage that its peers may lack against the share that is left.
     pub(crate) fn receive(&mut self, delta: &Delta, sender: Sender) -> bool {
         // If a merge brings the usage instead, the claim and the earmark still count.
         if sender.adds_usage {
@@ -218,8 +218,8 @@ impl ReplicatedBucket<'_> {
             self.count(SyncEvent::RowsFull);
         }
         // A delta has no flag for a denial. But a node claims the cost of the checks that it has
-        // refused too, and without those it never claims more than it has spent: see
-        // `HotState::claimable`. So a claim above the usage shows that the peer has refused a check.
+        // denied too, and without those it never claims more than it has spent: see
+        // `HotState::claimable`. So a claim above the usage shows that the peer has denied a check.
         let has_peer_denied = claim > parameters.scale.demand(delta.spent.max(0).unsigned_abs());
         // That counts like a denial here: as a sign of overload, and against the overdraft.
         let remembers_denial =

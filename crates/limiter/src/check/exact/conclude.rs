@@ -159,7 +159,7 @@ impl<'p> ResumedRule<'p> {
         if let Some((reason, _)) = outcome.denial {
             // In a denial, the leader's delay is the age of the usage, which is only for the lockout.
             outcome.delay = Wait::ZERO;
-            // A check without an answer is denied with the reason `share`, and counts as such.
+            // Without the leader's answer, the rule denies with the reason `share`, which counts as such.
             let is_short = reason == Reason::Share && !rule.shadow;
             rule.counters().add(RuleEvent::ShareDenied, is_short.into());
         }

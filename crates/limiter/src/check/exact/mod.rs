@@ -10,7 +10,8 @@
 //! 4. [`conclude()`] joins the results when the request is retried.
 //!
 //! Lockouts are the member's business, not the leader's. [`conclude()`] starts a block once the leader
-//! has denied the key. While that lasts, [`mirrored`] and [`ask()`] see to it that no check spends.
+//! has denied the key, or leaves a suspicion to [`crate::lockout`]. A block denies in
+//! `rule_check/blocked.rs`. [`mirrored`] may ask the leader anyway, for a cost that spends nothing.
 //!
 //! [`owed`] sends what a reservation changes later.
 

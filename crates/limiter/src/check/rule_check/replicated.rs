@@ -32,7 +32,7 @@ pub(super) fn test(
         _ => {}
     }
     // A limit with `count` may cover a whole site, which a small partition quota would close. So one
-    // unit in the common level is enough.
+    // unit is enough that the whole limit has left, after this group's unreplicated usage.
     if matched.counts_afterwards() && bucket.level() >= bucket.parameters.ticks(1) {
         return None;
     }

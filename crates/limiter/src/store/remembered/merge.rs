@@ -154,7 +154,7 @@ impl LockedShard<'_> {
         self.with(id, |locked, bucket| {
             locked.advance(bucket);
             if let Some((parameters, usage)) = bucket.split() {
-                locked.shard.reconcile((id, usage), (None, parameters), (locked.plan, locked.now));
+                locked.shard.reconcile(id, usage, None, parameters, locked.plan, locked.now);
             }
         });
     }

@@ -57,7 +57,7 @@ impl Shard {
             self.impose_debt(id, usage, to, now);
         }
         let before = RememberedUsage::of((&saved, 0), life_ns_max, to, now.ns);
-        self.reconcile((id, usage), (before, to), (plan, now));
+        self.reconcile(id, usage, before, to, plan, now);
     }
 
     /// See [`RememberedUsage::to_debt`].
@@ -75,9 +75,12 @@ impl Shard {
     /// 2. It remembers `offered` if they cannot hold that, unless it remembers more already.
     fn reconcile(
         &mut self,
-        (id, usage): (BucketId, &mut BucketUsage),
-        (offered, parameters): (Option<RememberedUsage>, &Parameters),
-        (plan, now): (&ActivePlan, Now),
+        id: BucketId,
+        usage: &mut BucketUsage,
+        offered: Option<RememberedUsage>,
+        parameters: &Parameters,
+        plan: &ActivePlan,
+        now: Now,
     ) {
         // Any request may change the parameters that it brings, so they are no quota that could
         // return. Slots are no usage: reservations hold them.
@@ -245,7 +248,7 @@ impl LockedShard<'_> {
         }
         let life_ns_max = parameters.level().map_or(0, |_| LOADED_LIFE_NS_MAX);
         let offered = RememberedUsage::of(saved, life_ns_max, parameters, self.now.ns);
-        self.shard.reconcile((id, usage), (offered, parameters), (self.plan, self.now));
+        self.shard.reconcile(id, usage, offered, parameters, self.plan, self.now);
     }
 
     /// Loads the result of [`RememberedUsage::save`].
@@ -257,7 +260,7 @@ impl LockedShard<'_> {
                 if usage.spent.is_nothing() {
                     it.shard.impose_debt(id, usage, parameters, it.now);
                 }
-                it.shard.reconcile((id, usage), (None, parameters), (it.plan, it.now));
+                it.shard.reconcile(id, usage, None, parameters, it.plan, it.now);
             }
         });
     }

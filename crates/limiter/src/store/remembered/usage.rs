@@ -113,6 +113,7 @@ impl RememberedUsage {
             && self.life_ns(now_ns) >= other.life_ns(now_ns).min(BRIEF_NS)
     }
 
+    /// Whether this usage counts for longer than a bucket with `parameters` keeps any.
     pub(super) fn outlasts(&self, parameters: &Parameters) -> bool {
         self.span_ms.saturating_mul(MS).saturating_sub(TOLERANCE_NS) > parameters.lifetime_ns()
     }
@@ -161,12 +162,17 @@ impl RememberedUsage {
         }
     }
 
-    /// Whether `bucket`, which has got this usage, neither forgets it early nor cuts it or its debits.
+    /// Whether `bucket`, which has got this usage, *holds* it: its quota [suits](Self::suits) the usage,
+    /// and nothing is left over that would have to stay remembered.
     pub(crate) fn is_held_by(&self, bucket: &LocalBucket<'_>) -> bool {
         self.suits(bucket) && self.after_recall(bucket.parameters, bucket.now.ns).is_none()
     }
 
-    /// The test is for all that it was at first, so that its last days do not return to a small quota.
+    /// Whether the quota of `bucket` *suits* this usage: it would not forget it early, and its maximum
+    /// debt covers the refilling part. Only then is the usage recalled.
+    ///
+    /// It tests the usage as it was first remembered. Otherwise the last remains of a monthly quota
+    /// would move into a quota per minute.
     fn suits(&self, bucket: &LocalBucket<'_>) -> bool {
         let (parameters, reading) = (bucket.parameters, bucket.read());
         // A level that refills faster only because it is larger forgets nothing.

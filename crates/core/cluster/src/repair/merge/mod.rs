@@ -15,6 +15,9 @@
 //!
 //! The peer answers from its [`queue`], with *chunks* that each cover some parts of the hash space, and
 //! then with an *end*. `node/merging.rs` receives those frames, and [`download`] merges each chunk.
+//!
+//! A peer also sends chunks unasked: the buckets that it has listed for repair, and the usage that one of
+//! its returns cancels.
 
 mod download;
 mod fetch;
