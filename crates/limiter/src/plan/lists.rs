@@ -125,12 +125,13 @@ impl Bans {
         Listing::from_ban(now_ns, *until_ns)
     }
 
-    /// Returns the smallest banned network around `address`, unless that ban has ended at `now_ns`.
+    /// Returns the smallest banned network around `address`, of those whose bans apply at `now_ns`.
     #[inline(always)]
     fn find_network(&self, now_ns: u64, address: IpAddr) -> Option<ListedNetwork> {
-        let (prefix, until_ns) = self.networks.containing(address).next()?;
-        let listing = Listing::from_ban(now_ns, *until_ns)?;
-        Some(ListedNetwork { listing, prefix, is_operator: true })
+        self.networks.containing(address).find_map(|(prefix, until_ns)| {
+            let listing = Listing::from_ban(now_ns, *until_ns)?;
+            Some(ListedNetwork { listing, prefix, is_operator: true })
+        })
     }
 }
 

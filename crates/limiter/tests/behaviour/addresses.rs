@@ -78,3 +78,21 @@ fn lists_and_bans_know_an_address_however_a_proxy_writes_it() {
     assert_eq!(call(&limiter, "gateway"), (true, Reason::Ok));
     assert_eq!(limiter.counts().opaque_addresses, 2);
 }
+
+/// An ended ban hid those of wider networks, until a sweep removed it.
+#[test]
+fn the_end_of_a_ban_leaves_that_of_a_wider_network() {
+    for (wide, narrow, address) in [
+        ("10.0.0.0/8", "10.1.2.3/32", "10.1.2.3"),
+        ("2001:db8::/32", "2001:db8:7::/48", "2001:db8:7::1"),
+    ] {
+        let limiter = limiter(vec![by_address()]);
+        for (network, for_ns) in [(wide, 2 * HOUR), (narrow, HOUR)] {
+            let subject = Subject::Network(network.parse().unwrap());
+            limiter.operate(START, &Operation::Ban { subject, for_ns: Some(for_ns) }).unwrap();
+        }
+        let request = Request::check(b"", b"k").with_attribute(b"ip", address.as_bytes());
+        assert_eq!(submit(&limiter, START + HOUR, &request).reason, Reason::Banned, "{address}");
+        assert_eq!(submit(&limiter, START + 2 * HOUR, &request).reason, Reason::Ok, "{address}");
+    }
+}
