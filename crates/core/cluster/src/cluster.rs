@@ -220,7 +220,7 @@ impl<W> Cluster<W> {
     /// Applies an operator command here and replicates it to every node.
     ///
     /// # Errors
-    /// See [`OperationError`]. Nothing has changed.
+    /// See [`OperationError`].
     pub fn operate(
         &mut self,
         now_ns: u64,

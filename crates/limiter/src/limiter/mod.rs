@@ -267,7 +267,7 @@ impl Limiter {
     /// Resets and grants ignore bans and lists, which affect admission but not usage.
     ///
     /// # Errors
-    /// See [`OperationError`]. Nothing has changed.
+    /// See [`OperationError`].
     pub fn operate(
         &self,
         now_ns: u64,
@@ -280,7 +280,7 @@ impl Limiter {
     /// returned units.
     ///
     /// # Errors
-    /// See [`OperationError`]. Nothing has changed.
+    /// See [`OperationError`].
     pub fn operate_noting(
         &self,
         now_ns: u64,

@@ -83,7 +83,7 @@ pub struct Operated {
     pub units: u64,
 }
 
-/// Why an operator command failed. Nothing has changed.
+/// Why an operator command failed. Nothing has changed, except as [`Self::NoRoom`] says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationError {
     /// The request violates a bound.
@@ -97,7 +97,8 @@ pub enum OperationError {
     Quota(String),
     /// The node does not have the cluster's usage yet.
     Starting,
-    /// The node has too many hot buckets to replicate this one.
+    /// The node has too many hot buckets to replicate this one. A reset of a key with a lockout may have
+    /// cleared some of its buckets already, so repeat it.
     NoRoom,
 }
 

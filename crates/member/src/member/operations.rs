@@ -11,7 +11,7 @@ impl Member {
     /// Applies an operator command here and replicates it to the peers.
     ///
     /// # Errors
-    /// See [`OperationError`]. Nothing has changed.
+    /// See [`OperationError`].
     pub async fn operate(
         &self,
         now_ns: u64,
