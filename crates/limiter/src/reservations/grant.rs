@@ -182,7 +182,10 @@ impl Limiter {
                 let intent = &ticket.0.intent;
                 let verdicts = Verdicts::of(intent.details, rules.iter().map(|it| it.verdict));
                 let mut holds = Holds::new();
-                for ConcludedRule { matched, hold, .. } in rules {
+                for ConcludedRule { matched, hold, cut, .. } in rules {
+                    if let Some(cut) = cut {
+                        wanted.cut(cut.unit_id, cut.units);
+                    }
                     let Some(RuleMatch { rule, cost, .. }) = matched else { continue };
                     if rule.is_remote && wanted.minimums.iter().any(|(of, _)| *of == rule.unit_id) {
                         wanted.cut(rule.unit_id, cost);

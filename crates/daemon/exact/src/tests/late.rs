@@ -1,13 +1,14 @@
 //! Answers that come late, or never. Denied checks were once charged then, and refunds were lost.
 
 use limiter::replication::TAKE_AGE_NS_MAX;
-use limiter::{Quota, Reason};
+use limiter::{Costs, DEFAULT_UNIT, Quota, Reason, Request, ReserveAnswer, ReserveOptions};
 use tokio::sync::mpsc;
 use wire::exact::{Beacon, ExactMessage, read_message};
 
 use super::fleet::{Fleet, simulate, sleep_ms};
 use super::group::{ASKER, LOGINS};
 use super::host::{MS, SECOND, name_of};
+use crate::Host;
 use crate::context::encode;
 
 const CHECKED: u64 = 0;
@@ -90,6 +91,26 @@ fn a_late_grant_is_withdrawn_after_the_refund_of_an_earlier_unit() {
             assert_eq!(fleet.passes(4, CHECKED, 9).await, 5, "{quota:?}");
         });
     }
+}
+
+/// The client got its whole estimate, although the leader had granted only what was left.
+#[test]
+fn a_range_stays_cut_if_a_reload_removes_its_limit_before_the_answer() {
+    simulate(async {
+        let fleet = Fleet::started(LOGINS, None).await;
+        assert_eq!(fleet.passes(4, CHECKED, 3).await, 3);
+        let process = fleet.world().machines[ASKER].process.upgrade().unwrap();
+        let requests = [Request::check(b"0", b"0").with_cost(4)];
+        let min_costs = Costs::from_iter([(DEFAULT_UNIT.as_bytes(), 1)]);
+        let options = ReserveOptions { ttl: None, min_costs };
+        let answer = process.limiter.check_reserve(process.now_ns(), &requests, &options, true);
+        let Ok(ReserveAnswer::Deferred(ticket)) = answer else { panic!("the leader decides") };
+        sleep_ms(50).await;
+        fleet.replace_limits(ASKER, &[]);
+        let answer = process.limiter.retry_reserve(process.now_ns(), ticket, true);
+        let ReserveAnswer::Decided(reserved) = answer else { panic!("the last retry decides") };
+        assert_eq!(reserved.reservation.unwrap().granted[..], [2]);
+    });
 }
 
 #[test]

@@ -36,7 +36,8 @@ pub(super) struct AskedRule {
     pub(super) outcome: RuleOutcome,
     /// What a check has in the rule's bucket.
     pub(super) hold: Option<BucketHold>,
-    /// These two outlast a reload that removes the rule.
+    /// These three outlast a reload that removes the rule.
+    pub(super) unit_id: u64,
     pub(super) name_at: usize,
     pub(super) is_shadow: bool,
 }
@@ -143,6 +144,7 @@ fn spend_meanwhile<'p>(
         blocked_for: it.blocked_for,
         outcome: it.apply(request, false),
         hold: None,
+        unit_id: it.matched.rule.unit_id,
         name_at: it.matched.rule.name_at,
         is_shadow: it.matched.rule.shadow,
     });

@@ -22,6 +22,8 @@ pub(crate) struct ConcludedRule<'l, 'p> {
     pub(crate) matched: Option<RuleMatch<'p>>,
     pub(crate) verdict: Verdict<'l>,
     pub(crate) hold: Option<BucketHold>,
+    /// The leader's cut in the rule's unit. It stands even if a reload has removed the rule.
+    pub(crate) cut: Option<CostCut>,
 }
 
 /// A rule of the request, while it is concluded.
@@ -32,9 +34,10 @@ struct ResumedRule<'p> {
 }
 
 /// The leader has lowered the cost of a reservation in one unit to what was left.
-struct CostCut {
-    unit_id: u64,
-    units: u64,
+#[derive(Clone, Copy)]
+pub(crate) struct CostCut {
+    pub(crate) unit_id: u64,
+    pub(crate) units: u64,
 }
 
 /// Decides a request that has asked the leader, whether the answer has come or not.
@@ -62,7 +65,7 @@ pub(in crate::check) fn conclude<'l: 'p, 'p>(
     for (kept, asked) in ticket.0.matches.iter().zip(rules) {
         let taken = if asked.is_asked { taken_buckets.next() } else { None };
         let mut rule = ResumedRule { matched: rematch(plan, kept), asked };
-        cuts.extend(rule.cut(intent, taken.as_ref()));
+        cuts.extend(rule.cut(intent, kept.cost, taken.as_ref()));
         rule.follow_leader(stages, plan, intent, taken.as_ref());
         resumed.push(rule);
     }
@@ -97,11 +100,11 @@ pub(in crate::check) fn abandon(
 }
 
 impl<'p> ResumedRule<'p> {
-    /// The cut that the leader has made in this rule's bucket, if it has `taken` less than the cost.
-    fn cut(&self, intent: &Intent, taken: Option<&TakenBucket>) -> Option<CostCut> {
-        let RuleMatch { rule, cost, .. } = self.matched?;
+    /// The cut that the leader has made in this rule's bucket, if it has `taken` less than `cost`.
+    fn cut(&self, intent: &Intent, cost: u64, taken: Option<&TakenBucket>) -> Option<CostCut> {
         let units = taken?.units;
-        (intent.op == Op::Check && units < cost).then_some(CostCut { unit_id: rule.unit_id, units })
+        let is_cut = intent.op == Op::Check && units < cost;
+        is_cut.then_some(CostCut { unit_id: self.asked.unit_id, units })
     }
 
     /// Step 1. `taken` is `None` if the rule was not in the take, or if no answer has come.
@@ -139,18 +142,18 @@ impl<'p> ResumedRule<'p> {
         cuts: &[CostCut],
     ) -> ConcludedRule<'l, 'p> {
         let Self { matched, mut asked } = self;
+        let cut = cuts.iter().copied().find(|cut| cut.unit_id == asked.unit_id);
         let Some(mut matched) = matched else {
             // The rule's buckets and counters have gone with it, so only its verdict is left.
             let name = stages.state.names.get(asked.name_at);
             let verdict =
                 verdict(name, asked.is_shadow, asked.outcome.denial, asked.outcome.reading);
-            return ConcludedRule { matched: None, verdict, hold: None };
+            return ConcludedRule { matched: None, verdict, hold: None, cut };
         };
         let rule = matched.rule;
         // A cut applies to all limits of its unit. But a reservation takes one slot, whatever it costs.
-        if !rule.has_slots()
-            && let Some(cut) = cuts.iter().find(|cut| cut.unit_id == rule.unit_id)
-        {
+        let cut = cut.filter(|_| !rule.has_slots());
+        if let Some(cut) = cut {
             matched.cost = matched.cost.min(cut.units);
         }
         asked.keep(stages, plan, rule, if ending.is_refused { 0 } else { matched.cost });
@@ -164,7 +167,7 @@ impl<'p> ResumedRule<'p> {
             rule.counters().add(RuleEvent::ShareDenied, is_short.into());
         }
         let verdict = ending.record(stages, matched, &outcome);
-        ConcludedRule { matched: Some(matched), verdict, hold: asked.hold }
+        ConcludedRule { matched: Some(matched), verdict, hold: asked.hold, cut }
     }
 }
 
