@@ -27,7 +27,7 @@
 use super::parameters::Parameters;
 use super::spent::Spent;
 use super::ticks::saturated;
-use crate::algorithm::{Algorithm, Counter, Now};
+use crate::algorithm::{Algorithm, Counter, Now, WindowCounter};
 use crate::model::{LOG_MAX, MergeBase, SaveScope, SnapshotEntry, TailRow, When};
 
 /// A peer's usage is older by its transit. Up to this much of its refill is no difference.
@@ -207,6 +207,7 @@ impl UsageMath<'_> {
             // The rest of the late usage has refilled at its holder.
             *ticks = (*ticks + refilled).clamp(i64::MIN.into(), missing);
         }
+        self.cut_unlisted(&mut late, &total);
         late.retain(|(_, ticks)| *ticks != 0);
         late.iter_mut().for_each(|(_, ticks)| *ticks = saturated(*ticks).into());
         SummedSide { entries, total, late, has_refilled }
@@ -221,6 +222,34 @@ impl UsageMath<'_> {
         let fullest = usage.iter().filter(|it| is_short(it.0)).max_by_key(|it| it.1).map(|it| it.0);
         usage.retain(|it| !is_short(it.0) || Some(it.0) == fullest);
         usage
+    }
+
+    /// Cuts the `late` usage of a key without a row to what its side still counts in `total`. The key
+    /// may have got a row since, whose billing period has ended within the same calendar month.
+    fn cut_unlisted(self, late: &mut TimedTicks, total: &Spent) {
+        if self.parameters.window().and_then(WindowCounter::billing_day).is_none() {
+            return;
+        }
+        let is_unlisted = |when| match when {
+            When::Window { start_ms, .. } => {
+                self.is_running(when) && WindowCounter::is_unlisted_period(start_ms)
+            }
+            When::Untimed | When::At { .. } => false,
+        };
+        let Some(at) = late.iter().position(|&(when, ticks)| ticks > 0 && is_unlisted(when)) else {
+            return;
+        };
+        let unlisted = std::mem::take(&mut late[at].1);
+        let (spent, returned): (TimedTicks, TimedTicks) = late.iter().partition(|it| it.1 > 0);
+        let other_ticks = i128::from(self.missing(&self.plus(Spent::Nothing, &spent)))
+            + returned.iter().map(|(_, ticks)| ticks).sum::<i128>();
+        late[at].1 = (i128::from(self.missing(total)) - other_ticks).clamp(0, unlisted);
+    }
+
+    /// Whether `when` is a window that has begun and not ended.
+    fn is_running(self, when: When) -> bool {
+        let When::Window { start_ms, length_ms } = when else { return false };
+        (start_ms..start_ms.saturating_add(length_ms)).contains(&(self.now.unix_ns / 1_000_000))
     }
 
     /// The whole units, in ticks, that `late` rows have returned to a level, and that the other

@@ -216,3 +216,18 @@ fn a_row_that_returns_with_the_former_day_changes_no_period() {
     net.run(20 * SECOND);
     assert_eq!(periods(&mut net), [(80, 10 * 24); 3]);
 }
+
+/// The merge added the peers' rows from the key's calendar month to the new member's empty period.
+#[test]
+fn a_new_member_does_not_count_the_usage_from_before_the_first_row_in_the_next_period() {
+    let mut net = formed(NO_ROW, LEAP_DAY_MS);
+    // The others keep their tails for a missing member.
+    net.crash("c");
+    load(&mut net, "a", 29);
+    load(&mut net, "b", 29);
+    net.run(20 * SECOND);
+    net.spend_all("a", 10);
+    net.start_within("c", config("c", 3), (plan(29), 1 << 22));
+    net.run(10 * SECOND);
+    assert_eq!(periods(&mut net), [(290, 29 * 24 - 1); 3]);
+}

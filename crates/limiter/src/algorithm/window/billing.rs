@@ -46,6 +46,11 @@ impl WindowCounter {
         self.day_code == UNLISTED_CODE
     }
 
+    /// Whether the window `id` is the calendar month or year of a key without a row.
+    pub(crate) fn is_unlisted_period(id: u64) -> bool {
+        Period::from_id(id).is_some_and(|it| it.day.is_none())
+    }
+
     /// The longest that a continued period lasts. `None` means that the grid has no billing day.
     pub(crate) fn billing_period_ns_max(&self) -> Option<u64> {
         self.billing_day().map(|_| 2 * self.length_max_ns())
