@@ -271,3 +271,13 @@ fn a_reset_holds_if_the_quota_shrinks_later_in_the_same_partition() {
         }
     }
 }
+
+/// The small log took only its maximum debt of the remembered usage, and the rest was forgotten.
+#[test]
+fn a_log_keeps_its_usage_on_the_way_through_a_short_and_a_small_quota() {
+    let mut fleet = fleets().last().unwrap();
+    let Quota::SlidingLog { period_ns, .. } = fleet.long else { panic!("the last one is a log") };
+    fleet.shorten();
+    fleet.reload(&Quota::SlidingLog { limit: 10, period_ns });
+    fleet.assert_left(100);
+}

@@ -165,7 +165,10 @@ impl RememberedUsage {
     /// Whether `bucket`, which has got this usage, *holds* it: its quota [suits](Self::suits) the usage,
     /// and nothing is left over that would have to stay remembered.
     pub(crate) fn is_held_by(&self, bucket: &LocalBucket<'_>) -> bool {
-        self.suits(bucket) && self.after_recall(bucket.parameters, bucket.now.ns).is_none()
+        // A log that has the units keeps any debt, and knows their times better.
+        let is_log = matches!(bucket.parameters.counter(), Some(Counter::Log(_)));
+        self.suits(bucket)
+            && (is_log || self.after_recall(bucket.parameters, bucket.now.ns).is_none())
     }
 
     /// Whether the quota of `bucket` *suits* this usage: it would not forget it early, and its maximum
@@ -183,13 +186,14 @@ impl RememberedUsage {
     }
 
     /// What stays remembered after [`Self::recall`]: all, if it exceeds the maximum debt. A sliding
-    /// window or log keeps such a debt itself, and knows its times better.
+    /// window takes such a debt whole, but a log would need memory for each unit.
     pub(crate) fn after_recall(&self, parameters: &Parameters, now_ns: u64) -> Option<Self> {
         let (refilling, span_ms) = (self.units(now_ns), self.life_ns(now_ns) / MS);
         match parameters.level() {
             _ if refilling <= parameters.debit_max() => None,
             Some(_) => Some(Self { refilling, fixed: 0, span_ms, ..*self }),
-            None => parameters.is_fixed().then_some(*self),
+            None if parameters.window().is_some_and(WindowCounter::is_sliding) => None,
+            None => Some(*self),
         }
     }
 
