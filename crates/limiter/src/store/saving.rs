@@ -46,15 +46,24 @@ impl LockedShard<'_> {
     }
 
     /// A bucket that is loaded drops its remembered usage, so that must follow it.
-    fn save_with_remembered(&self, id: BucketId, part: SavedPart, out: &mut Vec<SavedBucket>) {
+    fn save_with_remembered(&mut self, id: BucketId, part: SavedPart, out: &mut Vec<SavedBucket>) {
         let (id, record) = self.shard.table.find(id.hash).unwrap_or((id, RecordPeek::default()));
+        let unpublished = record.hot.map_or(0, |hot| hot.unpublished);
         let Some(saved @ SavedBucket { rule, hash, .. }) = self.save(id, record, part) else {
             return;
         };
         out.push(saved);
-        if let Some(usage) = self.shard.remembered(id).map(|it| it.save(self.now.ns)) {
-            out.push(SavedBucket { rule: rule ^ REMEMBERED, hash, terms: None, usage });
+        let Some(mut remembered) = self.shard.remembered(id).copied() else { return };
+        if part == SavedPart::Published && unpublished != 0 {
+            // The saved history lacks these units, so a merge would add them again.
+            remembered.add(unpublished.saturating_neg(), None, self.now.ns);
+            // Their batch does not count as a change if the present quota is too short to be stored.
+            if let Some(changes) = &mut self.shard.changes {
+                changes.mark(id, |scope| scope == SaveScope::Lasting, || false);
+            }
         }
+        let usage = remembered.save(self.now.ns);
+        out.push(SavedBucket { rule: rule ^ REMEMBERED, hash, terms: None, usage });
     }
 
     /// Appends every bucket of `scope` that is not full.

@@ -1,5 +1,8 @@
 //! Usage that the members remember of a former quota, while one of them is absent or new.
 
+use std::sync::Arc;
+
+use limiter::replication::{SaveScope, StorePart};
 use limiter::{Limit, Operation, Plan, Quota, Rate, Request, Unmatched, Window};
 
 use super::disk::{Disk, quotas};
@@ -280,4 +283,36 @@ fn a_log_keeps_its_usage_on_the_way_through_a_short_and_a_small_quota() {
     fleet.shorten();
     fleet.reload(&Quota::SlidingLog { limit: 10, period_ns });
     fleet.assert_left(100);
+}
+
+/// The journal had the unit, but not its batch, so the merge after a crash added it again.
+#[test]
+fn a_journal_has_remembered_usage_only_once_a_batch_has_carried_it() {
+    for mut fleet in fleets() {
+        fleet.shorten();
+        let limiter = Arc::clone(&fleet.net.node("c").limiter);
+        let has_changes = |now_ns| {
+            let mut saved = Vec::new();
+            limiter.saver().save_changes(
+                now_ns,
+                SaveScope::Lasting,
+                (StorePart::START, usize::MAX),
+                &mut saved,
+            );
+            !saved.is_empty()
+        };
+        limiter.saver().track(fleet.net.now_ns, SaveScope::Lasting, false);
+        // The others keep their tails for the missing member, so that the batch is merged as a row.
+        fleet.net.crash("b");
+        fleet.net.run(2 * SECOND);
+        fleet.net.spend_all("c", 1);
+        let disk = Disk::save(&mut fleet.net, "c");
+        assert!(has_changes(fleet.net.now_ns));
+        fleet.net.run(SECOND);
+        assert!(has_changes(fleet.net.now_ns), "the next step saves the unit");
+        fleet.net.crash("c");
+        fleet.start("c", Some(&disk));
+        fleet.start("b", None);
+        fleet.assert_left(99);
+    }
 }
