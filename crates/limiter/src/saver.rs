@@ -106,6 +106,12 @@ impl<'l> Saver<'l> {
                     continue;
                 };
                 let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
+                if let SavedUsage::Window { start_ms, .. } = saved.usage
+                    && let Some(window) =
+                        rule.parameters_of(saved.hash).and_then(Parameters::window)
+                {
+                    counts.new_days += u64::from(window.is_new_day_for(start_ms));
+                }
                 let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
                 let is_loaded = shard.with(id, |shard, bucket| {
                     let own = bucket.terms();

@@ -181,8 +181,14 @@ fn a_load_counts_what_it_cannot_keep() {
     (0..100).for_each(|key| _ = passes(&old, START, &key.to_string(), 1));
     let load = |new: Limiter| new.saver().load(START, 0, &lasting(&old, START), LoadMode::Replace);
     let (small, other) = (limits("l"), limits("other"));
-    assert_eq!(load(bounded(small, 60, WhenFull::Deny)), LoadCounts { unknown: 0, dropped: 40 });
-    assert_eq!(load(bounded(other, 60, WhenFull::Deny)), LoadCounts { unknown: 100, dropped: 0 });
+    assert_eq!(
+        load(bounded(small, 60, WhenFull::Deny)),
+        LoadCounts { dropped: 40, ..LoadCounts::default() }
+    );
+    assert_eq!(
+        load(bounded(other, 60, WhenFull::Deny)),
+        LoadCounts { unknown: 100, ..LoadCounts::default() }
+    );
 }
 
 #[test]

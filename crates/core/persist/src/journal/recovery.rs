@@ -113,6 +113,10 @@ impl JournalIndex {
     ) -> (JournalWriter, Recovered) {
         let (recovered, last) = (self.load(limiter, clocks), self.newest());
         track(limiter, clocks.node_ns());
+        if recovered.counts.new_days > 0 {
+            // The files still end those periods on the former day, and no call may come before it.
+            limiter.saver().track(clocks.node_ns(), SaveScope::Lasting, true);
+        }
         let heads = |file| self.frames.iter().filter(move |it| it.file == file).map(|it| it.head);
         let loaded = (0..self.folder.files.len()).filter_map(|it| times_of(heads(it))).collect();
         let writer = JournalWriter::new(self.folder, identity);
@@ -153,6 +157,7 @@ impl JournalIndex {
             let loaded = limiter.saver().load(now_ns, age_ns(place), &buckets, LoadMode::Replace);
             counts.unknown += loaded.unknown;
             counts.dropped += loaded.dropped;
+            counts.new_days += loaded.new_days;
             if loaded.dropped > 0 {
                 let fault = "has buckets that do not fit; raise `max` in [memory]";
                 self.faults.entry(place.file).or_insert_with(|| fault.to_owned());

@@ -1,11 +1,14 @@
-//! Which files a start misses. The server tests the rest of the journal, on real files.
+//! Which files a start misses or must rewrite. The server tests the rest of the journal, on real files.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use limiter::{Limit, Limiter, Plan, Quota, Rate, Request, StoreConfig, Unmatched};
+use limiter::{
+    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Op, Plan,
+    Quota, Rate, Request, StoreConfig, Unmatched, Window,
+};
 
 use super::frame::seal;
 use super::{JournalDisk, JournalFolder, JournalIndex, JournalInput, JournalWriter, UsageIdentity};
@@ -162,4 +165,49 @@ fn a_start_looks_for_a_bounded_number_of_files() {
     assert_eq!(live(&files, false).reported, 63);
     files.insert("newest-0fffffffffffffff.marker".to_owned(), Vec::new());
     assert_eq!(live(&files, false).reported, 64);
+}
+
+/// A start lengthened the period only in memory. If the customer made no call, a further start after
+/// the former day opened a second quota.
+#[test]
+fn a_billing_day_that_a_start_finds_is_saved() {
+    let states = Arc::new(Mutex::new(vec![Files::new()]));
+    let disk = RecordingDisk { states, created: String::new() };
+    let live = |day, clocks: HostClocks, op| {
+        let limiter = &Limiter::new(billed_from(day), StoreConfig::new(1 << 20, SECRET));
+        limiter.set_wall(clocks.node_ns(), clocks.unix_ns);
+        let fingerprint = limiter.fingerprint();
+        let identity = UsageIdentity { folder: 5, fingerprint, secret: Some(SECRET) };
+        let index = JournalIndex::read(JournalFolder::new(disk.clone())).unwrap();
+        let (mut journal, _) = index.resume(limiter, identity, clocks);
+        let request = |op| Request::check(b"", b"alice").with_op(op);
+        let decision =
+            Option::map(op, |op| limiter.decide(clocks.node_ns(), &request(op)).unwrap());
+        journal
+            .finish(JournalInput { limiter, is_unshared: false, read_clocks: &|| clocks })
+            .unwrap();
+        decision.and_then(|it| it.verdict.remaining)
+    };
+    // The 15th of the month begins 96 seconds after `CLOCKS`.
+    let hour_ns = 3_600_000_000_000;
+    let later = HostClocks {
+        boot_ns: CLOCKS.boot_ns + hour_ns,
+        unix_ns: CLOCKS.unix_ns + hour_ns,
+        ..CLOCKS
+    };
+    assert_eq!(live(15, CLOCKS, Some(Op::Check)), Some(99));
+    live(20, CLOCKS, None);
+    assert_eq!(live(20, later, Some(Op::Check)), Some(98));
+}
+
+fn billed_from(day: u8) -> Plan {
+    let window = Window::Calendar(Calendar::new(CalendarSpan::Month, "UTC").unwrap());
+    let monthly = Quota::FixedWindow { limit: 100, window };
+    let limit = Limit::new("l", monthly.clone().with_billing_day(BillingDay::FIRST));
+    let quota = monthly.with_billing_day(BillingDay::new(1, day).unwrap());
+    let mut table = CustomerTable::builder(&limit).unwrap();
+    let id = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
+    table.add_row(b"alice", id).unwrap();
+    let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+    plan.with_customers("l", table.finish()).unwrap()
 }

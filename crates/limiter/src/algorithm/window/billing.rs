@@ -111,6 +111,11 @@ impl WindowCounter {
         self.day_code != 0 && self.period(count.start_ms).day != self.row_day()
     }
 
+    /// Whether the row of this grid has another billing day than the saved period `id`.
+    pub(crate) fn is_new_day_for(&self, id: u64) -> bool {
+        self.row_day().is_some() && self.period(id).day != self.row_day()
+    }
+
     /// Leads a count whose period has `ended` on another day back to this grid.
     #[cold]
     pub(super) fn roll_from_other_day(&self, ended: WindowCount, now: Now) -> WindowCount {
