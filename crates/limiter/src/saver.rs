@@ -229,7 +229,10 @@ fn load(
     let has_room = shard.book(bucket, growth);
     if has_room && is_published {
         let usage = PublishedUsage { total: spent, apart: Vec::new() };
-        return shard.replicated(bucket).write_published(usage);
+        let is_written = shard.replicated(bucket).write_published(usage);
+        let (id, (parameters, usage)) = (bucket.id, bucket.split().expect("it has parameters"));
+        shard.remember_rest((id, parameters, usage), saved, true);
+        return is_written;
     }
     if has_room {
         let (id, (parameters, usage)) = (bucket.id, bucket.split().expect("it has parameters"));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use limiter::replication::{SaveScope, StorePart};
+use limiter::replication::{LoadMode, SaveScope, StorePart};
 use limiter::{Limit, Operation, Plan, Quota, Rate, Request, Unmatched, Window};
 
 use super::disk::{Disk, quotas};
@@ -314,5 +314,42 @@ fn a_journal_has_remembered_usage_only_once_a_batch_has_carried_it() {
         fleet.start("c", Some(&disk));
         fleet.start("b", None);
         fleet.assert_left(99);
+    }
+}
+
+/// The last copy from the old process replaced the successor's own units, or did not reach the
+/// remembered usage at all.
+#[test]
+fn a_successor_with_the_short_quota_remembers_the_usage_of_both_processes() {
+    for old_is_short in [false, true] {
+        for mut fleet in fleets() {
+            // A saved log does not name its period, so no process can remember it.
+            if !old_is_short && matches!(fleet.long, Quota::SlidingLog { .. }) {
+                continue;
+            }
+            // `a` stands for the old process, and `c` for its successor.
+            let [old, successor] = ["a", "c"].map(|name| Arc::clone(&fleet.net.node(name).limiter));
+            let plan = |quota: &Quota| {
+                Plan::compile(vec![Limit::new("l", quota.clone())], Unmatched::Allow).unwrap()
+            };
+            successor.replace(fleet.net.now_ns, plan(&fleet.short)).unwrap();
+            if old_is_short {
+                old.replace(fleet.net.now_ns, plan(&fleet.short)).unwrap();
+            }
+            fleet.net.run(10 * SECOND);
+            assert_eq!([fleet.net.spend("a", 5), fleet.net.spend("c", 2)], [5, 2]);
+            let now_ns = fleet.net.now_ns;
+            let mut saved = Vec::new();
+            old.saver().track(now_ns, SaveScope::All, true);
+            old.saver().save_changes(
+                now_ns,
+                SaveScope::All,
+                (StorePart::START, usize::MAX),
+                &mut saved,
+            );
+            successor.saver().load(now_ns, 0, &saved, LoadMode::Published);
+            successor.replace(now_ns, plan(&fleet.long)).unwrap();
+            assert_eq!(fleet.net.remaining("c"), 93, "{old_is_short}, {:?}", fleet.long);
+        }
     }
 }

@@ -247,7 +247,8 @@ impl LockedShard<'_> {
             self.shard.set_remembered(id, None);
         }
         let life_ns_max = parameters.level().map_or(0, |_| LOADED_LIFE_NS_MAX);
-        let offered = RememberedUsage::of(saved, life_ns_max, parameters, self.now.ns);
+        let offered = RememberedUsage::of(saved, life_ns_max, parameters, self.now.ns)
+            .map(|offered| with_unpublished(offered, usage, self.now));
         self.shard.reconcile(id, usage, offered, parameters, self.plan, self.now);
     }
 
@@ -256,7 +257,7 @@ impl LockedShard<'_> {
         let Some(loaded) = RememberedUsage::load(saved, self.now.ns) else { return };
         self.with(id, |it, bucket| {
             if let Some((parameters, usage)) = bucket.split() {
-                it.shard.remember(id, loaded, it.plan);
+                it.shard.remember(id, with_unpublished(loaded, usage, it.now), it.plan);
                 if usage.spent.is_nothing() {
                     it.shard.impose_debt(id, usage, parameters, it.now);
                 }
@@ -264,4 +265,10 @@ impl LockedShard<'_> {
             }
         });
     }
+}
+
+/// Adds the units that a successor has admitted during its handover, which the `loaded` usage lacks.
+fn with_unpublished(mut loaded: RememberedUsage, usage: &BucketUsage, now: Now) -> RememberedUsage {
+    loaded.add(usage.hot.as_ref().map_or(0, |hot| hot.unpublished), None, now.ns);
+    loaded
 }
