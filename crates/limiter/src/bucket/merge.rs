@@ -27,7 +27,7 @@
 use super::parameters::Parameters;
 use super::spent::Spent;
 use super::ticks::saturated;
-use crate::algorithm::{Algorithm, Counter, Now, WindowCounter};
+use crate::algorithm::{Algorithm, Count, Counter, Now, WindowCounter};
 use crate::model::{LOG_MAX, MergeBase, SaveScope, SnapshotEntry, TailRow, When};
 
 /// A peer's usage is older by its transit. Up to this much of its refill is no difference.
@@ -122,6 +122,10 @@ impl UsageMath<'_> {
         }
         if !has_changed {
             return None;
+        }
+        // With this node as the only base, none of the peer's total is in the sum.
+        if base != MergeBase::Own {
+            self.remove_repeated_previous(&mut total, theirs.entries);
         }
 
         // Members that are still unreachable may lack what the base had kept apart from them, and what
@@ -222,6 +226,24 @@ impl UsageMath<'_> {
         let fullest = usage.iter().filter(|it| is_short(it.0)).max_by_key(|it| it.1).map(|it| it.0);
         usage.retain(|it| !is_short(it.0) || Some(it.0) == fullest);
         usage
+    }
+
+    /// A peer with much longer windows has the usage of this node's previous window in its running
+    /// one, which `total` counts in the current window. A longer window would later add the two up.
+    fn remove_repeated_previous(self, total: &mut Spent, theirs: &[SnapshotEntry]) {
+        let Some(window) = self.parameters.window().filter(|it| it.is_sliding()) else { return };
+        let Some(Count::Window(count)) = total.count_mut() else { return };
+        let mut ticks = 0;
+        for entry in theirs {
+            if let When::Window { length_ms, .. } = entry.when
+                && window.length_ms() <= length_ms / 2
+                && self.is_running(entry.when)
+            {
+                ticks += i128::from(entry.missing) + i128::from(entry.unreplicated);
+            }
+        }
+        let repeated = saturated(self.parameters.units(ticks.max(0))).unsigned_abs();
+        count.previous = count.previous.saturating_sub(repeated);
     }
 
     /// Cuts the `late` usage of a key without a row to what its side still counts in `total`. The key

@@ -285,6 +285,36 @@ fn a_log_keeps_its_usage_on_the_way_through_a_short_and_a_small_quota() {
     fleet.assert_left(100);
 }
 
+/// A merge put a peer's whole usage into the current window, beside the same units in the previous
+/// one. The long quota then added the two up.
+#[test]
+fn a_short_sliding_window_on_one_member_counts_no_unit_twice() {
+    for starts_empty in [false, true] {
+        for tenths in (5..40).step_by(3) {
+            let mut fleet = fleets().nth(2).unwrap();
+            if starts_empty {
+                fleet.stop("a");
+                fleet.start("a", None);
+            } else {
+                let plan =
+                    Plan::compile(vec![Limit::new("l", fleet.short.clone())], Unmatched::Allow);
+                let now_ns = fleet.net.now_ns;
+                fleet.net.node("a").limiter.replace(now_ns, plan.unwrap()).unwrap();
+                // Any change of the members makes them compare their buckets.
+                fleet.stop("c");
+                fleet.net.start("c", config("c", 3), vec![Limit::new("l", fleet.long.clone())]);
+            }
+            let mut left = 100;
+            for _ in 0..tenths {
+                left -= fleet.net.spend("b", 1) as u64;
+                fleet.net.run(100 * MS);
+            }
+            fleet.reload(&fleet.long.clone());
+            fleet.assert_left(left);
+        }
+    }
+}
+
 /// The journal had the unit, but not its batch, so the merge after a crash added it again.
 #[test]
 fn a_journal_has_remembered_usage_only_once_a_batch_has_carried_it() {

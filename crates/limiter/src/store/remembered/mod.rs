@@ -14,7 +14,7 @@ pub(crate) use self::usage::{REMEMBERED, RememberedUsage};
 use super::locked::LockedShard;
 use super::own::REMEMBERED_ROW;
 use super::shard::{OpenBucket, Shard};
-use crate::algorithm::{Counter, Now};
+use crate::algorithm::{Counter, Now, WindowCounter};
 use crate::bucket::{
     BucketEvent, BucketUsage, Footprint, LocalBucket, Parameters, Rationing, Spent, UsageParts,
 };
@@ -51,6 +51,14 @@ impl Shard {
         if is_idle && self.remembered(id).is_some() {
             usage.spent = Spent::Nothing;
         }
+        // Merges can leave the same units in both parts of a short sliding window, which a longer one
+        // would add up. The remembered usage has them once.
+        if from.window().is_some_and(WindowCounter::is_sliding)
+            && self.remembered(id).is_some_and(|it| it.outlasts(from))
+            && self.recalls(id, to, now)
+        {
+            usage.spent = Spent::Nothing;
+        }
         usage.convert(from, to, self.group(), now);
         // A reload also comes here for customers whose quota has stayed.
         if from.level() != to.level() {
@@ -58,6 +66,13 @@ impl Shard {
         }
         let before = RememberedUsage::of((&saved, 0), life_ns_max, to, now.ns);
         self.reconcile(id, usage, before, to, plan, now);
+    }
+
+    /// Whether the bucket `id` remembers some usage, and `parameters` can hold it.
+    fn recalls(&self, id: BucketId, parameters: &Parameters, now: Now) -> bool {
+        let Some(remembered) = self.remembered(id) else { return false };
+        let members = self.group().map(|it| it.size);
+        remembered.units(now.ns) > 0 && remembered.recall(parameters, members, now).is_some()
     }
 
     /// See [`RememberedUsage::to_debt`].
@@ -258,6 +273,13 @@ impl LockedShard<'_> {
         self.with(id, |it, bucket| {
             if let Some((parameters, usage)) = bucket.split() {
                 it.shard.remember(id, with_unpublished(loaded, usage, it.now), it.plan);
+                // A member's saved sliding window may have units twice, as in `change_quota`.
+                if parameters.window().is_some_and(WindowCounter::is_sliding)
+                    && it.shard.group().is_some()
+                    && it.shard.recalls(id, parameters, it.now)
+                {
+                    usage.spent = Spent::Nothing;
+                }
                 if usage.spent.is_nothing() {
                     it.shard.impose_debt(id, usage, parameters, it.now);
                 }
