@@ -196,8 +196,11 @@ impl LifeDriver {
         if forks > host.forks {
             self.tally.forks += forks - std::mem::replace(&mut host.forks, forks);
             self.oracle.forked();
-            // No run outlasts the real hold, so one side must have kept its tail.
-            if self.simulation.scenario.keep_for_ns == cluster::DEFAULT_KEEP_FOR_NS {
+            // No plain life outlasts the real hold, so one side must have kept its tail. The other life
+            // is whole for so long that the hold ends, and two majorities in a row can then fork.
+            if self.simulation.scenario.keep_for_ns == cluster::DEFAULT_KEEP_FOR_NS
+                && host.file.is_none()
+            {
                 self.violations
                     .push(format!("{} ms: node {node} forks", self.simulation.now_ns / MS));
             }

@@ -12,10 +12,11 @@ use super::key::FeatureKey;
 use crate::clock::{MS, SECOND};
 use crate::lives::client::{LifeClient, Reply};
 use crate::lives::drive::LifeDriver;
+use crate::lives::oracle::AnswerId;
 use crate::scenario::MIDNIGHT_NS;
 
 /// The billing days of the rows. Half of them come within the life.
-pub(super) const DAYS: [u8; 4] = [5, 15, 15, 20];
+pub(super) const DAYS: [u8; 4] = [15, 15, 5, 20];
 const MIDNIGHT: Date = Date { month: 1, day: 15 };
 /// The days from 1970 to the first of each month, from December 2026 on.
 const MONTHS: [u64; 5] = [20_788, 20_819, 20_850, 20_878, 20_909];
@@ -26,6 +27,22 @@ pub(super) struct BilledCustomer {
     pub(super) key: FeatureKey,
     /// The periods that the customer may be in.
     periods: BTreeSet<Period>,
+    /// Whether some folder may have a period that ends at midnight.
+    was_ending: bool,
+    /// Whether that period may have both ended and gone on, after several changes of its day.
+    has_changed_twice: bool,
+    hosts: Vec<HostRow>,
+}
+
+/// What one host has loaded of the customer's row.
+#[derive(Clone, Copy, Default)]
+struct HostRow {
+    /// The day of the last row that it has had.
+    day: Option<u8>,
+    /// How often that day has changed.
+    changes: u64,
+    /// Marks that the host has lengthened a period before its end at midnight.
+    lengthened: Option<AnswerId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +76,14 @@ impl Admitted {
 
 impl BilledCustomer {
     pub(super) fn new(key: FeatureKey, driver: &LifeDriver) -> Self {
-        let mut customer = Self { key, periods: BTreeSet::new() };
+        let hosts = vec![HostRow::default(); driver.hosts.len()];
+        let mut customer = Self {
+            key,
+            periods: BTreeSet::new(),
+            was_ending: false,
+            has_changed_twice: false,
+            hosts,
+        };
         customer.periods.insert(Period::at(unix_ns(driver), customer.day(driver, 0)));
         customer
     }
@@ -103,6 +127,7 @@ impl BilledCustomer {
             let day = self.day(driver, node);
             let is_unused =
                 Admitted::ALL.iter().all(|it| driver.oracle.least_at(node, self.account(*it)) == 0);
+            self.follow_row(driver, node);
             let fresh = Period::at(unix_ns, day);
             for period in self.periods.clone() {
                 let period = period.with_row(day, unix_ns);
@@ -114,6 +139,34 @@ impl BilledCustomer {
                     self.periods.insert(Period { is_next: has_ended || period.is_next, ..fresh });
                 }
             }
+        }
+        let is_lengthened =
+            |it: &Period| it.start == Date { month: 0, ..MIDNIGHT } && it.end() > MIDNIGHT;
+        self.has_changed_twice |= self.hosts.iter().any(|it| it.changes > 1)
+            && self.periods.iter().any(|it| it.is_next)
+            && self.periods.iter().any(is_lengthened);
+    }
+
+    /// Notes the row of `node`, and the period that it may find in an old folder.
+    fn follow_row(&mut self, driver: &mut LifeDriver, node: usize) {
+        let Some(day) = self.day(driver, node) else { return };
+        let host = &mut self.hosts[node];
+        host.changes += u64::from(host.day.replace(day).is_some_and(|former| former != day));
+        if unix_ns(driver) < MIDNIGHT_NS {
+            self.was_ending |= self.periods.iter().any(|it| it.end() == MIDNIGHT);
+            if self.was_ending && day != MIDNIGHT.day && host.lengthened.is_none() {
+                let now_ns = driver.simulation.now_ns;
+                host.lengthened =
+                    Some(driver.oracle.answered(now_ns, (node, self.key.account()), 0));
+            }
+            return;
+        }
+        // "Change a billing day before the old day comes. Otherwise a fresh period has just begun."
+        // That also applies to a host that starts from a folder without the change.
+        let mut marks = self.hosts.iter().filter_map(|it| it.lengthened);
+        let is_change_lost = self.was_ending && !marks.any(|it| driver.oracle.is_sure(it));
+        if !driver.is_whole && (is_change_lost || self.periods.iter().any(|it| it.is_next)) {
+            self.periods.insert(Period { start: MIDNIGHT, day: Some(day), is_next: true });
         }
     }
 
@@ -127,6 +180,14 @@ impl BilledCustomer {
         // "A customer whose row vanishes [...] keeps the running period."
         self.periods.retain(|it| it.end().unix_ns() > unix_ns && (day.is_none() || it.day == day));
         let possible = self.periods.clone();
+        // "Do not change a day twice around the time when the old day comes [...]. The members may
+        // then disagree on the period, and lose its usage."
+        if self.has_changed_twice {
+            let most = possible.iter().map(|it| *self.usage_in(driver, *it).end()).max();
+            self.key.may_differ = true;
+            self.key.judge_usage(driver, &replies, &(0..=most.expect("some period runs")));
+            return driver.tally.billing.count(true);
+        }
         // An unused period has no end to report.
         let is_used = replies.iter().any(|it| it.reset_ns > 0);
         if is_used {
@@ -144,6 +205,7 @@ impl BilledCustomer {
         };
         let is_in_doubt = self.key.judge_usage(driver, &replies, &right);
         driver.tally.billing.count(is_in_doubt || (is_used && possible.len() > 1));
+
         if let Some(usage) = self.key.shown_usage(driver, &replies) {
             self.go_on_from(driver, usage);
         }

@@ -24,11 +24,19 @@ pub(super) struct FeatureKey {
     request: KeyRequest,
     /// The time and the cost of each recent denial with the reason `share`.
     set_aside: Vec<(u64, i64)>,
+    /// Whether the key has met one of the cases that `cluster.md` excepts from "all nodes agree".
+    pub(super) may_differ: bool,
 }
 
 impl FeatureKey {
     pub(super) fn new(limit: usize, index: usize) -> Self {
-        Self { limit, index, request: KeyRequest::new(limit, index), set_aside: Vec::new() }
+        Self {
+            limit,
+            index,
+            request: KeyRequest::new(limit, index),
+            set_aside: Vec::new(),
+            may_differ: false,
+        }
     }
 
     pub(super) fn account(&self) -> usize {
@@ -90,6 +98,7 @@ impl FeatureKey {
         for (_, units) in self.set_aside.drain(..) {
             let answer = driver.oracle.announced(now_ns, account, units);
             driver.oracle.doubt(answer);
+            self.may_differ = true;
         }
     }
 
@@ -121,7 +130,8 @@ impl FeatureKey {
     /// The usage that the `replies` of [`Self::peek_everywhere`] show. An empty bucket hides its debt.
     pub(super) fn shown_usage(&self, driver: &LifeDriver, replies: &[Reply]) -> Option<i64> {
         let remaining = replies.first()?.remaining;
-        (remaining > 0).then(|| self.size(driver, 0).units - remaining)
+        let do_agree = replies.iter().all(|it| it.remaining == remaining);
+        (do_agree && remaining > 0).then(|| self.size(driver, 0).units - remaining)
     }
 
     /// Judges the `replies` of [`Self::peek_everywhere`]: all nodes must count the same usage, and
@@ -136,7 +146,7 @@ impl FeatureKey {
         let left = (units - right.end()).max(0)..=(units - right.start()).max(0);
         let is_right = |reply: &Reply| {
             let reason = if reply.remaining > 0 { Reason::Ok } else { Reason::Limit };
-            reply.remaining == replies[0].remaining
+            (self.may_differ || reply.remaining == replies[0].remaining)
                 && left.contains(&reply.remaining)
                 && reply.reason == reason
                 && (reply.retry_ns == 0) == reply.is_allowed()
@@ -152,10 +162,11 @@ impl FeatureKey {
     }
 
     /// The same for a key with one account, which then goes on from the usage that the nodes show.
-    pub(super) fn judge_account(&self, driver: &mut LifeDriver, replies: &[Reply]) -> bool {
+    pub(super) fn judge_account(&mut self, driver: &mut LifeDriver, replies: &[Reply]) -> bool {
         let is_in_doubt = self.judge_usage(driver, replies, &driver.oracle.right(self.account()));
         if let Some(usage) = self.shown_usage(driver, replies) {
             driver.oracle.agreed(driver.simulation.now_ns, self.account(), usage);
+            self.may_differ = false;
         }
         is_in_doubt
     }

@@ -194,7 +194,8 @@ impl LoginCaller {
             self.calls.iter().filter(|it| it.succeeds && matches!(it.end, CallEnd::Settle(_)));
         let oracle = &client.driver.oracle;
         let releases = self.settlements.iter().filter(|it| it.is_release);
-        let on_their_way = releases.filter(|it| oracle.is_sure(it.answer));
+        let on_their_way = releases
+            .filter(|it| oracle.is_sure(it.answer) && !oracle.is_sure_at(client.node, it.answer));
         i64::try_from(open.count() + on_their_way.count()).expect("there are few")
     }
 
@@ -205,6 +206,8 @@ impl LoginCaller {
         let least = client.driver.oracle.least_at(client.node, account);
         let units = client.operate(&Operation::Grant { request, limit: Some(&limit), units });
         self.returned_ns = client.now_ns();
+        // `accuracy.md`: this may return the same usage as a release that is on its way.
+        self.key.may_differ |= self.settlements.iter().any(|it| it.is_release);
         self.blocks.handle_return(client.now_ns());
         if units > 0 {
             let answer = self.key.count(client, -units);
@@ -276,6 +279,7 @@ impl LoginCaller {
         // `reservations.md`: "the key gets back only units that still count against it".
         if self.returned_ns >= call.began_ns {
             driver.oracle.doubt(answer);
+            self.key.may_differ = true;
         }
         let reserved_ns = call.began_ns;
         self.settlements.push(SentSettlement { answer, is_release: call.succeeds, reserved_ns });

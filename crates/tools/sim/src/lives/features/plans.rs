@@ -72,12 +72,12 @@ impl PlanCustomer {
             let starts = driver.hosts[node].starts;
             let has_started = std::mem::replace(&mut self.starts[node], starts) < starts;
             // "If a sliding log gets a shorter period at a start [...], the node does not remember
-            // the log's usage."
+            // the log's usage. A member that then loads that node's buckets can lose the usage too."
             if has_started
                 && self.key.entry(driver, node).algorithm == SimAlgorithm::SlidingLog
                 && self.key.size(driver, node) == BRIEF
             {
-                driver.oracle.lost_in(account, node, 0);
+                nodes.clone().for_each(|loser| driver.oracle.lost_in(account, loser, 0));
             }
         }
         let has_size = |size| nodes.clone().any(|node| self.key.size(driver, node) == size);
@@ -88,6 +88,8 @@ impl PlanCustomer {
         // without such usage remembers nothing, so what it counts next expires with the brief quota.
         if is_brief && nodes.any(|node| driver.oracle.least_at(node, account) <= 0) {
             driver.oracle.doubt_unspread(account, |units| units > 0);
+            // `edge-cases.md`: such a node "keeps the extra refill until its next comparison".
+            self.key.may_differ = true;
         }
         // "If a key is reset and also moves to a quota with a shorter period while a member is away,
         // that member can undo the reset when it returns."
