@@ -10,7 +10,8 @@ fn every_scenario_has_mutations_that_each_match_one_place() {
     let crates = ["crates/limiter/src", "crates/core/cluster/src"];
     let paths = crates.iter().flat_map(|it| files_in(&root().join(it), "rs"));
     let sources: String = paths.map(|it| squeezed(&fs::read_to_string(it).unwrap())).collect();
-    for path in files_in(&testdata(), "txt") {
+    let miscounts = root().join("crates/tools/sim/testdata/miscounts.txt");
+    for path in files_in(&testdata(), "txt").into_iter().chain([miscounts]) {
         let script = fs::read_to_string(&path).unwrap();
         assert!(script.contains("\nwithout "), "{} proves no rule", path.display());
         let stale = stale_snippets(&script, &sources);
