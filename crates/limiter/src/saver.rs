@@ -6,6 +6,7 @@ use crate::model::{
     BucketId, LoadCounts, LoadMode, PARTS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
     StorePart, TailRow,
 };
+use crate::plan::Rule;
 use crate::replica::push_row;
 use crate::state::PinnedPlan;
 use crate::store::{Filling, LockedShard, OpenBucket, REMEMBERED, SavedPart};
@@ -106,12 +107,7 @@ impl<'l> Saver<'l> {
                     continue;
                 };
                 let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
-                if let SavedUsage::Window { start_ms, .. } = saved.usage
-                    && let Some(window) =
-                        rule.parameters_of(saved.hash).and_then(Parameters::window)
-                {
-                    counts.new_days += u64::from(window.is_new_day_for(start_ms));
-                }
+                counts.new_days += u64::from(has_new_day(rule, saved));
                 let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
                 let is_loaded = shard.with(id, |shard, bucket| {
                     let own = bucket.terms();
@@ -242,4 +238,11 @@ fn load(
         shard.report_dropped(bucket);
     }
     has_room
+}
+
+/// Whether the customer's row in `rule` has another billing day than the period that is `saved`.
+fn has_new_day(rule: &Rule, saved: &SavedBucket) -> bool {
+    let SavedUsage::Window { start_ms, .. } = saved.usage else { return false };
+    let window = rule.parameters_of(saved.hash).and_then(Parameters::window);
+    window.is_some_and(|window| window.is_new_day_for(start_ms))
 }
