@@ -27,7 +27,7 @@
 use super::parameters::Parameters;
 use super::spent::Spent;
 use super::ticks::saturated;
-use crate::algorithm::{Algorithm, Count, Counter, Now, WindowCounter};
+use crate::algorithm::{Algorithm, Count, Counter, Now, WindowCount, WindowCounter};
 use crate::model::{LOG_MAX, MergeBase, SaveScope, SnapshotEntry, TailRow, When};
 
 /// A peer's usage is older by its transit. Up to this much of its refill is no difference.
@@ -123,10 +123,7 @@ impl UsageMath<'_> {
         if !has_changed {
             return None;
         }
-        // With this node as the only base, none of the peer's total is in the sum.
-        if base != MergeBase::Own {
-            self.remove_repeated_previous(&mut total, theirs.entries);
-        }
+        self.remove_repeated_previous(&mut total, &own, &theirs);
 
         // Members that are still unreachable may lack what the base had kept apart from them, and what
         // the base itself has lacked until now.
@@ -228,22 +225,32 @@ impl UsageMath<'_> {
         usage
     }
 
-    /// A peer with much longer windows has the usage of this node's previous window in its running
-    /// one, which `total` counts in the current window. A longer window would later add the two up.
-    fn remove_repeated_previous(self, total: &mut Spent, theirs: &[SnapshotEntry]) {
-        let Some(window) = self.parameters.window().filter(|it| it.is_sliding()) else { return };
-        let Some(Count::Window(count)) = total.count_mut() else { return };
-        let mut ticks = 0;
-        for entry in theirs {
-            if let When::Window { length_ms, .. } = entry.when
-                && window.length_ms() <= length_ms / 2
-                && self.is_running(entry.when)
-            {
-                ticks += i128::from(entry.missing) + i128::from(entry.unreplicated);
-            }
+    /// Takes the units off the previous window that the peer's total has brought into the current one.
+    ///
+    /// A peer with much longer windows has the usage of this node's previous window in its running one,
+    /// which `total` counts as current. A longer window would later add the two up.
+    fn remove_repeated_previous(
+        self,
+        total: &mut Spent,
+        own: &SummedSide<'_>,
+        theirs: &SummedSide<'_>,
+    ) {
+        let Some(window) = self.parameters.window() else { return };
+        let is_much_longer = |entry: &SnapshotEntry| {
+            let When::Window { length_ms, .. } = entry.when else { return false };
+            window.length_ms() <= length_ms / 2 && self.is_running(entry.when)
+        };
+        if !window.is_sliding() || !theirs.entries.iter().any(is_much_longer) {
+            return;
         }
-        let repeated = saturated(self.parameters.units(ticks.max(0))).unsigned_abs();
-        count.previous = count.previous.saturating_sub(repeated);
+        let Some(Count::Window(count)) = total.count_mut() else { return };
+        // What this node had in the current window, and what is new to it, repeats nothing.
+        let known = self.plus(own.total.clone(), &theirs.late);
+        let repeated =
+            count.current.saturating_sub(window_count(&known).map_or(0, |it| it.current));
+        // The peer's total cannot contain the usage that it has not seen.
+        let late = window_count(&self.late_usage(own)).map_or(0, |it| it.previous);
+        count.previous -= repeated.min(count.previous.saturating_sub(late));
     }
 
     /// Cuts the `late` usage of a key without a row to what its side still counts in `total`. The key
@@ -377,4 +384,9 @@ impl UsageMath<'_> {
     fn missing(self, total: &Spent) -> u64 {
         total.missing(self.parameters, self.now)
     }
+}
+
+fn window_count(usage: &Spent) -> Option<WindowCount> {
+    let Count::Window(count) = usage.count()? else { return None };
+    Some(*count)
 }

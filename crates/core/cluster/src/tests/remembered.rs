@@ -383,3 +383,53 @@ fn a_successor_with_the_short_quota_remembers_the_usage_of_both_processes() {
         }
     }
 }
+
+/// Only the units that the peer's long window repeats may come off the short one.
+#[test]
+fn a_short_sliding_window_keeps_the_units_that_a_peer_with_a_long_one_has_not_seen() {
+    let sliding = |period_ns| Quota::SlidingWindow { limit: 600, period_ns };
+    let mut net = Network::new();
+    for (name, period_ns) in [("a", 60 * SECOND), ("b", 365 * 86_400 * SECOND)] {
+        net.start(name, config(name, 2), vec![Limit::new("l", sliding(period_ns))]);
+    }
+    net.run(15 * SECOND);
+    run_to_second(&mut net, 50);
+    net.partition("a", "b");
+    net.run(2 * SECOND);
+    assert_eq!([net.spend("a", 100), net.spend("b", 60)], [100, 60]);
+    run_to_second(&mut net, 1);
+    net.reconnect();
+    run_to_second(&mut net, 6);
+    // Nine tenths of the previous minute count.
+    let used = 600 - net.remaining("a");
+    assert!((144..=150).contains(&used), "{used}");
+}
+
+/// Usage that is about to end is recalled into the previous window, where new units would fade too.
+#[test]
+fn a_recall_that_is_about_to_end_keeps_the_new_units_of_a_short_sliding_window() {
+    let sliding = |period_ns| Quota::SlidingWindow { limit: 1_000, period_ns };
+    let (long, short) = (sliding(60 * SECOND), sliding(10 * SECOND));
+    let mut net = Network::new();
+    for name in NAMES {
+        net.start(name, config(name, 3), vec![Limit::new("l", long.clone())]);
+    }
+    let mut fleet = Fleet { net, long, short };
+    run_to_second(&mut fleet.net, 59);
+    run_to_second(&mut fleet.net, 5);
+    fleet.net.spend_all("a", 10);
+    fleet.shorten();
+    run_to_second(&mut fleet.net, 1);
+    run_to_second(&mut fleet.net, 41);
+    fleet.net.spend_all("a", 800);
+    fleet.net.run(SECOND);
+    fleet.reload(&fleet.long.clone());
+    let left = fleet.net.remaining("a");
+    assert!(left <= 200, "{left}");
+}
+
+/// Runs until the wall clock next shows this second of a minute.
+fn run_to_second(net: &mut Network, second: u64) {
+    let wait_ms = (60_000 + second * 1_000 - net.unix_ms("a") % 60_000) % 60_000;
+    net.run(wait_ms * MS);
+}

@@ -14,7 +14,7 @@ pub(crate) use self::usage::{REMEMBERED, RememberedUsage};
 use super::locked::LockedShard;
 use super::own::REMEMBERED_ROW;
 use super::shard::{OpenBucket, Shard};
-use crate::algorithm::{Counter, Now, WindowCounter};
+use crate::algorithm::{Count, Counter, Now, WindowCounter};
 use crate::bucket::{
     BucketEvent, BucketUsage, Footprint, LocalBucket, Parameters, Rationing, Spent, UsageParts,
 };
@@ -51,11 +51,9 @@ impl Shard {
         if is_idle && self.remembered(id).is_some() {
             usage.spent = Spent::Nothing;
         }
-        // Merges can leave the same units in both parts of a short sliding window, which a longer one
-        // would add up. The remembered usage has them once.
         if from.window().is_some_and(WindowCounter::is_sliding)
-            && self.remembered(id).is_some_and(|it| it.outlasts(from))
-            && self.recalls(id, to, now)
+            && self.remembered(id).is_some_and(|remembered| remembered.outlasts(from))
+            && self.replaces_sliding_window(id, to, now)
         {
             usage.spent = Spent::Nothing;
         }
@@ -68,11 +66,21 @@ impl Shard {
         self.reconcile(id, usage, before, to, plan, now);
     }
 
-    /// Whether the bucket `id` remembers some usage, and `parameters` can hold it.
-    fn recalls(&self, id: BucketId, parameters: &Parameters, now: Now) -> bool {
+    /// Whether the sliding window `id` gives way to its remembered usage when it gets `parameters`.
+    ///
+    /// Merges can leave the same units in both parts of a short window, which a longer one would add
+    /// up. The remembered usage has them once.
+    fn replaces_sliding_window(&self, id: BucketId, parameters: &Parameters, now: Now) -> bool {
+        // A standalone node does not merge.
+        let Some(group) = self.group() else { return false };
         let Some(remembered) = self.remembered(id) else { return false };
-        let members = self.group().map(|it| it.size);
-        remembered.units(now.ns) > 0 && remembered.recall(parameters, members, now).is_some()
+        match remembered.recall(parameters, Some(group.size), now) {
+            None | Some(Spent::Nothing) => false,
+            // Usage that is about to end goes to the previous window, where even its newest units would
+            // count only in part.
+            Some(Spent::Count(Count::Window(count))) => count.previous == 0,
+            Some(_) => true,
+        }
     }
 
     /// See [`RememberedUsage::to_debt`].
@@ -273,10 +281,8 @@ impl LockedShard<'_> {
         self.with(id, |it, bucket| {
             if let Some((parameters, usage)) = bucket.split() {
                 it.shard.remember(id, with_unpublished(loaded, usage, it.now), it.plan);
-                // A member's saved sliding window may have units twice, as in `change_quota`.
                 if parameters.window().is_some_and(WindowCounter::is_sliding)
-                    && it.shard.group().is_some()
-                    && it.shard.recalls(id, parameters, it.now)
+                    && it.shard.replaces_sliding_window(id, parameters, it.now)
                 {
                     usage.spent = Spent::Nothing;
                 }
