@@ -433,3 +433,23 @@ fn run_to_second(net: &mut Network, second: u64) {
     let wait_ms = (60_000 + second * 1_000 - net.unix_ms("a") % 60_000) % 60_000;
     net.run(wait_ms * MS);
 }
+
+#[test]
+fn what_a_successor_admits_under_an_operators_raise_leaves_no_debt() {
+    let mut fleet = fleets().next().unwrap();
+    let quota = Quota::TokenBucket { rate: Rate { count: 1_000, period_ns: SECOND }, burst: 1_000 };
+    let request = Request::check(b"", b"alice");
+    let raise = Operation::Override { request, limit: "l", quota, for_ns: Some(20 * SECOND) };
+    fleet.net.operate("a", &raise).unwrap();
+    fleet.net.run(5 * SECOND);
+    // `a` stands for the old process, and `c` for its successor.
+    let [old, successor] = ["a", "c"].map(|name| Arc::clone(&fleet.net.node(name).limiter));
+    assert_eq!(fleet.net.spend("c", 150), 150);
+    let now_ns = fleet.net.now_ns;
+    let mut saved = Vec::new();
+    old.saver().track(now_ns, SaveScope::All, true);
+    old.saver().save_changes(now_ns, SaveScope::All, (StorePart::START, usize::MAX), &mut saved);
+    successor.saver().load(now_ns, 0, &saved, LoadMode::Published);
+    fleet.net.run(30 * SECOND);
+    assert_eq!(fleet.net.remaining("c"), 100);
+}

@@ -253,7 +253,11 @@ impl LockedShard<'_> {
 
     /// The operator's override of the bucket `id`, if that is larger than its quota. An `open` bucket
     /// must bring its parameters.
-    fn raise<'p>(&'p self, id: BucketId, open: Option<&'p Parameters>) -> Option<&'p Parameters> {
+    pub(super) fn raise<'p>(
+        &'p self,
+        id: BucketId,
+        open: Option<&'p Parameters>,
+    ) -> Option<&'p Parameters> {
         let of_file = self.plan.parameters_of(id).map_or(0, Parameters::capacity);
         open.or_else(|| self.parameters_of(id)).filter(|it| it.capacity() > of_file)
     }
@@ -271,7 +275,7 @@ impl LockedShard<'_> {
         }
         let life_ns_max = parameters.level().map_or(0, |_| LOADED_LIFE_NS_MAX);
         let offered = RememberedUsage::of(saved, life_ns_max, parameters, self.now.ns)
-            .map(|offered| with_unpublished(offered, usage, self.now));
+            .map(|offered| self.with_unpublished(offered, id, parameters, usage));
         self.shard.reconcile(id, usage, offered, parameters, self.plan, self.now);
     }
 
@@ -280,7 +284,8 @@ impl LockedShard<'_> {
         let Some(loaded) = RememberedUsage::load(saved, self.now.ns) else { return };
         self.with(id, |it, bucket| {
             if let Some((parameters, usage)) = bucket.split() {
-                it.shard.remember(id, with_unpublished(loaded, usage, it.now), it.plan);
+                let loaded = it.with_unpublished(loaded, id, parameters, usage);
+                it.shard.remember(id, loaded, it.plan);
                 if parameters.window().is_some_and(WindowCounter::is_sliding)
                     && it.shard.replaces_sliding_window(id, parameters, it.now)
                 {
@@ -293,10 +298,17 @@ impl LockedShard<'_> {
             }
         });
     }
-}
 
-/// Adds the units that a successor has admitted during its handover, which the `loaded` usage lacks.
-fn with_unpublished(mut loaded: RememberedUsage, usage: &BucketUsage, now: Now) -> RememberedUsage {
-    loaded.add(usage.hot.as_ref().map_or(0, |hot| hot.unpublished), None, now.ns);
-    loaded
+    /// Adds the units that a successor has admitted during its handover, which the `loaded` usage lacks.
+    fn with_unpublished(
+        &self,
+        mut loaded: RememberedUsage,
+        id: BucketId,
+        parameters: &Parameters,
+        usage: &BucketUsage,
+    ) -> RememberedUsage {
+        let unpublished = usage.hot.as_ref().map_or(0, |hot| hot.unpublished);
+        loaded.add(unpublished, self.raise(id, Some(parameters)), self.now.ns);
+        loaded
+    }
 }
