@@ -46,7 +46,7 @@ impl LockedShard<'_> {
     }
 
     /// A bucket that is loaded drops its remembered usage, so that must follow it.
-    fn save_with_remembered(&mut self, id: BucketId, part: SavedPart, out: &mut Vec<SavedBucket>) {
+    fn save_with_remembered(&self, id: BucketId, part: SavedPart, out: &mut Vec<SavedBucket>) {
         let (id, record) = self.shard.table.find(id.hash).unwrap_or((id, RecordPeek::default()));
         let unpublished = record.hot.map_or(0, |hot| hot.unpublished);
         let Some(saved @ SavedBucket { rule, hash, .. }) = self.save(id, record, part) else {
@@ -56,11 +56,7 @@ impl LockedShard<'_> {
         let Some(mut remembered) = self.shard.remembered(id).copied() else { return };
         if part == SavedPart::Published && unpublished != 0 {
             // The saved history lacks these units, so a merge would add them again.
-            remembered.add(unpublished.saturating_neg(), None, self.now.ns);
-            // Their batch does not count as a change if the present quota is too short to be stored.
-            if let Some(changes) = &mut self.shard.changes {
-                changes.mark(id, |scope| scope == SaveScope::Lasting, || false);
-            }
+            remembered.add(unpublished.saturating_neg(), self.raise(id, None), self.now.ns);
         }
         let usage = remembered.save(self.now.ns);
         out.push(SavedBucket { rule: rule ^ REMEMBERED, hash, terms: None, usage });

@@ -139,12 +139,14 @@ impl Shard {
     pub(super) fn mark(&mut self, bucket: &OpenBucket<'_>, now: Now) {
         let BucketUsage { spent, unreplicated, .. } = &bucket.record.usage;
         let is_used = bucket.position.is_some() || !spent.is_nothing() || unreplicated.is_some();
+        // Remembered usage is stored however short the present quota is, as far as it is published.
+        let remembers = self.remembered(bucket.id).is_some();
         if is_used
             && let Some((changes, parameters)) = self.changes.as_mut().zip(bucket.parameters())
         {
             let apart = unreplicated.as_ref().map_or(0, |it| it.ticks);
             let is_emptied = || spent.missing(parameters, now).saturating_add_signed(apart) == 0;
-            changes.mark(bucket.id, |scope| parameters.is_in(scope), is_emptied);
+            changes.mark(bucket.id, |scope| remembers || parameters.is_in(scope), is_emptied);
         }
     }
 
@@ -152,13 +154,14 @@ impl Shard {
     #[inline(always)]
     pub(super) fn mark_level(&mut self, id: BucketId, parameters: &Parameters, now_ns: u64) {
         self.touch(id);
+        let remembers = self.changes.is_some() && self.remembered(id).is_some();
         if let Some(changes) = &mut self.changes {
             let is_emptied = || {
                 let full_at = self.table.find(id.hash).and_then(|(_, record)| record.full_at);
                 let level = full_at.zip(parameters.level());
                 level.is_some_and(|(at, level)| TokenBucket::missing(at, level.tick(now_ns)) == 0)
             };
-            changes.mark(id, |scope| parameters.is_in(scope), is_emptied);
+            changes.mark(id, |scope| remembers || parameters.is_in(scope), is_emptied);
         }
     }
 

@@ -338,6 +338,7 @@ fn a_journal_has_remembered_usage_only_once_a_batch_has_carried_it() {
         fleet.net.spend_all("c", 1);
         let disk = Disk::save(&mut fleet.net, "c");
         assert!(has_changes(fleet.net.now_ns));
+        assert!(!has_changes(fleet.net.now_ns), "the passes of one step converge");
         fleet.net.run(SECOND);
         assert!(has_changes(fleet.net.now_ns), "the next step saves the unit");
         fleet.net.crash("c");

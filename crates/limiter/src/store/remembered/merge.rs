@@ -118,7 +118,7 @@ impl LockedShard<'_> {
     pub(crate) fn published_remembered(&mut self, id: BucketId) -> Option<RememberedUsage> {
         let mut usage = *self.shard.remembered(id)?;
         let unpublished = self.unpublished(id);
-        usage.add(unpublished.saturating_neg(), None, self.now.ns);
+        usage.add(unpublished.saturating_neg(), self.raise(id, None), self.now.ns);
         Some(usage)
     }
 
