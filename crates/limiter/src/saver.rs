@@ -107,7 +107,7 @@ impl<'l> Saver<'l> {
                     continue;
                 };
                 let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
-                counts.new_days += u64::from(has_new_day(rule, saved));
+                counts.converted += u64::from(has_other_quota(rule, saved));
                 let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
                 let is_loaded = shard.with(id, |shard, bucket| {
                     let own = bucket.terms();
@@ -240,9 +240,19 @@ fn load(
     has_room
 }
 
-/// Whether the customer's row in `rule` has another billing day than the period that is `saved`.
-fn has_new_day(rule: &Rule, saved: &SavedBucket) -> bool {
-    let SavedUsage::Window { start_ms, .. } = saved.usage else { return false };
-    let window = rule.parameters_of(saved.hash).and_then(Parameters::window);
-    window.is_some_and(|window| window.is_new_day_for(start_ms))
+/// Whether the `saved` usage ages otherwise than it does under `rule`.
+fn has_other_quota(rule: &Rule, saved: &SavedBucket) -> bool {
+    let Some(parameters) = rule.parameters_of(saved.hash) else { return false };
+    match saved.usage {
+        SavedUsage::Level { per_ns, per_unit, .. } => parameters
+            .level()
+            .is_none_or(|level| level.per_ns() != per_ns || level.per_unit() != per_unit),
+        SavedUsage::Window { start_ms, length_ms, .. } => {
+            parameters.window().is_none_or(|window| {
+                window.is_new_day_for(start_ms) || window.is_longer_than(length_ms)
+            })
+        }
+        // A log has only the ages of its units, which suit any period.
+        SavedUsage::Log(_) | SavedUsage::Nothing => false,
+    }
 }

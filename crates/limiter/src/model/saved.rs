@@ -73,6 +73,6 @@ pub struct LoadCounts {
     pub unknown: u64,
     /// Buckets for which the store had no room.
     pub dropped: u64,
-    /// Buckets whose row has another billing day than their saved period.
-    pub new_days: u64,
+    /// Buckets that were saved under another rate, window or billing day.
+    pub converted: u64,
 }

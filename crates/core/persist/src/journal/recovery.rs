@@ -113,8 +113,8 @@ impl JournalIndex {
     ) -> (JournalWriter, Recovered) {
         let (recovered, last) = (self.load(limiter, clocks), self.newest());
         track(limiter, clocks.node_ns());
-        if recovered.counts.new_days > 0 {
-            // The files still end those periods on the former day, and no call may come before it.
+        if recovered.counts.converted > 0 {
+            // The next start would age that usage by the former quota, unless its key calls meanwhile.
             limiter.saver().track(clocks.node_ns(), SaveScope::Lasting, true);
         }
         let heads = |file| self.frames.iter().filter(move |it| it.file == file).map(|it| it.head);
@@ -157,7 +157,7 @@ impl JournalIndex {
             let loaded = limiter.saver().load(now_ns, age_ns(place), &buckets, LoadMode::Replace);
             counts.unknown += loaded.unknown;
             counts.dropped += loaded.dropped;
-            counts.new_days += loaded.new_days;
+            counts.converted += loaded.converted;
             if loaded.dropped > 0 {
                 let fault = "has buckets that do not fit; raise `max` in [memory]";
                 self.faults.entry(place.file).or_insert_with(|| fault.to_owned());

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use limiter::{
-    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Op, Plan,
-    Quota, Rate, Request, StoreConfig, Unmatched, Window,
+    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Plan, Quota,
+    Rate, Request, StoreConfig, Unmatched, Window,
 };
 
 use super::frame::seal;
@@ -171,33 +171,51 @@ fn a_start_looks_for_a_bounded_number_of_files() {
 /// the former day opened a second quota.
 #[test]
 fn a_billing_day_that_a_start_finds_is_saved() {
+    // The 15th of the month begins 96 seconds after `CLOCKS`.
+    assert_eq!(left_after_two_starts(billed_from(15), || billed_from(20)), Some(98));
+}
+
+#[test]
+fn a_slower_quota_that_a_start_finds_is_saved() {
+    const HOUR_NS: u64 = 3_600_000_000_000;
+    let bucket = |period_ns| Rate { count: 1, period_ns }.with_burst(100);
+    let window = |period_ns| Quota::FixedWindow { limit: 100, window: Window::Period(period_ns) };
+    let quotas: [fn(u64) -> Quota; 2] = [bucket, window];
+    for quota in quotas {
+        let plan = |period_ns| {
+            Plan::compile(vec![Limit::new("l", quota(period_ns))], Unmatched::Allow).unwrap()
+        };
+        assert_eq!(left_after_two_starts(plan(HOUR_NS / 2), || plan(8_760 * HOUR_NS)), Some(98));
+    }
+}
+
+/// A key spends one unit under the `first` plan. The node starts with the `later` one, and again
+/// after an hour. Only then does the key spend its second unit.
+fn left_after_two_starts(first: Plan, later: impl Fn() -> Plan) -> Option<u64> {
     let states = Arc::new(Mutex::new(vec![Files::new()]));
     let disk = RecordingDisk { states, created: String::new() };
-    let live = |day, clocks: HostClocks, op| {
-        let limiter = &Limiter::new(billed_from(day), StoreConfig::new(1 << 20, SECRET));
+    let live = |plan, clocks: HostClocks, calls: bool| {
+        let limiter = &Limiter::new(plan, StoreConfig::new(1 << 20, SECRET));
         limiter.set_wall(clocks.node_ns(), clocks.unix_ns);
         let fingerprint = limiter.fingerprint();
         let identity = UsageIdentity { folder: 5, fingerprint, secret: Some(SECRET) };
         let index = JournalIndex::read(JournalFolder::new(disk.clone())).unwrap();
         let (mut journal, _) = index.resume(limiter, identity, clocks);
-        let request = |op| Request::check(b"", b"alice").with_op(op);
-        let decision =
-            Option::map(op, |op| limiter.decide(clocks.node_ns(), &request(op)).unwrap());
-        journal
-            .finish(JournalInput { limiter, is_unshared: false, read_clocks: &|| clocks })
-            .unwrap();
-        decision.and_then(|it| it.verdict.remaining)
+        let request = Request::check(b"", b"alice");
+        let decision = calls.then(|| limiter.decide(clocks.node_ns(), &request).unwrap());
+        let input = JournalInput { limiter, is_unshared: false, read_clocks: &|| clocks };
+        journal.finish(input).unwrap();
+        decision?.verdict.remaining
     };
-    // The 15th of the month begins 96 seconds after `CLOCKS`.
     let hour_ns = 3_600_000_000_000;
-    let later = HostClocks {
+    let in_an_hour = HostClocks {
         boot_ns: CLOCKS.boot_ns + hour_ns,
         unix_ns: CLOCKS.unix_ns + hour_ns,
         ..CLOCKS
     };
-    assert_eq!(live(15, CLOCKS, Some(Op::Check)), Some(99));
-    live(20, CLOCKS, None);
-    assert_eq!(live(20, later, Some(Op::Check)), Some(98));
+    assert_eq!(live(first, CLOCKS, true), Some(99));
+    live(later(), CLOCKS, false);
+    live(later(), in_an_hour, true)
 }
 
 fn billed_from(day: u8) -> Plan {

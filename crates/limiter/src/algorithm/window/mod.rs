@@ -367,6 +367,15 @@ impl WindowCounter {
         (count.current == 0 || since_ns >= current_ns) && (count.next == 0 || since_ns >= next_ns)
     }
 
+    /// Whether the windows of this grid are longer than one of `length_ms`. In a calendar, that takes
+    /// another span, such as a month instead of a week.
+    pub(crate) fn is_longer_than(&self, length_ms: u64) -> bool {
+        match self.grid {
+            WindowGrid::Period(period_ms) => period_ms > length_ms,
+            WindowGrid::Calendar(..) => self.length_max_ns() / MS / 2 > length_ms,
+        }
+    }
+
     fn length_max_ns(&self) -> u64 {
         match &self.grid {
             WindowGrid::Period(period_ms) => period_ms * MS,
