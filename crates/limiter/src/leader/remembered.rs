@@ -27,7 +27,7 @@ enum Recall {
     /// The bucket has the usage, and less or none of it stays remembered.
     Moved,
     /// The bucket has the usage, but all of it stays remembered, so the next take recalls it again.
-    /// That happens in a fixed window whose limit is less than half of the usage.
+    /// That happens in a fixed window or log whose limit is less than half of the usage.
     Copied,
 }
 
