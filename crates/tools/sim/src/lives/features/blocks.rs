@@ -138,7 +138,8 @@ impl BlockModel {
         }
     }
 
-    /// Judges any `reply`, and notes a long block that it shows.
+    /// Judges any `reply`, and notes a long block that it shows. Right after a return, that may be the
+    /// block of a peer that has yet to hear of the return, and then takes it back.
     pub(super) fn judge_reply(
         &mut self,
         key: &FeatureKey,
@@ -156,7 +157,10 @@ impl BlockModel {
             }
         } else if !self.may_have_long_block(oracle, node) {
             client.driver.violated(&format!("{key}: node {node} has invented a long block"));
-        } else if !has_block && self.is_settled(key, client.driver, node) {
+        } else if !has_block
+            && now_ns > self.returned_ns + NEWS_NS
+            && self.is_settled(key, client.driver, node)
+        {
             self.sightings.push((mark(key, client, "has the long block"), now_ns));
         }
     }

@@ -198,7 +198,7 @@ impl fmt::Display for LimitEntry {
             write!(f, "; key {key} has {}", self.size_of(key).units)?;
             match row {
                 Some(row) if self.feature == Feature::Billing => {
-                    write!(f, " from day {}", row.day)?
+                    write!(f, " from day {}", row.day)?;
                 }
                 Some(_) => write!(f, " by its row")?,
                 None => {}
