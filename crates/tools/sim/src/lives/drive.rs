@@ -170,8 +170,18 @@ impl LifeDriver {
         let a = self.rng.between(1, all - 1);
         // The nodes of neither side reach both.
         let b = all & !a & if self.rng.chance(250_000) { self.rng.next_u64() } else { u64::MAX };
-        let partition =
-            Partition { from_ns, to_ns: from_ns + for_ns, a, b, one_way: self.rng.chance(100_000) };
+        let one_way = self.rng.chance(100_000);
+        self.add_partition(Partition { from_ns, to_ns: from_ns + for_ns, a, b, one_way });
+    }
+
+    pub(super) fn cut_off(&mut self, node: usize, for_ns: u64) {
+        let from_ns = self.simulation.now_ns;
+        let a = 1 << node;
+        let b = all_nodes(self.hosts.len()) & !a;
+        self.add_partition(Partition { from_ns, to_ns: from_ns + for_ns, a, b, one_way: false });
+    }
+
+    fn add_partition(&mut self, partition: Partition) {
         self.narrate(0, || format!("{partition:?}"));
         self.simulation.network.add_partition(partition);
         self.split_until_ns = self.split_until_ns.max(partition.to_ns);

@@ -16,8 +16,9 @@ use crate::lives::oracle::AnswerId;
 use crate::scenario::MIDNIGHT_NS;
 
 /// The billing days of the rows. Half of them come within the life.
-pub(super) const DAYS: [u8; 4] = [15, 15, 5, 20];
-const MIDNIGHT: Date = Date { month: 1, day: 15 };
+pub(super) const DAYS: [u8; 4] = [MIDNIGHT.day, MIDNIGHT.day, OTHER_DAYS[0], OTHER_DAYS[1]];
+pub(super) const OTHER_DAYS: [u8; 2] = [5, 20];
+pub(super) const MIDNIGHT: Date = Date { month: 1, day: 15 };
 /// The days from 1970 to the first of each month, from December 2026 on.
 const MONTHS: [u64; 5] = [20_788, 20_819, 20_850, 20_878, 20_909];
 /// `semantics.md`: a window's end moves by up to 10 ms whenever a node loads it.
@@ -55,10 +56,10 @@ struct Period {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Date {
+pub(super) struct Date {
     /// An index of [`MONTHS`].
     month: usize,
-    day: u8,
+    pub(super) day: u8,
 }
 
 /// When a node has admitted units. Each case has an account.
@@ -288,7 +289,7 @@ impl Date {
 }
 
 /// All wall clocks are right.
-fn unix_ns(driver: &LifeDriver) -> u64 {
+pub(super) fn unix_ns(driver: &LifeDriver) -> u64 {
     driver.simulation.scenario.wall_ns(0, driver.simulation.now_ns)
 }
 

@@ -108,6 +108,14 @@ impl FeatureFile {
         file
     }
 
+    /// Returns the file with the billing day `to` in each row that has the day `from`.
+    pub(super) fn with_day_changed(&self, from: u8, to: u8) -> Self {
+        let mut file = self.clone();
+        let rows = file.limits.iter_mut().flat_map(|entry| entry.rows.iter_mut().flatten());
+        rows.filter(|row| row.day == from).for_each(|row| row.day = to);
+        file
+    }
+
     pub(in crate::lives) fn to_plan(&self) -> Plan {
         let entries = || self.limits.iter().enumerate();
         let mut limits: Vec<_> = entries().map(|(index, entry)| entry.to_limit(index)).collect();

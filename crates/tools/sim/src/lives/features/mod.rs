@@ -38,6 +38,8 @@ const WHOLE_NS: u64 = 6 * SECOND;
 /// The nodes must agree once they have been whole for this long. A new keeper of reservations waits
 /// for two seconds, and then a pending block may start and end.
 const QUIET_NS: u64 = 7 * SECOND;
+/// A late change of the billing days begins this long before midnight.
+const EVE_NS: u64 = SECOND;
 /// `keys.md`: "A command arrives at every reachable node within a second." So does usage.
 const SPREAD_NS: u64 = SECOND;
 
@@ -109,7 +111,10 @@ impl FeatureClients {
 
     /// Sends the requests of one tick, and sometimes begins a rollout.
     fn act(&mut self, driver: &mut LifeDriver) {
-        if self.rollout.is_done() && driver.rng.chance(5_000) {
+        let is_eve = billing::unix_ns(driver) + EVE_NS == MIDNIGHT_NS;
+        if self.rollout.is_done() && is_eve && driver.rng.chance(600_000) {
+            self.rollout.begin_too_late(driver);
+        } else if self.rollout.is_done() && driver.rng.chance(5_000) {
             self.rollout.begin_any(driver);
         }
         self.follow(driver);

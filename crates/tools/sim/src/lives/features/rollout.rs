@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use super::billing::{MIDNIGHT, OTHER_DAYS};
 use super::file::FeatureFile;
-use crate::clock::MS;
+use crate::clock::{MS, SECOND};
 use crate::lives::drive::LifeDriver;
 
 pub(super) struct Rollout {
@@ -16,12 +17,21 @@ pub(super) struct Rollout {
     next_step_ns: u64,
     /// The chance that a host restarts for its file, instead of reloading it.
     restart_ppm: u64,
+    /// The last host gets its file no earlier than this.
+    last_step_ns: u64,
 }
 
 impl Rollout {
     pub(super) fn new(file: Rc<FeatureFile>) -> Self {
         let previous = Rc::clone(&file);
-        Self { file, previous, steps: VecDeque::new(), next_step_ns: 0, restart_ppm: 0 }
+        Self {
+            file,
+            previous,
+            steps: VecDeque::new(),
+            next_step_ns: 0,
+            restart_ppm: 0,
+            last_step_ns: 0,
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -51,8 +61,20 @@ impl Rollout {
         self.restart_ppm = driver.rng.one_of(&[0, 0, 0, 500_000]);
     }
 
+    /// Changes the billing days that are about to come. The last host is cut off, and gets the table
+    /// only after the old day. Chance alone would hardly ever bring these together.
+    pub(super) fn begin_too_late(&mut self, driver: &mut LifeDriver) {
+        let day = driver.rng.one_of(&OTHER_DAYS);
+        self.begin(driver, Rc::new(self.file.with_day_changed(MIDNIGHT.day, day)));
+        let (last, _) = *self.steps.back().expect("a cluster has hosts");
+        let for_ns = driver.rng.between(4, 7) * SECOND;
+        driver.cut_off(last, for_ns);
+        self.last_step_ns = driver.simulation.now_ns + driver.rng.between(3, 8) * SECOND;
+    }
+
     pub(super) fn is_step_due(&self, now_ns: u64) -> bool {
-        !self.is_done() && self.next_step_ns <= now_ns
+        let is_held_back = self.steps.len() == 1 && now_ns < self.last_step_ns;
+        !self.is_done() && !is_held_back && self.next_step_ns <= now_ns
     }
 
     /// Gives the next host its file. A host that is down or paused loads it later.
