@@ -33,6 +33,8 @@ pub(super) struct BilledCustomer {
     /// Whether that period may have both ended and gone on, after several changes of its day.
     has_changed_twice: bool,
     hosts: Vec<HostRow>,
+    /// Marks the first row of a key that began without one.
+    first_row: Option<AnswerId>,
 }
 
 /// What one host has loaded of the customer's row.
@@ -84,6 +86,7 @@ impl BilledCustomer {
             was_ending: false,
             has_changed_twice: false,
             hosts,
+            first_row: None,
         };
         customer.periods.insert(Period::at(unix_ns(driver), customer.day(driver, 0)));
         customer
@@ -129,6 +132,7 @@ impl BilledCustomer {
             let is_unused =
                 Admitted::ALL.iter().all(|it| driver.oracle.least_at(node, self.account(*it)) == 0);
             self.follow_row(driver, node);
+            self.follow_first_row(driver, node);
             let fresh = Period::at(unix_ns, day);
             for period in self.periods.clone() {
                 let period = period.with_row(day, unix_ns);
@@ -168,6 +172,24 @@ impl BilledCustomer {
         let is_change_lost = self.was_ending && !marks.any(|it| driver.oracle.is_sure(it));
         if !driver.is_whole && (is_change_lost || self.periods.iter().any(|it| it.is_next)) {
             self.periods.insert(Period { start: MIDNIGHT, day: Some(day), is_next: true });
+        }
+    }
+
+    /// "Suppose that a member is down when a key first gets a row, and stays down past that key's billing
+    /// day. When the member returns, the key's usage from the previous period counts again." A host that
+    /// starts from a folder of that time is such a member.
+    fn follow_first_row(&mut self, driver: &mut LifeDriver, node: usize) {
+        let calendar_month = Period::at(MIDNIGHT_NS, None);
+        let Some(first_row) = self.first_row else {
+            if self.periods.contains(&calendar_month) && self.day(driver, node).is_some() {
+                let now_ns = driver.simulation.now_ns;
+                let mark = driver.oracle.answered(now_ns, (node, self.key.account()), 0);
+                self.first_row = Some(mark);
+            }
+            return;
+        };
+        if unix_ns(driver) >= MIDNIGHT_NS && !driver.oracle.is_sure_at(node, first_row) {
+            self.periods.insert(calendar_month);
         }
     }
 
