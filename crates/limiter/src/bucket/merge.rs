@@ -220,6 +220,10 @@ impl UsageMath<'_> {
         let period_ms = self.parameters.counter().map_or(0, |it| it.period().to_ns() / 1_000_000);
         let is_short =
             |when| matches!(when, When::Window { length_ms, .. } if length_ms <= period_ms / 2);
+        // A fixed window that has ended no longer counts at the peer, so a reset there leaves its units.
+        if self.parameters.is_fixed() {
+            usage.retain(|&(when, _)| !is_short(when) || !self.has_ended(when));
+        }
         let fullest = usage.iter().filter(|it| is_short(it.0)).max_by_key(|it| it.1).map(|it| it.0);
         usage.retain(|it| !is_short(it.0) || Some(it.0) == fullest);
         usage
@@ -273,6 +277,11 @@ impl UsageMath<'_> {
         let other_ticks = i128::from(self.missing(&self.plus(Spent::Nothing, &spent)))
             + returned.iter().map(|(_, ticks)| ticks).sum::<i128>();
         late[at].1 = (i128::from(self.missing(total)) - other_ticks).clamp(0, unlisted);
+    }
+
+    fn has_ended(self, when: When) -> bool {
+        let When::Window { start_ms, length_ms } = when else { return false };
+        start_ms.saturating_add(length_ms) <= self.now.unix_ns / 1_000_000
     }
 
     /// Whether `when` is a window that has begun and not ended.

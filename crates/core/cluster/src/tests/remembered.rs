@@ -454,3 +454,23 @@ fn what_a_successor_admits_under_an_operators_raise_leaves_no_debt() {
     fleet.net.run(30 * SECOND);
     assert_eq!(fleet.net.remaining("c"), 100);
 }
+
+/// The member still had the usage in its previous window. Its peers took that for current usage of their
+/// longer window, which undid the reset.
+#[test]
+fn a_reset_holds_if_only_its_member_has_a_short_fixed_window() {
+    let window = |period_ns| Quota::FixedWindow { limit: 300, window: Window::Period(period_ns) };
+    let mut fleet = fleets().nth(1).unwrap();
+    fleet.short = window(60 * SECOND);
+    let plan = Plan::compile(vec![Limit::new("l", fleet.short.clone())], Unmatched::Allow).unwrap();
+    let now_ns = fleet.net.now_ns;
+    fleet.net.node("a").limiter.replace(now_ns, plan).unwrap();
+    run_to_second(&mut fleet.net, 59);
+    fleet.net.run(2 * SECOND);
+    assert_eq!(fleet.net.reset("a", b"alice"), 200);
+    fleet.net.run(SECOND);
+    // Any change of the members makes them compare their buckets.
+    fleet.stop("c");
+    fleet.net.start("c", config("c", 3), vec![Limit::new("l", fleet.long.clone())]);
+    fleet.assert_left(300);
+}
