@@ -166,7 +166,13 @@ impl UsageMath<'_> {
         let other_total_plus = |late: &TimedTicks| Some(self.plus(other_side.total.clone(), late));
         let has_customers_day =
             self.parameters.window().is_some_and(|window| window.row_day().is_some());
+        let has_ended_period = self.has_ended_period_of(base_side, other_side);
         match base {
+            // The base lacks the usage of the period that it has ended. All that it has spent since is
+            // new to the other side, or the two would have agreed on the period.
+            MergeBase::Own | MergeBase::Theirs if has_ended_period => {
+                other_total_plus(&self.running_usage(base_side))
+            }
             // The other side cannot be brought up to date. It may have missed a return, so its total
             // proves nothing.
             MergeBase::Own | MergeBase::Theirs => None,
@@ -175,7 +181,9 @@ impl UsageMath<'_> {
             // A base with the customer's former billing day may have ended a period that the other
             // side continues. If that one has 100 used, and the base has spent 10 in its new period,
             // then 110 count. `algorithm/window/billing.rs` says which period prevails.
-            MergeBase::Either if has_customers_day => other_total_plus(&base_side.late),
+            MergeBase::Either if has_customers_day || has_ended_period => {
+                other_total_plus(&base_side.late)
+            }
             // The base may have lost usage, such as to a full table. Only its returns may take the
             // result below the other side's total.
             MergeBase::Either => {
@@ -186,12 +194,32 @@ impl UsageMath<'_> {
         }
     }
 
+    /// Whether `side` has ended a billing period on its former day, while `other` has lengthened it.
+    fn has_ended_period_of(self, side: &SummedSide<'_>, other: &SummedSide<'_>) -> bool {
+        let Some(window) = self.parameters.window() else { return false };
+        let mut running = self.running_usage(other).into_iter();
+        let Some(continued_ms) =
+            running.find_map(|(when, _)| window.overdue_start_ms(when, self.now))
+        else {
+            return false;
+        };
+        side.entries.iter().any(|entry| {
+            let Some(start_ms) = window.period_start_ms(entry.when) else { return false };
+            // It has begun a later period, or only notes that the same one has had usage.
+            start_ms > continued_ms || (start_ms == continued_ms && self.has_ended(entry.when))
+        })
+    }
+
+    /// The usage of `side` in the windows that are running.
+    fn running_usage(self, side: &SummedSide<'_>) -> TimedTicks {
+        let mut usage = usage_in(side.entries);
+        usage.retain(|&(when, ticks)| ticks > 0 && self.is_running(when));
+        usage
+    }
+
     /// Adds up the entries of a side, and its late rows.
     fn sum<'e>(self, MergeSide { entries, late }: MergeSide<'e>) -> SummedSide<'e> {
-        let usage = entries
-            .iter()
-            .map(|it| (it.when, i128::from(it.missing) + i128::from(it.unreplicated)));
-        let total = self.plus(Spent::Nothing, &self.without_repeats(usage.collect()));
+        let total = self.plus(Spent::Nothing, &self.without_repeats(usage_in(entries)));
         let refilled = self.refilled_returns(late);
         let mut late: TimedTicks =
             late.iter().map(|row| (row.when, self.parameters.signed_ticks(row.units))).collect();
@@ -398,4 +426,9 @@ impl UsageMath<'_> {
 fn window_count(usage: &Spent) -> Option<WindowCount> {
     let Count::Window(count) = usage.count()? else { return None };
     Some(*count)
+}
+
+fn usage_in(entries: &[SnapshotEntry]) -> TimedTicks {
+    let ticks = |entry: &SnapshotEntry| i128::from(entry.missing) + i128::from(entry.unreplicated);
+    entries.iter().map(|entry| (entry.when, ticks(entry))).collect()
 }

@@ -6,6 +6,7 @@ use limiter::{
     Request, Unmatched, Window,
 };
 
+use super::disk::Disk;
 use super::network::{Network, START_UNIX_MS, config};
 use crate::config::{MS, SECOND};
 
@@ -230,4 +231,29 @@ fn a_new_member_does_not_count_the_usage_from_before_the_first_row_in_the_next_p
     net.start_within("c", config("c", 3), (plan(29), 1 << 22));
     net.run(10 * SECOND);
     assert_eq!(periods(&mut net), [(290, 29 * 24 - 1); 3]);
+}
+
+/// The member that had ended the period was the only possible base, and the month's usage was lost.
+#[test]
+fn a_lengthened_period_keeps_its_usage_if_only_the_member_that_has_ended_it_can_be_the_base() {
+    for units in [0, 10] {
+        let mut net = formed(29, LEAP_DAY_MS);
+        // The others forget a member that has left, and drop the rows that it lacks.
+        let now_ns = net.now_ns;
+        net.node("c").cluster.leave(now_ns);
+        net.run(100 * MS);
+        load(&mut net, "c", 10);
+        let disk = Disk::save(&mut net, "c");
+        net.crash("c");
+        net.run(20 * SECOND);
+        net.spend_all("a", units);
+        net.run(20 * SECOND);
+        net.start_within("c", config("c", 3), (plan(10), 1 << 22));
+        disk.load(&mut net, "c");
+        net.run(5 * SECOND);
+        load(&mut net, "a", 10);
+        load(&mut net, "b", 10);
+        net.run(10 * SECOND);
+        assert_eq!(periods(&mut net), [(200 - units as u64, 10 * 24); 3]);
+    }
 }

@@ -48,6 +48,11 @@ impl Disk {
         quota: &Quota,
     ) {
         net.start(name, config, vec![Limit::new("l", quota.clone())]);
+        self.load(net, name);
+    }
+
+    /// Loads this usage into a node that has just started.
+    pub(super) fn load(&self, net: &mut Network, name: &str) {
         let (now_ns, age_ns) = (net.now_ns, net.now_ns - self.saved_ns);
         let node = net.node(name);
         node.limiter.saver().load(now_ns, age_ns, &self.buckets, LoadMode::Replace);

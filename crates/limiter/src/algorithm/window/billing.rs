@@ -15,7 +15,7 @@ use super::{
     CachedWindow, MS, WindowCount, WindowCounter, WindowGrid, WindowPart, WindowSpan, until_end_ns,
 };
 use crate::algorithm::Now;
-use crate::model::{BillingDay, Calendar};
+use crate::model::{BillingDay, Calendar, When};
 
 impl WindowCounter {
     /// Makes these the parameters of a row with `day`, or of the keys without a row. That affects
@@ -49,6 +49,23 @@ impl WindowCounter {
     /// Whether the window `id` is the calendar month or year of a key without a row.
     pub(crate) fn is_unlisted_period(id: u64) -> bool {
         Period::from_id(id).is_some_and(|it| it.day.is_none())
+    }
+
+    /// The start of the window `when`, if that is a billing period or the calendar month of one.
+    pub(crate) fn period_start_ms(&self, when: When) -> Option<u64> {
+        Some(self.period_at(when)?.start_ms)
+    }
+
+    /// The same, if it is a customer's period that has already lasted for its whole month or year.
+    pub(crate) fn overdue_start_ms(&self, when: When, now: Now) -> Option<u64> {
+        let period = self.period_at(when).filter(|period| period.day.is_some())?;
+        let whole_ms = self.calendar()?.whole_period_ms(period.start_ms)?;
+        (whole_ms < now.unix_ns / MS).then_some(period.start_ms)
+    }
+
+    fn period_at(&self, when: When) -> Option<Period> {
+        let When::Window { start_ms, length_ms } = when else { return None };
+        self.foreign_period(start_ms, length_ms)
     }
 
     /// The longest that a continued period lasts. `None` means that the grid has no billing day.
