@@ -204,9 +204,13 @@ impl UsageMath<'_> {
             return false;
         };
         side.entries.iter().any(|entry| {
-            let Some(start_ms) = window.period_start_ms(entry.when) else { return false };
-            // It has begun a later period, or only notes that the same one has had usage.
-            start_ms > continued_ms || (start_ms == continued_ms && self.has_ended(entry.when))
+            // A side without new usage only notes that its previous period had some.
+            if let When::Window { start_ms, length_ms } = entry.when
+                && self.has_ended(entry.when)
+            {
+                return start_ms.saturating_add(length_ms) > continued_ms;
+            }
+            window.period_start_ms(entry.when).is_some_and(|start_ms| start_ms > continued_ms)
         })
     }
 
