@@ -257,3 +257,20 @@ fn a_lengthened_period_keeps_its_usage_if_only_the_member_that_has_ended_it_can_
         assert_eq!(periods(&mut net), [(200 - units as u64, 10 * 24); 3]);
     }
 }
+
+/// The units were in flight under the former day, and then ended with it.
+#[test]
+fn units_that_a_lost_member_has_not_acknowledged_follow_a_new_day() {
+    let mut net = formed(29, LEAP_DAY_MS);
+    net.spend_all("a", 5);
+    net.partition("a", "c");
+    net.partition("b", "c");
+    net.run(250 * MS);
+    for name in ALL {
+        load(&mut net, name, 10);
+    }
+    net.run(25 * SECOND);
+    net.reconnect();
+    net.run(15 * SECOND);
+    assert_eq!(periods(&mut net), [(195, 10 * 24); 3]);
+}
