@@ -133,6 +133,9 @@ impl BilledCustomer {
                 Admitted::ALL.iter().all(|it| driver.oracle.least_at(node, self.account(*it)) == 0);
             self.follow_row(driver, node);
             self.follow_first_row(driver, node);
+            if is_past {
+                self.follow_ended_period(driver, node);
+            }
             let fresh = Period::at(unix_ns, day);
             for period in self.periods.clone() {
                 let period = period.with_row(day, unix_ns);
@@ -159,7 +162,8 @@ impl BilledCustomer {
         host.changes += u64::from(host.day.replace(day).is_some_and(|former| former != day));
         if unix_ns(driver) < MIDNIGHT_NS {
             self.was_ending |= self.periods.iter().any(|it| it.end() == MIDNIGHT);
-            if self.was_ending && day != MIDNIGHT.day && host.lengthened.is_none() {
+            let lengthens = self.was_ending && day != MIDNIGHT.day && driver.is_awake(node);
+            if lengthens && host.lengthened.is_none() {
                 let now_ns = driver.simulation.now_ns;
                 host.lengthened =
                     Some(driver.oracle.answered(now_ns, (node, self.key.account()), 0));
@@ -172,6 +176,15 @@ impl BilledCustomer {
         let is_change_lost = self.was_ending && !marks.any(|it| driver.oracle.is_sure(it));
         if !driver.is_whole && (is_change_lost || self.periods.iter().any(|it| it.is_next)) {
             self.periods.insert(Period { start: MIDNIGHT, day: Some(day), is_next: true });
+        }
+    }
+
+    /// "A member that lacks the new day when the old one comes ends the period. Usage that only such
+    /// members know of is lost."
+    fn follow_ended_period(&self, driver: &mut LifeDriver, node: usize) {
+        let mut marks = self.hosts.iter().filter_map(|host| host.lengthened);
+        if self.was_ending && !marks.any(|mark| driver.oracle.is_sure_at(node, mark)) {
+            driver.oracle.lost_in(self.account(Admitted::BeforeMidnight), node, 0);
         }
     }
 

@@ -43,6 +43,8 @@ pub(super) struct LoginCaller {
     /// The admitted attempts that the application has yet to answer.
     calls: Vec<Call>,
     settlements: Vec<SentSettlement>,
+    /// The settlements that have reached all nodes.
+    settled: Vec<AnswerId>,
     /// When an operator has last returned units.
     returned_ns: u64,
     /// The caller sends nothing before this time.
@@ -82,6 +84,7 @@ impl LoginCaller {
             typos: 0,
             calls: Vec::new(),
             settlements: Vec::new(),
+            settled: Vec::new(),
             returned_ns: 0,
             resumes_ns: 0,
         }
@@ -243,8 +246,13 @@ impl LoginCaller {
                 self.blocks.may_stay_pending = true;
                 return false;
             }
-            !driver.oracle.is_everywhere(sent.answer)
+            let is_everywhere = driver.oracle.is_everywhere(sent.answer);
+            self.settled.extend(is_everywhere.then_some(sent.answer));
+            !is_everywhere
         });
+        // If every copy of a settlement is lost, an older folder may bring its reservation back open.
+        self.blocks.may_stay_pending |=
+            self.settled.iter().any(|answer| !driver.oracle.is_sure(*answer));
         let is_reserved = self.kind == LoginKind::Reservations && !self.calls.is_empty();
         self.blocks.follow(&self.key, driver, is_reserved);
     }
