@@ -168,8 +168,8 @@ impl UsageMath<'_> {
             self.parameters.window().is_some_and(|window| window.row_day().is_some());
         let has_ended_period = self.has_ended_period_of(base_side, other_side);
         match base {
-            // The base lacks the usage of the period that it has ended. All that it has spent since is
-            // new to the other side, or the two would have agreed on the period.
+            // The base lacks the usage of the period that it has ended. What it has spent since is new to
+            // the other side, unless a stop has come between the two directions of an earlier merge.
             MergeBase::Own | MergeBase::Theirs if has_ended_period => {
                 other_total_plus(&self.running_usage(base_side))
             }

@@ -56,9 +56,9 @@ impl WindowCounter {
         Some(self.period_at(when)?.start_ms)
     }
 
-    /// The same, if it is a customer's period that has already lasted for its whole month or year.
+    /// The same, if a new day has lengthened the period, and the former day has come.
     pub(crate) fn overdue_start_ms(&self, when: When, now: Now) -> Option<u64> {
-        let period = self.period_at(when).filter(|period| period.day.is_some())?;
+        let period = self.period_at(when).filter(|period| period.revision > 0)?;
         let whole_ms = self.calendar()?.whole_period_ms(period.start_ms)?;
         (whole_ms < now.unix_ns / MS).then_some(period.start_ms)
     }
