@@ -35,6 +35,8 @@ pub(super) struct BilledCustomer {
     hosts: Vec<HostRow>,
     /// Marks the first row of a key that began without one.
     first_row: Option<AnswerId>,
+    /// The starts of all hosts up to midnight.
+    starts_before_midnight: u64,
 }
 
 /// What one host has loaded of the customer's row.
@@ -87,6 +89,7 @@ impl BilledCustomer {
             has_changed_twice: false,
             hosts,
             first_row: None,
+            starts_before_midnight: 0,
         };
         customer.periods.insert(Period::at(unix_ns(driver), customer.day(driver, 0)));
         customer
@@ -125,6 +128,9 @@ impl BilledCustomer {
     pub(super) fn follow(&mut self, driver: &mut LifeDriver) {
         let unix_ns = unix_ns(driver);
         let is_past = unix_ns >= MIDNIGHT_NS;
+        if !is_past {
+            self.starts_before_midnight = starts(driver);
+        }
         let now = if is_past { Admitted::AfterMidnight } else { Admitted::BeforeMidnight };
         self.key.follow_set_aside(driver, self.account(now));
         for node in 0..driver.hosts.len() {
@@ -274,7 +280,12 @@ impl BilledCustomer {
             // "Changing the day back [...] restores the former end", so the longer period is over.
             return *after.start()..=after.end() + longer.end();
         }
-        before.start() + longer.start() + after.start()..=before.end() + longer.end() + after.end()
+        // "If members stop before they agree again, its usage since the old day can count twice."
+        let has_ended = self.was_ending && period.start.month == 0 && period.end() > MIDNIGHT;
+        let may_repeat = has_ended && starts(driver) > self.starts_before_midnight;
+        let repeated = if may_repeat { *after.end() } else { 0 };
+        let least = before.start() + longer.start() + after.start();
+        least..=before.end() + longer.end() + after.end() + repeated
     }
 
     fn day(&self, driver: &LifeDriver, node: usize) -> Option<u8> {
@@ -321,6 +332,10 @@ impl Date {
     fn unix_ns(self) -> u64 {
         (MONTHS[self.month] + u64::from(self.day) - 1) * DAY_NS
     }
+}
+
+fn starts(driver: &LifeDriver) -> u64 {
+    driver.hosts.iter().map(|host| host.starts).sum()
 }
 
 /// All wall clocks are right.
