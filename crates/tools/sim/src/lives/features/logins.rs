@@ -239,7 +239,13 @@ impl LoginCaller {
                 None => self.calls.push(call),
             }
         }
+        let may_have_rivals = !self.settlements.is_empty() && has_forgotten_a_keeper(driver);
         self.settlements.retain(|sent| {
+            // `reservations.md`: "If a keeper is cut off until the cluster forgets it, both it and its
+            // successor may settle a reservation [...]. The key can thus lose units".
+            if may_have_rivals {
+                driver.oracle.doubt(sent.answer);
+            }
             // `replication.md`: a crash between a record and its usage "can lose a refund".
             if driver.lost_ns >= sent.reserved_ns {
                 driver.oracle.doubt(sent.answer);
@@ -309,4 +315,11 @@ impl LoginCaller {
         let is_in_doubt = self.key.judge_account(driver, &replies);
         driver.tally.logins.count(is_in_doubt);
     }
+}
+
+/// Whether some node counts fewer members than are running.
+fn has_forgotten_a_keeper(driver: &LifeDriver) -> bool {
+    let awake: Vec<_> = (0..driver.hosts.len()).filter(|node| driver.is_awake(*node)).collect();
+    let members = |node| driver.simulation.running(node).0.cluster.members_and_reached().0;
+    awake.iter().any(|node| members(*node) < awake.len())
 }
