@@ -1,0 +1,117 @@
+//! The corrections of a [merge](super) whose sides count in different windows. That happens during the
+//! rollout of another period, and when a customer gets a first row or a new billing day.
+
+use super::{SummedSide, TimedTicks, UsageMath, usage_in};
+use crate::algorithm::{Count, WindowCount, WindowCounter};
+use crate::bucket::spent::Spent;
+use crate::model::{SnapshotEntry, When};
+
+impl UsageMath<'_> {
+    /// Whether `side` has ended a billing period on its former day, while `other` has lengthened it.
+    pub(super) fn has_ended_period_of(self, side: &SummedSide<'_>, other: &SummedSide<'_>) -> bool {
+        let Some(window) = self.parameters.window() else { return false };
+        let mut running = self.running_usage(other).into_iter();
+        let Some(continued_ms) =
+            running.find_map(|(when, _)| window.overdue_start_ms(when, self.now))
+        else {
+            return false;
+        };
+        side.entries.iter().any(|entry| {
+            // A side without new usage only notes that its previous period had some.
+            if let When::Window { start_ms, length_ms } = entry.when
+                && self.has_ended(entry.when)
+            {
+                return start_ms.saturating_add(length_ms) > continued_ms;
+            }
+            window.period_start_ms(entry.when).is_some_and(|start_ms| start_ms > continued_ms)
+        })
+    }
+
+    /// The usage of `side` in the windows that are running.
+    pub(super) fn running_usage(self, side: &SummedSide<'_>) -> TimedTicks {
+        let mut usage = usage_in(side.entries);
+        usage.retain(|&(when, ticks)| ticks > 0 && self.is_running(when));
+        usage
+    }
+
+    /// Cuts the `late` usage of a key without a row to what its side still counts in `total`. The key
+    /// may have got a row since, whose billing period has ended within the same calendar month.
+    pub(super) fn cut_unlisted(self, late: &mut TimedTicks, total: &Spent) {
+        if self.parameters.window().and_then(WindowCounter::billing_day).is_none() {
+            return;
+        }
+        let is_unlisted = |when| match when {
+            When::Window { start_ms, .. } => {
+                self.is_running(when) && WindowCounter::is_unlisted_period(start_ms)
+            }
+            When::Untimed | When::At { .. } => false,
+        };
+        let Some(at) = late.iter().position(|&(when, ticks)| ticks > 0 && is_unlisted(when)) else {
+            return;
+        };
+        let unlisted = std::mem::take(&mut late[at].1);
+        let (spent, returned): (TimedTicks, TimedTicks) = late.iter().partition(|it| it.1 > 0);
+        let other_ticks = i128::from(self.missing(&self.plus(Spent::Nothing, &spent)))
+            + returned.iter().map(|(_, ticks)| ticks).sum::<i128>();
+        late[at].1 = (i128::from(self.missing(total)) - other_ticks).clamp(0, unlisted);
+    }
+
+    /// A peer with much shorter windows may have this node's whole usage in each of them, from
+    /// earlier merges. Only its fullest one counts then.
+    pub(super) fn without_repeats(self, mut usage: TimedTicks) -> TimedTicks {
+        let period_ms = self.parameters.counter().map_or(0, |it| it.period().to_ns() / 1_000_000);
+        let is_short =
+            |when| matches!(when, When::Window { length_ms, .. } if length_ms <= period_ms / 2);
+        // A fixed window that has ended no longer counts at the peer, so a reset there leaves its units.
+        if self.parameters.is_fixed() {
+            usage.retain(|&(when, _)| !is_short(when) || !self.has_ended(when));
+        }
+        let fullest = usage.iter().filter(|it| is_short(it.0)).max_by_key(|it| it.1).map(|it| it.0);
+        usage.retain(|it| !is_short(it.0) || Some(it.0) == fullest);
+        usage
+    }
+
+    /// Takes the units off the previous window that the peer's total has brought into the current one.
+    ///
+    /// A peer with much longer windows has the usage of this node's previous window in its running one,
+    /// which `total` counts as current. A longer window would later add the two up.
+    pub(super) fn remove_repeated_previous(
+        self,
+        total: &mut Spent,
+        own: &SummedSide<'_>,
+        theirs: &SummedSide<'_>,
+    ) {
+        let Some(window) = self.parameters.window() else { return };
+        let is_much_longer = |entry: &SnapshotEntry| {
+            let When::Window { length_ms, .. } = entry.when else { return false };
+            window.length_ms() <= length_ms / 2 && self.is_running(entry.when)
+        };
+        if !window.is_sliding() || !theirs.entries.iter().any(is_much_longer) {
+            return;
+        }
+        let Some(Count::Window(count)) = total.count_mut() else { return };
+        // What this node had in the current window, and what is new to it, repeats nothing.
+        let known = self.plus(own.total.clone(), &theirs.late);
+        let repeated =
+            count.current.saturating_sub(window_count(&known).map_or(0, |it| it.current));
+        // The peer's total cannot contain the usage that it has not seen.
+        let late = window_count(&self.late_usage(own)).map_or(0, |it| it.previous);
+        count.previous -= repeated.min(count.previous.saturating_sub(late));
+    }
+
+    fn has_ended(self, when: When) -> bool {
+        let When::Window { start_ms, length_ms } = when else { return false };
+        start_ms.saturating_add(length_ms) <= self.now.unix_ns / 1_000_000
+    }
+
+    /// Whether `when` is a window that has begun and not ended.
+    fn is_running(self, when: When) -> bool {
+        let When::Window { start_ms, length_ms } = when else { return false };
+        (start_ms..start_ms.saturating_add(length_ms)).contains(&(self.now.unix_ns / 1_000_000))
+    }
+}
+
+fn window_count(usage: &Spent) -> Option<WindowCount> {
+    let Count::Window(count) = usage.count()? else { return None };
+    Some(*count)
+}
