@@ -10,6 +10,7 @@
 
 mod billing;
 mod count;
+mod length;
 mod period;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -365,27 +366,6 @@ impl WindowCounter {
         let (current_ns, next_ns) =
             if needs_previous { (counts_ns(1), counts_ns(2)) } else { (0, counts_ns(1)) };
         (count.current == 0 || since_ns >= current_ns) && (count.next == 0 || since_ns >= next_ns)
-    }
-
-    /// Whether the windows of this grid are longer than one of `length_ms`. In a calendar, that takes
-    /// another span, such as a month instead of a week.
-    pub(crate) fn is_longer_than(&self, length_ms: u64) -> bool {
-        match self.grid {
-            WindowGrid::Period(period_ms) => period_ms > length_ms,
-            WindowGrid::Calendar(..) => self.length_max_ns() / MS / 2 > length_ms,
-        }
-    }
-
-    fn length_max_ns(&self) -> u64 {
-        match &self.grid {
-            WindowGrid::Period(period_ms) => period_ms * MS,
-            WindowGrid::Calendar(calendar, _) => match calendar.span() {
-                CalendarSpan::Day => 2 * DAY_NS,
-                CalendarSpan::Week(_) => 8 * DAY_NS,
-                CalendarSpan::Month => 32 * DAY_NS,
-                CalendarSpan::Year => 367 * DAY_NS,
-            },
-        }
     }
 
     fn part(&self, count: &WindowCount, part: WindowPart) -> WindowSpan {
