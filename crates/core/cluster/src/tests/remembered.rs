@@ -400,10 +400,12 @@ fn a_short_sliding_window_keeps_the_units_that_a_peer_with_a_long_one_has_not_se
     assert_eq!([net.spend("a", 100), net.spend("b", 60)], [100, 60]);
     run_to_second(&mut net, 1);
     net.reconnect();
-    run_to_second(&mut net, 6);
-    // Nine tenths of the previous minute count.
-    let used = 600 - net.remaining("a");
-    assert!((144..=150).contains(&used), "{used}");
+    // At least nine tenths of the previous minute count, during the merges and after them.
+    for _ in 0..50 {
+        net.run(100 * MS);
+        assert!(net.remaining("a") <= 600 - 150, "{}", net.remaining("a"));
+    }
+    assert!(net.remaining("a") >= 600 - 160, "no unit counts twice");
 }
 
 /// Usage that is about to end is recalled into the previous window, where new units would fade too.
@@ -452,6 +454,7 @@ fn what_a_successor_admits_under_an_operators_raise_leaves_no_debt() {
     old.saver().save_changes(now_ns, SaveScope::All, (StorePart::START, usize::MAX), &mut saved);
     successor.saver().load(now_ns, 0, &saved, LoadMode::Published);
     fleet.net.run(30 * SECOND);
+    successor.sweep(fleet.net.now_ns, 0);
     assert_eq!(fleet.net.remaining("c"), 100);
 }
 
