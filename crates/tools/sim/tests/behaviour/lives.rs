@@ -2,7 +2,7 @@
 
 use sim::lives::{Judgements, LifeTally, run, search};
 
-const QUICK_SEEDS: u64 = 40;
+const QUICK_SEEDS: u64 = 60;
 
 /// One pass over the seeds also shows that the runs test something, which would otherwise take as long again.
 #[test]
