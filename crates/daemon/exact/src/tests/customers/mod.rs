@@ -2,7 +2,7 @@
 //!
 //! The nodes form a real cluster. Their customers have lockouts, reservations, billing days, late
 //! rows, and quotas that shrink and return. A model judges from the answers alone that no usage is
-//! lost or counted twice, and that no block is lost or invented. Each of its tolerances cites the manual.
+//! lost or counted twice, and that no block is lost or invented. Most of its tolerances cite the manual.
 //!
 //! | file | contents |
 //! |---|---|

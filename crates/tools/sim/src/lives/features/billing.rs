@@ -185,8 +185,8 @@ impl BilledCustomer {
         }
     }
 
-    /// "A member that lacks the new day when the old one comes ends the period. Usage that only such
-    /// members know of is lost."
+    /// "A member that lacks the new day when the old one comes ends the period. It then forgets that
+    /// period's usage, and gets back only what the other members know."
     fn follow_ended_period(&self, driver: &mut LifeDriver, node: usize) {
         let mut marks = self.hosts.iter().filter_map(|host| host.lengthened);
         if self.was_ending && !marks.any(|mark| driver.oracle.is_sure_at(node, mark)) {
@@ -280,7 +280,8 @@ impl BilledCustomer {
             // "Changing the day back [...] restores the former end", so the longer period is over.
             return *after.start()..=after.end() + longer.end();
         }
-        // "If members stop before they agree again, its usage since the old day can count twice."
+        // "If members stop before they agree on the period again, the units that this member has
+        // admitted since the old day can count twice."
         let has_ended = self.was_ending && period.start.month == 0 && period.end() > MIDNIGHT;
         let may_repeat = has_ended && starts(driver) > self.starts_before_midnight;
         let repeated = if may_repeat { *after.end() } else { 0 };

@@ -2,7 +2,7 @@
 //!
 //! `file` draws the limits and tables, and `rollout` takes them to the hosts. Each key has a client
 //! and a model, in `plans`, `billing` or `logins`. A model sees only the files, the faults and the
-//! answers. Wherever it accepts more than one answer, a comment quotes the manual.
+//! answers. Where it accepts more than one answer, a comment gives the reason, mostly from the manual.
 
 mod billing;
 mod blocks;
