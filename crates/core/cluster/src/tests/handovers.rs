@@ -54,6 +54,22 @@ fn no_member_has_a_partition_quota_while_a_successor_joins() {
     }
 }
 
+/// The peers that were lost later had the units, so they did not count against the widened quota.
+#[test]
+fn a_successor_counts_all_its_usage_while_it_loses_its_peers_in_two_steps() {
+    let mut net = Network::formed(&PEERS);
+    net.crash("d");
+    take_over(&mut net, late(hourly("l")), 0);
+    net.run(800 * MS);
+    assert_eq!(net.spend("e", 40), 40);
+    net.run(300 * MS);
+    for peer in PEERS {
+        net.partition("e", peer);
+    }
+    net.run(700 * MS);
+    assert_eq!((net.members("e"), net.remaining("e")), ((1, 5), 60));
+}
+
 #[test]
 fn the_view_lasts_two_seconds_even_if_the_sync_thread_never_runs() {
     let mut net = without_peers(late(hourly("l")), 0);

@@ -127,7 +127,8 @@ impl ReplicatedBucket<'_> {
     #[cold]
     fn share_inherited(&self, missing: usize) -> Share {
         let mut share = self.share_of(&self.peers.group, self.common_level(), self.deduction());
-        share.inherit(self.parameters, missing);
+        let relief = self.usage.unreplicated.as_ref().map_or(0, |it| it.relief());
+        share.inherit(self.parameters, missing, relief);
         share
     }
 

@@ -12,7 +12,14 @@ impl Share {
     ///
     /// The peers spend the same units meanwhile. The allowance therefore grows only with `when_late`,
     /// whose price is a burst for each node anyway.
-    pub(in crate::bucket) fn inherit(&mut self, parameters: &Parameters, missing: usize) {
+    ///
+    /// The wider quota includes those of the lost members, so it also pays for their `relief`.
+    pub(in crate::bucket) fn inherit(
+        &mut self,
+        parameters: &Parameters,
+        missing: usize,
+        relief: i64,
+    ) {
         let passes_late = matches!(parameters.leeway.when_late, WhenLate::Allow)
             && missing == 0
             && !self.has_recent_denial;
@@ -22,7 +29,7 @@ impl Share {
         }
         let reach = self.size.saturating_sub(missing);
         let quota = (self.level * reach as i128).div_euclid(self.size as i128);
-        self.available = self.available.max(quota - self.deduction.ticks);
+        self.available = self.available.max(quota - self.deduction.ticks - i128::from(relief));
         if passes_late {
             self.allowance = self.available + self.unseen;
         }
