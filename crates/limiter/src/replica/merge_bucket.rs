@@ -261,7 +261,9 @@ fn write_merged(bucket: &mut ReplicatedBucket<'_>, merged: PublishedUsage, late:
     // Usage that no row explains may be the earmark of a crashed node, which the peer has charged.
     // This node must then not charge it again.
     let explained: i128 = late.iter().map(|row| parameters.signed_ticks(row.units)).sum();
-    let unexplained = parameters.units((level_before - bucket.level() - explained).max(0));
+    let unexplained_ticks = (level_before - bucket.level() - explained).max(0);
+    // A level has refilled a little of the earmark since, so this rounds to the nearest unit.
+    let unexplained = parameters.units(unexplained_ticks + parameters.ticks(1) / 2);
     if let Some(earmarks) = bucket.earmarks() {
         earmarks.presume_spent(u64::try_from(unexplained).unwrap_or(u64::MAX));
     }
