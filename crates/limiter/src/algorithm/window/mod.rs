@@ -341,9 +341,10 @@ impl WindowCounter {
     /// Adds `units` to one window, or removes them if they are negative. The count saturates at 0
     /// and `u64::MAX`. Returns the actual change.
     pub(crate) fn add(&self, count: &mut WindowCount, part: WindowPart, units: i64) -> i64 {
-        // A late return does not make a billing period unused.
-        if part == WindowPart::Previous && units < 0 && self.billing_day().is_some() {
-            return 0;
+        if part == WindowPart::Previous && self.billing_day().is_some() {
+            // Any units only mark that period as used, and a late return does not make it unused.
+            count.previous = u64::from(count.previous > 0 || units > 0);
+            return units.max(0);
         }
         let units_there = count.units_mut(part);
         let before = *units_there;
