@@ -54,9 +54,9 @@ fn has_new_day(from: &Parameters, to: &Parameters) -> bool {
     })
 }
 
-/// Follows a peer's delta from the time `when`. A peer that counts by another day gets this node's period.
+/// Follows a peer's usage from the time `when`. A peer that counts in a rival period gets this node's.
 #[inline]
-pub(crate) fn handle_delta(reactions: &Reactions, bucket: &ReplicatedBucket<'_>, when: When) {
+pub(crate) fn handle_peer_window(reactions: &Reactions, bucket: &ReplicatedBucket<'_>, when: When) {
     if let When::Window { start_ms, .. } = when
         && let Some(Count::Window(count)) = bucket.usage.spent.count()
         && bucket.parameters.window().is_some_and(|it| it.is_unknown_to(count, start_ms))
@@ -74,8 +74,10 @@ pub(crate) fn handle_comparison(
     states: &[SnapshotEntry],
 ) {
     let row_day = |id| plan.parameters_of(id)?.window()?.row_day();
-    for id in states.iter().map(|it| it.bucket).filter(|id| row_day(*id).is_some()) {
+    for entry in states.iter().filter(|it| row_day(it.bucket).is_some()) {
+        let id = entry.bucket;
         let mut shard = plan.lock(now_ns, id.hash);
+        shard.read_replicated(id, |bucket| handle_peer_window(reactions, bucket, entry.when));
         if let Some(count) = shard.read_replicated(id, with_row_day).flatten()
             && !tables_differ(reactions, id.rule_number)
         {

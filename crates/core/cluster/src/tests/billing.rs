@@ -274,3 +274,44 @@ fn units_that_a_lost_member_has_not_acknowledged_follow_a_new_day() {
     net.run(15 * SECOND);
     assert_eq!(periods(&mut net), [(195, 10 * 24); 3]);
 }
+
+/// A member that had ended the period added the others' usage to its marker of that period. They took
+/// the sum for their running usage, which so grew by a unit with each comparison.
+#[test]
+fn a_member_that_has_ended_a_period_adds_nothing_to_it_at_the_others() {
+    let mut net = formed(29, LEAP_DAY_MS);
+    net.partition("a", "c");
+    net.partition("b", "c");
+    load(&mut net, "a", 10);
+    load(&mut net, "b", 10);
+    net.run(20 * SECOND);
+    load(&mut net, "c", 10);
+    net.spend_all("c", 1);
+    net.reconnect();
+    net.run(15 * SECOND);
+    load(&mut net, "c", 29);
+    for _ in 0..3 {
+        // Any change of the members makes them compare their buckets.
+        net.sever("a", "c");
+        net.run(15 * SECOND);
+    }
+    assert_eq!(periods(&mut net)[0], (199, 10 * 24));
+}
+
+/// Both periods had the same day, so no member told the other which one prevails.
+#[test]
+fn a_member_that_has_missed_a_first_row_and_its_change_gets_the_others_period() {
+    let mut net = formed(NO_ROW, LEAP_DAY_MS);
+    net.partition("a", "c");
+    net.partition("b", "c");
+    for (day, for_ns) in [(29, 20 * SECOND), (10, SECOND)] {
+        load(&mut net, "a", day);
+        load(&mut net, "b", day);
+        net.run(for_ns);
+    }
+    load(&mut net, "c", 10);
+    net.reconnect();
+    net.run(20 * SECOND);
+    let [a, b, c] = periods(&mut net);
+    assert_eq!([b, c], [a, a]);
+}

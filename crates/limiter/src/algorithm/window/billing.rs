@@ -268,8 +268,17 @@ impl WindowCounter {
 
     /// Whether a peer that counts in the window `id` has yet to learn the period of `count`.
     pub(crate) fn is_unknown_to(&self, count: &WindowCount, id: u64) -> bool {
-        let is_other = |theirs: Period| self.period(count.start_ms).day != theirs.day;
-        self.day_code != 0 && id != count.start_ms && Period::from_id(id).is_some_and(is_other)
+        self.day_code != 0 && id != count.start_ms && self.is_rival(count.start_ms, id)
+    }
+
+    #[cold]
+    fn is_rival(&self, own_id: u64, their_id: u64) -> bool {
+        let Some(theirs) = Period::from_id(their_id) else { return false };
+        let own = self.period(own_id);
+        // With the same day, the peer's period may also be the one before or after this node's.
+        let (own_span, their_span) = (self.span(own), self.span(theirs));
+        let overlaps = own.start_ms < their_span.end_ms && theirs.start_ms < own_span.end_ms;
+        own.day != theirs.day || (overlaps && own.start_ms != theirs.start_ms)
     }
 
     /// Like [`Self::part_of`], for a peer whose table may differ. If its period `has_usage` and
