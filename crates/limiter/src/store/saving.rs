@@ -4,7 +4,7 @@ use super::changes::{ChangedBuckets, ShardChanges};
 use super::locked::LockedShard;
 use super::pools::RecordPeek;
 use super::remembered::REMEMBERED;
-use crate::bucket::{Allowance, HotState, UsageParts};
+use crate::bucket::{Allowance, HotState, Parameters, UsageParts};
 use crate::model::{BucketId, SaveScope, SavedBucket, SavedUsage};
 
 /// Which usage of a member's bucket to save. A standalone node has only common usage.
@@ -99,7 +99,13 @@ impl LockedShard<'_> {
         let parts = UsageParts { full_at, count: count.as_deref(), unreplicated, unpublished };
         let parameters =
             own.and_then(Allowance::parameters).or_else(|| rule.parameters_of(id.hash));
-        let usage = parameters.map_or(SavedUsage::Nothing, |it| parts.save(it, self.now));
+        let mut usage = parameters.map_or(SavedUsage::Nothing, |it| parts.save(it, self.now));
+        // A process with a shorter period must know for how long to remember these units.
+        if let SavedUsage::Log(ages) = &mut usage
+            && let Some(counter) = parameters.and_then(Parameters::counter)
+        {
+            ages.push((counter.period().to_ns().div_ceil(1_000_000), 0));
+        }
         let terms = own.and_then(Allowance::terms);
         Some(SavedBucket { rule: rule.id, hash: id.hash, terms, usage })
     }

@@ -354,10 +354,6 @@ fn a_journal_has_remembered_usage_only_once_a_batch_has_carried_it() {
 fn a_successor_with_the_short_quota_remembers_the_usage_of_both_processes() {
     for old_is_short in [false, true] {
         for mut fleet in fleets() {
-            // A saved log does not name its period, so no process can remember it.
-            if !old_is_short && matches!(fleet.long, Quota::SlidingLog { .. }) {
-                continue;
-            }
             // `a` stands for the old process, and `c` for its successor.
             let [old, successor] = ["a", "c"].map(|name| Arc::clone(&fleet.net.node(name).limiter));
             let plan = |quota: &Quota| {

@@ -99,7 +99,7 @@ impl FeatureClients {
                 client.decide(&key.check(FIRST_UNITS).with_op(Op::Debit));
                 key.count(&mut client, FIRST_UNITS);
                 if entry.feature == Feature::Plans {
-                    clients.plans.push(PlanCustomer::new(key, client.driver));
+                    clients.plans.push(PlanCustomer::new(key));
                 } else {
                     clients.billed.push(BilledCustomer::new(key, client.driver));
                 }

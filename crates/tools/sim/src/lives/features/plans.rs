@@ -9,7 +9,6 @@ use super::file::{BRIEF, KEYS, SMALL};
 use super::key::FeatureKey;
 use crate::lives::client::LifeClient;
 use crate::lives::drive::LifeDriver;
-use crate::scenario::SimAlgorithm;
 
 /// Only these first keys of a limit get units back.
 const RETURNING_KEYS: usize = KEYS / 2;
@@ -20,14 +19,11 @@ pub(super) struct PlanCustomer {
     was_brief: bool,
     /// Whether the small or brief quota has hidden usage since a large one was last judged.
     was_shrunk: bool,
-    /// The starts of each host that the model has seen.
-    starts: Vec<u64>,
 }
 
 impl PlanCustomer {
-    pub(super) fn new(key: FeatureKey, driver: &LifeDriver) -> Self {
-        let starts = driver.hosts.iter().map(|host| host.starts).collect();
-        Self { key, was_brief: false, was_shrunk: false, starts }
+    pub(super) fn new(key: FeatureKey) -> Self {
+        Self { key, was_brief: false, was_shrunk: false }
     }
 
     /// Sends a random check, grant or reset.
@@ -68,18 +64,6 @@ impl PlanCustomer {
         let account = self.key.account();
         self.key.follow_set_aside(driver, account);
         let mut nodes = 0..driver.hosts.len();
-        for node in nodes.clone() {
-            let starts = driver.hosts[node].starts;
-            let has_started = std::mem::replace(&mut self.starts[node], starts) < starts;
-            // "If a sliding log gets a shorter period at a start [...], the node does not remember
-            // the log's usage. A member that then loads that node's buckets can lose the usage too."
-            if has_started
-                && self.key.entry(driver, node).algorithm == SimAlgorithm::SlidingLog
-                && self.key.size(driver, node) == BRIEF
-            {
-                nodes.clone().for_each(|loser| driver.oracle.lost_in(account, loser, 0));
-            }
-        }
         let has_size = |size| nodes.clone().any(|node| self.key.size(driver, node) == size);
         let is_brief = has_size(BRIEF);
         self.was_shrunk |= is_brief || has_size(SMALL);
