@@ -34,6 +34,14 @@ pub enum When {
     },
 }
 
+impl When {
+    /// Whether it is a window that has ended at `unix_ns`.
+    pub(crate) fn has_ended(self, unix_ns: u64) -> bool {
+        let Self::Window { start_ms, length_ms } = self else { return false };
+        start_ms.saturating_add(length_ms) <= unix_ns / 1_000_000
+    }
+}
+
 /// One node's new usage of one bucket since its previous delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delta {

@@ -124,15 +124,19 @@ impl Replica<'_> {
         if is_comparison && self.reactions.repairs.has_new_ticks(run.now_ns, bucket.id) {
             return MergeBase::Own;
         }
-        // A journal leaves out a bucket that refills within a minute, unless that remembers usage. A
-        // peer that has started from one may thus lack usage that its vector names. It must not
-        // replace what this node has, so the larger usage stays.
-        let is_in_journal =
-            sides.remembering.is_some() || bucket.parameters.is_in(SaveScope::Lasting);
-        if run.base == MergeBase::Theirs && !is_in_journal && !sides.own_entries.is_empty() {
-            return MergeBase::Fork;
+        if run.base != MergeBase::Theirs || sides.own_entries.is_empty() {
+            return run.base;
         }
-        run.base
+        // The peer's total would replace this node's. If it may lack usage, the larger one stays.
+        let may_lack_usage = match &sides.remembering {
+            // The peer may have a shorter quota, under which its bucket has forgotten a debt that this
+            // one still owes. Only a return ends that debt, and it would show in the remembered usage.
+            Some(remembering) => remembering.sides.does_peer_remember_all(run.now_ns),
+            // A journal leaves out a bucket that refills within a minute, so a peer that has started
+            // from one may lack usage that its vector names.
+            None => !bucket.parameters.is_in(SaveScope::Lasting),
+        };
+        if may_lack_usage { MergeBase::Fork } else { MergeBase::Theirs }
     }
 
     /// Whether this node does without the `merged` usage, and counts it as dropped. It does if the
@@ -183,8 +187,8 @@ impl<'a> BucketSides<'a> {
         let own = MergeSide { entries: &own_entries, late: &late.own };
         let theirs = MergeSide { entries: their_entries, late: &late.theirs };
         let sides = Sides {
-            own: RememberedSide::new(remembered.own, own, bucket.parameters, run.now_ns),
-            theirs: RememberedSide::new(remembered.theirs, theirs, bucket.parameters, run.now_ns),
+            own: RememberedSide::new(remembered.own, own, bucket.parameters, bucket.now),
+            theirs: RememberedSide::new(remembered.theirs, theirs, bucket.parameters, bucket.now),
         };
         let late_in_bucket = Sides {
             own: rows_in_bucket(bucket, &late.own),

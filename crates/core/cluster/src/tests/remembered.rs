@@ -207,6 +207,53 @@ fn a_snapshot_erases_nothing_that_its_sender_has_in_its_bucket_or_does_not_repor
     }
 }
 
+/// Only the member's bucket got the missed units, and forgot them with its short quota.
+#[test]
+fn a_member_that_starts_with_the_short_quota_remembers_what_it_has_missed() {
+    for mut fleet in fleets() {
+        let disk = fleet.stop("c");
+        fleet.net.spend_all("a", 4);
+        fleet.net.run(5 * SECOND);
+        fleet.start("c", Some(&disk));
+        fleet.net.run(3 * SECOND);
+        for name in ["a", "b"] {
+            fleet.stop(name);
+            fleet.start(name, None);
+            fleet.net.run(3 * SECOND);
+        }
+        fleet.assert_left(96);
+    }
+}
+
+/// A saved log did not name its period, so nothing said for how long to remember it.
+#[test]
+fn a_cold_start_with_the_short_quota_remembers_the_stored_usage() {
+    for mut fleet in fleets() {
+        let disks = NAMES.map(|name| (name, Disk::save(&mut fleet.net, name)));
+        NAMES.into_iter().for_each(|name| fleet.net.crash(name));
+        for (name, disk) in disks {
+            fleet.start(name, Some(&disk));
+        }
+        fleet.assert_left(100);
+    }
+}
+
+/// The peers' buckets had refilled under the short quota, and their snapshot replaced the debt.
+#[test]
+fn a_small_quota_keeps_its_debt_beside_peers_with_the_short_one() {
+    let mut fleet = fleets().next().unwrap();
+    let Quota::TokenBucket { rate, .. } = fleet.long else { panic!("the first one is a level") };
+    let small = Quota::TokenBucket { rate: Rate { count: 10, ..rate }, burst: 10 };
+    fleet.shorten();
+    let disk = fleet.stop("c");
+    fleet.net.spend_all("a", 1);
+    fleet.net.run(5 * SECOND);
+    disk.start(&mut fleet.net, ("c", config("c", 3)), &small);
+    fleet.net.run(3 * SECOND);
+    assert_eq!(fleet.net.remaining("c"), 0);
+    fleet.assert_left(99);
+}
+
 #[test]
 fn a_reset_holds_if_the_long_quota_returns_before_the_partition_ends() {
     for mut fleet in fleets() {

@@ -19,7 +19,7 @@ impl UsageMath<'_> {
         side.entries.iter().any(|entry| {
             // A side without new usage only notes that its previous period had some.
             if let When::Window { start_ms, length_ms } = entry.when
-                && self.has_ended(entry.when)
+                && entry.when.has_ended(self.now.unix_ns)
             {
                 return start_ms.saturating_add(length_ms) > continued_ms;
             }
@@ -64,7 +64,7 @@ impl UsageMath<'_> {
             |when| matches!(when, When::Window { length_ms, .. } if length_ms <= period_ms / 2);
         // A fixed window that has ended no longer counts at the peer, so a reset there leaves its units.
         if self.parameters.is_fixed() {
-            usage.retain(|&(when, _)| !is_short(when) || !self.has_ended(when));
+            usage.retain(|&(when, _)| !is_short(when) || !when.has_ended(self.now.unix_ns));
         }
         let fullest = usage.iter().filter(|it| is_short(it.0)).max_by_key(|it| it.1).map(|it| it.0);
         usage.retain(|it| !is_short(it.0) || Some(it.0) == fullest);
@@ -97,11 +97,6 @@ impl UsageMath<'_> {
         // The peer's total cannot contain the usage that it has not seen.
         let late = window_count(&self.late_usage(own)).map_or(0, |it| it.previous);
         count.previous -= repeated.min(count.previous.saturating_sub(late));
-    }
-
-    fn has_ended(self, when: When) -> bool {
-        let When::Window { start_ms, length_ms } = when else { return false };
-        start_ms.saturating_add(length_ms) <= self.now.unix_ns / 1_000_000
     }
 
     /// Whether `when` is a window that has begun and not ended.

@@ -8,8 +8,9 @@
 //! merge both remember 915, even if those units have long expired in the bucket itself.
 
 use super::usage::{RememberedUsage, TOLERANCE_NS};
+use crate::algorithm::Now;
 use crate::bucket::{MergeSide, Parameters, Sides, saturated};
-use crate::model::{BucketId, MergeBase};
+use crate::model::{BucketId, MergeBase, SnapshotEntry};
 use crate::store::locked::LockedShard;
 
 /// One member's published state of a bucket.
@@ -19,6 +20,8 @@ pub(crate) struct RememberedSide {
     /// The units that it remembers, or those in its bucket if they are more. A member whose quota is
     /// still the former one has them there.
     units: i64,
+    /// Those in its bucket that surely still count: all but those of a window that has ended.
+    running: i64,
     /// The units that the other side has not seen. They are negative if returns prevail.
     late: i64,
     has_late_return: bool,
@@ -30,46 +33,46 @@ impl RememberedSide {
         usage: Option<RememberedUsage>,
         bucket: MergeSide<'_>,
         parameters: &Parameters,
-        now_ns: u64,
+        now: Now,
     ) -> Self {
-        let ticks =
-            bucket.entries.iter().map(|it| i128::from(it.missing) + i128::from(it.unreplicated));
-        let remembered = usage.map_or(0, |it| it.returnable(now_ns));
-        let held = parameters.units(ticks.sum::<i128>() + parameters.ticks(1) - 1);
-        let units = saturated(held.max(remembered.into()));
+        let ticks = |it: &SnapshotEntry| i128::from(it.missing) + i128::from(it.unreplicated);
+        let rounded_up = |ticks: i128| saturated(parameters.units(ticks + parameters.ticks(1) - 1));
+        let held = rounded_up(bucket.entries.iter().map(ticks).sum());
+        let running = bucket.entries.iter().filter(|it| !it.when.has_ended(now.unix_ns));
+        let running = rounded_up(running.map(ticks).sum()).min(held);
+        let remembered = usage.map_or(0, |it| it.returnable(now.ns));
+        let units = held.max(saturated(remembered.into()));
         let late = saturated(bucket.late.iter().map(|row| i128::from(row.units)).sum());
         let has_late_return = bucket.late.iter().any(|row| row.units < 0);
         // Any further late usage has expired at its holder.
-        Self { usage, units, late: late.min(units), has_late_return }
+        Self { usage, units, running, late: late.min(units), has_late_return }
     }
 
-    /// Its usage with the late rows of `other`, or `None` if it remembers nothing.
+    /// Its usage with the late rows of `other`, or `None` if neither side remembers any.
     fn plus(self, other: Self, raise: Option<&Parameters>, now_ns: u64) -> Option<RememberedUsage> {
-        let mut usage = self.usage?;
-        usage.add(other.late, raise, now_ns);
-        Some(usage)
-    }
-
-    /// The result if only this side can be the base. If it remembers nothing, `other` may have missed
-    /// a reset, and keeps no more than this side's bucket confirms.
-    fn overrule(
-        self,
-        other: Self,
-        raise: Option<&Parameters>,
-        now_ns: u64,
-    ) -> Option<RememberedUsage> {
-        if self.usage.is_some() {
-            return self.plus(other, raise, now_ns);
+        if let Some(mut usage) = self.usage {
+            usage.add(other.late, raise, now_ns);
+            return Some(usage);
         }
-        let mut usage = other.plus(self, raise, now_ns)?;
-        let confirmed = i128::from(self.units) + i128::from(other.late);
-        let excess = i128::from(usage.returnable(now_ns)) - confirmed;
-        usage.add(saturated(-excess.max(0)), raise, now_ns);
+        // This side has the units in its bucket, and only `other` knows for how long they count.
+        // `other` may have missed usage or a reset, so the bucket corrects it in both directions.
+        let mut usage = other.usage?;
+        usage.add(self.late, raise, now_ns);
+        let remembered = i128::from(usage.returnable(now_ns));
+        let least = i128::from(self.running) + i128::from(other.late);
+        let most = i128::from(self.units) + i128::from(other.late);
+        usage.add(saturated(remembered.clamp(least, most) - remembered), raise, now_ns);
         Some(usage)
     }
 }
 
 impl Sides<RememberedSide> {
+    /// Whether both sides remember usage, and the peer no less than this node.
+    pub(crate) fn does_peer_remember_all(self, now_ns: u64) -> bool {
+        let (Some(own), Some(theirs)) = (self.own.usage, self.theirs.usage) else { return false };
+        theirs.units(now_ns) >= own.units(now_ns)
+    }
+
     /// The published usage to remember after the merge, or `None` if neither side remembers any.
     /// `raise` is as in [`RememberedUsage::add`].
     fn merged(
@@ -83,23 +86,20 @@ impl Sides<RememberedSide> {
         // seen the return knows that order, and it is the base.
         let order_matters = raise.is_some() && own.has_late_return != theirs.has_late_return;
         match base {
-            MergeBase::Own => own.overrule(theirs, raise, now_ns),
-            MergeBase::Theirs => theirs.overrule(own, raise, now_ns),
+            MergeBase::Own => own.plus(theirs, raise, now_ns),
+            MergeBase::Theirs => theirs.plus(own, raise, now_ns),
             MergeBase::Either if order_matters && own.has_late_return => {
-                own.overrule(theirs, raise, now_ns)
+                own.plus(theirs, raise, now_ns)
             }
-            MergeBase::Either if order_matters => theirs.overrule(own, raise, now_ns),
+            MergeBase::Either if order_matters => theirs.plus(own, raise, now_ns),
             MergeBase::Either | MergeBase::Fork => self.larger_sum(raise, now_ns),
         }
     }
 
     /// Adds the late rows of each side to the usage of the other, and returns the larger sum.
     fn larger_sum(self, raise: Option<&Parameters>, now_ns: u64) -> Option<RememberedUsage> {
-        let own_sum = self.own.plus(self.theirs, raise, now_ns);
-        let their_sum = self.theirs.plus(self.own, raise, now_ns);
-        let (Some(own_sum), Some(their_sum)) = (own_sum, their_sum) else {
-            return own_sum.or(their_sum);
-        };
+        let own_sum = self.own.plus(self.theirs, raise, now_ns)?;
+        let their_sum = self.theirs.plus(self.own, raise, now_ns)?;
         // The peer's copy has not refilled in transit. Two members must not trade that difference.
         let their_units = their_sum.units(now_ns.saturating_add(TOLERANCE_NS));
         let is_theirs_larger =
