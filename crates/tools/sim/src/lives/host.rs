@@ -38,6 +38,8 @@ pub(super) struct SimHost {
     pub(super) loaded: Option<Rc<FeatureFile>>,
     /// How many processes it has begun to start.
     pub(super) starts: u64,
+    /// When it has last lost its folder, with all copies.
+    pub(super) emptied_ns: u64,
 }
 
 #[derive(Default)]
@@ -119,7 +121,10 @@ impl LifeDriver {
             (&mut self.hosts[node], self.rng.one_of(&[50, 500, 3_000, 6_000]) * MS);
         (host.phase, host.storage) = (HostPhase::Down(self.simulation.now_ns + down_ns), None);
         match self.rng.below(8) {
-            0 => (host.folder, host.backup) = Default::default(),
+            0 => {
+                (host.folder, host.backup) = Default::default();
+                host.emptied_ns = self.simulation.now_ns;
+            }
             1 => host.folder = (host.backup.0.copy(), host.backup.1),
             2 => host.reboots += 1,
             _ => {}

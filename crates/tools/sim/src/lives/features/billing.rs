@@ -33,8 +33,10 @@ pub(super) struct BilledCustomer {
     /// Whether that period may have both ended and gone on, after several changes of its day.
     has_changed_twice: bool,
     hosts: Vec<HostRow>,
-    /// Marks the first row of a key that began without one.
-    first_row: Option<AnswerId>,
+    /// Marks that the customer has had usage, which a node still knows after it has ended the period.
+    first_use: AnswerId,
+    /// Marks the first row of a key that began without one, and says when that came.
+    first_row: Option<(AnswerId, u64)>,
     /// The starts of all hosts up to midnight.
     starts_before_midnight: u64,
 }
@@ -80,14 +82,17 @@ impl Admitted {
 }
 
 impl BilledCustomer {
-    pub(super) fn new(key: FeatureKey, driver: &LifeDriver) -> Self {
+    pub(super) fn new(key: FeatureKey, driver: &mut LifeDriver) -> Self {
         let hosts = vec![HostRow::default(); driver.hosts.len()];
+        let account = key.account() + Admitted::AfterMidnight as usize;
+        let first_use = driver.oracle.announced(driver.simulation.now_ns, account, 0);
         let mut customer = Self {
             key,
             periods: BTreeSet::new(),
             was_ending: false,
             has_changed_twice: false,
             hosts,
+            first_use,
             first_row: None,
             starts_before_midnight: 0,
         };
@@ -135,8 +140,7 @@ impl BilledCustomer {
         self.key.follow_set_aside(driver, self.account(now));
         for node in 0..driver.hosts.len() {
             let day = self.day(driver, node);
-            let is_unused =
-                Admitted::ALL.iter().all(|it| driver.oracle.least_at(node, self.account(*it)) == 0);
+            let is_unused = self.may_look_unused(driver, node);
             self.follow_row(driver, node);
             self.follow_first_row(driver, node);
             if is_past {
@@ -148,7 +152,8 @@ impl BilledCustomer {
                 self.periods.insert(period);
                 // "Give all members the new table before a customer's old billing day comes."
                 let has_ended = is_past && period.end() == MIDNIGHT;
-                // "A billing day applies at once [...] if the customer has used nothing."
+                // "A billing day applies at once [...] if the customer has used nothing in this period and
+                // the previous one."
                 if has_ended || is_unused {
                     self.periods.insert(Period { is_next: has_ended || period.is_next, ..fresh });
                 }
@@ -159,6 +164,11 @@ impl BilledCustomer {
         self.has_changed_twice |= self.hosts.iter().any(|it| it.changes > 1)
             && self.periods.iter().any(|it| it.is_next)
             && self.periods.iter().any(is_lengthened);
+    }
+
+    fn may_look_unused(&self, driver: &LifeDriver, node: usize) -> bool {
+        let has_none = |it: &Admitted| driver.oracle.least_at(node, self.account(*it)) == 0;
+        !driver.oracle.is_sure_at(node, self.first_use) && Admitted::ALL.iter().all(has_none)
     }
 
     /// Notes the row of `node`, and the period that it may find in an old folder.
@@ -199,15 +209,17 @@ impl BilledCustomer {
     /// starts from a folder of that time is such a member.
     fn follow_first_row(&mut self, driver: &mut LifeDriver, node: usize) {
         let calendar_month = Period::at(MIDNIGHT_NS, None);
-        let Some(first_row) = self.first_row else {
+        let Some((first_row, row_ns)) = self.first_row else {
             if self.periods.contains(&calendar_month) && self.day(driver, node).is_some() {
                 let now_ns = driver.simulation.now_ns;
                 let mark = driver.oracle.answered(now_ns, (node, self.key.account()), 0);
-                self.first_row = Some(mark);
+                self.first_row = Some((mark, now_ns));
             }
             return;
         };
-        if unix_ns(driver) >= MIDNIGHT_NS && !driver.oracle.is_sure_at(node, first_row) {
+        let may_have_older_folder =
+            driver.hosts[node].emptied_ns < row_ns && !driver.oracle.is_sure_at(node, first_row);
+        if unix_ns(driver) >= MIDNIGHT_NS && may_have_older_folder {
             self.periods.insert(calendar_month);
         }
     }

@@ -124,7 +124,7 @@ impl FeatureClients {
             customer.act(&mut client);
         }
         if let Some(customer) = pick(&mut driver.rng, &mut self.billed, 80_000)
-            && let Some(mut client) = driver.any_client()
+            && let Some(mut client) = self.rollout.billed_client(driver)
         {
             customer.act(&mut client);
         }

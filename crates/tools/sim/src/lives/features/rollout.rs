@@ -6,6 +6,7 @@ use std::rc::Rc;
 use super::billing::{MIDNIGHT, OTHER_DAYS};
 use super::file::FeatureFile;
 use crate::clock::{MS, SECOND};
+use crate::lives::client::LifeClient;
 use crate::lives::drive::LifeDriver;
 
 pub(super) struct Rollout {
@@ -17,8 +18,9 @@ pub(super) struct Rollout {
     next_step_ns: u64,
     /// The chance that a host restarts for its file, instead of reloading it.
     restart_ppm: u64,
-    /// The last host gets its file no earlier than this.
-    last_step_ns: u64,
+    /// This many hosts come last, and get their file no earlier than `late_ns`.
+    late_hosts: usize,
+    late_ns: u64,
 }
 
 impl Rollout {
@@ -30,7 +32,8 @@ impl Rollout {
             steps: VecDeque::new(),
             next_step_ns: 0,
             restart_ppm: 0,
-            last_step_ns: 0,
+            late_hosts: 0,
+            late_ns: 0,
         }
     }
 
@@ -61,20 +64,37 @@ impl Rollout {
         self.restart_ppm = driver.rng.one_of(&[0, 0, 0, 500_000]);
     }
 
-    /// Changes the billing days that are about to come. The last host is cut off, and gets the table
-    /// only after the old day. Chance alone would hardly ever bring these together.
+    /// Changes the billing days that are about to come. One host is cut off, and either it or all the
+    /// others get the table only after the old day. Chance alone would hardly bring these together.
     pub(super) fn begin_too_late(&mut self, driver: &mut LifeDriver) {
         let day = driver.rng.one_of(&OTHER_DAYS);
         self.begin(driver, Rc::new(self.file.with_day_changed(MIDNIGHT.day, day)));
-        let (last, _) = *self.steps.back().expect("a cluster has hosts");
+        let others = self.steps.len() - 1;
+        let is_alone_late = driver.rng.chance(500_000);
+        let (cut_off, _) = self.steps[if is_alone_late { others } else { 0 }];
         let for_ns = driver.rng.between(4, 7) * SECOND;
-        driver.cut_off(last, for_ns);
-        self.last_step_ns = driver.simulation.now_ns + driver.rng.between(3, 8) * SECOND;
+        driver.cut_off(cut_off, for_ns);
+        self.late_hosts = if is_alone_late { 1 } else { others };
+        self.late_ns = driver.simulation.now_ns + driver.rng.between(3, 8) * SECOND;
+    }
+
+    /// Connects a customer with a billing day to a node. Most calls go to a host that waits for its
+    /// table, because a merge starts from the side that has spent more.
+    pub(super) fn billed_client<'d>(&self, driver: &'d mut LifeDriver) -> Option<LifeClient<'d>> {
+        match self.held_back(driver.simulation.now_ns) {
+            Some(node) if driver.rng.chance(700_000) => driver.client(node),
+            _ => driver.any_client(),
+        }
+    }
+
+    /// The next host, if it must still wait for its file.
+    fn held_back(&self, now_ns: u64) -> Option<usize> {
+        let (node, _) = self.steps.front()?;
+        (self.steps.len() <= self.late_hosts && now_ns < self.late_ns).then_some(*node)
     }
 
     pub(super) fn is_step_due(&self, now_ns: u64) -> bool {
-        let is_held_back = self.steps.len() == 1 && now_ns < self.last_step_ns;
-        !self.is_done() && !is_held_back && self.next_step_ns <= now_ns
+        !self.is_done() && self.held_back(now_ns).is_none() && self.next_step_ns <= now_ns
     }
 
     /// Gives the next host its file. A host that is down or paused loads it later.
