@@ -30,6 +30,8 @@ pub(super) struct BilledCustomer {
     periods: BTreeSet<Period>,
     /// Whether some folder may have a period that ends at midnight.
     was_ending: bool,
+    /// Whether some host may have ended that period.
+    has_ended_somewhere: bool,
     /// Whether that period may have both ended and gone on, after several changes of its day.
     has_changed_twice: bool,
     hosts: Vec<HostRow>,
@@ -90,6 +92,7 @@ impl BilledCustomer {
             key,
             periods: BTreeSet::new(),
             was_ending: false,
+            has_ended_somewhere: false,
             has_changed_twice: false,
             hosts,
             first_use,
@@ -168,7 +171,10 @@ impl BilledCustomer {
 
     fn may_look_unused(&self, driver: &LifeDriver, node: usize) -> bool {
         let has_none = |it: &Admitted| driver.oracle.least_at(node, self.account(*it)) == 0;
-        !driver.oracle.is_sure_at(node, self.first_use) && Admitted::ALL.iter().all(has_none)
+        // Only a key with a row has room for the marker of a period that has ended.
+        let knows_use =
+            self.day(driver, node).is_some() && driver.oracle.is_sure_at(node, self.first_use);
+        !knows_use && Admitted::ALL.iter().all(has_none)
     }
 
     /// Notes the row of `node`, and the period that it may find in an old folder.
@@ -196,12 +202,17 @@ impl BilledCustomer {
     }
 
     /// "A member that lacks the new day when the old one comes ends the period. It then forgets that
-    /// period's usage, and gets back only what the other members know."
-    fn follow_ended_period(&self, driver: &mut LifeDriver, node: usize) {
+    /// period's usage, and gets back only what had reached all the other members."
+    fn follow_ended_period(&mut self, driver: &mut LifeDriver, node: usize) {
         let mut marks = self.hosts.iter().filter_map(|host| host.lengthened);
-        if self.was_ending && !marks.any(|mark| driver.oracle.is_sure_at(node, mark)) {
-            driver.oracle.lost_in(self.account(Admitted::BeforeMidnight), node, 0);
+        if !self.was_ending || marks.any(|mark| driver.oracle.is_sure_at(node, mark)) {
+            return;
         }
+        let account = self.account(Admitted::BeforeMidnight);
+        if !std::mem::replace(&mut self.has_ended_somewhere, true) {
+            driver.oracle.doubt_unspread(account, |_| true);
+        }
+        driver.oracle.lost_in(account, node, 0);
     }
 
     /// "Suppose that a member is down when a key first gets a row, and stays down past that key's billing
