@@ -258,6 +258,30 @@ fn a_lengthened_period_keeps_its_usage_if_only_the_member_that_has_ended_it_can_
     }
 }
 
+/// The period after a reset passed for one that had followed the lengthened period on its former day.
+#[test]
+fn a_reset_in_a_lengthened_period_holds_when_a_stopped_member_returns() {
+    let mut net = formed(29, LEAP_DAY_MS);
+    ALL.into_iter().for_each(|name| load(&mut net, name, 10));
+    net.run(20 * SECOND);
+    let now_ns = net.now_ns;
+    net.node("c").cluster.leave(now_ns);
+    net.run(100 * MS);
+    let disk = Disk::save(&mut net, "c");
+    net.crash("c");
+    net.reset("a", b"alice");
+    net.run(5 * SECOND);
+    for node in net.nodes.values() {
+        node.limiter.sweep(net.now_ns, node.limiter.sweep_round());
+    }
+    net.spend_all("a", 10);
+    net.run(20 * SECOND);
+    net.start_within("c", config("c", 3), (plan(10), 1 << 22));
+    disk.load(&mut net, "c");
+    net.run(10 * SECOND);
+    assert_eq!(periods(&mut net), [(290, 10 * 24); 3]);
+}
+
 /// The units were in flight under the former day, and then ended with it.
 #[test]
 fn units_that_a_lost_member_has_not_acknowledged_follow_a_new_day() {

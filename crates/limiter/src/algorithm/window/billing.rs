@@ -51,12 +51,12 @@ impl WindowCounter {
         Period::from_id(id).is_some_and(|it| it.day.is_none())
     }
 
-    /// The start of the window `when`, if that is a billing period or the calendar month of one.
-    pub(crate) fn period_start_ms(&self, when: When) -> Option<u64> {
-        Some(self.period_at(when)?.start_ms)
+    /// Whether `when` is a billing period that began a whole month or year after `start_ms`.
+    pub(crate) fn has_begun_after(&self, when: When, start_ms: u64) -> bool {
+        self.period_at(when).is_some_and(|later| self.follows(later, Period { start_ms, ..later }))
     }
 
-    /// The same, if a new day has lengthened the period, and the former day has come.
+    /// The start of the billing period `when`, if a new day has lengthened it, and the former day has come.
     pub(crate) fn overdue_start_ms(&self, when: When, now: Now) -> Option<u64> {
         let period = self.period_at(when).filter(|period| period.revision > 0)?;
         let whole_ms = self.calendar()?.whole_period_ms(period.start_ms)?;

@@ -23,7 +23,8 @@ impl UsageMath<'_> {
             {
                 return start_ms.saturating_add(length_ms) > continued_ms;
             }
-            window.period_start_ms(entry.when).is_some_and(|start_ms| start_ms > continued_ms)
+            // A period that began before the former day is that of a key which was reset.
+            window.has_begun_after(entry.when, continued_ms)
         })
     }
 
