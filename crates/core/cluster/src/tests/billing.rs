@@ -326,16 +326,33 @@ fn a_member_that_has_ended_a_period_adds_nothing_to_it_at_the_others() {
 #[test]
 fn a_member_that_has_missed_a_first_row_and_its_change_gets_the_others_period() {
     let mut net = formed(NO_ROW, LEAP_DAY_MS);
-    net.partition("a", "c");
-    net.partition("b", "c");
-    for (day, for_ns) in [(29, 20 * SECOND), (10, SECOND)] {
-        load(&mut net, "a", day);
-        load(&mut net, "b", day);
-        net.run(for_ns);
+    let (saved_ns, mut saved) = (net.now_ns, Vec::new());
+    let limiter = Arc::clone(&net.node("c").limiter);
+    limiter.saver().save_lasting(saved_ns, (StorePart::START, usize::MAX), &mut saved);
+    for day in [29, 10] {
+        ALL.into_iter().for_each(|name| load(&mut net, name, day));
+        net.run(20 * SECOND);
     }
-    load(&mut net, "c", 10);
-    net.reconnect();
+    // The stored calendar month turns into a period from the 10th, and the others' began on the 29th.
+    limiter.saver().load(net.now_ns, net.now_ns - saved_ns, &saved, LoadMode::Replace);
+    net.spend_all("c", 1);
+    net.run(5 * SECOND);
+    assert_eq!(periods(&mut net).map(|(_, end)| end), [41 * 24 - 1; 3]);
+}
+
+/// One member had ended the period and had no usage in the next, so neither side ever gave way.
+#[test]
+fn members_agree_after_one_of_them_has_undone_and_repeated_a_change() {
+    let mut net = formed(29, LEAP_DAY_MS);
+    for name in ALL {
+        load(&mut net, name, 10);
+    }
     net.run(20 * SECOND);
-    let [a, b, c] = periods(&mut net);
-    assert_eq!([b, c], [a, a]);
+    for day in [29, 10] {
+        load(&mut net, "c", day);
+        net.run(3 * SECOND);
+    }
+    net.sever("a", "c");
+    net.run(15 * SECOND);
+    assert_eq!(periods(&mut net), [(200, 10 * 24); 3]);
 }

@@ -343,6 +343,11 @@ impl WindowCounter {
     fn prevails(&self, theirs: Period, own: Period, is_own_used: bool) -> bool {
         let rank = |it: Period| it.day.map(|_| it.revision);
         let end_ms = |it: Period| self.span(it).end_ms;
+        // A change and its undoing have ended the peer's period here. Without usage, this node would
+        // never tell the peer of the next one.
+        if !is_own_used && theirs.day == own.day && self.follows(own, theirs) {
+            return true;
+        }
         match rank(theirs).cmp(&rank(own)) {
             Ordering::Greater => true,
             Ordering::Less => false,
