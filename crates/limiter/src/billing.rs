@@ -54,19 +54,24 @@ fn has_new_day(from: &Parameters, to: &Parameters) -> bool {
     })
 }
 
-/// Follows a peer's usage from the time `when`. A peer that counts in a rival period gets this node's.
+/// Follows a peer's delta from the time `when`. A peer that counts in a rival period gets this node's.
 #[inline]
-pub(crate) fn handle_peer_window(reactions: &Reactions, bucket: &ReplicatedBucket<'_>, when: When) {
-    if let When::Window { start_ms, .. } = when
-        && let Some(Count::Window(count)) = bucket.usage.spent.count()
-        && bucket.parameters.window().is_some_and(|it| it.is_unknown_to(count, start_ms))
-    {
+pub(crate) fn handle_delta(reactions: &Reactions, bucket: &ReplicatedBucket<'_>, when: When) {
+    if is_rival(bucket, when) {
         reactions.repairs.add_period(bucket.id);
     }
 }
 
+#[inline]
+fn is_rival(bucket: &ReplicatedBucket<'_>, when: When) -> bool {
+    let When::Window { start_ms, .. } = when else { return false };
+    let Some(Count::Window(count)) = bucket.usage.spent.count() else { return false };
+    bucket.parameters.window().is_some_and(|it| it.is_unknown_to(count, start_ms))
+}
+
 /// Follows a comparison with a peer's `states`. Once all members have one table, its days apply, even
-/// if no member has seen them change because all have started empty, one by one.
+/// if no member has seen them change because all have started empty, one by one. A peer with a rival
+/// period then gets this node's. While the tables differ, neither might ever accept the other's.
 pub(crate) fn handle_comparison(
     reactions: &Reactions,
     plan: &PinnedPlan<'_>,
@@ -77,13 +82,15 @@ pub(crate) fn handle_comparison(
     for entry in states.iter().filter(|it| row_day(it.bucket).is_some()) {
         let id = entry.bucket;
         let mut shard = plan.lock(now_ns, id.hash);
-        shard.read_replicated(id, |bucket| handle_peer_window(reactions, bucket, entry.when));
-        if let Some(count) = shard.read_replicated(id, with_row_day).flatten()
-            && !tables_differ(reactions, id.rule_number)
-        {
-            shard.with_replicated(id, |it| it.usage.spent = Spent::Count(Count::Window(count)));
-            reactions.repairs.add_period(id);
+        let read = shard.read_replicated(id, |it| (with_row_day(it), is_rival(it, entry.when)));
+        let Some((revised, has_rival)) = read else { continue };
+        if (revised.is_none() && !has_rival) || tables_differ(reactions, id.rule_number) {
+            continue;
         }
+        if let Some(count) = revised {
+            shard.with_replicated(id, |it| it.usage.spent = Spent::Count(Count::Window(count)));
+        }
+        reactions.repairs.add_period(id);
     }
 }
 

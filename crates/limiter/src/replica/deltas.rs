@@ -149,7 +149,7 @@ impl Replica<'_> {
             // Only a window has a billing period, and no window is changed in place.
             let receive_any = |bucket: &mut ReplicatedBucket<'_>| {
                 let must_publish = receive(bucket);
-                billing::handle_peer_window(self.reactions, bucket, delta.when);
+                billing::handle_delta(self.reactions, bucket, delta.when);
                 must_publish
             };
             let must_publish = self

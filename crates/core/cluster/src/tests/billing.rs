@@ -1,5 +1,7 @@
 //! A billing day that the members change one by one, around a leap day.
 
+use std::sync::Arc;
+
 use limiter::replication::{LoadMode, StorePart};
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Op, Plan, Quota,
