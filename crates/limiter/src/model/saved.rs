@@ -41,8 +41,18 @@ pub enum SavedUsage {
         /// The units in the previous, the current and the next window.
         units: [u64; 3],
     },
-    /// A sliding log: ages in milliseconds with their units, newest first.
+    /// A sliding log: ages in milliseconds with their units, newest first. A last age without units is
+    /// the log's period.
     Log(Vec<(u64, u64)>),
+}
+
+impl SavedUsage {
+    /// The period of a log, if it names one. Releases up to 0.7.0 and the voters do not save it.
+    pub(crate) fn log_period_ms(&self) -> Option<u64> {
+        let Self::Log(ages) = self else { return None };
+        let [.., (period_ms, 0)] = ages[..] else { return None };
+        Some(period_ms)
+    }
 }
 
 /// Which buckets to save. Each scope tracks its changes separately.

@@ -238,6 +238,30 @@ fn a_cold_start_with_the_short_quota_remembers_the_stored_usage() {
     }
 }
 
+#[test]
+fn a_start_with_the_short_quota_remembers_no_units_that_have_left_the_stored_log() {
+    let log = |period_ns| Quota::SlidingLog { limit: 300, period_ns };
+    let plan = |period_ns| Plan::compile(vec![Limit::new("l", log(period_ns))], Unmatched::Allow);
+    let mut net = Network::new();
+    net.start("a", config("a", 1), vec![Limit::new("l", log(100 * SECOND))]);
+    for units in [200, 1] {
+        net.run(45 * SECOND);
+        net.spend_all("a", units);
+    }
+    net.run(SECOND);
+    let limiter = Arc::clone(&net.node("a").limiter);
+    let mut saved = Vec::new();
+    limiter.saver().save_lasting(net.now_ns, (StorePart::START, usize::MAX), &mut saved);
+    net.crash("a");
+    net.run(60 * SECOND);
+    net.start("a", config("a", 1), vec![Limit::new("l", log(SECOND))]);
+    let limiter = Arc::clone(&net.node("a").limiter);
+    limiter.saver().load(net.now_ns, 60 * SECOND, &saved, LoadMode::Replace);
+    net.run(5 * SECOND);
+    limiter.replace(net.now_ns, plan(100 * SECOND).unwrap()).unwrap();
+    assert_eq!(net.remaining("a"), 299);
+}
+
 /// The peers' buckets had refilled under the short quota, and their snapshot replaced the debt.
 #[test]
 fn a_small_quota_keeps_its_debt_beside_peers_with_the_short_one() {

@@ -273,10 +273,7 @@ impl LockedShard<'_> {
         if replaces && self.remembers(id) {
             self.shard.set_remembered(id, None);
         }
-        let life_ns_max = match saved {
-            (SavedUsage::Log(ages), age_ns) => log_life_ns(ages).saturating_sub(age_ns),
-            _ => parameters.level().map_or(0, |_| LOADED_LIFE_NS_MAX),
-        };
+        let life_ns_max = parameters.level().map_or(0, |_| LOADED_LIFE_NS_MAX);
         let offered = RememberedUsage::of(saved, life_ns_max, parameters, self.now.ns)
             .map(|offered| self.with_unpublished(offered, id, parameters, usage));
         self.shard.reconcile(id, usage, offered, parameters, self.plan, self.now);
@@ -314,11 +311,4 @@ impl LockedShard<'_> {
         loaded.add(unpublished, self.raise(id, Some(parameters)), self.now.ns);
         loaded
     }
-}
-
-/// For how long the newest units of a saved log still counted. A last group without units has the log's
-/// period as its age. Releases up to 0.7.0 do not write it.
-fn log_life_ns(ages: &[(u64, u64)]) -> u64 {
-    let [(newest_ms, _), .., (period_ms, 0)] = *ages else { return 0 };
-    period_ms.saturating_sub(newest_ms).saturating_mul(1_000_000)
 }

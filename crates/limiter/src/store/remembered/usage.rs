@@ -35,7 +35,7 @@ pub(crate) struct RememberedUsage {
 
 impl RememberedUsage {
     /// Describes usage that was `saved` some `age_ns` ago, for a bucket that now has
-    /// `parameters`. A log does not know its end, and lasts for `life_ns_max`. So does a level whose
+    /// `parameters`. A log that does not name its period lasts for `life_ns_max`. So does a level whose
     /// debt is so deep that it would take longer.
     pub(crate) fn of(
         (saved, age_ns): (&SavedUsage, u64),
@@ -62,6 +62,14 @@ impl RememberedUsage {
                 let next_ns = if current > 0 { length_ms.saturating_mul(MS) } else { 0 };
                 let life_ns = left_ns.saturating_add(next_ns).checked_sub(age_ns)?;
                 (0, current.saturating_add(weighted), life_ns)
+            }
+            SavedUsage::Log(ref ages) if let Some(period_ms) = saved.log_period_ms() => {
+                let left_ms =
+                    |age_ms: u64| period_ms.saturating_sub(age_ms.saturating_add(age_ns / MS));
+                let counting = ages.iter().filter(|(age_ms, _)| left_ms(*age_ms) > 0);
+                let units = counting.map(|(_, units)| *units).fold(0, u64::saturating_add);
+                let (newest_ms, _) = ages[0];
+                (0, units, left_ms(newest_ms).saturating_mul(MS))
             }
             SavedUsage::Log(ref ages) => {
                 (0, ages.iter().map(|it| it.1).fold(0, u64::saturating_add), life_ns_max)
