@@ -311,6 +311,30 @@ fn the_usage_of_a_temporary_raise_does_not_hide_a_reset() {
     fleet.assert_left(300);
 }
 
+/// The grant lowers only what the key has used under the raise, and none of the former usage.
+#[test]
+fn a_grant_during_a_raise_holds_when_a_stopped_member_returns() {
+    let mut fleet = fleets().next().unwrap();
+    let rate = Rate { count: 1_000, period_ns: 86_400 * SECOND };
+    let quota = Quota::TokenBucket { rate, burst: 1_000 };
+    let request = || Request::check(b"", b"alice");
+    let raise = Operation::Override { request: request(), limit: "l", quota, for_ns: None };
+    fleet.net.operate("a", &raise).unwrap();
+    fleet.net.run(5 * SECOND);
+    fleet.net.spend_all("a", 100);
+    fleet.net.run(SECOND);
+    fleet.net.partition("a", "c");
+    fleet.net.partition("b", "c");
+    // The others forget `c`, and then drop the rows that it lacks.
+    fleet.net.run(70 * SECOND);
+    let grant = Operation::Grant { request: request(), limit: None, units: 100 };
+    fleet.net.operate("a", &grant).unwrap();
+    fleet.net.run(10 * SECOND);
+    fleet.net.reconnect();
+    fleet.net.run(15 * SECOND);
+    assert_eq!(NAMES.map(|name| fleet.net.remaining(name)), [801; 3]);
+}
+
 /// The absent member kept the debt in its bucket, and passed it on with the long quota.
 #[test]
 fn a_reset_also_ends_the_debt_that_a_level_has_from_the_long_quota() {

@@ -70,7 +70,7 @@ impl Sides<RememberedSide> {
     /// Whether both sides remember usage, and the peer no less than this node.
     pub(crate) fn does_peer_remember_all(self, now_ns: u64) -> bool {
         let (Some(own), Some(theirs)) = (self.own.usage, self.theirs.usage) else { return false };
-        theirs.units(now_ns) >= own.units(now_ns)
+        theirs.returnable(now_ns) >= own.returnable(now_ns)
     }
 
     /// The published usage to remember after the merge, or `None` if neither side remembers any.
