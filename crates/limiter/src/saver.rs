@@ -6,7 +6,6 @@ use crate::model::{
     BucketId, LoadCounts, LoadMode, PARTS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
     StorePart, TailRow,
 };
-use crate::plan::Rule;
 use crate::replica::push_row;
 use crate::state::PinnedPlan;
 use crate::store::{Filling, LockedShard, OpenBucket, REMEMBERED, SavedPart};
@@ -107,7 +106,8 @@ impl<'l> Saver<'l> {
                     continue;
                 };
                 let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
-                counts.converted += u64::from(has_other_quota(rule, saved));
+                counts.converted +=
+                    u64::from(has_other_quota(shard.parameters_of(id), &saved.usage));
                 let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
                 let is_loaded = shard.with(id, |shard, bucket| {
                     let own = bucket.terms();
@@ -240,10 +240,10 @@ fn load(
     has_room
 }
 
-/// Whether the `saved` usage ages otherwise than it does under `rule`.
-fn has_other_quota(rule: &Rule, saved: &SavedBucket) -> bool {
-    let Some(parameters) = rule.parameters_of(saved.hash) else { return false };
-    match saved.usage {
+/// Whether the `saved` usage ages otherwise than it does under the `parameters` of its bucket.
+fn has_other_quota(parameters: Option<&Parameters>, saved: &SavedUsage) -> bool {
+    let Some(parameters) = parameters else { return false };
+    match *saved {
         SavedUsage::Level { per_ns, per_unit, .. } => parameters
             .level()
             .is_none_or(|level| level.per_ns() != per_ns || level.per_unit() != per_unit),
@@ -252,7 +252,10 @@ fn has_other_quota(rule: &Rule, saved: &SavedBucket) -> bool {
                 window.is_new_day_for(start_ms) || window.is_longer_than(length_ms)
             })
         }
-        // A log has only the ages of its units, which suit any period.
-        SavedUsage::Log(_) | SavedUsage::Nothing => false,
+        SavedUsage::Log(_) => {
+            let periods = saved.log_period_ms().zip(parameters.counter());
+            periods.is_some_and(|(saved_ms, log)| log.period().to_ns() / 1_000_000 > saved_ms)
+        }
+        SavedUsage::Nothing => false,
     }
 }

@@ -4,12 +4,21 @@ use super::{DAY_NS, MS, WindowCounter, WindowGrid};
 use crate::model::CalendarSpan;
 
 impl WindowCounter {
-    /// Whether the windows of this grid are longer than one of `length_ms`. In a calendar, that takes
-    /// another span, such as a month instead of a week.
+    /// Whether the windows of this grid are longer than one of `length_ms`. The windows of one calendar
+    /// differ a little, which does not count.
     pub(crate) fn is_longer_than(&self, length_ms: u64) -> bool {
-        match self.grid {
-            WindowGrid::Period(period_ms) => period_ms > length_ms,
-            WindowGrid::Calendar(..) => self.length_max_ns() / MS / 2 > length_ms,
+        match &self.grid {
+            WindowGrid::Period(period_ms) => *period_ms > length_ms,
+            WindowGrid::Calendar(calendar, _) => {
+                // No window of the span is shorter, even with a change of the clocks.
+                let hours_min = match calendar.span() {
+                    CalendarSpan::Day => 21,
+                    CalendarSpan::Week(_) => 6 * 24,
+                    CalendarSpan::Month => 27 * 24,
+                    CalendarSpan::Year => 364 * 24,
+                };
+                hours_min * 3_600_000 > length_ms
+            }
         }
     }
 
