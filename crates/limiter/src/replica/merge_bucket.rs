@@ -107,7 +107,9 @@ impl Replica<'_> {
         if is_starting && base == MergeBase::Theirs {
             theirs.late = &[];
         }
-        bucket.math().merge(Sides { own, theirs }, base)
+        let merged = bucket.math().merge(Sides { own, theirs }, base)?;
+        let forgets_debt = base == MergeBase::Theirs && sides.would_forget_debt(bucket, &merged);
+        (!forgets_debt).then_some(merged)
     }
 
     /// Returns the base of `run`, unless the peer's total of this `bucket` cannot be trusted.
@@ -124,19 +126,15 @@ impl Replica<'_> {
         if is_comparison && self.reactions.repairs.has_new_ticks(run.now_ns, bucket.id) {
             return MergeBase::Own;
         }
-        if run.base != MergeBase::Theirs || sides.own_entries.is_empty() {
-            return run.base;
+        // A journal leaves out a bucket that refills within a minute, unless that remembers usage. A
+        // peer that has started from one may thus lack usage that its vector names. It must not
+        // replace what this node has, so the larger usage stays.
+        let is_in_journal =
+            sides.remembering.is_some() || bucket.parameters.is_in(SaveScope::Lasting);
+        if run.base == MergeBase::Theirs && !is_in_journal && !sides.own_entries.is_empty() {
+            return MergeBase::Fork;
         }
-        // The peer's total would replace this node's. If it may lack usage, the larger one stays.
-        let may_lack_usage = match &sides.remembering {
-            // The peer may have a shorter quota, under which its bucket has forgotten a debt that this
-            // one still owes. Only a return ends that debt, and it would show in the remembered usage.
-            Some(remembering) => remembering.sides.does_peer_remember_all(run.now_ns),
-            // A journal leaves out a bucket that refills within a minute, so a peer that has started
-            // from one may lack usage that its vector names.
-            None => !bucket.parameters.is_in(SaveScope::Lasting),
-        };
-        if may_lack_usage { MergeBase::Fork } else { MergeBase::Theirs }
+        run.base
     }
 
     /// Whether this node does without the `merged` usage, and counts it as dropped. It does if the
@@ -217,18 +215,30 @@ impl<'a> BucketSides<'a> {
         }
     }
 
+    /// Whether `merged` lacks a debt that this node's level owes for remembered usage. The peer may have
+    /// a shorter quota, under which its bucket has refilled. A return would lower what it remembers too.
+    fn would_forget_debt(&self, bucket: &ReplicatedBucket<'_>, merged: &PublishedUsage) -> bool {
+        let Some(remembering) = &self.remembering else { return false };
+        let missing = merged.total.missing(bucket.parameters, bucket.now);
+        bucket.parameters.level().is_some()
+            && remembering.sides.does_peer_remember_all(bucket.now.ns)
+            && i128::from(missing) < total(&self.own_entries).into()
+    }
+
     /// Estimates the units for which the merged bucket needs more room. Only a log needs memory for
     /// each unit, and its ticks are units. Any other bucket needs at most an entry, for which one
     /// unit asks.
     fn added_units(&self) -> i64 {
-        let total = |entries: &[SnapshotEntry]| {
-            let each = entries.iter().map(|entry| entry.missing.saturating_add(entry.unreplicated));
-            each.fold(0, i64::saturating_add)
-        };
         let their_lead = total(self.their_entries).saturating_sub(total(&self.own_entries));
         let late = self.late_in_bucket().theirs.iter().map(|row| row.units);
         their_lead.max(late.fold(0, i64::saturating_add)).max(1)
     }
+}
+
+/// The ticks of all `entries`.
+fn total(entries: &[SnapshotEntry]) -> i64 {
+    let each = entries.iter().map(|entry| entry.missing.saturating_add(entry.unreplicated));
+    each.fold(0, i64::saturating_add)
 }
 
 /// Gives the bucket `id` its `merged` usage, and the demand that the peer knows of. That may evict

@@ -278,6 +278,26 @@ fn a_small_quota_keeps_its_debt_beside_peers_with_the_short_one() {
     fleet.assert_left(99);
 }
 
+/// The member's total lacks the grant, so its sum with the newer rows must not prevail.
+#[test]
+fn a_grant_holds_at_a_returning_member_if_more_usage_has_followed() {
+    let mut fleet = fleets().nth(1).unwrap();
+    let Quota::FixedWindow { window, .. } = fleet.long.clone() else { panic!("it is a window") };
+    fleet.short = Quota::FixedWindow { limit: 10, window };
+    let disk = fleet.stop("c");
+    let request = Request::check(b"", b"alice");
+    fleet.net.operate("a", &Operation::Grant { request, limit: None, units: 5 }).unwrap();
+    fleet.net.run(5 * SECOND);
+    // The others keep the rows of these units for the missing member, but not that of the grant.
+    fleet.net.crash("b");
+    fleet.net.run(2 * SECOND);
+    fleet.net.spend_all("a", 9);
+    fleet.shorten();
+    fleet.start("c", Some(&disk));
+    fleet.start("b", None);
+    fleet.assert_left(96);
+}
+
 #[test]
 fn a_reset_holds_if_the_long_quota_returns_before_the_partition_ends() {
     for mut fleet in fleets() {
