@@ -48,7 +48,9 @@ pub(super) struct BilledCustomer {
 struct HostRow {
     /// The day of the last row that it has had.
     day: Option<u8>,
-    /// How often that day has changed.
+    /// The day of the row that it had at the last tick, if it had one.
+    loaded_day: Option<u8>,
+    /// How often `day` has changed.
     changes: u64,
     /// Marks that the host has lengthened a period before its end at midnight.
     lengthened: Option<AnswerId>,
@@ -149,24 +151,34 @@ impl BilledCustomer {
             if is_past {
                 self.follow_ended_period(driver, node);
             }
-            let fresh = Period::at(unix_ns, day);
-            for period in self.periods.clone() {
-                let period = period.with_row(day, unix_ns);
-                self.periods.insert(period);
-                // "Give all members the new table before a customer's old billing day comes."
-                let has_ended = is_past && period.end() == MIDNIGHT;
-                // "A billing day applies at once [...] if the customer has used nothing in this period and
-                // the previous one."
-                if has_ended || is_unused {
-                    self.periods.insert(Period { is_next: has_ended || period.is_next, ..fresh });
-                }
+            // A host that reloads at midnight first ends the period under its former table.
+            let former_day = std::mem::replace(&mut self.hosts[node].loaded_day, day);
+            if unix_ns == MIDNIGHT_NS {
+                self.follow_table(former_day, is_unused, unix_ns);
             }
+            self.follow_table(day, is_unused, unix_ns);
         }
         let is_lengthened =
             |it: &Period| it.start == Date { month: 0, ..MIDNIGHT } && it.end() > MIDNIGHT;
         self.has_changed_twice |= self.hosts.iter().any(|it| it.changes > 1)
             && self.periods.iter().any(|it| it.is_next)
             && self.periods.iter().any(is_lengthened);
+    }
+
+    /// Adds the periods that a host can make of the known ones, if its table has the row's `day`.
+    fn follow_table(&mut self, day: Option<u8>, is_unused: bool, unix_ns: u64) {
+        let fresh = Period::at(unix_ns, day);
+        for period in self.periods.clone() {
+            let period = period.with_row(day, unix_ns);
+            self.periods.insert(period);
+            // "Give all members the new table before a customer's old billing day comes."
+            let has_ended = unix_ns >= MIDNIGHT_NS && period.end() == MIDNIGHT;
+            // "A billing day applies at once [...] if the customer has used nothing in this period and
+            // the previous one."
+            if has_ended || is_unused {
+                self.periods.insert(Period { is_next: has_ended || period.is_next, ..fresh });
+            }
+        }
     }
 
     fn may_look_unused(&self, driver: &LifeDriver, node: usize) -> bool {
