@@ -90,6 +90,8 @@ impl<'l> Saver<'l> {
         let is_same_shard = |a: &SavedBucket, b: &SavedBucket| {
             plan.store.shard_of(a.hash) == plan.store.shard_of(b.hash)
         };
+        // Remembered usage directly follows the record of its bucket.
+        let mut is_converted = false;
         for run in buckets.chunks(LOAD_MAX).flat_map(|chunk| chunk.chunk_by(is_same_shard)) {
             let mut shard = plan.lock(now_ns, run[0].hash);
             shard.filling = if mode == LoadMode::Replace { Filling::Load } else { Filling::Whole };
@@ -99,15 +101,15 @@ impl<'l> Saver<'l> {
                 let Some(rule) = plan.rule_by_id(saved.rule) else {
                     if let Some(rule) = plan.rule_by_id(saved.rule ^ REMEMBERED) {
                         let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
-                        shard.load_remembered(id, (&saved.usage, age_ns));
+                        shard.load_remembered(id, (&saved.usage, age_ns), is_converted);
                     } else {
                         counts.unknown += u64::from(saved.usage != SavedUsage::Nothing);
                     }
                     continue;
                 };
                 let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
-                counts.converted +=
-                    u64::from(has_other_quota(shard.parameters_of(id), &saved.usage));
+                is_converted = has_other_quota(shard.parameters_of(id), &saved.usage);
+                counts.converted += u64::from(is_converted);
                 let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
                 let is_loaded = shard.with(id, |shard, bucket| {
                     let own = bucket.terms();

@@ -278,6 +278,24 @@ fn a_small_quota_keeps_its_debt_beside_peers_with_the_short_one() {
     fleet.assert_left(99);
 }
 
+/// Only a bucket that the short quota had refilled entirely got the debt.
+#[test]
+fn a_successor_with_a_small_quota_owes_the_remembered_usage() {
+    let mut fleet = fleets().next().unwrap();
+    let Quota::TokenBucket { rate, .. } = fleet.long else { panic!("the first one is a level") };
+    let small = Quota::TokenBucket { rate: Rate { count: 10, ..rate }, burst: 10 };
+    fleet.shorten();
+    fleet.net.spend_all("a", 1);
+    let (now_ns, mut saved) = (fleet.net.now_ns, Vec::new());
+    let old = Arc::clone(&fleet.net.node("a").limiter);
+    old.saver().track(now_ns, SaveScope::All, true);
+    old.saver().save_changes(now_ns, SaveScope::All, (StorePart::START, usize::MAX), &mut saved);
+    fleet.net.crash("a");
+    fleet.net.start("a", config("a", 1), vec![Limit::new("l", small)]);
+    fleet.net.node("a").limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
+    assert_eq!(fleet.net.remaining("a"), 0);
+}
+
 /// The member's total lacks the grant, so its sum with the newer rows must not prevail.
 #[test]
 fn a_grant_holds_at_a_returning_member_if_more_usage_has_followed() {

@@ -279,8 +279,14 @@ impl LockedShard<'_> {
         self.shard.reconcile(id, usage, offered, parameters, self.plan, self.now);
     }
 
-    /// Loads the result of [`RememberedUsage::save`].
-    pub(crate) fn load_remembered(&mut self, id: BucketId, saved: (&SavedUsage, u64)) {
+    /// Loads the result of [`RememberedUsage::save`]. The bucket itself is loaded already, and
+    /// `is_converted` if it was saved under another quota.
+    pub(crate) fn load_remembered(
+        &mut self,
+        id: BucketId,
+        saved: (&SavedUsage, u64),
+        is_converted: bool,
+    ) {
         let Some(loaded) = RememberedUsage::load(saved, self.now.ns) else { return };
         self.with(id, |it, bucket| {
             if let Some((parameters, usage)) = bucket.split() {
@@ -291,7 +297,9 @@ impl LockedShard<'_> {
                 {
                     usage.spent = Spent::Nothing;
                 }
-                if usage.spent.is_nothing() {
+                // Under the same quota, the bucket has the debt already, less what it has repaid. A full
+                // one does not name its quota.
+                if is_converted || usage.spent.is_nothing() {
                     it.shard.impose_debt(id, usage, parameters, it.now);
                 }
                 it.shard.reconcile(id, usage, None, parameters, it.plan, it.now);
