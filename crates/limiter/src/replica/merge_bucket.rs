@@ -215,30 +215,28 @@ impl<'a> BucketSides<'a> {
         }
     }
 
-    /// Whether `merged` lacks a debt that this node's level owes for remembered usage. The peer may have
+    /// Whether `merged` lacks a debt that this node's `bucket` owes for remembered usage. The peer may have
     /// a shorter quota, under which its bucket has refilled. A return would lower what it remembers too.
     fn would_forget_debt(&self, bucket: &ReplicatedBucket<'_>, merged: &PublishedUsage) -> bool {
         let Some(remembering) = &self.remembering else { return false };
-        let missing = merged.total.missing(bucket.parameters, bucket.now);
-        bucket.parameters.level().is_some()
-            && remembering.sides.does_peer_remember_all(bucket.now.ns)
-            && i128::from(missing) < total(&self.own_entries).into()
+        let parameters = bucket.parameters;
+        let published = parameters.full() - bucket.level() - bucket.unpublished_ticks();
+        remembering.sides.is_debt_unreturned(parameters, bucket.now.ns)
+            && i128::from(merged.total.missing(parameters, bucket.now)) < published
     }
 
     /// Estimates the units for which the merged bucket needs more room. Only a log needs memory for
     /// each unit, and its ticks are units. Any other bucket needs at most an entry, for which one
     /// unit asks.
     fn added_units(&self) -> i64 {
+        let total = |entries: &[SnapshotEntry]| {
+            let each = entries.iter().map(|entry| entry.missing.saturating_add(entry.unreplicated));
+            each.fold(0, i64::saturating_add)
+        };
         let their_lead = total(self.their_entries).saturating_sub(total(&self.own_entries));
         let late = self.late_in_bucket().theirs.iter().map(|row| row.units);
         their_lead.max(late.fold(0, i64::saturating_add)).max(1)
     }
-}
-
-/// The ticks of all `entries`.
-fn total(entries: &[SnapshotEntry]) -> i64 {
-    let each = entries.iter().map(|entry| entry.missing.saturating_add(entry.unreplicated));
-    each.fold(0, i64::saturating_add)
 }
 
 /// Gives the bucket `id` its `merged` usage, and the demand that the peer knows of. That may evict

@@ -50,6 +50,19 @@ impl Fleet {
         self.net.run(10 * SECOND);
     }
 
+    /// 10 units a year.
+    fn small(&self) -> Quota {
+        let mut quota = self.long.clone();
+        match &mut quota {
+            Quota::TokenBucket { rate, burst } => (rate.count, *burst) = (10, 10),
+            Quota::FixedWindow { limit, .. }
+            | Quota::SlidingWindow { limit, .. }
+            | Quota::SlidingLog { limit, .. } => *limit = 10,
+            other => panic!("no fleet has {other:?}"),
+        }
+        quota
+    }
+
     fn shorten(&mut self) {
         self.reload(&self.short.clone());
     }
@@ -265,25 +278,24 @@ fn a_start_with_the_short_quota_remembers_no_units_that_have_left_the_stored_log
 /// The peers' buckets had refilled under the short quota, and their snapshot replaced the debt.
 #[test]
 fn a_small_quota_keeps_its_debt_beside_peers_with_the_short_one() {
-    let mut fleet = fleets().next().unwrap();
-    let Quota::TokenBucket { rate, .. } = fleet.long else { panic!("the first one is a level") };
-    let small = Quota::TokenBucket { rate: Rate { count: 10, ..rate }, burst: 10 };
-    fleet.shorten();
-    let disk = fleet.stop("c");
-    fleet.net.spend_all("a", 1);
-    fleet.net.run(5 * SECOND);
-    disk.start(&mut fleet.net, ("c", config("c", 3)), &small);
-    fleet.net.run(3 * SECOND);
-    assert_eq!(fleet.net.remaining("c"), 0);
-    fleet.assert_left(99);
+    for mut fleet in fleets() {
+        let small = fleet.small();
+        fleet.shorten();
+        let disk = fleet.stop("c");
+        fleet.net.spend_all("a", 1);
+        fleet.net.run(5 * SECOND);
+        disk.start(&mut fleet.net, ("c", config("c", 3)), &small);
+        fleet.net.run(3 * SECOND);
+        assert_eq!(fleet.net.remaining("c"), 0, "{small:?}");
+        fleet.assert_left(99);
+    }
 }
 
 /// Only a bucket that the short quota had refilled entirely got the debt.
 #[test]
 fn a_successor_with_a_small_quota_owes_the_remembered_usage() {
     let mut fleet = fleets().next().unwrap();
-    let Quota::TokenBucket { rate, .. } = fleet.long else { panic!("the first one is a level") };
-    let small = Quota::TokenBucket { rate: Rate { count: 10, ..rate }, burst: 10 };
+    let small = fleet.small();
     fleet.shorten();
     fleet.net.spend_all("a", 1);
     let (now_ns, mut saved) = (fleet.net.now_ns, Vec::new());
@@ -300,8 +312,7 @@ fn a_successor_with_a_small_quota_owes_the_remembered_usage() {
 #[test]
 fn a_grant_holds_at_a_returning_member_if_more_usage_has_followed() {
     let mut fleet = fleets().nth(1).unwrap();
-    let Quota::FixedWindow { window, .. } = fleet.long.clone() else { panic!("it is a window") };
-    fleet.short = Quota::FixedWindow { limit: 10, window };
+    fleet.short = fleet.small();
     let disk = fleet.stop("c");
     let request = Request::check(b"", b"alice");
     fleet.net.operate("a", &Operation::Grant { request, limit: None, units: 5 }).unwrap();

@@ -67,10 +67,11 @@ impl RememberedSide {
 }
 
 impl Sides<RememberedSide> {
-    /// Whether both sides remember usage, and the peer no less than this node.
-    pub(crate) fn does_peer_remember_all(self, now_ns: u64) -> bool {
+    /// Whether this node remembers usage only because its `parameters` are too small for that, and the
+    /// peer remembers no less.
+    pub(crate) fn is_debt_unreturned(self, parameters: &Parameters, now_ns: u64) -> bool {
         let (Some(own), Some(theirs)) = (self.own.usage, self.theirs.usage) else { return false };
-        theirs.returnable(now_ns) >= own.returnable(now_ns)
+        !own.outlasts(parameters) && theirs.returnable(now_ns) >= own.returnable(now_ns)
     }
 
     /// The published usage to remember after the merge, or `None` if neither side remembers any.
