@@ -258,11 +258,11 @@ impl BilledCustomer {
         self.periods.retain(|it| it.end().unix_ns() > unix_ns && (day.is_none() || it.day == day));
         let possible = self.periods.clone();
         // "Do not change a day twice around the time when the old day comes [...]. The members may
-        // then disagree on the period, and lose its usage."
+        // then disagree on the period, and lose its usage or count it again."
         if self.has_changed_twice {
-            let most = possible.iter().map(|it| *self.usage_in(driver, *it).end()).max();
+            let quota = self.key.size(driver, 0).units;
             self.key.may_differ = true;
-            self.key.judge_usage(driver, &replies, &(0..=most.expect("some period runs")));
+            self.key.judge_usage(driver, &replies, &(0..=quota));
             return driver.tally.billing.count(true);
         }
         // An unused period has no end to report.
