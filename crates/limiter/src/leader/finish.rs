@@ -7,6 +7,7 @@
 use super::bucket::{LoadedBucket, TABLE_FULL};
 use super::emptied::{CLOCK_SPREAD_NS, NewWindow};
 use super::marks::{self, AskedMark};
+use crate::algorithm::Counter;
 use crate::model::{
     ExactTable, ExactUsage, Op, Reason, Take, TakeNote, TakeOp, TakenBucket, Wait, When,
 };
@@ -32,7 +33,7 @@ impl LoadedBucket {
         // The row lasts until the bucket is full again, or longer for the sake of a billing period.
         let life_ns = reading.reset_after.to_ns().max(self.anchor_life_ns());
         // Each write costs an entry in the voters' log, which a denial or peek normally avoids.
-        if moved_units > 0 || self.needs_new_row(life_ns, table) {
+        if moved_units > 0 || self.needs_new_row(take.op, life_ns, table) {
             self.write_row(usage.clone(), life_ns, new_window, table);
         }
 
@@ -94,10 +95,19 @@ impl LoadedBucket {
     }
 
     /// Whether the row must be written although the take has moved no units.
-    fn needs_new_row(&self, life_ns: u64, table: &dyn ExactTable) -> bool {
+    fn needs_new_row(&self, op: TakeOp, life_ns: u64, table: &dyn ExactTable) -> bool {
         self.is_row_outdated
             || self.has_followed_quota
             || table.is_misdated(self.asked.hash, life_ns)
+            || self.may_revive_returned_units(op, table)
+    }
+
+    /// Whether `op` may have taken units off the remembered usage that have expired in the bucket's log.
+    /// The row still lists them, so a longer period would count them again.
+    fn may_revive_returned_units(&self, op: TakeOp, table: &dyn ExactTable) -> bool {
+        matches!(op, TakeOp::Refund | TakeOp::Return { .. } | TakeOp::Withdraw(_))
+            && matches!(self.limit.parameters.counter(), Some(Counter::Log(_)))
+            && self.remembered(table).is_some()
     }
 
     /// Writes `usage` as the bucket's row. A life of 0 deletes the row, unless it is that of a

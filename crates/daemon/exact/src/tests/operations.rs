@@ -165,3 +165,23 @@ fn a_refund_that_a_deposed_leader_declines_goes_to_the_next() {
         assert_eq!(fleet.passes(ASKER, 0, 5).await, 1);
     });
 }
+
+/// The refund found no unit in the short log, and left its row alone. The long log then revived that.
+#[test]
+fn a_refund_outlasts_the_return_to_a_longer_log() {
+    simulate(async {
+        let fleet = Fleet::started(LOGINS, None).await;
+        let roll_out = |quota: Quota| {
+            let quotas = [quota];
+            (0..fleet.machines()).for_each(|machine| fleet.replace_limits(machine, &quotas));
+        };
+        assert_eq!(fleet.passes(ASKER, 0, 2).await, 2);
+        roll_out(Quota::SlidingLog { limit: 5, period_ns: SECOND });
+        assert_eq!(fleet.passes(ASKER, 0, 2).await, 2);
+        sleep_ms(1_500).await;
+        fleet.refund(ASKER, 0);
+        sleep_ms(100).await;
+        roll_out(LOGINS);
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 2);
+    });
+}
