@@ -24,7 +24,13 @@ impl LoadedBucket {
         let mut usage = self.spent.to_exact(&self.limit.parameters, self.now);
         let units = remove_grant(&mut usage.0, cost, granted, age_ns, unchanged_ns, &self.local());
         self.spent = Spent::from_exact((&usage, 0), &self.limit.parameters, self.now);
-        self.update_remembered(Op::Refund, units, table);
+        // A smaller quota has cut a part of the grant off the bucket, and a shorter one has forgotten it.
+        // The remembered usage still has those units.
+        let remembered_units = self.remembered(table).map_or(0, |usage| {
+            let granted_ms = granted.unix_ns / 1_000_000;
+            usage.units_of_grant(cost, granted_ms, age_ns, &self.limit.parameters, self.now.ns)
+        });
+        self.update_remembered(Op::Refund, units.max(remembered_units), table);
         units
     }
 }

@@ -1,7 +1,9 @@
 //! Answers that come late, or never. Denied checks were once charged then, and refunds were lost.
 
 use limiter::replication::TAKE_AGE_NS_MAX;
-use limiter::{Costs, DEFAULT_UNIT, Quota, Reason, Request, ReserveAnswer, ReserveOptions};
+use limiter::{
+    Costs, DEFAULT_UNIT, Quota, Rate, Reason, Request, ReserveAnswer, ReserveOptions, Window,
+};
 use tokio::sync::mpsc;
 use wire::exact::{Beacon, ExactMessage, read_message};
 
@@ -91,6 +93,48 @@ fn a_late_grant_is_withdrawn_after_the_refund_of_an_earlier_unit() {
             assert_eq!(fleet.passes(4, CHECKED, 9).await, 5, "{quota:?}");
         });
     }
+}
+
+/// A key has used 3 units of `own`. It gets a late grant of 9 under `at_grant`, which is withdrawn under
+/// `at_withdrawal`. Returns what the key has left once it has `own` again.
+fn left_after_withdrawal(own: &Quota, at_grant: &Quota, at_withdrawal: &Quota) -> usize {
+    simulate(async {
+        let mut fleet = Fleet::started(own.clone(), None).await;
+        let roll_out = |fleet: &Fleet, quota| {
+            let quotas = std::slice::from_ref(quota);
+            (0..fleet.machines()).for_each(|machine| fleet.replace_limits(machine, quotas));
+        };
+        let leader = fleet.whole().await;
+        assert_eq!(fleet.passes(4, CHECKED, 3).await, 3);
+        roll_out(&fleet, at_grant);
+        lose_answers(&fleet, leader);
+        assert_eq!(fleet.check_within(50, ASKER, (0, CHECKED), 9).await, Some(Reason::Share));
+        roll_out(&fleet, at_withdrawal);
+        sleep_ms(1_000).await;
+        fleet.heal();
+        sleep_ms(3_000).await;
+        roll_out(&fleet, own);
+        fleet.passes(4, CHECKED, 40).await
+    })
+}
+
+/// The remembered usage lost only the units that the withdrawal had found in the bucket.
+#[test]
+fn a_late_grant_is_withdrawn_from_the_remembered_usage() {
+    let algorithms: [fn(u64, u64) -> Quota; 4] = [
+        |count, period_ns| Rate { count, period_ns }.with_burst(count),
+        |limit, period_ns| Quota::FixedWindow { limit, window: Window::Period(period_ns) },
+        |limit, period_ns| Quota::SlidingWindow { limit, period_ns },
+        |limit, period_ns| Quota::SlidingLog { limit, period_ns },
+    ];
+    let left = algorithms.map(|quota| {
+        let own = quota(30, 3_600 * SECOND);
+        let smaller = quota(2, 3_600 * SECOND);
+        let shorter = quota(30, 500 * MS);
+        [(&own, &smaller), (&own, &shorter), (&shorter, &shorter)]
+            .map(|(at_grant, at_withdrawal)| left_after_withdrawal(&own, at_grant, at_withdrawal))
+    });
+    assert_eq!(left, [[27; 3]; 4]);
 }
 
 /// The client got its whole estimate, although the leader had granted only what was left.

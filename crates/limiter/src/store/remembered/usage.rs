@@ -170,6 +170,36 @@ impl RememberedUsage {
         }
     }
 
+    /// How many of `units` are certainly part of this usage, if a bucket with the algorithm of
+    /// `parameters` has granted them at the Unix time `granted_ms`, and at most `age_ns` ago.
+    pub(crate) fn units_of_grant(
+        &self,
+        units: u64,
+        granted_ms: u64,
+        age_ns: u64,
+        parameters: &Parameters,
+        now_ns: u64,
+    ) -> u64 {
+        let remembered_for_ms = self.span_ms.saturating_sub(self.life_ns(now_ns) / MS);
+        let earlier_ms = (age_ns / MS).saturating_sub(remembered_for_ms);
+        // What is granted after the beginning counts in full until the end.
+        if earlier_ms == 0 {
+            return units;
+        }
+        match parameters.counter() {
+            Some(Counter::Window(_)) if granted_ms >= self.start_ms => units,
+            // The former period of a log is unknown, but it is no shorter than the span.
+            Some(Counter::Log(_)) if earlier_ms < self.span_ms => units,
+            Some(_) => 0,
+            None => {
+                let left =
+                    part(self.refilling, self.span_ms.saturating_sub(earlier_ms), self.span_ms);
+                let refilled_before = self.refilling - left;
+                units.saturating_sub(refilled_before).min(self.unrefilled(now_ns))
+            }
+        }
+    }
+
     /// Whether `bucket`, which has got this usage, *holds* it: its quota [suits](Self::suits) the usage,
     /// and nothing is left over that would have to stay remembered.
     pub(crate) fn is_held_by(&self, bucket: &LocalBucket<'_>) -> bool {
