@@ -5,10 +5,10 @@
 
 use limiter::OnExpiry;
 
-use super::client::{Call, Question, Reply, Sequel};
+use super::client::{Call, Question, Reply, Sequel, TTL_MS};
 use super::file::{Key, Service};
 use super::round::Round;
-use crate::tests::host::SECOND;
+use crate::tests::host::{MS, SECOND};
 
 /// The least and the most of some number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -251,7 +251,9 @@ impl<'r> Charges<'r> {
         let is_in_one_period = of_debit.side == grant.side;
         let is_sure = fate == Fate::Arrives && is_in_one_period;
         add(-recharged, if is_sure { Fate::Undone } else { Fate::Unknown }, of_return);
-        if may_slow_down || !is_in_one_period {
+        // A crash after the expiry can lose the return, and the next keeper still charges the commit.
+        let may_lose_return = round.has_crashed(call.machine, call.to_ns + TTL_MS * MS);
+        if may_slow_down || !is_in_one_period || may_lose_return {
             add(recharged, Fate::Unknown, of_debit);
         }
         // "A commit can count twice if its keeper applies it, and then stops."
