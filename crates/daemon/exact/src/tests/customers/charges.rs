@@ -255,6 +255,9 @@ impl<'r> Charges<'r> {
         let may_lose_return = round.has_crashed(call.machine, call.to_ns + TTL_MS * MS);
         if may_slow_down || !is_in_one_period || may_lose_return {
             add(recharged, Fate::Unknown, of_debit);
+        } else if !round.is_calm || at_ns >= call.to_ns + TTL_MS * MS {
+            // The commit may be late, and its debit may reach the leader before the return does.
+            add(recharged, Fate::Undone, of_debit);
         }
         // "A commit can count twice if its keeper applies it, and then stops."
         if round.has_stopped(call.machine, at_ns) {
