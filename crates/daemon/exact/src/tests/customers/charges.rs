@@ -105,6 +105,20 @@ impl<'r> Charges<'r> {
         self.charges.iter_mut().for_each(|charge| charge.fate = Fate::Unknown);
     }
 
+    /// Lets a bucket's residue become a whole unit, if a change of the quota can leave it beyond the
+    /// maximum debt. The key then remembers its usage, which the voters store in whole units.
+    pub(super) fn allow_remembered_residue(&mut self, had_residue: bool) {
+        // A new residue is there only once its grant has left the bucket.
+        let late_grants = self.charges.iter().filter(|it| self.calls[it.call].may_be_withdrawn());
+        let withdrawn = if had_residue { Some(0) } else { late_grants.map(|it| it.units).min() };
+        let Some(withdrawn) = withdrawn else { return };
+        let [former, capacity] = self.round.capacities(self.key);
+        if former != capacity && self.peak() - withdrawn >= 2 * self.round.least_capacity(self.key)
+        {
+            self.before.most += 1;
+        }
+    }
+
     pub(super) fn usage(&self, moment: Moment, side: Side) -> Bounds {
         if side == Side::Either {
             return self.usage(moment, Side::Old).or(self.usage(moment, Side::New));

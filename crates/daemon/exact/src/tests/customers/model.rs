@@ -129,9 +129,11 @@ impl Account {
         }
         self.follow_tables(round, ending);
         if round.file.is_bucket(key.service()) {
+            let had_residue = self.bucket.has_residue;
             self.bucket.has_residue |= round.calls[key.0].iter().any(Call::may_be_withdrawn);
             self.bucket.peak = self.bucket.peak.max(charges.peak());
             self.bucket.returned += charges.returned();
+            charges.allow_remembered_residue(had_residue);
         }
 
         for (position, call) in round.calls[key.0].iter().enumerate() {
