@@ -159,21 +159,24 @@ impl Attempts<'_> {
         // usage has settled", unless a node "knows that it is cut off", or units are returned.
         let is_certain = |Denial { position, call, excess }| {
             // Only the leader is sure. "If the node is not certain, it denies the check without a block."
-            call.may_wait && self.charges.usage(Moment::Grant(position), Side::Old).least >= excess
+            call.may_wait
+                && self.charges.usage(Moment::Grant(position), Side::Old).least >= excess
+                && !self.reserves_after_denial(call.machine)
         };
         self.round.is_calm
-            && !self.reserves_after_denial()
             && !self.may_withdraw()
             && !self.calls.iter().any(|call| self.may_return(call))
             && self.denials().any(is_certain)
     }
 
     /// A node with a pending block is not certain either if the key reserves again, because that
-    /// reservation may have got returned units.
-    fn reserves_after_denial(&self) -> bool {
+    /// reservation may have got returned units. Later denials by that `machine` join its pending block,
+    /// and end with it.
+    fn reserves_after_denial(&self, machine: usize) -> bool {
         let grants = self.calls.iter().filter(|call| call.reply.is_some_and(|it| it.granted > 0));
         let last_ns = grants.map(|call| call.to_ns).max().unwrap_or(0);
-        self.key.reserves_logins() && self.denials().any(|denial| denial.call.from_ns <= last_ns)
+        let mut own_denials = self.denials().filter(|denial| denial.call.machine == machine);
+        self.key.reserves_logins() && own_denials.any(|denial| denial.call.from_ns <= last_ns)
     }
 
     /// The answers that report a block which cannot have ended or died with its process.
