@@ -100,7 +100,10 @@ fn with_row_day(bucket: &ReplicatedBucket<'_>) -> Option<WindowCount> {
     let Count::Window(count) = bucket.usage.spent.count()? else { return None };
     let count =
         Some(window.count_at(Some(*count), bucket.now)).filter(|it| window.has_other_day(it))?;
-    window.resume(count, window.window(&count, bucket.now).1, bucket.now)
+    let revised = window.resume(count, window.window(&count, bucket.now).1, bucket.now)?;
+    // The only member with a newer table may just be restarting. If the row's day has passed, it would end
+    // the period, and that usage could not return with the member.
+    (revised.current >= count.current).then_some(revised)
 }
 
 /// A row that a member has told the leader in [`handle_reload`].

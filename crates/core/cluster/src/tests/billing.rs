@@ -358,3 +358,19 @@ fn members_agree_after_one_of_them_has_undone_and_repeated_a_change() {
     net.run(15 * SECOND);
     assert_eq!(periods(&mut net), [(200, 10 * 24); 3]);
 }
+
+/// The others then had one table, whose day ended the period at once.
+#[test]
+fn a_lengthened_period_outlasts_a_restart_of_the_only_member_with_the_new_day() {
+    let mut net = formed(29, LEAP_DAY_MS);
+    load(&mut net, "c", 10);
+    net.run(20 * SECOND);
+    let now_ns = net.now_ns;
+    net.node("c").cluster.leave(now_ns);
+    net.run(100 * MS);
+    net.crash("c");
+    net.run(10 * SECOND);
+    net.start_within("c", config("c", 3), (plan(10), 1 << 22));
+    net.run(10 * SECOND);
+    assert_eq!(periods(&mut net), [(200, 10 * 24); 3]);
+}
