@@ -163,6 +163,13 @@ impl BilledCustomer {
         self.has_changed_twice |= self.hosts.iter().any(|it| it.changes > 1)
             && self.periods.iter().any(|it| it.is_next)
             && self.periods.iter().any(is_lengthened);
+        // To undo a first row around its day is such a second change too.
+        let has_lost_row =
+            |host: &HostRow| host.day == Some(MIDNIGHT.day) && host.loaded_day.is_none();
+        self.has_changed_twice |= is_past
+            && self.first_row.is_some()
+            && self.hosts.iter().any(has_lost_row)
+            && self.periods.contains(&Period::at(MIDNIGHT_NS, None));
     }
 
     /// Adds the periods that a host can make of the known ones, if its table has the row's `day`.
