@@ -229,7 +229,7 @@ impl BilledCustomer {
         }
         let account = self.account(Admitted::BeforeMidnight);
         if !std::mem::replace(&mut self.has_ended_somewhere, true) {
-            driver.oracle.doubt_unspread(account, |_| true);
+            driver.oracle.doubt_unspread(account, |units| units > 0);
         }
         driver.oracle.lost_in(account, node, 0);
     }
