@@ -71,7 +71,8 @@ impl Sides<RememberedSide> {
     /// peer remembers no less.
     pub(crate) fn is_debt_unreturned(self, parameters: &Parameters, now_ns: u64) -> bool {
         let (Some(own), Some(theirs)) = (self.own.usage, self.theirs.usage) else { return false };
-        !own.outlasts(parameters) && theirs.returnable(now_ns) >= own.returnable(now_ns)
+        let units = own.returnable(now_ns);
+        units > 0 && !own.outlasts(parameters) && theirs.returnable(now_ns) >= units
     }
 
     /// The published usage to remember after the merge, or `None` if neither side remembers any.
