@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use limiter::replication::{LoadMode, SaveScope, StorePart};
-use limiter::{Limit, Operation, Plan, Quota, Rate, Request, Unmatched, Window};
+use limiter::{Limit, Op, Operation, Plan, Quota, Rate, Request, Unmatched, Window};
 
 use super::disk::{Disk, quotas};
 use super::network::{Network, config};
@@ -382,6 +382,26 @@ fn a_grant_during_a_raise_holds_when_a_stopped_member_returns() {
     fleet.net.reconnect();
     fleet.net.run(15 * SECOND);
     assert_eq!(NAMES.map(|name| fleet.net.remaining(name)), [801; 3]);
+}
+
+/// The partition took only the maximum debt of the smaller cluster off.
+#[test]
+fn a_reset_in_a_partition_ends_the_debt_from_a_larger_cluster() {
+    let mut fleet = fleets().next().unwrap();
+    let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(300);
+    // Each member takes the key as deep into debt as it may.
+    for name in NAMES {
+        for _ in 0..2 {
+            let now_ns = fleet.net.now_ns;
+            fleet.net.node(name).limiter.decide(now_ns, &debit).unwrap();
+        }
+    }
+    fleet.net.run(SECOND);
+    fleet.stop("c");
+    fleet.net.partition("a", "b");
+    fleet.net.run(2 * SECOND);
+    fleet.net.reset("a", b"alice");
+    assert_eq!(fleet.net.level_key("a", b"alice"), 300);
 }
 
 /// The absent member kept the debt in its bucket, and passed it on with the long quota.

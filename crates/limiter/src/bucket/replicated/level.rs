@@ -211,7 +211,9 @@ impl ReplicatedBucket<'_> {
         let Some(counter) = parameters.counter() else {
             // A refund fills the level and no more, as it does in a whole cluster.
             unreplicated.ticks = unreplicated.ticks.max(least);
-            let is_clipped = unreplicated.add(ticks, missing_max);
+            // A level may have more debt than its maximum, from a time with more members. A reset ends it all.
+            let bound = if ticks < 0 { missing_max.max(least.unsigned_abs()) } else { missing_max };
+            let is_clipped = unreplicated.add(ticks, bound);
             unreplicated.ticks = unreplicated.ticks.max(least);
             unreplicated.set_relief(unreplicated.relief());
             return if is_clipped { Charged::Clipped } else { Charged::Whole };
