@@ -217,7 +217,7 @@ impl UsageMath<'_> {
             // The rest of the late usage has refilled at its holder.
             *ticks = (*ticks + refilled).clamp(i64::MIN.into(), missing);
         }
-        self.cut_unlisted(&mut late, &total);
+        self.cut_former_periods(&mut late, &total, entries);
         late.retain(|(_, ticks)| *ticks != 0);
         late.iter_mut().for_each(|(_, ticks)| *ticks = saturated(*ticks).into());
         SummedSide { entries, total, late, has_refilled }

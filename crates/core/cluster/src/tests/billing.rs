@@ -374,3 +374,21 @@ fn a_lengthened_period_outlasts_a_restart_of_the_only_member_with_the_new_day() 
     net.run(10 * SECOND);
     assert_eq!(periods(&mut net), [(200, 10 * 24); 3]);
 }
+
+/// The peers' tails had rows of the lengthened period, which the new member took for a running one.
+#[test]
+fn a_new_member_revives_no_period_that_an_undone_change_had_lengthened() {
+    let mut net = formed(29, LEAP_DAY_MS);
+    // The others keep their tails for a missing member.
+    net.crash("c");
+    for day in [10, 29] {
+        load(&mut net, "a", day);
+        load(&mut net, "b", day);
+        net.spend_all("a", 10);
+        net.run(2 * SECOND);
+    }
+    net.run(20 * SECOND);
+    net.start_within("c", config("c", 3), (plan(29), 1 << 22));
+    net.run(10 * SECOND);
+    assert_eq!(ALL.map(|name| net.remaining(name)), [300; 3]);
+}

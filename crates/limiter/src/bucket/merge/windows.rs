@@ -35,26 +35,41 @@ impl UsageMath<'_> {
         usage
     }
 
-    /// Cuts the `late` usage of a key without a row to what its side still counts in `total`. The key
-    /// may have got a row since, whose billing period has ended within the same calendar month.
-    pub(super) fn cut_unlisted(self, late: &mut TimedTicks, total: &Spent) {
+    /// Cuts the `late` usage of former billing periods to what its side still counts in `total`, whose
+    /// `entries` name its present period.
+    ///
+    /// A row names its period as that was then, and so may seem to run although the period has ended. The
+    /// key may have got its first row since, or a change of its day may have been undone.
+    pub(super) fn cut_former_periods(
+        self,
+        late: &mut TimedTicks,
+        total: &Spent,
+        entries: &[SnapshotEntry],
+    ) {
         if self.parameters.window().and_then(WindowCounter::billing_day).is_none() {
             return;
         }
-        let is_unlisted = |when| match when {
-            When::Window { start_ms, .. } => {
-                self.is_running(when) && WindowCounter::is_unlisted_period(start_ms)
-            }
-            When::Untimed | When::At { .. } => false,
+        let may_have_ended = |&mut (when, ticks): &mut (When, i128)| {
+            let When::Window { start_ms, .. } = when else { return false };
+            let is_present = entries.iter().any(|entry| entry.when == when);
+            // A key without a row may have had one in between, within the same calendar month.
+            ticks > 0
+                && self.is_running(when)
+                && (!is_present || WindowCounter::is_unlisted_period(start_ms))
         };
-        let Some(at) = late.iter().position(|&(when, ticks)| ticks > 0 && is_unlisted(when)) else {
+        let former: TimedTicks = late.extract_if(.., may_have_ended).collect();
+        if former.is_empty() {
             return;
-        };
-        let unlisted = std::mem::take(&mut late[at].1);
+        }
         let (spent, returned): (TimedTicks, TimedTicks) = late.iter().partition(|it| it.1 > 0);
         let other_ticks = i128::from(self.missing(&self.plus(Spent::Nothing, &spent)))
             + returned.iter().map(|(_, ticks)| ticks).sum::<i128>();
-        late[at].1 = (i128::from(self.missing(total)) - other_ticks).clamp(0, unlisted);
+        let mut left = i128::from(self.missing(total)) - other_ticks;
+        for (when, ticks) in former {
+            late.push((when, left.clamp(0, ticks)));
+            left -= ticks;
+        }
+        late.sort_unstable_by_key(|(when, _)| *when);
     }
 
     /// A peer with much shorter windows may have this node's whole usage in each of them, from
