@@ -28,6 +28,9 @@ pub(super) struct BilledCustomer {
     pub(super) key: FeatureKey,
     /// The periods that the customer may be in.
     periods: BTreeSet<Period>,
+    /// Those that were possible before some judgement, and the mark of the last one.
+    earlier_periods: BTreeSet<Period>,
+    judged: Option<AnswerId>,
     /// Whether some folder may have a period that ends at midnight.
     was_ending: bool,
     /// Whether some host may have ended that period.
@@ -93,6 +96,8 @@ impl BilledCustomer {
         let mut customer = Self {
             key,
             periods: BTreeSet::new(),
+            earlier_periods: BTreeSet::new(),
+            judged: None,
             was_ending: false,
             has_ended_somewhere: false,
             has_changed_twice: false,
@@ -143,6 +148,11 @@ impl BilledCustomer {
         }
         let now = if is_past { Admitted::AfterMidnight } else { Admitted::BeforeMidnight };
         self.key.follow_set_aside(driver, self.account(now));
+        // A folder from before the last judgement may be the only one that is left.
+        if self.judged.is_some_and(|mark| !driver.oracle.is_sure(mark)) {
+            self.periods.append(&mut self.earlier_periods);
+        }
+        let mut has_undone_late = false;
         for node in 0..driver.hosts.len() {
             let day = self.day(driver, node);
             let is_unused = self.may_look_unused(driver, node);
@@ -153,6 +163,7 @@ impl BilledCustomer {
             }
             // A host that reloads at midnight first ends the period under its former table.
             let former_day = std::mem::replace(&mut self.hosts[node].loaded_day, day);
+            has_undone_late |= is_past && day == Some(MIDNIGHT.day) && former_day != day;
             if unix_ns == MIDNIGHT_NS {
                 self.follow_table(former_day, is_unused, unix_ns);
             }
@@ -160,7 +171,7 @@ impl BilledCustomer {
         }
         let is_lengthened =
             |it: &Period| it.start == Date { month: 0, ..MIDNIGHT } && it.end() > MIDNIGHT;
-        self.has_changed_twice |= self.hosts.iter().any(|it| it.changes > 1)
+        self.has_changed_twice |= (has_undone_late || self.hosts.iter().any(|it| it.changes > 1))
             && self.periods.iter().any(|it| it.is_next)
             && self.periods.iter().any(is_lengthened);
         // To undo a first row around its day is such a second change too.
@@ -261,6 +272,11 @@ impl BilledCustomer {
         }
         let replies = self.key.peek_everywhere(driver);
         let day = self.day(driver, 0);
+        let now_ns = driver.simulation.now_ns;
+        self.earlier_periods.extend(&self.periods);
+        self.judged =
+            Some(driver.oracle.announced(now_ns, self.account(Admitted::AfterMidnight), 0));
+        driver.oracle.spread(now_ns);
         // "A customer whose row vanishes [...] keeps the running period."
         self.periods.retain(|it| it.end().unix_ns() > unix_ns && (day.is_none() || it.day == day));
         let possible = self.periods.clone();
