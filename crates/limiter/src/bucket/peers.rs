@@ -164,24 +164,13 @@ impl ShardPeers {
     }
 
     /// Removes the tallies that `has_expired` picks, and returns their number.
-    pub(crate) fn expire_tallies(&mut self, has_expired: impl Fn(&Tally) -> bool) -> usize {
+    pub(crate) fn expire_tallies(&mut self, mut has_expired: impl FnMut(&Tally) -> bool) -> usize {
         let before = self.tallies.len();
         self.tallies.retain(|tally| !has_expired(tally));
         if before > 0 && self.tallies.is_empty() {
             self.sync.flushes.dirty_shards.fetch_sub(1, Ordering::Relaxed);
         }
         before - self.tallies.len()
-    }
-
-    /// Handles the acknowledgement of a delta of `id`. Returns `false` unless a tally has that open.
-    #[inline(always)]
-    pub(crate) fn acknowledge_tally(&mut self, id: BucketId) -> bool {
-        match self.find_tally(id.hash).filter(|(_, it)| it.id() == id && it.in_flight > 0) {
-            Some((index, tally)) if tally.unpublished > 0 => self.tally_at(index).in_flight = 0,
-            Some((index, _)) => _ = self.remove_tally(index),
-            None => return false,
-        }
-        true
     }
 
     /// Releases the memory of the tallies that have ended. Returns whether the others have moved.

@@ -53,6 +53,7 @@ impl Replica<'_> {
             {
                 self.plan.store.prefetch_round(index + SHARDS_AHEAD);
                 let mut shard = self.plan.lock_at(now_ns, index);
+                shard.cool_if_crowded();
                 shard.publish_tallies(is_calm, out, &mut windows);
                 shard.peers().take_dirty(&mut dirty);
             }
@@ -100,12 +101,13 @@ impl Replica<'_> {
         let each = |shard: &mut LockedShard<'_>, id: &BucketId| {
             let mut publish = |bucket: &mut ReplicatedBucket<'_>| {
                 bucket.publish(flush, out);
-                if makes_tallies {
-                    bucket.shrink_to_tally();
-                }
+                makes_tallies && bucket.shrink_to_tally()
             };
-            if self.in_place(shard, *id, &mut publish).is_none() {
-                shard.with_replicated(*id, publish);
+            let has_tally = self
+                .in_place(shard, *id, &mut publish)
+                .or_else(|| shard.with_replicated(*id, publish));
+            if has_tally == Some(true) {
+                shard.count_tally(*id);
             }
         };
         self.visit(now_ns, buckets, |id| *id, each);
@@ -116,7 +118,7 @@ impl Replica<'_> {
     pub fn acknowledged(&self, now_ns: u64, deltas: &[Delta]) {
         let each = |shard: &mut LockedShard<'_>, delta: &Delta| {
             let acknowledge = |bucket: &mut ReplicatedBucket<'_>| bucket.acknowledge(delta);
-            if !shard.peers().acknowledge_tally(delta.bucket)
+            if !shard.acknowledge_tally(delta.bucket)
                 && self.in_place(shard, delta.bucket, acknowledge).is_none()
             {
                 shard.with_replicated(delta.bucket, acknowledge);

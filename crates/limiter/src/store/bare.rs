@@ -150,7 +150,7 @@ impl LockedShard<'_> {
             shard.insert_bare(found.id, usage, self.plan.space);
         }
         shard.touch(found.id);
-        let Shard { peers, changes, has_moved, .. } = shard;
+        let Shard { peers, accounts, changes, has_moved, .. } = shard;
         let add = |tally: &mut Tally| {
             tally.stamp = found.bucket.stamp();
             tally.unpublished += u32::try_from(own).expect("`find_tally` has tested the sum");
@@ -161,6 +161,7 @@ impl LockedShard<'_> {
                 let mut tally = Tally::new(found.id);
                 add(&mut tally);
                 *has_moved |= peers.insert_tally(tally);
+                accounts.iter_mut().for_each(|it| it.record_hot_rows(found.id, 1));
             }
             _ => {}
         }

@@ -217,6 +217,7 @@ impl<'s> LockedShard<'s> {
                 && peers.find_tally(id.hash).is_none()
         })?;
         let space = &self.plan.space;
+        let hot_before = used.hot;
         let result = table.with_level(
             id,
             #[inline(always)]
@@ -235,6 +236,8 @@ impl<'s> LockedShard<'s> {
                 result
             },
         )?;
+        let gained_rows = i64::from(self.shard.used.hot) - i64::from(hot_before);
+        self.shard.count_rows(id, gained_rows);
         self.shard.mark_level(id, parameters, self.now.ns);
         Some(result)
     }

@@ -126,6 +126,14 @@ impl Shard {
         self.used = used;
     }
 
+    /// Records a change in the hot rows of the bucket `id` that [`Self::account`] does not see.
+    #[inline(always)]
+    pub(super) fn count_rows(&mut self, id: BucketId, rows: i64) {
+        if let Some(accounts) = &mut self.accounts {
+            accounts.record_hot_rows(id, rows);
+        }
+    }
+
     /// Tells eviction that the bucket `id` is in use.
     #[inline(always)]
     pub(super) fn touch(&mut self, id: BucketId) {

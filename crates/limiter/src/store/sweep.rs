@@ -30,7 +30,7 @@ pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) 
         shard.pass_started_ms =
             u32::try_from((now.ns - shard.swept_ns) / MS_NS).unwrap_or(u32::MAX);
         drain(shard, now, plan);
-        cool(shard, now.ns, COOL_EVERY_NS);
+        cool(shard, now.ns);
     }
     let (entries, start) = (shard.used.entries, shard.sweep_at as usize);
     let end = shard.table.positions().min(start + positions);
@@ -124,9 +124,10 @@ pub(super) fn drain(shard: &mut Shard, now: Now, plan: &Plan) {
     });
 }
 
-/// Drops the hot state of idle buckets, unless that happened less than `every_ns` ago.
-pub(super) fn cool(shard: &mut Shard, now_ns: u64, every_ns: u64) {
-    let Some(peers) = shard.peers.as_mut().filter(|it| now_ns - it.cooled_ns >= every_ns) else {
+/// Drops the hot state of idle buckets, unless that happened less than [`COOL_EVERY_NS`] ago.
+pub(super) fn cool(shard: &mut Shard, now_ns: u64) {
+    let Some(peers) = shard.peers.as_mut().filter(|it| now_ns - it.cooled_ns >= COOL_EVERY_NS)
+    else {
         return;
     };
     peers.cooled_ns = now_ns;

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::locked::LockedShard;
 use super::shard::Shard;
+use super::sweep;
 use crate::bucket::GroupView;
-use crate::model::Delta;
+use crate::model::{BucketId, Delta};
 
 impl LockedShard<'_> {
     /// Switches to `group`. Whether a bucket has plenty depends on that, so no tally stays.
@@ -43,19 +44,53 @@ impl LockedShard<'_> {
         outdated.into_iter().for_each(|id| self.shard.update(id, |_, _| {}));
     }
 
+    /// Records that a sync round has [shrunk](crate::bucket::ReplicatedBucket::shrink_to_tally) the hot
+    /// state of `id` to a tally. The accounts have only seen that hot state end.
+    #[inline(always)]
+    pub(crate) fn count_tally(&mut self, id: BucketId) {
+        self.shard.count_rows(id, 1);
+    }
+
+    /// Handles the acknowledgement of a delta of `id`. Returns `false` unless a tally has that open.
+    #[inline(always)]
+    pub(crate) fn acknowledge_tally(&mut self, id: BucketId) -> bool {
+        let peers = self.peers();
+        let open = peers.find_tally(id.hash).filter(|(_, it)| it.id() == id && it.in_flight > 0);
+        let Some((index, tally)) = open else { return false };
+        if tally.unpublished > 0 {
+            peers.tally_at(index).in_flight = 0;
+            return true;
+        }
+        peers.remove_tally(index);
+        self.shard.count_rows(id, -1);
+        true
+    }
+
     /// Removes the tallies that [have expired](crate::bucket::Tally::has_expired), and returns their
     /// number.
     pub(crate) fn expire_tallies(&mut self) -> usize {
         // In a large cluster, the wait for all members' refill could take all hot buckets. It
         // therefore ends when half of them are taken.
         let awaited = if self.has_rows_per_free(1) { 0 } else { self.members() - 1 };
-        let Shard { peers, own, .. } = &mut *self.shard;
+        let Shard { peers, own, accounts, .. } = &mut *self.shard;
         // Usage that is remembered for a former quota outlasts the refill of the present one.
         let is_remembered = |id| own.as_ref().is_some_and(|own| own.remembered.contains_key(&id));
         peers.as_mut().expect("only a member replicates").expire_tallies(|tally| {
             let parameters = self.plan.parameters_of(tally.id()).expect("a tally's rule counts");
-            tally.has_expired(parameters, self.now.ns, awaited) && !is_remembered(tally.id())
+            let has_expired =
+                tally.has_expired(parameters, self.now.ns, awaited) && !is_remembered(tally.id());
+            if has_expired && let Some(accounts) = accounts {
+                accounts.record_hot_rows(tally.id(), -1);
+            }
+            has_expired
         })
+    }
+
+    /// Frees the idle hot states of a crowded shard, for which the sweep would come too late.
+    pub(crate) fn cool_if_crowded(&mut self) {
+        if self.is_crowded() {
+            sweep::cool(&mut self.shard, self.now.ns);
+        }
     }
 
     /// Whether three quarters of the hot buckets are taken. New keys get none from seven eighths on.

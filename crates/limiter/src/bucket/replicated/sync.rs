@@ -80,9 +80,10 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Replaces the hot state of a bucket that has just published by a tally, if that loses nothing
-    /// and the bucket has plenty. A busy bucket would otherwise stay hot once it was opened.
+    /// and the bucket has plenty. A busy bucket would otherwise stay hot once it was opened. Returns
+    /// whether it has a tally now.
     #[inline]
-    pub(crate) fn shrink_to_tally(&mut self) {
+    pub(crate) fn shrink_to_tally(&mut self) -> bool {
         let group = &self.peers.group;
         if let Some(in_flight) = self.usage.hot.as_ref().and_then(HotState::only_in_flight)
             && group.is_undisturbed()
@@ -92,7 +93,9 @@ impl ReplicatedBucket<'_> {
             tally.in_flight = in_flight;
             self.peers.insert_tally(tally);
             self.usage.hot = None;
+            return true;
         }
+        false
     }
 
     /// The demand that the next delta reports. A key that is far from its limit claims nothing, so

@@ -38,7 +38,7 @@ pub use self::occupancy::Occupancy;
 use self::resource::{ByOwner, Resource};
 pub(crate) use self::room::Filling;
 use super::shard::Shard;
-use crate::bucket::{Footprint, Rationing, RowKind, Space};
+use crate::bucket::{Footprint, Rationing, RowKind, Space, Tally};
 use crate::model::{BucketId, BucketOwner};
 use crate::plan::{ActivePlan, Plan};
 
@@ -63,11 +63,9 @@ pub(super) struct ShardAccounts {
     plan: Arc<Plan>,
     /// One for the entries, and one for the bytes. Either can run out first.
     resources: [Resource; 2],
-    unreplicated_rows: BTreeMap<BucketOwner, i64>,
-    /// The result of the last count, because tallies come and go too often to follow them.
-    hot_rows: BTreeMap<BucketOwner, usize>,
-    /// The time and the sum of that count.
-    last_count: Option<(u64, usize)>,
+    unreplicated_rows: ByOwner<i64>,
+    /// The hot states and tallies. They lack those of the buckets that were open at the first count.
+    hot_rows: ByOwner<i64>,
     /// For an owner that had little to evict: the requests to refuse before it searches again.
     backoff: BTreeMap<BucketOwner, usize>,
     /// Picks the positions that eviction probes. All keys of a batch have the same time, so a
@@ -123,9 +121,8 @@ impl ShardAccounts {
         Self {
             plan: Arc::clone(&plan.plan),
             resources,
-            unreplicated_rows: rows.collect(),
-            hot_rows: BTreeMap::new(),
-            last_count: None,
+            unreplicated_rows: ByOwner(rows.collect()),
+            hot_rows: count_hot_rows(shard, plan),
             backoff: BTreeMap::new(),
             lots: Rng::new(shard.now_ns),
             ages: previous.map(|it| it.ages.clone()).unwrap_or_default(),
@@ -183,6 +180,7 @@ impl ShardAccounts {
     /// Records that the bucket `id` has taken the shard's footprint from `before` to `after`.
     #[inline(never)]
     pub(super) fn record(&mut self, id: BucketId, before: Footprint, after: Footprint) {
+        self.record_hot_rows(id, i64::from(after.hot) - i64::from(before.hot));
         let rows = i64::from(after.unreplicated) - i64::from(before.unreplicated);
         let (before, after) = (amounts(before), amounts(after));
         if before == after && rows == 0 {
@@ -190,10 +188,19 @@ impl ShardAccounts {
         }
         let owner = self.plan.owner_of(id);
         if rows != 0 {
-            *self.unreplicated_rows.entry(owner).or_default() += rows;
+            *self.unreplicated_rows.or_default(owner) += rows;
         }
         for (at, resource) in self.resources.iter_mut().enumerate() {
             resource.record(owner, before[at], after[at]);
+        }
+    }
+
+    /// Records that the bucket `id` has gained or lost a hot state or a tally. To exchange one for the
+    /// other changes nothing.
+    #[inline(never)]
+    pub(super) fn record_hot_rows(&mut self, id: BucketId, rows: i64) {
+        if rows != 0 {
+            *self.hot_rows.or_default(self.plan.owner_of(id)) += rows;
         }
     }
 
@@ -257,13 +264,12 @@ impl Rationing for ShardAccounts {
 
     fn grants_row(&self, id: BucketId, kind: RowKind, taken: usize, free: usize) -> bool {
         let owner = self.plan.owner_of(id);
-        let held = match (owner, kind) {
+        let rows = match (owner, kind) {
             (BucketOwner::Shadow, _) => return taken * FREE_PER_SHADOW_ROW < free,
-            (_, RowKind::Hot) => self.hot_rows.get(&owner).copied(),
-            (_, RowKind::Unreplicated) => {
-                self.unreplicated_rows.get(&owner).and_then(|rows| usize::try_from(*rows).ok())
-            }
+            (_, RowKind::Hot) => &self.hot_rows,
+            (_, RowKind::Unreplicated) => &self.unreplicated_rows,
         };
+        let held = rows.get(owner).and_then(|rows| usize::try_from(*rows).ok());
         held.unwrap_or(0).min(taken) < ROWS_GRANTED.max(ROWS_PER_FREE * free)
     }
 }
@@ -276,6 +282,20 @@ fn holdings(shard: &Shard, plan: &Plan) -> Holdings {
         *held = *held + record.footprint();
     }
     holdings
+}
+
+/// The hot states and tallies of the buckets that are not open.
+fn count_hot_rows(shard: &Shard, plan: &Plan) -> ByOwner<i64> {
+    let mut rows = ByOwner::default();
+    if shard.hot_rows() == 0 {
+        return rows;
+    }
+    let hot = shard.table.records().filter(|(_, record)| record.hot.is_some()).map(|(id, _)| id);
+    let tallied = shard.peers.iter().flat_map(|peers| peers.tallies()).map(Tally::id);
+    for id in hot.chain(tallied) {
+        *rows.or_default(plan.owner_of(id)) += 1;
+    }
+    rows
 }
 
 /// The enforced limit that holds the most memory.

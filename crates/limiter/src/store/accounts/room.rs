@@ -2,14 +2,11 @@
 
 use super::evict::Victims;
 use super::{ROWS_PER_FREE, Resource, ShardAccounts, amounts, holdings, largest_limit};
-use crate::bucket::{Footprint, ShardPeers, Tally};
+use crate::bucket::{Footprint, ShardPeers};
 use crate::model::{BucketId, BucketOwner};
 use crate::store::locked::LockedShard;
-use crate::store::shard::{OpenBucket, Shard};
+use crate::store::shard::OpenBucket;
 use crate::store::sweep::{self, EVICTION_POSITIONS};
-
-/// The least time between two coolings of a shard that is short of hot rows.
-const REVIEW_ROWS_NS: u64 = 50_000_000;
 
 /// How much of a shard the holder of its lock may fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,6 +151,7 @@ impl LockedShard<'_> {
         if is_hot && bucket.booked.hot == 0 {
             bucket.booked.hot = 1;
             self.shard.used.hot += 1;
+            self.shard.count_rows(bucket.id, 1);
         }
         is_hot
     }
@@ -170,35 +168,7 @@ impl LockedShard<'_> {
     #[inline]
     pub(crate) fn review_rows(&mut self) {
         if self.shard.peers.is_some() && !self.has_calm_rows() {
-            self.review_scarce_rows();
-        }
-    }
-
-    #[cold]
-    fn review_scarce_rows(&mut self) {
-        let (now_ns, plan) = (self.now.ns, self.plan);
-        self.open_accounts();
-        if !self.is_short_of_rows() {
-            return;
-        }
-        sweep::cool(&mut self.shard, now_ns, REVIEW_ROWS_NS);
-        let Shard { accounts: Some(accounts), peers: Some(peers), table, used, .. } =
-            &mut *self.shard
-        else {
-            return;
-        };
-        let rows = peers.hot_rows(*used);
-        // A count is also outdated once the rows have grown by a good part of those that are free.
-        let is_current = |(ns, counted): (u64, usize)| {
-            now_ns - ns < REVIEW_ROWS_NS && rows <= counted + peers.free_rows(*used, plan.space) / 4
-        };
-        if !accounts.last_count.is_some_and(is_current) {
-            accounts.last_count = Some((now_ns, rows));
-            accounts.hot_rows.clear();
-            let tallied = peers.tallies().iter().map(Tally::id);
-            for id in table.hot(|_| true).into_iter().chain(tallied) {
-                *accounts.hot_rows.entry(plan.owner_of(id)).or_default() += 1;
-            }
+            self.open_accounts();
         }
     }
 
@@ -218,6 +188,7 @@ impl LockedShard<'_> {
 
 /// # The life of the accounts
 impl LockedShard<'_> {
+    #[cold]
     fn open_accounts(&mut self) {
         if self.shard.accounts.is_none() {
             let accounts = ShardAccounts::new(&self.shard, self.plan, self.index, None);
