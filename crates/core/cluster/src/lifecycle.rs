@@ -165,6 +165,7 @@ pub(crate) fn observe_links(
         slowest.smoothed_ns = slowest.smoothed_ns.max(smoothed_ns);
     }
     cx.conditions.round_trip = slowest;
+    cx.conditions.linked_until_ns = linked_until_ns(cx, members);
     cx.conditions.whole_at_ns = estimate_reunion_ns(cx, members);
     // The partition quota ends only when the last shard has heard of that.
     let is_reuniting = cx.conditions.freshness == Freshness::Split && cx.limiter.is_regrouping();
@@ -179,6 +180,19 @@ pub(crate) fn observe_links(
     } else {
         (Freshness::Synced, 0)
     };
+}
+
+/// Returns until when every member counts as linked, or 0 if one is not.
+///
+/// A handshake needs both directions, and a peer that no longer hears this node closes the link. The
+/// link of a merging peer outlasts a long silence, but this ends after a failure timeout.
+fn linked_until_ns(cx: &NodeContext, members: &Membership) -> u64 {
+    let mut heard_ns = cx.now_ns;
+    for peer in members.reachable().union(members.unreachable()).iter() {
+        let Some(link) = &members.peer(peer).link else { return 0 };
+        heard_ns = heard_ns.min(link.heard_ns);
+    }
+    heard_ns.saturating_add(cx.timeouts().failure_ns())
 }
 
 /// Returns when a starting node stops waiting for `link` to become reachable. The time that its own

@@ -34,6 +34,8 @@ pub struct Conditions {
     /// After this time the sync thread counts as stalled, and the node decides as if it reached no
     /// peer.
     pub alive_until_ns: u64,
+    /// Until this time, every member counts as linked. One that is not reachable yet is then only late.
+    pub linked_until_ns: u64,
     /// Until this time, a majority surely counts this node as reachable.
     pub connected_until_ns: u64,
     /// When the missing members are expected to be back or forgotten, or `u64::MAX` for never.
@@ -57,6 +59,7 @@ impl Default for Conditions {
             is_saturated: false,
             keeps_units: true,
             alive_until_ns: u64::MAX,
+            linked_until_ns: 0,
             connected_until_ns: u64::MAX,
             whole_at_ns: u64::MAX,
             freshness: Freshness::Starting,
@@ -80,6 +83,7 @@ pub struct SharedConditions {
     is_saturated: AtomicBool,
     keeps_units: AtomicBool,
     alive_until_ns: AtomicU64,
+    linked_until_ns: AtomicU64,
     connected_until_ns: AtomicU64,
     whole_at_ns: AtomicU64,
     /// The freshness in the upper half, and `stale_ms` in the lower.
@@ -108,6 +112,7 @@ impl SharedConditions {
         self.is_saturated.store(new.is_saturated, Ordering::Relaxed);
         self.keeps_units.store(new.keeps_units, Ordering::Relaxed);
         self.alive_until_ns.store(new.alive_until_ns, Ordering::Release);
+        self.linked_until_ns.store(new.linked_until_ns, Ordering::Relaxed);
         self.connected_until_ns.store(new.connected_until_ns, Ordering::Relaxed);
         self.whole_at_ns.store(new.whole_at_ns, Ordering::Relaxed);
         let stale_ms = new.stale_ms.min(u32::MAX.into());
@@ -192,6 +197,12 @@ impl SharedConditions {
 
     pub(crate) fn is_alive(&self, now_ns: u64) -> bool {
         now_ns <= self.alive_until_ns.load(Ordering::Acquire)
+    }
+
+    /// Whether every member is linked. The new process of a restart presumes that of its old one.
+    pub(crate) fn are_all_linked(&self, now_ns: u64) -> bool {
+        now_ns < self.linked_until_ns.load(Ordering::Relaxed)
+            || self.inherited_missing(now_ns) == Some(0)
     }
 
     pub(crate) fn is_connected(&self, now_ns: u64) -> bool {

@@ -98,6 +98,9 @@ impl ClusterNode {
         if !counted.is_empty() {
             let Self { cx, members, .. } = self;
             let lost = members.unlink(cx, counted, cause);
+            // No check may see the smaller group before it sees that a link is missing.
+            cx.conditions.linked_until_ns = 0;
+            cx.publish_conditions();
             self.replication.handle_lost(cx, members, lost);
             self.drop_link_state(counted);
         }

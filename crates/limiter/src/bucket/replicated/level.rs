@@ -9,7 +9,7 @@ use crate::bucket::hot::HotState;
 use crate::bucket::parameters::Parameters;
 use crate::bucket::peers::ShardPeers;
 use crate::bucket::record::BucketUsage;
-use crate::bucket::share::Share;
+use crate::bucket::share::{ApartBucket, Share};
 use crate::bucket::ticks::saturated;
 use crate::bucket::unreplicated::{Deduction, Unreplicated};
 use crate::model::{BucketId, When};
@@ -105,14 +105,10 @@ impl ReplicatedBucket<'_> {
     /// This node's share for a request.
     #[inline]
     pub(crate) fn share(&self) -> Share {
-        if !self.peers.group.is_whole()
-            && let Some(missing) = self.conditions().inherited_missing(self.now.ns)
-        {
-            self.share_inherited(missing)
-        } else if self.conditions().is_alive(self.now.ns) {
+        if self.peers.group.is_whole() && self.conditions().is_alive(self.now.ns) {
             self.share_in_group()
         } else {
-            self.share_alone()
+            self.share_apart()
         }
     }
 
@@ -125,26 +121,16 @@ impl ReplicatedBucket<'_> {
     }
 
     #[cold]
-    fn share_inherited(&self, missing: usize) -> Share {
-        let mut share = self.share_of(&self.peers.group, self.common_level(), self.deduction());
-        let relief = self.usage.unreplicated.as_ref().map_or(0, |it| it.relief());
-        share.inherit(self.parameters, missing, relief);
-        share
-    }
-
-    /// While the sync thread is stalled, the node decides as if a partition had isolated it.
-    #[cold]
-    fn share_alone(&self) -> Share {
-        let deduction: Deduction = self.deduction();
-        let mut unpublished: i128 = self.unpublished_ticks();
-        if !self.peers.group.is_whole() {
-            // In a partition, the deduction has that usage already, unless it found no room or
-            // the group's refill has repaid it.
-            unpublished = (unpublished - deduction.ticks.max(0)).max(0);
-        }
-        let deduction = Deduction { ticks: deduction.ticks + unpublished, ..deduction };
-        let group = GroupView::new(self.peers.group.view.alone());
-        self.share_of(&group, self.common_level() + unpublished, deduction)
+    fn share_apart(&self) -> Share {
+        let bucket = ApartBucket {
+            parameters: self.parameters,
+            hash: self.id.hash,
+            common_level: self.common_level(),
+            unreplicated: self.unreplicated_ticks().into(),
+            deduction: self.deduction(),
+            hot: self.usage.hot.as_ref(),
+        };
+        bucket.share(self.peers, self.now)
     }
 
     #[inline(always)]

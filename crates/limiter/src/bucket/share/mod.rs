@@ -1,13 +1,14 @@
 //! How much of a bucket this node may spend before its peers know about it.
 
+mod apart;
 mod earmarked;
-mod inherited;
 mod late;
 mod overdraft;
 mod overload;
 mod ranks;
 mod waits;
 
+pub(super) use self::apart::ApartBucket;
 use super::conditions::SharedConditions;
 use super::demand::{DemandFraction, GUARANTEED_PART, IDLE};
 use super::earmark::{Earmarks, OwnEarmarks};
@@ -49,6 +50,8 @@ pub(crate) struct Share {
     /// The acknowledged demand of this node, and that of its peers.
     demand: (u32, u32),
     has_recent_denial: bool,
+    /// Whether `available` is the whole level, although the node is [apart](apart) from some members.
+    has_whole_level: bool,
     reach: usize,
     size: usize,
     sync_interval_ns: u64,
@@ -93,6 +96,7 @@ impl Share {
             own: earmarks.map(Earmarks::own).unwrap_or_default(),
             demand: hot.map_or((0, 0), |hot| (hot.own_demand, hot.peer_demand)),
             has_recent_denial: hot.is_some_and(HotState::has_recent_denial),
+            has_whole_level: false,
             reach: group.reach,
             size: group.size,
             sync_interval_ns: conditions.sync_interval_ns,

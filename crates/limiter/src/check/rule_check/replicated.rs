@@ -20,7 +20,9 @@ pub(super) fn test(
     let rule = matched.rule;
     match (bucket.peers.is_isolated(bucket.now.ns), rule.when_isolated) {
         (true, WhenIsolated::Allow) => return None,
-        (true, WhenIsolated::Deny) => return Some((Reason::Isolated, UNKNOWN_WAIT)),
+        (true, WhenIsolated::Deny) if !share.has_whole_level() => {
+            return Some((Reason::Isolated, UNKNOWN_WAIT));
+        }
         // After a restart, only the inherited view keeps the node from counting as isolated. That
         // must not make such a limit deny a key that has the units.
         (false, WhenIsolated::Allow)
