@@ -62,6 +62,8 @@ impl HotFlags {
     pub(super) const IN_EARLY: Self = Self(2);
     /// Some of the attempted units were not admitted.
     const HAS_UNMET_DEMAND: Self = Self(4);
+    /// The unpublished units are those of a [held](super::held) tally, and have yet to be set apart.
+    const WAS_HELD: Self = Self(8);
 
     fn contains(self, flag: Self) -> bool {
         self.0 & flag.0 != 0
@@ -145,6 +147,17 @@ impl HotState {
             && self.flags == HotFlags::NONE
             && self.rare.as_deref().is_none_or(RareState::is_empty);
         u32::try_from(self.in_flight).ok().filter(|units| *units > 0 && has_only_that)
+    }
+
+    /// Marks the state of a tally that was opened in a partition.
+    pub(crate) fn mark_held(&mut self) {
+        self.flags.replace(HotFlags::WAS_HELD, true);
+    }
+
+    /// Returns whether it was so marked, and removes the mark.
+    #[inline(always)]
+    pub(super) fn take_held(&mut self) -> bool {
+        self.flags.contains(HotFlags::WAS_HELD) && self.flags.replace(HotFlags::WAS_HELD, false)
     }
 
     /// Fades demand and expires earmarks up to `now_ns`. Call this before reading either.
@@ -256,6 +269,8 @@ impl HotState {
     /// Publishes the remaining usage with a claim of `demand`, and returns the units.
     pub(super) fn publish(&mut self, demand: u32) -> i64 {
         let spent = std::mem::take(&mut self.unpublished);
+        // A whole cluster publishes a level in place, where nothing else would remove the mark.
+        self.flags.replace(HotFlags::WAS_HELD, false);
         if let Some(rare) = &mut self.rare {
             rare.times = SmallVec::new();
         }

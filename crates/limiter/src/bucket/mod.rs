@@ -24,6 +24,7 @@ mod events;
 mod flush_queue;
 mod footprint;
 mod group;
+mod held;
 mod hot;
 mod local;
 mod merge;
@@ -50,6 +51,7 @@ pub(crate) use footprint::{
     CELL_BYTES, COUNT_CELLS, Footprint, Headroom, Rationing, RowKind, Space,
 };
 pub(crate) use group::GroupView;
+pub(crate) use held::BareShare;
 pub(crate) use hot::HotState;
 pub(crate) use local::{BucketDenial, BucketReading, Committed, LocalBucket};
 pub(crate) use merge::{MergeSide, PublishedUsage, Sides};

@@ -6,7 +6,7 @@ use super::demand::Scale;
 use super::ticks::{divide, saturated};
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
 use crate::model::{
-    Accuracy, Leeway, MEMBERS_MAX, Quota, Rate, SaveScope, Terms, TickParameters, When,
+    Accuracy, Leeway, MEMBERS_MAX, Quota, Rate, SaveScope, Terms, TickParameters, When, WhenLate,
 };
 
 /// The units that a bucket's first-ranked node may have in flight, however small its share is.
@@ -107,6 +107,13 @@ impl Parameters {
     #[inline]
     pub(crate) fn is_in(&self, scope: SaveScope) -> bool {
         self.is_lasting || scope == SaveScope::All
+    }
+
+    /// Whether the light usage of such a bucket stays in its [tally](super::tally) during a partition.
+    /// A journal has only published usage, so no bucket that is stored may wait like that.
+    #[inline]
+    pub(crate) fn holds_back_tallies(&self) -> bool {
+        self.leeway.when_late == WhenLate::Allow && self.level().is_some() && !self.is_lasting
     }
 
     /// Compiles the parameters of a request, which must pass [`Terms::make_a_bucket`].

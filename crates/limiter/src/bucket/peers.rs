@@ -121,6 +121,12 @@ impl ShardPeers {
         &self.tallies
     }
 
+    /// Whether a partition may [hold back](super::held) another one. A quarter of the rows is for the usage
+    /// that cannot wait.
+    pub(crate) fn may_hold_more(&self) -> bool {
+        self.tallies.len() < usize::from(self.rows_max) / 4 * 3
+    }
+
     /// Returns the tally of `hash`, and its index for [`Self::tally_at`].
     #[inline(always)]
     pub(crate) fn find_tally(&self, hash: u64) -> Option<(usize, &Tally)> {

@@ -5,6 +5,8 @@
 //! rounds and acknowledgements read only the tallies, and touch no bucket.
 //!
 //! Opening a bucket expands its tally to a hot state, so no other code needs to know of them.
+//!
+//! In a partition, a limit with `when_late` [holds back](super::held) its tallies, and all others end.
 
 use hashbrown::HashTable;
 
@@ -76,6 +78,12 @@ impl Tally {
     #[inline(always)]
     pub(crate) fn unseen(&self) -> u64 {
         u64::from(self.unpublished) + u64::from(self.in_flight)
+    }
+
+    /// Whether it stays unpublished for as long as a member is missing.
+    #[inline]
+    pub(crate) fn is_held(&self, parameters: &Parameters) -> bool {
+        self.in_flight == 0 && parameters.holds_back_tallies()
     }
 
     /// Whether it can take `stamp`. All of its unpublished usage must be of one window.

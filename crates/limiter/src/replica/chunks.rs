@@ -117,6 +117,9 @@ impl Replica<'_> {
         let is_needed = remembers
             || chunk.scope == ChunkScope::All
             || rows.iter().any(|row| needs_row(chunk.scope, theirs, row));
+        if !is_needed && shard.is_soon_full(id) {
+            return;
+        }
         if let Some(saved) = self.saved_remembered(shard, id) {
             chunk.remembered.get_or_insert_default().push(saved);
         }

@@ -91,7 +91,11 @@ impl Replica<'_> {
     /// Collects all usage that no delta has yet, even of buckets with open deltas.
     pub fn collect_all(&self, now_ns: u64, out: &mut Vec<Delta>) {
         let shards = self.plan.lock_each(now_ns);
-        let hot: Vec<_> = shards.flat_map(|mut shard| shard.hot_buckets(|_| true)).collect();
+        let mut hot = Vec::new();
+        for mut shard in shards {
+            shard.expand_all_tallies();
+            hot.extend(shard.hot_buckets(|_| true));
+        }
         self.collect(now_ns, &hot, Flush::Forced, out);
     }
 

@@ -39,12 +39,13 @@ impl GroupChange {
         index: usize,
         group: &Arc<GroupView>,
     ) -> usize {
+        shard.expand_unheld_tallies();
         let mut buckets = shard.replicated_buckets();
         if let Self::Loss(lost) = self {
             buckets += lost.fold[index].len() + lost.unknown[index].len();
             lost.set_apart(shard, index, &group.view);
         }
-        shard.regroup(group);
+        shard.peers().group = Arc::clone(group);
         end_earmarks(shard);
         if let Self::Return = self {
             shard.for_each_unreplicated(|it| it.set_relief(0));

@@ -20,7 +20,7 @@ pub(super) fn adopt(shard: &mut Shard, store: &Store, index: usize, now: Now, pl
 fn convert(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &ActivePlan) {
     shard.generation = plan.generation;
     if !plan.changes.is_empty() {
-        shard.expand_tallies();
+        shard.expand_tallies(|_| true);
     }
     let own_horizon_ns = shard.own.as_ref().map_or(u64::MAX, |own| own.horizon_ns);
     let horizon_ns = plan.horizon_ns.min(plan.previous_horizon_ns).min(own_horizon_ns);

@@ -4,7 +4,8 @@ use super::locked::LockedShard;
 use super::shard::Shard;
 use crate::algorithm::{Algorithm, Counter};
 use crate::bucket::{
-    BareBucket, BareLevel, BareWindow, Footprint, Parameters, Tally, has_plenty, level_excess,
+    BareBucket, BareLevel, BareShare, BareWindow, Footprint, Parameters, ShardPeers, Tally,
+    has_plenty, level_excess,
 };
 use crate::model::{BucketId, Delta};
 
@@ -38,13 +39,48 @@ impl LockedShard<'_> {
     ) -> Option<FoundBare<'p, B>> {
         let mut found = self.find_bare(id, parameters, algorithm)?;
         if let Some(peers) = self.shard.peers.as_deref().filter(|it| it.replicates()) {
-            self.find_tally(&mut found, cost, cost)
-                .filter(|_| peers.sync.conditions.is_alive(self.now.ns))?;
+            if !peers.has_whole_limit(self.now.ns) {
+                return None;
+            }
+            Self::find_tally(peers, &mut found, cost, cost)?;
             if let TallyPlace::None = found.tally {
                 found.tally = self.has_tally_row(peers, id).then_some(TallyPlace::New)?;
             }
         }
         Some(found)
+    }
+
+    /// Like [`Self::bare_for_check`], on a member that is apart from others. The check must also be
+    /// within its share, so it passes.
+    pub(crate) fn bare_while_apart<'p>(
+        &self,
+        id: BucketId,
+        parameters: &'p Parameters,
+        cost: u64,
+    ) -> Option<(FoundBare<'p, BareLevel<'p>>, BareShare<'p>)> {
+        let level = parameters.level().filter(|_| parameters.holds_back_tallies())?;
+        let peers = self.shard.peers.as_deref()?;
+        let mut found = self.find_bare::<BareLevel<'_>>(id, parameters, level)?;
+        Self::find_tally(peers, &mut found, cost, cost)?;
+        let tally = match peers.find_tally(id.hash) {
+            Some((_, tally)) => *tally,
+            None if !peers.may_hold_more() || !self.has_tally_row(peers, id) => return None,
+            None => {
+                found.tally = TallyPlace::New;
+                Tally::new(id)
+            }
+        };
+        let share = BareShare::new(&found.bucket, &tally, parameters, peers, self.now)?;
+        share.covers(cost).then_some((found, share))
+    }
+
+    /// Whether the bucket `id` is a bare level that lacks too little for a repair. To open it would end its
+    /// tally, which could then no longer expire.
+    pub(crate) fn is_soon_full(&self, id: BucketId) -> bool {
+        let Some(parameters) = self.plan.parameters_of(id) else { return false };
+        let Some(level) = parameters.level() else { return false };
+        let found = self.find_bare::<BareLevel<'_>>(id, parameters, level);
+        found.is_some_and(|it| !parameters.would_last(it.bucket.missing().into()))
     }
 
     /// Spends the `cost` for which [`Self::bare_for_check`] has found the bucket. It must fit.
@@ -84,7 +120,8 @@ impl LockedShard<'_> {
     ) -> Option<()> {
         let units = u64::try_from(delta.spent).ok().filter(|it| parameters.can_admit(*it))?;
         let mut found = self.find_bare::<B>(delta.bucket, parameters, algorithm)?;
-        let unseen = self.find_tally(&mut found, units, 0)?;
+        let peers = self.shard.peers.as_deref().filter(|it| it.group.is_undisturbed())?;
+        let unseen = Self::find_tally(peers, &mut found, units, 0)?;
         found.bucket.spend(units);
         let needs_correction = delta.level.is_some_and(|theirs| {
             let level = parameters.full() - i128::from(found.bucket.missing());
@@ -119,12 +156,11 @@ impl LockedShard<'_> {
     /// `units` more, of which `own` are this node's, provided that the bucket then has plenty.
     #[inline(always)]
     fn find_tally<'p, B: BareBucket<'p>>(
-        &self,
+        peers: &ShardPeers,
         found: &mut FoundBare<'p, B>,
         units: u64,
         own: u64,
     ) -> Option<u64> {
-        let peers = self.shard.peers.as_deref().filter(|it| it.group.is_undisturbed())?;
         let mut unseen = own;
         if let Some((index, tally)) = peers.find_tally(found.id.hash) {
             if tally.id() != found.id || !tally.accepts(found.bucket.stamp()) {

@@ -275,7 +275,9 @@ impl<'s> LockedShard<'s> {
     ) -> Option<ReplicatedBucket<'b>> {
         let (group, (parameters, usage)) = (self.group()?, bucket.record.split(bucket.of_rule)?);
         usage.advance(parameters, group, self.now);
-        Some(self.replicated(bucket))
+        let mut bucket = self.replicated(bucket);
+        bucket.end_holding();
+        Some(bucket)
     }
 
     /// Describes an open or detached bucket, unless it has no parameters.
@@ -388,9 +390,8 @@ impl<'s> LockedShard<'s> {
         self.shard.table.ids()
     }
 
-    /// The hot buckets that `select` picks, after expanding all tallies.
+    /// The hot buckets that `select` picks. Those with a tally are not among them.
     pub(crate) fn hot_buckets(&mut self, select: impl Fn(&HotState) -> bool) -> Vec<BucketId> {
-        self.shard.expand_tallies();
         self.shard.table.hot(|hot| select(hot))
     }
 
@@ -399,9 +400,9 @@ impl<'s> LockedShard<'s> {
         self.shard.table.hot(|hot| hot.earmarks().is_some())
     }
 
-    /// The number of hot buckets, plus that of the buckets with unreplicated usage.
+    /// The number of hot states, plus that of the buckets with unreplicated usage.
     pub(crate) fn replicated_buckets(&self) -> usize {
-        self.shard.hot_rows() + usize::from(self.shard.used.unreplicated)
+        usize::from(self.shard.used.hot) + usize::from(self.shard.used.unreplicated)
     }
 
     /// The buckets with unreplicated usage.

@@ -97,9 +97,12 @@ impl Shard {
         {
             let tally = peers.remove_tally(index);
             debug_assert!(usage.hot.is_none(), "a bucket with a tally has no hot state");
-            usage.hot = Some(HotState::from_tally(&tally, self.now_ns));
+            let hot = usage.hot.insert(HotState::from_tally(&tally, self.now_ns));
             if tally.unpublished > 0 {
                 peers.push_dirty(tally.id());
+                if !peers.group.is_whole() {
+                    hot.mark_held();
+                }
             }
             bucket.booked.hot = 1;
             self.used.hot += 1;
@@ -201,17 +204,21 @@ impl Shard {
     /// A member that has the keys of a large fleet drops nearly one such bucket per delta.
     #[inline]
     pub(super) fn remove_bare_level(&mut self, id: BucketId, position: usize) -> bool {
-        let has_tally = self.peers.as_ref().is_some_and(|it| it.find_tally(id.hash).is_some());
-        let is_removed = !has_tally && self.table.remove_level(position);
+        let is_removed = !self.has_tally(id) && self.table.remove_level(position);
         if is_removed {
             self.account(id, Footprint::LEVEL, Footprint::NONE);
         }
         is_removed
     }
 
-    /// Turns every tally into a hot state. Entries may move.
-    pub(super) fn expand_tallies(&mut self) {
-        let tallies = self.peers.iter().flat_map(|it| it.tallies());
+    #[inline]
+    pub(super) fn has_tally(&self, id: BucketId) -> bool {
+        self.peers.as_ref().is_some_and(|it| it.find_tally(id.hash).is_some())
+    }
+
+    /// Turns the tallies that `select` picks into hot states. Entries may move.
+    pub(super) fn expand_tallies(&mut self, select: impl Fn(&Tally) -> bool) {
+        let tallies = self.peers.iter().flat_map(|it| it.tallies()).filter(|it| select(it));
         for id in tallies.map(Tally::id).collect::<Vec<_>>() {
             self.update(id, |_, _| {});
         }

@@ -37,6 +37,8 @@ pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) 
     for position in start..end {
         if let Some(id) = idle_at(shard, position, now.ns, plan)
             && !shard.remove_bare_level(id, position)
+            // To open the bucket would end a held tally before it can expire.
+            && !(shard.has_tally(id) && shard.group().is_some_and(|group| !group.is_whole()))
         {
             shard.update(id, |shard, record| {
                 record.usage.spent = Spent::Nothing;

@@ -1,18 +1,19 @@
 //! What a sync round and a change of the group do to the [tallies](crate::bucket::Tally) of a shard.
 
-use std::sync::Arc;
-
 use super::locked::LockedShard;
 use super::shard::Shard;
 use super::sweep;
-use crate::bucket::GroupView;
 use crate::model::{BucketId, Delta};
 
 impl LockedShard<'_> {
-    /// Switches to `group`. Whether a bucket has plenty depends on that, so no tally stays.
-    pub(crate) fn regroup(&mut self, group: &Arc<GroupView>) {
-        self.shard.expand_tallies();
-        self.peers().group = Arc::clone(group);
+    /// Prepares for another group, in which only the tallies stay that a partition holds back.
+    pub(crate) fn expand_unheld_tallies(&mut self) {
+        let parameters_of = |id| self.plan.parameters_of(id).expect("a tally's rule counts");
+        self.shard.expand_tallies(|tally| !tally.is_held(parameters_of(tally.id())));
+    }
+
+    pub(crate) fn expand_all_tallies(&mut self) {
+        self.shard.expand_tallies(|_| true);
     }
 
     /// Appends the deltas of the tallies to `levels` and `windows`, for a sync round. A tally that
@@ -23,13 +24,16 @@ impl LockedShard<'_> {
         levels: &mut Vec<Delta>,
         windows: &mut Vec<Delta>,
     ) {
+        if !self.peers().group.is_whole() {
+            self.expire_tallies();
+            // A loss reaches a shard before its turn to regroup.
+            return self.expand_unheld_tallies();
+        }
         let Shard { peers, changes, .. } = &mut *self.shard;
         let peers = peers.as_mut().expect("only a member replicates");
-        // A loss reaches a shard before its turn to regroup.
-        let is_whole = peers.group.is_whole();
         let mut outdated = Vec::new();
         for tally in peers.due_tallies() {
-            if !is_whole || tally.is_outdated(self.now) {
+            if tally.is_outdated(self.now) {
                 outdated.push(tally.id());
                 continue;
             }
@@ -70,15 +74,18 @@ impl LockedShard<'_> {
     /// number.
     pub(crate) fn expire_tallies(&mut self) -> usize {
         // In a large cluster, the wait for all members' refill could take all hot buckets. It
-        // therefore ends when half of them are taken.
-        let awaited = if self.has_rows_per_free(1) { 0 } else { self.members() - 1 };
+        // therefore ends when half of them are taken. In a partition, only that wait keeps a key to 1/N
+        // of the rate.
+        let is_whole = self.peers().group.is_whole();
+        let awaited = if is_whole && self.has_rows_per_free(1) { 0 } else { self.members() - 1 };
         let Shard { peers, own, accounts, .. } = &mut *self.shard;
         // Usage that is remembered for a former quota outlasts the refill of the present one.
         let is_remembered = |id| own.as_ref().is_some_and(|own| own.remembered.contains_key(&id));
         peers.as_mut().expect("only a member replicates").expire_tallies(|tally| {
             let parameters = self.plan.parameters_of(tally.id()).expect("a tally's rule counts");
-            let has_expired =
-                tally.has_expired(parameters, self.now.ns, awaited) && !is_remembered(tally.id());
+            let has_expired = (is_whole || tally.is_held(parameters))
+                && tally.has_expired(parameters, self.now.ns, awaited)
+                && !is_remembered(tally.id());
             if has_expired && let Some(accounts) = accounts {
                 accounts.record_hot_rows(tally.id(), -1);
             }

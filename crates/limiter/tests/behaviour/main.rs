@@ -15,6 +15,7 @@ mod customers;
 mod denials;
 mod exact;
 mod floods;
+mod held;
 mod key_overrides;
 mod limits;
 mod lockouts;

@@ -1,7 +1,8 @@
 //! The short path and tallies change nothing that a caller, a peer or the storage can see.
 //!
 //! A limiter with a witness uses neither. Each seed thus plays the same history on two fleets, one
-//! with witnesses and one without, and compares all that they say.
+//! with witnesses and one without, and compares all that they say. Only the tallies that a partition holds
+//! back change what the peers see, so `held.rs` compares those.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -59,6 +60,7 @@ struct Fleet {
     /// 0 means a standalone node.
     members: u8,
     nodes: Vec<Node>,
+    may_split: bool,
     is_split: bool,
 }
 
@@ -100,7 +102,8 @@ impl Fleet {
             }
         };
         let nodes = (0..members.max(1)).map(node).collect();
-        Self { seed, rng, now_ns: START, members, nodes, is_split: false }
+        let may_split = members > 1 && !holds_back_tallies(&plan(seed, 1));
+        Self { seed, rng, now_ns: START, members, nodes, may_split, is_split: false }
     }
 
     /// Does one thing on one node, and describes the result.
@@ -275,7 +278,7 @@ impl Fleet {
                     saved(|out| self.nodes[0].limiter.saver().save_common(now_ns, ALL, out));
                 return show(limiter.saver().load(now_ns, 0, &usage, LoadMode::Larger));
             }
-            kind if self.members > 1 && (kind == 3 || self.is_split) => self.split_or_reunite(),
+            kind if self.may_split && (kind == 3 || self.is_split) => self.split_or_reunite(),
             _ => limiter.sweep(now_ns, limiter.sweep_round()),
         }
         String::new()
@@ -369,6 +372,13 @@ fn plan(seed: u64, factor: u64) -> Plan {
         plan = plan.with_count(&limit.name, event).unwrap();
     }
     plan
+}
+
+fn holds_back_tallies(plan: &Plan) -> bool {
+    plan.limits().iter().zip(plan.rules()).any(|(limit, rule)| {
+        matches!(limit.quota, Quota::TokenBucket { rate, .. } if rate.period_ns == SECOND)
+            && rule.leeway().when_late == WhenLate::Allow
+    })
 }
 
 fn counting_limits(seed: u64) -> Vec<(Limit, CountedEvent, Option<Lockout>)> {

@@ -4,6 +4,7 @@
 use super::level::ReplicatedBucket;
 use crate::algorithm::{Count, Counter};
 use crate::bucket::events::BucketEvent;
+use crate::bucket::held::HeldUsage;
 use crate::bucket::hot::HotState;
 use crate::bucket::merge::{PublishedUsage, TimedTicks, UsageMath};
 use crate::bucket::spent::Spent;
@@ -149,6 +150,29 @@ impl ReplicatedBucket<'_> {
             self.report(BucketEvent::Dropped);
         }
         declines
+    }
+
+    /// Sets the usage of a [held](crate::bucket::held) tally apart, if the bucket has just had one.
+    #[inline(always)]
+    pub(crate) fn end_holding(&mut self) {
+        if self.usage.hot.as_mut().is_some_and(HotState::take_held) {
+            self.set_held_apart();
+        }
+    }
+
+    #[cold]
+    fn set_held_apart(&mut self) {
+        let Some(level) = self.parameters.level() else { return };
+        if self.peers.group.is_whole() {
+            return;
+        }
+        // Ticks wrap around, and the level may have been full for a while.
+        let until_full = |full_at: u64| full_at.wrapping_sub(level.tick(self.now.ns)).cast_signed();
+        let missing = self.usage.spent.full_at().map_or(0, until_full);
+        let held =
+            HeldUsage::new(self.unpublished_ticks().max(0), missing.into(), &self.peers.group);
+        self.lower(-held.in_level, When::Untimed);
+        self.keep_apart(held.owed, When::Untimed);
     }
 
     /// Moves up to `ticks` of the time `when` from the common level to the unreplicated usage.
