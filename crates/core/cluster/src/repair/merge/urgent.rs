@@ -3,9 +3,7 @@
 //! The node prefers a *catch-up*, which moves only the buckets with usage that it lacks. That needs a
 //! peer whose tail still has those batches. A *snapshot* moves all buckets, and is the last resort.
 
-use limiter::replication::{
-    ChunkScope, Members, MergeBase, VersionVector, rendezvous, segment_start,
-};
+use limiter::replication::{ChunkScope, Members, MergeBase, VersionVector, rendezvous};
 
 use super::Merges;
 use crate::context::NodeContext;
@@ -70,7 +68,7 @@ impl Merges {
 
         // A catch-up may bring the batches that another peer has dropped, and so save its snapshot.
         if !catch_up_peers.is_empty() {
-            self.request_catch_ups(cx, members, vectors, &own, &catch_up_peers);
+            self.request_catch_ups(cx, members, vectors, &catch_up_peers);
             return;
         }
         // A fork keeps only the larger usage of each bucket, so any other peer comes first.
@@ -122,7 +120,6 @@ impl Merges {
         cx: &mut NodeContext,
         members: &Membership,
         vectors: &mut VectorExchange,
-        own: &OwnHistory,
         peers: &[u8],
     ) {
         if self.expects_small {
@@ -133,7 +130,7 @@ impl Merges {
         }
         // Large merges take turns. Each peer sends the rows of all origins, so the first merge brings
         // much of what the others would.
-        let best = best_source(cx, members, vectors, &own.vector, peers);
+        let best = best_source(cx, members, peers);
         let best = best.expect("some peer offers a catch-up");
         self.request(cx, members, vectors, best, ChunkScope::CatchUp, None);
     }
@@ -154,7 +151,10 @@ impl Merges {
         let is_bridge = |third: &u8| own.is_bridge(&vectors.of(*third).vector, theirs);
         let bridge = vectors.merging().intersection(sources).iter().find(is_bridge);
         if let Some(bridge) = bridge {
-            self.request(cx, members, vectors, bridge, ChunkScope::CatchUp, None);
+            // A second request would make its merge start again.
+            if !self.busy().contains(bridge) {
+                self.request(cx, members, vectors, bridge, ChunkScope::CatchUp, None);
+            }
             return;
         }
         // A fork loses usage, and a third node may be about to report that it is a bridge. A node
@@ -189,25 +189,15 @@ impl OwnHistory {
     }
 }
 
-/// Returns the one of `peers` from which a node with the vector `own` should merge first.
-fn best_source(
-    cx: &NodeContext,
-    members: &Membership,
-    vectors: &VectorExchange,
-    own: &VersionVector,
-    peers: &[u8],
-) -> Option<u8> {
-    let since_ns = cx.limiter.replica().horizon_ns(cx.now_ns);
+/// Returns the one of `peers` from which this node should merge first.
+fn best_source(cx: &NodeContext, members: &Membership, peers: &[u8]) -> Option<u8> {
     peers.iter().copied().max_by_key(|peer| {
         let greeting = &members.link(*peer).greeting;
         let is_returning = !members.reachable().contains(*peer);
         let is_near = greeting.region == cx.config.region;
-        // A peer that has merged with others saves this node those merges. A lead within one segment
-        // does not count, because any batch on its way causes that.
-        let lacking = own.lacking(&vectors.of(*peer).vector, since_ns);
-        let gained = lacking.filter(|(origin, it)| own.of(*origin).seen < segment_start(it.seen));
-        // Nodes that return together should not all ask the same peer.
+        // Nodes that return together must not all ask the same peer, even if that has merged most. It
+        // would serve them in turns, so that all finish last.
         let lot = rendezvous(greeting.incarnation, cx.incarnation);
-        (is_returning, is_near, gained.count(), lot)
+        (is_returning, is_near, lot)
     })
 }
