@@ -29,6 +29,9 @@ pub(crate) struct NodeContext {
     pub(crate) now_ns: u64,
     /// Whether a sync round begins in this poll.
     pub(crate) begins_round: bool,
+    /// Whether the node has stalled, and [does not know yet](crate::partition::stall) if its peers have
+    /// given up on it.
+    pub(crate) is_listening: bool,
     /// The components fill this in. It takes effect with [`Self::publish_conditions`].
     pub(crate) conditions: Conditions,
     pub(crate) outbox: Outbox,

@@ -126,7 +126,8 @@ impl LedgerExchange {
     pub(crate) fn renew_lease(&mut self, cx: &mut NodeContext, members: &Membership) {
         self.has_orphans |= cx.now_ns >= cx.conditions.connected_until_ns;
         let until_ns = cx.now_ns.saturating_add(cx.usual_timeouts().failure_ns());
-        cx.conditions.connected_until_ns = if members.is_isolated() { 0 } else { until_ns };
+        let is_in_doubt = members.is_isolated() || cx.is_listening;
+        cx.conditions.connected_until_ns = if is_in_doubt { 0 } else { until_ns };
         // A takeover in this poll depends on it.
         cx.publish_conditions();
     }

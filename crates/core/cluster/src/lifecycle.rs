@@ -22,17 +22,14 @@ pub(crate) struct Lifecycle {
     is_ready: bool,
     leaving_since_ns: Option<u64>,
     has_left: bool,
-    /// When the node last handled an input.
-    ran_ns: u64,
 }
 
 impl Lifecycle {
     pub(crate) fn new(cx: &mut NodeContext) -> Self {
-        let mut lifecycle =
-            Self { is_ready: false, leaving_since_ns: None, has_left: false, ran_ns: cx.now_ns };
+        let mut lifecycle = Self { is_ready: false, leaving_since_ns: None, has_left: false };
         // A node that is ready early answers checks before its first poll.
         cx.conditions.whole_at_ns = cx.now_ns;
-        lifecycle.renew_lease(cx);
+        cx.publish_conditions();
         if cx.config.ready_early {
             lifecycle.become_ready(cx);
         }
@@ -63,15 +60,6 @@ impl Lifecycle {
 
     pub(crate) fn has_left(&self) -> bool {
         self.has_left
-    }
-
-    /// Shows the limiter that the node is running. Returns whether the last lease had expired.
-    pub(crate) fn renew_lease(&mut self, cx: &mut NodeContext) -> bool {
-        let has_stalled = cx.elapsed_ns(self.ran_ns) > cx.timeouts().failure_ns();
-        self.ran_ns = self.ran_ns.max(cx.now_ns);
-        cx.conditions.alive_until_ns = cx.now_ns.saturating_add(cx.timeouts().failure_ns());
-        cx.publish_conditions();
-        has_stalled
     }
 
     /// Makes a synced node ready once every synced peer is reachable or has taken too long.
@@ -174,6 +162,7 @@ pub(crate) fn observe_links(
     } else if !members.is_whole() || is_reuniting {
         (Freshness::Split, silent_ns / MS)
     } else if missed_ns.is_some()
+        || cx.is_listening
         || silent_ns > cx.config.sync_interval_ns.saturating_mul(2).max(cx.timeouts().suspect_ns())
     {
         (Freshness::Stale, silent_ns.max(missed_ns.unwrap_or(0)) / MS)

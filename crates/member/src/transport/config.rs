@@ -7,9 +7,10 @@ use quinn::{
     AckFrequencyConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt,
 };
 
-/// A connection is idle after this many failure timeouts. The cluster has lost the peer long before,
-/// so this only cleans up. Two peers use the shorter of their idle times.
-const IDLE_FAILURE_TIMEOUTS: u32 = 6;
+/// A connection is idle after this many failure timeouts. The cluster has lost a silent peer long before,
+/// so this only cleans up. It must outlast a stall of both ends, which then keep their link. Two peers use
+/// the shorter of their idle times.
+const IDLE_FAILURE_TIMEOUTS: u32 = 20;
 
 /// The window fits the largest frame, so that a frame never waits for the reader twice.
 pub(super) const STREAM_WINDOW: u32 = 4 << 20;

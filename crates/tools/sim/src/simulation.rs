@@ -25,7 +25,7 @@ const DIAL_EVERY_NS: u64 = 200 * MS;
 /// The heartbeat interval.
 const PING_EVERY_NS: u64 = 100 * MS;
 /// The transport closes a connection that is silent for this long.
-const IDLE_NS: u64 = 3 * SECOND;
+const IDLE_NS: u64 = 10 * SECOND;
 /// Each sweep visits 1/`SWEEP_PART` of the store.
 const SWEEP_EVERY_NS: u64 = 500 * MS;
 const SWEEP_PART: usize = 10;

@@ -20,7 +20,7 @@ use self::legacy::Legacy;
 use crate::commands::CommandFeed;
 use crate::config::{MS, NodeSettings, Restored};
 use crate::context::{NodeContext, SpareDeltas};
-use crate::event::{Cause, ClusterEvent};
+use crate::event::ClusterEvent;
 use crate::ledger::LedgerExchange;
 use crate::lifecycle::{Lifecycle, end_inherited_view_if_rejoined, observe_links};
 use crate::link::clock::SkewMonitor;
@@ -28,8 +28,9 @@ use crate::link::handshake::Handshakes;
 use crate::link::limits::LimitTables;
 use crate::link::membership::{ForgetError, Membership, Peer, forget};
 use crate::output::{Effect, Outbox};
-use crate::partition::detect::{FailureDetector, silent_peers};
+use crate::partition::detect::FailureDetector;
 use crate::partition::resync::Resyncs;
+use crate::partition::stall::StallWatch;
 use crate::repair::formation::{Formation, StartingGroup};
 use crate::repair::join::Joining;
 use crate::repair::merge::{Merges, RepairQueues};
@@ -58,6 +59,7 @@ pub(crate) struct ClusterNode {
     legacy: Legacy,
     ledgers: LedgerExchange,
     resyncs: Resyncs,
+    stalls: StallWatch,
     pub(crate) formation: Formation,
     pub(crate) joining: Joining,
     pub(crate) lifecycle: Lifecycle,
@@ -79,6 +81,7 @@ impl ClusterNode {
             limiter,
             now_ns,
             begins_round: false,
+            is_listening: false,
             conditions: Conditions::default(),
             outbox: Outbox::default(),
             counts: Counts::default(),
@@ -98,6 +101,7 @@ impl ClusterNode {
             legacy: Legacy::default(),
             ledgers: LedgerExchange::new(),
             resyncs: Resyncs::default(),
+            stalls: StallWatch::new(&mut cx),
             formation: Formation::default(),
             joining: Joining::new(now_ns),
             lifecycle: Lifecycle::new(&mut cx),
@@ -127,14 +131,9 @@ impl ClusterNode {
         if self.lifecycle.has_left() {
             return false;
         }
-        let has_stalled = self.lifecycle.renew_lease(&mut self.cx);
+        self.stalls.advance(&mut self.cx, &self.members);
         if let Some(rules) = self.limits.refresh(&mut self.cx, &self.members) {
             self.handle_reload(&rules);
-        }
-        if has_stalled {
-            // The peers have probably given up on this node, whatever their queued frames say.
-            let silent = silent_peers(&self.members, now_ns, self.cx.timeouts().failure_ns());
-            self.lose(silent, Cause::Stalled);
         }
         true
     }
@@ -164,13 +163,19 @@ impl ClusterNode {
         if let Some((peers, cause)) = self.detector().failed() {
             self.lose(peers, cause);
         }
+        self.stalls.update(&mut self.cx, &self.members);
         self.poll_merges();
         self.poll_legacy();
-        if self.joining.is_synced() {
+        if self.may_forget() {
             self.remove_members(forget::overdue(&self.cx, &self.members), false);
         }
         self.promote_resynced();
         self.count_serving();
+    }
+
+    /// Only a node that knows its group can tell whether that is the majority.
+    fn may_forget(&self) -> bool {
+        self.joining.is_synced() && !self.cx.is_listening
     }
 
     /// Takes the latest change of the group to some more shards.
@@ -223,7 +228,7 @@ impl ClusterNode {
             self.joining.due_ns(cx),
             // After that time the node waits for merges, whose frames cause a poll.
             self.formation_ns().filter(|due_ns| *due_ns > cx.now_ns),
-            forget::due_ns(cx, members).filter(|_| self.joining.is_synced()),
+            forget::due_ns(cx, members).filter(|_| self.may_forget()),
             self.resyncs.due_ns(cx, members),
             self.repairs.due_ns(members),
             self.legacy.due_ns(cx.now_ns),
@@ -246,7 +251,9 @@ impl ClusterNode {
             sender: self.replication.sender(),
             resyncs: &self.resyncs,
             synced_ns: self.joining.synced_ns(),
-            merged_ns: self.merged_ns(),
+            resumed_ns: self.stalls.resumed_ns(),
+            is_listening: self.cx.is_listening,
+            merged_ns: self.merged_ns().max(self.stalls.resumed_ns()),
             merging: self.merges.busy().union(self.repairs.busy()),
         }
     }

@@ -22,6 +22,9 @@ pub(crate) struct FailureDetector<'n> {
     pub(crate) resyncs: &'n Resyncs,
     /// Since when this node has the cluster's usage, if it has.
     pub(crate) synced_ns: Option<u64>,
+    /// When the node's own [stall](super::stall) has ended. Every timeout begins anew then.
+    pub(crate) resumed_ns: u64,
+    pub(crate) is_listening: bool,
     /// When any merge last advanced. Resyncs wait for those.
     pub(crate) merged_ns: u64,
     /// The peers with which a merge is under way.
@@ -55,10 +58,11 @@ impl FailureDetector<'_> {
         // A joining node would rather take its snapshot from another peer.
         let is_patient = is_merging && self.synced_ns.is_some();
         let silent_ns = if is_patient { self.timeouts.resync_ns() } else { failure_ns };
-        let silent = (link.heard_ns + silent_ns, Cause::Silent);
+        let cause = if self.is_listening { Cause::Stalled } else { Cause::Silent };
+        let silent = (link.heard_ns.max(self.resumed_ns) + silent_ns, cause);
         let (_, oldest_ns) = self.sender.unacknowledged(peer);
         let since_ns = match is_reachable {
-            true => Some(link.reachable_ns),
+            true => Some(link.reachable_ns.max(self.resumed_ns)),
             false => (!is_merging).then_some(link.since_ns.max(self.merged_ns)),
         };
         let waits_ns = oldest_ns.zip(since_ns).map(|(sent_ns, since_ns)| sent_ns.max(since_ns));
@@ -89,7 +93,7 @@ impl FailureDetector<'_> {
 }
 
 /// Returns the linked peers that have been silent for more than `silent_ns`.
-pub(crate) fn silent_peers(members: &Membership, now_ns: u64, silent_ns: u64) -> Members {
+fn silent_peers(members: &Membership, now_ns: u64, silent_ns: u64) -> Members {
     let is_silent = |link: &PeerLink| now_ns.saturating_sub(link.heard_ns) > silent_ns;
     members.select(|peer| peer.link.as_ref().is_some_and(is_silent))
 }

@@ -8,3 +8,4 @@
 
 pub(crate) mod detect;
 pub(crate) mod resync;
+pub(crate) mod stall;

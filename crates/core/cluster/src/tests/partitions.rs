@@ -130,18 +130,48 @@ fn a_batch_whose_acknowledgement_was_lost_counts_once() {
 }
 
 #[test]
-fn a_stalled_node_first_loses_its_silent_peers() {
+fn a_stalled_node_keeps_to_its_own_part_until_it_knows_its_group() {
     let mut net = Network::formed(&["a", "b", "c"]);
     net.node("c").paused = true;
     net.run(2 * SECOND);
     assert_eq!((net.members("a"), net.members("b")), ((2, 3), (2, 3)));
     assert_eq!(net.members("c"), (3, 3), "it knows nothing yet");
     net.touch("c");
-    assert_eq!(net.members("c"), (1, 3));
-    assert_eq!(last_loss(&mut net, "c").1, Cause::Stalled);
+    assert!((33..=34).contains(&net.remaining("c")));
     net.node("c").paused = false;
     net.run(SECOND);
     assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3]);
+    assert_eq!(net.remaining("c"), 100);
+}
+
+#[test]
+fn members_that_stall_together_keep_each_other() {
+    let names = ["a", "b", "c"];
+    let mut net = Network::formed(&names);
+    net.spend_all("a", 5);
+    for is_paused in [true, false] {
+        names.into_iter().for_each(|name| net.node(name).paused = is_paused);
+        net.run(3 * SECOND);
+    }
+    for name in names {
+        assert_eq!((net.counts(name).peers_lost, net.remaining(name)), (0, 95), "{name}");
+    }
+}
+
+#[test]
+fn a_node_that_keeps_stalling_still_notices_a_cut() {
+    let mut net = Network::formed(&["a", "b", "c"]);
+    net.partition("a", "c");
+    net.partition("b", "c");
+    for _ in 0..2 {
+        net.node("c").paused = true;
+        net.run(SECOND);
+        net.node("c").paused = false;
+        net.touch("c");
+        net.run(10 * MS);
+    }
+    assert_eq!(net.members("c"), (1, 3));
+    assert_eq!(last_loss(&mut net, "c").1, Cause::Stalled);
 }
 
 /// PE-15

@@ -58,7 +58,7 @@ impl Saturation {
         flow: &FlowControl,
     ) {
         // The round of a node that stalled, starts or returns says nothing about the cluster's load.
-        if members.is_isolated() {
+        if members.is_isolated() || cx.is_listening {
             self.tell_ns = cx.now_ns + TELL_EVERY_NS;
         }
         if flow.is_far_behind(cx) {
