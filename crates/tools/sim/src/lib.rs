@@ -33,6 +33,8 @@ mod ceiling;
 mod client;
 mod drive;
 mod fingerprint;
+#[cfg(test)]
+mod flood;
 mod invariants;
 mod process;
 mod queue;

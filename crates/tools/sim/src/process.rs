@@ -90,7 +90,7 @@ impl SimProcess {
             sync_interval_ns: scenario.sync_interval_ns,
             view: Cluster::<usize>::initial_view(&config),
         };
-        let limiter = Arc::new(Limiter::new_member(plan, store(scenario.keys.len()), share));
+        let limiter = Arc::new(Limiter::new_member(plan, store(scenario), share));
         let cluster = Cluster::new(config, Arc::clone(&limiter), incarnation, local_ns);
         Self {
             limiter,
@@ -153,8 +153,8 @@ fn config(scenario: &Scenario, node: usize) -> NodeSettings {
 }
 
 /// A store of several shards, so that snapshots come in parts. All `keys` can be hot at once.
-fn store(keys: usize) -> StoreConfig {
-    let entries = (keys as u64 * 32).max(40_000);
+fn store(scenario: &Scenario) -> StoreConfig {
+    let entries = (scenario.keys.len() as u64 * 32).max(scenario.entries_min);
     StoreConfig {
         memory_bytes: (entries * 256).max(64 << 20),
         entries_max: Some(entries),
@@ -202,5 +202,5 @@ pub(crate) fn scratch_member(plan: Plan) -> Limiter {
     let scenario = Scenario::new(2, crate::scenario::LimitSpec::balanced(1, 1, 1), 0);
     let view = Cluster::<usize>::initial_view(&config(&scenario, 0));
     let share = ShareConfig { sync_interval_ns: scenario.sync_interval_ns, view };
-    Limiter::new_member(plan, store(1), share)
+    Limiter::new_member(plan, store(&scenario), share)
 }

@@ -200,6 +200,8 @@ pub struct Scenario {
     pub truth: Vec<LimitSpec>,
     /// For each key, the index of its limit.
     pub keys: Vec<usize>,
+    /// Each node has room for at least this many buckets.
+    pub entries_min: u64,
     /// The time between two sync rounds, in ns.
     pub sync_interval_ns: u64,
     /// The time after which nodes forget a silent member, in ns.
@@ -253,6 +255,7 @@ impl Scenario {
             versions: vec![vec![spec]],
             truth: vec![spec],
             keys: vec![0],
+            entries_min: 40_000,
             sync_interval_ns: 200 * MS,
             forget_after_ns: 60 * SECOND,
             forget_isolated_after_ns: None,

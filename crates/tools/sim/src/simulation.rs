@@ -122,25 +122,29 @@ impl Simulation {
 
     /// Processes all events up to `end_ns`.
     pub(crate) fn run_to(&mut self, end_ns: u64) {
-        loop {
-            let arrival_ns =
-                self.scenario.arrivals[self.planned.clone()].first().map(|it| it.at_ns);
-            let next = self.queue.next_ns();
-            let at_ns =
-                arrival_ns.into_iter().chain(next).min().expect("an inspection is always queued");
-            if at_ns > end_ns {
-                self.now_ns = end_ns;
-                return;
-            }
-            self.now_ns = at_ns;
-            if arrival_ns.is_some_and(|arrival_ns| next.is_none_or(|next| arrival_ns < next)) {
-                let index = self.planned.start;
-                self.planned.start += 1;
-                self.arrive(index);
-            } else if let Some((_, event)) = self.queue.pop() {
-                self.handle_event(event);
-            }
+        while self.handle_next_event(end_ns) {}
+    }
+
+    /// Processes the next event. If there is none up to `end_ns`, it goes on to that time, and returns
+    /// `false`.
+    pub(crate) fn handle_next_event(&mut self, end_ns: u64) -> bool {
+        let arrival_ns = self.scenario.arrivals[self.planned.clone()].first().map(|it| it.at_ns);
+        let next = self.queue.next_ns();
+        let at_ns =
+            arrival_ns.into_iter().chain(next).min().expect("an inspection is always queued");
+        if at_ns > end_ns {
+            self.now_ns = end_ns;
+            return false;
         }
+        self.now_ns = at_ns;
+        if arrival_ns.is_some_and(|arrival_ns| next.is_none_or(|next| arrival_ns < next)) {
+            let index = self.planned.start;
+            self.planned.start += 1;
+            self.arrive(index);
+        } else if let Some((_, event)) = self.queue.pop() {
+            self.handle_event(event);
+        }
+        true
     }
 
     pub(crate) fn run_to_end(mut self) -> RunRecord {
