@@ -126,6 +126,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses connections. Look at its open files and its clients."
+      # That is 30 seconds in two minutes, which no single burst reaches.
+      - alert: RlnodeOverloaded
+        expr: rate(rlnode_overloaded_seconds_total[2m]) > 0.25
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} answers checks late or drops them, so requests may pass unchecked. Give it more CPU or fewer checks. rlnode status names the symptom."
       - alert: RlnodeCallersRefused
         expr: sum by (job, instance) (rate(rlnode_errors_total{kind=~"forbidden|handshake"}[5m])) > 0.1
         for: 10m

@@ -169,6 +169,20 @@ tests:
           - exp_labels: {severity: warning, job: rlnode, instance: a}
             exp_annotations:
               summary: "a takes over 1 ms for 1 % of its frames. Look at its CPU."
+  - name: one node is overloaded from the fifth to the tenth minute, and another has a burst
+    interval: 15s
+    input_series:
+      - {series: 'rlnode_overloaded_seconds_total{job="rlnode", instance="a"}', values: 0x19 0+15x20 300x20}
+      - {series: 'rlnode_overloaded_seconds_total{job="rlnode", instance="b"}', values: 0x20 10x40}
+    alert_rule_test:
+      - {alertname: RlnodeOverloaded, eval_time: 5m, exp_alerts: []}
+      - alertname: RlnodeOverloaded
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "a answers checks late or drops them, so requests may pass unchecked. Give it more CPU or fewer checks. rlnode status names the symptom."
+      - {alertname: RlnodeOverloaded, eval_time: 12m, exp_alerts: []}
   - name: a cluster is too lenient and too strict
     interval: 1m
     input_series:

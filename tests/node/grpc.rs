@@ -1,6 +1,6 @@
 //! A low-level gRPC client for Envoy's rate limit service, with full control of the bytes sent.
 
-use std::io::{Read, Write};
+use std::io::{BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
@@ -378,6 +378,28 @@ impl RawGrpcClient {
         headers: &[(&str, &str)],
         call: &Call,
     ) -> Result<Reply, Failure> {
+        self.begin(authority, headers, &call.bytes());
+        self.answer()
+    }
+
+    /// Keeps `open` calls in flight for as long as `goes_on` says, as a flooded Envoy does.
+    pub(crate) fn flood(&mut self, call: &Call, open: usize, goes_on: impl Fn() -> bool) {
+        let message = call.bytes();
+        self.stream.set_nodelay(true).expect("a socket");
+        // This WINDOW_UPDATE has room for all the replies.
+        self.send(0x8, 0, 0, &(1_u32 << 30).to_be_bytes());
+        (0..open).for_each(|_| self.begin("rlnode", &[], &message));
+        let mut replies = BufReader::new(self.stream.try_clone().expect("a socket"));
+        while goes_on() {
+            let (head, payload) = read_h2_frame(&mut replies).expect("a frame");
+            assert!(![0x3, 0x7].contains(&head[3]), "refused: {payload:02x?}");
+            if head[3] == 0x1 && head[4] & 0x1 != 0 {
+                self.begin("rlnode", &[], &message);
+            }
+        }
+    }
+
+    fn begin(&mut self, authority: &str, headers: &[(&str, &str)], message: &[u8]) {
         self.last_stream_id = if self.last_stream_id == 0 { 1 } else { self.last_stream_id + 2 };
         let mut fields = Vec::new();
         let own = [
@@ -398,8 +420,7 @@ impl RawGrpcClient {
         }
         // HEADERS with END_HEADERS, then DATA with END_STREAM.
         self.send(0x1, 0x4, self.last_stream_id, &fields);
-        self.send(0x0, 0x1, self.last_stream_id, &call.bytes());
-        self.answer()
+        self.send(0x0, 0x1, self.last_stream_id, message);
     }
 
     fn send(&mut self, kind: u8, flags: u8, call: u32, payload: &[u8]) {
@@ -412,11 +433,7 @@ impl RawGrpcClient {
     #[track_caller]
     fn answer(&mut self) -> Result<Reply, Failure> {
         loop {
-            let mut head = [0; 9];
-            self.stream.read_exact(&mut head).map_err(Failure::of)?;
-            let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
-            let mut payload = vec![0; usize::try_from(length).expect("a length")];
-            self.stream.read_exact(&mut payload).map_err(Failure::of)?;
+            let (head, payload) = read_h2_frame(&mut self.stream).map_err(Failure::of)?;
             let call = u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
             if ![0, self.last_stream_id].contains(&call) {
                 // The trailers of the previous reply.
@@ -432,6 +449,16 @@ impl RawGrpcClient {
             }
         }
     }
+}
+
+/// Reads the head and the payload of one frame of HTTP/2.
+fn read_h2_frame(source: &mut impl Read) -> std::io::Result<([u8; 9], Vec<u8>)> {
+    let mut head = [0; 9];
+    source.read_exact(&mut head)?;
+    let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+    let mut payload = vec![0; usize::try_from(length).expect("a length")];
+    source.read_exact(&mut payload)?;
+    Ok((head, payload))
 }
 
 #[track_caller]

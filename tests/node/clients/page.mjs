@@ -123,6 +123,11 @@ for (const [key, complete_since_ms, missing, note] of [
   await enter("search-key", key);
   await shows("#search-note", note);
 }
+const node = await evaluate("document.querySelector('#members td').textContent");
+const overloaded = { severity: "critical", kind: "overloaded", subjects: [node], problem: "is behind", remedy: "add CPU" };
+await addToResponses({ attention: [overloaded] });
+await shows("#attention", /is behind\s+→ add CPU/);
+await shows("#members", /reachable\s+\d+ \(!\)/);
 assert.deepEqual(of("Runtime.exceptionThrown"), []);
 
 await send("Network.emulateNetworkConditions", { offline: true, latency: 0, downloadThroughput: 0, uploadThroughput: 0 });

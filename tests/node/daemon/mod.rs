@@ -4,6 +4,7 @@ mod configuration;
 mod file_descriptors;
 mod logging;
 mod metrics;
+mod overload;
 mod reload;
 pub(crate) mod restart;
 pub(crate) mod restart_load;

@@ -7,7 +7,7 @@ use clap::Args;
 use config::display;
 use server::disk::storage::StorageStatus;
 use server::host::clock;
-use server::report::fleet::FleetJson;
+use server::report::fleet::{FleetJson, attention};
 use server::report::status::{
     FileStatus, LimitStatus, ListenerStatus, NodeStatusJson, ReservationStatus,
 };
@@ -72,6 +72,9 @@ fn format_status(status: &NodeStatusJson) -> String {
         describe_freshness(&status.freshness),
         display::duration_ms(status.uptime_ms)
     );
+    if let Some(overload) = attention::of_overload(&status.node, &status.overload) {
+        let _ = writeln!(text, "** the node {}; {}", overload.problem, overload.remedy);
+    }
     if let Some(cluster) = &status.cluster {
         text.push_str(&format_cluster(cluster, clock::unix_s()));
     }

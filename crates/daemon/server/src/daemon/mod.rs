@@ -6,6 +6,7 @@ mod diagnosis;
 pub mod exact;
 pub mod handover;
 mod listeners;
+mod overload;
 pub mod reload;
 mod restart;
 mod upkeep;
@@ -35,6 +36,7 @@ use self::restart::RestartOutcome;
 use self::upkeep::Upkeep;
 use crate::disk::audit::AuditError;
 use crate::disk::storage::Storage;
+use crate::host::drops::DropCounter;
 use crate::host::shutdown::{DRAIN, ShutdownPhase};
 use crate::listener::bind::{Bound, ListenError};
 use crate::listener::transfer::Transfers;
@@ -94,7 +96,7 @@ async fn start(config: Config, source: Option<ConfigSource>) -> Result<(), Serve
             return Ok(());
         }
     };
-    let mut upkeep = Upkeep::start(&server.node);
+    let mut upkeep = Upkeep::start(&server.node, DropCounter::new(server.bound.udp_listeners()));
     if let Some((reloader, requests)) = reloader.zip(server.reloads.take()) {
         let node = Arc::clone(&server.node);
         upkeep.spawn(|shutdown| reloader.run(node, requests, hang_up, shutdown));

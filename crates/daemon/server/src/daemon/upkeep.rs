@@ -6,9 +6,10 @@ use std::time::Duration;
 use member::Member;
 use tokio::task::JoinSet;
 
-use super::{LOG_TARGET, audit, diagnosis};
+use super::{LOG_TARGET, audit, diagnosis, overload};
 use crate::host::certificate::expiry_warning;
 use crate::host::clock;
+use crate::host::drops::DropCounter;
 use crate::host::log::Throttle;
 use crate::host::shutdown::{FINISH, Shutdown, ShutdownPhase, Stop};
 use crate::node::labels::{ListenerAddress, ListenerKind};
@@ -33,12 +34,13 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
-    pub(super) fn start(node: &Arc<Node>) -> Self {
+    pub(super) fn start(node: &Arc<Node>, drops: DropCounter) -> Self {
         let ((stop, shutdown), mut tasks) = (Stop::new(), JoinSet::new());
         tasks.spawn(refresh_clock(Arc::clone(node), shutdown.clone()));
         tasks.spawn(sweep::run(Arc::clone(node), shutdown.clone()));
         tasks.spawn(warn_when_full(Arc::clone(node), shutdown.clone()));
         tasks.spawn(diagnosis::watch(Arc::clone(node), shutdown.clone()));
+        tasks.spawn(overload::watch(Arc::clone(node), drops, shutdown.clone()));
         tasks.spawn(warn_when_far(Arc::clone(node), shutdown.clone()));
         tasks.spawn(warn_of_expiry(Arc::clone(node), shutdown.clone()));
         tasks.spawn(record_traffic(Arc::clone(node), shutdown.clone()));

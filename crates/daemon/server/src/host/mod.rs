@@ -3,6 +3,7 @@
 pub mod certificate;
 pub mod clock;
 pub mod credentials;
+pub(crate) mod drops;
 pub mod environment;
 pub mod log;
 pub mod port_owner;

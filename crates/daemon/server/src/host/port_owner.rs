@@ -72,6 +72,8 @@ pub struct BoundPort {
     pub address: SocketAddr,
     /// The number that identifies it in [`HostProcess::socket_inodes`].
     pub inode: u64,
+    /// The datagrams that a UDP socket has dropped since it was opened. The count wraps.
+    pub drops: Option<u32>,
 }
 
 /// Lists the bound ports of all users in this network namespace.
@@ -97,7 +99,9 @@ fn parse_table(table: impl BufRead, transport: Transport) -> Vec<BoundPort> {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let is_bound = transport == Transport::Udp || *fields.get(3)? == LISTENING;
         let (address, inode) = (parse_address(fields.get(1)?)?, fields.get(9)?.parse().ok()?);
-        is_bound.then_some(BoundPort { address, inode })
+        let drops = fields.get(12).filter(|_| transport == Transport::Udp);
+        let drops = drops.and_then(|it| it.parse().ok());
+        is_bound.then_some(BoundPort { address, inode, drops })
     };
     table.lines().skip(1).map_while(|line| of_line(&line.ok()?)).collect()
 }

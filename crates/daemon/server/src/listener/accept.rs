@@ -12,6 +12,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::backlog::Backlog;
 use super::strangers::Standing;
 use super::transfer::{ConnectionState, ParkedConnection};
 use super::{CONNECTIONS_MAX, ListenerContext};
@@ -98,6 +99,7 @@ pub(super) async fn serve_connections<L, F>(
 {
     let ListenerContext { node, mut shutdown, transfers, .. } = context;
     let mut connections = JoinSet::new();
+    let mut backlog = Backlog::new(&node, kind);
     let throttle = Throttle::default();
     let own_shutdown = shutdown.clone();
     let open = |connections: &mut JoinSet<()>, (io, origin, standing): Accepted<L>, state| {
@@ -121,7 +123,7 @@ pub(super) async fn serve_connections<L, F>(
     loop {
         tokio::select! {
             () = shutdown.reached(ShutdownPhase::Closing) => break,
-            accepted = socket.accept() => match accepted {
+            accepted = backlog.accept(socket.accept()) => match accepted {
                 Ok(connection) => open(&mut connections, connection, ConnectionState::default()),
                 Err(error) => recover(error, kind, &node, &throttle).await,
             },

@@ -113,6 +113,12 @@ impl Bound {
         listeners.collect::<io::Result<_>>().map_err(ListenError::Runtime)
     }
 
+    /// The sockets at which checks arrive as datagrams.
+    pub(crate) fn udp_listeners(&self) -> impl Iterator<Item = &Socket> {
+        let udp = self.sockets.iter().filter(|(role, _)| role.listener == Some(ListenerKind::Udp));
+        udp.map(|(_, socket)| socket)
+    }
+
     /// Becomes the owner of the socket files, and closes the inherited sockets that are unused.
     pub fn take_over(&mut self) {
         for (role, socket) in std::mem::take(&mut self.inherited) {

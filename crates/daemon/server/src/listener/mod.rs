@@ -13,9 +13,11 @@
 //!
 //! Every protocol has the entry point `serve`. [`bind`] opens the sockets, so a test
 //! can pass in any. `accept` is the loop that all protocols with connections share, `tls` puts
-//! TLS below any of them, and `strangers` bounds the clients that have shown no right.
+//! TLS below any of them, and `strangers` bounds the clients that have shown no right. Each socket
+//! has a `backlog`, which shows that the node does not keep up with it.
 
 mod accept;
+mod backlog;
 mod binary;
 pub mod bind;
 pub mod envoy;
@@ -27,6 +29,7 @@ mod strangers;
 mod timeouts;
 mod tls;
 pub(crate) mod transfer;
+mod watched;
 mod when_woken;
 mod write_timeout;
 
@@ -48,6 +51,7 @@ pub(crate) use self::strangers::StrangerBudget;
 pub use self::tls::HandshakeThread;
 use self::tls::TlsListener;
 use self::transfer::Transfers;
+use self::watched::WatchedListener;
 use crate::host::shutdown::Shutdown;
 use crate::node::Node;
 use crate::node::access::TokenDigest;
@@ -116,7 +120,10 @@ impl BoundListener {
             Self::Udp { socket, is_exposed } => udp::serve(socket, is_exposed, context).await,
             Self::Unix(ListenerKind::Stream, socket) => stream::serve(socket, context).await,
             Self::Unix(ListenerKind::Seqpacket, socket) => seqpacket::serve(socket, context).await,
-            Self::Unix(kind, socket) => serve_streams(kind, socket, context).await,
+            Self::Unix(kind, socket) => {
+                let socket = WatchedListener { socket, kind, node: Arc::clone(&context.node) };
+                serve_streams(kind, socket, context).await;
+            }
             Self::Tcp(kind, socket, thread) => {
                 let budget = Arc::clone(&context.strangers);
                 let socket = MeteredListener { socket, kind, has_tls: thread.is_some(), budget };

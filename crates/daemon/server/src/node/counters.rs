@@ -46,6 +46,7 @@ pub(crate) struct GatewayCounts {
 struct ListenerGauges {
     connections_open: AtomicU64,
     connections_total: AtomicU64,
+    backlogs: AtomicU64,
     durations: Histogram,
     prompt_durations: Histogram,
 }
@@ -82,6 +83,12 @@ impl ListenerCounters {
     /// Counts one fault.
     pub fn count_fault(&self, listener: ListenerKind, fault: ListenerFault) {
         self.shard().faults[listener as usize][fault as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts datagrams that the kernel has dropped.
+    pub(crate) fn count_dropped(&self, datagrams: u64) {
+        let faults = &self.shard().faults[ListenerKind::Udp as usize];
+        faults[ListenerFault::Dropped as usize].fetch_add(datagrams, Ordering::Relaxed);
     }
 
     /// Counts a denial for `share` of a check whose wait was too short for the cluster.
@@ -122,6 +129,20 @@ impl ListenerCounters {
         gauges.connections_open.fetch_add(1, Ordering::Relaxed);
         gauges.connections_total.fetch_add(1, Ordering::Relaxed);
         ConnectionGuard(gauges)
+    }
+
+    /// Counts a socket whose backlog stands, until [`Self::end_backlog`].
+    pub(crate) fn begin_backlog(&self, listener: ListenerKind) {
+        self.listeners[listener as usize].backlogs.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn end_backlog(&self, listener: ListenerKind) {
+        self.listeners[listener as usize].backlogs.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Whether a socket of `listener` has had unread input for a long time without a break.
+    pub(crate) fn has_backlog(&self, listener: ListenerKind) -> bool {
+        self.listeners[listener as usize].backlogs.load(Ordering::Relaxed) > 0
     }
 
     /// Frames or HTTP requests at `listener` since the start.

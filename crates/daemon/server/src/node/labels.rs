@@ -195,11 +195,13 @@ pub enum ListenerFault {
     Handshake,
     /// The listener closed a connection because strangers had used up their budget.
     StrangerLimit,
+    /// The kernel dropped a datagram, usually because the receive buffer was full.
+    Dropped,
 }
 
 impl ListenerFault {
     /// All faults, in the order of their discriminants.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Malformed,
         Self::Version,
         Self::UnknownFlags,
@@ -218,6 +220,7 @@ impl ListenerFault {
         Self::Timeout,
         Self::Handshake,
         Self::StrangerLimit,
+        Self::Dropped,
     ];
 
     /// The name used in metrics.
@@ -241,6 +244,7 @@ impl ListenerFault {
             Self::Timeout => "timeout",
             Self::Handshake => "handshake",
             Self::StrangerLimit => "stranger_limit",
+            Self::Dropped => "dropped",
         }
     }
 }

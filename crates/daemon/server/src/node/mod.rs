@@ -28,6 +28,7 @@ pub mod histogram;
 pub mod labels;
 pub mod member_report;
 mod operation;
+pub mod overload;
 mod queries;
 mod readiness;
 pub mod reloads;
@@ -67,6 +68,7 @@ use self::labels::{ListenerAddress, ListenerKind};
 use self::member_report::MemberReport;
 pub use self::operation::OperateError;
 use self::operation::OperationCounters;
+use self::overload::OverloadLog;
 use self::queries::QueryRounds;
 pub use self::readiness::NodeReadiness;
 use self::reloads::Reloads;
@@ -108,6 +110,7 @@ pub struct Node {
     expiries: ExpiryAlarm,
     reloads: Reloads,
     traffic: TrafficLog,
+    overload: OverloadLog,
     ambiguous: AmbiguousLog,
     evidence: Evidence,
     findings: Mutex<Vec<Finding>>,
@@ -144,6 +147,7 @@ impl Node {
             expiries: ExpiryAlarm::default(),
             reloads: Reloads::new(started_ns, clock::unix_ms()),
             traffic: TrafficLog::default(),
+            overload: OverloadLog::default(),
             ambiguous: AmbiguousLog::default(),
             evidence: Evidence::default(),
             findings: Mutex::default(),

@@ -18,6 +18,7 @@ use crate::disk::audit::AuditHandle;
 use crate::disk::storage::{Storage, StorageStatus};
 use crate::node::Node;
 use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use crate::node::overload::Overload;
 use crate::node::restarts::ProcessStatus;
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -35,6 +36,9 @@ pub struct NodeStatusJson {
     pub freshness: String,
     /// Milliseconds since the node started.
     pub uptime_ms: u64,
+    /// Why it does not keep up with its checks. A release before 0.8.0 reports no symptom.
+    #[serde(default)]
+    pub overload: Overload,
     /// The size and counters of the bucket store.
     #[serde(flatten)]
     pub store: StoreStatus,
@@ -287,6 +291,7 @@ impl NodeStatusJson {
             readiness: node.readiness().as_str().to_owned(),
             freshness: node.freshness().as_str().to_owned(),
             uptime_ms: node.uptime_ns() / NS_PER_MS,
+            overload: node.overload(),
             store: StoreStatus {
                 entries: usage.entries,
                 entries_max: usage.entries_max,

@@ -5,7 +5,7 @@
 //! descriptor, and listens only for input.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -53,6 +53,15 @@ impl QuietStream {
         }
         let Some(Registration::Both(stream)) = &mut self.0 else { unreachable!("it is set above") };
         Ok(stream)
+    }
+}
+
+impl AsFd for QuietStream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self.0.as_ref().expect("only a stream that waits for input is asked") {
+            Registration::Input(input) => input.as_fd(),
+            Registration::Both(stream) => stream.as_fd(),
+        }
     }
 }
 

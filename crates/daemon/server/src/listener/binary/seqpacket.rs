@@ -13,14 +13,15 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rustix::io::{Errno, read};
-use rustix::net::send;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv, send};
 use tokio::net::{UnixListener, UnixStream};
 
 use super::dedicated::{SEND_FLAGS, Traffic};
 use super::frame::{DEFERRED_FRAMES_MAX, DeferredReply, FrameOrigin, answer_frame};
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::listener::accept::serve_connections;
+use crate::listener::backlog::Backlog;
 use crate::listener::timeouts::ConnectionTimeouts;
 use crate::listener::transfer::{ConnectionState, ParkedConnection};
 use crate::listener::{ListenerContext, has_disconnected};
@@ -55,6 +56,7 @@ async fn serve_connection(
     let mut connection = SeqpacketConnection {
         node: &node,
         traffic,
+        backlog: Backlog::new(&node, ListenerKind::Seqpacket),
         unsent: VecDeque::new(),
         deferred: FuturesUnordered::new(),
     };
@@ -76,10 +78,12 @@ async fn serve_connection(
             && let Some(thread) = connection.traffic.claim_thread()
         {
             let answer = |socket: BorrowedFd<'_>| {
-                connection.answer_message(socket, |message| Ok(read(socket, message)?))?;
+                let receive = |message: &mut [u8], flags| Ok(recv(socket, message, flags)?.0);
+                connection.answer_message(socket, RecvFlags::empty(), receive)?;
                 Ok(connection.waits_only_for_input())
             };
             socket = thread.serve_connection(socket, &shutdown, answer).ok()?;
+            connection.backlog.verify(&socket);
             timeouts.record_progress(node.clock().now_ns(), false);
         }
     }
@@ -95,6 +99,7 @@ async fn serve_connection(
 struct SeqpacketConnection<'n> {
     node: &'n Node,
     traffic: Traffic,
+    backlog: Backlog,
     /// Replies that did not fit into the send buffer: at most one immediate reply, plus the
     /// deferred ones. The connection reads nothing until they are sent.
     unsent: VecDeque<Vec<u8>>,
@@ -110,6 +115,10 @@ impl SeqpacketConnection<'_> {
     /// Waits for the socket or for a deferred reply, then sends replies or answers a burst of
     /// messages. This method is cancel safe: replies stay in `unsent` until they are sent.
     async fn progress(&mut self, socket: &UnixStream) -> io::Result<()> {
+        if !self.unsent.is_empty() {
+            // A client that does not read its replies holds up its own requests.
+            self.backlog.end();
+        }
         tokio::select! {
             biased;
             Some(reply) = self.deferred.next(), if !self.deferred.is_empty() => {
@@ -122,8 +131,9 @@ impl SeqpacketConnection<'_> {
             }
             ready = socket.readable(), if self.unsent.is_empty() => ready?,
         }
+        let receive = |message: &mut [u8], _| socket.try_read(message);
         for _ in 0..BURST {
-            match self.answer_message(socket.as_fd(), |message| socket.try_read(message)) {
+            match self.answer_message(socket.as_fd(), RecvFlags::DONTWAIT, receive) {
                 Ok(now_ns) if self.unsent.is_empty() => self.traffic.record_read(now_ns),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
@@ -180,7 +190,8 @@ impl SeqpacketConnection<'_> {
     fn answer_message(
         &mut self,
         socket: BorrowedFd<'_>,
-        receive: impl FnOnce(&mut [u8]) -> io::Result<usize>,
+        flags: RecvFlags,
+        receive: impl Fn(&mut [u8], RecvFlags) -> io::Result<usize>,
     ) -> io::Result<u64> {
         thread_local! {
             // The buffers are never borrowed across an await, so the connections of a thread can
@@ -189,7 +200,7 @@ impl SeqpacketConnection<'_> {
                 RefCell::new((vec![0; MESSAGE_BYTES_MAX], Vec::new()));
         }
         BUFFERS.with_borrow_mut(|(message, answer)| {
-            let length = receive(message)?;
+            let length = self.backlog.receive(flags, |flags| receive(message, flags))?;
             if length == 0 {
                 // End of file. An empty message looks the same, and is not a valid frame either.
                 return Err(ErrorKind::UnexpectedEof.into());
@@ -197,6 +208,7 @@ impl SeqpacketConnection<'_> {
             answer.clear();
             let frame = &message[..length];
             let now_ns = self.node.clock().now_ns();
+            self.backlog.extend(now_ns);
             let origin =
                 FrameOrigin { may_defer: self.deferred.len() < DEFERRED_FRAMES_MAX, ..ORIGIN };
             // The node has already counted any error and written its error frame to `answer`.

@@ -28,8 +28,10 @@ use super::frame::{
 use super::quiet_stream::QuietStream;
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::listener::accept::serve_connections;
+use crate::listener::backlog::Backlog;
 use crate::listener::timeouts::ConnectionTimeouts;
 use crate::listener::transfer::{ConnectionState, ParkedConnection};
+use crate::listener::watched::WatchedStream;
 use crate::listener::{ListenerContext, has_disconnected};
 use crate::node::Node;
 use crate::node::access::CallerId;
@@ -56,9 +58,8 @@ async fn serve_connection(
     shutdown: Shutdown,
     traffic: Traffic,
 ) -> Option<ParkedConnection> {
-    StreamConnection::new(&node, ORIGIN, state.input)
-        .run(QuietStream::new(stream), shutdown, traffic)
-        .await
+    let stream = WatchedStream::new(QuietStream::new(stream), &node, ListenerKind::Stream);
+    StreamConnection::new(&node, ORIGIN, state.input).run(stream, shutdown, traffic).await
 }
 
 /// A connection that carries frames one after the other.
@@ -67,9 +68,9 @@ pub(super) trait FrameStream: AsyncRead + AsyncWrite + Unpin + Send {
     fn has_disconnected(&mut self) -> impl Future<Output = bool> + Send;
 }
 
-impl FrameStream for QuietStream {
+impl FrameStream for WatchedStream<QuietStream> {
     async fn has_disconnected(&mut self) -> bool {
-        let Ok(stream) = self.both_ways() else { return true };
+        let Ok(stream) = self.socket.both_ways() else { return true };
         has_disconnected(stream).await
     }
 }
@@ -121,7 +122,7 @@ impl<'n> StreamConnection<'n> {
 
     async fn run(
         mut self,
-        mut stream: QuietStream,
+        mut stream: WatchedStream<QuietStream>,
         mut shutdown: Shutdown,
         mut traffic: Traffic,
     ) -> Option<ParkedConnection> {
@@ -136,9 +137,10 @@ impl<'n> StreamConnection<'n> {
                     false => break self.finish(&mut stream, FINAL_READ).await,
                 },
             };
-            let socket = stream.take_socket().ok()?;
-            thread.serve(socket.as_fd(), &shutdown, || self.serve_read(socket.as_fd())).ok()?;
-            stream.put_socket(socket).ok()?;
+            let socket = stream.socket.take_socket().ok()?;
+            let answer = || self.serve_read(socket.as_fd(), &mut stream.backlog);
+            thread.serve(socket.as_fd(), &shutdown, answer).ok()?;
+            stream.socket.put_socket(socket).ok()?;
         };
         if matches!(ended, StreamCloseReason::Timeout) {
             self.node.counters().count_fault(ListenerKind::Stream, ListenerFault::Timeout);
@@ -150,7 +152,7 @@ impl<'n> StreamConnection<'n> {
     /// method is cancel safe.
     async fn serve_until_busy(
         &mut self,
-        stream: &mut QuietStream,
+        stream: &mut impl FrameStream,
         traffic: &mut Traffic,
     ) -> Result<DedicatedThread, StreamCloseReason> {
         loop {
@@ -166,10 +168,13 @@ impl<'n> StreamConnection<'n> {
 
     /// Reads once from a blocking socket, and answers what it can. Returns whether nothing is left
     /// to do. The runtime handles all the rest, including the end of the input.
-    fn serve_read(&mut self, socket: BorrowedFd<'_>) -> io::Result<bool> {
+    fn serve_read(&mut self, socket: BorrowedFd<'_>, backlog: &mut Backlog) -> io::Result<bool> {
         self.reserve_input();
+        backlog.verify(socket);
         wait_for_input(socket)?;
-        if read(socket, spare_capacity(&mut self.input))? == 0 {
+        let bytes = read(socket, spare_capacity(&mut self.input))?;
+        backlog.record_read(bytes, self.input.len() == self.input.capacity());
+        if bytes == 0 {
             return Ok(false);
         }
         self.answer_until_full();
@@ -212,10 +217,10 @@ impl<'n> StreamConnection<'n> {
     }
 
     /// Answers the frames that were read, and passes the connection on.
-    async fn park(mut self, mut stream: QuietStream) -> Option<ParkedConnection> {
+    async fn park(mut self, mut stream: WatchedStream<QuietStream>) -> Option<ParkedConnection> {
         self.finish_frames(&mut stream).await.ok()?;
         let state = ConnectionState { input: self.input, ..ConnectionState::default() };
-        ParkedConnection::new(ListenerKind::Stream, stream.take_socket(), state)
+        ParkedConnection::new(ListenerKind::Stream, stream.socket.take_socket(), state)
     }
 
     /// Waits for input or for a deferred reply.

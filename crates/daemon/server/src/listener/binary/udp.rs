@@ -20,6 +20,7 @@ use super::dedicated::{DedicatedThread, SEND_FLAGS, Traffic};
 use super::frame::{DEFERRED_FRAMES_MAX, FrameOrigin, answer_frame};
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::listener::ListenerContext;
+use crate::listener::backlog::Backlog;
 use crate::node::Node;
 use crate::node::labels::{ListenerFault, ListenerKind};
 
@@ -69,6 +70,7 @@ struct UdpService<'n> {
     origin: FrameOrigin,
     shutdown: &'n Shutdown,
     traffic: Traffic,
+    backlog: Backlog,
     datagram: Vec<u8>,
     answer: Vec<u8>,
     /// Replies that wait for a deferred check.
@@ -87,6 +89,7 @@ impl<'n> UdpService<'n> {
             },
             shutdown: &context.shutdown,
             traffic: context.threads.watch(),
+            backlog: Backlog::new(&context.node, ListenerKind::Udp),
             datagram: vec![0; DATAGRAM_BYTES_MAX],
             answer: Vec::with_capacity(wire::FRAME_BYTES_MAX),
             deferred: FuturesUnordered::new(),
@@ -140,18 +143,22 @@ impl<'n> UdpService<'n> {
 
     /// Answers datagrams on `thread`, until one is deferred.
     fn answer_on(&mut self, thread: DedicatedThread) -> io::Result<()> {
-        thread.serve(self.socket, self.shutdown, || {
+        let served = thread.serve(self.socket, self.shutdown, || {
             self.answer_datagram(RecvFlags::empty())?;
             Ok(self.deferred.is_empty())
-        })
+        });
+        self.backlog.verify(self.socket);
+        served
     }
 
     /// Receives and answers one datagram. Returns the time of its receipt.
     fn answer_datagram(&mut self, flags: RecvFlags) -> io::Result<u64> {
-        let (length, _, sender) = recvfrom(self.socket, &mut self.datagram[..], flags)?;
+        let receive = |flags| Ok(recvfrom(self.socket, &mut self.datagram[..], flags)?);
+        let (length, _, sender) = self.backlog.receive(flags, receive)?;
         let sender = sender.expect("a UDP datagram has a sender");
         self.answer.clear();
         let (frame, now_ns) = (&self.datagram[..length], self.node.clock().now_ns());
+        self.backlog.extend(now_ns);
         let may_defer =
             self.deferred.len() < DEFERRED_FRAMES_MAX || self.deferred_bytes < DEFERRED_BYTES_MAX;
         let may_refund = self.node.access().anonymous().has(config::Right::Refund);

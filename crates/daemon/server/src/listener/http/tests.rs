@@ -203,6 +203,7 @@ async fn every_field_of_the_status_is_documented_and_no_other() {
     members(&status["file"], "file.", true, &mut given);
     members(&status["reservations"], "reservations.", true, &mut given);
     members(&status["process"], "process.", true, &mut given);
+    members(&status["overload"], "overload.", true, &mut given);
     let absent =
         ["cluster", "storage", "audit", "exact", "customers[]", "ambiguous[]", "notices[]"];
     assert_eq!(described("Status", "", &absent), given);

@@ -15,6 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::{Standing, StrangerBudget};
 use crate::listener::accept::{Accept, Accepted};
 use crate::listener::transfer::ConnectionState;
+use crate::listener::watched::WatchedStream;
 use crate::node::access::ClientOrigin;
 use crate::node::labels::ListenerKind;
 
@@ -42,6 +43,7 @@ impl MeteredListener {
         let host = address.map(|it| it.ip());
         let standing =
             if is_stranger { self.budget.enter(self.kind, host) } else { Standing::CALLER };
+        let io = WatchedStream::new(io, &self.budget.node, self.kind);
         (MeteredStream { io, standing: standing.clone() }, origin, standing)
     }
 }
@@ -61,7 +63,7 @@ impl Accept for MeteredListener {
     }
 
     fn detach(connection: MeteredStream) -> io::Result<OwnedFd> {
-        connection.io.into_std().map(OwnedFd::from)
+        connection.io.socket.into_std().map(OwnedFd::from)
     }
 
     fn attach(&self, socket: OwnedFd, state: &ConnectionState) -> io::Result<Accepted<Self>> {
@@ -75,7 +77,7 @@ impl Accept for MeteredListener {
 
 /// A connection that records its traffic while it is a stranger.
 pub(in crate::listener) struct MeteredStream {
-    io: TcpStream,
+    io: WatchedStream<TcpStream>,
     standing: Standing,
 }
 
@@ -85,15 +87,16 @@ impl MeteredStream {
         &self,
         event: impl Future<Output = ()>,
     ) -> io::Result<()> {
+        let socket = &self.io.socket;
         let mut byte = [0];
         let is_closed = tokio::select! {
             biased;
-            Ok(0) | Err(_) = self.io.peek(&mut byte) => true,
+            Ok(0) | Err(_) = socket.peek(&mut byte) => true,
             () = event => {
                 // The end may lie behind unread bytes, such as an alert.
-                let ready = self.io.ready(Interest::READABLE).now_or_never();
+                let ready = socket.ready(Interest::READABLE).now_or_never();
                 // Another thread polls the socket, and may not have seen its end yet.
-                let peeked = recv(&self.io, &mut [0_u8], RecvFlags::PEEK | RecvFlags::DONTWAIT);
+                let peeked = recv(socket, &mut [0_u8], RecvFlags::PEEK | RecvFlags::DONTWAIT);
                 matches!(ready, Some(Ok(ready)) if ready.is_read_closed())
                     || matches!(peeked, Ok((0, _)))
             }

@@ -10,6 +10,7 @@ use crate::host::clock;
 use crate::node::Node;
 use crate::node::labels::ListenerKind;
 use crate::node::member_report::MemberReport;
+use crate::node::overload::Overload;
 use crate::report::ambiguous;
 use crate::report::cluster_status::fetching_notice;
 use crate::report::customers::CustomersStatus;
@@ -75,6 +76,8 @@ pub struct Health {
     pub behind_ms: u64,
     /// Whether it has longer timeouts and weaker limits, because some member is far behind.
     pub is_saturated: bool,
+    /// Why it does not keep up with its checks. A release before 0.8.0 reports no symptom.
+    pub overload: Overload,
     /// Its storage, if that is enabled.
     pub storage: Option<StorageHealth>,
     /// When its certificate expires, in Unix seconds. A standalone node has none.
@@ -200,6 +203,7 @@ impl Health {
             busy_percent: member.map_or(0, |it| it.status.busy_percent),
             behind_ms: status.map_or(0, |it| it.behind_ms),
             is_saturated: status.is_some_and(|it| it.is_saturated),
+            overload: node.overload(),
             storage: node.storage().map(|it| it.status()).map(|it| StorageHealth {
                 bytes: it.bytes,
                 saved_ago_ms: clock::unix_ms().saturating_sub(it.saved_at_ms),

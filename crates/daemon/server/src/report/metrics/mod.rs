@@ -292,6 +292,12 @@ fn encode_listeners(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded
             (labels, counters.faults(listener, fault))
         }),
     )?;
+    counter(
+        encoder,
+        "rlnode_overloaded_seconds",
+        "Seconds in which the node did not keep up with its checks",
+        node.overloaded_s(),
+    )?;
     gauge_family(
         encoder,
         "rlnode_connections",

@@ -326,10 +326,11 @@ function memberCells(fleet, { name, state, since_ms, health, no_report, last_min
   }
   const { storage, certificate_ends_s: endsS } = health;
   const rows = health.customers.reduce((sum, it) => sum + it.rows, 0);
+  const isOverloaded = concerned(fleet, "overloaded").includes(name);
   const days = endsS === null ? undefined : Math.floor((endsS - fleet.at_ms / 1000) / 86400);
   return [
     ...cells,
-    marked("no_checks", grouped(last_minute.checks), "number"),
+    marked(isOverloaded ? "overloaded" : "no_checks", grouped(last_minute.checks), "number"),
     cell(grouped(last_minute.denied), "number"),
     marked("version", health.version),
     marked("limits", health.limits_digest.slice(0, 8)),

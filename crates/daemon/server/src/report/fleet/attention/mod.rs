@@ -2,6 +2,7 @@
 
 mod differences;
 mod network;
+mod overload;
 mod voters;
 
 use std::fmt;
@@ -15,6 +16,7 @@ use self::network::{ABSENT, FORGOTTEN, MISSING};
 use super::links::Links;
 use super::{FleetMember, Health, LimitValues};
 use crate::host::certificate::expiry_state;
+use crate::node::overload::Overload;
 use crate::report::cluster_status::ClusterStatusJson;
 use crate::report::exact::ExactJson;
 use crate::report::query::NoReport;
@@ -104,7 +106,11 @@ pub(super) fn find(
 ) -> Vec<Attention> {
     let mut findings = Findings::default();
     let links = Links::new(members);
-    // A broken link comes first, because it explains why a running host is missing or absent.
+    // An overload comes first, because it can cause most of the other problems.
+    for FleetMember { name, health, .. } in members {
+        health.iter().for_each(|health| findings.of_overload(name, &health.overload));
+    }
+    // A broken link comes next, because it explains why a running host is missing or absent.
     findings.of_broken_links(own_name, members, &links);
     if let Some(cluster) = cluster {
         findings.of_links(own_name, cluster, &links);
@@ -143,6 +149,13 @@ pub fn of_voters(exact: &ExactJson, unix_s: i64) -> Vec<Attention> {
     let mut findings = Findings::default();
     findings.of_voters(exact, unix_s);
     findings.0
+}
+
+/// The problem of the node `name`, if it has any symptom of an overload.
+pub fn of_overload(name: &str, overload: &Overload) -> Option<Attention> {
+    let mut findings = Findings::default();
+    findings.of_overload(name, overload);
+    findings.0.pop()
 }
 
 impl Findings {
@@ -305,7 +318,10 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 26] = [
+        let faults: [(&str, Fault); 29] = [
+            ("overloaded", |it| it.overload.is_dropping = true),
+            ("overloaded", |it| it.overload.is_starved = true),
+            ("overloaded", |it| it.overload.backlogs = vec!["http".into()]),
             ("vanished", |it| it.reload_warnings = vec!["half are gone".into()]),
             ("customers", |it| {
                 it.customers.push(CustomersStatus {
