@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{FleetMember, Health, LinkHealth};
 use crate::report::distance::is_too_distant;
+use crate::report::saturation;
 
 /// A peer stands out if it is late twice as often as is usual, plus this many percentage points.
 /// The factor allows for a fleet in which all hosts are busy.
@@ -82,6 +83,19 @@ impl<'m> Links<'m> {
         names
     }
 
+    /// Whether `from` has a link to `to`, even if it does not count that peer yet.
+    pub(super) fn is_linked(&self, from: &str, to: &str) -> bool {
+        self.link(from, to).is_some()
+    }
+
+    /// Whether `name` reports more checks or more replication than it can handle.
+    pub(super) fn is_under_load(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|it| {
+            let mut warnings = saturation::warnings(it.busy_percent, it.behind_ms, it.is_saturated);
+            it.overload.is_present() || warnings.next().is_some()
+        })
+    }
+
     fn link(&self, from: &str, to: &str) -> Option<&'m LinkHealth> {
         self.links_of(from).iter().find(|it| it.name == to)
     }
@@ -107,6 +121,7 @@ mod tests {
     use super::*;
     use crate::report::fleet::MemberState;
     use crate::report::fleet::attention::find;
+    use crate::report::query::NoReport;
 
     const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -173,6 +188,30 @@ mod tests {
             assert_eq!(named("distant", &members), "");
             health(&mut members[0]).short_wait_denials = 1;
             assert_eq!(named("distant", &members), want, "{rows:?}");
+        }
+    }
+
+    /// Every split once got the advice to open the peer port.
+    #[test]
+    fn only_a_gap_between_hosts_without_load_is_blamed_on_the_network() {
+        type Change = fn(&mut [FleetMember]);
+        let cases: [(Change, &str); 7] = [
+            (|_| {}, "open the peer port"),
+            (|it| health(&mut it[0]).busy_percent = 99, "open the peer port"),
+            (|it| health(&mut it[1]).overload.is_starved = true, "under load"),
+            (|it| health(&mut it[1]).is_saturated = true, "under load"),
+            (|it| health(&mut it[2]).busy_percent = 99, "under load"),
+            (|it| (it[2].health, it[2].no_report) = (None, Some(NoReport::Silent)), "under load"),
+            (|it| health(&mut it[1]).links[0].name = "c".into(), "still merging"),
+        ];
+        for (change, want) in cases {
+            let mut members = fleet(&[&[], &[], &[]]);
+            members[1..].iter_mut().for_each(|it| health(it).links.truncate(1));
+            health(&mut members[1]).unreached = vec!["c".into()];
+            change(&mut members);
+            let found = find("a", (None, None), &members, &[], 0);
+            let gap = found.iter().find(|it| it.kind == "partition").expect("a gap");
+            assert!(gap.remedy.contains(want), "{want}: {gap}");
         }
     }
 

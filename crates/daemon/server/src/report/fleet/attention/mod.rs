@@ -131,7 +131,7 @@ pub(super) fn find(
         findings.of_memory(name, health);
     }
     if let Some(cluster) = cluster {
-        findings.reduce_to_cause(own_name, cluster, exact, unix_s);
+        findings.reduce_to_cause(own_name, (cluster, exact), &links, unix_s);
     }
     findings.0.sort_by_key(|it| it.severity);
     findings.0
@@ -386,6 +386,29 @@ mod tests {
         let peers = vec![PeerStatusJson { state: "missing".into(), ..Default::default() }; 2];
         let cluster = ClusterStatusJson { peers, ..ClusterStatusJson::default() };
         assert_eq!(found(&cluster, &[]), ["missing each of 2 expected members"]);
+    }
+
+    #[test]
+    fn a_node_under_load_suspects_that_load_before_the_firewall() {
+        let remedy = |is_starved, cut_off| {
+            let peer = PeerStatusJson { state: "missing".into(), ..PeerStatusJson::default() };
+            let cluster = ClusterStatusJson {
+                members: 2,
+                certificate_ends_s: NOW_S + 1,
+                peers: vec![peer],
+                cut_off,
+                ..ClusterStatusJson::default()
+            };
+            let mut own = healthy("a");
+            own.health.as_mut().expect("a report").overload.is_starved = is_starved;
+            let found = find("a", (Some(&cluster), None), &[own], &[], NOW_S);
+            found.into_iter().find(|it| it.kind == "missing").expect("a missing host").remedy
+        };
+        assert!(remedy(false, None).contains("firewall"));
+        assert!(!remedy(true, None).contains("firewall"));
+        let cause = CutOffJson { remedy: "firewalls".into(), ..CutOffJson::default() };
+        assert!(remedy(false, Some(cause.clone())).starts_with("firewalls"));
+        assert!(remedy(true, Some(cause)).starts_with("hosts lose their links under load"));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Finds the hosts that have no link, and the links that are broken or slow.
 
+use std::collections::BTreeSet;
+
 use config::display;
 
 use super::{Attention, CLOCK, CLUSTER_CERTIFICATE, Findings, Kind, NOT_READY, Severity};
@@ -7,6 +9,7 @@ use crate::report::cluster_status::{AbsentJson, ClusterStatusJson};
 use crate::report::exact::ExactJson;
 use crate::report::fleet::links::Links;
 use crate::report::fleet::{FleetMember, MemberState};
+use crate::report::query::NoReport;
 
 pub(super) const MISSING: Kind = (Severity::Critical, "missing");
 pub(super) const ABSENT: Kind = (Severity::Critical, "absent");
@@ -16,14 +19,17 @@ const LATE: Kind = (Severity::Warning, "late");
 const DISTANT: Kind = (Severity::Warning, "distant");
 
 const IF_IT_RUNS: &str = "if it runs, check the firewall for its UDP port, and the MTU";
+/// A real fault of the network outlasts the load, and then gets its own remedy.
+const RELIEVE: &str = "hosts lose their links under load, so give the busy ones more CPU or fewer \
+                       checks, and ask again";
 
 impl Findings {
     /// If the asked node is cut off, puts the cause first, in place of all its consequences.
     pub(super) fn reduce_to_cause(
         &mut self,
         own_name: &str,
-        cluster: &ClusterStatusJson,
-        exact: Option<&ExactJson>,
+        (cluster, exact): (&ClusterStatusJson, Option<&ExactJson>),
+        links: &Links<'_>,
         unix_s: i64,
     ) {
         let ClusterStatusJson { cut_off: Some(cause), reached, members, .. } = cluster else {
@@ -36,6 +42,9 @@ impl Findings {
         };
         self.0.retain(|it| !it.follows_from_cut_off() && it.kind != kind);
         let mut remedy = cause.remedy.clone();
+        if kind == MISSING.1 && links.is_under_load(own_name) {
+            remedy = format!("{RELIEVE}. If it stays cut off: {remedy}");
+        }
         if reached < members {
             remedy += &format!(". This node serves at most {reached}/{members} of every limit");
         }
@@ -55,7 +64,7 @@ impl Findings {
         links: &Links<'_>,
     ) {
         let mut hosts = Self::default();
-        hosts.of_peers(own_name, cluster);
+        hosts.of_peers(own_name, cluster, links.is_under_load(own_name));
         hosts.of_former_members(cluster);
         // A host that peers reach is running, and its broken link is a finding already.
         let running = links.indirect(own_name);
@@ -70,7 +79,7 @@ impl Findings {
         }
     }
 
-    fn of_peers(&mut self, own_name: &str, cluster: &ClusterStatusJson) {
+    fn of_peers(&mut self, own_name: &str, cluster: &ClusterStatusJson, is_under_load: bool) {
         let unreached = || cluster.peers.iter().filter(|peer| !peer.is_reachable());
         let refused = || cluster.absent.iter().filter(|it| it.refused.is_some() && it.hosts == 1);
         let mut missing = Vec::new();
@@ -92,7 +101,10 @@ impl Findings {
             count => missing.push(format!("each of {count} expected members")),
         }
         for subject in missing {
-            let remedy = format!("start it; {IF_IT_RUNS}");
+            let remedy = match is_under_load {
+                true => format!("start it, unless it runs: {RELIEVE}"),
+                false => format!("start it; {IF_IT_RUNS}"),
+            };
             self.add(MISSING, &subject, format!("has no link to {own_name}"), remedy);
         }
         for name in cluster.peers.iter().filter(|it| it.clock_off).filter_map(|it| it.name.as_ref())
@@ -123,6 +135,7 @@ impl Findings {
             let mut ends = links.indirect(name);
             ends.extend(health.unreached.iter().map(String::as_str).filter(is_reachable));
             let witness = if ends.iter().all(is_reachable) { own_name } else { "another member" };
+            let remedy = remedy_for_gap(name, &ends, members, links);
             let ends = Vec::from_iter(ends).join(", ");
             let gap = match (ends.is_empty(), health.indirect) {
                 (true, 0) => continue,
@@ -130,7 +143,6 @@ impl Findings {
                 (false, _) => format!("{ends}, but {witness} does"),
             };
             let problem = format!("does not reach {gap}, so a burst can pass at both ends");
-            let remedy = "open the peer port (UDP) between them, and check routes and `advertise`";
             self.add(PARTITION, name, problem, remedy);
         }
     }
@@ -193,6 +205,26 @@ impl Findings {
             }
         }
     }
+}
+
+/// What to do if `name` does not reach the `ends`, although another member does.
+fn remedy_for_gap(
+    name: &str,
+    ends: &BTreeSet<&str>,
+    members: &[FleetMember],
+    links: &Links<'_>,
+) -> &'static str {
+    if !ends.is_empty() && ends.iter().all(|end| links.is_linked(name, end)) {
+        return "they have a link and are still merging their usage, which takes CPU; if that \
+                lasts on idle hosts, look for packet loss";
+    }
+    // A host that has a link but cannot report in time is most likely too busy.
+    let is_silent =
+        |host| members.iter().any(|it| it.name == host && it.no_report == Some(NoReport::Silent));
+    if ends.iter().chain([&name]).any(|host| links.is_under_load(host) || is_silent(*host)) {
+        return RELIEVE;
+    }
+    "open the peer port (UDP) between them, and check routes and `advertise`"
 }
 
 /// Counts the `absent` hosts that are not known to be members.
