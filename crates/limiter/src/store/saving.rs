@@ -39,10 +39,22 @@ impl LockedShard<'_> {
         let part = if scope == SaveScope::All { SavedPart::Total } else { SavedPart::Published };
         if is_whole {
             self.save_all(scope, part, out);
-        } else if !listed.is_empty() {
-            self.drain();
         }
-        listed.into_iter().for_each(|id| self.save_with_remembered(id, part, out));
+        for id in listed {
+            self.drain_bucket(id);
+            self.save_with_remembered(id, part, out);
+        }
+    }
+
+    /// Ages the unreplicated usage of the bucket `id` up to now. A journal saves a few buckets of every
+    /// shard in each step, so it must not age all the others each time.
+    fn drain_bucket(&mut self, id: BucketId) {
+        if self.shard.used.unreplicated == 0 {
+            return;
+        }
+        if self.shard.table.find(id.hash).is_some_and(|(_, record)| record.unreplicated.is_some()) {
+            self.read_replicated(id, |_| {});
+        }
     }
 
     /// A bucket that is loaded drops its remembered usage, so that must follow it.
