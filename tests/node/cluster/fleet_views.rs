@@ -240,6 +240,21 @@ fn a_fleet_is_fine_again_after_a_pause_a_crash_and_a_restart() {
 }
 
 #[test]
+fn the_chart_keeps_the_checks_of_a_member_that_has_died() {
+    let mut nodes = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR).start();
+    let charted = |node: &Node| -> u64 {
+        let fleet = over_tcp(node, "/v1/fleet").json();
+        let steps = fleet["traffic"].as_array().expect("steps").iter();
+        steps.map(|it| it["admitted"].as_u64().expect("a count")).sum()
+    };
+    assert!(nodes[1].client(Listener::Stream).patient().decide(&check("GET /", "alice")).allowed);
+    wait_until("the check is in the chart", 2 * PATIENCE, || charted(&nodes[0]) == 1);
+    nodes.pop().expect("b").crash();
+    await_reachable(&nodes[0], 1);
+    assert_eq!(charted(&nodes[0]), 1);
+}
+
+#[test]
 fn a_node_sees_a_partition_between_two_others() {
     let (fleet, relay) =
         Fleet::behind_relay(&["a", "b", "c"], "name = \"test\"", HUNDRED_PER_HOUR, 1);

@@ -22,6 +22,7 @@ pub mod engine;
 pub(crate) mod evidence;
 pub mod exact;
 pub mod findings;
+mod fleet_traffic;
 pub(crate) mod forwarded;
 pub mod headers;
 pub mod histogram;
@@ -63,6 +64,7 @@ use self::engine::Engine;
 use self::evidence::Evidence;
 use self::exact::ExactState;
 use self::findings::Finding;
+use self::fleet_traffic::FleetTraffic;
 pub use self::forwarded::GatewayAnswer;
 use self::labels::{ListenerAddress, ListenerKind};
 use self::member_report::MemberReport;
@@ -110,6 +112,7 @@ pub struct Node {
     expiries: ExpiryAlarm,
     reloads: Reloads,
     traffic: TrafficLog,
+    fleet_traffic: FleetTraffic,
     overload: OverloadLog,
     ambiguous: AmbiguousLog,
     evidence: Evidence,
@@ -147,6 +150,7 @@ impl Node {
             expiries: ExpiryAlarm::default(),
             reloads: Reloads::new(started_ns, clock::unix_ms()),
             traffic: TrafficLog::default(),
+            fleet_traffic: FleetTraffic::default(),
             overload: OverloadLog::default(),
             ambiguous: AmbiguousLog::default(),
             evidence: Evidence::default(),
@@ -247,6 +251,10 @@ impl Node {
 
     pub(crate) fn evidence(&self) -> &Evidence {
         &self.evidence
+    }
+
+    pub(crate) fn fleet_traffic(&self) -> &FleetTraffic {
+        &self.fleet_traffic
     }
 
     pub(crate) fn exact(&self) -> &ExactState {

@@ -30,10 +30,7 @@ use crate::host::clock;
 use crate::node::Node;
 use crate::node::findings::Finding;
 use crate::node::member_report::MemberReport;
-use crate::node::traffic::{TRAFFIC_STEP_S, TRAFFIC_STEPS_MAX, TrafficMinute, TrafficStep};
-
-/// A step counts once it has ended this long ago, because its replies may be that old.
-const STEP_SETTLED_S: u64 = 2;
+use crate::node::traffic::{TRAFFIC_STEP_S, TrafficMinute, TrafficStep};
 
 /// The fleet as one node sees it. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +67,7 @@ pub struct FleetJson {
     pub untracked_checks: u64,
     /// The length of a step of `traffic`.
     pub step_s: u64,
-    /// The recent checks of the members that report, oldest first.
+    /// The recent checks of the members that report, or did so to an earlier request, oldest first.
     pub traffic: Vec<TrafficStep>,
 }
 
@@ -186,7 +183,8 @@ impl FleetJson {
         let (limits, idle_limits) = limits::list(&plan, &recent, skips)
             .into_iter()
             .partition(|it| it.checks > 0 || it.denied > 0);
-        let traffic = add_up(reports().flat_map(|report| &report.traffic), at_ms / 1_000);
+        let steps = reports().flat_map(|report| &report.traffic);
+        let traffic = node.fleet_traffic().add_up(steps, at_ms / 1_000);
         Self {
             node: node.name().to_owned(),
             at_ms,
@@ -278,29 +276,4 @@ fn merge_notices(members: &[FleetMember]) -> Vec<FleetNotice> {
         }
     }
     by_text.into_iter().map(|(text, subjects)| FleetNotice { kind: None, subjects, text }).collect()
-}
-
-/// Adds up the steps of all members that have settled at `unix_s`.
-fn add_up<'s>(steps: impl Iterator<Item = &'s TrafficStep>, unix_s: u64) -> Vec<TrafficStep> {
-    let last_s = unix_s.saturating_sub(TRAFFIC_STEP_S + STEP_SETTLED_S);
-    let first_s = last_s.saturating_sub(TRAFFIC_STEP_S * (TRAFFIC_STEPS_MAX as u64 - 1));
-    let mut sums = BTreeMap::new();
-    for step in steps.filter(|step| (first_s..=last_s).contains(&step.at_s)) {
-        let sum = sums.entry(step.at_s).or_insert(TrafficStep { admitted: 0, denied: 0, ..*step });
-        sum.admitted = sum.admitted.saturating_add(step.admitted);
-        sum.denied = sum.denied.saturating_add(step.denied);
-    }
-    sums.into_values().collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_steps_of_members_add_up_once_they_have_settled() {
-        let step = |at_s, admitted| TrafficStep { at_s, admitted, denied: 2 * admitted };
-        let steps = [step(5, 9), step(1_000, 1), step(1_005, 2), step(1_000, 4), step(1_010, 8)];
-        assert_eq!(add_up(steps.iter(), 1_016), [step(1_000, 5), step(1_005, 2)]);
-    }
 }
