@@ -159,10 +159,9 @@ pub(crate) fn observe_links(
     let is_reuniting = cx.conditions.freshness == Freshness::Split && cx.limiter.is_regrouping();
     (cx.conditions.freshness, cx.conditions.stale_ms) = if !joining.is_synced() {
         (Freshness::Starting, 0)
-    } else if !members.is_whole() || is_reuniting {
+    } else if !members.is_whole() || is_reuniting || cx.is_listening {
         (Freshness::Split, silent_ns / MS)
     } else if missed_ns.is_some()
-        || cx.is_listening
         || silent_ns > cx.config.sync_interval_ns.saturating_mul(2).max(cx.timeouts().suspect_ns())
     {
         (Freshness::Stale, silent_ns.max(missed_ns.unwrap_or(0)) / MS)

@@ -31,7 +31,8 @@ impl StallWatch {
         let has_stalled = cx.elapsed_ns(self.ran_ns) > cx.timeouts().failure_ns();
         self.ran_ns = self.ran_ns.max(cx.now_ns);
         // A node that keeps stalling must still notice a real cut, so only one stall in a row counts.
-        if has_stalled && !self.is_listening {
+        let has_heard_all = || members.links().all(|(_, link)| link.heard_ns >= self.resumed_ns);
+        if has_stalled && !self.is_listening && has_heard_all() {
             self.resumed_ns = cx.now_ns;
             self.is_listening = true;
         }

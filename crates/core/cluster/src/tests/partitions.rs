@@ -144,6 +144,23 @@ fn a_stalled_node_keeps_to_its_own_part_until_it_knows_its_group() {
     assert_eq!(net.remaining("c"), 100);
 }
 
+/// The usage in flight must count too, or each round would free a third of the rest.
+#[test]
+fn a_node_that_listens_in_vain_spends_its_part_only_once() {
+    let mut net = Network::formed(&["a", "b", "c"]);
+    net.partition("a", "c");
+    net.partition("b", "c");
+    net.node("c").paused = true;
+    net.run(2 * SECOND);
+    net.node("c").paused = false;
+    let mut passed = 0;
+    for _ in 0..10 {
+        net.run(100 * MS);
+        passed += net.spend("c", 100);
+    }
+    assert!((33..=34).contains(&passed), "{passed}");
+}
+
 #[test]
 fn members_that_stall_together_keep_each_other() {
     let names = ["a", "b", "c"];

@@ -74,15 +74,16 @@ impl ApartBucket<'_> {
 
     /// While the sync thread is stalled, the node decides as if a partition had isolated it.
     fn share_alone(self, peers: &ShardPeers, now: Now) -> Share {
-        let mut unpublished = self.parameters.signed_ticks(self.hot.map_or(0, |it| it.unpublished));
+        // A node that listens after a stall publishes again, but its batches may reach nobody.
+        let mut unseen = self.parameters.signed_ticks(self.hot.map_or(0, HotState::unseen));
         if !peers.group.is_whole() {
             // In a partition, the deduction has that usage already, unless it found no room or
             // the group's refill has repaid it.
-            unpublished = (unpublished - self.deduction.ticks.max(0)).max(0);
+            unseen = (unseen - self.deduction.ticks.max(0)).max(0);
         }
         let alone = Self {
-            common_level: self.common_level + unpublished,
-            deduction: Deduction { ticks: self.deduction.ticks + unpublished, ..self.deduction },
+            common_level: self.common_level + unseen,
+            deduction: Deduction { ticks: self.deduction.ticks + unseen, ..self.deduction },
             ..self
         };
         alone.share_in(&GroupView::new(peers.group.view.alone()), peers, now)
