@@ -43,7 +43,7 @@ impl GroupChange {
         let mut buckets = shard.replicated_buckets();
         if let Self::Loss(lost) = self {
             buckets += lost.fold[index].len() + lost.unknown[index].len();
-            lost.set_apart(shard, index, &group.view);
+            lost.set_apart(shard, index, group);
         }
         shard.peers().group = Arc::clone(group);
         end_earmarks(shard);
@@ -68,8 +68,9 @@ impl LostUsage {
         Self { old, age_ns_max: loss.age_ns_max, fold, unknown }
     }
 
-    /// Takes the usage of the shard at `index` out of the common level, for the smaller `view`.
-    fn set_apart(&mut self, shard: &mut LockedShard<'_>, index: usize, view: &View) {
+    /// Takes the usage of the shard at `index` out of the common level, for the smaller `group`.
+    fn set_apart(&mut self, shard: &mut LockedShard<'_>, index: usize, group: &Arc<GroupView>) {
+        let view = &group.view;
         let mut lacking = std::mem::take(&mut self.fold[index]);
         if !self.old.is_whole() {
             relieve(shard, &self.unknown[index], &self.old.view, view);
@@ -77,6 +78,8 @@ impl LostUsage {
             // A shard that has the smaller quota already has set its newest usage apart by itself.
             collect_unpublished(shard, &mut lacking);
         }
+        // A held tally is set apart when its bucket opens, but only in a partition.
+        shard.peers().group = Arc::clone(group);
         for ((id, when), units) in sum_up(&lacking) {
             shard.with_replicated(id, |it| set_apart(it, (when, units), view, self.age_ns_max));
         }

@@ -400,9 +400,9 @@ impl<'s> LockedShard<'s> {
         self.shard.table.hot(|hot| hot.earmarks().is_some())
     }
 
-    /// The number of hot states, plus that of the buckets with unreplicated usage.
+    /// The number of hot buckets, plus that of the buckets with unreplicated usage.
     pub(crate) fn replicated_buckets(&self) -> usize {
-        usize::from(self.shard.used.hot) + usize::from(self.shard.used.unreplicated)
+        self.shard.hot_rows() + usize::from(self.shard.used.unreplicated)
     }
 
     /// The buckets with unreplicated usage.

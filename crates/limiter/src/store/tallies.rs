@@ -25,9 +25,9 @@ impl LockedShard<'_> {
         windows: &mut Vec<Delta>,
     ) {
         if !self.peers().group.is_whole() {
+            // The tallies that are not held end at the shard's turn to regroup.
             self.expire_tallies();
-            // A loss reaches a shard before its turn to regroup.
-            return self.expand_unheld_tallies();
+            return;
         }
         let Shard { peers, changes, .. } = &mut *self.shard;
         let peers = peers.as_mut().expect("only a member replicates");
