@@ -6,7 +6,6 @@
 //! | while | the next step |
 //! |---|---|
 //! | a peer has a queue | waits for it |
-//! | the round is far behind, and a member is merging | waits, so that the member returns first |
 //! | the round is behind its schedule | follows at once |
 //! | otherwise | is small, and leaves a gap in which this node and its peers answer checks |
 //!
@@ -162,9 +161,7 @@ impl FlowControl {
         let peers = paced_peers(cx, members);
         let window = |round_trip_ns| window(peers.len(), round_trip_ns);
         let queueing = |for_ns| replication.sender().queueing(cx.now_ns, peers, for_ns, window);
-        let is_held = self.is_far_behind(cx) && has_merging_member(cx, members, peers);
-        let must_wait =
-            self.must_wait_for(queueing(0), peers.len()) || (is_held && !self.is_crowded);
+        let must_wait = self.must_wait_for(queueing(0), peers.len());
         cx.conditions.is_congested = self.behind_ns(cx) > 0 || !queueing(LASTING_NS).is_empty();
 
         // The last quarter of the interval lets a large round end in time.
@@ -203,14 +200,6 @@ pub(super) fn paced_peers(cx: &NodeContext, members: &Membership) -> Members {
     let is_heard =
         |peer: &u8| cx.elapsed_ns(members.link(*peer).heard_ns) <= cx.timeouts().failure_ns();
     members.linked_members().iter().filter(is_heard).collect()
-}
-
-/// Returns whether one of `peers` is merging, with this node or another. It cannot apply batches yet,
-/// so they would only add to its merges.
-fn has_merging_member(cx: &NodeContext, members: &Membership, peers: Members) -> bool {
-    // A member that keeps crashing is on probation, and must not stop the rounds for good.
-    let is_merging = |peer| cx.now_ns >= members.link(peer).probation_until_ns;
-    peers.minus(members.reachable()).iter().any(is_merging)
 }
 
 /// Returns how many deltas one of so many `peers` may leave unacknowledged. That is more than one
