@@ -41,7 +41,8 @@ fn live(seed: u64, has_witness: bool) -> Life {
     let mut life = Life::default();
     let mut now_ns = START;
     for _ in 0..STEPS {
-        now_ns += rng.below(10) * MS;
+        // Held usage rounds its refill down to a tick. At round times, that tick would often complete a unit.
+        now_ns += rng.below(10 * MS);
         match rng.below(200) {
             0 => limiter.sweep(now_ns, limiter.sweep_round()),
             1 => {
@@ -72,7 +73,7 @@ fn lone_member(rng: &mut Rng, has_witness: bool) -> Limiter {
     let plan = Plan::compile(vec![Limit::new("l", quota)], Unmatched::Allow).unwrap();
     let overdraft = Overdraft::new(8).with_when_late(WhenLate::Allow);
     let plan = plan.with_overdraft("l", &overdraft).unwrap();
-    let view = view(rng.one_of(&[2, 5, 16]), 0, Members::only(0));
+    let view = view(rng.one_of(&[2, 3, 5]), 0, Members::only(0));
     let share = ShareConfig { sync_interval_ns: INTERVAL, view };
     let limiter = Limiter::new_member(plan, StoreConfig::new(16 << 20, [5; 16]), share);
     if has_witness { limiter.with_witness(Arc::new(Recorder::default())) } else { limiter }

@@ -120,6 +120,13 @@ impl ReplicatedBucket<'_> {
         self.share_of(&self.peers.group, self.common_level(), self.deduction())
     }
 
+    /// Whether a check may lower the share of a node that is apart by less than its cost. It first uses up
+    /// an earmark, or a return that some member lacks. Only a new reading then shows what is left.
+    pub(crate) fn may_spend_less(&self) -> bool {
+        let has_credit = |hot: &HotState| hot.unseen() < 0 || hot.earmarks().is_some();
+        self.deduction().ticks < 0 || self.usage.hot.as_ref().is_some_and(has_credit)
+    }
+
     #[cold]
     fn share_apart(&self) -> Share {
         let bucket = ApartBucket {

@@ -252,8 +252,10 @@ impl<'p> BucketCheck<'p> {
         }
         // The full stages would decide such a bucket alike, but would open the light ones beside it too.
         shard.with_ordinary(id, |bucket| {
-            let has_room = bucket.has_room(bucket.unreplicated_growth(cost));
-            if has_room { self.decide_by_share(bucket, &mut others) } else { None }
+            if !bucket.has_room(bucket.unreplicated_growth(cost)) || bucket.may_spend_less() {
+                return None;
+            }
+            self.decide_by_share(bucket, &mut others)
         })?
     }
 
