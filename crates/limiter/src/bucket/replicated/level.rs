@@ -9,7 +9,7 @@ use crate::bucket::hot::HotState;
 use crate::bucket::parameters::Parameters;
 use crate::bucket::peers::ShardPeers;
 use crate::bucket::record::BucketUsage;
-use crate::bucket::share::{ApartBucket, Share};
+use crate::bucket::share::Share;
 use crate::bucket::ticks::saturated;
 use crate::bucket::unreplicated::{Deduction, Unreplicated};
 use crate::model::{BucketId, When};
@@ -120,26 +120,6 @@ impl ReplicatedBucket<'_> {
         self.share_of(&self.peers.group, self.common_level(), self.deduction())
     }
 
-    /// Whether a check may lower the share of a node that is apart by less than its cost. It first uses up
-    /// an earmark, or a return that some member lacks. Only a new reading then shows what is left.
-    pub(crate) fn may_spend_less(&self) -> bool {
-        let has_credit = |hot: &HotState| hot.unseen() < 0 || hot.earmarks().is_some();
-        self.deduction().ticks < 0 || self.usage.hot.as_ref().is_some_and(has_credit)
-    }
-
-    #[cold]
-    fn share_apart(&self) -> Share {
-        let bucket = ApartBucket {
-            parameters: self.parameters,
-            hash: self.id.hash,
-            common_level: self.common_level(),
-            unreplicated: self.unreplicated_ticks().into(),
-            deduction: self.deduction(),
-            hot: self.usage.hot.as_ref(),
-        };
-        bucket.share(self.peers, self.now)
-    }
-
     #[inline(always)]
     fn share_of(&self, group: &GroupView, level: i128, deduction: Deduction) -> Share {
         let hot = self.usage.hot.as_ref();
@@ -155,7 +135,7 @@ impl ReplicatedBucket<'_> {
         )
     }
 
-    fn deduction(&self) -> Deduction {
+    pub(super) fn deduction(&self) -> Deduction {
         self.usage.unreplicated.as_deref().map_or_else(Deduction::default, Unreplicated::deduction)
     }
 

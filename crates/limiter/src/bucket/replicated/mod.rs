@@ -30,6 +30,7 @@
 //! - [`flush`], [`returns`], [`room`], [`waits`] and [`published`]: the timing of deltas, refunds,
 //!   memory, `retry_after`, and merges.
 
+mod apart;
 mod earmarking;
 mod flush;
 mod level;

@@ -9,20 +9,22 @@
 //! before any bucket has spent or counted. The [full stages](crate::check::stages) then take over. Both
 //! ways give the same results, which `tests/behaviour/short_path.rs` checks.
 
+mod apart;
+
 use std::hint::cold_path;
 
 use arrayvec::ArrayVec;
 
 use crate::algorithm::{Algorithm, Counter};
 use crate::bucket::{
-    BareBucket, BareLevel, BareShare, BareWindow, BucketDenial, BucketReading, CheckTurn,
-    Parameters, ReplicatedBucket,
+    BareBucket, BareLevel, BareWindow, BucketDenial, BucketReading, CheckTurn, Parameters,
+    ReplicatedBucket,
 };
 use crate::check::callers::Callers;
 use crate::check::context::Stages;
 use crate::check::intent::{Intent, RuleMatch, RuleOutcome};
 use crate::check::outcome::Ending;
-use crate::model::{BucketId, Op, Reason, Verdict, Wait, WhenIsolated};
+use crate::model::{BucketId, Op, Reason, Verdict, Wait};
 use crate::store::{FoundBare, LockedShard};
 
 /// The most rules of a check on the short path. Each takes one level of recursion.
@@ -229,58 +231,6 @@ impl<'p> BucketCheck<'p> {
             Some(result) => result,
             None => shard.with_ordinary(self.id, decide)?,
         }
-    }
-
-    /// Decides a member's bucket while others are missing, or its sync thread is stalled.
-    #[inline(never)]
-    fn decide_apart(
-        self,
-        mut shard: LockedShard<'_>,
-        mut others: impl AskOthers,
-    ) -> Option<BucketResult> {
-        let Self { id, parameters, cost, .. } = self;
-        let when_isolated = shard.plan.rule(id.rule_number)?.when_isolated;
-        let now_ns = shard.now.ns;
-        let is_shut = when_isolated == WhenIsolated::Deny && shard.peers().is_isolated(now_ns);
-        if let Some((found, share)) = shard.bare_while_apart(id, parameters, cost)
-            && (!is_shut || share.has_whole_level())
-        {
-            return self.pass_bare(&mut shard, found, share, others);
-        }
-        if when_isolated != WhenIsolated::Split && shard.peers().group.view.isolated {
-            return None;
-        }
-        // The full stages would decide such a bucket alike, but would open the light ones beside it too.
-        shard.with_ordinary(id, |bucket| {
-            if !bucket.has_room(bucket.unreplicated_growth(cost)) || bucket.may_spend_less() {
-                return None;
-            }
-            self.decide_by_share(bucket, &mut others)
-        })?
-    }
-
-    /// Decides a bare bucket whose `share` covers the check.
-    fn pass_bare(
-        self,
-        shard: &mut LockedShard<'_>,
-        mut found: FoundBare<'p, BareLevel<'p>>,
-        mut share: BareShare<'p>,
-        mut others: impl AskOthers,
-    ) -> Option<BucketResult> {
-        let cost = self.cost;
-        let now_ns = shard.now.ns;
-        let is_refused = others(false)?;
-        if !is_refused {
-            shard.spend_bare(&mut found, cost);
-            share.spend(cost);
-        }
-        let reading = share.read(&found.bucket);
-        let mut next_unit = Wait::ZERO;
-        if self.wants_next_unit {
-            next_unit =
-                share.until_covered(reading.remaining + 1, &found.bucket, shard.peers(), now_ns);
-        }
-        Some(BucketResult { denial: None, reading, next_unit })
     }
 
     #[inline(never)]
