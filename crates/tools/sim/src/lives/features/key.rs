@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use limiter::{Op, Reason, Request};
 
 use super::file::{KEYS, LIMITS, LimitEntry, Size, limit_name};
-use crate::clock::SECOND;
+use crate::clock::{MS, SECOND};
 use crate::lives::client::{LifeClient, Reply};
 use crate::lives::drive::LifeDriver;
 use crate::lives::oracle::AnswerId;
@@ -15,8 +15,9 @@ use crate::process::KeyRequest;
 /// The oracle has this many accounts for each key. The first has its usage.
 const ACCOUNTS_PER_KEY: usize = 3;
 pub(super) const ACCOUNTS: usize = LIMITS * KEYS * ACCOUNTS_PER_KEY;
-/// A node sets units aside for a retry for two seconds at most.
-const SET_ASIDE_NS: u64 = 2 * SECOND;
+/// A node sets units aside for a retry for two seconds at most. Its peers learn of their end from its
+/// next sync round, which may take 200 ms to come and 25 ms to arrive.
+const SET_ASIDE_NS: u64 = 2 * SECOND + 225 * MS;
 
 pub(super) struct FeatureKey {
     limit: usize,
