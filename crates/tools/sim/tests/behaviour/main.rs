@@ -4,6 +4,7 @@
 mod algorithms;
 mod attacks;
 mod earmarks;
+mod flapping;
 mod fleets;
 mod found;
 mod gateways;
