@@ -12,6 +12,7 @@ const INHERITED_VIEW_NS: u64 = 2_000_000_000;
 /// The group of reachable members is not among them, because a change of it moves usage, and so
 /// reaches the shards in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the states are independent")]
 pub struct Conditions {
     /// The time of the next sync round.
     pub next_round_ns: u64,
@@ -36,6 +37,8 @@ pub struct Conditions {
     pub alive_until_ns: u64,
     /// Until this time, every member counts as linked. One that is not reachable yet is then only late.
     pub linked_until_ns: u64,
+    /// The node has stalled, and is isolated unless it hears its peers again.
+    pub may_be_isolated: bool,
     /// Until this time, a majority surely counts this node as reachable.
     pub connected_until_ns: u64,
     /// When the missing members are expected to be back or forgotten, or `u64::MAX` for never.
@@ -60,6 +63,7 @@ impl Default for Conditions {
             keeps_units: true,
             alive_until_ns: u64::MAX,
             linked_until_ns: 0,
+            may_be_isolated: false,
             connected_until_ns: u64::MAX,
             whole_at_ns: u64::MAX,
             freshness: Freshness::Starting,
@@ -84,6 +88,7 @@ pub struct SharedConditions {
     keeps_units: AtomicBool,
     alive_until_ns: AtomicU64,
     linked_until_ns: AtomicU64,
+    may_be_isolated: AtomicBool,
     connected_until_ns: AtomicU64,
     whole_at_ns: AtomicU64,
     /// The freshness in the upper half, and `stale_ms` in the lower.
@@ -113,6 +118,7 @@ impl SharedConditions {
         self.keeps_units.store(new.keeps_units, Ordering::Relaxed);
         self.alive_until_ns.store(new.alive_until_ns, Ordering::Release);
         self.linked_until_ns.store(new.linked_until_ns, Ordering::Relaxed);
+        self.may_be_isolated.store(new.may_be_isolated, Ordering::Relaxed);
         self.connected_until_ns.store(new.connected_until_ns, Ordering::Relaxed);
         self.whole_at_ns.store(new.whole_at_ns, Ordering::Relaxed);
         let stale_ms = new.stale_ms.min(u32::MAX.into());
@@ -203,6 +209,11 @@ impl SharedConditions {
     pub(crate) fn are_all_linked(&self, now_ns: u64) -> bool {
         now_ns < self.linked_until_ns.load(Ordering::Relaxed)
             || self.inherited_missing(now_ns) == Some(0)
+    }
+
+    #[inline]
+    pub(crate) fn may_be_isolated(&self) -> bool {
+        self.may_be_isolated.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_connected(&self, now_ns: u64) -> bool {

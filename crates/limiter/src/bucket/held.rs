@@ -84,9 +84,9 @@ impl<'p> BareShare<'p> {
         self.share.node_may_spend(self.parameters.ticks(cost))
     }
 
-    /// See [`Share::has_whole_level`].
-    pub(crate) fn has_whole_level(&self) -> bool {
-        self.share.has_whole_level()
+    /// See [`Share::lifts_isolation`].
+    pub(crate) fn lifts_isolation(&self) -> bool {
+        self.share.lifts_isolation()
     }
 
     pub(crate) fn spend(&mut self, cost: u64) {

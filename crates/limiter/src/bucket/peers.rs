@@ -64,7 +64,9 @@ impl ShardPeers {
     /// Whether `when_isolated` applies.
     #[inline(always)]
     pub(crate) fn is_isolated(&self, now_ns: u64) -> bool {
-        self.group.view.isolated && self.sync.conditions.inherited_missing(now_ns).is_none()
+        let conditions = &self.sync.conditions;
+        (self.group.view.isolated || conditions.may_be_isolated())
+            && conditions.inherited_missing(now_ns).is_none()
     }
 
     /// The hot buckets and tallies of a shard that has `used`.

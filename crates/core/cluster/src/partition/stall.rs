@@ -5,7 +5,10 @@
 //! timeouts anew, and no partition begins unless one of those ends or a peer closes its link.
 //!
 //! The frames that have queued up say nothing about the present. Until it has heard every reachable peer
-//! after those, the node therefore decides as it did during the stall: as if it were alone.
+//! after those, the node therefore decides as it did during the stall: as if it were alone. The
+//! peers may even have forgotten it, so `when_isolated` applies.
+
+use limiter::replication::Members;
 
 use crate::context::NodeContext;
 use crate::link::membership::{Membership, PeerLink};
@@ -47,6 +50,8 @@ impl StallWatch {
                 |link: &PeerLink| link.since_ns < self.resumed_ns && link.heard_ns < drained_ns;
             self.is_listening = members.reachable().iter().any(|it| is_in_doubt(members.link(it)));
         }
+        cx.conditions.may_be_isolated =
+            self.is_listening && members.is_isolated_with(Members::EMPTY);
         self.renew_lease(cx);
     }
 

@@ -46,6 +46,8 @@ impl ApartBucket<'_> {
             self.parameters.leeway.when_late == WhenLate::Allow && !share.has_recent_denial;
         if passes_late && conditions.are_all_linked(now.ns) {
             self.take_whole_level(&mut share);
+            // After a stall, the links may be alive only by the frames that had queued up.
+            share.lifts_isolation = !conditions.may_be_isolated();
             return share;
         }
         // The first peers to return could grant an earmark that the others know nothing of.
@@ -60,7 +62,6 @@ impl ApartBucket<'_> {
     fn take_whole_level(self, share: &mut Share) {
         share.available = share.available.max(self.left_without(0, share.size));
         share.allowance = (share.available + share.unseen).min(self.parameters.full());
-        share.has_whole_level = true;
     }
 
     /// What is left to a group that lacks only `missing` of `size` members. That group includes the lost
@@ -98,8 +99,8 @@ impl ApartBucket<'_> {
 }
 
 impl Share {
-    /// Whether the key passes as beside late peers, although this node is apart from them.
-    pub(crate) fn has_whole_level(&self) -> bool {
-        self.has_whole_level
+    /// Whether the key passes as beside late peers, even under `when_isolated = "deny"`.
+    pub(crate) fn lifts_isolation(&self) -> bool {
+        self.lifts_isolation
     }
 }

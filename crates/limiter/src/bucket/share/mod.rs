@@ -50,8 +50,8 @@ pub(crate) struct Share {
     /// The acknowledged demand of this node, and that of its peers.
     demand: (u32, u32),
     has_recent_denial: bool,
-    /// Whether `available` is the whole level, although the node is [apart](apart) from some members.
-    has_whole_level: bool,
+    /// Whether the members from which the node is [apart](apart) are known to be only late.
+    lifts_isolation: bool,
     reach: usize,
     size: usize,
     sync_interval_ns: u64,
@@ -96,7 +96,7 @@ impl Share {
             own: earmarks.map(Earmarks::own).unwrap_or_default(),
             demand: hot.map_or((0, 0), |hot| (hot.own_demand, hot.peer_demand)),
             has_recent_denial: hot.is_some_and(HotState::has_recent_denial),
-            has_whole_level: false,
+            lifts_isolation: false,
             reach: group.reach,
             size: group.size,
             sync_interval_ns: conditions.sync_interval_ns,

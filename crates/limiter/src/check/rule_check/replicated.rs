@@ -20,7 +20,7 @@ pub(super) fn test(
     let rule = matched.rule;
     match (bucket.peers.is_isolated(bucket.now.ns), rule.when_isolated) {
         (true, WhenIsolated::Allow) => return None,
-        (true, WhenIsolated::Deny) if !share.has_whole_level() => {
+        (true, WhenIsolated::Deny) if !share.lifts_isolation() => {
             return Some((Reason::Isolated, UNKNOWN_WAIT));
         }
         // After a restart, only the inherited view keeps the node from counting as isolated. That

@@ -107,12 +107,18 @@ impl Membership {
     /// Returns whether the group has less than half of the members, or exactly half without the
     /// first by name. An unseen member may be the first.
     pub(crate) fn is_isolated(&self) -> bool {
-        if self.reached() * 2 != self.size() {
-            return self.reached() * 2 < self.size();
+        self.is_isolated_with(self.reachable)
+    }
+
+    /// Returns whether this node would be isolated if it reached only `peers`.
+    pub(crate) fn is_isolated_with(&self, peers: Members) -> bool {
+        let reached = peers.len() + 1;
+        if reached * 2 != self.size() {
+            return reached * 2 < self.size();
         }
         let names = self.counted().map(|(index, peer)| (peer.name.as_deref(), index));
         let (_, first) = names.fold((Some(self.me.as_str()), ME), Ord::min);
-        !self.reachable.with(ME).contains(first)
+        !peers.with(ME).contains(first)
     }
 
     pub(crate) fn changed_ns(&self) -> u64 {

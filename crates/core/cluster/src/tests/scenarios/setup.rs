@@ -92,6 +92,8 @@ fn to_limit(name: &str, mut line: Line<'_>) -> (Limit, Option<Overdraft>) {
     }
     if line.flag("when_isolated=allow") {
         limit.when_isolated = WhenIsolated::Allow;
+    } else if line.flag("when_isolated=deny") {
+        limit.when_isolated = WhenIsolated::Deny;
     }
     let when_late = if line.flag("when_late=allow") { WhenLate::Allow } else { WhenLate::Deny };
     let units = line.amount_of("overdraft").map(|units| units.try_into().unwrap());

@@ -16,13 +16,16 @@ impl<'p> BucketCheck<'p> {
         let Self { id, parameters, cost, .. } = self;
         let when_isolated = shard.plan.rule(id.rule_number)?.when_isolated;
         let now_ns = shard.now.ns;
-        let is_shut = when_isolated == WhenIsolated::Deny && shard.peers().is_isolated(now_ns);
+        let is_isolated = shard.peers().is_isolated(now_ns);
+        let is_shut = when_isolated == WhenIsolated::Deny && is_isolated;
         if let Some((found, share)) = shard.bare_while_apart(id, parameters, cost)
-            && (!is_shut || share.has_whole_level())
+            && (!is_shut || share.lifts_isolation())
         {
             return self.pass_bare(&mut shard, found, share, others);
         }
-        if when_isolated != WhenIsolated::Split && shard.peers().group.view.isolated {
+        if when_isolated != WhenIsolated::Split
+            && (is_isolated || shard.peers().group.view.isolated)
+        {
             return None;
         }
         // The full stages would decide such a bucket alike, but would open the light ones beside it too.
