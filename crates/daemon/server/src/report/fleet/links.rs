@@ -195,10 +195,11 @@ mod tests {
     #[test]
     fn only_a_gap_between_hosts_without_load_is_blamed_on_the_network() {
         type Change = fn(&mut [FleetMember]);
-        let cases: [(Change, &str); 7] = [
+        let cases: [(Change, &str); 8] = [
             (|_| {}, "open the peer port"),
             (|it| health(&mut it[0]).busy_percent = 99, "open the peer port"),
             (|it| health(&mut it[1]).overload.is_starved = true, "under load"),
+            (|it| health(&mut it[1]).overload.is_starved = true, "stays broken"),
             (|it| health(&mut it[1]).is_saturated = true, "under load"),
             (|it| health(&mut it[2]).busy_percent = 99, "under load"),
             (|it| (it[2].health, it[2].no_report) = (None, Some(NoReport::Silent)), "under load"),

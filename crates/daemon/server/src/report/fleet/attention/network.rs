@@ -19,9 +19,10 @@ const LATE: Kind = (Severity::Warning, "late");
 const DISTANT: Kind = (Severity::Warning, "distant");
 
 const IF_IT_RUNS: &str = "if it runs, check the firewall for its UDP port, and the MTU";
-/// A real fault of the network outlasts the load, and then gets its own remedy.
+/// A broken link can also be the cause of the load, so the network remains the second suspect.
 const RELIEVE: &str = "hosts lose their links under load, so give the busy ones more CPU or fewer \
                        checks, and ask again";
+const IF_IT_LASTS: &str = "if the same link stays broken, check the path to its UDP port";
 
 impl Findings {
     /// If the asked node is cut off, puts the cause first, in place of all its consequences.
@@ -102,7 +103,7 @@ impl Findings {
         }
         for subject in missing {
             let remedy = match is_under_load {
-                true => format!("start it, unless it runs: {RELIEVE}"),
+                true => format!("start it, unless it runs: {RELIEVE}; {IF_IT_LASTS}"),
                 false => format!("start it; {IF_IT_RUNS}"),
             };
             self.add(MISSING, &subject, format!("has no link to {own_name}"), remedy);
@@ -213,18 +214,19 @@ fn remedy_for_gap(
     ends: &BTreeSet<&str>,
     members: &[FleetMember],
     links: &Links<'_>,
-) -> &'static str {
+) -> String {
     if !ends.is_empty() && ends.iter().all(|end| links.is_linked(name, end)) {
         return "they have a link and are still merging their usage, which takes CPU; if that \
-                lasts on idle hosts, look for packet loss";
+                lasts on idle hosts, look for packet loss, and for an MTU below 1280"
+            .into();
     }
     // A host that has a link but cannot report in time is most likely too busy.
     let is_silent =
         |host| members.iter().any(|it| it.name == host && it.no_report == Some(NoReport::Silent));
     if ends.iter().chain([&name]).any(|host| links.is_under_load(host) || is_silent(*host)) {
-        return RELIEVE;
+        return format!("{RELIEVE}; {IF_IT_LASTS}");
     }
-    "open the peer port (UDP) between them, and check routes and `advertise`"
+    "open the peer port (UDP) between them, and check routes and `advertise`".into()
 }
 
 /// Counts the `absent` hosts that are not known to be members.
