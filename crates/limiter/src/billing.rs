@@ -25,7 +25,7 @@ pub(crate) fn handle_reload(state: &LimiterState) {
     for (id, from) in plan.moves.in_shard(0, |_| 0) {
         let rule = plan.rule(id.rule_number).expect("a rule with moves still exists");
         let to = rule.parameters_of(id.hash).expect("a rule with moves still counts");
-        if !has_new_day(from, to) {
+        if !has_new_day(from, to) || rule.is_per_node {
             continue;
         }
         if !rule.is_remote {

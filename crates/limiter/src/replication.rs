@@ -2,7 +2,9 @@
 //!
 //! A program that decides requests needs none of it, and it may change in any release.
 
-pub use crate::bucket::{Conditions, FlushQueue, SharedConditions, SyncState};
+pub use crate::bucket::{
+    Conditions, FlushQueue, SampledGroup, Sampler, SharedConditions, SyncState, WEIGHT_MAX,
+};
 pub use crate::history::HistoryGuard;
 pub use crate::leader::{DaySweep, TakeClock};
 pub use crate::model::{
@@ -21,7 +23,7 @@ pub use crate::operator::{
 };
 pub use crate::plan::RuleGenerations;
 pub use crate::repairs::{BucketSet, RepairList};
-pub use crate::replica::Replica;
+pub use crate::replica::{Replica, SampledLimits};
 pub use crate::reservations::{LedgerHandle, SlotRestoration};
 pub use crate::saver::Saver;
 pub use crate::state::ShareConfig;

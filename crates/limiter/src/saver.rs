@@ -6,6 +6,7 @@ use crate::model::{
     BucketId, LoadCounts, LoadMode, PARTS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
     StorePart, TailRow,
 };
+use crate::plan::Rule;
 use crate::replica::push_row;
 use crate::state::PinnedPlan;
 use crate::store::{Filling, LockedShard, OpenBucket, REMEMBERED, SavedPart};
@@ -49,7 +50,13 @@ impl<'l> Saver<'l> {
         (from, max): (StorePart, usize),
         out: &mut Vec<SavedBucket>,
     ) -> Option<StorePart> {
-        self.plan.scan(now_ns, (from, max), out, |shard, out| shard.save_changes(scope, out))
+        self.plan.scan(now_ns, (from, max), out, |shard, out| {
+            let first = out.len();
+            shard.save_changes(scope, out);
+            if scope == SaveScope::Lasting {
+                self.drop_slots_per_node(shard, out, first);
+            }
+        })
     }
 
     /// Saves every lasting bucket that is not full.
@@ -60,8 +67,26 @@ impl<'l> Saver<'l> {
         out: &mut Vec<SavedBucket>,
     ) -> Option<StorePart> {
         self.plan.scan(now_ns, (from, max), out, |shard, out| {
+            let first = out.len();
             shard.save_all(SaveScope::Lasting, SavedPart::Published, out);
+            self.drop_slots_per_node(shard, out, first);
         })
+    }
+
+    /// Removes a member's slots of limits per node from `out`, from the index `first` on. While the member
+    /// is down, its peers take over its reservations, and nothing would then free those slots.
+    fn drop_slots_per_node(
+        &self,
+        shard: &LockedShard<'_>,
+        out: &mut Vec<SavedBucket>,
+        first: usize,
+    ) {
+        let has_own_slots = |rule: &Rule| rule.is_per_node() && rule.has_slots();
+        if shard.replicates() && self.plan.rules().iter().any(has_own_slots) {
+            let is_own =
+                |it: &mut SavedBucket| self.plan.rule_by_id(it.rule).is_some_and(has_own_slots);
+            out.extract_if(first.., is_own).for_each(drop);
+        }
     }
 
     /// Saves every bucket that is not full, without the usage that missing members may lack.
@@ -214,12 +239,12 @@ fn load(
 ) -> bool {
     // Unreplicated usage drains by the level that the bucket had until now.
     shard.advance(bucket);
+    let is_published = mode == LoadMode::Published && shard.replicates_bucket(bucket.id);
     let Some((parameters, usage)) = bucket.split() else { return true };
     let mut spent = Spent::load(saved, parameters, shard.group().map(|it| it.size), shard.now);
     if let (Some(counter), Spent::Count(count)) = (parameters.counter(), &mut spent) {
         counter.align(count, shard.now);
     }
-    let is_published = mode == LoadMode::Published && shard.replicates();
     if mode != LoadMode::Replace && !is_published {
         spent = usage.spent.larger(spent, parameters, shard.now);
     }

@@ -96,9 +96,9 @@ impl LimiterState {
     pub(crate) fn new(plan: Plan, config: StoreConfig, share: Option<ShareConfig>) -> Self {
         let plan = if share.is_some() { plan.for_member() } else { plan };
         let reactions = Arc::<Reactions>::default();
-        let sync = share
-            .as_ref()
-            .map(|it| Arc::new(SyncState::new(it.sync_interval_ns, reactions.clone())));
+        let sync = share.as_ref().map(|it| {
+            Arc::new(SyncState::new(it.sync_interval_ns, &config.secret, reactions.clone()))
+        });
         let member = share.as_ref().map(|it| it.view.own_id().unwrap_or(0));
         let cluster = share.map(|it| it.view).zip(sync.clone());
         let store = Store::new(config.memory_bytes, config.entries_max, &plan, cluster);

@@ -20,6 +20,7 @@ mod lives;
 mod missing_members;
 mod overdrafts;
 mod peers;
+mod per_node;
 mod quota;
 mod regions;
 mod reload_peers;

@@ -67,6 +67,15 @@ impl<W> Cluster<W> {
         self.node.set_wall_clock(now_ns, unix_ns);
     }
 
+    /// Reports for how long the thread that runs this node has had work since its start, with or without
+    /// a CPU, and whether the node has fallen behind its checks since the last call. Call this every 100 ms
+    /// or more often. Without it, this node never asks the members to sample.
+    pub fn report_work(&mut self, now_ns: u64, busy_ns: u64, has_late_checks: bool) {
+        if self.node.advance(now_ns) {
+            self.node.report_work(busy_ns, has_late_checks);
+        }
+    }
+
     /// Handles a new outgoing or incoming connection. `names` come from the peer's certificate.
     pub fn connected(
         &mut self,

@@ -152,6 +152,10 @@ pub struct Status {
     /// Whether a sync round of this node or of a peer is far behind. The node then has longer
     /// timeouts, and `when_late` admits without a wait.
     pub is_saturated: bool,
+    /// The most units that one sample of a flood spends. With 1, every check counts exactly.
+    pub sampling_weight: u64,
+    /// Whether keys may be in debt for their samples. That outlasts the sampling.
+    pub tolerates_debt: bool,
     /// The number of this node's batches that some linked peer has not acknowledged.
     pub log_batches: u64,
     /// The size of the logs of sent and received batches, in bytes.

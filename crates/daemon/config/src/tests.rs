@@ -45,6 +45,7 @@ mod odd_requests;
 mod odd_requests_seeded;
 mod overdrafts;
 mod peers;
+mod per_node;
 mod regions;
 mod reservations;
 mod saved;

@@ -102,6 +102,9 @@ impl Toml {
         if rule.is_exact() {
             self.value("exact", true);
         }
+        if rule.is_per_node() {
+            self.value("per_node", true);
+        }
         if rule.evicts() {
             self.value("evict", true);
         }

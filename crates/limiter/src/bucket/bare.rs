@@ -48,6 +48,14 @@ pub(crate) struct BareLevel<'a> {
     tick: u64,
 }
 
+impl BareLevel<'_> {
+    /// The bucket as its callers see it, while these ticks of `debt` are tolerated.
+    pub(crate) fn tolerating(&self, debt: u64) -> Self {
+        let local = LocalLevel { missing: self.local.missing.saturating_sub(debt), ..self.local };
+        Self { local, tick: self.tick }
+    }
+}
+
 impl<'a> BareBucket<'a> for BareLevel<'a> {
     type Algorithm = TokenBucket;
 

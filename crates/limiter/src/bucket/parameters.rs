@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::demand::Scale;
+use super::sampling::SampledLimit;
 use super::ticks::{divide, saturated};
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
 use crate::model::{
@@ -79,6 +80,8 @@ pub(crate) struct Parameters {
     pub(crate) larger: LargerUnits,
     /// The request's values, if these parameters come from a request.
     pub(crate) terms: Option<Terms>,
+    /// Only the parameters of a rule itself are ever sampled.
+    pub(super) sampled: SampledLimit,
 }
 
 impl Parameters {
@@ -100,6 +103,7 @@ impl Parameters {
             is_lasting,
             larger,
             terms: None,
+            sampled: SampledLimit::default(),
         }
     }
 
@@ -160,8 +164,10 @@ impl Parameters {
         (1..=self.capacity).contains(&cost)
     }
 
-    /// Whether eviction may forget `ticks` of usage: at most half of the capacity, and no slots.
+    /// Whether eviction may forget `ticks` of usage: at most half of the capacity beyond a tolerated
+    /// debt, and no slots.
     pub(crate) fn is_light(&self, ticks: i128) -> bool {
+        let ticks = ticks - i128::from(self.tolerated_debt());
         2 * ticks <= self.full() && !self.counter().is_some_and(Counter::has_slots)
     }
 
@@ -297,6 +303,7 @@ impl Parameters {
         let each = self.capacity.max(extra_units(self.accuracy, self.capacity));
         let ticks_of = |each: u64| u128::from(each) * 2 * size as u128 * u128::from(self.per_unit);
         let ticks = ticks_of(each).saturating_add(self.algorithm.flow(SYNC_INTERVAL_NS_MAX));
+        let ticks = ticks.saturating_add(self.samples_in_flight(size));
         let ticks = match larger {
             0 => ticks,
             larger => ticks.max(ticks_of(larger)),
@@ -392,4 +399,4 @@ pub(super) fn extra_units(accuracy: Accuracy, burst: u64) -> u64 {
 /// The longest sync interval that the configuration allows.
 pub(super) const SYNC_INTERVAL_NS_MAX: u64 = 10_000_000_000;
 /// A debt must end within 2^63 ticks, so that wrapping differences stay unambiguous.
-const MISSING_TICKS_MAX: u64 = (1 << 63) - 1;
+pub(super) const MISSING_TICKS_MAX: u64 = (1 << 63) - 1;

@@ -31,6 +31,8 @@ pub(crate) struct ShardPeers {
     /// When the shard last dropped the hot state of idle buckets.
     pub(crate) cooled_ns: u64,
     pub(super) next_place: PlaceId,
+    /// The checks for which this shard has drawn a sample or none.
+    draws: u64,
 }
 
 impl ShardPeers {
@@ -46,6 +48,7 @@ impl ShardPeers {
             earmarking: Members::EMPTY,
             cooled_ns: 0,
             next_place,
+            draws: 0,
         }
     }
 
@@ -67,6 +70,13 @@ impl ShardPeers {
         let conditions = &self.sync.conditions;
         (self.group.view.isolated || conditions.may_be_isolated())
             && conditions.inherited_missing(now_ns).is_none()
+    }
+
+    /// Returns the units that a check of `cost` spends in the bucket `hash`: a sample, or none.
+    pub(crate) fn draw(&mut self, hash: u64, cost: u64, weight: u64, now_ns: u64) -> u64 {
+        self.draws += 1;
+        // The time keeps the members' draws apart.
+        self.sync.sampler.draw(cost, weight, [hash ^ self.draws, now_ns])
     }
 
     /// The hot buckets and tallies of a shard that has `used`.

@@ -6,6 +6,7 @@ use super::conditions::SharedConditions;
 use super::events::BucketObserver;
 use super::flush_queue::FlushQueue;
 use super::peer_parameters::LargerParameters;
+use super::sampling::Sampler;
 
 /// The values that a member's checks and its sync thread exchange.
 #[derive(Debug)]
@@ -14,15 +15,22 @@ pub struct SyncState {
     pub conditions: SharedConditions,
     /// The buckets fill this, and the cluster empties it.
     pub flushes: FlushQueue,
+    /// The buckets draw their samples here, and the cluster reads how many.
+    pub sampler: Sampler,
     pub(crate) observer: Arc<dyn BucketObserver>,
     pub(crate) larger: LargerParameters,
 }
 
 impl SyncState {
-    pub(crate) fn new(sync_interval_ns: u64, observer: Arc<dyn BucketObserver>) -> Self {
+    pub(crate) fn new(
+        sync_interval_ns: u64,
+        secret: &[u8; 16],
+        observer: Arc<dyn BucketObserver>,
+    ) -> Self {
         Self {
             conditions: SharedConditions::new(sync_interval_ns.max(1)),
             flushes: FlushQueue::default(),
+            sampler: Sampler::new(secret),
             observer,
             larger: LargerParameters::default(),
         }

@@ -76,7 +76,7 @@ pub(crate) fn give_back(
         let mut overflow = stages.state.store.lock_overflow();
         let bucket = overflow.bucket(stages.plan, rule, hold.terms.as_deref().copied(), shard.now);
         bucket.map(|mut it| it.give_back(units.saturating_mul(weight), hold.when) / weight)
-    } else if shard.replicates() {
+    } else if shard.replicates_bucket(id) {
         shard.with_room(id, 0, |bucket| {
             let returned = bucket.give_back(units, when);
             bucket.return_at_least(returned, fallen)

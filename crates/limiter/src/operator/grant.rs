@@ -123,7 +123,7 @@ pub(super) fn grant_to(
     units: u64,
 ) -> Result<u64, OperationError> {
     let freed = reactions::handle_usage(shard, id, -saturated(units.into()));
-    if shard.replicates() {
+    if shard.replicates_bucket(id) {
         let granted = shard.with_room(id, 0, |bucket| {
             bucket.grant(units).map(|it| bucket.return_at_least(it, freed))
         });

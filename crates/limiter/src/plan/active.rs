@@ -105,6 +105,7 @@ impl ActivePlan {
             };
             rule.rule_number = old.rule_number;
             rule.counters.clone_from(&old.counters);
+            rule.inherit_debt(old);
             let has_changed = rule.quota != old.quota || rule.accuracy != old.accuracy;
             if rule.parameters().is_some() {
                 moves.add(old, rule, has_changed);
@@ -146,7 +147,7 @@ impl ActivePlan {
     /// The buckets whose usage lasts longer than under the previous plan.
     pub(crate) fn lengthened(&self) -> BucketSet {
         let mut changes = BucketSet::default();
-        let replicated = |number| self.rule(number).filter(|it| !it.is_remote);
+        let replicated = |number| self.rule(number).filter(|it| it.is_replicated());
         for (id, from) in self.moves.in_shard(0, |_| 0) {
             let to = replicated(id.rule_number).and_then(|it| it.parameters_of(id.hash));
             if to.is_some_and(|to| to.outlasts(from)) {

@@ -4,6 +4,7 @@ use super::compile::PlanError;
 use super::compiled::Plan;
 use super::overdraft::EXACT_OVERDRAFT;
 use super::owners::EXACT_EVICTION;
+use super::per_node::PER_NODE_EXACT;
 use super::rule::RuleAt;
 use crate::model::{EXACT_LOG_MAX, Quota};
 
@@ -14,8 +15,8 @@ impl Plan {
     /// which only the program `rlnode` runs. Without one, the limit's `when_isolated` applies.
     ///
     /// # Errors
-    /// Fails if there is no such limit, if it evicts or has an overdraft, or if one of its quotas
-    /// fails [`Quota::check_exact`].
+    /// Fails if there is no such limit, if it evicts, is per node or has an overdraft, or if one of its
+    /// quotas fails [`Quota::check_exact`].
     pub fn with_exact(mut self, name: &str) -> Result<Self, PlanError> {
         let at = RuleAt { limit: self.limits().len(), override_index: None };
         let index =
@@ -23,7 +24,8 @@ impl Plan {
         let limit = self.limits()[index].clone();
         for rule in self.rules_of_mut(index) {
             let evicts = rule.evicts.then_some(EXACT_EVICTION);
-            if let Some(why) = evicts.or(rule.overdraft().map(|_| EXACT_OVERDRAFT)) {
+            let per_node = rule.is_per_node.then_some(PER_NODE_EXACT);
+            if let Some(why) = evicts.or(per_node).or(rule.overdraft().map(|_| EXACT_OVERDRAFT)) {
                 return Err(PlanError { at: rule.at, with: None, message: why.into() });
             }
             let plans = rule.customers().into_iter().flat_map(|table| table.plans());

@@ -23,10 +23,12 @@ pub(crate) struct RuleIdentity<'a> {
     /// The algorithm's name in the configuration.
     pub(crate) algorithm: &'a str,
     pub(crate) exact: bool,
+    pub(crate) per_node: bool,
 }
 
 impl<'a> RuleIdentity<'a> {
-    /// The rule of `limit` with this [name](super::Rule::name) and `quota`, while it is not exact.
+    /// The rule of `limit` with this [name](super::Rule::name) and `quota`, while it is neither exact
+    /// nor per node.
     pub(super) fn new(limit: &'a Limit, rule_name: &'a str, quota: &Quota) -> Self {
         Self {
             name: &limit.name,
@@ -35,18 +37,19 @@ impl<'a> RuleIdentity<'a> {
             unit: &limit.unit,
             algorithm: quota.algorithm().unwrap_or(ALGORITHM),
             exact: false,
+            per_node: false,
         }
     }
 
     /// The unkeyed SipHash-1-3 of the parts, each prefixed with its length as a little-endian u64,
-    /// and one byte for `exact`. All versions must compute the same value.
+    /// and one byte: 1 for `exact`, 2 for `per_node`, or else 0. All versions must compute the same value.
     pub(crate) fn id(&self) -> u64 {
         let mut hasher = SipHasher13::new_with_keys(0, 0);
         for part in [self.name, self.override_name, self.key_template, self.unit, self.algorithm] {
             hasher.write(&(part.len() as u64).to_le_bytes());
             hasher.write(part.as_bytes());
         }
-        hasher.write(&[u8::from(self.exact)]);
+        hasher.write(&[u8::from(self.exact) + 2 * u8::from(self.per_node)]);
         hasher.finish()
     }
 }
@@ -163,6 +166,7 @@ mod tests {
         unit: "requests",
         algorithm: "token-bucket",
         exact: false,
+        per_node: false,
     };
 
     #[test]

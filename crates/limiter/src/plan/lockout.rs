@@ -8,6 +8,7 @@
 use super::compile::unmatched_rule;
 use super::compiled::Plan;
 use super::overdraft::LATE_LOCKOUT;
+use super::per_node::PER_NODE_LOCKOUT;
 use super::rule::Rule;
 use crate::bucket::Allowance;
 use crate::model::{LOG_MAX, Limit, Lockout, Quota, RULES_MAX, WhenLate};
@@ -17,7 +18,7 @@ impl Plan {
     /// with [`crate::Reason::Limit`]. A shadow limit blocks nobody.
     ///
     /// # Errors
-    /// Fails if there is no such limit, if it counts nothing, or if it has slots or
+    /// Fails if there is no such limit, if it counts nothing or is per node, or if it has slots or
     /// [`WhenLate::Allow`].
     pub fn with_lockout(mut self, name: &str, lockout: &Lockout) -> Result<Self, String> {
         let index = self.limit_index(name)?;
@@ -31,6 +32,8 @@ impl Plan {
             return Err("a limit that counts nothing is never exceeded; drop `lockout`".into());
         } else if self.rules_of_mut(index).any(|rule| allows_late(rule)) {
             return Err(LATE_LOCKOUT.into());
+        } else if self.rules_of_mut(index).any(|rule| rule.is_per_node) {
+            return Err(PER_NODE_LOCKOUT.into());
         } else if self.rules_len() >= RULES_MAX {
             return Err(format!("there are more than {RULES_MAX} limits, overrides and lockouts"));
         }

@@ -18,6 +18,7 @@ mod naming;
 mod other_buckets;
 mod overdraft;
 mod owners;
+mod per_node;
 mod readings;
 mod rule;
 mod secrets;

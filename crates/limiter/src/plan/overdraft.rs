@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::compiled::Plan;
 use super::customers::CustomerPlan;
+use super::per_node::PER_NODE_OVERDRAFT;
 use super::rule::Rule;
 use crate::model::{Leeway, Overdraft, Quota, WhenLate};
 
@@ -20,7 +21,7 @@ impl Plan {
     /// its refill. A standalone limiter stays exact.
     ///
     /// # Errors
-    /// Fails if there is no such limit or override, or if it is exact or has slots.
+    /// Fails if there is no such limit or override, or if it is exact, is per node or has slots.
     /// [`WhenLate::Allow`] also needs a token or leaky bucket with an overdraft, and no lockout.
     pub fn with_overdraft(mut self, name: &str, overdraft: &Overdraft) -> Result<Self, String> {
         let index = self.limit_index(name)?;
@@ -94,6 +95,8 @@ impl Rule {
         let is_window = self.parameters().is_some_and(|it| it.counter().is_some());
         if self.is_exact {
             return Err(EXACT_OVERDRAFT.into());
+        } else if self.is_per_node {
+            return Err(PER_NODE_OVERDRAFT.into());
         } else if is_late && self.lockout.is_some() {
             return Err(LATE_LOCKOUT.into());
         } else if is_late && is_window && self.at.override_index.is_none() {

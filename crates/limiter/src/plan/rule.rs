@@ -68,6 +68,8 @@ pub struct Rule {
     pub(crate) is_exact: bool,
     /// The rule is exact and this node is a member, so the leader has its buckets.
     pub(crate) is_remote: bool,
+    /// See [`Self::is_per_node`].
+    pub(crate) is_per_node: bool,
     /// See [`Self::evicts`].
     pub(crate) evicts: bool,
     pub(crate) lockout: Option<Box<Lockout>>,
@@ -123,6 +125,7 @@ impl Rule {
             on_expiry: OnExpiry::default(),
             is_exact: false,
             is_remote: false,
+            is_per_node: false,
             evicts: false,
             lockout: None,
             count: None,
@@ -159,7 +162,8 @@ impl Rule {
     pub(super) fn identity(&self, limit: &Limit) -> u64 {
         let plain = RuleIdentity::new(limit, &self.name, &self.quota);
         let override_name = self.original_name().unwrap_or(plain.override_name);
-        RuleIdentity { override_name, exact: self.is_exact, ..plain }.id()
+        RuleIdentity { override_name, exact: self.is_exact, per_node: self.is_per_node, ..plain }
+            .id()
     }
 
     /// Returns the name of the limit, also for one of its overrides.
@@ -218,7 +222,7 @@ impl Rule {
     #[doc(hidden)]
     pub fn generations(&self) -> Option<RuleGenerations> {
         let has_buckets = self.parameters().is_some() || self.is_carried();
-        (has_buckets && !self.is_remote).then_some(self.generations)
+        (has_buckets && self.is_replicated()).then_some(self.generations)
     }
 
     /// Returns the rule's table, if it has one.
@@ -341,6 +345,30 @@ impl Rule {
     pub(crate) fn owner_of(&self, hash: u64) -> BucketOwner {
         let is_listed = !self.shadow && self.customer_plan(hash).is_some();
         if is_listed { BucketOwner::Listed } else { self.owner }
+    }
+
+    /// Returns whether an overloaded cluster counts the rule by sampling: it is a bucket with `when_late`
+    /// that refills within a minute, and has neither a queue nor `count`. Keys with their own quota always
+    /// count exactly.
+    pub fn can_be_sampled(&self) -> bool {
+        self.parameters().is_some_and(Parameters::holds_back_tallies)
+            && !self.is_queue()
+            && self.count.is_none()
+    }
+
+    /// Returns the most units of debt that so many `members` tolerate while they sample the rule.
+    pub fn tolerated_debt_max(&self, members: usize) -> u64 {
+        let sampled = self.parameters().filter(|_| self.can_be_sampled());
+        sampled.map_or(0, |it| it.tolerated_debt_max(members))
+    }
+
+    /// Goes on tolerating the debt that samples have left in the buckets of the `former` rule.
+    pub(super) fn inherit_debt(&self, former: &Self) {
+        if let (Some(new), Some(old)) = (self.parameters(), former.parameters())
+            && self.can_be_sampled()
+        {
+            new.inherit_debt(old);
+        }
     }
 
     /// Whether admitted requests get a delay.

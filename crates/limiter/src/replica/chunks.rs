@@ -148,13 +148,14 @@ impl Replica<'_> {
         Some(SavedBucket { rule, hash: id.hash, terms: None, usage })
     }
 
-    /// Returns the buckets of `parts` that have a record or remembered usage. Some may repeat.
+    /// Returns the replicated buckets of `parts` that have a record or remembered usage. Some may repeat.
     pub(super) fn buckets_in(&self, now_ns: u64, parts: &Range<u16>) -> Vec<BucketId> {
         let ids = self.plan.store.shards_of(parts).flat_map(|index| {
             let shard = self.plan.lock_at(now_ns, index);
             shard.buckets().into_iter().chain(shard.remembering_buckets())
         });
-        ids.filter(|id| parts.contains(&part_of(id.hash))).collect()
+        ids.filter(|id| parts.contains(&part_of(id.hash)) && !self.plan.is_per_node(id.rule_number))
+            .collect()
     }
 
     /// Returns the summed rows of the wanted buckets in `parts`, from the segments that `own` or

@@ -14,8 +14,10 @@ mod merge_bucket;
 mod parameters;
 mod partition;
 mod regroup;
+mod sampling;
 mod stranded;
 
 pub use handle::Replica;
 pub(crate) use history::push_row;
 pub(crate) use regroup::Regrouping;
+pub use sampling::SampledLimits;

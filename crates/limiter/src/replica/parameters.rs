@@ -70,7 +70,7 @@ impl Replica<'_> {
             .plan
             .lock(0, id.hash)
             .with(id, |_, bucket| bucket.parameters().map_or(0, Parameters::spent_max));
-        let most = saturated(own.max(of_rule.spent_max()).into());
+        let most = saturated(own.max(of_rule.spent_max() + of_rule.sampled_depth()).into());
         Delta { spent: delta.spent.clamp(-most, most), ..delta }
     }
 

@@ -284,7 +284,7 @@ fn grant(stages: Stages<'_, '_>, mut holds: Holds<'_>, wanted: &WantedUnits) -> 
     });
 
     let mut ledger = state.ledger.lock();
-    for (rule, hold) in holds.iter().filter(|(rule, _)| !rule.is_remote) {
+    for (rule, hold) in holds.iter().filter(|(rule, _)| rule.is_replicated()) {
         ledger.feeds.add_bucket(BucketId { rule_number: rule.rule_number, hash: hold.hash });
     }
     let holds = holds.into_iter().map(|(_, hold)| hold).collect();

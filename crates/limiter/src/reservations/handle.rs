@@ -216,6 +216,9 @@ impl LedgerHandle<'_> {
             {
                 keeper.correct(&mut ledger, &mut entry.record);
                 if lacks_keeper(&entry) {
+                    if ledger.member.is_some() && entry.record.booking.keeper != me {
+                        keeper.drop_holds_per_node(&mut entry.record);
+                    }
                     (entry.record.booking.keeper, entry.is_kept) = (me, true);
                     ledger.counts.adopted += 1;
                     // A standalone node's previous process may still send a newer revision.

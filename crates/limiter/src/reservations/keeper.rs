@@ -188,6 +188,14 @@ impl<'a> Bookkeeper<'a> {
         (changed.granted > 0 && changed.overflow_weight == 0).then_some(changed)
     }
 
+    /// Prepares to take `record` over from another member, which has the buckets of its limits per node.
+    pub(super) fn drop_holds_per_node(self, record: &mut ReservationRecord) {
+        let is_per_node =
+            |hold: &BucketHold| self.plan.rule_by_id(hold.rule).is_some_and(Rule::is_per_node);
+        let holds = std::mem::take(&mut record.booking.holds);
+        record.booking.holds = holds.into_iter().filter(|hold| !is_per_node(hold)).collect();
+    }
+
     /// Pairs each hold with its rule. A rule that a reload has removed, or that no longer counts,
     /// has lost its buckets.
     fn with_rules<'h>(

@@ -129,7 +129,8 @@ pub(crate) fn sweep(state: &LimiterState, now_ns: u64) {
 /// could restore them from nothing else.
 pub(crate) fn handle_reload(state: &LimiterState, previous: &Plan) {
     let plan = state.pin();
-    let is_restorable = |rule: &Rule| state.sync.is_some() && rule.has_slots() && !rule.is_remote;
+    let is_restorable =
+        |rule: &Rule| state.sync.is_some() && rule.has_slots() && rule.is_replicated();
     let removed = plan.removed().filter_map(|rule_number| previous.rule(rule_number));
     let dropped: BTreeSet<_> = removed.filter(|rule| !is_restorable(rule)).map(Rule::id).collect();
     if !dropped.is_empty() {

@@ -115,7 +115,7 @@ impl SlotRestoration {
             let ids = plan.buckets_in(now_ns, &(from..end));
             searched += ids.len();
             for id in
-                ids.into_iter().filter(|id| plan.rule(id.rule_number).is_some_and(Rule::has_slots))
+                ids.into_iter().filter(|id| plan.rule(id.rule_number).is_some_and(has_shared_slots))
             {
                 self.holders.entry(id).or_default();
             }
@@ -227,7 +227,12 @@ fn slots_of(
         .iter()
         .filter(move |it| it.is_charged && it.overflow_weight == 0 && is_taken(it.when));
     holds.filter_map(|hold| {
-        let rule = plan.rule_by_id(hold.rule).filter(|rule| rule.has_slots())?;
+        let rule = plan.rule_by_id(hold.rule).filter(|rule| has_shared_slots(rule))?;
         Some((BucketId { rule_number: rule.rule_number(), hash: hold.hash }, hold.when))
     })
+}
+
+/// The records of all members say nothing about the slots of a limit per node.
+fn has_shared_slots(rule: &Rule) -> bool {
+    rule.has_slots() && !rule.is_per_node
 }

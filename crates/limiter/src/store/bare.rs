@@ -36,9 +36,12 @@ impl LockedShard<'_> {
         id: BucketId,
         (parameters, algorithm): (&'p Parameters, &'p B::Algorithm),
         cost: u64,
+        is_per_node: bool,
     ) -> Option<FoundBare<'p, B>> {
         let mut found = self.find_bare(id, parameters, algorithm)?;
-        if let Some(peers) = self.shard.peers.as_deref().filter(|it| it.replicates()) {
+        if let Some(peers) =
+            self.shard.peers.as_deref().filter(|it| it.replicates() && !is_per_node)
+        {
             if !peers.has_whole_limit(self.now.ns) {
                 return None;
             }
@@ -72,6 +75,49 @@ impl LockedShard<'_> {
         };
         let share = BareShare::new(&found.bucket, &tally, parameters, peers, self.now)?;
         share.covers(cost).then_some((found, share))
+    }
+
+    /// Like [`Self::bare_for_check`], for a level that tolerates debt. It need not have plenty.
+    pub(crate) fn bare_for_sample<'p>(
+        &self,
+        id: BucketId,
+        parameters: &'p Parameters,
+        cost: u64,
+    ) -> Option<FoundBare<'p, BareLevel<'p>>> {
+        let peers = self.shard.peers.as_deref()?;
+        if !peers.replicates() || !peers.has_whole_limit(self.now.ns) {
+            return None;
+        }
+        let mut found = self.find_bare(id, parameters, parameters.level()?)?;
+        let mut unseen = cost;
+        found.tally = match peers.find_tally(id.hash) {
+            Some((index, tally)) if tally.id() == id => {
+                unseen += tally.unseen();
+                TallyPlace::At(index)
+            }
+            None if self.has_tally_row(peers, id) => TallyPlace::New,
+            _ => return None,
+        };
+        // Only a hot bucket can ask for an early flush.
+        (unseen <= parameters.sampled_overdraft().min(u32::MAX.into())).then_some(found)
+    }
+
+    /// Like [`Self::spend_bare`], but a check that would begin a delta spends a sample or nothing.
+    ///
+    /// Nothing may send the check another way after this, or the draws that spend would be repeated.
+    pub(crate) fn spend_sampled<'p>(
+        &mut self,
+        found: &mut FoundBare<'p, BareLevel<'p>>,
+        cost: u64,
+    ) {
+        let (weight, now_ns) = (found.parameters.weight(), self.now.ns);
+        let units = match found.tally {
+            TallyPlace::New => self.peers().draw(found.id.hash, cost, weight, now_ns),
+            TallyPlace::At(_) | TallyPlace::None => cost,
+        };
+        if units > 0 {
+            self.spend_bare(found, units);
+        }
     }
 
     /// Whether the bucket `id` is a bare level that lacks too little for a repair. To open it would end its

@@ -267,13 +267,14 @@ impl<'s> LockedShard<'s> {
     }
 
     /// Brings a bucket's replication state up to now, and returns its view. Returns `None` on a
-    /// standalone node, or if the bucket has no parameters.
+    /// standalone node, in a limit per node, or if the bucket has no parameters.
     #[inline(always)]
     pub(crate) fn advance<'b>(
         &'b mut self,
         bucket: &'b mut OpenBucket<'_>,
     ) -> Option<ReplicatedBucket<'b>> {
-        let (group, (parameters, usage)) = (self.group()?, bucket.record.split(bucket.of_rule)?);
+        let group = self.group().filter(|_| !self.plan.is_per_node(bucket.id.rule_number))?;
+        let (parameters, usage) = bucket.record.split(bucket.of_rule)?;
         usage.advance(parameters, group, self.now);
         let mut bucket = self.replicated(bucket);
         bucket.end_holding();
@@ -306,7 +307,9 @@ impl<'s> LockedShard<'s> {
 
     /// Reports on a member that the usage of `bucket` is lost for want of room.
     pub(crate) fn report_dropped(&self, bucket: &OpenBucket<'_>) {
-        if let Some((peers, parameters)) = self.shard.peers.as_ref().zip(bucket.parameters()) {
+        if let Some((peers, parameters)) = self.shard.peers.as_ref().zip(bucket.parameters())
+            && !self.plan.is_per_node(bucket.id.rule_number)
+        {
             peers.sync.observer.handle(bucket.id, parameters, self.now, BucketEvent::Dropped);
         }
     }
@@ -374,6 +377,12 @@ impl<'s> LockedShard<'s> {
     #[inline]
     pub(crate) fn replicates(&self) -> bool {
         self.shard.peers.as_deref().is_some_and(ShardPeers::replicates)
+    }
+
+    /// Whether the usage of the bucket `id` does. That of a limit per node never does.
+    #[inline]
+    pub(crate) fn replicates_bucket(&self, id: BucketId) -> bool {
+        self.replicates() && !self.plan.is_per_node(id.rule_number)
     }
 
     pub(crate) fn peers(&mut self) -> &mut ShardPeers {

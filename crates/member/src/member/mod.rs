@@ -190,6 +190,13 @@ impl Member {
         &self.0.shared.limiter
     }
 
+    /// Reports that the program `rlnode` does not keep up with its checks. If replication takes much of the
+    /// CPU, the members then count the flood by sampling.
+    #[doc(hidden)]
+    pub fn note_late_checks(&self) {
+        self.0.shared.note_late_checks();
+    }
+
     /// Returns the links on which the program `rlnode` exchanges the messages of exact limits.
     #[doc(hidden)]
     #[must_use]

@@ -160,6 +160,8 @@ mod tests {
             deferred: 0,
             behind_ms: 0,
             is_saturated: false,
+            sampling_weight: 1,
+            tolerates_debt: false,
             log_batches: 0,
             log_bytes: 0,
             handshakes: 0,

@@ -3,6 +3,10 @@
 
 use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
+
+use super::cpu_quota::CpuQuota;
+
 /// A merge or a burst of keys fills the thread for a moment, which is no reason to warn.
 const PERIOD_NS: u64 = 10_000_000_000;
 
@@ -38,6 +42,15 @@ impl ThreadLoad {
 /// Returns for how long the runtime of this thread has been awake.
 pub(super) fn busy_time() -> Duration {
     tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0)
+}
+
+/// Returns how long the work of this thread has taken. Under a `quota`, that is the time in which the
+/// process earns its CPU time, because the thread also waits whenever others have used up the quota.
+#[expect(clippy::disallowed_methods, reason = "this is no time of day, and decides no check")]
+pub(super) fn work_ns(quota: Option<CpuQuota>) -> u64 {
+    let cpu = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let time = quota.map_or_else(busy_time, |quota| quota.time_for(cpu()));
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

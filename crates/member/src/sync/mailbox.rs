@@ -96,6 +96,7 @@ pub(crate) struct MemberShared {
     readiness: watch::Sender<Readiness>,
     has_started: AtomicBool,
     has_unshared_usage: AtomicBool,
+    has_late_checks: AtomicBool,
     status: Mutex<Arc<Status>>,
     /// The certificates in use.
     pub(crate) trust: Mutex<TlsTrust>,
@@ -116,6 +117,7 @@ impl MemberShared {
             flush: Notify::new(),
             has_started: (status.cluster.readiness != Readiness::Starting).into(),
             has_unshared_usage: true.into(),
+            has_late_checks: false.into(),
             readiness: watch::Sender::new(status.cluster.readiness),
             status: Mutex::new(Arc::new(status)),
             trust: Mutex::default(),
@@ -144,6 +146,15 @@ impl MemberShared {
         if self.limiter.flush_wanted() {
             self.flush.notify_one();
         }
+    }
+
+    pub(crate) fn note_late_checks(&self) {
+        self.has_late_checks.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the program has reported late checks since the last call.
+    pub(super) fn take_late_checks(&self) -> bool {
+        self.has_late_checks.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn count_refused_waiter(&self) {

@@ -4,6 +4,7 @@
 //! handles reach it through two bounded queues and one wake-up signal.
 
 mod contacts;
+mod cpu_quota;
 mod cut_off;
 mod departures;
 mod dialer;

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use wire::peer::RefusalReason;
 
 use super::contacts::Contacts;
+use super::cpu_quota::CpuQuota;
 use super::departures::Departures;
 use super::dialer::Dialer;
 use super::event_log::EventLog;
@@ -104,6 +105,7 @@ pub(super) struct SyncLoop {
     pub(super) slow_upkeep_at_ns: u64,
     pub(super) status_at_ns: u64,
     pub(super) load: ThreadLoad,
+    pub(super) cpu_quota: Option<CpuQuota>,
     /// The callers that wait for this node to leave.
     pub(super) leavers: Vec<oneshot::Sender<()>>,
     pub(super) has_left: bool,
@@ -166,6 +168,7 @@ impl SyncLoop {
             slow_upkeep_at_ns: now_ns,
             status_at_ns: now_ns,
             load: ThreadLoad::new(now_ns),
+            cpu_quota: CpuQuota::of_this_process(),
             leavers: Vec::new(),
             has_left: false,
             has_silent_seeds: true,

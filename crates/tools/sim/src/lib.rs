@@ -40,6 +40,8 @@ mod process;
 mod queue;
 mod reading;
 mod record;
+#[cfg(test)]
+mod sampling;
 mod simulation;
 
 pub use client::RetryingClient;

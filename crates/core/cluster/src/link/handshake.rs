@@ -15,7 +15,7 @@ use wire::peer::{
 
 use super::hello::{
     self, FETCHES, FORMED_ALONE, Greeting, LISTS_SLOWER, MERGES, READS_EARMARKS, RECEIPTS,
-    REMEMBERED, STARTING,
+    REMEMBERED, SAMPLES, STARTING,
 };
 use super::limits::LimitTables;
 use super::membership::Membership;
@@ -294,6 +294,7 @@ impl OwnState<'_> {
                 | REMEMBERED
                 | FETCHES
                 | LISTS_SLOWER
+                | SAMPLES
                 | if self.is_starting { STARTING } else { 0 }
                 | if self.has_formed_alone { FORMED_ALONE } else { 0 },
             cluster: cx.config.cluster.clone(),

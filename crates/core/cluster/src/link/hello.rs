@@ -30,6 +30,8 @@ pub(crate) const REMEMBERED: u64 = 1 << 5;
 pub(crate) const FETCHES: u64 = 1 << 6;
 /// The capability bit for [`Greeting::lists_slower`].
 pub(crate) const LISTS_SLOWER: u64 = 1 << 7;
+/// The capability bit for [`Greeting::samples`].
+pub(crate) const SAMPLES: u64 = 1 << 8;
 
 /// A peer's description of itself at the time of the handshake.
 #[derive(Clone, Debug)]
@@ -58,6 +60,9 @@ pub(crate) struct Greeting {
     /// Whether the peer lists every bucket that its reload makes refill more slowly. Releases up to
     /// 0.7.0 leave out those whose burst falls with the rate.
     pub(crate) lists_slower: bool,
+    /// Whether the peer reads reports of load, and tolerates the debt of samples. Releases up to 0.7.0
+    /// do not.
+    pub(crate) samples: bool,
     /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
     /// The peer's limits, by rule number.
@@ -93,6 +98,7 @@ impl Greeting {
             reports_remembered: hello.capabilities & REMEMBERED != 0,
             fetches: hello.capabilities & FETCHES != 0,
             lists_slower: hello.capabilities & LISTS_SLOWER != 0,
+            samples: hello.capabilities & SAMPLES != 0,
             members: hello.members,
             limits: hello.limits,
             skew_ms: ours_ms.map(|ours_ms| skew_ms(hello.unix_ms, ours_ms)),

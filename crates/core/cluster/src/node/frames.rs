@@ -83,6 +83,7 @@ impl ClusterNode {
             }
             PeerFrame::Clock { unix_ms } => self.clocks.handle_reading(cx.now_ns, peer, unix_ms),
             PeerFrame::Behind => self.flushes.handle_behind(cx.now_ns),
+            PeerFrame::Load(report) => self.sampling.handle_report(cx.now_ns, peer, report),
             PeerFrame::Leave => self.remove_members(Members::only(peer), true),
             PeerFrame::Forget { name } => {
                 // A node that is linked to the member knows better than the peer's operator.

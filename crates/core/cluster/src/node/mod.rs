@@ -38,6 +38,7 @@ use crate::repair::retention::TailRetention;
 use crate::status::{Counts, PeerState, PeerStatus, Status};
 use crate::usage::flush::{FlushSchedule, collect_urgent};
 use crate::usage::replication::Replication;
+use crate::usage::sampling::Sampling;
 
 /// The longest time from one step of a regrouping to the next.
 const REGROUP_EVERY_NS: u64 = MS;
@@ -53,6 +54,7 @@ pub(crate) struct ClusterNode {
     handshakes: Handshakes,
     pub(crate) replication: Replication,
     flushes: FlushSchedule,
+    sampling: Sampling,
     retention: TailRetention,
     merges: Merges,
     repairs: RepairQueues,
@@ -95,6 +97,7 @@ impl ClusterNode {
             handshakes: Handshakes::default(),
             replication: Replication::default(),
             flushes: FlushSchedule::new(&mut cx),
+            sampling: Sampling::new(now_ns),
             retention: TailRetention::new(&cx),
             merges: Merges::default(),
             repairs: RepairQueues::default(),
@@ -123,6 +126,10 @@ impl ClusterNode {
     pub(crate) fn set_wall_clock(&mut self, now_ns: u64, unix_ns: u64) {
         self.clocks.set_wall_clock(now_ns, unix_ns);
         self.flushes.set_wall_clock(now_ns, unix_ns);
+    }
+
+    pub(crate) fn report_work(&mut self, busy_ns: u64, has_late_checks: bool) {
+        self.sampling.handle_work(&self.cx, &self.members, busy_ns, has_late_checks);
     }
 
     /// Sets the time, which must precede every input. Returns `false` if the node has left.
@@ -191,6 +198,7 @@ impl ClusterNode {
         self.commands.send_changes(&mut self.cx, &self.members);
         if self.flushes.advance(&mut self.cx) {
             self.replication.received.expire(self.cx.now_ns, self.cx.timeouts());
+            self.sampling.begin_round(&mut self.cx, &self.members);
         }
         self.lose_slow_peers();
         let Self { cx, members, replication, .. } = self;
@@ -356,6 +364,8 @@ impl ClusterNode {
             deferred,
             behind_ms: self.flushes.behind_ns(cx) / MS,
             is_saturated: cx.conditions.is_saturated,
+            sampling_weight: self.sampling.limits().weight,
+            tolerates_debt: self.sampling.limits().tolerates_debt,
             log_batches: replication.sender.log().len() as u64,
             log_bytes: (replication.sender.log().bytes() + replication.received.bytes()) as u64,
             handshakes: self.handshakes.len(),

@@ -7,10 +7,12 @@
 //! | [`flush`] | the schedule of sync rounds and early flushes |
 //! | [`replication`] | batches and acknowledgements |
 //! | [`deferred`] | the checks that wait for an acknowledgement |
+//! | [`sampling`] | the weight with which the members count a flood |
 
 pub(crate) mod deferred;
 mod flow;
 pub(crate) mod flush;
 pub(crate) mod replication;
 mod rounds;
+pub(crate) mod sampling;
 mod saturation;

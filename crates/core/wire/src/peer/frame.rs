@@ -6,6 +6,7 @@ use super::batch::BatchFrame;
 use super::control::{Done, Hello, HelloAnswer, RefusedFrame, SnapshotRequest};
 use super::error::{PayloadError, PeerFrameError};
 use super::limits::{self, LimitsFrame, TermsFrame};
+use super::load::{self, LoadReport};
 use super::merge::MergeFrame;
 use super::query::{self, QueryFrame};
 use super::receipts::{RECEIPTS_BYTES_MAX, ReceiptsFrame};
@@ -39,6 +40,7 @@ pub(super) enum FrameType {
     Query = 0x0b,
     Exact = 0x0c,
     Behind = 0x0d,
+    Load = 0x0e,
     Hello = 0x80,
     Answer = 0x81,
     Done = 0x82,
@@ -56,7 +58,7 @@ pub(super) enum FrameType {
 }
 
 impl FrameType {
-    const ALL: [Self; 26] = [
+    const ALL: [Self; 27] = [
         Self::Ping,
         Self::TimedBacklog,
         Self::TimedSnapshot,
@@ -69,6 +71,7 @@ impl FrameType {
         Self::Query,
         Self::Exact,
         Self::Behind,
+        Self::Load,
         Self::Hello,
         Self::Answer,
         Self::Done,
@@ -111,6 +114,7 @@ impl FrameType {
             Self::Ping
             | Self::Clock
             | Self::Behind
+            | Self::Load
             | Self::Done
             | Self::Refused
             | Self::Ack
@@ -172,6 +176,8 @@ pub enum PeerFrame<'b> {
     },
     /// The sender's sync round is far behind.
     Behind,
+    /// What the sender adds to the weight of samples. Only a peer that announces the capability gets one.
+    Load(LoadReport),
     /// Operator commands (bans and overrides) that the receiver may lack.
     Commands(Vec<OperatorCommand>),
     /// A part of the sender's table of limits, after a reload.
@@ -300,6 +306,7 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::Leave => signal::read_empty(payload).map(|()| PeerFrame::Leave)?,
         FrameType::Ping => signal::read_empty(payload).map(|()| PeerFrame::Ping)?,
         FrameType::Behind => signal::read_empty(payload).map(|()| PeerFrame::Behind)?,
+        FrameType::Load => PeerFrame::Load(load::read(payload)?),
         FrameType::TimedBacklog => PeerFrame::TimedBacklog(TimedBacklog::read(payload)?),
         FrameType::TimedSnapshot => PeerFrame::TimedSnapshot(TimedSnapshot::read(payload)?),
         FrameType::Limits => PeerFrame::Limits(limits::read_limits(payload)?),

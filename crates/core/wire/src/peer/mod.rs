@@ -17,6 +17,7 @@ mod error;
 mod exact;
 mod frame;
 mod limits;
+mod load;
 mod merge;
 mod query;
 mod receipts;
@@ -39,6 +40,7 @@ pub use error::{PeerFrameError, PeerWriteError};
 pub use exact::{is_exact, write_exact};
 pub use frame::{PeerDecoded, PeerFrame, decode_peer, peer_frame_length};
 pub use limits::{LIMITS_PART_MAX, LimitsFrame, TermsFrame, write_limits, write_terms};
+pub use load::{LoadReport, write_load};
 pub use merge::{
     MERGE_REMEMBERED_MAX, MergeFrame, MergeStep, OriginVersions, write_merge, write_merge_rows,
 };

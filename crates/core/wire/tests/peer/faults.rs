@@ -105,7 +105,7 @@ fn an_unknown_type_is_skipped_below_0x80_and_refused_from_there() {
     for frame_type in 0..=u8::MAX {
         let bytes = framed(frame_type, b"whatever it says");
         match frame_type {
-            0x01..=0x05 | 0x07..=0x0d | 0x80..=0x8d => {
+            0x01..=0x05 | 0x07..=0x0e | 0x80..=0x8d => {
                 assert!(!matches!(decode_peer(&bytes), Ok(PeerDecoded::Skipped(_))));
             }
             0x80.. => assert_eq!(fault(&bytes), PeerFrameError::Type(frame_type)),

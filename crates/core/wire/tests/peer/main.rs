@@ -108,6 +108,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Exact(message) => wire::peer::write_exact(&mut out, message).unwrap(),
         PeerFrame::Query(query) => wire::peer::write_query(&mut out, *query).unwrap(),
         PeerFrame::Behind => write_behind(&mut out),
+        PeerFrame::Load(report) => wire::peer::write_load(&mut out, *report),
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
     }
     out

@@ -46,10 +46,11 @@ const MERGE_CHUNK: &str = include_str!("vectors/merge_chunk.hex");
 pub(crate) const QUERY: &str = include_str!("vectors/query.hex");
 pub(crate) const EXACT: &str = include_str!("vectors/exact.hex");
 pub(crate) const BEHIND: &str = include_str!("vectors/behind.hex");
+pub(crate) const LOAD: &str = include_str!("vectors/load.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
-pub(crate) const WRITTEN: [&str; 27] = [
+pub(crate) const WRITTEN: [&str; 28] = [
     EXACT,
     QUERY,
     MERGE_REPORT,
@@ -74,6 +75,7 @@ pub(crate) const WRITTEN: [&str; 27] = [
     TIMED_SNAPSHOT,
     CLOCK,
     BEHIND,
+    LOAD,
     COMMANDS,
     LIMITS,
     PARAMETERS,
@@ -282,6 +284,13 @@ fn a_clock_has_the_bytes_of_its_vector() {
 fn behind_has_the_bytes_of_its_vector() {
     assert_eq!(written(write_behind), bytes(BEHIND));
     assert!(matches!(frame(&bytes(BEHIND)), PeerFrame::Behind));
+}
+
+#[test]
+fn a_load_has_the_bytes_of_its_vector() {
+    let report = wire::peer::LoadReport { load: 300_000, capacity: 800_000 };
+    assert_eq!(written(|out| wire::peer::write_load(out, report)), bytes(LOAD));
+    assert!(matches!(frame(&bytes(LOAD)), PeerFrame::Load(read) if read == report));
 }
 
 #[test]

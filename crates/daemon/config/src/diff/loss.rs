@@ -178,6 +178,7 @@ impl<'p> ChangedLimit<'p> {
             ("key", old.key != new.key),
             ("unit", old.unit != new.unit),
             ("exact", self.before[0].is_exact() != self.after[0].is_exact()),
+            ("per_node", self.before[0].is_per_node() != self.after[0].is_per_node()),
         ];
         settings.into_iter().find_map(|(name, differs)| differs.then_some(name))
     }

@@ -23,6 +23,7 @@ impl ExplainedRule<'_> {
             ("at most", self.most(units)),
             ("cut off", self.cut_off(units)),
         ];
+        answers.extend(self.sampled().map(|words| ("sampled", words)));
         if self.limit.shadow {
             answers.push(("", "all that only without `shadow`; today everything passes".into()));
         }
@@ -31,15 +32,16 @@ impl ExplainedRule<'_> {
 
     fn usual(&self, capacity: u64) -> String {
         let who = if self.limit.key == "*" { "all callers together get" } else { "a key gets" };
+        let place = if self.is_per_node { ", on each host" } else { "" };
         let Some(rate) = refill_of(self.quota) else {
-            return format!("{who} {}", describe_quota(self.quota));
+            return format!("{who} {}{place}", describe_quota(self.quota));
         };
         let what = match self.quota {
             Quota::LeakyBucket { queue: true, .. } => "places in a queue",
             _ if self.event.is_some() => "of what the limit counts",
             _ => "at once",
         };
-        format!("{who} {capacity} {what}, and then {}", show_rate(rate))
+        format!("{who} {capacity} {what}, and then {}{place}", show_rate(rate))
     }
 
     fn most(&self, capacity: u64) -> String {
@@ -60,6 +62,12 @@ impl ExplainedRule<'_> {
         let attack = format!("in an attack on all {members} connected hosts");
         // No member admits more than its own copy of the bucket has.
         let of_all_copies = capacity.saturating_mul(members as u64);
+        if self.is_per_node {
+            let rate = refill_of(self.quota)
+                .map(|it| Rate { count: it.count.saturating_mul(members as u64), ..it });
+            let then = rate.map_or(String::new(), |it| format!(", and then {}", show_rate(it)));
+            return format!("{of_all_copies} at once{then}, on all {members} hosts together{edge}");
+        }
         // With `count`, the members do not divide the units.
         if self.event.is_some() {
             return format!("{of_all_copies} at once, {attack}{edge}");
@@ -82,6 +90,9 @@ impl ExplainedRule<'_> {
         let Some(cluster) = self.deployment.cluster().filter(|_| !self.is_alone()) else {
             return "a single node has no peer to lose; give --members for a cluster".into();
         };
+        if self.is_per_node {
+            return "a lone host keeps its whole limit".into();
+        }
         let passed = match self.limit.when_isolated {
             WhenIsolated::Allow => "everything".into(),
             WhenIsolated::Deny => "nothing".into(),
@@ -106,6 +117,16 @@ impl ExplainedRule<'_> {
             text += &format!("; the first of the pair by name passes half, and all after {time}");
         }
         text
+    }
+
+    /// What a key can get beyond the line `at most`, while an overloaded cluster counts it by sampling.
+    fn sampled(&self) -> Option<String> {
+        let debt = self.tolerated_debt_max;
+        (debt > 0).then(|| {
+            format!(
+                "a debt of up to {debt} more, once, in and after a flood that overloads the hosts"
+            )
+        })
     }
 
     /// What one member has of a full bucket, and of its refill.

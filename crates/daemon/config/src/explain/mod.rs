@@ -45,6 +45,8 @@ use crate::warnings;
 /// The most limit names to list when an unknown name resembles none of them.
 const NAMES_SHOWN_MAX: usize = 8;
 
+const PER_NODE: &str = "each node counts its own checks exactly, and tells no peer";
+
 /// No limit has the requested name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownLimit {
@@ -190,6 +192,8 @@ struct ExplainedRule<'c> {
     quota: &'c Quota,
     on_expiry: OnExpiry,
     is_exact: bool,
+    is_per_node: bool,
+    tolerated_debt_max: u64,
     ipv4_prefix: u8,
     evicts: bool,
     leeway: Leeway,
@@ -238,6 +242,8 @@ impl<'c> ExplainedRule<'c> {
             quota,
             on_expiry,
             is_exact: rule.is_exact(),
+            is_per_node: rule.is_per_node(),
+            tolerated_debt_max: deployment.members().map_or(0, |it| rule.tolerated_debt_max(it)),
             evicts: rule.evicts(),
             leeway: rule.leeway(),
             fitted: describe_fit(rule, settings, deployment.members()),
@@ -258,6 +264,10 @@ impl<'c> ExplainedRule<'c> {
         let Self { name, limit, quota, leeway, is_short, .. } = *self;
         let selector = self.exception.map_or(&limit.selector, |it| &it.selector);
         let mut warned = Vec::from_iter(warnings::for_endpoint(self.paths, name, selector));
+        if self.is_per_node {
+            let warned = warned.into_iter().map(|words| ("warning:", words));
+            return [("per node", PER_NODE.to_owned())].into_iter().chain(warned).collect();
+        }
         if let Some(event) = self.event {
             let when_isolated = self.deployment.cluster().map(|_| limit.when_isolated);
             let lines = counts_units(quota).then(|| describe_event_accuracy(event, when_isolated));

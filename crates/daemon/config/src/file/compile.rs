@@ -50,6 +50,10 @@ fn compile(
     limits.iter().for_each(|read| read.check_exact(problems));
     let mut exact = limits.iter().filter(|read| read.exact.is_some());
     let plan = exact.try_fold(plan, |plan, read| plan.with_exact(&read.limit.name)).ok()?;
+    let mut per_node = limits.iter().filter_map(|read| Some((read, read.per_node.as_ref()?)));
+    let plan = per_node.try_fold(plan, |plan, (read, span)| {
+        plan.with_per_node(&read.limit.name).map_err(|why| problems.add(span, why)).ok()
+    })?;
     let mut evicting = limits.iter().filter_map(|read| Some((read, read.evict.as_ref()?)));
     let plan = evicting.try_fold(plan, |plan, (read, span)| {
         plan.with_eviction(&read.limit.name).map_err(|why| problems.add(span, why)).ok()

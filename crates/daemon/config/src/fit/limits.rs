@@ -29,7 +29,7 @@ pub(crate) fn fit_limit(parsed: &mut ParsedLimit<'_>, hosts: usize, share: Optio
         parsed.evict = Some(parsed.span.clone());
     }
     let lateness = choose_lateness(parsed, &parts);
-    if parts.iter().any(|part| part.overdraft(lateness) > 0) {
+    if parsed.per_node.is_none() && parts.iter().any(|part| part.overdraft(lateness) > 0) {
         parsed.overdraft.replace(to_overdraft(&parts, lateness), &parsed.span);
     }
     parsed.fitted_hosts = Some(hosts);

@@ -7,6 +7,9 @@ use crate::syntax::value::show_time;
 
 /// The settings of a fitted `rule` as its table would spell them. Only a limit has all three.
 pub(crate) fn describe_settings(rule: &Rule) -> String {
+    if rule.is_per_node() {
+        return format!("`evict = {}`", rule.evicts());
+    }
     let overdraft = format!("`overdraft = {}`", rule.leeway().overdraft);
     if rule.at().override_index.is_some() {
         return overdraft;

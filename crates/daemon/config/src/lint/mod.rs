@@ -6,6 +6,7 @@
 mod conditions;
 mod escape;
 mod idle;
+mod node;
 mod tiers;
 mod values;
 
@@ -34,6 +35,7 @@ pub(crate) fn for_policy(
     let mut warnings = Vec::from_iter(escape::warning(&policy));
     warnings.extend(values::warnings(&policy));
     warnings.extend(idle::warnings(&policy));
+    warnings.extend(node::warnings(&policy));
     warnings.extend(tiers::warnings(&policy));
     let more = warnings.len().saturating_sub(WARNINGS_MAX);
     warnings.truncate(WARNINGS_MAX);

@@ -42,8 +42,11 @@ fn denies_outright(it: &LintedLimit<'_>) -> bool {
 fn starves(lower: &LintedLimit<'_>, higher: &LintedLimit<'_>, budget: &Budget) -> bool {
     // An exact limit still bounds what a cluster admits above another.
     let is_backstop = higher.rule.is_exact() && !lower.rule.is_exact();
+    // The nodes together can exceed a limit that is larger than that of each.
+    let adds_up = lower.rule.is_per_node() && !higher.rule.is_per_node();
     !lower.limit.shadow
         && !is_backstop
+        && !adds_up
         && stays_below(lower.rule.quota(), higher.rule.quota())
         && lower.rule.counted_event() == higher.rule.counted_event()
         && lower.conditions.covers(&higher.conditions, budget)

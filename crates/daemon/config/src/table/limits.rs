@@ -20,6 +20,7 @@ use super::locate::{RefusedRule, value_span};
 use super::lockout::read_lockout;
 use super::network_lines::NetworkLines;
 use super::overdraft::OverdraftSettings;
+use super::per_node::read_per_node;
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
 use super::reservations::ReservationSettings;
@@ -57,6 +58,7 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("overdraft", "overdraft = 8"),
         Setting::plain("when_late", r#"when_late = "allow""#),
         Setting::plain("exact", "exact = true"),
+        Setting::plain("per_node", "per_node = true"),
         Setting::plain("when_isolated", r#"when_isolated = "split""#),
         Setting::plain("missing", r#"missing = "skip""#),
         Setting::plain("ipv4_prefix", "ipv4_prefix = 24"),
@@ -153,6 +155,8 @@ pub(crate) struct ParsedLimit<'v> {
     pub(crate) on_expiry: OnExpiry,
     /// The position of `exact = true`.
     pub(crate) exact: Option<SourceSpan>,
+    /// The position of `per_node = true`.
+    pub(crate) per_node: Option<SourceSpan>,
     /// The position of `evict = true`.
     pub(crate) evict: Option<SourceSpan>,
     pub(crate) ipv4_prefix: Option<Spanned<u8>>,
@@ -168,7 +172,7 @@ pub(crate) struct ParsedLimit<'v> {
     pub(super) override_lines: Vec<NetworkLines>,
     /// The tables of the limit and then of its overrides.
     tables: Vec<&'v DeTable<'v>>,
-    /// Set by `share = "all"`: each cluster enforces the whole limit.
+    /// Set by `share = "all"` or `per_node`: each cluster enforces the whole limit.
     is_undivided: bool,
     /// See [`LimitSettings::undivided_quotas`].
     pub(crate) undivided_quotas: Vec<Quota>,
@@ -363,6 +367,7 @@ fn read_limit<'v>(
     let status = read_denial_status(&mut section, problems);
     let (options, quota) = read_quota(&mut section, &AlgorithmOptions::default(), problems);
     let reservations = ReservationSettings::read(&mut section, problems);
+    let per_node = read_per_node(&mut section, problems);
     let accuracy = read_accuracy(&mut section, problems);
     let exact = read_exact_flag(&mut section, problems);
     let when_isolated = read_when_isolated(&mut section, exact.is_some(), problems);
@@ -373,7 +378,8 @@ fn read_limit<'v>(
     let evict = section.take_bool("evict", problems).filter(|it| *it.get_ref()).map(|it| it.span());
     let lockout = read_lockout(&mut section, problems);
     let mut overdraft = OverdraftSettings::read(&mut section, problems);
-    let is_undivided = section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(false);
+    let is_undivided =
+        section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(per_node.is_some());
     let customers =
         CustomerSettings::read(&mut section, (&options, folder), &mut overdraft, problems);
     let mut sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
@@ -409,6 +415,7 @@ fn read_limit<'v>(
         limit,
         on_expiry: reservations.on_expiry,
         exact,
+        per_node,
         evict,
         ipv4_prefix,
         lockout,

@@ -24,6 +24,7 @@ pub(crate) mod node;
 pub(crate) mod node_advice;
 pub(crate) mod overdraft;
 pub(crate) mod paths;
+mod per_node;
 mod quota;
 pub(crate) mod region;
 pub(crate) mod request;

@@ -18,6 +18,21 @@ fn answers(config: &Config) -> String {
 }
 
 #[test]
+fn only_a_quick_bucket_with_when_late_has_a_line_on_sampling() {
+    let line = |members, limit| {
+        let text = explain(&accepted(&file(members, "", limit)), Some("a")).unwrap();
+        let line = text.lines().map(str::trim).find(|line| line.starts_with("sampled"))?;
+        Some(Vec::from_iter(line.split_whitespace().take(7)).join(" "))
+    };
+    assert_eq!(line(5, LATE).as_deref(), Some("sampled a debt of up to 400"));
+    assert_eq!(line(64, LATE).as_deref(), Some("sampled a debt of up to 800"));
+    let odd = "rate = '100000007/365d';burst = 100;overdraft = 8;when_late = 'allow'";
+    assert_eq!(line(8, odd).as_deref(), Some("sampled a debt of up to 96"), "its ticks are tiny");
+    assert_eq!(line(5, "rate = '100/min';overdraft = 8"), None);
+    assert_eq!(line(5, "rate = '100/h';overdraft = 8;when_late = 'allow'"), None);
+}
+
+#[test]
 fn the_most_and_the_worst_found_include_the_price() {
     let config = accepted(&file(5, "forget_isolated_after = '5m'", LATE));
     let want = "\

@@ -124,6 +124,12 @@ fn format_overshoot_causes(cluster: &ClusterStatusJson) -> String {
     {
         let _ = writeln!(text, "** {}: {}", warning.problem, warning.remedy);
     }
+    if cluster.sampling_weight > 1 {
+        let problem = saturation::sampling_problem(cluster.sampling_weight);
+        let _ = writeln!(text, "** the node {problem}: {}", saturation::SAMPLING_REMEDY);
+    } else if cluster.tolerates_debt {
+        let _ = writeln!(text, "{}", saturation::SAMPLED_NOTICE);
+    }
     if skips > 0 {
         let _ =
             writeln!(text, "late peers: not waited for in {skips} of {batches_sent} usage updates");

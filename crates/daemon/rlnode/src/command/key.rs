@@ -18,7 +18,8 @@ const LISTING_LIMIT_HELP: &str =
 
 /// Manage keys: peek, reset, grant, refund, ban, override
 ///
-/// A change applies to the whole cluster.
+/// A change applies to the whole cluster. In a limit with `per_node`, a reset, grant or refund
+/// changes only the node that is asked.
 #[derive(Debug, Args)]
 #[command(after_help = "Exit codes: 0 on success, 1 if the node refuses the request or does not \
                         answer.")]

@@ -1,5 +1,6 @@
 //! Selects the buckets of one key, sends a `key` command to them, and says which ones it left out.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -204,6 +205,7 @@ impl KeyOutcome {
         further.retain(|it| others.left_out.iter().all(|named| named.limit_name != it.limit_name));
         others.left_out.extend(further);
         let mut notes = Vec::new();
+        let mut per_node = BTreeSet::from_iter(std::mem::take(&mut others.per_node));
         others.left_out.retain(|rule| {
             let why = match &rule.reached_by {
                 Some(by) if is_all => {
@@ -217,6 +219,8 @@ impl KeyOutcome {
                     match send(body) {
                         Ok(more) => {
                             add(&mut answer, &more, &rule.limit_name);
+                            let reached = LeftOutJson::deserialize(&more).unwrap_or_default();
+                            per_node.extend(reached.per_node);
                             return false;
                         }
                         Err(error) => error,
@@ -233,6 +237,10 @@ impl KeyOutcome {
         notes.extend(others.by_attribute.iter().map(|rule| {
             let remedy = key_notes::by_attribute(rule, key).unwrap_or_else(|| remedy(rule));
             format!("`{}` can deny this caller too: {remedy}", escaped(&rule.limit_name))
+        }));
+        notes.extend(per_node.iter().map(|name| {
+            let name = escaped(name);
+            format!("`{name}` has `per_node`, so this changed only the node that was asked; repeat it on the others")
         }));
         notes.extend(key_notes::of_address(&body));
         if let Some(fields) = answer.as_object_mut()

@@ -127,7 +127,10 @@ fn notes_of(page: &UsagePage) -> impl Iterator<Item = String> {
         |name: &String| format!("left out `{}`: list it with --limit and --keys", escaped(name));
     let partial = "the node lacks the usage of missing members, and only its part of each quota is \
                    left; see `rlnode status`";
-    page.left_out.iter().map(of_override).chain(page.is_partial.then(|| partial.to_owned()))
+    let per_node = "the limit has `per_node`, so this is only the usage on the node that was asked";
+    let caveats =
+        page.is_partial.then_some(partial).into_iter().chain(page.per_node.then_some(per_node));
+    page.left_out.iter().map(of_override).chain(caveats.map(str::to_owned))
 }
 
 /// Parses `80` or `80%`.

@@ -272,8 +272,20 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
             &"the leader of the voters decides; without its answer, the level may be too high",
         );
     }
-    if applied.exact || !in_cluster {
+    if applied.per_node && in_cluster {
+        write_row(
+            text,
+            "per node",
+            &"this level is on this host only, and every other has its own",
+        );
+    }
+    if applied.exact || applied.per_node || !in_cluster {
         return;
+    }
+    if let debt @ 1.. = bucket.tolerated_debt {
+        let words =
+            format!("after a flood, the level is an estimate, and checks pass down to -{debt}");
+        write_row(text, "sampled", &words);
     }
     if bucket.part != limit || bucket.unreplicated != 0 {
         let part = &format!(
@@ -345,6 +357,7 @@ mod tests {
         BucketWhy {
             has_entry: true,
             level: 12,
+            tolerated_debt: 0,
             part: 100,
             remaining: 12,
             allowance: 4,
@@ -380,6 +393,7 @@ mod tests {
                 count: None,
                 matched: Vec::new(),
                 exact: false,
+                per_node: false,
                 limit_name: "per-key/pro".into(),
                 key: "{key}".into(),
                 unit: "requests".into(),

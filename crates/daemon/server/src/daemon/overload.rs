@@ -69,8 +69,15 @@ impl Watcher {
         let mut before = Totals::of(node.counters());
         let mut step = Step::new(node.clock().now_ns());
         let mut interval_ns = NS_PER_S;
+        let mut was_late = false;
         while let Some(probe) = self.probe(interval_ns) {
             step.add(&probe);
+            // Sampling cannot wait for the symptoms of a whole second, but a single pause is no overload.
+            let is_late = probe.is_starved() || probe.backlogs.contains(&true);
+            if let Some(member) = node.member().filter(|_| was_late && is_late) {
+                member.note_late_checks();
+            }
+            was_late = is_late;
             if step.length_ns < NS_PER_S {
                 continue;
             }
@@ -140,6 +147,12 @@ struct Probe {
     backlogs: [bool; ListenerKind::ALL.len()],
 }
 
+impl Probe {
+    fn is_starved(&self) -> bool {
+        self.delay_ns > STARVED_MS * NS_PER_MS
+    }
+}
+
 /// The counts since the start.
 struct Totals {
     checks: u64,
@@ -181,7 +194,7 @@ impl Step {
     fn add(&mut self, probe: &Probe) {
         let covered_ns = probe.ended_ns - self.began_ns - self.length_ns;
         self.length_ns += covered_ns;
-        if probe.delay_ns > STARVED_MS * NS_PER_MS {
+        if probe.is_starved() {
             self.starved_ns += covered_ns;
         }
         for (sum_ns, _) in self.backlogs_ns.iter_mut().zip(probe.backlogs).filter(|(_, has)| *has) {

@@ -191,6 +191,8 @@ pub(crate) fn sample() -> MemberReport {
         deferred: 2,
         behind_ms: 0,
         is_saturated: false,
+        sampling_weight: 1,
+        tolerates_debt: false,
         log_batches: 0,
         log_bytes: 0,
         handshakes: 0,

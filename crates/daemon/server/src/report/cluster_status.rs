@@ -45,6 +45,12 @@ pub struct ClusterStatusJson {
     /// Whether the node has longer timeouts and weaker limits, because some member is far behind.
     #[serde(default)]
     pub is_saturated: bool,
+    /// The most units that one sample of a flood spends, or 1. A release before 0.8.0 does not say.
+    #[serde(default)]
+    pub sampling_weight: u64,
+    /// Whether keys may be in debt for their samples. That outlasts the sampling.
+    #[serde(default)]
+    pub tolerates_debt: bool,
     /// When the certificate of this node expires, in Unix seconds.
     pub certificate_ends_s: i64,
     /// When it should be renewed. A release before 0.5.0 does not say.
@@ -235,6 +241,8 @@ impl ClusterStatusJson {
             busy_percent: member.status.busy_percent,
             behind_ms: status.behind_ms,
             is_saturated: status.is_saturated,
+            sampling_weight: status.sampling_weight,
+            tolerates_debt: status.tolerates_debt,
             certificate_ends_s: member.status.certificate_expiry.unix_s,
             certificate_due_s: Some(member.status.certificate_expiry.due_s),
             unresolved: member.status.unresolved.iter().cloned().collect(),

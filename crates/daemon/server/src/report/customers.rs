@@ -67,6 +67,9 @@ pub struct UsagePage {
     pub left_out: Vec<String>,
     /// Whether the node lacks usage of members that it does not reach.
     pub is_partial: bool,
+    /// Whether each member has its own usage of the limit, so that this is only the asked node's.
+    #[serde(default)]
+    pub per_node: bool,
 }
 
 /// The usage of one key in one limit.
@@ -165,7 +168,9 @@ impl UsagePage {
             next,
             left_out: reader.left_out().take(LEFT_OUT_MAX).map(|it| it.name().to_owned()).collect(),
             is_partial: !reader.rule().is_exact()
+                && !reader.rule().is_per_node()
                 && matches!(node.freshness(), Freshness::Split | Freshness::Starting),
+            per_node: reader.rule().is_per_node() && node.member().is_some(),
         })
     }
 }
@@ -241,6 +246,9 @@ pub struct LeftOutJson {
     /// The first unreached limits that count by an attribute instead of the key.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub by_attribute: Vec<LeftOutRule>,
+    /// The first limits with `per_node` in which the command has reached no other member.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub per_node: Vec<String>,
 }
 
 /// A limit or override that an operator command did not reach.
@@ -295,7 +303,25 @@ impl LeftOutJson {
             left_out,
             more_left_out: Some(others.count()).filter(|more| *more > 0),
             by_attribute: by_attribute.take(LEFT_OUT_MAX).collect(),
+            per_node: Vec::new(),
         }
+    }
+
+    /// Notes the limits per node in which a reset, grant or refund for `request` leaves out the other
+    /// members of `node`.
+    pub fn note_per_node(&mut self, node: &Node, request: &Request<'_>, limit: Option<&str>) {
+        if node.member().is_none() {
+            return;
+        }
+        let plan = node.limiter().plan();
+        let met = node.limiter().applied_rules(request).unwrap_or_default();
+        let rules = met.iter().filter_map(|it| plan.rule(it.rule_number));
+        let reached = rules.filter(|rule| {
+            let is_named =
+                limit.is_none_or(|name| [rule.limit_name(), rule.name()].contains(&name));
+            is_named && rule.is_per_node() && !rule.has_slots()
+        });
+        self.per_node = reached.take(LEFT_OUT_MAX).map(|it| it.name().to_owned()).collect();
     }
 
     /// Finds what the ban of a key leaves out. It stops no value of an attribute, even if a table of
@@ -307,6 +333,7 @@ impl LeftOutJson {
             left_out: Vec::new(),
             by_attribute: listed.map(|rule| describe_by_attribute(plan, rule)).collect(),
             more_left_out: Some(rules.len()).filter(|more| *more > 0),
+            per_node: Vec::new(),
         }
     }
 }

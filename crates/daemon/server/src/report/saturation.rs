@@ -39,3 +39,19 @@ pub fn warnings(
     let behind = (behind_ms > BEHIND_MS_MAX).then_some(behind);
     busy.into_iter().chain(behind).chain(is_saturated.then_some(saturated))
 }
+
+/// What to do while the members sample.
+pub const SAMPLING_REMEDY: &str =
+    "find the flood with `rlnode top`; the sampling ends by itself after it";
+
+/// What a member says while only the debt of its samples is left.
+pub const SAMPLED_NOTICE: &str =
+    "sampling has ended, but a first burst may still be larger, while keys repay their samples";
+
+/// Returns what it means that a member samples with this `weight`.
+pub fn sampling_problem(weight: u64) -> String {
+    format!(
+        "counts a flood by sampling, with a weight of {weight}, so a key's first burst may be larger, \
+         and `remaining` is an estimate"
+    )
+}

@@ -132,6 +132,9 @@ pub struct AppliedWhy {
     /// Whether the limit is exact. On a member, the bucket is then as the leader has it.
     #[serde(default)]
     pub exact: bool,
+    /// Whether each member keeps the limit for itself.
+    #[serde(default)]
+    pub per_node: bool,
     /// Whether this is a shadow limit, which counts and reports but never denies.
     pub shadow: bool,
     /// Whether the rule would allow the check. `None` means that the rule is skipped.
@@ -213,6 +216,9 @@ pub struct BucketWhy {
     pub has_entry: bool,
     /// The level that all nodes should agree on; negative in debt.
     pub level: i64,
+    /// The units by which checks may take the level below 0, because of a sampled flood.
+    #[serde(default)]
+    pub tolerated_debt: u64,
     /// The partition quota: the part of the capacity that belongs to this node's group.
     pub part: u64,
     /// The units that the group may still admit.
@@ -447,6 +453,7 @@ fn applied_of(
         },
         returns_on_expiry: rule.on_expiry() == OnExpiry::Return,
         exact: rule.is_exact(),
+        per_node: rule.is_per_node(),
         shadow: limit.is_some_and(|limit| limit.shadow),
         allowed: verdict.map(|verdict| verdict.allowed),
         reason: verdict.map(|verdict| verdict.reason.as_str().to_owned()),

@@ -36,6 +36,7 @@ pub(super) fn bucket_of(state: &BucketState, deferred: usize) -> BucketWhy {
     BucketWhy {
         has_entry: state.has_entry,
         level: saturate(state.level.div_euclid(per_unit)),
+        tolerated_debt: state.tolerated_debt,
         part: state.part,
         remaining: state.remaining,
         allowance: state.allowance,

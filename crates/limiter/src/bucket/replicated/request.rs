@@ -59,6 +59,12 @@ impl ReplicatedBucket<'_> {
     /// is neither claimed nor recorded.
     #[inline(always)]
     pub(crate) fn record_demand(&mut self, share: &Share, cost: u64, denial: Option<BucketDenial>) {
+        if share.is_sampled(self.parameters) {
+            if matches!(denial, Some((Reason::Share, _))) {
+                self.schedule(share, true);
+            }
+            return;
+        }
         let is_unmet = match denial {
             None => false,
             Some((Reason::Share, _)) => !share.is_only_suspended(self.parameters, cost),
@@ -114,7 +120,8 @@ impl ReplicatedBucket<'_> {
             (Op::Check, _) if share.group_has(parameters.ticks(cost)) => self.spend(wanted),
             // A check that `when_isolated = "allow"` admits is a debit, with one burst of debt.
             (Op::Check | Op::Debit, _) => {
-                self.spend(wanted.min(self.whole_units(self.level() + parameters.full())))
+                let level = self.level() + i128::from(parameters.tolerated_debt());
+                self.spend(wanted.min(self.whole_units(level + parameters.full())))
             }
             // A level returns at most what it has used. At a peer, more would cancel other usage.
             (Op::Refund, None) => self.spend(-wanted.min(self.units_used())),

@@ -7,7 +7,7 @@ use crate::bucket::hot::{HotFlags, HotState};
 use crate::bucket::parameters::SLACK;
 use crate::bucket::share::has_plenty;
 use crate::bucket::tally::Tally;
-use crate::model::{Delta, Sender, When};
+use crate::model::{Delta, Sender, When, WhenLate};
 
 /// A bucket publishes nothing more while this many of its deltas are unacknowledged.
 const OPEN_DELTAS_MAX: u16 = 32_768;
@@ -109,7 +109,13 @@ impl ReplicatedBucket<'_> {
             return 0;
         }
         let claimed = hot.own_demand.saturating_add(hot.demand_in_flight);
-        scale.demand(units).min(scale.fair(self.peers.group.reach).saturating_sub(claimed))
+        let fair = scale.fair(self.peers.group.reach);
+        // A key above its limit would otherwise cost a delta of every member in every round.
+        let only_renews = hot.unpublished == 0 && claimed >= fair / 2;
+        if only_renews && self.parameters.leeway.when_late == WhenLate::Allow {
+            return 0;
+        }
+        scale.demand(units).min(fair.saturating_sub(claimed))
     }
 
     #[inline]
@@ -194,13 +200,15 @@ impl ReplicatedBucket<'_> {
             ticks @ ..0 => self.return_remote(-ticks, delta.when),
             ticks => self.charge_remote(ticks, delta.when),
         }
-        if let level @ ..0 = self.common_level() {
+        if let level @ ..0 = parameters.with_tolerated_debt(self.common_level()) {
             self.report(BucketEvent::InDebt { ticks: level.unsigned_abs() });
         }
-        // Soon after a change of the group, levels differ for other reasons than their clocks.
+        // Soon after a change of the group, levels differ for other reasons than their clocks. So they
+        // do while samples are on their way.
         if let Some(their_level) = delta.level
             && sender.is_calm
             && parameters.level().is_some()
+            && !parameters.tolerates_debt()
         {
             self.correct_level(sender.index, their_level.into());
         }

@@ -70,6 +70,7 @@ impl ApartBucket<'_> {
         let reach = size.saturating_sub(missing);
         // A refund that missing members lack fills the level, and no more.
         let level = (self.common_level - self.unreplicated.min(0)).min(self.parameters.full());
+        let level = self.parameters.with_tolerated_debt(level);
         (level * reach as i128).div_euclid(size as i128) - self.unreplicated.max(0)
     }
 

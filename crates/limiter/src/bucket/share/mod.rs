@@ -6,6 +6,7 @@ mod late;
 mod overdraft;
 mod overload;
 mod ranks;
+mod sampled;
 mod waits;
 
 pub(super) use self::apart::ApartBucket;
@@ -28,7 +29,7 @@ const _: () = assert!(FLUSH_PART < GUARANTEED_PART as i128, "a tally requests no
 /// stored. Amounts are in ticks.
 #[derive(Clone, Debug)]
 pub(crate) struct Share {
-    /// The common level, which is negative in debt.
+    /// The common level, which is negative in a debt that is not tolerated.
     level: i128,
     /// The usage outside the common level.
     deduction: Deduction,
@@ -76,6 +77,7 @@ impl Share {
             true => ((level - deduction.ticks).min(parameters.full()), Deduction::default()),
             false => (level, deduction),
         };
+        let level = parameters.with_tolerated_debt(level);
         let available = group.quota(parameters, level, hash) - deduction.ticks;
         let unseen = hot.map_or(0, |hot| parameters.signed_ticks(hot.unseen()));
         let earmarks = hot.and_then(HotState::earmarks);
@@ -102,6 +104,10 @@ impl Share {
             sync_interval_ns: conditions.sync_interval_ns,
             round_trip_ns: u32::try_from(conditions.round_trip().least_ns).unwrap_or(u32::MAX),
         };
+        if share.is_sampled(parameters) {
+            share.follow_level_alone(parameters);
+            return share;
+        }
         if group.reach > 1 {
             if share.has_recent_denial || earmarks.is_some_and(Earmarks::is_overbooked) {
                 share.set_aside(parameters, conditions.skipped_peers());

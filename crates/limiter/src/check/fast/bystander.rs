@@ -33,7 +33,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             && !shard.remembers(BucketId { rule_number: rule.rule_number, hash })
             // A block can outlast the usage that has caused it.
             && shard.lockout_standing(rule, hash).blocked_for == Wait::ZERO;
-        let has_whole_limit = !shard.replicates() || shard.peers().has_whole_limit(self.now_ns);
+        let has_whole_limit =
+            !shard.replicates() || rule.is_per_node || shard.peers().has_whole_limit(self.now_ns);
         (is_unknown && has_whole_limit).then_some(())
     }
 

@@ -129,7 +129,7 @@ impl<'p> RuleCheck<'p> {
         if !has_entry && !shard.could_book(id, self.bucket.record.usage.growth(parameters, 1)) {
             return false;
         }
-        if !shard.replicates() {
+        if !shard.replicates_bucket(id) {
             return true;
         }
         // A light key passes without a hot row if its limit evicts, or if it may outrun slow peers.

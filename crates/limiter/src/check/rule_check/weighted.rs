@@ -17,7 +17,10 @@ impl<'p> RuleCheck<'p> {
         self.counting = match when_full {
             WhenFull::Allow => Counting::Uncounted { limit },
             WhenFull::Overflow if self.find_overflow(request).is_some() => {
-                Counting::Overflow { weight: request.shards[self.shard].members() as u64 }
+                let members = request.shards[self.shard].members() as u64;
+                Counting::Overflow {
+                    weight: if self.matched.rule.is_per_node { 1 } else { members },
+                }
             }
             WhenFull::Overflow | WhenFull::Deny => {
                 Counting::Blocked { limit, denial: (Reason::Full, UNKNOWN_WAIT) }

@@ -166,6 +166,9 @@ fn write_cluster(text: &mut String, cluster: &ClusterReport) {
             "count" => {
                 ("units admitted", "responses and refusals count afterwards, without a ceiling")
             }
+            "per_node" => {
+                ("units admitted", "each node has its own buckets, and counts them exactly")
+            }
             "customers" => ("units admitted", "the records do not have the quota of each customer"),
             _ => (
                 "units admitted",

@@ -26,6 +26,8 @@ pub(super) fn on_overshoot(recording: &Recording, rule: TestedRule<'_>) -> &'sta
     let (limit, was_split) = (rule.limit, was_split(recording));
     if !recording.cluster.is_one_cluster {
         "each node counts alone; join them in one cluster"
+    } else if rule.rule.is_per_node() {
+        "a node has lost its own usage; look for restarts and for full memory in `rlnode status`"
     } else if rule.rule.is_exact() && limit.when_isolated != WhenIsolated::Deny {
         "without a leader this limit is not exact; drop `when_isolated`, which then denies"
     } else if rule.rule.is_exact() {

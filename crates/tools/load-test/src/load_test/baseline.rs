@@ -34,7 +34,7 @@ pub(super) fn why_not_shown(
     if figures.keys_above.keys == 0 {
         return Some(UNREACHED.into());
     }
-    if recording.cluster.members.len() < 2 {
+    if recording.cluster.members.len() < 2 || rule.rule.is_per_node() {
         return None;
     }
     let Some(baseline) = figures.unconnected_overshoot else { return Some(ONE_NODE.into()) };

@@ -72,7 +72,10 @@ impl<'r> Judge<'r> {
             honest_until_ns: HashMap::new(),
         };
         for (index, (sent_ns, check)) in sent.into_iter().enumerate() {
-            let met = limits.met_by(&check.call);
+            let mut met = limits.met_by(&check.call);
+            for it in met.iter_mut().filter(|it| limits.rule(it.rule_number).rule.is_per_node()) {
+                it.bucket = it.bucket.map(|hash| hash ^ rng::mix(check.node as u64));
+            }
             for it in &met {
                 let units = match limits.rule(it.rule_number).rule.has_slots() {
                     true => u64::from(check.hold_ns.is_some()),
@@ -114,6 +117,12 @@ impl<'r> Judge<'r> {
                 it.unconnected = decide_exactly(&own, self.limits, it.sent_ns, it.check, &it.met);
             }
         }
+    }
+
+    /// What an exact limiter says to the check at `index`. In a limit per node, each node has its own.
+    fn reference(&self, index: usize, rule: TestedRule<'_>) -> &ExactDecision {
+        let is_own = rule.rule.is_per_node() && self.recording.cluster.loaded.len() > 1;
+        if is_own { &self.sent[index].unconnected } else { &self.sent[index].exact }
     }
 
     fn buckets_of(
@@ -234,7 +243,9 @@ impl<'r> Judge<'r> {
             };
             figures.overshoot = figures.overshoot.max(overshoot);
             let is_above = hash.is_some()
-                && checks.iter().any(|it| self.sent[it.0].exact.deniers.contains(&rule.number()));
+                && checks
+                    .iter()
+                    .any(|it| self.reference(it.0, rule).deniers.contains(&rule.number()));
             figures.keys_above.keys += u64::from(is_above);
             figures.spoiled += self.spoiled(&quota, bucket, checks);
             let mut key = KeyDenials::default();
@@ -256,8 +267,8 @@ impl<'r> Judge<'r> {
                 key.honest_denied += u64::from(needless.is_some());
                 figures.count(slice, answer.admits(rule), needless);
                 if is_above {
-                    let is_exact =
-                        sent.exact.is_admitted && !sent.exact.deniers.contains(&rule.number());
+                    let exact = self.reference(index, rule);
+                    let is_exact = exact.is_admitted && !exact.deniers.contains(&rule.number());
                     figures.count_above(slice, units.into(), answer.admits(rule), is_exact);
                 }
             }
@@ -268,7 +279,7 @@ impl<'r> Judge<'r> {
         }
         [figures.p50_ms, figures.p99_ms] = quantiles_ms(&mut latencies.concat(), [50, 99]);
         figures.lasting_overshoot = self.lasting_overshoot(&quota, rule, excused);
-        if self.recording.cluster.loaded.len() > 1 {
+        if self.recording.cluster.loaded.len() > 1 && !rule.rule.is_per_node() {
             figures.unconnected_overshoot = self.unconnected_overshoot(&quota, rule);
         }
         figures.lockout = self.lockout_figures(rule, excused);

@@ -247,6 +247,11 @@ impl<'l> TestedRule<'l> {
         self.plan.map_or(self.rule.leeway(), |it| it.leeway)
     }
 
+    /// Whether one process alone counts each bucket: the leader, or the node that gets the check.
+    pub(super) fn has_one_counter(self) -> bool {
+        self.rule.is_exact() || self.rule.is_per_node()
+    }
+
     /// Whether its refill must repay an overshoot. A window or log forgets one with its period.
     pub(super) fn repays_debt(self) -> bool {
         matches!(self.quota(), Quota::TokenBucket { .. } | Quota::LeakyBucket { .. })

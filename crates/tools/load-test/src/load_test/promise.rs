@@ -44,7 +44,11 @@ impl Promise {
             WhenLate::Allow => "when_late",
             WhenLate::Deny => "overdraft",
         };
-        if members < 2 || burst == 0 || rule.rule.is_exact() {
+        // No peer has the usage that a node loses when it is killed.
+        if members > 1 && rule.rule.is_per_node() && recording.cluster.has_outages() {
+            return Some(Self { members, proven: None, worst_found: burst, price: 0, setting });
+        }
+        if members < 2 || burst == 0 || rule.has_one_counter() {
             return Some(Self { members, proven: Some(0), worst_found: 0, price: 0, setting });
         }
         if rule.limit.shadow {
@@ -102,7 +106,7 @@ fn leeway(recording: &Recording, rule: TestedRule<'_>, members: usize) -> Leeway
 fn skipping_price(recording: &Recording, rule: TestedRule<'_>, late: usize) -> u64 {
     let burst = capacity(rule.quota());
     let skipped = late.min(recording.cluster.members.len().saturating_sub(1) / 2);
-    let price = if burst == 0 || rule.rule.is_exact() { 0 } else { burst / 2 + 1 };
+    let price = if burst == 0 || rule.has_one_counter() { 0 } else { burst / 2 + 1 };
     price.saturating_mul(skipped as u64)
 }
 

@@ -59,9 +59,9 @@ impl OwnLimits {
                 own.names.resize(rule_number + 1, String::new());
             }
             let id = rule.id();
-            // A rule without buckets is sent with zeros.
+            // A rule without buckets is sent with zeros, and so is one whose buckets no peer shares.
             let TickParameters { burst, per_ns, per_unit } =
-                rule.tick_parameters().unwrap_or_default();
+                rule.tick_parameters().filter(|_| !rule.is_per_node()).unwrap_or_default();
             own.parameters[rule_number] = match rule.is_carried() {
                 true => LimitParameters { id, ..PER_REQUEST },
                 false => LimitParameters { id, burst, per_ns, per_unit },

@@ -24,6 +24,8 @@ pub(super) struct Stage {
     counted: BTreeMap<&'static str, u64>,
     /// The percentage by which a node's clock is too fast.
     drifts: BTreeMap<&'static str, u64>,
+    /// The time that a node whose checks are late reports for each delta.
+    overloads: BTreeMap<&'static str, u64>,
     tick_ns: u64,
 }
 
@@ -36,6 +38,7 @@ impl Stage {
             clients: Clients::default(),
             counted: figures::of_nodes(&net),
             drifts: BTreeMap::new(),
+            overloads: BTreeMap::new(),
             tick_ns: net.now_ns + TICK_NS,
             net,
         }
@@ -75,6 +78,11 @@ impl Stage {
                 let names = line.nodes();
                 let percent = line.amount();
                 self.drifts.extend(names.into_iter().map(|name| (name, percent)));
+            }
+            "overload" => {
+                let names = line.nodes();
+                let delta_ns = line.amount();
+                self.overloads.extend(names.into_iter().map(|name| (name, delta_ns)));
             }
             unknown => line.refuse(unknown),
         }
@@ -139,6 +147,11 @@ impl Stage {
             node.ahead_ns += self.drifts.get(name).map_or(0, |percent| TICK_NS * percent / 100);
             let buckets = node.limiter.sweep_round().div_ceil(TICKS_PER_SWEEP);
             node.limiter.sweep(self.net.now_ns + node.ahead_ns, buckets);
+            if let Some(delta_ns) = self.overloads.get(name) {
+                let counts = node.cluster.counts();
+                let busy_ns = (counts.deltas_sent + counts.deltas_received) * delta_ns;
+                node.cluster.report_work(self.net.now_ns + node.ahead_ns, busy_ns, true);
+            }
         }
     }
 }

@@ -400,6 +400,11 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
             let algorithm = "count".to_owned();
             AuditRecord::Other(OtherRecord { rule_number, id, shadow, fast, algorithm, name })
         }
+        // An audit adds up the records of all nodes.
+        _ if rule.is_per_node() => {
+            let algorithm = "per_node".to_owned();
+            AuditRecord::Other(OtherRecord { rule_number, id, shadow, fast, algorithm, name })
+        }
         // The limit's own rate would misjudge its customers.
         _ if rule.customers().is_some() => {
             let algorithm = "customers".to_owned();

@@ -313,6 +313,9 @@ async fn execute(
         // Only its reservation frees a slot.
         let has_slots = matches!(route, KeyRoute::Override | KeyRoute::EndOverride);
         *left_out = LeftOutJson::of(&plan, request, limit, has_slots);
+        if matches!(route, KeyRoute::Reset | KeyRoute::Grant) {
+            left_out.note_per_node(node, request, limit);
+        }
     } else if let Operation::Ban { subject: Subject::Key(_), .. } = &operation {
         *left_out = LeftOutJson::of_ban(&node.limiter().plan());
     }
@@ -351,12 +354,16 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
     match routes::await_decision(&node, submitted).await {
         (at_ns, Ok(decision)) => {
             let decision = DecisionJson::new(&decision, true, node.clock(), at_ns);
-            // A refund belongs to one request, so it leaves nothing out.
+            // A refund belongs to one request, so it leaves out no bucket of this node.
             let left_out = match op {
                 Op::Peek => {
                     LeftOutJson::of(&node.limiter().plan(), &check.to_request(), None, true)
                 }
-                _ => LeftOutJson::default(),
+                _ => {
+                    let mut left_out = LeftOutJson::default();
+                    left_out.note_per_node(&node, &check.to_request(), None);
+                    left_out
+                }
             };
             Json(Peeked { decision, left_out }).into_response()
         }

@@ -15,6 +15,7 @@ use crate::report::ambiguous;
 use crate::report::cluster_status::fetching_notice;
 use crate::report::customers::CustomersStatus;
 use crate::report::distance::regional_distance_us;
+use crate::report::saturation::SAMPLED_NOTICE;
 
 /// A message is cut to this many characters, so that a report always fits in a reply.
 const MESSAGE_CHARS_MAX: usize = 500;
@@ -76,6 +77,8 @@ pub struct Health {
     pub behind_ms: u64,
     /// Whether it has longer timeouts and weaker limits, because some member is far behind.
     pub is_saturated: bool,
+    /// The most units that one of its samples spends, or 1. A release before 0.8.0 does not say.
+    pub sampling_weight: u64,
     /// Why it does not keep up with its checks. A release before 0.8.0 reports no symptom.
     pub overload: Overload,
     /// Its storage, if that is enabled.
@@ -160,6 +163,8 @@ impl Health {
         notices.extend(node.refusal_notices());
         notices.extend(node.settings().blank_ban_notice());
         notices.extend(ambiguous::notices(node, node.clock().now_ns()));
+        let has_sampled = status.is_some_and(|it| it.tolerates_debt && it.sampling_weight == 1);
+        notices.extend(has_sampled.then(|| SAMPLED_NOTICE.to_owned()));
         notices.extend(share_denials::notices(&plan, node.clock().now_ns()));
         notices
             .extend(status.and_then(|it| fetching_notice(&it.fetching)).as_deref().map(first_line));
@@ -203,6 +208,7 @@ impl Health {
             busy_percent: member.map_or(0, |it| it.status.busy_percent),
             behind_ms: status.map_or(0, |it| it.behind_ms),
             is_saturated: status.is_some_and(|it| it.is_saturated),
+            sampling_weight: status.map_or(1, |it| it.sampling_weight),
             overload: node.overload(),
             storage: node.storage().map(|it| it.status()).map(|it| StorageHealth {
                 bytes: it.bytes,

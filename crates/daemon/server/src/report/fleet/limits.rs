@@ -47,6 +47,9 @@ pub(super) fn list<'r>(
     for rule in plan.rules().iter().filter(|it| it.is_exact()) {
         row_of(&mut rows, rule.limit_name()).exact = true;
     }
+    for rule in plan.rules().iter().filter(|it| it.is_per_node() && it.name() == it.limit_name()) {
+        row_of(&mut rows, rule.name()).rate.iter_mut().for_each(|it| it.push_str(" per node"));
+    }
     for (name, counts) in &recent.limits {
         let row = row_of(&mut rows, name);
         row.shadow = counts.is_shadow;

@@ -298,6 +298,12 @@ fn encode_saturation(encoder: &mut DescriptorEncoder<'_>, status: &member::Statu
         "1 while the timeouts are longer and the limits weaker, because some member is far behind",
         status.cluster.is_saturated.into(),
     )?;
+    gauge(
+        encoder,
+        "rlnode_cluster_sampling_weight",
+        "The most units that one sample of a flood spends; 1 while every check counts exactly",
+        status.cluster.sampling_weight,
+    )?;
     counter(
         encoder,
         "rlnode_cluster_deltas_expired",
@@ -401,7 +407,11 @@ fn encode_limits(
         let quotas = quotas.chain([(rule.leeway(), rule.quota())]);
         let ceiling =
             quotas.filter_map(|(leeway, quota)| profile.ceiling(accuracy, leeway, quota)).max();
-        if rule.is_exact() { rule.quota().algorithm().map(|_| 0) } else { ceiling }
+        if rule.is_exact() || rule.is_per_node() {
+            rule.quota().algorithm().map(|_| 0)
+        } else {
+            ceiling
+        }
     };
     let counted: Vec<_> = plan
         .rules()

@@ -49,7 +49,7 @@ impl<'p> BucketCheck<'p> {
         let now_ns = shard.now.ns;
         let is_refused = others(false)?;
         if !is_refused {
-            shard.spend_bare(&mut found, cost);
+            shard.spend_sampled(&mut found, cost);
             share.spend(cost);
         }
         let reading = share.read(&found.bucket);

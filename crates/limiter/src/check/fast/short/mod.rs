@@ -7,24 +7,24 @@
 //!
 //! A check that needs more, such as an earmark, an eviction or `when_isolated`, gets `None`
 //! before any bucket has spent or counted. The [full stages](crate::check::stages) then take over. Both
-//! ways give the same results, which `tests/behaviour/short_path.rs` checks.
+//! ways give the same results, which `tests/behaviour/short_path.rs` checks. But only this one
+//! [samples](sampled) a flood.
 
 mod apart;
+mod hot;
+mod sampled;
 
 use std::hint::cold_path;
 
 use arrayvec::ArrayVec;
 
 use crate::algorithm::{Algorithm, Counter};
-use crate::bucket::{
-    BareBucket, BareLevel, BareWindow, BucketDenial, BucketReading, CheckTurn, Parameters,
-    ReplicatedBucket,
-};
+use crate::bucket::{BareBucket, BareLevel, BareWindow, BucketDenial, BucketReading, Parameters};
 use crate::check::callers::Callers;
 use crate::check::context::Stages;
 use crate::check::intent::{Intent, RuleMatch, RuleOutcome};
 use crate::check::outcome::Ending;
-use crate::model::{BucketId, Op, Reason, Verdict, Wait};
+use crate::model::{BucketId, Verdict, Wait};
 use crate::store::{FoundBare, LockedShard};
 
 /// The most rules of a check on the short path. Each takes one level of recursion.
@@ -43,6 +43,7 @@ struct BucketCheck<'p> {
     parameters: &'p Parameters,
     cost: u64,
     is_enforced: bool,
+    is_per_node: bool,
     wants_next_unit: bool,
 }
 
@@ -163,7 +164,8 @@ impl<'p> BucketCheck<'p> {
             return cold_none();
         }
         let id = BucketId { rule_number: rule.rule_number, hash };
-        Some(Self { id, parameters, cost, is_enforced: !rule.shadow, wants_next_unit })
+        let (is_enforced, is_per_node) = (!rule.shadow, rule.is_per_node);
+        Some(Self { id, parameters, cost, is_enforced, is_per_node, wants_next_unit })
     }
 
     /// Decides the bucket under the lock of its shard, which has this `index`.
@@ -174,19 +176,27 @@ impl<'p> BucketCheck<'p> {
         index: usize,
         others: impl AskOthers,
     ) -> Option<BucketResult> {
-        let Self { id, parameters, cost, .. } = self;
+        let Self { id, parameters, cost, is_per_node, .. } = self;
         let mut shard = state.store.lock(index, now_ns, plan).ok().or_else(cold_none)?;
         if shard.remembers(id) {
             return cold_none();
         }
         match &parameters.algorithm {
+            Algorithm::Level(_) if parameters.tolerates_debt() => {
+                cold_path();
+                return self.decide_sampled(shard, others);
+            }
             Algorithm::Level(level) => {
-                if let Some(found) = shard.bare_for_check(id, (parameters, level), cost) {
+                if let Some(found) =
+                    shard.bare_for_check(id, (parameters, level), cost, is_per_node)
+                {
                     return self.decide_bare::<BareLevel<'_>>(&mut shard, found, others);
                 }
             }
             Algorithm::Count(Counter::Window(window)) => {
-                if let Some(found) = shard.bare_for_check(id, (parameters, window), cost) {
+                if let Some(found) =
+                    shard.bare_for_check(id, (parameters, window), cost, is_per_node)
+                {
                     return self.decide_bare::<BareWindow<'_>>(&mut shard, found, others);
                 }
             }
@@ -208,55 +218,6 @@ impl<'p> BucketCheck<'p> {
             shard.spend_bare(&mut found, self.cost);
         }
         Some(self.result(denial, found.bucket.read(), |units| found.bucket.test(units)))
-    }
-
-    /// Decides a member's bucket that is near its limit, or has been lately.
-    #[inline(never)]
-    fn decide_hot(
-        self,
-        mut shard: LockedShard<'_>,
-        mut others: impl AskOthers,
-    ) -> Option<BucketResult> {
-        let now_ns = shard.now.ns;
-        if !shard.replicates() {
-            return None;
-        }
-        if !shard.peers().has_whole_limit(now_ns) {
-            return self.decide_apart(shard, others);
-        }
-        shard.note_hot(self.id.hash);
-        let mut decide =
-            |bucket: &mut ReplicatedBucket<'_>| self.decide_by_share(bucket, &mut others);
-        match shard.with_replicated_level(self.id, self.parameters, &mut decide) {
-            Some(result) => result,
-            None => shard.with_ordinary(self.id, decide)?,
-        }
-    }
-
-    #[inline(never)]
-    fn decide_by_share(
-        &self,
-        bucket: &mut ReplicatedBucket<'_>,
-        others: &mut impl AskOthers,
-    ) -> Option<BucketResult> {
-        let mut share = bucket.share();
-        let denial = bucket.test(&share, self.cost, CheckTurn::New);
-        // Such a check may need an earmark or a deferral.
-        if matches!(denial, Some((Reason::Share, _))) {
-            return None;
-        }
-        let is_refused = others(denial.is_some() && self.is_enforced)?;
-        if denial.is_some() || !is_refused {
-            bucket.heat().expect("the shard has room");
-            bucket.record_demand(&share, self.cost, denial);
-        }
-        if denial.is_none() && !is_refused {
-            bucket.commit(&mut share, Op::Check, self.cost, None);
-        }
-        let reading = bucket.read_after(&share, self.cost, denial);
-        Some(
-            self.result(denial, reading, |units| bucket.test_limit(&bucket.share(), units, denial)),
-        )
     }
 
     #[inline(always)]

@@ -51,6 +51,8 @@ pub struct Replay {
     /// The names of the concurrency limits and overrides. A trace has no durations, so its calls
     /// are plain checks, which take no slot.
     pub concurrency_rules: BTreeSet<String>,
+    /// The name of the first limit that each node keeps for itself. A trace does not name hosts.
+    pub per_node_limit: Option<String>,
     masks: Masks,
     entries: EntryCounts,
     bans: BanCounts,
@@ -124,6 +126,7 @@ pub fn replay(
         counts: Counts::default(),
         rules: Vec::new(),
         concurrency_rules: BTreeSet::new(),
+        per_node_limit: plan.rules().iter().find(|it| it.is_per_node()).map(|it| it.name().into()),
         masks: Masks::default(),
         entries: EntryCounts::new(&plan),
         bans,

@@ -120,6 +120,9 @@ impl ReplayReport {
                  its calls last"
             )
         }));
+        trace.notes.extend(replay.per_node_limit.iter().map(|name| {
+            format!("`{name}` has `per_node`, so its figures hold only for the log of one host")
+        }));
         let limits = replay.rules.iter().zip(&replay.counts.rules);
         // Even a concurrency limit denies a call that lacks an attribute, if `missing` says so.
         let limits = limits.filter(|((name, _), _)| {

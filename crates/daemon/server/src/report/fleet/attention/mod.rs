@@ -3,6 +3,7 @@
 mod differences;
 mod network;
 mod overload;
+mod sampling;
 mod voters;
 
 use std::fmt;
@@ -120,6 +121,7 @@ pub(super) fn find(
     }
     findings.of_differences(members, limits);
     findings.of_slow_members(members, &links);
+    findings.of_sampling(members);
     for FleetMember { name, health, no_report, .. } in members {
         if *no_report == Some(NoReport::Silent) {
             let remedy = "ask again; if it stays silent, look at its CPU and its log";
@@ -318,7 +320,7 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 29] = [
+        let faults: [(&str, Fault); 30] = [
             ("overloaded", |it| it.overload.is_dropping = true),
             ("overloaded", |it| it.overload.is_starved = true),
             ("overloaded", |it| it.overload.backlogs = vec!["http".into()]),
@@ -353,6 +355,7 @@ mod tests {
             ("saturated", |it| it.busy_percent = 71),
             ("saturated", |it| it.behind_ms = 1_001),
             ("saturated", |it| it.is_saturated = true),
+            ("sampling", |it| it.sampling_weight = 2),
             ("partition", |it| it.unreached = vec!["c".into(), "gone".into()]),
         ];
         let cluster = ClusterStatusJson::default();

@@ -1,0 +1,165 @@
+//! Who samples, and what stays exact meanwhile. The simulator's `sampling.rs` judges the rates.
+
+use limiter::{Counted, Op, Overdraft, Plan, Request, ReserveOptions, Unmatched, WhenLate};
+
+use super::network::{Network, bucket, config};
+use crate::config::{MS, SECOND};
+use crate::link::hello::SAMPLES;
+
+const ALL: [&str; 3] = ["a", "b", "c"];
+const STEP_NS: u64 = 50 * MS;
+
+fn plan(per_minute: u64) -> Plan {
+    let plan =
+        Plan::compile(vec![bucket("l", per_minute.min(100), 60 * per_minute)], Unmatched::Allow)
+            .unwrap();
+    plan.with_overdraft("l", &Overdraft::new(4).with_when_late(WhenLate::Allow)).unwrap()
+}
+
+fn formed(mut net: Network) -> Network {
+    for name in ALL {
+        net.start_within(name, config(name, 3), (plan(100), 1 << 24));
+    }
+    net.run(3 * SECOND);
+    net
+}
+
+/// Sends 2,000 new keys a second to `a`, which takes `delta_ns` for each delta.
+fn flood(net: &mut Network, seconds: u64, delta_ns: u64, has_late_checks: bool) {
+    flood_costing(1, net, seconds, delta_ns, has_late_checks);
+}
+
+fn flood_costing(cost: u64, net: &mut Network, seconds: u64, delta_ns: u64, has_late_checks: bool) {
+    for _ in 0..seconds * SECOND / STEP_NS {
+        let now_ns = net.now_ns;
+        for key in now_ns..now_ns + 100 {
+            let key = key.to_le_bytes();
+            net.node("a")
+                .limiter
+                .decide(now_ns, &Request::check(b"", &key).with_cost(cost))
+                .unwrap();
+        }
+        let counts = net.counts("a");
+        let busy_ns = (counts.deltas_sent + counts.deltas_received) * delta_ns;
+        net.node("a").cluster.report_work(now_ns, busy_ns, has_late_checks);
+        net.run(STEP_NS);
+    }
+}
+
+/// Members that sample with a weight from 16 to 32.
+fn sampling() -> Network {
+    let mut net = formed(Network::new());
+    flood(&mut net, 6, 2 * MS, true);
+    assert!(weights(&net).iter().all(|it| (16..=32).contains(it)), "{:?}", weights(&net));
+    net
+}
+
+fn weights(net: &Network) -> [u64; 3] {
+    ALL.map(|name| net.status(name).sampling_weight)
+}
+
+#[test]
+fn neither_late_checks_nor_a_busy_thread_alone_begin_it() {
+    for (delta_ns, has_late_checks) in [(MS / 20, true), (MS / 3, false)] {
+        let mut net = formed(Network::new());
+        flood(&mut net, 15, delta_ns, has_late_checks);
+        assert_eq!(weights(&net), [1; 3], "{delta_ns} ns");
+    }
+}
+
+#[test]
+fn nobody_samples_beside_an_earlier_release() {
+    let mut net = Network::new();
+    (net.without_receipts, net.hidden_capabilities) = (Some("c"), SAMPLES);
+    let mut net = formed(net);
+    flood(&mut net, 6, 2 * MS, true);
+    assert_eq!(weights(&net), [1; 3]);
+    assert!(ALL.iter().all(|name| !net.status(name).tolerates_debt));
+}
+
+#[test]
+fn debits_refunds_and_reservations_count_exactly() {
+    let mut net = sampling();
+    let (now_ns, limiter) = (net.now_ns, net.node("b").limiter.clone());
+    for key in (0..20_u8).map(|it| [it]) {
+        let request = || Request::check(b"", &key);
+        limiter.decide(now_ns, &request().with_op(Op::Debit).with_cost(3)).unwrap();
+        limiter.decide(now_ns, &request().with_op(Op::Refund)).unwrap();
+        limiter.reserve(now_ns, &[request()], &ReserveOptions::default()).unwrap();
+        assert_eq!(net.level_key("b", &key), 97);
+    }
+}
+
+#[test]
+fn a_group_samples_within_the_overdraft_and_takes_no_new_debt() {
+    let mut net = sampling();
+    let debt = |net: &Network| {
+        let why = net.nodes["a"].limiter.why(net.now_ns, &Request::check(b"", b"alice")).unwrap();
+        match why.limits[0].applied.as_ref().unwrap().counted {
+            Counted::Bucket(_, state) => state.tolerated_debt,
+            other => panic!("{other:?}"),
+        }
+    };
+    net.partition("c", "a");
+    net.partition("c", "b");
+    flood(&mut net, 2, 2 * MS, true);
+    let before = debt(&net);
+    flood(&mut net, 5, 20 * MS, true);
+    assert_eq!(net.members("a"), (2, 3));
+    assert_eq!(weights(&net)[..2], [4, 4]);
+    assert!((1..before).contains(&debt(&net)), "{before}");
+}
+
+#[test]
+fn a_reload_keeps_the_tolerated_debt() {
+    let mut net = sampling();
+    let (now_ns, limiter) = (net.now_ns, net.node("b").limiter.clone());
+    let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(100);
+    limiter.decide(now_ns, &debit).unwrap();
+    let before = net.remaining("b");
+    limiter.replace(now_ns, plan(120)).unwrap();
+    assert!(before >= 20 && net.remaining("b").abs_diff(before) <= 1, "{before}");
+}
+
+#[test]
+fn a_lowered_limit_tolerates_only_its_own_most() {
+    let mut net = sampling();
+    let now_ns = net.now_ns;
+    for name in ALL {
+        net.node(name).limiter.replace(now_ns, plan(10)).unwrap();
+    }
+    flood(&mut net, 1, 2 * MS, true);
+    let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(10);
+    let (now_ns, limiter) = (net.now_ns, net.node("b").limiter.clone());
+    limiter.decide(now_ns, &debit).unwrap();
+    let why = limiter.why(now_ns, &Request::check(b"", b"alice")).unwrap();
+    let Counted::Bucket(_, state) = why.limits[0].applied.as_ref().unwrap().counted else {
+        panic!("{why:?}");
+    };
+    assert_eq!(state.tolerated_debt, 16, "two more members have a price of 20");
+}
+
+#[test]
+fn the_weight_outgrows_the_cost_of_a_flood() {
+    let mut net = formed(Network::new());
+    flood_costing(3, &mut net, 10, MS, true);
+    let before = net.counts("a").deltas_sent;
+    flood_costing(3, &mut net, 5, MS, true);
+    let deltas = net.counts("a").deltas_sent - before;
+    assert!(deltas < 5 * 300, "{deltas} deltas with {:?}", weights(&net));
+}
+
+#[test]
+fn a_reset_clears_a_deep_debt_on_all_members() {
+    let mut net = sampling();
+    flood(&mut net, 120, 4 * MS, true);
+    for _ in 0..20 {
+        for name in ALL {
+            net.spend(name, 30);
+        }
+        flood(&mut net, 1, 4 * MS, true);
+    }
+    assert!(net.reset("a", b"alice") > 220, "no delta of usage is that large");
+    net.run(SECOND);
+    assert_eq!(ALL.map(|name| net.level_key(name, b"alice")), [100; 3]);
+}

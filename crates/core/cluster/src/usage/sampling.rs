@@ -1,0 +1,182 @@
+//! Decides when the members count a flood by [sampling](limiter::replication::Sampler), and with
+//! which weight.
+//!
+//! 1. A member is *overloaded* if it is saturated or its checks are late, while replication takes more
+//!    than a part of its time. It then measures its *capacity*: the deltas of a second of that work.
+//! 2. While any member has one, all sample, and report their *load*: their samples a second, times
+//!    the weight. For checks of one unit, those are the deltas that exact counting would take.
+//! 3. The weight brings the sum of the loads down to that part of the least capacity. All members compute it
+//!    from the same reports, so they agree.
+//! 4. A member gives up its capacity once the load has been small for a while.
+//!
+//! The load is counted at the checks. Deltas would show it too late, because they wait in an overload.
+
+use std::collections::BTreeMap;
+
+use limiter::replication::{SampledGroup, SampledLimits, WEIGHT_MAX};
+use wire::peer::{LoadReport, write_load};
+
+use crate::config::{MS, SECOND};
+use crate::context::NodeContext;
+use crate::link::membership::Membership;
+use crate::output::encode;
+
+/// The samples may take this fraction of a member's capacity.
+const CAPACITY_PART: u64 = 4;
+/// Only samples can count the load, so no weight is less.
+const WEIGHT_MIN: u64 = 2;
+/// Sampling outlasts the flood by this time. A flood of denied checks adds nothing to the load, so it
+/// shows only in a new overload, and that should be rare.
+const LINGER_NS: u64 = 90 * SECOND;
+/// A peer's report counts for this long.
+const REPORT_NS: u64 = 10 * SECOND;
+
+/// The thread's work is measured in periods of this length.
+const PERIOD_NS: u64 = 250 * MS;
+/// A period that takes this long was a stall.
+const STALL_NS: u64 = SECOND;
+/// A period changes the capacity by at most this fraction. It may have had other work.
+const CAPACITY_STEP_PART: u64 = 64;
+
+#[derive(Debug)]
+pub(crate) struct Sampling {
+    /// The start of the current period.
+    period: Option<WorkReading>,
+    /// Whether checks were late in it.
+    has_late_checks: bool,
+    /// This node's report.
+    own: LoadReport,
+    /// When this node gives up its capacity.
+    needed_until_ns: u64,
+    /// The last report of each peer, and when it came. A peer that is cut off still has its load.
+    reports: BTreeMap<u8, (LoadReport, u64)>,
+    /// The last round, and the load of all samples until then.
+    round_ns: u64,
+    sampled: u64,
+    limits: SampledLimits,
+}
+
+/// What the replication thread has done since its start.
+#[derive(Clone, Copy, Debug)]
+struct WorkReading {
+    at_ns: u64,
+    busy_ns: u64,
+    deltas: u64,
+}
+
+impl Sampling {
+    pub(crate) fn new(now_ns: u64) -> Self {
+        Self {
+            period: None,
+            has_late_checks: false,
+            own: LoadReport::default(),
+            needed_until_ns: 0,
+            reports: BTreeMap::new(),
+            round_ns: now_ns,
+            sampled: 0,
+            limits: SampledLimits::NONE,
+        }
+    }
+
+    pub(crate) fn limits(&self) -> SampledLimits {
+        self.limits
+    }
+
+    /// Takes the time for which the replication thread has had work since its start.
+    pub(crate) fn handle_work(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        busy_ns: u64,
+        has_late_checks: bool,
+    ) {
+        self.has_late_checks |= has_late_checks;
+        let deltas = cx.counts.deltas_sent + cx.counts.deltas_received;
+        let end = WorkReading { at_ns: cx.now_ns, busy_ns, deltas };
+        let start = *self.period.get_or_insert(end);
+        let length_ns = cx.elapsed_ns(start.at_ns);
+        if length_ns < PERIOD_NS.max(cx.config.sync_interval_ns) {
+            return;
+        }
+        self.period = Some(end);
+        let is_behind = std::mem::take(&mut self.has_late_checks) || cx.conditions.is_saturated;
+        // Stalls and merges take time without any deltas.
+        let has_stalled = cx.is_listening || length_ns > STALL_NS + cx.config.sync_interval_ns;
+        if has_stalled || !members.is_whole() {
+            return;
+        }
+        let worked_ns = end.busy_ns.saturating_sub(start.busy_ns);
+        let is_overloaded = is_behind && worked_ns * CAPACITY_PART > length_ns;
+        let measured = per_second(end.deltas - start.deltas, worked_ns);
+        let capacity = self.own.capacity;
+        let step = capacity.div_ceil(CAPACITY_STEP_PART);
+        if capacity == 0 {
+            if is_overloaded && cx.limiter.replica().can_sample() {
+                // In the large batches of an overload, a delta costs about half as much as afterwards.
+                self.own.capacity = self.least_capacity().unwrap_or(measured / 2);
+                self.needed_until_ns = cx.now_ns + LINGER_NS;
+            }
+        } else if is_overloaded {
+            self.own.capacity = measured.clamp(capacity - step, capacity);
+        } else if worked_ns * (CAPACITY_PART + 1) < length_ns {
+            // With less work, each delta bears more of the fixed costs, so a lower figure says nothing.
+            self.own.capacity = measured.clamp(capacity, capacity.saturating_add(step));
+        }
+    }
+
+    pub(crate) fn handle_report(&mut self, now_ns: u64, peer: u8, report: LoadReport) {
+        self.reports.insert(peer, (report, now_ns));
+    }
+
+    /// Sets the weight for the sync round that begins, and reports to the peers.
+    pub(crate) fn begin_round(&mut self, cx: &mut NodeContext, members: &Membership) {
+        let elapsed_ns = cx.elapsed_ns(self.round_ns);
+        self.round_ns = cx.now_ns;
+        self.measure_load(cx, elapsed_ns);
+        let age_ns_max = REPORT_NS + cx.config.sync_interval_ns;
+        self.reports.retain(|_, (_, at_ns)| cx.elapsed_ns(*at_ns) <= age_ns_max);
+        if cx.now_ns >= self.needed_until_ns {
+            self.own.capacity = 0;
+        }
+        // An earlier release would deny the keys whose debt the others tolerate.
+        let can_all_sample = members.links().all(|(_, link)| link.greeting.samples);
+        let weight = if can_all_sample { self.weight() } else { 1 };
+        if weight > WEIGHT_MIN {
+            self.needed_until_ns = cx.now_ns + LINGER_NS;
+        }
+        if weight > 1 {
+            members.broadcast(cx, &encode(|out| write_load(out, self.own)));
+        }
+        if weight > 1 || self.limits != SampledLimits::NONE {
+            let group = SampledGroup { members: members.size(), is_whole: members.is_whole() };
+            self.limits = cx.limiter.replica().follow_weight(weight, group, elapsed_ns);
+        }
+    }
+
+    fn measure_load(&mut self, cx: &NodeContext, elapsed_ns: u64) {
+        let sampled = cx.limiter.sync_state().sampler.load();
+        let new = sampled - std::mem::replace(&mut self.sampled, sampled);
+        // The average so far counts as the checks of the second before this round.
+        let earlier_ns = if self.own.load > 0 { SECOND } else { 0 };
+        self.own.load = per_second(self.own.load + new, earlier_ns + elapsed_ns);
+    }
+
+    fn all_reports(&self) -> impl Iterator<Item = &LoadReport> {
+        self.reports.values().map(|(report, _)| report).chain([&self.own])
+    }
+
+    fn least_capacity(&self) -> Option<u64> {
+        self.all_reports().map(|it| it.capacity).filter(|it| *it > 0).min()
+    }
+
+    fn weight(&self) -> u64 {
+        let Some(capacity) = self.least_capacity() else { return 1 };
+        let load = self.all_reports().map(|it| it.load).fold(0, u64::saturating_add);
+        load.saturating_mul(CAPACITY_PART).div_ceil(capacity).clamp(WEIGHT_MIN, WEIGHT_MAX)
+    }
+}
+
+fn per_second(count: u64, ns: u64) -> u64 {
+    let rate = u128::from(count) * u128::from(SECOND) / u128::from(ns.max(1));
+    u64::try_from(rate).unwrap_or(u64::MAX)
+}

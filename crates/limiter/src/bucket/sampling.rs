@@ -1,0 +1,210 @@
+//! Counts a flood by sampling, while the members cannot exchange all of its usage.
+//!
+//! A check that would begin a delta spends `weight` units with the probability cost / `weight`, and
+//! otherwise nothing. Every check thus costs its own price on average, whatever the caller does or
+//! reads, and one delta stands for `weight` units.
+//!
+//! A sample can take more than an honest key has, so the limit *tolerates a debt* of several samples.
+//! All rules see the level with that debt added. Shares and claims would cost more deltas than the
+//! samples save, so in a whole cluster that level alone decides.
+//!
+//! Only the short path samples, and only in a bare bucket. All other usage counts exactly.
+
+use std::hash::Hasher;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use siphasher::sip::SipHasher13;
+
+use super::parameters::{MISSING_TICKS_MAX, Parameters};
+
+/// This suffices for 64 members that each answer a few hundred thousand checks a second.
+pub const WEIGHT_MAX: u64 = 256;
+/// A key may be this many samples in debt. With fewer, keys at 80 % of their rate lose over 1 %.
+const DEBT_SAMPLES: u64 = 8;
+/// It has this many at once, so that the first sample of a burst fits.
+const FIRST_DEBT_SAMPLES: u64 = 2;
+/// With its burst, it has room for this many at once. While the debt grows, that is as safe as the whole debt.
+const FIRST_ROOM_SAMPLES: u64 = 7;
+/// Otherwise the tolerated debt changes by this fraction of the refill. A key at half its rate repays twice
+/// as fast, and a short flood gives little to a key above its rate.
+const DEBT_REFILL_PART: i128 = 4;
+
+/// How a limit is sampled at present. The sync thread writes it, and checks read it without a lock.
+#[derive(Debug, Default)]
+pub(super) struct SampledLimit {
+    /// The units of a sample beyond the first.
+    extra_units: AtomicU64,
+    /// The tolerated debt, in ticks.
+    debt: AtomicU64,
+}
+
+impl Clone for SampledLimit {
+    /// A copy of some parameters describes other buckets, or those of the past.
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl Parameters {
+    /// The units that a sample spends. With 1, every check counts exactly.
+    #[inline]
+    pub(crate) fn weight(&self) -> u64 {
+        1 + self.sampled.extra_units.load(Ordering::Relaxed)
+    }
+
+    /// The ticks by which a level may be below empty, and still pass checks.
+    #[inline(always)]
+    pub(crate) fn tolerated_debt(&self) -> u64 {
+        self.sampled.debt.load(Ordering::Relaxed)
+    }
+
+    /// Whether the limit is sampled, or keys may still be repaying their samples.
+    #[inline(always)]
+    pub(crate) fn tolerates_debt(&self) -> bool {
+        self.tolerated_debt() > 0
+    }
+
+    /// The `level` that decides checks, and that callers see.
+    #[inline(always)]
+    pub(crate) fn with_tolerated_debt(&self, level: i128) -> i128 {
+        match self.tolerated_debt() {
+            0 => level,
+            debt => (level + i128::from(debt)).min(self.full()),
+        }
+    }
+
+    /// The most units that a member may have in flight while the level alone decides. That is the burst
+    /// of `when_late`, of which the first check may have been a sample.
+    pub(crate) fn sampled_allowance(&self) -> u64 {
+        self.capacity() + self.weight() - 1
+    }
+
+    /// The part of those that needs no early flush.
+    pub(crate) fn sampled_overdraft(&self) -> u64 {
+        self.capacity() / 2 + self.weight()
+    }
+
+    /// The ticks by which sampling can deepen the debt that `members` cause together: a sample each.
+    pub(super) fn samples_in_flight(&self, members: usize) -> u128 {
+        u128::from(self.tolerated_debt() / FIRST_DEBT_SAMPLES) * members as u128
+    }
+
+    /// Follows the cluster's `weight` as far as this limit can, `elapsed_ns` after the last such call.
+    pub(crate) fn follow_weight(&self, weight: u64, group: SampledGroup, elapsed_ns: u64) {
+        let before = i128::from(self.tolerated_debt());
+        let step = self.flow(elapsed_ns) / DEBT_REFILL_PART;
+        let mut debt = (before - step).max(0);
+        let mut weight = weight.min(1 + self.tolerated_debt_max(group.members) / DEBT_SAMPLES);
+        if group.is_whole {
+            let wanted = self.ticks(DEBT_SAMPLES * (weight - 1));
+            // An honest key begins with a full bucket, which stands in for a part of the debt.
+            let first = self.ticks(FIRST_ROOM_SAMPLES * (weight - 1)) - self.full();
+            let first = first.max(self.ticks(FIRST_DEBT_SAMPLES * (weight - 1)));
+            debt = wanted.clamp(debt, before + step).max(first);
+        } else {
+            // A group takes no new debt, and any partition quota has room for an overdraft.
+            weight = weight.min(self.leeway.overdraft.max(1).into());
+        }
+        // A reload may have lowered the limit, or a member may have left.
+        let debt = debt.min(self.ticks(self.tolerated_debt_max(group.members)));
+        let debt = u64::try_from(debt).expect("its maximum fits beside the capacity");
+        self.sampled.debt.store(debt, Ordering::Relaxed);
+        self.sampled.extra_units.store(weight - 1, Ordering::Relaxed);
+    }
+
+    /// The most units of debt that so many `members` tolerate. They are within the price of `when_late`,
+    /// and a level can express them. Peers accept the delta of a sample with that debt.
+    pub(crate) fn tolerated_debt_max(&self, members: usize) -> u64 {
+        let capacity = self.capacity();
+        let expressible = (MISSING_TICKS_MAX / self.per_unit()).saturating_sub(capacity) / 2;
+        let debt = self.leeway.price(members, capacity).min(expressible);
+        let extra_units = self.spent_max().saturating_sub(capacity).min(WEIGHT_MAX - 1);
+        (debt / DEBT_SAMPLES).min(extra_units) * DEBT_SAMPLES
+    }
+
+    /// The units by which samples can have taken a level below empty. A reset returns them too.
+    pub(crate) fn sampled_depth(&self) -> u64 {
+        2 * self.tolerated_debt().div_ceil(self.per_unit())
+    }
+
+    /// Goes on from the `former` parameters of the same rule, whose keys are still in debt.
+    pub(crate) fn inherit_debt(&self, former: &Self) {
+        let debt = self.convert_ticks(former, former.tolerated_debt().into());
+        self.sampled.debt.store(u64::try_from(debt).unwrap_or(0), Ordering::Relaxed);
+    }
+}
+
+/// What a limit's weight depends on in the cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct SampledGroup {
+    /// The number of members.
+    pub members: usize,
+    /// Whether this node reaches them all.
+    pub is_whole: bool,
+}
+
+/// Decides which checks are samples. Only who knows the cluster's secret can predict that.
+#[derive(Debug)]
+pub struct Sampler {
+    keyed: SipHasher13,
+    /// The sum of the weights of all samples so far.
+    load: AtomicU64,
+}
+
+impl Sampler {
+    pub(super) fn new(secret: &[u8; 16]) -> Self {
+        // A derived key keeps the tosses apart from the hashes of buckets, which operators can see.
+        let derive = |label: &[u8]| SipHasher13::new_with_key(secret).hash(label);
+        let keyed = SipHasher13::new_with_keys(derive(b"first coin"), derive(b"second coin"));
+        Self { keyed, load: AtomicU64::new(0) }
+    }
+
+    /// Returns the units that a check of `cost` spends. No two calls may have the same `nonce`.
+    pub(crate) fn draw(&self, cost: u64, weight: u64, nonce: [u64; 2]) -> u64 {
+        if weight == 1 {
+            return cost;
+        }
+        let mut hasher = self.keyed;
+        nonce.into_iter().for_each(|word| hasher.write_u64(word));
+        if rng::scale(hasher.finish(), weight - 1) >= cost {
+            return 0;
+        }
+        // A check that costs more is always a sample, and counts as one until the weight has outgrown it.
+        self.load.fetch_add(weight, Ordering::Relaxed);
+        weight.max(cost)
+    }
+
+    /// The sum of the weights of all samples since the start. Divided by a weight, it estimates the deltas
+    /// that the same checks would begin with that weight.
+    pub fn load(&self) -> u64 {
+        self.load.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CHECKS: u64 = 200_000;
+
+    fn draws(secret: u8, cost: u64, weight: u64) -> Vec<u64> {
+        let sampler = Sampler::new(&[secret; 16]);
+        (0..CHECKS).map(|toss| sampler.draw(cost, weight, [toss, 7])).collect()
+    }
+
+    #[test]
+    fn a_check_spends_its_cost_on_average() {
+        for (cost, weight) in [(1, 2), (1, 13), (3, 13), (12, 13), (40, 13)] {
+            let spent: u64 = draws(1, cost, weight).iter().sum();
+            let due = CHECKS * cost;
+            assert!(spent.abs_diff(due) * 40 < due, "{spent} for {due} with the weight {weight}");
+        }
+    }
+
+    #[test]
+    fn the_samples_depend_on_the_secret() {
+        let pairs = draws(1, 1, 2).into_iter().zip(draws(2, 1, 2));
+        let equal = pairs.filter(|(one, other)| one == other).count() as u64;
+        assert!(equal.abs_diff(CHECKS / 2) * 100 < CHECKS, "{equal}");
+    }
+}
