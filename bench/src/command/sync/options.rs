@@ -70,6 +70,9 @@ pub(crate) struct SizingOptions {
     #[arg(long, value_delimiter = ',', default_value = "2", value_name = "N,...",
           requires = "hosts", value_parser = clap::value_parser!(u64).range(1..=3))]
     pub(crate) limits: Vec<u64>,
+    /// Make the cluster sample: the peers report an overload, and that they handle this many deltas a second
+    #[arg(long, value_name = "N", requires = "hosts", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) capacity: Option<u64>,
     /// Search for the most checks that the member carries, starting at --checks
     #[arg(long, requires = "hosts")]
     pub(crate) ceiling: bool,

@@ -1,9 +1,8 @@
 //! The real member: an `rlnode` process with the file and the certificates of `rlnode init`.
 
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use bench::error::BenchError;
 use bench::keys::{Keys, key_text};
@@ -11,20 +10,17 @@ use bench::local::{StatusExcerpt, http_get};
 use bench::pin::CpuList;
 use bench::process::{Folder, Process, free_tcp_port, free_udp_port, ports};
 use config::HostContext;
-use limiter::{BucketId, Limiter, Op, Request, StoreConfig, WhenFull};
+use limiter::{BucketId, Limiter, StoreConfig, WhenFull};
 use member::tls::{Credentials, TlsFiles};
 use serde::de::DeserializeOwned;
-use wire::{RequestWriter, ServerFrame, decode_reply};
 
 use super::peers::MEMBER;
 use super::script::BucketTable;
-use crate::traffic::codec::ENDPOINT;
 
 /// The checks that the limit of `rlnode init` allows each key in a minute.
 pub(super) const KEY_CHECKS_PER_MINUTE: u64 = 100;
 const FILE: &str = "rlnode.toml";
 const SOCKET: &str = "rlnode.sock";
-const PEEK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The name of each limit, and the text that adds it. The first is that of `rlnode init`, and the
 /// second that of the tutorial.
@@ -53,7 +49,6 @@ pub(super) struct HostFiles<'p> {
 pub(super) struct RealHost {
     pub(super) process: Process,
     http: SocketAddr,
-    udp: SocketAddr,
     limits: usize,
     /// It has the member's limits and secret, and only names buckets.
     namer: Limiter,
@@ -104,7 +99,7 @@ impl<'p> HostFiles<'p> {
         let mut command = Command::new(program);
         command.arg("--config").arg(file).args(["--node", MEMBER]);
         let process = Process::start(MEMBER, &mut command, &folder, cpus)?;
-        Ok(RealHost { process, http, udp, limits, namer, folder })
+        Ok(RealHost { process, http, limits, namer, folder })
     }
 }
 
@@ -139,19 +134,12 @@ impl RealHost {
     /// # Errors
     /// Fails if the member does not answer.
     pub(super) fn has_usage(&self, number: u64) -> Result<bool, BenchError> {
-        let fail =
-            |error: &dyn std::fmt::Display| BenchError::because("cannot peek at a key", error);
-        let key = key_text(number);
-        let peek = Request::check(ENDPOINT.as_bytes(), &key).with_op(Op::Peek).with_cost(0);
-        let mut request = Vec::new();
-        let mut writer = RequestWriter::new(&mut request, 1);
-        writer.check(&peek, None).expect("one short check fits in a frame");
-        writer.finish();
-        let reply = exchange(self.udp, &request).map_err(|error| fail(&error))?;
-        let ServerFrame::Reply(reply) = decode_reply(&reply).map_err(|error| fail(&error))? else {
-            return Err(fail(&"the member refuses the frame"));
-        };
-        Ok(reply.answers().flatten().any(|answer| answer.remaining < answer.limit))
+        let key = String::from_utf8_lossy(&key_text(number)).into_owned();
+        // A peek would not show usage within the debt that sampling tolerates.
+        let why: serde_json::Value = self.read(&format!("/v1/why?endpoint=/&key={key}"))?;
+        let applied = &why["limits"][0]["applied"];
+        let level = applied["bucket"]["level"].as_i64();
+        Ok(level.zip(applied["limit"].as_i64()).is_some_and(|(level, limit)| level < limit))
     }
 
     /// Reads the member's status.
@@ -159,7 +147,7 @@ impl RealHost {
     /// # Errors
     /// Fails if the member does not answer.
     pub(super) fn status(&self) -> Result<StatusExcerpt, BenchError> {
-        self.read_status()
+        self.read("/v1/status")
     }
 
     /// Returns by how much the member's sync round exceeds its interval. Releases before 0.6.0 do
@@ -168,8 +156,17 @@ impl RealHost {
     /// # Errors
     /// Fails if the member does not answer.
     pub(super) fn behind_ms(&self) -> Result<u64, BenchError> {
-        let status: serde_json::Value = self.read_status()?;
+        let status: serde_json::Value = self.read("/v1/status")?;
         Ok(status["cluster"]["behind_ms"].as_u64().unwrap_or(0))
+    }
+
+    /// Returns the weight of the member's samples. Releases before 0.8.0 take none.
+    ///
+    /// # Errors
+    /// Fails if the member does not answer.
+    pub(super) fn sampling_weight(&self) -> Result<u64, BenchError> {
+        let status: serde_json::Value = self.read("/v1/status")?;
+        Ok(status["cluster"]["sampling_weight"].as_u64().unwrap_or(1))
     }
 
     /// Reads the values of `series`, whose names lack the prefix `rlnode_cluster_`.
@@ -190,9 +187,9 @@ impl RealHost {
         Ok(values)
     }
 
-    fn read_status<T: DeserializeOwned>(&self) -> Result<T, BenchError> {
-        serde_json::from_str(&self.page("/v1/status")?)
-            .map_err(|error| BenchError::because("cannot read the member's status", error))
+    fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, BenchError> {
+        serde_json::from_str(&self.page(path)?)
+            .map_err(|error| BenchError::because(format!("cannot read `{path}`"), error))
     }
 
     fn page(&self, path: &str) -> Result<String, BenchError> {
@@ -220,15 +217,4 @@ fn namer(text: &str, file: &Path, secret: [u8; 16]) -> Result<Limiter, BenchErro
     let when_full = WhenFull::Overflow;
     let store = StoreConfig { memory_bytes: 16 << 20, entries_max: None, when_full, secret };
     Ok(Limiter::new(config.plan, store))
-}
-
-fn exchange(address: SocketAddr, request: &[u8]) -> std::io::Result<Vec<u8>> {
-    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-    socket.set_read_timeout(Some(PEEK_TIMEOUT))?;
-    socket.connect(address)?;
-    socket.send(request)?;
-    let mut reply = vec![0; 2048];
-    let len = socket.recv(&mut reply)?;
-    reply.truncate(len);
-    Ok(reply)
 }

@@ -14,9 +14,9 @@ use limiter::replication::{
 use rng::Rng;
 use siphasher::sip128::{Hasher128, SipHasher24};
 use wire::peer::{
-    BatchFrame, BatchWriter, Cursor, Hello, HelloAnswer, HelloOrigin, MergeStep, PeerDecoded,
-    PeerFrame, Receipt, decode_peer, write_answer, write_clock, write_merge, write_receipts,
-    write_resync, write_resync_ack,
+    BatchFrame, BatchWriter, Cursor, Hello, HelloAnswer, HelloOrigin, LoadReport, MergeStep,
+    PeerDecoded, PeerFrame, Receipt, decode_peer, write_answer, write_clock, write_load,
+    write_merge, write_receipts, write_resync, write_resync_ack,
 };
 
 use super::script::{RECORDING_NS, RecordedBatch, Script, ScriptCursor};
@@ -45,6 +45,8 @@ pub(super) struct ScriptedPeers {
     /// The start of the recording, and its batches so far.
     recording: Option<(u64, Vec<RecordedBatch>)>,
     script: Option<Script>,
+    /// What each peer reports of itself. Without a capacity, it reports nothing.
+    load: LoadReport,
 }
 
 /// The sums of all peers.
@@ -102,7 +104,13 @@ impl ScriptedPeers {
             member_seen: BTreeMap::new(),
             recording: None,
             script: None,
+            load: LoadReport::default(),
         }
+    }
+
+    /// Lets the peers report that they are overloaded, and handle `capacity` deltas a second.
+    pub(super) fn ask_for_sampling(&mut self, capacity: u64) {
+        self.load.capacity = capacity;
     }
 
     /// Keeps the member's batches of the next [`RECORDING_NS`].
@@ -171,7 +179,15 @@ impl ScriptedPeers {
             PeerFrame::Receipts(frame) => self.handle_ack(index, now_ns, frame.next),
             PeerFrame::Ack { next } => self.handle_ack(index, now_ns, next),
             PeerFrame::Merge(frame) => self.handle_merge(index, now_ns, frame.step(now_ns), out),
-            PeerFrame::Clock { .. } => write_clock(out, unix_ms),
+            PeerFrame::Clock { .. } => {
+                write_clock(out, unix_ms);
+                self.report_load(out);
+            }
+            PeerFrame::Load(report) => {
+                // A real host has the same traffic as the member.
+                self.load.load = report.load;
+                self.report_load(out);
+            }
             _ => {}
         }
     }
@@ -309,6 +325,12 @@ impl ScriptedPeers {
         };
         let changes = peers.chain([member]).filter(|(_, seen)| *seen > 0).map(version).collect();
         write_merge(out, now_ns, &MergeStep::Report { changes, retain_until_ns: 0 });
+    }
+
+    fn report_load(&self, out: &mut Vec<u8>) {
+        if self.load.capacity > 0 {
+            write_load(out, self.load);
+        }
     }
 
     fn names(&self) -> Vec<String> {

@@ -60,6 +60,8 @@ pub(super) enum SizingRun {
 /// What the real member has used. A CPU figure is in percent of one CPU.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct MemberFigures {
+    /// The units of a sample, or 1.
+    pub(super) weight: f64,
     /// The deltas and batches from all peers.
     pub(super) deltas_per_s: f64,
     pub(super) batches_per_s: f64,
@@ -186,6 +188,7 @@ impl Report for SizingReport {
         );
         let cost = self
             .cases()
+            .column("weight", |it| it.median(|it| it.weight).filter(|it| *it > 1.0))
             .column("deltas/s", |it| it.median(|it| it.deltas_per_s))
             .column("process CPU %", |it| it.median(|it| it.process_cpu_percent))
             .column("thread CPU %", |it| it.median(|it| it.sync_cpu_percent))

@@ -29,6 +29,8 @@ use crate::traffic::{LoadTally, LoadTarget, Shape, SteadyClient, Until};
 
 /// Deltas carry levels once the membership has been stable for two seconds.
 const SETTLING: Duration = Duration::from_millis(2200);
+/// The weight of the samples follows an average of the load.
+const WEIGHT_SETTLING: Duration = Duration::from_secs(6);
 /// The member's log of received usage is full after one and a half seconds.
 pub(super) const WARM_UP: Duration = Duration::from_secs(2);
 /// How long the member may take for the last batches, and to show them in its metrics.
@@ -67,6 +69,9 @@ pub(super) fn measure(
     let links = PeerLinks::start(to_usize(load.hosts - 1), &files.credentials)?;
     let cpus = options.sizing.pin.as_ref().map(|pins| &pins.server);
     let host = files.start(&links.addresses, to_usize(load.limits), cpus)?;
+    if let Some(capacity) = options.sizing.capacity {
+        links.lock().peers.ask_for_sampling(capacity);
+    }
     let stage = Stage { load, host: &host, links: &links };
     host.process.wait_until(|| stage.is_whole())?;
 
@@ -83,7 +88,7 @@ pub(super) fn measure(
     let stop = AtomicBool::new(false);
     let (window, tally) = thread::scope(|scope| {
         let checking = scope.spawn(|| client.run(Until::Stopped(&stop)));
-        let window = stage.play(options.duration);
+        let window = stage.play(options);
         stop.store(true, Ordering::Relaxed);
         (window, checking.join().unwrap_or_else(|panic| resume_unwind(panic)))
     });
@@ -114,22 +119,24 @@ impl Stage<'_> {
         cluster.is_some_and(|it| it.members == hosts && it.reached == hosts)
     }
 
-    /// Records the member, lets the peers play, and observes the member for `duration`.
-    fn play(&self, duration: Duration) -> Result<Window, BenchError> {
-        let settled_ns = clock::now_ns() + to_ns(SETTLING);
+    /// Records the member, lets the peers play, and observes the member.
+    fn play(&self, options: &SyncOptions) -> Result<Window, BenchError> {
+        let settling = options.sizing.capacity.map_or(SETTLING, |_| WEIGHT_SETTLING);
+        let settled_ns = clock::now_ns() + to_ns(settling);
         let table = self.host.buckets(self.load.keys);
         self.pause(Duration::from_nanos(settled_ns.saturating_sub(clock::now_ns())))?;
         let script = self.record(table)?;
         self.links.lock().peers.play(clock::now_ns(), script);
         self.pause(WARM_UP)?;
         let first = self.sample()?;
-        self.pause(duration)?;
+        self.pause(options.duration)?;
         let last = self.sample()?;
         let behind_ms = self.host.behind_ms()?;
+        let weight = self.host.sampling_weight()?;
         let witness = |peer| usage(self.host.bucket(witness_key(peer)), WITNESS_UNITS);
         let witnesses: Vec<_> = (1..self.load.hosts).map(witness).collect();
         self.links.lock().peers.finish(&witnesses);
-        Ok(Window { first, last, behind_ms })
+        Ok(Window { first, last, behind_ms, weight })
     }
 
     fn record(&self, table: BucketTable) -> Result<Script, BenchError> {
@@ -240,6 +247,8 @@ struct Window {
     last: Sample,
     /// The delay of the member's own sync round at the end.
     behind_ms: u64,
+    /// The weight of its samples then.
+    weight: u64,
 }
 
 impl Window {
@@ -291,6 +300,7 @@ impl Window {
         let sync_ns = self.increase(|it| it.sync_cpu_ns);
         let process_ns = self.process_ns();
         MemberFigures {
+            weight: self.weight as f64,
             deltas_per_s: per_s(deltas),
             batches_per_s: per_s(self.increase(|it| it.counts.batches_sent)),
             process_cpu_percent: percent(process_ns),
@@ -332,7 +342,7 @@ mod tests {
             datagrams: 0,
             rss_bytes: 0,
         };
-        Window { first: sample(0), last: sample(100), behind_ms: 0 }
+        Window { first: sample(0), last: sample(100), behind_ms: 0, weight: 1 }
     }
 
     /// Returns the fault of a healthy window after `change`.
