@@ -30,6 +30,8 @@ SIZING_COMMANDS = [
     f"{SIZING} --hosts 64 --checks 1000 --limits 1,3",
     # Single checks would take the CPU time that the scripted peers need.
     "rlbench sync --ceiling --duration 3s --hosts 64 --checks 8000 --batch 16",
+    f"{SIZING} --hosts 64 --checks 160000,250000 --batch 64 --keys 10000000"
+    " --capacity 1000000",
 ]
 
 
@@ -65,8 +67,9 @@ SECTIONS = [
         becomes a delta for each limit. The second limit counts addresses, and the third
         is a monthly quota. The figures are the member's: `thread` is its replication
         thread, CPU is in % of one CPU, and packets are those of both directions. The
-        last table has the most checks with which the member kept up. That is only a
-        lower bound if the scripted peers fell behind first.
+        third table has the most checks with which the member kept up. That is only a
+        lower bound if the scripted peers fell behind first. In the last, the hosts
+        count a flood of ten million keys by sampling.
         [bench/README.md](../../bench/README.md#scripted-peers) has the method.""",
         SIZING_COMMANDS,
     ),
