@@ -185,7 +185,8 @@ impl Sampler {
 mod tests {
     use super::*;
 
-    const CHECKS: u64 = 200_000;
+    /// With the weight 13, the sum of so many draws has a standard deviation of 0.2 %.
+    const CHECKS: u64 = 3_000_000;
 
     fn draws(secret: u8, cost: u64, weight: u64) -> Vec<u64> {
         let sampler = Sampler::new(&[secret; 16]);
@@ -197,7 +198,7 @@ mod tests {
         for (cost, weight) in [(1, 2), (1, 13), (3, 13), (12, 13), (40, 13)] {
             let spent: u64 = draws(1, cost, weight).iter().sum();
             let due = CHECKS * cost;
-            assert!(spent.abs_diff(due) * 40 < due, "{spent} for {due} with the weight {weight}");
+            assert!(spent.abs_diff(due) * 100 < due, "{spent} for {due} with the weight {weight}");
         }
     }
 
