@@ -171,8 +171,12 @@ async fn every_field_of_an_answer_is_documented_and_no_other() {
         send(&node, Request::post("/v1/check").body(body.into()).expect("text")).await;
     let mut given = BTreeSet::new();
     members(&answer, "", true, &mut given);
-    let of_commands =
-        ["decisions[].left_out", "decisions[].more_left_out", "decisions[].by_attribute"];
+    let of_commands = [
+        "decisions[].left_out",
+        "decisions[].more_left_out",
+        "decisions[].by_attribute",
+        "decisions[].per_node",
+    ];
     assert_eq!(described("Decisions", "", &of_commands), given);
 }
 
