@@ -4,6 +4,7 @@
 
 pub use crate::bucket::{
     Conditions, FlushQueue, SampledGroup, Sampler, SharedConditions, SyncState, WEIGHT_MAX,
+    WEIGHT_MIN,
 };
 pub use crate::history::HistoryGuard;
 pub use crate::leader::{DaySweep, TakeClock};

@@ -49,6 +49,10 @@ pub(crate) struct BareLevel<'a> {
 }
 
 impl BareLevel<'_> {
+    pub(super) fn algorithm(&self) -> &TokenBucket {
+        self.local.level
+    }
+
     /// The bucket as its callers see it, while these ticks of `debt` are tolerated.
     pub(crate) fn tolerating(&self, debt: u64) -> Self {
         let local = LocalLevel { missing: self.local.missing.saturating_sub(debt), ..self.local };

@@ -37,12 +37,15 @@ impl GroupView {
     #[cold]
     fn partition_quota(&self, parameters: &Parameters, level: i128, hash: u64) -> i128 {
         match u64::try_from(parameters.units(level)) {
-            Ok(units) if level > 0 => {
-                let overdrafts = group_overdraft(parameters, &self.view).min(units);
-                parameters.ticks(self.view.part(units, hash).max(overdrafts))
-            }
+            Ok(units) if level > 0 => parameters.ticks(self.units_of(parameters, units, hash)),
             _ => (level * self.reach as i128).div_euclid(self.size as i128),
         }
+    }
+
+    /// The group's quota of a level of whole `units`.
+    #[inline]
+    pub(super) fn units_of(&self, parameters: &Parameters, units: u64, hash: u64) -> u64 {
+        self.view.part(units, hash).max(group_overdraft(parameters, &self.view).min(units))
     }
 
     /// The ticks by which the overdrafts of the other members raise the group's quota of `level`.

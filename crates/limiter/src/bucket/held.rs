@@ -116,3 +116,58 @@ impl<'p> BareShare<'p> {
         in_group.min(in_whole.max(peers.sync.conditions.until_whole(now_ns)))
     }
 }
+
+/// The same share for a *new key*, which has a full bucket and asks for no more than its overdraft. Most
+/// checks of a flood are such, and a [`BareShare`] would double their work in the limiter.
+pub(crate) struct FreshShare {
+    /// The units that the node's group has.
+    units: u64,
+    reach: u64,
+    size: u64,
+    lifts_isolation: bool,
+}
+
+impl FreshShare {
+    /// Returns `None` unless it covers `cost`, and the node is apart only because members are missing.
+    #[inline]
+    pub(crate) fn new(
+        hash: u64,
+        cost: u64,
+        parameters: &Parameters,
+        peers: &ShardPeers,
+        now_ns: u64,
+    ) -> Option<Self> {
+        let (group, conditions) = (&*peers.group, &peers.sync.conditions);
+        let is_plain =
+            conditions.is_alive(now_ns) && conditions.inherited_missing(now_ns).is_none();
+        if !is_plain || group.is_whole() || cost > parameters.leeway.overdraft.into() {
+            return None;
+        }
+        let are_all_linked = conditions.are_all_linked(now_ns);
+        let burst = parameters.capacity();
+        Some(Self {
+            units: if are_all_linked { burst } else { group.units_of(parameters, burst, hash) },
+            reach: group.reach as u64,
+            size: group.size as u64,
+            lifts_isolation: are_all_linked && !conditions.may_be_isolated(),
+        })
+    }
+
+    /// See [`Share::lifts_isolation`].
+    pub(crate) fn lifts_isolation(&self) -> bool {
+        self.lifts_isolation
+    }
+
+    /// Reads what the group has left of `bucket` after `spent` units, which its part of the refill repays.
+    #[inline]
+    pub(crate) fn read(&self, bucket: &BareLevel<'_>, spent: u64) -> BucketReading {
+        let level = bucket.algorithm();
+        let ticks = u128::from(spent * level.per_unit()) * u128::from(self.size);
+        let refill = u64::try_from(ticks.div_ceil(self.reach.into()));
+        BucketReading {
+            remaining: self.units - spent,
+            reset_after: refill.map_or(Wait::NEVER, |it| level.wait(it)),
+            ..bucket.read()
+        }
+    }
+}

@@ -52,7 +52,7 @@ pub(crate) use footprint::{
     CELL_BYTES, COUNT_CELLS, Footprint, Headroom, Rationing, RowKind, Space,
 };
 pub(crate) use group::GroupView;
-pub(crate) use held::BareShare;
+pub(crate) use held::{BareShare, FreshShare};
 pub(crate) use hot::HotState;
 pub(crate) use local::{BucketDenial, BucketReading, Committed, LocalBucket};
 pub(crate) use merge::{MergeSide, PublishedUsage, Sides};
@@ -60,7 +60,8 @@ pub(crate) use parameters::{Allowance, Parameters};
 pub(crate) use peers::ShardPeers;
 pub(crate) use record::{BucketRecord, BucketUsage};
 pub(crate) use replicated::{Flush, RefusedCheck, ReplicatedBucket};
-pub use sampling::{SampledGroup, Sampler, WEIGHT_MAX};
+pub(crate) use sampling::CommonWeight;
+pub use sampling::{SampledGroup, Sampler, WEIGHT_MAX, WEIGHT_MIN};
 pub(crate) use saved::UsageParts;
 pub(crate) use share::{Share, has_plenty};
 pub(crate) use spent::Spent;

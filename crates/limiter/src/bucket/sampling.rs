@@ -17,8 +17,12 @@ use siphasher::sip::SipHasher13;
 
 use super::parameters::{MISSING_TICKS_MAX, Parameters};
 
+/// Only samples can count the load, so no weight is less while the members sample.
+pub const WEIGHT_MIN: u64 = 2;
 /// This suffices for 64 members that each answer a few hundred thousand checks a second.
 pub const WEIGHT_MAX: u64 = 256;
+/// A limit with a large burst takes at most this many times the cluster's weight.
+const SCALE_MAX: u64 = 4;
 /// A key may be this many samples in debt. With fewer, keys at 80 % of their rate lose over 1 %.
 const DEBT_SAMPLES: u64 = 8;
 /// It has this many at once, so that the first sample of a burst fits.
@@ -28,12 +32,16 @@ const FIRST_ROOM_SAMPLES: u64 = 7;
 /// Otherwise the tolerated debt changes by this fraction of the refill. A key at half its rate repays twice
 /// as fast, and a short flood gives little to a key above its rate.
 const DEBT_REFILL_PART: i128 = 4;
+/// In a partition, a sample may take this fraction of the group's quota. Later checks of its key count exactly.
+const QUOTA_PART: u64 = 4;
 
 /// How a limit is sampled at present. The sync thread writes it, and checks read it without a lock.
 #[derive(Debug, Default)]
 pub(super) struct SampledLimit {
     /// The units of a sample beyond the first.
     extra_units: AtomicU64,
+    /// What a sample adds to the load: the cluster's weight, or the limit's if that is less.
+    load: AtomicU64,
     /// The tolerated debt, in ticks.
     debt: AtomicU64,
 }
@@ -84,17 +92,25 @@ impl Parameters {
         self.capacity() / 2 + self.weight()
     }
 
+    /// Whether the limit is sampled, and a bucket that is `missing` these ticks lacks about one sample.
+    pub(crate) fn is_single_sample(&self, missing: u64) -> bool {
+        let extra_units = self.weight() - 1;
+        extra_units > 0 && !self.would_last(i128::from(missing) - self.ticks(extra_units))
+    }
+
     /// The ticks by which sampling can deepen the debt that `members` cause together: a sample each.
     pub(super) fn samples_in_flight(&self, members: usize) -> u128 {
         u128::from(self.tolerated_debt() / FIRST_DEBT_SAMPLES) * members as u128
     }
 
-    /// Follows the cluster's `weight` as far as this limit can, `elapsed_ns` after the last such call.
-    pub(crate) fn follow_weight(&self, weight: u64, group: SampledGroup, elapsed_ns: u64) {
+    /// Follows the cluster's weight as far as this limit can, `elapsed_ns` after the last such call.
+    pub(crate) fn follow_weight(&self, common: CommonWeight, group: SampledGroup, elapsed_ns: u64) {
         let before = i128::from(self.tolerated_debt());
         let step = self.flow(elapsed_ns) / DEBT_REFILL_PART;
         let mut debt = (before - step).max(0);
-        let mut weight = weight.min(1 + self.tolerated_debt_max(group.members) / DEBT_SAMPLES);
+        let mut weight = common
+            .for_burst(self.capacity())
+            .min(1 + self.tolerated_debt_max(group.members) / DEBT_SAMPLES);
         if group.is_whole {
             let wanted = self.ticks(DEBT_SAMPLES * (weight - 1));
             // An honest key begins with a full bucket, which stands in for a part of the debt.
@@ -102,14 +118,16 @@ impl Parameters {
             let first = first.max(self.ticks(FIRST_DEBT_SAMPLES * (weight - 1)));
             debt = wanted.clamp(debt, before + step).max(first);
         } else {
-            // A group takes no new debt, and any partition quota has room for an overdraft.
-            weight = weight.min(self.leeway.overdraft.max(1).into());
+            // A group takes no new debt, so a sample must fit into its quota. That has at least an overdraft.
+            let quota = self.capacity() / group.members as u64 * group.sharing as u64;
+            weight = weight.min((quota / QUOTA_PART).max(self.leeway.overdraft.max(1).into()));
         }
         // A reload may have lowered the limit, or a member may have left.
         let debt = debt.min(self.ticks(self.tolerated_debt_max(group.members)));
         let debt = u64::try_from(debt).expect("its maximum fits beside the capacity");
         self.sampled.debt.store(debt, Ordering::Relaxed);
         self.sampled.extra_units.store(weight - 1, Ordering::Relaxed);
+        self.sampled.load.store(weight.min(common.weight), Ordering::Relaxed);
     }
 
     /// The most units of debt that so many `members` tolerate. They are within the price of `when_late`,
@@ -134,11 +152,30 @@ impl Parameters {
     }
 }
 
+/// The cluster's weight, which is that of the limit with the least burst.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CommonWeight {
+    pub(crate) weight: u64,
+    pub(crate) least_burst: u64,
+}
+
+impl CommonWeight {
+    /// The same debt matters less beside a larger `burst`, so such a limit saves deltas for the others. With the
+    /// square root, the debts are the least parts of their bursts. The least weight stays, since it shows that
+    /// sampling can end.
+    fn for_burst(self, burst: u64) -> u64 {
+        let scale = (burst / self.least_burst.max(1)).isqrt().clamp(1, SCALE_MAX);
+        self.weight + self.weight.saturating_sub(WEIGHT_MIN) * (scale - 1)
+    }
+}
+
 /// What a limit's weight depends on in the cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct SampledGroup {
     /// The number of members.
     pub members: usize,
+    /// The members whose parts of a limit a quiet key has: those that this node reaches, or all if they are linked.
+    pub sharing: usize,
     /// Whether this node reaches them all.
     pub is_whole: bool,
 }
@@ -147,7 +184,7 @@ pub struct SampledGroup {
 #[derive(Debug)]
 pub struct Sampler {
     keyed: SipHasher13,
-    /// The sum of the weights of all samples so far.
+    /// The load of all samples so far.
     load: AtomicU64,
 }
 
@@ -160,21 +197,26 @@ impl Sampler {
     }
 
     /// Returns the units that a check of `cost` spends. No two calls may have the same `nonce`.
-    pub(crate) fn draw(&self, cost: u64, weight: u64, nonce: [u64; 2]) -> u64 {
+    pub(crate) fn draw(&self, cost: u64, parameters: &Parameters, nonce: [u64; 2]) -> u64 {
+        let weight = parameters.weight();
         if weight == 1 {
             return cost;
         }
-        let mut hasher = self.keyed;
-        nonce.into_iter().for_each(|word| hasher.write_u64(word));
-        if rng::scale(hasher.finish(), weight - 1) >= cost {
-            return 0;
+        let units = self.toss(cost, weight, nonce);
+        if units > 0 {
+            self.load.fetch_add(parameters.sampled.load.load(Ordering::Relaxed), Ordering::Relaxed);
         }
-        // A check that costs more is always a sample, and counts as one until the weight has outgrown it.
-        self.load.fetch_add(weight, Ordering::Relaxed);
-        weight.max(cost)
+        units
     }
 
-    /// The sum of the weights of all samples since the start. Divided by a weight, it estimates the deltas
+    /// A check that costs more than the weight is always a sample.
+    fn toss(&self, cost: u64, weight: u64, nonce: [u64; 2]) -> u64 {
+        let mut hasher = self.keyed;
+        nonce.into_iter().for_each(|word| hasher.write_u64(word));
+        if rng::scale(hasher.finish(), weight - 1) < cost { weight.max(cost) } else { 0 }
+    }
+
+    /// The load of all samples since the start. Divided by a weight of the cluster, it estimates the deltas
     /// that the same checks would begin with that weight.
     pub fn load(&self) -> u64 {
         self.load.load(Ordering::Relaxed)
@@ -190,7 +232,7 @@ mod tests {
 
     fn draws(secret: u8, cost: u64, weight: u64) -> Vec<u64> {
         let sampler = Sampler::new(&[secret; 16]);
-        (0..CHECKS).map(|toss| sampler.draw(cost, weight, [toss, 7])).collect()
+        (0..CHECKS).map(|toss| sampler.toss(cost, weight, [toss, 7])).collect()
     }
 
     #[test]

@@ -114,6 +114,10 @@ impl Replica<'_> {
     ) {
         // A difference in remembered usage lasts, however soon the bucket itself refills.
         let remembers = shard.remembers(id);
+        // Such buckets are nearly all of a sampled flood, and most stand for keys that never return.
+        if !remembers && shard.is_single_sample(id) && rows.iter().all(|row| row.units >= 0) {
+            return;
+        }
         let is_needed = remembers
             || chunk.scope == ChunkScope::All
             || rows.iter().any(|row| needs_row(chunk.scope, theirs, row));

@@ -1,7 +1,7 @@
 //! Passes the cluster's weight on to the limits that can be [sampled](crate::bucket::Sampler).
 
 use super::handle::Replica;
-use crate::bucket::SampledGroup;
+use crate::bucket::{CommonWeight, Parameters, SampledGroup};
 use crate::plan::Rule;
 
 /// What sampling has come to in all limits together.
@@ -33,12 +33,21 @@ impl Replica<'_> {
         elapsed_ns: u64,
     ) -> SampledLimits {
         let mut all = SampledLimits::NONE;
-        let rules = self.plan.rules().iter().filter(|rule| rule.can_be_sampled());
-        for parameters in rules.filter_map(Rule::parameters) {
-            parameters.follow_weight(weight, group, elapsed_ns);
+        let least_burst = self.sampled_limits().map(Parameters::capacity).min().unwrap_or(1);
+        for parameters in self.sampled_limits() {
+            parameters.follow_weight(CommonWeight { weight, least_burst }, group, elapsed_ns);
             all.weight = all.weight.max(parameters.weight());
             all.tolerates_debt |= parameters.tolerates_debt();
         }
         all
+    }
+
+    /// Whether any limit has a weight above 1.
+    pub fn is_sampling(&self) -> bool {
+        self.sampled_limits().any(|it| it.weight() > 1)
+    }
+
+    fn sampled_limits(&self) -> impl Iterator<Item = &Parameters> {
+        self.plan.rules().iter().filter(|rule| rule.can_be_sampled()).filter_map(Rule::parameters)
     }
 }

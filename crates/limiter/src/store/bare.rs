@@ -4,8 +4,8 @@ use super::locked::LockedShard;
 use super::shard::Shard;
 use crate::algorithm::{Algorithm, Counter};
 use crate::bucket::{
-    BareBucket, BareLevel, BareShare, BareWindow, Footprint, Parameters, ShardPeers, Tally,
-    has_plenty, level_excess,
+    BareBucket, BareLevel, BareShare, BareWindow, Footprint, FreshShare, Parameters, ShardPeers,
+    Tally, has_plenty, level_excess,
 };
 use crate::model::{BucketId, Delta};
 
@@ -77,6 +77,25 @@ impl LockedShard<'_> {
         share.covers(cost).then_some((found, share))
     }
 
+    /// Like [`Self::bare_while_apart`], but only for a [new key](FreshShare).
+    #[inline]
+    pub(crate) fn fresh_while_apart<'p>(
+        &self,
+        id: BucketId,
+        parameters: &'p Parameters,
+        cost: u64,
+    ) -> Option<(FoundBare<'p, BareLevel<'p>>, FreshShare)> {
+        let level = parameters.level().filter(|_| parameters.holds_back_tallies())?;
+        let peers = self.shard.peers.as_deref()?;
+        let mut found = self.find_bare::<BareLevel<'_>>(id, parameters, level)?;
+        let is_new = found.bucket.missing() == 0 && peers.find_tally(id.hash).is_none();
+        if !is_new || !peers.may_hold_more() || !self.has_tally_row(peers, id) {
+            return None;
+        }
+        found.tally = TallyPlace::New;
+        Some((found, FreshShare::new(id.hash, cost, parameters, peers, self.now.ns)?))
+    }
+
     /// Like [`Self::bare_for_check`], for a level that tolerates debt. It need not have plenty.
     pub(crate) fn bare_for_sample<'p>(
         &self,
@@ -110,9 +129,9 @@ impl LockedShard<'_> {
         found: &mut FoundBare<'p, BareLevel<'p>>,
         cost: u64,
     ) {
-        let (weight, now_ns) = (found.parameters.weight(), self.now.ns);
+        let now_ns = self.now.ns;
         let units = match found.tally {
-            TallyPlace::New => self.peers().draw(found.id.hash, cost, weight, now_ns),
+            TallyPlace::New => self.peers().draw(found.id.hash, cost, found.parameters, now_ns),
             TallyPlace::At(_) | TallyPlace::None => cost,
         };
         if units > 0 {
@@ -123,10 +142,17 @@ impl LockedShard<'_> {
     /// Whether the bucket `id` is a bare level that lacks too little for a repair. To open it would end its
     /// tally, which could then no longer expire.
     pub(crate) fn is_soon_full(&self, id: BucketId) -> bool {
-        let Some(parameters) = self.plan.parameters_of(id) else { return false };
-        let Some(level) = parameters.level() else { return false };
-        let found = self.find_bare::<BareLevel<'_>>(id, parameters, level);
-        found.is_some_and(|it| !parameters.would_last(it.bucket.missing().into()))
+        self.find_level(id).is_some_and(|it| !it.parameters.would_last(it.bucket.missing().into()))
+    }
+
+    /// Whether the bucket `id` is a bare level that lacks [one sample](Parameters::is_single_sample).
+    pub(crate) fn is_single_sample(&self, id: BucketId) -> bool {
+        self.find_level(id).is_some_and(|it| it.parameters.is_single_sample(it.bucket.missing()))
+    }
+
+    fn find_level(&self, id: BucketId) -> Option<FoundBare<'_, BareLevel<'_>>> {
+        let parameters = self.plan.parameters_of(id)?;
+        self.find_bare(id, parameters, parameters.level()?)
     }
 
     /// Spends the `cost` for which [`Self::bare_for_check`] has found the bucket. It must fit.

@@ -20,7 +20,8 @@ fn held_usage_changes_no_answer_and_saves_most_deltas() {
     for seed in 0..40 {
         let [full, held] = [true, false].map(|has_witness| live(seed, has_witness));
         for (step, (full, held)) in full.answers.iter().zip(&held.answers).enumerate() {
-            assert_eq!(full, held, "seed {seed}, check {step}");
+            assert_eq!((full.0, full.1), (held.0, held.1), "seed {seed}, check {step}");
+            assert!(full.2.abs_diff(held.2) < MS, "seed {seed}, check {step}: {full:?}, {held:?}");
         }
         all_deltas += full.deltas;
         held_deltas += held.deltas;
@@ -30,8 +31,8 @@ fn held_usage_changes_no_answer_and_saves_most_deltas() {
 
 #[derive(Default)]
 struct Life {
-    /// Whether each check has passed, and the units that remained.
-    answers: Vec<(bool, Option<u64>)>,
+    /// Whether each check has passed, the units that remained, and the nanoseconds until the bucket is full.
+    answers: Vec<(bool, Option<u64>, u64)>,
     deltas: usize,
 }
 
@@ -61,7 +62,11 @@ fn live(seed: u64, has_witness: bool) -> Life {
                 let key = rng.below(keys).to_string();
                 let request = Request::check(b"", key.as_bytes()).with_cost(rng.one_of(&[1, 1, 3]));
                 let verdict = limiter.decide(now_ns, &request).unwrap().verdict;
-                life.answers.push((verdict.allowed, verdict.remaining));
+                life.answers.push((
+                    verdict.allowed,
+                    verdict.remaining,
+                    verdict.reset_after.to_ns(),
+                ));
             }
         }
     }

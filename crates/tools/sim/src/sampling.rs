@@ -52,7 +52,7 @@ fn give_each_caller_its_due(members: usize, weight: u64) {
         fleet.callers.extend([Route::Stays, Route::Spreads].map(honest));
     }
     fleet.callers.extend([LOGIN, QUOTA].map(|limit| Callers::new(limit, 10, 30, Route::Spreads)));
-    let load = weight * CAPACITY / 4;
+    let load = weight * CAPACITY / 5;
     fleet.new_keys_per_s = load - keys * PER_MINUTE / 60;
     // The tolerated debt grows to its full size.
     fleet.run_for(240);

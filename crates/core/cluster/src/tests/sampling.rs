@@ -58,6 +58,15 @@ fn weights(net: &Network) -> [u64; 3] {
     ALL.map(|name| net.status(name).sampling_weight)
 }
 
+/// The units that `a` tolerates in its first limit.
+fn tolerated_debt(net: &Network) -> u64 {
+    let why = net.nodes["a"].limiter.why(net.now_ns, &Request::check(b"", b"alice")).unwrap();
+    match why.limits[0].applied.as_ref().unwrap().counted {
+        Counted::Bucket(_, state) => state.tolerated_debt,
+        other => panic!("{other:?}"),
+    }
+}
+
 #[test]
 fn neither_late_checks_nor_a_busy_thread_alone_begin_it() {
     for (delta_ns, has_late_checks) in [(MS / 20, true), (MS / 3, false)] {
@@ -91,23 +100,58 @@ fn debits_refunds_and_reservations_count_exactly() {
 }
 
 #[test]
-fn a_group_samples_within_the_overdraft_and_takes_no_new_debt() {
+fn a_group_samples_within_its_quota_and_takes_no_new_debt() {
     let mut net = sampling();
-    let debt = |net: &Network| {
-        let why = net.nodes["a"].limiter.why(net.now_ns, &Request::check(b"", b"alice")).unwrap();
-        match why.limits[0].applied.as_ref().unwrap().counted {
-            Counted::Bucket(_, state) => state.tolerated_debt,
-            other => panic!("{other:?}"),
-        }
-    };
     net.partition("c", "a");
     net.partition("c", "b");
     flood(&mut net, 2, 2 * MS, true);
-    let before = debt(&net);
+    let before = tolerated_debt(&net);
     flood(&mut net, 5, 20 * MS, true);
     assert_eq!(net.members("a"), (2, 3));
-    assert_eq!(weights(&net)[..2], [4, 4]);
-    assert!((1..before).contains(&debt(&net)), "{before}");
+    assert_eq!(weights(&net), [16, 16, 8], "a quarter of 66 and of 33");
+    assert!((1..before).contains(&tolerated_debt(&net)), "{before}");
+}
+
+#[test]
+fn a_new_member_loads_the_heavy_keys_without_the_single_samples() {
+    let mut net = sampling();
+    let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(100);
+    let (now_ns, limiter) = (net.now_ns, net.node("b").limiter.clone());
+    limiter.decide(now_ns, &debit).unwrap();
+    net.crash("c");
+    flood(&mut net, 1, 2 * MS, true);
+    let entries = limiter.usage().entries;
+    net.start_within("c", config("c", 3), (plan(100), 1 << 24));
+    flood(&mut net, 1, 2 * MS, true);
+    assert_eq!(net.members("c"), (3, 3));
+    assert!(net.level_key("c", b"alice") <= 4);
+    let taken = net.counts("c").buckets_taken;
+    assert!(entries > 500 && taken * 10 < entries, "{taken} of {entries}");
+}
+
+#[test]
+fn a_larger_burst_takes_a_larger_weight_and_spares_the_smaller() {
+    let debt_of_small = |large_burst| {
+        let mut net = Network::new();
+        for name in ALL {
+            let large = bucket("large", large_burst, 60 * large_burst);
+            let mut plan =
+                Plan::compile(vec![bucket("l", 100, 6_000), large], Unmatched::Allow).unwrap();
+            for limit in ["l", "large"] {
+                let overdraft = Overdraft::new(4).with_when_late(WhenLate::Allow);
+                plan = plan.with_overdraft(limit, &overdraft).unwrap();
+            }
+            net.start_within(name, config(name, 3), (plan, 1 << 24));
+        }
+        net.run(3 * SECOND);
+        flood(&mut net, 10, MS / 2, true);
+        let deltas = net.counts("a").deltas_sent;
+        flood(&mut net, 5, MS / 2, true);
+        (tolerated_debt(&net), weights(&net)[0], net.counts("a").deltas_sent - deltas)
+    };
+    let (equal, unequal) = (debt_of_small(100), debt_of_small(900));
+    assert!(unequal.0 < equal.0 && unequal.1 > equal.1, "{equal:?}, {unequal:?}");
+    assert!(unequal.2.abs_diff(equal.2) * 5 < equal.2, "{equal:?}, {unequal:?}");
 }
 
 #[test]

@@ -4,8 +4,8 @@
 //! 1. A member is *overloaded* if it is saturated or its checks are late, while replication takes more
 //!    than a part of its time. It then measures its *capacity*: the deltas of a second of that work.
 //! 2. While any member has one, all sample, and report their *load*: their samples a second, times
-//!    the weight. For checks of one unit, those are the deltas that exact counting would take.
-//! 3. The weight brings the sum of the loads down to that part of the least capacity. All members compute it
+//!    the weight.
+//! 3. The weight brings the sum of the loads down to a smaller part of the least capacity. All members compute it
 //!    from the same reports, so they agree.
 //! 4. A member gives up its capacity once the load has been small for a while.
 //!
@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use limiter::replication::{SampledGroup, SampledLimits, WEIGHT_MAX};
+use limiter::replication::{SampledGroup, SampledLimits, WEIGHT_MAX, WEIGHT_MIN};
 use wire::peer::{LoadReport, write_load};
 
 use crate::config::{MS, SECOND};
@@ -21,10 +21,10 @@ use crate::context::NodeContext;
 use crate::link::membership::Membership;
 use crate::output::encode;
 
-/// The samples may take this fraction of a member's capacity.
-const CAPACITY_PART: u64 = 4;
-/// Only samples can count the load, so no weight is less.
-const WEIGHT_MIN: u64 = 2;
+/// Replication causes no overload with less than this fraction of a member's time.
+const ONSET_PART: u64 = 4;
+/// The samples may take this fraction of a member's capacity. That leaves room for the repair after a fault.
+const CAPACITY_PART: u64 = 5;
 /// Sampling outlasts the flood by this time. A flood of denied checks adds nothing to the load, so it
 /// shows only in a new overload, and that should be rare.
 const LINGER_NS: u64 = 90 * SECOND;
@@ -106,17 +106,17 @@ impl Sampling {
             return;
         }
         let worked_ns = end.busy_ns.saturating_sub(start.busy_ns);
-        let is_overloaded = is_behind && worked_ns * CAPACITY_PART > length_ns;
         let measured = per_second(end.deltas - start.deltas, worked_ns);
         let capacity = self.own.capacity;
         let step = capacity.div_ceil(CAPACITY_STEP_PART);
         if capacity == 0 {
+            let is_overloaded = is_behind && worked_ns * ONSET_PART > length_ns;
             if is_overloaded && cx.limiter.replica().can_sample() {
                 // In the large batches of an overload, a delta costs about half as much as afterwards.
                 self.own.capacity = self.least_capacity().unwrap_or(measured / 2);
                 self.needed_until_ns = cx.now_ns + LINGER_NS;
             }
-        } else if is_overloaded {
+        } else if is_behind && worked_ns * CAPACITY_PART > length_ns {
             self.own.capacity = measured.clamp(capacity - step, capacity);
         } else if worked_ns * (CAPACITY_PART + 1) < length_ns {
             // With less work, each delta bears more of the fixed costs, so a lower figure says nothing.
@@ -148,7 +148,10 @@ impl Sampling {
             members.broadcast(cx, &encode(|out| write_load(out, self.own)));
         }
         if weight > 1 || self.limits != SampledLimits::NONE {
-            let group = SampledGroup { members: members.size(), is_whole: members.is_whole() };
+            let are_all_linked = cx.now_ns < cx.conditions.linked_until_ns;
+            let sharing = if are_all_linked { members.size() } else { members.reached() };
+            let group =
+                SampledGroup { members: members.size(), sharing, is_whole: members.is_whole() };
             self.limits = cx.limiter.replica().follow_weight(weight, group, elapsed_ns);
         }
     }
@@ -156,8 +159,9 @@ impl Sampling {
     fn measure_load(&mut self, cx: &NodeContext, elapsed_ns: u64) {
         let sampled = cx.limiter.sync_state().sampler.load();
         let new = sampled - std::mem::replace(&mut self.sampled, sampled);
-        // The average so far counts as the checks of the second before this round.
-        let earlier_ns = if self.own.load > 0 { SECOND } else { 0 };
+        // The average so far counts as the checks of the second before this round. The first round counts
+        // half: it also answers a backlog, and the tolerated debt would keep that peak for minutes.
+        let earlier_ns = if self.own.load > 0 { SECOND } else { elapsed_ns };
         self.own.load = per_second(self.own.load + new, earlier_ns + elapsed_ns);
     }
 

@@ -26,6 +26,7 @@ use crate::link::vectors::{VectorExchange, send_step};
 const STEP_ENTRIES: usize = 2_048;
 /// The same for a comparison by a node with a gap, which makes 5,000 buckets a second. Full tables keep
 /// different keys of a flood, so its peer must evict for most of them while deferred checks wait.
+/// A node that samples takes such steps too, since it has no CPU to spare.
 const SMALL_STEP_ENTRIES: usize = 256;
 /// All queues rest this long after [`STEP_ENTRIES`], which leaves time for batches.
 const REST_NS: u64 = MS;
@@ -155,7 +156,7 @@ impl RepairQueues {
             let queue = &mut self.queues[peer];
             queue.is_urgent =
                 queue.request.is_some_and(|(scope, _)| scope != ChunkScope::AntiEntropy);
-            let is_small = !queue.is_urgent && cx.limiter.replica().has_gap(cx.now_ns);
+            let is_small = !queue.is_urgent && has_little_time(cx);
             let budget = if is_small { SMALL_STEP_ENTRIES } else { STEP_ENTRIES };
             let mut step = Step { members, vectors, peer, budget, work: 0, chunks: 0 };
             let yields = queue.has_ready && queue.is_turn_of_listed && !queue.is_urgent;
@@ -276,6 +277,12 @@ impl Step<'_> {
         }
         PAUSE_NS * self.work.max(self.budget) as u64 / self.budget as u64
     }
+}
+
+/// Whether a step that is not urgent has only [`SMALL_STEP_ENTRIES`].
+fn has_little_time(cx: &NodeContext) -> bool {
+    let replica = cx.limiter.replica();
+    replica.has_gap(cx.now_ns) || replica.is_sampling()
 }
 
 /// Counts the buckets in `entries`, where those of one bucket are adjacent.

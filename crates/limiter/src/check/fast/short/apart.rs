@@ -18,6 +18,17 @@ impl<'p> BucketCheck<'p> {
         let now_ns = shard.now.ns;
         let is_isolated = shard.peers().is_isolated(now_ns);
         let is_shut = when_isolated == WhenIsolated::Deny && is_isolated;
+        if !self.wants_next_unit
+            && let Some((mut found, share)) = shard.fresh_while_apart(id, parameters, cost)
+            && (!is_shut || share.lifts_isolation())
+        {
+            let spent = if others(false)? { 0 } else { cost };
+            if spent > 0 {
+                shard.spend_sampled(&mut found, spent);
+            }
+            let reading = share.read(&found.bucket, spent);
+            return Some(BucketResult { denial: None, reading, next_unit: Wait::ZERO });
+        }
         if let Some((found, share)) = shard.bare_while_apart(id, parameters, cost)
             && (!is_shut || share.lifts_isolation())
         {
