@@ -5,6 +5,7 @@ use std::fs;
 use testkit::{run, run_in};
 
 const ACCURACY: &str = include_str!("../../../docs/reference/accuracy.md");
+const CHOOSING: &str = include_str!("../../../docs/guide/choosing.md");
 const EDGE_HOSTS: &str = include_str!("../../../docs/guide/edge-hosts.md");
 
 /// The file for `rate` and this many names in `--peer`. It must get no warning.
@@ -83,5 +84,56 @@ fn the_manual_has_the_figures_of_explain() {
         ] {
             assert!(ended.stdout.contains(&want), "no `{want}` in {ended:?}");
         }
+    }
+}
+
+/// What `rlnode explain` says of the limit in the file for five hosts, after these further lines.
+#[track_caller]
+fn explained(lines: &str) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let text = written("100/min", 5) + lines;
+    fs::write(folder.path().join("cluster.toml"), text).unwrap();
+    let ended = run_in(folder.path(), &["explain", "per-key", "--config", "cluster.toml"]);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    ended.stdout
+}
+
+/// The number that begins `text`, with or without the word "about" before it.
+#[track_caller]
+fn leading_number(text: &str) -> u64 {
+    let word = text.split_whitespace().find(|word| *word != "about");
+    word.and_then(|word| word.parse().ok()).unwrap_or_else(|| panic!("no number begins {text}"))
+}
+
+/// The worst attacks change whenever the simulator's search stores a better one.
+#[test]
+fn the_table_of_modes_has_the_figures_of_explain() {
+    const BURST: u64 = 100;
+    let exact =
+        "exact = true\n[exact]\nvoters = [\"edge-1\", \"edge-2\", \"edge-3\"]\ndir = \"votes\"\n";
+    let modes = ["", "overdraft = 8\n", "overdraft = 0\n", exact];
+    let table = CHOOSING.split("\n\n").find(|it| it.starts_with("| mode |"));
+    let rows: Vec<_> = table.expect("the table").lines().skip(2).collect();
+    assert_eq!(rows.len(), modes.len());
+    for (row, mode) in rows.into_iter().zip(modes) {
+        let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
+        let output = explained(mode);
+        // An exact limit has no such line, because no attack gains anything.
+        let excess =
+            output.split_once("  worst found:").map_or(0, |(_, rest)| leading_number(rest));
+        assert_eq!(leading_number(cells[2]), BURST + excess, "{row}\n{output}");
+        let (_, at_most) = output.split_once("\n  at most ").expect("the line `at most`");
+        assert_eq!(leading_number(cells[3]), leading_number(at_most), "{row}\n{output}");
+    }
+}
+
+#[test]
+fn the_guide_shows_the_lines_that_explain_prints() {
+    let command = "$ rlnode explain per-key --config cluster.toml\n";
+    let (_, rest) = CHOOSING.split_once(command).expect("the example");
+    let (shown, _) = rest.split_once("```").expect("the end of the example");
+    let output = explained("");
+    for line in shown.lines().filter(|line| *line != "...") {
+        assert!(output.lines().any(|printed| printed == line), "no `{line}` in {output}");
     }
 }
