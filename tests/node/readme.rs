@@ -1,4 +1,5 @@
-//! Types the commands of `README.md` in their order, on a host whose default ports are free.
+//! Types the commands of `README.md` in their order, on a host whose default ports are free. It
+//! also checks the output that "How it works" and "Before production" show.
 //!
 //! The verdict of `rlnode bench` has its own tests in `commands/bench.rs`.
 
@@ -13,25 +14,63 @@ use testkit::log::Log;
 use testkit::network::command_on;
 use testkit::process::{Background, finish, report, rlnode_path, skip};
 use testkit::time::PATIENCE;
-use testkit::{Network, wait_until};
+use testkit::{Network, run_in, wait_until};
 
 const README: &str = include_str!("../../README.md");
+const HOW_IT_WORKS: &str = include_str!("../../docs/guide/how-it-works.md");
+const BEFORE_PRODUCTION: &str = include_str!("../../docs/guide/before-production.md");
 const ONE_NODE: &str = include_str!("../../cluster.toml");
 const THREE_NODES: &str = include_str!("../../examples/three-nodes.toml");
+/// How the README's first command begins.
+const INSTALL: &str = "cargo install --locked --path . && ";
 
 #[test]
 fn the_commands_print_what_the_readme_shows() {
     let Some(host) = Host::open() else { return };
     let first_node = host.start_nodes("Start", 1);
-    host.follow("Start");
+    host.follow(README, "Start");
     // Otherwise it would answer a later command that lacks an address.
     drop(first_node);
 
     let _cluster = host.start_nodes("Three nodes", 3);
-    host.follow("Three nodes");
-    let page = section("Three nodes").split('`').find(|it| it.starts_with("http://")).unwrap();
+    host.follow(README, "Three nodes");
+    let page =
+        section(README, "Three nodes").split('`').find(|it| it.starts_with("http://")).unwrap();
     let ended = finish(host.shell(&format!("curl --silent --fail {page}")));
     assert!(ended.stdout.contains("<title>"), "{page}: {ended:?}");
+}
+
+#[test]
+fn each_key_has_its_bucket_as_how_it_works_shows() {
+    let Some(host) = Host::open() else { return };
+    let file = block(HOW_IT_WORKS, "Keys and limits", "toml");
+    fs::write(host.folder.path().join("cluster.toml"), file).unwrap();
+    let _node = host.start_nodes("Start", 1);
+    host.follow(HOW_IT_WORKS, "Keys and limits");
+}
+
+#[test]
+fn explain_prints_what_the_guides_show_for_the_file_of_init() {
+    let folder = tempfile::tempdir().unwrap();
+    let peers = "edge-1,edge-2,edge-3,edge-4,edge-5";
+    let ended = run_in(folder.path(), &["init", "--limit", "100/min", "--peer", peers]);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    for page in [HOW_IT_WORKS, BEFORE_PRODUCTION] {
+        let steps: Vec<_> = page
+            .split("```")
+            .filter_map(|part| part.strip_prefix("console\n$ rlnode "))
+            .filter(|step| step.starts_with("explain "))
+            .collect();
+        assert!(!steps.is_empty(), "a page no longer shows `rlnode explain`");
+        for step in steps {
+            let (command, shown) = step.split_once('\n').expect("a whole line");
+            let arguments: Vec<_> = command.split(' ').collect();
+            let ended = run_in(folder.path(), &arguments);
+            for line in shown.lines().filter(|line| *line != "...") {
+                assert!(ended.stdout.lines().any(|it| it == line), "no `{line}` in {ended:?}");
+            }
+        }
+    }
 }
 
 /// A network namespace, and a folder that stands for the clone.
@@ -65,11 +104,11 @@ impl Host {
         command
     }
 
-    /// Runs the `sh` block of a section, and waits until `count` nodes are ready.
+    /// Runs the `sh` block of a README section, and waits until `count` nodes are ready.
     fn start_nodes(&self, heading: &str, count: usize) -> Terminal {
         // Cargo has built the program already.
-        let lines = block(heading, "sh").lines().filter(|line| !line.starts_with("cargo install"));
-        let mut command = self.shell(&lines.chain(["wait"]).collect::<Vec<_>>().join("\n"));
+        let script = block(README, heading, "sh").replace(INSTALL, "");
+        let mut command = self.shell(&format!("{script}wait"));
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut shell = Background(command.spawn().expect("a shell"));
         let log = Log::read(shell.0.stderr.take().expect("it is piped"));
@@ -83,8 +122,8 @@ impl Host {
 
     /// Runs each command of a section's `console` block, and expects what the block shows. A reader
     /// types more slowly than usage replicates, so a command that only reads may wait for that.
-    fn follow(&self, heading: &str) {
-        for step in block(heading, "console").split("$ ").skip(1) {
+    fn follow(&self, page: &'static str, heading: &str) {
+        for step in block(page, heading, "console").split("$ ").skip(1) {
             let (command, shown) = step.split_once('\n').expect("a whole line");
             let only_reads = command.contains("--op peek") || command.starts_with("rlnode status");
             wait_until(&format!("`{command}` to print:\n{shown}"), PATIENCE, || {
@@ -108,13 +147,16 @@ impl Drop for Terminal {
     }
 }
 
-fn section(heading: &str) -> &'static str {
-    README.split("\n## ").find(|section| section.starts_with(heading)).expect(heading)
+fn section(page: &'static str, heading: &str) -> &'static str {
+    page.split("\n## ").find(|section| section.starts_with(heading)).expect(heading)
 }
 
 /// The first code block of `language` in a section.
-fn block(heading: &str, language: &str) -> &'static str {
-    section(heading).split("```").find_map(|part| part.strip_prefix(language)).expect(language)
+fn block(page: &'static str, heading: &str, language: &str) -> &'static str {
+    section(page, heading)
+        .split("```")
+        .find_map(|part| part.strip_prefix(language))
+        .expect(language)
 }
 
 /// Times follow the first semicolon of a line, and `...` stands for output that is left out.

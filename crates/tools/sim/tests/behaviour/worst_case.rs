@@ -109,6 +109,8 @@ fn run(seed: u64) -> Outcome {
         former: (burst + found + leeway.price(nodes, burst)).min(burst * nodes as u64),
     };
     assert!(outcome.got <= outcome.at_most, "seed {seed}: {outcome:?} for {limit}: {attack}");
+    // The manual guarantees at most one burst per node.
+    assert!(outcome.at_most <= burst * nodes as u64, "seed {seed}: {outcome:?} for {limit}");
     outcome
 }
 
