@@ -10,6 +10,7 @@ mod cluster;
 mod commands;
 mod daemon;
 mod examples;
+mod generated;
 mod grpc;
 mod hosts;
 mod limits;

@@ -286,17 +286,3 @@ fn logs_can_be_json_and_quiet() {
     assert_eq!(ended.code, Some(2), "{ended:?}");
     assert!(ended.stderr.contains("`no=such=level`"), "{}", ended.stderr);
 }
-
-#[test]
-fn the_reference_lists_every_command() {
-    let reference = include_str!("../../../docs/reference/cli.md");
-    let help = run(&["--help"]).stdout;
-    let (_, list) = help.split_once("Set up:\n").expect("the first group of commands");
-    let (list, _) = list.split_once("\nOptions:\n").expect("the options follow the commands");
-    let lines = list.lines().filter(|line| line.starts_with("  "));
-    let names: Vec<_> = lines.filter_map(|line| line[2..].split(' ').next()).collect();
-    assert!(names.contains(&"check"), "{help}");
-    for name in names {
-        assert!(reference.contains(&format!("`rlnode {name}")), "{name}");
-    }
-}

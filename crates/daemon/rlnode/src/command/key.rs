@@ -48,6 +48,9 @@ enum KeyCommand {
     /// List the bans
     Bans(NodeAccessArgs),
     /// Override the parameters of a limit for one key; its usage is kept
+    ///
+    /// `fit_limits` ignores the new rate, which inherits the overdraft and `when_late` of its plan
+    /// or limit. Even a slow rate can thus get `when_late = "allow"`.
     Override(OverrideArgs),
     /// End an override
     EndOverride(EndOverride),
