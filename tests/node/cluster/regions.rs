@@ -13,7 +13,7 @@ use testkit::{Fleet, Listener, Node, check, process, run_in, wait_until};
 const ONE_WAY: Duration = Duration::from_millis(75);
 /// A quota that does not refill during a test.
 const QUOTA: u64 = 600;
-/// The settings that docs/operate/cluster.md recommends for this distance.
+/// The settings that docs/operate/regions.md recommends for this distance.
 const TUNED: &str = "failure_timeout = \"1500ms\"\nforget_after = \"1h\"";
 /// A node's name begins with its region.
 const SIX: [&str; 6] = ["eu-1", "eu-2", "us-1", "us-2", "ap-1", "ap-2"];
