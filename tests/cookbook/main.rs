@@ -5,6 +5,7 @@
 
 mod answer;
 mod call;
+mod commands;
 mod policies;
 mod recipe;
 mod site;
@@ -19,6 +20,8 @@ use recipe::{Recipe, Row, recipes};
 
 const COOKBOOK: &str = include_str!("../../docs/guide/cookbook.md");
 const ALGORITHMS: &str = include_str!("../../docs/guide/algorithms.md");
+const LOCKOUTS: &str = include_str!("../../docs/guide/lockouts.md");
+const LOGIN: &str = include_str!("../../docs/guide/login.md");
 const PACING: &str = include_str!("../../docs/guide/pacing.md");
 /// The monotonic time at which a recipe starts. Any value but 0 works.
 const START_NS: u64 = 1_000_000_000_000;
@@ -128,15 +131,30 @@ fn every_algorithm_behaves_as_documented() {
 
 #[test]
 fn the_guides_behave_as_documented() {
-    for guide in [
-        include_str!("../../docs/guide/login.md"),
-        include_str!("../../docs/guide/lockouts.md"),
-        include_str!("../../docs/guide/plans.md"),
-    ] {
-        // All sections of a guide make one recipe, under its title.
-        let whole = format!("#{}", guide.replace("\n## ", "\n"));
+    let (_, login) = LOGIN.split_once("\n## With the middleware\n").expect("that section");
+    let (login, _) = login.split_once("\n## ").expect("a further section");
+    for guide in [login, include_str!("../../docs/guide/plans.md")] {
+        // All steps of a guide make one recipe.
+        let whole = format!("## Guide\n{}", guide.replace("\n## ", "\n").replace("\n### ", "\n"));
         assert_eq!(run_document(&whole), [""; 0]);
         assert_eq!(recipes(&whole).map(|recipes| recipes.len()), Ok(1));
+    }
+}
+
+#[test]
+fn the_lockouts_behave_as_documented() {
+    assert_eq!(run_document(LOCKOUTS), [""; 0]);
+    assert_eq!(recipes(LOCKOUTS).map(|recipes| recipes.len()), Ok(2));
+}
+
+/// The tests in [`policies`] then hold for the guide too.
+#[test]
+fn the_gateways_login_is_a_part_of_the_cookbooks_policy() {
+    let (_, rest) = LOGIN.split_once("```toml\n# gateway\n").expect("that block");
+    let (recipe, _) = rest.split_once("```").expect("its end");
+    let policy = site::policy("A login with failures and scanners");
+    for table in recipe.split("\n\n") {
+        assert!(policy.contains(&format!("{}\n\n", table.trim_end())), "{table}");
     }
 }
 

@@ -48,7 +48,7 @@ rate = '1/30d'
 
 fn limits() -> String {
     let guide = fs::read_to_string("docs/guide/login.md").expect("the guide");
-    let (_, rest) = guide.split_once("```toml\n").expect("a block of TOML");
+    let (_, rest) = guide.split_once("```toml\n# middleware\n").expect("the limits");
     let (login, _) = rest.split_once("```").expect("its end");
     format!("{login}{OTHER_LIMITS}")
 }

@@ -14,7 +14,7 @@ const LOGINS_PER_MEMBER: usize = 400;
 #[ignore = "needs an idle machine for a minute: scripts/long logins"]
 fn eight_throttled_members_refuse_hardly_any_right_password() {
     let guide = fs::read_to_string("docs/guide/login.md").unwrap();
-    let limits = guide.split("```").find_map(|it| it.strip_prefix("toml\n")).unwrap();
+    let limits = guide.split("```").find_map(|it| it.strip_prefix("toml\n# middleware\n")).unwrap();
     let fleet = Fleet::with(&NAMES, "name = 'test'", limits);
     let nodes = fleet.start();
     let refused: usize = thread::scope(|scope| {
