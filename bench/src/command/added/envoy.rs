@@ -1,5 +1,5 @@
-//! Runs Envoy on one thread with the configuration from `docs/connect/envoy.md`. For the latency, a
-//! second listener of the same Envoy plays the application.
+//! Runs Envoy on one thread with the configuration from `docs/connect/envoy*.md`. For the latency,
+//! a second listener of the same Envoy plays the application.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN};
 use super::recipe::{block, replaced};
 
 const PAGE: &str = include_str!("../../../../docs/connect/envoy.md");
+const DESCRIPTORS_PAGE: &str = include_str!("../../../../docs/connect/envoy-descriptors.md");
 /// The documented addresses of Envoy, the application and the node.
 const PAGE_FRONT: &str = "{ address: 127.0.0.1, port_value: 10000 }";
 const PAGE_APPLICATION: &str = "{ address: 127.0.0.1, port_value: 8080 }";
@@ -51,7 +52,7 @@ impl EnvoyFilter {
             }
             Self::Descriptors => {
                 let clusters = recipe.find(PAGE_CLUSTERS).expect("the page has clusters");
-                let listeners = replaced(block(PAGE, "descriptors")?, PAGE_ACTION, "")?;
+                let listeners = replaced(block(DESCRIPTORS_PAGE, "descriptors")?, PAGE_ACTION, "")?;
                 [&listeners, KEY_ACTION, &recipe[clusters..]].concat()
             }
         };

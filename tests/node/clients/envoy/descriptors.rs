@@ -1,4 +1,4 @@
-//! The older recipe, with Envoy's rate limit filter.
+//! The older recipe, with Envoy's rate limit filter: `docs/connect/envoy-descriptors.md`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -10,7 +10,7 @@ use testkit::http::request_bytes;
 use testkit::time::PATIENCE;
 use testkit::{Config, Fixture, HttpConnection, Node, wait_until};
 
-use super::{LISTEN, PAGE, address_of, block, program};
+use super::{LISTEN, address_of, program};
 use crate::clients::flood::assert_flood_is_limited;
 use crate::clients::proxy::{self, Proxy, RECIPES_0_6, replaced};
 use crate::clients::site::{
@@ -19,6 +19,7 @@ use crate::clients::site::{
 };
 use crate::clients::{Application, flood, free_port};
 
+const PAGE: &str = include_str!("../../../../docs/connect/envoy-descriptors.md");
 /// The documented rate limit actions for the client's address.
 const ADDRESS: &str = r#"                  - actions:
                     - remote_address: {}
@@ -26,6 +27,11 @@ const ADDRESS: &str = r#"                  - actions:
                     - request_headers: { header_name: ":method", descriptor_key: method }
                     - request_headers: { header_name: ":path", descriptor_key: path, skip_if_absent: true }
 "#;
+
+#[track_caller]
+pub(super) fn block(language: &str, name: &str) -> &'static str {
+    proxy::block(PAGE, language, name)
+}
 
 #[track_caller]
 fn start(program: &Path, node: &str, application: &Application, denies: bool) -> Proxy {
@@ -41,7 +47,8 @@ fn start_with(
     denies: bool,
     change: impl Fn(String) -> String,
 ) -> Proxy {
-    let (_, clusters) = block("yaml", "envoy.yaml").split_once("  clusters:").expect("clusters");
+    let (_, clusters) =
+        super::block("yaml", "envoy.yaml").split_once("  clusters:").expect("clusters");
     let conf = format!("{}  clusters:{clusters}", block("yaml", "descriptors"));
     let mode = ("failure_mode_deny: false", &*format!("failure_mode_deny: {denies}"));
     super::start(program, &change(replaced(&conf, &[mode])), node, application)
@@ -377,12 +384,12 @@ fn envoy_asks_over_tls_with_a_token() {
     let Some(program) = program() else { return };
     let ((node, token), application) =
         (crate::access::manual::protected_node(), Application::start());
-    let tls =
-        block("yaml", "tls").replace("/etc/envoy", &node.fixture().folder().to_string_lossy());
+    let tls = super::block("yaml", "tls")
+        .replace("/etc/envoy", &node.fixture().folder().to_string_lossy());
     for (token, statuses) in [("wrong", [0, 0, 110]), (&token, [100, 10, 0])] {
         let service = "cluster_name: rlnode }\n";
         let with_token =
-            service.to_owned() + "  " + &block("yaml", "token").replace("TOKEN", token);
+            service.to_owned() + "  " + &super::block("yaml", "token").replace("TOKEN", token);
         let change = |conf: String| conf.replace(service, &with_token) + &tls;
         let envoy = start_with(&program, &address_of(&node), &application, true, change);
         assert_eq!(flood(envoy.address, "/page", 110).0, statuses, "{}", envoy.log.text());

@@ -267,7 +267,9 @@ fn a_connection_carries_a_hundred_requests_at_once() {
     // The setting `MAX_CONCURRENT_STREAMS` of HTTP/2, with its value.
     const BOUND: [u8; 6] = [0, 3, 0, 0, 0, 100];
     let line = "http2_protocol_options: { max_concurrent_streams: 100 }";
-    assert!(ISTIO.contains(line) && block("yaml", "descriptors").contains(line));
+    assert!(
+        ISTIO.contains(line) && super::descriptors::block("yaml", "descriptors").contains(line)
+    );
     let Some((proxy, ..)) = &start_all(&config(), &[]) else { return };
     let mut caller = TcpStream::connect(proxy.address).expect("it listens");
     caller.set_read_timeout(Some(PATIENCE)).expect("a timeout");

@@ -1,4 +1,4 @@
-//! Runs the configurations from `docs/connect/envoy.md` in real Envoy.
+//! Runs the configurations from `docs/connect/envoy*.md` in real Envoy.
 
 mod descriptors;
 mod floods;
