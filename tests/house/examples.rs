@@ -3,8 +3,9 @@
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
-/// The page whose programs are all copies of examples.
+/// The pages whose programs are all copies of examples.
 const MIDDLEWARE_PAGE: &str = "docs/connect/middleware.md";
+const CLIENTS_PAGE: &str = "docs/connect/clients.md";
 
 /// The programs in the `examples` folder of a crate or client, with their texts.
 fn examples(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
@@ -34,11 +35,12 @@ fn examples_are_run(tree: &Tree) -> Findings {
 /// Rustdoc does not run a block that is marked `no_run`, so that must be part of an example.
 fn shown_code_is_run(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
-    for (path, text) in tree.ending_in(&["README.md", MIDDLEWARE_PAGE]) {
+    for (path, text) in tree.ending_in(&["README.md", MIDDLEWARE_PAGE, CLIENTS_PAGE]) {
         for block in text.split("```").skip(1).step_by(2) {
             let (language, code) = block.split_once('\n').unwrap_or((block, ""));
             let is_copy = language == "rust,no_run"
-                || path == MIDDLEWARE_PAGE && ["rust", "python", "js"].contains(&language);
+                || [MIDDLEWARE_PAGE, CLIENTS_PAGE].contains(&path)
+                    && ["rust", "python", "js"].contains(&language);
             if is_copy && !examples(tree).any(|(_, example)| example.contains(code)) {
                 let first = code.lines().next().unwrap_or_default();
                 findings.push(format!("{path}: no example has the block that begins `{first}`"));

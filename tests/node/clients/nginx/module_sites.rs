@@ -73,6 +73,17 @@ fn no_host_header_lifts_the_limit_of_a_named_site() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
+fn the_documented_directives_set_the_cost() {
+    let lines = Module.block("directives");
+    let Some((proxy, _node, _application)) = Module.run(&Config::of_rate("10/day"), lines, &[])
+    else {
+        return;
+    };
+    assert_eq!([(); 3].map(|()| proxy.connection().get("/").status), [200, 200, 429]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
 fn downloads_count_by_their_bytes() {
     let limit = replaced(block(MODULE_PAGE, "toml", "downloads"), &[("10000000000/h", "1000/day")]);
     let Some((proxy, _node, _application)) = Module.run(&Config::new(&limit), "", &[ONE_WORKER])
