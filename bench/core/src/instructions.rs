@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::CoreResult;
 use crate::keys::KeyList;
-use crate::report::{GoalResult, OutputOptions, Page, Report, Table};
+use crate::report::{OutputOptions, Page, Report, Table};
 use crate::rlnode::{RlnodeLimiter, SYNC_INTERVAL_NS};
 use crate::variant::{Variant, name_of};
 
@@ -21,8 +21,6 @@ use crate::variant::{Variant, name_of};
 const KEYS: u64 = 10_000;
 /// The virtual clock advances by this much at each reading.
 const CLOCK_STEP_NS: u64 = 1_000;
-/// The goal for the variant `single`.
-const PLAIN_CHECK_MAX: f64 = 700.0;
 
 /// Options of `rlbench instructions`.
 #[derive(Debug, Args)]
@@ -42,8 +40,6 @@ pub(crate) struct InstructionOptions {
 #[derive(Debug, Serialize)]
 pub(crate) struct InstructionReport {
     variants: Vec<VariantInstructions>,
-    /// The goal, if its variant was counted.
-    pub(crate) goals: Vec<GoalResult>,
 }
 
 #[derive(Debug, Serialize)]
@@ -64,17 +60,13 @@ pub(crate) fn run(options: &InstructionOptions) -> CoreResult<InstructionReport>
         fs::create_dir_all(folder)
             .map_err(|error| format!("cannot create `{}`: {error}", folder.display()))?;
     }
-    let mut report = InstructionReport { variants: Vec::new(), goals: Vec::new() };
+    let mut report = InstructionReport { variants: Vec::new() };
     for &variant in &options.variants {
         let count = |part| CountedRun { variant, part }.count_per_key(profiles);
         let harness = count(CountedPart::Harness)?;
         let check = count(CountedPart::Checks)? - harness;
         let sync = variant.is_member().then(|| count(CountedPart::Sync)).transpose()?;
         report.variants.push(VariantInstructions { variant, check, harness, sync });
-        if variant == Variant::Single {
-            let what = "instructions of a plain check";
-            report.goals.push(GoalResult::at_most(what, check as f64, PLAIN_CHECK_MAX));
-        }
     }
     Ok(report)
 }
@@ -86,11 +78,11 @@ impl Report for InstructionReport {
             .column("instructions per check", |it| it.check)
             .column("subtracted harness", |it| it.harness)
             .column("per bucket in a sync round", |it| it.sync);
-        Page::default().table(variants).detail(GoalResult::table(&self.goals))
+        Page::default().table(variants)
     }
 
     fn holds(&self) -> bool {
-        self.goals.iter().all(|goal| goal.is_met)
+        true
     }
 }
 

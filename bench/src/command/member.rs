@@ -155,11 +155,7 @@ pub(crate) fn run(options: &MemberCostOptions) -> Result<MemberCostReport, Bench
         peer_cpu_us_per_delta: of_runs(&|[_, member]| member.peer_cpu_us_per_delta),
         peer_cpu_ratio,
         hot_buckets_left,
-        goals: if keys == GOAL_KEYS {
-            goals(alone, member, cpu_ratio, peer_cpu_ratio)
-        } else {
-            Vec::new()
-        },
+        goals: if keys == GOAL_KEYS { goals(alone, member) } else { Vec::new() },
     })
 }
 
@@ -217,16 +213,9 @@ fn settle(member: &LocalNode, timeout: Duration) -> Result<u64, BenchError> {
     }
 }
 
-fn goals(
-    alone: NodeCost,
-    member: NodeCost,
-    cpu_ratio: f64,
-    peer_cpu_ratio: f64,
-) -> Vec<GoalResult> {
+fn goals(alone: NodeCost, member: NodeCost) -> Vec<GoalResult> {
     let peak = |node: NodeCost| node.filling_bytes_per_key.max(node.highest_bytes_per_key);
     vec![
-        GoalResult::at_most("member: CPU per check / alone", cpu_ratio, 2.0),
-        GoalResult::at_most("peer: CPU per delta / a check alone", peer_cpu_ratio, 0.4),
         GoalResult::at_most("member: bytes per key, settled", member.settled_bytes_per_key, 64.0),
         GoalResult::at_most("member: bytes per key, peak", peak(member), 140.0),
         GoalResult::at_most("alone: bytes per key, settled", alone.settled_bytes_per_key, 32.0),

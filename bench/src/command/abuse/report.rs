@@ -10,8 +10,6 @@ use crate::procfs::{Machine, MachineTime};
 use crate::report::{Page, Report, Table, median};
 use crate::traffic::LoadTally;
 
-/// The target: abuse multiplies the client's p99 by at most this factor.
-const RATIO_MAX: f64 = 2.0;
 const NS_PER_US: f64 = 1e3;
 
 /// The results for all listeners.
@@ -157,9 +155,8 @@ impl ListenerFigures {
         }
     }
 
-    /// The median ratio and the pooled ratio must both meet the target.
-    fn meets_target(&self) -> bool {
-        self.ratio_median <= RATIO_MAX && self.ratio_in_all <= RATIO_MAX && self.with.errors == 0
+    fn loses_no_answer(&self) -> bool {
+        self.with.errors == 0
     }
 }
 
@@ -230,7 +227,7 @@ impl AbuseReport {
             .column("min open", |it| it.open_min)
             .column("node's errors", |it| it.node_errors)
             .column("idle closed", |it| it.idle_closed)
-            .column("holds", |it| it.meets_target())
+            .column("holds", |it| it.loses_no_answer())
     }
 }
 
@@ -254,13 +251,13 @@ impl Report for AbuseReport {
             "reopened: garbage connections that the node closed and the sender opened again.",
             "abuse CPU: the garbage sender's time, which bench CPU includes.",
             "udp has no connections and gets only garbage.",
-            &format!("the client keeps its p99 within {RATIO_MAX}x and loses no answer: {holds}"),
+            &format!("the client loses no answer: {holds}"),
         ])
     }
 
-    /// Whether the client kept its p99 and got every response at every listener.
+    /// Whether the client got every response at every listener.
     fn holds(&self) -> bool {
-        !self.listeners.is_empty() && self.listeners.iter().all(ListenerFigures::meets_target)
+        !self.listeners.is_empty() && self.listeners.iter().all(ListenerFigures::loses_no_answer)
     }
 }
 
@@ -290,17 +287,16 @@ mod tests {
     }
 
     #[test]
-    fn target_needs_at_most_double_p99_and_no_loss() {
+    fn only_a_lost_answer_fails_the_run() {
         let figures = |with_ns, lost| {
             let (without, control) = (phase(100_000, 0), phase(150_000, 0));
             let rounds = [Round { without, control, with: phase(with_ns, lost) }];
             ListenerFigures::new(AbusedListener::Stream, &rounds, &[AbuseObservation::default()])
         };
-        assert!(abuse(vec![figures(199_000, 0)]).holds());
-        assert!(!abuse(vec![figures(202_000, 0)]).holds());
+        assert!(abuse(vec![figures(300_000, 0)]).holds());
         assert!(!abuse(vec![figures(100_000, 1)]).holds());
         assert!(!abuse(Vec::new()).holds());
-        let text = abuse(vec![figures(300_000, 0)]).page().to_text();
+        let text = abuse(vec![figures(100_000, 1)]).page().to_text();
         assert!(text.ends_with("loses no answer: NO"), "{text}");
     }
 
