@@ -45,6 +45,7 @@ readonly TRAEFIK_VERSION=3.7.1
 readonly GO_VERSION=1.26.3
 readonly MACOS_RUST_VERSION=1.96.0
 readonly ACTIONLINT_VERSION=1.7.12
+readonly MDBOOK_VERSION=0.5.2
 # Each run has a fresh checkout, so this folder keeps compiled dependencies between runs. Cargo
 # never deletes old output, so a run first removes the folder if it exceeds the maximum size.
 # Tests run the node as other users, who need access to this path.
@@ -109,6 +110,12 @@ install_macos_target() {
     command -v micromamba >/dev/null || rustup target add "$target"
     install_from_conda rustc macos/rust --no-deps \
         {rust,"rust-std-$target","rust-std-$(rustc --print host-tuple)"}"=$MACOS_RUST_VERSION"
+}
+
+# Only scripts/site needs mdBook, so .ci/run does not install it.
+install_mdbook() {
+    install_from_conda mdbook mdbook "mdbook=$MDBOOK_VERSION"
+    PATH="$CARGO_TARGET_DIR/mdbook/bin:$PATH"
 }
 
 # Unpacks the Debian package $1 below the target folder, where the tests and scripts also look.

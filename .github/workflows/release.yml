@@ -1,4 +1,4 @@
-# Builds and checks the packages of a tag, and attaches them to a draft of its release.
+# Builds and checks the packages of a tag, and attaches them and the manual's site to a draft of its release.
 name: Release
 
 on:
@@ -30,6 +30,16 @@ jobs:
           grep "^## ${GITHUB_REF_NAME#v} ([0-9-]*)$" CHANGELOG.md
       - run: .ci/run install
       - run: scripts/check-packages
+      - name: Add the manual as a site
+        shell: bash
+        run: |
+          source .ci/tools.sh
+          install_mdbook
+          scripts/site "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --revision "$GITHUB_REF_NAME"
+          name=rlnode-manual-${GITHUB_REF_NAME#v}
+          cd "$CARGO_TARGET_DIR/package"
+          tar --create --gzip --file "$name.tar.gz" --directory .. --transform "s/^site/$name/" site
+          sha256sum "$name.tar.gz" >>SHA256SUMS
       - uses: actions/upload-artifact@v4
         with:
           name: packages
