@@ -1,5 +1,5 @@
 # Alerts for rlnode. They expect one scrape job per cluster, whose name starts with `rlnode`.
-# docs/operate/monitoring.md explains them. To test them: promtool test rules rlnode.test.yml
+# docs/reference/problems.md lists them. To test them: promtool test rules rlnode.test.yml
 groups:
   - name: rlnode-fleet
     rules:

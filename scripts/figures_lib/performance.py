@@ -105,9 +105,9 @@ SECTIONS = [
         "TLS",
         """A member of three and a standalone node take turns with Valkey, which is the
         server `redis` and runs the token bucket script. All use TLS 1.3 and a token, and
-        the listener `tcp` carries frames. The goal is at most half of Valkey's CPU time
-        per check. The client shares the server's CPU, so the latency of a request includes
-        the encryption on both sides. The second command measures frames without TLS.
+        the listener `tcp` carries frames. The client shares the server's CPU, so the
+        latency of a request includes the encryption on both sides. The second command
+        measures frames without TLS.
         [bench/README.md](../../bench/README.md#tls) has the method.""",
         [TIER_TLS, TIER_PLAIN],
     ),

@@ -33,8 +33,6 @@ WITH_TARGETS = tuple(
         "fleet",
         "flood",
         "growth",
-        "idle",
-        "instructions",
         "member",
         "sync --ceiling",
     )

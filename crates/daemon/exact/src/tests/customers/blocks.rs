@@ -194,7 +194,7 @@ impl Attempts<'_> {
     }
 
     /// A withdrawal ends a block "unless the key spends again before the leader has heard of that
-    /// block", says `docs/guide/exact.md`.
+    /// block", says `docs/reference/rare-cases.md`.
     fn may_spend_after_withdrawal(&self) -> bool {
         let mut withdrawn = self.calls.iter().filter(|call| call.may_be_withdrawn());
         let Some(late) = withdrawn.next() else { return false };

@@ -34,7 +34,7 @@ pub(super) struct Account {
 #[derive(Clone, Copy, Debug, Default)]
 struct BucketHistory {
     /// It may hold a part of a withdrawn unit: "a part of the charge has refilled by then, and the
-    /// node withdraws only the rest", says `docs/guide/exact.md`.
+    /// node withdraws only the rest", says `docs/reference/rare-cases.md`.
     has_residue: bool,
     /// The most usage that it can have had.
     peak: i64,
@@ -105,8 +105,8 @@ impl Account {
         self.add_new_periods(today, file);
     }
 
-    /// Adds the periods that the key can begin under `file`. `docs/operate/customers.md` says that a
-    /// customer whose row has vanished "can also begin another period on the former billing day".
+    /// Adds the periods that the key can begin under `file`. A customer whose row has vanished
+    /// "can also begin another period on the former billing day", says `docs/reference/rare-cases.md`.
     fn add_new_periods(&mut self, today: Date, file: &File) {
         let day = file.day(self.key);
         self.periods.extend([day, day.or(self.last_day)].map(|day| Period::new(today, day)));

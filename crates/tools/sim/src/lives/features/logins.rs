@@ -172,7 +172,7 @@ impl LoginCaller {
             LoginKind::Refusals if reply.is_allowed() && reply.overall == Reason::Limit => {
                 let answer = self.spend(client);
                 client.driver.tally.counted += 1;
-                // `policies.md`: denials do not count "while a missing member has reduced the limit".
+                // `configuration.md`: denials "while a missing member has reduced the limit" do not count.
                 if !client.driver.is_whole {
                     client.driver.oracle.doubt(answer);
                 }
