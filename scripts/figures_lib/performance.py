@@ -115,7 +115,7 @@ SECTIONS = [
         "Memory",
         """[Speed](#speed) has the growth of each server's resident memory for a million
         keys. `memory` and `growth` call the limiter directly. The table bytes are
-        really allocated; a window [counts more](../guide/algorithms.md#memory) towards
+        really allocated; a window [counts more](../operate/running.md#sizing-the-tables) towards
         the memory cap.
         `flood` sends a real node more new keys than fit under its cap.""",
         [MEMORY, GROWTH, FLOOD],
