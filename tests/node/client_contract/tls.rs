@@ -347,7 +347,7 @@ pub(super) fn plenty(name: &str) -> String {
 /// Checks before, during and after `event`, and returns the keys. A node must allow each check.
 ///
 /// Each has its own key, because a standalone node does not add up what both processes of a restart
-/// have charged to one key (docs/operate/restart.md#limits).
+/// have charged to one key (docs/reference/rare-cases.md#a-refund-is-undone-by-a-restart).
 fn check_during(client: &mut dyn Adapter, event: impl FnOnce() + Send) -> Vec<String> {
     let mut keys = Vec::new();
     let mut check = || {

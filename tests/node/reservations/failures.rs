@@ -279,7 +279,7 @@ fn exchange(
 /// The old process once kept expiring reservations, and its buckets overwrote the new one's refunds.
 ///
 /// Only expiries and releases cross the switch. A reserve that takes over 3 ms there may undo
-/// refunds, as `docs/operate/restart.md` says.
+/// refunds, as `docs/reference/rare-cases.md` says.
 #[test]
 fn restarts_between_expiries_lose_no_refund() {
     let limits = budget(Algorithm::FixedWindow) + "on_expiry = \"return\"\n";

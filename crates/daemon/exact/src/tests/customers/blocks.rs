@@ -1,5 +1,5 @@
 //! Judges the blocks of one key from its clients' answers. The quotations are from
-//! `docs/guide/lockouts.md`, unless they name another page.
+//! `docs/guide/lockouts.md` and `docs/reference/rare-cases.md`, unless they name another page.
 
 use limiter::{OnExpiry, Reason};
 

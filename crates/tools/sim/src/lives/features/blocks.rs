@@ -1,4 +1,4 @@
-//! Judges the blocks of one key, by `docs/guide/lockouts.md`.
+//! Judges the blocks of one key, by `docs/guide/lockouts.md` and `docs/reference/rare-cases.md`.
 //!
 //! A lockout has two steps. The short block is over at each judgement. The long one outlasts the life
 //! and every refill, so any `retry_after` shows it. Three rules apply:
