@@ -5,7 +5,7 @@
 //! plenty left stays bare, and no sync round publishes its tally. That ends in one of three ways:
 //!
 //! - The tally [expires](Tally::has_expired), once 1/N of the refill has repaid it.
-//! - The cluster is whole again, and the next round publishes it.
+//! - The cluster is whole again, and the next round publishes it, unless it is a single [sample](super::sampling).
 //! - Something opens the bucket, as a heavier key does. The usage is then [set apart](HeldUsage).
 
 use super::bare::{BareBucket, BareLevel};

@@ -92,10 +92,10 @@ impl Parameters {
         self.capacity() / 2 + self.weight()
     }
 
-    /// Whether the limit is sampled, and a bucket that is `missing` these ticks lacks about one sample.
-    pub(crate) fn is_single_sample(&self, missing: u64) -> bool {
-        let extra_units = self.weight() - 1;
-        extra_units > 0 && !self.would_last(i128::from(missing) - self.ticks(extra_units))
+    /// Whether the limit is sampled, and these `ticks` of usage are less than two samples.
+    pub(crate) fn is_single_sample(&self, ticks: i128) -> bool {
+        let weight = self.weight();
+        weight > 1 && ticks < self.ticks(2 * weight)
     }
 
     /// The ticks by which sampling can deepen the debt that `members` cause together: a sample each.
@@ -119,7 +119,7 @@ impl Parameters {
             debt = wanted.clamp(debt, before + step).max(first);
         } else {
             // A group takes no new debt, so a sample must fit into its quota. That has at least an overdraft.
-            let quota = self.capacity() / group.members as u64 * group.sharing as u64;
+            let quota = self.capacity() / group.members as u64 * group.reached as u64;
             weight = weight.min((quota / QUOTA_PART).max(self.leeway.overdraft.max(1).into()));
         }
         // A reload may have lowered the limit, or a member may have left.
@@ -165,7 +165,9 @@ impl CommonWeight {
     /// sampling can end.
     fn for_burst(self, burst: u64) -> u64 {
         let scale = (burst / self.least_burst.max(1)).isqrt().clamp(1, SCALE_MAX);
-        self.weight + self.weight.saturating_sub(WEIGHT_MIN) * (scale - 1)
+        let scaled = self.weight + self.weight.saturating_sub(WEIGHT_MIN) * (scale - 1);
+        // Members that are one step apart must still agree within a factor of two.
+        scaled.min(1 << (self.weight - 1).min(WEIGHT_MAX.ilog2().into()))
     }
 }
 
@@ -174,8 +176,8 @@ impl CommonWeight {
 pub struct SampledGroup {
     /// The number of members.
     pub members: usize,
-    /// The members whose parts of a limit a quiet key has: those that this node reaches, or all if they are linked.
-    pub sharing: usize,
+    /// Those that this node reaches, itself included.
+    pub reached: usize,
     /// Whether this node reaches them all.
     pub is_whole: bool,
 }
@@ -241,6 +243,17 @@ mod tests {
             let spent: u64 = draws(1, cost, weight).iter().sum();
             let due = CHECKS * cost;
             assert!(spent.abs_diff(due) * 100 < due, "{spent} for {due} with the weight {weight}");
+        }
+    }
+
+    #[test]
+    fn one_step_of_the_common_weight_at_most_doubles_that_of_a_limit() {
+        for burst in [100, 400, 1_000, 100_000] {
+            let of = |weight| CommonWeight { weight, least_burst: 100 }.for_burst(burst);
+            for weight in 1..WEIGHT_MAX {
+                let allowed = of(weight).max(weight + 1)..=2 * of(weight);
+                assert!(allowed.contains(&of(weight + 1)), "{burst} at {weight}");
+            }
         }
     }
 

@@ -45,6 +45,9 @@ impl GroupChange {
             buckets += lost.fold[index].len() + lost.unknown[index].len();
             lost.set_apart(shard, index, group);
         }
+        if group.is_whole() && !shard.peers().group.is_whole() {
+            shard.forget_single_samples();
+        }
         shard.peers().group = Arc::clone(group);
         end_earmarks(shard);
         if let Self::Return = self {

@@ -4,8 +4,8 @@ use super::locked::LockedShard;
 use super::shard::Shard;
 use crate::algorithm::{Algorithm, Counter};
 use crate::bucket::{
-    BareBucket, BareLevel, BareShare, BareWindow, Footprint, FreshShare, Parameters, ShardPeers,
-    Tally, has_plenty, level_excess,
+    BareBucket, BareLevel, BareShare, BareWindow, BucketEvent, Footprint, FreshShare, Parameters,
+    ShardPeers, SyncEvent, Tally, has_plenty, level_excess,
 };
 use crate::model::{BucketId, Delta};
 
@@ -25,6 +25,14 @@ enum TallyPlace {
     None,
     New,
     At(usize),
+}
+
+impl FoundBare<'_, BareLevel<'_>> {
+    /// Lets a full bucket be sampled although no row is left, so that the peers never learn of this one sample.
+    /// A flood that counted exactly instead would take each row that becomes free, and would hide its load.
+    fn place_without_row(&self) -> Option<TallyPlace> {
+        (self.parameters.weight() > 1 && self.bucket.missing() == 0).then_some(TallyPlace::None)
+    }
 }
 
 impl LockedShard<'_> {
@@ -89,10 +97,11 @@ impl LockedShard<'_> {
         let peers = self.shard.peers.as_deref()?;
         let mut found = self.find_bare::<BareLevel<'_>>(id, parameters, level)?;
         let is_new = found.bucket.missing() == 0 && peers.find_tally(id.hash).is_none();
-        if !is_new || !peers.may_hold_more() || !self.has_tally_row(peers, id) {
+        if !is_new {
             return None;
         }
-        found.tally = TallyPlace::New;
+        let has_row = peers.may_hold_more() && self.has_tally_row(peers, id);
+        found.tally = if has_row { TallyPlace::New } else { found.place_without_row()? };
         Some((found, FreshShare::new(id.hash, cost, parameters, peers, self.now.ns)?))
     }
 
@@ -115,7 +124,8 @@ impl LockedShard<'_> {
                 TallyPlace::At(index)
             }
             None if self.has_tally_row(peers, id) => TallyPlace::New,
-            _ => return None,
+            None => found.place_without_row()?,
+            Some(_) => return None,
         };
         // Only a hot bucket can ask for an early flush.
         (unseen <= parameters.sampled_overdraft().min(u32::MAX.into())).then_some(found)
@@ -131,11 +141,18 @@ impl LockedShard<'_> {
     ) {
         let now_ns = self.now.ns;
         let units = match found.tally {
-            TallyPlace::New => self.peers().draw(found.id.hash, cost, found.parameters, now_ns),
-            TallyPlace::At(_) | TallyPlace::None => cost,
+            TallyPlace::At(_) => cost,
+            _ => self.peers().draw(found.id.hash, cost, found.parameters, now_ns),
         };
-        if units > 0 {
-            self.spend_bare(found, units);
+        if units == 0 {
+            return;
+        }
+        self.spend_bare(found, units);
+        if let TallyPlace::None = found.tally {
+            let now = self.now;
+            let ShardPeers { group, sync, .. } = self.peers();
+            let event = if group.is_whole() { SyncEvent::RowsFull } else { SyncEvent::Untracked };
+            sync.observer.handle(found.id, found.parameters, now, BucketEvent::Counted(event));
         }
     }
 
@@ -145,9 +162,10 @@ impl LockedShard<'_> {
         self.find_level(id).is_some_and(|it| !it.parameters.would_last(it.bucket.missing().into()))
     }
 
-    /// Whether the bucket `id` is a bare level that lacks [one sample](Parameters::is_single_sample).
+    /// Whether the bucket `id` is a bare level that lacks [a single sample](Parameters::is_single_sample).
     pub(crate) fn is_single_sample(&self, id: BucketId) -> bool {
-        self.find_level(id).is_some_and(|it| it.parameters.is_single_sample(it.bucket.missing()))
+        self.find_level(id)
+            .is_some_and(|it| it.parameters.is_single_sample(it.bucket.missing().into()))
     }
 
     fn find_level(&self, id: BucketId) -> Option<FoundBare<'_, BareLevel<'_>>> {

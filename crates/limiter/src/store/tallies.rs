@@ -1,8 +1,9 @@
-//! What a sync round and a change of the group do to the [tallies](crate::bucket::Tally) of a shard.
+//! What a sync round and a change of the group do to the [tallies](Tally) of a shard.
 
 use super::locked::LockedShard;
 use super::shard::Shard;
 use super::sweep;
+use crate::bucket::{Parameters, Tally};
 use crate::model::{BucketId, Delta};
 
 impl LockedShard<'_> {
@@ -70,7 +71,7 @@ impl LockedShard<'_> {
         true
     }
 
-    /// Removes the tallies that [have expired](crate::bucket::Tally::has_expired), and returns their
+    /// Removes the tallies that [have expired](Tally::has_expired), and returns their
     /// number.
     pub(crate) fn expire_tallies(&mut self) -> usize {
         // In a large cluster, the wait for all members' refill could take all hot buckets. It
@@ -78,14 +79,32 @@ impl LockedShard<'_> {
         // of the rate.
         let is_whole = self.peers().group.is_whole();
         let awaited = if is_whole && self.has_rows_per_free(1) { 0 } else { self.members() - 1 };
+        let now_ns = self.now.ns;
+        self.forget_tallies(|tally, parameters| {
+            (is_whole || tally.is_held(parameters))
+                && tally.has_expired(parameters, now_ns, awaited)
+        })
+    }
+
+    /// Forgets the held tallies that have a single sample, as a partition ends. They are nearly all of a flood,
+    /// and to publish those of a few seconds at once would overload all members.
+    pub(crate) fn forget_single_samples(&mut self) {
+        self.forget_tallies(|tally, parameters| {
+            tally.is_held(parameters)
+                && parameters.is_single_sample(parameters.ticks(tally.unpublished.into()))
+        });
+    }
+
+    /// Removes the tallies that `is_needless` picks, so that the peers never learn of their usage. Returns
+    /// their number.
+    #[inline]
+    fn forget_tallies(&mut self, is_needless: impl Fn(&Tally, &Parameters) -> bool) -> usize {
         let Shard { peers, own, accounts, .. } = &mut *self.shard;
         // Usage that is remembered for a former quota outlasts the refill of the present one.
         let is_remembered = |id| own.as_ref().is_some_and(|own| own.remembered.contains_key(&id));
         peers.as_mut().expect("only a member replicates").expire_tallies(|tally| {
             let parameters = self.plan.parameters_of(tally.id()).expect("a tally's rule counts");
-            let has_expired = (is_whole || tally.is_held(parameters))
-                && tally.has_expired(parameters, self.now.ns, awaited)
-                && !is_remembered(tally.id());
+            let has_expired = is_needless(tally, parameters) && !is_remembered(tally.id());
             if has_expired && let Some(accounts) = accounts {
                 accounts.record_hot_rows(tally.id(), -1);
             }

@@ -130,6 +130,65 @@ fn a_new_member_loads_the_heavy_keys_without_the_single_samples() {
 }
 
 #[test]
+fn a_new_member_loads_a_drained_key_that_refills_quickly() {
+    let mut net = sampling();
+    net.crash("c");
+    let now_ns = net.now_ns;
+    for name in ["a", "b"] {
+        net.node(name).limiter.replace(now_ns, plan(1_500)).unwrap();
+    }
+    flood(&mut net, 1, 2 * MS, true);
+    let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(100);
+    let now_ns = net.now_ns;
+    net.node("b").limiter.decide(now_ns, &debit).unwrap();
+    net.start_within("c", config("c", 3), (plan(1_500), 1 << 24));
+    flood(&mut net, 1, 2 * MS, true);
+    assert_eq!(net.members("c"), (3, 3));
+    assert!(net.level_key("c", b"alice") <= 25, "a second refills 25");
+}
+
+fn cut_off_a(net: &mut Network) {
+    net.partition("a", "b");
+    net.partition("a", "c");
+}
+
+#[test]
+fn the_end_of_a_partition_sends_the_heavy_keys_without_the_single_samples() {
+    let mut net = sampling();
+    cut_off_a(&mut net);
+    flood(&mut net, 4, 2 * MS, true);
+    assert_eq!(weights(&net)[0], 8, "so about 900 samples are held");
+    assert!(net.spend("a", 100) >= 26, "its quota is 33, and a sample takes 8");
+    let deltas = net.counts("a").deltas_sent;
+    net.reconnect();
+    net.run(2 * SECOND);
+    assert_eq!(net.members("a"), (3, 3));
+    let sent = net.counts("a").deltas_sent - deltas;
+    assert!(sent < 100, "{sent}");
+    assert!(net.level_key("b", b"alice") <= 71, "33 units, less the refill of two seconds");
+}
+
+/// The flood counted exactly once its samples had taken all rows. That hid its load, so the weight fell
+/// to its minimum, and the overload lasted.
+#[test]
+fn a_flood_is_still_sampled_once_no_row_is_left() {
+    let mut net = Network::new();
+    for name in ALL {
+        net.start_within(name, config(name, 3), (plan(100), 1 << 21));
+    }
+    net.run(3 * SECOND);
+    flood(&mut net, 6, 2 * MS, true);
+    let before = weights(&net)[0];
+    cut_off_a(&mut net);
+    flood(&mut net, 9, 2 * MS, true);
+    assert!(net.node("a").limiter.share_counts().untracked > 0, "the rows have run out");
+    net.reconnect();
+    flood(&mut net, 3, 2 * MS, true);
+    assert_eq!(net.members("a"), (3, 3));
+    assert!(weights(&net).iter().all(|it| 4 * it >= 3 * before), "{before}, {:?}", weights(&net));
+}
+
+#[test]
 fn a_larger_burst_takes_a_larger_weight_and_spares_the_smaller() {
     let debt_of_small = |large_burst| {
         let mut net = Network::new();

@@ -148,10 +148,11 @@ impl Sampling {
             members.broadcast(cx, &encode(|out| write_load(out, self.own)));
         }
         if weight > 1 || self.limits != SampledLimits::NONE {
-            let are_all_linked = cx.now_ns < cx.conditions.linked_until_ns;
-            let sharing = if are_all_linked { members.size() } else { members.reached() };
-            let group =
-                SampledGroup { members: members.size(), sharing, is_whole: members.is_whole() };
+            let group = SampledGroup {
+                members: members.size(),
+                reached: members.reached(),
+                is_whole: members.is_whole(),
+            };
             self.limits = cx.limiter.replica().follow_weight(weight, group, elapsed_ns);
         }
     }
