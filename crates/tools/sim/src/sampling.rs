@@ -144,7 +144,8 @@ fn the_members_agree_while_one_is_slow_dead_or_joining() {
     fleet.run_for(10);
     let usual = fleet.weights()[0];
 
-    fleet.delta_ns[1] *= 3;
+    // The samples take a fifth of its time, so it falls behind only if it is over five times as slow.
+    fleet.delta_ns[1] *= 8;
     let mut is_apart = false;
     for second in 10..80 {
         fleet.run_for(1);
