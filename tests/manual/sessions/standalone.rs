@@ -1,0 +1,127 @@
+//! The set-ups of the pages whose sessions need only one node.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use testkit::node::SOCKET_FILE;
+use testkit::time::PATIENCE;
+use testkit::{Config, Fixture, Listener, Node, check};
+
+use super::nodes::{LOGIN, PER_KEY, fleet, send};
+use super::reader::Reader;
+use super::terminal::Terminal;
+use crate::output::Leeway;
+
+pub(super) fn customers(reader: &mut Reader) {
+    let top = "Customers from a table";
+    let fixture = Fixture::new(&Config::new(&reader.page.code(top, "toml")));
+    Terminal::beside(&fixture).write("customers.csv", &reader.page.code(top, "csv"));
+    let node = fixture.start();
+    let terminal = Terminal::at(&node);
+    send(&node, &check("/", "ann").with_cost(900), 1, 0);
+    reader.follow_with(top, &terminal, Leeway::about(&["100"]));
+    reader.follow_with("Usage", &terminal, Leeway::about(&["900", "90", "100"]));
+    reader.follow("Suspending a customer", &terminal);
+    reader.follow_with("Remembered usage", &terminal, Leeway::about(&["100"]));
+}
+
+pub(super) fn floods(reader: &mut Reader) {
+    let evicting = reader.page.code("Eviction", "toml");
+    let limits = evicting.replace("evict = true", "evict = false");
+    let config = Config::new(&format!("{limits}{LOGIN}[memory]\nmax = \"1MiB\"\n"));
+    let node = Node::start(&config);
+    let terminal = Terminal::at(&node).alias("edge-1", node.fixture().node());
+    flood(&node, 0..40_000);
+    reader.follow("During a flood", &terminal);
+    reader.follow_with(
+        "How limits divide the memory",
+        &terminal,
+        Leeway::about(&["23040", "16961"]),
+    );
+
+    terminal.prepare("sed -i 's/evict = false/evict = true/' cluster.toml && rlnode reload");
+    flood(&node, 40_000..42_000);
+    reader.follow_with("Eviction", &terminal, Leeway::any(&["2310"]));
+
+    // Only a member has this metric.
+    let members = fleet("rlnode", &["edge-1"], PER_KEY).start();
+    reader.follow("Gaps", &Terminal::at(&members[0]));
+}
+
+/// Spends one unit of each of these keys.
+fn flood(node: &Node, keys: Range<u32>) {
+    let keys: Vec<_> = keys.map(|key| key.to_string()).collect();
+    let mut client = node.client(Listener::Stream);
+    for batch in keys.chunks(100) {
+        client.decide_all(&batch.iter().map(|key| check("/", key)).collect::<Vec<_>>());
+    }
+}
+
+pub(super) fn keys(reader: &mut Reader) {
+    let api = "[[limit]]\nname = \"api\"\nrate = \"100/day\"\n";
+    let node = Node::start(&Config::new(api));
+    send(&node, &check("/", "alice"), 7, 0);
+    reader.follow("Over HTTP", &Terminal::at(&node));
+
+    let node = Node::start(&Config::new(&format!("{api}{LOGIN}lockout = [\"1h\"]\n")));
+    let terminal = Terminal::at(&node);
+    send(&node, &check("POST /login", "bob"), 5, 1);
+    reader.follow("Ending all blocks", &terminal);
+    // The first session has the bans, and the second the overrides.
+    reader.follow("Bans and overrides", &terminal);
+    reader.follow("Bans and overrides", &terminal);
+}
+
+pub(super) fn recipes(reader: &mut Reader) {
+    let node = Node::start(&Config::new(&reader.page.code("A complete example", "toml")));
+    reader.follow("Other gateways", &Terminal::at(&node));
+}
+
+pub(super) fn running(reader: &mut Reader) {
+    let members = fleet("rlnode", &["edge-1"], PER_KEY).start();
+    reader.follow("Sizing the tables", &Terminal::at(&members[0]));
+
+    let fixture = Fixture::new(&Config::new(&format!("{PER_KEY}{LOGIN}")));
+    let node = fixture.start();
+    let terminal = Terminal::at(&node);
+    // The page's single unit could refill before the command runs.
+    send(&node, &check("/search", "alice"), 40, 0);
+    reader.follow_with("Readiness", &terminal, Leeway::any(&["99"]));
+
+    terminal.prepare(r#"sed 's/"login"/"sign-in"/' cluster.toml > cluster.new"#);
+    reader.follow_with("What happens to usage", &terminal, Leeway::NONE);
+    terminal.prepare("sed 's|100/min|200/min|' cluster.toml > cluster.new");
+    reader.follow("Reloading", &terminal);
+    terminal.prepare(r#"printf '[memory]\nmax = "30MiB"\n' >> cluster.toml"#);
+    reader.follow("What needs a restart", &terminal);
+
+    drop(node);
+    reader.expect("Logs", "rlnode --log", Leeway::LIVE, |line| {
+        let mut command = fixture.command();
+        command.args(line.split_whitespace().skip(1));
+        let node = Node::spawn(Arc::clone(&fixture), command);
+        send(&node, &check("POST /login", "alice"), 5, 1);
+        assert!(node.log().wait_for("denied", PATIENCE));
+        node.log().text()
+    });
+}
+
+pub(super) fn security(reader: &mut Reader) {
+    let mut file = reader.page.code("Protect a node", "toml");
+    for port in [7400, 7443, 6379, 7481] {
+        file = file.replace(&format!("0.0.0.0:{port}"), "127.0.0.1:0");
+    }
+    let own_sockets = format!("[listen]\nudp = false\nunix = \"{SOCKET_FILE}\"");
+    let fixture = Fixture::with_text(&file.replace("[listen]", &own_sockets));
+    Terminal::beside(&fixture).prepare(&reader.page.code("Protect a node", "sh"));
+    let node = fixture.start();
+    let address = format!("localhost:{}", node.tls_address("http").port());
+    let terminal = Terminal::beside(&fixture).alias("localhost:7443", address);
+    reader.follow("Credentials and refusals", &terminal);
+}
+
+pub(super) fn storage(reader: &mut Reader) {
+    let storage = reader.page.code("Storage", "toml").replace("/var/lib/rlnode/", "");
+    let node = Node::start(&Config::new(&format!("{PER_KEY}{storage}")));
+    reader.follow_with("Storage", &Terminal::at(&node), Leeway::any(&["190"]));
+}
