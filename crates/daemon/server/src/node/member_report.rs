@@ -51,7 +51,8 @@ impl MemberReport {
     pub fn has_untracked_usage(&self) -> bool {
         let cluster::Status { members, reached, shares, .. } = &self.status.cluster;
         // The counter includes earlier partitions, and one shard fills before the whole table.
-        let is_crowded = shares.unreplicated_buckets >= shares.rows_max / 2;
+        // The samples of a flood take only hot buckets.
+        let is_crowded = shares.unreplicated_buckets.max(shares.hot_buckets) >= shares.rows_max / 2;
         shares.untracked > 0 && reached < members && is_crowded
     }
 
@@ -114,17 +115,19 @@ mod tests {
 
     #[test]
     fn untracked_usage_is_reported_only_during_a_crowded_partition() {
-        let is_reported = |untracked, buckets, reached| {
+        let is_reported = |untracked, (unreplicated, hot), reached| {
             let mut report = sample();
             let status = &mut report.status.cluster;
             status.reached = reached;
             status.shares.rows_max = 100;
             status.shares.untracked = untracked;
-            status.shares.unreplicated_buckets = buckets;
+            status.shares.unreplicated_buckets = unreplicated;
+            status.shares.hot_buckets = hot;
             report.has_untracked_usage()
         };
-        assert!(is_reported(1, 95, 2));
-        assert!(!is_reported(0, 95, 2) && !is_reported(1, 5, 2) && !is_reported(1, 95, 3));
+        assert!(is_reported(1, (95, 0), 2) && is_reported(1, (0, 75), 2));
+        assert!(!is_reported(0, (95, 75), 2) && !is_reported(1, (95, 75), 3));
+        assert!(!is_reported(1, (5, 5), 2));
     }
 
     #[test]
