@@ -11,9 +11,9 @@ const EDGE_HOSTS_WORDS_MAX: usize = 1_500;
 const README_LINES_MAX: usize = 130;
 
 /// Whoever rewords this must check that [`GUARANTEE_TESTS`] still hold it.
-const GUARANTEE: &str = "While all nodes are connected, and none is overloaded or out of memory, \
-    a token bucket gives a key at most one burst per node at once, and takes the excess out of the \
-    key's later refill.";
+const GUARANTEE: &str = "In a cluster without a recent failure, overload or lack of memory, \
+    a token bucket on the whole fleet's requests gives a key at most one burst per node at once, \
+    and takes the excess out of the key's later refill.";
 const GUARANTEE_PAGES: [&str; 2] = ["README.md", "docs/guide/how-it-works.md"];
 /// The file and the name of the test for the bursts, and of that for the repayment.
 const GUARANTEE_TESTS: [(&str, &str); 2] = [
