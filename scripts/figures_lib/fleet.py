@@ -25,7 +25,7 @@ BUSY_COMMANDS = [
     f"{BUSY} --members 16 --rate 1000 --limits local --no-flood",
 ]
 SIZING = "rlbench sync --duration 3s"
-SAMPLED_FLOOD = "--batch 64 --keys 10000000 --capacity 1000000"
+SAMPLED_FLOOD = "--batch 64 --keys 10000000 --capacity 1000000 --standalone"
 SIZING_COMMANDS = [
     f"{SIZING} --hosts 8,32,64 --checks 1000,5000",
     f"{SIZING} --hosts 64 --checks 1000 --limits 1,3",
@@ -69,7 +69,8 @@ SECTIONS = [
         thread, CPU is in % of one CPU, and packets are those of both directions. The
         third table has the most checks with which the member kept up. That is only a
         lower bound if the scripted peers fell behind first. In the last, the hosts
-        count a flood of ten million keys by sampling.
+        count a flood of ten million keys by sampling, and `standalone` is a node that
+        gets the checks of one host and shares nothing.
         [bench/README.md](../../bench/README.md#scripted-peers) has the method.""",
         SIZING_COMMANDS,
     ),

@@ -34,12 +34,17 @@ fn usage_reaches_every_peer() {
 
 /// Runs a member beside scripted peers. Returns its first run and the exit code.
 fn beside_scripted_peers(arguments: &str) -> (Value, Option<i32>) {
+    let (case, code) = first_case(arguments);
+    (case["runs"][0].clone(), code)
+}
+
+fn first_case(arguments: &str) -> (Value, Option<i32>) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));
     command.args(["sync", "--json", "--rlnode"]).arg(rlnode()).args(arguments.split(' '));
     let output = command.output().expect("rlbench starts");
     let errors = String::from_utf8_lossy(&output.stderr);
     let report: Value = serde_json::from_slice(&output.stdout).expect(&errors);
-    (report["cells"][0]["runs"][0].clone(), output.status.code())
+    (report["cells"][0].clone(), output.status.code())
 }
 
 #[test]
@@ -59,6 +64,18 @@ fn a_member_applies_the_deltas_of_scripted_peers() {
     for name in ["sync_ns_per_delta", "mbit_per_s_in", "mbit_per_s_out", "packets_per_s"] {
         assert!(figure(name) > 0.0, "{name}: {run:#}");
     }
+}
+
+#[test]
+fn a_standalone_node_gets_the_checks_of_one_host() {
+    // So few keys leave out the member's run, and suffice for a single host.
+    let percent = without_partition(|| {
+        let (case, _) =
+            first_case("--hosts 64 --checks 100 --keys 1000 --duration 1s --standalone");
+        // It has no figure if a stall of the machine has left it behind.
+        case["standalone_cpu_percent"].as_array().unwrap()[0].as_f64()
+    });
+    assert!(percent > 0.0);
 }
 
 #[test]

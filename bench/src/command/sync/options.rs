@@ -73,6 +73,9 @@ pub(crate) struct SizingOptions {
     /// Make the cluster sample: the peers report an overload, and that they handle this many deltas a second
     #[arg(long, value_name = "N", requires = "hosts", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) capacity: Option<u64>,
+    /// Also measure the CPU that a standalone node needs for the checks of one host
+    #[arg(long, requires = "hosts")]
+    pub(crate) standalone: bool,
     /// Search for the most checks that the member carries, starting at --checks
     #[arg(long, requires = "hosts")]
     pub(crate) ceiling: bool,

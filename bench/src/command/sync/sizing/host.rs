@@ -71,7 +71,8 @@ impl<'p> HostFiles<'p> {
         Ok(Self { program, folder, credentials })
     }
 
-    /// Starts the member of `peers` with its first `limits`, and does not wait for it.
+    /// Starts the member of `peers` with its first `limits`, and does not wait for it. Without peers, it
+    /// is a standalone node.
     ///
     /// # Errors
     /// Fails if the program does not write a valid file, or cannot start.
@@ -87,10 +88,12 @@ impl<'p> HostFiles<'p> {
         let udp = loopback(udp_ports[0]);
         let own = loopback(udp_ports[1]);
         let http = loopback(free_tcp_port()?);
-        // The member listens on the port of the first host.
-        let hosts: Vec<_> = [own].iter().chain(peers).map(SocketAddr::to_string).collect();
-        let hosts = hosts.join(",");
-        let init = format!("init -o - --udp {udp} --http {http} --unix {SOCKET} --peer {hosts}");
+        let mut init = format!("init -o - --udp {udp} --http {http} --unix {SOCKET}");
+        if !peers.is_empty() {
+            // The member listens on the port of the first host.
+            let hosts: Vec<_> = [own].iter().chain(peers).map(SocketAddr::to_string).collect();
+            init = format!("{init} --peer {}", hosts.join(","));
+        }
         // A benchmark must not listen beyond loopback.
         let mut text = output_of(program, &folder, &init)?.replace("0.0.0.0:", "127.0.0.1:");
         text.extend(LIMITS[..limits].iter().map(|(_, table)| *table));

@@ -83,6 +83,9 @@ fn measure(
     for _ in 0..options.sizing.runs {
         for (case, (_, path)) in cases.iter_mut().zip(programs) {
             case.runs.push(run::measure(load, path, options)?);
+            if options.sizing.standalone {
+                case.standalone_cpu_percent.push(run::measure_standalone(load, path, options)?);
+            }
         }
     }
     Ok(cases)

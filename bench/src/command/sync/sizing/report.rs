@@ -38,6 +38,8 @@ pub(super) struct SizingCase {
     pub(super) load: FleetLoad,
     pub(super) program: &'static str,
     pub(super) runs: Vec<SizingRun>,
+    /// What a standalone node has needed for the same checks after each run, if it has kept up.
+    pub(super) standalone_cpu_percent: Vec<Option<f64>>,
     /// What has ended the search for the ceiling.
     pub(super) ceiling: Option<Ceiling>,
 }
@@ -121,7 +123,7 @@ impl SizingFault {
 
 impl SizingCase {
     pub(super) fn new(load: FleetLoad, program: &'static str) -> Self {
-        Self { load, program, runs: Vec::new(), ceiling: None }
+        Self { load, program, runs: Vec::new(), standalone_cpu_percent: Vec::new(), ceiling: None }
     }
 
     /// Returns the first fault of any run.
@@ -143,6 +145,12 @@ impl SizingCase {
 
     fn median(&self, figure: fn(&MemberFigures) -> f64) -> Option<f64> {
         median(self.each(figure)?.into_iter())
+    }
+
+    /// Returns the median CPU of the standalone nodes, unless any has fallen behind.
+    fn standalone_median(&self) -> Option<f64> {
+        let each: Option<Vec<_>> = self.standalone_cpu_percent.iter().copied().collect();
+        median(each?.into_iter())
     }
 }
 
@@ -191,6 +199,7 @@ impl Report for SizingReport {
             .column("weight", |it| it.median(|it| it.weight).filter(|it| *it > 1.0))
             .column("deltas/s", |it| it.median(|it| it.deltas_per_s))
             .column("process CPU %", |it| it.median(|it| it.process_cpu_percent))
+            .column("standalone CPU %", |it| it.standalone_median())
             .column("thread CPU %", |it| it.median(|it| it.sync_cpu_percent))
             .column("thread ns/delta", |it| it.median(|it| it.sync_ns_per_delta))
             .column("/ before", |it| self.ratio_to_before(it))

@@ -75,23 +75,7 @@ pub(super) fn measure(
     let stage = Stage { load, host: &host, links: &links };
     host.process.wait_until(|| stage.is_whole())?;
 
-    let shape = Shape {
-        connections: 1,
-        window: WINDOW,
-        checks: to_usize(options.sizing.batch),
-        checks_per_s: Some(load.checks_per_s),
-    };
-    // Checks over UDP would count as packets of the replication.
-    let target = LoadTarget::frames(ServerAddress::Unix(host.socket()));
-    let keys = Keys::uniform(load.keys, 1).with_addresses(true);
-    let mut client = SteadyClient::open(&target, shape, keys)?;
-    let stop = AtomicBool::new(false);
-    let (window, tally) = thread::scope(|scope| {
-        let checking = scope.spawn(|| client.run(Until::Stopped(&stop)));
-        let window = stage.play(options);
-        stop.store(true, Ordering::Relaxed);
-        (window, checking.join().unwrap_or_else(|panic| resume_unwind(panic)))
-    });
+    let (window, tally) = while_checking(load, &host, options, || stage.play(options))?;
     let window = window?;
     // An overloaded member may fail its client too, but the overload is the finding.
     if let Some(fault) = window.fault() {
@@ -103,6 +87,62 @@ pub(super) fn measure(
         Some(fault) => SizingRun::Fault(fault),
         None => SizingRun::Figures(window.figures(&tally)),
     })
+}
+
+/// Measures the percentage of a CPU that a standalone node needs for the checks of one host. Returns
+/// `None` if it does not keep up with them.
+///
+/// # Errors
+/// Fails if the node does not start, or cannot be observed.
+pub(super) fn measure_standalone(
+    load: FleetLoad,
+    program: &Path,
+    options: &SyncOptions,
+) -> Result<Option<f64>, BenchError> {
+    let cpus = options.sizing.pin.as_ref().map(|pins| &pins.server);
+    let host = HostFiles::new(program)?.start(&[], to_usize(load.limits), cpus)?;
+    host.process.wait_until(|| host.status().is_ok())?;
+    let observe = || -> Result<f64, BenchError> {
+        pause(&host.process, WARM_UP)?;
+        let start_ns = clock::now_ns();
+        let cpu_ns = procfs::cpu_ns(host.process.pid())?;
+        pause(&host.process, options.duration)?;
+        let used_ns = procfs::cpu_ns(host.process.pid())?.saturating_sub(cpu_ns);
+        Ok(100.0 * used_ns as f64 / (clock::now_ns() - start_ns) as f64)
+    };
+    let (percent, tally) = while_checking(load, &host, options, observe)?;
+    Ok(has_kept_up(load, &tally?).then_some(percent?))
+}
+
+/// Sends `host` its own checks for as long as `observe` runs.
+fn while_checking<T>(
+    load: FleetLoad,
+    host: &RealHost,
+    options: &SyncOptions,
+    observe: impl FnOnce() -> T,
+) -> Result<(T, Result<LoadTally, BenchError>), BenchError> {
+    let shape = Shape {
+        connections: 1,
+        window: WINDOW,
+        checks: to_usize(options.sizing.batch),
+        checks_per_s: Some(load.checks_per_s),
+    };
+    // Checks over UDP would count as packets of the replication.
+    let target = LoadTarget::frames(ServerAddress::Unix(host.socket()));
+    let keys = Keys::uniform(load.keys, 1).with_addresses(true);
+    let mut client = SteadyClient::open(&target, shape, keys)?;
+    let stop = AtomicBool::new(false);
+    Ok(thread::scope(|scope| {
+        let checking = scope.spawn(|| client.run(Until::Stopped(&stop)));
+        let observed = observe();
+        stop.store(true, Ordering::Relaxed);
+        (observed, checking.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    }))
+}
+
+fn has_kept_up(load: FleetLoad, tally: &LoadTally) -> bool {
+    let due = load.checks_per_s * (tally.elapsed_ns / NS_PER_MS) / 1000;
+    tally.decided() * 100 >= due * KEPT_UP_PERCENT
 }
 
 struct Stage<'s> {
@@ -196,8 +236,7 @@ impl Stage<'_> {
         if !has_all || !has_witnesses || unknown > 0 {
             return Ok(Some(SizingFault::Unapplied));
         }
-        let due = self.load.checks_per_s * (tally.elapsed_ns / NS_PER_MS) / 1000;
-        Ok((tally.decided() * 100 < due * KEPT_UP_PERCENT).then_some(SizingFault::OwnChecks))
+        Ok((!has_kept_up(self.load, tally)).then_some(SizingFault::OwnChecks))
     }
 
     /// Returns whether the member acknowledges and counts every delta in time.
