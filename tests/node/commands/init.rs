@@ -90,9 +90,9 @@ fn the_manual_has_the_figures_of_explain() {
 /// What `rlnode explain` says of the limit in the file for five hosts, after these further lines.
 #[track_caller]
 fn explained(lines: &str) -> String {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let text = written("100/min", 5) + lines;
-    fs::write(folder.path().join("cluster.toml"), text).unwrap();
+    fs::write(folder.path().join("cluster.toml"), text).expect("a writable folder");
     let ended = run_in(folder.path(), &["explain", "per-key", "--config", "cluster.toml"]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     ended.stdout

@@ -107,7 +107,7 @@ fn parse(help: &str) -> Vec<Block> {
         match blocks.last_mut() {
             _ if text.is_empty() => {}
             Some(Block::Paragraph(paragraph)) if !follows_blank => {
-                *paragraph += &format!(" {text}")
+                *paragraph += &format!(" {text}");
             }
             Some(Block::Usage(lines)) if indent > 0 => lines.push(text.to_owned()),
             Some(Block::List { entries, .. }) if indent > NAME_INDENT_MAX => {
