@@ -30,7 +30,9 @@ SIZING_COMMANDS = [
     f"{SIZING} --hosts 8,32,64 --checks 1000,5000",
     f"{SIZING} --hosts 64 --checks 1000 --limits 1,3",
     # Single checks would take the CPU time that the scripted peers need.
-    "rlbench sync --ceiling --duration 3s --hosts 64 --checks 8000 --batch 16",
+    # With the default keys, a fast machine would reach their limit before its ceiling.
+    "rlbench sync --ceiling --duration 3s --hosts 64 --checks 8000 --batch 16 "
+    "--keys 3000000",
     f"{SIZING} --hosts 64 --checks 160000,250000 {SAMPLED_FLOOD}",
 ]
 
@@ -63,7 +65,7 @@ SECTIONS = [
     Section(
         "Sizing",
         """One real member has the file of `rlnode init`, and the other hosts are
-        scripted. All hosts draw their checks from a million keys, so nearly every check
+        scripted. All hosts draw their checks from a million keys or more, so nearly every check
         becomes a delta for each limit. The second limit counts addresses, and the third
         is a monthly quota. The figures are the member's: `thread` is its replication
         thread, CPU is in % of one CPU, and packets are those of both directions. The
