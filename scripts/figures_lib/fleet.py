@@ -25,14 +25,14 @@ BUSY_COMMANDS = [
     f"{BUSY} --members 16 --rate 1000 --limits local --no-flood",
 ]
 SIZING = "rlbench sync --duration 3s"
+# With the default keys, a fast machine would reach their limit before its ceiling.
+MANY_KEYS = "--keys 3000000"
 SAMPLED_FLOOD = "--batch 64 --keys 10000000 --capacity 1000000 --standalone"
 SIZING_COMMANDS = [
     f"{SIZING} --hosts 8,32,64 --checks 1000,5000",
     f"{SIZING} --hosts 64 --checks 1000 --limits 1,3",
     # Single checks would take the CPU time that the scripted peers need.
-    # With the default keys, a fast machine would reach their limit before its ceiling.
-    "rlbench sync --ceiling --duration 3s --hosts 64 --checks 8000 --batch 16 "
-    "--keys 3000000",
+    f"rlbench sync --ceiling --duration 3s --hosts 64 --checks 8000 --batch 16 {MANY_KEYS}",
     f"{SIZING} --hosts 64 --checks 160000,250000 {SAMPLED_FLOOD}",
 ]
 
