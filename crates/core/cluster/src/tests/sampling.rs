@@ -60,9 +60,10 @@ fn weights(net: &Network) -> [u64; 3] {
 
 /// The units that `a` tolerates in its first limit.
 fn tolerated_debt(net: &Network) -> u64 {
-    let why = net.nodes["a"].limiter.why(net.now_ns, &Request::check(b"", b"alice")).unwrap();
+    let limiter = &net.nodes["a"].limiter;
+    let why = limiter.why(net.now_ns, &Request::check(b"", b"alice")).unwrap();
     match why.limits[0].applied.as_ref().unwrap().counted {
-        Counted::Bucket(_, state) => state.tolerated_debt,
+        Counted::Bucket(id, _) => limiter.tolerated_debt(net.now_ns, id),
         other => panic!("{other:?}"),
     }
 }
@@ -236,10 +237,10 @@ fn a_lowered_limit_tolerates_only_its_own_most() {
     let (now_ns, limiter) = (net.now_ns, net.node("b").limiter.clone());
     limiter.decide(now_ns, &debit).unwrap();
     let why = limiter.why(now_ns, &Request::check(b"", b"alice")).unwrap();
-    let Counted::Bucket(_, state) = why.limits[0].applied.as_ref().unwrap().counted else {
+    let Counted::Bucket(id, _) = why.limits[0].applied.as_ref().unwrap().counted else {
         panic!("{why:?}");
     };
-    assert_eq!(state.tolerated_debt, 16, "two more members have a price of 20");
+    assert_eq!(limiter.tolerated_debt(now_ns, id), 16, "two more members have a price of 20");
 }
 
 #[test]

@@ -441,6 +441,8 @@ fn applied_of(
         Counted::MissingAttribute => ("missing_attribute", None, None),
     };
     let deferred = bucket.map_or(0, |bucket| node.waiting().count(bucket));
+    let tolerated_debt =
+        bucket.map_or(0, |bucket| node.limiter().tolerated_debt(node.clock().now_ns(), bucket));
     AppliedWhy {
         limit_name: audience.name_of_match(rule).to_owned(),
         key: limit.map(|limit| limit.key.clone()).unwrap_or_default(),
@@ -463,7 +465,7 @@ fn applied_of(
         counted: counted.to_owned(),
         hash: bucket.map(|bucket| format!("{:016x}", bucket.hash)),
         customer: rule.customers().and(hash).map(|hash| customer_of(rule, hash)),
-        bucket: state.map(|state| bucket_of(&state, deferred)),
+        bucket: state.map(|state| bucket_of(&state, deferred, tolerated_debt)),
         lockout: bucket.and_then(|bucket| lockout_of(node, rule, bucket)),
         count: bucket.and(rule.counted_event()).map(CountWhy::new),
         matched: matched_entries(plan, applied.index, values, audience),
