@@ -110,7 +110,8 @@ fn await_recovery(node: &Node) {
 }
 
 #[test]
-fn a_flood_shows_at_each_listener_and_ends_with_the_flood() {
+#[ignore = "needs the whole machine: scripts/gate timers"]
+fn a_flood_shows_at_each_listener_and_ends_with_the_flood_on_a_quiet_machine() {
     const FLOODED: [&str; 7] = ["udp", "stream", "seqpacket", "http", "redis", "envoy", "spoe"];
     let _turn = Turn::take();
     let node = Node::start(&Config::with_plenty().listen(LISTENERS));
