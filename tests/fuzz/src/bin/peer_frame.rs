@@ -9,9 +9,10 @@ use rlnode_fuzz::fuzz_target;
 use wire::peer::{
     BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack,
     write_answer, write_behind, write_clock, write_commands, write_done, write_forget, write_hello,
-    write_leave, write_ledger_step, write_limits, write_ping, write_receipts, write_refused,
-    write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end,
-    write_stored_part, write_stored_taken, write_terms, write_timed_backlog, write_timed_snapshot,
+    write_leave, write_ledger_step, write_limits, write_load, write_ping, write_receipts,
+    write_refused, write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request,
+    write_stored_end, write_stored_part, write_stored_taken, write_terms, write_timed_backlog,
+    write_timed_snapshot,
 };
 
 /// The time of encoding and decoding. It is a whole number of milliseconds, so an age that is
@@ -119,6 +120,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Query(query) => written = wire::peer::write_query(&mut out, *query),
         PeerFrame::Behind => write_behind(&mut out),
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
+        PeerFrame::Load(report) => write_load(&mut out, *report),
     }
     written.expect("a decoded frame is within its bounds");
     out
