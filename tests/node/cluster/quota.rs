@@ -161,16 +161,20 @@ impl Client {
     }
 }
 
-/// Asserts that `request` passes at once or on its first retry.
+/// Asserts that `request` passes at once, or on the first retry after a denial that knew all usage.
 fn needs_retry(node: &Node, request: &Request<'_>) -> bool {
     let mut client = node.client(Listener::Stream);
-    let first = client.decide(request);
-    if !first.allowed {
-        await_retry(node, &first);
+    let mut answer = client.decide(request);
+    let is_denied = !answer.allowed;
+    while !answer.allowed {
+        await_retry(node, &answer);
         let retry = client.decide(request);
-        assert!(retry.allowed, "{retry:?} after {first:?}");
+        // `retry_after` promises nothing if the client's usage at other nodes was still on its way.
+        let has_lacked_usage = retry.remaining < answer.remaining;
+        assert!(retry.allowed || has_lacked_usage, "{retry:?} after {answer:?}");
+        answer = retry;
     }
-    !first.allowed
+    is_denied
 }
 
 fn peek(node: &Node, algorithm: Algorithm, key: &str) -> Answer {
