@@ -51,7 +51,9 @@ fn give_each_caller_its_due(members: usize, weight: u64) {
         let honest = |route| Callers::new(PER_KEY, keys / 4, PER_MINUTE * percent / 100, route);
         fleet.callers.extend([Route::Stays, Route::Spreads].map(honest));
     }
-    fleet.callers.extend([LOGIN, QUOTA].map(|limit| Callers::new(limit, 10, 30, Route::Spreads)));
+    fleet.callers.push(Callers::new(LOGIN, 10, 30, Route::Spreads));
+    // Only one member gives the last unit to a check that does not wait, so the caller must reach all.
+    fleet.callers.push(Callers::new(QUOTA, 10, 30 + 2 * members as u64, Route::Spreads));
     let load = weight * CAPACITY / 5;
     fleet.new_keys_per_s = load - keys * PER_MINUTE / 60;
     // The tolerated debt grows to its full size.
@@ -83,8 +85,8 @@ fn give_each_caller_its_due(members: usize, weight: u64) {
     for callers in [most_here, most_spread] {
         assert!(callers.denied() * 100 < callers.sent, "{members} members: {callers:?}");
     }
-    assert_eq!(logins.admitted, logins.keys * LOGINS);
-    assert_eq!(quota.admitted, quota.keys * QUOTA_UNITS);
+    assert_eq!(logins.admitted, logins.keys * LOGINS, "{members} members");
+    assert_eq!(quota.admitted, quota.keys * QUOTA_UNITS, "{members} members");
 }
 
 #[test]
