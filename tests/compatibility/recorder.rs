@@ -4,6 +4,8 @@
 //! steps. [`crate::recordings`] plays the results.
 
 mod bench;
+mod plan;
+mod sampling;
 mod tap;
 mod usage;
 mod voters;

@@ -6,6 +6,7 @@ mod bench;
 mod doubts;
 mod gaps;
 mod links;
+pub(crate) mod plan;
 mod played_peer;
 mod restarts;
 pub(crate) mod scenario;

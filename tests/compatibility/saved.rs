@@ -1,6 +1,6 @@
 //! Saved usage, as release 0.2.0 reads it in a journal, a handover and a peer frame, and the history
 //! that release 0.3.0 added to a handover. Release 0.4.0 added calendars to overrides, gaps and owed takes.
-//! Release 0.5.0 added doubted takes.
+//! Release 0.5.0 added doubted takes, and release 0.8.0 the period of a log.
 //!
 //! Each record becomes a line without its times, so that equal usage gives equal lines. A reader
 //! panics where that release refuses the bytes.
@@ -59,16 +59,27 @@ impl Records {
             let name = format!("the bucket {:016x} of {rule:016x}", list.fixed(8));
             let units = match kind {
                 0 => {
+                    self.0.remove(&format!("the period of {name}"));
                     self.0.remove(&name);
                     continue;
                 }
                 1 => vec![list.varint().div_ceil(pair[1])],
                 2 => list.varints(4).split_off(1),
-                3 => vec![(0..list.varint()).map(|_| list.varints(2)[1]).sum()],
+                3 => vec![self.read_log(&name, &mut list)],
                 _ => panic!("release 0.2.0 refuses the kind of bucket {kind}"),
             };
             self.0.insert(name, format!("kind {kind} {pair:?} {parameters:?}, units {units:?}"));
         }
+    }
+
+    /// Returns the units of a log. Its period becomes a record of its own, since only some releases send it.
+    fn read_log(&mut self, name: &str, list: &mut Fields<'_>) -> u64 {
+        let groups: Vec<_> = (0..list.varint()).map(|_| list.varints(2)).collect();
+        if groups.last().is_some_and(|group| group[1] == 0) {
+            let period_ms: u64 = groups.iter().map(|group| group[0]).sum();
+            self.0.insert(format!("the period of {name}"), format!("{period_ms} ms"));
+        }
+        groups.iter().map(|group| group[1]).sum()
     }
 
     fn read_commands(&mut self, mut list: Fields<'_>) {

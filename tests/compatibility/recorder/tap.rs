@@ -65,6 +65,12 @@ impl Tap {
         self.relay.lock().lost = prefixes.to_vec();
     }
 
+    /// Sends `frame` to the member `to` in the name of `from`, and does not note it.
+    pub(super) fn inject(&self, from: Name, to: Name, frame: &Frame) {
+        let link = self.relay.lock().links.get(&(from, to)).cloned().expect("a link");
+        link.send(frame.channel(), frame.0.clone()).expect("the member keeps the link");
+    }
+
     /// All frames so far.
     pub(super) fn lines(&self) -> Vec<Line> {
         self.relay.lock().lines.clone()

@@ -11,7 +11,7 @@ use super::Release;
 use super::played_peer::{PlayedPeer, Query};
 use super::scenario::await_answers;
 use super::site::Site;
-use super::transcript::{self, ACK, LEAVE, Line, MERGE, RECEIPTS};
+use super::transcript::{self, ACK, LEAVE, LOAD, Line, MERGE, RECEIPTS};
 use crate::frames::{assert_goaway, hex_of, open_session};
 use crate::node::spawn;
 use crate::pattern;
@@ -67,6 +67,24 @@ fn a_member_fetches_the_usage_of_a_gained_limit_from_a_released_one() {
         assert_eq!(left(&node, "other"), 100, "only the fetch brings the usage");
         peer.play(&lines[fetch..]);
         await_left(&node, "other", 99);
+    }
+}
+
+/// The recording ends with the report of an overloaded `b`.
+#[test]
+fn a_member_samples_when_a_released_one_is_overloaded() {
+    for release in Release::since("0.8.0") {
+        let _promises = release.promises("rolling upgrades: a flood overloads the cluster");
+        let site = Site::cluster(&release, "sampling.toml", &["b"]);
+        let link = release.text("sampling/link.txt");
+        let (calm, report) = link.trim_end().rsplit_once('\n').expect("several lines");
+        let (peer, node) = play_until_leave(&site, calm);
+        assert_eq!(node.cluster()["sampling_weight"], 1, "only the report begins the sampling");
+
+        peer.play(&transcript::read(report));
+        await_cluster(&node, "`a` samples", |it| it["sampling_weight"].as_u64() > Some(1));
+        let own = peer.receive(LOAD, &[]);
+        assert_eq!(own.payload(), [0; 16], "`a` has no load, and does not need the sampling");
     }
 }
 
@@ -155,8 +173,9 @@ fn every_recorded_frame_is_written_as_it_was_read() {
         let receipts = (release.version != "0.3.0").then_some("partition/receipts.txt");
         let doubts = release.path("doubts.toml").exists().then_some("doubts/link.txt");
         let fetch = release.path("fetch.toml").exists().then_some("fetch/link.txt");
-        let others = ["voters/founding.txt"].into_iter().chain(receipts).chain(doubts).chain(fetch);
-        for file in links.iter().map(String::as_str).chain(others) {
+        let sampling = release.path("sampling.toml").exists().then_some("sampling/link.txt");
+        let others = [Some("voters/founding.txt"), receipts, doubts, fetch, sampling];
+        for file in links.iter().map(String::as_str).chain(others.into_iter().flatten()) {
             for (number, line) in (1..).zip(transcript::read(&release.text(file))) {
                 let fault = match decode_peer(&line.frame.0) {
                     Ok(PeerDecoded::Frame(frame)) => {
@@ -172,7 +191,7 @@ fn every_recorded_frame_is_written_as_it_was_read() {
     });
 }
 
-/// Encodes a frame with usage, receipts or a message of the voters. The vectors pin the other frames.
+/// Encodes a frame with usage, receipts, a load or a message of the voters. The vectors pin the other frames.
 fn rewritten(frame: PeerFrame<'_>) -> Option<Vec<u8>> {
     /// No recorded age reaches back to the start of this clock.
     const NOW_NS: u64 = 1_000_000_000_000_000_000;
@@ -195,6 +214,7 @@ fn rewritten(frame: PeerFrame<'_>) -> Option<Vec<u8>> {
             peer::write_commands(&mut out, &commands);
         }
         PeerFrame::Receipts(frame) => peer::write_receipts(&mut out, frame.next, frame.receipts()),
+        PeerFrame::Load(report) => peer::write_load(&mut out, report),
         PeerFrame::Exact(bytes) => {
             let mut message = Vec::new();
             write_message(&mut message, &read_message(bytes).expect("a message of the voters"));

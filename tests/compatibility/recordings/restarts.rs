@@ -11,7 +11,7 @@ use super::Release;
 use super::scenario::await_answers;
 use super::site::{NAMES, Site, copy_folder};
 use crate::handover::{self, Recorded, hand_back, hand_over, recording};
-use crate::node::spawn;
+use crate::node::{spawn, write_file};
 use crate::pattern;
 use crate::promise::Promises;
 
@@ -43,6 +43,26 @@ fn a_node_notices_that_a_released_journal_lacks_a_file() {
             let node = spawn(&site.folder, "n1").await_ready();
             assert_eq!(node.status()["storage"]["damaged_files"], 1, "{:?}", files[missing]);
         }
+    }
+}
+
+/// The units are older than the new period, so only the stored period says that they still count.
+#[test]
+fn a_released_log_keeps_its_usage_through_a_start_with_a_shorter_period() {
+    for release in Release::since("0.8.0") {
+        let _promises = release.promises(JOURNAL_LOSS);
+        let site = Site::standalone(&release);
+        let file = release.text("node.toml");
+        write_file(site.folder.path(), &file.replace("100 per 1d", "100 per 1s"));
+        site.restore_journal(&release.path("standalone"), "n1");
+        let node = spawn(&site.folder, "n1").await_ready();
+        let peek = br#"{"op": "peek", "key": "alice", "endpoint": "log"}"#;
+        let answer = || node.connection().request("POST", "/v1/check", &[], peek).json();
+        assert_eq!(answer()["remaining"], 100);
+
+        write_file(site.folder.path(), &file);
+        assert_eq!(node.connection().request("POST", "/v1/reload", &[], b"").status, 200);
+        assert_eq!(answer()["remaining"], 50);
     }
 }
 

@@ -45,9 +45,9 @@ impl Site {
     /// Prepares a node that is no member.
     pub(crate) fn standalone(release: &Release) -> Self {
         let folder = folder_with(&release.text("node.toml"));
-        for table in ["customers.csv", "billing.csv"] {
-            if release.path(table).exists() {
-                write_private(&folder.path().join(table), &release.text(table));
+        for file in ["customers.csv", "billing.csv", "networks.txt"] {
+            if release.path(file).exists() {
+                write_private(&folder.path().join(file), &release.text(file));
             }
         }
         Self { folder, listen: Vec::new(), fronts: Vec::new() }

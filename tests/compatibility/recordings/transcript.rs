@@ -10,6 +10,8 @@ use crate::frames::{bytes_of, hex_of};
 /// Types of frames.
 pub(crate) const QUERY: u8 = 0x0b;
 pub(crate) const EXACT: u8 = 0x0c;
+pub(crate) const BEHIND: u8 = 0x0d;
+pub(crate) const LOAD: u8 = 0x0e;
 pub(crate) const HELLO: u8 = 0x80;
 pub(super) const DONE: u8 = 0x82;
 pub(super) const BATCH: u8 = 0x84;
@@ -35,7 +37,7 @@ const HEADER_BYTES: usize = 8;
 pub(crate) struct Frame(pub(crate) Bytes);
 
 impl Frame {
-    pub(super) fn new(kind: u8, payload: &[u8]) -> Self {
+    pub(crate) fn new(kind: u8, payload: &[u8]) -> Self {
         let length = u32::try_from(HEADER_BYTES + payload.len()).expect("a short frame");
         Self([&[kind, 0, 0, 0], &length.to_le_bytes(), payload].concat().into())
     }
