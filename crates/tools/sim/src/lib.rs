@@ -36,11 +36,14 @@ mod fingerprint;
 #[cfg(test)]
 mod flood;
 mod invariants;
+#[cfg(feature = "experiments")]
+mod overload;
 mod process;
 mod queue;
 mod reading;
 mod record;
 #[cfg(test)]
+#[cfg(feature = "experiments")]
 mod sampling;
 mod simulation;
 

@@ -44,7 +44,8 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
       Check in random scenarios that usage counts once across restarts, handovers and partitions,
       also with lockouts, billing days and changing quotas.
   rlnode-sim fingerprints SUITE SEEDS [FIRST]
-      Print the seed, the fingerprint and the number of events of each run of a suite.
+      Print the seed, the fingerprint and the number of events of each run of a suite:
+      search, gateways, lives or sampling.
   rlnode-sim events SUITE SEED
       Print each event that the fingerprint of one run covers.
   rlnode-sim attack SEEDS [FIRST] [N=SIZE...] [OPTION...]

@@ -1,34 +1,19 @@
-//! A flood beyond what the members can replicate, and what sampling then gives to each kind of caller.
+//! What sampling gives to each kind of caller in a flood beyond what the members can replicate.
 //!
-//! A member reports a fixed time for each delta as its busy time. It is not slowed down, so these tests
-//! judge the counting. `flood.rs` has members that are short of CPU.
+//! These tests judge the counting. `flood.rs` has members that are short of CPU.
 
-use limiter::{Counted, Op, Verdict, WhenLate};
-use rng::Rng;
+use limiter::Counted;
 
-use crate::clock::{MS, SECOND};
+use crate::clock::SECOND;
+use crate::overload::{
+    self, CAPACITY, Callers, FORMED_S, Fleet, LOGIN, LOGINS, PER_KEY, PER_MINUTE, QUOTA,
+    QUOTA_UNITS, Route,
+};
 use crate::process::KeyRequest;
-use crate::scenario::{LimitSpec, Scenario, ScriptAction, SimAlgorithm};
-use crate::simulation::Simulation;
+use crate::scenario::{Scenario, ScriptAction};
 
-const TICK_NS: u64 = 10 * MS;
-const TICKS: u64 = SECOND / TICK_NS;
-/// The deltas that a member handles in a second.
-const CAPACITY: u64 = 2_000;
-/// The cluster forms within this time.
-const FORMED_S: u64 = 6;
-/// A flood of twice that many new keys begins the sampling within this time.
+/// A flood of twice [`CAPACITY`] in new keys begins the sampling within this time.
 const ONSET_S: u64 = 3;
-/// Checks are late behind this much work.
-const LATE_NS: u64 = 500 * MS;
-
-/// The limit that `rlnode init` writes for `100/min`, one on logins, and a daily quota.
-const PER_KEY: usize = 0;
-const LOGIN: usize = 1;
-const QUOTA: usize = 2;
-const PER_MINUTE: u64 = 100;
-const LOGINS: u64 = 5;
-const QUOTA_UNITS: u64 = 40;
 
 #[test]
 fn three_members_give_each_caller_its_due() {
@@ -161,91 +146,40 @@ fn the_members_agree_while_one_is_slow_dead_or_joining() {
     assert!(fleet.weights().iter().all(|it| *it > usual), "{usual}, {:?}", fleet.weights());
 }
 
-/// How the checks of a key find their member.
-#[derive(Clone, Copy, Debug)]
-enum Route {
-    Stays,
-    Spreads,
-    /// It peeks at two members, and checks where more is left. It thus avoids a member that has just drawn a sample.
-    ReadsRemaining,
+#[test]
+fn every_seed_of_the_fingerprints_samples() {
+    for seed in 0..20 {
+        let fleet = overload::flood(seed, false).unwrap();
+        assert!(fleet.weights().iter().all(|it| *it > 1), "seed {seed}: {:?}", fleet.weights());
+        assert!(fleet.callers.iter().any(|it| it.denied() > 0), "seed {seed}");
+    }
 }
 
-/// Keys that each send evenly, at the same rate.
-#[derive(Debug)]
-struct Callers {
-    limit: usize,
-    keys: u64,
-    per_minute: u64,
-    route: Route,
-    sent: u64,
-    admitted: u64,
-    ticks: u64,
+/// These seeds have each size, and each fault.
+#[test]
+fn a_seeded_run_lasts_until_the_sampling_has_ended() {
+    for seed in 0..5 {
+        let mut fleet = overload::flood(seed, false).unwrap();
+        fleet.calm_down();
+        assert!(fleet.weights().iter().all(|it| *it == 1), "seed {seed}: {:?}", fleet.weights());
+    }
+}
+
+#[test]
+fn a_run_that_samples_replays_from_its_seed() {
+    let [first, again] = [1, 1].map(|seed| overload::run(seed, false).unwrap());
+    assert_eq!(first, again);
 }
 
 impl Callers {
-    fn new(limit: usize, keys: u64, per_minute: u64, route: Route) -> Self {
-        Self { limit, keys, per_minute, route, sent: 0, admitted: 0, ticks: 0 }
-    }
-
     fn denied(&self) -> u64 {
         self.sent - self.admitted
     }
 }
 
-/// What a member's replication has cost.
-#[derive(Clone, Default)]
-struct Work {
-    /// The deltas so far.
-    paid: u64,
-    busy_ns: u64,
-    /// The work that would still be waiting on a real member.
-    queue_ns: u64,
-}
-
-struct Fleet {
-    simulation: Simulation,
-    rng: Rng,
-    /// The time that each member takes for a delta.
-    delta_ns: Vec<u64>,
-    work: Vec<Work>,
-    callers: Vec<Callers>,
-    new_keys_per_s: u64,
-    next_key: usize,
-}
-
 impl Fleet {
-    /// The callers' keys are below this, and each kind has its own million.
-    const FIRST_NEW_KEY: usize = 1 << 30;
-
     fn new(members: usize, script: Vec<(u64, ScriptAction)>) -> Self {
-        let per_key = LimitSpec::balanced(PER_MINUTE, PER_MINUTE, 60 * SECOND);
-        let limits = vec![
-            per_key.with_overdraft(8, WhenLate::Allow),
-            LimitSpec::balanced(LOGINS, LOGINS, 86_400 * SECOND).with_overdraft(1, WhenLate::Deny),
-            LimitSpec::balanced(QUOTA_UNITS, QUOTA_UNITS, 86_400 * SECOND)
-                .by(SimAlgorithm::FixedWindow),
-        ];
-        let scenario = Scenario {
-            versions: vec![limits.clone()],
-            truth: limits,
-            keys: Vec::new(),
-            entries_min: 1_000_000,
-            warm_up_ns: 0,
-            inspect_every_ns: 3_600 * SECOND,
-            script,
-            ..Scenario::new(members, per_key, members as u64)
-        };
-        let mut simulation = Simulation::new(scenario).unwrap();
-        simulation.run_to(FORMED_S * SECOND);
-        Self {
-            simulation,
-            rng: Rng::new(members as u64).fork(41),
-            delta_ns: vec![SECOND / CAPACITY; members],
-            work: vec![Work::default(); members],
-            callers: Vec::new(),
-            new_keys_per_s: 0,
-            next_key: Self::FIRST_NEW_KEY,
-        }
+        Self::start(Scenario { script, ..overload::scenario(members, members as u64) }).unwrap()
     }
 
     /// Returns members that have just begun to sample.
@@ -255,73 +189,6 @@ impl Fleet {
         fleet.run_for(ONSET_S);
         assert!(fleet.weights().iter().all(|it| *it > 1), "{:?}", fleet.weights());
         fleet
-    }
-
-    fn run_for(&mut self, seconds: u64) {
-        for _ in 0..seconds * TICKS {
-            self.simulation.run_to(self.simulation.now_ns + TICK_NS);
-            for _ in 0..self.new_keys_per_s / TICKS {
-                self.next_key += 1;
-                let node = self.any_member();
-                self.decide(node, &KeyRequest::new(PER_KEY, self.next_key), Op::Check);
-            }
-            (0..self.callers.len()).for_each(|kind| self.send_checks(kind));
-            for node in self.running() {
-                self.simulation.settle_if_wanted(node);
-                self.report_busy_time(node);
-            }
-        }
-    }
-
-    fn send_checks(&mut self, kind: usize) {
-        self.callers[kind].ticks += 1;
-        let Callers { limit, keys, per_minute, route, sent, ticks, .. } = self.callers[kind];
-        for number in sent..keys * per_minute * ticks / (60 * TICKS) {
-            let key = usize::try_from(number % keys).unwrap();
-            let request = KeyRequest::new(limit, kind << 20 | key);
-            let node = match route {
-                Route::Stays => key % self.work.len(),
-                Route::Spreads => self.any_member(),
-                Route::ReadsRemaining => {
-                    let some = [self.any_member(), self.any_member()].into_iter();
-                    some.max_by_key(|node| self.decide(*node, &request, Op::Peek).remaining)
-                        .unwrap()
-                }
-            };
-            let is_admitted = self.decide(node, &request, Op::Check).allowed;
-            self.callers[kind].sent += 1;
-            self.callers[kind].admitted += u64::from(is_admitted);
-        }
-    }
-
-    fn decide(&self, node: usize, key: &KeyRequest, op: Op) -> Verdict<'_> {
-        let (process, local_ns) = self.simulation.running(node);
-        process.limiter.decide(local_ns, &key.costing(1).with_op(op)).unwrap().verdict
-    }
-
-    fn report_busy_time(&mut self, node: usize) {
-        let deltas = self.deltas(node);
-        let Work { paid, busy_ns, queue_ns } = &mut self.work[node];
-        // A member that has restarted counts from zero.
-        let work_ns = deltas.saturating_sub(std::mem::replace(paid, deltas)) * self.delta_ns[node];
-        *busy_ns += work_ns;
-        *queue_ns = (*queue_ns + work_ns).saturating_sub(TICK_NS).min(2 * LATE_NS);
-        let local_ns = self.simulation.running(node).1;
-        let process = self.simulation.nodes[node].process.as_mut().unwrap();
-        process.cluster.report_work(local_ns, *busy_ns, *queue_ns > LATE_NS);
-    }
-
-    fn deltas(&self, node: usize) -> u64 {
-        let counts = self.simulation.running(node).0.cluster.counts();
-        counts.deltas_sent + counts.deltas_received
-    }
-
-    fn any_member(&mut self) -> usize {
-        self.simulation.accepting_from(self.rng.index(self.work.len())).unwrap()
-    }
-
-    fn running(&self) -> Vec<usize> {
-        (0..self.work.len()).filter(|node| self.simulation.nodes[*node].process.is_some()).collect()
     }
 
     fn statuses(&self) -> impl Iterator<Item = cluster::Status> {

@@ -4,7 +4,7 @@ use crate::fingerprint::RunFingerprint;
 use crate::scenario::{Scenario, SimAlgorithm};
 use crate::search::{Class, SearchOptions};
 use crate::simulation::Simulation;
-use crate::{gateway, lives};
+use crate::{gateway, lives, overload};
 
 /// Their number shares no factor with that of the classes or algorithms.
 const SIZES: [usize; 7] = [2, 3, 3, 3, 4, 5, 7];
@@ -19,15 +19,18 @@ pub enum Suite {
     Gateways,
     /// The runs of [`lives`].
     Lives,
+    /// Floods under which the members sample. The seed also selects the size and a fault.
+    Sampling,
 }
 
 impl Suite {
-    /// Parses the name of a suite, which is that of its own command.
+    /// Parses the name of a suite.
     pub fn from_word(word: &str) -> Option<Self> {
         match word {
             "search" => Some(Self::Search),
             "gateways" => Some(Self::Gateways),
             "lives" => Some(Self::Lives),
+            "sampling" => Some(Self::Sampling),
             _ => None,
         }
     }
@@ -41,6 +44,7 @@ impl Suite {
             Self::Search => search_scenario(seed),
             Self::Gateways => gateway::scenario(seed),
             Self::Lives => return Ok(lives::run(seed, lists)?.fingerprint),
+            Self::Sampling => return overload::run(seed, lists),
         };
         Ok(Simulation::run(Scenario { keep_notes: lists, ..scenario })?.fingerprint)
     }
@@ -52,6 +56,6 @@ fn search_scenario(seed: u64) -> Scenario {
     options.scenario(in_turn(&SIZES, seed), in_turn(&Class::ALL, seed), seed)
 }
 
-fn in_turn<T: Copy>(choices: &[T], seed: u64) -> T {
+pub(crate) fn in_turn<T: Copy>(choices: &[T], seed: u64) -> T {
     choices[usize::try_from(seed % choices.len() as u64).expect("it is an index")]
 }
