@@ -1,6 +1,6 @@
-//! What the releases offer to their users, run unchanged against the current tree.
+//! What the releases offer to their users, run against the current tree.
 //!
-//! A later change adds to this test. It never changes or removes what is here: see README.md.
+//! A later change adds to this test. README.md says when it may change or remove an entry.
 
 mod audit;
 mod cluster;

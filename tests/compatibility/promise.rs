@@ -38,8 +38,9 @@ impl Drop for Promises {
     fn drop(&mut self) {
         if std::thread::panicking() {
             show(&format!(
-                "\nwhat users lose: {}\nThis worked in an earlier release. Make it work again, and do \
-                 not change the entry: see tests/compatibility/README.md.\n",
+                "\nwhat users lose: {}\nThis worked in a release. Make it work again. Change the \
+                 entry only for a break that users gain from, and put its upgrade step into the \
+                 changelog. Stored data must always open. See tests/compatibility/README.md.\n",
                 self.loss
             ));
         }
