@@ -33,6 +33,9 @@ use crate::node::start;
 /// The file of the node that the programs ask.
 const FILE: &str = r#"
 {listen}
+[access]
+anonymous = ["check", "refund", "read"]
+
 [[limit]]
 name = "per-key"
 rate = "100/h"

@@ -55,7 +55,7 @@ fn complete(block: &str) -> Result<String, String> {
         ("exact", is_exact, VOTERS),
         ("cluster", has_voters, "[cluster]\n"),
         ("tls", block.contains("tls://"), TLS),
-        ("caller", given.contains_key("access"), CALLER),
+        ("listen", given.contains_key("caller"), WITHOUT_UDP),
     ] {
         if is_needed && !given.contains_key(table) {
             file.push_str(text);
@@ -119,7 +119,7 @@ fn folder_with_certificates() -> TempDir {
 const LIMIT: &str = "[[limit]]\nname = \"any\"\nrate = \"100/min\"\n";
 const VOTERS: &str = "[exact]\nvoters = [\"edge-1\", \"edge-2\", \"edge-3\"]\ndir = \"exact\"\n";
 const TLS: &str = "[tls]\ncert = \"server.crt\"\nkey = \"server.key\"\n";
-const CALLER: &str = "[[caller]]\nname = \"any\"\ntoken_file = \"any.token\"\n";
+const WITHOUT_UDP: &str = "[listen]\nudp = false\n";
 /// The settings that every `[cluster]` needs.
 const CLUSTER: [(&str, &str); 4] = [
     ("name", r#""rlnode""#),

@@ -25,6 +25,9 @@ cert = "server.crt"
 key = "server.key"
 client_ca = "access-ca.crt"
 
+[access]
+open_udp = true
+
 [[caller]]
 name = "shop"
 token_file = "shop.token"

@@ -77,7 +77,7 @@ fn only_a_configuration_that_says_so_opens_a_closed_node() {
     let whole = fs::read_to_string(&file).expect("a file");
     write_private(&file, &whole.replace(CALLERS, ""));
     assert_keeps_its_credentials(&mut node, "may be cut off");
-    write_private(&file, &whole.replace(CALLERS, "[access]\nanonymous = \"check\""));
+    write_private(&file, &format!("access.anonymous = \"check\"\n{}", whole.replace(CALLERS, "")));
     assert_eq!(reload(&node), "[]");
     assert_eq!(status(&mut https(&node, None), "nobody"), 200);
 }
@@ -139,7 +139,8 @@ fn validate_refuses_a_callers_certificate_as_authority_and_quotes_no_secret() {
         (format!("[access]\nanonymous = \"{secret}\""), 1, "unknown right"),
         (secret.to_owned(), 1, "c.toml:1"),
     ] {
-        let text = format!("{table}\n[[limit]]\nname = \"a\"\nrate = \"1/s\"");
+        let text =
+            format!("{table}\n[listen]\nudp = false\n[[limit]]\nname = \"a\"\nrate = \"1/s\"");
         fs::write(folder.path().join("c.toml"), text).expect("a file");
         let ended = run_in(folder.path(), &["validate", "c.toml"]);
         assert!(ended.code == Some(code) && ended.stderr.contains(why), "{ended:?}");

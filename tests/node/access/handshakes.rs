@@ -74,7 +74,7 @@ fn a_client_that_has_left_gets_no_signature() {
 
 /// A cluster of one member, with the files of `rlnode cert server` and `rlnode cert caller`.
 fn fleet() -> Fleet {
-    let own = "[node.a.listen]\ntcp = \"tls://127.0.0.1:0\"\n[[caller]]\nname = \"shop\"\ncertificate = \"shop\"";
+    let own = "[node.a.listen]\nudp = false\ntcp = \"tls://127.0.0.1:0\"\n[[caller]]\nname = \"shop\"\ncertificate = \"shop\"";
     let fleet = Fleet::new(&["a"], &format!("{HUNDRED_PER_HOUR}{TLS_TABLE}{own}"));
     fleet.run_cert(&["cert", "server", "--name", "127.0.0.1"]);
     fleet.run_cert(&["cert", "caller", "--name", "shop"]);

@@ -23,7 +23,7 @@ pub(crate) fn block(language: &str, index: usize) -> &'static str {
 
 /// Follows the page, with free ports on loopback. Returns the node and the token of `shop`.
 pub(crate) fn protected_node() -> (Node, String) {
-    let text = block("toml", 0).replace("[listen]", "[listen]\nudp = false\nunix = \"n.sock\"");
+    let text = block("toml", 0).replace("[listen]", "[listen]\nunix = \"n.sock\"");
     let text = PORTS
         .iter()
         .fold(text, |text, (_, port)| text.replace(&format!("0.0.0.0:{port}"), "127.0.0.1:0"));

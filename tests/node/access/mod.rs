@@ -6,9 +6,11 @@ mod files;
 mod handshakes;
 pub(crate) mod manual;
 mod metrics;
+mod refunds;
 mod rotation;
 mod strangers;
 mod table;
+mod table_clients;
 
 use std::io::Write;
 use std::os::unix::net::UnixStream;
@@ -19,12 +21,13 @@ use testkit::tls::{TLS_TABLE, TestAuthority, tunnel, write_private};
 use testkit::{Config, Fixture, HttpConnection, Node};
 
 const LISTEN: &str = r#"
-tcp = "tls://127.0.0.1:0"
+tcp = ["127.0.0.1:0", "tls://127.0.0.1:0"]
 http = ["127.0.0.1:0", "tls://127.0.0.1:0"]
 redis = ["127.0.0.1:0", "tls://127.0.0.1:0"]
-envoy = "tls://127.0.0.1:0"
-spoe = "tls://127.0.0.1:0"
+envoy = ["127.0.0.1:0", "tls://127.0.0.1:0"]
+spoe = ["127.0.0.1:0", "tls://127.0.0.1:0"]
 metrics = ["127.0.0.1:0", "tls://127.0.0.1:0"]
+unix_mode = 0o666
 "#;
 
 const CALLERS: &str = r#"
@@ -69,8 +72,9 @@ fn start_small(tables: &str) -> Node {
 
 fn start_with(tables: &str, command: fn(&Fixture) -> Command) -> (Node, TestAuthority) {
     let rest = "[admin]\ntoken_file = \"admin\"\n[[limit]]\nname = \"a\"\nrate = \"100000/h\"";
-    let fixture =
-        Fixture::new(&Config::new(&format!("{TLS_TABLE}{tables}\n{rest}")).listen(LISTEN));
+    let udp = if tables.contains("[access]") { "" } else { "access.open_udp = true" };
+    let config = Config::new(&format!("{TLS_TABLE}{tables}\n{rest}")).top(udp).listen(LISTEN);
+    let fixture = Fixture::new(&config);
     let authority = TestAuthority::install(fixture.folder());
     authority.issue_caller("shop", "shop.example");
     authority.issue_caller("stranger", "stranger.example");

@@ -1,4 +1,4 @@
-//! Every route, command, method and operation, against every kind of client.
+//! Every route, command, method and operation, against the manual's table of rights.
 //!
 //! The node itself lists what it has, so anything new fails these tests until it has a row.
 
@@ -7,21 +7,12 @@ use std::collections::BTreeSet;
 use limiter::Op;
 use testkit::resp::{RespClient, Value};
 use testkit::spop::SpopClient;
-use testkit::{Listener, check, frame_of};
+use testkit::{Listener, Response, check, frame_of};
 
-use self::Need::{Any, Check, Nothing, Operate, Read, Refund};
+use super::table_clients::Need::{self, Any, Check, Nothing, Operate, Read, Refund};
+use super::table_clients::{Way, for_all};
 use super::*;
 use crate::grpc::{Descriptor, GrpcClient, call};
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Need {
-    Nothing,
-    Any,
-    Check,
-    Refund,
-    Read,
-    Operate,
-}
 
 const GATEWAY_ROUTES: [&str; 2] = ["/v1/auth", "/v1/request"];
 
@@ -79,57 +70,6 @@ const KUADRANT: &str = "kuadrant.service.ratelimit.v1.RateLimitService";
 const OPERATIONS: [Need; 10] =
     [Check, Check, Check, Refund, Check, Check, Check, Check, Check, Check];
 
-/// Each kind of client: the owner of its token, its certificate, and the rights that these have.
-const CLIENTS: [(Option<&str>, Option<&str>, &[Need]); 10] = [
-    (None, None, &[]),
-    (Some("nobody"), None, &[]),
-    (None, Some("stranger"), &[]),
-    (Some("shop"), None, &[Check]),
-    (None, Some("shop"), &[Check]),
-    (Some("nobody"), Some("shop"), &[Check]),
-    (Some("monitor"), Some("shop"), &[Check, Read]),
-    (Some("billing"), None, &[Check, Refund]),
-    (Some("monitor"), None, &[Read]),
-    (Some("admin"), None, &[Check, Refund, Read, Operate]),
-];
-
-#[derive(Debug)]
-struct Client {
-    token: Option<String>,
-    certificate: Option<&'static str>,
-    is_known: bool,
-    rights: Vec<Need>,
-}
-
-impl Client {
-    fn may(&self, need: Need) -> bool {
-        need == Nothing || self.rights.iter().any(|right| [Any, *right].contains(&need))
-    }
-
-    /// The refusal to expect, out of those for an unknown and for a known client.
-    fn refusal<T: Copy>(&self, need: Need, refusals: [T; 2]) -> Option<T> {
-        (!self.may(need)).then(|| refusals[usize::from(self.is_known)])
-    }
-}
-
-/// Runs `test` for each client of a closed node, a half open one and one without callers.
-fn for_all(test: impl Fn(&Node, &Client)) {
-    let half_open = format!("{CALLERS}[access]\nanonymous = [\"check\"]");
-    for (tables, anonymous) in
-        [(CALLERS, &[][..]), (&half_open, &[Check]), ("", &[Check, Refund, Read])]
-    {
-        let (node, _) = start(tables);
-        for (owner, certificate, own) in CLIENTS {
-            let rights = [own, anonymous].concat();
-            test(
-                &node,
-                &Client { token: owner.map(token), certificate, is_known: !own.is_empty(), rights },
-            );
-        }
-        assert_eq!(node.log().count(SECRET), 0);
-    }
-}
-
 fn rows<'t>(table: &'t [(Need, &[&'t str])]) -> impl Iterator<Item = (Need, &'t str)> {
     table.iter().flat_map(|(need, names)| names.iter().map(|name| (*need, *name)))
 }
@@ -138,11 +78,14 @@ fn rows<'t>(table: &'t [(Need, &[&'t str])]) -> impl Iterator<Item = (Need, &'t 
 #[test]
 fn every_route_needs_its_right() {
     for_all(|node, client| {
+        if client.way == Way::Udp {
+            return;
+        }
         let paths = node.connection().get("/v1/openapi.json").json()["paths"].take();
         let served: BTreeSet<_> =
             paths.as_object().expect("paths").keys().map(String::as_str).collect();
         assert_eq!(served, rows(&ROUTES).map(|row| row.1).collect());
-        let send = |method: &str, path: &str, body: &str| {
+        let send_to = |listener: &str, method: &str, path: &str, body: &str| {
             let (name, scheme) = if GATEWAY_ROUTES.contains(&path) {
                 ("Rlnode-Token", "")
             } else {
@@ -150,14 +93,17 @@ fn every_route_needs_its_right() {
             };
             let value = client.token.as_ref().map(|token| format!("{scheme}{token}"));
             let header = value.as_deref().map(|value| (name, value));
-            let response = https(node, client.certificate).request(
-                method,
-                path,
-                header.as_slice(),
-                body.as_bytes(),
-            );
-            Some(response.status).filter(|status| [401, 403].contains(status))
+            let mut http = HttpConnection::over(client.connect(node, listener)?).expect("a socket");
+            Some(http.request(method, path, header.as_slice(), body.as_bytes()))
         };
+        let send = |method: &str, path: &str, body: &str| {
+            send_to("http", method, path, body).expect("every way but UDP leads to HTTP")
+        };
+        let refusal =
+            |response: &Response| Some(response.status).filter(|it| [401, 403].contains(it));
+        if let Some(response) = send_to("metrics", "GET", "/metrics", "") {
+            assert_eq!(refusal(&response), client.refusal(Read, [401, 403]), "{client:?}");
+        }
         // Other tests restart a node.
         for (need, path) in rows(&ROUTES).filter(|it| it.1 != "/v1/restart" || !client.may(it.0)) {
             let is_challenged =
@@ -165,18 +111,18 @@ fn every_route_needs_its_right() {
             let expected = client.refusal(need, [401, if is_challenged { 401 } else { 403 }]);
             for method in paths[path].as_object().expect("methods").keys() {
                 let found = send(&method.to_uppercase(), &path.replace(['{', '}'], ""), "");
-                assert_eq!(found, expected, "{path} {client:?}");
+                assert_eq!(refusal(&found), expected, "{path} {client:?}");
             }
         }
         for (need, op) in rows(&JSON_OPERATIONS) {
             let one = format!(r#"{{"key":"k","op":"{op}"}}"#);
-            for body in [format!(r#"{{"checks":[{{"key":"k"}},{one}]}}"#), one] {
-                assert_eq!(
-                    send("POST", "/v1/check", &body),
-                    client.refusal(need, [401, 403]),
-                    "{body} {client:?}"
-                );
-            }
+            let alone = send("POST", "/v1/check", &one);
+            assert_eq!(refusal(&alone), client.refusal(need, [401, 403]), "{op} {client:?}");
+            let batch =
+                send("POST", "/v1/check", &format!(r#"{{"checks":[{{"key":"k"}},{one}]}}"#));
+            assert_eq!(refusal(&batch), client.refusal(Check, [401, 403]), "{op} {client:?}");
+            let is_decided = batch.json()["decisions"][1]["allowed"].is_boolean();
+            assert_eq!(is_decided, client.may(need), "{op} {client:?}");
         }
     });
 }
@@ -189,12 +135,14 @@ fn every_redis_command_needs_its_right() {
         let served = BTreeSet::from_iter(local.line("command list").array().to_vec());
         let names = rows(&COMMANDS).filter_map(|row| row.1.split(' ').next());
         assert_eq!(served, names.map(|name| Value::Bulk(name.into())).collect());
-        let mut redis = RespClient::over(connect(node, "redis", client.certificate));
+        let Some(mut redis) = client.connect(node, "redis").map(RespClient::over) else { return };
         client.token.iter().for_each(|token| drop(redis.line(&format!("auth {token}"))));
         let is_refusal = |reply: &Value| matches!(reply, Value::Error(it) if it.starts_with("NOAUTH") || it.starts_with("NOPERM"));
         let in_pipeline = redis.pipeline(b"rl.check k e\r\nrl.refund k e\r\n", 2);
         let in_transaction = redis.pipeline(b"multi\r\nrl.refund k e\r\nexec\r\n", 3);
-        for reply in [&in_pipeline[1], &in_transaction[1]] {
+        let executed =
+            if client.may(Check) { &in_transaction[2].array()[0] } else { &in_transaction[1] };
+        for reply in [&in_pipeline[1], executed] {
             assert_eq!(is_refusal(reply), !client.may(Refund), "{reply:?} {client:?}");
         }
         for (need, line) in rows(&COMMANDS) {
@@ -212,7 +160,7 @@ fn every_grpc_method_needs_its_right() {
     descriptor.is_negative = true;
     let refund = call("edge", &[descriptor]);
     for_all(|node, client| {
-        let stream = connect(node, "envoy", client.certificate);
+        let Some(stream) = client.connect(node, "envoy") else { return };
         stream.set_nonblocking(true).expect("an option");
         let mut grpc = GrpcClient::over(async { tokio::net::UnixStream::from_std(stream) });
         for (service, method, need, if_negative) in METHODS {
@@ -239,7 +187,7 @@ fn every_grpc_method_needs_its_right() {
 #[test]
 fn a_message_of_haproxy_needs_the_right_to_check() {
     for_all(|node, client| {
-        let mut agent = SpopClient::over(connect(node, "spoe", client.certificate));
+        let Some(mut agent) = client.connect(node, "spoe").map(SpopClient::over) else { return };
         let token = client.token.as_deref().map(|token| ("token", token));
         let refusals = node.metrics().errors("spoe", "forbidden");
         assert_eq!(
@@ -273,24 +221,24 @@ fn verify_operations(may_refund: bool, mut exchange: impl FnMut(&[u8]) -> Vec<u8
 #[test]
 fn every_operation_of_frames_needs_its_right() {
     for_all(|node, client| {
-        let is_anonymous = client.token.is_none() && client.certificate.is_none();
-        let mut stream = connect(node, "tcp", client.certificate);
+        let listeners = match client.way {
+            Way::Tls(_) | Way::Tcp => &[][..],
+            Way::Udp => &[Listener::Udp],
+            Way::SocketOfOwner | Way::SocketOfOtherUser => &[Listener::Stream, Listener::Seqpacket],
+        };
+        for listener in listeners {
+            let mut local = client.open(|| node.client(*listener));
+            verify_operations(client.may_refund_without_credential(), |it| {
+                local.send(it).and_then(|()| local.receive()).expect("a reply")
+            });
+        }
+        let Some(mut stream) = client.connect(node, "tcp") else { return };
         let code = greet(&mut stream, client.token.as_deref().unwrap_or_default());
-        assert_eq!(
-            code,
-            client.refusal(Check, [if is_anonymous { 8 } else { 9 }, 10]),
-            "{client:?}"
-        );
+        let unknown = if client.shows_credential() { 9 } else { 8 };
+        assert_eq!(code, client.refusal(Check, [unknown, 10]), "{client:?}");
         if code.is_none() {
             verify_operations(client.may(Refund), |it| {
                 stream.write_all(it).and_then(|()| read_frame(&mut stream)).expect("a reply")
-            });
-        }
-        for listener in Listener::FRAMES.into_iter().filter(|_| is_anonymous) {
-            let (mut local, may_refund) =
-                (node.client(listener), listener != Listener::Udp || client.may(Refund));
-            verify_operations(may_refund, |it| {
-                local.send(it).and_then(|()| local.receive()).expect("a reply")
             });
         }
     });
@@ -299,8 +247,8 @@ fn every_operation_of_frames_needs_its_right() {
 #[test]
 fn a_refused_request_changes_nothing_and_is_counted_and_logged() {
     let (node, _) = start(CALLERS);
-    let batch = br#"{"checks":[{"key":"k","cost":9999},{"key":"other","op":"refund"}]}"#;
-    assert_eq!(https(&node, Some("shop")).request("POST", "/v1/check", &[], batch).status, 403);
+    let refund = br#"{"key":"k","op":"refund"}"#;
+    assert_eq!(https(&node, Some("shop")).request("POST", "/v1/check", &[], refund).status, 403);
     let mut plain = HttpConnection::tcp(node.http()).expect("a connection");
     let of_user = [("Authorization", &*format!("Bearer {}", token("shop")))];
     assert_eq!(plain.request("GET", "/v1/auth?key=k&cost=9999", &of_user, b"").status, 401);

@@ -279,7 +279,7 @@ impl Transport<'_> {
             return secrets.start(limits);
         }
         let udp = SocketAddr::new(on_loopback(1)[0].ip(), 7402);
-        Node::start(&Config::new(limits).listen(&format!("udp = \"{udp}\"")))
+        Node::start(&Config::new(limits).with_refunds().listen(&format!("udp = \"{udp}\"")))
     }
 
     fn settings(self, nodes: &[&Node], timeout_ms: u64, on_silence: Value) -> Value {

@@ -70,6 +70,9 @@ impl Secrets {
             key = "{folder}/server.key"
             client_ca = "{folder}/access-ca.crt"
 
+            [access]
+            open_udp = true
+
             [[caller]]
             name = "shop"
             token_file = "{folder}/shop.token"

@@ -21,6 +21,9 @@ use crate::hosts;
 
 const CLUSTER: &str = "name = 'test'\nwait_for_late_peers = true";
 const TABLES: &str = r#"
+[access]
+open_udp = true
+
 [[caller]]
 name = "shop"
 certificate = "shop"

@@ -67,7 +67,7 @@ fn commands_accept_every_listener_and_a_check_spends_once() {
 #[test]
 fn a_check_prints_the_same_over_http_and_udp() {
     let limit = "[[limit]]\nname = \"l\"\nkey = \"{key}:{plan}\"\nunit = \"kb\"\nrate = \"10/h\"\n";
-    let node = Node::start(&Config::new(limit));
+    let node = Node::start(&Config::new(limit).with_refunds());
     for (op, cost) in [("check", 4), ("check", 11), ("peek", 4), ("debit", 11), ("refund", 4)] {
         let [udp, http] = [format!("udp://{}", node.udp()), node.http().to_string()].map(|at| {
             let line = format!("check / {at}{op}{cost} --op {op} --cost {cost} --unit kb");

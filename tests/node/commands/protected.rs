@@ -17,6 +17,8 @@ http = ["127.0.0.1:0", "tls://127.0.0.1:0"]
 const CALLERS: &str = r#"
 [admin]
 token_file = "admin"
+[access]
+open_udp = true
 [[caller]]
 name = "shop"
 token_file = "shop"
@@ -157,7 +159,9 @@ fn a_load_test_takes_a_protected_node_or_its_file() {
 
 #[test]
 fn the_fleet_notes_a_peers_open_listener_and_warns_of_its_certificate() {
-    let tables = format!("{TLS_TABLE}[node.b.listen]\ntcp = \"tls://0.0.0.0:0\"\n");
+    let tables = format!(
+        "{TLS_TABLE}[access]\nanonymous = [\"check\", \"read\"]\n[node.b.listen]\ntcp = \"tls://0.0.0.0:0\"\n"
+    );
     let fleet = Fleet::new(&["a", "b"], &(tables + HUNDRED_PER_HOUR));
     let files = AccessAuthority::create(unix_s()).expect("an authority");
     write_private(&fleet.folder().join("access-ca.crt"), &files.certificate);

@@ -52,7 +52,7 @@ fn series_of(metrics: &Metrics) -> Vec<String> {
 /// have their own outcome.
 #[test]
 fn every_check_is_counted_once() {
-    let node = Node::start(&Config::of_rate("10/h"));
+    let node = Node::start(&Config::of_rate("10/h").with_refunds());
     for listener in Listener::ALL {
         let mut client = node.client(listener);
         for _ in 0..100 {

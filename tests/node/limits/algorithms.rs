@@ -239,7 +239,8 @@ fn assert_same(actual: &Reported, verdict: &Verdict<'_>, slack_ms: u64, what: &s
 fn a_random_sequence_has_the_same_answers_at_every_listener() {
     const REQUESTS: usize = 1_500;
     for seed in [1, 2] {
-        let node = Node::start(&Config::new(&Algorithm::limit_of_each(LIMIT, PERIOD)));
+        let node =
+            Node::start(&Config::new(&Algorithm::limit_of_each(LIMIT, PERIOD)).with_refunds());
         let mut apis = Api::all(&node);
         let clocks = (boot_ns(), unix_ns());
         // The second limiter sees only the requests that should change state.

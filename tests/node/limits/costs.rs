@@ -43,7 +43,7 @@ fn a_negative_cost_is_refused_and_gives_nothing_back() {
 /// A debit is never denied, and may create debt. A refund never exceeds the capacity.
 #[test]
 fn debits_and_refunds_are_the_same_at_every_listener() {
-    let node = Node::start(&Config::of_rate("10/h"));
+    let node = Node::start(&Config::of_rate("10/h").with_refunds());
     for listener in Listener::ALL {
         let key = format!("{listener:?}");
         let request = |op, cost| check("", &key).with_op(op).with_cost(cost);

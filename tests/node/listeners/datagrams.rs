@@ -210,7 +210,9 @@ fn beyond_loopback_no_reply_is_longer_than_its_request() {
         let what = "UDP beyond loopback: this host has no other IPv4 address";
         return skip(what);
     };
-    let node = Node::start(&Config::with_plenty().listen(&format!("udp = \"{address}:0\"")));
+    let node = Node::start(
+        &Config::with_plenty().with_refunds().listen(&format!("udp = \"{address}:0\"")),
+    );
     assert_eq!(node.log().count(" WARN "), 1, "{}", node.log().text());
     let mut client = node.client(Listener::Udp);
     let short = frame_of(1, &[check("GET /", "alice")]);

@@ -17,7 +17,7 @@ const LIMITS: &str = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = 
                       key = \"{user}\"\nendpoint = \"bytes\"\nunit = \"bytes\"\ndebit = true\n";
 
 fn node() -> Node {
-    Node::start(&Config::new(LIMITS).listen("envoy = \"127.0.0.1:0\"\n"))
+    Node::start(&Config::new(LIMITS).with_refunds().listen("envoy = \"127.0.0.1:0\"\n"))
 }
 
 fn address(ip: &str) -> Descriptor {

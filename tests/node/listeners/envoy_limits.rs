@@ -55,7 +55,7 @@ const DAY: i32 = 4;
 const YEAR: i32 = 6;
 
 fn start() -> (Node, GrpcClient) {
-    let node = Node::start(&Config::new(LIMITS).listen(LISTEN));
+    let node = Node::start(&Config::new(LIMITS).with_refunds().listen(LISTEN));
     let client = GrpcClient::connect(&node);
     (node, client)
 }

@@ -15,7 +15,7 @@ const LIMITS: &str = "[[limit]]\nname = \"per-key\"\nrate = \"10/h\"\n\
                       [[limit.override]]\nattributes = { plan = \"pro\" }\nrate = \"2000/h\"\n";
 
 fn node() -> Node {
-    Node::start(&Config::new(LIMITS).listen("redis = \"127.0.0.1:0\"\n"))
+    Node::start(&Config::new(LIMITS).with_refunds().listen("redis = \"127.0.0.1:0\"\n"))
 }
 
 fn integers(value: &Value) -> Vec<i64> {

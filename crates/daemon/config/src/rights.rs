@@ -1,5 +1,6 @@
 //! What a caller may do.
 
+use std::fmt;
 use std::ops::BitOr;
 
 /// A class of requests.
@@ -37,8 +38,10 @@ pub struct Rights(u8);
 impl Rights {
     /// The empty set.
     pub const NONE: Self = Self(0);
-    /// What anybody may do at a node without callers.
-    pub const OPEN: Self = Self::NONE.with(Right::Check).with(Right::Refund).with(Right::Read);
+    /// What a client on loopback may do if the file has neither a caller nor `anonymous`.
+    pub const DEFAULT: Self = Self::NONE.with(Right::Check).with(Right::Read);
+    /// All that a file can grant.
+    pub const OPEN: Self = Self::DEFAULT.with(Right::Refund);
     /// What an operator may do.
     pub const ALL: Self = Self::OPEN.with(Right::Operate);
 
@@ -51,6 +54,14 @@ impl Rights {
     /// Whether the set contains `right`.
     pub const fn has(self, right: Right) -> bool {
         self.0 == self.with(right).0
+    }
+}
+
+/// The rights as a file lists them, such as `["check", "read"]`.
+impl fmt::Display for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let granted = Right::OF_CALLERS.into_iter().filter(|right| self.has(*right));
+        f.debug_list().entries(granted.map(Right::as_str)).finish()
     }
 }
 

@@ -46,6 +46,11 @@ impl Config {
         self
     }
 
+    /// Lets clients without a credential refund.
+    pub fn with_refunds(self) -> Self {
+        self.top(r#"access.anonymous = ["check", "refund", "read"]"#)
+    }
+
     /// Renders the file.
     pub fn text(&self) -> String {
         let Self { top, listen, tables } = self;

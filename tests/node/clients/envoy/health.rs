@@ -107,8 +107,7 @@ fn istios_health_check_follows_a_rollout() {
 fn strangers_do_not_displace_a_health_check_with_the_token() {
     const TOKEN: &str = "edge-0123456789abcdef";
     const OPEN_FILES: u64 = 512;
-    let callers =
-        "[[caller]]\nname = 'edge'\ntoken_file = 'edge'\n[access]\nanonymous = ['read']\n";
+    let callers = "[[caller]]\nname = 'edge'\ntoken_file = 'edge'\n[access]\nanonymous = ['read']\nopen_udp = true\n";
     let limit = "[[limit]]\nname = 'a'\nrate = '1/h'\n";
     let fixture = Fixture::new(&Config::new(&format!("{callers}{limit}")).listen(LISTEN));
     write_private(&fixture.folder().join("edge"), TOKEN);

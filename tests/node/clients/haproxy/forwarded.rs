@@ -207,8 +207,7 @@ fn a_response_survives_a_node_that_freezes_before_its_report() {
 fn a_token_goes_with_checks_and_reports() {
     const TOKEN: &str = "edge-0123456789abcdef";
     let Some(program) = installed("haproxy") else { return };
-    let access =
-        "[[caller]]\nname = 'edge'\ntoken_file = 'edge.token'\n[access]\nanonymous = ['read']\n";
+    let access = "[[caller]]\nname = 'edge'\ntoken_file = 'edge.token'\n[access]\nanonymous = ['read']\nopen_udp = true\n";
     let fixture =
         Fixture::new(&Config::new(&format!("{FAILURES}{access}")).listen("spoe = '127.0.0.1:0'"));
     let file = fixture.folder().join("edge.token");

@@ -205,8 +205,9 @@ fn waits_for_distant_peers() {
 fn shows_a_certificate_to_a_remote_node() {
     let Some(program) = installed("haproxy") else { return };
     let caller = "[[caller]]\nname = 'edge'\ncertificate = 'edge'\n";
-    let config =
-        Config::new(&format!("{TLS_TABLE}{caller}{PER_HOST}[access]\nanonymous = ['read']"));
+    let config = Config::new(&format!(
+        "{TLS_TABLE}{caller}{PER_HOST}[access]\nanonymous = ['read']\nopen_udp = true"
+    ));
     let fixture = Fixture::new(&config.listen("spoe = \"tls://127.0.0.1:0\""));
     let folder = fixture.folder();
     TestAuthority::install(folder).issue_caller("edge", "edge");

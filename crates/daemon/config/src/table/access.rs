@@ -51,16 +51,16 @@ pub(crate) const TLS: Schema<Option<ListenerTlsFiles>> = Schema {
     refused: &[("ca", "the authority of the callers' certificates is `client_ca`")],
 };
 
-/// Who may use the TCP listeners.
+/// Who may use the listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessConfig {
     /// The callers, with distinct names.
     pub callers: Vec<Caller>,
     /// What a client may do without a credential.
     pub anonymous: Rights,
-    /// Whether that is everything only because the file has neither a caller nor `anonymous`.
+    /// Whether that is [`Rights::DEFAULT`] only because the file has neither a caller nor `anonymous`.
     pub is_open_by_default: bool,
-    /// Whether the operator accepts that UDP beyond loopback needs no credential.
+    /// Whether the operator accepts that UDP needs no credential.
     pub has_open_udp: bool,
     /// The files of the listeners that serve TLS.
     pub tls: Option<ListenerTlsFiles>,
@@ -128,9 +128,8 @@ impl AccessConfig {
 
     /// The notices about `listen`, and a warning about credentials that it cannot protect.
     pub(crate) fn warnings(&self, listen: &Listen) -> Vec<String> {
-        let udp = listen.udp.iter().map(|address| ("udp", *address));
-        let all = udp.chain(listen.plain_ports()).chain(listen.tls.ports());
-        let mut warnings: Vec<_> = all.filter_map(|(name, at)| self.notice(name, at)).collect();
+        let notices = all_ports(listen).filter_map(|(name, at)| self.notice(name, at));
+        let mut warnings: Vec<_> = notices.collect();
         let has_tokens = self.callers.iter().any(|it| it.token_file.is_some());
         let is_clear = has_tokens && listen.plain_ports().any(|(_, at)| is_exposed(at));
         if listen.tls.ports().next().is_none() && (self.tls.is_some() || is_clear) {
@@ -140,6 +139,30 @@ impl AccessConfig {
         }
         warnings.extend(self.warning_of_useless_ports(listen));
         warnings
+    }
+
+    /// Says which listener the file opens to strangers without saying so, and what to write.
+    fn missing_consent(&self, listen: &Listen) -> Option<String> {
+        if self.is_open_by_default {
+            // `metrics` exists to be scraped from other hosts, and takes no checks.
+            let mut ports = all_ports(listen).filter(|(setting, _)| *setting != "metrics");
+            let (setting, address) = ports.find(|(_, address)| is_exposed(*address))?;
+            return Some(format!(
+                "`{setting}` in [listen] is at `{address}`, beyond this host, and the file does not \
+                 say who may use it; add a [[caller]] for every client, or let every client check \
+                 and read with `anonymous = {}` in [access]",
+                Rights::DEFAULT
+            ));
+        }
+        if self.anonymous.has(Right::Check) || self.has_open_udp {
+            return None;
+        }
+        let address = listen.udp.iter().find(|it| is_exposed(**it) || !self.callers.is_empty())?;
+        Some(format!(
+            "checks need a credential, but `udp` in [listen] takes them at `{address}` without \
+             one; if clients use it, as the client libraries do by default, write \
+             `open_udp = true` in [access], and otherwise `udp = false` in [listen]"
+        ))
     }
 
     /// Names the TCP listeners at which no client can get the right to check.
@@ -162,6 +185,12 @@ impl AccessConfig {
             )
         })
     }
+}
+
+/// Each address of `listen`, with the name of its setting.
+fn all_ports(listen: &Listen) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+    let udp = listen.udp.iter().map(|address| ("udp", *address));
+    udp.chain(listen.plain_ports()).chain(listen.tls.ports())
 }
 
 /// Reads the three tables for `node`, and checks them against its listeners.
@@ -194,7 +223,7 @@ pub(crate) fn read_access(
     }
     let is_open_by_default = anonymous.is_none() && !top.has("caller");
     let anonymous =
-        anonymous.unwrap_or(if top.has("caller") { Rights::NONE } else { Rights::OPEN });
+        anonymous.unwrap_or(if top.has("caller") { Rights::NONE } else { Rights::DEFAULT });
 
     if let Some((setting, address)) = listen.tls.ports().next().filter(|_| !top.has("tls")) {
         problems.add_about_file(format!(
@@ -202,14 +231,11 @@ pub(crate) fn read_access(
              `rlnode cert server`, and write [tls] with `cert` and `key`"
         ));
     }
-    let needs_consent = !anonymous.has(Right::Check) && !has_open_udp;
-    if let Some(address) = listen.udp.iter().find(|it| needs_consent && is_exposed(**it)) {
-        problems.add_about_file(format!(
-            "checks need a credential, but `udp` in [listen] takes them at `{address}` without \
-             one; use `tcp` instead, or accept that with `open_udp = true` in [access]"
-        ));
+    let access = AccessConfig { callers, anonymous, is_open_by_default, has_open_udp, tls };
+    if let Some(why) = access.missing_consent(listen) {
+        problems.add_about_file(why);
     }
-    AccessConfig { callers, anonymous, is_open_by_default, has_open_udp, tls }
+    access
 }
 
 fn read_tls(

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use clap::Args;
 use config::fit::{QuotaFit, TAKEOVER, fleet_size, is_pair};
-use config::{DEFAULT_HTTP, DEFAULT_UDP};
+use config::{DEFAULT_HTTP, DEFAULT_UDP, Rights};
 use limiter::Quota;
 
 /// The rate of a configuration that names none.
@@ -56,6 +56,7 @@ impl StarterFlags {
         .into_iter()
         .filter_map(|(name, port, users)| Some(format!("{name} = {:?}  # {users}\n", port?)))
         .collect();
+        let access = self.access_table();
         let cluster = if peers.is_empty() { String::new() } else { cluster_table(peers) };
         let rate = self.limit.as_deref().unwrap_or(DEFAULT_RATE);
         let burst = match self.burst {
@@ -68,7 +69,7 @@ impl StarterFlags {
 fit_limits = true  # a limit needs only a name and a rate; `rlnode explain` shows the rest, and its price
 
 [listen]
-{listen}{cluster}
+{listen}{access}{cluster}
 # Each key has its own bucket. Behind a gateway, it is the address, unless `[request]` names a header or cookie.
 [[limit]]
 name = "per-key"
@@ -84,6 +85,16 @@ rate = {rate:?}
 # overdraft = 1  # a first login never waits; a guesser gets about one more try for each node
 "#
         )
+    }
+
+    /// Renders `[access]` if a flag opens a port to other hosts. No flag can name a caller.
+    fn access_table(&self) -> String {
+        let mut ports = [self.udp, self.http, self.redis, self.envoy].into_iter().flatten();
+        if ports.all(|port| port.ip().to_canonical().is_loopback()) {
+            return String::new();
+        }
+        let rights = Rights::DEFAULT;
+        format!("\n[access]\nanonymous = {rights}  # any host that reaches a port may do this\n")
     }
 }
 

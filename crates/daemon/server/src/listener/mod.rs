@@ -46,6 +46,7 @@ use tokio::net::{TcpListener, UnixListener, UnixStream};
 use self::accept::Accept;
 pub(crate) use self::binary::dedicated::DedicatedThreads;
 use self::binary::{seqpacket, stream, tcp, udp};
+use self::http::Port;
 use self::strangers::MeteredListener;
 pub(crate) use self::strangers::StrangerBudget;
 pub use self::tls::HandshakeThread;
@@ -122,29 +123,37 @@ impl BoundListener {
             Self::Unix(ListenerKind::Seqpacket, socket) => seqpacket::serve(socket, context).await,
             Self::Unix(kind, socket) => {
                 let socket = WatchedListener { socket, kind, node: Arc::clone(&context.node) };
-                serve_streams(kind, socket, context).await;
+                serve_streams(kind, socket, Port::Other, context).await;
             }
             Self::Tcp(kind, socket, thread) => {
+                let own = socket.local_addr().expect("the socket is bound");
+                let port = match (own.ip().to_canonical().is_loopback(), &thread) {
+                    (true, None) => Port::Loopback,
+                    (true, Some(_)) => Port::LoopbackTls,
+                    (false, _) => Port::Other,
+                };
                 let budget = Arc::clone(&context.strangers);
                 let socket = MeteredListener { socket, kind, has_tls: thread.is_some(), budget };
                 let Some(thread) = thread else {
-                    return serve_streams(kind, socket, context).await;
+                    return serve_streams(kind, socket, port, context).await;
                 };
                 let socket = TlsListener::new(socket, Arc::clone(&context.node), thread);
-                serve_streams(kind, socket, context).await;
+                serve_streams(kind, socket, port, context).await;
             }
         }
     }
 }
 
 /// Serves a protocol that runs over any stream of bytes.
-async fn serve_streams<L>(kind: ListenerKind, socket: L, context: ListenerContext)
+async fn serve_streams<L>(kind: ListenerKind, socket: L, port: Port, context: ListenerContext)
 where
     L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>,
 {
     match kind {
         ListenerKind::Tcp => tcp::serve(socket, context).await,
-        ListenerKind::Http | ListenerKind::Metrics => http::serve(socket, kind, context).await,
+        ListenerKind::Http | ListenerKind::Metrics => {
+            http::serve(socket, kind, port, context).await
+        }
         ListenerKind::Redis => redis::serve(socket, context).await,
         ListenerKind::Envoy => envoy::serve(socket, context).await,
         ListenerKind::Spoe => spoe::serve(socket, context).await,

@@ -149,7 +149,8 @@ pub struct FileStatus {
     /// Why the last reload kept the previous token or certificate, if it did.
     #[serde(default)]
     pub not_renewed: Vec<String>,
-    /// Warnings about customers that vanished in the last reload, and about a blank list of bans.
+    /// Warnings about customers that vanished in the last reload, a blank list of bans, and a
+    /// refund that the file does not allow.
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -170,6 +171,7 @@ impl FileStatus {
                 .warnings
                 .into_iter()
                 .chain(node.settings().blank_ban_notice())
+                .chain(node.refused_refund())
                 .collect(),
         }
     }

@@ -247,7 +247,7 @@ fn file_text(spec: &NodeSpec<'_>, listeners: &NodeListeners) -> String {
 fn access_text(files: &TlsFiles, token: &Path) -> String {
     let (cert, key, token) = (files.cert.display(), files.key.display(), token.display());
     format!(
-        "[tls]\ncert = '{cert}'\nkey = '{key}'\n[access]\nanonymous = ['read']\n\
+        "[tls]\ncert = '{cert}'\nkey = '{key}'\n[access]\nanonymous = ['read']\nopen_udp = true\n\
          [[caller]]\nname = 'bench'\ntoken_file = '{token}'\n"
     )
 }

@@ -33,20 +33,20 @@ const BURST: usize = 64;
 /// One byte more than the longest frame, so that an oversized message is detected.
 const MESSAGE_BYTES_MAX: usize = wire::FRAME_BYTES_MAX + 1;
 
-const ORIGIN: FrameOrigin = FrameOrigin::known(ListenerKind::Seqpacket);
-
 /// Serves connections until the shutdown closes them and all received messages are answered.
 /// `socket` must have the type `SOCK_SEQPACKET`.
 pub(crate) async fn serve(socket: UnixListener, context: ListenerContext) {
     let threads = context.threads.clone();
-    let serve = |(io, _, _), state, node, shutdown| {
-        serve_connection(io, state, node, shutdown, threads.watch())
+    let serve = |(io, client, _), state, node, shutdown| {
+        let origin = FrameOrigin::local(ListenerKind::Seqpacket, &client);
+        serve_connection(io, origin, state, node, shutdown, threads.watch())
     };
     serve_connections(socket, ListenerKind::Seqpacket, context, serve).await;
 }
 
 async fn serve_connection(
     mut socket: UnixStream,
+    origin: FrameOrigin,
     state: ConnectionState,
     node: Arc<Node>,
     mut shutdown: Shutdown,
@@ -55,6 +55,7 @@ async fn serve_connection(
     let mut timeouts = ConnectionTimeouts::new(node.clock().now_ns());
     let mut connection = SeqpacketConnection {
         node: &node,
+        origin,
         traffic,
         backlog: Backlog::new(&node, ListenerKind::Seqpacket),
         unsent: VecDeque::new(),
@@ -98,6 +99,7 @@ async fn serve_connection(
 
 struct SeqpacketConnection<'n> {
     node: &'n Node,
+    origin: FrameOrigin,
     traffic: Traffic,
     backlog: Backlog,
     /// Replies that did not fit into the send buffer: at most one immediate reply, plus the
@@ -210,7 +212,7 @@ impl SeqpacketConnection<'_> {
             let now_ns = self.node.clock().now_ns();
             self.backlog.extend(now_ns);
             let origin =
-                FrameOrigin { may_defer: self.deferred.len() < DEFERRED_FRAMES_MAX, ..ORIGIN };
+                FrameOrigin { may_defer: self.deferred.len() < DEFERRED_FRAMES_MAX, ..self.origin };
             // The node has already counted any error and written its error frame to `answer`.
             if let Ok(Some(deferred)) = answer_frame(self.node, now_ns, frame, answer, origin) {
                 self.deferred.push(deferred);
@@ -256,6 +258,7 @@ mod tests {
         let (stop, shutdown) = Stop::new();
         let task = tokio::spawn(serve_connection(
             watched(server),
+            FrameOrigin::known(ListenerKind::Seqpacket),
             ConnectionState::default(),
             Arc::clone(&node),
             shutdown,

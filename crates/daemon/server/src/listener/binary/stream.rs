@@ -40,26 +40,26 @@ use crate::node::labels::{ListenerFault, ListenerKind};
 /// The buffer space reserved for each read.
 const READ_BYTES: usize = 16 * 1024;
 
-const ORIGIN: FrameOrigin = FrameOrigin::known(ListenerKind::Stream);
-
 /// Serves connections until the shutdown closes them and all received frames are answered.
 pub(crate) async fn serve(socket: UnixListener, context: ListenerContext) {
     let threads = context.threads.clone();
-    let serve = |(io, _, _), state, node, shutdown| {
-        serve_connection(io, state, node, shutdown, threads.watch())
+    let serve = |(io, client, _), state, node, shutdown| {
+        let origin = FrameOrigin::local(ListenerKind::Stream, &client);
+        serve_connection(io, origin, state, node, shutdown, threads.watch())
     };
     serve_connections(socket, ListenerKind::Stream, context, serve).await;
 }
 
 async fn serve_connection(
     stream: UnixStream,
+    origin: FrameOrigin,
     state: ConnectionState,
     node: Arc<Node>,
     shutdown: Shutdown,
     traffic: Traffic,
 ) -> Option<ParkedConnection> {
     let stream = WatchedStream::new(QuietStream::new(stream), &node, ListenerKind::Stream);
-    StreamConnection::new(&node, ORIGIN, state.input).run(stream, shutdown, traffic).await
+    StreamConnection::new(&node, origin, state.input).run(stream, shutdown, traffic).await
 }
 
 /// A connection that carries frames one after the other.
@@ -439,6 +439,7 @@ mod tests {
         let (stop, shutdown) = Stop::new();
         let task = tokio::spawn(serve_connection(
             server,
+            FrameOrigin::known(ListenerKind::Stream),
             ConnectionState::default(),
             Arc::clone(&node),
             shutdown,

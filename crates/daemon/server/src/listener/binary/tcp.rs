@@ -116,7 +116,9 @@ impl<'n> Session<'n> {
         input.drain(..length);
         let grant = node.access().grant(&origin, token);
         let code = match node.admit(TCP, &origin, grant, Right::Check) {
-            Err(AccessRefusal::NoCredential) => ErrorCode::NO_CREDENTIAL,
+            Err(
+                AccessRefusal::NoCredential | AccessRefusal::CrossSite | AccessRefusal::ForeignHost,
+            ) => ErrorCode::NO_CREDENTIAL,
             Err(AccessRefusal::WrongCredential | AccessRefusal::Handshake) => {
                 ErrorCode::WRONG_CREDENTIAL
             }
@@ -137,10 +139,7 @@ impl<'n> Session<'n> {
         input: Vec<u8>,
         mut shutdown: Shutdown,
     ) -> StreamCloseReason {
-        let origin = FrameOrigin {
-            may_refund: self.grant.rights.has(Right::Refund),
-            ..FrameOrigin::known(TCP)
-        };
+        let origin = FrameOrigin { grant: Some(self.grant), ..FrameOrigin::known(TCP) };
         let mut connection = StreamConnection::new(self.node, origin, input);
         connection.caller = self.grant.caller;
         tokio::select! {

@@ -161,8 +161,7 @@ impl<'n> UdpService<'n> {
         self.backlog.extend(now_ns);
         let may_defer =
             self.deferred.len() < DEFERRED_FRAMES_MAX || self.deferred_bytes < DEFERRED_BYTES_MAX;
-        let may_refund = self.node.access().anonymous().has(config::Right::Refund);
-        let origin = FrameOrigin { may_defer, may_refund, ..self.origin };
+        let origin = FrameOrigin { may_defer, ..self.origin };
         // The node counts any error and writes its error frame to `answer`.
         let deferred = answer_frame(self.node, now_ns, frame, &mut self.answer, origin);
         if !self.answer.is_empty() {

@@ -2,8 +2,10 @@
 
 use config::Right;
 use hyper::header::HeaderMap;
+use limiter::Op;
 use tonic::Status;
 
+use super::descriptor::DescriptorRequest;
 use super::messages::RateLimitRequest;
 use crate::listener::bearer_tokens;
 use crate::node::Node;
@@ -27,15 +29,38 @@ impl<'c> GrpcClient<'c> {
         self.node.admit(ListenerKind::Envoy, self.origin, self.grant, right).map_err(to_status)
     }
 
-    /// Refuses a whole call that has a refund without the right.
-    pub(super) fn admit_refunds(&self, call: &RateLimitRequest) -> Result<(), Status> {
-        match self.grant.require(Right::Refund) {
-            Err(refusal) if call.descriptors.iter().any(|it| it.is_negative_hits) => {
-                self.node.report_refusal(ListenerKind::Envoy, self.origin, refusal);
-                Err(to_status(refusal))
-            }
-            _ => Ok(()),
+    /// Whether the refunds of `call` may be applied. A refusal is reported.
+    ///
+    /// # Errors
+    /// They may not, and the call has nothing else. The status of a single descriptor cannot say so,
+    /// and an error for a call with checks would leave those to Envoy's failure mode.
+    pub(super) fn admit_refunds(&self, call: &RateLimitRequest) -> Result<Refunds, Status> {
+        let refunds = call.descriptors.iter().filter(|it| it.is_negative_hits).count();
+        if refunds == 0 {
+            return Ok(Refunds::Apply);
         }
+        match self.node.admit_refund(ListenerKind::Envoy, self.origin, self.grant) {
+            Ok(()) => Ok(Refunds::Apply),
+            Err(refusal) if refunds == call.descriptors.len() => Err(to_status(refusal)),
+            Err(_) => Ok(Refunds::Skip),
+        }
+    }
+}
+
+/// What becomes of a call's descriptors with negative hits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Refunds {
+    Apply,
+    Skip,
+}
+
+impl Refunds {
+    /// Returns the `requests` that the client may make.
+    pub(super) fn select(self, mut requests: Vec<DescriptorRequest>) -> Vec<DescriptorRequest> {
+        if self == Self::Skip {
+            requests.retain(|request| request.op != Op::Refund);
+        }
+        requests
     }
 }
 

@@ -8,6 +8,7 @@ use limiter::{COSTS_MAX, Costs, Op, ReservationId, ReserveOptions, SettleOutcome
 use tonic::Status;
 
 use super::descriptor::DescriptorRequest;
+use super::guard::Refunds;
 use super::messages::{
     Code, KuadrantCommitRequest, KuadrantCommitResponse, KuadrantReserveRequest,
     KuadrantReserveResponse, RateLimitRequest, RateLimitResponse,
@@ -35,12 +36,16 @@ pub(super) async fn check(
 }
 
 /// `Report`: charges the costs, even above the limits.
-pub(super) fn report(node: &Node, call: &RateLimitRequest) -> Result<RateLimitResponse, Status> {
+pub(super) fn report(
+    node: &Node,
+    call: &RateLimitRequest,
+    refunds: Refunds,
+) -> Result<RateLimitResponse, Status> {
     let charges =
         DescriptorRequest::from_call(node, &call.domain, &call.descriptors, |sent, _| {
             (if sent.is_negative_hits { Op::Refund } else { Op::Debit }, call.cost_of(sent))
         })?;
-    Ok(response(call.descriptors.len(), &decide_each(node, &charges)?))
+    Ok(response(call.descriptors.len(), &decide_each(node, &refunds.select(charges))?))
 }
 
 /// `Reserve`: makes one reservation for all descriptors, which the node may defer for `max_wait`.

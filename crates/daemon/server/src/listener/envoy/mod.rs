@@ -220,11 +220,8 @@ async fn answer(
             GrpcMethod::Process => unreachable!("its messages are read one by one"),
             GrpcMethod::ShouldRateLimit => {
                 let method = |node, call| {
-                    let admitted = client.admit_refunds(&call);
-                    async move {
-                        admitted?;
-                        service::should_rate_limit(node, call, max_wait).await
-                    }
+                    let refunds = client.admit_refunds(&call);
+                    async move { service::should_rate_limit(node, call, refunds?, max_wait).await }
                 };
                 grpc().unary(RateLimitHandler(node, method), call).await
             }
@@ -234,7 +231,8 @@ async fn answer(
             }
             GrpcMethod::Report => {
                 let method = |node: Arc<Node>, call| {
-                    ready(client.admit_refunds(&call).and_then(|()| kuadrant::report(&node, &call)))
+                    let refunds = client.admit_refunds(&call);
+                    ready(refunds.and_then(|refunds| kuadrant::report(&node, &call, refunds)))
                 };
                 grpc().unary(RateLimitHandler(node, method), call).await
             }

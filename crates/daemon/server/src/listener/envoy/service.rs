@@ -9,6 +9,7 @@ use limiter::{Decision, Op, Request};
 use tonic::Status;
 
 use super::descriptor::DescriptorRequest;
+use super::guard::Refunds;
 use super::messages::{RateLimitRequest, RateLimitResponse};
 use super::response::{DescriptorDecision, response};
 use crate::node::labels::ListenerKind;
@@ -18,6 +19,7 @@ use crate::node::{Node, Submission, Undecided};
 pub(super) async fn should_rate_limit(
     node: Arc<Node>,
     call: RateLimitRequest,
+    refunds: Refunds,
     max_wait: Duration,
 ) -> Result<RateLimitResponse, Status> {
     let descriptors =
@@ -29,6 +31,7 @@ pub(super) async fn should_rate_limit(
                 cost => (Op::Check, cost),
             }
         })?;
+    let descriptors = refunds.select(descriptors);
     let decided = if descriptors.iter().all(|it| it.op == Op::Check) {
         let checks: Vec<_> = descriptors.iter().map(DescriptorRequest::request).collect();
         let decisions = check_all(&node, node.clock().now_ns(), &checks, max_wait).await?;

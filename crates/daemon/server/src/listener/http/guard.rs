@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::{Request, State};
-use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use config::Right;
+use limiter::Op;
 
+use super::browser::{self, Port};
 use super::problem::ProblemDetails;
 use crate::listener::bearer_tokens;
 use crate::node::Node;
@@ -18,7 +19,7 @@ use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::report::Audience;
 
 /// A gateway's token has a header of its own, because `Authorization` belongs to its user.
-const TOKEN: HeaderName = HeaderName::from_static("rlnode-token");
+pub(super) const TOKEN: HeaderName = HeaderName::from_static("rlnode-token");
 
 /// The client of a request. Every request that reaches the router has it as an extension.
 #[derive(Clone, Debug)]
@@ -50,11 +51,13 @@ impl HttpClient {
         node.admit(self.listener, &self.origin, self.grant, right).err().map(to_response)
     }
 
-    /// Returns the response if an admitted request has a refund without the right.
-    pub(super) fn refund_refusal(&self, node: &Node) -> Option<Response> {
-        let refusal = self.grant.require(Right::Refund).err()?;
-        node.report_refusal(self.listener, &self.origin, refusal);
-        Some(to_response(refusal))
+    /// Tests whether an admitted request may have a check with `op`.
+    pub(super) fn admit(&self, node: &Node, op: Op) -> Result<(), AccessRefusal> {
+        if op == Op::Refund {
+            node.admit_refund(self.listener, &self.origin, self.grant)
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn audience(&self) -> Audience {
@@ -111,30 +114,37 @@ pub(super) async fn require_operator(
     )
 }
 
+/// Returns the response if a web page may have sent this request to a listener on loopback, which
+/// serves strangers because it takes them for programs of this host.
+pub(super) fn browser_refusal(
+    node: &Node,
+    listener: ListenerKind,
+    port: Port,
+    origin: &ClientOrigin,
+    headers: &HeaderMap,
+) -> Option<Response> {
+    let refusal = browser::objection(port, headers)?;
+    // No foreign page knows a token.
+    if tokens(headers).any(|token| node.access().accepts(token)) {
+        return None;
+    }
+    node.report_refusal(listener, origin, refusal);
+    Some(to_response(refusal))
+}
+
 /// Returns the response if a page of another site has made a browser send this write.
 pub(super) fn cross_site_refusal(node: &Node, headers: &HeaderMap) -> Option<Response> {
-    let text = |name| headers.get(name).and_then(|it| it.to_str().ok());
-    let is_cross_site = match (text("sec-fetch-site"), text("origin")) {
-        (Some(site), _) => site == "cross-site",
-        (None, None) => false,
-        // Browsers send only `Origin` to another host without TLS. They ask first before they send
-        // JSON to another site, and the node never agrees.
-        (None, Some(origin)) => {
-            let is_json = text("content-type").is_some_and(|it| it.starts_with("application/json"));
-            let own = text("host").and_then(|it| it.parse::<Authority>().ok());
-            let is_own = |it: Uri| own.is_some_and(|own| it.host() == Some(own.host()));
-            !is_json && !origin.parse().is_ok_and(is_own)
-        }
-    };
-    is_cross_site.then(|| {
+    browser::is_cross_site(headers).then(|| {
         node.counters().count_fault(ListenerKind::Http, ListenerFault::Forbidden);
         forbidden("a page of another site may not write here; send the request from a server")
     })
 }
 
-fn to_response(refusal: AccessRefusal) -> Response {
+pub(super) fn to_response(refusal: AccessRefusal) -> Response {
     match refusal {
-        AccessRefusal::NoRight(..) => forbidden(&refusal.to_string()),
+        AccessRefusal::NoRight(..) | AccessRefusal::CrossSite | AccessRefusal::ForeignHost => {
+            forbidden(&refusal.to_string())
+        }
         _ => challenge(&format!("{refusal}; send `Authorization: Bearer TOKEN`")),
     }
 }

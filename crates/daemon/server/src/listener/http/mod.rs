@@ -7,6 +7,7 @@
 //! `routes.rs` has the other handlers and bounds the body.
 
 mod auth;
+mod browser;
 pub mod check;
 mod denials;
 mod diff;
@@ -52,6 +53,7 @@ use crate::host::clock::node_ns;
 use crate::host::shutdown::{FINAL_READ, LINGER, Shutdown, ShutdownPhase};
 use crate::node::Node;
 use crate::node::labels::{ListenerFault, ListenerKind};
+pub(super) use browser::Port;
 pub use forwarded::{Forwarded, parse_forwarded, parse_why};
 use header_timeout::HeaderTimeout;
 use service::HttpService;
@@ -67,7 +69,7 @@ const SKIPPED_BYTES_MAX: u64 = 2 << 20;
 const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves connections until the shutdown closes them and all received requests are answered.
-pub(super) async fn serve<L>(socket: L, kind: ListenerKind, context: ListenerContext)
+pub(super) async fn serve<L>(socket: L, kind: ListenerKind, port: Port, context: ListenerContext)
 where
     L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
@@ -76,7 +78,7 @@ where
     let service = OnceLock::new();
     serve_connections(socket, kind, context, |(io, origin, standing), state, node, shutdown| {
         let service =
-            service.get_or_init(|| HttpService::new(node)).for_client(kind, origin, standing);
+            service.get_or_init(|| HttpService::new(node)).for_client(kind, port, origin, standing);
         hang_up::scope(serve_connection::<L>(io, state, service, shutdown, node_ns))
     })
     .await;

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Json, Router};
 use futures_util::future::join_all;
-use limiter::{Decision, Op, Replaced};
+use limiter::{Decision, Replaced};
 use member::ForgetFailure;
 use serde::Serialize;
 
@@ -104,17 +104,12 @@ pub(super) async fn check(
         Ok(body) => body,
         Err(problem) => return (*problem).into_response(),
     };
-    let refusal = |body: &CheckBody| {
-        let has_refund = match body {
-            CheckBody::One(check) => check.op == Op::Refund,
-            CheckBody::Many(checks) => checks.iter().any(|check| check.op == Op::Refund),
-        };
-        if has_refund { client.refund_refusal(node) } else { None }
-    };
     measured(node, async |now_ns| match parse_body(&body) {
-        Ok(body) if let Some(refusal) = refusal(&body) => refusal,
-        Ok(CheckBody::One(check)) => answer_one(node, now_ns, &check).await,
-        Ok(CheckBody::Many(checks)) => answer_many(node, now_ns, &checks).await,
+        Ok(CheckBody::One(check)) => match client.admit(node, check.op) {
+            Ok(()) => answer_one(node, now_ns, &check).await,
+            Err(refusal) => guard::to_response(refusal),
+        },
+        Ok(CheckBody::Many(checks)) => answer_many(node, now_ns, client, checks).await,
         Err(error) => refuse_invalid(node, error),
     })
     .await
@@ -136,14 +131,25 @@ async fn answer_one(node: &Node, now_ns: u64, check: &ParsedCheck) -> Response {
     }
 }
 
-async fn answer_many(node: &Node, now_ns: u64, checks: &[ParsedCheck]) -> Response {
+async fn answer_many(
+    node: &Node,
+    now_ns: u64,
+    client: &HttpClient,
+    mut checks: Vec<ParsedCheck>,
+) -> Response {
     #[derive(Serialize)]
     struct Batch<'d> {
         decisions: Vec<BatchElementJson<'d>>,
     }
 
+    let mut refusals = Vec::new();
+    let mut positions = 0..;
+    checks.retain(|check| {
+        let position = positions.next().expect("the range has no end");
+        client.admit(node, check.op).map_err(|refusal| refusals.push((position, refusal))).is_ok()
+    });
     // Submit all checks before awaiting any, so that their waits overlap.
-    let submitted = submit_all(node, now_ns, checks);
+    let submitted = submit_all(node, now_ns, &checks);
     let decided =
         join_all(submitted.into_iter().map(|submitted| await_decision(node, submitted))).await;
     if let [(_, Err(Undecided::Starting)), ..] = decided[..] {
@@ -158,7 +164,11 @@ async fn answer_many(node: &Node, now_ns: u64, checks: &[ParsedCheck]) -> Respon
         )),
         (_, Err(undecided)) => BatchElementJson::Error { error: undecided.to_string() },
     });
-    Json(Batch { decisions: elements.collect() }).into_response()
+    let mut decisions: Vec<_> = elements.collect();
+    for (position, refusal) in refusals {
+        decisions.insert(position, BatchElementJson::Error { error: refusal.to_string() });
+    }
+    Json(Batch { decisions }).into_response()
 }
 
 pub(super) type SubmittedAt<'n> = (u64, Result<Submission<'n, Decision<'n>>, Undecided>);

@@ -2,7 +2,7 @@
 //!
 //! Callers send `GET /v1/request`, `GET /v1/auth` or `POST /v1/check` for each request of their own,
 //! so those routes bypass the router, whose layers and extractors clone and allocate. A rule that all
-//! routes must obey therefore belongs in [`HttpService::refusal`], and not in a layer.
+//! routes must obey therefore belongs in [`HttpService::answer`], and not in a layer.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use axum::{BoxError, Router};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
+use super::browser::Port;
 use super::guard::{self, HttpClient};
 use super::problem::ProblemDetails;
 use super::routes::{self, add_common_headers, router};
@@ -31,6 +32,7 @@ pub(super) struct HttpService {
     pub(super) node: Arc<Node>,
     router: TowerToHyperService<Router>,
     pub(super) listener: ListenerKind,
+    port: Port,
     origin: Arc<ClientOrigin>,
     standing: Standing,
 }
@@ -40,16 +42,24 @@ impl HttpService {
     pub(super) fn new(node: Arc<Node>) -> Self {
         let origin = Arc::new(ClientOrigin::Network { address: None, names: None });
         let router = TowerToHyperService::new(router(Arc::clone(&node)));
-        Self { node, router, listener: ListenerKind::Http, origin, standing: Standing::CALLER }
+        Self {
+            node,
+            router,
+            listener: ListenerKind::Http,
+            port: Port::Other,
+            origin,
+            standing: Standing::CALLER,
+        }
     }
 
     pub(super) fn for_client(
         &self,
         listener: ListenerKind,
+        port: Port,
         origin: ClientOrigin,
         standing: Standing,
     ) -> Self {
-        Self { listener, origin: Arc::new(origin), standing, ..self.clone() }
+        Self { listener, port, origin: Arc::new(origin), standing, ..self.clone() }
     }
 
     pub(super) fn review_standing(&self, headers: &HeaderMap) {
@@ -69,7 +79,7 @@ impl HttpService {
     where
         B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        if let Some(refusal) = self.refusal(&request) {
+        if let Some(refusal) = self.refusal(&request).or_else(|| self.browser_refusal(&request)) {
             return refusal;
         }
         let mut response = if let Some(route) = GatewayRoute::of(&request) {
@@ -120,6 +130,14 @@ impl HttpService {
             }
             refusal => refusal,
         }
+    }
+
+    /// Returns the response if a web page may be behind `request`. Probes need no right, and a link
+    /// from any site may lead to the live page.
+    fn browser_refusal<B>(&self, request: &Request<B>) -> Option<Response> {
+        guard::right_for(request.uri().path())?;
+        let Self { node, listener, port, origin, .. } = self;
+        guard::browser_refusal(node, *listener, *port, origin, request.headers())
     }
 
     /// Answers a request that must reach no route.

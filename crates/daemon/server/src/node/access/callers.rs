@@ -19,6 +19,8 @@ const LOG_TARGET: &str = "rlnode::access";
 /// So many refusals within [`SPAN_NS`] come from an application, and not from a person's typo.
 const REFUSALS_MIN: usize = 20;
 const SPAN_NS: u64 = 60_000_000_000;
+/// Refunds can be rare, and each refused one leaves a key charged, so the status shows it for long.
+const REFUND_SPAN_NS: u64 = 60 * SPAN_NS;
 /// A member names at most so many refused callers, so that its report fits in a reply.
 const NOTICES_MAX: usize = 5;
 
@@ -30,9 +32,11 @@ pub(in crate::node) struct CallerActivity {
     /// The times of the last [`REFUSALS_MIN`] refusals, oldest first.
     refused_ns: Mutex<VecDeque<u64>>,
     last_refusals: Mutex<BTreeMap<CallerId, LastRefusal>>,
+    /// The last refusal that has hit only a refund. No check passes unchecked because of it.
+    refused_refund: Mutex<Option<LastRefusal>>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct LastRefusal {
     at_ns: u64,
     listener: ListenerKind,
@@ -47,6 +51,7 @@ impl CallerActivity {
             requests: (0..shards).map(|_| [const { AtomicU64::new(0) }; _]).collect(),
             refused_ns: Mutex::default(),
             last_refusals: Mutex::default(),
+            refused_refund: Mutex::default(),
         }
     }
 
@@ -56,7 +61,16 @@ impl CallerActivity {
         self.last_refusals.lock().remove(&id);
     }
 
+    /// Ends the report of a refund that other rights have refused.
+    pub(super) fn forget_refused_refund(&self) {
+        *self.refused_refund.lock() = None;
+    }
+
     fn record(&self, last: LastRefusal) {
+        if last.refusal.is_only_of_refund() {
+            *self.refused_refund.lock() = Some(last);
+            return;
+        }
         let mut times = self.refused_ns.lock();
         if times.len() == REFUSALS_MIN {
             times.pop_front();
@@ -88,6 +102,17 @@ impl Node {
             self.report_wrong_credential(listener, origin);
         }
         Ok(())
+    }
+
+    /// Tests whether the client of an admitted call may refund. A refusal is reported.
+    pub(crate) fn admit_refund(
+        &self,
+        listener: ListenerKind,
+        origin: &ClientOrigin,
+        grant: Grant,
+    ) -> Result<(), AccessRefusal> {
+        let admitted = grant.require(config::Right::Refund);
+        admitted.inspect_err(|refusal| self.report_refusal(listener, origin, *refusal))
     }
 
     /// Counts requests, whether they are answered or refused.
@@ -141,19 +166,31 @@ impl Node {
         origin: &ClientOrigin,
         refusal: AccessRefusal,
     ) {
-        static THROTTLES: [Throttle; ListenerKind::ALL.len()] = [const { Throttle::new() }; _];
         self.counters().count_fault(listener, ListenerFault::Forbidden);
-        let ClientOrigin::Network { address, names } = origin else {
-            return self.record_refusal(listener, None, refusal);
+        self.announce_refusal(listener, origin, refusal);
+    }
+
+    /// Like [`Self::report_refusal`], for a listener that counts the fault itself.
+    #[cold]
+    pub(crate) fn announce_refusal(
+        &self,
+        listener: ListenerKind,
+        origin: &ClientOrigin,
+        refusal: AccessRefusal,
+    ) {
+        static THROTTLES: [Throttle; ListenerKind::ALL.len()] = [const { Throttle::new() }; _];
+        let (address, names) = match origin {
+            ClientOrigin::Network { address, names } => (*address, names.as_ref()),
+            ClientOrigin::Owner | ClientOrigin::Local => (None, None),
         };
-        self.record_refusal(listener, *address, refusal);
+        self.record_refusal(listener, address, refusal);
         if let Some(held_back) = THROTTLES[listener as usize].pass(self.clock().now_ns()) {
             tracing::warn!(
                 target: LOG_TARGET,
                 door = listener.as_str(),
                 client = address.map(tracing::field::display),
                 caller = self.caller_name(refusal.caller()),
-                certificate = names.as_ref().map(tracing::field::debug),
+                certificate = names.map(tracing::field::debug),
                 held_back,
                 "a client was refused: {refusal}"
             );
@@ -178,17 +215,25 @@ impl Node {
 
     /// Says whom it has refused in the last minute. Callers come before unknown clients.
     pub(crate) fn refusal_notices(&self) -> Vec<String> {
-        let notice = |last: &LastRefusal| {
-            let LastRefusal { listener, client, refusal, .. } = last;
-            let name = self.caller_name(refusal.caller());
-            let who = name.map_or("a client".to_owned(), |name| format!("the caller `{name}`"));
-            let from = client.map(|it| format!(" from {}", it.ip())).unwrap_or_default();
-            format!("`{}` has refused {who}{from}: {refusal}", listener.as_str())
-        };
         let now_ns = self.clock().now_ns();
         let refusals = self.callers.last_refusals.lock();
         let recent = refusals.values().rev().filter(|it| now_ns.saturating_sub(it.at_ns) < SPAN_NS);
-        recent.take(NOTICES_MAX).map(notice).collect()
+        recent.take(NOTICES_MAX).map(|last| self.describe_refusal(last)).collect()
+    }
+
+    /// Says whose refund it has refused in the last hour, unless the rights have changed since.
+    pub(crate) fn refused_refund(&self) -> Option<String> {
+        let last = (*self.callers.refused_refund.lock())?;
+        let age_ns = self.clock().now_ns().saturating_sub(last.at_ns);
+        (age_ns < REFUND_SPAN_NS).then(|| self.describe_refusal(&last))
+    }
+
+    fn describe_refusal(&self, last: &LastRefusal) -> String {
+        let LastRefusal { listener, client, refusal, .. } = last;
+        let name = self.caller_name(refusal.caller());
+        let who = name.map_or("a client".to_owned(), |name| format!("the caller `{name}`"));
+        let from = client.map(|it| format!(" from {}", it.ip())).unwrap_or_default();
+        format!("`{}` has refused {who}{from}: {refusal}", listener.as_str())
     }
 
     fn caller_name(&self, id: CallerId) -> Option<String> {
@@ -224,7 +269,8 @@ mod tests {
         let node = Node::with_burst(1);
         let refuse = |refusal| node.record_refusal(ListenerKind::Http, None, refusal);
         for id in CallerId::of_callers() {
-            refuse(AccessRefusal::NoRight(id, config::Right::Read));
+            let grant = Grant { rights: config::Rights::NONE, caller: id };
+            refuse(AccessRefusal::NoRight(grant, config::Right::Read));
             refuse(AccessRefusal::WrongCredential);
         }
         let notices = node.refusal_notices();

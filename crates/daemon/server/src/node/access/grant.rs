@@ -53,6 +53,8 @@ pub(crate) struct Grant {
 
 impl Grant {
     pub(crate) const OPERATOR: Self = Self { rights: Rights::ALL, caller: CallerId::ADMIN };
+    /// That of the node's user and root at a unix socket.
+    pub(crate) const OWNER: Self = Self { rights: Rights::ALL, caller: CallerId::LOCAL };
 
     /// Adds a credential, which has no grant unless it is valid. A wrong one takes no rights away: a
     /// gateway forwards its users' headers, and may let a refused request pass.
@@ -67,10 +69,17 @@ impl Grant {
     pub(crate) fn require(self, right: Right) -> Result<(), AccessRefusal> {
         match self.caller {
             _ if self.rights.has(right) => Ok(()),
+            // A client that may check has not failed to log in. Its library would treat a demand for
+            // a credential as a fault of the whole connection.
+            _ if self.lacks_only_refund(right) => Err(AccessRefusal::NoRight(self, right)),
             CallerId::ANONYMOUS => Err(AccessRefusal::NoCredential),
             CallerId::WRONG => Err(AccessRefusal::WrongCredential),
-            caller => Err(AccessRefusal::NoRight(caller, right)),
+            _ => Err(AccessRefusal::NoRight(self, right)),
         }
+    }
+
+    fn lacks_only_refund(self, needed: Right) -> bool {
+        needed == Right::Refund && self.rights.has(Right::Check)
     }
 }
 
@@ -81,16 +90,26 @@ pub(crate) enum AccessRefusal {
     WrongCredential,
     /// The node has rejected the client's certificate, or the client that of the node.
     Handshake,
-    NoRight(CallerId, Right),
+    /// A browser has sent the request for a page of another site.
+    CrossSite,
+    /// The request names a host that is not this one, as after a rebinding of its DNS name.
+    ForeignHost,
+    /// The client's grant lacks this right.
+    NoRight(Grant, Right),
 }
 
 impl AccessRefusal {
-    pub(super) fn caller(self) -> CallerId {
+    pub(crate) fn caller(self) -> CallerId {
         match self {
-            Self::NoCredential => CallerId::ANONYMOUS,
+            Self::NoCredential | Self::CrossSite | Self::ForeignHost => CallerId::ANONYMOUS,
             Self::WrongCredential | Self::Handshake => CallerId::WRONG,
-            Self::NoRight(caller, _) => caller,
+            Self::NoRight(grant, _) => grant.caller,
         }
+    }
+
+    /// Whether the client may do everything but refund, so that its other requests are decided.
+    pub(crate) fn is_only_of_refund(self) -> bool {
+        matches!(self, Self::NoRight(grant, right) if grant.lacks_only_refund(right))
     }
 }
 
@@ -102,6 +121,29 @@ impl fmt::Display for AccessRefusal {
                 f.write_str("the node has no caller with this token or certificate")
             }
             Self::Handshake => f.write_str("one side does not accept the other's certificate"),
+            Self::CrossSite => f.write_str(
+                "a page of another site may not use the node; a gateway sends `X-Forwarded-Uri`",
+            ),
+            Self::ForeignHost => f.write_str(
+                "`Host` names another site than this listener on loopback; use `localhost` or \
+                 `127.0.0.1`, and let a gateway send `X-Forwarded-Uri`",
+            ),
+            Self::NoRight(
+                Grant { rights, caller: CallerId::ANONYMOUS | CallerId::LOCAL },
+                right,
+            ) => write!(
+                f,
+                "a client without a credential lacks the right `{}`; to give it to every client \
+                 of every listener, write `anonymous = {}` in [access]",
+                right.as_str(),
+                rights.with(*right)
+            ),
+            Self::NoRight(Grant { caller: CallerId::WRONG, .. }, right) => write!(
+                f,
+                "{}, and `anonymous` lacks the right `{}`",
+                Self::WrongCredential,
+                right.as_str()
+            ),
             Self::NoRight(_, right) => write!(
                 f,
                 "the caller lacks the right `{}`; add it to `rights` in its [[caller]]",

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use arc_swap::Guard;
-use config::Rights;
+use config::{Right, Rights};
 use member::tls::Expiry;
 use tokio::sync::watch;
 
@@ -38,7 +38,7 @@ use crate::host::clock::unix_s;
 /// Why a protected node does not follow a file that [is open by default](AccessSource::is_open_by_default).
 pub(crate) const WOULD_OPEN: &str = "the configuration has neither a [[caller]] nor `anonymous` any \
     more, so it may be cut off; to let everybody in, write \
-    `anonymous = [\"check\", \"refund\", \"read\"]` in [access]";
+    `anonymous = [\"check\", \"read\"]` in [access]";
 
 /// The credentials that a node accepts. A renewal replaces them as a whole.
 #[derive(Debug)]
@@ -182,8 +182,11 @@ impl Access {
     ) -> Grant {
         let anonymous = Grant { rights: self.anonymous, caller: CallerId::ANONYMOUS };
         let grant = match origin {
-            ClientOrigin::Owner => return Grant { rights: Rights::ALL, caller: CallerId::LOCAL },
-            ClientOrigin::Local => Grant { rights: Rights::OPEN, caller: CallerId::LOCAL },
+            ClientOrigin::Owner => return Grant::OWNER,
+            // The socket's mode has admitted it, and the nginx module can send no credential.
+            ClientOrigin::Local => {
+                Grant { rights: self.anonymous.with(Right::Check), caller: CallerId::LOCAL }
+            }
             ClientOrigin::Network { names: None, .. } => anonymous,
             ClientOrigin::Network { names: Some(names), .. } => {
                 let of_names = names.iter().map(|name| self.by_certificate.get(name));
@@ -220,9 +223,15 @@ impl Access {
         &self.notices
     }
 
-    /// Whether some right needs a credential.
+    /// Whether a file that says nothing about access would give strangers a further right.
     pub(crate) fn is_closed(&self) -> bool {
-        self.anonymous != Rights::OPEN
+        self.anonymous | Rights::DEFAULT != self.anonymous
+    }
+
+    fn grants_the_same_as(&self, other: &Self) -> bool {
+        self.anonymous == other.anonymous
+            && self.by_token == other.by_token
+            && self.by_certificate == other.by_certificate
     }
 }
 
@@ -236,6 +245,9 @@ impl Node {
         let previous = self.access.load_full();
         for (_, id) in access.ids.iter().filter(|(name, _)| !previous.ids.contains_key(*name)) {
             self.callers.forget(*id);
+        }
+        if !access.grants_the_same_as(&previous) {
+            self.callers.forget_refused_refund();
         }
         self.access.store(Arc::new(access));
         self.access_changes.send_replace(());

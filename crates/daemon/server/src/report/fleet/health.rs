@@ -96,6 +96,8 @@ pub struct Health {
     pub notices: Vec<String>,
     /// Whether it has refused the credentials or rights of clients 20 times in the last minute.
     pub is_refusing_clients: bool,
+    /// Whose refund it has refused in the last hour, and what would allow it.
+    pub refused_refund: Option<String>,
     /// The number of its entries.
     pub entries: u64,
     /// The maximum number of entries.
@@ -221,6 +223,7 @@ impl Health {
             listener_certificate_due_s: listener_expiry.map(|it| it.due_s),
             notices,
             is_refusing_clients: node.is_refusing_clients(),
+            refused_refund: node.refused_refund(),
             entries: usage.entries,
             entries_max: usage.entries_max,
             memory_percent: occupancy.used_permille / 10,

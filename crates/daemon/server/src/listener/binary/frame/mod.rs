@@ -13,6 +13,7 @@ use std::ops::ControlFlow;
 use std::pin::Pin;
 
 use arrayvec::ArrayVec;
+use config::Right;
 use futures_util::future::join_all;
 use limiter::{BATCH_MAX, Decision, Op, Reason, Request, ServiceLimit};
 use wire::{
@@ -22,6 +23,7 @@ use wire::{
 
 use self::answer::{RecordAnswer, RecordSubmission, SavedRequest};
 use self::wait::{announce_wait, max_wait, records_of, to_us};
+use crate::node::access::{ClientOrigin, Grant};
 use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::{BatchSubmission, Node, Submission};
 
@@ -44,8 +46,8 @@ pub(super) struct FrameOrigin {
     /// The source address may be spoofed. The reply must then be no longer than the request, and
     /// refunds are forbidden.
     pub(super) is_forgeable: bool,
-    /// Whether the client has the right to refund.
-    pub(super) may_refund: bool,
+    /// The rights that the client has proved. Without any, it may check, and has the anonymous ones.
+    pub(super) grant: Option<Grant>,
     /// Whether the node may defer checks. It is false while the socket has the maximum number of
     /// deferred frames, and the node then decides at once regardless of `max_wait`.
     pub(super) may_defer: bool,
@@ -54,7 +56,13 @@ pub(super) struct FrameOrigin {
 impl FrameOrigin {
     /// An origin that cannot be spoofed: a client on this host, or one with a connection.
     pub(super) const fn known(listener: ListenerKind) -> Self {
-        Self { listener, is_forgeable: false, may_refund: true, may_defer: true }
+        Self { listener, is_forgeable: false, grant: None, may_defer: true }
+    }
+
+    /// The origin of a `client` at a unix socket.
+    pub(super) fn local(listener: ListenerKind, client: &ClientOrigin) -> Self {
+        let grant = matches!(client, ClientOrigin::Owner).then_some(Grant::OWNER);
+        Self { grant, ..Self::known(listener) }
     }
 }
 
@@ -271,7 +279,6 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
         let mut requests = ArrayVec::<_, N>::new();
         let mut max_waits_us = [None; N];
         let needed_us = self.wait_needed_us;
-        let may_refund = self.origin.may_refund && !self.origin.is_forgeable;
         for (record, max_wait_us) in self.frames.iter().flat_map(|it| records_of(it, needed_us)) {
             let index = requests.len();
             requests.push(Request::check(b"", b""));
@@ -290,7 +297,7 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
                     None
                 }
                 Err(status) => Some((status, ListenerFault::BadCheck)),
-                Ok(_) if requests[index].op == Op::Refund && !may_refund => {
+                Ok(_) if requests[index].op == Op::Refund && !self.admits_refund() => {
                     Some((Status::Forbidden, ListenerFault::Forbidden))
                 }
                 Ok(ReplyExtra::Nothing) => None,
@@ -315,6 +322,18 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
             }
         }
         self.submit(&requests, &max_waits_us);
+    }
+
+    /// Tests whether the client may refund now. If a right would allow that, the operator learns it.
+    fn admits_refund(&self) -> bool {
+        let FrameOrigin { listener, is_forgeable, grant, .. } = self.origin;
+        if is_forgeable {
+            return false;
+        }
+        let client = ClientOrigin::Local;
+        let grant = grant.unwrap_or_else(|| self.node.access().grant(&client, None));
+        let admitted = grant.require(Right::Refund);
+        admitted.inspect_err(|it| self.node.announce_refusal(listener, &client, *it)).is_ok()
     }
 
     fn submit(&mut self, requests: &[Request<'_>], max_waits_us: &[Option<u32>]) {

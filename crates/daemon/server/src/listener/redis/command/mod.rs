@@ -20,7 +20,7 @@ use wire::resp::{Arguments, RespVersion, RespWriter};
 
 use super::session::RedisSession;
 use super::stall::Stall;
-use crate::node::access::AccessRefusal;
+use crate::node::access::{AccessRefusal, CallerId};
 use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::node::{Node, Undecided};
 use table::{RedisCommand, RedisCommandKind, RedisHandler};
@@ -131,8 +131,7 @@ impl<'n> CommandContext<'_, 'n> {
             _ => format!("NOAUTH {refusal}; send AUTH with the token"),
         });
         // A client library sends its new token only on a new connection.
-        let is_withdrawn =
-            refusal == AccessRefusal::WrongCredential && self.session.token.is_some();
+        let is_withdrawn = refusal.caller() == CallerId::WRONG && self.session.token.is_some();
         Execution::Done(if is_withdrawn { AfterReply::Close } else { AfterReply::Continue })
     }
 
@@ -200,13 +199,17 @@ pub(super) fn execute<'n>(
         return refuse(node, session, out, ListenerFault::Malformed, &text);
     };
     let mut call = CommandContext { node, session, command, arguments, out };
-    if let Err(refusal) = command.admit(call.session.grant) {
-        return call.deny(refusal);
+    let is_queued = call.session.transaction.is_open() && command.kind != RedisCommandKind::Control;
+    match command.admit(call.session.grant) {
+        Ok(()) => {}
+        // `EXEC` refuses it then. A refusal here would discard the transaction's checks too.
+        Err(refusal) if is_queued && refusal.is_only_of_refund() => {}
+        Err(refusal) => return call.deny(refusal),
     }
     if !command.takes(arguments.len()) {
         return call.wrong_arity();
     }
-    if call.session.transaction.is_open() && command.kind != RedisCommandKind::Control {
+    if is_queued {
         return call.queue(bytes);
     }
     match command.handler {

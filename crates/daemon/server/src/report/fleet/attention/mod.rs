@@ -80,6 +80,7 @@ const RELOAD: Kind = (Severity::Critical, "reload");
 const RESTART: Kind = (Severity::Warning, "restart");
 const CREDENTIALS: Kind = (Severity::Warning, "credentials");
 const REFUSED: Kind = (Severity::Warning, "refused");
+const REFUND: Kind = (Severity::Warning, "refund");
 const STORAGE: Kind = (Severity::Critical, "storage");
 const MEMORY: Kind = (Severity::Warning, "memory");
 const GAP: Kind = (Severity::Warning, "gap");
@@ -198,6 +199,10 @@ impl Findings {
         if let Some(error) = &health.restart_error {
             let problem = format!("the last restart failed: {error}");
             self.add(RESTART, name, problem, "remove the cause, and run `rlnode restart` there");
+        }
+        if let Some(refusal) = &health.refused_refund {
+            let remedy = "the key stays charged; if no client should refund, look for that one";
+            self.add(REFUND, name, refusal, remedy);
         }
         for why in &health.not_renewed {
             let problem = format!("keeps its previous credentials: {why}");
