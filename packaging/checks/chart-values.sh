@@ -119,6 +119,7 @@ prints 'WARNING: config names /data/a.csv' notes --set-literal 'config=customers
 
 claim "values that would stop the nodes or lock someone out are refused"
 while read -r values message; do prints "$message" template --set "$values"; done <<'END'
+callers.a=false set access.anonymous
 callers.a.rights={check} has no credential
 callers.a.token.name=a,callers.a.rights={write} rights
 callers.a.certificate=a set tls.clientCa.name

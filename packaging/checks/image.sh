@@ -18,6 +18,9 @@ prints '^65532$' stat -c %u "/proc/$node"
 prints '^HTTP/1.1 200' curl -si 'http://192.0.2.1:7480/v1/auth?endpoint=/&key=alice&cost=100'
 prints '^HTTP/1.1 429' curl -si 'http://192.0.2.1:7480/v1/auth?endpoint=/&key=alice&cost=100'
 
+claim "a stranger cannot refund"
+prints '^HTTP/1.1 403' curl -si http://192.0.2.1:7480/v1/check -d '{"key": "alice", "op": "refund"}'
+
 claim "commands in the container find the node, and SIGTERM stops it"
 prints ': ready' exec_image image status
 prints '^reloaded' exec_image image reload
@@ -28,3 +31,4 @@ claim "flags replace the default configuration"
 exec_image image --limit 7/day --http 0.0.0.0:7480 2>flags.log &
 eventually is_ready 192.0.2.1
 prints '6 of 7 left' exec_image image check / alice
+prints '^HTTP/1.1 403' curl -si http://192.0.2.1:7480/v1/check -d '{"key": "alice", "op": "refund"}'

@@ -90,7 +90,7 @@ tls:
 callers: {}
 
 access:
-  # The rights without a credential. The default is all three without callers, and none with one.
+  # The rights without a credential. The default is check and read without callers, and none with one.
   anonymous: null
   # UDP has no credentials. With true, listeners.udp may be on although `anonymous` lacks check.
   openUdp: false

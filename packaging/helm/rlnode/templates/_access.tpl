@@ -14,7 +14,7 @@
 {{- else if include "rlnode.callers" . -}}
 []
 {{- else -}}
-["check", "refund", "read"]
+["check", "read"]
 {{- end -}}
 {{- end }}
 
@@ -69,14 +69,12 @@ certificate = {{ quote . }}
 rights = {{ toJson $caller.rights }}
 {{- end }}
 {{- end }}
-{{- if or (include "rlnode.callers" .) (kindIs "slice" (.Values.access).anonymous) }}
 {{- $anonymous := include "rlnode.anonymousRights" . }}
 
 [access]
 anonymous = {{ $anonymous }}
 {{- if and (.Values.access).openUdp .Values.listeners.udp (not $isVoter) (not (has "check" (fromJsonArray $anonymous))) }}
 open_udp = true
-{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -90,6 +90,10 @@
 {{- fail (printf "the secret `%s` is for the links between nodes; give tls a secret from another authority" (include "rlnode.clusterTlsSecret" .)) -}}
 {{- end -}}
 
+{{- if and .Values.callers (not $callers) (not (kindIs "slice" (.Values.access).anonymous)) -}}
+{{- fail "without its last caller, the release would let every pod in; set access.anonymous to [] to keep it closed, or to [check, read] to open it" -}}
+{{- end -}}
+
 {{- range $name, $caller := $callers -}}
 {{- if not (or ($caller.token).name $caller.certificate) -}}
 {{- fail (printf "the caller `%s` has no credential; set its token.name or certificate" $name) -}}
