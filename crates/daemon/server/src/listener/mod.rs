@@ -152,7 +152,7 @@ where
     match kind {
         ListenerKind::Tcp => tcp::serve(socket, context).await,
         ListenerKind::Http | ListenerKind::Metrics => {
-            http::serve(socket, kind, port, context).await
+            http::serve(socket, kind, port, context).await;
         }
         ListenerKind::Redis => redis::serve(socket, context).await,
         ListenerKind::Envoy => envoy::serve(socket, context).await,
