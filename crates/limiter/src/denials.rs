@@ -83,7 +83,7 @@ struct Registry {
 type DenierId = (u64, Option<[u8; 2]>);
 
 /// What a search needs of a rule that has denied.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Denier {
     rule_id: u64,
     rule_name: String,
@@ -182,7 +182,7 @@ impl DenialHistory {
         });
         let denier = Denier {
             rule_id: rule.map_or(NO_RULE, Rule::id),
-            rule_name: rule.map_or("", Rule::answer_name).to_owned(),
+            rule_name: rule.map_or("", Rule::label).to_owned(),
             limit_name: limit_name.to_owned(),
             template: template.cloned(),
             table: table.clone(),
@@ -201,7 +201,10 @@ impl DenialHistory {
         let Registry { tables, bytes, deniers, edited_ns } = &mut *self.registry.lock();
         edited_ns.retain(|_, at_ns| now_ns.saturating_sub(*at_ns) <= KEPT_NS);
         edited_ns.extend(edited.into_iter().map(|rule_id| (rule_id, now_ns)));
-        deniers.retain(|&(rule_id, _), (_, active_ns)| {
+        deniers.retain(|&(rule_id, _), (denier, active_ns)| {
+            if let Some(rule_name) = new_label(rule_id, old, new) {
+                Arc::make_mut(denier).rule_name = rule_name;
+            }
             if rule_id == NO_RULE || old.rule_by_id(rule_id).is_some() {
                 *active_ns = now_ns;
             }
@@ -249,6 +252,16 @@ impl DenialHistory {
         }
         search.result
     }
+}
+
+/// The name for the earlier denials of a rule, if `new` changes it. The position of an override
+/// without a name may now be that of another one.
+fn new_label(rule_id: u64, old: &ActivePlan, new: &ActivePlan) -> Option<String> {
+    if let Some(after) = new.rule_by_id(rule_id) {
+        return Some(after.label().to_owned());
+    }
+    let removed = old.rule_by_id(rule_id).filter(|it| it.label() != it.name())?;
+    Some(format!("{}/~removed", removed.limit_name()))
 }
 
 /// Whether `new` has removed a rule of `old`, or has given it other conditions. A list that only grows

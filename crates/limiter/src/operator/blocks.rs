@@ -57,7 +57,7 @@ pub(crate) fn blocked_keys(
 }
 
 fn block_log(plan: &Plan, name: &str) -> Result<RuleNumber, OperationError> {
-    let rule = plan.rules().iter().find(|it| it.name() == name).ok_or(OperationError::NoLimit)?;
+    let rule = plan.rules().iter().find(|it| it.is_called(name)).ok_or(OperationError::NoLimit)?;
     let limit = rule.limit_name();
     let problem = match plan.block_log(rule) {
         Some(log) if name == limit => return Ok(log.rule_number),

@@ -241,7 +241,7 @@ impl ActiveCommands {
             let rule = plan.rules().iter().find(|it| it.id() == *rule)?;
             let (key, parameters) = active.parameters.clone()?;
             let quota = parameters.quota(rule, *hash)?;
-            let limit = rule.name().to_owned();
+            let limit = rule.label().to_owned();
             Some(Overridden { key, limit, quota, for_ns: active.left_ns(now_ns) })
         });
         overridden.collect()

@@ -41,14 +41,14 @@ pub(super) fn compile(
     let Some(algorithm) = counts else {
         return Err(format!(
             "the limit `{}` has no parameters to override; name a limit that counts",
-            rule.name()
+            rule.label()
         ));
     };
     if quota.and_then(Quota::algorithm).is_some_and(|other| other != algorithm) {
         return Err(format!(
             "the limit `{}` is a {algorithm}; give the key {algorithm} parameters, `unlimited` \
              or `deny`",
-            rule.name()
+            rule.label()
         ));
     }
     quota.filter(|_| rule.is_exact).map_or(Ok(()), Quota::check_exact)?;

@@ -50,7 +50,7 @@ pub(crate) enum RuleChange {
 impl ActivePlan {
     pub(crate) fn first(mut plan: Plan, names: &Names, hasher: &BucketHasher) -> Self {
         for (rule_number, rule) in (0..=RuleNumber::MAX).zip(plan.all_rules_mut()) {
-            rule.name_at = names.intern(rule.answer_name()).expect("the names of one plan fit");
+            rule.name_at = names.intern(rule.label()).expect("the names of one plan fit");
             rule.counters = Some(Arc::default());
             rule.rule_number = rule_number;
             activate(rule, hasher);
@@ -78,8 +78,8 @@ impl ActivePlan {
         }
     }
 
-    /// Makes `plan` the successor of this one. A rule that stays keeps its rule number and its
-    /// counters.
+    /// Makes `plan` the successor of this one. A rule that stays keeps its rule number, and its
+    /// counters unless its label changes.
     pub(crate) fn next(
         &self,
         mut plan: Plan,
@@ -94,7 +94,7 @@ impl ActivePlan {
         let mut changes = HashMap::new();
         let mut moves = CustomerMoves::default();
         for rule in plan.all_rules_mut() {
-            rule.name_at = names.intern(rule.answer_name()).ok_or(ReplaceError::Names)?;
+            rule.name_at = names.intern(rule.label()).ok_or(ReplaceError::Names)?;
             rule.generations =
                 generations(previous.get(&rule.id).copied(), rule, self.generation + 1);
             activate(rule, hasher);
@@ -104,7 +104,11 @@ impl ActivePlan {
                 continue;
             };
             rule.rule_number = old.rule_number;
-            rule.counters.clone_from(&old.counters);
+            // The label may have been another override's. Its metrics would seem to leap by the
+            // counts that this one brings along, whereas monitors understand a reset.
+            let has_same_label = rule.label() == old.label();
+            rule.counters =
+                if has_same_label { old.counters.clone() } else { Some(Arc::default()) };
             rule.inherit_debt(old);
             let has_changed = rule.quota != old.quota || rule.accuracy != old.accuracy;
             if rule.parameters().is_some() {

@@ -167,6 +167,13 @@ impl Compiler {
             let allowance = Allowance::new(&over.quota, limit.accuracy).map_err(refuse)?;
             self.push(Rule::new(at, limit, name, template.clone(), allowance), merged)?;
         }
+        // A file may name an override `~2`, and two rules must not share their metrics.
+        let overrides = self.rules.iter_mut().rev().take(limit.overrides.len());
+        for neutral in overrides.filter_map(|it| it.neutral_name.as_mut()) {
+            while self.names.contains_key(neutral) {
+                neutral.push('~');
+            }
+        }
         Ok(())
     }
 

@@ -311,7 +311,7 @@ impl Plan {
     /// Whether `name` is the name of `rule` or of its limit.
     pub(crate) fn has_name(&self, rule: &Rule, name: &str) -> bool {
         let limit = self.limits.get(rule.at().limit);
-        rule.name() == name || limit.is_some_and(|limit| limit.name == name)
+        rule.is_called(name) || limit.is_some_and(|limit| limit.name == name)
     }
 
     /// The rules that apply to `request`: one per limit, in configuration order.

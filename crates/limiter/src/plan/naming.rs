@@ -1,4 +1,7 @@
 //! Validates the names of limits and overrides, and derives those of unnamed overrides.
+//!
+//! A derived name is the override's identity, and has the values of its conditions. Everybody but an
+//! operator gets the neutral name instead.
 
 use super::identity::unkeyed_hash;
 use crate::model::{Limit, NAME_BYTES_MAX, Override, Selector};
@@ -62,42 +65,10 @@ fn listed(entries: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     entries.join(",")
 }
 
-/// An attribute with one of these in its name probably has a credential.
-const SECRET_WORDS: [&str; 5] = ["key", "token", "secret", "auth", "password"];
-
-impl Limit {
-    /// Returns whether the values of the field `name` may identify callers, or be their credentials.
-    #[doc(hidden)]
-    pub fn may_be_key(&self, name: &str) -> bool {
-        let lower = name.to_ascii_lowercase();
-        self.key.contains(&format!("{{{name}}}"))
-            || SECRET_WORDS.iter().any(|it| lower.contains(it))
-    }
-}
-
-/// What stands for a derived name that has a caller's key.
-#[derive(Debug)]
-pub(crate) struct MaskedName {
-    /// It has the override's position. A hash would let anybody test guesses of the key.
-    pub(crate) text: String,
-    /// The name stands for several keys or networks, so even a caller that matches must not see it.
-    pub(crate) hides_from_caller: bool,
-}
-
-/// Returns the mask for the override of `limit` at `index`, if it needs one.
-pub(crate) fn masked_name(limit: &Limit, index: usize) -> Option<MaskedName> {
-    let over = &limit.overrides[index];
-    let is_key = |name: &str| limit.may_be_key(name);
-    let networks = over.selector.network_texts().count();
-    let has_key_patterns = over.selector.match_lists().into_keys().any(is_key);
-    let has_key = !over.selector.keys.is_empty()
-        || networks > 0
-        || has_key_patterns
-        || over.selector.exact_attributes().any(|(name, _)| is_key(name));
-    (over.name.is_none() && has_key).then(|| MaskedName {
-        text: format!("{}/~{}", limit.name, index + 1),
-        hides_from_caller: over.selector.keys.len() > 1 || networks > 1 || has_key_patterns,
-    })
+/// The neutral name of the override of `limit` at `index`, unless it has a `name`. It has the
+/// position, because a hash of the conditions would let anybody test guesses of a secret.
+pub(super) fn neutral_name(limit: &Limit, index: usize) -> Option<String> {
+    limit.overrides[index].name.is_none().then(|| format!("{}/~{}", limit.name, index + 1))
 }
 
 /// Percent-encodes separators and all bytes outside printable ASCII.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::count::CompiledCount;
 use super::customers::{CustomerPlan, CustomerTable, Customers};
 use super::identity::{RuleIdentity, unit_id};
-use super::naming::{MaskedName, masked_name};
+use super::naming::neutral_name;
 use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
@@ -41,8 +41,8 @@ pub struct Rule {
     /// See [`Self::original_name`].
     pub(super) original_name: Option<Box<str>>,
     /// See [`Self::label`].
-    pub(crate) masked_name: Option<MaskedName>,
-    /// The index of [`Self::answer_name`] in [`super::Names`].
+    pub(super) neutral_name: Option<String>,
+    /// The index of [`Self::label`] in [`super::Names`].
     pub(crate) name_at: usize,
     /// See [`Self::rule_number`].
     pub(crate) rule_number: RuleNumber,
@@ -106,7 +106,7 @@ impl Rule {
             id: RuleIdentity::new(limit, &name, quota).id(),
             name,
             original_name: None,
-            masked_name: at.override_index.and_then(|index| masked_name(limit, index)),
+            neutral_name: at.override_index.and_then(|index| neutral_name(limit, index)),
             name_at: 0,
             rule_number: 0,
             counters: None,
@@ -148,6 +148,9 @@ impl Rule {
     }
 
     /// `name` of a limit, `name/override` of an override.
+    ///
+    /// An override without a name is named after its conditions, which may be secrets. Show
+    /// [`Self::label`] to anybody but an operator.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -171,16 +174,15 @@ impl Rule {
         self.name.split_once('/').map_or(&self.name, |(limit, _)| limit)
     }
 
-    /// Returns the name for metrics, logs and callers who are not operators. It has the override's
-    /// position in place of a derived name that lists keys.
+    /// Returns the name in answers, metrics and logs. An override without a name has its position
+    /// in the limit, as in `per-key/~2`.
     pub fn label(&self) -> &str {
-        self.masked_name.as_ref().map_or(&self.name, |it| &it.text)
+        self.neutral_name.as_deref().unwrap_or(&self.name)
     }
 
-    /// Returns the name in the answer to a check. It has no key but the caller's own.
-    pub fn answer_name(&self) -> &str {
-        let mask = self.masked_name.as_ref().filter(|it| it.hides_from_caller);
-        mask.map_or(&self.name, |it| &it.text)
+    /// Returns whether `name` is the rule's [name](Self::name) or its [label](Self::label).
+    pub fn is_called(&self, name: &str) -> bool {
+        name == self.name || name == self.label()
     }
 
     /// Returns the number by which buckets, usage and peers refer to the rule. It is stable across

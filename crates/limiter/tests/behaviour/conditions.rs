@@ -75,11 +75,12 @@ fn exemptions_may_overlap_each_other_but_not_a_denial() {
 }
 
 #[test]
-fn a_derived_name_shows_the_conditions_but_no_pattern_for_a_key() {
+fn a_derived_name_has_the_conditions_and_a_label_only_the_position() {
     let all = agents(&["b*", "a"]).with_endpoints(["/b", "/a"]).with_present("p").with_absent("q");
     let overrides = [all, any().with_match("key", ["sk_*"])].map(|it| over(it, Quota::Deny)).into();
     let plan = compile(Limit { overrides, ..limit(any(), &[]) }).unwrap();
-    assert_eq!(plan.rules()[1].label(), "l//a,/b;agent~a,b*;present:p;absent:q");
+    assert_eq!(plan.rules()[1].name(), "l//a,/b;agent~a,b*;present:p;absent:q");
+    assert_eq!(plan.rules()[1].label(), "l/~1");
     assert_eq!(plan.rules()[2].label(), "l/~2");
 }
 

@@ -127,7 +127,7 @@ fn each_way_to_ask_counts_once_and_peeks_stay_apart() {
     for (endpoint, key, row) in [
         ("/closed", "ann", "closed {key} deny"),
         ("/strict", "bob", "strict {key} deny"),
-        ("/l", "cy", "l/key=cy {key} limit"),
+        ("/l", "cy", "l/~1 {key} limit"),
         ("/l", "evil", " {key} banned"),
         ("/other", "lost", " {key} unmatched"),
     ] {

@@ -58,11 +58,11 @@ fn an_endpoint_is_matched_exactly_then_by_template_then_by_the_longest_prefix() 
             .to_vec();
     let limiter = limiter(vec![limit]);
     for (endpoint, limit, name) in [
-        ("GET /users/me", 6, "l/GET /users/me"),
-        ("PUT /users/me", 5, "l//users/me"),
-        ("GET /users/7", 4, "l//users/{id}"),
-        ("GET /users/7/x", 3, "l//users/*"),
-        ("GET /teams", 2, "l//*"),
+        ("GET /users/me", 6, "l/~5"),
+        ("PUT /users/me", 5, "l/~4"),
+        ("GET /users/7", 4, "l/~3"),
+        ("GET /users/7/x", 3, "l/~2"),
+        ("GET /teams", 2, "l/~1"),
         ("teams", 1, "l"),
     ] {
         let verdict = submit(&limiter, START, &Request::check(endpoint.as_bytes(), b"k"));
@@ -319,7 +319,7 @@ fn deny_and_unlimited_need_no_bucket() {
     assert_eq!((bad.limit, bad.remaining, bad.reset_after), (Some(0), Some(0), Wait::NEVER));
     assert_eq!(passes(&limiter, START, "vip", 10), 10);
     let vip = check(&limiter, START, "vip");
-    assert_eq!((vip.limit_name, vip.limit, vip.remaining), ("l/key=vip", None, None));
+    assert_eq!((vip.limit_name, vip.limit, vip.remaining), ("l/~2", None, None));
     assert_eq!(limiter.usage().entries, 0);
     // A debit under `deny` counts no units.
     assert!(submit(&limiter, START, &Request::check(b"", b"bad").with_op(Op::Debit)).allowed);

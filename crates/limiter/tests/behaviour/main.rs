@@ -17,6 +17,7 @@ mod exact;
 mod floods;
 mod held;
 mod key_overrides;
+mod labels;
 mod limits;
 mod lockouts;
 mod long_values;

@@ -124,5 +124,5 @@ fn a_prefix_must_be_in_range_and_excludes_a_table() {
 #[test]
 fn a_caller_does_not_learn_the_other_networks_of_an_unnamed_override() {
     let overrides = vec![over(ips(&["::1", "::2"]), Quota::Deny)];
-    assert_eq!(plan(&Limit { overrides, ..limit("{key}", &[]) }).rules()[1].answer_name(), "l/~1");
+    assert_eq!(plan(&Limit { overrides, ..limit("{key}", &[]) }).rules()[1].label(), "l/~1");
 }

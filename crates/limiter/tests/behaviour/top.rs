@@ -84,11 +84,11 @@ fn a_shadow_limit_and_an_override_report_their_denials() {
     assert_eq!(counts(&top.limits["trial"].denials), [("alice", 2)]);
     assert_eq!((top.limits["trial"].is_shadow, top.limits["l"].is_shadow), (true, false));
     let mallory = &top.limits["l"].denials.keys[0];
-    assert_eq!((&*mallory.rule, mallory.reason, mallory.count), ("l/key=mallory", Reason::Deny, 2));
+    assert_eq!((&*mallory.rule, mallory.reason, mallory.count), ("l/~1", Reason::Deny, 2));
 }
 
 #[test]
-fn an_answer_has_no_key_of_another_caller() {
+fn an_answer_has_no_key() {
     let listing = |keys: &[&str]| {
         let keys = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
         let selector = Selector { keys, ..Selector::default() };
@@ -97,7 +97,7 @@ fn an_answer_has_no_key_of_another_caller() {
     let overrides = vec![listing(&["ann"]), listing(&["bob", "cy"])];
     let limiter = watched(vec![Limit { overrides, ..five_per_hour("l") }]);
     let name = |key| limiter.decide(START, &Request::check(b"", key)).unwrap().verdict.limit_name;
-    assert_eq!([name(b"ann"), name(b"bob")], ["l/key=ann", "l/~2"]);
+    assert_eq!([name(b"ann"), name(b"bob")], ["l/~1", "l/~2"]);
     let plan = limiter.plan();
     assert_eq!(plan.rules().iter().map(|it| it.label()).collect::<Vec<_>>(), ["l", "l/~1", "l/~2"]);
 }

@@ -48,7 +48,7 @@ fn overrides_are_listed_by_specificity_with_their_mismatches() {
     );
     // The limit `login` is omitted, because it names neither the endpoint nor the key.
     assert_eq!((why.limits.len(), why.others), (1, 1));
-    assert_eq!(why.next.verdict.limit_name, "all/plan=pro");
+    assert_eq!(why.next.verdict.limit_name, "all/~2");
     let request = Request::check(b"GET /", b"bob").with_attribute(b"plan", b"free");
     let why = limiter.why(START, &request).unwrap();
     let lacks = Fit::Lacks(vec![Lack::Attribute("plan".into())]);

@@ -57,7 +57,7 @@ impl Limiter {
     /// that there is no such rule, or that it is not [by a single key](crate::Rule::is_by_single_key).
     pub fn usage_reader(&self, name: &str) -> Option<UsageReader<'_>> {
         let plan = self.state.pin();
-        let is_named = |rule: &Rule| rule.name() == name && rule.is_by_single_key();
+        let is_named = |rule: &Rule| rule.is_called(name) && rule.is_by_single_key();
         let index = plan.rules().iter().position(is_named)?;
         Some(UsageReader { state: &self.state, plan, index })
     }

@@ -41,7 +41,7 @@ pub(super) fn fit(
                 Pattern::BurstOrFlood => 1,
             };
             let is_low = |it: &limiter::Verdict<'_>| {
-                caps[target].iter().any(|cap| cap.rule.name() == it.limit_name)
+                caps[target].iter().any(|cap| cap.rule.is_called(it.limit_name))
                     && (!it.allowed || it.remaining < it.limit.map(|units| units / 4 * quarters))
             };
             if peek.details.iter().any(is_low) {

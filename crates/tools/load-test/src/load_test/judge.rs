@@ -382,7 +382,7 @@ fn decide_exactly(
         decision
             .details
             .iter()
-            .any(|it| !it.allowed && it.limit_name == limits.rule(*number).rule.answer_name())
+            .any(|it| !it.allowed && limits.rule(*number).rule.is_called(&it.limit_name))
     };
     ExactDecision {
         deniers: met.iter().map(|it| it.rule_number).filter(denies).collect(),

@@ -239,8 +239,7 @@ impl<'p> Player<'p> {
             rule_numbers: limits
                 .rules()
                 .flat_map(|it| {
-                    [it.rule.name(), it.rule.answer_name()]
-                        .map(|name| (name, it.rule.rule_number()))
+                    [it.rule.name(), it.rule.label()].map(|name| (name, it.rule.rule_number()))
                 })
                 .collect(),
             started_ns,

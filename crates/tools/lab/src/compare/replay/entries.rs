@@ -45,7 +45,7 @@ impl EntryCounts {
             let names = plan.selectors(rule).flat_map(|it| it.match_lists().into_keys());
             let fields: BTreeMap<_, _> = names.map(|it| (it.to_owned(), BTreeMap::new())).collect();
             if !fields.is_empty() {
-                rules.insert(rule.answer_name().to_owned(), CountsOfRule { index, fields });
+                rules.insert(rule.label().to_owned(), CountsOfRule { index, fields });
             }
         }
         Self(rules)

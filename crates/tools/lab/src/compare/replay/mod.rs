@@ -152,9 +152,9 @@ pub fn replay(
     replay.suggestions = demands.map(|it| it.suggest(&plan, trace, &replay.masks)).transpose()?;
     let is_shadow = |rule: &Rule| plan.limits().get(rule.at().limit).is_some_and(|it| it.shadow);
     let rules = plan.rules().iter();
-    replay.rules = rules.map(|rule| (rule.answer_name().to_owned(), is_shadow(rule))).collect();
+    replay.rules = rules.map(|rule| (rule.label().to_owned(), is_shadow(rule))).collect();
     let with_slots = plan.rules().iter().filter(|rule| rule.has_slots());
-    replay.concurrency_rules = with_slots.map(|rule| rule.name().to_owned()).collect();
+    replay.concurrency_rules = with_slots.map(|rule| rule.label().to_owned()).collect();
     let counts = plan.rules().iter().zip(&replay.counts.rules);
     let counts = counts.filter(|(rule, _)| names_endpoint(&plan, rule));
     let calls_max = counts.map(|(_, it)| it.allowed + it.denied + it.shadow_denied).max();

@@ -229,7 +229,7 @@ pub(super) fn of_file(
     for (rules, why) in
         [(idle, "nothing was counted"), (dependent, "refusals depend on another limit")]
     {
-        let names: Vec<_> = rules.iter().map(|it| it.answer_name()).collect();
+        let names: Vec<_> = rules.iter().map(|it| it.label()).collect();
         if !names.is_empty() {
             notes.push(format!("no suggestion for {}: {why}", listed(&names)));
         }

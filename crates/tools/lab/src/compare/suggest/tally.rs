@@ -101,7 +101,7 @@ impl<'p> Tally<'p> {
         warnings: Vec<String>,
     ) -> Suggestion {
         Suggestion {
-            limit: self.rule.answer_name().to_owned(),
+            limit: self.rule.label().to_owned(),
             plan: self.plan_name.map(str::to_owned),
             unit: self.limit.unit.clone(),
             shared: self.is_shared(),

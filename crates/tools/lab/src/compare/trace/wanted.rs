@@ -194,7 +194,7 @@ fn texts_of(plan: &Plan, reader: &RequestReader) -> BTreeMap<String, WantedValue
     let lists = plan.lists();
     let to_entry = |name: &str| {
         let rules = plan.rules().iter().filter(|rule| reads(plan, rule, name));
-        let mut limits: Vec<String> = rules.map(|rule| rule.answer_name().into()).collect();
+        let mut limits: Vec<String> = rules.map(|rule| rule.label().into()).collect();
         let is_listed_by = |subject: &Subject| match subject {
             Subject::Key(_) => name == KEY_FIELD,
             Subject::Network(_) => name == IP,
