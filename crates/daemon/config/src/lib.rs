@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`diff`] | what a new file would change, and whose usage it would lose |
 //! | `explain`, `write` | the text of `rlnode explain`; compiled limits as a file again |
+//! | [`public`] | errors and warnings without the file's values, for the log and for non-operators |
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
 //! | `customers` | a limit's table of customers, from CSV |
 //! | `lint` | warnings about a policy that does not limit what it should |
@@ -34,6 +35,7 @@ mod explain;
 mod file;
 pub mod fit;
 mod lint;
+pub mod public;
 mod rights;
 mod syntax;
 mod table;

@@ -61,6 +61,9 @@ pub fn write_limits_with_plans<'p>(
             }
             continue;
         };
+        if rule.label() != rule.name() {
+            let _ = write!(toml.0, "\n# {}", rule.label());
+        }
         toml.exception(limit, index, rule);
     }
     toml.0

@@ -10,6 +10,7 @@ use limiter::{MatchEntry, Network, Plan, Rule, Selector, Subject};
 use super::{Baseline, selector_of};
 use crate::file::{Config, LiveSettings};
 use crate::syntax::error::quoted;
+use crate::table::selector::key_fields;
 
 /// The entries that one change names. The rest are only counted.
 const NAMED_MAX: usize = 5;
@@ -164,7 +165,8 @@ impl<'p> Lists<'p> {
         self.add(format!("{prefix}keys"), secrecy_of_keys(plan.counts_by_secret(rule)), keys);
         let limit = &plan.limits()[rule.at().limit];
         for (name, entries) in selector.match_lists() {
-            let secrecy = match plan.is_secret(name) || limit.may_be_key(name) {
+            let is_key = name == Selector::KEY || key_fields(&limit.key).any(|it| it == name);
+            let secrecy = match plan.is_secret(name) || is_key {
                 true => secrecy_of_keys(plan.is_secret(name)),
                 false => Secrecy::Public,
             };

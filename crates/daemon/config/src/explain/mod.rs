@@ -142,7 +142,9 @@ pub fn explain_measured(
         }
         return Ok(text);
     };
-    let is_selected = |rule: &&ExplainedRule<'_>| rule.limit.name == name || rule.name == name;
+    let is_selected = |rule: &&ExplainedRule<'_>| {
+        [&rule.limit.name, rule.name, rule.derived_name].contains(&name)
+    };
     let mut selected: Vec<_> = rules.iter().filter(is_selected).map(ToString::to_string).collect();
     if name == CARRIED && has_per_request_limit(config) {
         selected.push(describe_per_request_limit(config));
@@ -186,6 +188,8 @@ fn has_per_request_limit(config: &Config) -> bool {
 /// A limit or override, with the context needed to describe it.
 struct ExplainedRule<'c> {
     name: &'c str,
+    /// The same as `name`, unless this is an override without one.
+    derived_name: &'c str,
     limit: &'c Limit,
     exception: Option<&'c Override>,
     line: usize,
@@ -227,7 +231,7 @@ impl<'c> ExplainedRule<'c> {
             None => (None, settings.line),
             Some(index) => (Some(&limit.overrides[index]), settings.override_lines[index]),
         };
-        let (name, quota, on_expiry) = (rule.name(), rule.quota(), rule.on_expiry());
+        let (name, quota, on_expiry) = (rule.label(), rule.quota(), rule.on_expiry());
         let whole = settings.undivided_quotas.get(at.override_index.map_or(0, |index| index + 1));
         let share = config.share().map(|share| (share, whole));
         let paths = config.live.paths;
@@ -236,6 +240,7 @@ impl<'c> ExplainedRule<'c> {
         let customers = table.map_or_else(Vec::new, describe);
         Some(Self {
             name,
+            derived_name: rule.name(),
             limit,
             exception,
             line,
@@ -508,7 +513,7 @@ override `per-key/pro` (line 7)
   counts        `requests`
   proven:       on a single node, at most 40 + 10 per 3 s x t in any window of t
 
-override `per-key//health/*` (line 14)
+override `per-key/~2` (line 14)
   lets through  everything
   matches       endpoints that begin like `/health/*`
   of            what limit `per-key` matches: every request
@@ -637,7 +642,7 @@ Every limit that matches";
         let words = explain(&config, None).expect("an explanation");
         assert!(words.contains("A request that no limit matches is denied."), "{words}");
         for rule in config.plan.rules() {
-            assert!(words.contains(&quoted(rule.name())), "{words}");
+            assert!(words.contains(&quoted(rule.label())), "{words}");
         }
     }
 

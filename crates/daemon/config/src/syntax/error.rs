@@ -2,7 +2,7 @@
 //!
 //! The other modules do the validation.
 
-use super::secrets::{hide_keys, hide_secrets, resembles_token};
+use super::secrets::{hide_keys, resembles_token};
 use std::fmt;
 use std::ops::Range;
 use std::path::Path;
@@ -60,14 +60,12 @@ impl ConfigErrors {
         &self.errors
     }
 
-    /// Returns the errors without the lines of the file, and without their words that may be keys.
+    /// Returns the errors without the lines of the file. The messages may still quote its values.
     #[must_use]
     pub fn without_source(&self) -> Self {
         let of_error = |error: &ConfigError| {
             let at = error.at.clone().map(|at| Excerpt { text: None, ..at });
-            let line = error.at.as_ref().and_then(|at| at.text.as_deref()).unwrap_or_default();
-            let message = hide_secrets(&error.message, |word| line.contains(word));
-            ConfigError { message, at, with: None }
+            ConfigError { message: error.message.clone(), at, with: None }
         };
         Self { errors: self.errors.iter().map(of_error).collect(), ..self.clone() }
     }

@@ -1,5 +1,5 @@
-//! Hides keys and tokens in the line that an error shows, and in its message, because errors reach
-//! the log.
+//! Hides keys and tokens in the line that an error shows, because the error of a failed start
+//! reaches the log.
 //!
 //! The file may not be valid TOML, so this reads only as much syntax as it must. If in doubt, it
 //! hides too much.

@@ -6,7 +6,6 @@ use limiter::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, Plan};
 use toml::Spanned;
 use wire::forwarded::{BUILT_IN_ATTRIBUTES, RequestReader, Source, TrustedProxies};
 
-use super::limits::ParsedLimit;
 use super::lists::NETWORKS;
 use crate::syntax::error::{Problems, quoted};
 use crate::syntax::schema::{Schema, Setting};
@@ -86,33 +85,6 @@ pub(crate) fn with_gateway_attributes(mut reader: RequestReader, plan: &Plan) ->
 pub(crate) fn secrets_of(reader: Option<&RequestReader>) -> BTreeSet<String> {
     let sources = reader.into_iter().flat_map(RequestReader::sources);
     sources.filter(|(_, source)| source.is_secret()).map(|(name, _)| name.into()).collect()
-}
-
-/// Refuses each override whose derived name would carry a credential into answers and reports.
-pub(crate) fn check_derived_names(
-    limits: &[ParsedLimit<'_>],
-    secrets: &BTreeSet<String>,
-    problems: &mut Problems,
-) {
-    for ParsedLimit { limit, override_spans, .. } in limits {
-        let overrides = limit.overrides.iter().zip(override_spans);
-        for (unnamed, span) in overrides.filter(|(it, _)| it.name.is_none()) {
-            let selector = &unnamed.selector;
-            let is_listed = |name: &&String| {
-                selector.exact_attributes().any(|(it, _)| it == *name)
-                    || selector.match_lists().contains_key(name.as_str())
-                    || (!selector.keys.is_empty() && limit.key == format!("{{{name}}}"))
-            };
-            if let Some(name) = secrets.iter().find(is_listed) {
-                let message = format!(
-                    "this override would be named after values of {}, which are secret; give it a \
-                     `name`",
-                    quoted(name)
-                );
-                problems.add(span, message);
-            }
-        }
-    }
 }
 
 fn parse_source(text: &str) -> Result<Source, String> {

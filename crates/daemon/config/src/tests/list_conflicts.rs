@@ -153,7 +153,7 @@ fn unnamed_overrides_may_get_equal_lists() {
             "[[limit.override]]\nips = ONE\nunlimited = true\n[[limit.override]]\nips = TWO\n{second}"
         );
         let config = with_files(&lines, [SHARED; 2]).unwrap();
-        assert_eq!(decider(&limiter_of(config), "/", SHARED), "a/ip=192.0.2.7");
+        assert_eq!(decider(&limiter_of(config), "/", SHARED), "a/~1");
     }
 }
 

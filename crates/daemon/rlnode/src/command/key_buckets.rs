@@ -82,7 +82,7 @@ impl BucketArgs {
             }
             (_, Some(name)) if name == limiter::CARRIED => {}
             (Some(Ok(plan)), Some(name)) => {
-                let rule = plan.rules().iter().find(|it| it.name() == name || it.label() == name);
+                let rule = plan.rules().iter().find(|it| it.is_called(name));
                 let rule = rule.ok_or_else(|| format!("there is no limit `{}`", escaped(name)))?;
                 if has_ip {
                     target = with_address_for(target, &plan, rule)?;

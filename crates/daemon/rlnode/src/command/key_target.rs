@@ -99,7 +99,7 @@ impl KeyTarget {
         *self = reached.next().ok_or_else(uncounted)?.1;
         let counting = reached.filter(|(rule, _)| rule.quota().algorithm().is_some());
         let describe = |(rule, Self { endpoint, attributes, .. }): (&Rule, Self)| LeftOutRule {
-            limit_name: rule.name().to_owned(),
+            limit_name: rule.label().to_owned(),
             key_template: template.clone(),
             reached_by: Some(ReachedBy { endpoint, attributes }),
             selector: None,

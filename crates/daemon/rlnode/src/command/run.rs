@@ -69,8 +69,11 @@ impl RunArgs {
         let exit = self.serve(&log, &mut Console { out: output.out, err: &mut reason });
         if !reason.is_empty() {
             let text = String::from_utf8_lossy(&reason);
-            server::daemon::handover::report_failure(text.trim().trim_start_matches("rlnode: "));
-            log.write(reason);
+            // The previous process logs the error without the values of the file.
+            let error = text.trim().trim_start_matches("rlnode: ");
+            if !server::daemon::handover::report_failure(error) {
+                log.write(reason);
+            }
         }
         exit
     }

@@ -194,10 +194,14 @@ fn format_verdict(applied: &AppliedWhy) -> String {
 }
 
 fn format_rule(rule: &RuleWhy) -> String {
+    let name = match &rule.derived_name {
+        Some(derived) => format!("`{}` (`{derived}`)", rule.name),
+        None => format!("`{}`", rule.name),
+    };
     match rule.fit.as_str() {
-        "decides" => format!("`{}` decides", rule.name),
-        "less_specific" => format!("`{}` matches too, but ranks lower", rule.name),
-        _ => format!("`{}` does not match: {}", rule.name, rule.lacks.join(", ")),
+        "decides" => format!("{name} decides"),
+        "less_specific" => format!("{name} matches too, but ranks lower"),
+        _ => format!("{name} does not match: {}", rule.lacks.join(", ")),
     }
 }
 
@@ -376,6 +380,7 @@ mod tests {
     fn limit(bucket: BucketWhy) -> LimitOfWhy {
         let rule = |name: &str, fit: &str, lacks: &[&str]| RuleWhy {
             name: name.into(),
+            derived_name: None,
             fit: fit.into(),
             lacks: lacks.iter().map(|lack| (*lack).to_owned()).collect(),
         };

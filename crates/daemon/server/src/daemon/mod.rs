@@ -81,7 +81,7 @@ async fn start(config: Config, source: Option<ConfigSource>) -> Result<(), Serve
             "using the configuration"
         );
     }
-    for warning in &config.warnings {
+    for warning in config::public::warnings(&config) {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }
     let reloader = source.map(|source| Reloader::new(source, &config));

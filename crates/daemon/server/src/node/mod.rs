@@ -338,7 +338,7 @@ impl Node {
         tracing::debug!(
             target: LOG_TARGET,
             door = listener.as_str(),
-            limit = self.shown_limit(decision.verdict.limit_name),
+            limit = decision.verdict.limit_name,
             reason = decision.verdict.reason.as_str(),
             key = %self.logged_key(&Request::check(b"", key)),
             "denied"
@@ -352,14 +352,6 @@ impl Node {
         } else {
             Vec::new()
         }
-    }
-
-    /// The name of a rule as logs may show it. An override's name may have keys.
-    pub(crate) fn shown_limit(&self, name: &str) -> String {
-        let plan =
-            (name.contains('/') && !self.settings().show_keys).then(|| self.limiter().plan());
-        let rule = plan.iter().flat_map(|plan| plan.rules()).find(|rule| rule.name() == name);
-        rule.map_or(name, limiter::Rule::label).to_owned()
     }
 
     /// The key of `request` for the log. Not even `show_keys` shows a credential.

@@ -186,7 +186,7 @@ impl Node {
         exception: &OverrideParameters<'_>,
     ) -> Result<Quota, OperationError> {
         let plan = self.limiter().plan();
-        let rule = plan.rules().iter().find(|rule| rule.name() == name && !rule.is_carried());
+        let rule = plan.rules().iter().find(|rule| rule.is_called(name) && !rule.is_carried());
         let rule = rule.ok_or(OperationError::NoLimit)?;
         // A plan may have calendar windows although its limit has none, or the reverse.
         let plans = rule.customers().into_iter().flat_map(CustomerTable::plans).map(|it| &it.quota);

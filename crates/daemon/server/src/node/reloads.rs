@@ -62,7 +62,7 @@ pub struct FileState {
 pub struct ReloadFailure {
     /// When the first one failed, in milliseconds of Unix time.
     pub since_unix_ms: u64,
-    /// The latest error.
+    /// The latest error. It may quote values of the file.
     pub error: String,
 }
 
@@ -126,7 +126,7 @@ impl Reloads {
                 self.failures.fetch_add(1, Ordering::Relaxed);
                 let since_unix_ms =
                     state.failure.as_ref().map_or(unix_ms, |failure| failure.since_unix_ms);
-                state.failure = Some(ReloadFailure { since_unix_ms, error: error.public_text() });
+                state.failure = Some(ReloadFailure { since_unix_ms, error: error.status_text() });
             }
         }
     }
@@ -191,8 +191,13 @@ pub enum ReloadError {
 }
 
 impl ReloadError {
-    /// The message for the log and the status. It shows no line of the file.
+    /// The message for the log. It has no value of the file.
     pub(crate) fn public_text(&self) -> String {
+        config::public::error(&self.status_text())
+    }
+
+    /// The message for an operator's status. It shows no line of the file.
+    fn status_text(&self) -> String {
         match self {
             Self::Config(errors) => errors.without_source().to_string(),
             other => other.to_string(),

@@ -85,7 +85,8 @@ impl Restarts {
     pub(crate) fn record_failure(&self, error: &str) {
         tracing::error!(
             target: LOG_TARGET,
-            "the restart failed, and this process continues: {error}"
+            "the restart failed, and this process continues: {}",
+            config::public::error(error)
         );
         let status = &mut self.0.lock().status;
         status.failed_restarts += 1;

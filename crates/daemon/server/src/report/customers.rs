@@ -280,7 +280,7 @@ impl LeftOutJson {
     /// limits count only if the command `has_slots`.
     pub fn of(plan: &Plan, request: &Request<'_>, limit: Option<&str>, has_slots: bool) -> Self {
         let describe = |OtherBuckets { rule, request }: OtherBuckets<'_>| LeftOutRule {
-            limit_name: rule.name().to_owned(),
+            limit_name: rule.label().to_owned(),
             key_template: plan.limits()[rule.at().limit].key.clone(),
             selector: None,
             reached_by: request.map(|it| ReachedBy {
@@ -318,10 +318,10 @@ impl LeftOutJson {
         let rules = met.iter().filter_map(|it| plan.rule(it.rule_number));
         let reached = rules.filter(|rule| {
             let is_named =
-                limit.is_none_or(|name| [rule.limit_name(), rule.name()].contains(&name));
+                limit.is_none_or(|name| rule.limit_name() == name || rule.is_called(name));
             is_named && rule.is_per_node() && !rule.has_slots()
         });
-        self.per_node = reached.take(LEFT_OUT_MAX).map(|it| it.name().to_owned()).collect();
+        self.per_node = reached.take(LEFT_OUT_MAX).map(|it| it.label().to_owned()).collect();
     }
 
     /// Finds what the ban of a key leaves out. It stops no value of an attribute, even if a table of
@@ -340,7 +340,7 @@ impl LeftOutJson {
 
 fn describe_by_attribute(plan: &Plan, rule: &Rule) -> LeftOutRule {
     LeftOutRule {
-        limit_name: rule.name().to_owned(),
+        limit_name: rule.label().to_owned(),
         key_template: plan.limits()[rule.at().limit].key.clone(),
         reached_by: None,
         selector: Some(selector_of(plan, rule)),

@@ -2,17 +2,21 @@
 
 use limiter::{Lack, Plan, Selector};
 
-/// Describes a condition that the request does not meet. If `is_secret`, it names no value.
+use super::Audience;
+
+/// Describes a condition that the request does not meet. Only an operator learns its value.
 pub(super) fn describe_mismatch(
     plan: &Plan,
     selector: &Selector,
     lack: &Lack,
-    is_secret: bool,
+    audience: Audience,
 ) -> String {
+    let is_secret = audience != Audience::Operator;
     let mut causes = Vec::new();
     let (subject, name) = match lack {
         Lack::Endpoint => {
             return match Vec::from_iter(selector.endpoints())[..] {
+                [_] if is_secret => "the endpoint is not the one that it names".into(),
                 [only] => format!("the endpoint is not `{}`", only.escape_debug()),
                 ref all => format!("the endpoint is none of the {} that it lists", all.len()),
             };

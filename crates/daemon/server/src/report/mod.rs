@@ -29,26 +29,18 @@ pub mod why_values;
 /// Who reads a report that anyone may request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
-    /// An operator, who may see keys.
+    /// An operator, who may see keys, and the values of the file.
     Operator,
     /// Anyone else.
     Public,
 }
 
 impl Audience {
-    /// The name of `rule`. That of an unnamed override may have keys.
-    fn name_of(self, rule: &limiter::Rule) -> &str {
+    /// The `error` of a reload or restart, as this audience gets it.
+    fn error(self, error: String) -> String {
         match self {
-            Self::Operator => rule.name(),
-            Self::Public => rule.label(),
-        }
-    }
-
-    /// The name of a `rule` that matches the reader's request, and so may show that request's key.
-    fn name_of_match(self, rule: &limiter::Rule) -> &str {
-        match self {
-            Self::Operator => rule.name(),
-            Self::Public => rule.answer_name(),
+            Self::Operator => error,
+            Self::Public => config::public::error(&error),
         }
     }
 }

@@ -156,7 +156,7 @@ pub struct FileStatus {
 }
 
 impl FileStatus {
-    fn of(node: &Node, plan: &limiter::Plan) -> Self {
+    fn of(node: &Node, plan: &limiter::Plan, audience: Audience) -> Self {
         let (reloads, state) = (node.reloads(), node.reloads().state());
         Self {
             limits_hash: limits_hash(plan),
@@ -164,7 +164,7 @@ impl FileStatus {
             reloads: reloads.successes(),
             failed_reloads: reloads.failures(),
             failing_since_ms: state.failure.as_ref().map(|failure| failure.since_unix_ms),
-            error: state.failure.map(|failure| failure.error),
+            error: state.failure.map(|failure| audience.error(failure.error)),
             needs_restart: state.needs_restart,
             not_renewed: state.not_renewed,
             warnings: state
@@ -240,11 +240,11 @@ pub struct LimitStatus {
 }
 
 impl LimitStatus {
-    fn new(rule: &Rule, counts: &RuleCounts, audience: Audience) -> Self {
+    fn new(rule: &Rule, counts: &RuleCounts) -> Self {
         let RuleCounts { allowed, denied, shadow_denied, peeks, .. } = *counts;
         let RuleCounts { debits, refunds, units, share_denied, .. } = *counts;
         Self {
-            name: audience.name_of(rule).to_owned(),
+            name: rule.label().to_owned(),
             algorithm: rule.quota().algorithm().map(str::to_owned),
             allowed,
             denied,
@@ -287,6 +287,8 @@ impl NodeStatusJson {
         let (usage, plan) = (limiter.usage(), limiter.plan());
         let counts = limiter.counts_of(&plan);
         let rules = plan.rules().iter().zip(&counts.rules);
+        let mut process = node.restarts().status();
+        process.restart_error = process.restart_error.map(|it| audience.error(it));
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             node: node.name().to_owned(),
@@ -307,13 +309,13 @@ impl NodeStatusJson {
                 debits_clipped: counts.debits_clipped,
             },
             reservations: limiter.reservation_counts().into(),
-            file: FileStatus::of(node, &plan),
+            file: FileStatus::of(node, &plan, audience),
             cluster: member.as_ref().map(|member| ClusterStatusJson::new(member, &plan)),
             exact: ExactJson::of(node),
-            process: node.restarts().status(),
+            process,
             storage: node.storage().map(Storage::status),
             audit: node.audit().map(AuditStatus::new),
-            limits: rules.map(|(rule, counts)| LimitStatus::new(rule, counts, audience)).collect(),
+            limits: rules.map(|(rule, counts)| LimitStatus::new(rule, counts)).collect(),
             ambiguous: AmbiguousStatus::of(node, audience),
             notices: FleetNotice::of_rules(node),
             customers: CustomersStatus::of(&plan),

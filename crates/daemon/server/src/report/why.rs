@@ -14,7 +14,7 @@ use super::mismatch::describe_mismatch;
 use super::why_ban::BanWhy;
 use super::why_key::{bucket_of, customer_of, lockout_of};
 use super::why_request::RequestWhy;
-use super::why_values::{FieldValues, MatchedWhy, matched_entries, values_of};
+use super::why_values::{FieldValues, MatchedWhy, derived_name, matched_entries, values_of};
 use crate::node::member_report::MemberReport;
 use crate::node::{Node, NodeReadiness};
 
@@ -103,6 +103,9 @@ pub struct LimitOfWhy {
 pub struct RuleWhy {
     /// `name` or `name/override`.
     pub name: String,
+    /// For an operator, the name that an override without a `name` has from its conditions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub derived_name: Option<String>,
     /// `decides`, `less_specific` (it matches, and a more specific one decides) or `lacks`.
     pub fit: String,
     /// The reasons why the rule does not match, as sentences.
@@ -166,7 +169,7 @@ pub struct AppliedWhy {
     /// What the bucket counts in place of requests, if the limit has `count`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<CountWhy>,
-    /// The entries of the rule's `match` that the request has met.
+    /// The entries of the rule's `match` that the request has met, if the reader is an operator.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub matched: Vec<MatchedWhy>,
 }
@@ -396,19 +399,18 @@ pub(super) fn limit_of(
             Fit::LessSpecific => ("less_specific", &[][..]),
             Fit::Lacks(lacks) => ("lacks", lacks.as_slice()),
         };
-        let name = if lacks.is_empty() {
-            audience.name_of_match(compiled)
-        } else {
-            audience.name_of(compiled)
-        };
-        let is_secret = name != compiled.name();
         let describe = |lack: &Lack| {
             // An override is considered only if its limit applies, so the condition is its own.
             let selector = plan.selectors(compiled).next_back().expect("a rule has a selector");
-            describe_mismatch(plan, selector, lack, is_secret)
+            describe_mismatch(plan, selector, lack, audience)
         };
         let lacks = lacks.iter().map(describe).collect();
-        RuleWhy { name: name.to_owned(), fit: fit.to_owned(), lacks }
+        RuleWhy {
+            name: compiled.label().to_owned(),
+            derived_name: derived_name(plan, compiled, audience),
+            fit: fit.to_owned(),
+            lacks,
+        }
     });
     let rules: Vec<_> = rules.collect();
     let applied = limit.applied.as_ref();
@@ -444,7 +446,7 @@ fn applied_of(
     let tolerated_debt =
         bucket.map_or(0, |bucket| node.limiter().tolerated_debt(node.clock().now_ns(), bucket));
     AppliedWhy {
-        limit_name: audience.name_of_match(rule).to_owned(),
+        limit_name: rule.label().to_owned(),
         key: limit.map(|limit| limit.key.clone()).unwrap_or_default(),
         unit: limit.map(|limit| limit.unit.clone()).unwrap_or_default(),
         cost: applied.cost,

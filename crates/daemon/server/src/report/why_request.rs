@@ -226,7 +226,7 @@ fn describe(
     let event = bucket.and_then(|it| why.plan.rule(it.rule_number)?.counted_event());
     if let Some(CountedEvent::Response { selector, .. }) = event {
         for lack in count_lacks {
-            limit.add_count_lack(describe_mismatch(&why.plan, selector, lack, false));
+            limit.add_count_lack(describe_mismatch(&why.plan, selector, lack, audience));
         }
     }
     if !why.next.verdict.allowed && !why.may_wait {

@@ -1,7 +1,7 @@
-//! The values of an explained request, and the entries of `match` that they meet.
+//! The values of an explained request, and what an operator learns about the conditions that they meet.
 
 use limiter::forwarded::KEY_FIELD;
-use limiter::{Plan, Request};
+use limiter::{Plan, Request, Rule};
 use serde::{Deserialize, Serialize};
 
 use super::Audience;
@@ -24,22 +24,34 @@ pub(super) fn values_of<'r>(request: &Request<'r>) -> Vec<(&'r str, &'r [u8])> {
     attributes.chain([(KEY_FIELD, request.key)]).collect()
 }
 
-/// The entries that `values` meet in the rule at `index`.
+/// The entries that `values` meet in the rule at `index`, if the reader is an operator.
 pub(super) fn matched_entries(
     plan: &Plan,
     index: u16,
     values: &FieldValues<'_>,
     audience: Audience,
 ) -> Vec<MatchedWhy> {
-    let limit = plan.limits().get(plan.rules()[usize::from(index)].at().limit);
+    if audience != Audience::Operator {
+        return Vec::new();
+    }
     let mut matched = Vec::new();
     for &(field, value) in values {
-        // A pattern for keys tells what the keys of other callers look like.
-        if audience != Audience::Operator && limit.is_some_and(|it| it.may_be_key(field)) {
-            continue;
-        }
         let entries = plan.matched_entries(index, field, value).into_iter();
         matched.extend(entries.map(|it| MatchedWhy { field: field.into(), entry: it.into() }));
     }
     matched
+}
+
+/// The name that an override has from its conditions, for an operator. No explanation shows a
+/// credential.
+pub(super) fn derived_name(plan: &Plan, rule: &Rule, audience: Audience) -> Option<String> {
+    if audience != Audience::Operator || rule.name() == rule.label() {
+        return None;
+    }
+    let selector = plan.selectors(rule).next_back().expect("a rule has a selector");
+    let exact = selector.exact_attributes().map(|(name, _)| name.as_str());
+    let mut fields = exact.chain(selector.match_lists().into_keys());
+    let has_credential = fields.any(|it| plan.is_secret(it))
+        || (!selector.keys.is_empty() && plan.counts_by_secret(rule));
+    (!has_credential).then(|| rule.name().to_owned())
 }

@@ -27,11 +27,11 @@ pub(crate) struct Predecessor {
 }
 
 /// Tells the previous process, if there is one, why this one cannot start.
-pub fn report_failure(error: &str) {
-    if let Some(Ok(mut socket)) = socket() {
-        // The previous process may be gone, and the caller logs the error anyway.
-        let _ = socket.write_all(&encode(&HandoverStep::Failed { error: error.to_owned() }));
-    }
+///
+/// Returns whether that process has got the error, and so logs it.
+pub fn report_failure(error: &str) -> bool {
+    let Some(Ok(mut socket)) = socket() else { return false };
+    socket.write_all(&encode(&HandoverStep::Failed { error: error.to_owned() })).is_ok()
 }
 
 /// The standard input, if a restart has started this process.

@@ -389,7 +389,7 @@ fn limit_records(plan: &Plan) -> Vec<Option<AuditRecord>> {
 /// Returns the definition of `rule`, or `None` if it counts nothing.
 fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
     let rule_number = rule.rule_number();
-    let (id, name) = (rule.id(), rule.name().to_owned());
+    let (id, name) = (rule.id(), rule.label().to_owned());
     // The rule for per-request limits has no entry in the configuration.
     let limit = plan.limits().get(rule.at().limit);
     let shadow = limit.is_some_and(|limit| limit.shadow);

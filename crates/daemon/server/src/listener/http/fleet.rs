@@ -8,13 +8,13 @@ use axum::http::{StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use limiter::TOP_MINUTES_MAX;
 use serde::Deserialize;
 
 use super::check::InvalidHttpRequest;
 use super::denials::denials;
-use super::guard::require_operator;
+use super::guard::{HttpClient, require_operator};
 use super::problem::ProblemDetails;
 use super::routes::refuse_invalid;
 use crate::host::random;
@@ -32,8 +32,11 @@ pub(super) fn router(node: &Arc<Node>) -> Router<Arc<Node>> {
         .route("/v1/top", get(top).route_layer(require_operator))
 }
 
-async fn fleet(State(node): State<Arc<Node>>) -> Json<FleetJson> {
-    Json(FleetJson::of(&node).await)
+async fn fleet(
+    State(node): State<Arc<Node>>,
+    Extension(client): Extension<HttpClient>,
+) -> Json<FleetJson> {
+    Json(FleetJson::of(&node, client.audience()).await)
 }
 
 #[derive(Deserialize)]

@@ -442,7 +442,7 @@ async fn overrides(State(node): State<Arc<Node>>) -> Response {
 
     let plan = node.limiter().plan();
     let by_secret = plan.rules().iter().filter(|rule| plan.counts_by_secret(rule));
-    let by_secret: HashSet<_> = by_secret.map(limiter::Rule::name).collect();
+    let by_secret: HashSet<_> = by_secret.map(limiter::Rule::label).collect();
     let is_secret = |limit: &str| plan.is_secret(KEY_FIELD) || by_secret.contains(limit);
     let row = |it: Overridden| Row {
         subject: SubjectJson::of_key(node.limiter().mask_if(is_secret(&it.limit), &it.key).into()),

@@ -277,6 +277,7 @@ async fn every_field_of_why_is_documented_and_no_other() {
         serde_json::to_value(crate::report::why::CountWhy::default()).expect("JSON");
     let matched = crate::report::why_values::MatchedWhy { field: "a".into(), entry: "b".into() };
     why["limits"][0]["applied"]["matched"] = serde_json::to_value([matched]).expect("JSON");
+    why["limits"][0]["rules"][0]["derived_name"] = "per-key/a=b".into();
     let ban = crate::report::why_ban::BanWhy { network: None, by_operator: false, line: None };
     why["ban"] = serde_json::to_value(ban).expect("JSON");
     // The keys of this map are data.

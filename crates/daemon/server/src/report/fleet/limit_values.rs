@@ -7,16 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use limiter::{Plan, Rule};
 use serde::{Deserialize, Serialize};
 
-use super::FleetMember;
+use super::{FleetMember, is_this_release};
 use crate::node::Node;
+use crate::report::Audience;
 use crate::report::query::{Query, ask};
 
-/// The settings that cannot contain a key or an address. Not only operators read the report.
-const PUBLIC_SETTINGS: &str = "accuracy algorithm burst concurrency deny deny_in_overrides \
+/// The settings that cannot contain a key or an address.
+const COMPARED_SETTINGS: &str = "accuracy algorithm burst concurrency deny deny_in_overrides \
     endpoint evict exact ipv4_prefix ipv6_prefix key lease limit lockout lockout_forget_after \
     missing on_expiry overdraft queue rate shadow time_zone unit unlimited unmatched week_start \
     when_isolated when_late absent present count.absent count.bytes count.endpoint count.present \
     count.refusals count.status";
+/// Only an operator sees the values of these.
+const PRIVATE_SETTINGS: [&str; 2] = ["endpoint", "count.endpoint"];
 /// About 1,000 rules. As JSON, they still fit in a reply.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 /// A longer list is shown by its size. One from a file could fill a whole reply.
@@ -36,11 +39,19 @@ pub(in crate::report) struct LimitValues {
     rules: BTreeMap<String, Settings>,
     /// Whether all rules have fitted in [`TEXT_BYTES_MAX`].
     is_complete: bool,
+    /// Whether an operator reads the differences.
+    #[serde(skip)]
+    is_for_operator: bool,
 }
 
 impl LimitValues {
-    /// Collects the values of the `members`, unless they agree. A release before 0.5.0 sends none.
-    pub(super) async fn of_fleet(node: &Node, members: &[FleetMember]) -> Vec<Self> {
+    /// Collects the values of the `members`, unless they agree. Those of another release are left
+    /// out, because it may name the same override differently, and after its conditions.
+    pub(super) async fn of_fleet(
+        node: &Node,
+        members: &[FleetMember],
+        audience: Audience,
+    ) -> Vec<Self> {
         let unless = digest_of(node);
         let mut reports = members.iter().filter_map(|it| it.health.as_ref());
         if reports.all(|it| it.limits_digest == unless) {
@@ -48,7 +59,14 @@ impl LimitValues {
         }
         let own = Self::of(node, None).await;
         let replies = ask::<Self>(node, &Query::Limits { unless }).await;
-        replies.into_iter().filter_map(|(_, reply)| reply.ok()).chain(own).collect()
+        let is_comparable = |name: &str| {
+            members
+                .iter()
+                .any(|it| it.name == name && it.health.as_ref().is_some_and(is_this_release))
+        };
+        let replies = replies.into_iter().filter(|(name, _)| is_comparable(name));
+        let all = replies.filter_map(|(_, reply)| reply.ok()).chain(own);
+        all.map(|it| Self { is_for_operator: audience == Audience::Operator, ..it }).collect()
     }
 
     /// Returns `None` if `node` has the digest `unless`, or reloads meanwhile.
@@ -68,12 +86,12 @@ impl LimitValues {
         for line in config::write_limits(plan).lines() {
             if line.starts_with("[[") {
                 if bytes >= TEXT_BYTES_MAX {
-                    return Self { digest, rules, is_complete: false };
+                    return Self { digest, rules, is_complete: false, is_for_operator: false };
                 }
                 label = labels.next().expect("each table has a rule");
                 bytes += label.len();
             } else if let Some((name, value)) = line.split_once(" = ")
-                && PUBLIC_SETTINGS.split(' ').any(|it| it == name)
+                && COMPARED_SETTINGS.split(' ').any(|it| it == name)
             {
                 let value = match value.starts_with('[') && value.len() > LIST_BYTES_MAX {
                     true => format!("[{} bytes]", value.len()),
@@ -83,7 +101,7 @@ impl LimitValues {
                 rules.entry(label.to_owned()).or_default().insert(name.into(), value);
             }
         }
-        Self { digest, rules, is_complete: true }
+        Self { digest, rules, is_complete: true, is_for_operator: false }
     }
 
     /// Says how these limits differ from the `usual` ones, if the known settings show it.
@@ -91,7 +109,9 @@ impl LimitValues {
         let mut found = Vec::new();
         for (label, own, other) in differing(&self.rules, &usual.rules) {
             match (own, other) {
-                (Some(own), Some(other)) => found.extend(describe_settings(label, own, other)),
+                (Some(own), Some(other)) => {
+                    found.extend(describe_settings(label, own, other, self.is_for_operator))
+                }
                 (Some(_), None) if usual.is_complete => found.push(format!("`{label}` is extra")),
                 (None, Some(_)) if self.is_complete => found.push(format!("`{label}` is missing")),
                 _ => {}
@@ -109,9 +129,17 @@ fn digest_of(node: &Node) -> String {
     format!("{:016x}", node.limiter().plan_digests().limits)
 }
 
-fn describe_settings(label: &str, own: &Settings, usual: &Settings) -> Vec<String> {
+fn describe_settings(
+    label: &str,
+    own: &Settings,
+    usual: &Settings,
+    is_for_operator: bool,
+) -> Vec<String> {
     let rule = if label.is_empty() { "the file".to_owned() } else { format!("`{label}`") };
     let described = differing(own, usual).map(|(name, own, usual)| {
+        if !is_for_operator && PRIVATE_SETTINGS.contains(&name.as_str()) {
+            return format!("{rule} differs in `{name}`");
+        }
         let own = own.map_or_else(|| format!("no `{name}`"), |it| format!("`{name} = {it}`"));
         let instead = usual.map(|it| format!(" instead of `{it}`")).unwrap_or_default();
         format!("{rule} has {own}{instead}")
@@ -137,7 +165,7 @@ mod tests {
         let environment = crate::host::environment::of_process();
         let host = config::HostContext { name: "a".into(), environment };
         let config = config::parse(text.as_bytes(), "test.toml".as_ref(), &host).expect("a file");
-        LimitValues::from_plan(&config.plan, String::new())
+        LimitValues { is_for_operator: true, ..LimitValues::from_plan(&config.plan, String::new()) }
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub use self::health::{Health, LargestLimit, LinkHealth, StorageHealth};
 pub(super) use self::limit_values::LimitValues;
 pub use self::limits::FleetLimit;
 use self::skips::LimitSkips;
+use super::Audience;
 use super::cluster_status::{AbsentJson, ClusterStatusJson};
 use super::exact::ExactJson;
 use super::query::{NoReport, Query, RankedBy, ask};
@@ -152,8 +153,10 @@ impl MemberReply {
         let now_ns = node.clock().now_ns();
         let unix_s = clock::unix_ms() / 1_000;
         let recent = node.limiter().top(now_ns, TOP_MINUTES_MAX, 0);
+        let mut health = Health::of(node, member);
+        hide_error_values(&mut health);
         Self {
-            health: Health::of(node, member),
+            health,
             recent: TopJson::from_top(&recent, RankedBy::Checks),
             traffic: node.traffic(),
             stopped_for_s: node.traffic_stopped_s().map(|at_s| unix_s.saturating_sub(at_s)),
@@ -161,18 +164,39 @@ impl MemberReply {
             findings: FleetNotice::of_findings(node),
         }
     }
+
+    /// Hides what another release may quote: the values in its errors, and the conditions in the
+    /// names of its overrides.
+    fn hide_values(&mut self) {
+        hide_error_values(&mut self.health);
+        let findings = self.findings.iter_mut().map(|it| &mut it.text);
+        for text in self.health.notices.iter_mut().chain(findings) {
+            *text = config::public::hide_quoted(text, |it| !it.contains('/'));
+        }
+    }
+}
+
+fn hide_error_values(health: &mut Health) {
+    for error in [&mut health.reload_error, &mut health.restart_error].into_iter().flatten() {
+        *error = config::public::error(error);
+    }
 }
 
 impl FleetJson {
     /// Collects the reports of `node` and its peers.
-    pub async fn of(node: &Node) -> Self {
+    pub async fn of(node: &Node, audience: Audience) -> Self {
         let mut replies = ask::<MemberReply>(node, &Query::Member).await;
+        for reply in replies.iter_mut().filter_map(|(_, it)| it.as_mut().ok()) {
+            if audience == Audience::Public && !is_this_release(&reply.health) {
+                reply.hide_values();
+            }
+        }
         let (member, at_ms) = (node.member_report().await, clock::unix_ms());
         let cluster = member.as_ref().map(|it| ClusterStatusJson::new(it, &node.limiter().plan()));
         replies.push((node.name().to_owned(), Ok(MemberReply::of(node, member.as_ref()))));
         let members = list_members(node.name(), cluster.as_ref(), &replies);
         let exact = ExactJson::of(node);
-        let values = LimitValues::of_fleet(node, &members).await;
+        let values = LimitValues::of_fleet(node, &members, audience).await;
 
         let reports = || replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
         let mut recent = limiter::Top::default();
@@ -209,6 +233,10 @@ impl FleetJson {
             traffic,
         }
     }
+}
+
+fn is_this_release(health: &Health) -> bool {
+    health.version == env!("CARGO_PKG_VERSION")
 }
 
 fn list_members(
@@ -276,4 +304,34 @@ fn merge_notices(members: &[FleetMember]) -> Vec<FleetNotice> {
         }
     }
     by_text.into_iter().map(|(text, subjects)| FleetNotice { kind: None, subjects, text }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reply_of_another_release_loses_derived_names_and_quoted_values() {
+        let quoting = |text: &str| format!("the limit `l/pass=sesame` {text} `share`");
+        let mut reply = MemberReply {
+            health: Health {
+                notices: vec![quoting("has denied checks for")],
+                reload_error: Some("f.toml:7:1: `sesame` is no address".into()),
+                restart_error: Some("f.toml:7:1: `sesame` is no address".into()),
+                ..Health::default()
+            },
+            recent: TopJson::from_top(&limiter::Top::default(), RankedBy::Checks),
+            traffic: Vec::new(),
+            stopped_for_s: None,
+            skips: Vec::new(),
+            findings: vec![FleetNotice {
+                kind: None,
+                subjects: Vec::new(),
+                text: quoting("lacks"),
+            }],
+        };
+        reply.hide_values();
+        assert_eq!(reply.health.notices, ["the limit `***` has denied checks for `share`"]);
+        assert!(!format!("{reply:?}").contains("sesame"), "{reply:?}");
+    }
 }
