@@ -11,6 +11,7 @@ mod rotation;
 mod strangers;
 mod table;
 mod table_clients;
+mod values;
 
 use std::io::Write;
 use std::os::unix::net::UnixStream;

@@ -409,8 +409,9 @@ fn only_an_operator_sees_the_keys_in_the_name_of_an_override() {
     for path in ["/v1/status", "/v1/why?key=alice&attr.api_key=other"] {
         let public = over_tcp(&node, path).text();
         assert!(public.contains("l/~") && !public.contains("secret"), "{public}");
-        assert!(node.connection().get(path).text().contains("secret-2"));
     }
+    let why = node.connection().get("/v1/why?key=alice&attr.api_key=other").text();
+    assert!(why.contains("l/api_key=secret-2"), "{why}");
 }
 
 /// A misspelt `keys` once put its key into the log and the public status.

@@ -101,7 +101,7 @@ fn a_ban_of_an_exempt_address_stops_nothing_and_why_names_each_ban() {
     node.stop();
 
     let node = fixture.start();
-    let warning = "bots.txt:2: `192.0.2.7` is not banned";
+    let warning = "bots.txt:2: `***` is not banned";
     assert!(node.log().wait_for(warning, PATIENCE), "{}", node.log().text());
     assert_why(&node, "/ --ip 192.0.2.7", "status 200: allowed by [allow]");
     assert_why(&node, "/ k --attribute ip=203.0.113.9", "bots.txt:3\n");

@@ -173,21 +173,3 @@ fn usage_masks_each_page_of_a_table() {
     assert_eq!(masks_in(&page(&moved).text()).len(), 1);
     assert_eq!(page("7:masked-0000000000000000").status, 400);
 }
-
-#[test]
-fn no_override_is_named_after_a_credential() {
-    for (condition, is_refused) in [
-        (r#"keys = ["PLANTED"]"#, true),
-        (r#"attributes = { session = "PLANTED" }"#, true),
-        (r#"match = { key = "PLANTED*" }"#, true),
-        (r#"present = "session""#, false),
-    ] {
-        let limit = "[[limit]]\nname = \"a\"\nrate = \"1/s\"\n[[limit.override]]\nrate = \"2/s\"";
-        let fixture = Fixture::new(&Config::new(&format!("{REQUEST}{limit}\n{condition}")));
-        let file = fixture.config_path().display().to_string();
-        let ended = run_in(fixture.folder(), &["validate", &file]);
-        assert_eq!(ended.code, Some(is_refused.into()), "{ended:?}");
-        assert_eq!(ended.stderr.contains("give it a `name`"), is_refused, "{ended:?}");
-        assert!(!ended.stderr.contains("PLANTED"), "{ended:?}");
-    }
-}

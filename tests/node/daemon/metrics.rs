@@ -193,8 +193,5 @@ fn the_key_of_an_unnamed_override_is_no_label() {
     ));
     let text = node.connection().get("/metrics").text();
     assert!(!text.contains("sk-secret"), "{text}");
-    assert!(
-        ["by-key/~", "by-token/~", "by-key/plan=pro"].iter().all(|it| text.contains(it)),
-        "{text}"
-    );
+    assert!(["by-key/~", "by-token/~", "by-key/~2"].iter().all(|it| text.contains(it)), "{text}");
 }
