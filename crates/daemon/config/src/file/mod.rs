@@ -54,7 +54,7 @@ use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
 use crate::table::node_advice::host_name_warning;
 use crate::table::paths::{infer_paths, read_paths};
 use crate::table::region::RegionPart;
-use crate::table::request::{REQUEST, check_derived_names, read_request, secrets_of};
+use crate::table::request::{REQUEST, read_request, secrets_of};
 use crate::table::storage::{STORAGE, read_storage};
 use crate::unmatchable;
 use crate::unreachable;
@@ -318,7 +318,6 @@ fn read_document(
         report_missing_voters(span, problems);
     }
     let secrets = secrets_of(request.as_ref());
-    check_derived_names(&limits, &secrets, problems);
     let ParsedLists { lists, ban_lines, blank_ban_file, warnings: list_warnings } =
         read_lists(&mut top, problems);
     top.finish(problems);

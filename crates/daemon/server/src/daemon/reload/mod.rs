@@ -214,6 +214,7 @@ impl Reloader {
         let task = tokio::task::spawn_blocking(move || {
             let mut config = prepare(&task_node, config, has_per_request_limit)?;
             let values = config.setting_values();
+            config.warnings = config::public::warnings(&config);
             config.warnings.extend(loss_warnings(&task_node, &config));
             let warnings = vanished_rows(&task_node.limiter().plan(), &config.plan);
             config.warnings.extend_from_slice(&warnings);
