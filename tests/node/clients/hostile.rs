@@ -52,6 +52,12 @@ key = "{endpoint}"
 rate = "1/day"
 
 [[limit]]
+name = "deletions"
+endpoint = "DELETE /items/*"
+key = "{ip}"
+rate = "1/day"
+
+[[limit]]
 name = "files"
 endpoint = "/files/*"
 key = "{ip}"
@@ -160,7 +166,24 @@ const TABLE: &[(Verdict, &str)] = &[
     (DENIED, "GET /pages/one;a=1"),
     (PASSES, "GET /pages/two"),
 
+    // Overrides of the method.
+    (PASSES, "POST /items/1?_method=DELETE|X-HTTP-Method-Override: DELETE"),
+    (DENIED, "DELETE /items/1"),
+    (DENIED, "POST /items/1|x-http-method-override: delete"),
+    (DENIED, "POST /items/1|X-HTTP-Method: PUT|X-HTTP-Method: DELETE"),
+    (DENIED, "GET /items/1|X-Method-Override: DELETE, PUT"),
+    (DENIED, "POST //items/1?a=1&%5Fmethod=%44elete"),
+    (INVALID, "POST /items/1?_method=PUT&_method=PATCH&_method=DELETE"),
+    (DENIED, "DELETE /items/1?_method=GET"),
+    (DENIED, "POST /login|X-HTTP-Method-Override: GET"),
+    (PASSES, "OPTIONS /items/1?_method=DELETE"),
+    (PASSES, "POST /items/1?_method=PUT"),
+
     // Values that only the gateway may give.
+    (DENIED, "GET /?key=new|X-Api-Key: spent|Key: new|X-RateLimit-Key: new|Rlnode-Key: new"),
+    (DENIED, "GET /a&key=new%3Fkey=new?%26key=new&key=new|X-Api-Key: spent"),
+    (DENIED, "GET /v1/request?key=new&attr.session=new|Cookie: sid=spent|X-Api-Key: spent"),
+    (DENIED, "GET /?attr.session=new|Cookie: sid=spent|X-RateLimit-Attribute-Session: new"),
     (DENIED, "POST /login?attr.user=ann&user=ann&cost=0&endpoint=/"),
     (DENIED, "POST /login|X-RateLimit-Attribute-User: ann|User: ann"),
     (DENIED, "POST /login|X-RateLimit-Cost: 0|X-RateLimit-Endpoint: /|Cost: 0"),

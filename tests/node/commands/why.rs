@@ -145,15 +145,15 @@ fn a_file_alone_explains_the_values_and_each_limit() {
             "would not count: the endpoint is not `POST /login`",
             "the refusals of `per-key`",
         ]),
-        ("/ --attribute user=ann --cost 10 --key k --attribute agent=bot", &[
-            "status 429: denied by `members`",
+        ("/ --attribute user=ann --cost 10 --key k -H X-Api-Key:own --attribute agent=app", &[
+            "status 429: denied by `per-key`",
+            "limit members: denies it",
             "`ann` (gateway)",
-            "`agent` was ignored: the file reads it from the request, so give -H 'user-agent: VALUE'",
-            "`key` was ignored: the file reads it from the request, so give -H 'x-api-key: VALUE'",
+            "`app` (gateway)",
+            "`k` (gateway)",
             "the request does not pass",
         ]),
-        ("/ --attribute session=s --attribute ip=::1 --attribute host=a --attribute plan=pro", &[
-            "so give -b 'sid=VALUE'",
+        ("/ --attribute ip=::1 --attribute host=a --attribute plan=pro", &[
             "so give --ip ADDRESS",
             "so give it in the URL",
             "`plan` was ignored: the file takes none from the gateway",

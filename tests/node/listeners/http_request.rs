@@ -82,3 +82,19 @@ fn a_gateway_can_finish_an_oversized_head_within_a_bound() {
     let sent = (0..20_000).take_while(|_| connection.send(lines.as_bytes()).is_ok()).count();
     assert!((200..20_000).contains(&sent), "{sent}");
 }
+
+/// A verified user got a new bucket with each key that they invented, and could claim any plan.
+#[test]
+fn the_gateways_values_beat_those_of_the_caller() {
+    let limits = "[[limit]]\nname = 'a'\nrate = '1/h'\n\
+                  [[limit]]\nname = 'b'\nkey = '{ip}'\nrate = '99/h'\n\
+                  [[limit]]\nname = 'c'\nkey = '{team}'\nrate = '1/h'\n";
+    let request = "request = { key = 'header:K', attributes.team = 'header:Team' }";
+    let node = Node::start(&Config::new(limits).top(request));
+    let status = |query, header| forward(&node, query, &[CALLER, header]).status;
+    assert_eq!(["1", "2"].map(|key| status("key=ann", ("K", key))), [200, 429]);
+    assert_eq!(["1", "1"].map(|key| status("key=", ("K", key))), [200, 429]);
+    assert_eq!(["1", "2"].map(|team| status("attr.team=red", ("Team", team))), [200, 429]);
+    assert_eq!(["1", "1"].map(|team| status("", ("Team", team))), [200, 429]);
+    assert_eq!(node.log().count("the node ignores"), 0);
+}

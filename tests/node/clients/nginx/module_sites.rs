@@ -13,7 +13,8 @@ use crate::clients::{Application, proxies};
 fn verified_users_have_their_own_limits_and_failed_sign_ons_are_bounded() {
     let Some(program) = Module.program() else { return };
     let limits = replaced(block(MODULE_PAGE, "toml", "verified"), &[("00/min", "0/day")]);
-    let node = Node::start(&Config::new(&limits).top("ban.keys = ['banned']"));
+    let top = "ban.keys = ['banned']\nrequest.key = 'header:X-Api-Key'";
+    let node = Node::start(&Config::new(&limits).top(top));
     let application = Application::start();
     let sign_on = Application::start();
     let inner = format!("127.0.0.1:{}", free_port());
@@ -25,7 +26,8 @@ fn verified_users_have_their_own_limits_and_failed_sign_ons_are_bounded() {
             ("//sign-on", &format!("//{}", sign_on.address)),
         ],
     );
-    let edits = [ONE_WORKER, Module.long_timeout()];
+    let underscores = ("http {", "http { underscores_in_headers on;");
+    let edits = [ONE_WORKER, Module.long_timeout(), underscores];
     let proxy = start(
         &program,
         &Module.conf(&node.stream_path(), &(upstream(&application) + &site), &edits),
@@ -36,12 +38,9 @@ fn verified_users_have_their_own_limits_and_failed_sign_ons_are_bounded() {
             .expect("nginx listens");
         for number in 0..40 {
             let forged = format!("192.0.2.{number}");
-            caller.request(
-                "POST",
-                "/",
-                &[verdict, ("X-User", &forged), ("X-Real-IP", &forged)],
-                b"a body",
-            );
+            let names = ["X-User", "X_User", "X-Api-Key", "X-Real-IP"];
+            let headers = [&[verdict][..], &names.map(|name| (name, &*forged))].concat();
+            caller.request("POST", "/", &headers, b"a body");
         }
         [sign_on.take_request_count(), application.take_request_count()]
     };

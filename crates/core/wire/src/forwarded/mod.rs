@@ -6,6 +6,7 @@
 //! fails, so nothing that a caller sends leads to a gateway's failure mode.
 
 mod credentials;
+mod method;
 mod proxies;
 mod source;
 mod target;
@@ -19,8 +20,10 @@ use std::collections::BTreeMap;
 use limiter::forwarded::{Ambiguity, Field, KEY_FIELD, Readings};
 use limiter::{Costs, Network, caller_network, forwarded_addresses};
 
+pub use self::method::METHOD_HEADERS;
 pub use self::proxies::TrustedProxies;
 pub use self::source::{InvalidSource, Source};
+use self::target::Endpoints;
 use crate::normal_host;
 
 /// The attributes that every forwarded request has: the caller's address, and the site's name.
@@ -76,12 +79,35 @@ impl<'a> RawRequest<'a> {
         self.added("", KEY_FIELD).is_some()
     }
 
+    /// Returns the name of a built-in attribute that the gateway adds in vain, if there is one.
+    pub fn overruled_addition(&self) -> Option<&'static str> {
+        BUILT_IN_ATTRIBUTES.into_iter().find(|name| self.added("attr.", name).is_some())
+    }
+
     /// The last value that the gateway has added under `prefix` and `name`, unless it is empty.
     fn added(&self, prefix: &str, name: &str) -> Option<&'a [u8]> {
         let is_named =
             |it: &&Pair<'_>| it.0.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes());
         let (_, value) = self.added.iter().rfind(is_named)?;
         Some(value.trim_ascii()).filter(|value| !value.is_empty())
+    }
+
+    /// The spellings of the endpoint with the request's own method, and then with each override.
+    fn endpoints(&self) -> (Endpoints, Option<Ambiguity>) {
+        let (mut endpoints, ambiguity) = target::endpoints(self.method, self.target);
+        let overrides = match method::overrides(self) {
+            Ok(overrides) => overrides,
+            // Unlike an ambiguous path, this one matters to a rule for all paths, as `DELETE *`.
+            Err(too_many) => return (endpoints, Some(too_many)),
+        };
+        let own_count = endpoints.len();
+        for method in overrides {
+            for index in 0..own_count {
+                let (_, path) = text::split_once(&endpoints[index], b' ');
+                endpoints.push([method.as_bytes(), path].join(&b' '));
+            }
+        }
+        (endpoints, ambiguity)
     }
 
     fn costs(&self) -> Result<Costs<'a>, Ambiguity> {
@@ -100,9 +126,11 @@ impl<'a> RawRequest<'a> {
 /// Where the values of a request come from. No other value leaves this module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestReader {
-    /// The source of the key. Without one, it is the gateway's key, or else the address.
+    /// The source of the key, for requests to which the gateway adds none. Without a source, the
+    /// key of those is the address.
     pub key: Option<Source>,
-    /// The source of each attribute, but for the [`BUILT_IN_ATTRIBUTES`].
+    /// The source of each attribute, but for the [`BUILT_IN_ATTRIBUTES`]. A value from the gateway
+    /// beats it.
     pub attributes: BTreeMap<String, Source>,
     /// Whether the site tells `/Login` from `/login`.
     pub has_case_sensitive_paths: bool,
@@ -115,7 +143,7 @@ impl RequestReader {
     pub fn read<'a>(&'a self, request: &RawRequest<'a>) -> Readings<'a> {
         let (endpoints, ambiguity) = match request.added("", "endpoint") {
             Some(endpoint) => ([endpoint.to_vec()].into(), None),
-            None => target::endpoints(request.method, request.target),
+            None => request.endpoints(),
         };
         // Every limit depends on the cost, so that ambiguity prevails.
         let (costs, ambiguity) = match request.costs() {
@@ -156,23 +184,6 @@ impl RequestReader {
             None if request.address.is_empty() => NO_ADDRESS.into(),
             None => request.address.into(),
         }
-    }
-
-    /// Returns the name of a value that the gateway adds in vain, because it has another source.
-    pub fn overruled_addition<'a>(&self, request: &RawRequest<'a>) -> Option<&'a str> {
-        for (name, _) in request.added.iter().filter(|(_, value)| !value.is_empty()) {
-            let Ok(name) = str::from_utf8(name) else { continue };
-            let (name, source) = match name.strip_prefix("attr.") {
-                Some(attribute @ (IP | HOST)) => return Some(attribute),
-                Some(attribute) => (attribute, self.attributes.get(attribute)),
-                None if name == KEY_FIELD => (name, self.key.as_ref()),
-                None => continue,
-            };
-            if source.is_some_and(|it| *it != Source::Gateway) {
-                return Some(name);
-            }
-        }
-        None
     }
 
     /// Returns the name and the source of the key, if it has one, and of each attribute.

@@ -19,7 +19,7 @@ use super::text::{
 const COOKIE: &str = "cookie";
 const CREDENTIAL_HEADERS: [&str; 2] = ["authorization", "proxy-authorization"];
 
-/// Where the key or an attribute comes from.
+/// Where the key or an attribute comes from, unless the gateway adds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// `header:NAME`, with the name in lower case.
@@ -66,6 +66,12 @@ impl Source {
 
     pub(super) fn read<'a>(&self, name: &'a str, request: &RawRequest<'a>) -> Field<'a> {
         let mut field = Field::new(name);
+        // The gateway may have verified its value, whereas the caller's is only a claim.
+        let prefix = if name == KEY_FIELD { "" } else { "attr." };
+        if let Some(added) = request.added(prefix, name) {
+            field.add(added);
+            return field;
+        }
         match self {
             Self::Header(wanted) if wanted == COOKIE => {
                 field.add(cookie_lines(request).collect::<Vec<_>>().join(&b"; "[..]));
@@ -76,10 +82,7 @@ impl Source {
                 queries_in(request.target).for_each(|it| read_parameter(&mut field, wanted, it));
             }
             Self::Query => queries_in(request.target).for_each(|it| field.add(decode_form(it))),
-            Self::Gateway => {
-                let prefix = if name == KEY_FIELD { "" } else { "attr." };
-                field.add(request.added(prefix, name).unwrap_or_default());
-            }
+            Self::Gateway => field.add(Cow::default()),
         }
         field
     }
@@ -118,7 +121,7 @@ fn read_cookie<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>
     add_all(field, found.filter(|it| !it.value.is_empty()));
 }
 
-fn read_parameter<'a>(field: &mut Field<'a>, wanted: &str, query: &'a [u8]) {
+pub(super) fn read_parameter<'a>(field: &mut Field<'a>, wanted: &str, query: &'a [u8]) {
     let found = query.split(|byte| *byte == b'&').filter_map(|parameter| {
         let (name, value) = split_once(parameter, b'=');
         // PHP ends a name at a NUL, and several frameworks read `name[]` as a list for `name`.
@@ -159,7 +162,7 @@ fn add_all<'a>(field: &mut Field<'a>, found: impl Iterator<Item = Occurrence<'a>
 
 /// Whether some applications take `name` for `wanted`. ASP.NET ignores case, and CGI and PHP turn
 /// separators into underscores.
-fn resembles(name: &[u8], wanted: &str) -> bool {
+pub(super) fn resembles(name: &[u8], wanted: &str) -> bool {
     let fold = |byte: u8| match byte {
         b'-' | b'.' | b' ' | b'[' => b'_',
         _ => byte.to_ascii_lowercase(),

@@ -28,7 +28,7 @@ const NORMAL_STEPS: [Step; 3] =
     [|path| without_segments(path, b"."), |path| without_segments(path, b""), with_normal_escapes];
 
 type Step = fn(&[u8]) -> Vec<u8>;
-type Endpoints = SmallVec<[Vec<u8>; 1]>;
+pub(super) type Endpoints = SmallVec<[Vec<u8>; 1]>;
 
 /// Returns the distinct endpoints, beginning with the most reduced one. With an ambiguity, an
 /// application may find yet another.

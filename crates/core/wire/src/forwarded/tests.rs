@@ -156,23 +156,94 @@ fn the_key_defaults_to_the_network_of_the_caller() {
 }
 
 #[test]
-fn each_value_has_one_source_and_others_are_dropped() {
+fn an_attribute_comes_from_the_gateway_or_else_from_its_source() {
     let sources = [("user", "gateway"), ("plan", "gateway"), ("agent", "header:agent")];
     let attributes = sources.map(|(name, source)| (name.into(), source.parse().unwrap())).into();
     let reader = RequestReader { attributes, ..RequestReader::default() };
     let request = RawRequest {
         target: b"/?attr.plan=pro",
         host: b"Shop.Example:80",
-        headers: &pairs(&["plan: pro", "attr.plan: pro", "x-ratelimit-attribute-plan: pro"], b':'),
+        headers: &pairs(
+            &["agent: own", "plan: pro", "attr.plan: pro", "x-ratelimit-attribute-plan: pro"],
+            b':',
+        ),
         added: &pairs(&["key=k", "attr.user=ann", "attr.agent=x", "attr.other=y", "atr.z=1"], b'='),
         ..RawRequest::default()
     };
     let readings = reader.read(&request);
     let fields = readings.fields().map(|it| format!("{}={}", it.name, text(it.first())));
-    let wanted = ["key=k", "ip=-", "host=shop.example", "agent=", "plan=", "user=ann"];
+    let wanted = ["key=k", "ip=-", "host=shop.example", "agent=x", "plan=", "user=ann"];
     assert_eq!(fields.collect::<Vec<_>>(), wanted);
     assert_eq!(request.unknown_addition(), Some(&b"atr.z"[..]));
-    assert_eq!(reader.overruled_addition(&request), Some("agent"));
+    assert_eq!(request.overruled_addition(), None);
+}
+
+/// A verified user got a new bucket with each key that they invented.
+#[test]
+fn the_gateways_key_beats_every_source_unless_it_is_empty() {
+    for source in ["header:k", "cookie:k", "query:k"] {
+        let reader = RequestReader { key: source.parse().ok(), ..RequestReader::default() };
+        let headers = pairs(&["k: own", "k: own", "cookie: k=own", "key: forged"], b':');
+        for (added, key) in [("key=ann", "ann"), ("key= ", "own"), ("attr.key=ann", "own")] {
+            let added = pairs(&[added], b'=');
+            let target = b"/?k=own&key=forged";
+            let request =
+                RawRequest { target, headers: &headers, added: &added, ..RawRequest::default() };
+            let keys: Vec<_> = reader.read(&request).key.values().map(text).collect();
+            assert_eq!(keys, [key], "{source}");
+        }
+    }
+}
+
+/// The methods of the readings of `METHOD TARGET|header: value|...`.
+fn methods(request: &str) -> Result<String, Ambiguity> {
+    let lines: Vec<_> = request.split('|').collect();
+    let (method, target) = text::split_once(lines[0].as_bytes(), b' ');
+    let headers = pairs(&lines[1..], b':');
+    let request = RawRequest { method, target, headers: &headers, ..RawRequest::default() };
+    let (endpoints, ambiguity) = request.endpoints();
+    let mut methods: Vec<_> =
+        endpoints.iter().map(|it| text(text::split_once(it, b' ').0)).collect();
+    methods.dedup();
+    ambiguity.map_or(Ok(methods.join(" ")), Err)
+}
+
+#[test]
+fn each_spelling_of_a_method_override_adds_a_reading_after_the_own() {
+    for request in [
+        "POST /a|X-HTTP-Method-Override: DELETE",
+        "POST /a|x-http-method:\tdelete ",
+        "POST /a|X_Method_Override: Delete",
+        "POST /a|X-HTTP-Method-Override: junk, DELETE,post|X-HTTP-Method-Override:",
+        "POST /a?_method=DELETE|X-HTTP-Method: delete",
+        "POST /a?b=1&%5Fmethod=%64elete&_method=",
+        "POST /a?.method=delete",
+        "POST /a?+_METHOD[]=delete",
+        "POST http://host//a;b?_method=delete",
+    ] {
+        assert_eq!(methods(request).as_deref(), Ok("POST DELETE"), "{request}");
+    }
+    assert_eq!(methods("GET /a?_method=po%C5%BFt").as_deref(), Ok("GET POST"));
+    assert_eq!(methods("OPTIONS /a|X-HTTP-Method: PUT").as_deref(), Ok("OPTIONS PUT"));
+}
+
+#[test]
+fn other_words_and_preflights_override_no_method() {
+    for request in [
+        "POST /a?_method=getUser&_method=user.delete&_method=post&_method",
+        "POST /a?method=DELETE&x_method=DELETE&a=%26_method=DELETE",
+        "POST /a|X-Method: DELETE|Access-Control-Request-Method: DELETE",
+        "OPTIONS /a?_method=DELETE",
+    ] {
+        assert_eq!(methods(request).ok().as_deref(), request.split(' ').next(), "{request}");
+    }
+}
+
+#[test]
+fn a_third_override_is_ambiguous() {
+    let two = "POST /a?_method=PUT&_method=put|X-HTTP-Method: PATCH, POST";
+    assert_eq!(methods(two).as_deref(), Ok("POST PATCH PUT"));
+    assert_eq!(methods(&format!("{two}, DELETE")), Err(Ambiguity::TooManyValues));
 }
 
 #[test]

@@ -139,3 +139,33 @@ fn shadow_limits_take_no_place_in_the_token_from_an_enforced_one() {
     assert_eq!(site.objection("GET /"), Some(Shadow(Ambiguity::TooManyValues)));
     assert_eq!(site.answered("GET /", 404), 3);
 }
+
+/// A `POST` with `X-HTTP-Method-Override: DELETE` passed ten times under a limit of three.
+#[test]
+fn an_override_of_the_method_counts_once_and_lifts_nothing() {
+    let overridden = "POST /a|x-http-method-override:DELETE";
+    for settings in [
+        "endpoint = 'DELETE /a'",
+        "endpoint = 'POST /a'",
+        "endpoint = ['POST /a', 'DELETE /a']",
+        "key = '{ip} {endpoint}'",
+        "[[limit.override]]\nendpoint = 'DELETE /a'\nunlimited = true",
+        "[[limit.override]]\nendpoint = 'POST /a'\nunlimited = true",
+        "[[limit.override]]\nendpoint = 'DELETE /a'\nrate = '9/min'",
+    ] {
+        let site = Site::new(&limit("l", settings));
+        assert_eq!(
+            [overridden, "POST /a?_method=delete"].map(|it| site.served(it)),
+            [3, 0],
+            "{settings}"
+        );
+    }
+    let per_endpoint = Site::new(&limit("l", "key = '{endpoint}'"));
+    assert_eq!(["POST /a", overridden].map(|it| per_endpoint.served(it)), [3, 0]);
+}
+
+#[test]
+fn only_a_requests_own_method_must_be_listed() {
+    let site = Site::new(&format!("unmatched = 'deny'\n{}", limit("l", "endpoint = 'POST /a'")));
+    assert_eq!(["PUT /a?_method=POST", "POST /a?_method=PUT"].map(|it| site.served(it)), [0, 3]);
+}

@@ -30,11 +30,9 @@ fn format_ignored(name: &str, fields: &[FieldWhy]) -> String {
     let name = name.strip_prefix("attr.").unwrap_or(name);
     let source = fields.iter().find(|it| it.name == name).map_or("", |it| &it.source);
     let name = escaped(name);
-    let option = match source.split_once(':').unwrap_or((source, "")) {
-        ("header", header) => format!("-H '{header}: VALUE'"),
-        ("cookie", cookie) => format!("-b '{cookie}=VALUE'"),
-        ("address", _) => "--ip ADDRESS".to_owned(),
-        ("query" | "host", _) => "it in the URL".to_owned(),
+    let option = match source {
+        "address" => "--ip ADDRESS",
+        "host" => "it in the URL",
         _ => return format!("your `{name}` was ignored: the file takes none from the gateway"),
     };
     format!("your `{name}` was ignored: the file reads it from the request, so give {option}")

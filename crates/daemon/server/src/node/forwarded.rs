@@ -132,7 +132,7 @@ impl Node {
         wait: Duration,
     ) -> Result<Submission<'_, GatewayAnswer<'_>>, Ambiguity> {
         let settings = self.settings();
-        if let Some(name) = settings.request.overruled_addition(request) {
+        if let Some(name) = request.overruled_addition() {
             warn_of_overruled_addition(now_ns, listener, name);
         }
         self.evidence.note_forwarded(&settings.request, request, listener);
@@ -275,10 +275,7 @@ fn warn_of_overruled_addition(now_ns: u64, listener: ListenerKind, name: &str) {
             "it takes the caller's address; behind a proxy, restore that address in the gateway, \
              as with `real_ip` in nginx or `set-src` in HAProxy"
         }
-        "host" => {
-            "it takes the request's `Host`; add the value under another name, such as `server`"
-        }
-        _ => "`[request]` names another source; give one of the two values another name",
+        _ => "it takes the request's `Host`; add the value under another name, such as `server`",
     };
     tracing::warn!(
         target: LOG_TARGET,

@@ -465,3 +465,20 @@ fn a_banned_credential_stays_hidden() {
     let report = run(&file, &log_of(&[json!({"http_authorization": "Bearer opensesame"})]));
     assert!(report.bans.expect("a ban").most_denied[0].key.starts_with("hidden-"));
 }
+
+#[test]
+fn an_override_of_the_method_counts_where_the_log_has_it() {
+    let limit = "limit = [{ name = 'a', endpoint = 'DELETE /', key = '{ip}', rate = '1/h' }]";
+    let log = log_of(&[
+        json!({"method": "DELETE"}),
+        json!({"method": "POST"}),
+        json!({"method": "POST", "uri": "/?_method=delete"}),
+        json!({"method": "POST", "args": "_method=delete"}),
+        json!({"method": "POST", "http_x_http_method_override": "DELETE"}),
+        json!({"method": "POST", "request": {"headers": {"X-Http-Method": ["PUT", "DELETE"]}}}),
+        // A node answers 400, which is no denial.
+        json!({"method": "POST", "uri": "/?_method=PUT,PATCH,DELETE"}),
+    ]);
+    let report = run(&format!("{BY_HEADER}{limit}"), &log);
+    assert_eq!(denials(&report), [("192.0.2.8", 4)]);
+}

@@ -25,7 +25,10 @@ impl WantedValues {
         let has_spellings = self.is_forwarded && !request.method.is_empty();
         let mut added: Vec<Pair<'_>> = Vec::new();
         added.extend((!has_spellings).then_some((ENDPOINT.as_bytes(), &call.endpoint[..])));
-        added.extend(gateway_key(call).map(|key| (KEY_FIELD.as_bytes(), key)));
+        // Under another source, the call's key is the caller's text, which the reader must decode.
+        if matches!(self.reader.key, None | Some(Source::Gateway)) {
+            added.extend(gateway_key(call).map(|key| (KEY_FIELD.as_bytes(), key)));
+        }
         let target = with_query(request.target, line);
         let headers = self.headers(line);
         let raw = RawRequest {
@@ -74,14 +77,15 @@ impl WantedValues {
         Ok(())
     }
 
-    /// The lines of the headers that the file reads.
+    /// The lines of the headers that the node reads under this file.
     fn headers<'a>(&'a self, line: &'a LineFields<'_>) -> Vec<Pair<'a>> {
         let named = self.reader.sources().filter_map(|(name, source)| match source {
             Source::Header(header) => Some((header.as_str(), &self.texts.get(name)?.fields)),
             _ => None,
         });
         let mut headers: Vec<Pair<'a>> = Vec::new();
-        for (header, fields) in named.chain([("cookie", &self.cookie_fields)]) {
+        let methods = self.method_fields.iter().map(|(header, fields)| (*header, fields));
+        for (header, fields) in named.chain(methods).chain([("cookie", &self.cookie_fields)]) {
             // Several values may come from one header.
             if headers.iter().all(|(name, _)| *name != header.as_bytes()) {
                 headers.extend(line.all(fields).map(|it| (header.as_bytes(), it.as_bytes())));

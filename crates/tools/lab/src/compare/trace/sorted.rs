@@ -12,11 +12,12 @@ use crate::compare::record::{RecordReader, RecordWriter};
 use crate::compare::sort::{Merge, SortedRuns};
 
 /// A call's kind is written as its index here.
-const KINDS: [CallKind; 4] = [
+const KINDS: [CallKind; 5] = [
     CallKind::Check,
     CallKind::Forwarded(None),
     CallKind::Forwarded(Some(Ambiguity::Path)),
     CallKind::Forwarded(Some(Ambiguity::Target)),
+    CallKind::Forwarded(Some(Ambiguity::TooManyValues)),
 ];
 
 /// The calls of a trace in time order.

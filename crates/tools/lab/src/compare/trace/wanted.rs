@@ -6,7 +6,7 @@ use std::fmt;
 use config::Config;
 use limiter::forwarded::{CountedEvent, KEY_FIELD};
 use limiter::{DEFAULT_UNIT, Plan, Rule, Selector, Subject};
-use wire::forwarded::{RequestReader, Source};
+use wire::forwarded::{METHOD_HEADERS, RequestReader, Source};
 
 use super::fields::{LineFields, is_same_name, listed};
 use super::{BYTES, COST_PREFIX, IP, STATUS};
@@ -23,6 +23,8 @@ pub struct WantedValues {
     pub(super) numbers: BTreeMap<String, WantedValue>,
     /// The fields that may have the whole header `Cookie`, if a value comes from there.
     pub(super) cookie_fields: Vec<String>,
+    /// The headers that override a method, each with the fields that may have it.
+    pub(super) method_fields: Vec<(&'static str, Vec<String>)>,
     /// The fields that may have the user agent, if it is wanted for a person to read.
     pub(super) agent_fields: Vec<String>,
 }
@@ -64,6 +66,7 @@ impl WantedValues {
             texts,
             numbers: numbers_of(&config.plan),
             cookie_fields,
+            method_fields: METHOD_HEADERS.map(|header| (header, header_fields(header))).into(),
             agent_fields: Vec::new(),
         }
     }
