@@ -98,7 +98,8 @@ fn endpoints_from_applications_are_not_normalised() {
     let limit = |name: &str, endpoint: &str| {
         format!("[[limit]]\nname = \"{name}\"\nendpoint = \"{endpoint}\"\nrate = \"100/h\"\n")
     };
-    let node = Node::start(&Config::new(&(limit("query", "/a?b") + &limit("path", "/a"))));
+    let limits = limit("query", "/a?b") + &limit("path", "/a");
+    let node = Node::start(&Config::new(&limits).top("paths = 'normal'"));
     for listener in Listener::ALL {
         let mut client = node.client(listener);
         for (endpoint, name) in [("/a?b", "query"), ("/a", "path"), ("//a", "")] {
@@ -171,21 +172,43 @@ fn unnormalised_patterns_get_a_warning() {
         assert!(line.contains(named) && line.contains(spelling), "{line}");
     }
     assert!(!validate("paths = \"as-sent\"\n").contains("normal form"));
-    let output = validate("");
-    assert_eq!(output.matches("paths of gateways count as they are sent").count(), 1, "{output}");
 }
 
-/// A file written for the first release lacks `paths`, and may name an endpoint with a query.
+/// One such endpoint turned the normalisation of all paths off, so that `//login` had no limit.
 #[test]
-fn a_limit_on_an_unnormalised_path_still_matches() {
-    let limits =
-        "[[limit]]\nname = \"a\"\nendpoint = \"/index.php?action=login\"\nrate = \"2/h\"\n";
-    let node = Node::start(&Config::new(limits));
-    let mut connection = node.connection();
-    let header = ("X-RateLimit-Endpoint", "/index.php?action=login");
-    let statuses =
-        [(); 3].map(|()| connection.request("GET", "/v1/auth?key=alice", &[header], b"").status);
-    assert_eq!(statuses, [200, 200, 429]);
+fn an_unnormalised_path_is_refused_with_lines_that_keep_its_limit() {
+    let rule = |lines: &str| format!("[[limit]]\nname = 'a'\nrate = '2/h'\n{lines}\n");
+    let as_sent = "paths = \"as-sent\"";
+    let folder = tempfile::tempdir().expect("a folder");
+    for (lines, advice) in [
+        ("endpoint = '/caf\u{e9}'", "endpoint = \"/caf%C3%A9\""),
+        ("endpoint = 'GET /a|b/*'", "endpoint = [\"GET /a|b/*\", \"GET /a%7Cb/*\"]"),
+        ("endpoint = '/index.php?action=login'", as_sent),
+        ("endpoint = '//login'", as_sent),
+        ("override = [{ name = 'b', endpoint = '/%61', deny = true }]", "endpoint = \"/a\""),
+        ("override = [{ endpoint = '/%61', deny = true }]", "paths = \"normal\""),
+        ("[[envoy]]\ndescriptor = ['path=/caf\u{e9}']\nkey = 'k'", "path=/caf%C3%A9"),
+        ("[[envoy]]\ndescriptor = ['path=/x?y=1']\nkey = 'k'", as_sent),
+    ] {
+        fs::write(folder.path().join("c.toml"), rule(lines)).expect("a writable folder");
+        let ended = run_in(folder.path(), &["validate", "c.toml", "--node", "a"]);
+        assert!(
+            ended.code != Some(0) && ended.stderr.contains(&format!("`{advice}`")),
+            "{ended:?}"
+        );
+    }
+
+    let statuses = |config: Config, endpoints: [&str; 3]| {
+        let node = Node::start(&config);
+        endpoints.map(|endpoint| {
+            let header = ("X-RateLimit-Endpoint", endpoint);
+            node.connection().request("GET", "/v1/auth?key=alice", &[header], b"").status
+        })
+    };
+    let listed = Config::new(&rule("endpoint = ['/caf\u{e9}', '/caf%C3%A9']"));
+    assert_eq!(statuses(listed, ["/caf\u{e9}", "/caf%c3%a9", "//caf%C3%A9"]), [200, 200, 429]);
+    let with_query = Config::new(&rule("endpoint = '/index.php?action=login'")).top(as_sent);
+    assert_eq!(statuses(with_query, ["/index.php?action=login"; 3]), [200, 200, 429]);
 }
 
 /// A gateway that fails open admits refused requests, so a client must not be able to cause a

@@ -3,8 +3,9 @@
 use limiter::{Plan, Selector};
 use wire::path::{Paths, normal_pattern};
 
+use super::limits::ParsedLimit;
 use crate::descriptor::DescriptorMappings;
-use crate::syntax::error::{Problems, quoted};
+use crate::syntax::error::{Problems, proposed, quoted};
 use crate::syntax::section::ConfigSection;
 
 /// Reads `paths`, if it is set.
@@ -16,36 +17,67 @@ pub(crate) fn read_paths(
     top.take_word("paths", &words, problems)
 }
 
-/// Chooses the mode for a file that does not set `paths`. A file with a path that is not normalised
-/// was written for paths as sent. It keeps that mode, with a warning, so that its limits still
-/// match.
-pub(crate) fn infer_paths(plan: &Plan, envoy: &DescriptorMappings) -> (Paths, Option<String>) {
-    let selectors = plan.limits().iter().flat_map(|limit| {
-        let overrides = limit.overrides.iter().map(|it| &it.selector);
-        std::iter::once(&limit.selector).chain(overrides)
-    });
-    let entries = envoy.iter().flat_map(|mapping| &mapping.descriptor);
-    let values = entries.filter(|(_, values)| values.normal_path().is_some());
-    let values = values.filter_map(|(name, values)| Some(format!("{name}={}", values.text()?)));
-    let mut named =
-        selectors.filter_map(unnormalised_endpoint).map(ToOwned::to_owned).chain(values);
-    match named.next() {
-        None => (Paths::Normal, None),
-        Some(first) => {
-            let warning = format!(
-                "paths of gateways count as they are sent, because the file names {} and does \
-                 not set `paths`: a client that spells a path in another way, as `//login`, \
-                 misses its limits; write `paths = \"normal\"`, and `rlnode validate` says which \
-                 endpoints to change",
-                quoted(&first)
-            );
-            (Paths::AsSent, Some(warning))
+/// Refuses each path that is not in normal form, in a file that does not set `paths`. Its rule would
+/// miss the checks of gateways, which the node normalises.
+pub(crate) fn check_normal_paths(
+    plan: &Plan,
+    limits: &[ParsedLimit<'_>],
+    envoy: &DescriptorMappings,
+    problems: &mut Problems,
+) {
+    for (limit, read) in plan.limits().iter().zip(limits) {
+        if let Some(message) = endpoint_error(&limit.selector, true) {
+            problems.add(&read.span, message);
         }
+        for (over, span) in limit.overrides.iter().zip(&read.override_spans) {
+            if let Some(message) = endpoint_error(&over.selector, over.name.is_some()) {
+                problems.add(span, message);
+            }
+        }
+    }
+    for (name, values) in envoy.iter().flat_map(|mapping| &mapping.descriptor) {
+        let Some((sent, normal)) = values.text().zip(values.normal_path()) else { continue };
+        let advice = if has_same_delimiters(&sent, &normal) {
+            format!("write {}", proposed(&format!("{name}={normal}")))
+        } else {
+            format!("to match paths as Envoy sends them, write {AS_SENT} at the top of the file")
+        };
+        let entry = quoted(&format!("{name}={sent}"));
+        problems.add_about_file(format!(
+            "the `descriptor` of an `[[envoy]]` has {entry}, which is not in normal form; {advice}"
+        ));
     }
 }
 
-fn unnormalised_endpoint(selector: &Selector) -> Option<&str> {
-    // One odd entry of a list, which others may publish, must not change the mode of all limits.
+fn endpoint_error(selector: &Selector, has_name: bool) -> Option<String> {
+    // One odd entry of a list, which others may publish, must not keep the node from starting.
     let endpoint = selector.endpoint.as_deref().filter(|_| selector.endpoints().count() == 1)?;
-    (*normal_pattern(endpoint) != *endpoint.as_bytes()).then_some(endpoint)
+    let normal = normal_pattern(endpoint);
+    let normal = String::from_utf8_lossy(&normal);
+    if normal == endpoint {
+        return None;
+    }
+    // An unnamed override would lose its usage with its endpoint.
+    let advice = if has_name && has_same_delimiters(endpoint, &normal) {
+        format!(
+            "write {}, or {} if an application names this endpoint in its own checks",
+            proposed(&format!("endpoint = \"{normal}\"")),
+            proposed(&format!("endpoint = [{endpoint:?}, \"{normal}\"]")),
+        )
+    } else {
+        format!(
+            "at the top of the file, write {AS_SENT} if `/v1/auth`, Envoy's descriptors or \
+             HAProxy's `spoe.conf` must match this spelling, and otherwise `paths = \"normal\"`"
+        )
+    };
+    Some(format!("the endpoint {} is not in normal form; {advice}", quoted(endpoint)))
 }
+
+/// Whether `normal` differs from `sent` only in its escapes. Without a query, a host or a doubled
+/// slash, it would match requests that `sent` leaves alone.
+fn has_same_delimiters(sent: &str, normal: &str) -> bool {
+    let is_delimiter = |letter: char| matches!(letter, '/' | '?' | '#');
+    sent.matches(is_delimiter).eq(normal.matches(is_delimiter))
+}
+
+const AS_SENT: &str = "`paths = \"as-sent\"`";
