@@ -1,14 +1,14 @@
-//! A reload activates new certificates, keys and tokens, and drops no link.
+//! A node activates new certificates, keys and tokens, in a reload or by itself, and drops no link.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use server::host::certificate::Authority;
 use server::host::clock::unix_s;
 use testkit::fleet::{HUNDRED_PER_HOUR, await_connected};
 use testkit::time::{PATIENCE, unix_ms};
-use testkit::{Config, Ended, Fleet, Listener, Node, run, run_in};
+use testkit::{Config, Ended, Fleet, Listener, Node, run, run_in, wait_until};
 
 use crate::daemon::restart_load::{start_fleet, under_load};
 
@@ -71,6 +71,68 @@ fn certificates_and_the_authority_are_replaced_under_load_without_a_split_or_a_d
     let restarted = fleet.spawn_after(nodes.remove(0), Node::crash).await_ready();
     nodes.push(restarted);
     await_connected(&nodes);
+}
+
+/// The node kept its certificate until a reload, and its cluster split when that expired.
+#[test]
+fn a_member_notices_new_files_and_keeps_the_previous_ones_while_they_are_unusable() {
+    let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
+    let node = fleet.spawn("a");
+    assert!(node.log().wait_for("listening for peers", PATIENCE));
+    let file = |name: &str| fleet.folder().join(name);
+    let await_days =
+        |days| wait_until("the new certificate", PATIENCE, || days_left(&node) == days);
+    let await_faults = |count| {
+        wait_until("the metric", PATIENCE, || {
+            node.metrics().sum("rlnode_credentials_not_renewed", &[]) == count
+        });
+    };
+    age_certificate(&fleet, "a", 100);
+    await_days(100);
+
+    let [certificate, other_key] = ["a.pem", "b.key"].map(|it| fs::read(file(it)).expect("a file"));
+    for (name, bytes, why) in [
+        ("a.pem", &certificate[..200], "no complete `CERTIFICATE`"),
+        ("a.key", &other_key[..], "cannot be used"),
+        ("ca.pem", &[][..], "ca.pem`: has no complete"),
+    ] {
+        let own = fs::read(file(name)).expect("a file");
+        fs::write(file(name), bytes).expect("a file");
+        assert!(node.log().wait_for(why, PATIENCE), "{why}");
+        await_faults(1);
+        assert!(command(&node, "status").stdout.contains(why), "{why}");
+        assert_eq!(days_left(&node), 100);
+        fs::write(file(name), own).expect("a file");
+        await_faults(0);
+    }
+}
+
+/// The kubelet replaces all files of a secret at once, by renaming a link to their folder.
+#[test]
+fn new_links_use_the_files_behind_a_swapped_symlink() {
+    let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
+    let file = |name: &str| fleet.folder().join(name);
+    let read = |name: &str| fs::read_to_string(file(name)).expect("a file");
+    // The new files have another authority, so `b` can link only if `a` uses all of them.
+    fleet.run_cert(&["cert", "init", "--dir", "new"]);
+    let [old_key, new_key] = ["ca.key", "new/ca.key"].map(read);
+    let secret_at = |key: &str| key.find("-----BEGIN RLNODE SECRET").expect("a secret");
+    let key = [&new_key[..secret_at(&new_key)], &old_key[secret_at(&old_key)..]].concat();
+    fs::write(file("new/ca.key"), key).expect("a file");
+    fleet.run_cert(&["cert", "issue", "--dir", "new", "--node", "a", "--node", "b", "--days", "9"]);
+    fs::create_dir(file("old")).expect("a folder");
+    symlink("old", file("..data")).expect("a link");
+    for name in ["ca.pem", "a.pem", "a.key", "b.pem", "b.key"] {
+        fs::rename(file(name), file("old").join(name)).expect("a file");
+        symlink(format!("..data/{name}"), file(name)).expect("a link");
+    }
+    let node = fleet.spawn("a");
+    assert!(node.log().wait_for("listening for peers", PATIENCE));
+
+    symlink("new", file("..next")).expect("a link");
+    fs::rename(file("..next"), file("..data")).expect("a link");
+    wait_until("the new certificate", PATIENCE, || days_left(&node) == 9);
+    await_connected(&[node, fleet.spawn("b").await_ready()]);
 }
 
 #[test]

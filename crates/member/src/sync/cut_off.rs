@@ -46,7 +46,11 @@ pub(super) fn diagnose(
     }
     if status.certificate_expiry.unix_s <= unix_s {
         let problem = "the certificate of this node has expired, so the other hosts refuse it";
-        return found(true, problem.to_owned(), "renew it with `rlnode cert renew`, and reload");
+        return found(
+            true,
+            problem.to_owned(),
+            "renew it with `rlnode cert renew`, and install it",
+        );
     }
     if let Some(reason) = &status.kept_out {
         return found(true, "this node stays `starting`".to_owned(), reason);

@@ -250,7 +250,7 @@ buckets: 0 in recent use, 0 with usage that a missing member lacks; the worst so
  over its limit
 connections refused: 3 for `authority` (a certificate was not accepted)
 ** `edge-9:7401` cannot be looked up: no such name
-** the certificate of this node expires in 1 day: renew it with `rlnode cert renew`, and reload
+** the certificate of this node expires in 1 day: renew it with `rlnode cert renew`, and install it
 ";
         assert_eq!(words, want);
         let far = ClusterStatusJson {

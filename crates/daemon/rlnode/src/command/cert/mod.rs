@@ -69,7 +69,7 @@ struct Issue {
     place: CertDestination,
 }
 
-/// Replace `NAME.pem` by a new certificate for the same key; `rlnode reload` activates it
+/// Replace `NAME.pem` by a new certificate for the same key; a running node notices the new file
 #[derive(Debug, Args)]
 struct Renew {
     /// Name of the node, or `*` for `fleet.pem`; may be repeated [default: every node with a key in

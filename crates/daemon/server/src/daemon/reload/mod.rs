@@ -58,10 +58,11 @@ pub(super) struct Reloader {
 impl Reloader {
     /// Creates the reloader for a node that starts with `config`.
     pub(super) fn new(source: ConfigSource, config: &Config) -> Self {
+        let member_files = config.cluster.as_ref().map(|cluster| cluster.member.tls.clone());
         Self {
             content: source.watcher.last(),
             source,
-            renewal: Renewal::new(AccessSource::of(config)),
+            renewal: Renewal::new(AccessSource::of(config)).with_member_files(member_files),
             started: config.setting_values(),
             active: config.setting_values(),
             has_per_request_limit: config.plan.rules().iter().any(Rule::is_carried),

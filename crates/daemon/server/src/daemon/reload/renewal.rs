@@ -1,9 +1,9 @@
-//! Reads the certificates, keys and tokens again: in a reload, and those of the listeners also when
-//! their files change.
+//! Reads the certificates, keys and tokens again: in a reload, and when their files change.
 //!
 //! A file that cannot be used does not fail the reload, because new limits must not depend on it.
 //! The node keeps the previous credentials, and says so until it succeeds in reading them.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use member::tls::{Credentials, TlsFiles};
@@ -33,7 +33,8 @@ pub(super) struct Renewal {
     read_ns: u64,
     access_errors: Vec<String>,
     /// The member's files, and why they are not active.
-    member_error: Option<(TlsFiles, String)>,
+    member_files: Option<TlsFiles>,
+    member_error: Option<String>,
 }
 
 impl Renewal {
@@ -45,8 +46,14 @@ impl Renewal {
             read: Vec::new(),
             read_ns: 0,
             access_errors: Vec::new(),
+            member_files: None,
             member_error: None,
         }
+    }
+
+    /// Also watches the files with which the node has started as a member.
+    pub(super) fn with_member_files(self, member_files: Option<TlsFiles>) -> Self {
+        Self { member_files, ..self }
     }
 
     /// Activates `source`, and the member's credentials in `tls`. Returns the reasons why some were
@@ -62,21 +69,23 @@ impl Renewal {
         } else {
             *self = Self::new(source);
         }
-        self.read_files(node, tls).await;
+        self.member_files = tls;
+        self.read_access(node).await;
+        self.read_member(node).await;
         let errors = self.errors();
         errors.iter().for_each(|error| warn(error));
         errors
     }
 
-    /// Renews the access once two polls agree on a change. A certificate and its key thus have half a
-    /// second to follow each other. This works even while the configuration file is invalid.
+    /// Renews the credentials once two polls agree on a change. A certificate and its key thus have half
+    /// a second to follow each other. This works even while the configuration file is invalid.
     pub(super) async fn renew_if_changed(&mut self, node: &Arc<Node>) {
         let known_errors = self.errors();
-        if self.source.files().next().is_none() && known_errors.is_empty() {
+        let files = self.files();
+        if files.is_empty() && known_errors.is_empty() {
             return;
         }
-        let source = Arc::clone(&self.source);
-        let stamps = spawn_blocking(move || source.files().map(|file| stamp(file)).collect());
+        let stamps = spawn_blocking(move || files.iter().map(|file| stamp(file)).collect());
         let Ok(stamps) = stamps.await else { return };
         let before = std::mem::replace(&mut self.polled, stamps);
         // A file that never comes to rest must not hold up the others.
@@ -86,18 +95,28 @@ impl Renewal {
             !known_errors.is_empty() && node.clock().now_ns() >= self.read_ns + RETRY_NS;
         if has_changed || must_retry {
             let is_first = std::mem::replace(&mut self.read, self.polled.clone()).is_empty();
-            let tls = self.member_error.take().map(|(files, _)| files);
-            self.read_files(node, tls).await;
+            self.read_access(node).await;
+            if self.member_error.is_some() || !self.has_active_member_files(node).await {
+                self.read_member(node).await;
+            }
             let errors = self.errors();
             errors.iter().filter(|it| !known_errors.contains(it)).for_each(|error| warn(error));
             if !is_first && errors.is_empty() {
-                tracing::info!(target: LOG_TARGET, "the listeners' credentials were renewed");
+                tracing::info!(target: LOG_TARGET, "the credentials were renewed");
             }
             node.reloads().record_renewal(errors);
         }
     }
 
-    async fn read_files(&mut self, node: &Arc<Node>, tls: Option<TlsFiles>) {
+    fn files(&self) -> Vec<PathBuf> {
+        let mut files: Vec<_> = self.source.files().map(PathBuf::from).collect();
+        if let Some(TlsFiles { ca, cert, key, secret }) = &self.member_files {
+            files.extend([ca, cert, key].into_iter().chain(secret).cloned());
+        }
+        files
+    }
+
+    async fn read_access(&mut self, node: &Arc<Node>) {
         let source = Arc::clone(&self.source);
         let previous = Arc::clone(&node.access());
         let listeners = node.addresses().to_vec();
@@ -107,16 +126,33 @@ impl Renewal {
         node.set_access(access);
         self.read_ns = now_ns;
         self.access_errors = faults.into_iter().map(|it| it.text).collect();
+    }
+
+    async fn read_member(&mut self, node: &Node) {
         // A standalone node needs a restart to become a member.
-        if let Some((member, files)) = node.member().zip(tls) {
-            self.member_error = renew_member(node, member, &files).await.map(|why| (files, why));
-        }
+        self.member_error = match node.member().zip(self.member_files.as_ref()) {
+            Some((member, files)) => renew_member(node, member, files).await,
+            None => None,
+        };
+    }
+
+    /// Whether the member already uses what its files hold, as at the first poll or if only a token
+    /// has changed. Activating them again would repeat their warnings.
+    async fn has_active_member_files(&self, node: &Node) -> bool {
+        let Some((member, files)) = node.member().zip(self.member_files.clone()) else {
+            return true;
+        };
+        let Ok(Ok(read)) = spawn_blocking(move || Credentials::load(&files)).await else {
+            return false;
+        };
+        let active = member.credentials();
+        read.trust() == active.trust() && read.secret() == active.secret()
     }
 
     fn errors(&self) -> Vec<String> {
         let mut errors = Vec::from_iter(self.is_kept_closed.then(|| WOULD_OPEN.to_owned()));
         errors.extend_from_slice(&self.access_errors);
-        errors.extend(self.member_error.iter().map(|(_, why)| why.clone()));
+        errors.extend(self.member_error.clone());
         errors.dedup();
         errors
     }

@@ -115,7 +115,7 @@ pub fn new_authority(
 pub fn expiry_warning(expiry: Expiry, unix_s: i64) -> Option<String> {
     let state = expiry_state(expiry, unix_s)?;
     Some(format!(
-        "the certificate of this node {state}: renew it with `rlnode cert renew`, and reload"
+        "the certificate of this node {state}: renew it with `rlnode cert renew`, and install it"
     ))
 }
 
