@@ -530,12 +530,24 @@ local function is_ambiguous(uri)
         and ngx.re.find(uri, "^[^?]*(%2f|/([.]|%2e){1,2}(/|[?#]|$))", "ijo")
 end
 
+-- Mapped addresses and those of NAT64 stand for IPv4 callers, who would all share one /64.
+local MAPPED_PREFIX = ("\0"):rep(10) .. "\255\255"
+local NAT64_PREFIX = "\0\100\255\155"
+
+-- The bytes that name the caller. As in the node, that is its address, or the /64 of an IPv6 address.
+local function caller_of(address)
+    if #address ~= 16 or address:sub(1, 12) == MAPPED_PREFIX or address:sub(1, 4) == NAT64_PREFIX then
+        return address
+    end
+    return address:sub(1, 8)
+end
+
 -- The end of `protect` for a request that the node has not decided.
 function limiter:protect_alone(fault)
     local var = ngx.var
     var.rlnode_verdict = "silent"
     local mode = var.rlnode_silent
-    return self:fall_back(fault, FAILURE_MODES[mode] and mode or self.silent, var.remote_addr)
+    return self:fall_back(fault, FAILURE_MODES[mode] and mode or self.silent, caller_of(var.binary_remote_addr))
 end
 
 -- Like `access`, but the variables of contrib/nginx/lua.conf describe the check and take its result. nginx keeps them

@@ -113,6 +113,6 @@ const char *ngx_http_rlnode_decode_answer(ngx_http_rlnode_answer_t *answer, ngx_
 ngx_shm_zone_t *ngx_http_rlnode_local_add_zone(ngx_conf_t *cf);
 
 /* Counts a request. Returns 0 if it may pass, and otherwise the seconds until the next window. */
-time_t ngx_http_rlnode_local_count(ngx_http_rlnode_main_conf_t *conf, ngx_str_t *address);
+time_t ngx_http_rlnode_local_count(ngx_http_rlnode_main_conf_t *conf, ngx_connection_t *connection);
 
 #endif

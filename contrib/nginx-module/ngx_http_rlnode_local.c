@@ -1,7 +1,7 @@
 /*
- * The local limit: a fixed window for each address, in memory that the workers share.
+ * The local limit: a fixed window for each caller, in memory that the workers share.
  *
- * An address has one place in a table, and evicts any other from it. A collision therefore errs
+ * A caller has one place in a table, and evicts any other from it. A collision therefore errs
  * towards admitting requests.
  */
 
@@ -12,7 +12,7 @@
 #define COUNTERS  65536
 
 typedef struct {
-    uint64_t   tag;                  /* A hash of the address and the window. */
+    uint64_t   tag;                  /* A hash of the caller and the window. */
     uint64_t   count;
 } counter_t;
 
@@ -56,9 +56,28 @@ ngx_http_rlnode_local_add_zone(ngx_conf_t *cf)
     return zone;
 }
 
-time_t
-ngx_http_rlnode_local_count(ngx_http_rlnode_main_conf_t *conf, ngx_str_t *address)
+/* The bytes that name the caller. As in the node, that is its address, or the /64 of an IPv6 address. */
+static ngx_str_t
+caller_of(ngx_connection_t *connection)
 {
+#if (NGX_HAVE_INET6)
+    if (connection->sockaddr->sa_family == AF_INET6) {
+        struct in6_addr *address = &((struct sockaddr_in6 *) connection->sockaddr)->sin6_addr;
+
+        /* Mapped addresses and those of NAT64 stand for IPv4 callers, who would all share one /64. */
+        if (!IN6_IS_ADDR_V4MAPPED(address) && ngx_memcmp(address->s6_addr, "\x00\x64\xff\x9b", 4) != 0) {
+            return (ngx_str_t) { .len = 8, .data = address->s6_addr };
+        }
+    }
+#endif
+
+    return connection->addr_text;
+}
+
+time_t
+ngx_http_rlnode_local_count(ngx_http_rlnode_main_conf_t *conf, ngx_connection_t *connection)
+{
+    ngx_str_t caller = caller_of(connection);
     ngx_slab_pool_t *pool = (ngx_slab_pool_t *) conf->local_zone->shm.addr;
     table_t *table = conf->local_zone->data;
     time_t now_s = ngx_time();
@@ -69,7 +88,7 @@ ngx_http_rlnode_local_count(ngx_http_rlnode_main_conf_t *conf, ngx_str_t *addres
     ngx_md5_init(&md5);
     ngx_md5_update(&md5, &table->seed, sizeof(table->seed));
     ngx_md5_update(&md5, &window, sizeof(window));
-    ngx_md5_update(&md5, address->data, address->len);
+    ngx_md5_update(&md5, caller.data, caller.len);
     ngx_md5_final((u_char *) hash, &md5);
 
     counter_t *counter = &table->counters[hash[0] % COUNTERS];

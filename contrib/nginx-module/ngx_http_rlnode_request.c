@@ -81,7 +81,7 @@ fall_back(check_t *check, const char *fault, ngx_uint_t mode)
     ngx_str_set(&check->verdict, "silent");
 
     if (mode == RLNODE_FAIL_LOCAL) {
-        retry_after_s = ngx_http_rlnode_local_count(conf, &r->connection->addr_text);
+        retry_after_s = ngx_http_rlnode_local_count(conf, r->connection);
     }
 
     if (mode == RLNODE_FAIL_CLOSED) {

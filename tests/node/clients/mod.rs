@@ -12,6 +12,7 @@ mod grpc_failures;
 mod haproxy;
 mod hostile;
 mod languages;
+mod local_mode;
 mod manual;
 mod middleware;
 mod middleware_floods;

@@ -18,7 +18,7 @@ use super::site::{
     assert_local_limit, assert_no_refusal_is_stored, assert_open_without_a_verdict,
     assert_site_is_unchanged, assert_stall_is_brief, example,
 };
-use super::{Application, folder, free_port, hostile, proxies};
+use super::{Application, folder, free_port, hostile, local_mode, proxies};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/traefik.md");
 /// Traefik must contact no other host.
@@ -255,4 +255,16 @@ fn callers_count_apart_behind_proxies() {
         };
         chain.assert_also_without_node(&proxy, node);
     }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_local_limit_counts_an_ipv6_network_as_one_caller() {
+    let nowhere = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let edits = [("average: 100", "average: 1\n        period: 1h"), ("burst: 1000", "burst: 3")];
+    let Some(proxy) = traefik(nowhere, &Application::start(), &edits) else { return };
+    // Only the inner entry point believes `X-Forwarded-For`, in which `forwardAuth` names the caller.
+    let conf = proxy.file("traefik.yml");
+    let inner = conf.split('"').filter_map(|it| it.parse().ok()).find(|it| *it != proxy.address);
+    local_mode::assert_network_is_one_caller(inner.expect("its address"), "/v1/request");
 }

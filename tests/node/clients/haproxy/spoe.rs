@@ -22,7 +22,7 @@ use crate::clients::proxy::{
 use crate::clients::site::{
     PER_HOST, assert_no_refusal_is_stored, assert_repeated_key_gains_nothing, assert_stall_is_brief,
 };
-use crate::clients::{Application, free_port};
+use crate::clients::{Application, free_port, local_mode};
 
 pub(super) const PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy.md");
 const BACKEND: &str = include_str!("../../../../contrib/haproxy/backend.cfg");
@@ -81,9 +81,29 @@ pub(super) fn start_all(
     Some((start(&program, node.address("spoe"), &application, edits), node, application))
 }
 
+/// The recipe's last lines, which apply the local limit.
 fn local_rule() -> &'static str {
-    let rule = PAGE.lines().find(|it| it.starts_with(' ') && it.contains("src_inc_gpc0"));
-    rule.expect("the rule")
+    let rules = block(PAGE, "haproxy", "frontend");
+    &rules[rules.find("    # While the node is silent").expect("the comment")..]
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_local_limit_counts_an_ipv6_network_as_one_caller() {
+    let first = format!("    http-request set-src req.hdr_ip(x-forwarded-for)\n{FIRST_RULE}");
+    let last = format!("    http-request set-header X-Address %[src]\n{LAST_RULE}");
+    let edits = [
+        (FIRST_RULE, &*first),
+        (LAST_RULE, &*last),
+        ("lt 1000", "lt 3"),
+        ("gpc1_rate(10s)", "gpc1_rate(1d)"),
+    ];
+    let Some((proxy, node, application)) = start_all(&config(), &edits) else { return };
+    node.crash();
+    assert!(proxy.log.wait_for("Server rlnode/node is DOWN", PATIENCE));
+    local_mode::assert_callers_are_those_of_the_node(proxy.address);
+    let received = application.take_requests().concat();
+    assert!(received.contains("x-address: 2001:db8:0:1::2\r"), "the address stays: {received}");
 }
 
 #[test]

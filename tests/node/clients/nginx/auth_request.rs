@@ -18,7 +18,7 @@ use crate::clients::site::{
     assert_open_while_starting, assert_repeated_key_gains_nothing, assert_stall_is_brief,
     example_with_gateway_key,
 };
-use crate::clients::{Application, free_port};
+use crate::clients::{Application, free_port, local_mode};
 
 const PAGE: &str = include_str!("../../../../docs/connect/recipes/nginx.md");
 const NODE: &str = "127.0.0.1:7480";
@@ -223,4 +223,15 @@ fn callers_share_a_connection_to_the_site_and_keep_their_addresses() {
         let response = connection.expect("it listens").get("/");
         assert_eq!(response.text(), format!("{caller} 127.0.0.{caller}"));
     }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_local_limit_counts_an_ipv6_network_as_one_caller() {
+    let edits = [("rate=100r/s", "rate=1r/m"), ("burst=1000", "burst=2")];
+    let Some((proxy, node, _application)) = run(&config(), super::ANY_ADDRESS, &edits) else {
+        return;
+    };
+    node.crash();
+    local_mode::assert_callers_are_those_of_the_node(proxy.address);
 }

@@ -155,6 +155,9 @@ const SITE: &str = r#"
     location /broken { proxy_pass http://127.0.0.1:1; }
 "#;
 
+/// Lines for a server, with which the test chooses its address.
+const ANY_ADDRESS: &str = "set_real_ip_from 127.0.0.1; real_ip_header X-Forwarded-For;";
+
 const SIGNED_IN: (&str, &str) = ("Cookie", "session=1");
 const VISITS: [Visit<'_>; 14] = [
     ("/", NO_HEADER, 401),

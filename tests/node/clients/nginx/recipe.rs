@@ -146,6 +146,7 @@ macro_rules! shared_tests {
             $recipe,
             shared::each_failure_mode_limits_and_outlasts_the_node,
             shared::a_frozen_node_delays_briefly_and_leaves_a_local_limit,
+            shared::the_local_limit_counts_an_ipv6_network_as_one_caller,
             shared::requests_pass_while_the_node_starts,
             shared::the_site_answers_as_before_and_each_request_counts_once,
             shared::the_complete_example_limits_by_key_and_address,

@@ -58,6 +58,20 @@ pub(super) fn a_frozen_node_delays_briefly_and_leaves_a_local_limit(recipe: Reci
     assert_eq!(proxy.connection().get("/open").status, 200);
 }
 
+pub(super) fn the_local_limit_counts_an_ipv6_network_as_one_caller(recipe: Recipe) {
+    let edits: &[_] = match recipe {
+        Recipe::Lua => {
+            &[("limit = 1000,", "limit = 3,"), ("window_s = 10,", "window_s = 8640000,")]
+        }
+        Recipe::Module => &[("http {", "http { rlnode_local_limit 3 100d;")],
+    };
+    let Some((proxy, node, _application)) = recipe.run(&config(), super::ANY_ADDRESS, edits) else {
+        return;
+    };
+    node.crash();
+    crate::clients::local_mode::assert_callers_are_those_of_the_node(proxy.address);
+}
+
 pub(super) fn requests_pass_while_the_node_starts(recipe: Recipe) {
     let Some(program) = recipe.program() else { return };
     let application = Application::start();
