@@ -81,7 +81,7 @@ done
 all_print '11 12' 'ready, synced.*reaches 2 of 2' status
 prints '^allowed' in_pod 11 check / alice --cost 30
 
-claim "a new pod joins with each kind of key, although the others have not reloaded"
+claim "a new pod joins with each kind of key"
 pod=13
 for key in 'ec_key secp384r1' 'openssl genrsa -traditional 2048' 'openssl genrsa 4096' \
     'openssl genpkey -algorithm ed25519' 'openssl genpkey -algorithm ec -pkeyopt ec_paramgen_curve:P-256'; do
@@ -94,14 +94,11 @@ for key in 'ec_key secp384r1' 'openssl genrsa -traditional 2048' 'openssl genrsa
 done
 stop_pods 13 14 15 16 17
 
-claim "with a new authority, a new pod joins once the others have reloaded"
+claim "with a new authority, a new pod joins, because the others notice the files"
 new_authority
 issue ec_key prime256v1
 publish 11 12 18
 start_pod 18
-eventually prints 'authority' in_pod 18 status
-prints 'starting' in_pod 18 status
-for pod in 11 12; do in_pod $pod reload >>reload.log; done
 all_print '11 12 18' 'ready, synced.*reaches 3 of 3' status
 all_print '11 12 18' ' 70 of 100 left' check / alice --op peek
 stop_pods 11 12 18

@@ -150,9 +150,10 @@ prints HOLDS cat block.log
 
 claim "every node takes the renewed certificate"
 old_end=$(certificate_end edge-1)
+has_later_certificate() { test "$(certificate_end "$1")" -gt "$old_end"; }
 run_next 'rlnode cert renew'
 for host in "${ALL_HOSTS[@]}"; do
-    test "$(certificate_end "$host")" -gt "$old_end"
+    eventually has_later_certificate "$host"
 done
 eventually prints 'nothing needs attention' on edge-1 rlnode status --fleet
 

@@ -26,7 +26,6 @@ pub use self::needs::LimitNeeds;
 pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
 };
-use crate::descriptor::DescriptorMappings;
 use crate::fit::{fleet_size, takeover_warning};
 use crate::lint;
 use crate::syntax::characters::{string_warnings, syntax_cause};
@@ -52,7 +51,7 @@ use crate::table::lockout::unstored_blocks_warning;
 use crate::table::memory::{MEMORY, MemoryConfig, read_memory};
 use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
 use crate::table::node_advice::host_name_warning;
-use crate::table::paths::{infer_paths, read_paths};
+use crate::table::paths::{check_normal_paths, read_paths};
 use crate::table::region::RegionPart;
 use crate::table::request::{REQUEST, read_request, secrets_of};
 use crate::table::storage::{STORAGE, read_storage};
@@ -331,7 +330,13 @@ fn read_document(
     let (plan, envoy_warning) = with_listener_limits(plan, &listen, &limits, problems)?;
     // `read_lists` has already settled or reported any subject that is in both lists.
     let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
-    let (paths, path_warnings) = choose_paths(paths, &plan, &envoy, request.is_some());
+    if paths.is_none() {
+        check_normal_paths(&plan, &limits, &envoy, problems);
+    }
+    let paths = paths.unwrap_or_default();
+    // The node normalises the path of a forwarded request in either mode.
+    let expected = if request.is_some() { Paths::Normal } else { paths };
+    let path_warnings = warnings::for_paths(expected, &plan, &envoy);
     let limit_settings = limits.iter().map(|it| settings(it, share, lines, problems)).collect();
     let mut warnings = access.warnings(&listen);
     warnings.extend(cluster.iter().flat_map(|it| unreachable::for_cluster(&it.member, &listen)));
@@ -396,19 +401,6 @@ fn limit_warnings(config: &Config, request: Option<&RequestReader>) -> Vec<Strin
     all.extend(unmatchable::for_file(plan, &config.lists, request.is_some()));
     all.extend(lint::for_policy(plan, limit_settings, request));
     all
-}
-
-/// Returns the mode that is `written`, or else infers one, with the warnings about it.
-fn choose_paths(
-    written: Option<Paths>,
-    plan: &Plan,
-    envoy: &DescriptorMappings,
-    has_request: bool,
-) -> (Paths, Vec<String>) {
-    let (paths, warning) = written.map_or_else(|| infer_paths(plan, envoy), |it| (it, None));
-    // The node normalises the path of a forwarded request in either mode.
-    let expected = if has_request { Paths::Normal } else { paths };
-    (paths, warning.into_iter().chain(warnings::for_paths(expected, plan, envoy)).collect())
 }
 
 fn settings(

@@ -175,8 +175,7 @@ fn exact_buckets(node: &Node, raw: &RawRequest<'_>) -> Option<Vec<BucketId>> {
 /// Whether `reader` takes the value that a gateway adds under `name`.
 fn is_read(reader: &RequestReader, name: &str) -> bool {
     match name.strip_prefix("attr.") {
-        Some(attribute) => reader.attributes.get(attribute) == Some(&Source::Gateway),
-        None if name == KEY_FIELD => matches!(reader.key, None | Some(Source::Gateway)),
+        Some(attribute) => reader.attributes.contains_key(attribute),
         None => {
             let added = &[to_pair(name, "")];
             RawRequest { added, ..RawRequest::default() }.unknown_addition().is_none()
@@ -194,8 +193,9 @@ fn fields_of(
     let field_of = |name: &str, values: Vec<&[u8]>| {
         let named = reader.sources().find(|(it, _)| *it == name).map(|(_, source)| source);
         let source = match (named, name) {
+            (_, "endpoint" | KEY_FIELD) if is_added(name) => Source::Gateway.to_string(),
+            (Some(_), _) if is_added(&format!("attr.{name}")) => Source::Gateway.to_string(),
             (Some(source), _) => source.to_string(),
-            (None, "endpoint" | KEY_FIELD) if is_added(name) => Source::Gateway.to_string(),
             (None, "endpoint") => "target".into(),
             (None, "host") => "host".into(),
             (None, _) => "address".into(),

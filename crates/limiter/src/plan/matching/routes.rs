@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use super::index::Matches;
 use super::matcher::{Matched, Matcher, RuleIndex};
+use super::pattern::split_method;
 use crate::model::{Readings, Request};
 
 /// Even a strict router answers `HEAD` with the handler of `GET`.
@@ -49,10 +50,13 @@ impl Matcher {
         routes
     }
 
-    /// The route of each spelling in the most lenient router.
+    /// The route of each spelling in the most lenient router. It leaves out those that override the
+    /// request's method, because a file that lists a form's `POST` means to let that form pass.
     pub(crate) fn lenient_routes(&self, readings: &Readings<'_>) -> Routes {
         let router = most_lenient(readings);
-        readings.endpoints.iter().map(|it| self.index.matches_ignoring(it, router)).collect()
+        let (method, _) = split_method(&readings.endpoints[0]);
+        let own = readings.endpoints.iter().filter(|it| split_method(it).0 == method);
+        own.map(|it| self.index.matches_ignoring(it, router)).collect()
     }
 
     /// The rules whose conditions on the endpoint any route meets, in configuration order.

@@ -91,7 +91,7 @@ const CLOCK: Kind = (Severity::Warning, "clock");
 
 /// The kind of problem, the words for the certificate, and the remedy.
 const CLUSTER_CERTIFICATE: [&str; 3] =
-    ["certificate", "the certificate", "renew it with `rlnode cert renew`, and reload"];
+    ["certificate", "the certificate", "renew it with `rlnode cert renew`, and install it"];
 const LISTENER_CERTIFICATE: [&str; 3] = [
     "listener_certificate",
     "the certificate of the listeners",

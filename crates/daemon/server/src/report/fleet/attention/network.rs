@@ -189,7 +189,7 @@ impl Findings {
                 }
                 None => &format!("start it, or remove it from `peers` if it is gone; {IF_IT_RUNS}"),
                 Some("expired") => {
-                    "renew the expired certificate with `rlnode cert renew`, and reload; if both \
+                    "renew the expired certificate with `rlnode cert renew`, and install it; if both \
                      are valid, check the clocks"
                 }
                 Some(_) => "read the log of that node, which names the file or setting to correct",
