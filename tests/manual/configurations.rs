@@ -139,6 +139,20 @@ fn every_configuration_is_valid() {
     assert!(pages.iter().flat_map(|page| page.blocks_in("toml")).count() >= BLOCKS_MIN);
 }
 
+/// A reader tries a file in shadow mode, and then removes those lines.
+#[test]
+fn every_configuration_in_shadow_mode_can_be_enforced() {
+    let folder = folder_with_certificates();
+    let pages = Page::all();
+    let blocks = pages.iter().flat_map(|page| page.blocks_in("toml"));
+    let trials = Vec::from_iter(blocks.filter(|block| block.text.contains("shadow = true")));
+    assert!(!trials.is_empty());
+    for block in trials {
+        let enforced = block.text.replace("shadow = true", "");
+        assert_eq!(validate(&enforced, folder.path()), Ok(()), "{block}");
+    }
+}
+
 #[test]
 fn finds_an_invalid_configuration() {
     let folder = folder_with_certificates();
@@ -147,6 +161,8 @@ fn finds_an_invalid_configuration() {
         ("[cluster]\nforget_after = \"soon\"", "`soon`"),
         ("[[limit]]\nname = \"a\"\nrate = \"1/dya\"", "`dya`"),
         ("[cluster]\nsecret = \"other.pem\"", "other.pem"),
+        ("[request]\nkey = \"header:X-Api-Key\"", "leaves out `key`"),
+        ("key = \"{user}\"\nabsent = [\"user\"]", "never counts"),
         ("exactly = true", "`exactly`"),
         ("[listen", "parse error"),
     ] {

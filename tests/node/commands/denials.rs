@@ -105,6 +105,7 @@ fn why_tells_the_denials_of_a_customer_from_those_of_crawlers() {
         [[limit]]
         name = 'api'
         endpoint = '/api'
+        present = 'key'
         ips = '192.0.2.0/24'
         rate = '1/30d'
         [[limit]]
@@ -182,8 +183,9 @@ fn why_and_the_status_show_ambiguous_requests_before_and_after_enforcement() {
 
 #[test]
 fn a_search_that_cannot_succeed_says_why() {
-    let node =
-        Node::start(&Config::new(&format!("[request]\nkey = \"cookie:sid\"\n{HUNDRED_PER_HOUR}")));
+    let node = Node::start(&Config::new(&format!(
+        "[request]\nkey = \"cookie:sid\"\n{HUNDRED_PER_HOUR}present = 'key'"
+    )));
     let many: Value = (0..17).map(|number| (number.to_string(), "v")).collect();
     let request = |target| json!({"method": "GET", "target": target});
     for (body, part) in [

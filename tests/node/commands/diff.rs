@@ -110,7 +110,11 @@ fn keys_and_warnings_are_bounded_and_credentials_never_show() {
     let node = Node::start(&Config::new(&(limits + &overrides.collect::<String>())));
     draft(&node, "burst = 10", "unit = 'tokens'");
     assert_says(&rlnode(&node, "diff next/new.toml --show-keys ADDR"), 1, "caller-99, ...\n");
-    draft(&node, "[[limit]]", "[request]\nkey = 'cookie:id'\n[[limit]]\nunit = 'tokens'");
+    draft(
+        &node,
+        "[[limit]]",
+        "[request]\nkey = 'cookie:id'\n[[limit]]\nmissing = 'deny'\nunit = 'tokens'",
+    );
     let preview = rlnode(&node, "diff next/new.toml --show-keys ADDR");
     assert_says(&preview, 1, "101 listed keys");
     assert!(!preview.stdout.contains("caller-"), "{preview:?}");

@@ -81,7 +81,7 @@ fn what_cannot_match_gets_a_warning_without_its_key() {
         ("", "'-secret,\n", "line 2 begins with the `'`"),
         ("", "\"secret \",\n", "white space at an end"),
         (
-            "[request]\nkey = 'header:Authorization'",
+            "present = 'key'\n[request]\nkey = 'header:Authorization'",
             "Bearer secret,\n",
             "line 2 begins with a scheme",
         ),

@@ -51,6 +51,11 @@ name = "stubborn"
 count = { refusals = "per-key" }
 rate = "2/30d"
 status = 403
+[[limit]]
+name = "anonymous"
+absent = ["key"]
+key = "{ip}"
+rate = "999/s"
 "#;
 
 /// Sends a request as a gateway does, and returns the status.

@@ -149,7 +149,8 @@ fn a_restart_turns_the_listener_on_and_off() {
 
 #[test]
 fn a_forwarded_request_shares_its_bucket_with_a_check() {
-    let (_node, mut client) = start(&format!("[request]\nkey = 'cookie:sid'\n{PER_KEY}"));
+    let (_node, mut client) =
+        start(&format!("[request]\nkey = 'cookie:sid'\n{PER_KEY}\npresent = 'key'"));
     let ack = client.check(&[("target", "/"), ("headers", "\x06cookie\x07sid=ann\0\0")]);
     let names: Vec<_> = ack.values.keys().chain(ack.binaries.keys()).collect();
     assert_eq!(names, ["limit", "policy", "remaining", "reset", "state", "verdict"]);

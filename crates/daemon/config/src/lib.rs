@@ -12,7 +12,7 @@
 //! | [`public`] | errors and warnings without the file's values, for the log and for non-operators |
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
 //! | `customers` | a limit's table of customers, from CSV |
-//! | `lint` | warnings about a policy that does not limit what it should |
+//! | `lint` | errors and warnings about a policy that does not limit what it should |
 //! | `warnings`, `unmatchable`, `unreachable` | warnings about a valid file |
 //! | [`fit`] | the settings that fit a rate and a fleet |
 //! | `table` | one module for each table of the file. **A new setting goes here.** |
@@ -55,7 +55,8 @@ pub use explain::{
 };
 pub use file::{
     Bundle, Config, FILE_BYTES_MAX, LimitNeeds, LiveSettings, load, open_table, parse,
-    parse_with_lists, read, read_customers, read_customers_from, read_list, read_table,
+    parse_with_lists, parse_written, read, read_customers, read_customers_from, read_list,
+    read_table,
 };
 pub use rights::{Right, Rights};
 pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};

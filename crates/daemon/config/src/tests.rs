@@ -31,6 +31,7 @@ mod access;
 mod answers;
 mod changes;
 mod conditions;
+mod dead_rules;
 mod decisions;
 mod diff;
 mod exact;
@@ -43,6 +44,7 @@ mod lockouts;
 mod messages;
 mod odd_requests;
 mod odd_requests_seeded;
+mod omissions;
 mod overdrafts;
 mod peers;
 mod per_node;
@@ -121,7 +123,7 @@ fn file_with(schema: &dyn Names, name: &str, line: &str) -> (String, usize) {
             let own = without(&["descriptor = [\"remote_address\"]", "key = \"{remote_address}\""]);
             format!("{ONE_LIMIT}[[envoy]]\n{own}")
         }
-        title if title == REQUEST.title => format!("{ONE_LIMIT}[request]\n"),
+        title if title == REQUEST.title => format!("{ONE_LIMIT}present = 'key'\n[request]\n"),
         title if title == COUNT.title => {
             let own = if name == "refusals" { String::new() } else { without(&["status = 401"]) };
             format!(

@@ -10,9 +10,12 @@ use limiter::{
     OnExpiry, Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate,
     Window,
 };
+use wire::forwarded::{RequestReader, Source};
 
+use crate::lint::Policy;
 use crate::syntax::window::{CalendarUnit, WEEKDAYS};
 use crate::table::conflicts::COPIED_LISTS;
+use crate::table::count::counted_selector;
 use crate::table::customers::BILLING_DAY;
 use crate::table::selector::key_fields;
 
@@ -21,7 +24,7 @@ use crate::table::selector::key_fields;
 ///
 /// Billing days and `deny_in_overrides` are part of the fingerprint, and valid only with a table.
 /// A limit with one of them therefore names `customers.csv`, whatever its real file is. Likewise,
-/// `missing` can need a source of the key, which is then `gateway`. A plan has no `status`.
+/// `missing` and `absent` can need a source of the key, which is then `gateway`. A plan has no `status`.
 pub fn write_limits(plan: &Plan) -> String {
     write_limits_with_plans(plan, |rule| {
         let needs_table = rule.denies_in_overrides() || has_billing_day(rule.quota());
@@ -36,11 +39,11 @@ pub fn write_limits_with_plans<'p>(
     table_of: impl Fn(&Rule) -> Option<(String, Vec<&'p CustomerPlan>)>,
 ) -> String {
     let mut toml = Toml::default();
-    if plan.has_conflicts() {
+    if plan.has_conflicts() || has_dead_rules(plan) {
         toml.0 = format!("{COPIED_LISTS}\n");
     }
     toml.text_if(plan.unmatched() == Unmatched::Deny, "unmatched", "deny");
-    if plan.limits().iter().any(needs_key_source) {
+    if plan.limits().iter().any(needs_key_source) || selects_keyless(plan) {
         toml.text("request.key", "gateway");
     }
     let lists = plan.lists();
@@ -296,6 +299,20 @@ impl Toml {
 fn needs_key_source(limit: &Limit) -> bool {
     limit.missing == Missing::Deny
         && key_fields(&limit.key).all(|it| matches!(it, "key" | "endpoint"))
+}
+
+/// Whether some rule selects requests without a key, which only a source of the key allows.
+fn selects_keyless(plan: &Plan) -> bool {
+    let overrides = plan.limits().iter().flat_map(|it| &it.overrides).map(|it| &it.selector);
+    let counted = plan.rules().iter().filter_map(counted_selector);
+    let mut selectors = plan.limits().iter().map(|it| &it.selector).chain(overrides).chain(counted);
+    selectors.any(|it| it.absent().contains(Selector::KEY))
+}
+
+/// Whether the entries of list files, once they stand in the text, prove that a rule is dead.
+fn has_dead_rules(plan: &Plan) -> bool {
+    let request = RequestReader { key: Some(Source::Gateway), ..RequestReader::default() };
+    !Policy::new(plan, std::iter::repeat(false), Some(&request)).dead_rules().is_empty()
 }
 
 fn has_billing_day(quota: &Quota) -> bool {

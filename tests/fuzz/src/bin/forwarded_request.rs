@@ -12,8 +12,8 @@ use wire::forwarded::{Pair, RawRequest, RequestReader};
 
 const FILE: &str = r#"
 limit = [
-    { name = "key", rate = "1/h" },
-    { name = "session", key = "{session}", rate = "1/h" },
+    { name = "key", present = "key", rate = "1/h" },
+    { name = "session", key = "{session}", present = "session", rate = "1/h" },
     { name = "address", key = "{ip}", ips = ["192.0.2.1"], rate = "1/h" },
     { name = "page", key = "{endpoint}:{page}", rate = "1/h", shadow = true },
     { name = "bots", key = "{user}", match = { query = "*a*b" }, rate = "1/h", shadow = true },

@@ -59,7 +59,7 @@ impl Backends {
                 cluster: "",
                 limits: &format!(
                     "request.key = 'header:X-Api-Key'\n{top}\n\
-                 [[limit]]\nname = 'per-key'\nrate = '{per_minute}/min'\n"
+                 [[limit]]\nname = 'per-key'\nmissing = 'deny'\nrate = '{per_minute}/min'\n"
                 ),
             })
         };

@@ -73,9 +73,10 @@ impl LiveSettings {
         lists: &Lists,
     ) -> Self {
         let statuses = limits.iter().filter_map(|it| Some((it.limit.name.clone(), it.status?)));
-        let request = with_gateway_attributes(request.cloned().unwrap_or_default(), plan);
         let denial_statuses = statuses.filter(|(_, it)| *it != TOO_MANY_REQUESTS).collect();
+        let request = request.cloned().unwrap_or_default();
         let needs = LimitNeeds::of(plan, lists, &request, &denial_statuses);
+        let request = with_gateway_attributes(request, plan);
         Self { request, denial_statuses, needs, ..self }
     }
 

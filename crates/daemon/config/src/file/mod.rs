@@ -7,6 +7,7 @@ mod compile;
 mod live;
 mod needs;
 mod read;
+mod rules;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -26,6 +27,7 @@ pub use self::needs::LimitNeeds;
 pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
 };
+use self::rules::check_rules;
 use crate::fit::{fleet_size, takeover_warning};
 use crate::lint;
 use crate::syntax::characters::{string_warnings, syntax_cause};
@@ -37,7 +39,7 @@ use crate::table::access::{ACCESS, AccessConfig, CALLER, TLS, read_access};
 use crate::table::admin::{ADMIN, read_admin};
 use crate::table::audit::{AUDIT, AuditSettings, read_audit};
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, ClusterConfig, NODE_CLUSTER};
-use crate::table::conflicts::Conflicts;
+use crate::table::conflicts::{COPIED_LISTS, Conflicts};
 use crate::table::count::COUNT;
 use crate::table::customers::{CustomerSource, PLAN};
 use crate::table::envoy::{ENVOY, read_mappings};
@@ -203,6 +205,15 @@ pub fn parse(bytes: &[u8], file: &Path, node: &HostContext) -> Result<Config, Co
     })
 }
 
+/// Parses the limits that a running node has written with [`crate::write_limits`]. That node has
+/// accepted its rules, so a dead one is no error here.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_written(text: &str, file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
+    parse(format!("{text}\n{COPIED_LISTS}\n").as_bytes(), file, node)
+}
+
 /// Like [`parse`]. `read_list` returns the content of each file with a list, and is asked only once
 /// for it, so that all limits get the same version.
 ///
@@ -327,6 +338,7 @@ fn read_document(
     let mut conflicts = Conflicts::new(lines.text());
     let plan =
         divide_and_compile(&mut limits, share, fitted_hosts, unmatched, &mut conflicts, problems)?;
+    check_rules((root, lines.text()), (&limits, &plan), request.as_ref(), problems);
     let (plan, envoy_warning) = with_listener_limits(plan, &listen, &limits, problems)?;
     // `read_lists` has already settled or reported any subject that is in both lists.
     let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;

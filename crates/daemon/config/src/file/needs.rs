@@ -6,7 +6,7 @@ use limiter::forwarded::CountedEvent;
 use limiter::{Lists, Plan, Rule, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
 
-use crate::lint::{Conditions, has_bucket};
+use crate::lint::{Conditions, has_bucket, lacks_source};
 use crate::table::count::counted_selector;
 use crate::table::selector::key_fields;
 
@@ -23,9 +23,13 @@ pub struct LimitNeeds {
     pub address: Vec<String>,
     /// They count by the key, which is the address unless the gateway adds one.
     pub address_as_key: Vec<String>,
+    /// The attributes without which a rule cannot apply, and for which the file names no source.
+    /// Each has the first limit that needs it.
+    pub undeclared: BTreeMap<String, String>,
 }
 
 impl LimitNeeds {
+    /// `request` is the table `[request]` as the file has it.
     pub(super) fn of(
         plan: &Plan,
         lists: &Lists,
@@ -42,12 +46,19 @@ impl LimitNeeds {
             selectors.extend(limit.overrides.iter().map(|it| &it.selector));
             selectors.extend(counted_selector(&rules[0]));
             let mut fields = BTreeSet::new();
+            let mut needed = BTreeSet::new();
             for selector in &selectors {
                 fields.extend(selector.attribute_names());
-                fields.extend(Conditions::new(selector).fields());
+                let conditions = Conditions::new(selector);
+                fields.extend(conditions.fields());
+                needed.extend(conditions.needed());
             }
             if rules.iter().any(has_bucket) {
                 fields.extend(key_fields(&limit.key));
+                needed.extend(key_fields(&limit.key));
+            }
+            for name in needed.into_iter().filter(|it| lacks_source(Some(request), it)) {
+                needs.undeclared.entry(name.to_owned()).or_insert_with(|| limit.name.clone());
             }
 
             let mut read = request.sources().filter(|(_, source)| **source != Source::Gateway);

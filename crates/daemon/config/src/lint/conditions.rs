@@ -1,12 +1,14 @@
 //! Compares the sets of requests that two selectors match.
 //!
-//! `true` is certain, while `false` can also mean that the comparison cannot tell.
+//! `true` is certain, while `false` can also mean that the comparison cannot tell. The stand-in
+//! for a list's file may be any entry, so it meets all others, and few cover it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use limiter::{MatchEntry, Network, Selector};
 
 use super::Budget;
+use crate::syntax::list::{is_stand_in, is_stand_in_network};
 
 /// The parts of a [`Selector`]. An empty list is no condition.
 #[derive(PartialEq)]
@@ -53,8 +55,8 @@ impl<'p> Conditions<'p> {
     }
 
     /// The fields that must have a value.
-    pub(super) fn needed(&self) -> impl Iterator<Item = &'p str> {
-        let exact = self.exact.iter().filter(|(_, it)| !it.is_empty()).map(|(name, _)| name);
+    pub(crate) fn needed(&self) -> impl Iterator<Item = &'p str> {
+        let exact = self.exact.keys().filter(|name| self.exact_value(name).is_some());
         exact.chain(self.patterns.keys()).chain(&self.present).copied()
     }
 
@@ -70,7 +72,7 @@ impl<'p> Conditions<'p> {
                 let listed = other.entries.get(name).map_or(&[][..], Vec::as_slice);
                 return covers_list(&self.entries[name], listed, PartialEq::eq);
             }
-            covers_list(own, &other.values(name), |own, it| matches(own, it))
+            covers_list(own, &other.values(name), |own, it| covers_pattern(own, it))
         };
         budget.affords(self.size.saturating_mul(other.size))
             && covers_list(&self.endpoints, &other.endpoints, |a, b| covers_endpoint(a, b))
@@ -84,7 +86,11 @@ impl<'p> Conditions<'p> {
 
     /// Whether no request meets both.
     pub(crate) fn excludes(&self, other: &Self, budget: &Budget) -> bool {
-        let overlap = |a: &Network, b: &Network| covers_network(a, b) || covers_network(b, a);
+        let overlap = |a: &Network, b: &Network| {
+            [(a, b), (b, a)]
+                .into_iter()
+                .any(|(a, b)| is_stand_in_network(a) || covers_network(a, b))
+        };
         budget.affords(self.size.saturating_mul(other.size))
             && (self.contradicts(other) || are_apart(&self.networks, &other.networks, overlap))
     }
@@ -101,19 +107,52 @@ impl<'p> Conditions<'p> {
             || other.needed().any(|name| self.absent.contains(name))
     }
 
-    /// Whether only their order separates two overrides, for any request that meets both.
-    pub(super) fn ranks_like(&self, other: &Self) -> bool {
+    /// The attribute whose exact value misses its own patterns.
+    pub(super) fn contradicted_field(&self, budget: &Budget) -> Option<&'p str> {
+        let is_contradicted = |name: &&str| {
+            let value = self.exact_value(name);
+            value.is_some_and(|it| self.misses_patterns(name, it)) && budget.affords(self.size)
+        };
+        self.patterns.keys().copied().find(is_contradicted)
+    }
+
+    /// Whether there are `keys`, and none meets these conditions as the value of `field`.
+    pub(super) fn refuses_all(&self, field: &str, keys: &[Vec<u8>], budget: &Budget) -> bool {
+        let is_refused = |key: &Vec<u8>| {
+            let text = String::from_utf8_lossy(key);
+            self.absent.contains(field)
+                || self.exact_value(field).is_some_and(|it| it != text)
+                || self.misses_patterns(field, &text)
+                || (!self.keys.is_empty() && !self.keys.contains(key))
+        };
+        !keys.is_empty() && keys.iter().all(|key| budget.affords(self.size) && is_refused(key))
+    }
+
+    fn misses_patterns(&self, name: &str, value: &str) -> bool {
+        let value = value.to_ascii_lowercase();
+        self.patterns.get(name).is_some_and(|all| !all.iter().any(|it| meet(it, &value)))
+    }
+
+    /// Whether this override takes every request of `other`, if it comes first.
+    pub(super) fn wins_by_order(&self, other: &Self, budget: &Budget) -> bool {
         self.exact.len() == other.exact.len()
             && self.patterns.len() == other.patterns.len()
             && self.present.len() + self.absent.len() == other.present.len() + other.absent.len()
             && self.keys.is_empty() == other.keys.is_empty()
-            && self.endpoints == other.endpoints
             && self.networks == other.networks
+            && self.covers(other, budget)
+            // A list ranks as its best entry that matches.
+            && other.endpoints.iter().all(|it| self.endpoints.contains(it))
+    }
+
+    /// The value in `attributes`, unless it is empty. There, `key` is an attribute and not the key.
+    fn exact_value(&self, name: &str) -> Option<&'p str> {
+        self.exact.get(name).copied().filter(|it| !it.is_empty() && name != Selector::KEY)
     }
 
     /// Patterns that match every value which `name` may have.
     fn values(&self, name: &str) -> Vec<String> {
-        match self.exact.get(name).filter(|it| !it.is_empty()) {
+        match self.exact_value(name) {
             Some(value) => vec![value.to_ascii_lowercase()],
             None => self.patterns.get(name).cloned().unwrap_or_default(),
         }
@@ -130,6 +169,9 @@ fn are_apart<T>(one: &[T], other: &[T], meet: impl Fn(&T, &T) -> bool) -> bool {
 }
 
 fn covers_network(wide: &Network, narrow: &Network) -> bool {
+    if is_stand_in_network(narrow) {
+        return wide == narrow;
+    }
     wide.prefix <= narrow.prefix && wide.contains(narrow.address)
 }
 
@@ -137,18 +179,25 @@ fn covers_endpoint(wide: &str, narrow: &str) -> bool {
     let (method, path) = split_method(wide);
     let (narrow_method, narrow_path) = split_method(narrow);
     (method.is_none() || method == narrow_method)
-        && matches(&fill_segments(path, "{}"), &fill_segments(narrow_path, "{}"))
+        && covers_pattern(&fill_segments(path, "{}"), &fill_segments(narrow_path, "{}"))
 }
 
-/// Allows for a router that ignores case and a final slash, and takes `HEAD` for `GET`.
+fn covers_pattern(wide: &str, narrow: &str) -> bool {
+    if is_stand_in(narrow) { wide == narrow || wide == "*" } else { matches(wide, narrow) }
+}
+
+/// Allows for a router that ignores case, escapes and a final slash, and takes `HEAD` for `GET`.
 fn endpoints_may_meet(one: &str, other: &str) -> bool {
     let [(method, path), (other_method, other_path)] = [one, other].map(|endpoint| {
         let (method, path) = split_method(endpoint);
         let method = method.map(|it| if it == "HEAD" { "GET" } else { it });
         (method, fill_segments(path, "*").to_ascii_lowercase())
     });
+    let has_other_spellings = |path: &str| path.contains('%') || !path.is_ascii();
     method.zip(other_method).is_none_or(|(a, b)| a == b)
-        && (meet(&path, &other_path)
+        && (has_other_spellings(&path)
+            || has_other_spellings(&other_path)
+            || meet(&path, &other_path)
             || meet(&format!("{path}/"), &other_path)
             || meet(&path, &format!("{other_path}/")))
 }
@@ -165,6 +214,9 @@ pub(super) fn fill_segments(path: &str, filler: &str) -> String {
 
 /// Whether some text matches both patterns.
 fn meet(one: &str, other: &str) -> bool {
+    if is_stand_in(one) || is_stand_in(other) {
+        return true;
+    }
     match (literal_ends(one), literal_ends(other)) {
         (None, _) => matches(other, one),
         (_, None) => matches(one, other),

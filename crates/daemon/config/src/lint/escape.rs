@@ -1,7 +1,8 @@
 //! Finds a caller who escapes all limits by the headers, cookies or parameters that it sends.
 //!
 //! It takes a request of each limit, varies what a caller can choose, and asks the plan's own
-//! matcher. So a warning always has a request behind it.
+//! matcher. So a warning always has a request behind it. Only the application can tell an invented
+//! value from a real one, so this is no error.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +15,9 @@ use super::{Budget, LintedLimit, Policy, has_bucket};
 use crate::syntax::error::quoted;
 
 /// Stands for a value or a segment that the file does not know.
-const MADE_UP: &str = "made-up";
-/// No real list has it, because it is reserved.
-const STRANGER: &str = "240.0.0.1";
+pub(super) const MADE_UP: &str = "made-up";
+/// No caller has it, because it is reserved.
+pub(super) const STRANGER: &str = "240.0.0.1";
 /// The literal value of any other header may be a secret.
 pub(super) const PUBLIC_HEADERS: [&str; 5] =
     ["user-agent", "referer", "origin", "x-forwarded-for", "x-real-ip"];
@@ -28,12 +29,11 @@ const REJECTIONS: [u16; 2] = [401, 403];
 const RULES_PER_STEP: usize = 16;
 
 /// The value of each field. An empty one is absent.
-type Values<'p> = BTreeMap<&'p str, &'p str>;
+pub(super) type Values<'p> = BTreeMap<&'p str, &'p str>;
 
 /// One limit per address cures all escapes, so this names only the first.
 pub(super) fn warning(policy: &Policy<'_>) -> Option<String> {
-    let chosen = policy.request?.sources().filter(|(_, source)| **source != Source::Gateway);
-    let search = Search { policy, chosen: chosen.collect(), budget: Budget::new() };
+    let search = Search::new(policy)?;
     search.enforced().find_map(|limit| {
         let sources = limit.fields().into_iter().filter_map(|it| search.chosen.get(it));
         let sources = Vec::from_iter(sources.map(|it| quoted(&it.to_string())));
@@ -48,7 +48,7 @@ pub(super) fn warning(policy: &Policy<'_>) -> Option<String> {
     })
 }
 
-struct Search<'p> {
+pub(super) struct Search<'p> {
     policy: &'p Policy<'p>,
     /// The fields that a caller chooses.
     chosen: BTreeMap<&'p str, &'p Source>,
@@ -57,16 +57,39 @@ struct Search<'p> {
 
 /// What a limit does with a caller's requests, from the mildest to the strictest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Effect {
+pub(super) enum Effect {
+    /// It applies, but the request lacks a value of its key.
+    Lacks,
     Skips,
     Exempts,
     /// It counts, but the caller can take a new bucket.
     Counts,
     Stops,
+    /// It denies them at once, whatever it counts.
+    Denies,
 }
 
 impl<'p> Search<'p> {
-    fn enforced(&self) -> impl Iterator<Item = &'p LintedLimit<'p>> {
+    /// `None` means that the file has no `[request]`.
+    pub(super) fn new(policy: &'p Policy<'p>) -> Option<Self> {
+        let chosen = policy.request?.sources().filter(|(_, source)| **source != Source::Gateway);
+        Some(Self { policy, chosen: chosen.collect(), budget: Budget::new() })
+    }
+
+    pub(super) fn is_chosen(&self, field: &str) -> bool {
+        self.chosen.contains_key(field)
+    }
+
+    /// The key, and the attributes that some limit reads.
+    pub(super) fn fields(&self) -> impl Iterator<Item = &'p str> {
+        self.policy.plan.attribute_names().chain([Selector::KEY])
+    }
+
+    pub(super) fn unmatched(&self) -> Unmatched {
+        self.policy.plan.unmatched()
+    }
+
+    pub(super) fn enforced(&self) -> impl Iterator<Item = &'p LintedLimit<'p>> {
         self.policy.limits.iter().filter(|it| !it.limit.shadow)
     }
 
@@ -145,16 +168,17 @@ impl<'p> Search<'p> {
         let mut is_matched = false;
         for limit in self.enforced() {
             match self.effect(limit, request)? {
+                Effect::Denies => return Some(false),
                 Effect::Stops if meets_invented_keys(limit.rule, is_rejected) => {
                     return Some(false);
                 }
                 effect => is_matched |= effect > Effect::Skips,
             }
         }
-        Some(is_matched || self.policy.plan.unmatched() == Unmatched::Allow)
+        Some(is_matched || self.unmatched() == Unmatched::Allow)
     }
 
-    fn effect(&self, limit: &LintedLimit<'_>, request: &Request<'_>) -> Option<Effect> {
+    pub(super) fn effect(&self, limit: &LintedLimit<'_>, request: &Request<'_>) -> Option<Effect> {
         self.spend(self.policy.plan.rules().len().div_ceil(RULES_PER_STEP))?;
         let Some(rule) = self.policy.plan.deciding_in(limit.rule.at().limit, request) else {
             return Some(Effect::Skips);
@@ -167,9 +191,9 @@ impl<'p> Search<'p> {
         let reads_key = has_bucket(rule) || (limit.has_table && rule.at().override_index.is_none());
         let lacks_key = reads_key && chosen.clone().any(is_absent);
         Some(match rule.quota() {
-            _ if lacks_key && limit.limit.missing == Missing::Deny => Effect::Stops,
-            _ if lacks_key => Effect::Skips,
-            Quota::Deny => Effect::Stops,
+            _ if lacks_key && limit.limit.missing == Missing::Deny => Effect::Denies,
+            _ if lacks_key => Effect::Lacks,
+            Quota::Deny => Effect::Denies,
             _ if !reads_key => Effect::Exempts,
             _ if chosen.next().is_some() => Effect::Counts,
             _ => Effect::Stops,
@@ -182,7 +206,7 @@ impl<'p> Search<'p> {
 }
 
 /// Whether the requests of a caller who invents its keys count in `rule`.
-fn meets_invented_keys(rule: &Rule, is_rejected: bool) -> bool {
+pub(super) fn meets_invented_keys(rule: &Rule, is_rejected: bool) -> bool {
     match rule.counted_event() {
         None => true,
         Some(CountedEvent::Response { selector, statuses, .. }) => {
@@ -194,7 +218,7 @@ fn meets_invented_keys(rule: &Rule, is_rejected: bool) -> bool {
     }
 }
 
-fn example_values<'p>(conditions: &'p Conditions<'p>) -> Values<'p> {
+pub(super) fn example_values<'p>(conditions: &'p Conditions<'p>) -> Values<'p> {
     let mut values = Values::from_iter(conditions.absent.iter().map(|it| (*it, "")));
     values.extend(conditions.present.iter().map(|it| (*it, MADE_UP)));
     for (field, patterns) in &conditions.patterns {
@@ -205,14 +229,14 @@ fn example_values<'p>(conditions: &'p Conditions<'p>) -> Values<'p> {
     values
 }
 
-fn example_endpoint(pattern: &str) -> String {
+pub(super) fn example_endpoint(pattern: &str) -> String {
     let (method, path) = split_method(pattern);
     let root = if path.starts_with('*') { "/" } else { "" };
     let path = fill_segments(path, "*").replace('*', MADE_UP);
     format!("{} {root}{path}", method.unwrap_or("GET"))
 }
 
-fn to_request<'r>(endpoint: &'r str, values: &Values<'r>) -> Option<Request<'r>> {
+pub(super) fn to_request<'r>(endpoint: &'r str, values: &Values<'r>) -> Option<Request<'r>> {
     let mut request = Request::check(endpoint.as_bytes(), b"");
     for (&field, &value) in values.iter().filter(|(_, value)| !value.is_empty()) {
         match field {

@@ -1,4 +1,4 @@
-//! Finds an override that never decides, and a `count` that never counts or blocks too often.
+//! Finds a `count` that is unlikely to be exceeded, or blocks too often.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -7,82 +7,29 @@ use limiter::forwarded::CountedEvent;
 use limiter::{Quota, Rule, Window};
 
 use super::tiers::stays_below;
-use super::{Budget, LintedLimit, Policy, about, has_bucket};
+use super::{LintedLimit, Policy, about};
 use crate::syntax::error::quoted;
 
 pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
     let by_name: HashMap<_, _> = policy.limits.iter().map(|it| (&it.limit.name, it)).collect();
-    let budget = Budget::new();
     let mut warnings = Vec::new();
     for limit in &policy.limits {
-        let fault = match limit.rule.counted_event() {
-            Some(CountedEvent::Refusal { limit: name }) => {
-                of_refusals(limit, by_name[name], &budget)
-            }
-            _ => of_responses(limit, &budget),
-        };
-        warnings.extend(fault.map(|it| about(limit.rule, &it)));
-        warnings.extend(of_lockout(limit.rule).map(|it| about(limit.rule, &it)));
-        for (index, (rule, _)) in limit.overrides.iter().enumerate() {
-            warnings.extend(of_override(limit, index, &budget).map(|it| about(rule, &it)));
+        if let Some(CountedEvent::Refusal { limit: name }) = limit.rule.counted_event() {
+            warnings.extend(of_refusals(limit, by_name[name]).map(|it| about(limit.rule, &it)));
         }
+        warnings.extend(of_lockout(limit.rule).map(|it| about(limit.rule, &it)));
     }
     warnings
 }
 
-fn of_override(limit: &LintedLimit<'_>, index: usize, budget: &Budget) -> Option<String> {
-    let (rule, conditions) = &limit.overrides[index];
-    // The limiter has compared the networks already, however long their lists are.
-    if conditions.excludes_at_any_address(&limit.conditions, budget) {
-        return Some(OVERRIDE_OUTSIDE.into());
-    }
-    // The limiter has refused the ties among overrides without such conditions.
-    conditions.fields().next()?;
-    let mut earlier = limit.overrides[..index].iter().take_while(|_| budget.affords(1));
-    let (winner, _) = earlier.find(|(other, wider)| {
-        other.quota() != rule.quota()
-            && wider.ranks_like(conditions)
-            && wider.covers(conditions, budget)
-    })?;
-    Some(format!(
-        "never decides: {} matches all its requests, is as specific, and comes first; put the \
-         narrower override first",
-        quoted(winner.label())
-    ))
-}
-
-fn of_responses(limit: &LintedLimit<'_>, budget: &Budget) -> Option<String> {
-    let counted = limit.counted.as_ref()?;
-    if counted.excludes(&limit.conditions, budget) {
-        return Some(COUNT_OUTSIDE.into());
-    }
-    let (exception, _) = limit.overrides.iter().find(|(_, it)| it.covers(counted, budget))?;
-    // An override with buckets counts there, and may be the one that decides.
-    (!limit.has_counting_override()).then(|| {
-        format!(
-            "never counts: {} takes all requests that `count` selects; narrow or drop that override",
-            quoted(exception.label())
-        )
-    })
-}
-
-fn of_refusals(
-    counter: &LintedLimit<'_>,
-    watched: &LintedLimit<'_>,
-    budget: &Budget,
-) -> Option<String> {
-    let has_one_quota = |it: &LintedLimit<'_>| !it.has_table && !it.has_counting_override();
+fn of_refusals(counter: &LintedLimit<'_>, watched: &LintedLimit<'_>) -> Option<String> {
     let blocks_too_soon = watched.rule.lockout().is_some_and(|lockout| {
         let period_ns = u64::try_from(lockout.steps()[0].as_nanos()).expect("a year fits");
         stays_below(&Quota::SlidingLog { limit: 1, period_ns }, counter.rule.quota())
     });
-    let why = if watched.limit.shadow {
+    let why = if watched.limit.shadow && counter.limit.shadow {
         "is a shadow limit, and refuses nobody; name an enforced limit, or drop `shadow` there"
-    } else if has_one_quota(watched) && !has_bucket(watched.rule) {
-        "has no quota to exceed, and `deny` does not count; name a limit with a `rate` or `limit`"
-    } else if counter.conditions.excludes(&watched.conditions, budget) {
-        "applies to other requests; add those to this limit, which then denies them too"
-    } else if has_one_quota(watched) && has_one_quota(counter) && blocks_too_soon {
+    } else if watched.has_one_quota() && counter.has_one_quota() && blocks_too_soon {
         "blocks a key at its first refusal, and a block's denials do not count; drop `lockout` there"
     } else {
         return None;
@@ -113,8 +60,3 @@ fn of_lockout(rule: &Rule) -> Option<String> {
         )
     })
 }
-
-const OVERRIDE_OUTSIDE: &str = "never decides: its limit applies to none of its requests; make this \
-                                override a limit of its own, or drop it";
-const COUNT_OUTSIDE: &str = "never counts: it applies to none of the requests that `count` selects; \
-                             add those to its own conditions, and it then denies them too";

@@ -1,12 +1,15 @@
-//! Warnings about a policy that is valid, but does not limit what its writer expects.
+//! Errors and warnings about a policy that compiles, but does not limit what its writer expects.
 //!
 //! A lint speaks only if the file shows the fault, and stays silent where it cannot tell. Values can
-//! be secrets, so a warning repeats none but hosts and endpoints.
+//! be secrets, so a warning repeats none but hosts and endpoints. An error reaches the status through
+//! a failed reload, and repeats none at all.
 
 mod conditions;
+mod dead;
 mod escape;
 mod idle;
 mod node;
+mod omission;
 mod tiers;
 mod values;
 
@@ -17,6 +20,7 @@ use limiter::{Limit, Plan, Rule, Selector};
 use wire::forwarded::{RequestReader, Source};
 
 pub(crate) use self::conditions::Conditions;
+pub(crate) use self::values::lacks_source;
 use crate::syntax::error::{WARNINGS_MAX, quoted};
 use crate::table::count::counted_selector;
 use crate::table::limits::LimitSettings;
@@ -28,11 +32,10 @@ pub(crate) fn for_policy(
     settings: &[LimitSettings],
     request: Option<&RequestReader>,
 ) -> Vec<String> {
-    let rules = plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
-    let limits = plan.limits().iter().zip(rules).zip(settings);
-    let limits = limits.map(|((limit, rules), settings)| LintedLimit::new(limit, rules, settings));
-    let policy = Policy { plan, request, limits: limits.collect() };
+    let policy = Policy::new(plan, settings.iter().map(|it| it.customers.is_some()), request);
     let mut warnings = Vec::from_iter(escape::warning(&policy));
+    // The file is valid, so only the content of a list has made these rules dead.
+    warnings.extend(policy.dead_rules().iter().map(|it| about(it.rule, &it.predicate)));
     warnings.extend(values::warnings(&policy));
     warnings.extend(idle::warnings(&policy));
     warnings.extend(node::warnings(&policy));
@@ -43,17 +46,58 @@ pub(crate) fn for_policy(
     warnings
 }
 
-struct Policy<'p> {
+/// The limits of a file, and the sources of their values.
+pub(crate) struct Policy<'p> {
     plan: &'p Plan,
     request: Option<&'p RequestReader>,
     limits: Vec<LintedLimit<'p>>,
 }
 
-impl Policy<'_> {
+impl<'p> Policy<'p> {
+    /// `has_tables` says for each limit of the file whether it has a table of customers.
+    pub(crate) fn new(
+        plan: &'p Plan,
+        has_tables: impl Iterator<Item = bool>,
+        request: Option<&'p RequestReader>,
+    ) -> Self {
+        let rules = plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
+        let limits = plan.limits().iter().zip(rules).zip(has_tables);
+        let limits = limits.map(|((limit, rules), it)| LintedLimit::new(limit, rules, it));
+        Self { plan, request, limits: limits.collect() }
+    }
+
+    /// The rules that no client can make apply.
+    pub(crate) fn dead_rules(&self) -> Vec<Fault<'p>> {
+        dead::faults(self)
+    }
+
+    /// The limits whose callers get past all limits by leaving out a value.
+    pub(crate) fn omissions(&self) -> Vec<Fault<'_>> {
+        omission::faults(self)
+    }
+
     /// The source that the file names for `field`, which is the key or an attribute.
     fn source(&self, field: &str) -> Option<&Source> {
         let request = self.request?;
         if field == Selector::KEY { request.key.as_ref() } else { request.attributes.get(field) }
+    }
+}
+
+/// A proven fault of one rule.
+pub(crate) struct Fault<'p> {
+    pub(crate) rule: &'p Rule,
+    /// Completes a sentence whose subject is the rule, and says what to do.
+    predicate: String,
+}
+
+impl Fault<'_> {
+    /// The message for the rule's line in the file.
+    pub(crate) fn to_error(&self) -> String {
+        let limit = format!("the limit {} {}", quoted(self.rule.limit_name()), self.predicate);
+        match self.rule.at().override_index {
+            Some(index) => format!("override {} of {limit}", index + 1),
+            None => limit,
+        }
     }
 }
 
@@ -71,7 +115,7 @@ struct LintedLimit<'p> {
 }
 
 impl<'p> LintedLimit<'p> {
-    fn new(limit: &'p Limit, rules: &'p [Rule], settings: &LimitSettings) -> Self {
+    fn new(limit: &'p Limit, rules: &'p [Rule], has_table: bool) -> Self {
         let overrides = limit.overrides.iter().map(|it| Conditions::new(&it.selector));
         Self {
             limit,
@@ -80,7 +124,7 @@ impl<'p> LintedLimit<'p> {
             overrides: rules[1..].iter().zip(overrides).collect(),
             counted: counted_selector(&rules[0]).map(Conditions::new),
             key_fields: key_fields(&limit.key).collect(),
-            has_table: settings.customers.is_some(),
+            has_table,
         }
     }
 
@@ -94,6 +138,10 @@ impl<'p> LintedLimit<'p> {
     fn fields(&self) -> BTreeSet<&'p str> {
         let tested = self.all_conditions().flat_map(|(_, it)| it.fields());
         tested.chain(self.key_fields.iter().copied()).collect()
+    }
+
+    fn has_one_quota(&self) -> bool {
+        !self.has_table && !self.has_counting_override()
     }
 
     fn has_counting_override(&self) -> bool {

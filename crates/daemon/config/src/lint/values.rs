@@ -1,14 +1,12 @@
 //! Finds keys and conditions that wait for a value which no request has.
 
-use std::collections::BTreeSet;
-
-use limiter::{ATTRIBUTES_MAX, MatchEntry, Missing, Rule, Selector, Subject};
-use wire::forwarded::{BUILT_IN_ATTRIBUTES, Source};
+use limiter::{MatchEntry, Selector, Subject};
+use wire::forwarded::{BUILT_IN_ATTRIBUTES, RequestReader, Source};
 use wire::normal_host;
 
 use super::conditions::Conditions;
 use super::escape::PUBLIC_HEADERS;
-use super::{LintedLimit, Policy, about, has_bucket};
+use super::{LintedLimit, Policy, about};
 use crate::syntax::error::{proposed, quoted};
 use crate::syntax::section::nearest;
 use crate::table::request::{OWN_ATTRIBUTES_MAX, RESERVED_NAMES};
@@ -21,9 +19,7 @@ pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
     for limit in &policy.limits {
         warnings.extend(of_path_parameter(policy, limit).map(|it| about(limit.rule, &it)));
         for (rule, conditions) in limit.all_conditions() {
-            let mut faults = of_values(policy, limit, conditions);
-            faults.extend(of_absence(policy, limit, rule, conditions));
-            faults.extend(of_room(limit, conditions));
+            let faults = of_values(policy, limit, conditions);
             warnings.extend(faults.iter().map(|it| about(rule, it)));
         }
     }
@@ -36,7 +32,8 @@ fn of_path_parameter(policy: &Policy<'_>, limit: &LintedLimit<'_>) -> Option<Str
     let endpoints = limit.all_conditions().flat_map(|(_, it)| &it.endpoints);
     let segments = endpoints.flat_map(|it| it.split('/'));
     let mut names = segments.filter_map(|it| it.strip_prefix('{')?.strip_suffix('}'));
-    let name = names.find(|it| limit.key_fields.contains(it) && lacks_source(policy, it))?;
+    let name =
+        names.find(|it| limit.key_fields.contains(it) && lacks_source(policy.request, it))?;
     Some(format!(
         "counts by the attribute {}, which a segment of its endpoint does not set; if the gateway \
          or application sends it, rename the segment, and otherwise count by `{{endpoint}}`, which \
@@ -45,17 +42,18 @@ fn of_path_parameter(policy: &Policy<'_>, limit: &LintedLimit<'_>) -> Option<Str
     ))
 }
 
-fn lacks_source(policy: &Policy<'_>, field: &str) -> bool {
+/// Whether `field` is an attribute that is neither built in nor named in `request`.
+pub(crate) fn lacks_source(request: Option<&RequestReader>, field: &str) -> bool {
     !BUILT_IN_ATTRIBUTES.contains(&field)
         && !RESERVED_NAMES.contains(&field)
-        && policy.source(field).is_none()
+        && request.is_none_or(|it| !it.attributes.contains_key(field))
 }
 
 /// Without `[request]`, applications may send any attributes, and each its own.
 fn of_sources(policy: &Policy<'_>) -> Vec<String> {
     let Some(request) = policy.request else { return Vec::new() };
     let unknown =
-        Vec::from_iter(policy.plan.attribute_names().filter(|it| lacks_source(policy, it)));
+        Vec::from_iter(policy.plan.attribute_names().filter(|it| lacks_source(policy.request, it)));
     let count = request.attributes.len() + unknown.len();
     if count > OWN_ATTRIBUTES_MAX {
         return vec![format!(
@@ -77,41 +75,6 @@ fn of_sources(policy: &Policy<'_>) -> Vec<String> {
         )
     };
     unknown.into_iter().map(describe).collect()
-}
-
-fn of_room(limit: &LintedLimit<'_>, conditions: &Conditions<'_>) -> Option<String> {
-    let tested = limit.conditions.needed().chain(conditions.needed());
-    let mut needed: BTreeSet<_> = tested.chain(limit.key_fields.iter().copied()).collect();
-    needed.retain(|it| !RESERVED_NAMES.contains(it));
-    (needed.len() > ATTRIBUTES_MAX).then(|| {
-        format!(
-            "needs {} attributes, but a request has {ATTRIBUTES_MAX} at most; name fewer",
-            needed.len()
-        )
-    })
-}
-
-fn of_absence(
-    policy: &Policy<'_>,
-    limit: &LintedLimit<'_>,
-    rule: &Rule,
-    conditions: &Conditions<'_>,
-) -> Option<String> {
-    if policy.request.is_some_and(|it| it.key.is_none())
-        && conditions.absent.contains(Selector::KEY)
-    {
-        return Some(KEY_NEVER_ABSENT.into());
-    }
-    // Only in a forwarded request is an empty key missing. Elsewhere it has a bucket.
-    let mut lacking = conditions.absent.intersection(&limit.key_fields);
-    let name = lacking.find(|it| **it != Selector::KEY || policy.request.is_some())?;
-    (has_bucket(rule) && limit.limit.missing == Missing::Skip).then(|| {
-        format!(
-            "never counts: it selects requests without {}, but counts by that value; give them a \
-             limit with `key = \"{{ip}}\"`",
-            quoted(name)
-        )
-    })
 }
 
 fn of_values(
@@ -269,7 +232,5 @@ const UNESCAPE: &str = concat!(
     "but a backslash matches only itself; remove those backslashes, in a file with ",
     r"`sed -i 's/\\\([[:punct:] ]\)/\1/g' bots.txt`"
 );
-const KEY_NEVER_ABSENT: &str = "selects requests without a key, but the address stands in for one; \
-                                name the source of `key` in `[request]`";
 const REGEX: &str = "looks like a regular expression, but only `*` is special; write a list of \
                      patterns for the whole value, like `[\"*bot*\", \"curl/*\"]`";

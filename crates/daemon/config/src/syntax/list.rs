@@ -5,10 +5,12 @@
 //! failed must neither lift a condition nor end an exemption. Only a list of bans may be empty.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use limiter::Network;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -23,6 +25,8 @@ pub(crate) type ListFiles<'f> = &'f dyn Fn(&str) -> Result<Rc<ListFile>, ConfigE
 pub(crate) struct ListFile {
     path: Arc<PathBuf>,
     text: String,
+    /// The number of the file, if its content is to be left open.
+    stand_in: Option<u16>,
 }
 
 /// One entry of a list.
@@ -50,6 +54,8 @@ impl fmt::Display for FileLine {
 /// What a list contains.
 pub(crate) struct ListOf<T: 'static> {
     pub(crate) parse: fn(&str) -> Result<T, String>,
+    /// Returns an entry with this number that no real list has.
+    pub(crate) stand_in: fn([u8; 3]) -> String,
     /// Each of these begins a comment, at the start of a line or after white space.
     pub(crate) comment_marks: &'static [char],
     /// Whether an entry matches nearly everything, as `*` does if `*bot*` is cut short.
@@ -137,6 +143,15 @@ impl<T> ListOf<T> {
         span: &SourceSpan,
         problems: &mut Problems,
     ) -> Vec<ListEntry<T>> {
+        if let Some([high, low]) = file.stand_in.map(u16::to_be_bytes) {
+            // The limiter has stricter rules for a single endpoint than for a list.
+            let entries = [1, 2].map(|number| ListEntry {
+                value: (self.parse)(&(self.stand_in)([high, low, number])).expect("a valid entry"),
+                span: span.clone(),
+                line: Some(FileLine { path: Arc::clone(&file.path), number: number.into() }),
+            });
+            return entries.into();
+        }
         let path = file.path.display();
         if let Some(advice) = self.json_advice.filter(|_| is_json(&file.text)) {
             let json = file.text.trim_matches(is_padding);
@@ -186,15 +201,38 @@ impl<T> ListOf<T> {
 }
 
 impl ListFile {
+    /// Stands for the file with this `number`, whatever a download may put into it.
+    pub(crate) fn stand_in(number: u16) -> Self {
+        Self { path: Arc::default(), text: String::new(), stand_in: Some(number) }
+    }
+
     pub(crate) fn decode(path: PathBuf, bytes: &[u8]) -> Result<Self, ConfigErrors> {
         match crate::encoding::decode(bytes) {
             Ok(text) => Ok(Self {
                 path: Arc::new(path),
                 text: text.replace("\r\n", "\n").replace('\r', "\n"),
+                stand_in: None,
             }),
             Err(error) => Err(ConfigErrors::about_file(&path, error.to_string())),
         }
     }
+}
+
+/// The stand-in for an endpoint, a pattern or a word.
+pub(crate) fn stand_in_text([a, b, c]: [u8; 3]) -> String {
+    format!("{STAND_IN_START}{a}-{b}-{c}")
+}
+
+pub(crate) fn stand_in_network([a, b, c]: [u8; 3]) -> String {
+    format!("{STAND_IN_OCTET}.{a}.{b}.{c}")
+}
+
+pub(crate) fn is_stand_in(pattern: &str) -> bool {
+    pattern.trim_start_matches('*').starts_with(STAND_IN_START)
+}
+
+pub(crate) fn is_stand_in_network(network: &Network) -> bool {
+    matches!(network.address, IpAddr::V4(it) if it.octets()[0] == STAND_IN_OCTET)
 }
 
 /// The first file of the setting `name` that has not even a comment. A failed download leaves such a
@@ -204,6 +242,17 @@ pub(crate) fn blank_file(section: &ConfigSection<'_, '_>, name: &str) -> Option<
         let file = section.list_files()(file_name(item.get_ref().as_table()?)?).ok()?;
         file.text.chars().all(is_padding).then(|| file.path.to_path_buf())
     })
+}
+
+/// Whether `value` has a list from a file, at any depth.
+pub(crate) fn names_file(value: &DeValue<'_>) -> bool {
+    match value {
+        DeValue::Array(items) => items.iter().any(|it| names_file(it.get_ref())),
+        DeValue::Table(table) => {
+            table.iter().any(|(name, it)| name.get_ref() == "file" || names_file(it.get_ref()))
+        }
+        _ => false,
+    }
 }
 
 fn items_of<'v, 'i>(list: &'v Spanned<DeValue<'i>>) -> &'v [Spanned<DeValue<'i>>] {
@@ -223,6 +272,10 @@ fn is_json(text: &str) -> bool {
 fn is_padding(character: char) -> bool {
     character.is_whitespace() || matches!(character, '\u{feff}' | '\u{1a}')
 }
+
+const STAND_IN_START: &str = "/from-a-list-file-";
+/// No caller has such an address, because it is reserved.
+const STAND_IN_OCTET: u8 = 241;
 
 const NO_FILE: &str =
     "this table must name a file and nothing else; write `{ file = \"list.txt\" }`";

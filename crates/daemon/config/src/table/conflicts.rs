@@ -1,20 +1,31 @@
-//! Overrides whose networks conflict with each other's, or with those of their limit.
+//! Overrides whose networks or endpoints conflict with each other's, or with those of their limit.
 //!
 //! That is an error if the networks are written in the configuration. But nobody controls what two
 //! downloaded lists have in common, so a conflict with a file only gets a warning.
 
 use std::collections::HashMap;
+use std::iter::once;
 
-use limiter::{Network, NetworkConflict, Override};
+use limiter::{Limit, Network, NetworkConflict, Override, Plan, Selector, Unmatched};
+use toml::de::DeTable;
 
 use super::limits::ParsedLimit;
 use super::network_lines::NetworkLines;
 use crate::syntax::error::{BoundedWarnings, quoted};
+use crate::syntax::list::names_file;
 
 /// [`crate::write_limits`] has the lists' entries in place of their files. This line lets the nodes
 /// of a load test read that text, as the node that wrote it has read the files.
 pub(crate) const COPIED_LISTS: &str =
     "# rlnode has copied these networks from list files, and so accepts their conflicts.";
+
+/// Whether the configuration with this `text` has the line [`COPIED_LISTS`].
+pub(crate) fn are_lists_copied(text: &str) -> bool {
+    text.lines().any(|line| line == COPIED_LISTS)
+}
+
+/// No request has this endpoint.
+const NO_ENDPOINT: &str = "/.rlnode/end-of-list";
 
 /// Decides which conflicts may stand, and collects the warnings about them.
 pub(crate) struct Conflicts {
@@ -25,8 +36,7 @@ pub(crate) struct Conflicts {
 impl Conflicts {
     /// For the configuration with this `text`.
     pub(crate) fn new(text: &str) -> Self {
-        let are_lists_copied = text.lines().any(|line| line == COPIED_LISTS);
-        Self { are_lists_copied, warnings: BoundedWarnings::default() }
+        Self { are_lists_copied: are_lists_copied(text), warnings: BoundedWarnings::default() }
     }
 
     pub(crate) fn accepts(
@@ -87,6 +97,31 @@ impl Conflicts {
             )
         });
         true
+    }
+}
+
+/// Turns each endpoint that is alone in its file into a list, if `limit` would otherwise be refused.
+/// The limiter refuses conflicts between single endpoints, but accepts those between lists.
+///
+/// `tables` are those of the limit and then of its overrides.
+pub(super) fn pad_lone_endpoints(limit: &mut Limit, tables: &[&DeTable<'_>]) {
+    let is_lone = |selector: &Selector, table: &DeTable<'_>| {
+        selector.endpoints().count() == 1
+            && table.get("endpoint").is_some_and(|it| names_file(it.get_ref()))
+    };
+    let selectors = once(&limit.selector).chain(limit.overrides.iter().map(|it| &it.selector));
+    if !selectors.zip(tables).any(|(selector, table)| is_lone(selector, table)) {
+        return;
+    }
+    if Plan::compile_with_conflicts(vec![limit.clone()], Unmatched::Allow, &mut |_| true).is_ok() {
+        return;
+    }
+    let overrides = limit.overrides.iter_mut().map(|it| &mut it.selector);
+    for (selector, table) in once(&mut limit.selector).chain(overrides).zip(tables) {
+        if is_lone(selector, table) {
+            let lone = selector.endpoint.take().expect("it has one endpoint");
+            *selector = std::mem::take(selector).with_endpoints([&*lone, NO_ENDPOINT]);
+        }
     }
 }
 

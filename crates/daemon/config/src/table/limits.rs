@@ -12,7 +12,7 @@ use limiter::{
 use toml::Spanned;
 use toml::de::DeTable;
 
-use super::conflicts::name_twins;
+use super::conflicts::{name_twins, pad_lone_endpoints};
 use super::count::{default_unit, read_count, read_denial_status};
 use super::customers::{CustomerSettings, CustomerSource};
 use super::exact::{check_exact_quota, read_exact_flag};
@@ -384,7 +384,8 @@ fn read_limit<'v>(
         CustomerSettings::read(&mut section, (&options, folder), &mut overdraft, problems);
     let mut sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
     check_key_settings(&section, key.unwrap_or(DEFAULT_KEY), may_lack_key, problems);
-    let tables = std::iter::once(&section).chain(&sections).map(ConfigSection::table).collect();
+    let tables: Vec<_> =
+        std::iter::once(&section).chain(&sections).map(ConfigSection::table).collect();
     section.finish(problems);
     let spans = sections.iter().map(|section| section.span().clone()).collect();
     let original_names = sections.iter_mut().map(|it| it.take_string("original_name", problems));
@@ -398,7 +399,7 @@ fn read_limit<'v>(
     name_twins(&mut overrides, &override_lines);
     let quota = customers.iter().fold(quota?, |quota, it| it.billed(quota));
     let default = Limit::new(*name.get_ref(), quota);
-    let limit = Limit {
+    let mut limit = Limit {
         selector,
         key: key.unwrap_or(DEFAULT_KEY).into(),
         unit: unit.map_or(default.unit, Into::into),
@@ -410,6 +411,7 @@ fn read_limit<'v>(
         overrides,
         ..default
     };
+    pad_lone_endpoints(&mut limit, &tables);
     reservations.check(&limit, problems);
     Some(ParsedLimit {
         limit,

@@ -8,7 +8,7 @@ use limiter::{KEY_BYTES_MAX, Lists, Network, Subject};
 use super::json_list;
 use super::network_lines::NetworkLines;
 use crate::syntax::error::{BoundedWarnings, Problems, SourceSpan};
-use crate::syntax::list::{FileLine, ListEntry, ListOf, blank_file};
+use crate::syntax::list::{FileLine, ListEntry, ListOf, blank_file, stand_in_network};
 use crate::syntax::schema::{Schema, Setting};
 use crate::syntax::secrets::resembles_address;
 use crate::syntax::section::ConfigSection;
@@ -165,6 +165,7 @@ const PRIVATE_NETWORKS: [&str; 5] =
 
 pub(super) const NETWORKS: ListOf<Network> = ListOf {
     parse: parse_network,
+    stand_in: stand_in_network,
     // Published lists of networks use either.
     comment_marks: &['#', ';'],
     // `192.0.0.0/24` is still valid without its last digit. The usual short prefix is `/8`.

@@ -8,7 +8,7 @@ use toml::Spanned;
 use super::limits::PLAN_MESSAGE_CHARS_MAX;
 use super::lists::{NETWORKS, parse_network};
 use crate::syntax::error::{Problems, printable, quoted};
-use crate::syntax::list::{ListEntry, ListOf};
+use crate::syntax::list::{ListEntry, ListOf, stand_in_text};
 use crate::syntax::section::ConfigSection;
 
 /// Drops repeated entries, so that they change neither a derived name nor the hash of the limits.
@@ -101,6 +101,7 @@ const ENDPOINTS: ListOf<String> = ListOf {
         }
         Err(why) => Err(printable(&why, PLAN_MESSAGE_CHARS_MAX)),
     },
+    stand_in: stand_in_text,
     comment_marks: &['#'],
     is_sweeping: |pattern| {
         let path = pattern.split_once(' ').map_or(pattern.as_str(), |(_, path)| path);
@@ -121,6 +122,7 @@ const VALUE_PATTERNS: ListOf<ValuePattern> =
 
 const WORDS: ListOf<ValuePattern> = ListOf {
     parse: parse_word,
+    stand_in: stand_in_text,
     comment_marks: &['#'],
     is_sweeping: |pattern| pattern.text.trim_matches('*').is_empty(),
     may_be_empty: false,

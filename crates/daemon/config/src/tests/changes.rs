@@ -52,7 +52,7 @@ fn reloadable_settings_need_no_restart() {
         ("", "show_keys = true\n", "show_keys"),
         ("", "headers = \"none\"\n", "headers"),
         ("", "paths = \"as-sent\"\n", "paths"),
-        ("", "[request]\nkey = \"cookie:a\"\n", "request"),
+        ("", "[request]\nkey = \"gateway\"\n", "request"),
         ("", "[allow]\nkeys = \"a\"\n", "allow"),
         ("[ban]\nips = \"::1\"\n", "[ban]\nips = \"::2\"\n", "ban"),
         ("", "[[envoy]]\ndescriptor = \"a\"\nkey = \"{a}\"\n", "envoy"),

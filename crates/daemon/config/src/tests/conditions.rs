@@ -181,7 +181,7 @@ fn an_invalid_condition_is_shown_in_its_line() {
 
 #[test]
 fn all_conditions_are_explained_and_written_back() {
-    let lines = "endpoint = ['GET *.css', '/*/raw/*']\nmatch = { 'a:1' = LIST }\npresent = 'p'\nabsent = 'key'";
+    let lines = "endpoint = ['GET *.css', '/*/raw/*']\nmatch = { 'a:1' = LIST }\npresent = 'p'\nabsent = 'key'\nkey = '{ip}'\n[request]\nkey = 'gateway'\nattributes = { 'a:1' = 'gateway', p = 'gateway' }";
     let config = with_list(lines, b"*bot*\nx\"y\n").unwrap();
     assert_eq!(config.warnings, [""; 0]);
     assert_eq!(accepted(&write_limits(&config.plan)).plan.fingerprint(), config.plan.fingerprint());

@@ -48,7 +48,7 @@ fn lost(old: &str, new: &str) -> String {
 
 #[test]
 fn a_list_names_what_it_gains_and_loses_with_the_widest_first() {
-    let secret = "[request];key = 'header:Authorization'";
+    let secret = "present = 'key';[request];key = 'header:Authorization'";
     for (place, old, new, expected) in [
         (
             "endpoint = LIST",
@@ -133,9 +133,13 @@ fn settings_lose_usage_only_if_they_select_other_buckets() {
         ("lockout = '1m'", "", "a (lockout) removed"),
         ("key = '{ip}'", "key = '{ip}';ipv4_prefix = 24", "a reread"),
         ("key = '{ip}'", "key = '{ip}';ipv6_prefix = 48", "a reread"),
-        ("", "[request];key = 'header:k'", "a reread"),
+        ("present = 'key'", "present = 'key';[request];key = 'header:k'", "a reread"),
         ("key = '{ip}'", "key = '{ip}';[request];key = 'header:k'", ""),
-        ("key = '{t}'", "key = '{t}';[request];attributes.t = 'header:t'", "a reread"),
+        (
+            "key = '{t}'",
+            "key = '{t}';present = 't';[request];attributes.t = 'header:t'",
+            "a reread",
+        ),
         (
             "key = '{endpoint}'",
             "key = '{endpoint}';[request];case_sensitive_paths = true",
@@ -265,7 +269,14 @@ fn any_file() -> impl Strategy<Value = String> {
 fn has_conflict(file: &str) -> bool {
     let Err(error) = read(file) else { return false };
     let error = error.to_string();
-    error.contains("neither is more specific") || error.contains("the limit itself does not apply")
+    [
+        "neither is more specific",
+        "the limit itself does not apply",
+        "never decides",
+        "selects no request",
+    ]
+    .iter()
+    .any(|it| error.contains(it))
 }
 
 /// Two random files differ in so much that one foreseen loss can hide an omitted one.

@@ -94,8 +94,11 @@ pub(super) fn limit(name: &str, settings: &str) -> String {
     format!("[[limit]]\nname = '{name}'\nrate = '3/min'\n{settings}\n")
 }
 
+/// Makes a file valid whose other limits skip some callers, and denies nobody.
+const AMPLE: &str = "[[limit]]\nname = 'ample'\nkey = '*'\nrate = '9999/s'\n";
+
 fn keyed_by(source: &str, settings: &str) -> Site {
-    Site::new(&format!("request.key = '{source}'\n{}", limit("l", settings)))
+    Site::new(&format!("request.key = '{source}'\n{}\n{AMPLE}", limit("l", settings)))
 }
 
 #[test]
@@ -134,7 +137,7 @@ fn too_many_values_are_refused_only_where_an_enforced_limit_reads_them() {
         |count| (0..count).map(|it| format!("|cookie:id={it}")).collect::<Vec<_>>().concat();
     let limits = limit("l", "endpoint = '/shop'\nkey = '{id}'")
         + &limit("trial", "key = '{id}'\nshadow = true");
-    let site = Site::new(&format!("request.attributes.id = 'cookie:id'\n{limits}"));
+    let site = Site::new(&format!("request.attributes.id = 'cookie:id'\n{limits}{AMPLE}"));
     assert_eq!(site.served(&format!("GET /shop{}", cookies(READINGS_MAX))), 3);
     let many = cookies(READINGS_MAX + 1);
     assert_eq!(site.check(&format!("GET /shop{many}")), Err(Ambiguity::TooManyValues));
@@ -234,7 +237,8 @@ fn only_refusals_for_the_limit_lead_to_a_block() {
         (limit("pace", "lockout = ['1m']"), 60),
         ("[[limit]]\nname = 'pace'\nendpoint = '/a'\ndeny = true\n".into(), 0),
     ] {
-        let site = Site::new(&format!("{pace}{ban}"));
+        // Only with this line does a file accept a `count` that can count nothing.
+        let site = Site::new(&format!("{pace}{ban}{}", crate::table::conflicts::COPIED_LISTS));
         site.served("GET /a");
         assert_eq!(site.wait_s(), wait_s, "{pace}");
     }
@@ -258,7 +262,10 @@ fn refusals_count_for_plain_checks_too_and_never_for_another_key() {
 /// Callers without failures have no entry, and once shared the spent overflow bucket.
 #[test]
 fn guessers_who_fill_the_store_deny_nobody_else() {
-    let site = keyed_by("header:k", "count.status = 401\n[memory]\nmax_entries = 64");
+    let site = Site::new(&format!(
+        "request.key = 'header:k'\nmemory.max_entries = 64\n{}",
+        limit("l", "count.status = 401\npresent = 'key'")
+    ));
     for guesser in 0..2_000 {
         site.answered(&format!("GET /|k:{guesser}"), 401);
     }

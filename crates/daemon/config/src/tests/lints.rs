@@ -5,17 +5,17 @@ use limiter::{Limiter, Request, StoreConfig};
 use super::*;
 use crate::syntax::error::WARNINGS_MAX;
 
-const REQUEST: &str = "[request]
+pub(super) const REQUEST: &str = "[request]
     key = 'header:Authorization'
     [request.attributes]
     agent = 'header:User-Agent'
     session = 'cookie:sid'
     query = 'query'
     user = 'gateway'\n";
-const PER_ADDRESS: &str = "[[limit]]\nname = 'address'\nkey = '{ip}'\nrate = '999/s'\n";
+pub(super) const PER_ADDRESS: &str = "[[limit]]\nname = 'address'\nkey = '{ip}'\nrate = '999/s'\n";
 
 /// Limits named `a`, `b` and so on. A ` & ` separates them, and a `; ` their settings.
-fn limits(text: &str) -> String {
+pub(super) fn limits(text: &str) -> String {
     let limit = |(name, settings): (char, &str)| {
         let quotas = ["rate", "limit", "deny"];
         let has_quota =
@@ -93,19 +93,15 @@ fn warns_of_values_that_the_node_never_reads() {
         attributes.session = 'secret%3D' => decodes
         match.query = '*=100%'
         attributes.agent = '' => use `absent`
-        absent = 'key' => never counts
-        override = [{ absent = 'key', rate = '1/h' }] => never counts
         override = [{ absent = 'key', deny = true }]
         absent = 'key'; key = '{ip}'
         endpoint = 'api/*' => write `/api/*`";
     assert_warnings(&format!("{REQUEST}{PER_ADDRESS}"), table);
-    assert_warnings("[request]\n", "absent = 'key'; key = '{ip}' => the address stands in");
 }
 
 #[test]
-fn warns_of_more_attributes_than_a_request_can_have() {
+fn warns_of_more_attributes_than_a_forwarded_request_can_have() {
     let present = |count| format!("present = {:?}", Vec::from_iter(('a'..).take(count)));
-    assert_warnings("", &format!("{0}\n{0}; key = '{{z}}' => needs 17", present(16)));
     assert_warnings("[request]\n", &format!("{} => names 15", present(15)));
 }
 
@@ -165,39 +161,21 @@ fn a_limit_that_is_called_starved_denies_nothing_in_a_flood() {
 }
 
 #[test]
-fn warns_of_a_count_or_an_override_without_effect() {
-    let table = "shadow = true & count.refusals = 'a' => is a shadow limit
-        deny = true; endpoint = '/x' & count.refusals = 'a' => has no quota
-        deny = true; override = [{ keys = 'k', rate = '1/s' }] & count.refusals = 'a'
-        endpoint = '/x' & endpoint = '/y'; count.refusals = 'a' => other requests
-        endpoint = '/x' & endpoint = ['/x', '/y']; count.refusals = 'a'
+fn warns_of_a_count_that_is_unlikely_to_work() {
+    let table = "shadow = true & shadow = true; count.refusals = 'a' => is a shadow limit
         lockout = '1h' & count.refusals = 'a' => drop `lockout`
         lockout = '1s' & count.refusals = 'a'
         count.status = 401; lockout = ['1m', '1h'] => with `400s` or more
         count.status = 401; lockout = ['400s', '1h']
-        lockout = ['1m', '1h']
-        key = '{user}'; absent = 'user' => never counts
-        endpoint = '/api/*'; count = { status = 401, endpoint = 'POST /login' } => never counts
-        endpoint = 'GET *'; count = { status = 401, endpoint = 'POST /login' } => never counts
-        endpoint = 'GET /A/'; count = { status = 401, endpoint = 'HEAD /a' }
-        endpoint = '/api/*'; count = { status = 404, endpoint = '*.php' }
-        absent = 'user'; count = { status = 401, match.user = 'a*' } => never counts
-        ips = '10.0.0.0/8'; count = { status = 401, ips = '::1' } => never counts
-        count = { status = 404, endpoint = '/a/b' }; override = [{ endpoint = '/a/*', unlimited = true }] => takes all
-        count.status = 404; override = [{ endpoint = '*.png', unlimited = true }]
-        endpoint = ['/a', '*.js']; override = [{ endpoint = '*.css', deny = true }] => never decides
-        match.a = 'x*'; override = [{ name = 'o', attributes.a = 'secret', deny = true }] => never decides
-        override = [{ match.a = '*c*', deny = true }, { name = 'o', match.a = 'secret*', unlimited = true }] => comes first
-        override = [{ match.a = 'secret*', unlimited = true }, { match.a = '*c*', deny = true }]
-        override = [{ match.a = '*c*', deny = true }, { attributes.a = 'c', unlimited = true }]";
+        lockout = ['1m', '1h']";
     assert_warnings("", table);
 }
 
 #[test]
 fn warns_of_a_caller_who_escapes_all_limits() {
-    let table = "key = '{key}' => `header:authorization`
+    let table = "present = 'key' => `header:authorization`
         missing = 'deny' => `header:authorization`
-        key = '{ip}:{agent}' => `header:user-agent`
+        key = '{ip}:{agent}'; present = 'agent' => `header:user-agent`
         key = '*'; match.agent = '*bot*' => `header:user-agent`
         key = '{ip}'; absent = 'session' => `cookie:sid`
         key = '{ip}'; absent = 'session' & key = '{ip}'; present = 'session'
@@ -208,14 +186,14 @@ fn warns_of_a_caller_who_escapes_all_limits() {
         key = '{ip}'; override = [{ match.agent = '*bot*', ips = '::1', unlimited = true }]
         key = '{ip}'; override = [{ match.agent = '*bot*', rate = '1/s' }]
         key = '{ip}'; override = [{ name = 'o', attributes.session = 'secret', unlimited = true }]
-        key = '{key}' & key = '{ip}'; shadow = true => escapes
-        key = '{key}' & key = '{ip}'; endpoint = '/login' => escapes
-        key = '{key}' & key = '{ip}'; count.status = 404 => escapes
-        key = '{key}' & key = '{ip}'; count.status = 401
-        key = '{agent}' & key = '{ip}'; count.status = 401 => escapes
+        present = 'key' & key = '{ip}'; shadow = true => escapes
+        present = 'key' & key = '{ip}'; endpoint = '/login' => escapes
+        present = 'key' & key = '{ip}'; count.status = 404 => escapes
+        present = 'key' & key = '{ip}'; count.status = 401
+        key = '{agent}'; present = 'agent' & key = '{ip}'; count.status = 401 => escapes
         key = '{ip}'; override = [{ name = 'o', attributes.session = 'true', unlimited = true }] => escapes
         endpoint = 'POST /api/{id}' & key = '{ip}'; endpoint = '/api/*'
-        endpoint = ['/a', '/b'] & key = '{ip}'; endpoint = '/a' => escapes
+        present = 'key'; endpoint = ['/a', '/b'] & key = '{ip}'; endpoint = '/a' => escapes
         deny = true; override = [{ name = 'o', keys = 'secret', rate = '1/s' }]";
     assert_warnings(REQUEST, table);
     let allowed = "key = '{ip}'; [allow]; keys = 'Friend' => any caller can send";

@@ -66,7 +66,7 @@ fn a_parent_segment_matters_to_whatever_reads_the_path() {
 #[test]
 fn shadow_mode_serves_what_enforcement_refuses_and_says_so() {
     let wide = numbered(&limit("lN", "present = ['aN']"), 16);
-    let file = format!("request.key = 'query:k'\n{}{wide}", limit("l", ""));
+    let file = format!("request.key = 'query:k'\n{}{wide}", limit("l", "missing = 'deny'"));
     let enforced = Site::new(&file);
     let trial = Site::new(&file.replace("rate =", "shadow = true\nrate ="));
     for (request, ambiguity) in [
@@ -86,7 +86,7 @@ fn shadow_mode_serves_what_enforcement_refuses_and_says_so() {
 #[test]
 fn no_ambiguity_hides_a_ban_or_gains_an_exemption() {
     let file = "request.key = 'query:k'\nban.keys = ['bad']\nallow.keys = ['vip']\n";
-    let enforced = Site::new(&(file.to_owned() + &limit("l", "endpoint = '/b'")));
+    let enforced = Site::new(&(file.to_owned() + &limit("l", "endpoint = '/b'\nmissing = 'deny'")));
     let trial = Site::new(&(file.to_owned() + &limit("l", "shadow = true")));
     let many = format!("/b?{}", numbered("k=N&", 500));
     for target in ["/a/../b?k=bad", "/%00?k=bad", "/?k=bad#x", &format!("{many}k=bad")] {

@@ -177,7 +177,7 @@ fn to_body(target: &KeyTarget) -> Map<String, Value> {
 fn limits_of(operator: &Operator) -> Result<Plan, String> {
     let LimitsJson { toml, .. } = operator.get("/v1/limits", READ_TIMEOUT)?;
     let host = HostContext { name: "key".into(), environment: client::Environment::default() };
-    let config = config::parse(toml.as_bytes(), Path::new("the node's limits"), &host);
+    let config = config::parse_written(&toml, Path::new("the node's limits"), &host);
     Ok(config.map_err(|errors| errors.to_string())?.plan)
 }
 

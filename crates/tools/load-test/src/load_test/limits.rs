@@ -307,6 +307,6 @@ fn with_customers(config: Config, plans: &[TestedPlan]) -> Result<Plan, BenchErr
 
 fn to_config(text: &str) -> Result<Config, BenchError> {
     let host = HostContext { name: "bench".into(), environment: Default::default() };
-    let config = config::parse(text.as_bytes(), Path::new("the limits"), &host);
+    let config = config::parse_written(text, Path::new("the limits"), &host);
     config.map_err(|errors| BenchError::new(errors.to_string()))
 }

@@ -9,6 +9,8 @@ use crate::compare::trace::{FieldNames, TraceOptions, TraceReader, WantedValues,
 
 const BY_HEADER: &str = "request.key = 'header:X-Api-Key'\n";
 const ONCE: &str = "limit = [{ name = 'a', rate = '1/h' }]";
+/// For a file that names the source of the key.
+const KEYED: &str = "limit = [{ name = 'a', rate = '1/h', present = 'key' }]";
 const COMMON: &str = r#"192.0.2.8 - - [05/Oct/2026:06:07:08 +0000] "GET / HTTP/1.1" 401 90"#;
 
 pub(in crate::compare) fn config_of(file: &str) -> config::Config {
@@ -75,7 +77,7 @@ fn the_spellings_of_a_key_share_a_bucket() {
         ("query:id", "cs-uri-query", ["id=k", "id=%6b"]),
         ("gateway", "key", ["k", "k"]),
     ] {
-        let file = format!("request.key = '{source}'\n{ONCE}");
+        let file = format!("request.key = '{source}'\n{KEYED}");
         let log = log_of(&spellings.map(|it| json!({field: it})));
         let report = run(&file, &log);
         assert_eq!((report.denied, report.invalid), (1, 0), "{source} in {field}");
@@ -91,7 +93,7 @@ fn the_report_has_no_credential() {
     for template in ["{key}", "*", "{ip}:{session}"] {
         let file = format!(
             "request = {{ key = 'header:Authorization', attributes.session = 'cookie:sid' }}
-             limit = [{{ name = 'a', rate = '1/h', key = '{template}', present = ['session'] }}]"
+             limit = [{{ name = 'a', rate = '1/h', key = '{template}', present = ['key', 'session'] }}]"
         );
         let report = run(&file, &log);
         assert_eq!(denials(&report)[0].1, 11);
@@ -127,9 +129,9 @@ fn a_field_with_nothing_but_dashes_is_no_key() {
 
 #[test]
 fn a_table_needs_no_address_if_the_file_names_its_key() {
-    let report = run(&[BY_HEADER, ONCE].concat(), "time;X-Api-Key\n1;k\n1;k\n1;\n1;\n");
+    let report = run(&[BY_HEADER, KEYED].concat(), "time;X-Api-Key\n1;k\n1;k\n1;\n1;\n");
     assert_eq!((report.allowed, denials(&report)), (3, vec![("k", 1)]));
-    let file = format!("request.key = 'query:id'\n{ONCE}");
+    let file = format!("request.key = 'query:id'\n{KEYED}");
     assert_eq!(denials(&run(&file, "time,request\n1,GET /?id=k\n1,GET /?id=k")), [("k", 1)]);
 }
 
@@ -139,7 +141,7 @@ fn a_request_without_a_key_counts_as_behind_its_gateway() {
     let log = log_of(&keys.map(|it| json!({"api": it}))) + &log_of(&vec![json!({}); 97]);
     for (file, expected) in [
         (ONCE.to_owned(), vec![("-", 99)]),
-        ([BY_HEADER, ONCE].concat(), vec![]),
+        ([BY_HEADER, KEYED].concat(), vec![]),
         (
             BY_HEADER.to_owned() + &ONCE.replace('}', ", missing = 'deny' }"),
             vec![("192.0.2.8", 100)],
@@ -183,14 +185,16 @@ fn only_a_file_for_forwarded_requests_reads_them_so() {
 #[test]
 fn two_keys_get_400_but_two_cookies_count_twice() {
     let log = |headers: Value| log_of(&vec![json!({"request": {"headers": headers}}); 2]);
-    let report = run(&[BY_HEADER, ONCE].concat(), &log(json!({"X-Api-Key": ["a", "b"]})));
+    let report = run(&[BY_HEADER, KEYED].concat(), &log(json!({"X-Api-Key": ["a", "b"]})));
     assert_eq!(report.invalid, 2);
-    let file = format!("request.key = 'cookie:sid'\n{ONCE}");
+    let file = format!("request.key = 'cookie:sid'\n{KEYED}");
     let report = run(&file, &log(json!({"Cookie": ["sid=a; sid=b"]})));
     assert_eq!((report.invalid, report.denied), (0, 1));
-    for (reader, count, invalid) in
-        [("key = '{tag}'", 16, 0), ("key = '{tag}'", 99, 2), ("present = ['tag']", 99, 0)]
-    {
+    for (reader, count, invalid) in [
+        ("key = '{tag}', missing = 'deny'", 16, 0),
+        ("key = '{tag}', missing = 'deny'", 99, 2),
+        ("present = ['tag']", 99, 0),
+    ] {
         let file = format!(
             "request.attributes.tag = 'cookie:t'\nlimit = [{{ name = 'a', rate = '9/h', {reader} }}]"
         );
@@ -201,7 +205,7 @@ fn two_keys_get_400_but_two_cookies_count_twice() {
 
 #[test]
 fn a_redacted_credential_is_absent() {
-    let file = format!("request.key = 'header:Authorization'\n{ONCE}");
+    let file = format!("request.key = 'header:Authorization'\n{KEYED}");
     let report = run(&file, &log_of(&vec![json!({"request_Authorization": "REDACTED"}); 2]));
     assert_eq!((report.denied, absences(&report)), (0, vec!["2 key: a".into()]));
 }
@@ -209,7 +213,7 @@ fn a_redacted_credential_is_absent() {
 #[test]
 fn a_text_log_has_headers_and_appended_pairs() {
     let file = "request.attributes = { ua = 'header:User-Agent', from = 'header:Referer' }
-                limit = [{ name = 'a', rate = '1/h', key = '{key}:{plan}:{ua}:{from}:{host}' }]";
+                limit = [{ name = 'a', rate = '1/h', key = '{key}:{plan}:{ua}:{from}:{host}', missing = 'deny' }]";
     let log = format!(
         r#"{COMMON} "r" "\x22b\xC3\xB6t\x5C key=x" key=k plan="a b" cost=0.003 host=A.test:80
            {COMMON} "r" "\"böt\\ key=x" host=a.test plan=a\x20b key="k" time=5"#
@@ -260,7 +264,7 @@ fn only_a_response_of_the_application_to_an_admitted_request_counts() {
 #[test]
 fn refusals_count() {
     let file = "request.key = 'cookie:a'
-                limit = [{ name = 'a', rate = '1/s' },
+                limit = [{ name = 'a', rate = '1/s', present = 'key' },
                          { name = 'b', rate = '1/h', count = { refusals = 'a' } }]";
     assert_eq!(run(file, "0,a,GET /a\n0,a,GET /a\n30,a,GET /a\n").denied, 2);
 }
@@ -281,14 +285,14 @@ fn an_override_reads_its_attribute_from_a_field_or_a_default() {
 
 #[test]
 fn a_named_field_outranks_the_query() {
-    let file = format!("request.key = 'query:id'\n{ONCE}");
+    let file = format!("request.key = 'query:id'\n{KEYED}");
     let log = log_of(&["/?id=1", "/?id=2"].map(|it| json!({"uri": it, "user": "k"})));
     assert_eq!(denials(&try_run(&file, &log, Some("user"), |_| {}).unwrap()), [("k", 1)]);
 }
 
 #[test]
 fn a_limit_of_another_unit_counts_its_cost() {
-    let file = "limit = [{ name = 'a', rate = '100/h', unit = 'tokens' }]";
+    let file = "limit = [{ name = 'a', rate = '100/h', unit = 'tokens', present = 'key' }]";
     for file in [file, &[BY_HEADER, file].concat()] {
         let report = run(file, "time,key,cost.tokens\n1,k,60\n1,k,60\n1,k,40\n1,k,many\n");
         assert_eq!((report.denied, report.limits[0].units), (1, 100));
@@ -326,7 +330,7 @@ fn a_malformed_request_is_still_a_call() {
 
 #[test]
 fn an_exact_limit_needs_no_voter() {
-    let file = BY_HEADER.to_owned() + &ONCE.replace('}', ", exact = true }");
+    let file = BY_HEADER.to_owned() + &KEYED.replace('}', ", exact = true }");
     assert_eq!(denials(&run(&file, "0,k\n0,k\n")), [("k", 1)]);
 }
 
@@ -335,7 +339,7 @@ fn a_line_without_a_user_counts_only_as_a_forwarded_request() {
     let log = COMMON.replace("- -", "- ann") + "\n";
     let log = log.repeat(2) + COMMON;
     let allowed = |file: &str| try_run(file, &log, Some("user"), |_| {}).unwrap().allowed;
-    assert_eq!([allowed(ONCE), allowed(&[BY_HEADER, ONCE].concat())], [1, 2]);
+    assert_eq!([allowed(ONCE), allowed(&[BY_HEADER, KEYED].concat())], [1, 2]);
 }
 
 const FILE: &str = r#"
@@ -444,7 +448,7 @@ fn bans_are_counted_by_caller_and_by_network() {
     let mut lines = addresses.map(|ip| json!({"ip": ip})).to_vec();
     lines.push(json!({"key": "k"}));
     for source in ["", BY_HEADER] {
-        let report = run(&format!("{source}{lists}{ONCE}"), &log_of(&lines));
+        let report = run(&format!("{source}{lists}{KEYED}"), &log_of(&lines));
         let text = super::replay_to_text(&report);
         let bans = report.bans.expect("the bans have a report");
         assert_eq!((report.denied, bans.denied, bans.denied_keys), (5, 5, 4));
@@ -461,7 +465,7 @@ fn bans_are_counted_by_caller_and_by_network() {
 
 #[test]
 fn a_banned_credential_stays_hidden() {
-    let file = format!("request.key = 'header:Authorization'\nban.keys = 'opensesame'\n{ONCE}");
+    let file = format!("request.key = 'header:Authorization'\nban.keys = 'opensesame'\n{KEYED}");
     let report = run(&file, &log_of(&[json!({"http_authorization": "Bearer opensesame"})]));
     assert!(report.bans.expect("a ban").most_denied[0].key.starts_with("hidden-"));
 }

@@ -274,7 +274,7 @@ fn a_bucket_with_too_many_calls_keeps_its_peak_and_its_usual_path() {
 fn texts_of_callers_stay_text_and_credentials_stay_hidden() {
     let odd = "<b>&\u{202e}\u{1b}]0\u{ffff}";
     let file = "request = { key = 'header:X-Key', attributes.token = 'header:Authorization' }
-        limit = [{ name = 'a', rate = '1/h' }, { name = 'b', key = '{token}', rate = '1/h' }]";
+        limit = [{ name = 'a', rate = '1/h', missing = 'deny' }, { name = 'b', key = '{token}', rate = '1/h' }]";
     let line = json!({"x-key": odd, "agent": odd, "endpoint": odd, "authorization": "secret"});
     let report = run(file, &log_of(&[line.clone(), line]));
     let svg = suggestions_to_svg(report.suggestions.as_ref().unwrap());
