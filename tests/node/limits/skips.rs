@@ -5,6 +5,7 @@ use testkit::{Config, Listener, Node, check, run};
 const LIMITS: &str = r#"
 [request]
 key = "header:x-api-key"
+attributes = { usr = "gateway", tenant = "gateway" }
 [[limit]]
 name = "all"
 key = "*"
@@ -71,4 +72,24 @@ fn the_status_names_the_value_that_always_lacks_and_keeps_its_exit_code() {
     assert_eq!(node.metrics().sum("rlnode_rule_notices", &[("kind", "missing_attribute")]), 2);
     let own = run(&["status", "--addr", &node.http_path().display().to_string()]);
     assert!(own.stdout.contains("notice: the limit `login` has counted nothing"), "{own:?}");
+}
+
+/// Such a rule once let every crawler pass, and nothing said so.
+#[test]
+fn an_attribute_without_a_source_is_a_problem_until_the_file_declares_it() {
+    let rule =
+        "[[limit]]\nname = 'crawlers'\nmatch.agent = '*secretbot*'\nkey = '*'\nrate = '5/h'\n";
+    let headers =
+        [("X-Forwarded-Method", "GET"), ("X-Forwarded-Uri", "/"), ("X-Forwarded-For", "192.0.2.1")];
+    for (top, code) in [("", 1), ("[request.attributes]\nagent = \"gateway\"\n", 0)] {
+        let node = Node::start(&Config::new(&format!("{top}{rule}")));
+        let mut connection = node.connection();
+        for _ in 0..10 {
+            assert!(connection.request("GET", "/v1/request", &headers, b"").status < 300);
+        }
+        let status = run(&["status", "--fleet", "--addr", &node.http_path().display().to_string()]);
+        assert_eq!(status.code, Some(code), "{status:?}");
+        assert_eq!(status.stdout.contains("`agent = \"gateway\"`"), code == 1, "{status:?}");
+        assert!(!status.stdout.contains("secretbot"), "{status:?}");
+    }
 }

@@ -1,20 +1,24 @@
 //! Notes what the checks carry, so that the daemon can find the rules that lack something.
 //!
-//! It inspects at most a few checks in each second. Any other check only reads flags.
+//! It inspects at most a few checks in each second. Any other check only reads flags, unless
+//! an undeclared attribute is still awaited.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arrayvec::ArrayVec;
-use limiter::Request;
+use limiter::{Request, forwarded_addresses};
 use parking_lot::Mutex;
 use wire::forwarded::{RawRequest, RequestReader};
 
+use super::awaited::AwaitedAttributes;
 use super::labels::ListenerKind;
 
 /// The forwarded requests that are inspected in a second.
-const SAMPLE_LEN: u64 = 8;
+const SAMPLE_LEN: usize = 8;
 /// Health checks are fewer than this in any second.
-const PROBES_PER_SECOND_MAX: u64 = SAMPLE_LEN;
+const PROBES_PER_SECOND_MAX: u64 = SAMPLE_LEN as u64;
 /// They ask for at most this many targets, such as for readiness, liveness and metrics.
 const PROBED_TARGETS_MAX: usize = 3;
 /// Fewer other checks may be those of a scanner at night.
@@ -28,20 +32,47 @@ pub(crate) struct Evidence {
     probes: Mutex<Probes>,
     is_sample_full: AtomicBool,
     sample: Mutex<RequestSample>,
+    awaited: AwaitedAttributes,
 }
 
 /// Counts of one second's first forwarded requests.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct RequestSample {
     pub(crate) requests: u64,
     /// Their `X-Forwarded-For` names another caller than the counted one.
-    pub(crate) relayed: u64,
+    pub(crate) relayed: ArrayVec<Relayed, SAMPLE_LEN>,
     /// The gateway has added their key.
     pub(crate) with_added_key: u64,
     /// Further requests, which were refused because Envoy sent no address.
     pub(crate) without_address: u64,
     /// All of that second's requests whose answer Envoy ignores.
     pub(crate) ignored_answers: u64,
+}
+
+/// A request whose `X-Forwarded-For` begins with another address than the counted one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Relayed {
+    pub(crate) counted: IpAddr,
+    /// The first address in that header.
+    pub(crate) named: IpAddr,
+    /// The counted address is not in that header, but in another, such as `CF-Connecting-IP`.
+    pub(crate) has_own_header: bool,
+}
+
+impl Relayed {
+    fn of(reader: &RequestReader, request: &RawRequest<'_>) -> Option<Self> {
+        let address = reader.address_of(request);
+        // A gateway on a unix socket has no address for its callers, so they share one.
+        let counted = forwarded_addresses(&address).next().flatten();
+        let counted = counted.unwrap_or(IpAddr::from([0; 4]));
+        let is_named = |name: &[u8], wanted: &str| name.eq_ignore_ascii_case(wanted.as_bytes());
+        let lines = request.headers.iter().filter(|it| is_named(it.0, "x-forwarded-for"));
+        let named = lines.filter_map(|it| forwarded_addresses(it.1).flatten().last()).next()?;
+        let mut others = request.headers.iter().filter(|it| !is_named(it.0, "host"));
+        let has_own_header = !request.is_address_forwarded()
+            && others.any(|it| forwarded_addresses(it.1).next() == Some(Some(counted)));
+        Some(Self { counted, named, has_own_header })
+    }
 }
 
 /// The checks so far, while they may be health checks.
@@ -63,6 +94,10 @@ impl Evidence {
         if !self.has_visitors.load(Ordering::Relaxed) {
             checks.iter().for_each(|check| self.note_target(check.endpoint));
         }
+        self.awaited.note(|name| {
+            let mut attributes = checks.iter().flat_map(|check| &check.attributes);
+            attributes.any(|(it, value)| *it == name && !value.is_empty())
+        });
     }
 
     #[inline]
@@ -75,6 +110,22 @@ impl Evidence {
         if !self.is_sample_full.load(Ordering::Relaxed) {
             self.inspect(reader, request, listener);
         }
+        self.awaited.note(|name| {
+            let mut added =
+                request.added.iter().filter(|(_, value)| !value.trim_ascii().is_empty());
+            added.any(|(it, _)| it.strip_prefix(b"attr.") == Some(name))
+        });
+    }
+
+    /// Looks for the attributes of `undeclared` from now on. The node has had `forwarded` requests.
+    pub(super) fn await_attributes(&self, undeclared: &BTreeMap<String, String>, forwarded: u64) {
+        self.awaited.replace(undeclared.keys(), forwarded);
+    }
+
+    /// The awaited attributes that no check has carried, although the node's `forwarded` requests
+    /// have grown by `requests_min` meanwhile.
+    pub(crate) fn lacking_attributes(&self, forwarded: u64, requests_min: u64) -> Vec<String> {
+        self.awaited.lacking(forwarded, requests_min)
     }
 
     pub(crate) fn note_missing_address(&self) {
@@ -111,11 +162,16 @@ impl Evidence {
         // then replaced that header with the address of the proxy, which is no evidence.
         let is_named_elsewhere = listener == ListenerKind::Http && !request.is_address_forwarded();
         let is_relayed = !is_named_elsewhere && reader.trusted_proxies.hides_caller(request);
+        let relayed = if is_relayed { Relayed::of(reader, request) } else { None };
         let mut sample = self.sample.lock();
+        // Other threads may have filled the sample meanwhile.
+        if sample.requests >= SAMPLE_LEN as u64 {
+            return;
+        }
         sample.requests += 1;
-        sample.relayed += u64::from(is_relayed);
+        sample.relayed.extend(relayed);
         sample.with_added_key += u64::from(request.has_added_key());
-        self.is_sample_full.store(sample.requests >= SAMPLE_LEN, Ordering::Relaxed);
+        self.is_sample_full.store(sample.requests >= SAMPLE_LEN as u64, Ordering::Relaxed);
     }
 
     /// `target` begins with the method.

@@ -1,7 +1,14 @@
 //! The rules that cannot work with the checks that the node gets. The daemon finds them, and the
 //! reports show them as notices.
 
+use std::collections::BTreeMap;
+
+use config::display::escaped;
+
 use super::Node;
+
+/// Fewer checks may be an operator's trials.
+pub(crate) const CHECKS_MIN: u64 = 10;
 
 /// One cause, with the limits that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,9 +66,36 @@ impl FindingKind {
     }
 }
 
+/// The problem and the remedy, if `limit` needs the undeclared attribute `name`.
+pub(crate) fn describe_undeclared(name: &str, limit: &str) -> [String; 2] {
+    let is_bare = name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
+    let setting = if is_bare { name.to_owned() } else { format!("{name:?}") };
+    let problem = format!(
+        "a rule of the limit `{}` needs the attribute `{}`, which has no source, and which no check \
+         has carried",
+        escaped(limit),
+        escaped(name)
+    );
+    let remedy = format!(
+        "add `{setting} = \"header:NAME\"` to `[request.attributes]`, or `{setting} = \"gateway\"` \
+         if a gateway or an application sends it"
+    );
+    [problem, remedy]
+}
+
 impl Node {
     pub(crate) fn findings(&self) -> Vec<Finding> {
         self.findings.lock().clone()
+    }
+
+    /// The undeclared attributes that no check has carried, although gateways forward requests. Each
+    /// has the first limit that needs it.
+    pub(crate) fn undeclared_attributes(&self) -> BTreeMap<String, String> {
+        let forwarded = self.counters().gateways().forwarded;
+        let lacking = self.evidence().lacking_attributes(forwarded, CHECKS_MIN);
+        let mut undeclared = self.settings().needs.undeclared.clone();
+        undeclared.retain(|name, _| lacking.contains(name));
+        undeclared
     }
 
     pub(crate) fn set_findings(&self, findings: Vec<Finding>) {

@@ -14,6 +14,7 @@
 
 pub mod access;
 mod ambiguous;
+mod awaited;
 mod batch;
 mod blocks;
 mod check;
@@ -208,6 +209,8 @@ impl Node {
 
     /// Replaces the active settings.
     pub fn apply(&self, settings: LiveSettings) {
+        self.evidence
+            .await_attributes(&settings.needs.undeclared, self.counters().gateways().forwarded);
         self.settings.store(Arc::new(settings));
     }
 

@@ -11,6 +11,7 @@ mod tests;
 mod uncharged;
 mod unforwarded;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,11 +29,9 @@ use crate::host::shutdown::{Shutdown, ShutdownPhase};
 use crate::node::Node;
 use crate::node::counters::GatewayCounts;
 use crate::node::evidence::RequestSample;
-use crate::node::findings::{Finding, FindingKind};
+use crate::node::findings::{CHECKS_MIN, Finding, FindingKind, describe_undeclared};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Fewer checks may be an operator's trials.
-const CHECKS_MIN: u64 = 10;
 /// A notice names this many limits, and counts the others.
 const NAMES_MAX: usize = 5;
 
@@ -58,6 +57,8 @@ struct Diagnosis {
     unforwarded: Unforwarded,
     uncharged: Uncharged,
     lost_keys: LostKeys,
+    /// The attributes of which the log has warned.
+    undeclared: BTreeMap<String, String>,
 }
 
 impl Diagnosis {
@@ -78,6 +79,13 @@ impl Diagnosis {
         self.unforwarded.poll(&seen, &mut found);
         self.uncharged.poll(&seen, &mut found);
         self.lost_keys.poll(&seen, &mut found);
+        let undeclared = node.undeclared_attributes();
+        for (name, limit) in undeclared.iter().filter(|(it, _)| !self.undeclared.contains_key(*it))
+        {
+            let [problem, remedy] = describe_undeclared(name, limit);
+            found.warnings.push(format!("{problem}; {remedy}"));
+        }
+        self.undeclared = undeclared;
         node.set_findings(found.findings);
         found.warnings
     }

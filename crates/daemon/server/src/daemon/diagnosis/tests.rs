@@ -11,8 +11,10 @@ use crate::node::response_status::ResponseStatus;
 use crate::report::fleet::FleetNotice;
 
 const BY_ADDRESS: &str = "[[limit]]\nname = 'per-address'\nkey = '{ip}'\nrate = '999/s'\n";
-const BY_KEY: &str =
-    "[[limit]]\nname = 'per-key'\nrate = '999/s'\n[request]\nkey = 'header:X-Api-Key'\n";
+/// Its second limit makes the file valid, and needs nothing from a check.
+const BY_KEY: &str = "[[limit]]\nname = 'per-key'\nrate = '999/s'\n\
+                      [[limit]]\nname = 'all'\nkey = '*'\nrate = '999/s'\n\
+                      [request]\nkey = 'header:X-Api-Key'\n";
 const FAILURES: &str = "[[limit]]\nname = 'failures'\nrate = '5/h'\ncount = { status = 401 }\n";
 const LOGIN: &str = "[[limit]]\nname = 'login'\nendpoint = 'POST /login'\nrate = '5/h'\n";
 
@@ -29,6 +31,8 @@ const ANONYMOUS: RawRequest<'_> = RawRequest { method: b"POST", target: b"/", ..
 const KEYED: RawRequest<'_> = RawRequest { headers: &[(b"x-api-key", b"ann")], ..ANONYMOUS };
 const RELAYED: RawRequest<'_> =
     RawRequest { headers: &[(b"x-forwarded-for", b"192.0.2.1"), KEYED.headers[0]], ..ANONYMOUS };
+const ALSO_RELAYED: RawRequest<'_> =
+    RawRequest { headers: &[(b"x-forwarded-for", b"192.0.2.2"), KEYED.headers[0]], ..ANONYMOUS };
 const RESTORED: RawRequest<'_> = RawRequest { address: b"192.0.2.1", ..RELAYED };
 
 /// Requests, each with its number in a second.
@@ -76,7 +80,30 @@ impl Site {
         self.notices()
     }
 
-    /// Likewise, with one plain check in each second.
+    /// Returns the notices after two minutes, in which 40 visitors come through 7 servers of a CDN.
+    /// `send` gets the addresses of both, and returns the counted address and the headers.
+    fn serve_visitors(
+        &mut self,
+        send: impl Fn(&str, &str) -> (String, Vec<(&'static str, String)>),
+    ) -> String {
+        for at in 0..360 {
+            let visitor = format!("192.0.2.{}", at % 40);
+            let (address, headers) = send(&visitor, &format!("203.0.113.{}", at % 7));
+            let headers =
+                Vec::from_iter(headers.iter().map(|it| (it.0.as_bytes(), it.1.as_bytes())));
+            self.forward(&RawRequest {
+                address: address.as_bytes(),
+                headers: &headers,
+                ..ANONYMOUS
+            });
+            if at % 3 == 2 {
+                self.end_second();
+            }
+        }
+        self.notices()
+    }
+
+    /// Like [`Self::serve`], with one plain check in each second.
     fn check(&mut self, seconds: u64, endpoint: &str) -> String {
         let check = Request::check(endpoint.as_bytes(), b"ann");
         for _ in 0..seconds {
@@ -126,15 +153,15 @@ fn a_proxys_address_is_noticed_until_the_gateway_or_the_node_restores_the_caller
     {
         let mut site = Site::new(file);
         site.serve(200, &[(20, RESTORED)]);
-        let notices = site.serve(120, &[(1, HEALTH_CHECK), (20, RELAYED)]);
+        let notices = site.serve(120, &[(1, HEALTH_CHECK), (3, RELAYED), (17, ALSO_RELAYED)]);
         assert_only_notice(&notices, "proxy_address", name);
         assert!(!notices.contains("10.0.0"), "{notices}");
         assert_eq!(site.serve(20, &[(20, RESTORED)]), "");
     }
     let mut site = Site::new(BY_ADDRESS);
-    assert_ne!(site.serve(120, &[(1, HEALTH_CHECK), (3, RELAYED)]), "");
+    assert_ne!(site.serve(120, &[(1, HEALTH_CHECK), (2, RELAYED), (1, ALSO_RELAYED)]), "");
     site.reload(&format!("{BY_ADDRESS}[request]\ntrusted_proxies = '10.0.0.0/8'\n"));
-    assert_eq!(site.serve(20, &[(3, RELAYED)]), "");
+    assert_eq!(site.serve(20, &[(2, RELAYED), (1, ALSO_RELAYED)]), "");
 }
 
 /// Traefik behind a CDN used to get the notice, although `ip_header` named each caller.
@@ -147,19 +174,82 @@ fn over_http_only_an_address_among_the_senders_can_be_a_proxys() {
         ("203.0.113.9", "192.0.2.1, 203.0.113.9, 10.0.0.1", true),
         ("192.0.2.1, 10.0.0.1", "192.0.2.1, 10.0.0.1", true),
     ] {
-        let headers = [(&b"x-forwarded-for"[..], senders.as_bytes())];
-        let request = RawRequest { address: address.as_bytes(), headers: &headers, ..ANONYMOUS };
         let mut site = Site { listener: ListenerKind::Http, ..Site::new(BY_ADDRESS) };
-        let notices = site.serve(120, &[(3, request)]);
+        let notices = site.serve_visitors(|visitor, _| {
+            let [address, senders] = [address, senders].map(|it| it.replace("192.0.2.1", visitor));
+            (address, vec![("x-forwarded-for", senders)])
+        });
         assert_eq!(notices.starts_with("proxy_address"), is_noticed, "{address} after {senders}");
     }
 }
 
+/// nginx with `real_ip_header CF-Connecting-IP` used to get the notice.
+#[test]
+fn visitors_who_count_apart_get_no_notice_whatever_x_forwarded_for_says() {
+    for (counted, senders, own_header, is_noticed) in [
+        ("VISITOR", "CDN", "VISITOR", false),
+        ("VISITOR", "203.0.113.1", "", false),
+        ("VISITOR", "::ffff:10.0.0.5, VISITOR", "", false),
+        ("CDN", "VISITOR", "VISITOR", true),
+        ("CDN", "VISITOR, CDN", "CDN", true),
+        ("10.0.0.1", "VISITOR", "10.0.0.1", true),
+        ("10.0.0.1", "CDN", "VISITOR", true),
+        ("unix:", "VISITOR", "", true),
+    ] {
+        let notices = Site::new(BY_ADDRESS).serve_visitors(|visitor, cdn| {
+            let fill = |text: &str| text.replace("VISITOR", visitor).replace("CDN", cdn);
+            let own = ("cf-connecting-ip", fill(own_header));
+            (fill(counted), vec![("x-forwarded-for", fill(senders)), own])
+        });
+        assert_eq!(notices.starts_with("proxy_address"), is_noticed, "{counted} after {senders}");
+    }
+}
+
+#[test]
+fn an_undeclared_attribute_is_a_problem_until_a_check_carries_it_or_the_file_declares_it() {
+    let lacking = |site: &Site| Vec::from_iter(site.node.undeclared_attributes().into_keys());
+    let file = "[[limit]]\nname = 'l'\nrate = '9/s'\nkey = '{user}'\nabsent = 'staff'\n\
+                override = [{ match.agent = '*bot*', deny = true }]\n";
+    let mut site = Site::new(file);
+    site.check(20, "GET /");
+    assert_eq!(lacking(&site), [""; 0], "an application may send them rarely");
+    site.serve(1, &[(CHECKS_MIN, RawRequest { added: &[(b"attr.user", b"")], ..ANONYMOUS })]);
+    assert_eq!(lacking(&site), ["agent", "user"]);
+    // The sample of this second is full before that request comes.
+    site.serve(
+        1,
+        &[(20, ANONYMOUS), (1, RawRequest { added: &[(b"attr.user", b"u")], ..ANONYMOUS })],
+    );
+    site.reload(file);
+    assert_eq!(lacking(&site), ["agent"]);
+    site.reload(&format!("request.attributes.agent = 'gateway'\n{file}"));
+    assert_eq!(lacking(&site), [""; 0]);
+
+    site.reload(file);
+    assert_eq!(lacking(&site), [""; 0], "no request has come since");
+    site.serve(1, &[(CHECKS_MIN, ANONYMOUS)]);
+    assert_eq!(lacking(&site), ["agent"]);
+    let check = Request::check(b"GET /", b"k").with_attribute(b"agent", b"curl");
+    site.node.decide(site.now_ns, &check, ListenerKind::Udp).unwrap();
+    assert_eq!(lacking(&site), [""; 0]);
+}
+
+#[test]
+fn only_as_many_attributes_are_awaited_as_a_check_can_carry() {
+    let limit = |at| {
+        format!("[[limit]]\nname = 'l{at}'\nendpoint = '/{at}'\nrate = '9/s'\npresent = 'a{at}'\n")
+    };
+    let mut site = Site::new(&String::from_iter((0..=limiter::ATTRIBUTES_MAX).map(limit)));
+    site.serve(1, &[(CHECKS_MIN, ANONYMOUS)]);
+    assert_eq!(site.node.undeclared_attributes().len(), limiter::ATTRIBUTES_MAX);
+}
+
 #[test]
 fn a_proxy_is_no_fault_if_nothing_counts_by_address() {
-    assert_eq!(Site::new(BY_KEY).serve(120, &[(5, RELAYED)]), "");
-    let with_key = RawRequest { added: &[(b"key", b"ann")], ..RELAYED };
-    assert_eq!(Site::new(LOGIN).serve(120, &[(5, with_key)]), "");
+    assert_eq!(Site::new(BY_KEY).serve(120, &[(3, RELAYED), (2, ALSO_RELAYED)]), "");
+    let with_keys =
+        [RELAYED, ALSO_RELAYED].map(|it| (3, RawRequest { added: &[(b"key", b"ann")], ..it }));
+    assert_eq!(Site::new(LOGIN).serve(120, &with_keys), "");
 }
 
 #[test]

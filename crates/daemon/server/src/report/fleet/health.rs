@@ -1,6 +1,6 @@
 //! What a member tells the fleet about itself.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::PeerState;
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,8 @@ pub struct Health {
     pub voters: BTreeSet<String>,
     /// Its tables of customers.
     pub customers: Vec<CustomersStatus>,
+    /// The attributes without a source that no check has carried, each with a limit that needs it.
+    pub undeclared_attributes: BTreeMap<String, String>,
     /// Failed reloads since the start.
     pub failed_reloads: u64,
     /// The first line of the reason why its file is not active. `None` means that it is active.
@@ -186,6 +188,7 @@ impl Health {
                 .map(|it| it.name)
                 .collect(),
             customers: CustomersStatus::of(&plan),
+            undeclared_attributes: node.undeclared_attributes(),
             reload_warnings: file.warnings.iter().map(|it| first_line(it)).collect(),
             failed_reloads: node.reloads().failures(),
             reload_error: file.failure.map(|failure| first_line(&failure.error)),

@@ -17,6 +17,7 @@ use self::network::{ABSENT, FORGOTTEN, MISSING};
 use super::links::Links;
 use super::{FleetMember, Health, LimitValues};
 use crate::host::certificate::expiry_state;
+use crate::node::findings::describe_undeclared;
 use crate::node::overload::Overload;
 use crate::report::cluster_status::ClusterStatusJson;
 use crate::report::exact::ExactJson;
@@ -77,6 +78,7 @@ const NOT_READY: Kind = (Severity::Warning, "not_ready");
 const NO_REPORT: Kind = (Severity::Warning, "no_report");
 const VANISHED: Kind = (Severity::Warning, "vanished");
 const RELOAD: Kind = (Severity::Critical, "reload");
+const UNDECLARED: Kind = (Severity::Critical, "undeclared_attribute");
 const RESTART: Kind = (Severity::Warning, "restart");
 const CREDENTIALS: Kind = (Severity::Warning, "credentials");
 const REFUSED: Kind = (Severity::Warning, "refused");
@@ -191,6 +193,10 @@ impl Findings {
         if let Some(error) = &health.reload_error {
             let problem = format!("the reload failed, so the previous limits stay active: {error}");
             self.add(RELOAD, name, problem, "correct the file; `rlnode validate` shows all errors");
+        }
+        for (attribute, limit) in &health.undeclared_attributes {
+            let [problem, remedy] = describe_undeclared(attribute, limit);
+            self.add(UNDECLARED, name, problem, remedy);
         }
         if !health.needs_restart.is_empty() {
             let problem = format!("changes are not active: {}", health.needs_restart.join(", "));
@@ -325,7 +331,10 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 30] = [
+        let faults: [(&str, Fault); 31] = [
+            ("undeclared_attribute", |it| {
+                it.undeclared_attributes = [("a".into(), "l".into())].into()
+            }),
             ("overloaded", |it| it.overload.is_dropping = true),
             ("overloaded", |it| it.overload.is_starved = true),
             ("overloaded", |it| it.overload.backlogs = vec!["http".into()]),
