@@ -259,8 +259,9 @@ fn the_recipes_of_earlier_releases_limit() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_key_that_connection_names_still_counts() {
-    let config =
-        Config::new("[request]\nkey = 'header:Key'\n[[limit]]\nname = 'a'\nrate = '1/h'\n");
+    let config = Config::new(
+        "[request]\nkey = 'header:Key'\n[[limit]]\nname = 'a'\npresent = 'key'\nrate = '1/h'\n",
+    );
     let Some((proxy, _node, _application)) = run(&config, "open", &[]) else { return };
     let headers = [("Key", "ann"), ("Connection", "keep-alive, Key")];
     let statuses = [(); 2].map(|()| proxy.connection().request("GET", "/", &headers, b"").status);

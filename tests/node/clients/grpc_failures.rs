@@ -10,7 +10,7 @@ pub(super) fn config() -> Config {
     let mut file = "[request]\nkey = 'query'\n".to_owned();
     for (name, statuses) in limits {
         file += &format!(
-            "[[limit]]\nname = '{name}'\nendpoint = '/{name}'\nrate = '2/h'\n\
+            "[[limit]]\nname = '{name}'\nendpoint = '/{name}'\npresent = 'key'\nrate = '2/h'\n\
              count = {{ status = [{statuses}] }}\n"
         );
     }

@@ -50,6 +50,8 @@ impl Tier {
         let file = folder.path().join("cluster.toml");
         let mut text = fs::read_to_string(&file).expect("`init` has written it");
         let (listen, tables) = block(PAGE, "toml", "members").split_once("\n\n").expect("tables");
+        text =
+            replaced(&text, &[("name = \"per-key\"\n", "name = \"per-key\"\npresent = 'key'\n")]);
         text.push_str(tables);
         text.push_str("[request]\nkey = 'header:X-Api-Key'\n");
         for (name, host) in NAMES.iter().zip(&peers) {

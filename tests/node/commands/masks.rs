@@ -25,6 +25,7 @@ dir = "kept/{node}"
 dir = "kept/{node}.audit"
 [[limit]]
 name = "per-key"
+present = "key"
 endpoint = "/api"
 rate = "100/30d"
   [[limit.override]]
@@ -33,6 +34,7 @@ rate = "100/30d"
   unlimited = true
 [[limit]]
 name = "per-session"
+present = "session"
 endpoint = "/api"
 key = "{host}:{session}"
 rate = "100/30d"
@@ -153,7 +155,8 @@ fn a_secret_attribute_hides_only_the_keys_that_have_it() {
 
 #[test]
 fn usage_masks_each_page_of_a_table() {
-    let limit = "[[limit]]\nname = \"plans\"\nrate = \"1/h\"\ncustomers = \"table.csv\"";
+    let limit =
+        "[[limit]]\nname = \"plans\"\npresent = \"key\"\nrate = \"1/h\"\ncustomers = \"table.csv\"";
     let fixture = Fixture::new(&Config::new(&format!("{REQUEST}{limit}")));
     let rows: Vec<_> = (0..2_001).map(|it| format!("PLANTED-{it},5/h\n")).collect();
     fs::write(fixture.folder().join("table.csv"), format!("key,rate\n{}", rows.concat()))

@@ -313,7 +313,7 @@ fn a_stopping_process_still_asks_the_node() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_repeated_key_gains_nothing() {
-    let file = "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'a'\nrate = '2/h'\n";
+    let file = "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'a'\npresent = 'key'\nrate = '2/h'\n";
     let Some((proxy, _node, application)) = start_all(&Config::new(file), &[]) else { return };
     assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
 }

@@ -9,7 +9,7 @@ use crate::clients::access_logs::{nginx_format, replay};
 
 const LIMITS: &str = "
     [request]\nkey = 'header:X-Api-Key'\nattributes = { agent = 'header:User-Agent' }
-    [[limit]]\nname = 'per-key'\nrate = '1/h'
+    [[limit]]\nname = 'per-key'\npresent = 'key'\nrate = '1/h'
     [[limit]]\nname = 'bots'\nkey = '*'\nmatch = { agent = ['*bot*'] }\nrate = '1/h'\nstatus = 403
     [[limit]]\nname = 'login'\nkey = '{ip}'\nendpoint = 'GET /login'\nrate = '1/h'
     [[limit]]\nname = 'guesses'\nkey = '{ip}'\ncount = { status = [403] }\nrate = '2/h'\n";

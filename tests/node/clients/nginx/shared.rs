@@ -24,7 +24,7 @@ use crate::clients::site::{
 use crate::clients::{Application, hostile};
 
 const TWO_PER_API_KEY: &str =
-    "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'a'\nrate = '2/h'\n";
+    "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'a'\npresent = 'key'\nrate = '2/h'\n";
 
 pub(super) fn each_failure_mode_limits_and_outlasts_the_node(recipe: Recipe) {
     for (mode, statuses) in [("local", [10, 0, 0]), ("closed", [0, 0, 10])] {
