@@ -176,13 +176,35 @@ fn unnormalised_patterns_get_a_warning() {
 
 /// One such endpoint turned the normalisation of all paths off, so that `//login` had no limit.
 #[test]
+fn an_endpoint_that_needs_escapes_matches_in_both_spellings_and_leaves_other_paths_normal() {
+    let limit = |name: &str, endpoint: &str| {
+        format!("[[limit]]\nname = '{name}'\nendpoint = '{endpoint}'\nrate = '3/h'\n")
+    };
+    let limits = [limit("a", "/caf\u{e9}"), limit("b", "/a|b/*"), limit("login", "/login")];
+    let node = Node::start(&Config::new(&limits.concat()));
+    assert_eq!(node.log().count(" WARN "), 0, "{}", node.log().text());
+    let status = |endpoint| {
+        let header = ("X-RateLimit-Endpoint", endpoint);
+        node.connection().request("GET", "/v1/auth?key=alice", &[header], b"").status
+    };
+    for [written, escaped, doubled] in [
+        ["/caf\u{e9}", "/caf%c3%a9", "//caf%C3%A9"],
+        ["/a|b/c", "/a%7Cb/c", "/a|b//c"],
+        ["/login", "/%6Cogin", "//login"],
+    ] {
+        let of_application = node.client(Listener::Stream).decide(&check(written, "alice"));
+        assert_eq!(of_application.remaining, Some(2), "{written}");
+        assert_eq!([written, escaped, doubled].map(status), [200, 200, 429], "{written}");
+    }
+}
+
+#[test]
 fn an_unnormalised_path_is_refused_with_lines_that_keep_its_limit() {
     let rule = |lines: &str| format!("[[limit]]\nname = 'a'\nrate = '2/h'\n{lines}\n");
     let as_sent = "paths = \"as-sent\"";
     let folder = tempfile::tempdir().expect("a folder");
     for (lines, advice) in [
-        ("endpoint = '/caf\u{e9}'", "endpoint = \"/caf%C3%A9\""),
-        ("endpoint = 'GET /a|b/*'", "endpoint = [\"GET /a|b/*\", \"GET /a%7Cb/*\"]"),
+        ("endpoint = '/caf%c3%a9'", "endpoint = [\"/caf%c3%a9\", \"/caf%C3%A9\"]"),
         ("endpoint = '/index.php?action=login'", as_sent),
         ("endpoint = '//login'", as_sent),
         ("override = [{ name = 'b', endpoint = '/%61', deny = true }]", "endpoint = \"/a\""),
@@ -205,7 +227,7 @@ fn an_unnormalised_path_is_refused_with_lines_that_keep_its_limit() {
             node.connection().request("GET", "/v1/auth?key=alice", &[header], b"").status
         })
     };
-    let listed = Config::new(&rule("endpoint = ['/caf\u{e9}', '/caf%C3%A9']"));
+    let listed = Config::new(&rule("endpoint = ['/caf%c3%a9', '/caf%C3%A9']"));
     assert_eq!(statuses(listed, ["/caf\u{e9}", "/caf%c3%a9", "//caf%C3%A9"]), [200, 200, 429]);
     let with_query = Config::new(&rule("endpoint = '/index.php?action=login'")).top(as_sent);
     assert_eq!(statuses(with_query, ["/index.php?action=login"; 3]), [200, 200, 429]);

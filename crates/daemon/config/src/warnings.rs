@@ -96,7 +96,13 @@ pub(crate) fn for_paths(paths: Paths, plan: &Plan, envoy: &DescriptorMappings) -
 /// Warns of the first endpoint of the rule `name` that means something else in other tools, or
 /// cannot match a normalised path.
 pub(crate) fn for_endpoint(paths: Paths, name: &str, selector: &Selector) -> Option<String> {
-    selector.endpoints().find_map(|endpoint| for_pattern(paths, name, endpoint))
+    // A rule that has both spellings matches the requests of gateways and of applications.
+    let has_normal_twin = |endpoint: &str| {
+        let normal = normal_pattern(endpoint);
+        *normal != *endpoint.as_bytes() && selector.endpoints().any(|it| *it.as_bytes() == *normal)
+    };
+    let mut endpoints = selector.endpoints().filter(|endpoint| !has_normal_twin(endpoint));
+    endpoints.find_map(|endpoint| for_pattern(paths, name, endpoint))
 }
 
 fn for_pattern(paths: Paths, name: &str, endpoint: &str) -> Option<String> {

@@ -53,7 +53,7 @@ use crate::table::lockout::unstored_blocks_warning;
 use crate::table::memory::{MEMORY, MemoryConfig, read_memory};
 use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
 use crate::table::node_advice::host_name_warning;
-use crate::table::paths::{check_normal_paths, read_paths};
+use crate::table::paths::{add_escaped_spellings, check_normal_paths, read_paths};
 use crate::table::region::RegionPart;
 use crate::table::request::{REQUEST, read_request, secrets_of};
 use crate::table::storage::{STORAGE, read_storage};
@@ -333,6 +333,9 @@ fn read_document(
     top.finish(problems);
     if !problems.is_empty() {
         return None;
+    }
+    if paths.is_none() {
+        add_escaped_spellings(&mut limits);
     }
     let share = cluster.as_ref().and_then(|cluster| cluster.share);
     let mut conflicts = Conflicts::new(lines.text());

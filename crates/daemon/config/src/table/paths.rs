@@ -17,7 +17,33 @@ pub(crate) fn read_paths(
     top.take_word("paths", &words, problems)
 }
 
-/// Refuses each path that is not in normal form, in a file that does not set `paths`. Its rule would
+/// Lets an endpoint such as `/café` also match as gateways send it, which is `/caf%C3%A9`. An
+/// application may still name it as it is written.
+pub(crate) fn add_escaped_spellings(limits: &mut [ParsedLimit<'_>]) {
+    for ParsedLimit { limit, .. } in limits {
+        add_escaped_spelling(&mut limit.selector);
+        // An unnamed override is identified by its endpoints, and would lose its usage.
+        for named in limit.overrides.iter_mut().filter(|it| it.name.is_some()) {
+            add_escaped_spelling(&mut named.selector);
+        }
+    }
+}
+
+fn add_escaped_spelling(selector: &mut Selector) {
+    // A rule on `/%61dmin` is meant for that spelling, and must not come to match `/admin`.
+    let Some(endpoint) = only_endpoint(selector).filter(|it| !it.contains('%')) else { return };
+    let normal = String::from_utf8_lossy(&normal_pattern(endpoint)).into_owned();
+    if normal.contains('%') && has_same_delimiters(endpoint, &normal) {
+        *selector = std::mem::take(selector).with_endpoints([normal]);
+    }
+}
+
+/// One odd entry of a list, which others may publish, must not keep the node from starting.
+fn only_endpoint(selector: &Selector) -> Option<&str> {
+    selector.endpoint.as_deref().filter(|_| selector.endpoints().count() == 1)
+}
+
+/// Refuses each other path that is not in normal form, in a file that does not set `paths`. Its rule would
 /// miss the checks of gateways, which the node normalises.
 pub(crate) fn check_normal_paths(
     plan: &Plan,
@@ -50,8 +76,7 @@ pub(crate) fn check_normal_paths(
 }
 
 fn endpoint_error(selector: &Selector, has_name: bool) -> Option<String> {
-    // One odd entry of a list, which others may publish, must not keep the node from starting.
-    let endpoint = selector.endpoint.as_deref().filter(|_| selector.endpoints().count() == 1)?;
+    let endpoint = only_endpoint(selector)?;
     let normal = normal_pattern(endpoint);
     let normal = String::from_utf8_lossy(&normal);
     if normal == endpoint {

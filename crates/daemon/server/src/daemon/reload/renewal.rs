@@ -32,8 +32,8 @@ pub(super) struct Renewal {
     read: Vec<Option<FileStamp>>,
     read_ns: u64,
     access_errors: Vec<String>,
-    /// The member's files, and why they are not active.
     member_files: Option<TlsFiles>,
+    /// Why those are not active.
     member_error: Option<String>,
 }
 
