@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use limiter::forwarded::CountedEvent;
-use limiter::{Quota, Request, Rule, Unmatched};
+use limiter::{DEFAULT_UNIT, Quota, Request, Rule, Unmatched};
 
 use super::conditions::{Conditions, split_method};
 use super::escape::{
@@ -72,7 +72,9 @@ fn can_omit<'p>(
     let patterns = if patterns.is_empty() { vec!["*"] } else { patterns };
     for endpoint in patterns.into_iter().flat_map(example_endpoints) {
         for request in variants.iter().filter_map(|values| to_request(&endpoint, values)) {
-            if search.effect(target, &request)? == Effect::Lacks && is_free(search, &request)? {
+            if search.effect(target, &request)? == Effect::Lacks
+                && is_free(search, target, &request)?
+            {
                 return Some(true);
             }
         }
@@ -80,27 +82,39 @@ fn can_omit<'p>(
     Some(false)
 }
 
-/// A pattern without a method also selects the methods that another limit leaves out.
+/// A pattern also selects the methods and the deeper paths that another limit leaves out.
 fn example_endpoints(pattern: &str) -> Vec<String> {
     let mut endpoints = vec![example_endpoint(pattern)];
     if split_method(pattern).0.is_none() {
         endpoints.push(example_endpoint(&format!("PATCH {pattern}")));
     }
+    if let Some(prefix) = pattern.strip_suffix('*') {
+        endpoints.push(example_endpoint(&format!("{prefix}*/*")));
+    }
     endpoints
 }
 
-fn is_free(search: &Search<'_>, request: &Request<'_>) -> Option<bool> {
+fn is_free(search: &Search<'_>, target: &LintedLimit<'_>, request: &Request<'_>) -> Option<bool> {
     let mut is_matched = false;
     for limit in search.enforced() {
         let effect = search.effect(limit, request)?;
         // A site may serve a caller without a key, so a count of its rejections is no limit.
         let is_counted = effect >= Effect::Counts && meets_invented_keys(limit.rule, false);
-        if is_counted || effect == Effect::Denies {
+        if (is_counted && can_stand_in(limit, target)) || effect == Effect::Denies {
             return Some(false);
         }
         is_matched |= effect > Effect::Skips;
     }
     Some(is_matched || search.unmatched() == Unmatched::Allow)
+}
+
+/// Whether `other` charges the requests that `target` would. Only a reservation takes a slot, and
+/// a request costs nothing in a unit that it does not name.
+fn can_stand_in(other: &LintedLimit<'_>, target: &LintedLimit<'_>) -> bool {
+    if other.rule.has_slots() {
+        return target.rule.has_slots();
+    }
+    other.counted.is_some() || [DEFAULT_UNIT, &target.limit.unit].contains(&&*other.limit.unit)
 }
 
 /// `fields` are all values of the limit's key that a caller chooses.

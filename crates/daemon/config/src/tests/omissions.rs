@@ -26,6 +26,10 @@ const TABLE: &str = "key = '{key}' => the limit `a` is skipped by a caller who l
     key = '{key}' & key = '{ip}'; endpoint = '/login' => `key`
     key = '{key}' & key = '{ip}'; endpoint = 'GET *' => `key`
     key = '{key}' & key = '{ip}'; count.status = 401 => `key`
+    key = '{key}' & key = '{ip}'; unit = 'tokens' => `key`
+    unit = 'tokens' & key = '{ip}'; unit = 'tokens'
+    unit = 'tokens' & key = '{ip}'
+    endpoint = '/api/*' & key = '{ip}'; endpoint = '/api/{id}' => `key`
     key = '{key}' & count.status = 401; missing = 'deny'
     key = '{key}' & count.refusals = 'a' => the limit `a`
     key = '{key}' & key = '{ip}'; override = [{ match.agent = '*bot*', unlimited = true }]
@@ -38,6 +42,15 @@ fn refuses_a_file_that_does_not_decide() {
     assert_errors(REQUEST, TABLE);
     assert_errors(&format!("unmatched = 'deny'\n{REQUEST}"), "key = '{key}'");
     assert_errors("request.key = 'gateway'\n", "key = '{key}'\nkey = '{user}'");
+}
+
+#[test]
+fn a_concurrency_limit_does_not_stand_in_for_a_rate() {
+    let slots = |name, key| format!("[[limit]]\nname = '{name}'\nkey = '{key}'\nconcurrency = 3\n");
+    let per_address = slots("b", "{ip}");
+    let errors = refused(&format!("{REQUEST}{}{per_address}", limits("key = '{key}'")));
+    assert!(errors.errors()[0].message().contains("leaves out `key`"), "{errors}");
+    accepted(&format!("{REQUEST}{}{per_address}", slots("a", "{key}")));
 }
 
 #[test]
