@@ -39,6 +39,7 @@ fn a_page_of_another_site_can_neither_spend_nor_read() {
         ("Origin: http://localhost:3000", 200),
         ("Origin: http://proxy.example\r\nContent-Type: application/json", 200),
         ("Origin: https://proxy.example\r\nSec-Fetch-Site: same-origin", 200),
+        ("Sec-Fetch-Site: none\r\nSec-Purpose: prefetch", 403),
         ("Sec-Fetch-Site: none", 200),
         ("Content-Type: text/plain", 200),
     ] {

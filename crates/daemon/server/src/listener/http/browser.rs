@@ -12,6 +12,7 @@ use super::guard::TOKEN;
 use crate::node::access::AccessRefusal;
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+const PURPOSE: HeaderName = HeaderName::from_static("sec-purpose");
 
 /// Where a listener is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +40,9 @@ pub(super) fn objection(port: Port, headers: &HeaderMap) -> Option<AccessRefusal
 /// Whether a browser has sent the request for a page of another site.
 pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
     if let Some(site) = text(headers, FETCH_SITE) {
-        return site == "cross-site";
+        // A page can have any address prefetched, and the browser then names no site, as it does
+        // for an address that its user has typed.
+        return site == "cross-site" || (site == "none" && headers.contains_key(PURPOSE));
     }
     // Browsers send only `Origin` to another host without TLS. They ask first before they send JSON
     // to another site, and the node never agrees.
