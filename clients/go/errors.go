@@ -39,8 +39,8 @@ var statusMeanings = map[byte]string{
 	5: "the endpoint is too long",
 	6: "an attribute is invalid",
 	7: "a unit is invalid",
-	9: "the listener does not allow the operation; send refunds over loopback or a unix socket, " +
-		"or as a caller with the right `refund`",
+	9: "the listener does not allow the operation; a refund needs the right `refund`, " +
+		"and `rlnode status` says how to give it",
 	10: "the fields of the reservation are missing or invalid",
 }
 

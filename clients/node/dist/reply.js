@@ -247,7 +247,7 @@ const STATUSES = {
     5: "the endpoint is too long",
     6: "an attribute is invalid",
     7: "a unit is repeated or too long",
-    9: "send refunds over loopback or a unix socket, or as a caller with the right `refund`",
+    9: "a refund needs the right `refund`, and `rlnode status` says how to give it",
     10: "the fields of the reservation are missing or invalid",
 };
 const REFUSALS = {

@@ -52,8 +52,8 @@ _STATUSES = {
     5: "the endpoint is too long",
     6: "an attribute is invalid",
     7: "a unit is invalid",
-    9: "the operation is not allowed; a refund needs a unix socket, or the right `refund`"
-    " and either TCP or loopback",
+    9: "the operation is not allowed; a refund needs the right `refund`,"
+    " and `rlnode status` says how to give it",
     10: "the fields of the reservation are missing or invalid",
 }
 

@@ -111,7 +111,7 @@ pub(super) fn security(reader: &mut Reader) {
     for port in [7400, 7443, 6379, 7481] {
         file = file.replace(&format!("0.0.0.0:{port}"), "127.0.0.1:0");
     }
-    let own_sockets = format!("[listen]\nudp = false\nunix = \"{SOCKET_FILE}\"");
+    let own_sockets = format!("[listen]\nunix = \"{SOCKET_FILE}\"");
     let fixture = Fixture::with_text(&file.replace("[listen]", &own_sockets));
     Terminal::beside(&fixture).prepare(&reader.page.code("Protect a node", "sh"));
     let node = fixture.start();

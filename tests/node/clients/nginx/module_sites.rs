@@ -11,10 +11,19 @@ use crate::clients::{Application, proxies};
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn verified_users_have_their_own_limits_and_failed_sign_ons_are_bounded() {
+    verify_users(false);
+    verify_users(true);
+}
+
+fn verify_users(has_claimed_key: bool) {
     let Some(program) = Module.program() else { return };
-    let limits = replaced(block(MODULE_PAGE, "toml", "verified"), &[("00/min", "0/day")]);
-    let top = "ban.keys = ['banned']\nrequest.key = 'header:X-Api-Key'";
-    let node = Node::start(&Config::new(&limits).top(top));
+    let mut limits = replaced(block(MODULE_PAGE, "toml", "verified"), &[("00/min", "0/day")]);
+    if has_claimed_key {
+        let source = "[request]\nkey = 'header:X-Api-Key'\n[request.attributes]";
+        let present = ("present = [", "present = ['key', ");
+        limits = replaced(&limits, &[("[request.attributes]", source), present]);
+    }
+    let node = Node::start(&Config::new(&limits).top("ban.keys = ['banned']"));
     let application = Application::start();
     let sign_on = Application::start();
     let inner = format!("127.0.0.1:{}", free_port());
@@ -50,7 +59,10 @@ fn verified_users_have_their_own_limits_and_failed_sign_ons_are_bounded() {
     assert_eq!(reached(3, ("Answer-Status", "401")), [30, 0]);
     assert_eq!(reached(4, ("Answer-Status", "403")), [30, 0]);
     assert_eq!(reached(3, ("Answer-Header", "X-User: guessed")), [0, 0]);
-    assert_eq!(reached(2, ("Answer-Status", "200")), [40, 10], "a nameless user counts by address");
+    if !has_claimed_key {
+        let nameless = reached(2, ("Answer-Status", "200"));
+        assert_eq!(nameless, [40, 10], "a nameless user counts by address");
+    }
     assert_eq!(reached(2, ("Answer-Header", "X-User: banned")), [40, 0]);
     proxy.connection().get("http://shop.example/");
     assert!(application.take_requests().concat().contains("host: shop.example"));

@@ -133,8 +133,9 @@ impl fmt::Display for AccessRefusal {
                 right,
             ) => write!(
                 f,
-                "a client without a credential lacks the right `{}`; to give it to every client \
-                 of every listener, write `anonymous = {}` in [access]",
+                "a client without a credential lacks the right `{}`; let it send a caller's token, \
+                 which the client libraries do only over TCP, or give that right to every client \
+                 of every listener with `anonymous = {}` in [access]",
                 right.as_str(),
                 rights.with(*right)
             ),
