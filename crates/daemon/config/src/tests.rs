@@ -54,6 +54,7 @@ mod saved;
 
 const SHIPPED: &str = include_str!("../../../../cluster.toml");
 const MANUAL: &str = include_str!("../../../../docs/reference/configuration.md");
+const ANONYMOUS: &str = "[access]\nanonymous = [\"check\", \"read\"]\n";
 const ONE_LIMIT: &str = "[[limit]]\nname = \"a\"\nrate = \"10/s\"\n";
 /// A file that uses most settings.
 const FULL: &str = include_str!("tests/full.toml");
@@ -117,7 +118,7 @@ fn file_with(schema: &dyn Names, name: &str, line: &str) -> (String, usize) {
     let limit = |lines: &[&str]| format!("[[limit]]\n{}", without(lines));
     let before = match schema.title() {
         title if title == TOP.title => String::new(),
-        title if title == LISTEN.title => format!("{ONE_LIMIT}[listen]\n"),
+        title if title == LISTEN.title => format!("{ONE_LIMIT}{ANONYMOUS}[listen]\n"),
         title if title == MEMORY.title => format!("{ONE_LIMIT}[memory]\n"),
         title if title == ENVOY.title => {
             let own = without(&["descriptor = [\"remote_address\"]", "key = \"{remote_address}\""]);
@@ -139,7 +140,7 @@ fn file_with(schema: &dyn Names, name: &str, line: &str) -> (String, usize) {
         title if title == CALLER.title => {
             let own = without(&["name = \"a\"", "token_file = \"t\""]);
             format!(
-                "{ONE_LIMIT}[tls]\ncert = \"c\"\nkey = \"k\"\nclient_ca = \"a\"\n[[caller]]\n{own}"
+                "{ONE_LIMIT}{ANONYMOUS}[tls]\ncert = \"c\"\nkey = \"k\"\nclient_ca = \"a\"\n[[caller]]\n{own}"
             )
         }
         title if title == ALLOW.title => format!("{ONE_LIMIT}[allow]\n"),
@@ -602,7 +603,7 @@ fn the_audit_is_bounded_and_its_sample_is_a_fraction() {
 
 #[test]
 fn a_listener_beyond_this_host_is_accepted_with_a_warning() {
-    let config = accepted(&format!("{ONE_LIMIT}[listen]\nudp = \"192.0.2.7:7400\"\n"));
+    let config = accepted(&format!("{ONE_LIMIT}{ANONYMOUS}[listen]\nudp = \"192.0.2.7:7400\"\n"));
     assert_eq!(config.warnings.len(), 1);
     assert!(config.warnings[0].contains("`192.0.2.7:7400`"));
 }

@@ -72,7 +72,7 @@ fn settings_that_cannot_work_name_their_remedy() {
         ("[listen]\nredis = \"tls://127.0.0.1:1\"", "write [tls]"),
         ("[listen]\nudp = \"tls://127.0.0.1:1\"", "for `tcp`"),
         ("[listen]\nhttp = \"https://127.0.0.1:1\"", "`tls://`"),
-        (&format!("{FILES}[listen]\ntcp = [\"[::]:1\", \"tls://[::]:1\"]"), "twice"),
+        (&format!("{FILES}[listen]\ntcp = [\"[::1]:1\", \"tls://[::1]:1\"]"), "twice"),
         (&format!("{SHOP}[listen]\nudp = \"192.0.2.7:2\""), "`open_udp = true`"),
         ("[tls]\ncert = \"c\"", "lacks `key`"),
         ("[[caller]]\nname = \"a\"", "`token_file` or `certificate`"),
