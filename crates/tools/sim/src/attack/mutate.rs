@@ -405,7 +405,7 @@ mod tests {
             let nodes = rng.one_of(&[2, 3, 5, 50]);
             let target = AttackTarget {
                 nodes,
-                accuracy: rng.one_of(&[Accuracy::Balanced, Accuracy::Fast]),
+                accuracy: rng.one_of(&[Accuracy::Balanced; 2]),
                 family: rng.one_of(&Family::ALL),
                 scale: rng.one_of(&BurstScale::ALL),
             };

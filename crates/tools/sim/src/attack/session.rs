@@ -27,10 +27,10 @@ pub struct AttackSearch {
 }
 
 impl AttackTarget {
-    /// The target of the climb with `seed`. Four consecutive seeds cover every accuracy and scale,
-    /// so size, family and seed identify a climb.
+    /// The target of the climb with `seed`. Two consecutive seeds cover both scales, so size,
+    /// family and seed identify a climb.
     pub fn of_seed(nodes: usize, family: Family, seed: u64) -> Self {
-        let accuracy = if seed & 2 == 0 { Accuracy::Balanced } else { Accuracy::Fast };
+        let accuracy = Accuracy::Balanced;
         let scale = if seed & 1 == 0 { BurstScale::Large } else { BurstScale::Small };
         Self { nodes, accuracy, family, scale }
     }
@@ -112,12 +112,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn four_seeds_are_one_for_each_accuracy_and_scale() {
-        let targets: Vec<AttackTarget> =
-            (4..8).map(|seed| AttackTarget::of_seed(3, Family::Disturbed, seed)).collect();
-        let kinds: std::collections::BTreeSet<_> =
-            targets.iter().map(|target| (target.accuracy as u8, target.scale)).collect();
-        assert_eq!(kinds.len(), 4);
+    fn two_seeds_are_one_for_each_scale() {
+        let scales = [4, 5].map(|seed| AttackTarget::of_seed(3, Family::Disturbed, seed).scale);
+        assert_eq!(scales, [BurstScale::Large, BurstScale::Small]);
     }
 
     #[test]
@@ -127,7 +124,7 @@ mod tests {
             families: vec![Family::Undisturbed],
             accuracies: vec![Accuracy::Balanced],
             scales: vec![BurstScale::Small],
-            seeds: (0, 4),
+            seeds: (0, 2),
             effort: Effort {
                 draws: 8,
                 steps: 8,
