@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterator
-from itertools import product
 
 from .page import NOT_MEASURED, Json, Reader, Section, shell, table
 from .runner import ROOT
@@ -10,7 +9,7 @@ from .runner import ROOT
 FINDS = "crates/tools/sim/src/attack/finds.txt"
 # The simulator writes the category of each find as a comment above it.
 FIND = re.compile(
-    r"^# N=(\d+), (\w+), (\w+), a (large|small) burst\n(?:attack|search) (\d+) ",
+    r"^# N=(\d+), (\w+), a (large|small) burst\n(?:attack|search) (\d+) ",
     re.MULTILINE,
 )
 
@@ -18,19 +17,19 @@ FIND = re.compile(
 def attacks(reader: Reader) -> Iterator[str]:
     text = (ROOT / FINDS).read_text(encoding="utf-8")
     # A figure is in thousandths of a large burst, or in units of a small one.
-    worst: dict[tuple[int, str, str, str], int] = {}
-    for nodes, mode, family, scale, figure in FIND.findall(text):
-        key = (int(nodes), mode, family, scale)
+    worst: dict[tuple[int, str, str], int] = {}
+    for nodes, family, scale, figure in FIND.findall(text):
+        key = (int(nodes), family, scale)
         worst[key] = max(int(figure), worst.get(key, 0))
 
     rows = []
     for size in sorted({key[0] for key in worst}):
         row: Json = {"N": size}
-        for mode, family in product(("balanced", "fast"), ("undisturbed", "disturbed")):
-            large = worst.get((size, mode, family, "large"))
-            small = worst.get((size, mode, family, "small"), NOT_MEASURED)
+        for family in ("undisturbed", "disturbed"):
+            large = worst.get((size, family, "large"))
+            small = worst.get((size, family, "small"), NOT_MEASURED)
             percent = NOT_MEASURED if large is None else f"{large / 10:.1f} %"
-            row[f"`{mode}`, {family}"] = f"{percent}; {small}"
+            row[family] = f"{percent}; {small}"
         rows.append(row)
 
     yield shell(

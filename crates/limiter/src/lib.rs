@@ -85,8 +85,8 @@ pub use limiter::{Limiter, PlanDigests, Usage};
 #[doc(hidden)]
 pub use model::MatchEntry;
 pub use model::{
-    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Accuracy, Attributes,
-    BillingDay, BucketId, BucketState, CARRIED, COSTS_MAX, Calendar, CalendarSpan, Costs,
+    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Attributes, BillingDay,
+    BucketId, BucketState, CARRIED, COSTS_MAX, Calendar, CalendarSpan, Costs,
     DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, DEFAULT_UNIT, Decision, ENDPOINT_BYTES_MAX, Freshness,
     InvalidReservationId, KEY_BYTES_MAX, LOCKOUT_STEPS_MAX, LOG_MAX, Leeway, Limit, Lists, Lockout,
     LockoutStanding, Missing, NAME_BYTES_MAX, Network, OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX,

@@ -1,8 +1,8 @@
 //! A program that limits its own calls, without a node: limits, overrides, costs, and a limiter.
 
 use limiter::{
-    Accuracy, Decision, Freshness, Limit, Limiter, Missing, Op, Override, Plan, PlanError, Quota,
-    Rate, Reason, Request, RequestError, Selector, StoreConfig, Unmatched, Verdict, Wait, WhenFull,
+    Decision, Freshness, Limit, Limiter, Missing, Op, Override, Plan, PlanError, Quota, Rate,
+    Reason, Request, RequestError, Selector, StoreConfig, Unmatched, Verdict, Wait, WhenFull,
     WhenIsolated,
 };
 
@@ -43,7 +43,6 @@ fn limits() -> Vec<Limit> {
         missing: Missing::Skip,
         ipv6_prefix: 64,
         shadow: false,
-        accuracy: Accuracy::Balanced,
         when_isolated: WhenIsolated::Split,
         overrides: vec![pro, vip],
     };
@@ -53,7 +52,6 @@ fn limits() -> Vec<Limit> {
     login.missing = Missing::Deny;
     let mut bytes = Limit::new("bytes", bucket(1, SECOND_NS, 1_000));
     bytes.unit = "bytes".to_owned();
-    bytes.accuracy = Accuracy::Fast;
     bytes.when_isolated = WhenIsolated::Deny;
     let mut watched = Limit::new("watched", Quota::Deny);
     watched.shadow = true;

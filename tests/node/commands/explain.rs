@@ -208,9 +208,9 @@ fn why_shows_a_paused_peer() {
 /// All three use the same words for a limit that is too small for its cluster.
 #[test]
 fn validate_explain_and_startup_warn_about_a_small_limit() {
-    let limits = "[[limit]]\nname = \"per-key\"\nrate = \"2/h\"\naccuracy = \"fast\"\n";
+    let limits = "[[limit]]\nname = \"per-key\"\nrate = \"1000/s\"\nburst = 2\n";
     let fleet = Fleet::new(&["a", "b", "c"], limits);
-    let warning = "the limit `per-key` has a burst of 2, below 6, twice the 3 members: ";
+    let warning = "the limit `per-key` fills its burst of 2 in 2 ms, faster than members sync ";
     let file = fleet.folder().join("cluster.toml").display().to_string();
     let valid = run(&["validate", &file, "--node", "a"]);
     assert_eq!(valid.code, Some(0), "{valid:?}");

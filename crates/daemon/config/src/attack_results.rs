@@ -5,7 +5,7 @@
 //! `rlnode-sim found` generates this file from the results of `rlnode-sim attack`. The simulator's
 //! tests rerun every result.
 
-/// The worst known overshoot in any window, for one accuracy and one family of runs.
+/// The worst known overshoot in any window, for one family of runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Find {
     /// The overshoot for bursts of 100 units or more, in thousandths of the burst, rounded up.
@@ -32,10 +32,6 @@ pub struct Worst {
     /// For `balanced` limits, with up to four partitions, crashes, pauses or restarts within a few
     /// seconds.
     pub disturbed: Find,
-    /// For `fast` limits, while all members reach each other.
-    pub fast_undisturbed: Find,
-    /// For `fast` limits, with the same faults as `disturbed`.
-    pub fast_disturbed: Find,
 }
 
 /// The provenance of a search.
@@ -69,22 +65,6 @@ pub const WORST: [Worst; 7] = [
             units_class: "disturbed",
             units_seed: 1,
         },
-        fast_undisturbed: Find {
-            permille: 134,
-            class: "undisturbed",
-            seed: 302,
-            units: 9,
-            units_class: "undisturbed",
-            units_seed: 19,
-        },
-        fast_disturbed: Find {
-            permille: 786,
-            class: "disturbed",
-            seed: 302,
-            units: 74,
-            units_class: "disturbed",
-            units_seed: 39,
-        },
     },
     Worst {
         members: 3,
@@ -103,22 +83,6 @@ pub const WORST: [Worst; 7] = [
             units: 49,
             units_class: "disturbed",
             units_seed: 17,
-        },
-        fast_undisturbed: Find {
-            permille: 121,
-            class: "undisturbed",
-            seed: 54,
-            units: 8,
-            units_class: "undisturbed",
-            units_seed: 7,
-        },
-        fast_disturbed: Find {
-            permille: 1077,
-            class: "disturbed",
-            seed: 502,
-            units: 47,
-            units_class: "disturbed",
-            units_seed: 503,
         },
     },
     Worst {
@@ -139,22 +103,6 @@ pub const WORST: [Worst; 7] = [
             units_class: "disturbed",
             units_seed: 501,
         },
-        fast_undisturbed: Find {
-            permille: 116,
-            class: "undisturbed",
-            seed: 302,
-            units: 24,
-            units_class: "undisturbed",
-            units_seed: 23,
-        },
-        fast_disturbed: Find {
-            permille: 1396,
-            class: "disturbed",
-            seed: 502,
-            units: 123,
-            units_class: "disturbed",
-            units_seed: 503,
-        },
     },
     Worst {
         members: 7,
@@ -173,22 +121,6 @@ pub const WORST: [Worst; 7] = [
             units: 115,
             units_class: "disturbed",
             units_seed: 601,
-        },
-        fast_undisturbed: Find {
-            permille: 69,
-            class: "undisturbed",
-            seed: 502,
-            units: 40,
-            units_class: "undisturbed",
-            units_seed: 27,
-        },
-        fast_disturbed: Find {
-            permille: 1674,
-            class: "disturbed",
-            seed: 702,
-            units: 165,
-            units_class: "disturbed",
-            units_seed: 703,
         },
     },
     Worst {
@@ -209,22 +141,6 @@ pub const WORST: [Worst; 7] = [
             units_class: "disturbed",
             units_seed: 1,
         },
-        fast_undisturbed: Find {
-            permille: 90,
-            class: "undisturbed",
-            seed: 22,
-            units: 64,
-            units_class: "undisturbed",
-            units_seed: 19,
-        },
-        fast_disturbed: Find {
-            permille: 1794,
-            class: "disturbed",
-            seed: 702,
-            units: 169,
-            units_class: "disturbed",
-            units_seed: 703,
-        },
     },
     Worst {
         members: 32,
@@ -244,22 +160,6 @@ pub const WORST: [Worst; 7] = [
             units_class: "disturbed",
             units_seed: 301,
         },
-        fast_undisturbed: Find {
-            permille: 1549,
-            class: "undisturbed",
-            seed: 18,
-            units: 240,
-            units_class: "undisturbed",
-            units_seed: 19,
-        },
-        fast_disturbed: Find {
-            permille: 1541,
-            class: "disturbed",
-            seed: 302,
-            units: 240,
-            units_class: "disturbed",
-            units_seed: 23,
-        },
     },
     Worst {
         members: 50,
@@ -278,22 +178,6 @@ pub const WORST: [Worst; 7] = [
             units: 0,
             units_class: "disturbed",
             units_seed: 17,
-        },
-        fast_undisturbed: Find {
-            permille: 998,
-            class: "undisturbed",
-            seed: 2,
-            units: 384,
-            units_class: "undisturbed",
-            units_seed: 19,
-        },
-        fast_disturbed: Find {
-            permille: 512,
-            class: "disturbed",
-            seed: 2,
-            units: 380,
-            units_class: "disturbed",
-            units_seed: 3,
         },
     },
 ];

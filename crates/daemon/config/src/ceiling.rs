@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use limiter::bound::{Circumstances, ceiling_with};
 use limiter::replication::RoundTrip;
-use limiter::{Accuracy, Leeway, Quota};
+use limiter::{Leeway, Quota};
 
 use crate::wait::wait_needed;
 
@@ -50,14 +50,13 @@ impl ClusterProfile {
     ///
     /// The bound applies while all members reach each other and acknowledge within
     /// [`Self::acknowledged_within_ms`], and no check waits longer than [`Self::wait_needed`].
-    pub fn ceiling(&self, accuracy: Accuracy, leeway: Leeway, quota: &Quota) -> Option<u64> {
+    pub fn ceiling(&self, leeway: Leeway, quota: &Quota) -> Option<u64> {
         let (Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. }) = *quota
         else {
             return None;
         };
         let circumstances = Circumstances {
             members: self.members,
-            accuracy,
             rate,
             burst,
             sync_interval_ns: self.sync_interval_ns,
@@ -75,12 +74,8 @@ impl ClusterProfile {
 }
 
 /// The most units that a member can admit beyond the ceiling while its peers skip it.
-pub(crate) fn excess_of_skipped(accuracy: Accuracy, burst: u64) -> u64 {
-    match accuracy {
-        Accuracy::Balanced => burst.div_ceil(2),
-        // Its share has no cap.
-        Accuracy::Fast => burst,
-    }
+pub(crate) fn excess_of_skipped(burst: u64) -> u64 {
+    burst.div_ceil(2)
 }
 
 #[cfg(test)]
@@ -112,7 +107,6 @@ mod tests {
         let (rate, burst) = (Rate { count: 100, period_ns: 3_600_000_000_000 }, 100);
         let circumstances = Circumstances {
             members: 3,
-            accuracy: Accuracy::Balanced,
             rate,
             burst,
             sync_interval_ns: 200_000_000,
@@ -120,10 +114,10 @@ mod tests {
             held_ns: 130_000_000,
         };
         let leeway = Leeway { overdraft: 90, ..Leeway::default() };
-        let actual = of(3, Some(20_000)).ceiling(Accuracy::Balanced, leeway, &HUNDRED_PER_HOUR);
+        let actual = of(3, Some(20_000)).ceiling(leeway, &HUNDRED_PER_HOUR);
         assert_eq!(actual, Some(ceiling_with(&circumstances, leeway)));
-        assert_eq!(of(1, None).ceiling(Accuracy::Balanced, leeway, &HUNDRED_PER_HOUR), Some(0));
-        assert_eq!(of(3, None).ceiling(Accuracy::Fast, leeway, &Quota::Unlimited), None);
+        assert_eq!(of(1, None).ceiling(leeway, &HUNDRED_PER_HOUR), Some(0));
+        assert_eq!(of(3, None).ceiling(leeway, &Quota::Unlimited), None);
     }
 
     #[test]

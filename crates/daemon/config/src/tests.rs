@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use limiter::{
-    Accuracy, Calendar, CalendarSpan, Lists, Quota, Rate, Subject, Unmatched, Weekday, WhenFull,
+    Calendar, CalendarSpan, Lists, Quota, Rate, Subject, Unmatched, Weekday, WhenFull,
     WhenIsolated, Window,
 };
 use proptest::prelude::*;
@@ -238,7 +238,7 @@ fn every_setting_is_read() {
     assert_eq!(log.quota, Quota::SlidingLog { limit: 5, period_ns: 900 * second });
     assert_eq!(slots.quota, Quota::Concurrency { limit: 10, lease_ns: 120 * second });
 
-    assert_eq!((search.accuracy, search.when_isolated), (Accuracy::Fast, WhenIsolated::Deny));
+    assert_eq!(search.when_isolated, WhenIsolated::Deny);
     let settings = &config.limit_settings[0];
     let line_of = |text: &str| 1 + FULL.lines().position(|l| l.contains(text)).expect(text);
     assert_eq!(settings.line, line_of("\"search\""));
@@ -260,7 +260,7 @@ fn absent_settings_have_their_documented_defaults() {
     assert_eq!((limit.key.as_str(), limit.unit.as_str()), ("{key}", "requests"));
     let rate = Rate { count: 10, period_ns: 1_000_000_000 };
     assert_eq!(limit.quota, Quota::TokenBucket { rate, burst: 10 });
-    assert_eq!((limit.accuracy, limit.when_isolated), (Accuracy::Balanced, WhenIsolated::Split));
+    assert_eq!(limit.when_isolated, WhenIsolated::Split);
     assert!(config.cluster.is_none());
 }
 
@@ -424,8 +424,8 @@ fn exactly_one_of_rate_limit_deny_and_unlimited_is_taken() {
 fn rejects_unsupported_modes_with_a_reason() {
     let limit = |line: &str| format!("{ONE_LIMIT}{line}\n");
     let cases = [
-        (limit("accuracy = \"exact\""), "write `exact = true`"),
-        (limit("accuracy = \"strict\""), "no such mode any more"),
+        (limit("accuracy = \"fast\""), "write `overdraft = 8` for `fast`"),
+        (limit("accuracy = \"balanced\""), "`overdraft = 0` for `balanced`"),
         (limit("when_isolated = \"open\""), "write `split` or `allow` or `deny`"),
     ];
     for (text, want) in cases {

@@ -6,9 +6,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use limiter::{
-    Accuracy, Leeway, Plan, Quota, Rule, Selector, WhenIsolated, Window, endpoint_elsewhere,
-};
+use limiter::{Leeway, Plan, Quota, Rule, Selector, WhenIsolated, Window, endpoint_elsewhere};
 use wire::path::{Paths, normal_pattern};
 
 use crate::ceiling::ClusterProfile;
@@ -31,12 +29,9 @@ pub(crate) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
     let sync_interval_ns = cluster.sync_interval_ns();
     let profile = ClusterProfile { members, sync_interval_ns, round_trip_us: None };
     let all = plan.rules().iter().filter(|rule| has_shares(rule)).flat_map(|rule| {
-        // The per-request limit has no entry in `limits`.
-        let accuracy = plan.limits().get(rule.at().limit).map(|limit| limit.accuracy);
-        let accuracy = accuracy.unwrap_or(Accuracy::Balanced);
-        let mode = (accuracy, rule.leeway());
-        let across = for_rule_across_regions(rule.label(), rule.quota(), mode, cluster, members);
-        for_rule(rule.label(), rule.quota(), accuracy, &profile).into_iter().chain(across)
+        let across =
+            for_rule_across_regions(rule.label(), rule.quota(), rule.leeway(), cluster, members);
+        for_rule(rule.label(), rule.quota(), &profile).into_iter().chain(across)
     });
     truncate(all.collect())
 }
@@ -153,43 +148,23 @@ fn truncate(mut warnings: Vec<String>) -> Vec<String> {
     warnings
 }
 
-/// Warns if the rule `name` is too small, or refills too quickly, for this cluster.
-pub(crate) fn for_rule(
-    name: &str,
-    quota: &Quota,
-    accuracy: Accuracy,
-    profile: &ClusterProfile,
-) -> Vec<String> {
-    let Some(Capacity { word, units, full_ns }) = Capacity::of(quota) else { return Vec::new() };
-    let members = profile.members as u64;
-    if members < 2 {
-        return Vec::new();
-    }
-    let name = quoted(name);
-    let twice = 2 * members;
-    let by_burst = (accuracy == Accuracy::Fast && units < twice).then(|| {
-        format!(
-            "the limit {name} has a {word} of {units}, below {twice}, twice the {members} \
-             members: `accuracy = \"fast\"` may let a few units too many through on each of them; \
-             write `accuracy = \"balanced\"`, which waits for the peers, or raise `{word}` to \
-             {twice} or more"
-        )
-    });
-    let by_interval = full_ns.and_then(|full| for_fast_refill(&name, quota, units, full, profile));
-    by_burst.into_iter().chain(by_interval).collect()
+/// Warns if the rule `name` refills too quickly for this cluster.
+pub(crate) fn for_rule(name: &str, quota: &Quota, profile: &ClusterProfile) -> Option<String> {
+    let Capacity { units, full_ns, .. } = Capacity::of(quota).filter(|_| profile.members > 1)?;
+    for_fast_refill(&quoted(name), quota, units, full_ns?, profile)
 }
 
 /// Warns if the rule `name` is so small that many of its checks must wait for another region.
 pub(crate) fn for_rule_across_regions(
     name: &str,
     quota: &Quota,
-    (accuracy, leeway): (Accuracy, Leeway),
+    leeway: Leeway,
     cluster: &ClusterConfig,
     members: usize,
 ) -> Option<String> {
     let Capacity { word, units, .. } = Capacity::of(quota)?;
     let twice = 2 * members as u64;
-    let asks_peers = accuracy == Accuracy::Balanced && leeway.overdraft == 0;
+    let asks_peers = leeway.overdraft == 0;
     (cluster.spans_regions && asks_peers && units < twice).then(|| {
         format!(
             "the limit {} has a {word} of {units}, below {twice}, twice the {members} members: \
@@ -300,33 +275,14 @@ mod tests {
         Quota::TokenBucket { rate: Rate { count: per_s, period_ns: 1_000_000_000 }, burst }
     }
 
-    fn warnings(burst: u64, per_s: u64, accuracy: Accuracy) -> Vec<String> {
-        for_rule("a", &bucket(burst, per_s), accuracy, &FIVE)
-    }
-
-    #[test]
-    fn warns_of_a_small_burst_in_fast_mode() {
-        for burst in [1, 4, 9] {
-            assert_eq!(warnings(burst, 1, Accuracy::Balanced), Vec::<String>::new());
-            assert_eq!(warnings(burst, 1, Accuracy::Fast).len(), 1);
-        }
-        let [fast] = warnings(9, 1, Accuracy::Fast).try_into().expect("one");
-        assert_eq!(
-            fast,
-            "the limit `a` has a burst of 9, below 10, twice the 5 members: `accuracy = \
-             \"fast\"` may let a few units too many through on each of them; write `accuracy = \
-             \"balanced\"`, which waits for the peers, or raise `burst` to 10 or more"
-        );
-        assert_eq!(warnings(10, 1, Accuracy::Fast), Vec::<String>::new());
-        let alone = ClusterProfile { members: 1, ..FIVE };
-        assert!(for_rule("a", &bucket(1, 1), Accuracy::Fast, &alone).is_empty());
-        assert!(for_rule("a", &Quota::Deny, Accuracy::Fast, &FIVE).is_empty());
+    fn warnings(burst: u64, per_s: u64) -> Option<String> {
+        for_rule("a", &bucket(burst, per_s), &FIVE)
     }
 
     #[test]
     fn warns_of_a_burst_that_refills_within_a_sync_interval() {
-        assert_eq!(warnings(200, 1_000, Accuracy::Balanced), Vec::<String>::new());
-        let [quick] = warnings(50, 1_000, Accuracy::Balanced).try_into().expect("one");
+        assert_eq!(warnings(200, 1_000), None);
+        let quick = warnings(50, 1_000).expect("one");
         assert_eq!(
             quick,
             "the limit `a` fills its burst of 50 in 50 ms, faster than members sync \
@@ -334,21 +290,18 @@ mod tests {
              it, and a part of 1000/s stays unused; raise `burst` to 200, or lower \
              `sync_interval`"
         );
-        assert_eq!(warnings(4, 1_000, Accuracy::Fast).len(), 2);
+        assert_eq!(for_rule("a", &bucket(4, 1_000), &ClusterProfile { members: 1, ..FIVE }), None);
     }
 
     #[test]
     fn windows_and_logs_are_warned_of_by_their_limit_and_their_time() {
-        let warnings = |quota: &Quota, accuracy| for_rule("a", quota, accuracy, &FIVE);
+        let warnings = |quota: &Quota| for_rule("a", quota, &FIVE);
         let (s, ms) = (1_000_000_000, 1_000_000);
         let log = |limit, period_ns| Quota::SlidingLog { limit, period_ns };
-        assert_eq!(warnings(&log(10, s), Accuracy::Fast), Vec::<String>::new());
-        let [few] = warnings(&log(9, s), Accuracy::Fast).try_into().expect("one");
-        assert!(few.starts_with("the limit `a` has a limit of 9, below 10,"), "{few}");
-        assert!(few.ends_with("or raise `limit` to 10 or more"), "{few}");
+        assert_eq!(warnings(&log(10, s)), None);
         let window = |ns| Quota::FixedWindow { limit: 50, window: Window::Period(ns) };
         for quota in [window(199 * ms), Quota::SlidingWindow { limit: 50, period_ns: 199 * ms }] {
-            let [quick] = warnings(&quota, Accuracy::Fast).try_into().expect("one");
+            let quick = warnings(&quota).expect("one");
             assert_eq!(
                 quick,
                 "the limit `a` has a period of 199 ms, shorter than a sync round \
@@ -357,14 +310,13 @@ mod tests {
                  in proportion, or lower `sync_interval`"
             );
         }
-        assert_eq!(warnings(&window(200 * ms), Accuracy::Balanced), Vec::<String>::new());
+        assert_eq!(warnings(&window(200 * ms)), None);
         let leaky =
-            Quota::LeakyBucket { rate: Rate { count: 1, period_ns: s }, burst: 9, queue: true };
-        assert_eq!(warnings(&leaky, Accuracy::Fast), warnings(&bucket(9, 1), Accuracy::Fast));
+            Quota::LeakyBucket { rate: Rate { count: 1_000, period_ns: s }, burst: 9, queue: true };
+        assert_eq!(warnings(&leaky), warnings(&bucket(9, 1_000)));
         let calendar = limiter::Calendar::new(limiter::CalendarSpan::Day, "UTC").expect("a zone");
         let day = |limit| Quota::FixedWindow { limit, window: Window::Calendar(calendar.clone()) };
-        assert_eq!(warnings(&day(9), Accuracy::Fast).len(), 1);
-        assert_eq!(warnings(&day(10), Accuracy::Fast).len(), 0);
+        assert_eq!(warnings(&day(9)), None);
     }
 
     fn endpoint_warning(paths: Paths, endpoint: &str) -> Option<String> {
@@ -403,8 +355,7 @@ mod tests {
 
     #[test]
     fn warnings_beyond_the_bound_are_counted() {
-        let accuracy = Accuracy::Fast;
-        let limit = |n| Limit { accuracy, ..Limit::new(format!("l{n}"), bucket(1, 1)) };
+        let limit = |n| Limit::new(format!("l{n}"), bucket(1, 1_000));
         let limits = (0..30).map(limit).collect();
         let plan = Plan::compile(limits, Unmatched::Allow).expect("valid limits");
         let warnings = for_limits(&plan, &cluster(Some(3)));

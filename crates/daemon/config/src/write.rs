@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use limiter::forwarded::CountedEvent;
 use limiter::{
-    Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, MatchEntry, Missing,
-    OnExpiry, Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate,
-    Window,
+    Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, MatchEntry, Missing, OnExpiry,
+    Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
 };
 use wire::forwarded::{RequestReader, Source};
 
@@ -102,7 +101,6 @@ impl Toml {
         self.quota(&limit.quota);
         rule.counted_event().into_iter().for_each(|event| self.count(event));
         self.text_if(limit.missing == Missing::Deny, "missing", "deny");
-        self.text_if(limit.accuracy == Accuracy::Fast, "accuracy", "fast");
         self.text_if(rule.on_expiry() == OnExpiry::Return, "on_expiry", "return");
         self.overdraft(rule.overdraft().map(Overdraft::units).filter(|units| *units > 0));
         if rule.is_exact() {
@@ -382,7 +380,6 @@ mod tests {
         key = "{ip}"
         ipv6_prefix = 48
         missing = "deny"
-        accuracy = "fast"
         when_isolated = "allow"
         shadow = true
         override = [

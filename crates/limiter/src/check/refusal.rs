@@ -149,7 +149,7 @@ impl<'p> RuleCheck<'p> {
         self.replicated(request).filter(|(bucket, _)| {
             let admits_all = bucket.peers.is_isolated(bucket.now.ns)
                 && rule.when_isolated == WhenIsolated::Allow;
-            cost > 0 && !rule.shadow && !admits_all && bucket.parameters.may_wait()
+            cost > 0 && !rule.shadow && !admits_all
         })
     }
 

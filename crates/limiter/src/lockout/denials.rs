@@ -137,13 +137,13 @@ fn slot_of(hash: u64) -> usize {
 mod tests {
     use super::*;
     use crate::bucket::Allowance;
-    use crate::model::{Accuracy, Quota, Rate};
+    use crate::model::{Quota, Rate};
 
     const MS: u64 = 1_000_000;
 
     /// Denies one unit at each hash and millisecond in an empty bucket. Returns the sums in units.
     fn sums<const N: usize>(quota: &Quota, denials: [(u64, u64); N]) -> [i128; N] {
-        let allowance = Allowance::new(quota, Accuracy::Balanced).unwrap();
+        let allowance = Allowance::new(quota).unwrap();
         let (parameters, denied) = (allowance.parameters().unwrap(), DeniedUsage::default());
         let missing = parameters.full().try_into().unwrap();
         denials.map(|(hash, ms)| {

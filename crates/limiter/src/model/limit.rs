@@ -34,8 +34,6 @@ pub struct Limit {
     pub ipv6_prefix: u8,
     /// Whether the limit is only counted and reported, not enforced.
     pub shadow: bool,
-    /// How the nodes of a cluster share it.
-    pub accuracy: Accuracy,
     /// What happens on a node that reaches too few of the members.
     pub when_isolated: WhenIsolated,
     /// Exceptions. The most specific one that matches decides instead of the limit.
@@ -54,7 +52,6 @@ impl Limit {
             missing: Missing::Skip,
             ipv6_prefix: 64,
             shadow: false,
-            accuracy: Accuracy::Balanced,
             when_isolated: WhenIsolated::Split,
             overrides: Vec::new(),
         }
@@ -227,15 +224,6 @@ impl From<Rate> for Quota {
     fn from(rate: Rate) -> Self {
         rate.with_burst(rate.count)
     }
-}
-
-/// How much of a limit each cluster node may have in flight.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Accuracy {
-    /// Its share of the level. A check may be deferred until the peers acknowledge the demand.
-    Balanced,
-    /// Its share plus up to eight units. Checks are never deferred.
-    Fast,
 }
 
 /// What a limit does on a node whose group is isolated: it has less than half of the members, or

@@ -53,7 +53,7 @@ pub(super) fn compile(
     }
     quota.filter(|_| rule.is_exact).map_or(Ok(()), Quota::check_exact)?;
     let Some(quota) = quota else { return Ok(None) };
-    let mut allowance = Allowance::new(quota, rule.accuracy)?;
+    let mut allowance = Allowance::new(quota)?;
     allowance.set_leeway(rule.inherited_leeway(quota));
     if rule.parameters_of(bucket.hash).is_some_and(Parameters::is_unlisted) {
         allowance.set_unlisted();

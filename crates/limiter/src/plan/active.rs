@@ -110,7 +110,7 @@ impl ActivePlan {
             rule.counters =
                 if has_same_label { old.counters.clone() } else { Some(Arc::default()) };
             rule.inherit_debt(old);
-            let has_changed = rule.quota != old.quota || rule.accuracy != old.accuracy;
+            let has_changed = rule.quota != old.quota;
             if rule.parameters().is_some() {
                 moves.add(old, rule, has_changed);
                 if let Some(from) = old.parameters().filter(|_| has_changed) {

@@ -123,7 +123,7 @@ impl Compiler {
         base.rank = Rank::default();
         base.limit_networks = base.networks.take();
         base.limit_endpoints = base.endpoints.take();
-        let allowance = Allowance::new(&limit.quota, limit.accuracy).map_err(refuse)?;
+        let allowance = Allowance::new(&limit.quota).map_err(refuse)?;
         let rule = Rule::new(at, limit, limit.name.clone(), template.clone(), allowance);
         self.push(rule, base.clone())?;
 
@@ -164,7 +164,7 @@ impl Compiler {
                 merged.is_tied = true;
             }
             ties.add(own);
-            let allowance = Allowance::new(&over.quota, limit.accuracy).map_err(refuse)?;
+            let allowance = Allowance::new(&over.quota).map_err(refuse)?;
             self.push(Rule::new(at, limit, name, template.clone(), allowance), merged)?;
         }
         // A file may name an override `~2`, and two rules must not share their metrics.

@@ -215,7 +215,7 @@ impl Plan {
             self.rules[first].allowance.set_unlisted();
         }
         let own = self.rules[first].parameters().expect("a limit with a table counts");
-        self.rules[first].customers = Some(Box::new(Customers::new(table, own, limit.accuracy)?));
+        self.rules[first].customers = Some(Box::new(Customers::new(table, own)?));
         self.rules[first].pass_overdraft_to_plans();
         Ok(self)
     }

@@ -7,8 +7,8 @@ use super::customers::CustomerPlan;
 use super::identity::unkeyed_hash;
 use super::rule::Rule;
 use crate::model::{
-    Accuracy, BillingDay, CalendarSpan, CountedEvent, Leeway, Limit, Missing, OnExpiry, Override,
-    Quota, Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
+    BillingDay, CalendarSpan, CountedEvent, Leeway, Limit, Missing, OnExpiry, Override, Quota,
+    Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
 };
 
 impl Plan {
@@ -129,7 +129,8 @@ impl SettingsEncoder {
         self.number(u64::from(*missing == Missing::Deny));
         self.number(u64::from(*ipv6_prefix));
         self.number(u64::from(*shadow));
-        self.number(u64::from(limit.accuracy == Accuracy::Fast));
+        // Peers hash a flag here, which is never set.
+        self.number(0);
         self.number(match limit.when_isolated {
             WhenIsolated::Split => 0,
             WhenIsolated::Allow => 1,
@@ -290,7 +291,6 @@ mod tests {
             change(|it| it.selector.keys[1] = b"m".to_vec()),
             change(|it| drop(it.selector.keys.pop())),
             change(|it| it.shadow = true),
-            change(|it| it.accuracy = Accuracy::Fast),
             change(|it| it.when_isolated = WhenIsolated::Allow),
             change(|it| it.when_isolated = WhenIsolated::Deny),
             change(|it| it.quota = bucket(11)),

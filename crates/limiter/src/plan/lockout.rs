@@ -43,7 +43,7 @@ impl Plan {
             let quota = Quota::SlidingLog { limit: LOG_MAX, period_ns };
             // No configured name has a space, so this identity is unique.
             let limit = Limit::new(format!("{name} (lockout)"), quota);
-            let log = unmatched_rule(&limit, index, Allowance::new(&limit.quota, limit.accuracy)?);
+            let log = unmatched_rule(&limit, index, Allowance::new(&limit.quota)?);
             match self.block_logs.binary_search_by_key(&index, |it| it.at.limit) {
                 Ok(at) => self.block_logs[at] = log,
                 Err(at) => self.block_logs.insert(at, log),

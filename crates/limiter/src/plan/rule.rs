@@ -11,8 +11,8 @@ use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
 use crate::denial_table::RuleTables;
 use crate::model::{
-    Accuracy, BucketOwner, DEFAULT_UNIT, KEY_FIELD, Limit, Lockout, Missing, OnExpiry, Op,
-    Overdraft, Quota, Request, RuleNumber, TickParameters, WhenIsolated,
+    BucketOwner, DEFAULT_UNIT, KEY_FIELD, Limit, Lockout, Missing, OnExpiry, Op, Overdraft, Quota,
+    Request, RuleNumber, TickParameters, WhenIsolated,
 };
 
 /// A rule's position in the list passed to [`crate::Plan::compile`].
@@ -62,7 +62,6 @@ pub struct Rule {
     pub(crate) missing: Missing,
     pub(crate) shadow: bool,
     pub(crate) when_isolated: WhenIsolated,
-    pub(crate) accuracy: Accuracy,
     pub(crate) on_expiry: OnExpiry,
     /// See [`Self::is_exact`].
     pub(crate) is_exact: bool,
@@ -121,7 +120,6 @@ impl Rule {
             missing: limit.missing,
             shadow: limit.shadow,
             when_isolated: limit.when_isolated,
-            accuracy: limit.accuracy,
             on_expiry: OnExpiry::default(),
             is_exact: false,
             is_remote: false,

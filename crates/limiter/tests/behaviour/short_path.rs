@@ -14,9 +14,8 @@ use limiter::replication::{
     Conditions, Delta, LoadMode, Loss, Members, SaveScope, SavedBucket, Sender, ShareConfig,
 };
 use limiter::{
-    Accuracy, Answer, CustomerPlan, CustomerTable, Limit, Limiter, Lockout, Op, Operation,
-    Overdraft, Plan, Quota, Request, Selector, StoreConfig, Ticket, Unmatched, WhenIsolated,
-    WhenLate, Window,
+    Answer, CustomerPlan, CustomerTable, Limit, Limiter, Lockout, Op, Operation, Overdraft, Plan,
+    Quota, Request, Selector, StoreConfig, Ticket, Unmatched, WhenIsolated, WhenLate, Window,
 };
 use rng::Rng;
 
@@ -334,7 +333,6 @@ fn plan(seed: u64, factor: u64) -> Plan {
         limits.push(Limit {
             key: if index == 0 { "{key}" } else { rng.one_of(&["{key}", "{ip}", "*"]) }.into(),
             shadow: rng.chance(150_000),
-            accuracy: if rng.chance(200_000) { Accuracy::Fast } else { Accuracy::Balanced },
             ..Limit::new(index.to_string(), own)
         });
     }

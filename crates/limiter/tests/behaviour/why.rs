@@ -2,8 +2,8 @@
 
 use limiter::replication::{Members, ShareConfig, View, ViewMember, member_id};
 use limiter::{
-    Accuracy, CONSIDERED_MAX, Counted, Fit, Lack, Limit, Limiter, Missing, Op, Reason, Request,
-    StoreConfig, Unmatched, WhenFull, Why,
+    CONSIDERED_MAX, Counted, Fit, Lack, Limit, Limiter, Missing, Op, Reason, Request, StoreConfig,
+    Unmatched, WhenFull, Why,
 };
 
 use crate::support::{
@@ -185,8 +185,8 @@ fn why_reports_a_full_store_and_evicts_nothing() {
 }
 
 /// One of three members, with 30 units.
-fn member(accuracy: Accuracy) -> Limiter {
-    let limit = Limit { accuracy, ..Limit::new("l", bucket(30, 30, HOUR)) };
+fn member() -> Limiter {
+    let limit = Limit::new("l", bucket(30, 30, HOUR));
     let plan = limiter::Plan::compile(vec![limit], Unmatched::Allow).unwrap();
     let store = StoreConfig {
         memory_bytes: 1 << 20,
@@ -203,39 +203,37 @@ fn member(accuracy: Accuracy) -> Limiter {
 
 #[test]
 fn a_member_reports_its_share_its_usage_in_flight_and_whether_waiting_helps() {
-    for (accuracy, may_wait) in [(Accuracy::Balanced, true), (Accuracy::Fast, false)] {
-        let limiter = member(accuracy);
-        let passed = passes(&limiter, START, "alice", 100);
-        let spent = i64::try_from(passed).unwrap();
-        let request = Request::check(b"", b"alice");
-        let states: Vec<_> = (0..2)
-            .map(|_| {
-                let why = limiter.why(START, &request).unwrap();
-                assert_eq!(why.next.verdict.reason, Reason::Share);
-                assert_eq!(why.may_wait, may_wait, "{accuracy:?}");
-                let counted = why.limits[0].applied.as_ref().unwrap().counted;
-                let Counted::Bucket(bucket, state) = counted else { panic!("{counted:?}") };
-                assert_eq!(limiter.bucket_state(START, bucket), Some(state));
-                state
-            })
-            .collect();
-        let state = states[1];
-        assert_eq!((state.allowance, state.unpublished, state.in_flight), (spent, spent, 0));
-        assert_eq!((state.part, state.remaining), (30, 30 - u64::try_from(passed).unwrap()));
-        let mut deltas = Vec::new();
-        limiter.replica().collect_early(START, usize::MAX, &mut deltas);
-        let why = limiter.why(START, &request).unwrap();
-        let counted = why.limits[0].applied.as_ref().unwrap().counted;
-        let Counted::Bucket(_, state) = counted else { panic!("{counted:?}") };
-        assert_eq!((state.unpublished, state.in_flight, state.open_batches), (0, spent, 1));
-        assert_eq!(limiter.counts().rules[0].share_denied, 100 - passed as u64);
-        assert_eq!(limiter.share_counts().share_denied, 100 - passed as u64);
-    }
+    let limiter = member();
+    let passed = passes(&limiter, START, "alice", 100);
+    let spent = i64::try_from(passed).unwrap();
+    let request = Request::check(b"", b"alice");
+    let states: Vec<_> = (0..2)
+        .map(|_| {
+            let why = limiter.why(START, &request).unwrap();
+            assert_eq!(why.next.verdict.reason, Reason::Share);
+            assert!(why.may_wait);
+            let counted = why.limits[0].applied.as_ref().unwrap().counted;
+            let Counted::Bucket(bucket, state) = counted else { panic!("{counted:?}") };
+            assert_eq!(limiter.bucket_state(START, bucket), Some(state));
+            state
+        })
+        .collect();
+    let state = states[1];
+    assert_eq!((state.allowance, state.unpublished, state.in_flight), (spent, spent, 0));
+    assert_eq!((state.part, state.remaining), (30, 30 - u64::try_from(passed).unwrap()));
+    let mut deltas = Vec::new();
+    limiter.replica().collect_early(START, usize::MAX, &mut deltas);
+    let why = limiter.why(START, &request).unwrap();
+    let counted = why.limits[0].applied.as_ref().unwrap().counted;
+    let Counted::Bucket(_, state) = counted else { panic!("{counted:?}") };
+    assert_eq!((state.unpublished, state.in_flight, state.open_batches), (0, spent, 1));
+    assert_eq!(limiter.counts().rules[0].share_denied, 100 - passed as u64);
+    assert_eq!(limiter.share_counts().share_denied, 100 - passed as u64);
 }
 
 #[test]
 fn why_changes_no_hot_state() {
-    let (probed, left_alone) = (member(Accuracy::Balanced), member(Accuracy::Balanced));
+    let (probed, left_alone) = (member(), member());
     for limiter in [&probed, &left_alone] {
         passes(limiter, START, "alice", 5);
         let mut deltas = Vec::new();

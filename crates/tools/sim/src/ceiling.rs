@@ -46,7 +46,6 @@ fn above(
 fn circumstances(scenario: &Scenario, record: &RunRecord, spec: &LimitSpec) -> Circumstances {
     Circumstances {
         members: scenario.nodes,
-        accuracy: spec.accuracy,
         rate: spec.rate,
         burst: spec.burst,
         sync_interval_ns: scenario.sync_interval_ns,
@@ -74,13 +73,13 @@ mod tests {
     use crate::simulation::Simulation;
 
     /// Makes three nodes overshoot slightly.
-    const ATTACK: &str = "N=3 seed=415314 mode=balanced burst=1000 window=1000 wait=20 delay=1000 \
+    const ATTACK: &str = "N=3 seed=415314 burst=1000 window=1000 wait=20 delay=1000 \
                           jitter=0 loss=0 ask=0:2:0:8:360:109215:10000 \
                           ask=21541:7:0:959:1:88369:-2000 ask=22946:7:0:9:582:46705:-2000 \
                           ask=34101:7:0:469:1:90142:-2000 ask=41971:7:0:469:1:88369:0";
 
     /// No node withholds an acknowledgement for its single check.
-    const ONE_CHECK: &str = "N=3 seed=1 mode=balanced burst=1000 window=1000 wait=5 delay=1000 \
+    const ONE_CHECK: &str = "N=3 seed=1 burst=1000 window=1000 wait=5 delay=1000 \
                              jitter=500 loss=0 ask=0:1:0:1:1:0:0";
 
     #[test]

@@ -19,8 +19,6 @@ use crate::simulation::Simulation;
 const VIOLATIONS_MAX: usize = 20;
 /// The quiet time after which all nodes know all usage.
 const QUIET_NS: u64 = SECOND;
-/// The units of a `fast` limit that a node may have in flight, however small its share is.
-const FAST_UNITS: u64 = 8;
 /// How long a batch of a quiet node may stay unacknowledged. It allows for a lost packet or two.
 const OPEN_NS: u64 = 700 * MS;
 
@@ -297,7 +295,7 @@ impl Simulation {
     /// Debt is bounded: twice what all nodes can have in flight, and ten seconds of refill.
     fn check_debts(&mut self, key: usize, readings: &[(usize, ObservedBucket)]) {
         let truth = &self.inspector.keys[key].truth;
-        let units = truth.capacity().max(FAST_UNITS) * self.nodes.len() as u64;
+        let units = truth.capacity() * self.nodes.len() as u64;
         let missing = 2 * truth.ticks(units) + truth.on_average(10 * SECOND);
         // A group may add its unreplicated usage to a level that is already in debt.
         let least = truth.full() - 2 * missing;

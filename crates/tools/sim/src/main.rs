@@ -3,9 +3,9 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use limiter::{Accuracy, BucketState, Leeway, WhenLate};
+use limiter::{BucketState, Leeway, WhenLate};
 use sim::attack::finds::{AttackFinds, SIZES};
-use sim::attack::{Attack, AttackSearch, BurstScale, Effort, Family, mode_of};
+use sim::attack::{Attack, AttackSearch, BurstScale, Effort, Family};
 use sim::clock::{MS, SECOND};
 use sim::fleet::FleetTable;
 use sim::gateway::GatewayLoad;
@@ -50,7 +50,6 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
       Print each event that the fingerprint of one run covers.
   rlnode-sim attack SEEDS [FIRST] [N=SIZE...] [OPTION...]
       Search for the schedules with the worst overshoot, by hill climbing. Options:
-        balanced, fast              only this accuracy
         undisturbed, disturbed      only without or with faults
         large, small                only this size of burst
         draws=K steps=K             random attacks and mutations per climb
@@ -240,7 +239,6 @@ fn attack(words: &[String], sizes: Vec<usize>, emit: &mut impl FnMut(&str)) -> R
     let mut session = AttackSearch {
         sizes: if sizes.is_empty() { SIZES.to_vec() } else { sizes },
         families: Vec::new(),
-        accuracies: Vec::new(),
         scales: Vec::new(),
         seeds: (0, 0),
         effort: Effort {
@@ -273,13 +271,11 @@ fn attack(words: &[String], sizes: Vec<usize>, emit: &mut impl FnMut(&str)) -> R
             "--as-data" => is_data = true,
             _ if let Ok(number) = name.parse() => numbers.push(number),
             _ if let Some(family) = Family::from_word(name) => session.families.push(family),
-            _ if let Some(mode) = mode_of(name) => session.accuracies.push(mode),
             _ if let Some(scale) = BurstScale::from_word(name) => session.scales.push(scale),
             _ => return Err(format!("unknown attack option `{word}`")),
         }
     }
     all_if_none(&mut session.families, &Family::ALL);
-    all_if_none(&mut session.accuracies, &[Accuracy::Balanced, Accuracy::Fast]);
     all_if_none(&mut session.scales, &BurstScale::ALL);
     let seeds = *numbers.first().ok_or("missing number of seeds")?;
     session.seeds = (numbers.get(1).copied().unwrap_or(0), seeds);

@@ -1,8 +1,8 @@
 //! The description of a run: nodes, limits, requests and faults.
 
 use limiter::{
-    Accuracy, Leeway, Limit, Overdraft, Plan, PlanError, Quota, Rate, RuleAt, Selector, Unmatched,
-    WhenLate, Window,
+    Leeway, Limit, Overdraft, Plan, PlanError, Quota, Rate, RuleAt, Selector, Unmatched, WhenLate,
+    Window,
 };
 
 use crate::client::RetryingClient;
@@ -81,8 +81,6 @@ pub struct LimitSpec {
     /// The refill rate. The period of a window or log is the time that an empty bucket takes to
     /// fill.
     pub rate: Rate,
-    /// The accuracy mode.
-    pub accuracy: Accuracy,
     /// The longest wait of a deferred check, in ns.
     pub max_wait_ns: u64,
     /// The limit's `overdraft` and `when_late`.
@@ -94,14 +92,8 @@ impl LimitSpec {
     /// ms.
     pub fn balanced(burst: u64, count: u64, period_ns: u64) -> Self {
         let rate = Rate { count, period_ns };
-        let (algorithm, accuracy) = (SimAlgorithm::TokenBucket, Accuracy::Balanced);
-        Self { algorithm, burst, rate, accuracy, max_wait_ns: 5 * MS, leeway: Leeway::default() }
-    }
-
-    /// A `fast` token bucket, which never defers a check.
-    pub fn fast(burst: u64, count: u64, period_ns: u64) -> Self {
-        let balanced = Self::balanced(burst, count, period_ns);
-        Self { accuracy: Accuracy::Fast, max_wait_ns: 0, ..balanced }
+        let algorithm = SimAlgorithm::TokenBucket;
+        Self { algorithm, burst, rate, max_wait_ns: 5 * MS, leeway: Leeway::default() }
     }
 
     /// Replaces `max_wait`.
@@ -344,7 +336,6 @@ impl Scenario {
             let endpoint = Some(endpoint(index));
             Limit {
                 selector: Selector { endpoint, ..Selector::default() },
-                accuracy: spec.accuracy,
                 ..Limit::new(format!("limit-{index}"), spec.quota())
             }
         };
@@ -430,7 +421,7 @@ mod tests {
     #[test]
     fn every_key_is_counted_in_its_limit() {
         let mut scenario = Scenario::new(2, LimitSpec::balanced(9, 1, SECOND), 1);
-        scenario.add_limit(LimitSpec::fast(5, 1, SECOND));
+        scenario.add_limit(LimitSpec::balanced(5, 1, SECOND));
         assert_eq!(scenario.keys, [0, 1]);
         assert_eq!(scenario.plan(0).unwrap().rules().len(), 2);
     }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
-use limiter::{Accuracy, Op, Rate};
+use limiter::{Op, Rate};
 use testkit::fleet::SYNC_DEADLINE;
 use testkit::process::report;
 use testkit::time::PATIENCE;
@@ -96,7 +96,7 @@ impl Record {
             let worst = buckets.iter().max_by_key(|it| it.overshoot()).expect("a bucket");
             let overshoot = worst.overshoot();
             let burst = worst.limit.burst.into();
-            let [_, found] = config::worst_overshoot(Accuracy::Balanced, self.members, burst);
+            let [_, found] = config::worst_overshoot(self.members, burst);
             let most = found + worst.limit.leeway.price(self.members, burst);
             report(&format!("`{}`: overshoot {overshoot}, of {most} at most", worst.limit.name));
             assert!(overshoot <= most.into(), "an overshoot of {overshoot} for {worst}");

@@ -1,7 +1,7 @@
 //! Describes the accuracy of a limit for `rlnode explain`. Proven bounds and the worst results of
 //! simulation always have separate labels.
 
-use limiter::{Accuracy, Leeway, Limit, Quota, Rate, WhenIsolated, Window};
+use limiter::{Leeway, Limit, Quota, Rate, WhenIsolated, Window};
 
 use super::worst_found::{self, OvershootUnit};
 use crate::ceiling::ClusterProfile;
@@ -129,25 +129,17 @@ impl<'c> Deployment<'c> {
     }
 }
 
-/// Describes the accuracy mode. Empty for the default mode on a standalone node.
-pub(super) fn describe_mode(
-    deployment: &Deployment<'_>,
-    accuracy: Accuracy,
-    leeway: Leeway,
-) -> &'static str {
-    match (deployment, accuracy) {
-        (Deployment::Standalone, Accuracy::Balanced) => "",
-        (Deployment::Standalone, Accuracy::Fast) => "fast, once in a cluster",
-        (_, Accuracy::Balanced) if leeway.overdraft > 0 => {
+/// Describes how the members share a limit. Empty on a standalone node.
+pub(super) fn describe_mode(deployment: &Deployment<'_>, leeway: Leeway) -> &'static str {
+    match deployment {
+        Deployment::Standalone => "",
+        _ if leeway.overdraft > 0 => {
             "with an overdraft: each member spends that or its share of what is left, and only a \
              check that needs more may wait for its peers"
         }
-        (_, Accuracy::Balanced) => {
+        _ => {
             "balanced: each member spends its share of what is left, and a check may wait for \
              its peers to get more, or the last units"
-        }
-        (_, Accuracy::Fast) => {
-            "fast: checks never wait, and each member may admit up to 8 extra units"
         }
     }
 }
@@ -193,12 +185,12 @@ pub(super) fn describe_accuracy(
         }
         Deployment::Cluster(cluster, profile) => (cluster, profile),
     };
-    let ceiling = profile.ceiling(limit.accuracy, leeway, quota).expect("a bucket has a ceiling");
+    let ceiling = profile.ceiling(leeway, quota).expect("a bucket has a ceiling");
     let at_most = format!("at most {exact} + {ceiling} in any window of t");
-    let mut found = describe_found(profile, limit.accuracy, burst, OvershootUnit::Units, is_short);
+    let mut found = describe_found(profile, burst, OvershootUnit::Units, is_short);
     let price = leeway.price(profile.members, burst);
     if price > 0 && worst_found::has_worst_found(burst) {
-        let [of_shares, _] = worst_found::worst_overshoot(limit.accuracy, profile.members, burst);
+        let [of_shares, _] = worst_found::worst_overshoot(profile.members, burst);
         let of_other_copies = burst.saturating_mul(profile.members as u64 - 1);
         let sum = count(price.saturating_add(of_shares).min(ceiling).min(of_other_copies), "unit");
         let label = std::mem::take(&mut found[0].0);
@@ -266,7 +258,7 @@ fn describe_slots(
             };
             lines.push(("not proven:", "a ceiling for the slots of a cluster".into()));
             let counted = OvershootUnit::Slots;
-            lines.extend(describe_found(profile, limit.accuracy, slots, counted, is_short));
+            lines.extend(describe_found(profile, slots, counted, is_short));
             lines
         }
     }
@@ -316,12 +308,11 @@ fn describe_window(deployment: &Deployment<'_>, quota: &Quota) -> Vec<(&'static 
 /// Describes the worst overshoot found, in the format of [`describe_accuracy`].
 fn describe_found(
     profile: &ClusterProfile,
-    accuracy: Accuracy,
     burst: u64,
     counted: OvershootUnit,
     is_short: bool,
 ) -> Vec<(&'static str, String)> {
-    let lines = worst_found::describe(accuracy, profile.members, burst, counted, is_short);
+    let lines = worst_found::describe(profile.members, burst, counted, is_short);
     let labels = std::iter::once("worst found:").chain(std::iter::repeat(""));
     labels.zip(lines).collect()
 }
@@ -354,11 +345,9 @@ mod tests {
             .collect()
     }
 
-    fn ceiling(deployment: &Deployment<'_>, accuracy: Accuracy) -> u64 {
+    fn ceiling(deployment: &Deployment<'_>) -> u64 {
         let Deployment::Cluster(_, profile) = deployment else { panic!("no cluster") };
-        profile
-            .ceiling(accuracy, Leeway::default(), &HUNDRED_PER_HOUR)
-            .expect("something is counted")
+        profile.ceiling(Leeway::default(), &HUNDRED_PER_HOUR).expect("something is counted")
     }
 
     #[test]
@@ -380,13 +369,12 @@ mod tests {
     fn a_cluster_bound_states_its_assumptions() {
         let cluster = cluster(None);
         let deployment = Deployment::new(Some(&cluster), Some(&measured(Some(8_000))), UNSTATED);
-        for accuracy in [Accuracy::Balanced, Accuracy::Fast] {
-            let limit = Limit { accuracy, ..Limit::new("l", HUNDRED_PER_HOUR) };
-            let ceiling = ceiling(&deployment, accuracy);
-            assert!(ceiling > 0);
-            let words = render(&deployment, &limit, false);
-            let want = format!(
-                "proven:       at most 100 + 100/h x t + {ceiling} in any window of t, while every \
+        let limit = Limit::new("l", HUNDRED_PER_HOUR);
+        let ceiling = ceiling(&deployment);
+        assert!(ceiling > 0);
+        let words = render(&deployment, &limit, false);
+        let want = format!(
+            "proven:       at most 100 + 100/h x t + {ceiling} in any window of t, while every \
                  member reaches all others\n              and acknowledges within 32 ms, and none \
                  is skipped\n\
                  proven:       during a partition, the quotas of all groups sum to the \
@@ -395,12 +383,11 @@ mod tests {
                  not proven:   a ceiling for a window in which members come, go or are lost, \
                  and for\n              \
                  groups that share a member\n"
-            );
-            assert!(words.starts_with(&want), "{words}");
-            let short = render(&deployment, &limit, true);
-            let line = want.lines().next().expect("a line");
-            assert!(short.starts_with(line), "{short}");
-        }
+        );
+        assert!(words.starts_with(&want), "{words}");
+        let short = render(&deployment, &limit, true);
+        let line = want.lines().next().expect("a line");
+        assert!(short.starts_with(line), "{short}");
     }
 
     #[test]
@@ -460,8 +447,8 @@ mod tests {
     fn proven_bounds_and_search_results_have_separate_labels() {
         let cluster = cluster(Some(3));
         let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
-        let labels = |accuracy, is_short| {
-            let limit = Limit { accuracy, ..Limit::new("l", HUNDRED_PER_HOUR) };
+        let labels = |is_short| {
+            let limit = Limit::new("l", HUNDRED_PER_HOUR);
             let lines = describe_accuracy(
                 &deployment,
                 &limit,
@@ -475,27 +462,20 @@ mod tests {
             lines.into_iter().map(|(label, _)| label).collect::<Vec<_>>()
         };
         let proven = ["proven:", "", "proven:", "", "not proven:", ""];
-        let full = labels(Accuracy::Balanced, false);
-        assert_eq!(full, [&proven[..], &["worst found:", "", ""]].concat());
-        let fast = labels(Accuracy::Fast, false);
-        assert_eq!(fast, full);
-        for accuracy in [Accuracy::Balanced, Accuracy::Fast] {
-            assert_eq!(labels(accuracy, true), ["proven:", "worst found:"]);
-        }
+        assert_eq!(labels(false), [&proven[..], &["worst found:", "", ""]].concat());
+        assert_eq!(labels(true), ["proven:", "worst found:"]);
     }
 
     #[test]
     fn no_mode_is_named_that_the_file_refuses() {
         let cluster = cluster(Some(3));
         let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
-        for accuracy in [Accuracy::Balanced, Accuracy::Fast] {
-            let limit = Limit { accuracy, ..Limit::new("l", HUNDRED_PER_HOUR) };
-            for is_short in [false, true] {
-                let words = render(&deployment, &limit, is_short);
-                assert!(!words.contains("exact"), "{words}");
-            }
-            assert!(!describe_mode(&deployment, accuracy, Leeway::default()).contains("exact"));
+        let limit = Limit::new("l", HUNDRED_PER_HOUR);
+        for is_short in [false, true] {
+            let words = render(&deployment, &limit, is_short);
+            assert!(!words.contains("exact"), "{words}");
         }
+        assert!(!describe_mode(&deployment, Leeway::default()).contains("exact"));
     }
 
     #[test]

@@ -58,7 +58,7 @@ impl ExplainedRule<'_> {
         let Deployment::Cluster(cluster, profile) = &self.deployment else {
             return format!("more than {capacity} at once, from several hosts; {ASK_FOR_MEMBERS}");
         };
-        let (members, accuracy) = (profile.members, self.limit.accuracy);
+        let members = profile.members;
         let attack = format!("in an attack on all {members} connected hosts");
         // No member admits more than its own copy of the bucket has.
         let of_all_copies = capacity.saturating_mul(members as u64);
@@ -73,16 +73,15 @@ impl ExplainedRule<'_> {
             return format!("{of_all_copies} at once, {attack}{edge}");
         }
         let skippable = if cluster.wait_for_late_peers { 0 } else { profile.skippable() };
-        let of_skipped = excess_of_skipped(accuracy, capacity).saturating_mul(skippable as u64);
+        let of_skipped = excess_of_skipped(capacity).saturating_mul(skippable as u64);
         let most_with = |overshoot: u64| {
             capacity.saturating_add(overshoot).saturating_add(of_skipped).min(of_all_copies)
         };
-        if let Some(ceiling) = profile.ceiling(accuracy, self.leeway, self.quota) {
+        if let Some(ceiling) = profile.ceiling(self.leeway, self.quota) {
             return format!("{} at once, {attack}", most_with(ceiling));
         }
         let price = self.leeway.price(members, capacity);
-        let most =
-            most_with(estimated_overshoot(accuracy, members, capacity).saturating_add(price));
+        let most = most_with(estimated_overshoot(members, capacity).saturating_add(price));
         format!("about {most} at once, {attack} (an estimate, and no bound){edge}")
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::{Accuracy, Leeway, Quota, Rate, WhenLate};
+use limiter::{Leeway, Quota, Rate, WhenLate};
 
 use crate::ceiling::ClusterProfile;
 use crate::display::{self, count};
@@ -10,15 +10,13 @@ use crate::fit::{BucketFit, Debtor};
 use crate::wait::{DEFAULT_MAX_WAIT, exceeds_fixed_wait};
 use crate::warnings::Capacity;
 
-/// The most units of a `fast` limit that a node admits whatever its share is.
-const FAST_UNITS_MAX: u64 = 8;
 const US_PER_SECOND: u128 = 1_000_000;
 
 /// Returns pairs of label and text; an empty label continues the previous line. `is_short` selects
 /// the form for a list of limits. A single member, and a quota that counts nothing, have no lines.
 pub(super) fn describe_cost(
     profile: &ClusterProfile,
-    (accuracy, leeway): (Accuracy, Leeway),
+    leeway: Leeway,
     quota: &Quota,
     debtor: Debtor,
     is_short: bool,
@@ -27,16 +25,11 @@ pub(super) fn describe_cost(
     let Some(Capacity { word, units, .. }) = Capacity::of(quota).filter(|_| members > 1) else {
         return Vec::new();
     };
-    let mut lines = vec![("at once", describe_idle((accuracy, leeway), units, members))];
+    let mut lines = vec![("at once", describe_idle(leeway, units, members))];
     let denied = match leeway.when_late {
         WhenLate::Deny => "denied for `share`",
         WhenLate::Allow => "late",
     };
-    if accuracy == Accuracy::Fast {
-        let words = format!("checks are {denied} until the peers acknowledge");
-        lines.push(("beyond that", format!("{words}, {}", describe_round_trip(profile))));
-        return lines;
-    }
     if Duration::from_nanos(profile.round_trip().least_ns) >= profile.wait_needed() {
         let longest = display::duration(profile.wait_needed());
         let words = format!("checks are {denied}: none may wait longer than {longest}");
@@ -72,11 +65,8 @@ pub(super) fn describe_cost(
 }
 
 /// Describes the share of a node while no member has demand.
-fn describe_idle((accuracy, leeway): (Accuracy, Leeway), units: u64, members: u64) -> String {
-    let share = match accuracy {
-        Accuracy::Balanced => units / members,
-        Accuracy::Fast => (units / members).max(FAST_UNITS_MAX.min(units / 2)).max(1),
-    };
+fn describe_idle(leeway: Leeway, units: u64, members: u64) -> String {
+    let share = units / members;
     let admitted = match share.max(leeway.overdraft.into()) {
         0 => format!("{units} of the {members} members can admit 1 unit"),
         1 => "a member admits 1 unit".into(),
@@ -126,10 +116,10 @@ mod tests {
         Quota::TokenBucket { rate: Rate { count: per_s, period_ns: 1_000_000_000 }, burst }
     }
 
-    fn render(members: usize, us: Option<u64>, accuracy: Accuracy, quota: &Quota) -> String {
+    fn render(members: usize, us: Option<u64>, quota: &Quota) -> String {
         let profile = ClusterProfile { members, sync_interval_ns: 200_000_000, round_trip_us: us };
         let line = |(what, words): (&str, String)| format!("{what:<13} {words}\n");
-        describe_cost(&profile, (accuracy, Leeway::default()), quota, Debtor::Key, false)
+        describe_cost(&profile, Leeway::default(), quota, Debtor::Key, false)
             .into_iter()
             .map(line)
             .collect()
@@ -137,7 +127,7 @@ mod tests {
 
     #[test]
     fn no_check_waits_for_a_round_trip_above_the_longest_wait() {
-        let text = render(3, Some(2_000_000), Accuracy::Balanced, &bucket(100, 1));
+        let text = render(3, Some(2_000_000), &bucket(100, 1));
         assert!(text.ends_with("denied for `share`: none may wait longer than 1 s\n"), "{text}");
     }
 
@@ -152,12 +142,12 @@ mod tests {
              to wait less  raise `burst`, or give the limit an `overdraft`\n",
             DEFAULT_MAX_WAIT.as_millis()
         );
-        assert_eq!(render(6, Some(150_000), Accuracy::Balanced, &bucket(5, 1)), want);
+        assert_eq!(render(6, Some(150_000), &bucket(5, 1)), want);
     }
 
     #[test]
     fn a_burst_too_small_for_the_rate_is_named() {
-        let words = |burst| render(6, Some(150_000), Accuracy::Balanced, &bucket(burst, 1_000));
+        let words = |burst| render(6, Some(150_000), &bucket(burst, 1_000));
         let want = "at most 50 units of one key per round trip without waiting: 333/s, less than \
                     the rate, which needs a burst of 300\n";
         assert!(words(100).contains(want), "{}", words(100));
@@ -166,22 +156,21 @@ mod tests {
 
     #[test]
     fn only_costs_that_apply_are_named() {
-        assert_eq!(render(1, None, Accuracy::Balanced, &bucket(5, 1)), "");
-        assert_eq!(render(3, None, Accuracy::Balanced, &Quota::Unlimited), "");
+        assert_eq!(render(1, None, &bucket(5, 1)), "");
+        assert_eq!(render(3, None, &Quota::Unlimited), "");
         for round_trip_us in [None, Some(0), Some(400)] {
-            let near = render(3, round_trip_us, Accuracy::Balanced, &bucket(100, 100));
+            let near = render(3, round_trip_us, &bucket(100, 100));
             assert!(!near.contains("opt in") && !near.contains("every peer"), "{near}");
         }
-        assert!(!render(3, Some(150_000), Accuracy::Fast, &bucket(5, 1)).contains("waits"));
     }
 
     /// Returns the units that each member admits of an idle key, while no peer answers.
-    fn admitted_at_once(accuracy: Accuracy, burst: u64, size: u8) -> Vec<usize> {
+    fn admitted_at_once(burst: u64, size: u8) -> Vec<usize> {
         let member = |index| ViewMember { index, id: Some(member_id(&format!("n{index}"))) };
         let admitted = |me| {
             let (members, reachable) = ((0..size).map(member).collect(), (0..size).collect());
             let view = View { members, me, reachable, isolated: false };
-            let limit = Limit { accuracy, ..Limit::new("l", bucket(burst, 1)) };
+            let limit = Limit::new("l", bucket(burst, 1));
             let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a valid limit");
             let share = ShareConfig { sync_interval_ns: 200_000_000, view };
             let limiter = Limiter::new_member(plan, StoreConfig::new(16 << 20, [7; 16]), share);
@@ -193,19 +182,10 @@ mod tests {
 
     #[test]
     fn the_units_at_once_are_those_that_the_limiter_admits() {
-        for (accuracy, burst, units) in [
-            (Accuracy::Balanced, 120, 20),
-            (Accuracy::Balanced, 6, 1),
-            (Accuracy::Fast, 120, 20),
-            (Accuracy::Fast, 24, 8),
-            (Accuracy::Fast, 5, 2),
-        ] {
-            assert_eq!(admitted_at_once(accuracy, burst, 6), [units; 6], "{accuracy:?} {burst}");
-            assert!(
-                describe_idle((accuracy, Leeway::default()), burst, 6)
-                    .contains(&format!(" {units} unit"))
-            );
+        for (burst, units) in [(120, 20), (6, 1)] {
+            assert_eq!(admitted_at_once(burst, 6), [units; 6], "{burst}");
+            assert!(describe_idle(Leeway::default(), burst, 6).contains(&format!(" {units} unit")));
         }
-        assert_eq!(admitted_at_once(Accuracy::Balanced, 5, 6).iter().sum::<usize>(), 5);
+        assert_eq!(admitted_at_once(5, 6).iter().sum::<usize>(), 5);
     }
 }

@@ -292,14 +292,13 @@ impl<'c> ExplainedRule<'c> {
         } else if let Deployment::Cluster(cluster, profile) = &self.deployment {
             // No check waits for a shadow limit.
             if !limit.shadow {
-                let mode = (limit.accuracy, leeway);
-                lines.extend(describe_cost(profile, mode, quota, debtor, is_short));
+                lines.extend(describe_cost(profile, leeway, quota, debtor, is_short));
             }
-            warned.extend(warnings::for_rule(name, quota, limit.accuracy, profile));
+            warned.extend(warnings::for_rule(name, quota, profile));
             warned.extend(warnings::for_rule_across_regions(
                 name,
                 quota,
-                (limit.accuracy, leeway),
+                leeway,
                 cluster,
                 profile.members,
             ));
@@ -316,10 +315,10 @@ impl<'c> ExplainedRule<'c> {
         lines
     }
 
-    /// The lines about `accuracy` and `when_isolated`. An exact limit has its own.
+    /// The lines about the accuracy and `when_isolated`. An exact limit has its own.
     fn modes(&self) -> Vec<(&'static str, String)> {
         let is_counted = self.quota.algorithm().is_some();
-        let mode = describe_mode(&self.deployment, self.limit.accuracy, self.leeway);
+        let mode = describe_mode(&self.deployment, self.leeway);
         let accuracy = if is_counted { mode } else { "" };
         let isolated = match (self.deployment.cluster(), self.limit.when_isolated) {
             (None, WhenIsolated::Split) => "",
@@ -479,7 +478,6 @@ unit = "tries"
 rate = "5/15m"
 missing = "deny"
 shadow = true
-accuracy = "fast"
 when_isolated = "allow"
 "#;
 
@@ -538,7 +536,6 @@ limit `login` (line 19)
   counts        `tries`
   missing       denies a request that lacks an attribute of the key
   shadow        counted and reported, decides nothing
-  accuracy      fast, once in a cluster
   isolated      allows everything, once in a cluster
   proven:       on a single node, at most 5 + 5 per 15 min x t in any window of t
 ";

@@ -1,8 +1,6 @@
 //! Describes the worst overshoot that the simulator's adversarial search found. It is not a proven
 //! bound, and the line `at most` is the figure to plan with.
 
-use limiter::Accuracy;
-
 use crate::attack_results::{Find, SEARCHED, Searched, Worst, worst_found};
 
 /// From this burst upwards, overshoot is given as a fraction of the burst instead of in units.
@@ -30,7 +28,6 @@ impl OvershootUnit {
 /// Returns the lines that describe the worst overshoot for this burst and cluster size. `is_short`
 /// selects a single line, for a list of limits.
 pub(super) fn describe(
-    accuracy: Accuracy,
     members: usize,
     burst: u64,
     counted: OvershootUnit,
@@ -40,7 +37,7 @@ pub(super) fn describe(
     if !has_worst_found(burst) {
         return vec![format!("no figure for a {capacity} below {LARGE_BURST_MIN}; see `at most`")];
     }
-    let [undisturbed, disturbed] = finds(accuracy, members, burst);
+    let [undisturbed, disturbed] = finds(members, burst);
     if is_short {
         return vec![format!(
             "{} {unit} above {bound}, {} with partitions, crashes, pauses and restarts",
@@ -70,31 +67,25 @@ pub fn has_worst_found(burst: u64) -> bool {
 
 /// A guess at the overshoot of a quota without a ceiling: the worst found for large buckets, scaled
 /// to its `capacity`, and the single unit that each peer may have in flight.
-pub(super) fn estimated_overshoot(accuracy: Accuracy, members: usize, capacity: u64) -> u64 {
-    let [undisturbed, _] = finds(accuracy, members, capacity);
+pub(super) fn estimated_overshoot(members: usize, capacity: u64) -> u64 {
+    let [undisturbed, _] = finds(members, capacity);
     undisturbed.units.saturating_add(members.saturating_sub(1) as u64)
 }
 
 /// The worst overshoot found for this burst and cluster size, in units: first while every member
 /// reached all others, and then with partitions, crashes, pauses and restarts.
-pub fn worst_overshoot(accuracy: Accuracy, members: usize, burst: u64) -> [u64; 2] {
+pub fn worst_overshoot(members: usize, burst: u64) -> [u64; 2] {
     if has_worst_found(burst) {
-        return finds(accuracy, members, burst).map(|find| find.units);
+        return finds(members, burst).map(|find| find.units);
     }
-    selectors(accuracy)
-        .map(|select| select(worst_found(members, |worst| select(worst).units)).units.into())
+    SELECTORS.map(|select| select(worst_found(members, |worst| select(worst).units)).units.into())
 }
 
-fn finds(accuracy: Accuracy, members: usize, burst: u64) -> [ScaledFind; 2] {
-    selectors(accuracy).map(|select| ScaledFind::new(select, members, burst))
+fn finds(members: usize, burst: u64) -> [ScaledFind; 2] {
+    SELECTORS.map(|select| ScaledFind::new(select, members, burst))
 }
 
-fn selectors(accuracy: Accuracy) -> [FindSelector; 2] {
-    match accuracy {
-        Accuracy::Balanced => [|worst| worst.undisturbed, |worst| worst.disturbed],
-        Accuracy::Fast => [|worst| worst.fast_undisturbed, |worst| worst.fast_disturbed],
-    }
-}
+const SELECTORS: [FindSelector; 2] = [|worst| worst.undisturbed, |worst| worst.disturbed];
 
 /// Selects one scenario from the search results for a cluster size.
 type FindSelector = fn(&Worst) -> Find;
@@ -134,7 +125,7 @@ mod tests {
 
     #[test]
     fn names_the_run_that_reproduces_the_result() {
-        let words = describe(Accuracy::Balanced, 3, 250, OvershootUnit::Units, false);
+        let words = describe(3, 250, OvershootUnit::Units, false);
         let worst = worst_found(3, |worst| worst.undisturbed.permille);
         let Find { permille, class, seed, .. } = worst.undisturbed;
         let units = (250 * u64::from(permille)).div_ceil(1_000);
@@ -150,14 +141,9 @@ mod tests {
     }
 
     #[test]
-    fn small_bursts_and_fast_have_their_own_figures() {
+    fn small_bursts_have_their_own_figures() {
         let worst = worst_found(2, |worst| worst.undisturbed.units).undisturbed.units;
-        assert_eq!(worst_overshoot(Accuracy::Balanced, 2, 99)[0], u64::from(worst));
-        let worst = worst_found(10, |worst| worst.fast_undisturbed.units).fast_undisturbed.units;
-        assert_eq!(worst_overshoot(Accuracy::Fast, 10, 20)[0], u64::from(worst));
-        let fast = describe(Accuracy::Fast, 10, 1_000, OvershootUnit::Units, true);
-        let worst = worst_found(10, |it| it.fast_undisturbed.permille).fast_undisturbed.permille;
-        assert!(fast[0].starts_with(&format!("{worst} units above")), "{fast:?}");
-        assert_eq!(describe(Accuracy::Balanced, 3, u64::MAX, OvershootUnit::Units, true).len(), 1);
+        assert_eq!(worst_overshoot(2, 99)[0], u64::from(worst));
+        assert_eq!(describe(3, u64::MAX, OvershootUnit::Units, true).len(), 1);
     }
 }

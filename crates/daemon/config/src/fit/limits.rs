@@ -20,8 +20,7 @@ use crate::table::reservations::counts_units;
 
 /// Fits a limit, whose quotas `share` has divided, to so many `hosts`.
 pub(crate) fn fit_limit(parsed: &mut ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) {
-    let opts_out = parsed.names("overdraft") || parsed.names("accuracy");
-    if opts_out || parsed.exact.is_some() || has_slots(&parsed.limit.quota) {
+    if parsed.names("overdraft") || parsed.exact.is_some() || has_slots(&parsed.limit.quota) {
         return;
     }
     let parts = parts_of(parsed, hosts, share);

@@ -103,15 +103,7 @@ pub(crate) fn read_exact_flag(
     section: &mut ConfigSection<'_, '_>,
     problems: &mut Problems,
 ) -> Option<SourceSpan> {
-    let span = section.take_bool("exact", problems).filter(|it| *it.get_ref())?.span();
-    if let Some(accuracy) = section.name_span("accuracy") {
-        problems.add_pair(
-            &accuracy,
-            &span,
-            "`accuracy` has no effect on an exact limit; drop one of them",
-        );
-    }
-    Some(span)
+    Some(section.take_bool("exact", problems).filter(|it| *it.get_ref())?.span())
 }
 
 /// Reports the quota of an exact limit or override at `span`, if it cannot be exact.

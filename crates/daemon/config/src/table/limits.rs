@@ -7,7 +7,7 @@ use std::path::Path;
 
 use limiter::forwarded::{CountError, CountedEvent};
 use limiter::{
-    Accuracy, Limit, Lockout, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, WhenIsolated,
+    Limit, Lockout, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, WhenIsolated,
 };
 use toml::Spanned;
 use toml::de::DeTable;
@@ -54,7 +54,6 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("deny", "deny = true"),
         Setting::plain("unlimited", "unlimited = true"),
         Setting::plain("on_expiry", r#"on_expiry = "charge""#),
-        Setting::plain("accuracy", r#"accuracy = "balanced""#),
         Setting::plain("overdraft", "overdraft = 8"),
         Setting::plain("when_late", r#"when_late = "allow""#),
         Setting::plain("exact", "exact = true"),
@@ -107,8 +106,13 @@ pub(crate) const OVERRIDE: Schema<()> = Schema {
     refused: QUOTA_REFUSED,
 };
 
-/// Quota settings that users may know from other programs.
+/// Quota settings that users may know from other programs or releases.
 const QUOTA_REFUSED: &[(&str, &str)] = &[
+    (
+        "accuracy",
+        "`accuracy` has been removed; write `overdraft = 8` for `fast` and `overdraft = 0` for \
+         `balanced`, or only drop it if the limit has `overdraft` or `concurrency`",
+    ),
     (
         "period",
         "`period` is a part of the limit; write `limit = \"5 per 15m\"`, or for a calendar \
@@ -368,7 +372,6 @@ fn read_limit<'v>(
     let (options, quota) = read_quota(&mut section, &AlgorithmOptions::default(), problems);
     let reservations = ReservationSettings::read(&mut section, problems);
     let per_node = read_per_node(&mut section, problems);
-    let accuracy = read_accuracy(&mut section, problems);
     let exact = read_exact_flag(&mut section, problems);
     let when_isolated = read_when_isolated(&mut section, exact.is_some(), problems);
     let missing = read_missing(&mut section, problems);
@@ -406,7 +409,6 @@ fn read_limit<'v>(
         missing: missing.unwrap_or(default.missing),
         ipv6_prefix: ipv6_prefix.unwrap_or(default.ipv6_prefix),
         shadow,
-        accuracy,
         when_isolated,
         overrides,
         ..default
@@ -469,16 +471,6 @@ fn read_missing(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) ->
 fn read_ipv6_prefix(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<u8> {
     let bits = section.take_integer("ipv6_prefix", 1..=128, problems)?;
     Some(u8::try_from(bits.into_inner()).expect("at most 128"))
-}
-
-fn read_accuracy(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Accuracy {
-    let words = [
-        ("balanced", Ok(Accuracy::Balanced)),
-        ("fast", Ok(Accuracy::Fast)),
-        ("exact", Err("this is a setting of its own; write `exact = true`")),
-        ("strict", Err("there is no such mode any more; write `balanced`")),
-    ];
-    section.take_word("accuracy", &words, problems).unwrap_or(Accuracy::Balanced)
 }
 
 fn read_when_isolated(

@@ -5,7 +5,6 @@ use crate::syntax::section::ConfigSection;
 
 /// Each of these settings, and why a limit of one node has no use for it.
 const CONFLICTS: &[(&str, &str)] = &[
-    ("accuracy", "is exact on that node"),
     ("overdraft", "never waits for its peers"),
     ("when_late", "never waits for its peers"),
     ("when_isolated", "stays as it is in a partition"),

@@ -38,7 +38,6 @@ fn what_cannot_work_is_refused() {
         (file("rate = \"5/h\"\nevict = true", VOTERS), "cannot evict"),
         (file(long_log, VOTERS), "100 at most"),
         (file(long_override, VOTERS), "100 at most"),
-        (file("rate = \"5/h\"\naccuracy = \"fast\"", VOTERS), "no effect"),
         (file(rate, &VOTERS.replace(", \"edge-3\"", "")), "has 2 names"),
         (file(rate, &VOTERS.replace("edge-3", "edge-1")), "twice"),
         (file(rate, &VOTERS.replace("edge-3", "edge-3:7401")), "without an address"),

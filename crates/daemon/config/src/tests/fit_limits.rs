@@ -73,7 +73,6 @@ fn what_may_guard_a_login_or_names_its_own_settings_gets_less() {
         ("algorithm = 'leaky-bucket';queue = true", "8"),
         ("overdraft = 0", "0"),
         ("overdraft = 20", "20"),
-        ("accuracy = 'balanced'", "0"),
         ("evict = false", "8 late"),
         ("when_late = 'deny'", "8 evict"),
         ("endpoint = '/a';evict = true", "8 evict"),

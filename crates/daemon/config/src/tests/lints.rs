@@ -217,7 +217,7 @@ fn a_huge_file_gets_few_warnings_and_only_some_comparisons() {
 #[test]
 fn a_limit_with_count_gets_no_advice_about_shares() {
     let file = |count: &str| {
-        let limit = limits(&format!("key = '{{ip}}'; rate = '2/h'; accuracy = 'fast'; {count}"));
+        let limit = limits(&format!("key = '{{ip}}'; rate = '1000/s'; burst = 2; {count}"));
         accepted(&format!("{REQUEST}{limit}[cluster]\n{}", CLUSTER_LINES.join("\n")))
     };
     assert_eq!(file("").warnings.len(), 1);

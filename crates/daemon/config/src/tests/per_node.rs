@@ -26,7 +26,6 @@ fn the_settings_of_a_shared_limit_are_refused_beside_it() {
         "overdraft = 8",
         "when_late = 'deny'",
         "when_isolated = 'allow'",
-        "accuracy = 'fast'",
         "lockout = '1m'",
         "share = 'all'",
         "[[limit.override]]\nkeys = ['ann']\nrate = '9/min'\noverdraft = 2",

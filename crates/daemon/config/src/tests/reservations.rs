@@ -135,12 +135,9 @@ fn regions_divide_the_slots_and_keep_the_lease() {
 
 /// Slots return when their calls end, so a short lease is no sign of a fast refill.
 #[test]
-fn only_few_slots_in_fast_mode_cause_a_warning() {
+fn few_slots_and_a_short_lease_cause_no_warning() {
     let warnings = |lines: &str| accepted(&member("expect = 3", lines)).warnings;
     assert_eq!(warnings("concurrency = 1\nlease = \"10ms\""), [""; 0]);
-    assert_eq!(warnings("concurrency = 6\naccuracy = \"fast\""), [""; 0]);
-    let [few] = warnings("concurrency = 5\naccuracy = \"fast\"").try_into().expect("one");
-    assert!(few.ends_with("or raise `concurrency` to 6 or more"), "{few}");
 }
 
 #[test]

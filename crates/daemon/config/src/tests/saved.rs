@@ -41,7 +41,7 @@ fn an_error_names_the_character_that_causes_it() {
         ("endpoint = \"get /x\"", "write `GET /x`"),
         ("endpoint = \"GET /x \"", "has a space"),
         ("endpoint = \"GET\u{a0}/x\"", "`GET\\u{a0}/x`"),
-        ("accuracy = \"Fast\"", "write `balanced` or `fast`"),
+        ("when_late = \"Allow\"", "write `deny` or `allow`"),
     ] {
         let (at, message) = only_error(&format!("{ONE_LIMIT}{line}\n"));
         assert!(at == Some(4) && message.contains(cause), "{line}: {at:?} {message}");

@@ -169,9 +169,7 @@ impl<'p> RuleCheck<'p> {
         let Counting::Replicated(share) = &self.counting else { return };
         let Some(parameters) = self.bucket.parameters() else { return };
         let conditions = &request.shards[self.shard].peers().sync.conditions;
-        let waits = request.intent.may_defer
-            && parameters.may_wait()
-            && !share.spares_peers(parameters, conditions);
+        let waits = request.intent.may_defer && !share.spares_peers(parameters, conditions);
         if !waits && share.passes_late(parameters, self.matched.cost) {
             self.denial = None;
             self.is_late = true;
@@ -328,7 +326,7 @@ impl<'p> RuleCheck<'p> {
 
     /// Whether an acknowledgement may lift this rule's denial.
     pub(crate) fn is_worth_waiting(&self) -> bool {
-        self.is_short() && self.bucket.parameters().is_some_and(Parameters::may_wait)
+        self.is_short() && self.bucket.parameters().is_some()
     }
 }
 

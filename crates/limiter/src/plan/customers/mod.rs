@@ -20,7 +20,7 @@ use super::fingerprint::customer_plan_digest;
 use super::identity::BucketHasher;
 use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
-use crate::model::{Accuracy, Leeway, Quota};
+use crate::model::{Leeway, Quota};
 
 /// A limit's table, compiled for checks.
 #[derive(Debug)]
@@ -40,12 +40,8 @@ pub(crate) struct Customers {
 
 impl Customers {
     /// `own` are the parameters of the limit.
-    pub(super) fn new(
-        table: CustomerTable,
-        own: &Parameters,
-        accuracy: Accuracy,
-    ) -> Result<Self, String> {
-        let allowances = table.plans().iter().map(|plan| Allowance::new(&plan.quota, accuracy));
+    pub(super) fn new(table: CustomerTable, own: &Parameters) -> Result<Self, String> {
+        let allowances = table.plans().iter().map(|plan| Allowance::new(&plan.quota));
         let allowances: Vec<_> = allowances.collect::<Result<_, _>>()?;
         let capacities = allowances.iter().map(|it| it.parameters().map(Parameters::capacity));
         let widest = (0..).zip(capacities).filter_map(|(at, units)| Some((units?, at))).max();

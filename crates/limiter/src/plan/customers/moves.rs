@@ -26,7 +26,7 @@ struct CustomerMove {
 
 impl CustomerMoves {
     /// Adds the moves between two versions of a rule, of which `new` counts. `has_changed` says whether
-    /// the rule's own quota or accuracy has changed.
+    /// the rule's own quota has changed.
     ///
     /// A bucket without a move counts as having had the old rule's own parameters if those have changed,
     /// and otherwise its present ones. A move corrects that assumption:

@@ -59,7 +59,7 @@ impl CustomerPlan {
         if differs {
             return Err("a plan has the `queue` and the `lease` of its limit; drop its own".into());
         }
-        Allowance::new(&self.quota, limit.accuracy).map(drop)
+        Allowance::new(&self.quota).map(drop)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Replication between reachable nodes: usage counts once, and each node keeps to its share.
 
 use limiter::replication::{BatchPlace, ChunkScope, Conditions, PARTS, Sender};
-use limiter::{Accuracy, Limit, Op, Plan, Quota, Rate, Reason, Request, Terms, Unmatched};
+use limiter::{Limit, Op, Plan, Quota, Rate, Reason, Request, Terms, Unmatched};
 
 use super::Group;
 use crate::support::{HOUR, MS, SECOND, START, bucket, check};
@@ -127,15 +127,6 @@ fn peeks_and_denied_calls_spend_nothing_anywhere() {
     group.sync_round(START);
     assert_eq!(group.left(START, "alice"), [2, 2]);
     assert_eq!(group.nodes[1].usage().entries, 0);
-}
-
-#[test]
-fn fast_lets_every_node_have_eight_units_in_flight() {
-    let limit = Limit { accuracy: Accuracy::Fast, ..Limit::new("l", bucket(100, 100, HOUR)) };
-    let group = Group::of(5, &limit);
-    for at in 0..5 {
-        assert!(group.passes(at, START, "alice", 8) == 8);
-    }
 }
 
 #[test]

@@ -47,8 +47,8 @@ pub fn climb(
     effort: Effort,
     known: &[Attack],
 ) -> Result<ClimbResult, String> {
-    let cell =
-        [target.nodes as u64, target.accuracy as u64, target.family as u64, target.scale as u64];
+    // The 0 keeps the climbs of the stored finds reproducible.
+    let cell = [target.nodes as u64, 0, target.family as u64, target.scale as u64];
     let part = cell.into_iter().fold(0, |part, number| part * 64 + number);
     let mut rng = Rng::new(seed).fork(part);
     let mut climb =

@@ -5,9 +5,6 @@
 
 use std::fmt::{self, Display, Write as _};
 
-use limiter::Accuracy;
-
-use super::text::mode_name;
 use super::{Attack, AttackDamage, AttackTarget, BurstScale, Family};
 use crate::scenario::Scenario;
 use crate::search::{self, Class};
@@ -82,8 +79,8 @@ impl AttackFind {
                 let is_disturbed = *class == Class::Faults;
                 let family = if is_disturbed { Family::Disturbed } else { Family::Undisturbed };
                 let spec = self.scenario().truth[0];
-                let (accuracy, scale) = (spec.accuracy, BurstScale::of(spec.burst));
-                AttackTarget { nodes: *nodes, accuracy, family, scale }
+                let scale = BurstScale::of(spec.burst);
+                AttackTarget { nodes: *nodes, family, scale }
             }
         }
     }
@@ -210,8 +207,8 @@ impl AttackFinds {
             }
         }
         finds.sort_by_key(|find| {
-            let AttackTarget { nodes, accuracy, family, scale } = find.target();
-            (nodes, accuracy as u8, family, scale)
+            let AttackTarget { nodes, family, scale } = find.target();
+            (nodes, family, scale)
         });
         Ok(Self { finds, ..self })
     }
@@ -224,11 +221,9 @@ impl AttackFinds {
         let mut rows = String::new();
         for nodes in SIZES {
             let _infallible = writeln!(rows, "    Worst {{\n        members: {nodes},");
-            for (prefix, accuracy) in [("", Accuracy::Balanced), ("fast_", Accuracy::Fast)] {
-                for family in [Family::Undisturbed, Family::Disturbed] {
-                    let (row, family) = (self.row(nodes, accuracy, family)?, family.as_str());
-                    let _infallible = writeln!(rows, "        {prefix}{family}: {row},");
-                }
+            for family in [Family::Undisturbed, Family::Disturbed] {
+                let (row, family) = (self.row(nodes, family)?, family.as_str());
+                let _infallible = writeln!(rows, "        {family}: {row},");
             }
             rows.push_str("    },\n");
         }
@@ -243,9 +238,9 @@ impl AttackFinds {
     }
 
     /// Generates one struct literal, which covers both the large and the small burst.
-    fn row(&self, nodes: usize, accuracy: Accuracy, family: Family) -> Result<String, String> {
+    fn row(&self, nodes: usize, family: Family) -> Result<String, String> {
         let find = |scale| {
-            let target = AttackTarget { nodes, accuracy, family, scale };
+            let target = AttackTarget { nodes, family, scale };
             let none = || format!("nothing was found for N={nodes} {}", family.as_str());
             self.worst(&target).ok_or_else(none)
         };
@@ -285,9 +280,9 @@ impl Display for AttackFinds {
         let SearchProvenance { date, commit, runs } = &self.searched;
         writeln!(f, "searched {date} {commit} {runs}")?;
         for find in &self.finds {
-            let AttackTarget { nodes, accuracy, family, scale } = find.target();
-            let (mode, family, scale) = (mode_name(accuracy), family.as_str(), scale.as_str());
-            writeln!(f, "# N={nodes}, {mode}, {family}, a {scale} burst\n{find}")?;
+            let AttackTarget { nodes, family, scale } = find.target();
+            let (family, scale) = (family.as_str(), scale.as_str());
+            writeln!(f, "# N={nodes}, {family}, a {scale} burst\n{find}")?;
         }
         Ok(())
     }
@@ -312,13 +307,8 @@ mod tests {
         let finds = AttackFinds::committed().unwrap();
         for nodes in SIZES {
             for family in Family::ALL {
-                for (accuracy, scale) in [
-                    (Accuracy::Balanced, BurstScale::Large),
-                    (Accuracy::Balanced, BurstScale::Small),
-                    (Accuracy::Fast, BurstScale::Large),
-                    (Accuracy::Fast, BurstScale::Small),
-                ] {
-                    let target = AttackTarget { nodes, accuracy, family, scale };
+                for scale in BurstScale::ALL {
+                    let target = AttackTarget { nodes, family, scale };
                     let find = finds.worst(&target).expect("a find");
                     let named = finds.named(nodes, find.class(), find.seed()).unwrap();
                     assert_eq!((named.class(), named.seed()), (find.class(), find.seed()));

@@ -13,9 +13,6 @@ mod text;
 pub use climb::{ClimbResult, Effort, climb};
 pub use plan::{Attack, AttackFault, LinkDelay, Move};
 pub use session::AttackSearch;
-pub use text::{mode_name, mode_of};
-
-use limiter::Accuracy;
 
 use crate::record::{KeyOvershoot, RunRecord};
 use crate::scenario::Scenario;
@@ -98,8 +95,6 @@ impl BurstScale {
 pub struct AttackTarget {
     /// The cluster size.
     pub nodes: usize,
-    /// Whether a limit is balanced or fast.
-    pub accuracy: Accuracy,
     /// Whether the attack may inject faults.
     pub family: Family,
     /// The size class of the burst.
@@ -176,8 +171,7 @@ impl Attack {
     /// The target that this attack belongs to.
     pub fn target(&self) -> AttackTarget {
         let family = if self.faults.is_empty() { Family::Undisturbed } else { Family::Disturbed };
-        let (nodes, accuracy) = (self.nodes, self.accuracy);
-        AttackTarget { nodes, accuracy, family, scale: BurstScale::of(self.burst) }
+        AttackTarget { nodes: self.nodes, family, scale: BurstScale::of(self.burst) }
     }
 }
 

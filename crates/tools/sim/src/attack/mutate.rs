@@ -1,6 +1,6 @@
 //! Generates random attacks from patterns that are known to cause overshoot, and mutates them.
 
-use limiter::{Accuracy, Leeway};
+use limiter::Leeway;
 use rng::Rng;
 
 use super::plan::{
@@ -30,12 +30,11 @@ pub(super) fn draw(target: &AttackTarget, rng: &mut Rng) -> Attack {
     let mut attack = Attack {
         nodes: target.nodes,
         seed: rng.below(1 << 20),
-        accuracy: target.accuracy,
         leeway: Leeway::default(),
         is_in_step: false,
         burst: draw_burst(target.scale, rng),
         window_ms: rng.one_of(&WINDOWS_MS),
-        wait_ms: if target.accuracy == Accuracy::Fast { 0 } else { rng.one_of(&WAITS_MS) },
+        wait_ms: rng.one_of(&WAITS_MS),
         delay_us: rng.one_of(&DELAYS_US),
         jitter_us: rng.one_of(&[0, 0, 0, 0, 500, 5_000]),
         loss_ppm: rng.one_of(&[0, 0, 0, 0, 0, 20_000]),
@@ -212,7 +211,7 @@ fn mutate_parameters(attack: &mut Attack, target: &AttackTarget, rng: &mut Rng) 
         0 => attack.seed = rng.below(1 << 20),
         1 => attack.burst = draw_burst(target.scale, rng),
         2 => attack.window_ms = rng.one_of(&WINDOWS_MS),
-        3 if target.accuracy == Accuracy::Balanced => attack.wait_ms = rng.one_of(&WAITS_MS),
+        3 => attack.wait_ms = rng.one_of(&WAITS_MS),
         4 => attack.delay_us = rng.one_of(&DELAYS_US),
         5 => attack.jitter_us = rng.one_of(&[0, 500, 5_000]),
         6 => attack.loss_ppm = rng.one_of(&[0, 20_000]),
@@ -405,7 +404,6 @@ mod tests {
             let nodes = rng.one_of(&[2, 3, 5, 50]);
             let target = AttackTarget {
                 nodes,
-                accuracy: rng.one_of(&[Accuracy::Balanced; 2]),
                 family: rng.one_of(&Family::ALL),
                 scale: rng.one_of(&BurstScale::ALL),
             };

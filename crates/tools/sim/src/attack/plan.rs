@@ -1,6 +1,6 @@
 //! The description of an attack: one limit, a schedule of requests, and faults.
 
-use limiter::{Accuracy, Leeway};
+use limiter::Leeway;
 
 use crate::clock::{MS, SECOND};
 use crate::network::Partition;
@@ -108,8 +108,6 @@ pub struct Attack {
     pub seed: u64,
     /// Whether the sync rounds are in step instead, as in a fleet with little other traffic.
     pub is_in_step: bool,
-    /// The accuracy mode of the limit.
-    pub accuracy: Accuracy,
     /// Its `overdraft` and `when_late`.
     pub leeway: Leeway,
     /// Capacity, in units.
@@ -158,12 +156,7 @@ impl Attack {
     /// The limit that is attacked.
     pub fn spec(&self) -> LimitSpec {
         let (burst, period_ns) = (self.burst, self.window_ms * MS);
-        let spec = match self.accuracy {
-            Accuracy::Balanced => {
-                LimitSpec::balanced(burst, burst, period_ns).with_max_wait(self.wait_ms * MS)
-            }
-            Accuracy::Fast => LimitSpec::fast(burst, burst, period_ns),
-        };
+        let spec = LimitSpec::balanced(burst, burst, period_ns).with_max_wait(self.wait_ms * MS);
         spec.with_overdraft(self.leeway.overdraft, self.leeway.when_late)
     }
 
@@ -269,7 +262,6 @@ mod tests {
         Attack {
             nodes: 3,
             seed: 1,
-            accuracy: Accuracy::Balanced,
             leeway: Leeway::default(),
             is_in_step: false,
             burst: 100,

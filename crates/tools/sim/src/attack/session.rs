@@ -1,10 +1,9 @@
 //! A search for attacks: runs the climbs for each target in turn and reports their results.
 
-use limiter::{Accuracy, Leeway};
+use limiter::Leeway;
 
 use super::climb::{Effort, climb};
 use super::finds::{AttackFind, AttackFinds, Origin};
-use super::text::mode_name;
 use super::{Attack, AttackDamage, AttackTarget, BurstScale, Family};
 
 /// The scope of a search for attacks.
@@ -14,8 +13,6 @@ pub struct AttackSearch {
     pub sizes: Vec<usize>,
     /// The families of attacks.
     pub families: Vec<Family>,
-    /// Accuracies of limits.
-    pub accuracies: Vec<Accuracy>,
     /// Scales of bursts.
     pub scales: Vec<BurstScale>,
     /// The first seed and the number of seeds.
@@ -30,9 +27,8 @@ impl AttackTarget {
     /// The target of the climb with `seed`. Two consecutive seeds cover both scales, so size,
     /// family and seed identify a climb.
     pub fn of_seed(nodes: usize, family: Family, seed: u64) -> Self {
-        let accuracy = Accuracy::Balanced;
         let scale = if seed & 1 == 0 { BurstScale::Large } else { BurstScale::Small };
-        Self { nodes, accuracy, family, scale }
+        Self { nodes, family, scale }
     }
 }
 
@@ -49,9 +45,7 @@ impl AttackSearch {
             for family in &self.families {
                 for seed in first..first + seeds {
                     let target = AttackTarget::of_seed(*nodes, *family, seed);
-                    if self.accuracies.contains(&target.accuracy)
-                        && self.scales.contains(&target.scale)
-                    {
+                    if self.scales.contains(&target.scale) {
                         violations += self.climb(&target, seed, finds, &mut emit)?;
                     }
                 }
@@ -70,9 +64,9 @@ impl AttackSearch {
         let known = if self.is_from_known { finds.attacks(target) } else { Vec::new() };
         let best = climb(target, seed, self.effort, &known)?;
         finds.searched.runs += best.runs;
-        let AttackTarget { nodes, accuracy, family, scale } = *target;
-        let (mode, family) = (mode_name(accuracy), family.as_str());
-        let what = format!("N={nodes} {family} {seed} ({mode}, {} burst)", scale.as_str());
+        let AttackTarget { nodes, family, scale } = *target;
+        let family = family.as_str();
+        let what = format!("N={nodes} {family} {seed} ({} burst)", scale.as_str());
         if let Some((attack, fault)) = best.violations.first() {
             let more = best.violations.len() - 1;
             emit(&format!("# BROKEN, and {more} more: {what}: {fault}\n# {attack}"));
@@ -122,7 +116,6 @@ mod tests {
         let session = AttackSearch {
             sizes: vec![2],
             families: vec![Family::Undisturbed],
-            accuracies: vec![Accuracy::Balanced],
             scales: vec![BurstScale::Small],
             seeds: (0, 2),
             effort: Effort {

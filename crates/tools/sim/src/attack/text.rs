@@ -1,4 +1,4 @@
-//! The one-line text format of an attack: `N=2 seed=7 mode=balanced burst=100 …`.
+//! The one-line text format of an attack: `N=2 seed=7 burst=100 …`.
 //!
 //! Spaces separate fields, and colons separate the values of a field. Sets of nodes are hexadecimal
 //! bit masks.
@@ -6,7 +6,7 @@
 use std::fmt::{self, Display};
 use std::num::NonZeroU32;
 
-use limiter::{Accuracy, Leeway, WhenLate};
+use limiter::{Leeway, WhenLate};
 
 use super::plan::{
     Attack, AttackFault, END_US_MAX, FAULTS_MAX, KEYS_MAX, LINK_DELAYS_MAX, LinkDelay, MOVES_MAX,
@@ -22,22 +22,9 @@ const WINDOW_MS_MAX: u64 = 86_400_000;
 /// Bounds both the burst and the cost of a request.
 const UNITS_MAX: u64 = 1_000_000;
 
-/// The name of an accuracy mode.
-pub fn mode_name(accuracy: Accuracy) -> &'static str {
-    match accuracy {
-        Accuracy::Balanced => "balanced",
-        Accuracy::Fast => "fast",
-    }
-}
-
-/// Parses the name of an accuracy mode.
-pub fn mode_of(word: &str) -> Option<Accuracy> {
-    [Accuracy::Balanced, Accuracy::Fast].into_iter().find(|mode| mode_name(*mode) == word)
-}
-
 impl Display for Attack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "N={} seed={} mode={}", self.nodes, self.seed, mode_name(self.accuracy))?;
+        write!(f, "N={} seed={}", self.nodes, self.seed)?;
         if self.is_in_step {
             write!(f, " rounds=in-step")?;
         }
@@ -83,7 +70,6 @@ impl Attack {
         let mut attack = Self {
             nodes: 0,
             seed: 0,
-            accuracy: Accuracy::Balanced,
             leeway: Leeway::default(),
             is_in_step: false,
             burst: 0,
@@ -113,7 +99,6 @@ impl Attack {
             "N" => self.nodes = number(next())?,
             "rounds" if next()? == "in-step" => self.is_in_step = true,
             "seed" => self.seed = number(next())?,
-            "mode" => self.accuracy = mode_of(next()?)?,
             "overdraft" => {
                 self.leeway.overdraft = number::<NonZeroU32>(next())?.get();
                 if number::<u8>(next())? == 1 {
@@ -216,7 +201,7 @@ fn set(text: Option<&str>) -> Option<u64> {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "N=3 seed=7 mode=fast overdraft=8:1 burst=100 window=1000 wait=5 \
+    const TEXT: &str = "N=3 seed=7 overdraft=8:1 burst=100 window=1000 wait=5 \
                         delay=1000 jitter=0 loss=0 line=4:3:15000 ask=250:7:0:24:1:2000:-10 \
                         cut=9:700000:1:1 crash=5:6:2 pause=5:7:1 restart=1:2:0";
 
@@ -231,7 +216,6 @@ mod tests {
     fn malformed_attacks_are_refused() {
         let violations = [
             ("N=3", "N=64"),
-            ("mode=fast", "mode=exact"),
             ("overdraft=8:1", "overdraft=0:1"),
             ("burst=100", "burst=0"),
             ("line=4:3:15000", "line=4:f:15000"),

@@ -2,8 +2,6 @@
 //! parameters.
 #![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
-use limiter::Accuracy;
-
 use super::faults::{first, partition, resync_and_burst};
 use super::steady::{default_limit, flow};
 use super::{RowRunner, keep_max, keep_min};
@@ -407,7 +405,7 @@ fn finds(runner: &mut RowRunner, nodes: usize, column: AlgorithmColumn) -> Resul
         let (mut large, mut small) = (0.0, 0.0);
         let wanted = finds.finds.iter().filter(|find| {
             let target = find.target();
-            (target.nodes, target.family, target.accuracy) == (nodes, family, Accuracy::Balanced)
+            (target.nodes, target.family) == (nodes, family)
         });
         for find in wanted {
             // An attack ends soon after its last move, but the table requires everything to settle.

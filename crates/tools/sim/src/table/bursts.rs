@@ -127,19 +127,6 @@ pub(super) const ROWS: &[RequirementRow] = &[
     },
     RequirementRow {
         number: 9,
-        scenario: "B = 5, 5/s, `fast`",
-        figures: &[
-            Figure::new("utilisation at 0.9x", 1).at_least(98.0),
-            Figure::new("at 1.5x", 1).at_least(98.0),
-            Figure::new("overshoot at 20x", 1),
-            Figure::new("units over after 3 calls per node in 1 ms", 1),
-            Figure::new("most units over per node", 1).at_most(8.0),
-        ],
-        sizes: &SIZES,
-        measure: small_and_fast,
-    },
-    RequirementRow {
-        number: 9,
         scenario: "B = 5, 5 per 15 min",
         figures: &[
             Figure::new("utilisation at 0.9x", 1).at_least(95.0),
@@ -286,17 +273,6 @@ fn small(runner: &mut RowRunner, nodes: usize, spec: LimitSpec) -> Measured {
         keep_max(&mut over, runner.simulate(&scenario)?.overshoot_units);
     }
     Ok(vec![within.utilisation_percent, above.utilisation_percent, flood.overshoot_percent, over])
-}
-
-fn small_and_fast(runner: &mut RowRunner, nodes: usize) -> Measured {
-    let spec = LimitSpec::fast(5, 5, SECOND);
-    let mut figures = small(runner, nodes, spec)?;
-    let [_, _, flood_percent, burst_units] = figures[..] else {
-        unreachable!("`small` measures four figures")
-    };
-    let flood_units = flood_percent / 100.0 * spec.burst as f64;
-    figures.push(higher(flood_units, burst_units) / nodes as f64);
-    Ok(figures)
 }
 
 fn logins(runner: &mut RowRunner, nodes: usize) -> Measured {

@@ -6,7 +6,6 @@
 //! - `found` then prints `crates/daemon/config/src/attack_results.rs`.
 
 use config::attack_results::{SEARCHED, WORST, Worst};
-use limiter::Accuracy;
 use sim::attack::finds::{AttackFind, AttackFinds, Origin, SIZES};
 use sim::attack::{Attack, AttackDamage, AttackTarget, BurstScale, Family};
 use sim::{Scenario, Simulation};
@@ -20,7 +19,7 @@ fn run_again(nodes: usize) {
     let finds = AttackFinds::committed().unwrap();
     let of_size: Vec<&AttackFind> =
         finds.finds.iter().filter(|find| find.target().nodes == nodes).collect();
-    assert_eq!(of_size.len(), 8, "N = {nodes}: families, accuracies and scales");
+    assert_eq!(of_size.len(), 4, "N = {nodes}: families and scales");
     for find in of_size {
         let (target, damage) = (find.target(), find.run().unwrap());
         let name = format!("replay {nodes} {} {}", find.class(), find.seed());
@@ -103,17 +102,11 @@ fn the_published_figures_match_the_finds() {
         (&*searched.date, &*searched.commit, searched.runs),
         "rlnode-sim found"
     );
-    for Worst { members, undisturbed, disturbed, fast_undisturbed, fast_disturbed } in WORST {
-        let published = [
-            (Accuracy::Balanced, Family::Undisturbed, undisturbed),
-            (Accuracy::Balanced, Family::Disturbed, disturbed),
-            (Accuracy::Fast, Family::Undisturbed, fast_undisturbed),
-            (Accuracy::Fast, Family::Disturbed, fast_disturbed),
-        ];
-        for (accuracy, family, published) in published {
-            let worst = |scale| {
-                finds.worst(&AttackTarget { nodes: members, accuracy, family, scale }).unwrap()
-            };
+    for Worst { members, undisturbed, disturbed } in WORST {
+        let published = [(Family::Undisturbed, undisturbed), (Family::Disturbed, disturbed)];
+        for (family, published) in published {
+            let worst =
+                |scale| finds.worst(&AttackTarget { nodes: members, family, scale }).unwrap();
             let (large, small) = (worst(BurstScale::Large), worst(BurstScale::Small));
             assert_eq!(
                 (u64::from(published.permille), published.class, published.seed),
@@ -143,7 +136,7 @@ fn damage(attack: &str) -> AttackDamage {
 #[test]
 fn competing_earmarks_on_a_slow_link_stay_bounded() {
     let damage = damage(
-        "N=10 seed=1004190 mode=balanced burst=4 window=10000 wait=5 delay=1000 jitter=0 loss=0 \
+        "N=10 seed=1004190 burst=4 window=10000 wait=5 delay=1000 jitter=0 loss=0 \
          line=20:3ff:3000 line=3ff:20:3000 ask=207260:3ff:0:1:4:10000:0 \
          ask=219417:3ff:0:4:1:0:60",
     );
@@ -158,7 +151,7 @@ fn competing_earmarks_on_a_slow_link_stay_bounded() {
 #[test]
 fn large_requests_in_overlapping_partitions_stay_bounded() {
     let attack = Attack::parse(
-        "N=7 seed=113728 mode=balanced burst=200 window=1000 wait=20 delay=1000 jitter=500 loss=0 \
+        "N=7 seed=113728 burst=200 window=1000 wait=20 delay=1000 jitter=500 loss=0 \
          line=7f:77:3000 ask=240285:7f:0:279:1:1132000:0 ask=241486:7f:0:400:2:1132000:0 \
          ask=245872:26:0:1:106:100000:0 ask=245887:2b:0:300:1:979000:0 \
          ask=247050:7f:2:29:1:16743:0 ask=247089:7f:0:1:174:0:0 ask=253603:7f:0:351:2:1644000:-60 \
@@ -176,7 +169,7 @@ fn large_requests_in_overlapping_partitions_stay_bounded() {
 #[test]
 fn large_requests_during_a_pause_stay_bounded() {
     let damage = damage(
-        "N=5 seed=355468 mode=balanced burst=99 window=1000 wait=20 delay=1000 jitter=0 loss=0 \
+        "N=5 seed=355468 burst=99 window=1000 wait=20 delay=1000 jitter=0 loss=0 \
          line=7:1f:50000 line=1e:1f:3000 ask=588620:1f:0:5:99:99573:60 \
          ask=596508:1e:0:6:57:1403974:-60 pause=585199:1600197:0",
     );
@@ -189,7 +182,7 @@ fn large_requests_during_a_pause_stay_bounded() {
 #[test]
 fn a_crash_during_a_partition_stays_bounded() {
     let damage = damage(
-        "N=3 seed=151358 mode=balanced burst=999 window=3600000 wait=5 delay=5000 jitter=0 \
+        "N=3 seed=151358 burst=999 window=3600000 wait=5 delay=5000 jitter=0 \
          loss=0 ask=20934:7:0:2:999:0:-400 ask=29588:7:0:2000:1:1223000:-400 \
          ask=37471:4:0:2601:4:1222144:0 ask=1313311:7:0:213:19:1362000:2000 \
          cut=36691:1703260:1:0 crash=112359:223977:2",
@@ -203,7 +196,7 @@ fn a_crash_during_a_partition_stays_bounded() {
 #[test]
 fn a_large_batch_just_before_a_partition_leaves_the_levels_right() {
     let damage = damage(
-        "N=3 seed=457447 mode=balanced burst=300 window=1000 wait=20 delay=200 jitter=0 loss=0 \
+        "N=3 seed=457447 burst=300 window=1000 wait=20 delay=200 jitter=0 loss=0 \
          ask=196556:1:0:600:1:1483000:0 ask=197191:5:0:300:1:0:2000 ask=236350:7:0:100:1:2000:400 \
          ask=300671:7:0:600:1:1883000:0 ask=322412:1:0:1:57:300:-400 cut=236435:967366:6:0",
     );
@@ -215,7 +208,7 @@ fn a_large_batch_just_before_a_partition_leaves_the_levels_right() {
 #[test]
 fn a_burst_beyond_the_flush_budget_stays_bounded() {
     let damage = damage(
-        "N=2 seed=846701 mode=fast burst=300 window=1000 wait=0 delay=200 jitter=0 loss=0 \
+        "N=2 seed=846701 burst=300 window=1000 wait=0 delay=200 jitter=0 loss=0 \
          ask=623189:2:0:3:234:250000:60 ask=623953:1:0:3:1:3:-2000 ask=624743:3:0:391:1:9925:0",
     );
     assert!(damage.permille <= 50, "{damage:?}");
@@ -226,7 +219,7 @@ fn a_burst_beyond_the_flush_budget_stays_bounded() {
 #[test]
 fn a_rejoining_node_does_not_poll_in_a_busy_loop() {
     let attack = Attack::parse(
-        "N=5 seed=640414 mode=fast burst=3 window=50 wait=0 delay=1000 jitter=0 loss=0 \
+        "N=5 seed=640414 burst=3 window=50 wait=0 delay=1000 jitter=0 loss=0 \
          ask=280421:4:0:1:2:2000:0 ask=282426:1b:3:963:1:321000:0 ask=606158:1f:0:4:1:2000:0 \
          ask=608589:1e:0:1:1:0:-60 cut=0:1283337:f:0 restart=236892:634091:1 \
          restart=644091:796916:0 cut=282407:4159274:1e:1",

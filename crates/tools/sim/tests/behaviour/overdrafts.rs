@@ -215,7 +215,6 @@ fn a_short_search_finds_nothing_above_the_price() {
         let search = AttackSearch {
             sizes: vec![3],
             families: Family::ALL.to_vec(),
-            accuracies: vec![limiter::Accuracy::Balanced],
             scales: vec![BurstScale::Small],
             seeds: (1, 1),
             effort: Effort { draws: 12, steps: 24, burst_max: u64::MAX, is_in_step: false, leeway },

@@ -93,7 +93,7 @@ fn waiting_for_late_peers_trades_that_overshoot_for_denials() {
 #[test]
 fn three_cuts_in_turn_add_up_unless_the_members_wait() {
     let attack = Attack::parse(
-        "N=7 seed=1 mode=balanced burst=1000 window=3600000 wait=8 delay=250 jitter=0 loss=0 \
+        "N=7 seed=1 burst=1000 window=3600000 wait=8 delay=250 jitter=0 loss=0 \
          ask=0:7f:1:1:1:0:0 ask=500000:1:0:40:1:1000:0 ask=530000:2:0:60:1:1000:0 \
          ask=580000:4:0:100:1:1000:0 ask=650000:7f:0:1000:1:50000:0 cut=520000:900000:1:0 \
          cut=570000:900000:2:0 cut=620000:900000:4:0",
@@ -113,7 +113,7 @@ fn three_cuts_in_turn_add_up_unless_the_members_wait() {
 fn a_flood_of_a_new_key_leaves_a_skipped_member_its_part() {
     for (nodes, all) in [(3, "7"), (8, "ff")] {
         let attack = Attack::parse(&format!(
-            "N={nodes} seed=1 mode=balanced burst=100 window=3600000 wait=8 delay=250 jitter=0 \
+            "N={nodes} seed=1 burst=100 window=3600000 wait=8 delay=250 jitter=0 \
              loss=0 ask=0:{all}:1:1:1:0:0 ask=510000:{all}:0:100:1:0:0 cut=500000:600000:1:0"
         ));
         let scenario = attack.unwrap().scenario_with_quiet_end();
@@ -127,7 +127,7 @@ fn a_peer_that_misses_one_packet_is_not_skipped() {
     for (delay, later) in [(250, 4_400), (20_000, 70_000)] {
         for seed in 1..=60 {
             let attack = Attack::parse(&format!(
-                "N=3 seed={seed} mode=balanced burst=300 window=3600000 wait=210 delay={delay} \
+                "N=3 seed={seed} burst=300 window=3600000 wait=210 delay={delay} \
                  jitter=0 loss=20000 ask=0:1:0:1:300:0:0 ask={later}:6:0:100:1:0:0"
             ));
             let scenario = attack.unwrap().scenario_with_quiet_end();

@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::path::Path;
 
 use config::HostContext;
-use limiter::Accuracy;
 use rng::Rng;
 use sim::attack::{Attack, AttackFault, Move};
 use sim::{SimAlgorithm, Simulation};
@@ -86,7 +85,6 @@ fn run(seed: u64) -> Outcome {
         nodes,
         seed,
         is_in_step: rng.one_of(&[false, true]),
-        accuracy: Accuracy::Balanced,
         leeway,
         burst,
         window_ms: window_s * 1_000,
@@ -102,7 +100,7 @@ fn run(seed: u64) -> Outcome {
     assert_eq!(record.violations, [], "seed {seed}: {attack}");
     assert_eq!(record.changes, 0, "seed {seed} has lost a link: {attack}");
 
-    let [found, _] = config::worst_overshoot(Accuracy::Balanced, nodes, burst);
+    let [found, _] = config::worst_overshoot(nodes, burst);
     let outcome = Outcome {
         got: burst + record.overshoot[0].units(),
         at_most: line_at_most(&config),

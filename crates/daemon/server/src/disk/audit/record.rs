@@ -82,7 +82,7 @@ pub struct LimitRecord {
     pub burst: u64,
     /// Whether it is a shadow limit, which denies nothing.
     pub shadow: bool,
-    /// Whether its accuracy is `fast`.
+    /// Whether it had `accuracy = "fast"`, which only releases up to 0.8.0 accept.
     pub fast: bool,
     /// `name`, or `name/override`.
     pub name: String,
@@ -100,7 +100,7 @@ pub struct OtherRecord {
     pub id: u64,
     /// Whether it is a shadow limit, which denies nothing.
     pub shadow: bool,
-    /// Whether its accuracy is `fast`.
+    /// Whether it had `accuracy = "fast"`, which only releases up to 0.8.0 accept.
     pub fast: bool,
     /// The algorithm, as the configuration spells it.
     pub algorithm: String,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fmt, io, thread};
 
 use config::AuditSettings;
-use limiter::{Accuracy, Plan, Quota, Rate, Spend};
+use limiter::{Plan, Quota, Rate, Spend};
 use tokio::sync::oneshot;
 
 use super::block::append_block;
@@ -393,7 +393,7 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
     // The rule for per-request limits has no entry in the configuration.
     let limit = plan.limits().get(rule.at().limit);
     let shadow = limit.is_some_and(|limit| limit.shadow);
-    let fast = limit.is_some_and(|limit| limit.accuracy == Accuracy::Fast);
+    let fast = false;
     Some(match *rule.quota() {
         Quota::Deny | Quota::Unlimited => return None,
         _ if rule.counted_event().is_some() => {
