@@ -80,7 +80,9 @@ fn limiter(recipe: &Recipe<'_>) -> Result<Limiter, String> {
     for (limit, settings) in plan.limits().to_vec().iter().zip(limit_settings) {
         let Some(source) = settings.customers else { continue };
         let table = config::parse_customers(recipe.customers.as_bytes(), &source, limit);
-        plan = plan.with_customers(&limit.name, table.map_err(|errors| errors.to_string())?)?;
+        plan = plan
+            .with_customers(limit.name(), table.map_err(|errors| errors.to_string())?)
+            .map_err(|why| why.to_string())?;
     }
     let store = StoreConfig {
         memory_bytes: 1 << 20,
@@ -172,14 +174,14 @@ fn a_pacer_can_use_every_documented_queue() {
         for recipe in recipes(document).expect("the document parses") {
             let limiter = limiter(&recipe).expect("the configuration is valid");
             let is_queue = |limit: &&limiter::Limit| {
-                matches!(limit.quota, limiter::Quota::LeakyBucket { queue: true, .. })
+                matches!(*limit.quota(), limiter::Quota::LeakyBucket { queue: true, .. })
             };
             for limit in limiter.plan().limits().iter().filter(is_queue) {
-                let endpoint = limit.selector.endpoint.as_deref().unwrap_or_default();
+                let endpoint = limit.selector().endpoint().unwrap_or_default();
                 let request = limiter::Request::check(endpoint.as_bytes(), b"partner.example");
                 let verdict = limiter.decide(START_NS, &request).expect("within bounds").verdict;
                 let matched = (verdict.allowed, verdict.limit_name);
-                assert_eq!(matched, (true, limit.name.as_str()), "{}", recipe.title);
+                assert_eq!(matched, (true, limit.name()), "{}", recipe.title);
                 queues += 1;
             }
         }

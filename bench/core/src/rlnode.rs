@@ -36,7 +36,8 @@ impl RlnodeLimiter {
     pub(crate) fn new(variant: Variant, keys: u64) -> CoreResult<Self> {
         let rate = Rate { count: rate_per_s(keys).into(), period_ns: NS_PER_S };
         let limits = limits(variant, rate).ok_or_else(|| format!("`{variant}` is not rlnode"))?;
-        let endpoint = limits[limits.len() / 2].selector.endpoint.clone().unwrap_or_default();
+        let endpoint =
+            limits[limits.len() / 2].selector().endpoint().unwrap_or_default().to_owned();
         let parameters = (variant == Variant::PerRequest).then_some(Terms { rate, burst: BURST });
         let plan = Plan::compile(limits, Unmatched::Allow)?;
         let plan = if parameters.is_some() { plan.with_carried() } else { plan };
@@ -136,7 +137,8 @@ fn limits(variant: Variant, rate: Rate) -> Option<Vec<Limit>> {
     let bucket = |index| Limit::new(format!("l{index}"), Quota::TokenBucket { rate, burst: BURST });
     let for_endpoint = |index: u32| {
         let mut limit = bucket(index);
-        limit.selector.endpoint = Some(format!("/svc/{index}"));
+        limit = limit
+            .with_selector(limiter::Selector::default().with_endpoints([format!("/svc/{index}")]));
         limit
     };
     Some(match variant {

@@ -10,7 +10,7 @@ use bench::error::BenchError;
 use bench::local::certificates;
 use bench::process::{Folder, free_udp_port, ports};
 use member::tls::TlsFiles;
-use member::{Clock, DEFAULT_FORGET_AFTER, Member, Settings};
+use member::{Clock, Member, Settings};
 
 use crate::load::{
     self, BURST_GAP_NS, COUNTED_BURSTS, Callers, NAMES, Outcome, QUIET_NS, SYNC_INTERVAL_NS,
@@ -76,19 +76,14 @@ fn run_bursts(sender: &Member, callers: &mut Callers, bursts: u64) -> Result<u64
 /// Starts the member `index`, and returns it with the id of its replication thread.
 fn start(folder: &Folder, ports: &[u16], index: usize) -> Result<(Member, u64), BenchError> {
     let address = |port: &u16| SocketAddr::from(([127, 0, 0, 1], *port));
-    let settings = Settings {
-        node: NAMES[index].into(),
-        cluster: "bench".into(),
-        region: String::new(),
-        listen: address(&ports[index]),
-        advertise: None,
-        peers: ports.iter().map(|port| address(port).to_string()).collect(),
-        sync_interval: Duration::from_nanos(SYNC_INTERVAL_NS),
-        expect: None,
-        ready_early: false,
-        tls: TlsFiles::in_folder(folder.path(), NAMES[index]),
-        forget_after: DEFAULT_FORGET_AFTER,
-    };
+    let mut settings = Settings::new(
+        "bench",
+        NAMES[index],
+        address(&ports[index]),
+        ports.iter().map(|port| address(port).to_string()),
+        TlsFiles::in_folder(folder.path(), NAMES[index]),
+    );
+    settings.sync_interval = Duration::from_nanos(SYNC_INTERVAL_NS);
     let clock = Clock { now_ns: clock::now_ns, unix_ns: clock::unix_ns };
     let earlier = sync_threads()?;
     let member = Member::start(settings, load::plan(), load::store(), clock)

@@ -64,7 +64,7 @@ pub(crate) fn plan() -> Plan {
     let window = Window::Calendar(month);
     let limits = vec![
         bucket("per-key", 1_000_000),
-        Limit { key: "{ip}".into(), ..bucket("per-address", 2_000_000) },
+        bucket("per-address", 2_000_000).with_key("{ip}"),
         Limit::new("monthly", Quota::FixedWindow { limit: 1_000_000_000, window }),
     ];
     Plan::compile(limits, Unmatched::Deny).expect("the limits are valid")

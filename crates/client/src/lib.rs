@@ -53,7 +53,7 @@ pub use counts::Counts;
 pub use credentials::{Credentials, SetupError};
 pub use error::Error;
 pub use guard::ReservationGuard;
-pub use options::{DEFAULT_TIMEOUT, NODE_MAX_WAIT, OnSilence, Options, OptionsError, TIMEOUT_MAX};
+pub use options::{DEFAULT_TIMEOUT, OnSilence, Options, OptionsError, TIMEOUT_MAX};
 pub use pacer::{AcquireError, DENIED_MAX, Pacer, PacerError};
 pub use pending::FRAMES_IN_FLIGHT_MAX;
 pub use refusal::Refusal;

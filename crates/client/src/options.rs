@@ -18,8 +18,6 @@ use crate::{Addresses, Backoff};
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_millis(20);
 /// The longest time-out. A fallback serves a caller better than a longer wait.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
-/// How long a node of release 0.2 defers a check by default. Later nodes follow the round trip.
-pub const NODE_MAX_WAIT: Duration = Duration::from_millis(5);
 
 /// The default reconnect backoff. It finds a restarted node quickly, and slows to delays of up to a
 /// second for a node that stays down.
@@ -95,8 +93,6 @@ impl Options {
             }
             Some(max_wait) => (Some(to_us(max_wait)), None),
             None if timeout == DEFAULT_TIMEOUT => (None, Some(NeededWait::Announced)),
-            // An older node ignores `NeededWait`, and its default would be too long.
-            None if timeout / 2 < NODE_MAX_WAIT => (Some(to_us(timeout / 2)), None),
             None => (None, Some(NeededWait::AtMost(to_us(timeout / 2)))),
         };
         Ok(FrameStyle { needed_wait, ..FrameStyle::new(max_wait_us) })
@@ -195,9 +191,8 @@ mod tests {
 
     #[test]
     fn short_time_out_limits_max_wait_to_half_of_it() {
-        assert_eq!(max_wait_us(MS * 10, None), Ok(None));
-        assert_eq!(max_wait_us(MS * 9, None), Ok(Some(4_500)));
-        assert_eq!(max_wait_us(MS, None), Ok(Some(500)));
+        let style = Options { timeout: MS, ..Options::default() }.to_frame_style().unwrap();
+        assert_eq!((style.max_wait_us, style.needed_wait), (None, Some(NeededWait::AtMost(500))));
     }
 
     #[test]

@@ -194,15 +194,7 @@ impl Outcome {
 
 /// Creates the member with the index `me`, or else a standalone limiter.
 fn start(limits: Limits, me: Option<u8>) -> Limiter {
-    let mut plan = Plan::compile(limits.to_vec(), Unmatched::Deny).expect("the limits are valid");
-    if limits == Limits::Login {
-        let event = CountedEvent::Response {
-            selector: Selector::default(),
-            statuses: vec![401],
-            by_bytes: false,
-        };
-        plan = plan.with_count("failures", event).expect("the limit can count");
-    }
+    let plan = Plan::compile(limits.to_vec(), Unmatched::Deny).expect("the limits are valid");
     let store = StoreConfig {
         memory_bytes: 1 << 30,
         entries_max: None,
@@ -234,7 +226,7 @@ impl Limits {
             let window = Window::Calendar(month);
             vec![
                 bucket("per-key", count, period_ns),
-                Limit { key: "{ip}".into(), ..bucket("per-address", 2 * count, period_ns) },
+                bucket("per-address", 2 * count, period_ns).with_key("{ip}"),
                 Limit::new("monthly", Quota::FixedWindow { limit: 1_000_000_000, window }),
             ]
         };
@@ -242,7 +234,13 @@ impl Limits {
             Self::One => vec![bucket("per-key", 1_000_000, MINUTE_NS)],
             Self::Login => vec![
                 bucket("per-key", 1_000_000, MINUTE_NS),
-                Limit { unit: "events".into(), ..bucket("failures", 5, MINUTE_NS) },
+                bucket("failures", 5, MINUTE_NS).with_unit("events").with_count(
+                    CountedEvent::Response {
+                        selector: Selector::default(),
+                        statuses: vec![401],
+                        by_bytes: false,
+                    },
+                ),
             ],
             Self::Three => three(1_000_000, MINUTE_NS),
             Self::ThreeTight => three(100, SECOND_NS),
@@ -250,7 +248,7 @@ impl Limits {
             Self::Drained => vec![bucket("per-key", DRAINED_BURST, 24 * 60 * MINUTE_NS)],
             Self::Agents(count) => vec![
                 bucket("per-key", 1_000_000, MINUTE_NS),
-                Limit { selector: crawlers(count), ..bucket("crawlers", 1, MINUTE_NS) },
+                bucket("crawlers", 1, MINUTE_NS).with_selector(crawlers(count)),
             ],
         }
     }

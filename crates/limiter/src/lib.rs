@@ -19,7 +19,6 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `released` | former names |
 //! | `limiter`, [`replication`], `forwarded` | the ordinary methods of [`Limiter`]; the items that only a cluster needs; those for gateways |
 //! | `reservations`, `saver` | the grant, settlement and expiry of reservations; saving and loading |
 //! | `check` | requests, with a member's side of exact limits in `check/exact/` |
@@ -57,7 +56,6 @@ mod model;
 mod operator;
 mod plan;
 mod reactions;
-mod released;
 mod repairs;
 mod replica;
 pub mod replication;
@@ -82,8 +80,6 @@ pub use check::service_limits::ServiceLimit;
 pub use check::{Answer, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, NEAR_LIMIT_PERCENT, RuleCounts};
 pub use limiter::{Limiter, PlanDigests, Usage};
-#[doc(hidden)]
-pub use model::MatchEntry;
 pub use model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Attributes, BillingDay,
     BucketId, BucketState, CARRIED, COSTS_MAX, Calendar, CalendarSpan, Costs,
@@ -96,20 +92,23 @@ pub use model::{
     SpendKind, Subject, TTL_MAX, Terms, UNIT_BYTES_MAX, Unmatched, VALUE_BYTES_MAX, Verdict, Wait,
     WhenFull, WhenIsolated, WhenLate, Window, Witness, caller_network, forwarded_addresses,
 };
-pub use model::{PATTERN_BYTES_MAX, PATTERNS_MAX};
+pub use model::{
+    InvalidNetwork, LockoutError, NetworkList, PATTERN_BYTES_MAX, PATTERNS_MAX, QuotaError,
+    UnknownZone,
+};
+#[doc(hidden)]
+pub use model::{MatchEntry, Networks};
 pub use operator::{Banned, Overridden};
 #[doc(hidden)]
 pub use plan::NetworkConflict;
 pub use plan::{
     CONSIDERED_MAX, CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, Consideration,
     Considered, CustomerError, CustomerPlan, CustomerPlanId, CustomerTable, CustomerTableBuilder,
-    Fit, Lack, OVERRIDES_MAX, OtherBuckets, Plan, PlanError, ReplaceError, Replaced, Rule, RuleAt,
-    endpoint_elsewhere,
+    Fit, Lack, LimitSetting, ListConflict, OVERRIDES_MAX, OtherBuckets, Plan, PlanError,
+    ReplaceError, Replaced, Rule, RuleAt, endpoint_elsewhere,
 };
 #[doc(hidden)]
-pub use plan::{Precedence, check_endpoint, check_value_pattern};
-#[doc(hidden)]
-pub use released::*;
+pub use plan::{InvalidPattern, Precedence, check_endpoint, check_value_pattern};
 pub use reservations::{ReserveAnswer, ReserveTicket};
 pub use state::StoreConfig;
 pub use store::Occupancy;

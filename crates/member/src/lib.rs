@@ -37,7 +37,7 @@ pub use member::{CheckError, ForgetFailure, Member};
 pub use query::{PeerQuery, PeerReply};
 pub use settings::{
     Clock, DEFAULT_FAILURE_TIMEOUT, DEFAULT_FORGET_AFTER, DEFAULT_SYNC_INTERVAL,
-    FAILURE_TIMEOUT_MAX, Settings, StartError, StartOptions,
+    FAILURE_TIMEOUT_MAX, Settings, StartError,
 };
 pub use status::{
     AbsentHosts, AddressState, AddressStatus, CutOff, ForgottenMember, GossipStatus, Status,

@@ -1,6 +1,5 @@
 //! A member's settings and startup errors.
 
-use std::fmt;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -35,8 +34,9 @@ fn read_ns(id: ClockId) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The settings of a member.
+/// The settings of a member. Begin with [`Settings::new`], and change the fields that you need.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Settings {
     /// This node's name, which must match its certificate.
     pub node: String,
@@ -64,6 +64,25 @@ pub struct Settings {
     pub tls: TlsFiles,
     /// How long a group that is not isolated waits before it forgets a missing member.
     pub forget_after: Duration,
+    /// How long a peer may be silent before it is lost. Between regions, use ten round trips. A
+    /// longer time notices a partition later.
+    ///
+    /// It is clamped to the range from [`DEFAULT_FAILURE_TIMEOUT`] to [`FAILURE_TIMEOUT_MAX`]. Give
+    /// all members the same value, because the shorter of two values ends their link.
+    pub failure_timeout: Duration,
+    /// How long an isolated group waits before it forgets the missing members, and uses the whole
+    /// limit. In a longer partition, both sides then do. `None` means that it waits for an operator.
+    pub forget_isolated_after: Option<Duration>,
+    /// Whether checks wait for every reachable peer. By default they skip a minority that is late,
+    /// and each member that is cut off but still serves may add half a burst and one unit. Waiting
+    /// prevents that if all members do it, but one slow member then makes all others deny.
+    pub wait_for_late_peers: bool,
+    /// An observer that is notified of all local usage.
+    pub witness: Option<Arc<dyn Witness>>,
+    /// A socket from [`crate::transport::bind_peer_socket`], on which the member starts paused. It
+    /// neither reads the socket nor handles commands until [`crate::Member::resume`]. Meanwhile the
+    /// caller can load saved usage into the limiter.
+    pub paused_on: Option<Arc<UdpSocket>>,
 }
 
 impl Settings {
@@ -88,36 +107,6 @@ impl Settings {
             ready_early: false,
             tls,
             forget_after: DEFAULT_FORGET_AFTER,
-        }
-    }
-}
-
-/// Further choices for [`crate::Member::start_with_options`]. Change the fields of the default.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct StartOptions {
-    /// How long a peer may be silent before it is lost. Between regions, use ten round trips. A
-    /// longer time notices a partition later.
-    ///
-    /// It is clamped to the range from [`DEFAULT_FAILURE_TIMEOUT`] to [`FAILURE_TIMEOUT_MAX`]. Give
-    /// all members the same value, because the shorter of two values ends their link.
-    pub failure_timeout: Duration,
-    /// How long an isolated group waits before it forgets the missing members, and uses the whole
-    /// limit. In a longer partition, both sides then do. `None` means that it waits for an operator.
-    pub forget_isolated_after: Option<Duration>,
-    /// Whether checks wait for every reachable peer. By default they skip a minority that is late,
-    /// and each member that is cut off but still serves may add half a burst and one unit. Waiting
-    /// prevents that if all members do it, but one slow member then makes all others deny.
-    pub wait_for_late_peers: bool,
-    /// An observer that is notified of all local usage.
-    pub witness: Option<Arc<dyn Witness>>,
-    /// A socket on which the member starts paused, as in [`crate::Member::start_paused`].
-    pub paused_on: Option<UdpSocket>,
-}
-
-impl Default for StartOptions {
-    fn default() -> Self {
-        Self {
             failure_timeout: DEFAULT_FAILURE_TIMEOUT,
             forget_isolated_after: None,
             wait_for_late_peers: false,
@@ -127,10 +116,10 @@ impl Default for StartOptions {
     }
 }
 
-/// The default of [`StartOptions::failure_timeout`], and its minimum.
+/// The default of [`Settings::failure_timeout`], and its minimum.
 pub const DEFAULT_FAILURE_TIMEOUT: Duration =
     Duration::from_nanos(cluster::DEFAULT_FAILURE_TIMEOUT_NS);
-/// The maximum of [`StartOptions::failure_timeout`].
+/// The maximum of [`Settings::failure_timeout`].
 pub const FAILURE_TIMEOUT_MAX: Duration = Duration::from_nanos(cluster::FAILURE_TIMEOUT_NS_MAX);
 /// The default of [`Settings::sync_interval`].
 pub const DEFAULT_SYNC_INTERVAL: Duration = Duration::from_millis(200);
@@ -138,11 +127,14 @@ pub const DEFAULT_SYNC_INTERVAL: Duration = Duration::from_millis(200);
 pub const DEFAULT_FORGET_AFTER: Duration = Duration::from_secs(60);
 
 /// Why a member did not start. Nothing is left running.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum StartError {
     /// A credentials file is unusable.
-    Credentials(CredentialsError),
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
     /// The certificate belongs to another node.
+    #[error("{}", describe_mismatch(.node, .certificate))]
     Name {
         /// The name in the settings.
         node: String,
@@ -150,40 +142,20 @@ pub enum StartError {
         certificate: Identity,
     },
     /// The peer port could not be bound.
-    Bind(BindError),
+    #[error(transparent)]
+    Bind(#[from] BindError),
     /// The system could not provide a thread, a timer or random numbers.
+    #[error("cannot start the sync thread: {0}")]
     System(io::Error),
 }
 
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Credentials(error) => error.fmt(f),
-            Self::Name { node, certificate: Identity::Named(name) } => write!(
-                f,
-                "the certificate belongs to `{name}`, but this node is `{node}`; use the files \
-                 of `{node}`, or start it as `{name}`"
-            ),
-            Self::Name { node, certificate: Identity::Fleet } => {
-                write!(f, "`{node}` is not a valid node name; choose another")
-            }
-            Self::Bind(error) => error.fmt(f),
-            Self::System(error) => write!(f, "cannot start the sync thread: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
-
-impl From<CredentialsError> for StartError {
-    fn from(error: CredentialsError) -> Self {
-        Self::Credentials(error)
-    }
-}
-
-impl From<BindError> for StartError {
-    fn from(error: BindError) -> Self {
-        Self::Bind(error)
+fn describe_mismatch(node: &str, certificate: &Identity) -> String {
+    match certificate {
+        Identity::Named(name) => format!(
+            "the certificate belongs to `{name}`, but this node is `{node}`; use the files of \
+             `{node}`, or start it as `{name}`"
+        ),
+        Identity::Fleet => format!("`{node}` is not a valid node name; choose another"),
     }
 }
 

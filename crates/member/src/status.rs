@@ -68,6 +68,7 @@ impl Status {
 
 /// The one cause for which a node has no link to its cluster, in words for an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct CutOff {
     /// What is wrong.
     pub problem: String,
@@ -83,6 +84,7 @@ impl fmt::Display for CutOff {
 
 /// The hosts behind one entry of `peers` that have no link to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct AbsentHosts {
     /// The entry, as it is written.
     pub entry: String,
@@ -94,6 +96,7 @@ pub struct AbsentHosts {
 
 /// A member that the cluster no longer counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ForgottenMember {
     /// Its name.
     pub name: String,
@@ -103,6 +106,7 @@ pub struct ForgottenMember {
 
 /// An address at which this node looks for a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct AddressStatus {
     /// The address.
     pub address: SocketAddr,
@@ -131,6 +135,7 @@ pub enum AddressState {
 
 /// A node known through gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct GossipStatus {
     /// The node's name.
     pub node: String,

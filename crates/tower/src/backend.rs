@@ -286,7 +286,7 @@ impl From<member::CheckError> for NoDecision {
     fn from(error: member::CheckError) -> Self {
         match error {
             member::CheckError::Request(error) => error.into(),
-            member::CheckError::Starting => Self::Unavailable,
+            _ => Self::Unavailable,
         }
     }
 }

@@ -89,7 +89,7 @@ impl OpenReservation {
         backend.settle_in_process(self.grant.id, &Settlement::Commit(costs));
         let Some(limiter) = backend.limiter() else { return };
         for unit in outcome.reserved_units() {
-            if !limiter.plan().limits().iter().any(|limit| limit.unit == unit) {
+            if !limiter.plan().limits().iter().any(|limit| limit.unit() == unit) {
                 warnings.handle_unknown_unit(clock::now_ns(), unit.as_bytes());
             }
         }

@@ -174,7 +174,7 @@ async fn only_a_list_may_repeat_as_the_key_header() {
 #[tokio::test]
 async fn every_spelling_of_a_nested_path_counts_as_the_whole_path() {
     let mut limit = Limit::new("login", Rate::per_hour(3).into());
-    limit.selector.endpoint = Some("GET /api/login".into());
+    limit = limit.with_selector(limiter::Selector::default().with_endpoints(["GET /api/login"]));
     let inner = Router::new().route("/{*rest}", any(|| async {})).layer(only(limit));
     let app = Router::new().nest("/api", inner);
     let mut remaining = Vec::new();

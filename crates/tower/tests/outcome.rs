@@ -55,8 +55,8 @@ fn layer_of(limits: Vec<Limit>) -> RateLimitLayer {
 fn layer() -> RateLimitLayer {
     layer_of(vec![
         Limit::new("all", Rate::per_day(100).into()),
-        Limit { unit: "failures".to_owned(), ..Limit::new("login", Rate::per_day(10).into()) },
-        Limit { unit: "errors".to_owned(), ..Limit::new("errors", Rate::per_day(1).into()) },
+        Limit::new("login", Rate::per_day(10).into()).with_unit("failures"),
+        Limit::new("errors", Rate::per_day(1).into()).with_unit("errors"),
         Limit::new("slots", Quota::Concurrency { limit: 1, lease_ns: 60_000_000_000 }),
     ])
 }

@@ -7,9 +7,8 @@ use std::time::{Duration, SystemTime};
 use client::limiter::{Attributes, Costs, Op, RequestError};
 use client::{
     AcquireError, Address, Answer, Client, Counts, DEFAULT_TIMEOUT, DENIED_MAX, Detail, Error,
-    ErrorCode, FRAMES_IN_FLIGHT_MAX, Freshness, NODE_MAX_WAIT, OnSilence, Options, OptionsError,
-    Pacer, PacerError, Rate, Reason, Request, Silence, Source, Status, TIMEOUT_MAX, WriteError,
-    blocking,
+    ErrorCode, FRAMES_IN_FLIGHT_MAX, Freshness, OnSilence, Options, OptionsError, Pacer,
+    PacerError, Rate, Reason, Request, Silence, Source, Status, TIMEOUT_MAX, WriteError, blocking,
 };
 
 use crate::promise::Promises;
@@ -235,7 +234,7 @@ fn defaults_and_bounds_are_what_they_were() {
         (Duration::from_secs(1), Duration::from_millis(100))
     );
     assert_eq!(DEFAULT_TIMEOUT, Duration::from_millis(20));
-    assert_eq!((NODE_MAX_WAIT, TIMEOUT_MAX), (Duration::from_millis(5), Duration::from_secs(60)));
+    assert_eq!(TIMEOUT_MAX, Duration::from_secs(60));
     assert_eq!((DENIED_MAX, FRAMES_IN_FLIGHT_MAX), (Duration::from_secs(10), 1_024));
     let counts = Counts {
         late_replies: 0,

@@ -15,7 +15,7 @@ fn a_selector_takes_conditions_and_tells_them() {
     assert_eq!(selector.absent(), ["key"].into());
     assert_eq!(selector.attribute_names(), ["agent", "session"].into());
     assert_eq!(selector.exact_attributes().count(), 0);
-    let limit = Limit { selector, ..Limit::new("bots", Quota::Deny) };
+    let limit = Limit::new("bots", Quota::Deny).with_selector(selector);
     assert!(Plan::compile(vec![limit], Unmatched::Allow).is_ok());
 }
 
@@ -29,6 +29,6 @@ fn the_bounds_of_patterns_are_as_they_were() {
 fn a_selector_takes_words() {
     let selector = Selector::default().with_words("agent", ["GPTBot"]);
     assert_eq!(selector.attribute_names(), ["agent"].into());
-    let limit = Limit { selector, ..Limit::new("bots", Quota::Deny) };
+    let limit = Limit::new("bots", Quota::Deny).with_selector(selector);
     assert!(Plan::compile(vec![limit], Unmatched::Allow).is_ok());
 }

@@ -26,6 +26,7 @@ fn word_for(error: CustomerError) -> String {
         CustomerError::TooManyPlans | CustomerError::TooManyRows => "full".to_owned(),
         CustomerError::KeyLength => "length".to_owned(),
         CustomerError::Conflict { row } => format!("row {row}"),
+        other => other.to_string(),
     }
 }
 
@@ -70,8 +71,8 @@ fn a_standalone_limiter_decides_an_exact_limit_at_once() -> Result<(), Box<dyn E
     let _promise = Promises::new(LOSS);
     let quota: Quota = Rate::per_hour(3).into();
     quota.check_exact()?;
-    let plan = Plan::compile(vec![Limit::new("login", quota)], Unmatched::Allow)?;
-    let limiter = Limiter::new(plan.with_exact("login")?, StoreConfig::new(16 << 20, [0; 16]));
+    let plan = Plan::compile(vec![Limit::new("login", quota).with_exact(true)], Unmatched::Allow)?;
+    let limiter = Limiter::new(plan, StoreConfig::new(16 << 20, [0; 16]));
     let requests = [Request::check(b"", b"ann").with_cost(2), Request::check(b"", b"bob")];
     for is_allowed in [true, false] {
         match limiter.check_together(NOW_NS, &requests, true)? {

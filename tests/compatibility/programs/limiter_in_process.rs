@@ -20,41 +20,30 @@ fn bucket(count: u64, period_ns: u64, burst: u64) -> Quota {
 
 /// Filled in field by field: a field more would break this program.
 fn limits() -> Vec<Limit> {
-    let pro = Override {
-        name: Some("pro".to_owned()),
-        selector: Selector {
-            endpoint: None,
-            attributes: vec![("plan".to_owned(), "pro".to_owned())],
-            keys: Vec::new(),
-        },
-        quota: bucket(1_000, HOUR, 1_000),
-    };
-    let vip = Override {
-        name: None,
-        selector: Selector { keys: vec![b"vip".to_vec()], ..Selector::default() },
-        quota: Quota::Unlimited,
-    };
-    let per_key = Limit {
-        name: "per-key".to_owned(),
-        selector: Selector::default(),
-        key: "{key}".to_owned(),
-        unit: limiter::DEFAULT_UNIT.to_owned(),
-        quota: bucket(100, HOUR, 100),
-        missing: Missing::Skip,
-        ipv6_prefix: 64,
-        shadow: false,
-        when_isolated: WhenIsolated::Split,
-        overrides: vec![pro, vip],
-    };
+    let pro = Override::new(
+        Selector::default().with_attributes([("plan", "pro")]),
+        bucket(1_000, HOUR, 1_000),
+    )
+    .with_name("pro");
+    let vip = Override::new(Selector::default().with_keys(["vip"]), Quota::Unlimited);
+    let per_key = Limit::new("per-key", bucket(100, HOUR, 100))
+        .with_selector(Selector::default())
+        .with_key("{key}")
+        .with_unit(limiter::DEFAULT_UNIT)
+        .with_missing(Missing::Skip)
+        .with_ipv6_prefix(64)
+        .with_shadow(false)
+        .with_when_isolated(WhenIsolated::Split)
+        .with_overrides([pro, vip]);
     let mut login = Limit::new("login", bucket(5, HOUR, 5));
-    login.selector.endpoint = Some("POST /login".to_owned());
-    login.key = "{ip}".to_owned();
-    login.missing = Missing::Deny;
+    login = login.with_selector(Selector::default().with_endpoints(["POST /login"]));
+    login = login.with_key("{ip}");
+    login = login.with_missing(Missing::Deny);
     let mut bytes = Limit::new("bytes", bucket(1, SECOND_NS, 1_000));
-    bytes.unit = "bytes".to_owned();
-    bytes.when_isolated = WhenIsolated::Deny;
+    bytes = bytes.with_unit("bytes");
+    bytes = bytes.with_when_isolated(WhenIsolated::Deny);
     let mut watched = Limit::new("watched", Quota::Deny);
-    watched.shadow = true;
+    watched = watched.with_shadow(true);
     vec![per_key, login, bytes, watched]
 }
 
@@ -156,7 +145,7 @@ fn limits_that_cannot_be_meant_are_refused_with_their_place() {
     let _promise = Promises::new(LOSS);
     let zero =
         limiter(vec![Limit::new("a", Quota::Deny), Limit::new("a", Quota::Deny)], Unmatched::Deny);
-    let PlanError { at, with: _, message } = zero.expect_err("one name, two limits");
+    let PlanError { at, with: _, message, .. } = zero.expect_err("one name, two limits");
     assert_eq!((at.limit, at.override_index), (1, None));
     assert!(!message.is_empty());
     let nothing = limiter(Vec::new(), Unmatched::Deny).expect("no limit");
@@ -171,7 +160,7 @@ fn a_limit_matches_networks_and_counts_by_a_prefix() {
     let network: limiter::Network = "10.0.0.0/8".parse().expect("a network");
     let selector = Selector::default().with_networks([network]);
     assert!(selector.networks().eq([network]) && selector.exact_attributes().next().is_none());
-    let limit = Limit { selector, key: "{ip}".into(), ..Limit::new("net", bucket(1, HOUR, 1)) };
-    let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a limit");
-    assert_eq!(plan.with_ipv4_prefix("net", 24).expect("a prefix").rules()[0].ipv4_prefix(), 24);
+    let limit = Limit::new("net", bucket(1, HOUR, 1)).with_selector(selector).with_key("{ip}");
+    let plan = Plan::compile(vec![limit.with_ipv4_prefix(24)], Unmatched::Allow).expect("a limit");
+    assert_eq!(plan.rules()[0].ipv4_prefix(), 24);
 }

@@ -30,7 +30,10 @@ fn each_block_lasts_longer() -> Result<(), Box<dyn Error>> {
     let lockout = Lockout::new(steps.to_vec())?;
     assert_eq!((lockout.steps(), lockout.forget_after()), (&steps[..], Duration::from_hours(24)));
     let lockout = lockout.with_forget_after(Duration::from_hours(2))?;
-    let plan = plan(Rate::per_second(1).into())?.with_lockout("api", &lockout)?;
+    let plan = Plan::compile(
+        vec![Limit::new("api", Rate::per_second(1).into()).with_lockout(lockout.clone())],
+        Unmatched::Allow,
+    )?;
     let limiter = Limiter::new(plan, StoreConfig::new(16 << 20, [0; 16]));
 
     let call = Request::check(b"", b"ann");
@@ -44,8 +47,10 @@ fn each_block_lasts_longer() -> Result<(), Box<dyn Error>> {
 #[test]
 fn a_limit_can_evict_and_suspend() -> Result<(), Box<dyn Error>> {
     let _promise = Promises::new(LOSS);
-    let plan =
-        plan(Rate::per_hour(1).into())?.with_eviction("api")?.with_deny_in_overrides("api")?;
+    let limit = Limit::new("api", Rate::per_hour(1).into())
+        .with_eviction(true)
+        .with_deny_in_overrides(true);
+    let plan = Plan::compile(vec![limit], Unmatched::Allow)?;
     let rule = &plan.rules()[0];
     assert!(rule.evicts() && rule.denies_in_overrides() && rule.lockout().is_none());
     Ok(())

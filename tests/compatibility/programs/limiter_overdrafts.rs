@@ -8,7 +8,7 @@ use limiter::{Leeway, Limit, Overdraft, Plan, Rate, Unmatched, WhenLate};
 fn a_limit_can_have_an_overdraft_with_a_price() -> Result<(), Box<dyn Error>> {
     let overdraft = Overdraft::new(8).with_when_late(WhenLate::Allow).with_plan("pro", 20);
     let limit = Limit::new("api", Rate::per_hour(100).into());
-    let plan = Plan::compile(vec![limit], Unmatched::Allow)?.with_overdraft("api", &overdraft)?;
+    let plan = Plan::compile(vec![limit.with_overdraft(overdraft.clone())], Unmatched::Allow)?;
     let leeway = plan.rules()[0].leeway();
     assert_eq!(leeway, Leeway { overdraft: 8, when_late: WhenLate::Allow });
     assert_eq!(leeway.price(3, 100), 200);

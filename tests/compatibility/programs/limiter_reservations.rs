@@ -20,10 +20,10 @@ const NOW_NS: u64 = 1_000 * SECOND_NS;
 const DAILY: Quota = Rate::per_day(1).with_burst(1_000);
 
 fn limiter() -> Limiter {
-    let tokens = Limit { unit: "tokens".to_owned(), ..Limit::new("tokens", DAILY) };
+    let tokens = Limit::new("tokens", DAILY).with_unit("tokens");
     let slots = Limit::new("slots", Quota::Concurrency { limit: 1, lease_ns: 30 * SECOND_NS });
-    let plan = Plan::compile(vec![tokens, slots], Unmatched::Allow).expect("limits");
-    let plan: Result<Plan, String> = plan.with_on_expiry("tokens", OnExpiry::Return);
+    let plan =
+        Plan::compile(vec![tokens.with_on_expiry(OnExpiry::Return), slots], Unmatched::Allow);
     Limiter::new(plan.expect("a limit"), StoreConfig::new(16 << 20, [7; 16]))
 }
 

@@ -40,24 +40,21 @@ fn start(
     listen: SocketAddr,
     peers: &[String],
 ) -> Result<Member, StartError> {
-    let settings = Settings {
-        node: node.to_owned(),
-        cluster: "shop".to_owned(),
-        region: String::new(),
+    let mut settings = Settings::new(
+        "shop",
+        node,
         listen,
-        advertise: None,
-        peers: peers.to_vec(),
-        sync_interval: Duration::from_millis(100),
-        expect: Some(2),
-        ready_early: false,
-        tls: TlsFiles {
+        peers.to_vec(),
+        TlsFiles {
             ca: folder.join("ca.pem"),
             cert: folder.join(format!("{node}.pem")),
             key: folder.join(format!("{node}.key")),
             secret: None,
         },
-        forget_after: Duration::from_secs(60),
-    };
+    );
+    settings.sync_interval = Duration::from_millis(100);
+    settings.expect = Some(2);
+    settings.forget_after = Duration::from_secs(60);
     let rate = Rate { count: 100, period_ns: 3_600_000_000_000 };
     let limit = Limit::new("per-key", Quota::TokenBucket { rate, burst: 100 });
     let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a limit");
@@ -89,7 +86,7 @@ async fn share_limits(a: &Member, b: &Member) {
     assert!(a.acquire(&call.clone().with_cost(8), wait).await.expect("started").verdict.allowed);
     let decision = match b.check(now_ns(), &call, true).expect("a request") {
         Answer::Decided(decision) => decision,
-        Answer::Held(ticket) => b.settle(ticket, wait).await,
+        Answer::Held(ticket) => b.await_decision(ticket, wait).await,
     };
     assert!(decision.verdict.allowed);
     let together = a.check_together(now_ns(), &[call.clone(), call.clone()]).expect("requests");

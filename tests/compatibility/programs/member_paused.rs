@@ -20,11 +20,12 @@ const LOSS: &str = "programs that prepare a member before it joins, or that boun
 
 fn start_paused(folder: &Path, node: &str, listen: &str, peers: &[String]) -> Member {
     let listen: SocketAddr = listen.parse().expect("an address");
-    let settings = Settings::new("shop", node, listen, peers, TlsFiles::in_folder(folder, node));
+    let mut settings =
+        Settings::new("shop", node, listen, peers, TlsFiles::in_folder(folder, node));
     let limit = Limit::new("per-key", Rate::per_day(100).into());
     let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a limit");
-    let (store, socket) = (StoreConfig::new(16 << 20, [0; 16]), bind_peer_socket(listen));
-    Member::start_paused(settings, plan, store, Clock::SYSTEM, None, socket.expect("a free port"))
+    settings.paused_on = Some(bind_peer_socket(listen).expect("a free port").into());
+    Member::start(settings, plan, StoreConfig::new(16 << 20, [0; 16]), Clock::SYSTEM)
         .expect("a member")
 }
 

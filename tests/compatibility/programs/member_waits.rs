@@ -8,7 +8,7 @@ use limiter::{
     Unmatched,
 };
 use member::tls::TlsFiles;
-use member::{Clock, DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX, Member, Settings, StartOptions};
+use member::{Clock, DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX, Member, Settings};
 
 use crate::cluster::free_address;
 use crate::node::run;
@@ -19,19 +19,20 @@ use crate::support::{PATIENCE, time::Stopwatch};
 const LOSS: &str = "programs whose members are far apart, or that defer several checks together";
 
 fn start(folder: &Path, node: &str, listen: &str, peers: &[String]) -> Member {
-    let mut options = StartOptions::default();
-    assert_eq!(options.failure_timeout, DEFAULT_FAILURE_TIMEOUT);
-    assert_eq!(options.forget_isolated_after, None);
-    assert!(options.witness.is_none() && options.paused_on.is_none());
-    options.failure_timeout = FAILURE_TIMEOUT_MAX;
-    options.forget_isolated_after = Some(Duration::from_secs(300));
-
     let listen = listen.parse().expect("an address");
-    let settings = Settings::new("shop", node, listen, peers, TlsFiles::in_folder(folder, node));
+    let mut settings =
+        Settings::new("shop", node, listen, peers, TlsFiles::in_folder(folder, node));
+    assert!(!settings.wait_for_late_peers);
+    assert_eq!(settings.failure_timeout, DEFAULT_FAILURE_TIMEOUT);
+    assert_eq!(settings.forget_isolated_after, None);
+    assert!(settings.witness.is_none() && settings.paused_on.is_none());
+    settings.failure_timeout = FAILURE_TIMEOUT_MAX;
+    settings.forget_isolated_after = Some(Duration::from_secs(300));
+
     let limit = Limit::new("per-key", Rate::per_day(100).into());
     let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a limit");
     let store = StoreConfig::new(16 << 20, [0; 16]);
-    Member::start_with_options(settings, plan, store, Clock::SYSTEM, options).expect("a member")
+    Member::start(settings, plan, store, Clock::SYSTEM).expect("a member")
 }
 
 fn now_ns() -> u64 {
@@ -94,11 +95,4 @@ fn deferred_checks_pass_once_the_peer_agrees() {
         }
         work(&members[0]).await;
     });
-}
-
-/// Release 0.4.0 added this option.
-#[test]
-fn members_skip_late_peers_by_default() {
-    let wait_for_late_peers: bool = StartOptions::default().wait_for_late_peers;
-    assert!(!wait_for_late_peers);
 }

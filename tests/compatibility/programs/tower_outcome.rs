@@ -25,7 +25,7 @@ use crate::promise::Promises;
 const LOSS: &str = "applications on axum and tower that protect a login";
 
 fn plan(unit: &str) -> Plan {
-    let limit = Limit { unit: unit.to_owned(), ..Limit::new("login", Rate::per_day(2).into()) };
+    let limit = Limit::new("login", Rate::per_day(2).into()).with_unit(unit);
     Plan::compile(vec![limit], Unmatched::Allow).expect("a limit")
 }
 

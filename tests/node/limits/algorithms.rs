@@ -163,7 +163,7 @@ fn rounded_up_ms(ns: u128) -> u64 {
 fn reference_limiter((now_ns, unix_ns): (u64, u64)) -> Limiter {
     let limits = Algorithm::ALL.map(|it| {
         let mut limit = Limit::new(it.name(), it.quota(LIMIT, PERIOD_NS));
-        limit.selector.endpoint = Some(it.name().to_owned());
+        limit = limit.with_selector(limiter::Selector::default().with_endpoints([it.name()]));
         limit
     });
     let plan = Plan::compile(limits.into(), Unmatched::Allow).expect("valid limits");

@@ -89,19 +89,15 @@ impl SyncCluster {
     /// As [`Member::start`].
     pub(super) fn start(&self, folder: &Path, index: usize) -> Result<Member, BenchError> {
         let address = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
-        let settings = Settings {
-            node: name(index),
-            cluster: "bench".to_owned(),
-            region: String::new(),
-            listen: address(self.ports[index]),
-            advertise: None,
-            peers: self.ports.iter().map(|port| address(*port).to_string()).collect(),
-            sync_interval: Duration::from_nanos(self.interval_ns),
-            expect: None,
-            ready_early: false,
-            tls: TlsFiles::in_folder(folder, &name(index)),
-            forget_after: FORGET_AFTER,
-        };
+        let mut settings = Settings::new(
+            "bench",
+            &name(index),
+            address(self.ports[index]),
+            self.ports.iter().map(|port| address(*port).to_string()),
+            TlsFiles::in_folder(folder, &name(index)),
+        );
+        settings.sync_interval = Duration::from_nanos(self.interval_ns);
+        settings.forget_after = FORGET_AFTER;
         let store = StoreConfig {
             memory_bytes: MEMORY_BYTES,
             entries_max: None,
@@ -148,8 +144,8 @@ fn name(index: usize) -> String {
 fn plan() -> Result<Plan, BenchError> {
     let limit = |name: &str, endpoint: &str, burst: u64| {
         let rate = Rate { count: 1, period_ns: NS_PER_HOUR };
-        let selector = Selector { endpoint: Some(endpoint.to_owned()), ..Selector::default() };
-        Limit { selector, ..Limit::new(name, Quota::TokenBucket { rate, burst }) }
+        let selector = Selector::default().with_endpoints([endpoint]);
+        Limit::new(name, Quota::TokenBucket { rate, burst }).with_selector(selector)
     };
     let limits =
         vec![limit("load", LOAD_ENDPOINT, LOAD_BURST), limit("early", EARLY_ENDPOINT, EARLY_BURST)];

@@ -89,8 +89,8 @@ impl<'c> QuotedValues<'c> {
     fn of(config: &'c Config) -> Self {
         let mut selectors = Vec::from_iter(config.plan.rules().iter().filter_map(counted_selector));
         for limit in config.plan.limits() {
-            selectors.push(&limit.selector);
-            selectors.extend(limit.overrides.iter().map(|it| &it.selector));
+            selectors.push(limit.selector());
+            selectors.extend(limit.overrides().iter().map(|it| &it.selector));
         }
         let mut paths = HashSet::new();
         let mut hosts = Vec::new();

@@ -215,30 +215,33 @@ fn every_setting_is_read() {
     assert_eq!(config.lists, Lists { allow, ban });
 
     let [search, closed, plan] = config.plan.limits() else { panic!("three limits") };
-    assert_eq!(search.selector.endpoint.as_deref(), Some("POST /search"));
-    assert_eq!(search.selector.attributes, [("plan".to_owned(), "free".to_owned())]);
-    assert_eq!(search.selector.keys, [b"10.0.0.1", b"10.0.0.2"]);
-    assert_eq!((search.key.as_str(), search.unit.as_str()), ("{ip}", "tokens"));
-    assert_eq!((search.missing, search.ipv6_prefix), (limiter::Missing::Deny, 56));
-    assert!(search.shadow && !closed.shadow);
+    assert_eq!(search.selector().endpoint(), Some("POST /search"));
+    assert_eq!(
+        Vec::from_iter(search.selector().exact_attributes()),
+        [&("plan".to_owned(), "free".to_owned())]
+    );
+    assert_eq!(search.selector().keys(), [b"10.0.0.1", b"10.0.0.2"]);
+    assert_eq!((search.key(), search.unit()), ("{ip}", "tokens"));
+    assert_eq!((search.missing(), search.ipv6_prefix()), (limiter::Missing::Deny, 56));
+    assert!(search.is_shadow() && !closed.is_shadow());
     let rate = |count, period_ns| Rate { count, period_ns };
     let second = 1_000_000_000;
-    assert_eq!(search.quota, Quota::TokenBucket { rate: rate(20, second), burst: 60 });
-    let [one, other] = &search.overrides[..] else { panic!("two overrides") };
+    assert_eq!(*search.quota(), Quota::TokenBucket { rate: rate(20, second), burst: 60 });
+    let [one, other] = search.overrides() else { panic!("two overrides") };
     assert_eq!(one.name.as_deref(), Some("one"));
     assert_eq!(one.quota, Quota::TokenBucket { rate: rate(100, 3_600 * second), burst: 5 });
     assert_eq!((other.name.as_deref(), &other.quota), (None, &Quota::Unlimited));
-    assert_eq!(closed.quota, Quota::Deny);
+    assert_eq!(*closed.quota(), Quota::Deny);
     let week = CalendarSpan::Week(Weekday::Sunday);
     let window = Window::Calendar(Calendar::new(week, "Europe/Berlin").expect("a zone"));
-    assert_eq!(plan.quota, Quota::FixedWindow { limit: 1_000, window });
-    let [queue, log, slots] = &plan.overrides[..] else { panic!("three overrides") };
+    assert_eq!(*plan.quota(), Quota::FixedWindow { limit: 1_000, window });
+    let [queue, log, slots] = plan.overrides() else { panic!("three overrides") };
     let burst = 50;
     assert_eq!(queue.quota, Quota::LeakyBucket { rate: rate(50, second), burst, queue: true });
     assert_eq!(log.quota, Quota::SlidingLog { limit: 5, period_ns: 900 * second });
     assert_eq!(slots.quota, Quota::Concurrency { limit: 10, lease_ns: 120 * second });
 
-    assert_eq!(search.when_isolated, WhenIsolated::Deny);
+    assert_eq!(search.when_isolated(), WhenIsolated::Deny);
     let settings = &config.limit_settings[0];
     let line_of = |text: &str| 1 + FULL.lines().position(|l| l.contains(text)).expect(text);
     assert_eq!(settings.line, line_of("\"search\""));
@@ -257,10 +260,10 @@ fn absent_settings_have_their_documented_defaults() {
     assert!(!config.live.show_keys);
     assert_eq!(config.plan.unmatched(), Unmatched::Allow);
     let limit = &config.plan.limits()[0];
-    assert_eq!((limit.key.as_str(), limit.unit.as_str()), ("{key}", "requests"));
+    assert_eq!((limit.key(), limit.unit()), ("{key}", "requests"));
     let rate = Rate { count: 10, period_ns: 1_000_000_000 };
-    assert_eq!(limit.quota, Quota::TokenBucket { rate, burst: 10 });
-    assert_eq!(limit.when_isolated, WhenIsolated::Split);
+    assert_eq!(*limit.quota(), Quota::TokenBucket { rate, burst: 10 });
+    assert_eq!(limit.when_isolated(), WhenIsolated::Split);
     assert!(config.cluster.is_none());
 }
 

@@ -26,15 +26,15 @@ pub(crate) fn for_file(plan: &Plan, lists: &Lists, has_request: bool) -> Vec<Str
         // The per-request limit has no entry in `limits`.
         let Some(limit) = plan.limits().get(rules[0].at().limit) else { continue };
         let keys = LimitKeys::new(limit);
-        let overrides = limit.overrides.iter().map(|it| &it.selector);
-        for (rule, selector) in rules.iter().zip(std::iter::once(&limit.selector).chain(overrides))
+        let overrides = limit.overrides().iter().map(|it| &it.selector);
+        for (rule, selector) in rules.iter().zip(std::iter::once(limit.selector()).chain(overrides))
         {
             let selectors = std::iter::once(selector).chain(counted_selector(rule));
             let doubts = selectors.flat_map(|it| for_selector(it, &keys, has_request));
             warnings.extend(doubts.map(|it| format!("the limit {}: {it}", quoted(rule.label()))));
         }
     }
-    let counts_by = |part| plan.limits().iter().any(|it| it.key.contains(part));
+    let counts_by = |part| plan.limits().iter().any(|it| it.key().contains(part));
     let is_by_address = counts_by("{ip}") && !counts_by("{key}");
     for (name, list) in [("allow", &lists.allow), ("ban", &lists.ban)] {
         warnings.extend(for_list(list, is_by_address).iter().map(|it| format!("`[{name}]`: {it}")));
@@ -62,12 +62,12 @@ pub(crate) struct RowDoubts<'l> {
 
 impl<'l> RowDoubts<'l> {
     pub(crate) fn new(limit: &'l Limit, request: &'l RequestReader) -> Self {
-        let field = key_fields(&limit.key).next();
+        let field = key_fields(limit.key()).next();
         let source = request.sources().find(|(name, _)| Some(*name) == field).map(|(_, it)| it);
-        let selectors = limit.overrides.iter().map(|it| &it.selector);
-        let by_key_alone = selectors.filter(|it| it.endpoint.is_none() && it.attributes.is_empty());
+        let selectors = limit.overrides().iter().map(|it| &it.selector);
+        let by_key_alone = selectors.filter(|it| it.has_only_keys());
         let overridden =
-            by_key_alone.flat_map(|it| &it.keys).map(|key| normal(limit, key)).collect();
+            by_key_alone.flat_map(|it| it.keys()).map(|key| normal(limit, key)).collect();
         Self { keys: LimitKeys::new(limit), overridden, source, doubts: Doubts::default() }
     }
 
@@ -80,7 +80,7 @@ impl<'l> RowDoubts<'l> {
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let name = quoted(&self.keys.limit.name);
+        let name = quoted(self.keys.limit.name());
         self.doubts.describe("line").iter().map(|it| format!("the table of {name}: {it}")).collect()
     }
 }
@@ -120,12 +120,15 @@ struct LimitKeys<'l> {
 
 impl<'l> LimitKeys<'l> {
     fn new(limit: &'l Limit) -> Self {
-        Self { limit, listed: limit.selector.keys.iter().map(|key| normal(limit, key)).collect() }
+        Self {
+            limit,
+            listed: limit.selector().keys().iter().map(|key| normal(limit, key)).collect(),
+        }
     }
 
     fn doubt(&self, key: &str) -> Option<&'static str> {
         let is_listed = || self.listed.contains(&*normal(self.limit, key.as_bytes()));
-        match self.limit.key.as_str() {
+        match self.limit.key() {
             "{ip}" if network_address(key).is_some() => Some(NETWORK),
             "{ip}" if address(key.as_bytes()).is_none() => Some(NO_ADDRESS),
             // An IPv6 network is the usual key of one caller.
@@ -137,7 +140,7 @@ impl<'l> LimitKeys<'l> {
 }
 
 fn for_selector(selector: &Selector, keys: &LimitKeys<'_>, has_request: bool) -> Vec<String> {
-    let doubts = selector.keys.iter().map(|key| keys.doubt(&String::from_utf8_lossy(key)));
+    let doubts = selector.keys().iter().map(|key| keys.doubt(&String::from_utf8_lossy(key)));
     let mut warnings = Doubts::of(doubts).describe("in `keys`, entry");
     let patterns = selector.exact_attributes().filter(|(_, value)| value.contains('*'));
     warnings.extend(patterns.map(|(name, _)| format!("the attribute {} {LITERAL}", quoted(name))));
@@ -240,9 +243,9 @@ fn of_export(key: &str) -> Option<&'static str> {
 
 /// One form for all keys that select the same bucket of `limit`.
 fn normal<'k>(limit: &Limit, key: &'k [u8]) -> Cow<'k, [u8]> {
-    match (limit.key == "{ip}").then(|| address(key)).flatten() {
+    match (limit.key() == "{ip}").then(|| address(key)).flatten() {
         Some(address) => {
-            caller_network(address, limit.ipv6_prefix).0.to_string().into_bytes().into()
+            caller_network(address, limit.ipv6_prefix()).0.to_string().into_bytes().into()
         }
         None => key.into(),
     }

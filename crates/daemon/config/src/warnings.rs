@@ -67,8 +67,8 @@ pub(crate) fn for_paths(paths: Paths, plan: &Plan, envoy: &DescriptorMappings) -
     let limit_warnings = plan.rules().iter().filter_map(|rule| {
         let (at, limit) = (rule.at(), plan.limits().get(rule.at().limit)?);
         let selector = match at.override_index {
-            Some(index) => &limit.overrides[index].selector,
-            None => &limit.selector,
+            Some(index) => &limit.overrides()[index].selector,
+            None => limit.selector(),
         };
         for_endpoint(paths, rule.label(), selector)
             .or_else(|| for_endpoint(paths, rule.label(), counted_selector(rule)?))
@@ -249,7 +249,7 @@ pub fn forget_after_warning(forget_after: Duration, plan: &Plan) -> Option<Strin
         let limit = plan.limits().get(rule.at().limit);
         rule.quota().algorithm().is_some()
             && has_shares(rule)
-            && limit.is_some_and(|limit| limit.when_isolated == WhenIsolated::Split)
+            && limit.is_some_and(|limit| limit.when_isolated() == WhenIsolated::Split)
     });
     (admits_isolated && forget_after < FORGET_AFTER_MIN).then(|| {
         format!(
@@ -320,7 +320,7 @@ mod tests {
     }
 
     fn endpoint_warning(paths: Paths, endpoint: &str) -> Option<String> {
-        let selector = Selector { endpoint: Some(endpoint.into()), ..Selector::default() };
+        let selector = Selector::default().with_endpoints([endpoint]);
         for_endpoint(paths, "a", &selector)
     }
 

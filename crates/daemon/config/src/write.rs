@@ -54,7 +54,7 @@ pub fn write_limits_with_plans<'p>(
             toml.limit(limit, rule);
             let table = table_of(rule);
             // The file refuses `when_late` unless a quota that it has can pass late.
-            let of_rules = plan.rules()[at..=at + limit.overrides.len()].iter().map(Rule::leeway);
+            let of_rules = plan.rules()[at..=at + limit.overrides().len()].iter().map(Rule::leeway);
             let plans = table.iter().flat_map(|(_, plans)| plans);
             let mut leeways = of_rules.chain(plans.map(|it| rule.leeway_of_plan(it)));
             toml.text_if(leeways.any(|it| it.when_late == WhenLate::Allow), "when_late", "allow");
@@ -94,13 +94,13 @@ impl Toml {
     fn limit(&mut self, limit: &Limit, rule: &Rule) {
         let default = Limit::new("", Quota::Deny);
         self.table("[[limit]]");
-        self.text("name", &limit.name);
-        self.selector(&limit.selector);
-        self.text_if(limit.key != default.key, "key", &limit.key);
-        self.text_if(limit.unit != DEFAULT_UNIT, "unit", &limit.unit);
-        self.quota(&limit.quota);
+        self.text("name", limit.name());
+        self.selector(limit.selector());
+        self.text_if(limit.key() != default.key(), "key", limit.key());
+        self.text_if(limit.unit() != DEFAULT_UNIT, "unit", limit.unit());
+        self.quota(limit.quota());
         rule.counted_event().into_iter().for_each(|event| self.count(event));
-        self.text_if(limit.missing == Missing::Deny, "missing", "deny");
+        self.text_if(limit.missing() == Missing::Deny, "missing", "deny");
         self.text_if(rule.on_expiry() == OnExpiry::Return, "on_expiry", "return");
         self.overdraft(rule.overdraft().map(Overdraft::units).filter(|units| *units > 0));
         if rule.is_exact() {
@@ -119,7 +119,7 @@ impl Toml {
                 self.text("lockout_forget_after", &text(&lockout.forget_after()));
             }
         }
-        match limit.when_isolated {
+        match limit.when_isolated() {
             WhenIsolated::Split => self.text_if(rule.is_exact(), "when_isolated", "split"),
             WhenIsolated::Allow => self.text("when_isolated", "allow"),
             WhenIsolated::Deny => self.text("when_isolated", "deny"),
@@ -127,16 +127,16 @@ impl Toml {
         if rule.ipv4_prefix() < 32 {
             self.value("ipv4_prefix", rule.ipv4_prefix());
         }
-        if limit.ipv6_prefix != default.ipv6_prefix {
-            self.value("ipv6_prefix", limit.ipv6_prefix);
+        if limit.ipv6_prefix() != default.ipv6_prefix() {
+            self.value("ipv6_prefix", limit.ipv6_prefix());
         }
-        if limit.shadow {
+        if limit.is_shadow() {
             self.value("shadow", true);
         }
     }
 
     fn exception(&mut self, limit: &Limit, index: usize, rule: &Rule) {
-        let exception = &limit.overrides[index];
+        let exception = &limit.overrides()[index];
         self.table("[[limit.override]]");
         exception.name.iter().for_each(|name| self.text("name", name));
         rule.original_name().iter().for_each(|name| self.text("original_name", name));
@@ -195,7 +195,7 @@ impl Toml {
         self.pairs("match", patterns.map(|(name, patterns)| (name, match_list(&patterns))));
         self.texts("present", selector.present());
         self.texts("absent", selector.absent());
-        self.texts("keys", selector.keys.iter().map(|key| String::from_utf8_lossy(key)));
+        self.texts("keys", selector.keys().iter().map(|key| String::from_utf8_lossy(key)));
         self.texts("ips", selector.networks().map(|network| network.to_string()));
     }
 
@@ -295,15 +295,16 @@ impl Toml {
 }
 
 fn needs_key_source(limit: &Limit) -> bool {
-    limit.missing == Missing::Deny
-        && key_fields(&limit.key).all(|it| matches!(it, "key" | "endpoint"))
+    limit.missing() == Missing::Deny
+        && key_fields(limit.key()).all(|it| matches!(it, "key" | "endpoint"))
 }
 
 /// Whether some rule selects requests without a key, which only a source of the key allows.
 fn selects_keyless(plan: &Plan) -> bool {
-    let overrides = plan.limits().iter().flat_map(|it| &it.overrides).map(|it| &it.selector);
+    let overrides = plan.limits().iter().flat_map(|it| it.overrides()).map(|it| &it.selector);
     let counted = plan.rules().iter().filter_map(counted_selector);
-    let mut selectors = plan.limits().iter().map(|it| &it.selector).chain(overrides).chain(counted);
+    let mut selectors =
+        plan.limits().iter().map(|it| it.selector()).chain(overrides).chain(counted);
     selectors.any(|it| it.absent().contains(Selector::KEY))
 }
 

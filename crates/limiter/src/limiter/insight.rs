@@ -14,6 +14,7 @@ use crate::top::Top;
 /// Hashes of the active plan. They are keyed with the secret, so only the members of one cluster
 /// can compare them, and they reveal no listed key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PlanDigests {
     /// Covers the limits, their overrides and the `unmatched` policy.
     pub limits: u64,

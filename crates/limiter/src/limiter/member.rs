@@ -101,12 +101,4 @@ impl Limiter {
             shard.state(&mut copy)
         })
     }
-
-    /// Returns the units by which the level of `bucket` may be below empty at `now_ns`, because a
-    /// flood is or was counted by sampling. That is 0 on a standalone node, and for an unknown rule.
-    pub fn tolerated_debt(&self, now_ns: u64, bucket: BucketId) -> u64 {
-        let plan = self.state.pin();
-        let shard = plan.lock(now_ns, bucket.hash);
-        shard.parameters_of(bucket).map_or(0, |it| it.tolerated_debt().div_ceil(it.per_unit()))
-    }
 }

@@ -16,7 +16,8 @@ use crate::check::{Answer, Ticket, deferred};
 use crate::counters::LimiterEvent;
 pub use crate::handle::Limiter;
 use crate::model::{
-    BucketId, Decision, Operated, Operation, OperationError, Quota, Request, RequestError, Witness,
+    BucketId, Decision, Operated, Operation, OperationError, Quota, QuotaError, Request,
+    RequestError, Witness,
 };
 use crate::operator::{self, ActiveCommands, Banned, BlockedKey, OperatorCommand, Overridden};
 use crate::plan::{Plan, ReplaceError, Replaced};
@@ -333,7 +334,7 @@ impl Limiter {
         now_ns: u64,
         bucket: BucketId,
         quota: Option<&Quota>,
-    ) -> Result<(), String> {
+    ) -> Result<(), QuotaError> {
         operator::set_quota(&self.state, now_ns, bucket, quota)
     }
 

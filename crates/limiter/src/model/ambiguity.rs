@@ -1,23 +1,32 @@
 //! Why a forwarded request cannot be counted reliably, and whether that refuses it.
 
-use std::fmt;
-
 use super::request::{ATTRIBUTES_MAX, COSTS_MAX};
 
 /// What keeps a limit from knowing the bucket or the cost of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Ambiguity {
     /// Servers can read the path in too many ways to try them all, as they do with `..`.
+    #[error(
+        "the path is ambiguous; leave out the segment `..`, and needless dots, delimiters and escapes"
+    )]
     Path,
     /// No honest client sends such a target, and servers disagree even on where its parts end.
+    #[error("the path is ambiguous; begin it with `/`, and leave out `#`, `%00` and `..;`")]
     Target,
     /// The gateway has added a cost that is no whole number, or too many costs.
+    #[error("a request may have {COSTS_MAX} costs, each a whole number")]
     Cost,
     /// A limit would count by a field for which the caller has sent different values.
+    #[error("the request has two different keys; send one")]
     TwoKeys,
     /// The caller has repeated values too often.
+    #[error("the request repeats a header, cookie or parameter too often")]
     TooManyValues,
     /// The gateway has added more of the limits' attributes than a check can have.
+    #[error(
+        "the request has more than {ATTRIBUTES_MAX} attributes, with `ip` and `host`; let \
+         the gateway add fewer"
+    )]
     TooManyAttributes,
 }
 
@@ -32,7 +41,7 @@ impl Ambiguity {
         Self::TooManyAttributes,
     ];
 
-    /// Names what the request has, for operators. [`fmt::Display`] speaks to the caller.
+    /// Names what the request has, for operators. [`std::fmt::Display`] speaks to the caller.
     pub fn summary(self) -> &'static str {
         match self {
             Self::Path => "`..` or the like in the path",
@@ -44,29 +53,6 @@ impl Ambiguity {
         }
     }
 }
-
-impl fmt::Display for Ambiguity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Path => f.write_str("the path is ambiguous; leave out the segment `..`, and needless dots, delimiters and escapes"),
-            Self::Target => f.write_str(
-                "the path is ambiguous; begin it with `/`, and leave out `#`, `%00` and `..;`",
-            ),
-            Self::Cost => write!(f, "a request may have {COSTS_MAX} costs, each a whole number"),
-            Self::TwoKeys => f.write_str("the request has two different keys; send one"),
-            Self::TooManyValues => {
-                f.write_str("the request repeats a header, cookie or parameter too often")
-            }
-            Self::TooManyAttributes => write!(
-                f,
-                "the request has more than {ATTRIBUTES_MAX} attributes, with `ip` and `host`; let \
-                 the gateway add fewer"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for Ambiguity {}
 
 /// An ambiguity on which a rule depends. Of two objections, the greater one prevails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

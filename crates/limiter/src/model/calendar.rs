@@ -88,15 +88,18 @@ impl CalendarSpan {
     }
 }
 
+/// The IANA database has no time zone of this name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("there is no time zone `{0}`; write one such as `Europe/Berlin` or `UTC`")]
+pub struct UnknownZone(String);
+
 impl Calendar {
     /// Creates windows of `span` in the IANA time zone `zone`, such as `Europe/Berlin`.
     ///
     /// # Errors
     /// Fails if the zone is unknown.
-    pub fn new(span: CalendarSpan, zone: &str) -> Result<Self, String> {
-        let zone = TimeZoneDatabase::bundled().get(zone).map_err(|_| {
-            format!("there is no time zone `{zone}`; write one such as `Europe/Berlin` or `UTC`")
-        })?;
+    pub fn new(span: CalendarSpan, zone: &str) -> Result<Self, UnknownZone> {
+        let zone = TimeZoneDatabase::bundled().get(zone).map_err(|_| UnknownZone(zone.into()))?;
         Ok(Self { span, zone, billing_day: None })
     }
 
@@ -538,7 +541,7 @@ mod tests {
 
     #[test]
     fn refuses_a_zone_that_does_not_exist() {
-        let refusal = Calendar::new(CalendarSpan::Day, "Europe/Atlantis").unwrap_err();
+        let refusal = Calendar::new(CalendarSpan::Day, "Europe/Atlantis").unwrap_err().to_string();
         assert!(refusal.contains("`Europe/Atlantis`"), "{refusal}");
         assert!(refusal.contains("`Europe/Berlin`"), "{refusal}");
         assert_eq!(Calendar::new(CalendarSpan::Day, "Asia/Tokyo").unwrap().zone(), "Asia/Tokyo");

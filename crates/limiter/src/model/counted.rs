@@ -2,7 +2,7 @@
 
 use super::selector::Selector;
 
-/// An event that follows a check. See [`crate::Plan::with_count`].
+/// An event that follows a check. See [`crate::Limit::with_count`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CountedEvent {
     /// A response that a gateway reports.

@@ -186,7 +186,10 @@ pub struct ShareCounts {
 
 /// The state of a bucket at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct BucketState {
+    /// The units by which the level may be below empty, because a flood is or was counted by sampling.
+    pub tolerated_debt: u64,
     /// Ticks per unit under the bucket's parameters, which may differ from its rule's.
     pub per_unit: u64,
     /// The level that all nodes should agree on, in ticks; negative in debt.

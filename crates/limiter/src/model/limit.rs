@@ -1,8 +1,12 @@
 //! Limits and their overrides, as configured and before compilation.
 
-use std::time::Duration;
+use std::sync::Arc;
 
-use super::calendar::{BillingDay, Calendar};
+use super::counted::CountedEvent;
+use super::lockout::Lockout;
+use super::overdraft::Overdraft;
+use super::quota::Quota;
+use super::reservation::OnExpiry;
 use super::selector::Selector;
 
 /// The maximum total number of limits and overrides. Each has a 16-bit rule number.
@@ -16,213 +20,339 @@ pub const CARRIED: &str = "cl.throttle";
 pub const NAME_BYTES_MAX: usize = 64;
 
 /// A limit: which requests it matches, what it counts, and how much it admits.
+///
+/// Its settings hold for its overrides too, and their order does not matter.
+/// [`crate::Plan::compile`] refuses those that exclude each other.
+///
+/// ```
+/// use limiter::{Limit, Rate, Selector};
+///
+/// let logins = Limit::new("logins", Rate::per_minute(5).into())
+///     .with_selector(Selector::default().with_endpoints(["POST /login"]))
+///     .with_key("{ip}");
+/// assert_eq!(logins.key(), "{ip}");
+/// ```
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub struct Limit {
-    /// Name: 1 to [`NAME_BYTES_MAX`] printable ASCII characters without `"`, `\` and `/`.
-    pub name: String,
-    /// The requests that the limit applies to.
-    pub selector: Selector,
-    /// The key template that selects the bucket: `{key}`, `{ip}`, `{tenant}:{endpoint}` or `*`.
-    pub key: String,
-    /// The unit it counts.
-    pub unit: String,
-    /// How much the limit admits.
-    pub quota: Quota,
-    /// What happens to a request that lacks an attribute of the key.
-    pub missing: Missing,
-    /// The prefix length by which IPv6 addresses in the key are grouped: 1 to 128 bits.
-    pub ipv6_prefix: u8,
-    /// Whether the limit is only counted and reported, not enforced.
-    pub shadow: bool,
-    /// What happens on a node that reaches too few of the members.
-    pub when_isolated: WhenIsolated,
-    /// Exceptions. The most specific one that matches decides instead of the limit.
-    pub overrides: Vec<Override>,
+    pub(crate) name: String,
+    pub(crate) quota: Quota,
+    pub(crate) selector: Selector,
+    pub(crate) key: String,
+    pub(crate) unit: String,
+    pub(crate) missing: Missing,
+    pub(crate) ipv4_prefix: u8,
+    pub(crate) ipv6_prefix: u8,
+    pub(crate) shadow: bool,
+    pub(crate) when_isolated: WhenIsolated,
+    pub(crate) on_expiry: OnExpiry,
+    pub(crate) is_exact: bool,
+    pub(crate) is_per_node: bool,
+    pub(crate) evicts: bool,
+    pub(crate) lockout: Option<Lockout>,
+    pub(crate) overdraft: Option<Arc<Overdraft>>,
+    pub(crate) denies_in_overrides: bool,
+    pub(crate) count: Option<CountedEvent>,
+    pub(crate) overrides: Vec<Override>,
 }
 
 impl Limit {
-    /// A limit of `quota` on every request, one bucket per key.
+    /// A limit of `quota` on every request, with one bucket per key. The `name` has 1 to
+    /// [`NAME_BYTES_MAX`] printable ASCII characters without `"`, `\` and `/`.
     pub fn new(name: impl Into<String>, quota: Quota) -> Self {
         Self {
             name: name.into(),
+            quota,
             selector: Selector::default(),
             key: "{key}".into(),
             unit: DEFAULT_UNIT.into(),
-            quota,
             missing: Missing::Skip,
+            ipv4_prefix: 32,
             ipv6_prefix: 64,
             shadow: false,
             when_isolated: WhenIsolated::Split,
+            on_expiry: OnExpiry::default(),
+            is_exact: false,
+            is_per_node: false,
+            evicts: false,
+            lockout: None,
+            overdraft: None,
+            denies_in_overrides: false,
+            count: None,
             overrides: Vec::new(),
         }
+    }
+
+    /// Replaces the name of [`Self::new`].
+    #[must_use]
+    pub fn with_name(self, name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..self }
+    }
+
+    /// Replaces the quota of [`Self::new`].
+    #[must_use]
+    pub fn with_quota(self, quota: Quota) -> Self {
+        Self { quota, ..self }
+    }
+
+    /// Sets the requests that the limit applies to. The default is all.
+    #[must_use]
+    pub fn with_selector(self, selector: Selector) -> Self {
+        Self { selector, ..self }
+    }
+
+    /// Sets the key template that selects the bucket, such as `{ip}`, `{tenant}:{endpoint}` or `*`.
+    /// The default is `{key}`.
+    #[must_use]
+    pub fn with_key(self, template: impl Into<String>) -> Self {
+        Self { key: template.into(), ..self }
+    }
+
+    /// Sets the unit that the limit counts. The default is [`DEFAULT_UNIT`].
+    #[must_use]
+    pub fn with_unit(self, unit: impl Into<String>) -> Self {
+        Self { unit: unit.into(), ..self }
+    }
+
+    /// Sets what happens to a request that lacks an attribute of the key. By default, the limit
+    /// skips it.
+    #[must_use]
+    pub fn with_missing(self, missing: Missing) -> Self {
+        Self { missing, ..self }
+    }
+
+    /// Counts `{ip}` by the first `bits` of an IPv4 address: 1 to 32, which is the default. Below
+    /// 32, the limit can have neither listed keys nor a table, because those name single addresses.
+    #[must_use]
+    pub fn with_ipv4_prefix(self, bits: u8) -> Self {
+        Self { ipv4_prefix: bits, ..self }
+    }
+
+    /// Counts `{ip}` by the first `bits` of an IPv6 address: 1 to 128. The default is 64.
+    #[must_use]
+    pub fn with_ipv6_prefix(self, bits: u8) -> Self {
+        Self { ipv6_prefix: bits, ..self }
+    }
+
+    /// Lets the limit only count and report, and deny nothing.
+    #[must_use]
+    pub fn with_shadow(self, shadow: bool) -> Self {
+        Self { shadow, ..self }
+    }
+
+    /// Sets what happens on a node that reaches too few of the members. The default is to split the
+    /// limit.
+    #[must_use]
+    pub fn with_when_isolated(self, when_isolated: WhenIsolated) -> Self {
+        Self { when_isolated, ..self }
+    }
+
+    /// Sets what the limit does with the estimate of an expired reservation.
+    #[must_use]
+    pub fn with_on_expiry(self, on_expiry: OnExpiry) -> Self {
+        Self { on_expiry, ..self }
+    }
+
+    /// Makes the limit exact, which gives it a new identity. It then excludes eviction, an
+    /// overdraft and [`Self::with_per_node`], and its quotas must pass [`Quota::check_exact`].
+    ///
+    /// A standalone limiter decides it like any other. A member asks the leader of the voters,
+    /// which only the program `rlnode` runs. Without one, [`Self::when_isolated`] applies.
+    #[must_use]
+    pub fn with_exact(self, is_exact: bool) -> Self {
+        Self { is_exact, ..self }
+    }
+
+    /// Lets each member keep the limit for itself, which gives it a new identity. N members then
+    /// admit N times the limit, also in a partition. That excludes an overdraft and a lockout.
+    ///
+    /// Bans and an operator's overrides reach every member. A reset, grant or refund changes only
+    /// the bucket of the member that gets it.
+    #[must_use]
+    pub fn with_per_node(self, is_per_node: bool) -> Self {
+        Self { is_per_node, ..self }
+    }
+
+    /// Lets the limit evict. Without room for a new key, it then drops those of its buckets that
+    /// have used the least.
+    ///
+    /// It keeps every bucket that has used more than half of its capacity, belongs to a listed key,
+    /// has an operator's quota, or has an open reservation.
+    #[must_use]
+    pub fn with_eviction(self, evicts: bool) -> Self {
+        Self { evicts, ..self }
+    }
+
+    /// Blocks a key that exceeds the limit, and denies it with [`crate::Reason::Limit`]. A shadow
+    /// limit blocks nobody. The limit must count, and have neither slots nor
+    /// [`crate::WhenLate::Allow`].
+    #[must_use]
+    pub fn with_lockout(self, lockout: Lockout) -> Self {
+        Self { lockout: Some(lockout), ..self }
+    }
+
+    /// Lets each member admit some units of a *quiet* key without a wait or a message. A key is
+    /// quiet while no member has denied it lately, or competes for its units.
+    ///
+    /// [`crate::Leeway::price`] is the overshoot that this can add. A token or leaky bucket repays
+    /// it from its refill. A standalone limiter stays exact.
+    ///
+    /// Slots have no overdraft. [`crate::WhenLate::Allow`] needs a token or leaky bucket that has
+    /// one.
+    #[must_use]
+    pub fn with_overdraft(self, overdraft: Overdraft) -> Self {
+        Self { overdraft: Some(Arc::new(overdraft)), ..self }
+    }
+
+    /// Lets a `deny` in the limit's [table](crate::Plan::with_customers) apply in its overrides
+    /// too.
+    #[must_use]
+    pub fn with_deny_in_overrides(self, denies_in_overrides: bool) -> Self {
+        Self { denies_in_overrides, ..self }
+    }
+
+    /// Lets the limit count `event` in place of its checks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_count(self, event: CountedEvent) -> Self {
+        Self { count: Some(event), ..self }
+    }
+
+    /// Replaces the exceptions. The most specific one that matches decides instead of the limit.
+    #[must_use]
+    pub fn with_overrides(self, overrides: impl IntoIterator<Item = Override>) -> Self {
+        Self { overrides: overrides.into_iter().collect(), ..self }
+    }
+
+    /// Adds one exception to those of [`Self::with_overrides`].
+    #[must_use]
+    pub fn with_override(mut self, exception: Override) -> Self {
+        self.overrides.push(exception);
+        self
+    }
+
+    /// Returns the value of [`Self::new`].
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the value of [`Self::new`].
+    pub fn quota(&self) -> &Quota {
+        &self.quota
+    }
+
+    /// Returns the value of [`Self::with_selector`].
+    pub fn selector(&self) -> &Selector {
+        &self.selector
+    }
+
+    /// Returns the value of [`Self::with_key`].
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Returns the value of [`Self::with_unit`].
+    pub fn unit(&self) -> &str {
+        &self.unit
+    }
+
+    /// Returns the value of [`Self::with_missing`].
+    pub fn missing(&self) -> Missing {
+        self.missing
+    }
+
+    /// Returns the value of [`Self::with_ipv4_prefix`].
+    pub fn ipv4_prefix(&self) -> u8 {
+        self.ipv4_prefix
+    }
+
+    /// Returns the value of [`Self::with_ipv6_prefix`].
+    pub fn ipv6_prefix(&self) -> u8 {
+        self.ipv6_prefix
+    }
+
+    /// Returns the value of [`Self::with_shadow`].
+    pub fn is_shadow(&self) -> bool {
+        self.shadow
+    }
+
+    /// Returns the value of [`Self::with_when_isolated`].
+    pub fn when_isolated(&self) -> WhenIsolated {
+        self.when_isolated
+    }
+
+    /// Returns the value of [`Self::with_on_expiry`].
+    pub fn on_expiry(&self) -> OnExpiry {
+        self.on_expiry
+    }
+
+    /// Returns the value of [`Self::with_exact`].
+    pub fn is_exact(&self) -> bool {
+        self.is_exact
+    }
+
+    /// Returns the value of [`Self::with_per_node`].
+    pub fn is_per_node(&self) -> bool {
+        self.is_per_node
+    }
+
+    /// Returns the value of [`Self::with_eviction`].
+    pub fn evicts(&self) -> bool {
+        self.evicts
+    }
+
+    /// Returns the value of [`Self::with_lockout`].
+    pub fn lockout(&self) -> Option<&Lockout> {
+        self.lockout.as_ref()
+    }
+
+    /// Returns the value of [`Self::with_overdraft`].
+    pub fn overdraft(&self) -> Option<&Overdraft> {
+        self.overdraft.as_deref()
+    }
+
+    /// Returns the value of [`Self::with_deny_in_overrides`].
+    pub fn denies_in_overrides(&self) -> bool {
+        self.denies_in_overrides
+    }
+
+    /// Returns the value of [`Self::with_count`].
+    #[doc(hidden)]
+    pub fn counted_event(&self) -> Option<&CountedEvent> {
+        self.count.as_ref()
+    }
+
+    /// Returns the value of [`Self::with_overrides`].
+    pub fn overrides(&self) -> &[Override] {
+        &self.overrides
     }
 }
 
 /// An exception to a limit, with its own buckets.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Override {
-    /// The name, restricted like [`Limit::name`]. `None` derives it from the selector.
+    /// The name, restricted like that of [`Limit::new`]. `None` derives it from the selector.
     pub name: Option<String>,
     /// The subset of the limit's requests that the override applies to. It must have a condition.
     pub selector: Selector,
     /// How much the override admits.
     pub quota: Quota,
+    /// The name, given or derived, that the override had when its usage was counted. Peers, files and
+    /// voters know it only by the identity that follows from this, so the usage stays everywhere.
+    pub original_name: Option<String>,
 }
 
-/// How much a limit or override admits, and by which algorithm.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Quota {
-    /// Denies every request.
-    Deny,
-    /// Admits every request.
-    Unlimited,
-    /// A token bucket that holds `burst` units and refills at `rate`.
-    TokenBucket {
-        /// The refill rate.
-        rate: Rate,
-        /// Capacity, in units; at least 1.
-        burst: u64,
-    },
-    /// A leaky bucket that drains at `rate`.
-    LeakyBucket {
-        /// The rate at which it drains.
-        rate: Rate,
-        /// Capacity, in units; at least 1.
-        burst: u64,
-        /// Whether admitted requests get a [`Verdict::delay`](crate::Verdict::delay) that paces
-        /// them at `rate`. Otherwise the bucket is a meter, and they proceed at once.
-        queue: bool,
-    },
-    /// At most `limit` units in each window.
-    FixedWindow {
-        /// Units; at least 1.
-        limit: u64,
-        /// The windows.
-        window: Window,
-    },
-    /// At most `limit` units in the current window plus the previous one, which is weighted by its
-    /// overlap with the last period.
-    SlidingWindow {
-        /// Units; at least 1.
-        limit: u64,
-        /// Length of a window, in nanoseconds: whole milliseconds, at least one.
-        period_ns: u64,
-    },
-    /// At most `limit` units in any period. This is exact, because it stores each unit's time.
-    SlidingLog {
-        /// Units: 1 to [`LOG_MAX`].
-        limit: u64,
-        /// Length of the period, in nanoseconds.
-        period_ns: u64,
-    },
-    /// A token bucket whose parameters come with each request. Only the per-request limit
-    /// ([`crate::CARRIED`]) uses it.
-    Carried,
-    /// At most `limit` reservations are open at once. Each takes one slot, whatever its costs. A
-    /// plain check takes none, and is denied while none is free.
-    Concurrency {
-        /// Slots: 1 to [`LOG_MAX`].
-        limit: u64,
-        /// How long a slot lasts without a renewal, in nanoseconds: one millisecond to
-        /// [`TTL_MAX`](crate::TTL_MAX).
-        lease_ns: u64,
-    },
-}
-
-/// The highest limit of a sliding log. Each unit takes eight bytes until it expires.
-pub const LOG_MAX: u64 = 10_000;
-
-/// How time is divided into fixed windows.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Window {
-    /// Windows of this many nanoseconds, aligned to the Unix epoch. The length must be a positive
-    /// whole number of milliseconds.
-    Period(u64),
-    /// Days, weeks, months or years of a time zone.
-    Calendar(Calendar),
-}
-
-impl Quota {
-    /// Returns the calendar of a fixed window that has one.
-    pub fn calendar(&self) -> Option<&Calendar> {
-        match self {
-            Self::FixedWindow { window: Window::Calendar(calendar), .. } => Some(calendar),
-            _ => None,
-        }
+impl Override {
+    /// Gives the requests of `selector` their own `quota`.
+    pub fn new(selector: Selector, quota: Quota) -> Self {
+        Self { name: None, selector, quota, original_name: None }
     }
 
-    /// Applies [`Calendar::with_billing_day`]. A quota without a calendar stays as it is.
+    /// Sets [`Self::name`]. A named override keeps its usage when its selector changes.
     #[must_use]
-    pub fn with_billing_day(self, day: BillingDay) -> Self {
-        match self {
-            Self::FixedWindow { limit, window: Window::Calendar(it) } => {
-                Self::FixedWindow { limit, window: Window::Calendar(it.with_billing_day(day)) }
-            }
-            other => other,
-        }
-    }
-
-    /// Returns the algorithm's name in the configuration, or `None` for `Deny` and `Unlimited`.
-    pub fn algorithm(&self) -> Option<&'static str> {
-        match self {
-            Self::Deny | Self::Unlimited => None,
-            Self::TokenBucket { .. } => Some("token-bucket"),
-            Self::LeakyBucket { .. } => Some("leaky-bucket"),
-            Self::FixedWindow { .. } => Some("fixed-window"),
-            Self::SlidingWindow { .. } => Some("sliding-window"),
-            Self::SlidingLog { .. } => Some("sliding-log"),
-            Self::Carried => Some("carried"),
-            Self::Concurrency { .. } => Some("concurrency"),
-        }
-    }
-}
-
-/// A rate: `count` units per `period_ns` nanoseconds, both at least 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Rate {
-    /// Units.
-    pub count: u64,
-    /// Nanoseconds.
-    pub period_ns: u64,
-}
-
-impl Rate {
-    /// `count` units per `period`. A period above 584 years counts as 584 years.
-    pub const fn per(count: u64, period: Duration) -> Self {
-        let whole_ns = period.as_secs().saturating_mul(1_000_000_000);
-        Self { count, period_ns: whole_ns.saturating_add(period.subsec_nanos() as u64) }
-    }
-
-    /// `count` units per second.
-    pub const fn per_second(count: u64) -> Self {
-        Self::per(count, Duration::from_secs(1))
-    }
-
-    /// `count` units per minute.
-    pub const fn per_minute(count: u64) -> Self {
-        Self::per(count, Duration::from_mins(1))
-    }
-
-    /// `count` units per hour.
-    pub const fn per_hour(count: u64) -> Self {
-        Self::per(count, Duration::from_hours(1))
-    }
-
-    /// `count` units per 24 hours.
-    pub const fn per_day(count: u64) -> Self {
-        Self::per(count, Duration::from_hours(24))
-    }
-
-    /// A token bucket that refills at this rate and holds `burst` units.
-    pub const fn with_burst(self, burst: u64) -> Quota {
-        Quota::TokenBucket { rate: self, burst }
-    }
-}
-
-/// A token bucket whose burst is the count of the rate, as in a configuration file.
-impl From<Rate> for Quota {
-    fn from(rate: Rate) -> Self {
-        rate.with_burst(rate.count)
+    pub fn with_name(self, name: impl Into<String>) -> Self {
+        Self { name: Some(name.into()), ..self }
     }
 }
 
@@ -265,24 +395,4 @@ pub enum WhenFull {
     Allow,
     /// Denied, with reason `full`.
     Deny,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn constructors_give_exact_periods() {
-        let rates = [Rate::per_second, Rate::per_minute, Rate::per_hour, Rate::per_day];
-        let seconds = rates.map(|rate| rate(7).period_ns / 1_000_000_000);
-        assert_eq!(seconds, [1, 60, 3_600, 86_400]);
-        assert_eq!(Rate::per(7, Duration::new(2, 5)), Rate { count: 7, period_ns: 2_000_000_005 });
-        assert_eq!(Rate::per(7, Duration::MAX).period_ns, u64::MAX);
-    }
-
-    #[test]
-    fn a_rate_alone_has_its_count_as_the_burst() {
-        let rate = Rate::per_minute(100);
-        assert_eq!(Quota::from(rate), Quota::TokenBucket { rate, burst: 100 });
-    }
 }

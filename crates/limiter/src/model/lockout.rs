@@ -16,7 +16,7 @@ const DEFAULT_QUIET: Duration = Duration::from_hours(24);
 /// The start of each block is stored for the quiet period. This bounds how many a key can collect.
 const QUIET_BLOCKS_MAX: u32 = 1_000;
 
-/// For how long a limit blocks a key that exceeds it. See [`crate::Plan::with_lockout`].
+/// For how long a limit blocks a key that exceeds it. See [`crate::Limit::with_lockout`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lockout {
     steps: Vec<Duration>,
@@ -30,14 +30,14 @@ impl Lockout {
     /// # Errors
     /// Fails unless there are 1 to [`LOCKOUT_STEPS_MAX`] steps of a second to a year, none of them
     /// shorter than the one before.
-    pub fn new(steps: Vec<Duration>) -> Result<Self, String> {
+    pub fn new(steps: Vec<Duration>) -> Result<Self, LockoutError> {
         let Some(longest) = steps.last().filter(|_| steps.len() <= LOCKOUT_STEPS_MAX) else {
-            return Err(format!("a lockout has 1 to {LOCKOUT_STEPS_MAX} steps; the last repeats"));
+            return Err(LockoutError::Steps);
         };
         if !steps.iter().all(|it| (BLOCK_MIN..=TIME_MAX).contains(it)) {
-            return Err("a block lasts from `1s` to `365d`; write a time in between".into());
+            return Err(LockoutError::Length);
         } else if !steps.is_sorted() {
-            return Err("a block is shorter than the one before it; put the shortest first".into());
+            return Err(LockoutError::Order);
         }
         let forget_after = match steps.len() {
             1 => Duration::ZERO,
@@ -52,16 +52,12 @@ impl Lockout {
     /// # Errors
     /// Fails if there is only one step, or if `quiet` is below a second, or above a year or 1,000
     /// times the last step.
-    pub fn with_forget_after(self, quiet: Duration) -> Result<Self, String> {
+    pub fn with_forget_after(self, quiet: Duration) -> Result<Self, LockoutError> {
         let most = TIME_MAX.min(self.longest() * QUIET_BLOCKS_MAX);
         if self.steps.len() == 1 {
-            Err("a lockout with one step has nothing to forget; add a step, or drop this".into())
+            Err(LockoutError::SingleStep)
         } else if !(BLOCK_MIN..=most).contains(&quiet) {
-            Err(format!(
-                "the quiet period is at most a year, and {QUIET_BLOCKS_MAX} times the last step; \
-                 write `1s` to `{}s`",
-                most.as_secs()
-            ))
+            Err(LockoutError::Quiet(most))
         } else {
             Ok(Self { forget_after: quiet, ..self })
         }
@@ -111,6 +107,31 @@ impl Lockout {
         }
         standing
     }
+}
+
+/// Why the times of a [`Lockout`] are invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum LockoutError {
+    /// There are no steps, or too many.
+    #[error("a lockout has 1 to {LOCKOUT_STEPS_MAX} steps; the last repeats")]
+    Steps,
+    /// A step is too short or too long.
+    #[error("a block lasts from `1s` to `365d`; write a time in between")]
+    Length,
+    /// The steps do not ascend.
+    #[error("a block is shorter than the one before it; put the shortest first")]
+    Order,
+    /// A single step has a quiet period.
+    #[error("a lockout with one step has nothing to forget; add a step, or drop this")]
+    SingleStep,
+    /// The quiet period is below a second, or above this time.
+    #[error(
+        "the quiet period is at most a year, and {QUIET_BLOCKS_MAX} times the last step; write `1s` \
+         to `{}s`",
+        .0.as_secs()
+    )]
+    Quiet(Duration),
 }
 
 /// Where a key stands in a [`Lockout`].

@@ -47,16 +47,16 @@ impl fmt::Display for Network {
 /// Parses an address with an optional prefix length. Host bits must be 0, because `10.1.2.3/8`
 /// could mean the host or the network.
 impl FromStr for Network {
-    type Err = String;
+    type Err = InvalidNetwork;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidNetwork> {
         let (address_text, prefix) = match text.split_once('/') {
             Some((address, prefix)) => (address, Some(prefix)),
             None => (text, None),
         };
         let refuse = |why: &str| {
             let shown = text.chars().take(64).collect::<String>();
-            format!("`{}` {why}", shown.escape_debug())
+            InvalidNetwork { shown: shown.escape_debug().to_string(), why: why.into() }
         };
         let address: IpAddr = address_text.parse().map_err(|_| {
             match ip::parse(text.as_bytes()).filter(|_| !text.contains(',')) {
@@ -84,6 +84,14 @@ impl FromStr for Network {
         }
         Ok(network)
     }
+}
+
+/// A text is no [`Network`]. The message says what to write instead.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`{shown}` {why}")]
+pub struct InvalidNetwork {
+    shown: String,
+    why: String,
 }
 
 #[cfg(test)]
@@ -124,7 +132,7 @@ mod tests {
             ("2001:db8::1/32", "write `2001:db8::/32`"),
             ("::ffff:10.0.0.0/8", "wider than the IPv4 addresses"),
         ] {
-            let error = text.parse::<Network>().expect_err(text);
+            let error = text.parse::<Network>().expect_err(text).to_string();
             assert!(error.contains(why), "{text}: {error}");
         }
     }

@@ -1,7 +1,7 @@
 //! Operator commands, their results, and the allow and ban lists.
 
-use super::limit::Quota;
 use super::network::Network;
+use super::quota::Quota;
 use super::request::{Request, RequestError};
 
 /// The maximum number of active bans, and separately of active key overrides.
@@ -84,44 +84,30 @@ pub struct Operated {
 }
 
 /// Why an operator command failed. Nothing has changed, except as [`Self::NoRoom`] says.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum OperationError {
     /// The request violates a bound.
+    #[error("{0}")]
     Request(RequestError),
     /// No limit applies to the request, or none of that name.
+    #[error("no limit of that name applies to the key")]
     NoLimit,
     /// [`OPERATIONS_MAX`] bans or key overrides are already active.
+    #[error("{OPERATIONS_MAX} are already active; end some, or give them a duration")]
     Full,
     /// The parameters are invalid or use another algorithm, or the command does not suit the limit.
     /// The message says how to fix them.
+    #[error("{0}")]
     Quota(String),
     /// The node does not have the cluster's usage yet.
+    #[error("the node does not have the cluster's usage yet; try again")]
     Starting,
     /// The node has too many hot buckets to replicate this one. A reset of a key with a lockout may have
     /// cleared some of its buckets already, so repeat it.
+    #[error("the node has too many hot buckets to replicate this command; try again")]
     NoRoom,
 }
-
-impl std::fmt::Display for OperationError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Request(error) => error.fmt(f),
-            Self::NoLimit => f.write_str("no limit of that name applies to the key"),
-            Self::Full => {
-                write!(f, "{OPERATIONS_MAX} are already active; end some, or give them a duration")
-            }
-            Self::Quota(why) => f.write_str(why),
-            Self::Starting => {
-                f.write_str("the node does not have the cluster's usage yet; try again")
-            }
-            Self::NoRoom => f.write_str(
-                "the node has too many hot buckets to replicate this command; try again",
-            ),
-        }
-    }
-}
-
-impl std::error::Error for OperationError {}
 
 /// The allow and ban lists, which take precedence over all limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

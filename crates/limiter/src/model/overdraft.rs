@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::limit::Quota;
+use super::quota::Quota;
 
-/// Lets members answer honest keys from their own memory. See [`crate::Plan::with_overdraft`].
+/// Lets members answer honest keys from their own memory. See [`crate::Limit::with_overdraft`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overdraft {
     units: u32,

@@ -4,7 +4,8 @@
 
 use arrayvec::ArrayVec;
 
-use super::limit::{DEFAULT_UNIT, Rate};
+use super::limit::DEFAULT_UNIT;
+use super::quota::Rate;
 
 /// The maximum length of a request value, in bytes. It equals the longest message that `rlnode`
 /// accepts, so no listener rejects or truncates a value. Values are hashed and never stored, so
@@ -213,45 +214,31 @@ pub(crate) fn validate_costs<'a>(costs: &Costs<'a>) -> Result<(), RequestError> 
 }
 
 /// Why a request cannot be decided. The caller is at fault, and nothing was changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// The key is empty.
+    #[error("the key is empty; send 1 to {KEY_BYTES_MAX} bytes")]
     KeyEmpty,
     /// The key is longer than [`KEY_BYTES_MAX`].
+    #[error("the key is longer than {KEY_BYTES_MAX} bytes")]
     KeyTooLong,
     /// The endpoint is longer than [`ENDPOINT_BYTES_MAX`].
+    #[error("the endpoint is longer than {ENDPOINT_BYTES_MAX} bytes")]
     EndpointTooLong,
     /// An attribute has no name, is too long, or is named twice.
+    #[error(
+        "an attribute has no name, is named twice, or is longer than \
+         {ATTRIBUTE_NAME_BYTES_MAX} bytes of name or {ATTRIBUTE_VALUE_BYTES_MAX} of value"
+    )]
     Attribute,
     /// A cost's unit is too long, or named twice.
+    #[error("a cost's unit is named twice or is longer than {UNIT_BYTES_MAX} bytes")]
     Cost,
     /// The request's parameters are invalid, or the plan has no per-request limit.
+    #[error(
+        "the request's burst, count and period are invalid: each must be at least 1, the \
+         rate at most one unit per nanosecond, and burst * period / count at most 146 \
+         years"
+    )]
     Terms,
 }
-
-impl std::fmt::Display for RequestError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::KeyEmpty => write!(f, "the key is empty; send 1 to {KEY_BYTES_MAX} bytes"),
-            Self::KeyTooLong => write!(f, "the key is longer than {KEY_BYTES_MAX} bytes"),
-            Self::EndpointTooLong => {
-                write!(f, "the endpoint is longer than {ENDPOINT_BYTES_MAX} bytes")
-            }
-            Self::Attribute => write!(
-                f,
-                "an attribute has no name, is named twice, or is longer than \
-                 {ATTRIBUTE_NAME_BYTES_MAX} bytes of name or {ATTRIBUTE_VALUE_BYTES_MAX} of value"
-            ),
-            Self::Cost => {
-                write!(f, "a cost's unit is named twice or is longer than {UNIT_BYTES_MAX} bytes")
-            }
-            Self::Terms => f.write_str(
-                "the request's burst, count and period are invalid: each must be at least 1, the \
-                 rate at most one unit per nanosecond, and burst * period / count at most 146 \
-                 years",
-            ),
-        }
-    }
-}
-
-impl std::error::Error for RequestError {}

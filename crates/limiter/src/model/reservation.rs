@@ -59,16 +59,9 @@ impl FromStr for ReservationId {
 }
 
 /// A text is not a [`ReservationId`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a reservation's id has 32 hexadecimal digits; send the one that reserve gave")]
 pub struct InvalidReservationId;
-
-impl fmt::Display for InvalidReservationId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a reservation's id has 32 hexadecimal digits; send the one that reserve gave")
-    }
-}
-
-impl std::error::Error for InvalidReservationId {}
 
 /// What a reservation needs beside its request, whose costs are the estimate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -176,6 +169,7 @@ pub enum OnExpiry {
 
 /// A limiter's reservations, and its counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ReservationCounts {
     /// The open reservations that this node knows, from the whole cluster.
     pub open: u64,

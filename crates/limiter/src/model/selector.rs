@@ -1,12 +1,10 @@
 //! Which requests a limit or override applies to.
-//!
-//! Programs fill in a [`Selector`], so it cannot get a field for each kind of condition. The others
-//! are [entries](Entry) of `attributes` under the empty name, which no attribute may have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ip;
 use super::network::Network;
+use super::network_list::{NetworkList, Networks};
 
 /// Longest pattern for an endpoint or a value, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1024;
@@ -24,15 +22,15 @@ pub const PATTERNS_MAX: usize = 65_536;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// Exact (`POST /search`), template (`/users/{id}`) or with wildcards (`/static/*`, `*.css`);
-    /// method optional. Of [several](Self::with_endpoints), this is the first.
-    pub endpoint: Option<String>,
-    /// Attribute names and the values they must have. The name `ip` is special: it may repeat,
-    /// and its values are the [networks](Self::with_networks). The other `with_` methods keep their
-    /// conditions here too, so read it through [`Self::exact_attributes`].
-    pub attributes: Vec<(String, String)>,
-    /// The bucket keys to match. This requires a key template that is a single `{name}`.
-    pub keys: Vec<Vec<u8>>,
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) attributes: Vec<(String, String)>,
+    /// The lists of [`Self::with_match`] and [`Self::with_words`], by the name of their field.
+    patterns: BTreeMap<String, BTreeSet<String>>,
+    words: BTreeMap<String, BTreeSet<String>>,
+    present: BTreeSet<String>,
+    absent: BTreeSet<String>,
+    pub(crate) networks: Networks,
+    pub(crate) keys: Vec<Vec<u8>>,
 }
 
 impl Selector {
@@ -40,13 +38,42 @@ impl Selector {
     /// [`Self::with_absent`].
     pub const KEY: &str = "key";
 
-    /// Adds endpoint patterns, one of which must match. An override ranks by the most specific one
-    /// that does. If that leaves the selector without any, [`crate::Plan::compile`] refuses it.
+    /// Adds endpoint patterns, one of which must match. Each is exact (`POST /search`), a template
+    /// (`/users/{id}`) or has wildcards (`/static/*`, `*.css`), and its method is optional.
+    ///
+    /// An override ranks by the most specific one that matches.
+    /// If that leaves the selector without any, [`crate::Plan::compile`] refuses it.
     #[must_use]
     pub fn with_endpoints(mut self, patterns: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
-        let mut patterns = distinct(patterns);
-        self.endpoint.get_or_insert_with(|| patterns.pop_first().unwrap_or_default());
-        patterns.iter().fold(self, |selector, it| selector.with_entry(ENDPOINT, "", it))
+        self.endpoints.extend(distinct(patterns));
+        if self.endpoints.is_empty() {
+            self.endpoints.push(String::new());
+        }
+        self
+    }
+
+    /// Drops the patterns of [`Self::with_endpoints`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_endpoints(self) -> Self {
+        Self { endpoints: Vec::new(), ..self }
+    }
+
+    /// Requires that each of these attributes has exactly its value.
+    #[must_use]
+    pub fn with_attributes(
+        mut self,
+        pairs: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Self {
+        self.attributes.extend(pairs.into_iter().map(|(name, value)| (name.into(), value.into())));
+        self
+    }
+
+    /// Adds bucket keys, one of which must match. The limit's key template must be a single `{name}`.
+    #[must_use]
+    pub fn with_keys(mut self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        self.keys.extend(keys.into_iter().map(|key| key.as_ref().to_vec()));
+        self
     }
 
     /// Adds patterns, one of which must match the whole value of the attribute `name`. A `*` stands
@@ -54,94 +81,131 @@ impl Selector {
     /// [`crate::Plan::compile`] refuses an empty list.
     #[must_use]
     pub fn with_match(
-        self,
+        mut self,
         name: &str,
         patterns: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Self {
-        self.with_list(MATCH, name, &distinct(patterns))
+        extend_list(self.patterns.entry(name.into()).or_default(), patterns);
+        self
     }
 
     /// Adds words to the list of [`Self::with_match`]. A word matches anywhere in the value, unless a
     /// letter, a digit or `_` continues it: `Bot` matches `a bot/1.0`, but not `robot`.
     #[must_use]
-    pub fn with_words(self, name: &str, words: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
-        self.with_list(WORD, name, &distinct(words))
+    pub fn with_words(
+        mut self,
+        name: &str,
+        words: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Self {
+        extend_list(self.words.entry(name.into()).or_default(), words);
+        self
     }
 
     /// Requires the attribute `name`, with a value that is not empty.
     #[must_use]
-    pub fn with_present(self, name: &str) -> Self {
-        self.with_entry(PRESENT, name, "")
+    pub fn with_present(mut self, name: &str) -> Self {
+        self.present.insert(name.into());
+        self
     }
 
     /// Requires that the attribute `name` is missing or empty.
     #[must_use]
-    pub fn with_absent(self, name: &str) -> Self {
-        self.with_entry(ABSENT, name, "")
+    pub fn with_absent(mut self, name: &str) -> Self {
+        self.absent.insert(name.into());
+        self
     }
 
     /// Adds networks, one of which must contain the attribute `ip`. Among overrides, a network ranks
     /// below listed keys and above attributes, and a smaller one above a larger one.
     #[must_use]
-    pub fn with_networks(mut self, networks: impl IntoIterator<Item = Network>) -> Self {
-        let pairs = networks.into_iter().map(|it| (ip::ATTRIBUTE.to_owned(), it.to_string()));
-        self.attributes.extend(pairs);
+    pub fn with_networks(self, networks: impl IntoIterator<Item = Network>) -> Self {
+        self.with_network_list(networks.into_iter().collect())
+    }
+
+    /// Like [`Self::with_networks`], for a list that several selectors share.
+    #[must_use]
+    pub fn with_network_list(mut self, list: NetworkList) -> Self {
+        self.networks.add(list);
         self
+    }
+
+    /// Returns the first of [`Self::endpoints`].
+    pub fn endpoint(&self) -> Option<&str> {
+        self.endpoints().next()
     }
 
     /// Returns all endpoint patterns.
     pub fn endpoints(&self) -> impl Iterator<Item = &str> {
-        self.endpoint.as_deref().into_iter().chain(self.entries(ENDPOINT).map(|it| it.pattern))
+        self.endpoints.iter().map(String::as_str)
+    }
+
+    /// Returns the keys of [`Self::with_keys`].
+    pub fn keys(&self) -> &[Vec<u8>] {
+        &self.keys
     }
 
     /// Returns the patterns of [`Self::with_match`] for each name.
     pub fn value_patterns(&self) -> BTreeMap<&str, Vec<&str>> {
-        let mut patterns: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for entry in self.entries(MATCH) {
-            patterns.entry(entry.name).or_default().push(entry.pattern);
-        }
-        patterns
+        let lists = self.patterns.iter();
+        lists
+            .map(|(name, list)| (name.as_str(), list.iter().map(String::as_str).collect()))
+            .collect()
     }
 
     /// Returns the patterns and the words for each name.
     #[doc(hidden)]
     pub fn match_lists(&self) -> BTreeMap<&str, Vec<MatchEntry<'_>>> {
         let mut lists: BTreeMap<&str, Vec<MatchEntry<'_>>> = BTreeMap::new();
-        for Entry { kind, name, pattern } in self.entries(MATCH).chain(self.entries(WORD)) {
-            lists
-                .entry(name)
-                .or_default()
-                .push(MatchEntry { text: pattern, is_word: kind == WORD });
+        for (of_kind, is_word) in [(&self.patterns, false), (&self.words, true)] {
+            for (name, texts) in of_kind {
+                let entries = texts.iter().map(|text| MatchEntry { text, is_word });
+                lists.entry(name).or_default().extend(entries);
+            }
         }
         lists
     }
 
     /// Returns the names of [`Self::with_present`].
     pub fn present(&self) -> BTreeSet<&str> {
-        self.entries(PRESENT).map(|it| it.name).collect()
+        self.present.iter().map(String::as_str).collect()
     }
 
     /// Returns the names of [`Self::with_absent`].
     pub fn absent(&self) -> BTreeSet<&str> {
-        self.entries(ABSENT).map(|it| it.name).collect()
+        self.absent.iter().map(String::as_str).collect()
     }
 
-    /// Returns the networks. [`crate::Plan::compile`] refuses a value of `ip` that is not one.
+    /// Returns each network once, in ascending order.
     pub fn networks(&self) -> impl Iterator<Item = Network> {
-        self.network_texts().filter_map(|text| text.parse().ok())
+        self.networks.iter()
+    }
+
+    /// Returns the networks in their shared form.
+    #[doc(hidden)]
+    pub fn network_lists(&self) -> &Networks {
+        &self.networks
     }
 
     /// Returns the attributes that must have exactly one value, with that value.
     pub fn exact_attributes(&self) -> impl Iterator<Item = &(String, String)> {
-        self.named_pairs().filter(|(name, _)| name != ip::ATTRIBUTE)
+        self.attributes.iter()
     }
 
     /// Returns all attributes that the conditions read. Networks read `ip`. The key is no attribute.
     pub fn attribute_names(&self) -> BTreeSet<&str> {
-        let entries =
-            [MATCH, WORD, PRESENT, ABSENT].into_iter().flat_map(|kind| self.entries(kind));
-        let tested = entries.map(|it| it.name).filter(|name| *name != Self::KEY);
-        self.named_pairs().map(|(name, _)| name.as_str()).chain(tested).collect()
+        let mut names: BTreeSet<&str> = self.tested_names().filter(|it| *it != Self::KEY).collect();
+        names.extend(self.attributes.iter().map(|(name, _)| name.as_str()));
+        names.extend((!self.networks.is_empty()).then_some(ip::ATTRIBUTE));
+        names
+    }
+
+    /// Returns whether there is no condition, apart from any [keys](Self::with_keys).
+    #[doc(hidden)]
+    pub fn has_only_keys(&self) -> bool {
+        self.endpoints.is_empty()
+            && self.attributes.is_empty()
+            && self.networks.is_empty()
+            && self.tested_names().next().is_none()
     }
 
     /// Whether `other` has the same conditions, and at most further entries in their lists.
@@ -154,41 +218,21 @@ impl Selector {
             && self.present() == other.present()
             && self.absent() == other.absent()
             && is_extended(self.endpoints(), other.endpoints())
-            && is_extended(self.network_texts(), other.network_texts())
+            && (self.networks == other.networks || is_extended(self.networks(), other.networks()))
             && is_extended(self.keys.iter(), other.keys.iter())
             && own.keys().eq(others.keys())
             && own.values().zip(others.values()).all(|(a, b)| is_extended(a.iter(), b.iter()))
     }
 
-    pub(crate) fn network_texts(&self) -> impl Iterator<Item = &str> {
-        self.attributes.iter().filter(|(name, _)| name == ip::ATTRIBUTE).map(|(_, it)| it.as_str())
-    }
-
-    /// The exact attributes and the networks.
-    pub(crate) fn named_pairs(&self) -> impl Iterator<Item = &(String, String)> {
-        self.attributes.iter().filter(|pair| Entry::decode(pair).is_none())
-    }
-
-    fn with_list(self, kind: &str, name: &str, entries: &BTreeSet<String>) -> Self {
-        if entries.is_empty() {
-            // Without an entry, the condition would vanish and every request would match.
-            return self.with_entry(kind, name, "");
-        }
-        entries.iter().fold(self, |selector, it| selector.with_entry(kind, name, it))
-    }
-
-    fn with_entry(mut self, kind: &str, name: &str, pattern: &str) -> Self {
-        self.attributes.push(Entry { kind, name, pattern }.encode());
-        self
-    }
-
-    fn entries(&self, kind: &'static str) -> impl Iterator<Item = Entry<'_>> {
-        self.attributes.iter().filter_map(Entry::decode).filter(move |it| it.kind == kind)
+    /// The fields in `match`, `present` and `absent`.
+    fn tested_names(&self) -> impl Iterator<Item = &str> {
+        let lists = self.patterns.keys().chain(self.words.keys());
+        lists.chain(&self.present).chain(&self.absent).map(String::as_str)
     }
 }
 
 /// One entry of a list in `match`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MatchEntry<'s> {
     /// The pattern or the word, as it was written.
     pub text: &'s str,
@@ -196,32 +240,11 @@ pub struct MatchEntry<'s> {
     pub is_word: bool,
 }
 
-/// A condition, or one item of its list. Its encoding is part of the plan's fingerprint.
-struct Entry<'s> {
-    kind: &'s str,
-    name: &'s str,
-    pattern: &'s str,
-}
-
-impl<'s> Entry<'s> {
-    /// Gives `match:5:agent*bot*`, for example. A name may contain any separator, so it has a length.
-    fn encode(&self) -> (String, String) {
-        let Self { kind, name, pattern } = self;
-        (String::new(), format!("{kind}:{}:{name}{pattern}", name.len()))
-    }
-
-    fn decode((attribute, text): &'s (String, String)) -> Option<Self> {
-        if !attribute.is_empty() {
-            return None;
-        }
-        let (kind, rest) = text.split_once(':')?;
-        let (name_len, rest) = rest.split_once(':')?;
-        let (name, pattern) = rest.split_at_checked(name_len.parse().ok()?)?;
-        [ENDPOINT, MATCH, WORD, PRESENT, ABSENT].contains(&kind).then_some(Self {
-            kind,
-            name,
-            pattern,
-        })
+fn extend_list(list: &mut BTreeSet<String>, entries: impl IntoIterator<Item = impl AsRef<str>>) {
+    list.extend(distinct(entries));
+    if list.is_empty() {
+        // The compiler refuses this entry. Without it, every request would match.
+        list.insert(String::new());
     }
 }
 
@@ -236,9 +259,3 @@ fn is_extended<T: Ord>(old: impl Iterator<Item = T>, new: impl Iterator<Item = T
 fn distinct(patterns: impl IntoIterator<Item = impl AsRef<str>>) -> BTreeSet<String> {
     patterns.into_iter().map(|it| it.as_ref().to_owned()).collect()
 }
-
-const ENDPOINT: &str = "endpoint";
-const MATCH: &str = "match";
-const WORD: &str = "word";
-const PRESENT: &str = "present";
-const ABSENT: &str = "absent";

@@ -2,8 +2,8 @@
 
 use super::decision::{Reason, Wait};
 use super::delta::When;
-use super::limit::Quota;
 use super::owner::BucketOwner;
+use super::quota::Quota;
 use super::saved::SavedUsage;
 
 /// The most units of an exact sliding log. Every admitted check replicates the whole log.

@@ -139,6 +139,7 @@ pub struct Banned {
 
 /// An active key override.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Overridden {
     /// The key, abbreviated if it is longer than [`crate::OPERATION_KEY_BYTES_MAX`].
     pub key: Vec<u8>,

@@ -263,7 +263,7 @@ fn apply_override(
     let bucket = BucketId { rule_number: rule.rule_number(), hash: *hash };
     // A peer with another configuration may send a quota that is invalid here. The bucket then
     // keeps its parameters.
-    let _: Result<(), String> = set_quota(state, now_ns, bucket, quota.as_ref());
+    let _: Result<(), _> = set_quota(state, now_ns, bucket, quota.as_ref());
 }
 
 impl ActiveEffect {

@@ -40,7 +40,8 @@ pub(crate) fn operate(
         Operation::Override { request, limit, quota, for_ns } => {
             let (id, target) = override_of(state, request, limit)?;
             // An invalid quota must not become a command that peers replicate.
-            quota::compile(&state.plan(), id, Some(quota)).map_err(OperationError::Quota)?;
+            quota::compile(&state.plan(), id, Some(quota))
+                .map_err(|why| OperationError::Quota(why.to_string()))?;
             let key = stored_key(state, request);
             let parameters = KeyParameters::of(quota).map(|parameters| (key, parameters));
             (target, Some(CommandEffect { for_ns: *for_ns, parameters }))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::bucket::{Allowance, Parameters};
-use crate::model::{BucketId, Calendar, CalendarSpan, Quota};
+use crate::model::{BucketId, Calendar, CalendarSpan, Quota, QuotaError};
 use crate::plan::{Plan, Rule};
 use crate::state::LimiterState;
 
@@ -13,7 +13,7 @@ pub(crate) fn set_quota(
     now_ns: u64,
     id: BucketId,
     quota: Option<&Quota>,
-) -> Result<(), String> {
+) -> Result<(), QuotaError> {
     let plan = state.pin();
     let own = compile(&plan, id, quota)?.map(Arc::new);
     let of_rule = plan.parameters_of(id).expect("`compile` accepts only a rule that counts");
@@ -35,25 +35,18 @@ pub(super) fn compile(
     plan: &Plan,
     bucket: BucketId,
     quota: Option<&Quota>,
-) -> Result<Option<Allowance>, String> {
-    let rule = plan.rule(bucket.rule_number).ok_or("there is no such limit")?;
+) -> Result<Option<Allowance>, QuotaError> {
+    let rule = plan.rule(bucket.rule_number).ok_or(QuotaError::NoLimit)?;
     let counts = rule.quota().algorithm().filter(|_| rule.parameters().is_some());
     let Some(algorithm) = counts else {
-        return Err(format!(
-            "the limit `{}` has no parameters to override; name a limit that counts",
-            rule.label()
-        ));
+        return Err(QuotaError::Uncounted(rule.label().into()));
     };
     if quota.and_then(Quota::algorithm).is_some_and(|other| other != algorithm) {
-        return Err(format!(
-            "the limit `{}` is a {algorithm}; give the key {algorithm} parameters, `unlimited` \
-             or `deny`",
-            rule.label()
-        ));
+        return Err(QuotaError::Algorithm { limit: rule.label().into(), algorithm });
     }
     quota.filter(|_| rule.is_exact).map_or(Ok(()), Quota::check_exact)?;
     let Some(quota) = quota else { return Ok(None) };
-    let mut allowance = Allowance::new(quota)?;
+    let mut allowance = Allowance::new(quota).map_err(QuotaError::Parameters)?;
     allowance.set_leeway(rule.inherited_leeway(quota));
     if rule.parameters_of(bucket.hash).is_some_and(Parameters::is_unlisted) {
         allowance.set_unlisted();

@@ -257,27 +257,16 @@ impl Replaced {
 }
 
 /// Why a running limiter cannot replace its limits. The previous limits stay active.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ReplaceError {
     /// The table of all limit names used since startup is full. A restart clears it.
+    #[error("too many different limit names were used since the node started; restart it")]
     Names,
     /// The old and new rules together need more rule numbers than exist.
+    #[error(
+        "the old and new limits and overrides together exceed {RULES_MAX}; remove the \
+         old ones first, then add the new ones"
+    )]
     RuleNumbers,
 }
-
-impl std::fmt::Display for ReplaceError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Names => f.write_str(
-                "too many different limit names were used since the node started; restart it",
-            ),
-            Self::RuleNumbers => write!(
-                f,
-                "the old and new limits and overrides together exceed {RULES_MAX}; remove the \
-                 old ones first, then add the new ones"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for ReplaceError {}

@@ -1,22 +1,25 @@
 //! Validates limits, and compiles them to rules and a matcher.
 
-use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
+use super::count::compile_counts;
 use super::matching::{
-    Conditions, EndpointList, ListedKeys, Matcher, NetworkMap, Pattern, PatternId, Rank, ValueLists,
+    Conditions, EndpointList, ListedKeys, Matcher, Pattern, PatternId, Rank, ValueLists,
 };
-use super::naming::{check_name, override_name};
+use super::naming::{check_name, check_original_name, override_name};
 use super::rule::{Rule, RuleAt};
+use super::settings::check_settings;
 use super::template::KeyTemplate;
+use super::ties::{TieDetector, shared_networks};
 use crate::bucket::Allowance;
 use crate::model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, DEFAULT_UNIT, Limit,
-    Network, PATTERNS_MAX, Quota, RULES_MAX, RuleNumber, Selector, Subject, UNIT_BYTES_MAX,
-    VALUE_BYTES_MAX,
+    Network, PATTERNS_MAX, Quota, RULES_MAX, RuleNumber, Selector, UNIT_BYTES_MAX, VALUE_BYTES_MAX,
+    ip,
 };
 
 /// The maximum number of overrides per limit. It bounds the pairwise comparison of equally specific
@@ -24,23 +27,57 @@ use crate::model::{
 pub const OVERRIDES_MAX: usize = 4096;
 
 /// A configuration error that prevents limits from compiling. None of them becomes active.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
 pub struct PlanError {
     /// The rule at fault.
     pub at: RuleAt,
     /// The conflicting rule, if any.
     pub with: Option<RuleAt>,
+    /// The setting that does not suit the rule, if the error is about one of those.
+    pub setting: Option<LimitSetting>,
     /// What is wrong and what to do, in lower case.
     pub message: String,
 }
 
-impl std::fmt::Display for PlanError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.message)
+impl PlanError {
+    pub(super) fn new(at: RuleAt, message: String) -> Self {
+        Self { at, with: None, setting: None, message }
+    }
+
+    fn between(at: RuleAt, other: RuleAt, message: String) -> Self {
+        Self { with: Some(other), ..Self::new(at, message) }
+    }
+
+    pub(super) fn of_setting(at: RuleAt, setting: LimitSetting, why: impl Display) -> Self {
+        Self { setting: Some(setting), ..Self::new(at, why.to_string()) }
     }
 }
 
-impl std::error::Error for PlanError {}
+/// A setting that a [`PlanError`] can be about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LimitSetting {
+    /// [`Limit::with_exact`].
+    Exact,
+    /// [`Limit::with_per_node`].
+    PerNode,
+    /// [`Limit::with_eviction`].
+    Eviction,
+    /// [`Limit::with_ipv4_prefix`].
+    Ipv4Prefix,
+    /// [`Limit::with_lockout`].
+    Lockout,
+    /// [`Limit::with_overdraft`].
+    Overdraft,
+    /// [`crate::Overdraft::with_when_late`].
+    WhenLate,
+    /// What the limit counts in place of its checks.
+    Count,
+    /// [`crate::Override::original_name`].
+    OriginalName,
+}
 
 /// An error that depends only on which networks the lists of a limit have. Each number is an index.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +116,7 @@ pub(super) fn compile(
     for (index, limit) in limits.iter().enumerate() {
         compiler.add_limit(index, limit, accepts_conflict)?;
     }
+    compile_counts(limits, &mut compiler.rules)?;
     Ok((compiler.rules, Matcher::new(compiler.conditions, compiler.patterns, compiler.values)))
 }
 
@@ -98,6 +136,7 @@ struct Compiler {
     pattern_ids: HashMap<Pattern, PatternId>,
     values: ValueLists,
     names: HashMap<String, RuleAt>,
+    identities: HashMap<u64, RuleAt>,
 }
 
 impl Compiler {
@@ -108,7 +147,7 @@ impl Compiler {
         accepts_conflict: AcceptsConflict<'_>,
     ) -> Result<(), PlanError> {
         let at = RuleAt { limit: index, override_index: None };
-        let refuse = |message| PlanError { at, with: None, message };
+        let refuse = |message| PlanError::new(at, message);
         check_name(&limit.name).map_err(refuse)?;
         if limit.unit.is_empty() || limit.unit.len() > UNIT_BYTES_MAX {
             let message = format!("the unit `{}` is not 1 to {UNIT_BYTES_MAX} bytes", limit.unit);
@@ -125,15 +164,29 @@ impl Compiler {
         base.limit_endpoints = base.endpoints.take();
         let allowance = Allowance::new(&limit.quota).map_err(refuse)?;
         let rule = Rule::new(at, limit, limit.name.clone(), template.clone(), allowance);
+        let first = self.rules.len();
         self.push(rule, base.clone())?;
+        self.add_overrides(index, limit, (&template, &base), accepts_conflict)?;
+        check_settings(limit, &self.rules[first..])
+    }
 
+    /// `template` and `base` are the key template and the conditions of `limit`.
+    fn add_overrides(
+        &mut self,
+        index: usize,
+        limit: &Limit,
+        (template, base): (&KeyTemplate, &Conditions),
+        accepts_conflict: AcceptsConflict<'_>,
+    ) -> Result<(), PlanError> {
         let mut ties = TieDetector::default();
         for (override_index, over) in limit.overrides.iter().enumerate() {
             let at = RuleAt { limit: index, override_index: Some(override_index) };
-            let refuse = |message| PlanError { at, with: None, message };
-            let own = self.conditions(index, &over.selector, &template).map_err(refuse)?;
+            let refuse = |message| PlanError::new(at, message);
+            let own = self.conditions(index, &over.selector, template).map_err(refuse)?;
             let name = format!("{}/{}", limit.name, override_name(over).map_err(refuse)?);
-            let mut merged = self.merge(&own, &base).map_err(refuse)?;
+            let mut merged = self.merge(&own, base).map_err(refuse)?;
+            check_original_name(over)
+                .map_err(|why| PlanError::of_setting(at, LimitSetting::OriginalName, why))?;
             let networks = own.networks.as_ref().zip(base.limit_networks.as_ref());
             if networks.is_some_and(|(own, base)| !own.overlaps(base))
                 && !accepts_conflict(NetworkConflict::Outside {
@@ -146,7 +199,10 @@ impl Compiler {
             // It does not matter which of two exemptions decides, or which of two denials.
             let is_uncounted = matches!(over.quota, Quota::Unlimited | Quota::Deny);
             let agrees = |other: usize| is_uncounted && limit.overrides[other].quota == over.quota;
-            for earlier in ties.find(self, &own, agrees) {
+            for earlier in ties.candidates(&own, &self.patterns) {
+                if agrees(earlier) || !self.overlap(&own, &ties.seen[earlier]) {
+                    continue;
+                }
                 let accepts = |network| {
                     accepts_conflict(NetworkConflict::Tie {
                         limit: index,
@@ -155,15 +211,12 @@ impl Compiler {
                         network,
                     })
                 };
-                let with = Some(RuleAt { limit: index, override_index: Some(earlier) });
-                check_tie(&ties.seen[earlier], &own, accepts).map_err(|message| PlanError {
-                    at,
-                    with,
-                    message,
-                })?;
+                let other = RuleAt { limit: index, override_index: Some(earlier) };
+                check_tie(&ties.seen[earlier], &own, accepts)
+                    .map_err(|message| PlanError::between(at, other, message))?;
                 merged.is_tied = true;
             }
-            ties.add(own);
+            ties.add(own, &self.patterns);
             let allowance = Allowance::new(&over.quota).map_err(refuse)?;
             self.push(Rule::new(at, limit, name, template.clone(), allowance), merged)?;
         }
@@ -181,25 +234,30 @@ impl Compiler {
         let Rule { at, ref name, ref unit, .. } = rule;
         if self.rules.len() >= RULES_MAX {
             let message = format!("there are more than {RULES_MAX} limits and overrides");
-            return Err(PlanError { at, with: None, message });
+            return Err(PlanError::new(at, message));
         }
         if rule.has_slots() && unit != DEFAULT_UNIT {
             let message = format!(
                 "a concurrency limit counts calls, not `{unit}`; remove the unit, or make it a limit \
                  of its own"
             );
-            return Err(PlanError { at, with: None, message });
+            return Err(PlanError::new(at, message));
         }
         if let Some(absent) = conditions.contradiction() {
             let message = format!(
                 "no request can match: `{absent}` is in `absent`, but another condition needs its \
                  value; drop one of them"
             );
-            return Err(PlanError { at, with: None, message });
+            return Err(PlanError::new(at, message));
         }
         if let Some(other) = self.names.insert(name.clone(), at) {
             let message = format!("the name `{name}` is given twice; give one another `name`");
-            return Err(PlanError { at, with: Some(other), message });
+            return Err(PlanError::between(at, other, message));
+        }
+        if let Some(other) = self.identities.insert(rule.id, at) {
+            let message = "these overrides would share their usage; `original_name` must differ \
+                           from the names and original names of the others";
+            return Err(PlanError::between(at, other, message.into()));
         }
         rule.rule_number = RuleNumber::try_from(self.rules.len()).expect("`RULES_MAX` fits");
         self.rules.push(rule);
@@ -239,15 +297,16 @@ impl Compiler {
         rank.attributes = selector.exact_attributes().count();
         rank.keys = !selector.keys.is_empty();
         let keys = key_list(selector, template)?.into_iter().collect();
-        let networks = selector.network_texts().map(|text| Ok((text.parse()?, ())));
-        let networks = networks.collect::<Result<NetworkMap<()>, String>>()?;
+        if let Some(fault) = selector.networks.fault() {
+            return Err(fault.to_string());
+        }
         Ok(Conditions {
             limit: u16::try_from(limit).unwrap_or(u16::MAX),
             rank,
             patterns,
             attributes,
             keys,
-            networks: (!networks.entries().is_empty()).then(|| Arc::new(networks)),
+            networks: (!selector.networks.is_empty()).then(|| selector.networks.clone()),
             limit_networks: None,
             endpoints: (!endpoints.is_empty()).then(|| Arc::new(endpoints)),
             limit_endpoints: None,
@@ -297,51 +356,6 @@ impl Compiler {
     }
 }
 
-/// Detects two [plain](Conditions::is_plain) overrides of one limit that could tie. Others may tie,
-/// because some text matches almost any two patterns, such as `*bot*` and `*spider*`.
-#[derive(Default)]
-struct TieDetector {
-    seen: Vec<Conditions>,
-    /// Overrides can tie only if they share one of their [`Self::subjects`].
-    by_subject: HashMap<Option<Subject>, Vec<usize>>,
-}
-
-impl TieDetector {
-    /// The earlier overrides with which `own` ties, in their order.
-    fn find(
-        &self,
-        compiler: &Compiler,
-        own: &Conditions,
-        agrees: impl Fn(usize) -> bool,
-    ) -> Vec<usize> {
-        let is_tie = |other: &usize| {
-            let seen = &self.seen[*other];
-            seen.rank == own.rank && !agrees(*other) && compiler.overlap(seen, own)
-        };
-        let sharing = Self::subjects(own).into_iter().filter_map(|it| self.by_subject.get(&it));
-        sharing.flatten().copied().collect::<BTreeSet<_>>().into_iter().filter(is_tie).collect()
-    }
-
-    fn add(&mut self, own: Conditions) {
-        for subject in Self::subjects(&own) {
-            self.by_subject.entry(subject).or_default().push(self.seen.len());
-        }
-        self.seen.push(own);
-    }
-
-    /// The networks of a plain override, or else its keys, or else `None`.
-    fn subjects(own: &Conditions) -> Vec<Option<Subject>> {
-        match (&own.networks, own.keys.first()) {
-            _ if !own.is_plain() => Vec::new(),
-            (Some(list), _) => {
-                list.entries().keys().map(|it| Some(Subject::Network(*it))).collect()
-            }
-            (None, Some(list)) => list.values.iter().cloned().map(Subject::Key).map(Some).collect(),
-            (None, None) => vec![None],
-        }
-    }
-}
-
 /// Refuses two tied overrides, unless they share networks and the caller `accepts` each of those.
 fn check_tie(
     one: &Conditions,
@@ -357,8 +371,7 @@ fn check_tie(
     let (Some(one), Some(other)) = (&one.networks, &other.networks) else {
         return Err(describe(""));
     };
-    let shared = one.entries().keys().copied().filter(|it| other.entries().contains_key(it));
-    for network in shared.collect::<BTreeSet<_>>() {
+    for network in shared_networks(one, other) {
         if !accepts(network) {
             return Err(describe(&format!(" from `{network}`")));
         }
@@ -383,6 +396,9 @@ fn attributes(selector: &Selector) -> Result<Vec<(String, Vec<u8>)>, String> {
             return Err(format!(
                 "the value of the attribute `{name}` is longer than {ATTRIBUTE_VALUE_BYTES_MAX} bytes"
             ));
+        }
+        if name == ip::ATTRIBUTE {
+            return Err("an address is not matched as text; list its network in `ips`".into());
         }
         if !seen.insert(name) {
             return Err(format!("the attribute `{name}` is named twice"));
@@ -410,5 +426,5 @@ fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<Listed
     }
     values.sort();
     values.dedup();
-    Ok(Some(ListedKeys { template: template.clone(), values }))
+    Ok(Some(ListedKeys { template: template.clone(), values: values.into() }))
 }

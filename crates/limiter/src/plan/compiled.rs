@@ -5,16 +5,18 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::compile::{NetworkConflict, PlanError, compile, unmatched_rule};
-use super::customers::{CustomerTable, Customers};
+use super::customers::{CustomerError, CustomerTable, Customers};
 use super::identity::BucketHasher;
-use super::lists::CompiledLists;
+use super::lists::{CompiledLists, ListConflict};
+use super::lockout::block_logs;
 use super::matching::{Consideration, Matched, Matcher, Precedence, RuleIndex};
 use super::readings::Inputs;
 use super::rule::{Rule, RuleAt};
+use super::settings::LISTED_IN_NETWORK;
 use crate::bucket::{Allowance, Parameters};
 use crate::model::{
-    BucketId, CARRIED, Limit, Lists, OnExpiry, Op, Quota, RULES_MAX, Request, RequestError,
-    RuleNumber, Selector, Unmatched,
+    BucketId, CARRIED, Limit, Lists, Op, Quota, RULES_MAX, Request, RequestError, RuleNumber,
+    Selector, Unmatched,
 };
 
 /// An immutable set of compiled limits.
@@ -58,7 +60,8 @@ impl Plan {
     ///
     /// # Errors
     /// Reports the first rejected rule: an invalid name, pattern, template or rate, two overrides
-    /// that could tie, an override that can never match, or too many rules.
+    /// that could tie, an override that can never match, settings that exclude each other, or too
+    /// many rules.
     pub fn compile(limits: Vec<Limit>, unmatched: Unmatched) -> Result<Self, PlanError> {
         Self::compile_with_conflicts(limits, unmatched, &mut |_| false)
     }
@@ -79,6 +82,7 @@ impl Plan {
             has_conflicts = true;
             accepts(conflict)
         })?;
+        let block_logs = block_logs(&limits, rules.len())?;
         let by_number = (0..rules.len()).map(|at| RuleIndex::try_from(at).ok()).collect();
         let by_name = limits.iter().enumerate().map(|(at, it)| (it.name.clone(), at)).collect();
         Ok(Self {
@@ -86,7 +90,7 @@ impl Plan {
             limits,
             by_name,
             rules,
-            block_logs: Vec::new(),
+            block_logs,
             by_number,
             matcher,
             unmatched,
@@ -146,52 +150,11 @@ impl Plan {
     ///
     /// # Errors
     /// Fails if a key or network is on both lists. The message names it.
-    pub fn with_lists(mut self, lists: Lists) -> Result<Self, String> {
+    pub fn with_lists(mut self, lists: Lists) -> Result<Self, ListConflict> {
         let lists = CompiledLists::new(lists)?;
         self.lists = (!lists.is_empty()).then(|| Box::new(lists));
         self.fingerprints = OnceLock::new();
         Ok(self)
-    }
-
-    /// Sets what the limit `name` and its overrides do with the estimate of an expired reservation.
-    ///
-    /// # Errors
-    /// Fails if there is no such limit.
-    pub fn with_on_expiry(mut self, name: &str, on_expiry: OnExpiry) -> Result<Self, String> {
-        let index = self.limit_index(name)?;
-        self.rules_of_mut(index).for_each(|rule| rule.on_expiry = on_expiry);
-        Ok(self)
-    }
-
-    /// Lets the limit `name` and its overrides count `{ip}` by the first `bits` of an IPv4 address.
-    ///
-    /// # Errors
-    /// Fails if there is no such limit, or if `bits` is not 1 to 32. Below 32, it also fails if the
-    /// limit has a table or lists keys, because those name single addresses.
-    pub fn with_ipv4_prefix(mut self, name: &str, bits: u8) -> Result<Self, String> {
-        let index = self.limit_index(name)?;
-        let mut rules = self.rules.iter().filter(|rule| rule.at.limit == index);
-        if !(1..=32).contains(&bits) {
-            return Err(format!("`ipv4_prefix` is `{bits}`; write 1 to 32"));
-        } else if bits < 32
-            && rules.any(|it| it.customers.is_some() || !self.keys_of(it).is_empty())
-        {
-            return Err(LISTED_IN_NETWORK.into());
-        }
-        self.rules_of_mut(index).for_each(|rule| rule.template.set_ipv4_prefix(bits));
-        Ok(self)
-    }
-
-    pub(super) fn limit_index(&self, name: &str) -> Result<usize, String> {
-        self.by_name.get(name).copied().ok_or_else(|| format!("there is no limit `{name}`"))
-    }
-
-    /// The rules of the limit at `index`, for a change of their settings.
-    pub(super) fn rules_of_mut(&mut self, index: usize) -> impl Iterator<Item = &mut Rule> {
-        self.fingerprints = OnceLock::new();
-        self.inputs = OnceLock::new();
-        let first = self.rules.partition_point(|rule| rule.at.limit < index);
-        self.rules[first..].iter_mut().take_while(move |rule| rule.at.limit == index)
     }
 
     /// Gives the keys in `table` their plans in the limit `name`. A key keeps its usage when a
@@ -199,34 +162,33 @@ impl Plan {
     ///
     /// # Errors
     /// Fails if there is no such limit, or if the table does not suit it.
-    pub fn with_customers(mut self, name: &str, table: CustomerTable) -> Result<Self, String> {
-        let index = self.limit_index(name)?;
+    pub fn with_customers(
+        mut self,
+        name: &str,
+        table: CustomerTable,
+    ) -> Result<Self, CustomerError> {
+        let index = *self.by_name.get(name).ok_or_else(|| CustomerError::NoLimit(name.into()))?;
         let limit = &self.limits[index];
         CustomerTable::builder(limit)?;
         table.plans().iter().try_for_each(|plan| plan.validate(limit))?;
         let first = self.rules.partition_point(|rule| rule.at.limit < index);
         if self.rules[first].ipv4_prefix() < 32 {
-            return Err(LISTED_IN_NETWORK.into());
+            return Err(CustomerError::Limit(LISTED_IN_NETWORK.into()));
         }
         if self.rules[first].is_exact {
-            table.plans().iter().try_for_each(|plan| plan.quota.check_exact())?;
+            table
+                .plans()
+                .iter()
+                .try_for_each(|plan| plan.quota.check_exact())
+                .map_err(|why| CustomerError::Plan(why.to_string()))?;
         }
         if table.has_billing_days(limit) {
             self.rules[first].allowance.set_unlisted();
         }
         let own = self.rules[first].parameters().expect("a limit with a table counts");
-        self.rules[first].customers = Some(Box::new(Customers::new(table, own)?));
+        let customers = Customers::new(table, own).map_err(CustomerError::Plan)?;
+        self.rules[first].customers = Some(Box::new(customers));
         self.rules[first].pass_overdraft_to_plans();
-        Ok(self)
-    }
-
-    /// Lets a `deny` in the table of the limit `name` apply in its overrides too.
-    ///
-    /// # Errors
-    /// Fails if there is no such limit.
-    pub fn with_deny_in_overrides(mut self, name: &str) -> Result<Self, String> {
-        let index = self.limit_index(name)?;
-        self.rules_of_mut(index).for_each(|rule| rule.denies_in_overrides = true);
         Ok(self)
     }
 
@@ -256,8 +218,8 @@ impl Plan {
 
     /// Whether `rule` is an override that needs no endpoint and no attribute.
     pub(crate) fn only_lists_keys(&self, rule: &Rule) -> bool {
-        let is_only_keys = |it: &Selector| it.endpoint.is_none() && it.attributes.is_empty();
-        rule.at.override_index.is_some() && self.selectors(rule).skip(1).all(is_only_keys)
+        rule.at.override_index.is_some()
+            && self.selectors(rule).skip(1).all(Selector::has_only_keys)
     }
 
     /// The per-request limit, if any.
@@ -412,6 +374,3 @@ impl Plan {
         self.all_rules().flat_map(Rule::all_parameters)
     }
 }
-
-const LISTED_IN_NETWORK: &str = "a limit with `ipv4_prefix` has no bucket for a single address in \
-                                 `keys` or in a table; match addresses with `ips`";

@@ -3,13 +3,13 @@
 //! A check costs nothing in such a limit, but needs one unit to be left. If there is none, it is
 //! denied like any check above a limit, so a lockout needs no rule of its own for this.
 
-use std::fmt;
 use std::sync::Arc;
 
-use super::compile::{PlanError, compile};
-use super::compiled::Plan;
+use hashbrown::HashMap;
+
+use super::compile::{LimitSetting, PlanError, compile};
 use super::matching::Matcher;
-use super::rule::Rule;
+use super::rule::{Rule, RuleAt};
 use crate::model::{CountedEvent, DEFAULT_UNIT, Limit, Quota};
 
 /// A [`CountedEvent`] in a plan.
@@ -27,59 +27,62 @@ enum Trigger {
     Refusal(usize),
 }
 
-impl Plan {
-    /// Lets the limit `name` and its overrides count `event`. Apply all other settings first.
-    ///
-    /// # Errors
-    /// Fails if a limit is unknown, or does not suit the event.
-    #[doc(hidden)]
-    pub fn with_count(mut self, name: &str, event: CountedEvent) -> Result<Self, CountError> {
-        let own = self.first_rule_of(name)?;
-        let index = own.at.limit;
-        if own.unit == DEFAULT_UNIT {
-            return Err(CountError::Unit);
+/// Gives the `rules` of `limits` what they count. It needs them all, because one may name a later one.
+pub(super) fn compile_counts(limits: &[Limit], rules: &mut [Rule]) -> Result<(), PlanError> {
+    let by_name: HashMap<&str, usize> = limits.iter().map(Limit::name).zip(0..).collect();
+    for (index, limit) in limits.iter().enumerate() {
+        let Some(event) = limit.counted_event() else { continue };
+        let at = RuleAt { limit: index, override_index: None };
+        let refuse = |why: &str| PlanError::of_setting(at, LimitSetting::Count, why);
+        if limit.unit == DEFAULT_UNIT {
+            return Err(refuse("every check would count in the unit `requests`; drop `unit`"));
         }
-        let trigger = match &event {
+        let first_of = |limit: usize| rules.partition_point(|rule| rule.at.limit < limit);
+        let own = first_of(index)..first_of(index + 1);
+        let trigger = match event {
             CountedEvent::Response { selector, .. } => {
-                let limit = &self.limits()[index];
-                let selecting = Limit {
-                    selector: selector.clone(),
-                    key: limit.key.clone(),
-                    ipv6_prefix: limit.ipv6_prefix,
-                    ..Limit::new(name, Quota::Unlimited)
-                };
-                let (_, matcher) =
-                    compile(&[selecting], &mut |_| false).map_err(CountError::Selector)?;
+                let selecting = Limit::new(&limit.name, Quota::Unlimited)
+                    .with_selector(selector.clone())
+                    .with_key(&limit.key)
+                    .with_ipv6_prefix(limit.ipv6_prefix);
+                let (_, matcher) = compile(&[selecting], &mut |_| false)
+                    .map_err(|error| refuse(&error.message))?;
                 Trigger::Response(Box::new(matcher))
             }
-            CountedEvent::Refusal { limit } => {
-                let other = self.first_rule_of(limit)?;
-                if other.at.limit == index {
-                    return Err(CountError::OwnRefusals);
-                } else if other.template != own.template {
-                    return Err(CountError::OtherKey);
+            CountedEvent::Refusal { limit: name } => {
+                let Some(&other) = by_name.get(name.as_str()) else {
+                    return Err(refuse(&format!(
+                        "there is no limit `{name}`; write the `name` of a limit"
+                    )));
+                };
+                if other == index {
+                    return Err(refuse(OWN_REFUSALS));
                 }
-                Trigger::Refusal(other.at.limit)
+                if rules[first_of(other)].template != rules[own.start].template {
+                    return Err(refuse(OTHER_KEY));
+                }
+                Trigger::Refusal(other)
             }
         };
-        if self.rules_of_mut(index).any(|rule| rule.is_exact || rule.is_queue()) {
-            return Err(CountError::ExactOrQueue);
-        } else if self.rules_of_mut(index).all(|rule| rule.parameters().is_none()) {
-            return Err(CountError::NoBucket);
+        let own = &mut rules[own];
+        if limit.is_exact || own.iter().any(Rule::is_queue) {
+            return Err(refuse(EXACT_OR_QUEUE));
         }
-        let count = Arc::new(CompiledCount { event, trigger });
-        self.rules_of_mut(index).for_each(|rule| rule.count = Some(Arc::clone(&count)));
-        Ok(self)
+        if own.iter().all(|rule| rule.parameters().is_none()) {
+            return Err(refuse(
+                "this limit has no bucket to count in; give it a `rate` or `limit`",
+            ));
+        }
+        let count = Arc::new(CompiledCount { event: event.clone(), trigger });
+        for rule in own {
+            rule.count = Some(Arc::clone(&count));
+        }
     }
-
-    fn first_rule_of(&self, name: &str) -> Result<&Rule, CountError> {
-        let rule = self.rules.iter().find(|rule| rule.limit_name() == name);
-        rule.ok_or_else(|| CountError::UnknownLimit(name.into()))
-    }
+    Ok(())
 }
 
 impl Rule {
-    /// Returns what the rule counts in place of its checks. See [`Plan::with_count`].
+    /// Returns what the rule counts in place of its checks. See [`Limit::with_count`].
     #[doc(hidden)]
     pub fn counted_event(&self) -> Option<&CountedEvent> {
         Some(&self.count.as_ref()?.event)
@@ -102,47 +105,9 @@ impl Rule {
     }
 }
 
-/// Why a limit cannot count an event. The configuration is at fault.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CountError {
-    /// No limit has this name.
-    UnknownLimit(String),
-    /// The limit has the unit that every check spends.
-    Unit,
-    /// The limit needs its cost before it answers.
-    ExactOrQueue,
-    /// The limit admits or denies everything.
-    NoBucket,
-    /// The limit names itself.
-    OwnRefusals,
-    /// The named limit has other buckets.
-    OtherKey,
-    /// The event's selector is invalid.
-    Selector(PlanError),
-}
-
-impl fmt::Display for CountError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::UnknownLimit(name) => {
-                return write!(f, "there is no limit `{name}`; write the `name` of a limit");
-            }
-            Self::Selector(error) => &error.message,
-            Self::Unit => "every check would count in the unit `requests`; drop `unit`",
-            Self::ExactOrQueue => {
-                "a limit with `count` learns of its usage only afterwards, so it can neither be \
-                 exact nor queue; drop `exact` and `queue`"
-            }
-            Self::NoBucket => "this limit has no bucket to count in; give it a `rate` or `limit`",
-            Self::OwnRefusals => {
-                "a limit cannot count its own refusals; name another limit, or write `lockout`"
-            }
-            Self::OtherKey => {
-                "the two limits differ in `key`, so a caller could pay for the refusals of others; \
-                 give both the same `key`, `ipv4_prefix` and `ipv6_prefix`"
-            }
-        })
-    }
-}
-
-impl std::error::Error for CountError {}
+const EXACT_OR_QUEUE: &str = "a limit with `count` learns of its usage only afterwards, so it can \
+     neither be exact nor queue; drop `exact` and `queue`";
+const OWN_REFUSALS: &str =
+    "a limit cannot count its own refusals; name another limit, or write `lockout`";
+const OTHER_KEY: &str = "the two limits differ in `key`, so a caller could pay for the refusals of \
+     others; give both the same `key`, `ipv4_prefix` and `ipv6_prefix`";

@@ -8,7 +8,7 @@ use super::identity::unkeyed_hash;
 use super::rule::Rule;
 use crate::model::{
     BillingDay, CalendarSpan, CountedEvent, Leeway, Limit, Missing, OnExpiry, Override, Quota,
-    Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
+    Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window, ip,
 };
 
 impl Plan {
@@ -139,17 +139,17 @@ impl SettingsEncoder {
     }
 
     fn selector(&mut self, selector: &Selector) {
-        let Selector { endpoint, attributes, keys } = selector;
+        let endpoint = selector.endpoint();
         self.number(u64::from(endpoint.is_some()));
-        self.bytes(endpoint.as_deref().unwrap_or_default().as_bytes());
-        let mut attributes: Vec<_> = attributes.iter().collect();
+        self.bytes(endpoint.unwrap_or_default().as_bytes());
+        let mut attributes = condition_pairs(selector);
         attributes.sort_unstable();
         self.number(attributes.len() as u64);
         for (name, value) in attributes {
             self.bytes(name.as_bytes());
             self.bytes(value.as_bytes());
         }
-        let mut keys: Vec<_> = keys.iter().collect();
+        let mut keys: Vec<_> = selector.keys.iter().collect();
         keys.sort_unstable();
         self.number(keys.len() as u64);
         for key in keys {
@@ -222,6 +222,25 @@ impl SettingsEncoder {
     }
 }
 
+/// The conditions of `selector` as peers hash them, without its first endpoint and its keys.
+fn condition_pairs(selector: &Selector) -> Vec<(&str, String)> {
+    // No attribute has the empty name. A field's name may contain any separator, so it has a length.
+    let entry =
+        |kind: &str, name: &str, text: &str| ("", format!("{kind}:{}:{name}{text}", name.len()));
+    let mut pairs: Vec<_> =
+        selector.exact_attributes().map(|(name, it)| (name.as_str(), it.clone())).collect();
+    pairs.extend(selector.networks().map(|network| (ip::ATTRIBUTE, network.to_string())));
+    pairs.extend(selector.endpoints().skip(1).map(|pattern| entry("endpoint", "", pattern)));
+    for (name, list) in selector.match_lists() {
+        pairs.extend(
+            list.iter().map(|it| entry(if it.is_word { "word" } else { "match" }, name, it.text)),
+        );
+    }
+    pairs.extend(selector.present().into_iter().map(|name| entry("present", name, "")));
+    pairs.extend(selector.absent().into_iter().map(|name| entry("absent", name, "")));
+    pairs
+}
+
 /// The weeks have the codes 3 to 9, for a start on Monday to Sunday.
 fn span_code(span: CalendarSpan) -> u64 {
     match span {
@@ -250,13 +269,12 @@ mod tests {
     }
 
     fn base() -> Limit {
-        let endpoint = Some("POST /a".to_owned());
-        let attributes = vec![("plan".to_owned(), "pro".to_owned())];
-        let keys = vec![b"k".to_vec(), b"l".to_vec()];
-        let selector = Selector { endpoint, attributes, keys };
-        let exception = Selector { keys: vec![b"k".to_vec()], ..Selector::default() };
-        let exception = Override { name: None, selector: exception, quota: bucket(3) };
-        Limit { selector, overrides: vec![exception], ..Limit::new("a", bucket(10)) }
+        let selector = Selector::default()
+            .with_endpoints(["POST /a"])
+            .with_attributes([("plan", "pro")])
+            .with_keys(["k", "l"]);
+        let exception = Override::new(Selector::default().with_keys(["k"]), bucket(3));
+        Limit::new("a", bucket(10)).with_selector(selector).with_overrides([exception])
     }
 
     fn plan(limits: Vec<Limit>) -> Plan {
@@ -284,8 +302,8 @@ mod tests {
             Plan::compile(vec![base()], Unmatched::Deny).expect("valid limits"),
             change(|it| it.name = "b".to_owned()),
             change(|it| it.unit = "bytes".to_owned()),
-            change(|it| it.selector.endpoint = Some("POST /b".to_owned())),
-            change(|it| it.selector.endpoint = None),
+            change(|it| it.selector.endpoints = vec!["POST /b".to_owned()]),
+            change(|it| it.selector.endpoints.clear()),
             change(|it| it.selector.attributes[0].1 = "free".to_owned()),
             change(|it| drop(it.selector.attributes.pop())),
             change(|it| it.selector.keys[1] = b"m".to_vec()),
@@ -296,7 +314,7 @@ mod tests {
             change(|it| it.quota = bucket(11)),
             change(|it| it.overrides[0].quota = bucket(4)),
             change(|it| it.overrides[0].name = Some("o".to_owned())),
-            change(|it| it.overrides[0].selector.endpoint = Some("POST /a".to_owned())),
+            change(|it| it.overrides[0].selector.endpoints = vec!["POST /a".to_owned()]),
             change(|it| drop(it.overrides.pop())),
             quota(Quota::Deny),
             quota(Quota::Unlimited),
@@ -317,17 +335,9 @@ mod tests {
             listed(vec![Subject::Key(b"10.0.0.0/8".to_vec())], Vec::new()),
             listed(vec![network("10.0.0.0/8")], Vec::new()),
             listed(vec![network("10.0.0.0/9")], Vec::new()),
-            plan(vec![Limit { key: "{ip}".to_owned(), ..Limit::new("a", bucket(10)) }]),
-            plan(vec![Limit {
-                key: "{ip}".to_owned(),
-                ipv6_prefix: 56,
-                ..Limit::new("a", bucket(10))
-            }]),
-            plan(vec![Limit {
-                key: "{ip}".to_owned(),
-                missing: Missing::Deny,
-                ..Limit::new("a", bucket(10))
-            }]),
+            plan(vec![Limit::new("a", bucket(10)).with_key("{ip}")]),
+            plan(vec![Limit::new("a", bucket(10)).with_key("{ip}").with_ipv6_prefix(56)]),
+            plan(vec![Limit::new("a", bucket(10)).with_key("{ip}").with_missing(Missing::Deny)]),
         ]
     }
 

@@ -27,17 +27,16 @@ pub(crate) struct RuleIdentity<'a> {
 }
 
 impl<'a> RuleIdentity<'a> {
-    /// The rule of `limit` with this [name](super::Rule::name) and `quota`, while it is neither exact
-    /// nor per node.
-    pub(super) fn new(limit: &'a Limit, rule_name: &'a str, quota: &Quota) -> Self {
+    /// The rule of `limit` with `quota` and this `override_name`.
+    pub(super) fn new(limit: &'a Limit, override_name: &'a str, quota: &Quota) -> Self {
         Self {
             name: &limit.name,
-            override_name: rule_name.get(limit.name.len() + 1..).unwrap_or_default(),
+            override_name,
             key_template: &limit.key,
             unit: &limit.unit,
             algorithm: quota.algorithm().unwrap_or(ALGORITHM),
-            exact: false,
-            per_node: false,
+            exact: limit.is_exact,
+            per_node: limit.is_per_node,
         }
     }
 

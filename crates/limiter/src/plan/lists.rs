@@ -5,9 +5,8 @@ use std::net::IpAddr;
 use hashbrown::HashMap;
 
 use super::long::Digester;
-use super::matching::NetworkMap;
 use super::secrets::is_mask;
-use crate::model::{Lists, Reason, Request, Subject, Verdict, Wait, ip};
+use crate::model::{Lists, NetworkMap, Reason, Request, Subject, Verdict, Wait, ip};
 
 /// A map from keys and networks to values.
 #[derive(Clone, Debug, Default)]
@@ -65,21 +64,23 @@ pub(crate) struct ListedBy {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpaqueAddress;
 
+/// A key or network is on both lists.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0} is both allowed and banned; take it out of one of the lists")]
+pub struct ListConflict(Subject);
+
 /// The allow and ban lists of a plan. The value `true` means banned.
 pub(crate) type CompiledLists = Subjects<bool>;
 
 impl CompiledLists {
-    pub(super) fn new(lists: Lists) -> Result<Self, String> {
+    pub(super) fn new(lists: Lists) -> Result<Self, ListConflict> {
         let mut subjects = Self::default();
         for subject in lists.allow {
             subjects.insert(subject, false);
         }
         for subject in lists.ban {
-            let shown = subject.to_string();
-            if subjects.insert(subject, true) == Some(false) {
-                return Err(format!(
-                    "{shown} is both allowed and banned; take it out of one of the lists"
-                ));
+            if subjects.insert(subject.clone(), true) == Some(false) {
+                return Err(ListConflict(subject));
             }
         }
         Ok(subjects)

@@ -22,25 +22,29 @@ mod per_node;
 mod readings;
 mod rule;
 mod secrets;
+mod settings;
 mod succession;
 mod template;
+mod ties;
 
 pub(crate) use active::{ActivePlan, RuleChange};
 pub use active::{ReplaceError, Replaced};
 pub(crate) use combinations::Combinations;
-pub use compile::{NetworkConflict, OVERRIDES_MAX, PlanError};
+pub use compile::{LimitSetting, NetworkConflict, OVERRIDES_MAX, PlanError};
 pub use compiled::Plan;
-pub use count::CountError;
 pub use customers::{
     CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, CustomerError, CustomerPlan,
     CustomerPlanId, CustomerTable, CustomerTableBuilder,
 };
 pub(crate) use identity::{BucketHasher, unit_id, unkeyed_hash};
+pub use lists::ListConflict;
 pub(crate) use lists::{Bans, ListedBy, Listing, OpaqueAddress};
 pub(crate) use long::Digester;
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
+pub use matching::{
+    InvalidPattern, Precedence, check_endpoint, check_value_pattern, shared_spelling,
+};
 pub(crate) use matching::{Matched, Routes, RuleIndex};
-pub use matching::{Precedence, check_endpoint, check_value_pattern, shared_spelling};
 pub(crate) use names::Names;
 pub use other_buckets::OtherBuckets;
 pub(crate) use owners::MemoryBudget;

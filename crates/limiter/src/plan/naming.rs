@@ -4,7 +4,7 @@
 //! operator gets the neutral name instead.
 
 use super::identity::unkeyed_hash;
-use crate::model::{Limit, NAME_BYTES_MAX, Override, Selector};
+use crate::model::{Limit, NAME_BYTES_MAX, Override, ip};
 
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let printable = |c: char| matches!(c, ' '..='~') && !matches!(c, '"' | '\\' | '/');
@@ -18,14 +18,27 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// A derived name may have any printable character.
+pub(super) fn check_original_name(over: &Override) -> Result<(), String> {
+    let Some(name) = &over.original_name else { return Ok(()) };
+    let is_printable = name.bytes().all(|it| matches!(it, b' '..=b'~'));
+    if !is_printable || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Err(format!(
+            "`original_name` is not 1 to {NAME_BYTES_MAX} printable ASCII characters; copy it from \
+             `rlnode diff --show-keys`"
+        ));
+    }
+    Ok(())
+}
+
 /// The configured name, or one derived from the selector alone. It is thus equal on all nodes,
 /// regardless of the override's position.
 pub(crate) fn override_name(over: &Override) -> Result<String, String> {
     if let Some(name) = &over.name {
         check_name(name)?;
     }
-    let Selector { endpoint, attributes, keys } = &over.selector;
-    if endpoint.is_none() && attributes.is_empty() && keys.is_empty() {
+    let keys = &over.selector.keys;
+    if over.selector.has_only_keys() && keys.is_empty() {
         return Err("the override matches everything that its limit matches; give it `endpoint`, \
                     `attributes`, `match`, `present`, `absent`, `keys` or `ips`"
             .into());
@@ -34,10 +47,11 @@ pub(crate) fn override_name(over: &Override) -> Result<String, String> {
         return Ok(name.clone());
     }
     let mut parts = Vec::new();
-    if endpoint.is_some() {
+    if over.selector.endpoint().is_some() {
         parts.push(listed(over.selector.endpoints()));
     }
-    let mut pairs: Vec<_> = over.selector.named_pairs().collect();
+    let mut pairs = over.selector.attributes.clone();
+    pairs.extend(over.selector.networks().map(|it| (ip::ATTRIBUTE.to_owned(), it.to_string())));
     pairs.sort();
     parts.extend(pairs.iter().map(|(name, value)| {
         format!("{}={}", printable(name.as_bytes()), printable(value.as_bytes()))

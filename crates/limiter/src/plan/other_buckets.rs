@@ -131,7 +131,7 @@ impl Plan {
     /// Returns an endpoint that meets the conditions of `rule`.
     fn example_endpoint<'a>(&'a self, rule: &Rule, given: &'a [u8]) -> &'a [u8] {
         // A pattern matches its own text. An override's is usually narrower than its limit's.
-        let pattern = self.selectors(rule).rev().find_map(|selector| selector.endpoint.as_ref());
+        let pattern = self.selectors(rule).rev().find_map(Selector::endpoint);
         if let Some(pattern) = pattern {
             return pattern.as_bytes();
         }
@@ -157,8 +157,8 @@ impl Plan {
             return;
         }
         // A network contains its first address. An override's are usually narrower than its limit's.
-        if let Some(network) = self.selectors(rule).rev().flat_map(Selector::network_texts).next() {
-            let address = network.split_once('/').map_or(network, |(address, _)| address);
+        if let Some(address) = self.selectors(rule).rev().find_map(|it| it.networks.first_address())
+        {
             set_attribute(example, ip::ATTRIBUTE.as_bytes(), address.as_bytes());
         }
     }

@@ -7,25 +7,6 @@ use crate::bucket::{Footprint, Space};
 use crate::model::{BucketId, BucketOwner};
 
 impl Plan {
-    /// Lets the limit `name` and its overrides evict. Without room for a new key, the limit then
-    /// drops those of its buckets that have used the least.
-    ///
-    /// It keeps every bucket that has used more than half of its capacity, belongs to a listed key,
-    /// has an operator's quota, or has an open reservation.
-    ///
-    /// # Errors
-    /// Fails if there is no such limit, or if it is exact.
-    pub fn with_eviction(mut self, name: &str) -> Result<Self, String> {
-        let index = self.limit_index(name)?;
-        for rule in self.rules_of_mut(index) {
-            if rule.is_exact {
-                return Err(EXACT_EVICTION.into());
-            }
-            rule.evicts = true;
-        }
-        Ok(self)
-    }
-
     /// Returns the owner of the bucket `id`, once the plan is active.
     #[doc(hidden)]
     pub fn owner_of(&self, id: BucketId) -> BucketOwner {
@@ -89,6 +70,3 @@ impl MemoryBudget {
         hot_rows.max(used.unreplicated.into()) < self.calm_rows && used.has_few_hot_bytes()
     }
 }
-
-pub(super) const EXACT_EVICTION: &str =
-    "an exact limit never forgets usage, so it cannot evict; drop `evict` or `exact`";

@@ -96,15 +96,27 @@ impl Rule {
         at: RuleAt,
         limit: &Limit,
         name: String,
-        template: KeyTemplate,
-        allowance: Allowance,
+        mut template: KeyTemplate,
+        mut allowance: Allowance,
     ) -> Self {
-        let quota = at.override_index.map_or(&limit.quota, |index| &limit.overrides[index].quota);
+        let over = at.override_index.map(|index| &limit.overrides[index]);
+        let quota = over.map_or(&limit.quota, |it| &it.quota);
+        let original_name = over.and_then(|it| it.original_name.as_deref());
+        let override_name = original_name.or(name.get(limit.name.len() + 1..)).unwrap_or_default();
+        template.set_ipv4_prefix(limit.ipv4_prefix);
+        if let Some(overdraft) = limit.overdraft() {
+            allowance.set_leeway(
+                match at.override_index.and_then(|it| overdraft.of_override(it)) {
+                    Some(units) => overdraft.leeway(units, quota, quota),
+                    None => overdraft.leeway(overdraft.units(), &limit.quota, quota),
+                },
+            );
+        }
         let has_slots = matches!(quota, Quota::Concurrency { .. });
         Self {
-            id: RuleIdentity::new(limit, &name, quota).id(),
+            id: RuleIdentity::new(limit, override_name, quota).id(),
             name,
-            original_name: None,
+            original_name: original_name.map(Into::into),
             neutral_name: at.override_index.and_then(|index| neutral_name(limit, index)),
             name_at: 0,
             rule_number: 0,
@@ -120,15 +132,15 @@ impl Rule {
             missing: limit.missing,
             shadow: limit.shadow,
             when_isolated: limit.when_isolated,
-            on_expiry: OnExpiry::default(),
-            is_exact: false,
+            on_expiry: limit.on_expiry,
+            is_exact: limit.is_exact,
             is_remote: false,
-            is_per_node: false,
-            evicts: false,
-            lockout: None,
+            is_per_node: limit.is_per_node,
+            evicts: limit.evicts,
+            lockout: limit.lockout.clone().map(Box::new),
             count: None,
-            overdraft: None,
-            denies_in_overrides: false,
+            overdraft: limit.overdraft.clone(),
+            denies_in_overrides: limit.denies_in_overrides,
             always_counts: false,
             suits_short_path: false,
             owner: BucketOwner::Limit(0),
@@ -153,18 +165,10 @@ impl Rule {
         &self.name
     }
 
-    /// Returns the name that [`crate::Plan::with_original_names`] has given. It may contain keys.
+    /// Returns [`crate::Override::original_name`]. It may contain keys.
     #[doc(hidden)]
     pub fn original_name(&self) -> Option<&str> {
         self.original_name.as_deref()
-    }
-
-    /// Computes [`Self::id`] again, after one of its inputs has changed.
-    pub(super) fn identity(&self, limit: &Limit) -> u64 {
-        let plain = RuleIdentity::new(limit, &self.name, &self.quota);
-        let override_name = self.original_name().unwrap_or(plain.override_name);
-        RuleIdentity { override_name, exact: self.is_exact, per_node: self.is_per_node, ..plain }
-            .id()
     }
 
     /// Returns the name of the limit, also for one of its overrides.
@@ -254,7 +258,7 @@ impl Rule {
         self.template.fill(request, |_, value| value.into()).into_owned()
     }
 
-    /// Returns the bits of an IPv4 address that form its key. See [`crate::Plan::with_ipv4_prefix`].
+    /// Returns the bits of an IPv4 address that form its key. See [`Limit::with_ipv4_prefix`].
     pub fn ipv4_prefix(&self) -> u8 {
         self.template.prefixes().v4
     }
@@ -282,22 +286,22 @@ impl Rule {
         self.on_expiry
     }
 
-    /// Returns whether the rule belongs to an exact limit. See [`crate::Plan::with_exact`].
+    /// Returns whether the rule belongs to an exact limit. See [`Limit::with_exact`].
     pub fn is_exact(&self) -> bool {
         self.is_exact
     }
 
-    /// Returns whether the rule's limit evicts. See [`crate::Plan::with_eviction`].
+    /// Returns whether the rule's limit evicts. See [`Limit::with_eviction`].
     pub fn evicts(&self) -> bool {
         self.evicts
     }
 
-    /// Returns the lockout of the rule's limit. See [`crate::Plan::with_lockout`].
+    /// Returns the lockout of the rule's limit. See [`Limit::with_lockout`].
     pub fn lockout(&self) -> Option<&Lockout> {
         self.lockout.as_deref()
     }
 
-    /// Returns whether the rule's limit has [`crate::Plan::with_deny_in_overrides`].
+    /// Returns whether the rule's limit has [`Limit::with_deny_in_overrides`].
     pub fn denies_in_overrides(&self) -> bool {
         self.denies_in_overrides
     }

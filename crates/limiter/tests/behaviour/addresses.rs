@@ -10,8 +10,8 @@ use crate::support::{HOUR, START, bucket, keys, limiter, over, submit};
 /// One call an hour for each address, and one address without a limit.
 fn by_address() -> Limit {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.key = "{ip}".into();
-    limit.overrides = vec![over(keys(&["198.51.100.9"]), Quota::Unlimited)];
+    limit = limit.with_key("{ip}");
+    limit = limit.with_overrides([over(keys(&["198.51.100.9"]), Quota::Unlimited)]);
     limit
 }
 

@@ -306,7 +306,7 @@ fn plans() -> impl Strategy<Value = PlanSource> {
     let unmatched = select(&[Unmatched::Allow, Unmatched::Deny]);
     (limits, unmatched, rarely()).prop_map(|(mut limits, unmatched, has_lists)| {
         for (index, limit) in limits.iter_mut().enumerate() {
-            limit.name = format!("l{index}");
+            *limit = limit.clone().with_name(format!("l{index}"));
         }
         PlanSource { limits, unmatched, has_lists }
     })
@@ -315,13 +315,13 @@ fn plans() -> impl Strategy<Value = PlanSource> {
 fn limits() -> impl Strategy<Value = Limit> {
     let missing = select(&[Missing::Skip, Missing::Deny]);
     (quotas(), missing, [rarely(); 4]).prop_map(
-        |(quota, missing, [shadow, is_by_ip, has_endpoint, has_unit])| Limit {
-            selector: if has_endpoint { at("/a") } else { Selector::default() },
-            key: if is_by_ip { "{ip}" } else { "{key}" }.into(),
-            unit: if has_unit { "bytes" } else { "requests" }.into(),
-            missing,
-            shadow,
-            ..Limit::new("l", quota)
+        |(quota, missing, [shadow, is_by_ip, has_endpoint, has_unit])| {
+            Limit::new("l", quota)
+                .with_selector(if has_endpoint { at("/a") } else { Selector::default() })
+                .with_key(if is_by_ip { "{ip}" } else { "{key}" })
+                .with_unit(if has_unit { "bytes" } else { "requests" })
+                .with_missing(missing)
+                .with_shadow(shadow)
         },
     )
 }

@@ -31,11 +31,11 @@ fn several_limits_are_spent_together_without_deadlock() {
     let limits = |names: [&str; 3]| {
         names.map(|name| {
             let mut limit = Limit::new(name, bucket(1_000, 1, HOUR));
-            limit.key = match name {
-                "whole" => "*".into(),
-                "endpoint" => "{endpoint}".into(),
-                _ => "{key}".into(),
-            };
+            limit = limit.with_key(match name {
+                "whole" => "*",
+                "endpoint" => "{endpoint}",
+                _ => "{key}",
+            });
             limit
         })
     };

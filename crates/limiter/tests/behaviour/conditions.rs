@@ -1,8 +1,8 @@
 //! Lists of endpoints, wildcards, `match`, `present` and `absent`.
 
 use limiter::{
-    Limit, Override, PATTERN_BYTES_MAX, PATTERNS_MAX, Plan, PlanError, Quota, Request, Selector,
-    Unmatched, VALUE_BYTES_MAX,
+    Limit, PATTERN_BYTES_MAX, PATTERNS_MAX, Plan, PlanError, Quota, Request, Selector, Unmatched,
+    VALUE_BYTES_MAX,
 };
 use rng::Rng;
 
@@ -18,12 +18,11 @@ fn agents(patterns: &[&str]) -> Selector {
 
 /// One call an hour, in the limit and in each override. An override is named after its position.
 fn limit(selector: Selector, overrides: &[Selector]) -> Limit {
-    let named = |(at, selector): (usize, &Selector)| Override {
-        name: Some(at.to_string()),
-        ..over(selector.clone(), bucket(1, 1, HOUR))
+    let named = |(at, selector): (usize, &Selector)| {
+        over(selector.clone(), bucket(1, 1, HOUR)).with_name(at.to_string())
     };
-    let overrides = overrides.iter().enumerate().map(named).collect();
-    Limit { selector, overrides, ..Limit::new("l", bucket(1, 1, HOUR)) }
+    let overrides = overrides.iter().enumerate().map(named);
+    Limit::new("l", bucket(1, 1, HOUR)).with_selector(selector).with_overrides(overrides)
 }
 
 fn compile(limit: Limit) -> Result<Plan, PlanError> {
@@ -52,7 +51,7 @@ fn entries_share_a_bucket_whose_usage_outlasts_a_longer_list() {
 fn the_order_of_equally_specific_overrides_decides_and_is_in_the_fingerprint() {
     let mut limit = limit(any(), &[agents(&["*bot*"]), agents(&["good*"])]);
     let one = compile(limit.clone()).unwrap();
-    limit.overrides.reverse();
+    limit = limit.clone().with_overrides(limit.overrides().iter().rev().cloned());
     let other = compile(limit).unwrap();
     let names = [&one, &other].map(|it| it.deciding_in(0, &request("", "goodbot")).unwrap().name());
     assert_eq!(names, ["l/0", "l/1"]);
@@ -66,7 +65,7 @@ fn exemptions_may_overlap_each_other_but_not_a_denial() {
             over(attributes(&[("staff", "1")]), one),
             over(attributes(&[("monitor", "1")]), other),
         ];
-        compile(Limit { overrides, ..limit(any(), &[]) }).is_ok()
+        compile(limit(any(), &[]).with_overrides(overrides)).is_ok()
     };
     assert!(compiles(Quota::Unlimited, Quota::Unlimited));
     assert!(compiles(Quota::Deny, Quota::Deny));
@@ -77,8 +76,8 @@ fn exemptions_may_overlap_each_other_but_not_a_denial() {
 #[test]
 fn a_derived_name_has_the_conditions_and_a_label_only_the_position() {
     let all = agents(&["b*", "a"]).with_endpoints(["/b", "/a"]).with_present("p").with_absent("q");
-    let overrides = [all, any().with_match("key", ["sk_*"])].map(|it| over(it, Quota::Deny)).into();
-    let plan = compile(Limit { overrides, ..limit(any(), &[]) }).unwrap();
+    let overrides = [all, any().with_match("key", ["sk_*"])].map(|it| over(it, Quota::Deny));
+    let plan = compile(limit(any(), &[]).with_overrides(overrides)).unwrap();
     assert_eq!(plan.rules()[1].name(), "l//a,/b;agent~a,b*;present:p;absent:q");
     assert_eq!(plan.rules()[1].label(), "l/~1");
     assert_eq!(plan.rules()[2].label(), "l/~2");
@@ -185,7 +184,7 @@ fn naive_rank(
     let of_endpoint = selector.endpoints().filter_map(|it| naive_endpoint_rank(it, endpoint)).max();
     let has_networks = selector.networks().next().is_some();
     let patterns = selector.value_patterns();
-    let is_match = of_endpoint.is_some() == selector.endpoint.is_some()
+    let is_match = of_endpoint.is_some() == selector.endpoint().is_some()
         && !(has_networks && value("ip").is_empty())
         && selector.exact_attributes().all(|(name, wanted)| value(name) == wanted.as_bytes())
         && selector.present().iter().chain(patterns.keys()).all(|it| !value(it).is_empty())

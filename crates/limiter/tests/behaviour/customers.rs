@@ -28,7 +28,7 @@ fn plan(limit: &Limit, rows: &[(&str, Quota)]) -> Plan {
         table.add_row(key.as_bytes(), id).unwrap();
     }
     let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
-    plan.with_customers(&limit.name, table.finish()).unwrap()
+    plan.with_customers(limit.name(), table.finish()).unwrap()
 }
 
 fn start(plan: Plan) -> Limiter {
@@ -50,7 +50,7 @@ fn quotas(limit: u64) -> [Quota; 5] {
 fn a_customer_who_changes_plan_keeps_the_usage() {
     for ((own, pro), gold) in quotas(10).into_iter().zip(quotas(70)).zip(quotas(300)) {
         let limit = Limit::new("l", own);
-        let limiter = per_key(limit.quota.clone());
+        let limiter = per_key(limit.quota().clone());
         assert_eq!(passes(&limiter, START, "ann", 8), 8);
         limiter.replace(START, plan(&limit, &[("ann", pro.clone())])).unwrap();
         assert_eq!(passes(&limiter, START, "ann", 100), 62, "{pro:?}");
@@ -210,13 +210,13 @@ fn saved_usage_loads_under_another_table() {
         let mut saved = Vec::new();
         old.saver().save_lasting(START, (StorePart::START, usize::MAX), &mut saved);
         new.saver().load(START, 0, &saved, LoadMode::Replace);
-        assert_eq!(passes(&new, START, "ann", 500), 250, "{:?}", limit.quota);
+        assert_eq!(passes(&new, START, "ann", 500), 250, "{:?}", *limit.quota());
     }
 }
 
 #[test]
 fn a_table_of_addresses_counts_their_networks() {
-    let limit = Limit { key: "{ip}".into(), ..Limit::new("l", hourly(10)) };
+    let limit = Limit::new("l", hourly(10)).with_key("{ip}");
     let limiter = start(plan(&limit, &[("2001:db8::1", hourly(70))]));
     let capacity = |ip: &[u8]| {
         submit(&limiter, START, &Request::check(b"", b"k").with_attribute(b"ip", ip)).limit
@@ -262,8 +262,8 @@ fn a_table_has_bounds() {
 
 #[test]
 fn reading_usage_follows_what_decides_the_key_and_counts_nothing() {
-    let vip = Override { name: Some("vip".into()), selector: keys(&["vip"]), quota: hourly(500) };
-    let limit = Limit { overrides: vec![vip], ..Limit::new("l", hourly(10)) };
+    let vip = Override::new(keys(&["vip"]), hourly(500)).with_name("vip");
+    let limit = Limit::new("l", hourly(10)).with_overrides([vip]);
     let rows = [("ann", hourly(60)), ("off", Quota::Deny), ("vip", hourly(60))];
     let limiter = start(plan(&limit, &rows));
     passes(&limiter, START, "vip", 4);
@@ -299,15 +299,15 @@ fn checks_above_four_fifths_of_the_capacity_are_near_the_limit() {
 
 #[test]
 fn other_buckets_of_a_key_are_named_with_a_request_that_reaches_them() {
-    let limit = |name, key: &str| Limit { key: key.into(), ..Limit::new(name, hourly(10)) };
+    let limit = |name, key: &str| Limit::new(name, hourly(10)).with_key(key);
     let overrides = vec![
         over(attributes(&[("plan", "pro")]), hourly(50)),
         over(attributes(&[("plan", "own")]), Quota::Unlimited),
         over(keys(&["vip"]), hourly(90)),
     ];
     let limits = vec![
-        Limit { overrides, ..limit("api", "{key}") },
-        Limit { selector: at("GET /users/{id}"), ..limit("users", "{key}") },
+        limit("api", "{key}").with_overrides(overrides),
+        limit("users", "{key}").with_selector(at("GET /users/{id}")),
         limit("each", "{key}:{endpoint}"),
         limit("ip", "{ip}"),
         limit("all", "*"),

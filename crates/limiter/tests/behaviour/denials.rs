@@ -25,7 +25,7 @@ fn once(name: &str) -> Limit {
 
 /// Limits named `0`, `1` and so on, at the endpoints `/0`, `/1` and so on.
 fn numbered(count: usize) -> Vec<Limit> {
-    (0..count).map(|n| Limit { selector: at(&format!("/{n}")), ..once(&n.to_string()) }).collect()
+    (0..count).map(|n| once(&n.to_string()).with_selector(at(&format!("/{n}")))).collect()
 }
 
 fn deny(limiter: &Limiter, now_ns: u64, endpoint: &str, key: &str) {
@@ -59,7 +59,7 @@ fn only_an_enforced_denial_in_an_enabled_history_takes_memory() {
     passes(&unwatched, START, "ann", 3);
     assert_eq!(unwatched.denial_bytes(), 0);
 
-    let trial = Limit { shadow: true, ..once("trial") };
+    let trial = once("trial").with_shadow(true);
     let limiter = watched(vec![trial, Limit::new("l", bucket(3, 3, DAY))]);
     assert_eq!(passes(&limiter, START, "ann", 3), 3);
     assert_eq!(limiter.denial_bytes(), 0);
@@ -74,8 +74,8 @@ fn only_a_given_value_rules_a_limit_out_and_only_since_its_last_edit() {
     let bots = |patterns: &str| {
         let selector = at("GET /a").with_match("agent", patterns.split(' ')).with_absent("user");
         let mut selector = selector.with_networks(["10.0.0.0/8".parse().unwrap()]);
-        selector.attributes.push(("plan".into(), "free".into()));
-        vec![Limit { selector, key: "*".into(), ..once("bots") }]
+        selector = selector.with_attributes([("plan", "free")]);
+        vec![once("bots").with_selector(selector).with_key("*")]
     };
     let limiter = watched(bots("*bot*"));
     let blank = || Request::check(b"", b"ann");
@@ -116,12 +116,12 @@ fn a_pause_of_ten_minutes_ends_a_run_and_a_day_forgets_it() {
 
 #[test]
 fn each_way_to_ask_counts_once_and_peeks_stay_apart() {
-    let closed = Limit { selector: at("/closed"), ..Limit::new("closed", Quota::Deny) };
-    let strict = Limit { key: "{team}".into(), missing: Missing::Deny, ..once("strict") };
-    let spent = Limit { overrides: vec![over(keys(&["cy"]), bucket(1, 1, DAY))], ..once("l") };
+    let closed = Limit::new("closed", Quota::Deny).with_selector(at("/closed"));
+    let strict = once("strict").with_key("{team}").with_missing(Missing::Deny);
+    let spent = once("l").with_overrides([over(keys(&["cy"]), bucket(1, 1, DAY))]);
     let limiter = watched(vec![once("l")]);
-    let strict = Limit { selector: at("/strict"), ..strict };
-    reload(&limiter, START, vec![closed, strict, Limit { selector: at("/l"), ..spent }]);
+    let strict = strict.with_selector(at("/strict"));
+    reload(&limiter, START, vec![closed, strict, spent.with_selector(at("/l"))]);
     let ban = Operation::Ban { subject: Subject::Key(b"evil".to_vec()), for_ns: None };
     limiter.operate(START, &ban).unwrap();
     for (endpoint, key, row) in [
@@ -148,8 +148,8 @@ fn each_way_to_ask_counts_once_and_peeks_stay_apart() {
 
 #[test]
 fn an_exact_limit_counts_once_whoever_denies() {
-    let plan = Plan::compile(vec![once("l")], Unmatched::Allow).unwrap();
-    let member = member_with(plan.with_exact("l").unwrap());
+    let plan = Plan::compile(vec![once("l").with_exact(true)], Unmatched::Allow).unwrap();
+    let member = member_with(plan);
     member.enable_denials(START);
     let mut leader = Leader::default();
     // The member denies the second check from its mirror, and asks the leader again for the third.
@@ -163,7 +163,7 @@ fn an_exact_limit_counts_once_whoever_denies() {
 
 #[test]
 fn a_search_uses_the_values_that_it_has_and_names_the_others() {
-    let by = |name, key: &str| Limit { key: key.into(), ..once(name) };
+    let by = |name, key: &str| once(name).with_key(key);
     let limiter = watched(vec![
         by("all", "*"),
         by("net", "{ip}"),
@@ -193,7 +193,7 @@ fn denials_outlast_their_limit_by_a_day() {
     deny(&limiter, START, "", "ann");
     let later = START + 2 * DAY;
     deny(&limiter, later, "", "ann");
-    reload(&limiter, later, vec![Limit { ipv6_prefix: 48, ..once("old") }]);
+    reload(&limiter, later, vec![once("old").with_ipv6_prefix(48)]);
     deny(&limiter, later, "", "ann");
     reload(&limiter, later, vec![once("new")]);
     deny(&limiter, later, "", "ann");

@@ -5,12 +5,12 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use limiter::replication::{
-    BucketOwner, ExactTable, ExactUsage, LateGrants, LeaderTime, Take, TakeClock, TakeNote, TakeOp,
+    BucketOwner, ExactTable, ExactUsage, LateGrants, LeaderTime, Members, ShareConfig, Take,
+    TakeClock, TakeNote, TakeOp, View, ViewMember,
 };
 use limiter::{
-    Answer, Calendar, CalendarSpan, Limit, Limiter, Lockout, Members, Op, Plan, Quota, Reason,
-    Request, ShareConfig, StoreConfig, Ticket, Unmatched, Verdict, View, ViewMember, WhenFull,
-    WhenIsolated, Window,
+    Answer, Calendar, CalendarSpan, Limit, Limiter, Lockout, Op, Plan, Quota, Reason, Request,
+    StoreConfig, Ticket, Unmatched, Verdict, WhenFull, WhenIsolated, Window,
 };
 use proptest::prelude::*;
 
@@ -99,7 +99,9 @@ impl Leader {
 
 /// The first of `limits` is exact.
 fn plan(limits: &[Limit]) -> Plan {
-    Plan::compile(limits.to_vec(), Unmatched::Allow).unwrap().with_exact(&limits[0].name).unwrap()
+    let mut limits = limits.to_vec();
+    limits[0] = limits[0].clone().with_exact(true);
+    Plan::compile(limits, Unmatched::Allow).unwrap()
 }
 
 fn member(limits: &[Limit]) -> Limiter {
@@ -117,15 +119,12 @@ pub(crate) fn member_with(plan: Plan) -> Limiter {
 }
 
 fn exact(quota: Quota) -> Limit {
-    Limit { when_isolated: WhenIsolated::Deny, ..Limit::new("exact", quota) }
+    Limit::new("exact", quota).with_when_isolated(WhenIsolated::Deny)
 }
 
 /// Five exact logins, and an ordinary limit of 1,000 bytes.
 fn mixed() -> [Limit; 2] {
-    [
-        exact(bucket(5, 1, DAY)),
-        Limit { unit: "bytes".into(), ..Limit::new("bytes", bucket(1_000, 1, DAY)) },
-    ]
+    [exact(bucket(5, 1, DAY)), Limit::new("bytes", bucket(1_000, 1, DAY)).with_unit("bytes")]
 }
 
 fn upload(bytes: u64) -> Request<'static> {
@@ -255,7 +254,7 @@ fn a_withdrawal_leaves_a_bucket_as_if_its_grant_had_never_been() {
                 let peek = leader.decide(&first, now_ns, &check(7).with_op(Op::Peek));
                 (peek.remaining, peek.retry_after)
             });
-            assert_eq!(withdrawn, control, "{:?} after {late_ms} ms", limits[0].quota);
+            assert_eq!(withdrawn, control, "{:?} after {late_ms} ms", *limits[0].quota());
         }
     }
 }
@@ -290,10 +289,10 @@ fn a_withdrawal_from_an_unchanged_bucket_returns_the_whole_grant() {
 #[test]
 fn the_leader_ends_a_block_that_a_late_grant_has_caused_but_not_the_next() {
     let lockout = Lockout::new(vec![Duration::from_secs(900)]).unwrap();
-    let limits = [exact(Quota::SlidingLog { limit: 1, period_ns: 60 * SECOND })];
+    let limits =
+        [exact(Quota::SlidingLog { limit: 1, period_ns: 60 * SECOND }).with_lockout(lockout)];
     for is_block_late in [false, true] {
-        let [leading, other] =
-            [(); 2].map(|()| member_with(plan(&limits).with_lockout("exact", &lockout).unwrap()));
+        let [leading, other] = [(); 2].map(|()| member_with(plan(&limits)));
         let mut leader = Leader::default();
         let is_blocked = |it: Verdict<'_>| it.retry_after.to_ns() > 60 * SECOND;
         abandon_grant(&mut leader, &other, START - 5 * SECOND);
@@ -321,10 +320,10 @@ fn the_leader_ends_a_block_that_a_late_grant_has_caused_but_not_the_next() {
 #[test]
 fn the_leader_awaits_late_blocks_in_a_bounded_number_of_buckets() {
     let lockout = Lockout::new(vec![Duration::from_secs(900)]).unwrap();
-    let limits = [exact(Quota::SlidingLog { limit: 1, period_ns: 60 * SECOND })];
+    let limits =
+        [exact(Quota::SlidingLog { limit: 1, period_ns: 60 * SECOND }).with_lockout(lockout)];
     for (other_buckets, is_ended) in [(4_095, true), (4_096, false)] {
-        let [leading, other] =
-            [(); 2].map(|()| member_with(plan(&limits).with_lockout("exact", &lockout).unwrap()));
+        let [leading, other] = [(); 2].map(|()| member_with(plan(&limits)));
         let mut leader = Leader::default();
         abandon_grant(&mut leader, &other, START - 5 * SECOND);
         let denied = held(&leading, &upload(1));
@@ -346,7 +345,7 @@ fn the_leader_awaits_late_blocks_in_a_bounded_number_of_buckets() {
 #[test]
 fn a_shadow_limit_counts_at_the_leader_but_never_denies() {
     let (member, mut leader) =
-        (member(&[Limit { shadow: true, ..exact(bucket(2, 1, DAY)) }]), Leader::default());
+        (member(&[exact(bucket(2, 1, DAY)).with_shadow(true)]), Leader::default());
     let check = Request::check(b"/", b"alice");
     assert!((0..5).all(|_| leader.decide(&member, START, &check).allowed));
     assert_eq!(leader.rows.len(), 1);
@@ -386,7 +385,7 @@ fn the_returns_of_two_keepers_and_their_correction_count_once_in_any_order() {
 
 #[test]
 fn a_shadow_limit_does_not_wait_for_the_leader() {
-    let member = member(&[Limit { shadow: true, ..exact(bucket(2, 1, DAY)) }]);
+    let member = member(&[exact(bucket(2, 1, DAY)).with_shadow(true)]);
     let is_decided = |_| matches!(member.check(START, &upload(1), true), Ok(Answer::Decided(_)));
     assert!((0..1_000).all(is_decided));
     assert_eq!((member.uplink().prune(), member.uplink().counts().unanswered), (256, 744));
@@ -412,8 +411,7 @@ fn a_leader_without_the_limit_decides_nothing() {
 
 #[test]
 fn allow_applies_only_without_a_leader() {
-    let member =
-        member(&[Limit { when_isolated: WhenIsolated::Allow, ..exact(bucket(5, 1, DAY)) }]);
+    let member = member(&[exact(bucket(5, 1, DAY)).with_when_isolated(WhenIsolated::Allow)]);
     let passes = || member.decide(START, &Request::check(b"/", b"alice")).unwrap().verdict.allowed;
     assert!(!passes());
     member.uplink().set_isolated(true);

@@ -15,7 +15,7 @@ const FLOOD: u64 = 60_000;
 
 /// A limit whose name is its endpoint.
 fn limit(name: &str, quota: &Quota) -> Limit {
-    Limit { selector: at(name), ..Limit::new(name, quota.clone()) }
+    Limit::new(name, quota.clone()).with_selector(at(name))
 }
 
 fn plan_of(limits: Vec<Limit>) -> Plan {
@@ -28,14 +28,14 @@ fn plan(quota: &Quota) -> Plan {
 }
 
 fn evicting(quota: &Quota) -> Plan {
-    plan(quota).with_eviction("flooded").unwrap()
+    plan_of(vec![limit("flooded", quota).with_eviction(true), limit("other", quota)])
 }
 
 /// Lists the keys `customer0` and so on in `flooded`.
 fn with_customers(plan: Plan, count: u64) -> Plan {
     let limit = plan.limits()[0].clone();
     let mut table = CustomerTable::builder(&limit).unwrap();
-    let id = table.add_plan(CustomerPlan { name: None, quota: limit.quota.clone() }).unwrap();
+    let id = table.add_plan(CustomerPlan { name: None, quota: limit.quota().clone() }).unwrap();
     (0..count).for_each(|n| _ = table.add_row(format!("customer{n}").as_bytes(), id).unwrap());
     plan.with_customers("flooded", table.finish()).unwrap()
 }
@@ -204,7 +204,7 @@ fn a_cost_that_can_never_pass_evicts_nothing() {
 fn listed_keys_have_room_and_take_it_only_once() {
     for (name, quota) in each(10, DAY) {
         let vip = over(keys(&["vip0"]), quota.clone());
-        let flooded = Limit { overrides: vec![vip], ..limit("flooded", &quota) };
+        let flooded = limit("flooded", &quota).with_overrides([vip]);
         let [early, late] =
             [(); 2].map(|()| start(with_customers(plan_of(vec![flooded.clone()]), 1_000)));
         spend(&early, "flooded", ("customer", 1_000), 10);
@@ -228,7 +228,7 @@ fn a_table_that_needs_no_warning_fits() {
 #[test]
 fn a_shadow_limit_gives_way_to_an_enforced_one() {
     for (name, quota) in each(10, DAY) {
-        let shadow = Limit { shadow: true, ..Limit::new("shadow", quota.clone()) };
+        let shadow = Limit::new("shadow", quota.clone()).with_shadow(true);
         let limiter = start(plan_of(vec![shadow, limit("flooded", &quota)]));
         spend(&limiter, "elsewhere", ("spent", FLOOD), 10);
         assert!(limiter.occupancy().used_permille > 800, "{name}");
@@ -320,8 +320,10 @@ fn a_window_takes_the_room_of_four_token_buckets() {
 #[test]
 fn an_exact_limit_cannot_evict() {
     let quota = bucket(10, 10, DAY);
-    assert!(evicting(&quota).with_exact("flooded").is_err());
-    assert!(plan(&quota).with_exact("flooded").unwrap().with_eviction("flooded").is_err());
+    let both = limit("flooded", &quota).with_eviction(true).with_exact(true);
+    assert!(
+        Plan::compile(vec![both], Unmatched::Allow).unwrap_err().message.contains("cannot evict")
+    );
 }
 
 #[test]

@@ -75,9 +75,10 @@ fn live(seed: u64, has_witness: bool) -> Life {
 
 fn lone_member(rng: &mut Rng, has_witness: bool) -> Limiter {
     let quota = bucket(100, 100, rng.one_of(&[SECOND, 10 * SECOND]));
-    let plan = Plan::compile(vec![Limit::new("l", quota)], Unmatched::Allow).unwrap();
     let overdraft = Overdraft::new(8).with_when_late(WhenLate::Allow);
-    let plan = plan.with_overdraft("l", &overdraft).unwrap();
+    let plan =
+        Plan::compile(vec![Limit::new("l", quota).with_overdraft(overdraft)], Unmatched::Allow)
+            .unwrap();
     let view = view(rng.one_of(&[2, 3, 5]), 0, Members::only(0));
     let share = ShareConfig { sync_interval_ns: INTERVAL, view };
     let limiter = Limiter::new_member(plan, StoreConfig::new(16 << 20, [5; 16]), share);

@@ -119,10 +119,16 @@ fn invalid_overrides_are_rejected_and_change_nothing() {
         limiter(vec![Limit::new("l", bucket(2, 1, HOUR)), Limit::new("free", Quota::Unlimited)]);
     let of_l = bucket_of(&limiter, "k");
     let log = Quota::SlidingLog { limit: 3, period_ns: HOUR };
-    let refusal = limiter.set_bucket_quota(START, of_l, Some(&log)).unwrap_err();
+    let refusal = limiter.set_bucket_quota(START, of_l, Some(&log)).unwrap_err().to_string();
     assert!(refusal.contains("`l` is a token-bucket"), "{refusal}");
     let zero = bucket(0, 1, HOUR);
-    assert!(limiter.set_bucket_quota(START, of_l, Some(&zero)).unwrap_err().contains("burst of 0"));
+    assert!(
+        limiter
+            .set_bucket_quota(START, of_l, Some(&zero))
+            .unwrap_err()
+            .to_string()
+            .contains("burst of 0")
+    );
     for rule_number in [1, 2] {
         let bucket = BucketId { rule_number, ..of_l };
         assert!(

@@ -1,14 +1,14 @@
 //! The neutral names of overrides without a name, and what a reload that moves them does.
 
-use limiter::{Limit, Override, Plan, Quota, Request, Unmatched};
+use limiter::{Limit, Plan, Quota, Request, Unmatched};
 
 use crate::denials::{rows, search};
 use crate::support::{DAY, START, bucket, keys, limiter, over, passes, submit};
 
 /// An override for each key, in this order. Each admits two checks.
 fn limits(listed: &[&str]) -> Vec<Limit> {
-    let overrides = listed.iter().map(|key| over(keys(&[key]), bucket(2, 1, DAY))).collect();
-    vec![Limit { overrides, ..Limit::new("l", bucket(9, 1, DAY)) }]
+    let overrides = listed.iter().map(|key| over(keys(&[key]), bucket(2, 1, DAY)));
+    vec![Limit::new("l", bucket(9, 1, DAY)).with_overrides(overrides)]
 }
 
 fn plan(limits: Vec<Limit>) -> Plan {
@@ -31,8 +31,8 @@ fn an_override_that_moves_keeps_its_usage_and_begins_its_counters_anew() {
 #[test]
 fn a_neutral_name_avoids_a_name_that_the_file_gives() {
     let mut limits = limits(&["ann"]);
-    let named = Override { name: Some("~1".into()), ..over(keys(&["bob"]), Quota::Deny) };
-    limits[0].overrides.push(named);
+    let named = over(keys(&["bob"]), Quota::Deny).with_name("~1");
+    limits[0] = limits[0].clone().with_override(named);
     let plan = plan(limits);
     let labels: Vec<_> = plan.rules().iter().map(limiter::Rule::label).collect();
     assert_eq!(labels, ["l", "l/~1~", "l/~1"]);

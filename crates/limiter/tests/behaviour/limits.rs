@@ -34,7 +34,7 @@ fn the_most_specific_override_decides_in_every_order_of_the_file() {
     ];
     for overrides in orders(&overrides) {
         let mut limit = Limit::new("l", bucket(2, 2, HOUR));
-        limit.overrides = overrides;
+        limit = limit.with_overrides(overrides);
         let limiter = limiter(vec![limit]);
         let passes = |request: Request<'_>| {
             (0..60).filter(|_| submit(&limiter, START, &request).allowed).count()
@@ -52,10 +52,11 @@ fn the_most_specific_override_decides_in_every_order_of_the_file() {
 #[test]
 fn an_endpoint_is_matched_exactly_then_by_template_then_by_the_longest_prefix() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.overrides =
+    limit = limit.with_overrides(
         [("/*", 2), ("/users/*", 3), ("/users/{id}", 4), ("/users/me", 5), ("GET /users/me", 6)]
             .map(|(endpoint, burst)| over(at(endpoint), bucket(burst, 1, HOUR)))
-            .to_vec();
+            .to_vec(),
+    );
     let limiter = limiter(vec![limit]);
     for (endpoint, limit, name) in [
         ("GET /users/me", 6, "l/~5"),
@@ -73,8 +74,8 @@ fn an_endpoint_is_matched_exactly_then_by_template_then_by_the_longest_prefix() 
 #[test]
 fn an_override_beats_an_equally_specific_limit() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.selector = at("/a");
-    limit.overrides = vec![over(at("/a"), bucket(7, 1, HOUR))];
+    limit = limit.with_selector(at("/a"));
+    limit = limit.with_overrides([over(at("/a"), bucket(7, 1, HOUR))]);
     let limiter = limiter(vec![limit]);
     assert_eq!(submit(&limiter, START, &Request::check(b"/a", b"k")).limit, Some(7));
 }
@@ -83,7 +84,7 @@ fn an_override_beats_an_equally_specific_limit() {
 #[test]
 fn another_spelling_of_an_endpoint_falls_under_the_general_limit() {
     let mut limit = Limit::new("l", bucket(3, 3, HOUR));
-    limit.overrides = vec![over(at("/login"), bucket(1, 1, HOUR))];
+    limit = limit.with_overrides([over(at("/login"), bucket(1, 1, HOUR))]);
     let limiter = limiter(vec![limit]);
     for (n, spelling) in ["/login/", "//login", "/LOGIN", "/log%69n", "/login?x"].iter().enumerate()
     {
@@ -99,7 +100,7 @@ fn another_spelling_of_an_endpoint_falls_under_the_general_limit() {
 #[test]
 fn a_request_that_one_limit_refuses_charges_no_other() {
     let mut whole = Limit::new("whole", bucket(10, 10, HOUR));
-    whole.key = "*".into();
+    whole = whole.with_key("*");
     let own = Limit::new("own", bucket(1, 1, HOUR));
     for limits in orders(&[own, whole]) {
         let limiter = limiter(limits);
@@ -116,7 +117,7 @@ fn a_request_that_one_limit_refuses_charges_no_other() {
 #[test]
 fn the_answer_names_the_longest_wait_or_the_smallest_share_left() {
     let mut whole = Limit::new("whole", bucket(100, 1, SECOND));
-    whole.key = "*".into();
+    whole = whole.with_key("*");
     let limits = vec![
         Limit::new("second", bucket(2, 1, SECOND)),
         Limit::new("day", bucket(2, 1, DAY)),
@@ -133,7 +134,7 @@ fn the_answer_names_the_longest_wait_or_the_smallest_share_left() {
 #[test]
 fn pairs_of_endpoint_and_key_never_share_a_bucket() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.key = "{endpoint}:{key}".into();
+    limit = limit.with_key("{endpoint}:{key}");
     let limiter = limiter(vec![limit]);
     let pairs: [(&[u8], &[u8]); 9] = [
         (b"a:b", b"c"),
@@ -189,8 +190,8 @@ fn a_request_outside_the_bounds_is_an_error_and_changes_nothing() {
 #[test]
 fn an_address_key_is_one_per_host_or_network() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.key = "{ip}".into();
-    limit.overrides = vec![over(keys(&["::ffff:10.0.0.1"]), Quota::Unlimited)];
+    limit = limit.with_key("{ip}");
+    limit = limit.with_overrides([over(keys(&["::ffff:10.0.0.1"]), Quota::Unlimited)]);
     let limiter = limiter(vec![limit]);
     let call = |ip: &str| {
         submit(&limiter, START, &Request::check(b"", b"k").with_attribute(b"ip", ip.as_bytes()))
@@ -206,7 +207,7 @@ fn an_address_key_is_one_per_host_or_network() {
 #[test]
 fn a_limit_counts_its_own_unit_and_an_unnamed_unit_costs_nothing() {
     let mut bytes = Limit::new("bytes", bucket(1_000, 1, HOUR));
-    bytes.unit = "bytes".into();
+    bytes = bytes.with_unit("bytes");
     let limiter = limiter(vec![Limit::new("requests", bucket(3, 1, HOUR)), bytes]);
     let call =
         |bytes| submit(&limiter, START, &Request::check(b"", b"k").with_unit_cost(b"bytes", bytes));
@@ -226,9 +227,9 @@ fn a_limit_counts_its_own_unit_and_an_unnamed_unit_costs_nothing() {
 #[test]
 fn a_limit_whose_attribute_is_missing_does_not_apply_unless_it_denies() {
     let mut skip = Limit::new("tenant", bucket(1, 1, HOUR));
-    skip.key = "{tenant}".into();
+    skip = skip.with_key("{tenant}");
     let mut deny = skip.clone();
-    deny.missing = Missing::Deny;
+    deny = deny.with_missing(Missing::Deny);
     let skipping = limiter(vec![skip]);
     assert_eq!(passes(&skipping, START, "k", 3), 3);
     assert_eq!((skipping.counts().missing, skipping.counts().unmatched), (3, 3));
@@ -247,7 +248,7 @@ fn a_limit_whose_attribute_is_missing_does_not_apply_unless_it_denies() {
 #[test]
 fn a_probe_does_not_count_as_a_missing_attribute_but_another_peek_does() {
     let mut limit = Limit::new("per-address", bucket(1, 1, HOUR));
-    limit.key = "{ip}".into();
+    limit = limit.with_key("{ip}");
     let limiter = limiter(vec![limit]);
     let peek = |endpoint, key| Request::check(endpoint, key).with_op(Op::Peek);
     for (request, missing) in [
@@ -265,9 +266,9 @@ fn a_probe_does_not_count_as_a_missing_attribute_but_another_peek_does() {
 #[test]
 fn a_request_that_nothing_matches_is_allowed_or_denied_as_the_file_says() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.selector = at("/x");
+    limit = limit.with_selector(at("/x"));
     let mut shadow = Limit::new("s", bucket(1, 1, HOUR));
-    shadow.shadow = true;
+    shadow = shadow.with_shadow(true);
     for (unmatched, allowed, reason) in
         [(Unmatched::Allow, true, Reason::Ok), (Unmatched::Deny, false, Reason::Unmatched)]
     {
@@ -292,7 +293,7 @@ fn denying_store() -> StoreConfig {
 #[test]
 fn a_shadow_is_counted_and_reported_but_decides_nothing() {
     let mut shadow = Limit::new("shadow", bucket(1, 1, HOUR));
-    shadow.shadow = true;
+    shadow = shadow.with_shadow(true);
     let limiter = limiter(vec![shadow, Limit::new("real", bucket(3, 1, HOUR))]);
     assert_eq!(passes(&limiter, START, "k", 5), 3);
     let counts = limiter.counts();
@@ -311,8 +312,10 @@ fn a_shadow_is_counted_and_reported_but_decides_nothing() {
 #[test]
 fn deny_and_unlimited_need_no_bucket() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.overrides =
-        vec![over(keys(&["bad"]), Quota::Deny), over(keys(&["vip"]), Quota::Unlimited)];
+    limit = limit.with_overrides(vec![
+        over(keys(&["bad"]), Quota::Deny),
+        over(keys(&["vip"]), Quota::Unlimited),
+    ]);
     let limiter = limiter(vec![limit]);
     let bad = check(&limiter, START, "bad");
     assert_eq!((bad.allowed, bad.reason, bad.retry_after), (false, Reason::Deny, Wait::NEVER));

@@ -19,7 +19,7 @@ const QUIET_NS: u64 = 2 * HOUR;
 pub(crate) fn plan(limit: Limit) -> Plan {
     let lockout = Lockout::new(STEPS_NS.map(Duration::from_nanos).into()).unwrap();
     let lockout = lockout.with_forget_after(Duration::from_nanos(QUIET_NS)).unwrap();
-    Plan::compile(vec![limit], Unmatched::Allow).unwrap().with_lockout("l", &lockout).unwrap()
+    Plan::compile(vec![limit.with_lockout(lockout)], Unmatched::Allow).unwrap()
 }
 
 pub(crate) fn start(plan: Plan, when_full: WhenFull) -> Limiter {
@@ -62,9 +62,9 @@ impl WindowModel {
 
 /// The model is the same limit without a lockout, a step, and the end of its block.
 fn play(seed: u64, quota: &Quota, is_exact: bool) -> usize {
-    let plan = || plan(Limit::new("l", quota.clone()));
+    let plan = || plan(Limit::new("l", quota.clone()).with_exact(is_exact));
     let start = || match is_exact {
-        true => member_with(plan().with_exact("l").unwrap()),
+        true => member_with(plan()),
         false => start(plan(), WhenFull::Deny),
     };
     let plain = per_key(quota.clone());
@@ -162,7 +162,7 @@ fn reserved_units_start_a_block_only_once_they_are_committed() {
 #[test]
 fn a_shadow_limit_leaves_no_block_for_when_it_is_enforced() {
     let limit = Limit::new("l", bucket(1, 1, SECOND));
-    let limiter = start(plan(Limit { shadow: true, ..limit.clone() }), WhenFull::Deny);
+    let limiter = start(plan(limit.clone().with_shadow(true)), WhenFull::Deny);
     assert_eq!(passes(&limiter, START, "ann", 5), 5);
     assert_eq!(limiter.replace(START, plan(limit)).unwrap().added, 0);
     assert_eq!(passes(&limiter, START + SECOND, "ann", 5), 1);
@@ -178,8 +178,7 @@ fn a_dropped_step_counts_as_the_last_and_a_short_block_is_stored() {
     passes(&limiter, now_ns, "ann", 2);
     let short = || {
         let lockout = Lockout::new(vec![Duration::from_secs(30)]).unwrap();
-        let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
-        plan.with_lockout("l", &lockout).unwrap()
+        Plan::compile(vec![limit.clone().with_lockout(lockout)], Unmatched::Allow).unwrap()
     };
     limiter.replace(now_ns, short()).unwrap();
     let (restarted, mut saved) = (start(short(), WhenFull::Deny), Vec::new());
@@ -192,9 +191,8 @@ fn a_dropped_step_counts_as_the_last_and_a_short_block_is_stored() {
 fn a_flood_neither_starts_nor_drops_a_block() {
     for when_full in [WhenFull::Deny, WhenFull::Overflow, WhenFull::Allow] {
         for evicts in [false, true] {
-            let plan = plan(Limit::new("l", bucket(4, 4, SECOND)));
-            let limiter =
-                start(if evicts { plan.with_eviction("l").unwrap() } else { plan }, when_full);
+            let plan = plan(Limit::new("l", bucket(4, 4, SECOND)).with_eviction(evicts));
+            let limiter = start(plan, when_full);
             passes(&limiter, START, "ann", 5);
             let now_ns = START + 10 * SECOND;
             passes(&limiter, now_ns, "bob", 4);

@@ -13,7 +13,7 @@ use crate::support::{HOUR, START, at, attributes, bucket, keys, limiter, over, p
 /// One limit of one call an hour, with this key.
 fn once(template: &str) -> Limiter {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.key = template.into();
+    limit = limit.with_key(template);
     limiter(vec![limit])
 }
 
@@ -43,10 +43,10 @@ fn values_that_differ_in_their_last_byte_alone_have_a_bucket_each() {
 #[test]
 fn a_long_path_matches_its_limits() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.overrides = vec![
+    limit = limit.with_overrides([
         over(at("GET /users/{id}"), bucket(2, 1, HOUR)),
         over(at("/files/*"), bucket(3, 1, HOUR)),
-    ];
+    ]);
     let limiter = limiter(vec![limit]);
     let long = "x".repeat(5_000);
     for (endpoint, limit) in [
@@ -63,10 +63,10 @@ fn a_long_path_matches_its_limits() {
 fn long_keys_and_attributes_are_listed_in_overrides() {
     let (vip, other) = (token(1_100, 'a'), token(1_100, 'b'));
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.overrides = vec![
+    limit = limit.with_overrides([
         over(keys(&[&vip]), Quota::Unlimited),
         over(attributes(&[("token", &vip)]), bucket(7, 1, HOUR)),
-    ];
+    ]);
     let limiter = limiter(vec![limit]);
     let request = |key: &str| submit(&limiter, START, &Request::check(b"", key.as_bytes())).limit;
     assert_eq!((request(&vip), request(&other)), (None, Some(1)));

@@ -161,7 +161,7 @@ fn hit(limit: &Limit, request: &Request<'_>) -> Option<MatchedRule> {
     let attribute = |name: &str| {
         request.attributes.iter().find(|(n, _)| *n == name.as_bytes()).map(|(_, value)| *value)
     };
-    let key = match limit.key.as_str() {
+    let key = match limit.key() {
         "{key}" => request.key.to_vec(),
         "{endpoint}" => request.endpoint.to_vec(),
         "{tenant}" => attribute("tenant")?.to_vec(),
@@ -171,29 +171,33 @@ fn hit(limit: &Limit, request: &Request<'_>) -> Option<MatchedRule> {
     let cost = request
         .costs
         .iter()
-        .find(|(unit, _)| *unit == limit.unit.as_bytes())
-        .map_or(u64::from(limit.unit == "requests"), |(_, cost)| *cost);
+        .find(|(unit, _)| *unit == limit.unit().as_bytes())
+        .map_or(u64::from(limit.unit() == "requests"), |(_, cost)| *cost);
     let matches = |selector: &limiter::Selector| {
-        selector.endpoint.as_ref().is_none_or(|e| e.as_bytes() == request.endpoint)
-            && selector.attributes.iter().all(|(n, v)| attribute(n) == Some(v.as_bytes()))
-            && (selector.keys.is_empty() || selector.keys.contains(&key))
+        selector.endpoint().is_none_or(|e| e.as_bytes() == request.endpoint)
+            && selector.exact_attributes().all(|(n, v)| attribute(n) == Some(v.as_bytes()))
+            && (selector.keys().is_empty() || selector.keys().contains(&key))
     };
-    if !matches(&limit.selector) {
+    if !matches(limit.selector()) {
         return None;
     }
     let specific = |selector: &limiter::Selector| {
-        (!selector.keys.is_empty(), selector.attributes.len(), selector.endpoint.is_some())
+        (
+            !selector.keys().is_empty(),
+            selector.exact_attributes().count(),
+            selector.endpoint().is_some(),
+        )
     };
     let best = limit
-        .overrides
+        .overrides()
         .iter()
         .filter(|over| matches(&over.selector))
         .max_by_key(|over| specific(&over.selector));
     let (name, quota) = match best {
         Some(over) => {
-            (format!("{}/{}", limit.name, over.name.clone().unwrap()), over.quota.clone())
+            (format!("{}/{}", limit.name(), over.name.clone().unwrap()), over.quota.clone())
         }
-        None => (limit.name.clone(), limit.quota.clone()),
+        None => (limit.name().to_owned(), limit.quota().clone()),
     };
     Some(MatchedRule { name, quota, key, cost })
 }

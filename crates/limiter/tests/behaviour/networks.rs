@@ -1,6 +1,8 @@
 //! Limits that count by an IPv4 prefix, and selectors that match networks.
 
-use limiter::{CustomerTable, Limit, Limiter, Override, Plan, Quota, Request, Selector, Unmatched};
+use limiter::{
+    CustomerTable, Limit, Limiter, Network, NetworkList, Plan, Quota, Request, Selector, Unmatched,
+};
 
 use crate::support::{HOUR, START, at, attributes, bucket, keys, limiter, over, submit};
 
@@ -14,12 +16,11 @@ fn ips(networks: &[&str]) -> Selector {
 
 /// One call an hour for each key, in the limit and in each override.
 fn limit(key: &str, overrides: &[(&str, Selector)]) -> Limit {
-    let named = |(name, selector): &(&str, Selector)| Override {
-        name: Some((*name).into()),
-        ..over(selector.clone(), bucket(1, 1, HOUR))
+    let named = |(name, selector): &(&str, Selector)| {
+        over(selector.clone(), bucket(1, 1, HOUR)).with_name(*name)
     };
-    let overrides = overrides.iter().map(named).collect();
-    Limit { key: key.into(), overrides, ..Limit::new("l", bucket(1, 1, HOUR)) }
+    let overrides = overrides.iter().map(named);
+    Limit::new("l", bucket(1, 1, HOUR)).with_key(key).with_overrides(overrides)
 }
 
 fn plan(limit: &Limit) -> Plan {
@@ -27,7 +28,7 @@ fn plan(limit: &Limit) -> Plan {
 }
 
 fn count_by(limiter: &Limiter, limit: &Limit, bits: u8) {
-    limiter.replace(START, plan(limit).with_ipv4_prefix("l", bits).unwrap()).unwrap();
+    limiter.replace(START, plan(&limit.clone().with_ipv4_prefix(bits))).unwrap();
 }
 
 fn passes(limiter: &Limiter, ip: &str) -> bool {
@@ -75,7 +76,7 @@ fn the_smallest_network_decides_after_keys_and_before_attributes() {
         ("home", within(keys(&["vip"]), &["10.2.0.0/16"])),
     ];
     let selector = ips(&["10.0.0.0/8", "2001:db8::/48"]);
-    let limiter = limiter(vec![Limit { selector, ..limit("{key}", &overrides) }]);
+    let limiter = limiter(vec![limit("{key}", &overrides).with_selector(selector)]);
     let plan = limiter.plan();
     for (endpoint, key, ip, name) in [
         ("/", "k", "10.200.0.1", "l/pro"),
@@ -105,24 +106,57 @@ fn networks_that_cannot_be_meant_are_refused() {
     let refusal = |limit| Plan::compile(vec![limit], Unmatched::Allow).unwrap_err().message;
     let tie = [("a", ips(&["::1", "10.0.0.0/8"])), ("b", ips(&["10.0.0.0/8", "::2"]))];
     assert!(refusal(limit("{ip}", &tie)).contains("the same request from `10.0.0.0/8`"));
-    let outside = Limit { selector: ips(&["11.0.0.0/8"]), ..limit("{ip}", &tie[..1]) };
+    let outside = limit("{ip}", &tie[..1]).with_selector(ips(&["11.0.0.0/8"]));
     assert!(refusal(outside).contains("can never match"));
     let text = limit("{ip}", &[("a", attributes(&[("ip", "office")]))]);
-    assert!(refusal(text).contains("not an address"));
+    assert!(refusal(text).contains("not matched as text"));
 }
 
 #[test]
 fn a_prefix_must_be_in_range_and_excludes_a_table() {
     let limit = limit("{ip}", &[]);
-    let by = |bits| plan(&limit).with_ipv4_prefix("l", bits);
+    let by = |bits| Plan::compile(vec![limit.clone().with_ipv4_prefix(bits)], Unmatched::Allow);
     assert_eq!([0, 1, 32, 33].map(|bits| by(bits).is_ok()), [false, true, true, false]);
     let table = || CustomerTable::builder(&limit).unwrap().finish();
     assert!(by(24).unwrap().with_customers("l", table()).is_err());
-    assert!(plan(&limit).with_customers("l", table()).unwrap().with_ipv4_prefix("l", 24).is_err());
 }
 
 #[test]
 fn a_caller_does_not_learn_the_other_networks_of_an_unnamed_override() {
     let overrides = vec![over(ips(&["::1", "::2"]), Quota::Deny)];
-    assert_eq!(plan(&Limit { overrides, ..limit("{key}", &[]) }).rules()[1].label(), "l/~1");
+    assert_eq!(plan(&limit("{key}", &[]).with_overrides(overrides)).rules()[1].label(), "l/~1");
+}
+
+/// Each limit once had its own copy of a list. Lists that overlap must still reach all their limits.
+#[test]
+fn limits_that_share_lists_each_match_the_union_of_theirs() {
+    let list = |texts: &[&str]| texts.iter().map(|it| it.parse().unwrap()).collect::<NetworkList>();
+    let one = list(&["10.0.0.0/8", "192.0.2.7"]);
+    let two = list(&["192.0.2.7", "2001:db8::/32"]);
+    let of = |name: &str, lists: &[&NetworkList]| {
+        let lists = lists.iter().map(|it| (*it).clone());
+        let selector = lists.fold(Selector::default(), Selector::with_network_list);
+        Limit::new(name, bucket(1, 1, HOUR)).with_selector(selector)
+    };
+    let limits = vec![of("a", &[&one]), of("b", &[&two]), of("c", &[&two, &one]), of("d", &[&one])];
+    let joined =
+        limits[2].clone().with_selector(ips(&["2001:db8::/32", "10.0.0.0/8", "192.0.2.7"]));
+    assert_eq!(plan(&limits[2]).fingerprint(), plan(&joined).fingerprint());
+    let limiter = limiter(limits);
+    for (address, want) in
+        [("10.1.1.1", "acd"), ("192.0.2.7", "abcd"), ("2001:db8::1", "bc"), ("::1", "")]
+    {
+        let request = Request::check(b"", b"k").with_attribute(b"ip", address.as_bytes());
+        let decision = limiter.decide(START, &Request { details: true, ..request }).unwrap();
+        let names: String = decision.details.iter().map(|it| it.limit_name).collect();
+        assert_eq!(names, want, "{address}");
+    }
+}
+
+#[test]
+fn a_network_with_host_bits_is_refused() {
+    let odd = Network { address: [10, 1, 2, 3].into(), prefix: 8 };
+    let limit = limit("{key}", &[]).with_selector(Selector::default().with_networks([odd]));
+    let error = Plan::compile(vec![limit], Unmatched::Allow).unwrap_err();
+    assert!(error.message.contains("host bits"), "{error}");
 }

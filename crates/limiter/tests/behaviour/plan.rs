@@ -11,9 +11,10 @@ fn refusal(limits: Vec<Limit>) -> (RuleAt, Option<RuleAt>, String) {
 
 fn with_overrides(base: Selector, overrides: &[Selector]) -> Vec<Limit> {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.selector = base;
-    limit.overrides =
-        overrides.iter().map(|selector| over(selector.clone(), bucket(1, 1, HOUR))).collect();
+    limit = limit.with_selector(base);
+    limit = limit.with_overrides(
+        overrides.iter().map(|selector| over(selector.clone(), bucket(1, 1, HOUR))),
+    );
     vec![limit]
 }
 
@@ -26,10 +27,7 @@ fn two_overrides_that_could_tie_are_refused_and_both_are_named() {
         [at("/{a}/x"), at("/y/{b}")],
         [pro(), attributes(&[("region", "eu")])],
         [keys(&["a", "b"]), keys(&["b", "c"])],
-        [
-            Selector { endpoint: Some("/a".into()), ..pro() },
-            Selector { endpoint: Some("/a".into()), ..attributes(&[("region", "eu")]) },
-        ],
+        [pro().with_endpoints(["/a"]), attributes(&[("region", "eu")]).with_endpoints(["/a"])],
     ];
     for pair in &ties {
         let (at, with, message) = refusal(with_overrides(Selector::default(), pair));
@@ -43,7 +41,7 @@ fn two_overrides_that_could_tie_are_refused_and_both_are_named() {
         [at("/a/*"), at("/a/b*")],
         [pro(), attributes(&[("plan", "free")])],
         [keys(&["a"]), keys(&["b"])],
-        [keys(&["a"]), Selector { keys: vec![b"a".to_vec()], ..pro() }],
+        [keys(&["a"]), pro().with_keys(["a"])],
     ];
     for pair in &fine {
         assert!(Plan::compile(with_overrides(Selector::default(), pair), Unmatched::Allow).is_ok());
@@ -79,11 +77,11 @@ fn invalid_limits_are_rejected() {
     assert!(twice.contains("given twice"));
     assert_eq!((at.limit, with.unwrap().limit), (2, 0));
     let mut all = named("l");
-    all.overrides = vec![over(Selector::default(), bucket(1, 1, HOUR))];
+    all = all.with_overrides([over(Selector::default(), bucket(1, 1, HOUR))]);
     assert!(message(vec![all]).contains("matches everything"));
     let mut listed = named("l");
-    listed.key = "{tenant}:{key}".into();
-    listed.overrides = vec![over(keys(&["a"]), bucket(1, 1, HOUR))];
+    listed = listed.with_key("{tenant}:{key}");
+    listed = listed.with_overrides([over(keys(&["a"]), bucket(1, 1, HOUR))]);
     assert!(message(vec![listed]).contains("single `{name}`"));
     assert!(message(with_overrides(Selector::default(), &[keys(&[""])])).contains("1 to 262144"));
     let many: Vec<_> = (0..17).map(|n| (format!("a{n}"), "v")).collect();
@@ -110,7 +108,7 @@ fn there_are_bounds_on_overrides_and_on_rules() {
     let overrides = |count: usize| {
         let mut limit = Limit::new("l", bucket(1, 1, HOUR));
         let one = |n: usize| over(keys(&[&n.to_string()]), bucket(1, 1, HOUR));
-        limit.overrides = (0..count).map(one).collect();
+        limit = limit.with_overrides((0..count).map(one));
         vec![limit]
     };
     assert!(Plan::compile(overrides(4_096), Unmatched::Allow).is_ok());
@@ -127,7 +125,7 @@ fn there_are_bounds_on_overrides_and_on_rules() {
 fn a_listed_key_may_be_as_long_as_a_request_value() {
     let listed = |template: &str, bytes: usize| {
         let mut limits = with_overrides(Selector::default(), &[keys(&[&"a".repeat(bytes)])]);
-        limits[0].key = template.into();
+        limits[0] = limits[0].clone().with_key(template);
         limits
     };
     for template in ["{key}", "{tenant}", "{ip}"] {
@@ -141,7 +139,7 @@ fn a_listed_key_may_be_as_long_as_a_request_value() {
 fn a_list_may_repeat_a_key_in_any_spelling() {
     let listed = |spellings: &[&str]| {
         let mut limits = with_overrides(Selector::default(), &[keys(spellings)]);
-        limits[0].key = "{ip}".into();
+        limits[0] = limits[0].clone().with_key("{ip}");
         limits
     };
     let both = listed(&["2001:db8::1", "[2001:db8::1]", "192.0.2.7:80", "192.0.2.7"]);
@@ -161,15 +159,14 @@ fn the_identity_of_a_rule_does_not_depend_on_its_place_or_rate() {
         ids
     };
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    limit.overrides = vec![
+    limit = limit.with_overrides([
         over(attributes(&[("b", "2"), ("a", "1")]), bucket(1, 1, HOUR)),
         over(keys(&["y", "x"]), bucket(1, 1, HOUR)),
-    ];
-    let mut other = limit.clone();
-    other.quota = bucket(9, 7, SECOND);
-    other.overrides.reverse();
-    other.overrides[0].selector.keys.reverse();
-    other.overrides[1].selector.attributes.reverse();
+    ]);
+    let other = Limit::new("l", bucket(9, 7, SECOND)).with_overrides([
+        over(keys(&["x", "y"]), bucket(1, 1, HOUR)),
+        over(attributes(&[("a", "1"), ("b", "2")]), bucket(1, 1, HOUR)),
+    ]);
     let first = Limit::new("first", bucket(1, 1, HOUR));
     assert_eq!(ids(vec![first.clone(), limit]), ids(vec![other, first]));
 }
@@ -177,15 +174,66 @@ fn the_identity_of_a_rule_does_not_depend_on_its_place_or_rate() {
 #[test]
 fn a_derived_name_is_printable_and_bounded() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
-    let odd = Selector { keys: vec![b"\xff \"=;".to_vec()], ..Selector::default() };
-    limit.overrides = vec![
+    let odd = Selector::default().with_keys([b"\xff \"=;"]);
+    limit = limit.with_overrides([
         over(odd, bucket(1, 1, HOUR)),
         over(keys(&[&"a".repeat(200)]), bucket(1, 1, HOUR)),
         over(keys(&[&"b".repeat(200)]), bucket(1, 1, HOUR)),
-    ];
+    ]);
     let plan = Plan::compile(vec![limit], Unmatched::Allow).unwrap();
     let names: Vec<_> = plan.rules().iter().map(|rule| rule.name()).collect();
     assert_eq!(names[1], "l/key=%FF %22%3D%3B");
     assert!(names[2].starts_with("l/key=aaa") && names[2].len() == 2 + 64);
     assert_ne!(names[2], names[3]);
+}
+
+/// The compiler finds ties through indices. They must miss no pair, and invent none.
+#[test]
+fn overrides_tie_exactly_if_some_pair_of_them_does() {
+    let paths =
+        ["/a/b", "/a/c", "GET /a/b", "PUT /a/b", "/a/{x}", "/b/{x}", "/{x}/b", "/a/*", "/b/*"];
+    let mut rng = rng::Rng::new(7);
+    let mut ties = 0;
+    for _ in 0..2_000 {
+        let mut draw = || {
+            let mut selector = at(rng.one_of(&paths));
+            if rng.chance(500_000) {
+                let pair = (rng.one_of(&["plan", "zone"]), rng.one_of(&["1", "2"]));
+                selector = selector.with_attributes([pair]);
+            }
+            if rng.chance(500_000) {
+                selector = selector.with_keys([rng.one_of(&["k", "l"]), rng.one_of(&["m", "n"])]);
+            }
+            for _ in 0..rng.below(3) {
+                let network = rng.one_of(&["10.0.0.0/8", "10.0.0.0/9", "::1"]);
+                selector = selector.with_networks([network.parse().unwrap()]);
+            }
+            selector
+        };
+        let selectors: Vec<_> = (0..8).map(|_| draw()).collect();
+        let mut pairs = (1..8).flat_map(|later| (0..later).map(move |earlier| (later, earlier)));
+        let want = pairs.find(|(later, earlier)| tie(&selectors[*later], &selectors[*earlier]));
+        let error =
+            Plan::compile(with_overrides(Selector::default(), &selectors), Unmatched::Allow).err();
+        let found = error
+            .map(|it| (it.at.override_index.unwrap(), it.with.unwrap().override_index.unwrap()));
+        assert_eq!(found, want, "{selectors:?}");
+        ties += usize::from(want.is_some());
+    }
+    assert!((200..1_800).contains(&ties), "{ties}");
+}
+
+/// The model, for the selectors of the test above.
+fn tie(one: &Selector, other: &Selector) -> bool {
+    let paths = [one, other].map(|it| it.endpoint().unwrap());
+    let templates_meet = paths.contains(&"/{x}/b") && paths.iter().any(|it| it.ends_with("{x}"));
+    let attributes_meet = match [one, other].map(|it| it.exact_attributes().next()) {
+        [Some(a), Some(b)] => a.0 != b.0 || a.1 == b.1,
+        [a, b] => a == b,
+    };
+    let keys_meet =
+        one.keys() == other.keys() || one.keys().iter().any(|it| other.keys().contains(it));
+    let networks_meet = one.networks().eq(other.networks())
+        || one.networks().any(|a| other.networks().any(|b| a == b));
+    (paths[0] == paths[1] || templates_meet) && attributes_meet && keys_meet && networks_meet
 }

@@ -64,16 +64,16 @@ fn limits() -> impl Strategy<Value = Vec<Limit>> {
     let limit = (quota(), key, unit, endpoint, prop::collection::vec(quota(), 0..4)).prop_map(
         |(quota, key, unit, endpoint, overrides)| {
             let mut limit = Limit::new("", quota);
-            limit.key = key.into();
-            limit.unit = unit.into();
-            limit.selector.endpoint = endpoint.map(Into::into);
-            limit.overrides = with_quotas(key, endpoint.unwrap_or("/b"), overrides);
+            limit = limit.with_key(key);
+            limit = limit.with_unit(unit);
+            limit = limit.with_selector(endpoint.map(crate::support::at).unwrap_or_default());
+            limit = limit.with_overrides(with_quotas(key, endpoint.unwrap_or("/b"), overrides));
             limit
         },
     );
     prop::collection::vec(limit, 1..4).prop_map(|mut limits| {
         for (at, limit) in limits.iter_mut().enumerate() {
-            limit.name = format!("l{at}");
+            *limit = limit.clone().with_name(format!("l{at}"));
         }
         limits
     })
@@ -82,15 +82,15 @@ fn limits() -> impl Strategy<Value = Vec<Limit>> {
 /// Up to three overrides, one of each kind that the key allows.
 fn with_quotas(key: &str, endpoint: &str, quotas: Vec<Quota>) -> Vec<Override> {
     let mut selectors = vec![
-        Selector { attributes: vec![("plan".into(), "pro".into())], ..Selector::default() },
-        Selector { endpoint: Some(endpoint.into()), ..Selector::default() },
+        Selector::default().with_attributes([("plan", "pro")]),
+        Selector::default().with_endpoints([endpoint]),
     ];
     if key != "*" {
-        selectors.push(Selector { keys: vec![b"k1".to_vec()], ..Selector::default() });
+        selectors.push(Selector::default().with_keys(["k1"]));
     }
     let named = selectors.into_iter().zip(quotas).enumerate();
     named
-        .map(|(o, (selector, quota))| Override { name: Some(format!("o{o}")), selector, quota })
+        .map(|(o, (selector, quota))| Override::new(selector, quota).with_name(format!("o{o}")))
         .collect()
 }
 

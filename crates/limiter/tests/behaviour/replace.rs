@@ -54,10 +54,10 @@ fn a_limit_with_changed_matching_keeps_its_usage() {
     let limiter = limiter(vec![limit()]);
     assert_eq!(passes(&limiter, START, "k", 4), 4);
     let changed = Replaced { changed: 1, ..Replaced::default() };
-    let shadow = Limit { shadow: true, ..limit() };
+    let shadow = limit().with_shadow(true);
     assert_eq!(replace(&limiter, START, plan(vec![shadow])), changed);
     let mut matching = limit();
-    matching.selector.endpoint = Some("/*".to_owned());
+    matching = matching.with_selector(limiter::Selector::default().with_endpoints(["/*"]));
     assert_eq!(replace(&limiter, START, plan(vec![matching])), changed);
     assert_eq!(replace(&limiter, START, plan(vec![limit()])), changed);
     let kept = Replaced { kept: 1, ..Replaced::default() };
@@ -208,9 +208,8 @@ fn a_limit_that_stops_counting_loses_its_usage() {
 /// A reload treats overrides like limits.
 #[test]
 fn overrides_keep_their_own_counts() {
-    let limit = |burst| Limit {
-        overrides: vec![over(at("/x"), bucket(burst, 1, HOUR))],
-        ..Limit::new("l", bucket(9, 1, HOUR))
+    let limit = |burst| {
+        Limit::new("l", bucket(9, 1, HOUR)).with_overrides([over(at("/x"), bucket(burst, 1, HOUR))])
     };
     let limiter = limiter(vec![limit(4)]);
     let submit = |endpoint: &'static [u8]| {

@@ -87,8 +87,8 @@ fn only_used_limits_are_listed() {
     let hourly = |name| Limit::new(name, bucket(100, 100, HOUR));
     let limiter = limiter(vec![
         hourly("calls"),
-        Limit { unit: "tokens".into(), ..hourly("tokens") },
-        Limit { shadow: true, ..hourly("watched") },
+        hourly("tokens").with_unit("tokens"),
+        hourly("watched").with_shadow(true),
         Limit::new("open", Quota::Unlimited),
     ]);
     let (tokens, t) = (alice().with_unit_cost(b"tokens", 60), Some(36));

@@ -330,51 +330,43 @@ fn plan(seed: u64, factor: u64) -> Plan {
         listed.get_or_insert_with(|| quota(factor * 70));
         // A reload with an even factor leaves the limit's own quota alone.
         let own = quota(units * if factor.is_multiple_of(2) { 1 } else { factor });
-        limits.push(Limit {
-            key: if index == 0 { "{key}" } else { rng.one_of(&["{key}", "{ip}", "*"]) }.into(),
-            shadow: rng.chance(150_000),
-            ..Limit::new(index.to_string(), own)
-        });
+        limits.push(
+            Limit::new(index.to_string(), own)
+                .with_key(if index == 0 { "{key}" } else { rng.one_of(&["{key}", "{ip}", "*"]) })
+                .with_shadow(rng.chance(150_000)),
+        );
     }
     if factor == 4 {
         limits.truncate(1);
     }
-    let plain_len = limits.len();
     let counting = counting_limits(seed);
     if !counting.is_empty() && seed.is_multiple_of(4) {
         // Other keys may then meet only limits with `count`.
-        limits[0].selector.keys = vec![b"0".to_vec(), b"1".to_vec()];
+        limits[0] = limits[0].clone().with_selector(Selector::default().with_keys(["0", "1"]));
     }
-    limits.extend(counting.iter().map(|(limit, _, _)| limit.clone()));
+    let unmatched = rng.one_of(&[Unmatched::Allow, Unmatched::Deny]);
+    for limit in limits.iter_mut().filter(|_| seed % 3 == 2) {
+        let is_late = matches!(limit.quota(), Quota::TokenBucket { .. }) && rng.chance(500_000);
+        let when_late = if is_late { WhenLate::Allow } else { WhenLate::Deny };
+        // A reload changes the overdraft too.
+        let units = rng.one_of(&[1, 8, 30]) * u32::try_from(factor).unwrap();
+        *limit = limit.clone().with_overdraft(Overdraft::new(units).with_when_late(when_late));
+    }
+    for (limit, event, lockout) in counting {
+        limits.push(lockout.into_iter().fold(limit.with_count(event), Limit::with_lockout));
+    }
     let mut table = CustomerTable::builder(&limits[0]).unwrap();
     for (key, quota) in [("2", listed.unwrap()), ("5", Quota::Deny), ("6", Quota::Unlimited)] {
         let plan = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
         table.add_row(key.as_bytes(), plan).unwrap();
     }
     let table = table.finish();
-    let plan = Plan::compile(limits, rng.one_of(&[Unmatched::Allow, Unmatched::Deny])).unwrap();
-    let mut plan = plan.with_customers("0", table).unwrap();
-    for index in (0..plain_len).filter(|_| seed % 3 == 2) {
-        let is_late =
-            matches!(plan.limits()[index].quota, Quota::TokenBucket { .. }) && rng.chance(500_000);
-        let when_late = if is_late { WhenLate::Allow } else { WhenLate::Deny };
-        // A reload changes the overdraft too.
-        let units = rng.one_of(&[1, 8, 30]) * u32::try_from(factor).unwrap();
-        let overdraft = Overdraft::new(units).with_when_late(when_late);
-        plan = plan.with_overdraft(&index.to_string(), &overdraft).unwrap();
-    }
-    for (limit, event, lockout) in counting {
-        if let Some(lockout) = lockout {
-            plan = plan.with_lockout(&limit.name, &lockout).unwrap();
-        }
-        plan = plan.with_count(&limit.name, event).unwrap();
-    }
-    plan
+    Plan::compile(limits, unmatched).unwrap().with_customers("0", table).unwrap()
 }
 
 fn holds_back_tallies(plan: &Plan) -> bool {
     plan.limits().iter().zip(plan.rules()).any(|(limit, rule)| {
-        matches!(limit.quota, Quota::TokenBucket { rate, .. } if rate.period_ns == SECOND)
+        matches!(*limit.quota(), Quota::TokenBucket { rate, .. } if rate.period_ns == SECOND)
             && rule.leeway().when_late == WhenLate::Allow
     })
 }
@@ -398,12 +390,10 @@ fn counting_limits(seed: u64) -> Vec<(Limit, CountedEvent, Option<Lockout>)> {
                 by_bytes: kind == 1,
             },
         };
-        let limit = Limit {
-            unit: "events".into(),
-            shadow: rng.chance(150_000),
-            when_isolated: rng.one_of(&[WhenIsolated::Split, WhenIsolated::Deny]),
-            ..Limit::new(format!("count-{index}"), quota)
-        };
+        let limit = Limit::new(format!("count-{index}"), quota)
+            .with_unit("events")
+            .with_shadow(rng.chance(150_000))
+            .with_when_isolated(rng.one_of(&[WhenIsolated::Split, WhenIsolated::Deny]));
         // These blocks outlast the usage of the shorter period.
         let lockout = rng
             .chance(500_000)

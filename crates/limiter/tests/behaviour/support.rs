@@ -53,24 +53,20 @@ pub(crate) fn passes(limiter: &Limiter, now_ns: u64, key: &str, calls: usize) ->
 
 /// An unnamed override.
 pub(crate) fn over(selector: Selector, quota: Quota) -> Override {
-    Override { name: None, selector, quota }
+    Override::new(selector, quota)
 }
 
 /// Selects an endpoint.
 pub(crate) fn at(endpoint: &str) -> Selector {
-    Selector { endpoint: Some(endpoint.into()), ..Selector::default() }
+    Selector::default().with_endpoints([endpoint])
 }
 
 /// Selects listed keys.
 pub(crate) fn keys(keys: &[&str]) -> Selector {
-    Selector {
-        keys: keys.iter().map(|key| key.as_bytes().to_vec()).collect(),
-        ..Selector::default()
-    }
+    Selector::default().with_keys(keys.iter().map(|key| key.as_bytes().to_vec()))
 }
 
 /// Selects attributes.
 pub(crate) fn attributes(pairs: &[(&str, &str)]) -> Selector {
-    let pairs = pairs.iter().map(|(name, value)| ((*name).into(), (*value).into()));
-    Selector { attributes: pairs.collect(), ..Selector::default() }
+    Selector::default().with_attributes(pairs.iter().copied())
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use limiter::replication::LedgerReader;
+use limiter::replication::{LedgerReader, Members, ShareConfig, View, ViewMember};
 use limiter::{
-    Costs, Limit, Limiter, Members, OnExpiry, Op, Plan, Quota, Request, ReservationId,
-    ReserveAnswer, ReserveOptions, Settlement, ShareConfig, StoreConfig, View, ViewMember, Wait,
+    Costs, Limit, Limiter, OnExpiry, Op, Quota, Request, ReservationId, ReserveAnswer,
+    ReserveOptions, Settlement, StoreConfig, Wait,
 };
 
 use crate::algorithms::each;
@@ -25,15 +25,15 @@ struct Site {
 }
 
 impl Site {
-    fn both(plan: impl Fn() -> Plan) -> [Self; 2] {
+    fn both(limit: &Limit) -> [Self; 2] {
         let config = StoreConfig::new(16 << 20, [7; 16]);
         let member = |id| {
             let members = vec![ViewMember { index: 0, id: Some(id) }];
             let view = View { members, me: 0, reachable: Members::only(0), isolated: false };
             let share = ShareConfig { sync_interval_ns: 200 * MS, view };
-            Limiter::new_member(plan().with_exact("l").unwrap(), config, share)
+            Limiter::new_member(plan(limit.clone().with_exact(true)), config, share)
         };
-        [vec![Limiter::new(plan(), config)], vec![member(1), member(2)]].map(|nodes| {
+        [vec![Limiter::new(plan(limit.clone()), config)], vec![member(1), member(2)]].map(|nodes| {
             for node in &nodes {
                 node.set_wall(0, UNIX_NS);
                 node.uplink().set_isolated(false);
@@ -98,8 +98,8 @@ impl Site {
     }
 }
 
-fn five_a_minute() -> Plan {
-    plan(Limit::new("l", Quota::SlidingLog { limit: 5, period_ns: MINUTE }))
+fn five_a_minute() -> Limit {
+    Limit::new("l", Quota::SlidingLog { limit: 5, period_ns: MINUTE })
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn the_last_open_reservation_decides_even_after_the_limit_has_refilled() {
     for (name, quota) in each(5, MINUTE) {
         for open_ns in [0, 2 * SECOND, 10 * MINUTE] {
             for is_failure in [false, true] {
-                for mut site in Site::both(|| plan(Limit::new("l", quota.clone()))) {
+                for mut site in Site::both(&Limit::new("l", quota.clone())) {
                     let case = format!("{name}, {open_ns} ns, {} nodes", site.nodes.len());
                     let [first, last] = [4, 1].map(|cost| site.open(cost));
                     assert_eq!(site.deny(), SECOND, "{case}");
@@ -124,7 +124,7 @@ fn the_last_open_reservation_decides_even_after_the_limit_has_refilled() {
 #[test]
 fn an_expired_reservation_is_a_failure_if_it_stays_charged() {
     for (on_expiry, expected) in [(OnExpiry::Charge, 1), (OnExpiry::Return, 0)] {
-        for mut site in Site::both(|| five_a_minute().with_on_expiry("l", on_expiry).unwrap()) {
+        for mut site in Site::both(&five_a_minute().with_on_expiry(on_expiry)) {
             site.reserve(0, 5, 2 * MINUTE).unwrap();
             site.deny();
             assert_eq!([site.run(MINUTE), site.run(2 * MINUTE)], [0, expected]);
@@ -134,7 +134,7 @@ fn an_expired_reservation_is_a_failure_if_it_stays_charged() {
 
 #[test]
 fn a_reservation_that_never_ends_shields_no_later_burst() {
-    for mut site in Site::both(five_a_minute) {
+    for mut site in Site::both(&five_a_minute()) {
         site.open(1);
         for (guesses, expected) in [(4, 0), (5, 1)] {
             let burst = site.open(guesses);
@@ -147,7 +147,7 @@ fn a_reservation_that_never_ends_shields_no_later_burst() {
 
 #[test]
 fn settled_excess_is_blocked_at_once_beside_an_open_reservation() {
-    for mut site in Site::both(five_a_minute) {
+    for mut site in Site::both(&five_a_minute()) {
         site.open(1);
         site.submit(Op::Debit, 5);
         site.run(SECOND);
@@ -159,7 +159,7 @@ fn settled_excess_is_blocked_at_once_beside_an_open_reservation() {
 fn a_refund_or_reset_at_any_node_dismisses_a_suspicion() {
     for op in [Op::Refund, Op::Reset] {
         for spent_again in [0, 1] {
-            for mut site in Site::both(five_a_minute) {
+            for mut site in Site::both(&five_a_minute()) {
                 let id = site.open(5);
                 site.deny();
                 site.run(SECOND);
@@ -174,7 +174,7 @@ fn a_refund_or_reset_at_any_node_dismisses_a_suspicion() {
 
 #[test]
 fn a_settlement_without_an_outcome_may_be_a_success() {
-    let [_, mut site] = Site::both(five_a_minute);
+    let [_, mut site] = Site::both(&five_a_minute());
     site.hides_outcomes = true;
     let id = site.open(5);
     site.deny();
@@ -185,7 +185,7 @@ fn a_settlement_without_an_outcome_may_be_a_success() {
 
 #[test]
 fn a_suspicion_without_room_is_counted_and_the_next_denial_blocks() {
-    let [Site { nodes, .. }, _] = Site::both(five_a_minute);
+    let [Site { nodes, .. }, _] = Site::both(&five_a_minute());
     let node = &nodes[0];
     let suspect = |number: u32| {
         let key = number.to_string();

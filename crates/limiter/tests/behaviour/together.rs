@@ -5,8 +5,8 @@ use limiter::{Limit, Limiter, Plan, Reason, Request, StoreConfig, Unmatched, Whe
 use crate::support::{HOUR, START, at, bucket, limiter};
 
 fn limits() -> Vec<Limit> {
-    let by_ip = Limit { key: "{ip}".into(), ..Limit::new("ip", bucket(3, 1, HOUR)) };
-    let user = Limit { selector: at("/user"), ..Limit::new("user", bucket(5, 1, HOUR)) };
+    let by_ip = Limit::new("ip", bucket(3, 1, HOUR)).with_key("{ip}");
+    let user = Limit::new("user", bucket(5, 1, HOUR)).with_selector(at("/user"));
     vec![by_ip, user]
 }
 

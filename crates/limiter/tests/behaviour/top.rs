@@ -53,8 +53,8 @@ fn few_checks_are_counted_exactly_and_other_operations_not_at_all() {
 
 #[test]
 fn each_limit_names_its_own_kind_of_key() {
-    let keyed = |name, key: &str| Limit { key: key.into(), ..five_per_hour(name) };
-    let strict = Limit { missing: Missing::Deny, shadow: true, ..keyed("tenant", "t-{tenant}") };
+    let keyed = |name, key: &str| five_per_hour(name).with_key(key);
+    let strict = keyed("tenant", "t-{tenant}").with_missing(Missing::Deny).with_shadow(true);
     let limiter = watched(vec![
         keyed("ip", "{ip}"),
         keyed("both", "{key} at {endpoint}"),
@@ -73,9 +73,9 @@ fn each_limit_names_its_own_kind_of_key() {
 
 #[test]
 fn a_shadow_limit_and_an_override_report_their_denials() {
-    let shadow = Limit { shadow: true, ..Limit::new("trial", bucket(1, 1, HOUR)) };
+    let shadow = Limit::new("trial", bucket(1, 1, HOUR)).with_shadow(true);
     let overrides = vec![over(keys(&["mallory"]), Quota::Deny)];
-    let limiter = watched(vec![shadow, Limit { overrides, ..five_per_hour("l") }]);
+    let limiter = watched(vec![shadow, five_per_hour("l").with_overrides(overrides)]);
     assert_eq!(
         (passes(&limiter, START, "alice", 3), passes(&limiter, START, "mallory", 2)),
         (3, 0)
@@ -90,12 +90,12 @@ fn a_shadow_limit_and_an_override_report_their_denials() {
 #[test]
 fn an_answer_has_no_key() {
     let listing = |keys: &[&str]| {
-        let keys = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
-        let selector = Selector { keys, ..Selector::default() };
-        Override { name: None, selector, quota: Quota::Unlimited }
+        let keys = keys.iter().map(|key| key.as_bytes().to_vec());
+        let selector = Selector::default().with_keys(keys);
+        Override::new(selector, Quota::Unlimited)
     };
     let overrides = vec![listing(&["ann"]), listing(&["bob", "cy"])];
-    let limiter = watched(vec![Limit { overrides, ..five_per_hour("l") }]);
+    let limiter = watched(vec![five_per_hour("l").with_overrides(overrides)]);
     let name = |key| limiter.decide(START, &Request::check(b"", key)).unwrap().verdict.limit_name;
     assert_eq!([name(b"ann"), name(b"bob")], ["l/~1", "l/~2"]);
     let plan = limiter.plan();
@@ -104,7 +104,7 @@ fn an_answer_has_no_key() {
 
 #[test]
 fn denials_without_a_limit_have_the_empty_name() {
-    let limit = Limit { selector: at("/a"), ..five_per_hour("l") };
+    let limit = five_per_hour("l").with_selector(at("/a"));
     let plan = Plan::compile(vec![limit], Unmatched::Deny).unwrap();
     let limiter = Limiter::new(plan, StoreConfig::new(1 << 20, [1; 16]));
     limiter.enable_top(START);
@@ -129,7 +129,7 @@ fn denials_without_a_limit_have_the_empty_name() {
 
 #[test]
 fn checks_that_are_decided_together_keep_their_own_keys() {
-    let closed = Limit { selector: at("/b"), ..Limit::new("closed", Quota::Deny) };
+    let closed = Limit::new("closed", Quota::Deny).with_selector(at("/b"));
     let limiter = watched(vec![five_per_hour("l"), closed]);
     passes(&limiter, START, "bob", 5);
     let requests = [("/a", "alice"), ("/a", "bob"), ("/b", "carol")]
@@ -170,7 +170,7 @@ fn counts_leave_after_their_minutes_and_survive_a_reload() {
 
 #[test]
 fn a_flood_costs_neither_another_limit_nor_the_next_minute_its_exactness() {
-    let at = |name, endpoint| Limit { selector: at(endpoint), ..five_per_hour(name) };
+    let at = |name, endpoint| five_per_hour(name).with_selector(at(endpoint));
     let limiter = watched(vec![at("api", "/api"), at("login", "/login")]);
     let send = |now_ns, endpoint: &str, calls| {
         for _ in 0..calls {
@@ -201,7 +201,7 @@ fn callers_that_take_turns_are_all_sampled() {
 
 #[test]
 fn limits_beyond_the_bound_are_counted_as_untracked() {
-    let own = |n| Limit { selector: at(&format!("/{n}")), ..five_per_hour(&format!("l{n}")) };
+    let own = |n| five_per_hour(&format!("l{n}")).with_selector(at(&format!("/{n}")));
     let limiter = watched((0..130).map(own).collect());
     for n in (0..130).chain([129; 5]) {
         submit(&limiter, START, &Request::check(format!("/{n}").as_bytes(), b"k"));

@@ -13,16 +13,12 @@ use crate::support::{
 /// A limit with overrides of every kind, and one that matches nearly nothing.
 fn limits() -> Vec<Limit> {
     let small = bucket(5, 5, HOUR);
-    let all = Limit {
-        overrides: vec![
-            over(at("POST /search"), small.clone()),
-            over(attributes(&[("plan", "pro")]), small.clone()),
-            over(keys(&["vip"]), small.clone()),
-        ],
-        ..Limit::new("all", bucket(100, 100, HOUR))
-    };
-    let login =
-        Limit { selector: at("POST /login"), key: "{ip}".into(), ..Limit::new("login", small) };
+    let all = Limit::new("all", bucket(100, 100, HOUR)).with_overrides([
+        over(at("POST /search"), small.clone()),
+        over(attributes(&[("plan", "pro")]), small.clone()),
+        over(keys(&["vip"]), small.clone()),
+    ]);
+    let login = Limit::new("login", small).with_selector(at("POST /login")).with_key("{ip}");
     vec![all, login]
 }
 
@@ -58,10 +54,8 @@ fn overrides_are_listed_by_specificity_with_their_mismatches() {
 
 #[test]
 fn a_limit_that_names_the_endpoint_and_does_not_apply_says_why() {
-    let tenant = Limit {
-        selector: limiter::Selector { endpoint: Some("/a".into()), ..attributes(&[("t", "1")]) },
-        ..Limit::new("tenant", bucket(5, 5, HOUR))
-    };
+    let tenant = Limit::new("tenant", bucket(5, 5, HOUR))
+        .with_selector(attributes(&[("t", "1")]).with_endpoints(["/a"]));
     let limiter = limiter(vec![tenant, Limit::new("all", bucket(5, 5, HOUR))]);
     let why = limiter.why(START, &Request::check(b"/a", b"k")).unwrap();
     let lacks = Fit::Lacks(vec![Lack::Attribute("t".into())]);
@@ -75,12 +69,12 @@ fn a_limit_that_names_the_endpoint_and_does_not_apply_says_why() {
 fn only_the_nearest_misses_of_many_overrides_are_listed() {
     let two = |n: usize| {
         let pairs = [("plan".to_owned(), n.to_string()), ("zone".to_owned(), n.to_string())];
-        let selector = limiter::Selector { attributes: pairs.into(), ..Default::default() };
+        let selector = limiter::Selector::default().with_attributes(pairs);
         over(selector, bucket(1, 1, HOUR))
     };
     let mut overrides: Vec<_> = (0..40).map(two).collect();
     overrides.push(over(attributes(&[("plan", "pro")]), bucket(1, 1, HOUR)));
-    let limit = Limit { overrides, ..Limit::new("l", bucket(9, 9, HOUR)) };
+    let limit = Limit::new("l", bucket(9, 9, HOUR)).with_overrides(overrides);
     let limiter = limiter(vec![limit]);
     let why = limiter.why(START, &Request::check(b"", b"k")).unwrap();
     assert_eq!(why.limits[0].left_out, 41 - CONSIDERED_MAX);
@@ -128,7 +122,7 @@ fn why_agrees_with_the_check() {
 #[test]
 fn a_missing_attribute_is_reported() {
     let by_ip =
-        |missing| Limit { key: "{ip}".into(), missing, ..Limit::new("l", bucket(5, 5, HOUR)) };
+        |missing| Limit::new("l", bucket(5, 5, HOUR)).with_key("{ip}").with_missing(missing);
     let skips = limiter(vec![by_ip(Missing::Skip)]);
     let why = skips.why(START, &Request::check(b"", b"k")).unwrap();
     let applied = why.limits[0].applied.as_ref().unwrap();

@@ -56,7 +56,7 @@ fn only_admitted_checks_are_reported() {
 #[test]
 fn all_limits_of_a_check_are_reported_or_none() {
     let mut shadow = Limit::new("shadow", bucket(1, 1, HOUR));
-    shadow.shadow = true;
+    shadow = shadow.with_shadow(true);
     let limits =
         vec![Limit::new("a", bucket(5, 1, HOUR)), Limit::new("b", bucket(3, 1, HOUR)), shadow];
     let (limiter, recorder) = limiter(limits, 1);

@@ -6,8 +6,6 @@ mod reservations;
 mod service_limits;
 mod wait;
 
-use std::fmt;
-use std::net::UdpSocket;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::mpsc as blocking;
@@ -17,13 +15,12 @@ use std::time::Duration;
 use cluster::{ForgetError, Readiness, Restored};
 use limiter::{
     Answer, Decision, Limiter, Plan, Request, RequestError, StoreConfig, Ticket, TogetherTicket,
-    Witness,
 };
 use tokio::sync::{mpsc, oneshot};
 
 use crate::deferred::Deferrals;
 use crate::exact::ExactLinks;
-use crate::settings::{Clock, Settings, StartError, StartOptions};
+use crate::settings::{Clock, Settings, StartError};
 use crate::status::Status;
 use crate::sync::{self, MemberShared, RenewError, SyncCommand};
 use crate::tls::{Credentials, TlsTrust};
@@ -60,46 +57,28 @@ impl Drop for JoinOnDrop {
 }
 
 /// Why a check got no decision. Nothing has changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum CheckError {
     /// The request violates a bound.
+    #[error("{0}")]
     Request(RequestError),
     /// The node does not have the cluster's usage yet. Treat it as unavailable.
+    #[error("the node is starting and does not have the cluster's usage yet")]
     Starting,
 }
 
-impl fmt::Display for CheckError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Request(error) => error.fmt(f),
-            Self::Starting => {
-                f.write_str("the node is starting and does not have the cluster's usage yet")
-            }
-        }
-    }
-}
-
-impl std::error::Error for CheckError {}
-
 /// Why [`Member::forget`] failed. Nothing has changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ForgetFailure {
     /// The cluster state machine refused.
+    #[error("{0}")]
     Refused(ForgetError),
     /// This node is no longer a member.
+    #[error("this node is no longer a member")]
     Stopped,
 }
-
-impl fmt::Display for ForgetFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(error) => error.fmt(f),
-            Self::Stopped => f.write_str("this node is no longer a member"),
-        }
-    }
-}
-
-impl std::error::Error for ForgetFailure {}
 
 impl Member {
     /// Starts a member on its own thread, `rlnode-sync`.
@@ -115,66 +94,12 @@ impl Member {
         store: StoreConfig,
         clock: Clock,
     ) -> Result<Self, StartError> {
-        Self::start_with(settings, plan, store, clock, None)
-    }
-
-    /// Like [`Member::start`], with an observer that is notified of all local usage.
-    ///
-    /// # Errors
-    /// See [`Member::start`].
-    pub fn start_with(
-        settings: Settings,
-        plan: Plan,
-        store: StoreConfig,
-        clock: Clock,
-        witness: Option<Arc<dyn Witness>>,
-    ) -> Result<Self, StartError> {
-        let options = StartOptions { witness, ..StartOptions::default() };
-        Self::start_with_options(settings, plan, store, clock, options)
-    }
-
-    /// Like [`Member::start_with`], on a socket from [`crate::transport::bind_peer_socket`]. The
-    /// member neither reads it nor handles commands until [`Member::resume`]. Meanwhile the caller
-    /// can load saved usage into the limiter.
-    ///
-    /// # Errors
-    /// See [`Member::start`].
-    pub fn start_paused(
-        settings: Settings,
-        plan: Plan,
-        store: StoreConfig,
-        clock: Clock,
-        witness: Option<Arc<dyn Witness>>,
-        socket: UdpSocket,
-    ) -> Result<Self, StartError> {
-        let options = StartOptions { witness, paused_on: Some(socket), ..StartOptions::default() };
-        Self::start_with_options(settings, plan, store, clock, options)
-    }
-
-    /// Lets a paused member join its cluster. Only the first call has an effect.
-    pub fn resume(&self, restored: Restored) {
-        if let Some(resume) = &self.0.resume {
-            let _ = resume.try_send(restored);
-        }
-    }
-
-    /// Like [`Member::start`], with `options` such as the failure timeout.
-    ///
-    /// # Errors
-    /// See [`Member::start`].
-    pub fn start_with_options(
-        settings: Settings,
-        plan: Plan,
-        store: StoreConfig,
-        clock: Clock,
-        options: StartOptions,
-    ) -> Result<Self, StartError> {
         let (resume, resumed) = blocking::sync_channel(1);
-        let resume = options.paused_on.is_some().then_some(resume);
+        let resume = settings.paused_on.is_some().then_some(resume);
         let (commands, commands_rx) = mpsc::channel(sync::COMMANDS_MAX);
         let (waiters, waiters_rx) = mpsc::channel(sync::WAITERS_MAX);
         let inbox = sync::SyncInbox { commands: commands_rx, waiters: waiters_rx };
-        let (shared, thread) = sync::start(settings, plan, store, clock, options, inbox, resumed)?;
+        let (shared, thread) = sync::start(settings, plan, store, clock, inbox, resumed)?;
         Ok(Self(Arc::new(MemberInner {
             shared,
             commands,
@@ -182,6 +107,13 @@ impl Member {
             resume,
             _thread: JoinOnDrop(Some(thread)),
         })))
+    }
+
+    /// Lets a [paused](Settings::paused_on) member join its cluster. Only the first call has an effect.
+    pub fn resume(&self, restored: Restored) {
+        if let Some(resume) = &self.0.resume {
+            let _ = resume.try_send(restored);
+        }
     }
 
     /// Returns the limiter that decides this member's checks.
@@ -352,16 +284,6 @@ impl Member {
         max_wait: Duration,
     ) -> impl Future<Output = Decision<'_>> + Send {
         self.0.deferrals.await_decision(&self.0.shared, ticket, max_wait)
-    }
-
-    /// The released name of [`Member::await_decision`].
-    #[doc(hidden)]
-    pub fn settle(
-        &self,
-        ticket: Ticket,
-        max_wait: Duration,
-    ) -> impl Future<Output = Decision<'_>> + Send {
-        self.await_decision(ticket, max_wait)
     }
 
     /// Returns whether the node is ready for checks.

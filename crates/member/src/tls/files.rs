@@ -31,7 +31,8 @@ pub(super) const KEY_TYPES: &str =
     "use ECDSA with P-256 or P-384 but not P-521, Ed25519, or RSA with 2048, 3072 or 4096 bits";
 
 /// An unusable credentials file. The message names the file, the cause and the fix.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("`{}`: {fault}", shown_path(.file))]
 pub struct CredentialsError {
     file: PathBuf,
     fault: Fault,
@@ -54,14 +55,6 @@ impl CredentialsError {
         &self.fault
     }
 }
-
-impl fmt::Display for CredentialsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}`: {}", shown_path(&self.file), self.fault)
-    }
-}
-
-impl std::error::Error for CredentialsError {}
 
 /// Why a credentials file is unusable.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Tests members that join a running cluster.
 
 use cluster::Readiness;
-use member::{CheckError, Member, Settings};
+use member::{CheckError, Member};
 use testkit::members::{MemberFleet, left, reaches_all, spend, spend_all, start, until};
 
 #[tokio::test]
@@ -51,7 +51,10 @@ async fn set_peers_adds_and_removes_addresses() {
     // Neither looks for the other.
     let start_as_one_of = |name: &str, members| {
         let own = vec![fleet.address(name).to_string()];
-        start(Settings { peers: own, expect: Some(members), ..fleet.settings(name) }).unwrap()
+        let mut settings = fleet.settings(name);
+        settings.peers = own;
+        settings.expect = Some(members);
+        start(settings).unwrap()
     };
     let a = start_as_one_of("a", 1);
     until("it is alone", || reaches_all(&a, 1)).await;

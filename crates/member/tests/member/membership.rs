@@ -101,8 +101,11 @@ async fn a_member_that_is_gone_for_good_is_forgotten_by_hand() {
 async fn an_operator_who_comes_after_the_timeout_ends_the_report() {
     let fleet = MemberFleet::new(&["a", "b"]);
     let forget_after = Duration::from_secs(1);
-    let [a, b] = ["a", "b"]
-        .map(|name| start(member::Settings { forget_after, ..fleet.settings(name) }).unwrap());
+    let [a, b] = ["a", "b"].map(|name| {
+        let mut settings = fleet.settings(name);
+        settings.forget_after = forget_after;
+        start(settings).unwrap()
+    });
     until("both are reachable", || reaches_all(&a, 2) && reaches_all(&b, 2)).await;
     drop(b);
     until("b is forgotten", || !a.status().forgotten.is_empty()).await;

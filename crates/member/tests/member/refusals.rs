@@ -147,7 +147,10 @@ async fn a_node_may_take_any_dns_name_of_its_certificate_but_no_other() {
     let fleet = MemberFleet::new(&["a", "b", "c"]);
     let names = ["a", "b", "c"].map(|name| SanType::DnsName(name.try_into().unwrap()));
     let tls = fleet.authority.issue_named(names.into(), "dns");
-    let start = |settings| start(member::Settings { tls: tls.clone(), ..settings });
+    let start = |mut settings: member::Settings| {
+        settings.tls = tls.clone();
+        start(settings)
+    };
     let members = ["a", "b", "c"].map(|name| start(fleet.settings(name)).unwrap());
     for member in &members {
         until("all are reachable", || reaches_all(member, 3)).await;

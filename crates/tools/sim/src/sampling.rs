@@ -205,7 +205,7 @@ impl Fleet {
         let (process, local_ns) = self.simulation.running(0);
         let why = process.limiter.why(local_ns, &KeyRequest::new(PER_KEY, 0).costing(1)).unwrap();
         match why.limits[PER_KEY].applied.as_ref().unwrap().counted {
-            Counted::Bucket(id, _) => process.limiter.tolerated_debt(local_ns, id),
+            Counted::Bucket(_, state) => state.tolerated_debt,
             other => panic!("{other:?}"),
         }
     }

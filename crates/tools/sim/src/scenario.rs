@@ -1,8 +1,7 @@
 //! The description of a run: nodes, limits, requests and faults.
 
 use limiter::{
-    Leeway, Limit, Overdraft, Plan, PlanError, Quota, Rate, RuleAt, Selector, Unmatched, WhenLate,
-    Window,
+    Leeway, Limit, Overdraft, Plan, PlanError, Quota, Rate, Selector, Unmatched, WhenLate, Window,
 };
 
 use crate::client::RetryingClient;
@@ -333,32 +332,18 @@ impl Scenario {
     /// Fails if the limiter rejects the parameters.
     pub fn plan(&self, version: usize) -> Result<Plan, PlanError> {
         let limit = |(index, spec): (usize, &LimitSpec)| {
-            let endpoint = Some(endpoint(index));
-            Limit {
-                selector: Selector { endpoint, ..Selector::default() },
-                ..Limit::new(format!("limit-{index}"), spec.quota())
-            }
+            let overdraft =
+                Overdraft::new(spec.leeway.overdraft).with_when_late(spec.leeway.when_late);
+            Limit::new(format!("limit-{index}"), spec.quota())
+                .with_selector(Selector::default().with_endpoints([endpoint(index)]))
+                .with_overdraft(overdraft)
         };
         let mut limits: Vec<_> = self.versions[version].iter().enumerate().map(limit).collect();
-        if let Some(GatewayLoad { slots, lease_ns, .. }) = self.gateways {
+        if let Some(GatewayLoad { slots, lease_ns, on_expiry, .. }) = self.gateways {
+            limits[0] = limits[0].clone().with_on_expiry(on_expiry);
             limits.push(Limit::new("slots", Quota::Concurrency { limit: slots, lease_ns }));
         }
-        let mut plan = Plan::compile(limits, Unmatched::Deny)?;
-        if let Some(GatewayLoad { on_expiry, .. }) = self.gateways {
-            plan = plan.with_on_expiry("limit-0", on_expiry).expect("the plan has the limit");
-        }
-        for (index, LimitSpec { leeway, .. }) in self.versions[version].iter().enumerate() {
-            let overdraft = Overdraft::new(leeway.overdraft).with_when_late(leeway.when_late);
-            plan =
-                plan.with_overdraft(&format!("limit-{index}"), &overdraft).map_err(|message| {
-                    PlanError {
-                        at: RuleAt { limit: index, override_index: None },
-                        with: None,
-                        message,
-                    }
-                })?;
-        }
-        Ok(plan)
+        Plan::compile(limits, Unmatched::Deny)
     }
 }
 

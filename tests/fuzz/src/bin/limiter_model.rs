@@ -63,20 +63,22 @@ fn quota(input: &mut Input<'_>) -> Quota {
 fn limit(at: u8, input: &mut Input<'_>) -> Limit {
     let pick = input.byte();
     let mut limit = Limit::new(format!("l{at}"), quota(input));
-    limit.key = ["{key}", "{endpoint}", "{tenant}", "*"][usize::from(pick & 3)].into();
+    limit = limit.with_key(["{key}", "{endpoint}", "{tenant}", "*"][usize::from(pick & 3)]);
     if pick & 4 != 0 {
-        limit.unit = "bytes".into();
+        limit = limit.with_unit("bytes");
     }
-    limit.selector.endpoint = (pick & 8 != 0).then(|| "/a".into());
+    if pick & 8 != 0 {
+        limit = limit.with_selector(Selector::default().with_endpoints(["/a"]));
+    }
     let selectors = [
-        Selector { attributes: vec![("plan".into(), "pro".into())], ..Selector::default() },
-        Selector { endpoint: Some("/a".into()), ..Selector::default() },
-        Selector { keys: vec![b"k".to_vec()], ..Selector::default() },
+        Selector::default().with_attributes([("plan", "pro")]),
+        Selector::default().with_endpoints(["/a"]),
+        Selector::default().with_keys(["k"]),
     ];
     for (o, selector) in selectors.into_iter().enumerate() {
         if pick >> (4 + o) & 1 != 0 {
-            let name = Some(format!("o{o}"));
-            limit.overrides.push(Override { name, selector, quota: quota(input) });
+            limit = limit
+                .with_override(Override::new(selector, quota(input)).with_name(format!("o{o}")));
         }
     }
     limit

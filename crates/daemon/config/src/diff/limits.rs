@@ -118,7 +118,7 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
 /// An unnamed override is named after its lists. After an edit, only its place tells what it was.
 fn place_if_unnamed<'p>(plan: &Plan, rule: &'p Rule) -> Option<(&'p str, usize)> {
     let index = rule.at().override_index?;
-    let is_unnamed = plan.limits()[rule.at().limit].overrides[index].name.is_none();
+    let is_unnamed = plan.limits()[rule.at().limit].overrides()[index].name.is_none();
     is_unnamed.then(|| (rule.limit_name(), index))
 }
 
@@ -153,7 +153,7 @@ fn largest_price_in_table(rule: &Rule, fitted_hosts: Option<usize>) -> Option<St
 }
 
 fn is_shadow(plan: &Plan, rule: &Rule) -> bool {
-    plan.limits()[rule.at().limit].shadow
+    plan.limits()[rule.at().limit].is_shadow()
 }
 
 /// The differences between two versions of a rule.

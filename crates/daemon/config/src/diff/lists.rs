@@ -161,11 +161,11 @@ impl<'p> Lists<'p> {
         let endpoints = selector.endpoints().map(Entry::Endpoint);
         self.add(format!("{prefix}endpoint"), Secrecy::Public, endpoints);
         self.add(format!("{prefix}ips"), Secrecy::Keys, selector.networks().map(Entry::Network));
-        let keys = selector.keys.iter().cloned().map(Entry::Key);
+        let keys = selector.keys().iter().cloned().map(Entry::Key);
         self.add(format!("{prefix}keys"), secrecy_of_keys(plan.counts_by_secret(rule)), keys);
         let limit = &plan.limits()[rule.at().limit];
         for (name, entries) in selector.match_lists() {
-            let is_key = name == Selector::KEY || key_fields(&limit.key).any(|it| it == name);
+            let is_key = name == Selector::KEY || key_fields(limit.key()).any(|it| it == name);
             let secrecy = match plan.is_secret(name) || is_key {
                 true => secrecy_of_keys(plan.is_secret(name)),
                 false => Secrecy::Public,

@@ -167,7 +167,7 @@ impl<'p> ChangedLimit<'p> {
                 _ => Cause::Removed,
             }
         };
-        let keys = |rule| selector_of(self.old, rule).keys.iter().map(Vec::as_slice).collect();
+        let keys = |rule| selector_of(self.old, rule).keys().iter().map(Vec::as_slice).collect();
         gone.iter().map(|&rule| Loss { rule, keys: keys(rule), cause: explain(rule) }).collect()
     }
 
@@ -175,8 +175,8 @@ impl<'p> ChangedLimit<'p> {
     fn redefined_setting(&self) -> Option<&'static str> {
         let [old, new] = self.versions();
         let settings = [
-            ("key", old.key != new.key),
-            ("unit", old.unit != new.unit),
+            ("key", old.key() != new.key()),
+            ("unit", old.unit() != new.unit()),
             ("exact", self.before[0].is_exact() != self.after[0].is_exact()),
             ("per_node", self.before[0].is_per_node() != self.after[0].is_per_node()),
         ];
@@ -185,9 +185,9 @@ impl<'p> ChangedLimit<'p> {
 
     fn regroups_addresses(&self) -> bool {
         let [old, new] = self.versions();
-        let differs = old.ipv6_prefix != new.ipv6_prefix
+        let differs = old.ipv6_prefix() != new.ipv6_prefix()
             || self.before[0].ipv4_prefix() != self.after[0].ipv4_prefix();
-        differs && key_fields(&old.key).any(|field| field == "ip")
+        differs && key_fields(old.key()).any(|field| field == "ip")
     }
 
     fn versions(&self) -> [&'p limiter::Limit; 2] {

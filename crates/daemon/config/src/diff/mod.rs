@@ -82,5 +82,5 @@ fn by_limit(plan: &Plan) -> impl Iterator<Item = &[Rule]> {
 
 fn selector_of<'p>(plan: &'p Plan, rule: &Rule) -> &'p Selector {
     let limit = &plan.limits()[rule.at().limit];
-    rule.at().override_index.map_or(&limit.selector, |index| &limit.overrides[index].selector)
+    rule.at().override_index.map_or(limit.selector(), |index| &limit.overrides()[index].selector)
 }

@@ -78,7 +78,7 @@ impl<'p> Version<'p> {
         let candidates = rules.iter().enumerate().map(|(index, rule)| Candidate {
             index,
             rule,
-            keys: &selector_of(plan, rule).keys,
+            keys: selector_of(plan, rule).keys(),
             conditions: Conditions::new(selector_of(plan, rule)).without_keys(),
             precedence: plan.precedence(rule.at()),
         });

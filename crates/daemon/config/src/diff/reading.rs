@@ -50,16 +50,17 @@ impl ChangedFields {
         budget: &Budget,
     ) -> Option<&'p str> {
         let limit = &plan.limits()[rules[0].at().limit];
-        let mut fields: BTreeSet<_> = key_fields(&limit.key).collect();
+        let mut fields: BTreeSet<_> = key_fields(limit.key()).collect();
         for rule in rules[1..].iter().filter(|rule| has_bucket(rule)) {
             let selector = selector_of(plan, rule);
             fields.extend(selector.attribute_names());
             fields.extend(Conditions::new(selector).fields());
-            fields.extend(selector.endpoint.is_some().then_some(ENDPOINT));
+            fields.extend(selector.endpoint().is_some().then_some(ENDPOINT));
         }
-        let conditions = Conditions::new(&limit.selector).without_keys();
+        let conditions = Conditions::new(limit.selector()).without_keys();
         let may_match = |endpoint: &Option<String>| {
-            let checks = Selector { endpoint: endpoint.clone(), ..Selector::default() };
+            let checks =
+                endpoint.iter().fold(Selector::default(), |it, text| it.with_endpoints([text]));
             !conditions.excludes(&Conditions::new(&checks), budget)
         };
         fields.into_iter().find(|it| self.0.get(*it).into_iter().flatten().any(may_match))

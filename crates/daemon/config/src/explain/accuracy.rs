@@ -43,9 +43,6 @@ pub(super) fn default_cluster() -> ClusterConfig {
     ClusterConfig {
         member: member::Settings::new("", "", ([0; 4], 0).into(), [""; 0], tls),
         share: None,
-        failure_timeout: member::DEFAULT_FAILURE_TIMEOUT,
-        forget_isolated_after: None,
-        wait_for_late_peers: false,
         spans_regions: false,
     }
 }
@@ -113,7 +110,7 @@ impl<'c> Deployment<'c> {
             None if measured.is_some() => "no round trip measured yet".into(),
             None => "no round trip measured, since no node was asked".into(),
         };
-        let skipping = match cluster.wait_for_late_peers {
+        let skipping = match cluster.member.wait_for_late_peers {
             true => "`wait_for_late_peers` ensures that, if all members have it",
             false => "only `wait_for_late_peers = true` in [cluster] ensures that",
         };
@@ -207,7 +204,7 @@ pub(super) fn describe_accuracy(
         ("proven:", format!("{at_most}, while every member reaches all others")),
         ("", format!("and acknowledges within {within_ms} ms, and none is skipped")),
     ];
-    lines.extend(describe_partition(cluster, limit.when_isolated, price));
+    lines.extend(describe_partition(cluster, limit.when_isolated(), price));
     lines.extend([
         (
             "not proven:",
@@ -254,7 +251,7 @@ fn describe_slots(
         Deployment::Cluster(cluster, profile) => {
             let mut lines = match is_short {
                 true => Vec::new(),
-                false => describe_partition(cluster, limit.when_isolated, 0),
+                false => describe_partition(cluster, limit.when_isolated(), 0),
             };
             lines.push(("not proven:", "a ceiling for the slots of a cluster".into()));
             let counted = OvershootUnit::Slots;
@@ -339,7 +336,7 @@ mod tests {
 
     fn render(deployment: &Deployment<'_>, limit: &Limit, is_short: bool) -> String {
         let line = |(what, words): (&str, String)| format!("{what:<13} {words}\n");
-        describe_accuracy(deployment, limit, (&limit.quota, Leeway::default()), is_short)
+        describe_accuracy(deployment, limit, (limit.quota(), Leeway::default()), is_short)
             .into_iter()
             .map(line)
             .collect()
@@ -483,7 +480,7 @@ mod tests {
         let cluster = cluster(Some(3));
         let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
         let when_isolated = WhenIsolated::Allow;
-        let limit = Limit { when_isolated, ..Limit::new("l", HUNDRED_PER_HOUR) };
+        let limit = Limit::new("l", HUNDRED_PER_HOUR).with_when_isolated(when_isolated);
         let words = render(&deployment, &limit, false);
         assert!(!words.contains("sum to the limit"), "{words}");
         let line = "not proven:   during a partition: an isolated member allows everything\n";
@@ -502,7 +499,8 @@ mod tests {
              and checks to wait for 50 ms at most.\nThe lines `proven` also assume that no late peer \
              is skipped: only `wait_for_late_peers = true` in [cluster] ensures that.\n"
         );
-        let waiting = ClusterConfig { wait_for_late_peers: true, ..three.clone() };
+        let mut waiting = three.clone();
+        waiting.member.wait_for_late_peers = true;
         let words =
             Deployment::new(Some(&waiting), None, UNSTATED).describe_assumptions(None, UNSTATED);
         assert!(words.ends_with("if all members have it.\n"), "{words}");

@@ -24,14 +24,14 @@ impl ExplainedRule<'_> {
             ("cut off", self.cut_off(units)),
         ];
         answers.extend(self.sampled().map(|words| ("sampled", words)));
-        if self.limit.shadow {
+        if self.limit.is_shadow() {
             answers.push(("", "all that only without `shadow`; today everything passes".into()));
         }
         answers
     }
 
     fn usual(&self, capacity: u64) -> String {
-        let who = if self.limit.key == "*" { "all callers together get" } else { "a key gets" };
+        let who = if self.limit.key() == "*" { "all callers together get" } else { "a key gets" };
         let place = if self.is_per_node { ", on each host" } else { "" };
         let Some(rate) = refill_of(self.quota) else {
             return format!("{who} {}{place}", describe_quota(self.quota));
@@ -72,7 +72,7 @@ impl ExplainedRule<'_> {
         if self.event.is_some() {
             return format!("{of_all_copies} at once, {attack}{edge}");
         }
-        let skippable = if cluster.wait_for_late_peers { 0 } else { profile.skippable() };
+        let skippable = if cluster.member.wait_for_late_peers { 0 } else { profile.skippable() };
         let of_skipped = excess_of_skipped(capacity).saturating_mul(skippable as u64);
         let most_with = |overshoot: u64| {
             capacity.saturating_add(overshoot).saturating_add(of_skipped).min(of_all_copies)
@@ -92,7 +92,7 @@ impl ExplainedRule<'_> {
         if self.is_per_node {
             return "a lone host keeps its whole limit".into();
         }
-        let passed = match self.limit.when_isolated {
+        let passed = match self.limit.when_isolated() {
             WhenIsolated::Allow => "everything".into(),
             WhenIsolated::Deny => "nothing".into(),
             WhenIsolated::Split if self.event.is_some() => {
@@ -104,13 +104,13 @@ impl ExplainedRule<'_> {
             return format!("a host without a leader passes {passed}");
         }
         let mut text = format!("a lone host passes {passed}");
-        if let Some(time) = cluster.forget_isolated_after {
+        if let Some(time) = cluster.member.forget_isolated_after {
             text += &format!("; after {}, the whole limit", show_time(time.as_nanos(), 1));
         }
         // Of two equal halves, the one with the first name is not isolated.
         let forget_after = cluster.member.forget_after;
-        let are_alike = self.limit.when_isolated == WhenIsolated::Split
-            && cluster.forget_isolated_after == Some(forget_after);
+        let are_alike = self.limit.when_isolated() == WhenIsolated::Split
+            && cluster.member.forget_isolated_after == Some(forget_after);
         if self.deployment.members() == Some(2) && !are_alike {
             let time = show_time(forget_after.as_nanos(), 1);
             text += &format!("; the first of the pair by name passes half, and all after {time}");

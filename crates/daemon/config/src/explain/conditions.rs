@@ -32,7 +32,7 @@ pub(super) fn describe_selector(selector: &Selector, all: &str) -> String {
     let mut parts = Vec::new();
     if selector.endpoints().count() > 1 {
         parts.extend(describe_choice("endpoint matches", selector.endpoints().map(String::from)));
-    } else if let Some(endpoint) = &selector.endpoint {
+    } else if let Some(endpoint) = selector.endpoint() {
         let what = match endpoint.ends_with('*') {
             true => "endpoints that begin like",
             false if endpoint.contains(['{', '*']) => "endpoints of the form",
@@ -59,7 +59,7 @@ pub(super) fn describe_selector(selector: &Selector, all: &str) -> String {
     parts.extend(selector.absent().iter().map(|name| format!("{} is absent", subject(name))));
     let networks = selector.networks().map(|network| network.to_string());
     parts.extend(describe_choice("attribute `ip` is in", networks));
-    let keys = selector.keys.iter().map(|key| String::from_utf8_lossy(key).into_owned());
+    let keys = selector.keys().iter().map(|key| String::from_utf8_lossy(key).into_owned());
     parts.extend(describe_choice("key is", keys));
     if parts.is_empty() { all.into() } else { parts.join(", and ") }
 }

@@ -48,7 +48,7 @@ const NAMES_SHOWN_MAX: usize = 8;
 const PER_NODE: &str = "each node counts its own checks exactly, and tells no peer";
 
 /// No limit has the requested name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct UnknownLimit {
     name: String,
     nearest: Option<String>,
@@ -64,8 +64,6 @@ impl fmt::Display for UnknownLimit {
         }
     }
 }
-
-impl std::error::Error for UnknownLimit {}
 
 /// Describes all limits of `config`, or only the one named `limit` with its overrides. A name of
 /// the form `limit/override`, as in decisions, selects one override.
@@ -143,7 +141,7 @@ pub fn explain_measured(
         return Ok(text);
     };
     let is_selected = |rule: &&ExplainedRule<'_>| {
-        [&rule.limit.name, rule.name, rule.derived_name].contains(&name)
+        [rule.limit.name(), rule.name, rule.derived_name].contains(&name)
     };
     let mut selected: Vec<_> = rules.iter().filter(is_selected).map(ToString::to_string).collect();
     if name == CARRIED && has_per_request_limit(config) {
@@ -157,7 +155,7 @@ pub fn explain_measured(
                 .plan
                 .limits()
                 .iter()
-                .map(|limit| quoted(&limit.name))
+                .map(|limit| quoted(limit.name()))
                 .take(NAMES_SHOWN_MAX)
                 .collect(),
         });
@@ -229,7 +227,7 @@ impl<'c> ExplainedRule<'c> {
         let settings = &config.limit_settings[at.limit];
         let (exception, line) = match at.override_index {
             None => (None, settings.line),
-            Some(index) => (Some(&limit.overrides[index]), settings.override_lines[index]),
+            Some(index) => (Some(&limit.overrides()[index]), settings.override_lines[index]),
         };
         let (name, quota, on_expiry) = (rule.label(), rule.quota(), rule.on_expiry());
         let whole = settings.undivided_quotas.get(at.override_index.map_or(0, |index| index + 1));
@@ -254,7 +252,7 @@ impl<'c> ExplainedRule<'c> {
             fitted: describe_fit(rule, settings, deployment.members()),
             lockout: rule.lockout().filter(|_| counts_units(quota)).map(describe_lockout),
             event: rule.counted_event(),
-            status: config.live.denial_statuses.get(&limit.name).copied(),
+            status: config.live.denial_statuses.get(limit.name()).copied(),
             share,
             deployment,
             customers,
@@ -267,14 +265,14 @@ impl<'c> ExplainedRule<'c> {
     /// Returns the labelled lines about cost and accuracy, and the warnings.
     fn consequences(&self) -> Vec<(&'static str, String)> {
         let Self { name, limit, quota, leeway, is_short, .. } = *self;
-        let selector = self.exception.map_or(&limit.selector, |it| &it.selector);
+        let selector = self.exception.map_or(limit.selector(), |it| &it.selector);
         let mut warned = Vec::from_iter(warnings::for_endpoint(self.paths, name, selector));
         if self.is_per_node {
             let warned = warned.into_iter().map(|words| ("warning:", words));
             return [("per node", PER_NODE.to_owned())].into_iter().chain(warned).collect();
         }
         if let Some(event) = self.event {
-            let when_isolated = self.deployment.cluster().map(|_| limit.when_isolated);
+            let when_isolated = self.deployment.cluster().map(|_| limit.when_isolated());
             let lines = counts_units(quota).then(|| describe_event_accuracy(event, when_isolated));
             let warned = warned.into_iter().map(|words| ("warning:", words));
             return lines.into_iter().flatten().chain(warned).collect();
@@ -287,11 +285,11 @@ impl<'c> ExplainedRule<'c> {
         if self.is_exact {
             let counts = quota.algorithm().map(|_| self.deployment.cluster().is_some());
             lines.extend(
-                counts.into_iter().flat_map(|it| describe_exact_limit(it, limit.when_isolated)),
+                counts.into_iter().flat_map(|it| describe_exact_limit(it, limit.when_isolated())),
             );
         } else if let Deployment::Cluster(cluster, profile) = &self.deployment {
             // No check waits for a shadow limit.
-            if !limit.shadow {
+            if !limit.is_shadow() {
                 lines.extend(describe_cost(profile, leeway, quota, debtor, is_short));
             }
             warned.extend(warnings::for_rule(name, quota, profile));
@@ -320,7 +318,7 @@ impl<'c> ExplainedRule<'c> {
         let is_counted = self.quota.algorithm().is_some();
         let mode = describe_mode(&self.deployment, self.leeway);
         let accuracy = if is_counted { mode } else { "" };
-        let isolated = match (self.deployment.cluster(), self.limit.when_isolated) {
+        let isolated = match (self.deployment.cluster(), self.limit.when_isolated()) {
             (None, WhenIsolated::Split) => "",
             (None, WhenIsolated::Allow) => "allows everything, once in a cluster",
             (None, WhenIsolated::Deny) => "denies everything, once in a cluster",
@@ -334,13 +332,13 @@ impl<'c> ExplainedRule<'c> {
     }
 
     fn key(&self) -> String {
-        let buckets = match self.limit.key.as_str() {
+        let buckets = match self.limit.key() {
             "*" => "one bucket for all".into(),
             template => format!("one bucket for each {}", quoted(template)),
         };
         let apart = self.exception.map_or("", |_| ", separate from the limit's");
-        let bits = self.limit.ipv6_prefix;
-        let by_prefix = match self.limit.key.contains("{ip}") {
+        let bits = self.limit.ipv6_prefix();
+        let by_prefix = match self.limit.key().contains("{ip}") {
             true if self.ipv4_prefix < 32 => format!(
                 ", IPv4 addresses by their first {} bits, and IPv6 by their first {bits}",
                 self.ipv4_prefix
@@ -373,11 +371,11 @@ impl fmt::Display for ExplainedRule<'_> {
             row("algorithm", &algorithm)?;
         }
         match self.exception {
-            None => row("matches", &describe_selector(&self.limit.selector, "every request"))?,
+            None => row("matches", &describe_selector(self.limit.selector(), "every request"))?,
             Some(exception) => {
                 row("matches", &describe_selector(&exception.selector, "nothing"))?;
-                let limit = describe_selector(&self.limit.selector, "every request");
-                row("of", &format!("what limit {} matches: {limit}", quoted(&self.limit.name)))?;
+                let limit = describe_selector(self.limit.selector(), "every request");
+                row("of", &format!("what limit {} matches: {limit}", quoted(self.limit.name())))?;
             }
         }
         row("key", &self.key())?;
@@ -391,25 +389,25 @@ impl fmt::Display for ExplainedRule<'_> {
             (Quota::Concurrency { .. }, _) => {
                 row("counts", "one slot for each reservation; a plain check takes none")?;
             }
-            _ => row("counts", &quoted(&self.limit.unit))?,
+            _ => row("counts", &quoted(self.limit.unit()))?,
         }
         if self.on_expiry == OnExpiry::Return && counts_units(self.quota) {
             row("on expiry", "returns the estimate of a reservation that was not settled")?;
         }
-        if self.limit.missing == Missing::Deny {
+        if self.limit.missing() == Missing::Deny {
             row("missing", "denies a request that lacks an attribute of the key")?;
         }
         self.fitted.iter().try_for_each(|(what, words)| row(what, words))?;
         if self.evicts && counts_units(self.quota) {
             row("evicts", "keys that have used at most half, if memory is full")?;
         }
-        if self.limit.shadow {
+        if self.limit.is_shadow() {
             row("shadow", "counted and reported, decides nothing")?;
         } else if let Some(lockout) = &self.lockout {
             row("lockout", lockout)?;
         }
         if let Some(status) =
-            self.status.filter(|_| !self.limit.shadow && *self.quota != Quota::Unlimited)
+            self.status.filter(|_| !self.limit.is_shadow() && *self.quota != Quota::Unlimited)
         {
             row("answers", &format!("{status} to a forwarded request that it denies"))?;
         }
@@ -427,7 +425,7 @@ fn describe_cluster(cluster: &ClusterConfig) -> String {
         Some(members) => format!("begins with {members} members"),
         None => "begins with as many members as that name resolves to".into(),
     };
-    let isolated = cluster.forget_isolated_after.map_or_else(
+    let isolated = cluster.member.forget_isolated_after.map_or_else(
         || "unless it is isolated itself".to_owned(),
         |time| format!("or for {} if it is isolated itself", show_time(time.as_nanos(), 1)),
     );

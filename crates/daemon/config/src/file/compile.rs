@@ -1,6 +1,6 @@
 //! Compiles the limits that were read into a plan, and gives the limiter's errors their positions.
 
-use limiter::{CARRIED, OnExpiry, Plan, RULES_MAX, Unmatched};
+use limiter::{CARRIED, Plan, RULES_MAX, Unmatched};
 
 use crate::fit::fit_limit;
 use crate::syntax::error::Problems;
@@ -41,48 +41,10 @@ fn compile(
     conflicts: &mut Conflicts,
     problems: &mut Problems,
 ) -> Option<Plan> {
-    let list = limits.iter().map(|read| read.limit.clone()).collect();
-    let original_names = limits.iter().enumerate().flat_map(|(at, read)| read.original_names(at));
+    let list = limits.iter().map(ParsedLimit::to_limit).collect();
     let plan =
         Plan::compile_with_conflicts(list, unmatched, &mut |it| conflicts.accepts(it, limits));
-    let plan = plan.and_then(|it| it.with_original_names(original_names));
-    let plan = plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()?;
-    limits.iter().for_each(|read| read.check_exact(problems));
-    let mut exact = limits.iter().filter(|read| read.exact.is_some());
-    let plan = exact.try_fold(plan, |plan, read| plan.with_exact(&read.limit.name)).ok()?;
-    let mut per_node = limits.iter().filter_map(|read| Some((read, read.per_node.as_ref()?)));
-    let plan = per_node.try_fold(plan, |plan, (read, span)| {
-        plan.with_per_node(&read.limit.name).map_err(|why| problems.add(span, why)).ok()
-    })?;
-    let mut evicting = limits.iter().filter_map(|read| Some((read, read.evict.as_ref()?)));
-    let plan = evicting.try_fold(plan, |plan, (read, span)| {
-        plan.with_eviction(&read.limit.name).map_err(|why| problems.add(span, why)).ok()
-    })?;
-    let mut grouping = limits.iter().filter_map(|read| Some((read, read.ipv4_prefix.as_ref()?)));
-    let plan = grouping.try_fold(plan, |plan, (read, bits)| {
-        let plan = plan.with_ipv4_prefix(&read.limit.name, *bits.get_ref());
-        plan.map_err(|why| problems.add(&bits.span(), why)).ok()
-    })?;
-    let mut blocking = limits.iter().filter_map(|read| Some((read, read.lockout.as_ref()?)));
-    let plan = blocking.try_fold(plan, |plan, (read, lockout)| {
-        let plan = plan.with_lockout(&read.limit.name, lockout.get_ref());
-        plan.map_err(|why| problems.add(&lockout.span(), why)).ok()
-    })?;
-    let plan = limits
-        .iter()
-        .try_fold(plan, |plan, read| read.overdraft.apply(plan, &read.limit.name, problems))?;
-    let plan = limits.iter().filter(|read| read.denies_in_overrides()).fold(plan, |plan, read| {
-        plan.with_deny_in_overrides(&read.limit.name).expect("the plan has this limit")
-    });
-    let mut counting = limits.iter().filter_map(|read| Some((read, read.count.as_ref()?)));
-    let plan = counting.try_fold(plan, |plan, (read, event)| {
-        let plan = plan.with_count(&read.limit.name, event.get_ref().clone());
-        plan.map_err(|why| read.report_count_error(event, &why, problems)).ok()
-    })?;
-    let others = limits.iter().filter(|read| read.on_expiry != OnExpiry::default());
-    Some(others.fold(plan, |plan, read| {
-        plan.with_on_expiry(&read.limit.name, read.on_expiry).expect("the plan has this limit")
-    }))
+    plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()
 }
 
 /// Adds the limits that the Redis and Envoy listeners need, with a warning about the latter.
@@ -105,7 +67,7 @@ fn with_per_request_limit(
     limits: &[ParsedLimit<'_>],
     problems: &mut Problems,
 ) -> Option<Plan> {
-    if let Some(read) = limits.iter().find(|read| read.limit.name == CARRIED) {
+    if let Some(read) = limits.iter().find(|read| read.limit.name() == CARRIED) {
         let message = format!(
             "`{CARRIED}` is reserved for the per-request limit of `[listen] redis`; rename this \
              limit"

@@ -72,7 +72,8 @@ impl LiveSettings {
         plan: &Plan,
         lists: &Lists,
     ) -> Self {
-        let statuses = limits.iter().filter_map(|it| Some((it.limit.name.clone(), it.status?)));
+        let statuses =
+            limits.iter().filter_map(|it| Some((it.limit.name().to_owned(), it.status?)));
         let denial_statuses = statuses.filter(|(_, it)| *it != TOO_MANY_REQUESTS).collect();
         let request = request.cloned().unwrap_or_default();
         let needs = LimitNeeds::of(plan, lists, &request, &denial_statuses);

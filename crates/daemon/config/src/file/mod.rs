@@ -211,6 +211,8 @@ pub fn parse(bytes: &[u8], file: &Path, node: &HostContext) -> Result<Config, Co
 /// # Errors
 /// As [`parse`].
 pub fn parse_written(text: &str, file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
+    // A stored recording can have this line. No setting admits the same, so the default stands in.
+    let text = text.replace("\naccuracy = \"fast\"\n", "\n");
     parse(format!("{text}\n{COPIED_LISTS}\n").as_bytes(), file, node)
 }
 
@@ -324,8 +326,8 @@ fn read_document(
     let request = read_request(&mut top, problems);
     let may_lack_key = request.as_ref().is_some_and(|it| it.key.is_some());
     let mut limits = read_limits(sections, folder, may_lack_key, problems);
-    if let Some(span) = limits.iter().find_map(|it| it.exact.as_ref()).filter(|_| lacks_voters) {
-        report_missing_voters(span, problems);
+    if let Some(span) = limits.iter().find_map(ParsedLimit::exact_span).filter(|_| lacks_voters) {
+        report_missing_voters(&span, problems);
     }
     let secrets = secrets_of(request.as_ref());
     let ParsedLists { lists, ban_lines, blank_ban_file, warnings: list_warnings } =
@@ -344,7 +346,10 @@ fn read_document(
     check_rules((root, lines.text()), (&limits, &plan), request.as_ref(), problems);
     let (plan, envoy_warning) = with_listener_limits(plan, &listen, &limits, problems)?;
     // `read_lists` has already settled or reported any subject that is in both lists.
-    let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
+    let plan = plan
+        .with_lists(lists.clone())
+        .map_err(|why| problems.add_about_file(why.to_string()))
+        .ok()?;
     if paths.is_none() {
         check_normal_paths(&plan, &limits, &envoy, problems);
     }

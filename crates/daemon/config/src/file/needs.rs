@@ -42,8 +42,8 @@ impl LimitNeeds {
             if rules.iter().any(Rule::is_carried) {
                 continue;
             }
-            let mut selectors = vec![&limit.selector];
-            selectors.extend(limit.overrides.iter().map(|it| &it.selector));
+            let mut selectors = vec![limit.selector()];
+            selectors.extend(limit.overrides().iter().map(|it| &it.selector));
             selectors.extend(counted_selector(&rules[0]));
             let mut fields = BTreeSet::new();
             let mut needed = BTreeSet::new();
@@ -54,28 +54,28 @@ impl LimitNeeds {
                 needed.extend(conditions.needed());
             }
             if rules.iter().any(has_bucket) {
-                fields.extend(key_fields(&limit.key));
-                needed.extend(key_fields(&limit.key));
+                fields.extend(key_fields(limit.key()));
+                needed.extend(key_fields(limit.key()));
             }
             for name in needed.into_iter().filter(|it| lacks_source(Some(request), it)) {
-                needs.undeclared.entry(name.to_owned()).or_insert_with(|| limit.name.clone());
+                needs.undeclared.entry(name.to_owned()).or_insert_with(|| limit.name().to_owned());
             }
 
             let mut read = request.sources().filter(|(_, source)| **source != Source::Gateway);
-            if read.any(|it| fields.contains(it.0)) || denial_statuses.contains_key(&limit.name) {
-                needs.forwarding.push(limit.name.clone());
+            if read.any(|it| fields.contains(it.0)) || denial_statuses.contains_key(limit.name()) {
+                needs.forwarding.push(limit.name().to_owned());
             }
             if matches!(rules[0].counted_event(), Some(CountedEvent::Response { .. })) {
-                needs.responses.push(limit.name.clone());
+                needs.responses.push(limit.name().to_owned());
             }
             // A name such as `export` is sent only with the checks that mean it, which may be rare.
             if selectors.iter().flat_map(|it| it.endpoints()).any(|it| it.contains('/')) {
-                needs.path.push(limit.name.clone());
+                needs.path.push(limit.name().to_owned());
             }
             if fields.contains("ip") {
-                needs.address.push(limit.name.clone());
+                needs.address.push(limit.name().to_owned());
             } else if fields.contains(Selector::KEY) && request.key.is_none() {
-                needs.address_as_key.push(limit.name.clone());
+                needs.address_as_key.push(limit.name().to_owned());
             }
         }
         for (name, subjects) in [("[allow]", &lists.allow), ("[ban]", &lists.ban)] {

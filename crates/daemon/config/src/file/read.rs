@@ -72,7 +72,7 @@ pub(super) fn with_tables(
         let (table, warnings) = parse_with_warnings(&bytes, source, &limit, &config.live.request)?;
         drop(bytes);
         config.warnings.extend(warnings);
-        let plan = config.plan.with_customers(&limit.name, table);
+        let plan = config.plan.with_customers(limit.name(), table);
         config.plan = plan.expect("the table was built for this limit");
     }
     for rule in config.plan.rules().iter().filter(|rule| rule.customers().is_some()) {

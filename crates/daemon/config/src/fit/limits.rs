@@ -20,15 +20,15 @@ use crate::table::reservations::counts_units;
 
 /// Fits a limit, whose quotas `share` has divided, to so many `hosts`.
 pub(crate) fn fit_limit(parsed: &mut ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) {
-    if parsed.names("overdraft") || parsed.exact.is_some() || has_slots(&parsed.limit.quota) {
+    if parsed.names("overdraft") || parsed.limit.is_exact() || has_slots(parsed.limit.quota()) {
         return;
     }
     let parts = parts_of(parsed, hosts, share);
     if !parsed.names("evict") && may_evict(&parsed.limit, &parts) {
-        parsed.evict = Some(parsed.span.clone());
+        parsed.limit = parsed.limit.clone().with_eviction(true);
     }
     let lateness = choose_lateness(parsed, &parts);
-    if parsed.per_node.is_none() && parts.iter().any(|part| part.overdraft(lateness) > 0) {
+    if !parsed.limit.is_per_node() && parts.iter().any(|part| part.overdraft(lateness) > 0) {
         parsed.overdraft.replace(to_overdraft(&parts, lateness), &parsed.span);
     }
     parsed.fitted_hosts = Some(hosts);
@@ -95,8 +95,10 @@ impl Part {
 }
 
 fn parts_of(parsed: &ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) -> Vec<Part> {
-    let ParsedLimit { limit, lockout, count, .. } = parsed;
-    let are_all_strict = has_endpoint(&limit.selector) || lockout.is_some() || count.is_some();
+    let limit = &parsed.limit;
+    let are_all_strict = has_endpoint(limit.selector())
+        || limit.lockout().is_some()
+        || limit.counted_event().is_some();
     let debtor = Debtor::of(limit);
     let mut parts = Vec::new();
     let mut add = |place: Place, quota: &Quota, selector: &Selector, written: Option<u32>| {
@@ -122,12 +124,12 @@ fn parts_of(parsed: &ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) -
         });
     };
     let written = parsed.overdraft.written();
-    add(Place::Limit, &limit.quota, &limit.selector, None);
-    for (index, it) in limit.overrides.iter().enumerate() {
+    add(Place::Limit, limit.quota(), limit.selector(), None);
+    for (index, it) in limit.overrides().iter().enumerate() {
         add(Place::Override(index), &it.quota, &it.selector, written.of_override(index));
     }
     for (name, quota) in parsed.plan_quotas(share) {
-        add(Place::Plan(name.into()), &quota, &limit.selector, written.of_plan(name));
+        add(Place::Plan(name.into()), &quota, limit.selector(), written.of_plan(name));
     }
     parts
 }
@@ -141,7 +143,7 @@ fn has_endpoint(selector: &Selector) -> bool {
 }
 
 fn may_evict(limit: &Limit, parts: &[Part]) -> bool {
-    if parts.is_empty() || limit.overrides.iter().any(|it| has_slots(&it.quota)) {
+    if parts.is_empty() || limit.overrides().iter().any(|it| has_slots(&it.quota)) {
         return false;
     }
     // A limit never evicts the keys of its table.

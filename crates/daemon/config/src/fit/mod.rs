@@ -81,7 +81,7 @@ pub(crate) enum Debtor {
 
 impl Debtor {
     pub(crate) fn of(limit: &Limit) -> Self {
-        if is_shared_key(&limit.key) { Self::Everybody } else { Self::Key }
+        if is_shared_key(limit.key()) { Self::Everybody } else { Self::Key }
     }
 }
 
@@ -286,7 +286,7 @@ pub fn is_pair(peers: &[String]) -> bool {
 /// Warns of a pair with the times of a larger cluster, and of a larger one with those of a pair.
 pub(crate) fn takeover_warning(cluster: &ClusterConfig) -> Option<String> {
     // Without the setting, the file never lets both sides of a cut take the whole limit.
-    let isolated = cluster.forget_isolated_after?;
+    let isolated = cluster.member.forget_isolated_after?;
     let forget_after = cluster.member.forget_after;
     let show = |time: Duration| show_time(time.as_nanos(), 1);
     match cluster.expected_members()? {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::{MatchEntry, Network, Selector};
+use limiter::{MatchEntry, Network, Networks, Selector};
 
 use super::Budget;
 use crate::syntax::list::{is_stand_in, is_stand_in_network};
@@ -22,7 +22,7 @@ pub(crate) struct Conditions<'p> {
     pub(super) present: BTreeSet<&'p str>,
     pub(super) absent: BTreeSet<&'p str>,
     pub(super) keys: &'p [Vec<u8>],
-    pub(super) networks: Vec<Network>,
+    pub(super) networks: &'p Networks,
     /// The number of entries in all lists, and at least 1.
     size: usize,
 }
@@ -34,6 +34,13 @@ impl<'p> Conditions<'p> {
             false => entry.text.to_ascii_lowercase(),
         };
         let entries = selector.match_lists();
+        let size = selector.endpoints().count().max(1)
+            + selector.exact_attributes().count()
+            + entries.values().map(Vec::len).sum::<usize>()
+            + selector.present().len()
+            + selector.absent().len()
+            + selector.keys().len()
+            + selector.network_lists().entries_len();
         Self {
             endpoints: selector.endpoints().collect(),
             exact: selector.exact_attributes().map(|(name, it)| (&**name, &**it)).collect(),
@@ -44,9 +51,9 @@ impl<'p> Conditions<'p> {
             entries,
             present: selector.present(),
             absent: selector.absent(),
-            keys: &selector.keys,
-            networks: selector.networks().collect(),
-            size: 1 + selector.attributes.len() + selector.keys.len(),
+            keys: selector.keys(),
+            networks: selector.network_lists(),
+            size,
         }
     }
 
@@ -81,7 +88,7 @@ impl<'p> Conditions<'p> {
             && self.present.iter().all(|name| other.needed().any(|it| it == *name))
             && self.absent.is_subset(&other.absent)
             && covers_list(self.keys, other.keys, PartialEq::eq)
-            && covers_list(&self.networks, &other.networks, covers_network)
+            && covers_list(&self.listed_networks(), &other.listed_networks(), covers_network)
     }
 
     /// Whether no request meets both.
@@ -92,12 +99,18 @@ impl<'p> Conditions<'p> {
                 .any(|(a, b)| is_stand_in_network(a) || covers_network(a, b))
         };
         budget.affords(self.size.saturating_mul(other.size))
-            && (self.contradicts(other) || are_apart(&self.networks, &other.networks, overlap))
+            && (self.contradicts(other)
+                || are_apart(&self.listed_networks(), &other.listed_networks(), overlap))
     }
 
     /// Like [`Self::excludes`], whatever the address of the request.
     pub(super) fn excludes_at_any_address(&self, other: &Self, budget: &Budget) -> bool {
         budget.affords(self.size.saturating_mul(other.size)) && self.contradicts(other)
+    }
+
+    /// A copy of a list that may be huge, so ask the budget first.
+    fn listed_networks(&self) -> Vec<Network> {
+        self.networks.iter().collect()
     }
 
     fn contradicts(&self, other: &Self) -> bool {

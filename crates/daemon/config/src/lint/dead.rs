@@ -14,7 +14,7 @@ use crate::syntax::error::quoted;
 use crate::table::request::RESERVED_NAMES;
 
 pub(super) fn faults<'p>(policy: &Policy<'p>) -> Vec<Fault<'p>> {
-    let by_name: HashMap<_, _> = policy.limits.iter().map(|it| (&it.limit.name, it)).collect();
+    let by_name: HashMap<_, _> = policy.limits.iter().map(|it| (it.limit.name(), it)).collect();
     let budget = Budget::new();
     let mut faults = Vec::new();
     let mut add = |rule, predicate: Option<String>| {
@@ -29,7 +29,7 @@ pub(super) fn faults<'p>(policy: &Policy<'p>) -> Vec<Fault<'p>> {
         }
         let fault = match limit.rule.counted_event() {
             Some(CountedEvent::Refusal { limit: name }) => {
-                of_refusals(limit, by_name[name], &budget)
+                of_refusals(limit, by_name[name.as_str()], &budget)
             }
             _ => of_responses(limit, &budget),
         };
@@ -62,7 +62,7 @@ fn of_absence(
 }
 
 fn skips_without_key(limit: &LintedLimit<'_>, rule: &Rule) -> bool {
-    has_bucket(rule) && limit.limit.missing == Missing::Skip
+    has_bucket(rule) && limit.limit.missing() == Missing::Skip
 }
 
 fn of_room(limit: &LintedLimit<'_>, rule: &Rule, conditions: &Conditions<'_>) -> Option<String> {
@@ -143,7 +143,7 @@ fn of_refusals(
     budget: &Budget,
 ) -> Option<String> {
     // A whole policy in shadow mode is a trial, and not a fault.
-    let why = if watched.limit.shadow && !counter.limit.shadow {
+    let why = if watched.limit.is_shadow() && !counter.limit.is_shadow() {
         "is a shadow limit, and refuses nobody; drop `shadow` there, or write `shadow = true` here too"
     } else if watched.has_one_quota() && !has_bucket(watched.rule) {
         "has no quota to exceed, and `deny` does not count; name a limit with a `rate` or `limit`"
@@ -152,7 +152,7 @@ fn of_refusals(
     } else {
         return None;
     };
-    Some(format!("never counts: {} {why}", quoted(&watched.limit.name)))
+    Some(format!("never counts: {} {why}", quoted(watched.limit.name())))
 }
 
 const KEY_NEVER_ABSENT: &str = "selects requests without a key, but every check has one, and in a \

@@ -41,7 +41,7 @@ pub(super) fn warning(policy: &Policy<'_>) -> Option<String> {
             format!(
                 "a caller escapes the limit {} by choosing or omitting {}, and no other limit \
                  stops it then; add a limit with `key = \"{{ip}}\"` and without conditions",
-                quoted(&limit.limit.name),
+                quoted(limit.limit.name()),
                 sources.join(" or ")
             )
         })
@@ -90,7 +90,7 @@ impl<'p> Search<'p> {
     }
 
     pub(super) fn enforced(&self) -> impl Iterator<Item = &'p LintedLimit<'p>> {
-        self.policy.limits.iter().filter(|it| !it.limit.shadow)
+        self.policy.limits.iter().filter(|it| !it.limit.is_shadow())
     }
 
     /// Whether `target` restricts one variant of a request, while nothing stops the same or another.
@@ -98,7 +98,7 @@ impl<'p> Search<'p> {
     fn can_escape(&self, target: &'p LintedLimit<'p>) -> Option<bool> {
         self.spend(self.policy.plan.rules().len())?;
         let conditions = &target.conditions;
-        let address = conditions.networks.first().map(|it| it.address.to_string());
+        let address = conditions.networks.iter().next().map(|it| it.address.to_string());
         let mut variants = self.variants(target);
         for values in &mut variants {
             values.insert("ip", address.as_deref().unwrap_or(STRANGER));
@@ -191,7 +191,7 @@ impl<'p> Search<'p> {
         let reads_key = has_bucket(rule) || (limit.has_table && rule.at().override_index.is_none());
         let lacks_key = reads_key && chosen.clone().any(is_absent);
         Some(match rule.quota() {
-            _ if lacks_key && limit.limit.missing == Missing::Deny => Effect::Denies,
+            _ if lacks_key && limit.limit.missing() == Missing::Deny => Effect::Denies,
             _ if lacks_key => Effect::Lacks,
             Quota::Deny => Effect::Denies,
             _ if !reads_key => Effect::Exempts,
@@ -210,7 +210,7 @@ pub(super) fn meets_invented_keys(rule: &Rule, is_rejected: bool) -> bool {
     match rule.counted_event() {
         None => true,
         Some(CountedEvent::Response { selector, statuses, .. }) => {
-            selector.endpoint.is_none()
+            selector.endpoint().is_none()
                 && (statuses.is_empty()
                     || (is_rejected && REJECTIONS.iter().any(|it| statuses.contains(it))))
         }

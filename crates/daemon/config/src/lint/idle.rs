@@ -11,11 +11,13 @@ use super::{LintedLimit, Policy, about};
 use crate::syntax::error::quoted;
 
 pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
-    let by_name: HashMap<_, _> = policy.limits.iter().map(|it| (&it.limit.name, it)).collect();
+    let by_name: HashMap<_, _> = policy.limits.iter().map(|it| (it.limit.name(), it)).collect();
     let mut warnings = Vec::new();
     for limit in &policy.limits {
         if let Some(CountedEvent::Refusal { limit: name }) = limit.rule.counted_event() {
-            warnings.extend(of_refusals(limit, by_name[name]).map(|it| about(limit.rule, &it)));
+            warnings.extend(
+                of_refusals(limit, by_name[name.as_str()]).map(|it| about(limit.rule, &it)),
+            );
         }
         warnings.extend(of_lockout(limit.rule).map(|it| about(limit.rule, &it)));
     }
@@ -27,14 +29,14 @@ fn of_refusals(counter: &LintedLimit<'_>, watched: &LintedLimit<'_>) -> Option<S
         let period_ns = u64::try_from(lockout.steps()[0].as_nanos()).expect("a year fits");
         stays_below(&Quota::SlidingLog { limit: 1, period_ns }, counter.rule.quota())
     });
-    let why = if watched.limit.shadow && counter.limit.shadow {
+    let why = if watched.limit.is_shadow() && counter.limit.is_shadow() {
         "is a shadow limit, and refuses nobody; name an enforced limit, or drop `shadow` there"
     } else if watched.has_one_quota() && counter.has_one_quota() && blocks_too_soon {
         "blocks a key at its first refusal, and a block's denials do not count; drop `lockout` there"
     } else {
         return None;
     };
-    Some(format!("is never exceeded: {} {why}", quoted(&watched.limit.name)))
+    Some(format!("is never exceeded: {} {why}", quoted(watched.limit.name())))
 }
 
 /// Any request finds such a limit spent, so an open tab would climb the steps of its lockout.

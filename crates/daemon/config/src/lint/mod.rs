@@ -116,14 +116,14 @@ struct LintedLimit<'p> {
 
 impl<'p> LintedLimit<'p> {
     fn new(limit: &'p Limit, rules: &'p [Rule], has_table: bool) -> Self {
-        let overrides = limit.overrides.iter().map(|it| Conditions::new(&it.selector));
+        let overrides = limit.overrides().iter().map(|it| Conditions::new(&it.selector));
         Self {
             limit,
             rule: &rules[0],
-            conditions: Conditions::new(&limit.selector),
+            conditions: Conditions::new(limit.selector()),
             overrides: rules[1..].iter().zip(overrides).collect(),
             counted: counted_selector(&rules[0]).map(Conditions::new),
-            key_fields: key_fields(&limit.key).collect(),
+            key_fields: key_fields(limit.key()).collect(),
             has_table,
         }
     }

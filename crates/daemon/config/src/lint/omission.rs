@@ -52,7 +52,7 @@ fn can_omit<'p>(
     optional: &BTreeSet<&str>,
 ) -> Option<bool> {
     let both = [conditions, &target.conditions];
-    let network = both.iter().flat_map(|it| &it.networks).max_by_key(|it| it.prefix);
+    let network = both.iter().flat_map(|it| it.networks.iter()).max_by_key(|it| it.prefix);
     let address = network.map_or(STRANGER.to_owned(), |it| it.address.to_string());
     // The other values that a caller chooses may be there or not. Those of the gateway are there,
     // unless the file treats them as optional.
@@ -114,7 +114,7 @@ fn can_stand_in(other: &LintedLimit<'_>, target: &LintedLimit<'_>) -> bool {
     if other.rule.has_slots() {
         return target.rule.has_slots();
     }
-    other.counted.is_some() || [DEFAULT_UNIT, &target.limit.unit].contains(&&*other.limit.unit)
+    other.counted.is_some() || [DEFAULT_UNIT, target.limit.unit()].contains(&other.limit.unit())
 }
 
 /// `fields` are all values of the limit's key that a caller chooses.

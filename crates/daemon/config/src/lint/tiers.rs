@@ -11,7 +11,7 @@ use crate::syntax::error::quoted;
 pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
     let mut by_key: BTreeMap<_, Vec<&LintedLimit<'_>>> = BTreeMap::new();
     for it in policy.limits.iter().filter(|it| !it.has_table && counts_only_admitted(it)) {
-        let key = (&it.limit.key, it.rule.ipv4_prefix(), it.limit.ipv6_prefix);
+        let key = (it.limit.key(), it.rule.ipv4_prefix(), it.limit.ipv6_prefix());
         by_key.entry(key).or_default().push(it);
     }
     let budget = Budget::new();
@@ -29,13 +29,13 @@ pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
 
 /// One large debit or response can exceed two limits at once, and refusals need no admission.
 fn counts_only_admitted(it: &LintedLimit<'_>) -> bool {
-    it.limit.unit == DEFAULT_UNIT
+    it.limit.unit() == DEFAULT_UNIT
         || matches!(it.rule.counted_event(), Some(CountedEvent::Response { by_bytes: false, .. }))
 }
 
 /// Such a limit has a purpose even if nobody exceeds it.
 fn denies_outright(it: &LintedLimit<'_>) -> bool {
-    it.limit.missing == Missing::Deny
+    it.limit.missing() == Missing::Deny
         || it.overrides.iter().any(|(rule, _)| *rule.quota() == Quota::Deny)
 }
 
@@ -44,7 +44,7 @@ fn starves(lower: &LintedLimit<'_>, higher: &LintedLimit<'_>, budget: &Budget) -
     let is_backstop = higher.rule.is_exact() && !lower.rule.is_exact();
     // The nodes together can exceed a limit that is larger than that of each.
     let adds_up = lower.rule.is_per_node() && !higher.rule.is_per_node();
-    !lower.limit.shadow
+    !lower.limit.is_shadow()
         && !is_backstop
         && !adds_up
         && stays_below(lower.rule.quota(), higher.rule.quota())
@@ -58,7 +58,7 @@ fn starves(lower: &LintedLimit<'_>, higher: &LintedLimit<'_>, budget: &Budget) -
 }
 
 fn describe(lower: &LintedLimit<'_>, higher: &LintedLimit<'_>) -> String {
-    let name = &lower.limit.name;
+    let name = lower.limit.name();
     // A lockout ends the refusals that could count.
     let alternative = if higher.rule.is_exact() || lower.rule.lockout().is_some() {
         "drop it".to_owned()

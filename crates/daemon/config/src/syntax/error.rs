@@ -34,7 +34,7 @@ const QUOTED_CHARS_MAX: usize = 64;
 /// 4 | bursts = 60
 ///   | ^^^^^^
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigErrors {
     file: String,
     errors: Vec<ConfigError>,
@@ -100,8 +100,6 @@ impl fmt::Display for ConfigErrors {
         }
     }
 }
-
-impl std::error::Error for ConfigErrors {}
 
 /// One error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,13 +4,14 @@
 //! A file has one entry on each line. A file without any is an error, like `[]`: a download that
 //! failed must neither lift a condition nor end an exemption. Only a list of bans may be empty.
 
+use std::cell::OnceCell;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use limiter::Network;
+use limiter::{Network, NetworkList};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -27,6 +28,29 @@ pub(crate) struct ListFile {
     text: String,
     /// The number of the file, if its content is to be left open.
     stand_in: Option<u16>,
+    /// What the first call of [`ListOf::take_shared`] has read.
+    networks: OnceCell<SharedNetworks>,
+}
+
+/// The networks of one file, which all limits that name it share.
+#[derive(Clone)]
+pub(crate) struct SharedNetworks {
+    pub(crate) list: NetworkList,
+    pub(crate) lines: SortedLines,
+}
+
+/// Each network with its first line, sorted by network. A running node keeps those of its bans, and a
+/// map would be twice as large.
+pub(crate) type SortedLines = Arc<[(Network, FileLine)]>;
+
+/// The lines of those `entries` that come from a file.
+pub(crate) fn sorted_lines(entries: &[ListEntry<Network>]) -> SortedLines {
+    let mut lines: Vec<_> =
+        entries.iter().filter_map(|it| Some((it.value, it.line.clone()?))).collect();
+    // The sort is stable, so the first line of a repeated network remains.
+    lines.sort_by_key(|(network, _)| *network);
+    lines.dedup_by_key(|(network, _)| *network);
+    lines.into()
 }
 
 /// One entry of a list.
@@ -88,10 +112,16 @@ impl<T> ListOf<T> {
         value: &Spanned<DeValue<'_>>,
         problems: &mut Problems,
     ) -> Vec<ListEntry<T>> {
-        let items = items_of(value);
-        if items.is_empty() {
-            problems.add(&value.span(), format!("`{name}` is empty; leave it out"));
-        }
+        self.read_items(section, name, nonempty_items(name, value, problems), problems)
+    }
+
+    fn read_items<'v, 'i: 'v>(
+        &self,
+        section: &ConfigSection<'_, '_>,
+        name: &'static str,
+        items: impl IntoIterator<Item = &'v Spanned<DeValue<'i>>>,
+        problems: &mut Problems,
+    ) -> Vec<ListEntry<T>> {
         let mut entries = Vec::new();
         for item in items {
             match item.get_ref() {
@@ -200,10 +230,44 @@ impl<T> ListOf<T> {
     }
 }
 
+impl ListOf<Network> {
+    /// Like [`Self::take`], but reads each file only once, so only one kind of list may call it. Returns
+    /// the networks that are written in place, and those of each file.
+    pub(crate) fn take_shared(
+        &self,
+        section: &mut ConfigSection<'_, '_>,
+        name: &'static str,
+        problems: &mut Problems,
+    ) -> (Vec<Network>, Vec<SharedNetworks>) {
+        let Some(value) = section.take(name) else { return Default::default() };
+        let mut files = Vec::new();
+        let mut others = Vec::new();
+        for item in nonempty_items(name, value, problems) {
+            let file = item.get_ref().as_table().and_then(file_name).map(section.list_files());
+            let Some(Ok(file)) = file else {
+                others.push(item);
+                continue;
+            };
+            let shared = file.networks.get_or_init(|| {
+                let lines = sorted_lines(&self.read_file(&file, &item.span(), problems));
+                SharedNetworks { list: lines.iter().map(|(network, _)| *network).collect(), lines }
+            });
+            files.push(shared.clone());
+        }
+        let written = self.read_items(section, name, others, problems);
+        (written.into_iter().map(|it| it.value).collect(), files)
+    }
+}
+
 impl ListFile {
     /// Stands for the file with this `number`, whatever a download may put into it.
     pub(crate) fn stand_in(number: u16) -> Self {
-        Self { path: Arc::default(), text: String::new(), stand_in: Some(number) }
+        Self {
+            path: Arc::default(),
+            text: String::new(),
+            stand_in: Some(number),
+            networks: OnceCell::new(),
+        }
     }
 
     pub(crate) fn decode(path: PathBuf, bytes: &[u8]) -> Result<Self, ConfigErrors> {
@@ -212,6 +276,7 @@ impl ListFile {
                 path: Arc::new(path),
                 text: text.replace("\r\n", "\n").replace('\r', "\n"),
                 stand_in: None,
+                networks: OnceCell::new(),
             }),
             Err(error) => Err(ConfigErrors::about_file(&path, error.to_string())),
         }
@@ -253,6 +318,18 @@ pub(crate) fn names_file(value: &DeValue<'_>) -> bool {
         }
         _ => false,
     }
+}
+
+fn nonempty_items<'v, 'i>(
+    name: &str,
+    list: &'v Spanned<DeValue<'i>>,
+    problems: &mut Problems,
+) -> &'v [Spanned<DeValue<'i>>] {
+    let items = items_of(list);
+    if items.is_empty() {
+        problems.add(&list.span(), format!("`{name}` is empty; leave it out"));
+    }
+    items
 }
 
 fn items_of<'v, 'i>(list: &'v Spanned<DeValue<'i>>) -> &'v [Spanned<DeValue<'i>>] {

@@ -51,13 +51,13 @@ pub(crate) const CLUSTER: Schema<ClusterConfig> = Schema {
             hash(&it.member.forget_after)
         }),
         Setting::restart("forget_isolated_after", r#"forget_isolated_after = "5m""#, |it| {
-            hash(&it.forget_isolated_after)
+            hash(&it.member.forget_isolated_after)
         }),
         Setting::restart("failure_timeout", r#"failure_timeout = "500ms""#, |it| {
-            hash(&it.failure_timeout)
+            hash(&it.member.failure_timeout)
         }),
         Setting::restart("wait_for_late_peers", "wait_for_late_peers = true", |it| {
-            hash(&it.wait_for_late_peers)
+            hash(&it.member.wait_for_late_peers)
         }),
     ],
     refused: &[],
@@ -113,17 +113,10 @@ const SECS_PER_DAY: u64 = 86_400;
 /// The validated `[cluster]` table, with this node's `[node.NAME.cluster]` applied.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// The settings that the member starts with. Users of `rlnode-member` build this struct with a
-    /// literal, so it cannot grow: new settings become fields of `ClusterConfig`.
+    /// The settings that the member starts with.
     pub member: Settings,
     /// This cluster's share of every limit. `None` means that it enforces the whole limits.
     pub share: Option<RegionPart>,
-    /// How long a peer may be silent before it is lost.
-    pub failure_timeout: Duration,
-    /// How long an isolated group waits before it forgets the missing members, if it ever does.
-    pub forget_isolated_after: Option<Duration>,
-    /// Whether checks wait for every reachable peer, instead of skipping a late minority.
-    pub wait_for_late_peers: bool,
     /// Whether the file puts the members of this cluster in more than one region.
     pub spans_regions: bool,
 }
@@ -193,28 +186,19 @@ pub(crate) fn read_cluster(
         let share = host.share.or(share);
         let regions = hosts.iter().flat_map(|(_, host)| &host.region).chain(&region);
         let spans_regions = share.is_none() && regions.collect::<BTreeSet<_>>().len() > 1;
-        let member = Settings {
-            node,
-            cluster: name?.into_inner(),
-            region: host.region.or(region).unwrap_or_default(),
-            listen: host.listen.or(listen)?,
-            advertise: host.advertise.or(advertise),
-            peers: peers?,
-            sync_interval: sync_interval.unwrap_or(DEFAULT_SYNC_INTERVAL),
-            expect,
-            ready_early: ready_early.unwrap_or(false),
-            tls: TlsFiles { secret: secret.map(Spanned::into_inner), ..tls? },
-            forget_after: forget_after.unwrap_or(DEFAULT_FORGET_AFTER),
-        };
-        let failure_timeout = failure_timeout.unwrap_or(DEFAULT_FAILURE_TIMEOUT);
-        Some(ClusterConfig {
-            member,
-            share,
-            failure_timeout,
-            forget_isolated_after,
-            wait_for_late_peers: wait_for_late_peers.is_some_and(Spanned::into_inner),
-            spans_regions,
-        })
+        let tls = TlsFiles { secret: secret.map(Spanned::into_inner), ..tls? };
+        let mut member =
+            Settings::new(name?.get_ref(), &node, host.listen.or(listen)?, peers?, tls);
+        member.region = host.region.or(region).unwrap_or_default();
+        member.advertise = host.advertise.or(advertise);
+        member.sync_interval = sync_interval.unwrap_or(DEFAULT_SYNC_INTERVAL);
+        member.expect = expect;
+        member.ready_early = ready_early.unwrap_or(false);
+        member.forget_after = forget_after.unwrap_or(DEFAULT_FORGET_AFTER);
+        member.forget_isolated_after = forget_isolated_after;
+        member.failure_timeout = failure_timeout.unwrap_or(DEFAULT_FAILURE_TIMEOUT);
+        member.wait_for_late_peers = wait_for_late_peers.is_some_and(Spanned::into_inner);
+        Some(ClusterConfig { member, share, spans_regions })
     }
 }
 
@@ -467,24 +451,24 @@ mod tests {
     #[test]
     fn absent_settings_have_their_documented_defaults() {
         let cluster = settings_of(&file(&[LISTEN, PEERS, TLS]));
-        let want = Settings {
-            node: "edge-1".into(),
-            cluster: "edge".into(),
-            region: String::new(),
-            listen: "0.0.0.0:7401".parse().expect("an address"),
-            advertise: None,
-            peers: ["edge-1:7401", "edge-2:7401", "edge-3:7401"].map(String::from).into(),
-            sync_interval: Duration::from_millis(200),
-            expect: None,
-            ready_early: false,
-            tls: TlsFiles {
+        let mut want = Settings::new(
+            "edge",
+            "edge-1",
+            "0.0.0.0:7401".parse().expect("an address"),
+            ["edge-1:7401", "edge-2:7401", "edge-3:7401"].map(String::from),
+            TlsFiles {
                 ca: "/etc/rlnode/ca.pem".into(),
                 cert: "/etc/rlnode/edge-1.pem".into(),
                 key: "/etc/rlnode/edge-1.key".into(),
                 secret: None,
             },
-            forget_after: Duration::from_secs(60),
-        };
+        );
+        want.region = String::new();
+        want.advertise = None;
+        want.sync_interval = Duration::from_millis(200);
+        want.expect = None;
+        want.ready_early = false;
+        want.forget_after = Duration::from_secs(60);
         // `Settings` does not implement `PartialEq`.
         assert_eq!(format!("{cluster:?}"), format!("{want:?}"));
         assert!(read_as("edge-1", LIMIT).expect("a file").cluster.is_none());
@@ -508,7 +492,7 @@ mod tests {
     fn late_peers_are_skipped_unless_the_file_says_to_wait() {
         let waits = |line| {
             let config = read_as("edge-1", &file(&[LISTEN, PEERS, TLS, line])).expect("a file");
-            config.cluster.expect("a cluster").wait_for_late_peers
+            config.cluster.expect("a cluster").member.wait_for_late_peers
         };
         let lines = ["", "wait_for_late_peers = false", "wait_for_late_peers = true"];
         assert_eq!(lines.map(waits), [false, false, true]);
@@ -518,7 +502,7 @@ mod tests {
     fn the_failure_timeout_is_half_a_second_unless_it_is_set() {
         let timeout_ms = |line| {
             let config = read_as("edge-1", &file(&[LISTEN, PEERS, TLS, line])).expect("a file");
-            config.cluster.expect("a cluster").failure_timeout.as_millis()
+            config.cluster.expect("a cluster").member.failure_timeout.as_millis()
         };
         assert_eq!(["", "failure_timeout = \"1500ms\""].map(timeout_ms), [500, 1_500]);
     }
@@ -664,28 +648,25 @@ mod tests {
     }
 
     #[test]
-    fn a_fast_limit_below_two_units_per_member_is_warned_of() {
+    fn a_limit_that_refills_within_a_sync_round_is_warned_of() {
         let warnings = |text: &str| read_as("edge-1", text).expect("a file").warnings;
         let with = |limit: &str, line: &str| {
             let whole = file(&[LISTEN, PEERS, TLS, line]);
             warnings(&whole.replace("rate = \"10/s\"", limit))
         };
-        let fast = |rate: &str| format!("rate = \"{rate}\"\naccuracy = \"fast\"");
-        assert_eq!(with(&fast("6/s"), ""), Vec::<String>::new());
-        let small = with(&fast("5/s"), "");
+        let quick = "rate = \"1000/s\"\nburst = 5";
+        let small = with(quick, "");
         assert_eq!(small.len(), 1);
-        let want = "the limit `a` has a burst of 5, below 6, twice the 3 members:";
-        assert!(small[0].starts_with(want), "{small:?}");
-        assert_eq!(with(&fast("9/s"), "expect = 5\n").len(), 1);
+        assert!(small[0].starts_with("the limit `a` fills its burst of 5 in 5 ms"), "{small:?}");
         assert_eq!(with("rate = \"1/s\"", "").len(), 0);
         assert_eq!(with("deny = true", "").len(), 0);
-        let small_override = fast("9/s") + "\n[[limit.override]]\nkeys = [\"k\"]\nrate = \"1/s\"";
+        let small_override = format!("rate = \"9/s\"\n[[limit.override]]\nkeys = [\"k\"]\n{quick}");
         assert_eq!(with(&small_override, "").len(), 1);
-        let alone = LIMIT.replace("rate = \"10/s\"", &fast("1/s"));
+        let alone = LIMIT.replace("rate = \"10/s\"", quick);
         assert_eq!(warnings(&alone), Vec::<String>::new());
         // A single name may resolve to any number of hosts.
         let one_name = file(&[LISTEN, "peers = \"edge:7401\"\n", TLS]);
-        let one_name = one_name.replace("rate = \"10/s\"", &fast("1/s"));
+        let one_name = one_name.replace("rate = \"10/s\"", quick);
         assert_eq!(warnings(&one_name), Vec::<String>::new());
     }
 }

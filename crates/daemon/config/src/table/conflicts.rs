@@ -3,7 +3,7 @@
 //! That is an error if the networks are written in the configuration. But nobody controls what two
 //! downloaded lists have in common, so a conflict with a file only gets a warning.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::iter::once;
 
 use limiter::{Limit, Network, NetworkConflict, Override, Plan, Selector, Unmatched};
@@ -76,7 +76,7 @@ impl Conflicts {
             format!(
                 "the limit {} has `{network}` in {earlier} and in {later}, and neither is more \
                  specific; the earlier one decides, so swap them if you prefer the other",
-                quoted(&parsed.limit.name),
+                quoted(parsed.limit.name()),
             )
         });
         true
@@ -93,7 +93,7 @@ impl Conflicts {
                  networks; check both lists",
                 line.map(|line| format!("{line}: ")).unwrap_or_default(),
                 index + 1,
-                quoted(&parsed.limit.name),
+                quoted(parsed.limit.name()),
             )
         });
         true
@@ -104,42 +104,57 @@ impl Conflicts {
 /// The limiter refuses conflicts between single endpoints, but accepts those between lists.
 ///
 /// `tables` are those of the limit and then of its overrides.
-pub(super) fn pad_lone_endpoints(limit: &mut Limit, tables: &[&DeTable<'_>]) {
+pub(super) fn pad_lone_endpoints(limit: Limit, tables: &[&DeTable<'_>]) -> Limit {
     let is_lone = |selector: &Selector, table: &DeTable<'_>| {
         selector.endpoints().count() == 1
             && table.get("endpoint").is_some_and(|it| names_file(it.get_ref()))
     };
-    let selectors = once(&limit.selector).chain(limit.overrides.iter().map(|it| &it.selector));
+    let selectors = once(limit.selector()).chain(limit.overrides().iter().map(|it| &it.selector));
     if !selectors.zip(tables).any(|(selector, table)| is_lone(selector, table)) {
-        return;
+        return limit;
     }
     if Plan::compile_with_conflicts(vec![limit.clone()], Unmatched::Allow, &mut |_| true).is_ok() {
-        return;
+        return limit;
     }
-    let overrides = limit.overrides.iter_mut().map(|it| &mut it.selector);
-    for (selector, table) in once(&mut limit.selector).chain(overrides).zip(tables) {
+    let mut own = limit.selector().clone();
+    let mut overrides = limit.overrides().to_vec();
+    let selectors = once(&mut own).chain(overrides.iter_mut().map(|it| &mut it.selector));
+    for (selector, table) in selectors.zip(tables) {
         if is_lone(selector, table) {
-            let lone = selector.endpoint.take().expect("it has one endpoint");
-            *selector = std::mem::take(selector).with_endpoints([&*lone, NO_ENDPOINT]);
+            let padded = selector.endpoints().chain([NO_ENDPOINT]);
+            *selector = selector.clone().without_endpoints().with_endpoints(padded);
         }
     }
+    limit.with_selector(own).with_overrides(overrides)
 }
 
 /// Names an unnamed override after its position, if a file gives it the same conditions as an earlier
 /// one. Both would otherwise derive the same name, which is an error.
 pub(super) fn name_twins(overrides: &mut [Override], lines: &[NetworkLines]) {
-    let mut first_indices = HashMap::new();
-    for (index, Override { name, selector, .. }) in overrides.iter_mut().enumerate() {
-        if name.is_some() || selector.networks().next().is_none() {
+    let mut firsts: HashMap<_, Vec<usize>> = HashMap::new();
+    let mut twins = Vec::new();
+    for (index, Override { name, selector, .. }) in overrides.iter().enumerate() {
+        if name.is_some() || selector.network_lists().is_empty() {
             continue;
         }
-        let mut keys = selector.keys.clone();
-        keys.sort_unstable();
-        let conditions = (&selector.endpoint, &selector.attributes, keys);
-        let first = *first_indices.entry(conditions).or_insert(index);
-        let has_file = !lines[first].is_empty() || !lines[index].is_empty();
-        if first != index && has_file {
-            *name = Some(format!("~{}", index + 1));
+        let conditions = (
+            Vec::from_iter(selector.endpoints()),
+            Vec::from_iter(selector.exact_attributes()),
+            BTreeSet::from_iter(selector.keys()),
+            (selector.match_lists(), selector.present(), selector.absent()),
+            // A list may be huge, so the key has only its start.
+            Vec::from_iter(selector.networks().take(8)),
+        );
+        let similar = firsts.entry(conditions).or_default();
+        let is_twin =
+            |it: &&usize| overrides[**it].selector.network_lists() == selector.network_lists();
+        match similar.iter().find(is_twin) {
+            Some(first) if lines[*first].is_empty() && lines[index].is_empty() => {}
+            Some(_) => twins.push(index),
+            None => similar.push(index),
         }
+    }
+    for index in twins {
+        overrides[index].name = Some(format!("~{}", index + 1));
     }
 }

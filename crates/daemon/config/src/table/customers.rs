@@ -166,7 +166,7 @@ impl CustomerSettings {
         (share, is_exact): (Option<RegionPart>, bool),
         problems: &mut Problems,
     ) -> CustomerSource {
-        match CustomerTable::builder(limit) {
+        match CustomerTable::builder(limit).map_err(|why| why.to_string()) {
             Ok(_) => self.check_columns(base, problems),
             Err(why) => problems.add(&self.file.span(), why),
         }
@@ -183,7 +183,9 @@ impl CustomerSettings {
             }
             let divided = divide(quota, share)
                 .map(|it| CustomerPlan { name: name.clone(), quota: self.billed(it) });
-            match divided.and_then(|plan| plan.validate(limit).map(|()| plan)) {
+            match divided
+                .and_then(|plan| plan.validate(limit).map(|()| plan).map_err(|why| why.to_string()))
+            {
                 Ok(plan) if is_exact => {
                     check_exact_quota(
                         &plan.quota,

@@ -60,7 +60,7 @@ pub(crate) fn read_mappings(
 /// Adds the per-request limit for the `limit` of descriptors, if `plan` has room for it. A file
 /// without room stays valid, because the Envoy listener works without that limit.
 pub(crate) fn with_descriptor_limits(plan: Plan) -> (Plan, Option<String>) {
-    let is_taken = plan.limits().iter().any(|limit| limit.name == CARRIED);
+    let is_taken = plan.limits().iter().any(|limit| limit.name() == CARRIED);
     let plan = if is_taken { plan } else { plan.with_carried_on_demand() };
     let warning = (!plan.rules().iter().any(Rule::is_carried)).then(|| {
         format!(

@@ -98,18 +98,18 @@ fn read_voters(
     Some(names.into_iter().map(|name| name.into_inner().to_owned()).collect())
 }
 
-/// Reads `exact` of the limit `section`, and returns its position if it is `true`.
+/// Returns whether the limit has `exact = true`.
 pub(crate) fn read_exact_flag(
     section: &mut ConfigSection<'_, '_>,
     problems: &mut Problems,
-) -> Option<SourceSpan> {
-    Some(section.take_bool("exact", problems).filter(|it| *it.get_ref())?.span())
+) -> bool {
+    section.take_bool("exact", problems).is_some_and(Spanned::into_inner)
 }
 
 /// Reports the quota of an exact limit or override at `span`, if it cannot be exact.
 pub(crate) fn check_exact_quota(quota: &Quota, span: &SourceSpan, problems: &mut Problems) {
     if let Err(why) = quota.check_exact() {
-        problems.add(span, why);
+        problems.add(span, why.to_string());
     }
 }
 

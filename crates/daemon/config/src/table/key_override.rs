@@ -136,7 +136,8 @@ fn window(base: &Quota, limit: &str) -> Result<Quota, String> {
                 limiter::CalendarSpan::Week(day) => day,
                 _ => limiter::Weekday::Monday,
             };
-            let calendar = Calendar::new(unit.span(week_start), calendar.zone())?;
+            let calendar = Calendar::new(unit.span(week_start), calendar.zone())
+                .map_err(|why| why.to_string())?;
             Ok(Quota::FixedWindow { limit, window: Window::Calendar(calendar) })
         }
         (Quota::FixedWindow { window: Window::Calendar(_), .. }, WindowPeriod::Time(_)) => {

@@ -5,9 +5,9 @@
 
 use std::path::Path;
 
-use limiter::forwarded::{CountError, CountedEvent};
+use limiter::forwarded::CountedEvent;
 use limiter::{
-    Limit, Lockout, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, WhenIsolated,
+    DEFAULT_UNIT, Limit, LimitSetting, Missing, Override, PlanError, Quota, RuleAt, WhenIsolated,
 };
 use toml::Spanned;
 use toml::de::DeTable;
@@ -155,22 +155,13 @@ pub struct LimitSettings {
 
 /// A limit with its positions in the file.
 pub(crate) struct ParsedLimit<'v> {
+    /// It lacks its overdraft, which `fit_limits` may still change. See [`Self::to_limit`].
     pub(crate) limit: Limit,
-    pub(crate) on_expiry: OnExpiry,
-    /// The position of `exact = true`.
-    pub(crate) exact: Option<SourceSpan>,
-    /// The position of `per_node = true`.
-    pub(crate) per_node: Option<SourceSpan>,
-    /// The position of `evict = true`.
-    pub(crate) evict: Option<SourceSpan>,
-    pub(crate) ipv4_prefix: Option<Spanned<u8>>,
-    pub(crate) lockout: Option<Spanned<Lockout>>,
-    pub(crate) count: Option<Spanned<CountedEvent>>,
+    count_span: Option<SourceSpan>,
     pub(crate) status: Option<u16>,
     pub(crate) overdraft: OverdraftSettings,
     pub(crate) span: SourceSpan,
     pub(crate) override_spans: Vec<SourceSpan>,
-    original_names: Vec<Option<&'v str>>,
     /// Where the `ips` of the limit and of each override come from.
     pub(super) network_lines: NetworkLines,
     pub(super) override_lines: Vec<NetworkLines>,
@@ -186,11 +177,17 @@ pub(crate) struct ParsedLimit<'v> {
 }
 
 impl ParsedLimit<'_> {
-    /// The `original_name` of each override that has one. This limit has the index `limit`.
-    pub(crate) fn original_names(&self, limit: usize) -> impl Iterator<Item = (RuleAt, &str)> {
-        self.original_names.iter().enumerate().filter_map(move |(index, name)| {
-            Some((RuleAt { limit, override_index: Some(index) }, (*name)?))
-        })
+    /// The limit with all its settings.
+    pub(crate) fn to_limit(&self) -> Limit {
+        match self.overdraft.effective() {
+            Some(overdraft) => self.limit.clone().with_overdraft(overdraft.clone()),
+            None => self.limit.clone(),
+        }
+    }
+
+    /// The position of `exact = true`.
+    pub(crate) fn exact_span(&self) -> Option<SourceSpan> {
+        value_span(self.tables[0], &["exact"]).filter(|_| self.limit.is_exact())
     }
 
     /// Checks the settings about the limit's table, once the limit has compiled.
@@ -199,11 +196,11 @@ impl ParsedLimit<'_> {
         share: Option<RegionPart>,
         problems: &mut Problems,
     ) -> Option<CustomerSource> {
-        let base = self.undivided_quotas.first().unwrap_or(&self.limit.quota);
+        let base = self.undivided_quotas.first().unwrap_or(self.limit.quota());
         let share = share.filter(|_| !self.is_undivided);
         Some(self.customers.as_ref()?.to_source(
             (&self.limit, base),
-            (share, self.exact.is_some()),
+            (share, self.limit.is_exact()),
             problems,
         ))
     }
@@ -222,54 +219,52 @@ impl ParsedLimit<'_> {
         self.customers.iter().flat_map(move |it| it.plan_quotas(share))
     }
 
-    pub(crate) fn denies_in_overrides(&self) -> bool {
-        self.customers.as_ref().is_some_and(|it| it.deny_in_overrides == Some(true))
-    }
-
     /// Warns if an override admits a customer whom the table denies, unless the file says so.
     pub(crate) fn suspension_warning(&self) -> Option<String> {
         let is_unsaid = self.customers.as_ref()?.deny_in_overrides.is_none();
-        (is_unsaid && self.limit.overrides.iter().any(|it| it.quota != Quota::Deny)).then(|| {
+        (is_unsaid && self.limit.overrides().iter().any(|it| it.quota != Quota::Deny)).then(|| {
             format!(
                 "a customer whom the table of the limit {} suspends with `deny` still passes in its \
                  overrides; write `deny_in_overrides = true` in the limit, or `false` to keep that",
-                quoted(&self.limit.name)
+                quoted(self.limit.name())
             )
         })
     }
 
     /// Reports the quotas of an exact limit and its overrides that cannot be exact.
-    pub(crate) fn check_exact(&self, problems: &mut Problems) {
-        let quotas = std::iter::once(&self.limit.quota)
-            .chain(self.limit.overrides.iter().map(|it| &it.quota));
-        for (quota, table) in quotas.zip(&self.tables).filter(|_| self.exact.is_some()) {
+    fn check_exact(&self, problems: &mut Problems) {
+        let quotas = std::iter::once(self.limit.quota())
+            .chain(self.limit.overrides().iter().map(|it| &it.quota));
+        for (quota, table) in quotas.zip(&self.tables).filter(|_| self.limit.is_exact()) {
             let span = value_span(table, &["limit", "concurrency"]);
             check_exact_quota(quota, span.as_ref().unwrap_or(&self.span), problems);
         }
     }
 
-    /// Reports why the limit cannot count `event`, at the value that is at fault.
-    pub(crate) fn report_count_error(
-        &self,
-        event: &Spanned<CountedEvent>,
-        error: &CountError,
-        problems: &mut Problems,
-    ) {
-        let faulty_condition = || match (error, event.get_ref()) {
-            (CountError::Selector(error), CountedEvent::Response { selector, .. }) => {
-                let limit = &Limit { selector: selector.clone(), ..self.limit.clone() };
-                let table = self.tables[0].get("count")?.get_ref().as_table()?;
-                RefusedRule { error, limit, table }.faulty_value()
-            }
-            _ => None,
+    /// The position of the `setting` that `error` is about.
+    fn setting_span(&self, setting: LimitSetting, error: &PlanError) -> Option<SourceSpan> {
+        let name = match setting {
+            LimitSetting::PerNode => "per_node",
+            LimitSetting::Eviction => "evict",
+            LimitSetting::Ipv4Prefix => "ipv4_prefix",
+            LimitSetting::Lockout => "lockout",
+            LimitSetting::OriginalName => "original_name",
+            LimitSetting::Overdraft => return self.overdraft.units_span(),
+            LimitSetting::WhenLate => return self.overdraft.late_span(),
+            LimitSetting::Count => return self.faulty_count(error).or(self.count_span.clone()),
+            _ => return None,
         };
-        let message = match error {
-            CountError::UnknownLimit(name) => {
-                format!("there is no limit {}; name one of this file", quoted(name))
-            }
-            _ => plan_message(&error.to_string()),
+        value_span(self.tables[error.at.override_index.map_or(0, |it| it + 1)], &[name])
+    }
+
+    /// The condition in `count` that `error` is about, if it is about one.
+    fn faulty_count(&self, error: &PlanError) -> Option<SourceSpan> {
+        let CountedEvent::Response { selector, .. } = self.limit.counted_event()? else {
+            return None;
         };
-        problems.add(&faulty_condition().unwrap_or(event.span()), message);
+        let limit = &self.limit.clone().with_selector(selector.clone());
+        let table = self.tables[0].get("count")?.get_ref().as_table()?;
+        RefusedRule { error, limit, table }.faulty_value()
     }
 
     /// Reduces the quotas of the limit and its overrides to `share`.
@@ -277,9 +272,10 @@ impl ParsedLimit<'_> {
         if self.is_undivided {
             return;
         }
-        let name = quoted(&self.limit.name);
-        let overrides = self.limit.overrides.iter_mut().map(|it| &mut it.quota);
-        let quotas = std::iter::once(&mut self.limit.quota).chain(overrides);
+        let name = quoted(self.limit.name());
+        let mut own = self.limit.quota().clone();
+        let mut overrides = self.limit.overrides().to_vec();
+        let quotas = std::iter::once(&mut own).chain(overrides.iter_mut().map(|it| &mut it.quota));
         for (at, (quota, table)) in quotas.zip(&self.tables).enumerate() {
             let what = if at == 0 { "the limit" } else { "this override of the limit" };
             let part = match share.divide(quota) {
@@ -310,6 +306,7 @@ impl ParsedLimit<'_> {
             };
             self.undivided_quotas.push(std::mem::replace(quota, part));
         }
+        self.limit = self.limit.clone().with_quota(own).with_overrides(overrides);
     }
 }
 
@@ -326,11 +323,6 @@ pub(crate) fn read_limits<'v>(
         .collect()
 }
 
-/// Prepares a message of the limiter for a terminal.
-fn plan_message(text: &str) -> String {
-    printable(text, PLAN_MESSAGE_CHARS_MAX)
-}
-
 /// Reports the limiter's error at its position in the file.
 pub(crate) fn report_plan_error(
     error: &PlanError,
@@ -342,10 +334,24 @@ pub(crate) fn report_plan_error(
         let limit = &limits[at.limit];
         at.override_index.map_or(&limit.span, |index| &limit.override_spans[index])
     };
-    let message = plan_message(&error.message);
+    let parsed = &limits[error.at.limit];
+    let is_unknown = |name: &str| limits.iter().all(|it| it.limit.name() != name);
+    let message = match (error.setting, parsed.limit.counted_event()) {
+        (Some(LimitSetting::Exact), _) => {
+            return limits.iter().for_each(|it| it.check_exact(problems));
+        }
+        (Some(LimitSetting::Count), Some(CountedEvent::Refusal { limit })) if is_unknown(limit) => {
+            format!("there is no limit {}; name one of this file", quoted(limit))
+        }
+        _ => printable(&error.message, PLAN_MESSAGE_CHARS_MAX),
+    };
     let Some(with) = error.with else {
-        let limit = &limits[error.at.limit].limit;
-        let value = RefusedRule { error, limit, table: table(error.at) }.faulty_value();
+        let value = match error.setting {
+            Some(setting) => parsed.setting_span(setting, error),
+            None => {
+                RefusedRule { error, limit: &parsed.limit, table: table(error.at) }.faulty_value()
+            }
+        };
         return problems.add(value.as_ref().unwrap_or(start(error.at)), message);
     };
     match [error.at, with].map(|at| table(at).get("name")) {
@@ -363,7 +369,7 @@ fn read_limit<'v>(
     problems: &mut Problems,
 ) -> Option<ParsedLimit<'v>> {
     let name = read_name(&mut section, problems);
-    let (selector, networks) = read_selector_and_networks(&mut section, problems);
+    let (selector, network_lines) = read_selector_and_networks(&mut section, problems);
     let key = section.take_string("key", problems).map(Spanned::into_inner);
     let unit = section.take_string("unit", problems).map(Spanned::into_inner);
     let count = read_count(&mut section, problems);
@@ -371,28 +377,26 @@ fn read_limit<'v>(
     let status = read_denial_status(&mut section, problems);
     let (options, quota) = read_quota(&mut section, &AlgorithmOptions::default(), problems);
     let reservations = ReservationSettings::read(&mut section, problems);
-    let per_node = read_per_node(&mut section, problems);
-    let exact = read_exact_flag(&mut section, problems);
-    let when_isolated = read_when_isolated(&mut section, exact.is_some(), problems);
+    let is_per_node = read_per_node(&mut section, problems);
+    let is_exact = read_exact_flag(&mut section, problems);
+    let when_isolated = read_when_isolated(&mut section, is_exact, problems);
     let missing = read_missing(&mut section, problems);
     let ipv4_prefix = read_ipv4_prefix(&mut section, problems);
     let ipv6_prefix = read_ipv6_prefix(&mut section, problems);
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
-    let evict = section.take_bool("evict", problems).filter(|it| *it.get_ref()).map(|it| it.span());
+    let evict = section.take_bool("evict", problems).is_some_and(Spanned::into_inner);
     let lockout = read_lockout(&mut section, problems);
     let mut overdraft = OverdraftSettings::read(&mut section, problems);
     let is_undivided =
-        section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(per_node.is_some());
+        section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(is_per_node);
     let customers =
         CustomerSettings::read(&mut section, (&options, folder), &mut overdraft, problems);
-    let mut sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
+    let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
     check_key_settings(&section, key.unwrap_or(DEFAULT_KEY), may_lack_key, problems);
     let tables: Vec<_> =
         std::iter::once(&section).chain(&sections).map(ConfigSection::table).collect();
     section.finish(problems);
     let spans = sections.iter().map(|section| section.span().clone()).collect();
-    let original_names = sections.iter_mut().map(|it| it.take_string("original_name", problems));
-    let original_names = original_names.map(|it| it.map(Spanned::into_inner)).collect();
     let read = |it| read_override(it, &options, &mut overdraft, problems);
     let overrides: Vec<_> = sections.into_iter().enumerate().map(read).collect();
 
@@ -401,35 +405,37 @@ fn read_limit<'v>(
         overrides.into_iter().collect::<Option<_>>()?;
     name_twins(&mut overrides, &override_lines);
     let quota = customers.iter().fold(quota?, |quota, it| it.billed(quota));
-    let default = Limit::new(*name.get_ref(), quota);
-    let mut limit = Limit {
-        selector,
-        key: key.unwrap_or(DEFAULT_KEY).into(),
-        unit: unit.map_or(default.unit, Into::into),
-        missing: missing.unwrap_or(default.missing),
-        ipv6_prefix: ipv6_prefix.unwrap_or(default.ipv6_prefix),
-        shadow,
-        when_isolated,
-        overrides,
-        ..default
-    };
-    pad_lone_endpoints(&mut limit, &tables);
+    let mut limit = Limit::new(*name.get_ref(), quota)
+        .with_selector(selector)
+        .with_key(key.unwrap_or(DEFAULT_KEY))
+        .with_unit(unit.unwrap_or(DEFAULT_UNIT))
+        .with_overrides(overrides);
+    limit = ipv6_prefix.into_iter().fold(limit, Limit::with_ipv6_prefix);
+    // This compiles the limit alone, which a `count` of another's refusals would prevent.
+    limit = pad_lone_endpoints(limit, &tables)
+        .with_shadow(shadow)
+        .with_when_isolated(when_isolated)
+        .with_on_expiry(reservations.on_expiry)
+        .with_exact(is_exact)
+        .with_per_node(is_per_node)
+        .with_eviction(evict)
+        .with_deny_in_overrides(
+            customers.as_ref().is_some_and(|it| it.deny_in_overrides == Some(true)),
+        );
+    limit = missing.into_iter().fold(limit, Limit::with_missing);
+    limit = ipv4_prefix.into_iter().fold(limit, Limit::with_ipv4_prefix);
+    limit = lockout.into_iter().fold(limit, Limit::with_lockout);
+    let count_span = count.as_ref().map(Spanned::span);
+    limit = count.into_iter().map(Spanned::into_inner).fold(limit, Limit::with_count);
     reservations.check(&limit, problems);
     Some(ParsedLimit {
         limit,
-        on_expiry: reservations.on_expiry,
-        exact,
-        per_node,
-        evict,
-        ipv4_prefix,
-        lockout,
-        count,
+        count_span,
         status,
         overdraft,
         span: name.span(),
         override_spans: spans,
-        original_names,
-        network_lines: NetworkLines::of(&networks),
+        network_lines,
         override_lines,
         tables,
         is_undivided,
@@ -446,11 +452,15 @@ fn read_override<'v>(
     problems: &mut Problems,
 ) -> Option<(Override, NetworkLines)> {
     let name = section.take_string("name", problems).map(|name| name.into_inner().to_owned());
-    let (selector, networks) = read_selector_and_networks(&mut section, problems);
+    let original_name = section.take_string("original_name", problems);
+    let (selector, network_lines) = read_selector_and_networks(&mut section, problems);
     let (_, quota) = read_quota(&mut section, inherited, problems);
     overdraft.read_override(&mut section, (index, quota.as_ref()), problems);
     section.finish(problems);
-    Some((Override { name, selector, quota: quota? }, NetworkLines::of(&networks)))
+    let mut exception = Override::new(selector, quota?);
+    exception.name = name;
+    exception.original_name = original_name.map(|it| it.into_inner().to_owned());
+    Some((exception, network_lines))
 }
 
 fn read_name<'v>(

@@ -179,8 +179,8 @@ pub(super) const NETWORKS: ListOf<Network> = ListOf {
 const BANNED_NETWORKS: ListOf<Network> = ListOf { may_be_empty: true, ..NETWORKS };
 
 pub(super) fn parse_network(text: &str) -> Result<Network, String> {
-    text.parse().map_err(|message| match resembles_address(text) {
-        true => message,
+    text.parse::<Network>().map_err(|error| match resembles_address(text) {
+        true => error.to_string(),
         false => "this entry is not an address or a network; write `192.0.2.7`, `10.0.0.0/8` or \
                   `2001:db8::/32`, or list a key under \"keys\""
             .into(),

@@ -4,7 +4,7 @@
 //! until one gives the same error. It thus repeats none of the limiter's checks, and costs a valid
 //! file nothing.
 
-use limiter::{Limit, Override, Plan, PlanError, Quota, RuleAt, Selector, Unmatched};
+use limiter::{Limit, Override, Plan, PlanError, Quota, Selector, Unmatched};
 use toml::de::DeTable;
 
 use crate::syntax::error::SourceSpan;
@@ -27,13 +27,16 @@ impl RefusedRule<'_> {
         let limit = self.limit;
         let (name, selector, quota) = match self.error.at.override_index {
             Some(index) => {
-                let Override { name, selector, quota } = &limit.overrides[index];
+                let Override { name, selector, quota, .. } = &limit.overrides()[index];
                 (name.as_deref().unwrap_or(TRIAL), selector, quota)
             }
-            None => (limit.name.as_str(), &limit.selector, &limit.quota),
+            None => (limit.name(), limit.selector(), limit.quota()),
         };
         let valid = || Limit::new(TRIAL, Quota::Unlimited);
-        let endpoint = Selector { endpoint: selector.endpoint.clone(), ..Selector::default() };
+        let endpoint = selector
+            .endpoint()
+            .into_iter()
+            .fold(Selector::default(), |it, first| it.with_endpoints([first]));
         let patterns = selector.match_lists().into_iter();
         let patterns = patterns.fold(Selector::default(), |it, (name, list)| {
             it.with_match(name, list.iter().map(|entry| entry.text))
@@ -42,34 +45,28 @@ impl RefusedRule<'_> {
             selector.present().into_iter().fold(Selector::default(), Selector::with_present);
         let absent = selector.absent().into_iter().fold(Selector::default(), Selector::with_absent);
         let trials = [
-            (&["name"][..], Limit { name: name.into(), ..valid() }),
-            (&["unit"], Limit { unit: limit.unit.clone(), ..valid() }),
-            (&["key"], Limit { key: limit.key.clone(), ..valid() }),
+            (&["name"][..], valid().with_name(name)),
+            (&["unit"], valid().with_unit(limit.unit())),
+            (&["key"], valid().with_key(limit.key())),
             (&["endpoint"], self.selecting(endpoint)),
             (&["match"], self.selecting(patterns)),
             (&["present"], self.selecting(present)),
             (&["absent"], self.selecting(absent)),
-            (&["rate", "limit"], Limit { quota: with_smallest_burst(quota), ..valid() }),
-            (&["burst", "rate"], Limit { quota: quota.clone(), ..valid() }),
+            (&["rate", "limit"], valid().with_quota(with_smallest_burst(quota))),
+            (&["burst", "rate"], valid().with_quota(quota.clone())),
         ];
         trials
             .into_iter()
             .find_map(|(names, trial)| value_span(self.table, names).filter(|_| self.recurs(trial)))
-            .or_else(|| self.faulty_attribute(&selector.attributes))
-            .or_else(|| self.faulty_key(&selector.keys))
-            .or_else(|| self.faulty_original_name())
-    }
-
-    fn faulty_original_name(&self) -> Option<SourceSpan> {
-        let written = self.table.get("original_name")?;
-        let plan = Plan::compile(vec![self.limit.clone()], Unmatched::Allow).ok()?;
-        let at = RuleAt { limit: 0, ..self.error.at };
-        let trial = plan.with_original_names([(at, written.get_ref().as_str()?)]);
-        trial.is_err().then(|| written.span())
+            .or_else(|| {
+                self.faulty_attribute(&Vec::from_iter(selector.exact_attributes().cloned()))
+            })
+            .or_else(|| self.faulty_key(selector.keys()))
     }
 
     fn faulty_attribute(&self, attributes: &[(String, String)]) -> Option<SourceSpan> {
-        let select = |attributes| Selector { attributes, ..Selector::default() };
+        let select =
+            |attributes: Vec<(String, String)>| Selector::default().with_attributes(attributes);
         let (name, _) = &attributes[self.faulty_index(attributes, select)?];
         let written = self.table.get("attributes")?.get_ref().as_table()?;
         let (name, value) = written.get_key_value(name.as_str())?;
@@ -77,7 +74,7 @@ impl RefusedRule<'_> {
     }
 
     fn faulty_key(&self, keys: &[Vec<u8>]) -> Option<SourceSpan> {
-        let index = self.faulty_index(keys, |keys| Selector { keys, ..Selector::default() })?;
+        let index = self.faulty_index(keys, |keys| Selector::default().with_keys(keys))?;
         let written = self.table.get("keys")?;
         let mut entries = written.get_ref().as_array().into_iter().flat_map(|list| list.iter());
         let entry =
@@ -96,13 +93,16 @@ impl RefusedRule<'_> {
     fn selecting(&self, selector: Selector) -> Limit {
         let (selector, overrides) = match self.error.at.override_index {
             Some(_) => {
-                let only = Override { name: None, selector, quota: Quota::Unlimited };
-                (self.limit.selector.clone(), vec![only])
+                let only = Override::new(selector, Quota::Unlimited);
+                (self.limit.selector().clone(), vec![only])
             }
             None => (selector, Vec::new()),
         };
-        let (key, ipv6_prefix) = (self.limit.key.clone(), self.limit.ipv6_prefix);
-        Limit { selector, overrides, key, ipv6_prefix, ..Limit::new(TRIAL, Quota::Unlimited) }
+        Limit::new(TRIAL, Quota::Unlimited)
+            .with_selector(selector)
+            .with_overrides(overrides)
+            .with_key(self.limit.key())
+            .with_ipv6_prefix(self.limit.ipv6_prefix())
     }
 
     /// Whether compiling `trial` gives the rule's error.

@@ -14,7 +14,7 @@ use crate::syntax::value::parse_duration;
 pub(crate) fn read_lockout(
     section: &mut ConfigSection<'_, '_>,
     problems: &mut Problems,
-) -> Option<Spanned<Lockout>> {
+) -> Option<Lockout> {
     let parse = |text: &str| parse_duration(text).map(Duration::from_nanos);
     let texts = section.take_strings("lockout", problems);
     let quiet = section.take_parsed("lockout_forget_after", parse, problems);
@@ -26,12 +26,13 @@ pub(crate) fn read_lockout(
     };
     let read = |it: Spanned<&str>| parse(it.get_ref()).map_err(|why| problems.add(&it.span(), why));
     let steps = texts?.into_iter().map(read).collect::<Result<_, ()>>().ok()?;
-    let mut lockout = Lockout::new(steps).map_err(|why| problems.add(&span, why)).ok()?;
+    let mut lockout =
+        Lockout::new(steps).map_err(|why| problems.add(&span, why.to_string())).ok()?;
     if let Some(quiet) = quiet {
         let changed = lockout.with_forget_after(*quiet.get_ref());
-        lockout = changed.map_err(|why| problems.add(&quiet.span(), why)).ok()?;
+        lockout = changed.map_err(|why| problems.add(&quiet.span(), why.to_string())).ok()?;
     }
-    Some(Spanned::new(span, lockout))
+    Some(lockout)
 }
 
 /// The line of `rlnode explain`.

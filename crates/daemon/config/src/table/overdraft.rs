@@ -1,6 +1,6 @@
 //! `overdraft` and `when_late`: what a member admits before its peers know.
 
-use limiter::{Overdraft, Plan, Quota, WhenLate};
+use limiter::{Overdraft, Quota, WhenLate};
 
 use crate::syntax::error::{Problems, SourceSpan};
 use crate::syntax::section::ConfigSection;
@@ -66,17 +66,18 @@ impl OverdraftSettings {
         self.overdraft = overdraft;
     }
 
-    /// Applies the settings to the limit `name`, which has all its other settings already.
-    pub(crate) fn apply(&self, plan: Plan, name: &str, problems: &mut Problems) -> Option<Plan> {
-        // Two steps show which of the settings the limit refuses.
-        let without_late = self.overdraft.clone().with_when_late(WhenLate::Deny);
-        let steps = [(&self.units_span, &without_late), (&self.late_span, &self.overdraft)];
-        steps.into_iter().try_fold(plan, |plan, (span, overdraft)| match span {
-            Some(span) => {
-                plan.with_overdraft(name, overdraft).map_err(|why| problems.add(span, why)).ok()
-            }
-            None => Some(plan),
-        })
+    /// The settings, unless they have no effect.
+    pub(crate) fn effective(&self) -> Option<&Overdraft> {
+        self.units_span().map(|_| &self.overdraft)
+    }
+
+    /// Where to report that the limit can have no overdraft.
+    pub(crate) fn units_span(&self) -> Option<SourceSpan> {
+        self.units_span.clone().or(self.late_span())
+    }
+
+    pub(crate) fn late_span(&self) -> Option<SourceSpan> {
+        self.late_span.clone()
     }
 
     fn read_units(
@@ -92,7 +93,7 @@ impl OverdraftSettings {
             Some(Quota::Deny | Quota::Unlimited) => {
                 Some("`overdraft` has no effect where nothing is counted; drop it".to_owned())
             }
-            quota => quota.and_then(|it| it.check_overdraft().err()),
+            quota => quota.and_then(|it| Some(it.check_overdraft().err()?.to_string())),
         };
         if let Some(why) = why {
             problems.add(&span, why);

@@ -21,11 +21,14 @@ pub(crate) fn read_paths(
 /// application may still name it as it is written.
 pub(crate) fn add_escaped_spellings(limits: &mut [ParsedLimit<'_>]) {
     for ParsedLimit { limit, .. } in limits {
-        add_escaped_spelling(&mut limit.selector);
+        let mut selector = limit.selector().clone();
+        let mut overrides = limit.overrides().to_vec();
+        add_escaped_spelling(&mut selector);
         // An unnamed override is identified by its endpoints, and would lose its usage.
-        for named in limit.overrides.iter_mut().filter(|it| it.name.is_some()) {
+        for named in overrides.iter_mut().filter(|it| it.name.is_some()) {
             add_escaped_spelling(&mut named.selector);
         }
+        *limit = limit.clone().with_selector(selector).with_overrides(overrides);
     }
 }
 
@@ -40,7 +43,7 @@ fn add_escaped_spelling(selector: &mut Selector) {
 
 /// One odd entry of a list, which others may publish, must not keep the node from starting.
 fn only_endpoint(selector: &Selector) -> Option<&str> {
-    selector.endpoint.as_deref().filter(|_| selector.endpoints().count() == 1)
+    selector.endpoint().filter(|_| selector.endpoints().count() == 1)
 }
 
 /// Refuses each other path that is not in normal form, in a file that does not set `paths`. Its rule would
@@ -52,10 +55,10 @@ pub(crate) fn check_normal_paths(
     problems: &mut Problems,
 ) {
     for (limit, read) in plan.limits().iter().zip(limits) {
-        if let Some(message) = endpoint_error(&limit.selector, true) {
+        if let Some(message) = endpoint_error(limit.selector(), true) {
             problems.add(&read.span, message);
         }
-        for (over, span) in limit.overrides.iter().zip(&read.override_spans) {
+        for (over, span) in limit.overrides().iter().zip(&read.override_spans) {
             if let Some(message) = endpoint_error(&over.selector, over.name.is_some()) {
                 problems.add(span, message);
             }

@@ -141,8 +141,8 @@ fn read_time_zone<'v>(
     let zone = section.take_string("time_zone", problems)?;
     match Calendar::new(CalendarSpan::Day, zone.get_ref()) {
         Ok(_) => Some(zone.into_inner()),
-        Err(message) => {
-            problems.add(&zone.span(), printable(&message, ZONE_MESSAGE_CHARS_MAX));
+        Err(error) => {
+            problems.add(&zone.span(), printable(&error.to_string(), ZONE_MESSAGE_CHARS_MAX));
             None
         }
     }
@@ -437,7 +437,7 @@ fn calendar(
     }
     let calendar = Calendar::new(span, options.time_zone.unwrap_or(DEFAULT_TIME_ZONE));
     // `read_time_zone` has validated the zone, but the lookup depends on the time zone database.
-    calendar.map_err(|message| problems.add(section.span(), message)).ok()
+    calendar.map_err(|error| problems.add(section.span(), error.to_string())).ok()
 }
 
 /// Rejects the calendar setting `name` in a quota without a calendar. Returns `None` if it is set.
@@ -483,7 +483,7 @@ mod tests {
     fn quota_of(lines: &str) -> Quota {
         let limits = read(&format!("[[limit]]\nname = \"a\"\n{lines}\n"));
         let limits = limits.unwrap_or_else(|errors| panic!("{errors}"));
-        limits[0].quota.clone()
+        limits[0].quota().clone()
     }
 
     /// Reads the quota of an override with the lines `own`, in a limit with the lines `inherited`.
@@ -492,7 +492,7 @@ mod tests {
             "[[limit]]\nname = \"a\"\n{inherited}\n[[limit.override]]\nkeys = [\"k\"]\n{own}\n"
         );
         let limits = read(&text).unwrap_or_else(|errors| panic!("{errors}"));
-        limits[0].overrides[0].quota.clone()
+        limits[0].overrides()[0].quota.clone()
     }
 
     /// Returns the line and message of the only error. Lines count within `lines`; the header is 0.

@@ -85,19 +85,19 @@ impl ReservationSettings {
 
     /// Reports the settings that do not suit the quotas of `limit` and its overrides.
     pub(crate) fn check(&self, limit: &Limit, problems: &mut Problems) {
-        let overrides = limit.overrides.iter().map(|it| &it.quota);
-        let mut quotas = std::iter::once(&limit.quota).chain(overrides);
+        let overrides = limit.overrides().iter().map(|it| &it.quota);
+        let mut quotas = std::iter::once(limit.quota()).chain(overrides);
         let has_slots = quotas.clone().any(|quota| matches!(quota, Quota::Concurrency { .. }));
         if let Some(span) = &self.unit_span
             && has_slots
-            && limit.unit != DEFAULT_UNIT
+            && limit.unit() != DEFAULT_UNIT
         {
             problems.add(
                 span,
                 format!(
                     "`concurrency` counts calls, not {}; drop `unit`, and count those units in \
                      another limit",
-                    quoted(&limit.unit)
+                    quoted(limit.unit())
                 ),
             );
         }

@@ -7,6 +7,7 @@ use toml::Spanned;
 
 use super::limits::PLAN_MESSAGE_CHARS_MAX;
 use super::lists::{NETWORKS, parse_network};
+use super::network_lines::NetworkLines;
 use crate::syntax::error::{Problems, printable, quoted};
 use crate::syntax::list::{ListEntry, ListOf, stand_in_text};
 use crate::syntax::section::ConfigSection;
@@ -19,11 +20,11 @@ pub(super) fn read_selector(
     read_selector_and_networks(section, problems).0
 }
 
-/// Like [`read_selector`], and also returns the entries of `ips` as they stand in the list.
+/// Like [`read_selector`], and also says where the entries of `ips` come from.
 pub(super) fn read_selector_and_networks(
     section: &mut ConfigSection<'_, '_>,
     problems: &mut Problems,
-) -> (Selector, Vec<ListEntry<Network>>) {
+) -> (Selector, NetworkLines) {
     let endpoints = ENDPOINTS.take(section, "endpoint", problems);
     let attributes = section.take_string_table("attributes", problems).unwrap_or_default();
     if let Some((name, _)) = attributes.iter().find(|(name, _)| *name.get_ref() == "ip") {
@@ -33,13 +34,12 @@ pub(super) fn read_selector_and_networks(
     let mut keys = section.take_strings("keys", problems).unwrap_or_default();
     let mut seen = HashSet::new();
     keys.retain(|key| seen.insert(*key.get_ref()));
-    let networks = CALLER_NETWORKS.take(section, "ips", problems);
-    let owned = |text: Spanned<&str>| text.into_inner().to_owned();
-    let mut selector = Selector {
-        endpoint: None,
-        attributes: attributes.into_iter().map(|(n, v)| (owned(n), owned(v))).collect(),
-        keys: keys.into_iter().map(|key| key.into_inner().as_bytes().to_vec()).collect(),
-    };
+    let (written, files) = CALLER_NETWORKS.take_shared(section, "ips", problems);
+    let attributes =
+        attributes.into_iter().map(|(name, value)| (name.into_inner(), value.into_inner()));
+    let mut selector = Selector::default()
+        .with_attributes(attributes)
+        .with_keys(keys.into_iter().map(Spanned::into_inner));
     if !endpoints.is_empty() {
         selector = selector.with_endpoints(endpoints.iter().map(|it| &it.value));
     }
@@ -55,8 +55,13 @@ pub(super) fn read_selector_and_networks(
     }
     selector = take_names(section, "present", problems).fold(selector, Selector::with_present);
     selector = take_names(section, "absent", problems).fold(selector, Selector::with_absent);
-    let distinct: BTreeSet<Network> = networks.iter().map(|it| it.value).collect();
-    (selector.with_networks(distinct), networks)
+    selector = selector.with_networks(written.iter().copied());
+    let mut lines = Vec::new();
+    for file in files {
+        selector = selector.with_network_list(file.list);
+        lines.push(file.lines);
+    }
+    (selector, NetworkLines::new(written, lines))
 }
 
 type NamedPatterns<'v> = (&'v str, Vec<ListEntry<ValuePattern>>);
@@ -93,7 +98,7 @@ fn take_names<'v>(
 }
 
 const ENDPOINTS: ListOf<String> = ListOf {
-    parse: |text| match check_endpoint(text) {
+    parse: |text| match check_endpoint(text).map_err(|why| why.to_string()) {
         Ok(()) => Ok(text.to_owned()),
         // No pattern here can restrict a segment to digits or to a few words.
         Err(why) if why.contains("another tool") && restricts_segment(text) => {
@@ -131,7 +136,7 @@ const WORDS: ListOf<ValuePattern> = ListOf {
 };
 
 fn parse_pattern(text: &str) -> Result<ValuePattern, String> {
-    check_value_pattern(text)?;
+    check_value_pattern(text).map_err(|why| why.to_string())?;
     Ok(ValuePattern { text: text.to_owned(), is_word: false })
 }
 
@@ -159,14 +164,14 @@ fn parse_caller_network(text: &str) -> Result<Network, String> {
 pub(super) fn read_ipv4_prefix(
     section: &mut ConfigSection<'_, '_>,
     problems: &mut Problems,
-) -> Option<Spanned<u8>> {
+) -> Option<u8> {
     let bits = section.take_integer("ipv4_prefix", 1..=32, problems)?;
     if *bits.get_ref() < 32 && section.has("customers") {
         let message = "a limit with `ipv4_prefix` has no bucket for a single address in a table; \
                        match addresses with `ips` in an override";
         problems.add(&bits.span(), message);
     }
-    Some(Spanned::new(bits.span(), u8::try_from(*bits.get_ref()).expect("at most 32")))
+    Some(u8::try_from(*bits.get_ref()).expect("at most 32"))
 }
 
 /// The names between the braces of a key template.

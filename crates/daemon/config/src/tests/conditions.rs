@@ -61,7 +61,7 @@ fn a_list_mixes_entries_and_files() {
 fn only_words_turn_bare_names_into_words() {
     let words_of = |lines| {
         let plan = with_list(lines, b"Bot\nspider/2\ncurl/*").unwrap().plan;
-        let lists = plan.limits()[0].selector.match_lists();
+        let lists = plan.limits()[0].selector().match_lists();
         Vec::from_iter(lists["agent"].iter().filter(|it| it.is_word).map(|it| it.text)).join(" ")
     };
     assert_eq!(words_of("match.agent = LIST"), "");

@@ -21,7 +21,7 @@ fn an_exact_limit_fails_closed_unless_it_says_otherwise() {
         [("", WhenIsolated::Deny), ("when_isolated = \"split\"", WhenIsolated::Split)]
     {
         let config = accepted(&file(&format!("rate = \"5/h\"\n{line}"), VOTERS));
-        assert_eq!(config.plan.limits()[0].when_isolated, expected);
+        assert_eq!(config.plan.limits()[0].when_isolated(), expected);
         assert!(config.plan.rules()[0].is_exact());
         assert_eq!(config.exact.expect("voters").dir, Path::new("etc/edge-1.exact"));
     }

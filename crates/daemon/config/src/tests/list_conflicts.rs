@@ -219,3 +219,14 @@ fn a_written_tie_stays_an_error_whatever_its_lists_repeat() {
     let errors = with_files(&overrides(conditions), [""; 2]).unwrap_err();
     assert!(errors.to_string().contains("neither is more specific"), "{errors}");
 }
+
+/// Each use of a file once parsed it again, and so kept a copy and repeated its errors.
+#[test]
+fn a_file_of_networks_is_read_once_for_all_its_uses() {
+    let lines = "ips = ONE\n[[limit]]\nname = 'b'\nrate = '1/s'\nips = ['::1', ONE]";
+    let errors = with_files(lines, ["10.0.0.0/8\nnonsense\n", ""]).unwrap_err();
+    assert_eq!(errors.errors().len(), 1, "{errors}");
+    let config = with_files(lines, ["10.0.0.0/8\n", ""]).unwrap();
+    let lens = config.plan.limits().iter().map(|it| it.selector().networks().count());
+    assert_eq!(Vec::from_iter(lens), [1, 2]);
+}

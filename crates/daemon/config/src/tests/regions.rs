@@ -82,7 +82,7 @@ fn the_parts_of_all_clusters_add_up_to_every_limit() {
 fn a_third_of_a_rate_is_the_same_count_in_three_times_the_time() {
     let config = accepted(&of_share("2 of 3", LIMITS));
     let rate = Rate { count: 100, period_ns: 3 * SECOND };
-    assert_eq!(config.plan.limits()[0].quota, Quota::TokenBucket { rate, burst: 17 });
+    assert_eq!(*config.plan.limits()[0].quota(), Quota::TokenBucket { rate, burst: 17 });
 }
 
 #[test]

@@ -137,14 +137,12 @@ fn start_engine(
             None => limiter,
         })));
     };
-    let (times, mut options) = (MemberTimes::from(&cluster), member::StartOptions::default());
-    options.failure_timeout = cluster.failure_timeout;
-    options.forget_isolated_after = cluster.forget_isolated_after;
-    options.wait_for_late_peers = cluster.wait_for_late_peers;
-    options.witness = witness;
-    options.paused_on = Some(socket);
+    let times = MemberTimes::from(&cluster);
+    let mut settings = cluster.member;
+    settings.witness = witness;
+    settings.paused_on = Some(Arc::new(socket));
     let clock = member::Clock { now_ns: clock::node_ns, unix_ns: clock::unix_ns };
-    let member = Member::start_with_options(cluster.member, plan, store, clock, options);
+    let member = Member::start(settings, plan, store, clock);
     let member = member.map_err(ServerError::Member)?;
     Ok(Engine::Member(member, times))
 }

@@ -101,9 +101,9 @@ impl From<&ClusterConfig> for MemberTimes {
         let to_ns = |time: Duration| u64::try_from(time.as_nanos()).expect("a week at most");
         Self {
             forget_after_ns: to_ns(cluster.member.forget_after),
-            forget_isolated_after_ns: cluster.forget_isolated_after.map(to_ns),
+            forget_isolated_after_ns: cluster.member.forget_isolated_after.map(to_ns),
             sync_interval_ns: cluster.sync_interval_ns(),
-            failure_timeout_ns: to_ns(cluster.failure_timeout),
+            failure_timeout_ns: to_ns(cluster.member.failure_timeout),
         }
     }
 }

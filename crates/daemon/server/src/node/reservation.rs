@@ -85,7 +85,7 @@ impl Node {
         let is_known = |unit: &[u8]| {
             unit.is_empty()
                 || unit == DEFAULT_UNIT.as_bytes()
-                || plan.limits().iter().any(|limit| limit.unit.as_bytes() == unit)
+                || plan.limits().iter().any(|limit| limit.unit().as_bytes() == unit)
         };
         let bits = costs.iter().enumerate().map(|(at, (unit, _))| u8::from(!is_known(unit)) << at);
         let (unknown, counters) = (UnknownCosts(bits.sum()), self.settlements());

@@ -13,6 +13,7 @@ use crate::plan::{Consideration, Considered, Fit, Listing, Plan, Rule};
 
 /// An explanation of the decision that a request would get.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Why<'p> {
     /// The plan that was active.
     pub plan: Arc<Plan>,
@@ -28,6 +29,7 @@ pub struct Why<'p> {
 
 /// How one limit treats a request.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct LimitWhy<'p> {
     /// Its rules from the most specific to the limit itself, as [`crate::Consideration::rules`].
     pub rules: Vec<Considered>,
@@ -39,6 +41,7 @@ pub struct LimitWhy<'p> {
 
 /// The rule that decides for a limit.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Applied<'p> {
     /// The rule's index in [`Plan::rules`].
     pub index: u16,

@@ -4,8 +4,6 @@
 //! a rule's id and a bucket's hash for each, and then a keyed checksum, all as little-endian `u64`.
 //! So a token holds no value of the request, and outlasts a reload or a handover.
 
-use std::fmt;
-
 use crate::check::callers::Callers;
 use crate::check::context::Stages;
 use crate::check::intent::{Intent, RuleMatch, RuleMatches};
@@ -152,13 +150,6 @@ fn checksum(hasher: &BucketHasher, body: &[u8]) -> Word {
 }
 
 /// This limiter has not issued the token of a report. Nothing was counted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the token of a report is damaged, or comes from another cluster")]
 pub struct InvalidToken;
-
-impl fmt::Display for InvalidToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the token of a report is damaged, or comes from another cluster")
-    }
-}
-
-impl std::error::Error for InvalidToken {}

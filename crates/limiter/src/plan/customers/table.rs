@@ -26,7 +26,7 @@ const _: () = assert!(CUSTOMERS_MAX * CUSTOMER_KEY_BYTES_MAX <= u32::MAX as usiz
 /// What a limit admits for some of its customers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CustomerPlan {
-    /// The name, restricted like [`Limit::name`]. `None` means that the rows name no plan.
+    /// The name, restricted like that of [`Limit::new`]. `None` means that the rows name no plan.
     pub name: Option<String>,
     /// Parameters for the limit's own algorithm, or `Deny` or `Unlimited`.
     pub quota: Quota,
@@ -37,7 +37,11 @@ impl CustomerPlan {
     ///
     /// # Errors
     /// The message says what is wrong and what to do.
-    pub fn validate(&self, limit: &Limit) -> Result<(), String> {
+    pub fn validate(&self, limit: &Limit) -> Result<(), CustomerError> {
+        self.check(limit).map_err(CustomerError::Plan)
+    }
+
+    fn check(&self, limit: &Limit) -> Result<(), String> {
         self.name.as_deref().map_or(Ok(()), check_name)?;
         if let Some((own, other)) = limit.quota.algorithm().zip(self.quota.algorithm())
             && own != other
@@ -96,19 +100,22 @@ impl CustomerTable {
     ///
     /// # Errors
     /// Fails if the limit counts nothing, or if its key is not a single `{name}`.
-    pub fn builder(limit: &Limit) -> Result<CustomerTableBuilder<'_>, String> {
-        let template = KeyTemplate::parse(&limit.key, limit.ipv6_prefix)?;
+    pub fn builder(limit: &Limit) -> Result<CustomerTableBuilder<'_>, CustomerError> {
+        let template =
+            KeyTemplate::parse(&limit.key, limit.ipv6_prefix).map_err(CustomerError::Limit)?;
         if template.single_source().is_none() {
-            return Err(
+            return Err(CustomerError::Limit(
                 "a table needs a limit whose key is a single `{name}`, such as `{key}` or \
                         `{tenant}`; change the key"
                     .into(),
-            );
+            ));
         }
         if limit.quota.algorithm().is_none() {
-            return Err("a table needs a limit that counts; give it the quota of the keys that \
+            return Err(CustomerError::Limit(
+                "a table needs a limit that counts; give it the quota of the keys that \
                         the table lacks"
-                .into());
+                    .into(),
+            ));
         }
         Ok(CustomerTableBuilder {
             limit,
@@ -232,7 +239,7 @@ impl CustomerTableBuilder<'_> {
         if let Some(id) = known {
             return Ok(*id);
         }
-        plan.validate(self.limit).map_err(CustomerError::Plan)?;
+        plan.validate(self.limit)?;
         let id = CustomerPlanId::new(self.table.plans.len()).ok_or(CustomerError::TooManyPlans)?;
         self.table.plans.push(plan);
         self.plan_ids.insert(digest, id);
@@ -321,45 +328,35 @@ fn normalised<'k>(template: &KeyTemplate, key: &'k [u8]) -> Value<'k> {
     template.normalise(template.single_source().expect("the builder has checked it"), key)
 }
 
-/// Why a plan or a row does not go into a table. No message has a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why a table does not suit a limit, or a plan or row does not go into it. No message has a key.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum CustomerError {
+    /// The plan has no limit of this name.
+    #[error("there is no limit `{0}`")]
+    NoLimit(String),
+    /// The limit cannot have a table. The message says what to do.
+    #[error("{0}")]
+    Limit(String),
     /// The plan does not suit the limit. The message says what to do.
+    #[error("{0}")]
     Plan(String),
     /// The table already has [`CUSTOMER_PLANS_MAX`] plans.
+    #[error("the table has more than {CUSTOMER_PLANS_MAX} different quotas; round some of them")]
     TooManyPlans,
     /// The table already has [`CUSTOMERS_MAX`] rows.
+    #[error(
+        "the table has more than {CUSTOMERS_MAX} customers; leave out those that have the \
+         limit's own quota"
+    )]
     TooManyRows,
     /// The key is empty, or longer than [`CUSTOMER_KEY_BYTES_MAX`].
+    #[error("the key is not 1 to {CUSTOMER_KEY_BYTES_MAX} bytes; correct the row")]
     KeyLength,
     /// An earlier row gives the same bucket another plan.
+    #[error("an earlier row gives this key another quota; drop one")]
     Conflict {
         /// The number of rows that were added before that one.
         row: usize,
     },
 }
-
-impl fmt::Display for CustomerError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Plan(why) => f.write_str(why),
-            Self::TooManyPlans => write!(
-                f,
-                "the table has more than {CUSTOMER_PLANS_MAX} different quotas; round some of them"
-            ),
-            Self::TooManyRows => write!(
-                f,
-                "the table has more than {CUSTOMERS_MAX} customers; leave out those that have the \
-                 limit's own quota"
-            ),
-            Self::KeyLength => {
-                write!(f, "the key is not 1 to {CUSTOMER_KEY_BYTES_MAX} bytes; correct the row")
-            }
-            Self::Conflict { .. } => {
-                f.write_str("an earlier row gives this key another quota; drop one")
-            }
-        }
-    }
-}
-
-impl std::error::Error for CustomerError {}

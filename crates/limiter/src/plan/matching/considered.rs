@@ -36,6 +36,7 @@ pub enum Fit {
 
 /// The result of matching one limit or override.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Considered {
     /// The rule's index in [`crate::Plan::rules`].
     pub index: u16,
@@ -45,6 +46,7 @@ pub struct Considered {
 
 /// A limit that applies to a request, or that names its endpoint or key without applying.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Consideration {
     /// The limit's rules, from the most specific override to the limit itself. If the limit does
     /// not apply, its overrides are not evaluated or listed.

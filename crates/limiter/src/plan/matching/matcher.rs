@@ -6,7 +6,7 @@
 //! attribute, `match` or endpoint pattern. The matcher looks up the request's values, and tests only
 //! the rules that it finds. `present` and `absent` are no anchors, because most requests meet them.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -14,11 +14,12 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 
 use super::index::{Matches, PatternId};
-use super::networks::NetworkMap;
 use super::pattern::{Pattern, PatternRank};
 use super::spelling::EndpointPatterns;
 use super::values::{ListId, ValueCondition, ValueIndex, ValueLists};
-use crate::model::{Network, Request, Selector, caller_network, ip};
+use crate::model::{
+    Network, NetworkList, NetworkMap, Networks, Request, Selector, caller_network, ip,
+};
 use crate::plan::template::KeyTemplate;
 
 /// A rule's position in configuration order.
@@ -54,9 +55,9 @@ pub(crate) struct Conditions {
     /// The bucket's key must be in each of these lists.
     pub(crate) keys: SmallVec<[ListedKeys; 1]>,
     /// The networks of an override, one of which must contain the address.
-    pub(crate) networks: Option<Arc<NetworkMap<()>>>,
+    pub(crate) networks: Option<Networks>,
     /// The same for the limit. They do not affect the rank.
-    pub(crate) limit_networks: Option<Arc<NetworkMap<()>>>,
+    pub(crate) limit_networks: Option<Networks>,
     /// The endpoints of an override that has several, or a wildcard. They are not in `patterns`.
     pub(crate) endpoints: Option<Arc<EndpointList>>,
     /// The same for the limit. They do not affect the rank.
@@ -127,13 +128,13 @@ impl Conditions {
     /// The specificity for a caller at `address`. The smallest network that contains it counts
     /// right after the listed keys.
     fn rank_at(&self, address: Option<IpAddr>) -> (bool, Option<u8>, Rank) {
-        let smallest = self.networks.as_ref().and_then(|it| it.containing(address?).next());
-        (self.rank.keys, smallest.map(|(prefix, ())| prefix), self.rank)
+        let prefix = self.networks.as_ref().and_then(|it| it.longest_prefix(address?));
+        (self.rank.keys, prefix, self.rank)
     }
 
     pub(super) fn covers(&self, address: Option<IpAddr>) -> bool {
         let mut lists = self.networks.iter().chain(&self.limit_networks);
-        lists.all(|list| address.is_some_and(|it| list.containing(it).next().is_some()))
+        lists.all(|list| address.is_some_and(|it| list.contains(it)))
     }
 }
 
@@ -147,7 +148,7 @@ pub(super) fn address_of(request: &Request<'_>) -> Option<IpAddr> {
 pub(crate) struct ListedKeys {
     pub(crate) template: KeyTemplate,
     /// Normalised and sorted.
-    pub(crate) values: Vec<Vec<u8>>,
+    pub(crate) values: Arc<[Vec<u8>]>,
 }
 
 impl ListedKeys {
@@ -181,7 +182,40 @@ pub(crate) struct Matcher {
     by_attribute: HashMap<String, HashMap<Vec<u8>, Vec<RuleIndex>>>,
     by_key: Vec<KeyAnchors>,
     /// `None` if no rule has networks.
-    by_network: Option<Box<NetworkMap<Vec<RuleIndex>>>>,
+    by_network: Option<Box<NetworkAnchors>>,
+}
+
+/// The rules whose anchor is a network. The networks of one list share their rules.
+type NetworkAnchors = NetworkMap<Arc<[RuleIndex]>>;
+
+/// `by_list` has each list of networks under its id, with the rules that it anchors.
+fn anchor_networks(
+    by_list: HashMap<usize, (&NetworkList, Vec<RuleIndex>)>,
+    rules_len: usize,
+) -> NetworkAnchors {
+    if rules_len == 1 {
+        // Each `count` has such a matcher, and an index would be one more copy of its list.
+        let all: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+        return all
+            .into_iter()
+            .map(|address| (Network { address, prefix: 0 }, [0].into()))
+            .collect();
+    }
+    let mut anchors = NetworkAnchors::default();
+    for (list, rules) in by_list.into_values() {
+        let rules: Arc<[RuleIndex]> = rules.into();
+        // By the address of the earlier rules. Each entry keeps those alive, so that it stays theirs.
+        let mut unions = HashMap::<usize, [Arc<[RuleIndex]>; 2]>::new();
+        for network in list.as_slice() {
+            let Some(earlier) = anchors.insert(*network, Arc::clone(&rules)) else { continue };
+            let [_, both] = unions.entry(Arc::as_ptr(&earlier).addr()).or_insert_with(|| {
+                let both = earlier.iter().chain(rules.iter()).copied().collect();
+                [earlier, both]
+            });
+            anchors.insert(*network, Arc::clone(both));
+        }
+    }
+    anchors
 }
 
 /// The rules whose anchor is a key list, for one key source.
@@ -207,15 +241,15 @@ impl Matcher {
         for anchor in rules.iter().flat_map(Conditions::anchors) {
             *popularity.entry(anchor).or_default() += 1;
         }
-        let mut by_network = HashMap::<Network, Vec<RuleIndex>>::new();
+        let mut by_list = HashMap::<usize, (&NetworkList, Vec<RuleIndex>)>::new();
         for (index, rule) in (0..=RuleIndex::MAX).zip(&rules) {
             // The index has the lists of a limit only once, and not again for each override.
             let is_limit = rule.rank == Rank::default();
             let of_limit = rule.limit_networks.as_ref().filter(|_| is_limit);
             let endpoints = if is_limit { &rule.limit_endpoints } else { &rule.endpoints };
-            if let Some(list) = rule.networks.as_ref().or(of_limit) {
-                for network in list.entries().keys() {
-                    by_network.entry(*network).or_default().push(index);
+            if let Some(networks) = rule.networks.as_ref().or(of_limit) {
+                for list in networks.lists() {
+                    by_list.entry(list.id()).or_insert((list, Vec::new())).1.push(index);
                 }
             } else if let Some(list) = rule.keys.first() {
                 matcher.insert_by_key(index, list);
@@ -233,7 +267,7 @@ impl Matcher {
         matcher.values = ValueIndex::new(values);
         drop(popularity);
         let by_network =
-            (!by_network.is_empty()).then(|| Box::new(by_network.into_iter().collect()));
+            (!by_list.is_empty()).then(|| Box::new(anchor_networks(by_list, rules.len())));
         Self { rules, index: EndpointPatterns::new(patterns), by_network, ..matcher }
     }
 
@@ -255,7 +289,7 @@ impl Matcher {
             self.by_key.push(KeyAnchors { template: template.clone(), values: HashMap::new() });
             self.by_key.len() - 1
         });
-        for value in &list.values {
+        for value in list.values.iter() {
             self.by_key[at].values.entry(value.clone()).or_default().push(index);
         }
     }
@@ -347,7 +381,7 @@ impl Matcher {
     #[inline(never)]
     fn search_networks(
         &self,
-        anchors: &NetworkMap<Vec<RuleIndex>>,
+        anchors: &NetworkAnchors,
         request: &Request<'_>,
         endpoint: &Matches,
         found: &mut Matched,
@@ -365,11 +399,11 @@ impl Matcher {
     fn search_lists(&self, request: &Request<'_>, endpoint: &Matches, found: &mut Matched) {
         let lists = self.values.matches(request);
         let address = self.by_network.as_ref().and_then(|_| address_of(request));
-        let mut add = |indices: &Vec<RuleIndex>| {
+        let mut add = |indices: &[RuleIndex]| {
             found.extend(indices.iter().copied().filter(|it| self.applies(*it, request, endpoint)));
         };
         add(&self.unanchored);
-        lists.iter().filter_map(|id| self.by_values.get(id)).for_each(&mut add);
+        lists.iter().filter_map(|id| self.by_values.get(id)).for_each(|indices| add(indices));
         if let Some((anchors, address)) = self.by_network.as_ref().zip(address) {
             anchors.containing(address).for_each(|(_, indices)| add(indices));
         }

@@ -119,9 +119,14 @@ impl Pattern {
 ///
 /// # Errors
 /// The message is that of [`crate::Plan::compile`].
-pub fn check_endpoint(pattern: &str) -> Result<(), String> {
-    Pattern::parse(pattern).map(drop)
+pub fn check_endpoint(pattern: &str) -> Result<(), InvalidPattern> {
+    Pattern::parse(pattern).map(drop).map_err(InvalidPattern)
 }
+
+/// A pattern for an endpoint or a value is invalid. The message says what to write instead.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidPattern(pub(super) String);
 
 /// Whether `pattern` selects by the method at most, as `POST /*` does.
 pub(crate) fn matches_every_path(pattern: &str) -> bool {

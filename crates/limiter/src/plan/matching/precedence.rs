@@ -22,7 +22,7 @@ impl Precedence {
 impl Matcher {
     pub(crate) fn precedence(&self, index: usize) -> Precedence {
         let rule = &self.rules[index];
-        let networks = rule.networks.iter().flat_map(|list| list.entries().keys());
+        let networks = rule.networks.iter().flat_map(|list| list.iter());
         let prefixes = networks.map(|network| network.prefix);
         let endpoints = rule.endpoints.iter().flat_map(|list| list.values().copied());
         let endpoint = endpoints.fold(rule.rank.endpoint, Ord::max);

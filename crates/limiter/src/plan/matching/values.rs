@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
+use super::pattern::InvalidPattern;
 use super::wildcard::{Wildcard, WildcardIndex};
 use super::words::WordIndex;
 use crate::model::{
@@ -99,7 +100,7 @@ impl ValueLists {
     }
 
     fn add(&mut self, name: &str, patterns: &[MatchEntry<'_>]) -> Result<ListId, String> {
-        patterns.iter().try_for_each(|it| check_value_pattern(it.text))?;
+        patterns.iter().try_for_each(|it| check_value_pattern(it.text)).map_err(|why| why.0)?;
         let folded = patterns.iter().map(|it| (it.text.to_ascii_lowercase(), it.is_word));
         let content = (name.to_owned(), folded.collect());
         if let Some(id) = self.ids.get(&content) {
@@ -127,12 +128,12 @@ impl ValueLists {
 ///
 /// # Errors
 /// The message is that of [`crate::Plan::compile`].
-pub fn check_value_pattern(pattern: &str) -> Result<(), String> {
-    match pattern.len() {
-        0 => Err("an empty pattern matches nothing; use `absent` for an empty value".into()),
-        1..=PATTERN_BYTES_MAX => Ok(()),
-        _ => Err(format!("the pattern is longer than {PATTERN_BYTES_MAX} bytes; use a `*`")),
-    }
+pub fn check_value_pattern(pattern: &str) -> Result<(), InvalidPattern> {
+    Err(InvalidPattern(match pattern.len() {
+        0 => "an empty pattern matches nothing; use `absent` for an empty value".into(),
+        1..=PATTERN_BYTES_MAX => return Ok(()),
+        _ => format!("the pattern is longer than {PATTERN_BYTES_MAX} bytes; use a `*`"),
+    }))
 }
 
 /// Finds the lists that a request matches.

@@ -55,9 +55,8 @@ fn refunds_and_resets_reach_a_log_that_cannot_grow() {
 fn tables_of_levels_and_of_counts_are_within_the_memory() {
     for memory_bytes in [100_000, 1_080_000] {
         for part in [30, 60, 100] {
-            let of = |name: &str, endpoint: &str, quota| Limit {
-                selector: at(endpoint),
-                ..Limit::new(name, quota)
+            let of = |name: &str, endpoint: &str, quota| {
+                Limit::new(name, quota).with_selector(at(endpoint))
             };
             let limits = vec![
                 of("level", "/level", meter(10, 10, HOUR)),

@@ -72,9 +72,9 @@ impl Model {
         let mut table = CustomerTable::builder(&limit).unwrap();
         let id = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
         table.add_row(if has_row { b"ann" } else { b"bob" }, id).unwrap();
-        let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
-        let plan = plan.with_customers("l", table.finish()).unwrap();
-        if self.is_exact { plan.with_exact("l").unwrap() } else { plan }
+        let plan =
+            Plan::compile(vec![limit.clone().with_exact(self.is_exact)], Unmatched::Allow).unwrap();
+        plan.with_customers("l", table.finish()).unwrap()
     }
 
     fn start(&self) -> Limiter {

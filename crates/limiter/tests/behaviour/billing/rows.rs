@@ -38,8 +38,8 @@ fn monthly(day: u8) -> Quota {
 }
 
 /// The keys `0`, `1` and so on have the last of `quotas`, which all belong to one plan.
-fn plan(own: &Quota, quotas: &[Quota], keys: usize) -> Plan {
-    let limit = Limit::new("l", own.clone());
+fn plan(own: &Quota, quotas: &[Quota], keys: usize, way: Way) -> Plan {
+    let limit = Limit::new("l", own.clone()).with_exact(matches!(way, Way::Exact));
     let mut table = CustomerTable::builder(&limit).unwrap();
     let named = |it: &Quota| CustomerPlan { name: Some("paid".into()), quota: it.clone() };
     let ids: Vec<_> = quotas.iter().map(|it| table.add_plan(named(it)).unwrap()).collect();
@@ -72,9 +72,9 @@ struct Host {
 impl Host {
     /// Starts without a row.
     fn new(way: Way, own: Quota) -> Self {
-        let plan = plan(&own, &[], 0);
+        let plan = plan(&own, &[], 0, way);
         let limiter = match way {
-            Way::Exact => member_with(plan.with_exact("l").unwrap()),
+            Way::Exact => member_with(plan),
             Way::Reload | Way::Restart => standalone(plan),
         };
         Self { way, own, limiter, leader: Leader::default() }
@@ -82,7 +82,7 @@ impl Host {
 
     /// Loads a table in which the key has `day`, or no row.
     fn load(&mut self, now_ns: u64, day: Option<u8>) {
-        let plan = plan(&self.own, day.map(monthly).as_slice(), day.iter().len());
+        let plan = plan(&self.own, day.map(monthly).as_slice(), day.iter().len(), self.way);
         match self.way {
             Way::Reload => drop(self.limiter.replace(now_ns, plan).unwrap()),
             Way::Restart => {
@@ -96,7 +96,7 @@ impl Host {
                 self.limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
             }
             Way::Exact => {
-                self.limiter.replace(now_ns, plan.with_exact("l").unwrap()).unwrap();
+                self.limiter.replace(now_ns, plan).unwrap();
                 // The leader serves whatever is queued.
                 self.leader.decide(&self.limiter, now_ns, &Request::check(b"", b"other"));
             }
@@ -105,8 +105,8 @@ impl Host {
 
     /// Lets `member` load a table, and decides its announcements as a leader with another table.
     fn hear(&mut self, member: &Self, now_ns: u64, day: Option<u8>) {
-        let plan = plan(&self.own, day.map(monthly).as_slice(), day.iter().len());
-        member.limiter.replace(now_ns, plan.with_exact("l").unwrap()).unwrap();
+        let plan = plan(&self.own, day.map(monthly).as_slice(), day.iter().len(), Way::Exact);
+        member.limiter.replace(now_ns, plan).unwrap();
         self.limiter.replica().set_differing_rules([0].into_iter());
         let clock = TakeClock { own_ns: now_ns, sender_ns: now_ns, unix_ns: UNIX_NS + now_ns };
         for take in takes_of(&member.limiter) {
@@ -238,14 +238,14 @@ fn a_row_that_returns_with_the_former_day_changes_no_exact_period() {
 #[test]
 fn a_reload_announces_a_bounded_number_of_days() {
     let host = Host::new(Way::Exact, monthly(1));
-    let many = plan(&monthly(1), &[monthly(15)], 5_000).with_exact("l").unwrap();
+    let many = plan(&monthly(1), &[monthly(15)], 5_000, Way::Exact);
     host.limiter.replace(on(1, 1), many).unwrap();
     assert_eq!(takes_of(&host.limiter).iter().map(|it| it.buckets.len()).sum::<usize>(), 4_096);
 }
 
 #[test]
 fn the_sweep_reaches_every_customer_once_the_tables_agree_despite_reloads() {
-    let table = |day| plan(&monthly(1), &[monthly(day)], 1_000).with_exact("l").unwrap();
+    let table = |day| plan(&monthly(1), &[monthly(day)], 1_000, Way::Exact);
     let limiter = member_with(table(1));
     let now_ns = on(1, 1);
     let mut sweep = DaySweep::default();
@@ -282,7 +282,7 @@ fn an_override_keeps_the_week_and_the_zone_of_the_plan_even_during_a_suspension(
     let mondays = quota(CalendarSpan::Week(Weekday::Monday), "UTC");
     let sundays = quota(CalendarSpan::Week(Weekday::Sunday), "Asia/Tokyo");
     for row in [sundays.clone(), Quota::Deny] {
-        let limiter = standalone(plan(&mondays, &[sundays.clone(), row], 1));
+        let limiter = standalone(plan(&mondays, &[sundays.clone(), row], 1, Way::Reload));
         set_override(&limiter, on(2, 1), mondays.clone());
         let debit = Request::check(b"", b"0").with_op(Op::Debit);
         let verdict = limiter.decide(on(2, 1), &debit).unwrap().verdict;

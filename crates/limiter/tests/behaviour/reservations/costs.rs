@@ -67,7 +67,7 @@ fn several_limits_reserve_all_or_nothing_and_settle_by_unit() {
 
 #[test]
 fn a_range_grants_what_the_tightest_enforced_limit_has_left() {
-    let shadow = Limit { shadow: true, ..daily("shadow", 10) };
+    let shadow = daily("shadow", 10).with_shadow(true);
     let limiter = limiter(vec![daily("day", 9_000), daily("small", 700), shadow]);
     assert_eq!(reserve(&limiter, START, 5_000), None);
     let first = reserve_with(&limiter, START, 5_000, &at_least(100)).unwrap();
@@ -82,9 +82,11 @@ fn a_range_grants_what_the_tightest_enforced_limit_has_left() {
 #[test]
 fn each_limit_charges_or_returns_an_expired_estimate_and_a_late_commit_corrects_both() {
     for quota in every_algorithm(1_000) {
-        let limits = vec![in_tokens("charge", quota.clone()), in_tokens("return", quota.clone())];
+        let limits = vec![
+            in_tokens("charge", quota.clone()),
+            in_tokens("return", quota.clone()).with_on_expiry(OnExpiry::Return),
+        ];
         let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
-        let plan = plan.with_on_expiry("return", OnExpiry::Return).unwrap();
         let limiter = Limiter::new(plan, StoreConfig::new(1 << 20, [1; 16]));
         let id = reserve_with(&limiter, START, 300, &lasting(10)).unwrap().id;
         let end = START + 10 * SECOND;
@@ -196,7 +198,7 @@ fn a_key_that_an_operator_denies_still_pays_for_its_open_calls() {
 
 #[test]
 fn the_cost_of_one_request_does_not_reach_the_limits_of_another() {
-    let on = |endpoint, limit| Limit { selector: at(endpoint), ..limit };
+    let on = |endpoint, limit: Limit| limit.with_selector(at(endpoint));
     let calls = |name| Limit::new(name, bucket(500, 1, HOUR));
     let limiter = limiter(vec![
         on("a", daily("tokens", 1_000)),

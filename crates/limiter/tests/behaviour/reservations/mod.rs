@@ -26,7 +26,7 @@ fn every_algorithm(units: u64) -> [Quota; 5] {
 }
 
 fn in_tokens(name: &str, quota: Quota) -> Limit {
-    Limit { unit: "tokens".into(), ..Limit::new(name, quota) }
+    Limit::new(name, quota).with_unit("tokens")
 }
 
 fn call(tokens: u64) -> Request<'static> {

@@ -13,13 +13,9 @@ use crate::support::{DAY, HOUR, START, bucket, check};
 fn counting(event: &CountedEvent, pace: u64) -> Group {
     let plan = || {
         let strikes = Limit::new("strikes", Quota::SlidingLog { limit: 3, period_ns: HOUR });
-        let strikes = Limit { unit: "strikes".into(), ..strikes };
-        let limits = vec![Limit::new("pace", bucket(pace, 1, HOUR)), strikes];
         let lockout = Lockout::new(vec![Duration::from_nanos(DAY)]).unwrap();
-        let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
-        plan.with_lockout("strikes", &lockout)
-            .unwrap()
-            .with_count("strikes", event.clone())
+        let strikes = strikes.with_unit("strikes").with_lockout(lockout).with_count(event.clone());
+        Plan::compile(vec![Limit::new("pace", bucket(pace, 1, HOUR)), strikes], Unmatched::Allow)
             .unwrap()
     };
     Group::with_plan(5, plan, 1 << 22)

@@ -309,7 +309,7 @@ fn a_peek_and_a_shadow_limit_see_the_last_unit_on_every_node() {
         let group = Group::sharing(5, bucket(1, 1, HOUR));
         let peek = alice().with_op(limiter::Op::Peek);
         assert!(group.nodes[at].decide(START, &peek).unwrap().verdict.allowed);
-        let group = Group::of(5, &Limit { shadow: true, ..Limit::new("l", bucket(5, 5, HOUR)) });
+        let group = Group::of(5, &Limit::new("l", bucket(5, 5, HOUR)).with_shadow(true));
         group.passes(at, START, "alice", 7);
         assert_eq!(group.nodes[at].counts().rules[0].units, 5);
     }

@@ -20,7 +20,7 @@ fn compiled(limit: &Limit) -> Plan {
 }
 
 fn five(limit: &Limit, overdraft: &Overdraft) -> Group {
-    Group::with_plan(5, || compiled(limit).with_overdraft("l", overdraft).unwrap(), MEMORY_BYTES)
+    Group::with_plan(5, || compiled(&limit.clone().with_overdraft(overdraft.clone())), MEMORY_BYTES)
 }
 
 fn hourly(burst: u64) -> Limit {
@@ -172,7 +172,7 @@ fn a_partition_gives_a_spent_key_nothing_and_tells_it_the_right_wait() {
 
 #[test]
 fn an_isolated_member_that_denies_has_no_overdraft() {
-    let group = five(&Limit { when_isolated: WhenIsolated::Deny, ..hourly(10) }, &late(8));
+    let group = five(&hourly(10).with_when_isolated(WhenIsolated::Deny), &late(8));
     let view = View { isolated: true, ..view(5, 0, Members::only(0)) };
     let loss = Loss { view: &view, age_ns_max: u64::MAX, fold: &[], unknown: &[] };
     group.nodes[0].replica().lose(START, &loss);
@@ -182,10 +182,8 @@ fn an_isolated_member_that_denies_has_no_overdraft() {
 #[test]
 fn a_reservation_within_the_overdraft_needs_no_message_despite_a_lockout() {
     let lockout = Lockout::new(vec![Duration::from_mins(1)]).unwrap();
-    let plan = || {
-        let plan = compiled(&hourly(3)).with_lockout("l", &lockout).unwrap();
-        plan.with_overdraft("l", &Overdraft::new(1)).unwrap()
-    };
+    let limit = hourly(3).with_lockout(lockout).with_overdraft(Overdraft::new(1));
+    let plan = || compiled(&limit);
     for node in &Group::with_plan(5, plan, MEMORY_BYTES).nodes {
         let reserved = node.reserve(START, &[alice()], &ReserveOptions::default()).unwrap();
         assert!(reserved.reservation.is_some() && !node.flush_wanted());
@@ -196,14 +194,12 @@ fn a_reservation_within_the_overdraft_needs_no_message_despite_a_lockout() {
 fn overrides_inherit_in_proportion_unless_they_have_their_own() {
     let quotas =
         [bucket(1_000, 1, SECOND), bucket(50, 1, SECOND), bucket(2, 1, SECOND), LOG, SLOTS];
-    let overrides = quotas.iter().chain(&quotas[..3]).enumerate().map(|(index, quota)| Override {
-        name: None,
-        selector: Selector { endpoint: Some(format!("/{index}")), ..Selector::default() },
-        quota: quota.clone(),
+    let overrides = quotas.iter().chain(&quotas[..3]).enumerate().map(|(index, quota)| {
+        Override::new(Selector::default().with_endpoints([format!("/{index}")]), quota.clone())
     });
-    let limit = Limit { overrides: overrides.collect(), ..hourly(100) };
+    let limit = hourly(100).with_overrides(overrides);
     let overdraft = late(8).with_override(5, 0).with_override(6, 30).with_override(7, 30);
-    let plan = compiled(&limit).with_overdraft("l", &overdraft).unwrap();
+    let plan = compiled(&limit.with_overdraft(overdraft));
     let leeways = plan.rules().iter().map(limiter::Rule::leeway);
     let (units, late): (Vec<_>, Vec<_>) =
         leeways.map(|it| (it.overdraft, u8::from(it.when_late == WhenLate::Allow))).unzip();
@@ -224,19 +220,17 @@ fn customers_get_the_overdraft_of_their_plan_in_either_order_of_the_calls() {
         builder.finish()
     };
     let overdraft = Overdraft::new(8).with_plan("pro", 20);
-    let before = || compiled(&limit).with_overdraft("l", &overdraft)?.with_customers("l", table());
-    let after = || compiled(&limit).with_customers("l", table())?.with_overdraft("l", &overdraft);
-    for plan in [&before as &dyn Fn() -> Result<Plan, String>, &after] {
-        let group = Group::with_plan(5, || plan().unwrap(), MEMORY_BYTES);
-        assert_eq!(["a", "b", "c", "z"].map(|key| group.passes(0, START, key, 30)), [4, 20, 10, 8]);
-    }
+    let plan =
+        || compiled(&limit.clone().with_overdraft(overdraft.clone())).with_customers("l", table());
+    let group = Group::with_plan(5, || plan().unwrap(), MEMORY_BYTES);
+    assert_eq!(["a", "b", "c", "z"].map(|key| group.passes(0, START, key, 30)), [4, 20, 10, 8]);
 }
 
 #[test]
 fn a_reload_changes_the_overdraft_and_keeps_the_usage() {
     let group = five(&hourly(20), &Overdraft::new(6));
     assert_eq!(group.passes(0, START, "alice", 6), 6);
-    let raised = compiled(&hourly(20)).with_overdraft("l", &Overdraft::new(9)).unwrap();
+    let raised = compiled(&hourly(20).with_overdraft(Overdraft::new(9)));
     assert_ne!(raised.fingerprint(), group.nodes[0].plan().fingerprint());
     assert_eq!(group.nodes[0].replace(START, raised).unwrap().changed, 1);
     assert_eq!(group.passes(0, START, "alice", 6), 3);
@@ -249,19 +243,18 @@ fn a_reload_changes_the_overdraft_and_keeps_the_usage() {
 #[test]
 fn limits_that_cannot_repay_or_must_not_overshoot_refuse_the_settings() {
     let lockout = Lockout::new(vec![Duration::from_mins(1)]).unwrap();
-    let of = |quota| compiled(&Limit::new("l", quota));
-    let plain = || compiled(&hourly(10));
-    let with = |plan: Plan, overdraft| plan.with_overdraft("l", &overdraft);
+    let of = |quota| Limit::new("l", quota);
+    let plain = || hourly(10);
+    let with = |limit: Limit, overdraft| {
+        Plan::compile(vec![limit.with_overdraft(overdraft)], Unmatched::Allow)
+            .map_err(|it| it.message)
+    };
     for (result, want) in [
         (with(of(SLOTS), Overdraft::new(1)), "concurrency"),
-        (with(plain().with_exact("l").unwrap(), Overdraft::new(1)), "exact"),
-        (
-            with(plain(), Overdraft::new(1)).unwrap().with_exact("l").map_err(|it| it.message),
-            "exact",
-        ),
+        (with(plain().with_exact(true), Overdraft::new(1)), "exact"),
+        (with(plain().with_per_node(true), Overdraft::new(1)), "per_node"),
         (with(of(LOG), late(1)), "never repays"),
-        (with(plain().with_lockout("l", &lockout).unwrap(), late(1)), "lockout"),
-        (with(plain(), late(1)).unwrap().with_lockout("l", &lockout), "lockout"),
+        (with(plain().with_lockout(lockout), late(1)), "lockout"),
         (with(plain(), late(0)), "no cost above the overdraft"),
         (with(plain(), Overdraft::new(1).with_override(0, 1)), "no override"),
     ] {

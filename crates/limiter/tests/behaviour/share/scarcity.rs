@@ -248,11 +248,9 @@ fn early(group: &Group, at: usize) -> Vec<Delta> {
 
 #[test]
 fn a_flood_that_waits_in_a_shared_limit_is_bounded_by_its_own() {
-    let of_all = Limit { key: "*".into(), ..Limit::new("all", bucket(1_000, 1_000, HOUR)) };
-    let each = Limit {
-        selector: limiter::Selector { endpoint: Some("/each".into()), ..Default::default() },
-        ..Limit::new("each", bucket(30, 30, HOUR))
-    };
+    let of_all = Limit::new("all", bucket(1_000, 1_000, HOUR)).with_key("*");
+    let each = Limit::new("each", bucket(30, 30, HOUR))
+        .with_selector(limiter::Selector::default().with_endpoints(["/each"]));
     let group = Group::of_all(3, &[each, of_all]);
     assert!(!group.nodes[1].decide(START, &alice().with_cost(1_000)).unwrap().verdict.allowed);
     group.sync_round(START);
@@ -374,9 +372,9 @@ fn checks_that_are_decided_together_wait_for_their_units() {
 
 #[test]
 fn a_reload_removes_a_limit_from_checks_that_wait_together() {
-    let limit = |name: &str, burst| Limit {
-        selector: limiter::Selector { endpoint: Some(name.into()), ..Default::default() },
-        ..Limit::new(name, bucket(burst, 1, HOUR))
+    let limit = |name: &str, burst| {
+        Limit::new(name, bucket(burst, 1, HOUR))
+            .with_selector(limiter::Selector::default().with_endpoints([name]))
     };
     let group = Group::of_all(3, &[limit("gone", 100), limit("kept", 2_000)]);
     let node = &group.nodes[0];
@@ -435,10 +433,12 @@ fn a_spent_key_of_a_small_limit_claims_nothing() {
 fn a_check_without_a_place_passes_only_if_its_bucket_could_be_evicted() {
     for (evicts, cost, passes) in [(true, 50, true), (true, 51, false), (false, 50, false)] {
         let limit = Limit::new("l", bucket(100, 100, HOUR));
-        let (group, plan) =
-            (Group::of(3, &limit), Plan::compile(vec![limit], Unmatched::Allow).unwrap());
+        let (group, plan) = (
+            Group::of(3, &limit),
+            Plan::compile(vec![limit.with_eviction(evicts)], Unmatched::Allow).unwrap(),
+        );
         let node = &group.nodes[0];
-        node.replace(START, if evicts { plan.with_eviction("l").unwrap() } else { plan }).unwrap();
+        node.replace(START, plan).unwrap();
         let mut ticket = deferred(node.check(START, &alice().with_cost(cost), true).unwrap());
         ticket.refuse_place();
         assert_eq!(node.give_up(START, ticket).verdict.allowed, passes);

@@ -3,7 +3,7 @@
 
 use super::figure::{Figure, OVERSHOOT, UTILISATION};
 use super::steady::{default_limit, flow};
-use super::{Measured, RequirementRow, RowRunner, SIZES, higher, keep_max};
+use super::{Measured, RequirementRow, RowRunner, SIZES, keep_max};
 use crate::clock::{MS, SECOND};
 use crate::report::percent;
 use crate::scenario::{LimitSpec, Scenario};

@@ -49,7 +49,7 @@ impl Uncharged {
             if !is_uncharged || rule.is_carried() || rule.quota().algorithm().is_none() {
                 continue;
             }
-            let unit = &plan.limits()[rule.at().limit].unit;
+            let unit = plan.limits()[rule.at().limit].unit();
             let wait_ns = match rule.has_slots() {
                 true => 0,
                 // Only a caller that names this unit can make it cost nothing.
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn warns_once_of_a_unit_that_no_debit_has_named_either() {
         let quota = Quota::SlidingLog { limit: 5, period_ns: DEBIT_WAIT_NS };
-        let limit = |unit: &str| Limit { unit: unit.into(), ..Limit::new(unit, quota.clone()) };
+        let limit = |unit: &str| Limit::new(unit, quota.clone()).with_unit(unit);
         let plan =
             Plan::compile(vec![limit("failures"), limit("tokens")], Unmatched::Allow).unwrap();
         let checked = RuleCounts { allowed: CHECKS_MIN, ..RuleCounts::default() };
@@ -100,7 +100,12 @@ mod tests {
         assert!(uncharged.warnings(9 * DEBIT_WAIT_NS, &plan, &later).is_empty());
 
         let event = CountedEvent::Refusal { limit: "tokens".into() };
-        let plan = plan.with_count("failures", event).unwrap();
+        let counting = |limit: &Limit| match limit.name() {
+            "failures" => limit.clone().with_count(event.clone()),
+            _ => limit.clone(),
+        };
+        let plan =
+            Plan::compile(plan.limits().iter().map(counting).collect(), plan.unmatched()).unwrap();
         let mut uncharged = Uncharged::default();
         assert!(
             [0, DEBIT_WAIT_NS].iter().all(|ns| uncharged.warnings(*ns, &plan, &later).is_empty())

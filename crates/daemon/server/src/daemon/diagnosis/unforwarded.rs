@@ -91,7 +91,7 @@ impl Unforwarded {
         if !self.addresses.poll(seen.now_ns, refused >= CHECKS_MIN, refused) {
             return;
         }
-        let limits = Vec::from_iter(seen.plan.limits().iter().map(|it| &it.name));
+        let limits = Vec::from_iter(seen.plan.limits().iter().map(|it| it.name()));
         found.add(FindingKind::NoAddress, &limits, |limits| {
             format!(
                 "Envoy's requests do not reach {limits}, because they lack the caller's address; \
@@ -106,7 +106,7 @@ impl Unforwarded {
         if !self.answers.poll(seen.now_ns, ignored >= CHECKS_MIN, ignored) {
             return;
         }
-        let limits = Vec::from_iter(seen.plan.limits().iter().map(|it| &it.name));
+        let limits = Vec::from_iter(seen.plan.limits().iter().map(|it| it.name()));
         found.add(FindingKind::NotEnforced, &limits, |limits| {
             format!(
                 "Envoy's requests pass despite {limits}, because it ignores the node's answers; \

@@ -284,7 +284,7 @@ fn with_per_request_limit(node: &Node, plan: Plan) -> Result<Plan, ReloadError> 
     if plan.rules().iter().any(Rule::is_carried) {
         return Ok(plan);
     }
-    let is_taken = plan.limits().iter().any(|limit| limit.name == CARRIED);
+    let is_taken = plan.limits().iter().any(|limit| limit.name() == CARRIED);
     let plan = if is_taken { plan } else { plan.with_carried_on_demand() };
     let is_required = node.addresses().iter().any(|it| it.listener == ListenerKind::Redis);
     match !is_required || plan.rules().iter().any(Rule::is_carried) {

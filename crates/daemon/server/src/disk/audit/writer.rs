@@ -392,7 +392,7 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
     let (id, name) = (rule.id(), rule.label().to_owned());
     // The rule for per-request limits has no entry in the configuration.
     let limit = plan.limits().get(rule.at().limit);
-    let shadow = limit.is_some_and(|limit| limit.shadow);
+    let shadow = limit.is_some_and(|limit| limit.is_shadow());
     let fast = false;
     Some(match *rule.quota() {
         Quota::Deny | Quota::Unlimited => return None,

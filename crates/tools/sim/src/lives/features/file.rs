@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use limiter::forwarded::CountedEvent;
 use limiter::{
-    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Lockout, Overdraft,
-    Plan, Quota, Selector, Unmatched, Window,
+    BillingDay, Calendar, CalendarSpan, CustomerError, CustomerPlan, CustomerTable, Limit, Lockout,
+    Overdraft, Plan, Quota, Selector, Unmatched, Window,
 };
 use rng::Rng;
 
@@ -158,24 +158,21 @@ impl LimitEntry {
     }
 
     fn to_limit(&self, index: usize) -> Limit {
-        let mut limit = limit_at(index, limit_name(index), self.quota(self.size));
+        let mut limit = limit_at(index, limit_name(index), self.quota(self.size))
+            .with_overdraft(Overdraft::new(self.overdraft));
         if matches!(self.feature, Feature::Logins(LoginKind::Responses | LoginKind::Refusals)) {
-            limit.unit = "failures".into();
+            limit = limit.with_unit("failures");
+        }
+        if let Feature::Logins(kind) = self.feature {
+            let steps = [SHORT_BLOCK_NS, LONG_BLOCK_NS].map(Duration::from_nanos);
+            limit = limit.with_lockout(Lockout::new(steps.into()).expect("the steps are valid"));
+            limit = counted_event(kind).into_iter().fold(limit, Limit::with_count);
         }
         limit
     }
 
-    /// Gives the `limit` in `plan` its other settings and its table.
-    fn apply(&self, mut plan: Plan, limit: &Limit) -> Result<Plan, String> {
-        let name = &limit.name;
-        plan = plan.with_overdraft(name, &Overdraft::new(self.overdraft))?;
-        if let Feature::Logins(kind) = self.feature {
-            let steps = [SHORT_BLOCK_NS, LONG_BLOCK_NS].map(Duration::from_nanos);
-            plan = plan.with_lockout(name, &Lockout::new(steps.into())?)?;
-            if let Some(event) = counted_event(kind) {
-                plan = plan.with_count(name, event).map_err(|error| error.to_string())?;
-            }
-        }
+    /// Gives the `limit` in `plan` its table.
+    fn apply(&self, plan: Plan, limit: &Limit) -> Result<Plan, CustomerError> {
         let mut table = CustomerTable::builder(limit)?;
         for (key, row) in self.rows.iter().enumerate() {
             let Some(row) = row else { continue };
@@ -184,7 +181,7 @@ impl LimitEntry {
             let id = table.add_plan(CustomerPlan { name: None, quota }).expect("the plan is valid");
             table.add_row(KeyRequest::new(0, key).costing(1).key, id).expect("the key is new");
         }
-        plan.with_customers(name, table.finish())
+        plan.with_customers(limit.name(), table.finish())
     }
 
     fn quota(&self, Size { units, period_ns }: Size) -> Quota {
@@ -255,6 +252,6 @@ fn gate(index: usize) -> Limit {
 }
 
 fn limit_at(index: usize, name: String, quota: Quota) -> Limit {
-    let selector = Selector { endpoint: Some(endpoint(index)), ..Selector::default() };
-    Limit { selector, ..Limit::new(name, quota) }
+    let selector = Selector::default().with_endpoints([endpoint(index)]);
+    Limit::new(name, quota).with_selector(selector)
 }

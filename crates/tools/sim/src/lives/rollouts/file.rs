@@ -1,8 +1,6 @@
 //! The limits of a configuration file, and random edits of them.
 
-use limiter::{
-    CustomerPlan, CustomerTable, Limit, Override, Plan, Quota, RuleAt, Selector, Unmatched,
-};
+use limiter::{CustomerPlan, CustomerTable, Limit, Override, Plan, Quota, Selector, Unmatched};
 use rng::Rng;
 
 use crate::clock::SECOND;
@@ -58,18 +56,13 @@ impl LimitsFile {
             self.0.iter().enumerate().filter_map(|(index, it)| Some((index, it.as_ref()?)));
         let (limits, entries): (Vec<_>, Vec<_>) =
             entries.map(|(index, it)| (it.to_limit(index), it)).unzip();
-        let original_names = entries.iter().enumerate().filter_map(|(limit, entry)| {
-            let name = entry.exception.as_ref()?.original_name.as_deref()?;
-            Some((RuleAt { limit, override_index: Some(0) }, name))
-        });
-        let plan = Plan::compile(limits.clone(), Unmatched::Allow).unwrap();
-        let mut plan = plan.with_original_names(original_names).unwrap();
+        let mut plan = Plan::compile(limits.clone(), Unmatched::Allow).unwrap();
         for (limit, entry) in limits.iter().zip(&entries) {
             let Some((key, size)) = entry.customer else { continue };
             let mut table = CustomerTable::builder(limit).unwrap();
             let id = table.add_plan(CustomerPlan { name: None, quota: entry.quota(size) }).unwrap();
             table.add_row(&key_name(key), id).unwrap();
-            plan = plan.with_customers(&limit.name, table.finish()).unwrap();
+            plan = plan.with_customers(limit.name(), table.finish()).unwrap();
         }
         plan
     }
@@ -119,19 +112,17 @@ impl LimitEntry {
     }
 
     fn to_limit(&self, index: usize) -> Limit {
-        let to_override = |it: &OverrideEntry| Override {
-            name: it.name.clone(),
-            selector: Selector {
-                keys: (0..it.keys).map(key_name).collect(),
-                ..Selector::default()
-            },
-            quota: it.size.map_or(Quota::Unlimited, |size| self.quota(size)),
+        let to_override = |it: &OverrideEntry| {
+            let selector = Selector::default().with_keys((0..it.keys).map(key_name));
+            let mut exception =
+                Override::new(selector, it.size.map_or(Quota::Unlimited, |size| self.quota(size)));
+            exception.name.clone_from(&it.name);
+            exception.original_name.clone_from(&it.original_name);
+            exception
         };
-        Limit {
-            selector: Selector { endpoint: Some(endpoint(index)), ..Selector::default() },
-            overrides: self.exception.iter().map(to_override).collect(),
-            ..Limit::new(format!("limit-{index}-{}", self.name), self.quota(self.size))
-        }
+        Limit::new(format!("limit-{index}-{}", self.name), self.quota(self.size))
+            .with_selector(Selector::default().with_endpoints([endpoint(index)]))
+            .with_overrides(self.exception.iter().map(to_override))
     }
 
     fn quota(&self, size: u64) -> Quota {

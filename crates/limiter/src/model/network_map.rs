@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
-use crate::model::Network;
+use super::network::Network;
 
 /// A map from networks to values. An address costs one lookup for each prefix length in use.
 #[derive(Clone, Debug, Default)]
@@ -34,14 +34,6 @@ impl<T> NetworkMap<T> {
         self.prefixes[usize::from(address.is_ipv6())].iter().filter_map(move |prefix| {
             Some((*prefix, self.values.get(&Network::new(address, *prefix)?)?))
         })
-    }
-
-    /// Whether some address is in both.
-    pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        let starts_in = |one: &Self, other: &Self| {
-            one.values.keys().any(|it| other.containing(it.address).next().is_some())
-        };
-        starts_in(self, other) || starts_in(other, self)
     }
 }
 
