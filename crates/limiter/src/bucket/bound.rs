@@ -5,16 +5,14 @@
 
 use super::demand::{IDLE, STEPS_PER_SECOND};
 use super::hot::CLAIMS_PART;
-use super::parameters::extra_units;
-use crate::model::{Accuracy, Leeway, Rate};
+use super::parameters::SLACK;
+use crate::model::{Leeway, Rate};
 
 /// The ceiling's assumptions about a cluster and a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Circumstances {
     /// The number of members, which all reach each other.
     pub members: usize,
-    /// The limit's accuracy mode.
-    pub accuracy: Accuracy,
     /// The limit's refill rate.
     pub rate: Rate,
     /// The limit's capacity, in units.
@@ -50,12 +48,11 @@ const FADED: u128 = 20 * ONE;
 ///
 /// ```
 /// use limiter::bound::{Circumstances, ceiling};
-/// use limiter::{Accuracy, Rate};
+/// use limiter::Rate;
 ///
 /// const MS: u64 = 1_000_000;
 /// let three = Circumstances {
 ///     members: 3,
-///     accuracy: Accuracy::Balanced,
 ///     rate: Rate { count: 100, period_ns: 3_600_000 * MS },
 ///     burst: 100,
 ///     sync_interval_ns: 200 * MS,
@@ -73,22 +70,36 @@ pub fn ceiling(circumstances: &Circumstances) -> u64 {
 /// Like [`ceiling`], for a limit with an [overdraft](crate::Overdraft). The result is higher by at
 /// most [`Leeway::price`].
 pub fn ceiling_with(circumstances: &Circumstances, leeway: Leeway) -> u64 {
-    let Circumstances { members, accuracy, rate, burst, .. } = *circumstances;
+    let unknown_ns = unknown_ns(circumstances);
+    // An earmark counts when it is made, but is spent or released up to this much later.
+    let earmarked_ns = u128::from(circumstances.held_ns) + unknown_ns;
+    derive(circumstances, leeway, SLACK, earmarked_ns)
+}
+
+/// The ceiling of a limit that has the flag `fast` in an audit file. It made no earmarks, and each
+/// member had up to eight units beside its share.
+#[doc(hidden)]
+pub fn ceiling_of_fast(circumstances: &Circumstances, leeway: Leeway) -> u64 {
+    derive(circumstances, leeway, (circumstances.burst / 2).clamp(SLACK, 8), 0)
+}
+
+/// The maximum age of a peer's usage that this node has not received.
+fn unknown_ns(circumstances: &Circumstances) -> u128 {
+    u128::from(circumstances.sync_interval_ns)
+        + 2 * u128::from(circumstances.acknowledged_within_ns)
+}
+
+/// A node may have `slack` units in flight, however small its share is.
+fn derive(circumstances: &Circumstances, leeway: Leeway, slack: u64, earmarked_ns: u128) -> u64 {
+    let Circumstances { members, rate, burst, .. } = *circumstances;
     if members < 2 {
         return 0;
     }
-    let interval = u128::from(circumstances.sync_interval_ns);
     let acknowledged = u128::from(circumstances.acknowledged_within_ns);
     let peers = members as u128 - 1;
-    let extra = u128::from(extra_units(accuracy, burst).max(leeway.unseen_max(burst)));
+    let extra = u128::from(slack.max(leeway.unseen_max(burst)));
     let by_each = peers * largest_share(members, burst).max(extra);
-    // The maximum age of a peer's usage that this node has not received.
-    let unknown_ns = interval + 2 * acknowledged;
-    // An earmark counts when it is made, but is spent or released up to this much later.
-    let earmarked_ns = match accuracy {
-        Accuracy::Balanced => u128::from(circumstances.held_ns) + unknown_ns,
-        Accuracy::Fast => 0,
-    };
+    let unknown_ns = unknown_ns(circumstances);
     let by_shares = sum_of_shares(members, unknown_ns, acknowledged).map(|shares| {
         let level = refill(rate, 2 * unknown_ns + earmarked_ns).saturating_add(burst.into());
         (level.saturating_mul(shares)).div_ceil(ONE) + peers * extra
@@ -151,7 +162,6 @@ mod tests {
     fn whole(members: usize, burst: u64, per_s: u64) -> Circumstances {
         Circumstances {
             members,
-            accuracy: Accuracy::Balanced,
             rate: Rate { count: per_s, period_ns: 1_000 * MS },
             burst,
             sync_interval_ns: 200 * MS,
@@ -164,8 +174,7 @@ mod tests {
     fn two_nodes_may_have_one_share_too_many() {
         // Nine tenths of the burst, and a quarter of a second of refill for earmarks.
         assert_eq!(ceiling(&whole(2, 1_000, 1_000)), 900 + 245);
-        let fast = Circumstances { accuracy: Accuracy::Fast, ..whole(2, 1_000, 1_000) };
-        assert_eq!(ceiling(&fast), 900);
+        assert_eq!(ceiling_of_fast(&whole(2, 1_000, 1_000), Leeway::default()), 900);
     }
 
     #[test]
@@ -185,11 +194,10 @@ mod tests {
 
     #[test]
     fn fast_may_have_eight_units_on_every_node() {
-        let fast = |burst| Circumstances { accuracy: Accuracy::Fast, ..whole(10, burst, 1) };
+        let fast = |burst| ceiling_of_fast(&whole(10, burst, 1), Leeway::default());
         // Each peer has at most two extra units of the five, and their shares add 21.
-        assert_eq!(ceiling(&fast(5)), 9 * 2 + 21);
-        let balanced = Circumstances { accuracy: Accuracy::Balanced, ..fast(10_000) };
-        let more = ceiling(&fast(10_000)) - (ceiling(&balanced) - 1);
+        assert_eq!(fast(5), 9 * 2 + 21);
+        let more = fast(10_000) - (ceiling(&whole(10, 10_000, 1)) - 1);
         assert_eq!(more, 9 * 7);
     }
 
@@ -205,7 +213,6 @@ mod tests {
     fn nothing_overflows() {
         let most = Circumstances {
             members: 64,
-            accuracy: Accuracy::Fast,
             rate: Rate { count: u64::MAX, period_ns: 1 },
             burst: u64::MAX,
             sync_interval_ns: u64::MAX,

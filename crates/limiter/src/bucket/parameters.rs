@@ -7,13 +7,11 @@ use super::sampling::SampledLimit;
 use super::ticks::{divide, saturated};
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
 use crate::model::{
-    Accuracy, Leeway, MEMBERS_MAX, Quota, Rate, SaveScope, Terms, TickParameters, When, WhenLate,
+    Leeway, MEMBERS_MAX, Quota, Rate, SaveScope, Terms, TickParameters, When, WhenLate,
 };
 
 /// The units that a bucket's first-ranked node may have in flight, however small its share is.
 pub(super) const SLACK: u64 = 1;
-/// The units of a `fast` limit that every node may have in flight if no peer has demand.
-pub(super) const TRUST_FAST: u64 = 8;
 /// See [`Parameters::unpublished_max`].
 const UNPUBLISHED_PART: u64 = 8;
 /// See [`Parameters::fast_refill_intervals`].
@@ -35,9 +33,9 @@ pub(crate) enum Allowance {
 
 impl Allowance {
     /// Compiles `quota`, or says what is wrong with it.
-    pub(crate) fn new(quota: &Quota, accuracy: Accuracy) -> Result<Self, String> {
+    pub(crate) fn new(quota: &Quota) -> Result<Self, String> {
         Ok(match Algorithm::new(quota)? {
-            Some(algorithm) => Self::Counted(Parameters::new(algorithm, accuracy)),
+            Some(algorithm) => Self::Counted(Parameters::new(algorithm)),
             None if *quota == Quota::Unlimited => Self::Unlimited,
             None => Self::Deny,
         })
@@ -67,7 +65,6 @@ impl Allowance {
 pub(crate) struct Parameters {
     pub(crate) algorithm: Algorithm,
     pub(crate) scale: Scale,
-    pub(crate) accuracy: Accuracy,
     /// Its overdraft is at most the capacity.
     pub(crate) leeway: Leeway,
     /// Capacity, in units.
@@ -85,7 +82,7 @@ pub(crate) struct Parameters {
 }
 
 impl Parameters {
-    fn new(algorithm: Algorithm, accuracy: Accuracy) -> Self {
+    fn new(algorithm: Algorithm) -> Self {
         let Rate { count, period_ns } = algorithm.rate();
         let (capacity, per_unit) = (algorithm.capacity(), algorithm.per_unit());
         let scale = Scale::new(count, period_ns.max(1));
@@ -96,7 +93,6 @@ impl Parameters {
         Self {
             algorithm,
             scale,
-            accuracy,
             leeway: Leeway::default(),
             capacity,
             per_unit,
@@ -125,7 +121,7 @@ impl Parameters {
         let algorithm = Algorithm::Level(
             TokenBucket::nearest(terms.rate, terms.burst).expect("the terms are valid"),
         );
-        Self { terms: Some(terms), ..Self::new(algorithm, Accuracy::Balanced) }
+        Self { terms: Some(terms), ..Self::new(algorithm) }
     }
 
     /// The parameters in the form that nodes exchange.
@@ -285,11 +281,6 @@ impl Parameters {
         divide(ticks, self.per_unit)
     }
 
-    /// Whether a check may wait for an acknowledgement.
-    pub(crate) fn may_wait(&self) -> bool {
-        self.accuracy == Accuracy::Balanced
-    }
-
     /// The most ticks that a bucket may be missing in a cluster of `size` members.
     ///
     /// This is twice the usage that all can have in flight, plus the refill between sync rounds. It
@@ -300,7 +291,7 @@ impl Parameters {
 
     /// The same, if the larger parameters allow `larger` units, or 0 without any.
     pub(super) fn missing_max_beside(&self, size: usize, larger: u64) -> u64 {
-        let each = self.capacity.max(extra_units(self.accuracy, self.capacity));
+        let each = self.capacity.max(SLACK);
         let ticks_of = |each: u64| u128::from(each) * 2 * size as u128 * u128::from(self.per_unit);
         let ticks = ticks_of(each).saturating_add(self.algorithm.flow(SYNC_INTERVAL_NS_MAX));
         let ticks = ticks.saturating_add(self.samples_in_flight(size));
@@ -320,7 +311,7 @@ impl Parameters {
     /// The most units in a legitimate delta, under the largest parameters of any member. It is
     /// twice the usage that can be in flight, to allow for debits and an earmark.
     pub(crate) fn spent_max(&self) -> u64 {
-        let units = self.capacity.max(extra_units(self.accuracy, u64::MAX) * MEMBERS_MAX as u64);
+        let units = self.capacity.max(SLACK * MEMBERS_MAX as u64);
         let units = units.max(self.larger.get());
         units.saturating_mul(2).min(MISSING_TICKS_MAX / self.per_unit)
     }
@@ -385,14 +376,6 @@ impl LargerUnits {
 impl Clone for LargerUnits {
     fn clone(&self) -> Self {
         Self(AtomicU64::new(self.get()))
-    }
-}
-
-/// Units of a bucket of `burst` that a node may have in flight however small its share is.
-pub(super) fn extra_units(accuracy: Accuracy, burst: u64) -> u64 {
-    match accuracy {
-        Accuracy::Balanced => SLACK,
-        Accuracy::Fast => SLACK.max(TRUST_FAST.min(burst / 2)),
     }
 }
 

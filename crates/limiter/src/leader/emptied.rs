@@ -78,7 +78,7 @@ pub(super) fn load(stored: (&ExactUsage, i64), parameters: &Parameters, now: Now
 mod tests {
     use super::*;
     use crate::bucket::Allowance;
-    use crate::model::{Accuracy, Quota, Window};
+    use crate::model::{Quota, Window};
 
     const START_MS: u64 = 600_000;
 
@@ -88,7 +88,7 @@ mod tests {
     /// leader whose clock is `behind_ms`.
     fn read_emptied(loader: Loader, behind_ms: u64) -> (u64, u64) {
         let quota = Quota::FixedWindow { limit: 5, window: Window::Period(60_000 * MS) };
-        let allowance = Allowance::new(&quota, Accuracy::Balanced).unwrap();
+        let allowance = Allowance::new(&quota).unwrap();
         let parameters = allowance.parameters().unwrap();
         let now = Now { ns: MS, unix_ns: START_MS * MS };
         let window = NewWindow::of(&LocalBucket { parameters, spent: &mut Spent::Nothing, now });

@@ -6,9 +6,7 @@
 
 use crate::billing::AnnouncedRow;
 use crate::bucket::{Allowance, Parameters};
-use crate::model::{
-    Accuracy, BucketId, BucketOwner, ExactUsage, Quota, RuleNumber, Take, TakeBucket,
-};
+use crate::model::{BucketId, BucketOwner, ExactUsage, Quota, RuleNumber, Take, TakeBucket};
 use crate::plan::Rule;
 use crate::reactions::Reactions;
 use crate::state::PinnedPlan;
@@ -75,7 +73,7 @@ impl BucketLimit {
     /// `None` means that no exact limit can have this `quota`.
     fn of_sender(quota: &Quota, unit_id: u64, is_shadow: bool) -> Option<Self> {
         quota.check_exact().ok()?;
-        let allowance = Allowance::new(quota, Accuracy::Balanced).ok()?;
+        let allowance = Allowance::new(quota).ok()?;
         // The limits that the leader lacks have no rule numbers, so they share the room of one.
         let unknown_limit = BucketOwner::Limit(RuleNumber::MAX);
         Some(Self {

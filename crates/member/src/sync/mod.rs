@@ -48,9 +48,7 @@ pub use self::renewal::RenewError;
 use self::resolve::{PeerLookup, resolve};
 use self::run::SyncLoop;
 use crate::alarm::Alarm;
-use crate::settings::{
-    Clock, DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX, Settings, StartError, StartOptions,
-};
+use crate::settings::{Clock, DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX, Settings, StartError};
 use crate::tls::Credentials;
 use crate::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig, bind_peer_socket};
 
@@ -70,7 +68,6 @@ type StateMachine = Cluster<AckWaiter>;
 
 struct SyncThreadArgs {
     settings: Settings,
-    options: StartOptions,
     plan: Plan,
     store: StoreConfig,
     clock: Clock,
@@ -82,16 +79,15 @@ struct SyncThreadArgs {
 /// Starts the thread, and waits until the port is bound and the names are looked up. A paused
 /// member touches no socket until `resumed` delivers.
 pub(crate) fn start(
-    settings: Settings,
+    mut settings: Settings,
     plan: Plan,
     mut store: StoreConfig,
     clock: Clock,
-    mut options: StartOptions,
     inbox: SyncInbox,
     resumed: blocking::Receiver<Restored>,
 ) -> Result<(Arc<MemberShared>, JoinHandle<()>), StartError> {
-    options.failure_timeout =
-        options.failure_timeout.clamp(DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX);
+    settings.failure_timeout =
+        settings.failure_timeout.clamp(DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX);
     let credentials = Credentials::load(&settings.tls)?;
     if !credentials.names().permits(&settings.node) {
         let certificate = credentials.identity().clone();
@@ -102,12 +98,11 @@ pub(crate) fn start(
     }
     store.secret = credentials.secret().bytes();
     let incarnation = random_incarnation()?;
-    let (socket, resumed) = match options.paused_on.take() {
-        Some(socket) => (socket, Some(resumed)),
+    let (socket, resumed) = match settings.paused_on.take() {
+        Some(socket) => (Arc::try_unwrap(socket).or_else(|it| it.try_clone())?, Some(resumed)),
         None => (bind_peer_socket(settings.listen)?, None),
     };
-    let start =
-        SyncThreadArgs { settings, options, plan, store, clock, credentials, incarnation, socket };
+    let start = SyncThreadArgs { settings, plan, store, clock, credentials, incarnation, socket };
     let (report, reported) = blocking::sync_channel(1);
     let thread = thread::Builder::new()
         .name(THREAD_NAME.to_owned())
@@ -172,7 +167,7 @@ async fn begin(
     start: SyncThreadArgs,
     inbox: SyncInbox,
 ) -> Result<(Arc<MemberShared>, SyncLoop), StartError> {
-    let SyncThreadArgs { settings, options, plan, store, clock, credentials, incarnation, socket } =
+    let SyncThreadArgs { mut settings, plan, store, clock, credentials, incarnation, socket } =
         start;
     let resolved = resolve(settings.peers.clone()).await;
     let (events_sender, events) = mpsc::channel(EVENTS_MAX);
@@ -182,14 +177,14 @@ async fn begin(
         connections_max: CONNECTIONS_MAX,
         now: clock.now_ns,
     };
-    let endpoint = Endpoint::on_socket(socket, &config, options.failure_timeout, events_sender)?;
-    let config = cluster_config(&settings, &options, &store, &resolved, &endpoint);
+    let endpoint = Endpoint::on_socket(socket, &config, settings.failure_timeout, events_sender)?;
+    let config = cluster_config(&settings, &store, &resolved, &endpoint);
     let share = ShareConfig {
         sync_interval_ns: config.sync_interval_ns,
         view: StateMachine::initial_view(&config),
     };
     let mut limiter = Limiter::new_member(plan, store, share);
-    if let Some(witness) = options.witness {
+    if let Some(witness) = settings.witness.take() {
         limiter = limiter.with_witness(witness);
     }
     let limiter = Arc::new(limiter);
@@ -221,7 +216,6 @@ async fn begin(
 
 fn cluster_config(
     settings: &Settings,
-    options: &StartOptions,
     store: &StoreConfig,
     resolved: &PeerLookup,
     endpoint: &Endpoint,
@@ -238,9 +232,9 @@ fn cluster_config(
         }),
         ready_early: settings.ready_early,
         forget_after_ns: ns(settings.forget_after),
-        failure_timeout_ns: ns(options.failure_timeout),
-        forget_isolated_after_ns: options.forget_isolated_after.map(ns),
-        waits_for_late_peers: options.wait_for_late_peers,
+        failure_timeout_ns: ns(settings.failure_timeout),
+        forget_isolated_after_ns: settings.forget_isolated_after.map(ns),
+        waits_for_late_peers: settings.wait_for_late_peers,
         keep_for_ns: cluster::DEFAULT_KEEP_FOR_NS,
     }
 }

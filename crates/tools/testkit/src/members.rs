@@ -131,19 +131,16 @@ impl MemberFleet {
 
     /// The settings of a member that is listed.
     pub fn settings(&self, name: &str) -> Settings {
-        Settings {
-            node: name.to_owned(),
-            cluster: "test".to_owned(),
-            region: String::new(),
-            listen: self.address(name),
-            advertise: None,
-            peers: self.addresses.keys().map(|name| self.address(name).to_string()).collect(),
-            sync_interval: Duration::from_millis(200),
-            expect: None,
-            ready_early: false,
-            tls: self.authority.issue(name, name),
-            forget_after: Duration::from_secs(60),
-        }
+        let mut settings = Settings::new(
+            "test",
+            name,
+            self.address(name),
+            self.addresses.keys().map(|name| self.address(name).to_string()),
+            self.authority.issue(name, name),
+        );
+        settings.sync_interval = Duration::from_millis(200);
+        settings.forget_after = Duration::from_secs(60);
+        settings
     }
 
     /// The settings of an unlisted node that dials the listed members.

@@ -18,13 +18,12 @@ fn plan() -> Plan {
     let rate = Rate { count: 100, period_ns: 60 * SECOND };
     let year = Window::Period(365 * 86_400 * SECOND);
     let limits = vec![
-        Limit::new("rate", Quota::TokenBucket { rate, burst: 100 }),
-        Limit::new("quota", Quota::FixedWindow { limit: QUOTA, window: year }),
+        Limit::new("rate", Quota::TokenBucket { rate, burst: 100 })
+            .with_overdraft(Overdraft::new(8).with_when_late(WhenLate::Allow)),
+        Limit::new("quota", Quota::FixedWindow { limit: QUOTA, window: year })
+            .with_overdraft(Overdraft::new(8)),
     ];
-    let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
-    let overdraft = Overdraft::new(8);
-    let plan = plan.with_overdraft("rate", &overdraft.clone().with_when_late(WhenLate::Allow));
-    plan.unwrap().with_overdraft("quota", &overdraft).unwrap()
+    Plan::compile(limits, Unmatched::Allow).unwrap()
 }
 
 fn passes(net: &Network, name: &str, key: &str) -> bool {

@@ -1,6 +1,6 @@
 //! Batches, acknowledgements, deferred checks, and nodes with different configurations.
 
-use limiter::{Accuracy, Limit, Quota, Rate};
+use limiter::{Limit, Quota, Rate};
 
 use super::network::{Network, bucket, config, hourly};
 use crate::NodeSettings;
@@ -117,7 +117,7 @@ fn the_shortest_sync_interval_withholds_no_acknowledgement_for_long() {
     let limit = Limit::new("l", Quota::TokenBucket { rate, burst: 100 });
     for name in names {
         let config = NodeSettings { sync_interval_ns: 10 * MS, ..config(name, 3) };
-        net.start(name, config, vec![Limit { accuracy: Accuracy::Fast, ..limit.clone() }]);
+        net.start(name, config, vec![limit.clone()]);
     }
     net.run(1_500 * MS);
     for step in 0..2_000_u32 {

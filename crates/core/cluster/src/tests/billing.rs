@@ -22,7 +22,7 @@ const NO_ROW: u8 = 0;
 fn plan(day: u8) -> Plan {
     let window = Window::Calendar(Calendar::new(CalendarSpan::Month, "Europe/Berlin").unwrap());
     let limit = Limit::new("l", Quota::FixedWindow { limit: 300, window });
-    let quota = limit.quota.clone().with_billing_day(BillingDay::new(1, day.max(1)).unwrap());
+    let quota = limit.quota().clone().with_billing_day(BillingDay::new(1, day.max(1)).unwrap());
     let mut table = CustomerTable::builder(&limit).unwrap();
     let id = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
     table.add_row(if day == NO_ROW { b"bob" } else { b"alice" }, id).unwrap();

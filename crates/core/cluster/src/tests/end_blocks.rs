@@ -14,12 +14,12 @@ fn blocking(quota: &Quota, keys: &[[u8; 2]]) -> Network {
     let lockout = Lockout::new([1, 3_600, 7_200].map(Duration::from_secs).into()).unwrap();
     let mut net = Network::new();
     for name in ALL {
-        let plan = Plan::compile(vec![Limit::new("l", quota.clone())], Unmatched::Allow).unwrap();
-        net.start_within(
-            name,
-            config(name, 3),
-            (plan.with_lockout("l", &lockout).unwrap(), 1 << 20),
-        );
+        let plan = Plan::compile(
+            vec![Limit::new("l", quota.clone()).with_lockout(lockout.clone())],
+            Unmatched::Allow,
+        )
+        .unwrap();
+        net.start_within(name, config(name, 3), (plan, 1 << 20));
     }
     net.run(2 * SECOND);
     for some in keys.chunks(100) {

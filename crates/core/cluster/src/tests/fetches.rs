@@ -208,7 +208,7 @@ fn an_earlier_release_is_asked_for_a_comparison_and_gets_the_usage_unasked() {
 
 #[test]
 fn only_the_gained_limit_travels_and_only_once() {
-    let mut net = stable(&hourly("l").quota);
+    let mut net = stable(hourly("l").quota());
     let both = || vec![hourly("new"), hourly("l")];
     reload(&net, "b", both());
     (0..100_u8).for_each(|key| _ = net.spend_key("b", &[key], 1));
@@ -224,7 +224,7 @@ fn a_key_with_an_override_is_fetched_once_its_ticks_are_sure() {
     let [quota, ..] = quotas();
     let mut net = lacking_at_a(&quota);
     let request = Request::check(b"", b"alice");
-    let larger = bucket("", 1_000, 7).quota;
+    let larger = bucket("", 1_000, 7).quota().clone();
     net.operate("b", &Operation::Override { request, limit: "l", quota: larger, for_ns: None })
         .unwrap();
     net.run(6 * SECOND);
@@ -237,10 +237,10 @@ fn a_key_with_an_override_is_fetched_once_its_ticks_are_sure() {
 
 #[test]
 fn what_a_trial_has_refilled_counts_again_when_it_is_undone() {
-    let quota = hourly("l").quota;
+    let quota = hourly("l").quota().clone();
     let mut net = stable(&quota);
     debit(&net, "b", 60);
-    gain(&net, "a", &bucket("", 100_000, 100_000).quota);
+    gain(&net, "a", bucket("", 100_000, 100_000).quota());
     net.run(3 * SECOND);
     gain(&net, "a", &quota);
     net.run(300 * MS);
@@ -266,8 +266,8 @@ fn load_table_in(net: &Network, name: &str, limit: &Limit, rows: &[(&str, Option
 /// One new quota in a table made all members fetch every key of its limit.
 #[test]
 fn a_customer_with_a_new_quota_moves_no_other_bucket() {
-    let usual = hourly("l").quota;
-    let slower = bucket("", 100, 7).quota;
+    let usual = hourly("l").quota().clone();
+    let slower = bucket("", 100, 7).quota().clone();
     for plan in [None, Some("pro"), Some("new")] {
         let rows = [("bob", Some("pro"), &usual), ("alice", plan, &slower)];
         let mut net = stable(&usual);
@@ -289,10 +289,10 @@ fn a_customer_with_a_new_quota_moves_no_other_bucket() {
 /// A new rate for a plan with one customer made each member fetch every key of its limit.
 #[test]
 fn the_rollout_of_a_plan_moves_no_other_bucket() {
-    let usual = hourly("l").quota;
+    let usual = hourly("l").quota().clone();
     let slow =
         Quota::TokenBucket { rate: Rate { count: 1, period_ns: 3_600 * SECOND }, burst: 100 };
-    let larger = bucket("", 200, 200).quota;
+    let larger = bucket("", 200, 200).quota().clone();
     let mut net = stable(&usual);
     ALL.into_iter().for_each(|name| load_table(&net, name, &[("alice", Some("pro"), &usual)]));
     net.run(2 * SECOND);
@@ -312,11 +312,11 @@ fn the_rollout_of_a_plan_moves_no_other_bucket() {
 
 #[test]
 fn the_rollout_of_a_higher_rate_moves_no_bucket() {
-    let mut net = stable(&hourly("l").quota);
+    let mut net = stable(hourly("l").quota());
     debit(&net, "b", 60);
     for name in ALL {
         net.run(SECOND);
-        gain(&net, name, &bucket("", 200, 200).quota);
+        gain(&net, name, bucket("", 200, 200).quota());
     }
     net.run(4 * SECOND);
     assert_left(&net, 140);
@@ -326,9 +326,9 @@ fn the_rollout_of_a_higher_rate_moves_no_bucket() {
 /// A plan that was slower than the limit's former rate made the members send each other every key.
 #[test]
 fn a_higher_rate_beside_a_slower_plan_moves_only_the_new_rows() {
-    let (quick, free) = (bucket("l", 36_000, 36_000), hourly("l").quota);
+    let (quick, free) = (bucket("l", 36_000, 36_000), hourly("l").quota().clone());
     let rows = [("bob", Some("free"), &free), ("alice", Some("free"), &free)];
-    let mut net = stable(&quick.quota);
+    let mut net = stable(quick.quota());
     ALL.into_iter().for_each(|name| load_table_in(&net, name, &quick, &rows[..1]));
     net.run(2 * SECOND);
     let given = |net: &Network| ALL.map(|name| net.counts(name).buckets_given);
@@ -349,7 +349,7 @@ fn a_higher_rate_beside_a_slower_plan_moves_only_the_new_rows() {
 /// The members that followed later had refilled at the former rate, and kept those units.
 #[test]
 fn the_rollout_of_a_lower_rate_and_burst_keeps_what_the_first_member_has_counted() {
-    let (usual, quick) = (hourly("l").quota, bucket("", 36_000, 36_000).quota);
+    let (usual, quick) = (hourly("l").quota().clone(), bucket("", 36_000, 36_000).quota().clone());
     for (is_plan, is_first_old) in [(false, false), (true, false), (false, true), (true, true)] {
         let load = |net: &Network, name, quota| match is_plan {
             true => load_table(net, name, &[("alice", Some("pro"), quota)]),
@@ -376,14 +376,14 @@ fn the_rollout_of_a_lower_rate_and_burst_keeps_what_the_first_member_has_counted
 
 #[test]
 fn a_member_that_joins_a_rollout_after_a_trial_of_its_own_fetches() {
-    let raised = bucket("", 200, 200).quota;
-    let mut net = stable(&hourly("l").quota);
+    let raised = bucket("", 200, 200).quota().clone();
+    let mut net = stable(hourly("l").quota());
     debit(&net, "b", 60);
     net.run(SECOND);
     gain(&net, "b", &raised);
     gain(&net, "c", &raised);
     net.run(SECOND);
-    gain(&net, "a", &bucket("", 100_000, 100_000).quota);
+    gain(&net, "a", bucket("", 100_000, 100_000).quota());
     net.run(3 * SECOND);
     gain(&net, "a", &raised);
     net.run(300 * MS);
@@ -392,13 +392,13 @@ fn a_member_that_joins_a_rollout_after_a_trial_of_its_own_fetches() {
 
 #[test]
 fn what_the_trial_of_a_plan_has_refilled_counts_again_when_it_is_undone() {
-    let usual = hourly("l").quota;
+    let usual = hourly("l").quota().clone();
     let rows = [("alice", Some("pro"), &usual)];
     let mut net = stable(&usual);
     ALL.into_iter().for_each(|name| load_table(&net, name, &rows));
     net.run(2 * SECOND);
     debit(&net, "b", 60);
-    load_table(&net, "a", &[("alice", Some("pro"), &bucket("", 100_000, 100_000).quota)]);
+    load_table(&net, "a", &[("alice", Some("pro"), bucket("", 100_000, 100_000).quota())]);
     net.run(3 * SECOND);
     load_table(&net, "a", &rows);
     net.run(300 * MS);

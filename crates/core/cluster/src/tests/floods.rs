@@ -48,20 +48,18 @@ fn passes(net: &mut Network, name: &'static str, limit: &str, key: &str) -> bool
 
 impl Flood {
     fn plan(&self) -> Plan {
-        let limit = |name: &str, quota: &Quota| Limit {
-            selector: Selector { endpoint: Some(name.into()), ..Selector::default() },
-            ..Limit::new(name, quota.clone())
+        let limit = |name: &str, quota: &Quota| {
+            Limit::new(name, quota.clone())
+                .with_selector(Selector::default().with_endpoints([name]))
         };
-        let keys =
-            (0..STEPS).step_by(4 * HONEST_EVERY).map(|it| format!("customer{it}").into()).collect();
-        let selector = Selector { keys, ..Selector::default() };
-        let overrides = vec![Override { name: None, selector, quota: self.quota.clone() }];
+        let keys = (0..STEPS).step_by(4 * HONEST_EVERY).map(|it| format!("customer{it}"));
+        let selector = Selector::default().with_keys(keys);
+        let overrides = vec![Override::new(selector, self.quota.clone())];
         let limits = vec![
-            Limit { overrides, ..limit("flooded", &self.quota) },
+            limit("flooded", &self.quota).with_overrides(overrides).with_eviction(self.evicts),
             limit("login", &quotas(5)[0]),
         ];
-        let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
-        if self.evicts { plan.with_eviction("flooded").unwrap() } else { plan }
+        Plan::compile(limits, Unmatched::Allow).unwrap()
     }
 
     fn run(&self) {

@@ -112,12 +112,11 @@ fn eviction_makes_a_gap_and_a_shadow_limit_does_not() {
     for shadow in [false, true] {
         let mut net = Network::new();
         for (name, bytes) in [("a", SMALL), ("b", LARGE)] {
-            let plan = Plan::compile(vec![Limit { shadow, ..hourly("l") }], Unmatched::Allow);
-            net.start_within(
-                name,
-                config(name, 2),
-                (plan.unwrap().with_eviction("l").unwrap(), bytes),
+            let plan = Plan::compile(
+                vec![hourly("l").with_shadow(shadow).with_eviction(true)],
+                Unmatched::Allow,
             );
+            net.start_within(name, config(name, 2), (plan.unwrap(), bytes));
         }
         net.run(2 * SECOND);
         (0..KEYS).for_each(|key| _ = net.spend_key("b", key.to_string().as_bytes(), 1));

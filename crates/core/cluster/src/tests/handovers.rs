@@ -15,7 +15,7 @@ fn strict(limit: Limit) -> Plan {
 }
 
 fn late(limit: Limit) -> Plan {
-    strict(limit).with_overdraft("l", &Overdraft::new(8).with_when_late(WhenLate::Allow)).unwrap()
+    strict(limit.with_overdraft(Overdraft::new(8).with_when_late(WhenLate::Allow)))
 }
 
 /// Starts `e` as the successor of a process that lacked `missing` of its five members.
@@ -150,7 +150,7 @@ fn when_isolated_applies_only_after_the_view() {
     for (when_isolated, during, after) in
         [(WhenIsolated::Deny, 20, 0), (WhenIsolated::Allow, 100, 200)]
     {
-        let mut net = without_peers(strict(Limit { when_isolated, ..hourly("l") }), 0);
+        let mut net = without_peers(strict(hourly("l").with_when_isolated(when_isolated)), 0);
         assert_eq!(net.spend_key("e", b"bob", 200), during);
         net.run(2 * SECOND);
         assert_eq!(net.spend("e", 200), after);

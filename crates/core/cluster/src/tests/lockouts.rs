@@ -26,8 +26,8 @@ fn quotas(units: u64, period_ns: u64) -> [Quota; 3] {
 
 fn plan(quota: &Quota) -> Plan {
     let lockout = Lockout::new([5, 3_600, 7_200].map(Duration::from_secs).into()).unwrap();
-    let plan = Plan::compile(vec![Limit::new("l", quota.clone())], Unmatched::Allow).unwrap();
-    plan.with_lockout("l", &lockout).unwrap()
+    Plan::compile(vec![Limit::new("l", quota.clone()).with_lockout(lockout)], Unmatched::Allow)
+        .unwrap()
 }
 
 fn bucket(per_second: u64, burst: u64) -> Quota {
@@ -336,9 +336,11 @@ fn reservations_that_time_out_start_no_block() {
         let mut net = Network::new();
         for member in ALL {
             let log = Quota::SlidingLog { limit: 5, period_ns: 100 * SECOND };
-            let limits = vec![Limit::new("l", log), Limit::new("other", bucket(1, 1_000))];
+            let limits = vec![
+                Limit::new("l", log).with_lockout(lockout.clone()),
+                Limit::new("other", bucket(1, 1_000)),
+            ];
             let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
-            let plan = plan.with_lockout("l", &lockout).unwrap();
             net.start_within(member, config(member, 3), (plan, 1 << 22));
         }
         net.run(1_500 * MS);

@@ -23,8 +23,9 @@ fn limits() -> [Limit; 4] {
 
 /// The first limit is per node.
 fn start(net: &mut Network, name: &'static str, limits: &[Limit]) {
-    let plan = Plan::compile(limits.to_vec(), Unmatched::Allow).unwrap();
-    net.start_within(name, config(name, 3), (plan.with_per_node("own").unwrap(), 1 << 22));
+    let limits = limits.iter().map(|it| it.clone().with_per_node(it.name() == "own"));
+    let plan = Plan::compile(limits.collect(), Unmatched::Allow).unwrap();
+    net.start_within(name, config(name, 3), (plan, 1 << 22));
 }
 
 fn formed(limits: &[Limit]) -> Network {
@@ -81,7 +82,7 @@ fn a_new_process_copies_none_of_it_and_a_reset_stays_on_its_member() {
 #[test]
 fn it_shields_a_limit_of_all_members() {
     let mut own = hourly("own");
-    own.key = "*".into();
+    own = own.with_key("*");
     let mut net = formed(&[own, hourly("shared")]);
     let keys = (0..1_000_u32).map(u32::to_le_bytes);
     assert_eq!(keys.map(|key| net.spend_key("a", &key, 1)).sum::<usize>(), 100);

@@ -159,8 +159,8 @@ fn start(net: &mut Network, name: &'static str, quota: &Quota) {
     };
     let limits = vec![Limit::new("l", quota.clone())];
     net.start(name, config, limits.clone());
-    let plan = Plan::compile(limits, Unmatched::Allow).expect("the limit is valid");
-    let plan = plan.with_on_expiry("l", OnExpiry::Return).expect("the limit exists");
+    let returning = limits.into_iter().map(|it| it.with_on_expiry(OnExpiry::Return));
+    let plan = Plan::compile(returning.collect(), Unmatched::Allow).expect("the limit is valid");
     let now_ns = net.now_ns;
     net.node(name).limiter.replace(now_ns, plan).expect("there are slots");
 }

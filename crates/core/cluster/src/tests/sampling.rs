@@ -1,6 +1,6 @@
 //! Who samples, and what stays exact meanwhile. The simulator's `sampling.rs` judges the rates.
 
-use limiter::{Counted, Op, Overdraft, Plan, Request, ReserveOptions, Unmatched, WhenLate};
+use limiter::{Counted, Limit, Op, Overdraft, Plan, Request, ReserveOptions, Unmatched, WhenLate};
 
 use super::network::{Network, bucket, config};
 use crate::config::{MS, SECOND};
@@ -10,10 +10,12 @@ const ALL: [&str; 3] = ["a", "b", "c"];
 const STEP_NS: u64 = 50 * MS;
 
 fn plan(per_minute: u64) -> Plan {
-    let plan =
-        Plan::compile(vec![bucket("l", per_minute.min(100), 60 * per_minute)], Unmatched::Allow)
-            .unwrap();
-    plan.with_overdraft("l", &Overdraft::new(4).with_when_late(WhenLate::Allow)).unwrap()
+    Plan::compile(vec![late(bucket("l", per_minute.min(100), 60 * per_minute))], Unmatched::Allow)
+        .unwrap()
+}
+
+fn late(limit: Limit) -> Limit {
+    limit.with_overdraft(Overdraft::new(4).with_when_late(WhenLate::Allow))
 }
 
 fn formed(mut net: Network) -> Network {
@@ -60,10 +62,9 @@ fn weights(net: &Network) -> [u64; 3] {
 
 /// The units that `a` tolerates in its first limit.
 fn tolerated_debt(net: &Network) -> u64 {
-    let limiter = &net.nodes["a"].limiter;
-    let why = limiter.why(net.now_ns, &Request::check(b"", b"alice")).unwrap();
+    let why = net.nodes["a"].limiter.why(net.now_ns, &Request::check(b"", b"alice")).unwrap();
     match why.limits[0].applied.as_ref().unwrap().counted {
-        Counted::Bucket(id, _) => limiter.tolerated_debt(net.now_ns, id),
+        Counted::Bucket(_, state) => state.tolerated_debt,
         other => panic!("{other:?}"),
     }
 }
@@ -195,12 +196,9 @@ fn a_larger_burst_takes_a_larger_weight_and_spares_the_smaller() {
         let mut net = Network::new();
         for name in ALL {
             let large = bucket("large", large_burst, 60 * large_burst);
-            let mut plan =
-                Plan::compile(vec![bucket("l", 100, 6_000), large], Unmatched::Allow).unwrap();
-            for limit in ["l", "large"] {
-                let overdraft = Overdraft::new(4).with_when_late(WhenLate::Allow);
-                plan = plan.with_overdraft(limit, &overdraft).unwrap();
-            }
+            let plan =
+                Plan::compile(vec![late(bucket("l", 100, 6_000)), late(large)], Unmatched::Allow)
+                    .unwrap();
             net.start_within(name, config(name, 3), (plan, 1 << 24));
         }
         net.run(3 * SECOND);
@@ -237,10 +235,10 @@ fn a_lowered_limit_tolerates_only_its_own_most() {
     let (now_ns, limiter) = (net.now_ns, net.node("b").limiter.clone());
     limiter.decide(now_ns, &debit).unwrap();
     let why = limiter.why(now_ns, &Request::check(b"", b"alice")).unwrap();
-    let Counted::Bucket(id, _) = why.limits[0].applied.as_ref().unwrap().counted else {
+    let Counted::Bucket(_, state) = why.limits[0].applied.as_ref().unwrap().counted else {
         panic!("{why:?}");
     };
-    assert_eq!(limiter.tolerated_debt(now_ns, id), 16, "two more members have a price of 20");
+    assert_eq!(state.tolerated_debt, 16, "two more members have a price of 20");
 }
 
 #[test]

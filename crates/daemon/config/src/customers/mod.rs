@@ -67,7 +67,7 @@ pub(crate) fn parse_with_warnings(
     let mut reader = TableReader {
         source,
         limit,
-        builder: CustomerTable::builder(limit).map_err(refuse)?,
+        builder: CustomerTable::builder(limit).map_err(|why| refuse(why.to_string()))?,
         spellings: HashMap::new(),
         spelling: String::new(),
         billed: HashMap::new(),
@@ -84,7 +84,7 @@ pub(crate) fn parse_with_warnings(
         warnings.push(format!(
             "the limit {} ignores the column `{BILLING_DAY}` of its table; write \
              `columns = {{ {BILLING_DAY} = \"{BILLING_DAY}\" }}` in the limit, or rename the column",
-            quoted(&limit.name)
+            quoted(limit.name())
         ));
     }
     Ok((reader.builder.finish(), warnings))
@@ -233,7 +233,7 @@ impl TableReader<'_> {
     /// The plan that a customer who is now `paused` may return to: the named one, or else one with
     /// billing days. A month comes first, because a year would carry usage into the next month.
     fn resumed(&self, paused: &CustomerPlan) -> (Option<&String>, &Quota) {
-        let own = (None, &self.limit.quota);
+        let own = (None, self.limit.quota());
         let plans = self.source.plans.iter().map(|it| (it.name.as_ref(), &it.quota));
         let counting = plans.filter(|(_, it)| !matches!(it, Quota::Deny | Quota::Unlimited));
         let named = counting.clone().find(|(name, _)| *name == paused.name.as_ref());
@@ -246,7 +246,7 @@ impl TableReader<'_> {
 
     fn add_plan(&mut self, [name, quota, burst]: [&str; 3]) -> Result<CustomerPlanId, Fault> {
         let mut plan = match name {
-            "" => CustomerPlan { name: None, quota: self.limit.quota.clone() },
+            "" => CustomerPlan { name: None, quota: self.limit.quota().clone() },
             name => self.named_plan(name)?,
         };
         if !quota.is_empty() {
@@ -262,7 +262,7 @@ impl TableReader<'_> {
                 plan.quota = plan.quota.with_billing_day(BillingDay::FIRST);
             }
             if self.source.is_exact {
-                plan.quota.check_exact().map_err(|why| Fault::at(QUOTA, why))?;
+                plan.quota.check_exact().map_err(|why| Fault::at(QUOTA, why.to_string()))?;
             }
         } else if !burst.is_empty() {
             return Err(Fault::at(

@@ -30,7 +30,7 @@ fn plan(file: &str, table: &[u8]) -> Result<Plan, String> {
     let (_, source) = config.customer_sources().next().expect("a table");
     let table =
         parse_customers(table, source, &config.plan.limits()[0]).map_err(|it| it.to_string())?;
-    config.plan.with_customers("api", table)
+    config.plan.with_customers("api", table).map_err(|why| why.to_string())
 }
 
 fn start(file: &str, table: &[u8]) -> Result<Limiter, String> {

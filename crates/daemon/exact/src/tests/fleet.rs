@@ -6,9 +6,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster::Cluster;
+use limiter::replication::{Members, ShareConfig, View, ViewMember};
 use limiter::{
-    Answer, CustomerTable, Limit, Limiter, Members, Op, Plan, Quota, Reason, Request, Selector,
-    ShareConfig, StoreConfig, Unmatched, View, ViewMember, WhenIsolated,
+    Answer, CustomerTable, Limit, Limiter, Op, Plan, Quota, Reason, Request, Selector, StoreConfig,
+    Unmatched, WhenIsolated,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
@@ -90,18 +91,18 @@ impl Fleet {
     }
 
     fn plan(&self, quotas: &[Quota]) -> Plan {
-        let limit = |(index, quota): (usize, &Quota)| Limit {
-            selector: Selector { endpoint: Some(index.to_string()), ..Selector::default() },
-            when_isolated: WhenIsolated::Deny,
-            ..Limit::new(format!("l{index}"), quota.clone())
+        let limit = |(index, quota): (usize, &Quota)| {
+            Limit::new(format!("l{index}"), quota.clone())
+                .with_exact(true)
+                .with_selector(Selector::default().with_endpoints([index.to_string()]))
+                .with_when_isolated(WhenIsolated::Deny)
         };
         let plan = Plan::compile(quotas.iter().enumerate().map(limit).collect(), Unmatched::Deny);
         let mut plan = plan.expect("a valid plan");
         if let Some(table) = self.customers {
             plan = plan.with_customers("l0", table()).expect("a valid table");
         }
-        let exact = |plan: Plan, index| plan.with_exact(&format!("l{index}"));
-        (0..quotas.len()).try_fold(plan, exact).expect("exact quotas")
+        plan
     }
 
     /// Gives the process on `machine` a file in which the limits have `quotas`.

@@ -30,7 +30,7 @@ impl TableMargin {
     pub(super) fn new(plan: &Plan, bytes: u64) -> Option<Self> {
         let exact =
             plan.rules().iter().filter(|it| it.is_exact() && it.at().override_index.is_none());
-        let limits: Vec<_> = exact.filter(|it| !plan.limits()[it.at().limit].shadow).collect();
+        let limits: Vec<_> = exact.filter(|it| !plan.limits()[it.at().limit].is_shadow()).collect();
         (limits.len() > 1 || limits.iter().any(|it| it.customers().is_some()))
             .then(|| Self { part: bytes / limits.len() as u64, limits: BTreeMap::new() })
     }

@@ -96,7 +96,7 @@ impl BucketArgs {
             (Some(Ok(plan)), None) if has_ip => target = target.with_key_as_address(&plan)?,
             // Where no limit counts by the key, an address can mean only the attribute.
             (Some(Ok(plan)), None) => {
-                if !plan.limits().iter().any(|it| it.key.contains("{key}")) {
+                if !plan.limits().iter().any(|it| it.key().contains("{key}")) {
                     target = target.clone().with_key_as_address(&plan).unwrap_or(target);
                 }
             }
@@ -111,7 +111,7 @@ impl BucketArgs {
 
 /// Reads the value of `--ip`, which is the key of `target`, for one `rule`.
 fn with_address_for(target: KeyTarget, plan: &Plan, rule: &Rule) -> Result<KeyTarget, String> {
-    let template = &plan.limits()[rule.at().limit].key;
+    let template = plan.limits()[rule.at().limit].key();
     let is_address = target.key.parse::<IpAddr>().is_ok();
     match (template.contains("{ip}"), template.contains("{key}")) {
         _ if template == "{ip}" => Ok(target),
@@ -133,7 +133,7 @@ fn aim_by_usage(
     is_all: bool,
     notes: &mut Vec<String>,
 ) -> Result<Vec<LeftOutRule>, String> {
-    let template = &plan.limits()[rule.at().limit].key;
+    let template = plan.limits()[rule.at().limit].key();
     let has_usage = |target: &KeyTarget| {
         let peek = operator.post::<Value>("/v1/keys/peek", &to_body(target).into(), READ_TIMEOUT);
         let is_used = |it: &Value| {

@@ -28,7 +28,7 @@ impl KeyTarget {
     /// # Errors
     /// The key is neither an address, nor a network that has a bucket in some limit.
     pub(super) fn with_key_as_address(mut self, plan: &Plan) -> Result<Self, String> {
-        let network: Network = self.key.parse()?;
+        let network = self.key.parse::<Network>().map_err(|why| why.to_string())?;
         if !plan.rules().iter().any(|rule| !rule.is_carried() && is_one_bucket(plan, rule, network))
         {
             return Err(several_buckets(network));
@@ -39,7 +39,7 @@ impl KeyTarget {
 
     /// Whether `named` counts the target as it is. Unlike an attribute, the endpoint may be missing.
     pub(super) fn is_counted(&self, plan: &Plan, named: &Rule) -> bool {
-        let mut names = placeholders(&plan.limits()[named.at().limit].key).map(|(name, _)| name);
+        let mut names = placeholders(plan.limits()[named.at().limit].key()).map(|(name, _)| name);
         self.deciding(plan, named).is_some()
             && names.all(|it| it == "endpoint" || self.value(it).is_some())
     }
@@ -67,7 +67,7 @@ impl KeyTarget {
         named: &Rule,
         is_all: bool,
     ) -> Result<Vec<LeftOutRule>, String> {
-        let template = &plan.limits()[named.at().limit].key;
+        let template = plan.limits()[named.at().limit].key();
         // Only the key `*` may lead to the bucket that all callers share.
         let is_complete = template != "*" && self.fills(template);
         if is_complete && self.deciding(plan, named).is_some() {
@@ -100,7 +100,7 @@ impl KeyTarget {
         let counting = reached.filter(|(rule, _)| rule.quota().algorithm().is_some());
         let describe = |(rule, Self { endpoint, attributes, .. }): (&Rule, Self)| LeftOutRule {
             limit_name: rule.label().to_owned(),
-            key_template: template.clone(),
+            key_template: template.to_owned(),
             reached_by: Some(ReachedBy { endpoint, attributes }),
             selector: None,
         };
@@ -165,7 +165,8 @@ impl KeyTarget {
         let mut target = self.clone();
         if target.endpoint.is_empty() {
             // A pattern matches its own text.
-            target.endpoint = selectors().find_map(|it| it.endpoint.clone()).unwrap_or_default();
+            target.endpoint =
+                selectors().find_map(|it| it.endpoint()).unwrap_or_default().to_owned();
         }
         for (name, value) in plan.example_attributes(rule) {
             target.attributes.entry(name.to_owned()).or_insert_with(|| value.to_owned());
@@ -253,7 +254,7 @@ fn split<'t>(
 fn is_one_bucket(plan: &Plan, rule: &Rule, network: Network) -> bool {
     match network.address {
         IpAddr::V4(_) => network.prefix >= rule.ipv4_prefix(),
-        IpAddr::V6(_) => network.prefix >= plan.limits()[rule.at().limit].ipv6_prefix,
+        IpAddr::V6(_) => network.prefix >= plan.limits()[rule.at().limit].ipv6_prefix(),
     }
 }
 

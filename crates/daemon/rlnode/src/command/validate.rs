@@ -98,7 +98,7 @@ fn unnamed_overrides(config: &Config) -> impl Iterator<Item = String> {
     let rules = config.plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
     let limits = config.plan.limits().iter().zip(rules).zip(&config.limit_settings);
     limits.filter_map(|((limit, rules), settings)| {
-        let overrides = limit.overrides.iter().zip(&rules[1..]).zip(&settings.override_lines);
+        let overrides = limit.overrides().iter().zip(&rules[1..]).zip(&settings.override_lines);
         let at_risk = overrides.filter(|((written, rule), _)| {
             let is_named = written.name.is_some() || rule.original_name().is_some();
             !is_named && !rule.has_slots() && rule.refill_ns() >= DAY_NS_MIN
@@ -109,7 +109,7 @@ fn unnamed_overrides(config: &Config) -> impl Iterator<Item = String> {
                 "an override of `{}` without a `name` loses its usage of a day or more when its \
                  conditions change ({}); name it in a copy of the file, and if it is in use, add \
                  the `original_name` that `rlnode diff --show-keys COPY` prints",
-                limit.name,
+                limit.name(),
                 lines.join(", ")
             )
         })

@@ -281,7 +281,7 @@ impl LeftOutJson {
     pub fn of(plan: &Plan, request: &Request<'_>, limit: Option<&str>, has_slots: bool) -> Self {
         let describe = |OtherBuckets { rule, request }: OtherBuckets<'_>| LeftOutRule {
             limit_name: rule.label().to_owned(),
-            key_template: plan.limits()[rule.at().limit].key.clone(),
+            key_template: plan.limits()[rule.at().limit].key().to_owned(),
             selector: None,
             reached_by: request.map(|it| ReachedBy {
                 endpoint: text(it.endpoint),
@@ -341,7 +341,7 @@ impl LeftOutJson {
 fn describe_by_attribute(plan: &Plan, rule: &Rule) -> LeftOutRule {
     LeftOutRule {
         limit_name: rule.label().to_owned(),
-        key_template: plan.limits()[rule.at().limit].key.clone(),
+        key_template: plan.limits()[rule.at().limit].key().to_owned(),
         reached_by: None,
         selector: Some(selector_of(plan, rule)),
     }
@@ -350,11 +350,11 @@ fn describe_by_attribute(plan: &Plan, rule: &Rule) -> LeftOutRule {
 fn selector_of(plan: &Plan, rule: &Rule) -> ReachedBy {
     let selectors = || plan.selectors(rule).rev();
     // Any address of the networks will do, unless it also selects the bucket.
-    let is_counted = plan.limits()[rule.at().limit].key.contains("{ip}");
+    let is_counted = plan.limits()[rule.at().limit].key().contains("{ip}");
     let network = selectors().find_map(|it| it.networks().next()).filter(|_| !is_counted);
     let address = network.map(|it| ("ip".to_owned(), it.address.to_string()));
     ReachedBy {
-        endpoint: selectors().find_map(|it| it.endpoint.clone()).unwrap_or_default(),
+        endpoint: selectors().find_map(|it| it.endpoint()).unwrap_or_default().to_owned(),
         attributes: plan
             .example_attributes(rule)
             .into_iter()

@@ -93,7 +93,7 @@ mod tests {
     }
 
     fn plan(when_isolated: WhenIsolated) -> Plan {
-        let limit = Limit { when_isolated, ..Limit::new("l", Rate::per_minute(100).into()) };
+        let limit = Limit::new("l", Rate::per_minute(100).into()).with_when_isolated(when_isolated);
         Plan::compile(vec![limit], Unmatched::Allow).expect("a valid limit")
     }
 

@@ -22,7 +22,7 @@ pub(super) fn describe_mismatch(
             };
         }
         Lack::Key => {
-            if !selector.keys.is_empty() {
+            if !selector.keys().is_empty() {
                 causes.push("is not one of those that it lists".into());
             }
             ("the key".into(), Selector::KEY)

@@ -217,8 +217,8 @@ fn own_top(node: &Node, options: &TopOptions) -> Top {
 /// reload, and their own label would call a limit a shadow while it already denies requests.
 pub(super) fn label_modes(top: &mut Top, plan: &Plan) {
     for limit in plan.limits() {
-        if let Some(counts) = top.limits.get_mut(&limit.name) {
-            counts.is_shadow = limit.shadow;
+        if let Some(counts) = top.limits.get_mut(limit.name()) {
+            counts.is_shadow = limit.is_shadow();
         }
     }
 }

@@ -443,12 +443,10 @@ fn applied_of(
         Counted::MissingAttribute => ("missing_attribute", None, None),
     };
     let deferred = bucket.map_or(0, |bucket| node.waiting().count(bucket));
-    let tolerated_debt =
-        bucket.map_or(0, |bucket| node.limiter().tolerated_debt(node.clock().now_ns(), bucket));
     AppliedWhy {
         limit_name: rule.label().to_owned(),
-        key: limit.map(|limit| limit.key.clone()).unwrap_or_default(),
-        unit: limit.map(|limit| limit.unit.clone()).unwrap_or_default(),
+        key: limit.map(|limit| limit.key().to_owned()).unwrap_or_default(),
+        unit: limit.map(|limit| limit.unit().to_owned()).unwrap_or_default(),
         cost: applied.cost,
         algorithm: rule.quota().algorithm().map(str::to_owned),
         lease_ms: match rule.quota() {
@@ -458,7 +456,7 @@ fn applied_of(
         returns_on_expiry: rule.on_expiry() == OnExpiry::Return,
         exact: rule.is_exact(),
         per_node: rule.is_per_node(),
-        shadow: limit.is_some_and(|limit| limit.shadow),
+        shadow: limit.is_some_and(|limit| limit.is_shadow()),
         allowed: verdict.map(|verdict| verdict.allowed),
         reason: verdict.map(|verdict| verdict.reason.as_str().to_owned()),
         retry_after_ms: verdict.and_then(|verdict| verdict.retry_after.to_ms()),
@@ -467,7 +465,7 @@ fn applied_of(
         counted: counted.to_owned(),
         hash: bucket.map(|bucket| format!("{:016x}", bucket.hash)),
         customer: rule.customers().and(hash).map(|hash| customer_of(rule, hash)),
-        bucket: state.map(|state| bucket_of(&state, deferred, tolerated_debt)),
+        bucket: state.map(|state| bucket_of(&state, deferred)),
         lockout: bucket.and_then(|bucket| lockout_of(node, rule, bucket)),
         count: bucket.and(rule.counted_event()).map(CountWhy::new),
         matched: matched_entries(plan, applied.index, values, audience),

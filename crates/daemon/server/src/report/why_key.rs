@@ -29,14 +29,14 @@ pub(super) fn customer_of(rule: &limiter::Rule, hash: u64) -> CustomerWhy {
     }
 }
 
-pub(super) fn bucket_of(state: &BucketState, deferred: usize, tolerated_debt: u64) -> BucketWhy {
+pub(super) fn bucket_of(state: &BucketState, deferred: usize) -> BucketWhy {
     let per_unit = i128::from(state.per_unit.max(1));
     let saturate =
         |units: i128| i64::try_from(units).unwrap_or(if units < 0 { i64::MIN } else { i64::MAX });
     BucketWhy {
         has_entry: state.has_entry,
         level: saturate(state.level.div_euclid(per_unit)),
-        tolerated_debt,
+        tolerated_debt: state.tolerated_debt,
         part: state.part,
         remaining: state.remaining,
         allowance: state.allowance,

@@ -52,6 +52,6 @@ pub(super) fn derived_name(plan: &Plan, rule: &Rule, audience: Audience) -> Opti
     let exact = selector.exact_attributes().map(|(name, _)| name.as_str());
     let mut fields = exact.chain(selector.match_lists().into_keys());
     let has_credential = fields.any(|it| plan.is_secret(it))
-        || (!selector.keys.is_empty() && plan.counts_by_secret(rule));
+        || (!selector.keys().is_empty() && plan.counts_by_secret(rule));
     (!has_credential).then(|| rule.name().to_owned())
 }

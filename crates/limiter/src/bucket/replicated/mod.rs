@@ -12,12 +12,11 @@
 //! - **Limit / N.** A *group* that reaches only n of the N members has n / N of the level. The other
 //!   side computes the rest from the same level, so the two need no agreement.
 //!
-//! Amounts are in *ticks*: fractions of a unit, in which the refill needs no rounding. A limit's
-//! accuracy is `Balanced` if its checks may wait for the peers, and otherwise `Fast`. The bookkeeping
+//! Amounts are in *ticks*: fractions of a unit, in which the refill needs no rounding. The bookkeeping
 //! of shares exists only while a bucket is *hot*, from a request until its demand has faded.
 //!
 //! Deltas leave in a periodic *sync round*, or in an *early flush* if a share runs out. A tiny
-//! share is topped up to one unit (`SLACK`), or with `Fast` to at most eight (`TRUST_FAST`).
+//! share is topped up to one unit (`SLACK`).
 //!
 //! On a first reading, assume a token bucket, which has no `counter`, and pass over these:
 //!

@@ -23,6 +23,7 @@ impl ReplicatedBucket<'_> {
         BucketState {
             per_unit: parameters.per_unit(),
             level: self.level(),
+            tolerated_debt: parameters.tolerated_debt().div_ceil(parameters.per_unit()),
             unreplicated: self.unreplicated_ticks(),
             unpublished: hot.unpublished,
             in_flight: hot.in_flight,

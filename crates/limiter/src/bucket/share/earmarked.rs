@@ -88,7 +88,6 @@ impl Share {
     /// after objecting to those of peers. An objection must reach every member.
     pub(crate) fn is_obtainable(&self, parameters: &Parameters, cost: u64) -> bool {
         let may_object = self.is_whole() && !self.has_free(parameters.ticks(cost));
-        parameters.may_wait()
-            && (may_object || self.keeps_cost(cost) || self.may_earmark(parameters, cost))
+        may_object || self.keeps_cost(cost) || self.may_earmark(parameters, cost)
     }
 }

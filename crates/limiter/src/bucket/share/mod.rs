@@ -11,15 +11,15 @@ mod waits;
 
 pub(super) use self::apart::ApartBucket;
 use super::conditions::SharedConditions;
-use super::demand::{DemandFraction, GUARANTEED_PART, IDLE};
+use super::demand::{DemandFraction, GUARANTEED_PART};
 use super::earmark::{Earmarks, OwnEarmarks};
 use super::group::GroupView;
 use super::hot::HotState;
-use super::parameters::{Parameters, SLACK, TRUST_FAST};
+use super::parameters::{Parameters, SLACK};
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
 use crate::algorithm::Now;
-use crate::model::{Accuracy, View};
+use crate::model::View;
 
 /// A bucket requests an early flush once this fraction of its allowance is unpublished.
 const FLUSH_PART: i128 = 4;
@@ -145,18 +145,11 @@ impl Share {
             return free;
         }
         let earned = self.earned(parameters);
-        // Only a share of a few units is topped up.
-        if earned >= parameters.ticks(TRUST_FAST) {
+        // Only a share below one unit is topped up.
+        if earned >= parameters.ticks(SLACK) || !self.gets_a_unit(parameters, view, hash, now) {
             return earned;
         }
-        let topped_up = earned.max(parameters.ticks(SLACK).min(free));
-        match parameters.accuracy {
-            Accuracy::Fast if self.demand.1 < IDLE => {
-                topped_up.max(parameters.ticks(TRUST_FAST).min(free / 2))
-            }
-            Accuracy::Balanced if !self.gets_a_unit(parameters, view, hash, now) => earned,
-            Accuracy::Fast | Accuracy::Balanced => topped_up,
-        }
+        earned.max(parameters.ticks(SLACK).min(free))
     }
 
     /// The ticks that the nodes divide: the level that all of them can see, without earmarks.
@@ -168,15 +161,14 @@ impl Share {
     /// The part of them that this node's demand earns.
     #[inline(always)]
     fn earned(&self, parameters: &Parameters) -> i128 {
-        let (own, peers) = self.demand;
-        let earned = || DemandFraction::new(self.reach, own, peers).of(self.divided().max(0));
-        match parameters.accuracy {
-            Accuracy::Fast => earned(),
-            // In a small bucket, the single units are nearly all that there is.
-            Accuracy::Balanced if is_small(parameters, self.reach) => 0,
-            // A crash loses the usage in flight, and a partition hides it.
-            Accuracy::Balanced => earned().min(parameters.full() / 2),
+        // In a small bucket, the single units are nearly all that there is.
+        if is_small(parameters, self.reach) {
+            return 0;
         }
+        let (own, peers) = self.demand;
+        let earned = DemandFraction::new(self.reach, own, peers).of(self.divided().max(0));
+        // A crash loses the usage in flight, and a partition hides it.
+        earned.min(parameters.full() / 2)
     }
 
     /// Whether the group has all members.

@@ -60,7 +60,7 @@ impl Share {
 
     /// Whether demand earns no share in this bucket.
     pub(super) fn has_only_ranks(&self, parameters: &Parameters) -> bool {
-        parameters.may_wait() && is_small(parameters, self.reach)
+        is_small(parameters, self.reach)
     }
 
     /// Whether even one unit needs an earmark, because an acknowledgement may not earn it.
@@ -68,8 +68,6 @@ impl Share {
         // A level that refills a unit per node in one interval is not worth the messages.
         let is_slow = parameters.level().is_none() || self.refills_slowly(parameters);
         let is_low = !self.has_free(parameters.ticks(self.reach as u64));
-        self.reach > 1
-            && parameters.may_wait()
-            && (is_small(parameters, self.reach) || (is_low && is_slow))
+        self.reach > 1 && (is_small(parameters, self.reach) || (is_low && is_slow))
     }
 }

@@ -9,7 +9,7 @@ use crate::model::{View, Wait};
 impl Share {
     /// The time until every node may have one unit in flight, unless the last units are earmarked.
     pub(crate) fn until_unit_each(&self, parameters: &Parameters) -> Wait {
-        if self.is_scarce(parameters) || !parameters.may_wait() {
+        if self.is_scarce(parameters) {
             return Wait::ZERO;
         }
         let each = self.unit_each(parameters).min(self.low_mark(parameters));
@@ -32,7 +32,7 @@ impl Share {
 
     /// The level from which every node may have a unit in flight, even under overload.
     fn unit_each(&self, parameters: &Parameters) -> i128 {
-        let nodes = if parameters.may_wait() { self.reach as u64 } else { 1 };
+        let nodes = self.reach as u64;
         parameters.ticks(nodes + (nodes - 1) / (CUSHION_PART - 1))
     }
 

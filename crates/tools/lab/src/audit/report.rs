@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use config::wait::MAX_WAIT_MAX;
-use limiter::bound::{Circumstances, ceiling_with};
-use limiter::{Accuracy, Rate};
+use limiter::Rate;
+use limiter::bound::{Circumstances, ceiling_of_fast, ceiling_with};
 use serde::Serialize;
 
 use super::examine::{AuditFindings, ClusterFindings, LimitFindings, Unrecorded, UsageTotals};
@@ -278,18 +278,17 @@ impl IncarnationReport {
 impl AuditLimitReport {
     fn new(found: &ClusterFindings, limit: &LimitFindings) -> Self {
         let parameters = &limit.limit;
-        let accuracy = if parameters.fast { Accuracy::Fast } else { Accuracy::Balanced };
         let intervals = found.incarnations.iter().map(|it| it.begin.sync_interval_ns);
         let circumstances = Circumstances {
             members: found.members,
-            accuracy,
             rate: Rate { count: parameters.count, period_ns: parameters.period_ns },
             burst: parameters.burst,
             sync_interval_ns: intervals.max().expect("a cluster has a node"),
             acknowledged_within_ns: ACKNOWLEDGED_WITHIN_NS,
             held_ns: u64::try_from(MAX_WAIT_MAX.as_nanos()).expect("the longest wait is short"),
         };
-        let ceiling = ceiling_with(&circumstances, parameters.leeway);
+        let ceiling_of = if parameters.fast { ceiling_of_fast } else { ceiling_with };
+        let ceiling = ceiling_of(&circumstances, parameters.leeway);
         let totals = limit.totals();
         let bound = limit.bound();
         let judged = limit.judged(found.members);

@@ -177,21 +177,19 @@ impl DemoFleet {
         let issued = self.authority.issue(folder.path(), &node_name(index));
         let tls = issued.map_err(|error| DemoError::System("certificates", error))?;
         let fronts = (0..self.real.len()).map(|node| self.relay.front(node));
-        let settings = Settings {
-            node: node_name(index),
-            cluster: "demo".to_owned(),
-            region: String::new(),
-            listen: self.real[index],
-            // Peers must dial through the relay, or it could not isolate this node.
-            advertise: Some(self.relay.front(index)),
-            peers: fronts.map(|front| front.to_string()).collect(),
-            sync_interval: SYNC_INTERVAL,
-            // Behind the relay, a node does not recognise itself in the list of peers.
-            expect: Some(self.real.len()),
-            ready_early: false,
+        let mut settings = Settings::new(
+            "demo",
+            &node_name(index),
+            self.real[index],
+            fronts.map(|front| front.to_string()),
             tls,
-            forget_after: FORGET_AFTER,
-        };
+        );
+        // Peers must dial through the relay, or it could not isolate this node.
+        settings.advertise = Some(self.relay.front(index));
+        settings.sync_interval = SYNC_INTERVAL;
+        // Behind the relay, a node does not recognise itself in the list of peers.
+        settings.expect = Some(self.real.len());
+        settings.forget_after = FORGET_AFTER;
         let store = StoreConfig {
             memory_bytes: MEMORY_BYTES,
             entries_max: None,

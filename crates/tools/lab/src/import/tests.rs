@@ -40,18 +40,18 @@ fn bucket(config: &Config, domain: &str, entries: &[Entry<'_>]) -> Option<(Strin
         config.live.envoy.map_descriptor(config.live.paths, domain, entries.iter().copied());
     let limits = config.plan.limits().iter();
     let limit = limits.filter(|limit| {
-        let endpoint = limit.selector.endpoint.as_deref().expect("each has one");
+        let endpoint = limit.selector().endpoint().expect("each has one");
         endpoint.as_bytes() == meant.endpoint
     });
     let limit = limit.collect::<Vec<_>>();
     assert!(limit.len() <= 1, "one endpoint, one limit");
     let limit = limit.first()?;
-    let values = match &*limit.key {
+    let values = match limit.key() {
         "*" => Vec::new(),
         "{key}" => vec![meant.key],
         _ => meant.attributes.into_iter().map(|(_, value)| value).collect(),
     };
-    Some((limit.name.to_string(), values))
+    Some((limit.name().to_string(), values))
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Says what to change when a figure exceeds its threshold. The likeliest cause comes first.
 
-use limiter::{Accuracy, Quota, WhenIsolated, WhenLate};
+use limiter::{Quota, WhenIsolated, WhenLate};
 
 use super::figures::RuleFigures;
 use super::limits::TestedRule;
@@ -28,16 +28,14 @@ pub(super) fn on_overshoot(recording: &Recording, rule: TestedRule<'_>) -> &'sta
         "each node counts alone; join them in one cluster"
     } else if rule.rule.is_per_node() {
         "a node has lost its own usage; look for restarts and for full memory in `rlnode status`"
-    } else if rule.rule.is_exact() && limit.when_isolated != WhenIsolated::Deny {
+    } else if rule.rule.is_exact() && limit.when_isolated() != WhenIsolated::Deny {
         "without a leader this limit is not exact; drop `when_isolated`, which then denies"
     } else if rule.rule.is_exact() {
         "an exact limit broke; look in `rlnode status` for a new group, and at the voters' clocks"
-    } else if limit.shadow {
+    } else if limit.is_shadow() {
         "no check waits for a shadow limit; test a copy of the file without `shadow`"
-    } else if was_split && limit.when_isolated == WhenIsolated::Allow {
+    } else if was_split && limit.when_isolated() == WhenIsolated::Allow {
         "an isolated node admits everything; set `when_isolated = \"split\"`"
-    } else if limit.accuracy == Accuracy::Fast {
-        "each node may admit 8 extra units; set `accuracy = \"balanced\"`"
     } else if was_split || recording.cluster.has_outages() {
         "a node that fails takes its latest usage with it; lower the burst or `sync_interval`"
     } else if recording.cluster.slow_members() > 0 {
@@ -129,7 +127,7 @@ fn with_overdraft(rule: TestedRule<'_>, cause: &str, remedy: &str) -> String {
     let first = match u64::from(leeway.overdraft) {
         _ if rule.rule.is_exact() || rule.rule.has_slots() => "",
         // Either setting would let one caller put all visitors in debt.
-        _ if config::is_shared_key(&rule.limit.key) => "",
+        _ if config::is_shared_key(rule.limit.key()) => "",
         0 if rule.repays_debt() => "set an `overdraft`, such as 8, or 1 for logins; or else ",
         0 => "set an `overdraft`, and make it a token bucket if its count is small; or else ",
         units if units >= burst => "",

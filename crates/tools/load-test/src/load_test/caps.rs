@@ -71,5 +71,5 @@ pub(super) fn fit(
 /// The caps that the calls of `probe` meet.
 pub(super) fn of<'l>(limits: &'l Limits, probe: &Probe<'_>) -> Vec<TestedRule<'l>> {
     let shared = probe.shared_rules(limits).into_iter().map(|number| limits.rule(number));
-    shared.filter(|it| it.number() != probe.target.number() && !it.limit.shadow).collect()
+    shared.filter(|it| it.number() != probe.target.number() && !it.limit.is_shadow()).collect()
 }

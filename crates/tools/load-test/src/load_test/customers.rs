@@ -70,7 +70,7 @@ impl TestedPlan {
                         quota.clone()
                     },
                     leeway: rule.leeway_of_plan(plan),
-                    source: config.plan.limits()[index].key.trim_matches(['{', '}']).into(),
+                    source: config.plan.limits()[index].key().trim_matches(['{', '}']).into(),
                     name,
                     is_billed,
                     block: namesake.unwrap_or(plans.len()) as u64,

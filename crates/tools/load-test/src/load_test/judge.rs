@@ -218,7 +218,7 @@ impl<'r> Judge<'r> {
             !self.limits.always_denies(met) && until_ns.is_none_or(|ns| sent.sent_ns < *ns)
         };
         let is_own = |met: &&AppliedRule| met.rule_number == rule.number();
-        let is_enforced = |met: &&AppliedRule| !self.limits.rule(met.rule_number).limit.shadow;
+        let is_enforced = |met: &&AppliedRule| !self.limits.rule(met.rule_number).limit.is_shadow();
         let mut others = sent.met.iter().filter(|it| !is_own(it) && is_enforced(it));
         (sent.met.iter().filter(is_own).all(is_honest), others.all(is_honest))
     }

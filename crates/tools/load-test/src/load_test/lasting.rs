@@ -58,7 +58,8 @@ impl<'r> LastingJudge<'r> {
     pub(super) fn new(rule: TestedRule<'r>, recording: &Recording) -> Option<Self> {
         let cluster = &recording.cluster;
         let spends = capacity(rule.quota()) > 0 && !rule.rule.has_slots();
-        if !spends || rule.limit.shadow || rule.has_one_counter() || cluster.members.len() < 2 {
+        if !spends || rule.limit.is_shadow() || rule.has_one_counter() || cluster.members.len() < 2
+        {
             return None;
         }
         let interval_ns = cluster.sync_interval_ms.saturating_mul(NS_PER_MS);

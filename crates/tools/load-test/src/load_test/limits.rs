@@ -236,7 +236,7 @@ impl<'l> TestedRule<'l> {
 
     /// Whether `name` stands for this rule or for its whole limit.
     pub(super) fn is_named(self, name: &str) -> bool {
-        [self.rule.name(), self.name(), &self.limit.name].contains(&name)
+        [self.rule.name(), self.name(), self.limit.name()].contains(&name)
     }
 
     pub(super) fn quota(self) -> &'l Quota {
@@ -259,7 +259,7 @@ impl<'l> TestedRule<'l> {
 
     /// The lockout, if it can block a key here.
     pub(super) fn lockout(self) -> Option<&'l Lockout> {
-        self.rule.lockout().filter(|_| !self.limit.shadow && capacity(self.quota()) > 0)
+        self.rule.lockout().filter(|_| !self.limit.is_shadow() && capacity(self.quota()) > 0)
     }
 
     pub(super) fn first_block_ns(self) -> Option<u64> {
@@ -268,13 +268,14 @@ impl<'l> TestedRule<'l> {
 
     /// The selector of the override, if it is one, and then that of the limit.
     pub(super) fn selectors(self) -> impl Iterator<Item = &'l Selector> + Clone {
-        let exception = self.rule.at().override_index.map(|it| &self.limit.overrides[it].selector);
-        exception.into_iter().chain([&self.limit.selector])
+        let exception =
+            self.rule.at().override_index.map(|it| &self.limit.overrides()[it].selector);
+        exception.into_iter().chain([self.limit.selector()])
     }
 
     /// The keys to which alone it applies, if it lists any.
     pub(super) fn listed_keys(self) -> &'l [Vec<u8>] {
-        self.selectors().map(|it| &it.keys[..]).find(|it| !it.is_empty()).unwrap_or_default()
+        self.selectors().map(|it| it.keys()).find(|it| !it.is_empty()).unwrap_or_default()
     }
 
     /// The quota and any lockout, in a few words.
@@ -302,7 +303,7 @@ fn with_customers(config: Config, plans: &[TestedPlan]) -> Result<Plan, BenchErr
         tables.push((rule.name().to_owned(), table.map_err(|it| BenchError::new(it.to_string()))?));
     }
     let add = |plan: Plan, (name, table): (String, _)| plan.with_customers(&name, table);
-    tables.into_iter().try_fold(config.plan, add).map_err(BenchError::new)
+    tables.into_iter().try_fold(config.plan, add).map_err(|why| BenchError::new(why.to_string()))
 }
 
 fn to_config(text: &str) -> Result<Config, BenchError> {

@@ -266,14 +266,15 @@ fn cluster_timing(config: &Config) -> String {
     let Some(cluster) = &config.cluster else { return String::new() };
     let times = [
         ("sync_interval", Some(cluster.member.sync_interval), member::DEFAULT_SYNC_INTERVAL),
-        ("failure_timeout", Some(cluster.failure_timeout), member::DEFAULT_FAILURE_TIMEOUT),
+        ("failure_timeout", Some(cluster.member.failure_timeout), member::DEFAULT_FAILURE_TIMEOUT),
         ("forget_after", Some(cluster.member.forget_after), member::DEFAULT_FORGET_AFTER),
-        ("forget_isolated_after", cluster.forget_isolated_after, Duration::ZERO),
+        ("forget_isolated_after", cluster.member.forget_isolated_after, Duration::ZERO),
     ];
     let line = |(name, time, default): (&str, Option<Duration>, _)| {
         Some(format!("{name} = '{}ms'\n", time.filter(|it| *it != default)?.as_millis()))
     };
-    let waiting = cluster.wait_for_late_peers.then(|| "wait_for_late_peers = true\n".to_owned());
+    let waiting =
+        cluster.member.wait_for_late_peers.then(|| "wait_for_late_peers = true\n".to_owned());
     times.into_iter().filter_map(line).chain(waiting).collect()
 }
 

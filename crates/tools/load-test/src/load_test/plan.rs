@@ -211,7 +211,7 @@ impl<'l, 'o> Planner<'l, 'o> {
         let counting =
             limits.rules().filter(|it| options.selects(*it) && it.rule.counted_event().is_some());
         let why = "it counts responses or refusals, and the test judges only limits on checks";
-        join(&mut left_out, counting.map(|it| format!("`{}`: {why}", it.limit.name)));
+        join(&mut left_out, counting.map(|it| format!("`{}`: {why}", it.limit.name())));
         Ok(Self { limits, nodes, options, identity, is_careful, shared: BTreeSet::new(), left_out })
     }
 
@@ -390,7 +390,7 @@ impl fmt::Display for TestPlan<'_> {
         left_out.iter().try_for_each(|it| write!(f, "\n  left out  {it}"))?;
         self.shared.iter().try_for_each(|it| {
             let rule = self.limits.rule(*it);
-            let harm = match rule.limit.shadow {
+            let harm = match rule.limit.is_shadow() {
                 true => "its metrics will count real callers as denied",
                 false if rule.lockout().is_some() => {
                     "REAL CALLERS WILL BE DENIED until the block ends, or until `rlnode key reset`"

@@ -235,7 +235,7 @@ impl<'p> Player<'p> {
             checks: &mut recording.checks,
             listeners,
             max_wait_us: recording.max_wait_us,
-            wants_details: limits.limits().iter().any(|limit| limit.shadow),
+            wants_details: limits.limits().iter().any(|limit| limit.is_shadow()),
             rule_numbers: limits
                 .rules()
                 .flat_map(|it| {

@@ -65,8 +65,9 @@ impl<'l> Probe<'l> {
             let met = limits.met_by(&probe.call(0, 0, 1));
             let mut others = met.iter().filter(|it| it.rule_number != target.number());
             met.iter().any(|it| it.rule_number == target.number())
-                && !others
-                    .any(|it| limits.always_denies(it) && !limits.rule(it.rule_number).limit.shadow)
+                && !others.any(|it| {
+                    limits.always_denies(it) && !limits.rule(it.rule_number).limit.is_shadow()
+                })
         })
     }
 
@@ -91,13 +92,14 @@ impl<'l> Probe<'l> {
         attributes.truncate(ATTRIBUTES_MAX);
         let is_listed = !listed.is_empty() || self.target.plan.is_some();
         Call {
-            endpoint: match limit.key == "{endpoint}" && is_listed {
+            endpoint: match limit.key() == "{endpoint}" && is_listed {
                 true => value("endpoint"),
                 false => self.endpoint.replace(VARIABLE, &value("endpoint")),
             },
             key: value("key"),
             attributes,
-            cost: (cost != 1 || limit.unit != DEFAULT_UNIT).then(|| (limit.unit.clone(), cost)),
+            cost: (cost != 1 || limit.unit() != DEFAULT_UNIT)
+                .then(|| (limit.unit().to_owned(), cost)),
         }
     }
 
@@ -156,7 +158,7 @@ pub(super) fn shared_rules(limits: &Limits, call: &Call, twin: &Call) -> Vec<u16
 
 /// The names in the key template of `limit`.
 fn sources(limit: &Limit) -> impl Iterator<Item = &str> {
-    limit.key.split('{').skip(1).filter_map(|rest| rest.split('}').next())
+    limit.key().split('{').skip(1).filter_map(|rest| rest.split('}').next())
 }
 
 /// A request has room for few attributes, so those of the target come first, and then those without
@@ -166,7 +168,7 @@ fn counted_attributes<'l>(limits: &'l Limits, target: TestedRule<'l>) -> Vec<&'l
         target.selectors().flat_map(|it| it.exact_attributes()).map(|(name, _)| name.as_str());
     let mut seen: BTreeSet<_> = fixed.chain(["key", "endpoint"]).collect();
     seen.extend(target.selectors().flat_map(Selector::absent));
-    let demanding = limits.limits().iter().filter(|limit| limit.missing == Missing::Deny);
+    let demanding = limits.limits().iter().filter(|limit| limit.missing() == Missing::Deny);
     let all = std::iter::once(target.limit).chain(demanding).chain(limits.limits());
     let names = target.selectors().flat_map(Selector::attribute_names).chain(all.flat_map(sources));
     names.filter(|name| seen.insert(name)).take(ATTRIBUTES_MAX).collect()
@@ -175,7 +177,7 @@ fn counted_attributes<'l>(limits: &'l Limits, target: TestedRule<'l>) -> Vec<&'l
 /// Endpoints that may match both a pattern of the limit and one of the override.
 fn endpoints(target: TestedRule<'_>) -> Vec<String> {
     let mut choices = vec![Vec::new()];
-    for selector in target.selectors().filter(|it| it.endpoint.is_some()) {
+    for selector in target.selectors().filter(|it| it.endpoint().is_some()) {
         let entries = selector.endpoints().take(ENTRIES_MAX);
         choices = entries
             .flat_map(|entry| choices.iter().map(move |it| [it, &[entry][..]].concat()))

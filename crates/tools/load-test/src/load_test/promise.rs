@@ -1,7 +1,7 @@
 //! The overshoot that a limit promises, and the default threshold that follows from it.
 
 use config::ceiling::ClusterProfile;
-use limiter::{Accuracy, Leeway, WhenLate};
+use limiter::{Leeway, WhenLate};
 use serde::Serialize;
 
 use super::limits::TestedRule;
@@ -51,16 +51,15 @@ impl Promise {
         if members < 2 || burst == 0 || rule.has_one_counter() {
             return Some(Self { members, proven: Some(0), worst_found: 0, price: 0, setting });
         }
-        if rule.limit.shadow {
+        if rule.limit.is_shadow() {
             return None;
         }
         let price = price(recording, rule, members);
-        let [undisturbed, disturbed] = config::worst_overshoot(rule.limit.accuracy, members, burst);
+        let [undisturbed, disturbed] = config::worst_overshoot(members, burst);
         if is_disturbed {
             return Some(Self { members, proven: None, worst_found: disturbed, price, setting });
         }
-        let proven =
-            profile(recording, members).ceiling(rule.limit.accuracy, rule.leeway(), rule.quota());
+        let proven = profile(recording, members).ceiling(rule.leeway(), rule.quota());
         // One find stands for all small bursts, and the ceiling of the smallest is lower.
         let worst_found = undisturbed.min(proven.unwrap_or(u64::MAX));
         Some(Self { members, proven, worst_found, price, setting })
@@ -76,9 +75,9 @@ pub(super) fn default_overshoot(recording: &Recording, rule: TestedRule<'_>) -> 
         Promise::new(recording, rule, members, cluster.has_outages())?;
     // The worst attack on a small limit comes close to the overshoot of members that share nothing.
     // To tell them apart, the threshold stops halfway between a lower price and that overshoot.
-    // Outages and `fast` limits have no such bound, because they do act alone for a while.
+    // An outage has no such bound, because members then do act alone for a while.
     let unshared = capacity(rule.quota()).saturating_mul(members.saturating_sub(1) as u64);
-    if price < unshared && !cluster.has_outages() && rule.limit.accuracy != Accuracy::Fast {
+    if price < unshared && !cluster.has_outages() {
         worst_found = worst_found.min((unshared - price) / 2);
     }
     let late = if cluster.is_throttled { members } else { cluster.slow_members() };
@@ -95,8 +94,7 @@ fn price(recording: &Recording, rule: TestedRule<'_>, members: usize) -> u64 {
 fn leeway(recording: &Recording, rule: TestedRule<'_>, members: usize) -> Leeway {
     let needed_us = profile(recording, members).wait_needed().as_micros();
     let may_pass_late = recording.cluster.is_disturbed()
-        || recording.max_wait_us.is_some_and(|us| u128::from(us) < needed_us)
-        || rule.limit.accuracy == Accuracy::Fast;
+        || recording.max_wait_us.is_some_and(|us| u128::from(us) < needed_us);
     let when_late = if may_pass_late { rule.leeway().when_late } else { WhenLate::Deny };
     Leeway { when_late, ..rule.leeway() }
 }

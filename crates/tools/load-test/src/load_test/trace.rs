@@ -67,7 +67,7 @@ pub(super) fn to_call(logged: &TraceCall, limits: &[Limit], identity: Option<Ide
         let mut value = text(attribute.first());
         if let Some(identity) = identity
             && (attribute.is_secret
-                || limits.iter().any(|it| it.key.contains(&format!("{{{name}}}"))))
+                || limits.iter().any(|it| it.key().contains(&format!("{{{name}}}"))))
         {
             value = identity.value(name, number_of(&value));
         }

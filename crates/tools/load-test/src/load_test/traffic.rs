@@ -177,7 +177,7 @@ impl RuleLoad<'_> {
     }
 
     fn ordinary_cost(&self) -> u64 {
-        if self.probe.target.limit.unit == DEFAULT_UNIT { 1 } else { self.cost }
+        if self.probe.target.limit.unit() == DEFAULT_UNIT { 1 } else { self.cost }
     }
 
     /// Until `to_ns`, a new key sends evenly and stays just within its limit. It uses `node`, or
@@ -331,7 +331,7 @@ impl RuleLoad<'_> {
 /// unit admits fewer checks, and no higher than a rule of the same unit can take.
 fn large_cost(limits: &Limits, probe: &Probe<'_>) -> u64 {
     let others =
-        spending_rules(limits, probe).filter(|it| it.limit.unit != probe.target.limit.unit);
+        spending_rules(limits, probe).filter(|it| it.limit.unit() != probe.target.limit.unit());
     let checks = others.map(|it| (capacity(it.quota()) / FLOOD_FACTOR).max(2));
     let checks = checks.fold(CHECKS_PER_BURST, u64::min);
     (capacity(probe.target.quota()) / checks).clamp(1, cost_max(limits, probe))
@@ -339,7 +339,8 @@ fn large_cost(limits: &Limits, probe: &Probe<'_>) -> u64 {
 
 /// The largest cost that all rules of the target's unit can take.
 fn cost_max(limits: &Limits, probe: &Probe<'_>) -> u64 {
-    let same = spending_rules(limits, probe).filter(|it| it.limit.unit == probe.target.limit.unit);
+    let same =
+        spending_rules(limits, probe).filter(|it| it.limit.unit() == probe.target.limit.unit());
     same.map(|it| capacity(it.quota())).fold(u64::MAX, u64::min)
 }
 

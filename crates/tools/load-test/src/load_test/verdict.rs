@@ -415,9 +415,9 @@ impl Context<'_> {
         RuleVerdict {
             name: rule.name().into(),
             quota: rule.describe(),
-            unit: if rule.rule.has_slots() { "slots".into() } else { rule.limit.unit.clone() },
+            unit: if rule.rule.has_slots() { "slots".into() } else { rule.limit.unit().to_owned() },
             burst,
-            shadow: rule.limit.shadow,
+            shadow: rule.limit.is_shadow(),
             verdict: match exceeded[..] {
                 [] if is_tested => Outcome::Holds,
                 _ if exceeded.iter().any(is_certain) => Outcome::Fails,
@@ -435,7 +435,7 @@ impl Context<'_> {
     /// A stall can isolate a member, so an exact limit must deny then.
     fn is_exact_on_any_machine(&self, rule: TestedRule<'_>) -> bool {
         self.recording.cluster.members.len() < 2
-            || (rule.rule.is_exact() && rule.limit.when_isolated == WhenIsolated::Deny)
+            || (rule.rule.is_exact() && rule.limit.when_isolated() == WhenIsolated::Deny)
     }
 
     /// The shortest delay of checks that can explain why `measure` is above its threshold.

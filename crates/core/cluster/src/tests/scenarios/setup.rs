@@ -1,7 +1,7 @@
 //! Turns the lines `members` and `limit` into a running cluster.
 
 use limiter::{
-    Accuracy, Limit, Op, Overdraft, Plan, Quota, Rate, Request, Unmatched, WhenIsolated, WhenLate,
+    Limit, Op, Overdraft, Plan, Quota, Rate, Request, Selector, Unmatched, WhenIsolated, WhenLate,
     Window,
 };
 
@@ -34,7 +34,7 @@ impl Setup {
     }
 
     pub(super) fn first_quota(&self) -> &Quota {
-        &self.limits[0].0.quota
+        self.limits[0].0.quota()
     }
 
     /// Returns a cluster that is stable, and that has measured its round trips.
@@ -44,7 +44,7 @@ impl Setup {
         net.far.set_round_trip(self.names, self.names, self.round_trip_ns);
         self.names.iter().for_each(|name| self.start(&mut net, name));
         net.run(3 * SECOND);
-        let endpoint = self.limits[0].0.selector.endpoint.as_deref().unwrap_or_default();
+        let endpoint = self.limits[0].0.selector().endpoint().unwrap_or_default();
         for (name, node) in &net.nodes {
             assert_eq!(net.members(name), (self.names.len(), self.names.len()));
             let request = Request::check(endpoint.as_bytes(), name.as_bytes());
@@ -64,14 +64,11 @@ impl Setup {
     }
 
     fn plan(&self) -> Plan {
-        let limits = self.limits.iter().map(|(limit, _)| limit.clone()).collect();
-        let mut plan = Plan::compile(limits, Unmatched::Allow).unwrap();
-        for (limit, overdraft) in &self.limits {
-            if let Some(overdraft) = overdraft {
-                plan = plan.with_overdraft(&limit.name, overdraft).unwrap();
-            }
-        }
-        plan
+        let complete = |(limit, overdraft): (Limit, Option<Overdraft>)| {
+            overdraft.into_iter().fold(limit, Limit::with_overdraft)
+        };
+        Plan::compile(self.limits.iter().cloned().map(complete).collect(), Unmatched::Allow)
+            .unwrap()
     }
 
     pub(super) fn start(&self, net: &mut Network, name: &'static str) {
@@ -85,15 +82,14 @@ impl Setup {
 
 fn to_limit(name: &str, mut line: Line<'_>) -> (Limit, Option<Overdraft>) {
     let mut limit = Limit::new(name, to_quota(&mut line));
-    limit.selector.endpoint = line.option("endpoint").map(Into::into);
-    limit.shadow = line.flag("shadow");
-    if line.flag("fast") {
-        limit.accuracy = Accuracy::Fast;
+    if let Some(endpoint) = line.option("endpoint") {
+        limit = limit.with_selector(Selector::default().with_endpoints([endpoint]));
     }
+    limit = limit.with_shadow(line.flag("shadow"));
     if line.flag("when_isolated=allow") {
-        limit.when_isolated = WhenIsolated::Allow;
+        limit = limit.with_when_isolated(WhenIsolated::Allow);
     } else if line.flag("when_isolated=deny") {
-        limit.when_isolated = WhenIsolated::Deny;
+        limit = limit.with_when_isolated(WhenIsolated::Deny);
     }
     let when_late = if line.flag("when_late=allow") { WhenLate::Allow } else { WhenLate::Deny };
     let units = line.amount_of("overdraft").map(|units| units.try_into().unwrap());

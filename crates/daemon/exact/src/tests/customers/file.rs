@@ -189,35 +189,35 @@ impl File {
         if !self.lacks_metered {
             services.push(Service::Metered);
         }
-        limits.extend(services.iter().map(|service| self.limit(*service)));
-        let few = |name, endpoint| limit(name, endpoint, Algorithm::SlidingLog.quota(6));
+        for service in &services {
+            let limit = self.limit(*service).with_on_expiry(self.on_expiry).with_exact(true);
+            limits.push(if *service == Service::Login {
+                limit.with_lockout(lockout())
+            } else {
+                limit
+            });
+        }
+        let few =
+            |name, endpoint| limit(name, endpoint, Algorithm::SlidingLog.quota(6)).with_exact(true);
         let [lenient, divided, watched] = UNJUDGED;
         limits.extend([
-            Limit { shadow: true, ..few("trial", Service::Metered.name()) },
-            Limit { when_isolated: WhenIsolated::Allow, ..few(lenient, lenient) },
-            Limit { when_isolated: WhenIsolated::Split, ..few(divided, divided) },
-            Limit { shadow: true, ..few(watched, watched) },
+            few("trial", Service::Metered.name()).with_shadow(true),
+            few(lenient, lenient).with_when_isolated(WhenIsolated::Allow),
+            few(divided, divided).with_when_isolated(WhenIsolated::Split),
+            few(watched, watched).with_shadow(true),
             limit("beside-the-shadow", watched, Algorithm::TokenBucket.quota(1_000_000)),
         ]);
 
         let mut plan = Plan::compile(limits, Unmatched::Deny).expect("valid limits");
-        for service in services {
-            let name = service.name();
-            plan = match service {
-                Service::Login => plan.with_lockout(name, &lockout()),
-                _ => plan.with_customers(name, self.table(service)),
-            }
-            .and_then(|plan| plan.with_on_expiry(name, self.on_expiry))
-            .expect("valid settings");
-            plan = plan.with_exact(name).expect("exact quotas");
+        for service in services.into_iter().filter(|it| *it != Service::Login) {
+            plan = plan.with_customers(service.name(), self.table(service)).expect("a valid table");
         }
-        let mut others = UNJUDGED.into_iter().chain(["trial"]);
-        others.try_fold(plan, Plan::with_exact).expect("exact quotas")
+        plan
     }
 
     fn limit(&self, service: Service) -> Limit {
         let quota = self.quota(service, Tier::Unlisted);
-        Limit { when_isolated: WhenIsolated::Deny, ..limit(service.name(), service.name(), quota) }
+        limit(service.name(), service.name(), quota).with_when_isolated(WhenIsolated::Deny)
     }
 
     fn quota(&self, service: Service, tier: Tier) -> Quota {
@@ -263,8 +263,8 @@ fn edited_row(row: Row, service: Service, rng: &mut Rng) -> Row {
 }
 
 fn limit(name: &str, endpoint: &str, quota: Quota) -> Limit {
-    let selector = Selector { endpoint: Some(endpoint.into()), ..Selector::default() };
-    Limit { selector, ..Limit::new(name, quota) }
+    let selector = Selector::default().with_endpoints([endpoint]);
+    Limit::new(name, quota).with_selector(selector)
 }
 
 fn lockout() -> Lockout {

@@ -150,7 +150,9 @@ impl RawKeyCommand {
                 "a key and `ip` are both present; send one of them",
             ));
         }
-        ip.parse::<Network>().map(Subject::Network).map_err(InvalidHttpRequest::new)
+        ip.parse::<Network>()
+            .map(Subject::Network)
+            .map_err(|why| InvalidHttpRequest::new(why.to_string()))
     }
 
     /// The request that selects the buckets.
@@ -267,6 +269,7 @@ pub(super) fn status_of(error: &OperationError) -> StatusCode {
         OperationError::NoLimit => StatusCode::NOT_FOUND,
         OperationError::Full | OperationError::NoRoom => StatusCode::CONFLICT,
         OperationError::Starting => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
 

@@ -261,9 +261,10 @@ fn paths(value: &Value, prefix: &str, into: &mut BTreeSet<String>) {
 async fn every_field_of_why_is_documented_and_no_other() {
     let (node, _) = Scripted::node(1);
     let lockout = limiter::Lockout::new(vec![std::time::Duration::from_secs(1)]).unwrap();
-    let limits = node.limiter().plan().limits().to_vec();
+    let mut limits = node.limiter().plan().limits().to_vec();
+    limits[0] = limits[0].clone().with_lockout(lockout);
     let plan = limiter::Plan::compile(limits, limiter::Unmatched::Allow).unwrap();
-    node.limiter().replace(0, plan.with_lockout("per-key", &lockout).unwrap()).unwrap();
+    node.limiter().replace(0, plan).unwrap();
     let (_, mut why) = get(&node, "/v1/why?endpoint=GET%20/&key=a").await;
     // The fields of peers are documented with the status.
     why["cluster"]["peers"] = Value::Null;

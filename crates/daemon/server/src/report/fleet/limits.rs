@@ -40,8 +40,8 @@ pub(super) fn list<'r>(
     let own_rules = plan.rules().iter().filter(|it| it.at().override_index.is_none());
     for rule in own_rules.filter(|it| !it.is_carried()) {
         let limit = &plan.limits()[rule.at().limit];
-        let row = row_of(&mut rows, &limit.name);
-        row.shadow = limit.shadow;
+        let row = row_of(&mut rows, limit.name());
+        row.shadow = limit.is_shadow();
         row.rate = Some(describe_rate(limit));
     }
     for rule in plan.rules().iter().filter(|it| it.is_exact()) {
@@ -71,7 +71,7 @@ fn row_of<'r>(rows: &'r mut BTreeMap<String, FleetLimit>, name: &str) -> &'r mut
 }
 
 fn describe_rate(limit: &Limit) -> String {
-    let rate = match &limit.quota {
+    let rate = match limit.quota() {
         Quota::Deny => "deny".to_owned(),
         Quota::Unlimited => "unlimited".to_owned(),
         Quota::Carried => "set per request".to_owned(),
@@ -89,5 +89,5 @@ fn describe_rate(limit: &Limit) -> String {
             CalendarSpan::Year => format!("{limit}/year"),
         },
     };
-    if limit.unit == DEFAULT_UNIT { rate } else { format!("{rate} ({})", limit.unit) }
+    if limit.unit() == DEFAULT_UNIT { rate } else { format!("{rate} ({})", limit.unit()) }
 }

@@ -30,7 +30,7 @@ fn remedy(plan: &Plan, rule: &Rule) -> String {
         return "write it into the file as a `[[limit]]` with an `overdraft`".to_owned();
     }
     // An overdraft or `when_late` would let one caller put all visitors in debt.
-    if is_shared_key(&plan.limits()[rule.at().limit].key) {
+    if is_shared_key(plan.limits()[rule.at().limit].key()) {
         return "all visitors share its bucket, so let its callers wait longer, or raise the limit"
             .to_owned();
     }
@@ -84,9 +84,10 @@ mod tests {
     fn a_shared_bucket_is_not_advised_to_pass_late() {
         let advises_late = |key: &str| {
             let rate = Rate { count: 600, period_ns: 60_000_000_000 };
-            let limit = Limit::new("api", Quota::TokenBucket { rate, burst: 600 });
-            let plan = Plan::compile(vec![Limit { key: key.into(), ..limit }], Unmatched::Allow);
-            let plan = plan.unwrap().with_overdraft("api", &Overdraft::new(8)).unwrap();
+            let limit = Limit::new("api", Quota::TokenBucket { rate, burst: 600 })
+                .with_overdraft(Overdraft::new(8));
+            let plan = Plan::compile(vec![limit.with_key(key)], Unmatched::Allow);
+            let plan = plan.unwrap();
             remedy(&plan, &plan.rules()[0]).contains("when_late")
         };
         assert_eq!(["{key}", "*", "{host}"].map(advises_late), [true, false, false]);

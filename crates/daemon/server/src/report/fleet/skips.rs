@@ -46,9 +46,9 @@ impl LimitSkips {
             let Some(field) = rule.lacking_field() else { continue };
             let limit = &plan.limits()[rule.at().limit];
             let skips = by_limit.entry(rule.at().limit).or_insert_with(|| Self {
-                name: limit.name.clone(),
+                name: limit.name().to_owned(),
                 field: field.to_owned(),
-                is_optional: limit.selector.present().contains(field),
+                is_optional: limit.selector().present().contains(field),
                 ..Self::default()
             });
             skips.total += if is_idle { 0 } else { rule.skipped_count() };

@@ -401,12 +401,10 @@ fn encode_limits(
     let counts = node.limiter().counts_of(&plan).rules;
     let debts = node.limiter().deepest_debts(&plan);
     let ceiling_of = |rule: &Rule| {
-        let accuracy = plan.limits().get(rule.at().limit)?.accuracy;
         let plans = rule.customers().into_iter().flat_map(|table| table.plans());
         let quotas = plans.map(|plan| (rule.leeway_of_plan(plan), &plan.quota));
         let quotas = quotas.chain([(rule.leeway(), rule.quota())]);
-        let ceiling =
-            quotas.filter_map(|(leeway, quota)| profile.ceiling(accuracy, leeway, quota)).max();
+        let ceiling = quotas.filter_map(|(leeway, quota)| profile.ceiling(leeway, quota)).max();
         if rule.is_exact() || rule.is_per_node() {
             rule.quota().algorithm().map(|_| 0)
         } else {

@@ -96,8 +96,8 @@ impl Denials {
 pub fn needs_endpoints(config: &Config) -> bool {
     let plan = &config.plan;
     plan.rules().iter().any(|rule| names_endpoint(plan, rule))
-        || plan.rules().iter().filter_map(response_selector).any(|it| it.endpoint.is_some())
-        || plan.limits().iter().any(|limit| limit.key.contains("{endpoint}"))
+        || plan.rules().iter().filter_map(response_selector).any(|it| it.endpoint().is_some())
+        || plan.limits().iter().any(|limit| limit.key().contains("{endpoint}"))
 }
 
 /// Runs `trace` through the limits of `config`, on one exact node that starts at the first call.
@@ -150,7 +150,8 @@ pub fn replay(
     replay.counts = node.limiter().counts();
     drop(node);
     replay.suggestions = demands.map(|it| it.suggest(&plan, trace, &replay.masks)).transpose()?;
-    let is_shadow = |rule: &Rule| plan.limits().get(rule.at().limit).is_some_and(|it| it.shadow);
+    let is_shadow =
+        |rule: &Rule| plan.limits().get(rule.at().limit).is_some_and(|it| it.is_shadow());
     let rules = plan.rules().iter();
     replay.rules = rules.map(|rule| (rule.label().to_owned(), is_shadow(rule))).collect();
     let with_slots = plan.rules().iter().filter(|rule| rule.has_slots());
@@ -169,8 +170,8 @@ fn denied_key(plan: &Plan, rule_name: &str, call: &TraceCall, masks: &Masks) -> 
         return call.key.clone();
     }
     let limit_name = rule_name.split_once('/').map_or(rule_name, |(limit, _)| limit);
-    let limit = plan.limits().iter().find(|it| it.name == limit_name);
-    let names = limit.into_iter().flat_map(|it| it.key.split(['{', '}']).skip(1).step_by(2));
+    let limit = plan.limits().iter().find(|it| it.name() == limit_name);
+    let names = limit.into_iter().flat_map(|it| it.key().split(['{', '}']).skip(1).step_by(2));
     let shown = |name: &str| masks.shown(plan, call, name);
     let values: Vec<_> = names.filter_map(shown).collect();
     if values.is_empty() {
@@ -182,8 +183,8 @@ fn denied_key(plan: &Plan, rule_name: &str, call: &TraceCall, masks: &Masks) -> 
 
 fn names_endpoint(plan: &Plan, rule: &Rule) -> bool {
     plan.limits().get(rule.at().limit).is_some_and(|limit| {
-        let selector = rule.at().override_index.map(|index| &limit.overrides[index].selector);
-        selector.into_iter().chain([&limit.selector]).any(|it| it.endpoint.is_some())
+        let selector = rule.at().override_index.map(|index| &limit.overrides()[index].selector);
+        selector.into_iter().chain([limit.selector()]).any(|it| it.endpoint().is_some())
     })
 }
 

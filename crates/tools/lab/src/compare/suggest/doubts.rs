@@ -131,7 +131,7 @@ pub(super) fn of_limit(
 
 fn counts_by_address(tally: &Tally<'_>) -> bool {
     let signs = &tally.proxy_signs;
-    let key = &tally.limit.key;
+    let key = tally.limit.key();
     key.contains("{ip}") || key.contains("{key}") && signs.are_nearly_all(signs.keyed_by_address)
 }
 

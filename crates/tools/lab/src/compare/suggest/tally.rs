@@ -71,7 +71,7 @@ impl<'p> Tally<'p> {
     }
 
     pub(super) fn is_shared(&self) -> bool {
-        is_shared_key(&self.limit.key)
+        is_shared_key(self.limit.key())
     }
 
     /// The smallest limit that spares `per_mille` of the callers.
@@ -103,7 +103,7 @@ impl<'p> Tally<'p> {
         Suggestion {
             limit: self.rule.label().to_owned(),
             plan: self.plan_name.map(str::to_owned),
-            unit: self.limit.unit.clone(),
+            unit: self.limit.unit().to_owned(),
             shared: self.is_shared(),
             callers: self.callers,
             configured: self.candidate(self.shape.configured),

@@ -223,10 +223,10 @@ fn reads(plan: &Plan, rule: &Rule, name: &str) -> bool {
             || selector.absent().contains(name)
     };
     if let Some(index) = rule.at().override_index {
-        return tests(&limit.overrides[index].selector);
+        return tests(&limit.overrides()[index].selector);
     }
-    limit.key.contains(&format!("{{{name}}}"))
-        || tests(&limit.selector)
+    limit.key().contains(&format!("{{{name}}}"))
+        || tests(limit.selector())
         || response_selector(rule).is_some_and(tests)
 }
 
@@ -237,7 +237,7 @@ fn numbers_of(plan: &Plan) -> BTreeMap<String, WantedValue> {
         let mut want = |name: &str, fields: &[&str]| {
             let number = numbers.entry(name.into()).or_default();
             number.fields = fields.iter().map(|field| (*field).to_owned()).collect();
-            number.limits.push(limit.name.clone());
+            number.limits.push(limit.name().to_owned());
         };
         match rule.counted_event() {
             Some(CountedEvent::Response { statuses, by_bytes, .. }) => {
@@ -248,8 +248,8 @@ fn numbers_of(plan: &Plan) -> BTreeMap<String, WantedValue> {
                     want(BYTES, &SIZES);
                 }
             }
-            None if limit.unit != DEFAULT_UNIT => {
-                let name = format!("{COST_PREFIX}{}", limit.unit);
+            None if limit.unit() != DEFAULT_UNIT => {
+                let name = format!("{COST_PREFIX}{}", limit.unit());
                 want(&name, &[&name]);
             }
             _ => {}

@@ -17,7 +17,7 @@ fn config_map(name: &str, text: &str) -> String {
 fn limit_names(text: &str) -> Vec<String> {
     let imported = import(text);
     assert_eq!(messages(&imported), [""; 0], "{text}");
-    config(&imported).plan.limits().iter().map(|limit| limit.name.to_string()).collect()
+    config(&imported).plan.limits().iter().map(|limit| limit.name().to_string()).collect()
 }
 
 #[test]

@@ -42,7 +42,6 @@ fn a_limit_holds_only_if_unconnected_nodes_would_exceed_its_threshold() {
         LATE,
         "[[limit]]\nname = 'a'\nrate = '100/min'",
         "[[limit]]\nname = 'a'\nrate = '5/15m'\noverdraft = 5",
-        "[[limit]]\nname = 'a'\nrate = '5/15m'\naccuracy = 'fast'",
         "[[limit]]\nname = 'a'\nrate = '100/min'\nshadow = true",
     ] {
         let healthy = answered(local_test(limit), limit, 1);
