@@ -7,7 +7,6 @@
 mod documents;
 mod examples;
 mod layers;
-mod legacy;
 mod manifests;
 mod manual;
 mod sources;

@@ -285,7 +285,7 @@ impl<W> Cluster<W> {
     pub fn linked_peers(&self) -> impl Iterator<Item = LinkedPeer<'_>> {
         self.node.members.peers().filter_map(|(_, peer)| {
             let (name, link) = (peer.name.as_deref()?, peer.link.as_ref()?);
-            Some(LinkedPeer { name, link: link.id, is_old: peer.is_old })
+            Some(LinkedPeer { name, link: link.id })
         })
     }
 

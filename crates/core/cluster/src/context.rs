@@ -20,10 +20,6 @@ pub(crate) struct NodeContext {
     pub(crate) incarnation: u64,
     /// The id of the node's storage folder, or 0.
     pub(crate) folder: u64,
-    /// Whether a batch may free its shares without the acknowledgement of a late peer.
-    pub(crate) skips_late_peers: bool,
-    /// Whether each batch of this node begins a segment.
-    pub(crate) has_segment_per_batch: bool,
     pub(crate) limiter: Arc<Limiter>,
     /// The time of the input that the node is handling.
     pub(crate) now_ns: u64,

@@ -16,7 +16,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `cluster` | the public API |
-//! | `node` | routing, and the order of the steps that span components; `node/legacy` translates for earlier releases |
+//! | `node` | routing, and the order of the steps that span components |
 //! | `lifecycle` | readiness, freshness and leaving |
 //! | `partition`, `repair` | What may a group use in a partition? How do nodes repair a difference? |
 //! | `usage` | **The normal path.** How much may a node spend unseen? How does usage arrive once? |

@@ -14,7 +14,7 @@ use crate::event::ClusterEvent;
 pub enum Channel {
     /// Frames whose order matters: handshake, batches, acknowledgements, resyncs and control.
     Ordered,
-    /// Snapshots, which are large and must not delay other frames.
+    /// Queries and their replies, which may be large and must not delay other frames.
     Bulk,
 }
 

@@ -64,8 +64,6 @@ pub struct LinkedPeer<'c> {
     pub name: &'c str,
     /// Its connection.
     pub link: LinkId,
-    /// Whether it runs a release before 0.3.0.
-    pub is_old: bool,
 }
 
 /// One peer as a node sees it.
@@ -213,8 +211,6 @@ pub struct Counts {
     pub peers_lost: u64,
     /// Steps in which peers became reachable.
     pub resyncs: u64,
-    /// Buckets of a peer's stored usage for which this node had no room.
-    pub stored_dropped: u64,
     /// Members forgotten.
     pub forgotten: u64,
     /// Batches sent; one that goes to several peers counts once.
@@ -235,11 +231,11 @@ pub struct Counts {
     pub duplicates: u64,
     /// Resync frames sent.
     pub resyncs_sent: u64,
-    /// Rows and backlog entries sent.
+    /// Rows of merges sent.
     pub entries_sent: u64,
     /// Resync frames received.
     pub resyncs_received: u64,
-    /// Rows and backlog entries received.
+    /// Rows of merges received.
     pub entries_received: u64,
     /// Bans and key overrides sent.
     pub commands_sent: u64,
@@ -255,7 +251,7 @@ pub struct Counts {
     pub frames_skipped: u64,
     /// Received batch sections that this version skips.
     pub sections_skipped: u64,
-    /// Deltas, backlog entries and snapshot entries received for limits that this node lacks.
+    /// Deltas and snapshot entries received for limits that this node lacks.
     pub unknown_limits: u64,
     /// Connections that this node refused.
     pub refused: Refusals,
@@ -267,18 +263,12 @@ pub struct Counts {
     pub deferrals_refused: u64,
     /// Snapshots that this node needed after its first.
     pub joins: u64,
-    /// Links to an old peer that ended because too many batches arrived during its snapshot.
-    pub join_overflows: u64,
     /// Buckets loaded from snapshots.
     pub buckets_taken: u64,
-    /// Chunks that an old peer has sent for abandoned snapshots.
-    pub chunks_ignored: u64,
     /// Times that a peer's wall clock skew became too large.
     pub clock_alarms: u64,
     /// Snapshots begun for a peer.
     pub snapshots_served: u64,
-    /// Requests for a snapshot that an old peer had to repeat.
-    pub snapshots_deferred: u64,
     /// Buckets sent in merges and comparisons.
     pub buckets_given: u64,
     /// Returns of units that went ahead of the usage that they cancel, because too many came at

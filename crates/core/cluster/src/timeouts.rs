@@ -24,9 +24,6 @@ const SATURATED_RETURN_NS: u64 = 60 * SECOND;
 /// The usual longest silence of a link. Pings come twice as often, but a batch replaces the next.
 const SILENCE_NS: u64 = 200 * MS;
 
-/// A new QUIC connection starts slowly, and needs this many round trips for a request and a chunk.
-const CHUNK_ROUND_TRIPS: u64 = 6;
-
 /// The budget of early flushes regains one per *gap*, which is at least this long.
 const GAP_NS: u64 = 10 * MS;
 /// Large clusters have a longer gap, because their traffic grows with the square of their size.
@@ -126,11 +123,6 @@ impl PeerTimeouts {
     /// How long a node waits for a third node's reports before it merges a fork.
     pub(crate) fn fork_ns(self) -> u64 {
         4 * self.failure_ns
-    }
-
-    /// The time for a chunk of a snapshot to arrive from a peer at this round trip.
-    pub(crate) fn chunk_ns(self, round_trip_ns: u64) -> u64 {
-        self.failure_ns * 2 / 5 + CHUNK_ROUND_TRIPS * round_trip_ns
     }
 }
 

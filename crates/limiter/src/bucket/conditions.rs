@@ -12,7 +12,6 @@ const INHERITED_VIEW_NS: u64 = 2_000_000_000;
 /// The group of reachable members is not among them, because a change of it moves usage, and so
 /// reaches the shards in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "the states are independent")]
 pub struct Conditions {
     /// The time of the next sync round.
     pub next_round_ns: u64,
@@ -30,8 +29,6 @@ pub struct Conditions {
     /// A sync round is far behind, here or at a peer. Limits with `when_late` then coordinate only for
     /// scarce units.
     pub is_saturated: bool,
-    /// Units may stay earmarked for a client whose check was denied.
-    pub keeps_units: bool,
     /// After this time the sync thread counts as stalled, and the node decides as if it reached no
     /// peer.
     pub alive_until_ns: u64,
@@ -60,7 +57,6 @@ impl Default for Conditions {
             skipped_peers: 0,
             is_congested: false,
             is_saturated: false,
-            keeps_units: true,
             alive_until_ns: u64::MAX,
             linked_until_ns: 0,
             may_be_isolated: false,
@@ -85,7 +81,6 @@ pub struct SharedConditions {
     skipped_peers: AtomicUsize,
     is_congested: AtomicBool,
     is_saturated: AtomicBool,
-    keeps_units: AtomicBool,
     alive_until_ns: AtomicU64,
     linked_until_ns: AtomicU64,
     may_be_isolated: AtomicBool,
@@ -115,7 +110,6 @@ impl SharedConditions {
         self.skipped_peers.store(new.skipped_peers, Ordering::Relaxed);
         self.is_congested.store(new.is_congested, Ordering::Relaxed);
         self.is_saturated.store(new.is_saturated, Ordering::Relaxed);
-        self.keeps_units.store(new.keeps_units, Ordering::Relaxed);
         self.alive_until_ns.store(new.alive_until_ns, Ordering::Release);
         self.linked_until_ns.store(new.linked_until_ns, Ordering::Relaxed);
         self.may_be_isolated.store(new.may_be_isolated, Ordering::Relaxed);
@@ -195,10 +189,6 @@ impl SharedConditions {
 
     pub(crate) fn is_saturated(&self) -> bool {
         self.is_saturated.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn keeps_units(&self) -> bool {
-        self.keeps_units.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_alive(&self, now_ns: u64) -> bool {

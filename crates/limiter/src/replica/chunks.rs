@@ -88,8 +88,6 @@ impl Replica<'_> {
         }
         sort_buckets(&mut ids);
 
-        // Even an empty list tells the receiver something: that these buckets remember nothing.
-        chunk.remembered.get_or_insert_default();
         self.visit(
             now_ns,
             &ids,
@@ -125,7 +123,7 @@ impl Replica<'_> {
             return;
         }
         if let Some(saved) = self.saved_remembered(shard, id) {
-            chunk.remembered.get_or_insert_default().push(saved);
+            chunk.remembered.push(saved);
         }
         let read = shard.read_replicated(id, |bucket| {
             if !is_needed && !has_lasting_usage(bucket) {

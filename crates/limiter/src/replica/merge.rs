@@ -119,7 +119,7 @@ impl Replica<'_> {
             let usage = RememberedUsage::load((&saved.usage, 0), now_ns)?;
             Some((BucketId { rule_number, hash: saved.hash }, usage))
         };
-        chunk.remembered.iter().flatten().filter_map(load).collect()
+        chunk.remembered.iter().filter_map(load).collect()
     }
 
     /// Returns the `chosen` base, unless that may lack usage which its vector names. The run is then

@@ -288,9 +288,7 @@ fn update_remembered(
     id: BucketId,
     sides: &BucketSides<'_>,
 ) {
-    // A peer of an earlier release does not tell what it remembers, so its silence proves nothing.
-    let peer_tells = run.chunk.remembered.is_some();
-    if peer_tells && let Some(remembering) = &sides.remembering {
+    if let Some(remembering) = &sides.remembering {
         shard.merge_remembered(id, remembering.sides, run.base);
         return;
     }

@@ -3,7 +3,6 @@
 //! [`deltas`] is the normal cycle: collect, receive, acknowledge. [`history`] records those batches,
 //! and [`merge`] brings two nodes to the same usage after any fault or start.
 
-mod backlog;
 mod chunks;
 mod deltas;
 mod gap;

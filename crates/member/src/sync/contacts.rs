@@ -12,7 +12,7 @@ use wire::peer::PEER_NAME_BYTES_MAX;
 
 use super::departures::DEPARTURES_MAX;
 
-/// A list travels as the reply to this query, which nobody asks. Release 0.3.0 ignores it.
+/// A list travels as the reply to this query, which nobody asks.
 pub(super) const CONTACTS_QUERY_ID: u64 = 0;
 
 /// No node writes more lines. A reader ignores the rest.

@@ -42,8 +42,6 @@ struct DialTarget {
     due_ns: u64,
     /// The result of the last dial.
     state: AddressState,
-    /// Whether a node has answered that dial, and refused it for having another connection.
-    is_busy: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +111,6 @@ impl Dialer {
             tiebreak: tiebreak.finish(),
             due_ns: 0,
             state: AddressState::Dialing,
-            is_busy: false,
         }))
     }
 
@@ -179,7 +176,6 @@ impl Dialer {
             target.due_ns = due_ns;
             if let Some(state) = state {
                 target.state = state;
-                target.is_busy = false;
             }
         }
         self.drop_unwanted();
@@ -217,11 +213,6 @@ impl Dialer {
         self.targets.get(&address).is_some_and(|target| target.state == AddressState::Itself)
     }
 
-    /// Returns whether the node at `address` says that it is linked through another address.
-    pub(super) fn is_busy(&self, address: SocketAddr) -> bool {
-        self.targets.get(&address).is_some_and(|target| target.is_busy)
-    }
-
     pub(super) fn addresses_of(&self, node: &str) -> impl Iterator<Item = SocketAddr> {
         self.targets.keys().copied().filter(move |address| self.node_at(*address) == Some(node))
     }
@@ -243,7 +234,6 @@ impl Dialer {
             target.outbound = None;
             target.due_ns = now_ns + pause_ns;
             target.state = state;
-            target.is_busy = refusal == Some(RefusalReason::Busy);
         }
         self.drop_unwanted();
     }

@@ -17,7 +17,7 @@ use super::run::SyncLoop;
 use crate::status::{AbsentHosts, AddressState, AddressStatus};
 use crate::transport::{Link, LinkId};
 
-/// How long a new peer gets to gossip its port. A node of 0.3.0 that only dials never does.
+/// How long a new peer gets to gossip its port.
 const GOSSIP_WAIT_NS: u64 = 1_000_000_000;
 
 impl SyncLoop {
@@ -76,7 +76,7 @@ impl SyncLoop {
         let mut frame = Vec::new();
         write_query(&mut frame, reply).expect("the lines of a list are few and short");
         let frame = Bytes::from(frame);
-        for peer in self.machine.linked_peers().filter(|it| !it.is_old && is_recipient(it.name)) {
+        for peer in self.machine.linked_peers().filter(|it| is_recipient(it.name)) {
             if let Some(open) = self.links.get(&peer.link) {
                 // A failed send closes the link, and the next link gets the list again.
                 let _ = open.link.send(Channel::Ordered, frame.clone());
@@ -150,8 +150,6 @@ impl SyncLoop {
             AddressState::Linked => it.node.as_deref(),
             AddressState::Itself => Some(&self.settings.node),
             _ if is_here(it.address) => Some(&self.settings.node),
-            // Up to 0.5.0 that refusal names no node, and neither does a fleet's certificate.
-            _ if self.dialer.is_busy(it.address) => Some(""),
             AddressState::Refused(why) if why != RefusalReason::Leaving.as_str() => None,
             _ => self.departures.node_at(it.address),
         })

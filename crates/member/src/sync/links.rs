@@ -173,7 +173,7 @@ impl SyncLoop {
 
     /// Call this whenever a peer may have gained or lost its link.
     pub(super) fn publish_links(&self) {
-        let peers = self.machine.linked_peers().filter(|peer| !peer.is_old);
+        let peers = self.machine.linked_peers();
         let links =
             peers.filter_map(|it| Some((it.name.into(), self.links.get(&it.link)?.link.clone())));
         self.shared.exact_links.replace(links.collect());

@@ -47,8 +47,7 @@ impl AckWaiter {
 #[derive(Debug)]
 pub(crate) struct AskedPeer {
     pub(crate) name: String,
-    /// `None` means that its release knows no queries.
-    pub(crate) reply: Option<oneshot::Receiver<Bytes>>,
+    pub(crate) reply: oneshot::Receiver<Bytes>,
 }
 
 #[derive(Debug)]

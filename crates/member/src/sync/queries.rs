@@ -30,13 +30,12 @@ impl SyncLoop {
         let query = QueryFrame { is_reply: false, id: *last_id, body };
         let asked = self.machine.linked_peers().map(|peer| {
             let (sender, reply) = oneshot::channel();
-            if !peer.is_old
-                && replies.len() < OPEN_MAX
+            if replies.len() < OPEN_MAX
                 && self.links.get(&peer.link).is_some_and(|open| send(&open.link, query))
             {
                 replies.insert((peer.link, query.id), sender);
             }
-            AskedPeer { name: peer.name.to_owned(), reply: (!peer.is_old).then_some(reply) }
+            AskedPeer { name: peer.name.to_owned(), reply }
         });
         asked.collect()
     }

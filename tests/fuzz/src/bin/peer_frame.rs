@@ -4,15 +4,13 @@
 //! as a whole frame, and as a frame type followed by a payload.
 #![no_main]
 
-use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, When};
+use limiter::replication::{Delta, SnapshotEntry, When};
 use rlnode_fuzz::fuzz_target;
 use wire::peer::{
-    BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack,
-    write_answer, write_behind, write_clock, write_commands, write_done, write_forget, write_hello,
-    write_leave, write_ledger_step, write_limits, write_load, write_ping, write_receipts,
-    write_refused, write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request,
-    write_stored_end, write_stored_part, write_stored_taken, write_terms, write_timed_backlog,
-    write_timed_snapshot,
+    BatchWriter, PeerDecoded, PeerFrame, decode_peer, peer_frame_length, write_answer,
+    write_behind, write_clock, write_commands, write_done, write_forget, write_hello, write_leave,
+    write_ledger_step, write_limits, write_load, write_ping, write_receipts, write_refused,
+    write_resync, write_resync_ack, write_terms, write_timed_snapshot,
 };
 
 /// The time of encoding and decoding. It is a whole number of milliseconds, so an age that is
@@ -33,7 +31,7 @@ fn check(bytes: &[u8]) {
         return;
     };
     // The writer reserves the largest size for each entry, so it may split a longer list.
-    if matches!(frame, PeerFrame::Stored(_) | PeerFrame::Reservations(_)) && bytes.len() > 4_096 {
+    if matches!(frame, PeerFrame::Reservations(_)) && bytes.len() > 4_096 {
         return;
     }
     let header = bytes.first_chunk().expect("a frame has a header");
@@ -71,30 +69,12 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
             assert_eq!(writer.spends(&deltas), deltas.len());
             writer.finish();
         }
-        PeerFrame::Ack { next } => write_ack(&mut out, *next),
         PeerFrame::Receipts(frame) => write_receipts(&mut out, frame.next, frame.receipts()),
-        PeerFrame::Resync(resync) => {
-            let backlog_entries: Vec<BacklogEntry> = resync.backlog_entries().collect();
-            let count =
-                write_resync(&mut out, (resync.seq, resync.upto), resync.last, &backlog_entries);
-            assert_eq!(count, backlog_entries.len());
-        }
+        PeerFrame::Resync(resync) => write_resync(&mut out, *resync),
         PeerFrame::ResyncAck { seq } => write_resync_ack(&mut out, *seq),
-        PeerFrame::SnapshotRequest(request) => written = write_snapshot_request(&mut out, request),
-        PeerFrame::SnapshotChunk(chunk) => {
-            let snapshot_entries: Vec<SnapshotEntry> = chunk.snapshot_entries().collect();
-            written = write_snapshot_chunk(&mut out, &chunk.head, &snapshot_entries);
-        }
         PeerFrame::Leave => write_leave(&mut out),
         PeerFrame::Forget { name } => written = write_forget(&mut out, name),
         PeerFrame::Ping => write_ping(&mut out),
-        PeerFrame::TimedBacklog(timed) => {
-            let backlog_entries: Vec<BacklogEntry> = timed.backlog_entries(NOW_NS).collect();
-            assert_eq!(
-                write_timed_backlog(&mut out, timed.seq, NOW_NS, &backlog_entries),
-                backlog_entries.len()
-            );
-        }
         PeerFrame::TimedSnapshot(timed) => {
             let snapshot_entries: Vec<SnapshotEntry> = timed.snapshot_entries(NOW_NS).collect();
             let count = write_timed_snapshot(&mut out, timed.first, NOW_NS, &snapshot_entries);
@@ -105,12 +85,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Commands(commands) => {
             assert_eq!(write_commands(&mut out, commands), commands.len())
         }
-        PeerFrame::Stored(StoredFrame::Part(buckets)) => {
-            assert_eq!(write_stored_part(&mut out, buckets), buckets.len());
-        }
         PeerFrame::Merge(frame) => wire::peer::write_merge(&mut out, NOW_NS, &frame.step(NOW_NS)),
-        PeerFrame::Stored(StoredFrame::End) => write_stored_end(&mut out),
-        PeerFrame::Stored(StoredFrame::Taken) => write_stored_taken(&mut out),
         PeerFrame::Reservations(frame) => {
             // In the middle of the clock's range, no time saturates.
             let records = frame.clone().records(1 << 63);
@@ -143,25 +118,10 @@ fn describe(frame: &PeerFrame<'_>) -> String {
         PeerFrame::Receipts(it) => {
             format!("receipts {} {:?}", it.next, it.receipts().collect::<Vec<_>>())
         }
-        PeerFrame::Resync(resync) => {
-            let backlog_entries: Vec<BacklogEntry> = resync.backlog_entries().collect();
-            assert_eq!(backlog_entries.len(), resync.backlog_entries().len());
-            format!("resync {} {} {} {backlog_entries:?}", resync.seq, resync.upto, resync.last)
-        }
-        PeerFrame::TimedBacklog(timed) => {
-            let backlog_entries: Vec<BacklogEntry> = timed.backlog_entries(NOW_NS).collect();
-            assert_eq!(backlog_entries.len(), timed.len());
-            format!("timed backlog {} {backlog_entries:?}", timed.seq)
-        }
         PeerFrame::TimedSnapshot(timed) => {
             let snapshot_entries: Vec<SnapshotEntry> = timed.snapshot_entries(NOW_NS).collect();
             assert_eq!(snapshot_entries.len(), timed.len());
             format!("timed snapshot {} {snapshot_entries:?}", timed.first)
-        }
-        PeerFrame::SnapshotChunk(chunk) => {
-            let snapshot_entries: Vec<SnapshotEntry> = chunk.snapshot_entries().collect();
-            assert_eq!(snapshot_entries.len(), chunk.snapshot_entries().len());
-            format!("chunk {:?} {snapshot_entries:?}", chunk.head)
         }
         PeerFrame::Merge(frame) => format!("{:?}", frame.step(NOW_NS)),
         other => format!("{other:?}"),

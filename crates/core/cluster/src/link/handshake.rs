@@ -1,8 +1,8 @@
 //! The handshake: hello, answer, done. The dialler is linked at the answer, its peer at done.
 //!
-//! Each side reports how much it has received from the other, so that a backlog for an old peer is
-//! sent exactly once. Those statements must still be true when the link begins. Otherwise the node
-//! closes the connection, and the dialler tries again.
+//! Each side states its members and limits, and how much it has received from the other. Those
+//! statements must still be true when the link begins. Otherwise the node closes the connection, and
+//! the dialler tries again.
 //!
 //! If two nodes dial each other, both keep the connection that the smaller name dialled.
 
@@ -13,10 +13,7 @@ use wire::peer::{
     write_answer, write_hello,
 };
 
-use super::hello::{
-    self, FETCHES, FORMED_ALONE, Greeting, LISTS_SLOWER, MERGES, READS_EARMARKS, RECEIPTS,
-    REMEMBERED, SAMPLES, STARTING,
-};
+use super::hello::{self, FORMED_ALONE, Greeting, REQUIRED, STARTING};
 use super::limits::LimitTables;
 use super::membership::Membership;
 use crate::config::{CertifiedNames, LinkId, MS, SECOND};
@@ -189,8 +186,7 @@ impl Handshakes {
         let Some((greeting, answered)) = pending.answered.take() else {
             return Err(LinkRefusal::malformed("done without an answer"));
         };
-        // The peer resumes at the cursor in the answer. Usage that has arrived since, on an older
-        // connection, would count twice.
+        // Usage that has arrived since the answer, on an older connection, has made its cursor untrue.
         let next = |at: Cursor| if at.incarnation == greeting.incarnation { at.next } else { 0 };
         let has_moved = next(answered) != next(own.members.cursor_for(&greeting.node));
         if has_moved || !pending.claims.hold(own.claims(), &greeting) {
@@ -270,16 +266,16 @@ impl HelloClaims {
     /// Returns whether a link to `peer` may begin on these claims, if the true ones are `now`.
     ///
     /// A starting node often gets its snapshot from one peer during its handshakes with the others.
-    /// Those may be linked already, and would count a closed connection as a flap. A peer that
-    /// merges needs no new hello: the resync frame tells it that this node has become synced, and
+    /// Those may be linked already, and would count a closed connection as a flap. A peer
+    /// needs no new hello: the resync frame tells it that this node has become synced, and
     /// stored usage reaches it like any other. Only a hello has the cluster's age, though, which a
     /// peer needs to tell whether its own offer of stored usage is outdated.
     fn hold(self, now: Self, peer: &Greeting) -> bool {
         let offers_stored = peer.origin.is_some_and(|origin| origin.has_stored);
-        match peer.merges && !offers_stored {
-            true => self.removals == now.removals && self.plan_number == now.plan_number,
-            false => self == now,
+        if offers_stored {
+            return self == now;
         }
+        self.removals == now.removals && self.plan_number == now.plan_number
     }
 }
 
@@ -288,13 +284,7 @@ impl OwnState<'_> {
         Hello {
             protocol_min: PEER_VERSION_MIN,
             protocol_max: PEER_VERSION_MAX,
-            capabilities: READS_EARMARKS
-                | MERGES
-                | RECEIPTS
-                | REMEMBERED
-                | FETCHES
-                | LISTS_SLOWER
-                | SAMPLES
+            capabilities: REQUIRED
                 | if self.is_starting { STARTING } else { 0 }
                 | if self.has_formed_alone { FORMED_ALONE } else { 0 },
             cluster: cx.config.cluster.clone(),

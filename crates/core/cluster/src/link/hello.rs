@@ -16,22 +16,11 @@ const DIGEST_DOMAIN: &[u8] = b"rlnode peer 1";
 
 /// The capability bit for [`Greeting::has_formed_alone`].
 pub(crate) const FORMED_ALONE: u64 = 1;
-/// The capability bit for [`Greeting::reads_earmarks`].
-pub(crate) const READS_EARMARKS: u64 = 1 << 1;
-/// The capability bit for [`Greeting::merges`].
-pub(crate) const MERGES: u64 = 1 << 2;
-/// The capability bit for [`Greeting::sends_receipts`].
-pub(crate) const RECEIPTS: u64 = 1 << 3;
 /// The capability bit for [`Greeting::is_starting`].
 pub(crate) const STARTING: u64 = 1 << 4;
-/// The capability bit for [`Greeting::reports_remembered`].
-pub(crate) const REMEMBERED: u64 = 1 << 5;
-/// The capability bit for [`Greeting::fetches`].
-pub(crate) const FETCHES: u64 = 1 << 6;
-/// The capability bit for [`Greeting::lists_slower`].
-pub(crate) const LISTS_SLOWER: u64 = 1 << 7;
-/// The capability bit for [`Greeting::samples`].
-pub(crate) const SAMPLES: u64 = 1 << 8;
+/// The capability bits that every hello since release 0.8.0 has. A node must go on sending them,
+/// because that release withholds a part of the protocol for each bit that it misses.
+pub(crate) const REQUIRED: u64 = 0b1_1110_1110;
 
 /// A peer's description of itself at the time of the handshake.
 #[derive(Clone, Debug)]
@@ -43,44 +32,21 @@ pub(crate) struct Greeting {
     pub(crate) is_synced: bool,
     /// Whether the peer formed a cluster while members were missing, and so may lack their usage.
     pub(crate) has_formed_alone: bool,
-    /// Whether the peer can decode the earmarked units of a delta.
-    pub(crate) reads_earmarks: bool,
-    /// Whether the peer reports its version vector and merges. Releases before 0.3.0 do not.
-    pub(crate) merges: bool,
-    /// Whether the peer sends and reads acknowledgements with receipts.
-    pub(crate) sends_receipts: bool,
-    /// Whether the peer serves no checks yet, or has an inherited view. Releases before 0.4.0
-    /// never say so.
+    /// Whether the peer serves no checks yet, or has an inherited view.
     pub(crate) is_starting: bool,
-    /// Whether chunks to and from the peer have remembered usage. That came with release 0.5.0.
-    pub(crate) reports_remembered: bool,
-    /// Whether the peer fetches the rules that it gains, and serves such requests. Releases up to
-    /// 0.5.0 do not.
-    pub(crate) fetches: bool,
-    /// Whether the peer lists every bucket that its reload makes refill more slowly. Releases up to
-    /// 0.7.0 leave out those whose burst falls with the rate.
-    pub(crate) lists_slower: bool,
-    /// Whether the peer reads reports of load, and tolerates the debt of samples. Releases up to 0.7.0
-    /// do not.
-    pub(crate) samples: bool,
     /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
     /// The peer's limits, by rule number.
     pub(crate) limits: Vec<LimitParameters>,
     /// The peer's wall clock minus this node's in milliseconds, if both are known.
     pub(crate) skew_ms: Option<i64>,
-    /// `None` means that the peer's version knows no stored usage.
+    /// What the peer says about its storage and the age of its cluster.
     pub(crate) origin: Option<HelloOrigin>,
-    /// When the peer's cluster formed, on this node's clock, if the peer is synced and says so.
+    /// When the peer's cluster formed, on this node's clock, if the peer is synced.
     pub(crate) formed_ns: Option<u64>,
 }
 
 impl Greeting {
-    /// Whether the peer's vector shows if it has dropped usage. That came with the receipts.
-    pub(crate) fn reports_gaps(&self) -> bool {
-        self.merges && self.sends_receipts
-    }
-
     /// `unix_ms` is this node's wall clock, if known.
     pub(crate) fn new(hello: Hello, now_ns: u64, unix_ms: Option<u64>) -> Self {
         let age_ms = hello.origin.filter(|_| hello.synced).map(|origin| origin.cluster_age_ms);
@@ -91,14 +57,7 @@ impl Greeting {
             incarnation: hello.incarnation,
             is_synced: hello.synced,
             has_formed_alone: hello.capabilities & FORMED_ALONE != 0,
-            reads_earmarks: hello.capabilities & READS_EARMARKS != 0,
-            merges: hello.capabilities & MERGES != 0,
-            sends_receipts: hello.capabilities & RECEIPTS != 0,
             is_starting: hello.capabilities & STARTING != 0,
-            reports_remembered: hello.capabilities & REMEMBERED != 0,
-            fetches: hello.capabilities & FETCHES != 0,
-            lists_slower: hello.capabilities & LISTS_SLOWER != 0,
-            samples: hello.capabilities & SAMPLES != 0,
             members: hello.members,
             limits: hello.limits,
             skew_ms: ours_ms.map(|ours_ms| skew_ms(hello.unix_ms, ours_ms)),
@@ -141,6 +100,11 @@ pub(crate) fn verify(
     if !is_name(&hello.node) || !hello.members.iter().all(|name| is_name(name)) {
         let text = "a name may contain only letters, digits, `-`, `_` and `.`";
         return Err(LinkRefusal::malformed(text));
+    }
+    if hello.capabilities & REQUIRED != REQUIRED {
+        let text =
+            format!("`{}` runs a release before 0.8.0; upgrade it through 0.8.0", hello.node);
+        return Err(LinkRefusal::new(RefusalReason::Protocol, text));
     }
     if hello.incarnation == 0 {
         return Err(LinkRefusal::malformed("the incarnation is 0"));

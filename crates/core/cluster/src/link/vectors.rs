@@ -17,7 +17,7 @@ use crate::config::LinkId;
 use crate::context::NodeContext;
 use crate::output::{Channel, LinkRefusal, encode};
 
-/// The vectors of this node and of the linked peers that can merge.
+/// The vectors of this node and of the linked peers.
 #[derive(Debug, Default)]
 pub(crate) struct VectorExchange {
     /// What this node has reported. Every link has the same reports.
@@ -42,7 +42,7 @@ pub(crate) struct PeerVector {
 }
 
 impl VectorExchange {
-    /// Returns the linked peers that can merge.
+    /// Returns the linked peers that have been sent the first report.
     pub(crate) fn merging(&self) -> Members {
         self.peers.members()
     }
@@ -232,11 +232,9 @@ impl VectorExchange {
             write_timed_snapshot(out, first, now_ns, states)
         });
         send_rows(cx, link, &chunk.rows);
-        if peer.greeting.reports_remembered {
-            send_rows(cx, link, &chunk.remembered_rows);
-            for buckets in chunk.remembered.iter().flat_map(|it| it.chunks(MERGE_REMEMBERED_MAX)) {
-                send_step(cx, link, &MergeStep::Remembered(buckets.to_vec()));
-            }
+        send_rows(cx, link, &chunk.remembered_rows);
+        for buckets in chunk.remembered.chunks(MERGE_REMEMBERED_MAX) {
+            send_step(cx, link, &MergeStep::Remembered(buckets.to_vec()));
         }
         let (parts, changes) = (chunk.parts.clone(), chunk.vector.changes(&self.reported));
         send_step(cx, link, &MergeStep::Chunk { parts, changes, scope: chunk.scope, is_requested });

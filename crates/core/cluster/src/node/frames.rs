@@ -38,10 +38,7 @@ impl ClusterNode {
             return Ok(());
         };
         match self.members.index_of_link(link) {
-            Some(peer) => match self.translate_incoming(peer, frame)? {
-                Some(frame) => self.route_linked(peer, frame),
-                None => Ok(()),
-            },
+            Some(peer) => self.route_linked(peer, frame),
             None if self.handshakes.contains(link) => self.route_handshake(link, frame),
             // This node has closed the connection already.
             None => Ok(()),
@@ -55,7 +52,7 @@ impl ClusterNode {
             PeerFrame::Ping | PeerFrame::Query(_) | PeerFrame::Exact(_) => {}
             PeerFrame::Batch(frame) => self.handle_batch(peer, frame)?,
             PeerFrame::Receipts(frame) => replication.handle_receipts(cx, members, peer, &frame),
-            PeerFrame::Resync(frame) if frame.last => self.handle_resync(peer, frame.seq),
+            PeerFrame::Resync(frame) => self.handle_resync(peer, frame.seq),
             PeerFrame::ResyncAck { seq } => {
                 if self.resyncs.handle_ack(peer, seq) {
                     self.promote_resynced();
@@ -136,13 +133,13 @@ impl ClusterNode {
                 let hello = answer.hello;
                 let new = self.handshake(|it, cx, own| it.finish_outgoing(cx, own, link, hello));
                 if let Some(new) = new? {
-                    self.open_link(new, answer.cursor);
+                    self.add_link(new);
                 }
             }
-            PeerFrame::Done(done) => {
+            PeerFrame::Done(_) => {
                 let new = self.handshake(|it, cx, own| it.finish_incoming(cx, own, link));
                 if let Some(new) = new? {
-                    self.open_link(new, done.cursor);
+                    self.add_link(new);
                 }
             }
             PeerFrame::Refused(frame) => self.handle_refused(link, frame),
@@ -159,7 +156,7 @@ impl ClusterNode {
         let own = OwnState {
             members: &self.members,
             limits: &self.limits,
-            has_stored: self.legacy.stored.has_offer(),
+            has_stored: self.stored.has_offer(),
             is_synced: self.joining.is_synced(),
             formed_ns: self.joining.formed_ns(),
             has_formed_alone: self.joining.has_formed_alone(),

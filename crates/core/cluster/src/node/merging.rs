@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use limiter::replication::{ChunkScope, Members, MergeChunk};
+use limiter::replication::{ChunkScope, MergeChunk};
 use wire::peer::{MergeFrame, MergeStep, OriginVersions};
 
 use super::ClusterNode;
@@ -24,13 +24,13 @@ impl ClusterNode {
             let is_stable = replication.is_stable(cx, members);
             merges.fetches.review(members, &self.limits);
             merges.review(cx, members, &mut replication.vectors, is_stable);
-            self.repairs.collect(cx, members, &self.limits);
+            self.repairs.collect(cx, members);
         }
         if is_synced {
             // A starting peer first merges this node's usage, and then has the sum to offer.
             merges.poll(cx, members, &mut replication.vectors, self.resyncs.synced());
             merges.fetch_next(cx, members, &self.limits, &mut replication.vectors);
-        } else if !self.legacy.stored.is_busy() {
+        } else {
             self.poll_join();
         }
     }
@@ -45,9 +45,7 @@ impl ClusterNode {
 
     /// Handles that `peer` has replaced the limits which `former` translated.
     pub(super) fn handle_peer_reload(&mut self, peer: u8, former: &RuleMap) {
-        if self.members.link(peer).greeting.lists_slower {
-            self.merges.fetches.handle_peer_reload(&self.limits, peer, &former.equal());
-        }
+        self.merges.fetches.handle_peer_reload(&self.limits, peer, &former.equal());
         if !former.unshared.is_subset(&self.limits.rule_map(peer).unshared) {
             self.handle_gain();
         }
@@ -61,24 +59,21 @@ impl ClusterNode {
         self.ledgers.restore_all(self.cx.now_ns);
     }
 
-    /// Returns the linked peers whose usage this node may lack.
-    pub(super) fn behind(&self) -> Members {
-        self.merges.behind().union(self.legacy.behind())
-    }
-
     /// Asks a synced peer for a snapshot, or forms a cluster when that is due.
     fn poll_join(&mut self) {
         let Self { cx, members, replication, merges, .. } = self;
         let synced = self.resyncs.synced();
         let server = self.joining.choose_server(cx, (members, &replication.vectors), synced);
         if let Some(server) = server.filter(|_| merges.busy().is_empty()) {
-            self.request_first_snapshot(server);
+            self.stored.version(cx, members);
+            let base = self.stored.snapshot_base();
+            merges.request(cx, members, &mut replication.vectors, server, ChunkScope::All, base);
         }
         if !synced.is_empty() || self.formation_ns().is_none_or(|due_ns| self.cx.now_ns < due_ns) {
             return;
         }
         let Self { cx, members, replication, merges, .. } = self;
-        self.legacy.stored.version(cx, members);
+        self.stored.version(cx, members);
         merges.poll(cx, members, &mut replication.vectors, members.linked());
         if merges.behind().is_empty() {
             // Stored usage does not say which rules its process had.
@@ -97,7 +92,7 @@ impl ClusterNode {
 
     /// Returns when any transfer of usage last advanced, or 0.
     pub(super) fn merged_ns(&self) -> u64 {
-        self.merges.progress_ns().max(self.repairs.progress_ns()).max(self.legacy.progress_ns())
+        self.merges.progress_ns().max(self.repairs.progress_ns())
     }
 
     /// Handles one step of the merges with `peer`, which run in both directions.
@@ -155,9 +150,7 @@ impl ClusterNode {
         // The frame has only the versions in which these parts differ from the peer's reports.
         let mut vector = replication.vectors.of(peer).vector.clone();
         vector.0.extend(changes);
-        // An earlier release sends no remembered usage. An empty list would claim that it has none.
         let remembered = download.remembered.take(0)?;
-        let remembered = link.greeting.reports_remembered.then_some(remembered);
 
         let chunk = MergeChunk { states, remembered, ..MergeChunk::new(parts, vector, scope) };
         download.merge(cx, limits.rule_map(peer), chunk, is_requested);
@@ -202,16 +195,7 @@ impl ClusterNode {
     }
 
     /// Handles the end of a merge with `peer`, whose cluster has `size` members with these `names`.
-    pub(super) fn finish_merge(
-        &mut self,
-        peer: u8,
-        is_snapshot: bool,
-        size: usize,
-        names: &[String],
-    ) {
-        if is_snapshot {
-            self.legacy.handle_snapshot();
-        }
+    fn finish_merge(&mut self, peer: u8, is_snapshot: bool, size: usize, names: &[String]) {
         let joins =
             !self.joining.is_synced() && is_snapshot && self.resyncs.synced().contains(peer);
         // A cluster that has forgotten this node has probably gained and lost others since.
@@ -225,7 +209,7 @@ impl ClusterNode {
             // During a rollout, other peers may have what this one's file lacks.
             let rules = &self.limits.replicated() - &self.limits.rule_map(peer).equal();
             self.merges.fetches.add_gained(&self.limits, &rules);
-            self.legacy.stored.handle_join(&self.members);
+            self.stored.handle_join(&self.members);
             self.joining.finish(&self.cx, &self.members, peer);
             self.begin_resyncs();
         }

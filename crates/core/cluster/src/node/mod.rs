@@ -3,10 +3,9 @@
 //!
 //! This file has the timers, the operator's calls and the status. `frames.rs` routes incoming
 //! frames, `merging.rs` runs joins and merges, and `transitions.rs` passes membership changes to
-//! every component that they affect. `legacy` is the edge that translates for earlier releases.
+//! every component that they affect.
 
 mod frames;
-mod legacy;
 mod merging;
 mod transitions;
 
@@ -16,7 +15,6 @@ use limiter::replication::{BlockedKey, Conditions};
 use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
 
-use self::legacy::Legacy;
 use crate::commands::CommandFeed;
 use crate::config::{MS, NodeSettings, Restored};
 use crate::context::{NodeContext, SpareDeltas};
@@ -35,6 +33,7 @@ use crate::repair::formation::{Formation, StartingGroup};
 use crate::repair::join::Joining;
 use crate::repair::merge::{Merges, RepairQueues};
 use crate::repair::retention::TailRetention;
+use crate::repair::stored::StoredUsage;
 use crate::status::{Counts, PeerState, PeerStatus, Status};
 use crate::usage::flush::{FlushSchedule, collect_urgent};
 use crate::usage::replication::Replication;
@@ -58,7 +57,7 @@ pub(crate) struct ClusterNode {
     retention: TailRetention,
     merges: Merges,
     repairs: RepairQueues,
-    legacy: Legacy,
+    stored: StoredUsage,
     ledgers: LedgerExchange,
     resyncs: Resyncs,
     stalls: StallWatch,
@@ -78,8 +77,6 @@ impl ClusterNode {
             config,
             incarnation,
             folder: 0,
-            skips_late_peers: false,
-            has_segment_per_batch: false,
             limiter,
             now_ns,
             begins_round: false,
@@ -101,7 +98,7 @@ impl ClusterNode {
             retention: TailRetention::new(&cx),
             merges: Merges::default(),
             repairs: RepairQueues::default(),
-            legacy: Legacy::default(),
+            stored: StoredUsage::default(),
             ledgers: LedgerExchange::new(),
             resyncs: Resyncs::default(),
             stalls: StallWatch::new(&mut cx),
@@ -119,7 +116,7 @@ impl ClusterNode {
             self.cx.limiter.sync_state().conditions.end_inherited_view();
         }
         self.cx.folder = restored.folder;
-        self.legacy.stored.restore(&self.cx, restored);
+        self.stored.restore(&self.cx, restored);
         self.joining.restore(self.cx.now_ns, restored.age_ns.is_some());
     }
 
@@ -172,7 +169,7 @@ impl ClusterNode {
         }
         self.stalls.update(&mut self.cx, &self.members);
         self.poll_merges();
-        self.poll_legacy();
+        self.stored.poll(&self.members);
         if self.may_forget() {
             self.remove_members(forget::overdue(&self.cx, &self.members), false);
         }
@@ -239,7 +236,6 @@ impl ClusterNode {
             forget::due_ns(cx, members).filter(|_| self.may_forget()),
             self.resyncs.due_ns(cx, members),
             self.repairs.due_ns(members),
-            self.legacy.due_ns(cx.now_ns),
             self.ledgers.due_ns(cx.now_ns),
             self.clocks.due_ns(),
             self.lifecycle.due_ns(cx, members, &self.joining),
@@ -270,11 +266,9 @@ impl ClusterNode {
     pub(crate) fn poll_effect(&mut self) -> Option<Effect> {
         if self.cx.outbox.is_empty() {
             self.replication.send_acks(&mut self.cx, &self.members);
-            self.legacy.dialects.retain_linked(&self.members);
         }
-        let mut effect = self.cx.outbox.pop()?;
-        if let Effect::Send { link, frame, .. } = &mut effect {
-            self.legacy.dialects.translate(self.cx.now_ns, *link, frame);
+        let effect = self.cx.outbox.pop()?;
+        if let Effect::Send { frame, .. } = &effect {
             self.cx.counts.bytes_sent += frame.len() as u64;
         }
         Some(effect)

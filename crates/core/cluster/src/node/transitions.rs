@@ -19,8 +19,8 @@ use crate::event::Cause;
 use crate::link::handshake::NewLink;
 
 impl ClusterNode {
-    /// Links a peer, and returns its index. [`Self::begin_merging`] follows.
-    pub(super) fn add_link(&mut self, new: NewLink) -> u8 {
+    /// Links a peer.
+    pub(super) fn add_link(&mut self, new: NewLink) {
         self.lose_old_link(&new.greeting.node);
         let Self { cx, members, replication, .. } = self;
         let name = &new.greeting.node;
@@ -48,11 +48,12 @@ impl ClusterNode {
         }
         self.commands.send_changes(cx, members);
         self.ledgers.add_link(cx, members, peer);
-        peer
+        self.stored.version(cx, members);
+        self.begin_merging(peer);
     }
 
     /// Tells a new peer what this node has, so that each can merge what it lacks.
-    pub(super) fn begin_merging(&mut self, peer: u8) {
+    fn begin_merging(&mut self, peer: u8) {
         let Self { cx, members, replication, .. } = self;
         self.retention.update(cx, members, replication);
         // Each merge repeats the rows of an open segment, even if both sides have them.
@@ -65,11 +66,10 @@ impl ClusterNode {
         }
     }
 
-    /// Tells the linked peers that this node is synced. An old peer must have its stored usage
-    /// first.
+    /// Tells the linked peers that this node is synced.
     pub(super) fn begin_resyncs(&mut self) {
         self.replication.vectors.report_vector(&mut self.cx, &self.members);
-        for peer in self.resyncs.unsent().minus(self.legacy.stored.sending()).iter() {
+        for peer in self.resyncs.unsent().iter() {
             self.resyncs.begin(&mut self.cx, &self.members, &mut self.replication, peer);
         }
         self.promote_resynced();
@@ -77,7 +77,7 @@ impl ClusterNode {
 
     /// Makes the resynced peers reachable, and this node ready, as soon as possible.
     pub(super) fn promote_resynced(&mut self) {
-        let behind = self.behind();
+        let behind = self.merges.behind();
         let Self { cx, members, resyncs, .. } = self;
         let is_synced = self.joining.is_synced();
         let Some(peers) = resyncs.poll_reachable(cx, members, is_synced, behind) else { return };
@@ -86,9 +86,7 @@ impl ClusterNode {
             self.replication.handle_reachable(cx, members);
             self.joining.handle_reachable(members);
         }
-        if !self.legacy.stored.is_busy() {
-            self.lifecycle.update_readiness(cx, members, resyncs, &self.joining);
-        }
+        self.lifecycle.update_readiness(cx, members, resyncs, &self.joining);
     }
 
     /// Ends the links of `peers` in one step. They must all be linked.
@@ -196,7 +194,6 @@ impl ClusterNode {
         self.resyncs.remove_links(peers);
         self.merges.remove_links(peers);
         self.repairs.remove_links(peers);
-        self.remove_legacy_links(peers);
         self.replication.vectors.report_links(&mut self.cx, &self.members);
     }
 }

@@ -4,7 +4,7 @@
 //! peer's usage. Peers that return together then become reachable in one step.
 
 use limiter::replication::Members;
-use wire::peer::{write_resync, write_resync_ack};
+use wire::peer::{ResyncFrame, write_resync, write_resync_ack};
 
 use crate::context::NodeContext;
 use crate::link::membership::{Membership, PerLink};
@@ -66,7 +66,8 @@ impl Resyncs {
         peer: u8,
     ) {
         let (seq, upto) = replication.sender.number_resync();
-        cx.outbox.send(members.link(peer).id, |out| _ = write_resync(out, (seq, upto), true, &[]));
+        let frame = ResyncFrame { seq, upto };
+        cx.outbox.send(members.link(peer).id, |out| write_resync(out, frame));
         cx.counts.resyncs_sent += 1;
         self.peers[peer].sent_seq = Some(seq);
     }

@@ -102,9 +102,8 @@ impl Joining {
         self.has_formed_alone &= !members.is_whole();
     }
 
-    /// Returns the peer that should serve the snapshot, among the `synced` ones. One with a gap, of
-    /// an earlier release or in another region does so only after the node has waited for links to
-    /// the other members.
+    /// Returns the peer that should serve the snapshot, among the `synced` ones. One with a gap or
+    /// in another region does so only after the node has waited for links to the other members.
     pub(crate) fn choose_server(
         &mut self,
         cx: &NodeContext,
@@ -120,14 +119,7 @@ impl Joining {
             let greeting = &members.link(*peer).greeting;
             let may_lack = vectors.has_gap(cx, *peer) != Some(false);
             let is_tried = self.tried.contains(&greeting.incarnation);
-            // An earlier release hides its gaps, and in a flood they affect every limit.
-            [
-                is_tried,
-                !vectors.merging().contains(*peer),
-                !greeting.reports_gaps(),
-                may_lack,
-                greeting.region != cx.config.region,
-            ]
+            [is_tried, may_lack, greeting.region != cx.config.region]
         };
         let best = synced.iter().min_by_key(rank)?;
         let since_ns = *self.gather_since_ns.get_or_insert(cx.now_ns);
@@ -135,7 +127,7 @@ impl Joining {
         let has_gathered = cx.elapsed_ns(since_ns) >= cx.timeouts().gather_links_ns()
             || (listed.all(|name| members.is_me(name) || members.link_to(name).is_some())
                 && vectors.merging().iter().all(|peer| vectors.of(peer).position.is_some()));
-        (rank(&best) == [false; 5] || has_gathered).then_some(best)
+        (rank(&best) == [false; 3] || has_gathered).then_some(best)
     }
 
     /// Handles a snapshot with a gap from `server`. Returns whether another of the `synced` peers
@@ -144,10 +136,7 @@ impl Joining {
         let incarnation = |peer| members.link(peer).greeting.incarnation;
         self.tried.push(incarnation(server));
         self.tried.len() < SNAPSHOTS_MAX
-            && synced.iter().any(|peer| {
-                members.link(peer).greeting.reports_gaps()
-                    && !self.tried.contains(&incarnation(peer))
-            })
+            && synced.iter().any(|peer| !self.tried.contains(&incarnation(peer)))
     }
 
     /// Returns when the wait for links ends, if that is still to come.

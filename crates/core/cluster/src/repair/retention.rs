@@ -174,12 +174,7 @@ fn must_retain(cx: &NodeContext, members: &Membership, replication: &Replication
 /// rows expire, because that process may return with more of it.
 fn drop_seen(cx: &NodeContext, members: &Membership, replication: &Replication) {
     let least = replication.vectors.least(members.reachable());
-    let acknowledged =
-        replication.sender().acknowledged_by(members.linked().minus(replication.vectors.merging()));
-    cx.limiter.replica().drop_tail(|origin, own| {
-        let seen = least.of(origin).seen.min(own.seen);
-        if origin == cx.incarnation { seen.min(acknowledged) } else { seen }
-    });
+    cx.limiter.replica().drop_tail(|origin, own| least.of(origin).seen.min(own.seen));
 }
 
 /// While the tail cannot shrink, the segment stays open. It then grows with the keys, not with

@@ -1,6 +1,6 @@
 //! Levels that differ without any missing batch converge after a change of the membership.
 
-use limiter::replication::{BacklogEntry, When};
+use limiter::replication::{Delta, Sender, When};
 use limiter::{Counted, Request};
 
 use super::network::{Network, bucket, config};
@@ -24,13 +24,14 @@ fn lower_level(net: &mut Network, name: &str, units: i64) {
     let now_ns = net.now_ns;
     let limiter = &net.node(name).limiter;
     let why = limiter.why(now_ns, &Request::check(b"", b"alice")).unwrap();
-    let Counted::Bucket(bucket, state) = why.limits[0].applied.as_ref().unwrap().counted else {
+    let Counted::Bucket(bucket, _) = why.limits[0].applied.as_ref().unwrap().counted else {
         panic!("not counted in a bucket");
     };
-    let ticks = units * i64::try_from(state.per_unit).unwrap();
-    limiter
-        .replica()
-        .receive_backlog(now_ns, &[BacklogEntry { bucket, ticks, when: When::Untimed }]);
+    let when = When::Untimed;
+    let delta =
+        Delta { bucket, spent: units, demand: 0, shift: 0, earmarked: None, level: None, when };
+    let sender = Sender { index: 1, is_calm: true, adds_usage: true };
+    limiter.replica().receive(now_ns, &[delta], sender, &mut Vec::new());
 }
 
 fn levels(net: &Network) -> [u64; 3] {

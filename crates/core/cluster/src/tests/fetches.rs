@@ -10,7 +10,6 @@ use super::disk::{Disk, quotas};
 use super::network::{Network, bucket, config, hourly};
 use super::reservations::release;
 use crate::config::{MS, SECOND};
-use crate::link::hello::{FETCHES, LISTS_SLOWER};
 
 const ALL: [&str; 3] = ["a", "b", "c"];
 
@@ -189,23 +188,6 @@ fn a_limit_that_is_gained_at_a_cold_start_is_fetched() {
     assert_left(&net, 240);
 }
 
-/// Both ends of a link take the other for release 0.5.0, which cannot decode a fetch.
-#[test]
-fn an_earlier_release_is_asked_for_a_comparison_and_gets_the_usage_unasked() {
-    let [quota, ..] = quotas();
-    let mut net = Network::new();
-    net.without_receipts = Some("a");
-    net.hidden_capabilities = FETCHES;
-    start_all(&mut net, &quota);
-    lose(&net, "a");
-    debit(&net, "b", 60);
-    net.run(2 * SECOND);
-    gain(&net, "a", &quota);
-    net.run(2 * SECOND);
-    assert_left(&net, 240);
-    assert_eq!(net.counts("b").buckets_given, 2);
-}
-
 #[test]
 fn only_the_gained_limit_travels_and_only_once() {
     let mut net = stable(&hourly("l").quota);
@@ -350,14 +332,12 @@ fn a_higher_rate_beside_a_slower_plan_moves_only_the_new_rows() {
 #[test]
 fn the_rollout_of_a_lower_rate_and_burst_keeps_what_the_first_member_has_counted() {
     let (usual, quick) = (hourly("l").quota, bucket("", 36_000, 36_000).quota);
-    for (is_plan, is_first_old) in [(false, false), (true, false), (false, true), (true, true)] {
+    for is_plan in [false, true] {
         let load = |net: &Network, name, quota| match is_plan {
             true => load_table(net, name, &[("alice", Some("pro"), quota)]),
             false => gain(net, name, quota),
         };
         let mut net = Network::new();
-        net.without_receipts = is_first_old.then_some("a");
-        net.hidden_capabilities = LISTS_SLOWER;
         start_all(&mut net, &usual);
         ALL.into_iter().for_each(|name| load(&net, name, &quick));
         net.run(2 * SECOND);
@@ -367,7 +347,7 @@ fn the_rollout_of_a_lower_rate_and_burst_keeps_what_the_first_member_has_counted
         net.run(10 * SECOND);
         load(&net, "b", &usual);
         net.touch("b");
-        assert_eq!(net.status("b").fetching.is_empty(), !is_first_old);
+        assert_eq!(net.status("b").fetching, Vec::<String>::new());
         load(&net, "c", &usual);
         net.run(3 * SECOND);
         assert_left(&net, 40);

@@ -126,16 +126,3 @@ fn eviction_makes_a_gap_and_a_shadow_limit_does_not() {
         assert_eq!(net.status("a").has_gap, !shadow);
     }
 }
-
-#[test]
-fn a_joiner_prefers_a_peer_that_reports_its_gaps_to_an_earlier_release() {
-    let mut net = used([LARGE, SMALL, SMALL]);
-    net.without_receipts = Some("a");
-    start(&mut net, "d", LARGE);
-    await_ready(&mut net, "d");
-    let server = net.node("d").events.iter().find_map(|event| match event {
-        ClusterEvent::Joined { from, .. } => Some(from.clone()),
-        _ => None,
-    });
-    assert_ne!(server.unwrap(), "a");
-}

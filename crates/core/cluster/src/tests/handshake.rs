@@ -2,11 +2,11 @@
 
 use wire::peer::{Hello, PeerDecoded, PeerFrame, RefusalReason, decode_peer, write_hello};
 
-use super::network::{DELAY_NS, Network, START_NS, TestNode, config, hourly};
+use super::network::{DELAY_NS, Network, START_NS, TestNode, address_of, config, hourly};
 use crate::config::{MS, SECOND};
 use crate::link::handshake::HANDSHAKES_MAX;
-use crate::link::hello::digest;
-use crate::{ClusterEvent, Identity, LinkId, NodeSettings, Output, PeerState};
+use crate::link::hello::{REQUIRED, digest};
+use crate::{ClusterEvent, Identity, LinkId, Mismatch, NodeSettings, Output, PeerState, Readiness};
 
 const HELLO: u8 = 0x80;
 const ANSWER: u8 = 0x81;
@@ -105,7 +105,7 @@ fn refusal_of(change: impl Fn(&mut Hello)) -> Option<RefusalReason> {
     let mut hello = Hello {
         protocol_min: 1,
         protocol_max: 1,
-        capabilities: 0,
+        capabilities: REQUIRED,
         cluster: "edge".into(),
         region: String::new(),
         node: "b".into(),
@@ -141,6 +141,46 @@ fn the_own_incarnation_and_other_protocols_are_refused() {
 }
 
 #[test]
+fn a_hello_needs_every_capability_of_release_0_8_0_and_no_other() {
+    for bit in 0..u64::BITS {
+        let is_required = [1, 2, 3, 5, 6, 7, 8].contains(&bit);
+        let refusal = refusal_of(|hello| hello.capabilities = !(1 << bit));
+        assert_eq!(refusal, is_required.then_some(RefusalReason::Protocol), "bit {bit}");
+    }
+}
+
+#[test]
+fn an_earlier_release_is_refused_with_advice_whichever_side_dials() {
+    let advice = "`b` runs a release before 0.8.0; upgrade it through 0.8.0";
+    for (from, to) in [("a", "b"), ("b", "a")] {
+        let mut net = pair(config("b", 2));
+        net.earlier = vec!["b"];
+        net.dial(from, to);
+        net.run(10 * MS);
+        assert_eq!(net.node("a").events[0].to_string(), format!("refused `b`: {advice}"));
+        assert_eq!(net.node("b").events[0].to_string(), format!("refused by `a`: {advice}"));
+        assert_eq!(net.counts("a").refused.of(RefusalReason::Protocol), 1);
+        assert_eq!([net.counts("a").links, net.counts("b").links], [0, 0]);
+    }
+}
+
+/// Two clusters side by side would both admit the limit.
+#[test]
+fn a_node_forms_no_cluster_beside_a_majority_of_an_earlier_release() {
+    let mut net = Network::new();
+    net.start("b", config("b", 3), vec![hourly("l")]);
+    net.start("c", config("c", 3), vec![hourly("l")]);
+    net.run(5 * SECOND);
+    net.earlier = vec!["b", "c"];
+    net.start("a", config("a", 3), vec![hourly("l")]);
+    net.run(40 * SECOND);
+    assert_eq!(net.status("a").readiness, Readiness::Starting);
+    let blocking = net.nodes["a"].cluster.blocking_strangers(net.now_ns);
+    assert_eq!(blocking, ["b", "c"].map(|name| (address_of(name), Mismatch::Protocol)));
+    assert_eq!(net.members("b"), (2, 3));
+}
+
+#[test]
 fn garbage_and_frames_out_of_turn_are_refused() {
     for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0x84; 3], &ack(1)] {
         let mut node = TestNode::new(config("a", 2), vec![hourly("l")], 5, START_NS);
@@ -160,7 +200,7 @@ fn garbage_and_frames_out_of_turn_are_refused() {
 
 fn ack(next: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
-    wire::peer::write_ack(&mut bytes, next);
+    wire::peer::write_receipts(&mut bytes, next, []);
     bytes
 }
 

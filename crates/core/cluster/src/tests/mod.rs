@@ -19,7 +19,6 @@ mod handovers;
 mod handshake;
 mod joining;
 mod large_merges;
-mod legacy;
 mod lockouts;
 mod logs;
 mod membership;

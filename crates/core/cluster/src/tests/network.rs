@@ -13,7 +13,6 @@ use wire::peer::{PeerDecoded, PeerFrame, decode_peer, write_answer, write_hello}
 
 pub(super) use super::node::{Reply, TestNode};
 use crate::config::{MS, SECOND};
-use crate::link::hello::RECEIPTS;
 use crate::output::encode;
 use crate::{
     Channel, ClusterEvent, Counts, Identity, LinkId, Mismatch, NodeSettings, Output, PeerState,
@@ -51,8 +50,9 @@ pub(super) fn config(name: &str, expect: usize) -> NodeSettings {
     }
 }
 
-/// Removes `capabilities` from a frame of the handshake.
-fn hide(capabilities: u64, frame: Arc<[u8]>) -> Arc<[u8]> {
+/// Removes the capabilities that release 0.7.0 lacks from a frame of the handshake.
+fn to_earlier_release(frame: Arc<[u8]>) -> Arc<[u8]> {
+    let capabilities = 0b11 << 7;
     match decode_peer(&frame) {
         Ok(PeerDecoded::Frame(PeerFrame::Hello(mut hello))) => {
             hello.capabilities &= !capabilities;
@@ -163,10 +163,8 @@ pub(super) struct Network {
     pub(super) authorities: BTreeMap<&'static str, &'static str>,
     /// Frames that never arrive: the receiver and the frame's type.
     pub(super) lost: Vec<(&'static str, u8)>,
-    /// A node whose links have no receipts, as if it ran release 0.3.0.
-    pub(super) without_receipts: Option<&'static str>,
-    /// All that those links lack.
-    pub(super) hidden_capabilities: u64,
+    /// The nodes whose hellos arrive as those of release 0.7.0.
+    pub(super) earlier: Vec<&'static str>,
     /// A connection whose frames wait.
     pub(super) stalled: Option<LinkId>,
     /// Frames that arrived: the receiver and the frame's type.
@@ -194,8 +192,7 @@ impl Network {
             identities: BTreeMap::new(),
             authorities: BTreeMap::new(),
             lost: Vec::new(),
-            without_receipts: None,
-            hidden_capabilities: RECEIPTS,
+            earlier: Vec::new(),
             stalled: None,
             arrived: Vec::new(),
         }
@@ -594,8 +591,8 @@ impl Network {
             match item {
                 Item::Frame(bytes) if self.lost.contains(&(to, bytes[0])) => {}
                 Item::Frame(mut bytes) => {
-                    if self.without_receipts.is_some_and(|it| it == from || it == to) {
-                        bytes = hide(self.hidden_capabilities, bytes);
+                    if self.earlier.contains(&from) {
+                        bytes = to_earlier_release(bytes);
                     }
                     node.busy_until_ns = now_ns + node.ns_per_byte * bytes.len() as u64;
                     self.arrived.push((to, bytes[0]));

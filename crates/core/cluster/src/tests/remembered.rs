@@ -8,7 +8,6 @@ use limiter::{Limit, Op, Operation, Plan, Quota, Rate, Request, Unmatched, Windo
 use super::disk::{Disk, quotas};
 use super::network::{Network, config};
 use crate::config::{MS, SECOND};
-use crate::link::hello::REMEMBERED;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -198,26 +197,19 @@ fn a_member_that_starts_with_the_long_quota_counts_the_usage_at_once() {
 }
 
 #[test]
-fn a_snapshot_erases_nothing_that_its_sender_has_in_its_bucket_or_does_not_report() {
-    for is_earlier_release in [false, true] {
-        let mut fleet = fleets().next().unwrap();
-        if is_earlier_release {
-            fleet.shorten();
-            fleet.net.without_receipts = Some("c");
-            fleet.net.hidden_capabilities = REMEMBERED;
-        }
-        let disk = fleet.stop("c");
-        fleet.net.spend_key("a", b"bob", 1);
-        fleet.net.run(5 * SECOND);
-        fleet.start("c", Some(&disk));
+fn a_snapshot_erases_nothing_that_its_sender_has_in_its_bucket() {
+    let mut fleet = fleets().next().unwrap();
+    let disk = fleet.stop("c");
+    fleet.net.spend_key("a", b"bob", 1);
+    fleet.net.run(5 * SECOND);
+    fleet.start("c", Some(&disk));
+    fleet.net.run(3 * SECOND);
+    for name in ["a", "b"] {
+        fleet.stop(name);
+        fleet.start(name, None);
         fleet.net.run(3 * SECOND);
-        for name in ["a", "b"] {
-            fleet.stop(name);
-            fleet.start(name, None);
-            fleet.net.run(3 * SECOND);
-        }
-        fleet.assert_left(100);
     }
+    fleet.assert_left(100);
 }
 
 /// Only the member's bucket got the missed units, and forgot them with its short quota.

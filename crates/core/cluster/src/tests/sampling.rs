@@ -4,7 +4,6 @@ use limiter::{Counted, Op, Overdraft, Plan, Request, ReserveOptions, Unmatched, 
 
 use super::network::{Network, bucket, config};
 use crate::config::{MS, SECOND};
-use crate::link::hello::SAMPLES;
 
 const ALL: [&str; 3] = ["a", "b", "c"];
 const STEP_NS: u64 = 50 * MS;
@@ -75,16 +74,6 @@ fn neither_late_checks_nor_a_busy_thread_alone_begin_it() {
         flood(&mut net, 15, delta_ns, has_late_checks);
         assert_eq!(weights(&net), [1; 3], "{delta_ns} ns");
     }
-}
-
-#[test]
-fn nobody_samples_beside_an_earlier_release() {
-    let mut net = Network::new();
-    (net.without_receipts, net.hidden_capabilities) = (Some("c"), SAMPLES);
-    let mut net = formed(net);
-    flood(&mut net, 6, 2 * MS, true);
-    assert_eq!(weights(&net), [1; 3]);
-    assert!(ALL.iter().all(|name| !net.status(name).tolerates_debt));
 }
 
 #[test]

@@ -107,21 +107,6 @@ fn a_node_can_be_told_to_wait_for_every_peer() {
 }
 
 #[test]
-fn nobody_is_skipped_until_the_last_member_without_receipts_is_gone() {
-    for (is_gone, expected) in [(false, 20), (true, 70)] {
-        let mut net = Network::of(&FIVE);
-        net.without_receipts = Some("b");
-        net.run(2 * SECOND);
-        if is_gone {
-            net.crash("b");
-            net.run(SECOND);
-        }
-        net.node("e").paused = true;
-        assert_eq!(passed(&mut net, "a", 70), expected);
-    }
-}
-
-#[test]
 fn the_status_says_how_often_each_peer_is_late() {
     let mut net = Network::new();
     for name in &FIVE[..3] {

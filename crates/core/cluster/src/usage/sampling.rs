@@ -138,9 +138,7 @@ impl Sampling {
         if cx.now_ns >= self.needed_until_ns {
             self.own.capacity = 0;
         }
-        // An earlier release would deny the keys whose debt the others tolerate.
-        let can_all_sample = members.links().all(|(_, link)| link.greeting.samples);
-        let weight = if can_all_sample { self.weight() } else { 1 };
+        let weight = self.weight();
         if weight > WEIGHT_MIN {
             self.needed_until_ns = cx.now_ns + LINGER_NS;
         }

@@ -14,12 +14,10 @@ use bincode::{BorrowDecode, Encode};
 use limiter::replication::MEMBERS_MAX;
 
 use super::control::{
-    Cursor, Hello, HelloAnswer, HelloOrigin, LimitParameters, Position, RefusalReason,
-    RefusedFrame, SnapshotRequest,
+    Cursor, Hello, HelloAnswer, HelloOrigin, LimitParameters, RefusalReason, RefusedFrame,
 };
 use super::error::{PayloadError, PeerWriteError};
 use super::frame::{FrameType, PeerFrameWriter};
-use super::snapshot::SnapshotHead;
 use super::{LIMITS_MAX, PEER_FRAME_BYTES_MAX, PEER_NAME_BYTES_MAX, REFUSED_TEXT_BYTES_MAX};
 
 /// Little-endian, variable-length integers, limited to the size of the largest frame.
@@ -49,16 +47,6 @@ pub(super) fn append(
         Err(_) => frame.abandon(),
     }
     written
-}
-
-/// Appends a message with a four-byte length prefix. An error leaves a partial message in `out`.
-pub(super) fn append_sized(out: &mut Vec<u8>, message: impl Encode) -> Result<(), PeerWriteError> {
-    let start = out.len();
-    out.extend_from_slice(&[0; 4]);
-    encode(out, message)?;
-    let length = u32::try_from(out.len() - start - 4).map_err(|_| PeerWriteError::TooMany)?;
-    out[start..start + 4].copy_from_slice(&length.to_le_bytes());
-    Ok(())
 }
 
 /// Encoding these messages cannot fail. If it ever does, the callers discard the partial frame.
@@ -286,80 +274,6 @@ impl<'b> ForgetBytes<'b> {
     }
 }
 
-#[derive(Encode, BorrowDecode)]
-struct PositionBytes<'b> {
-    name: &'b str,
-    incarnation: u64,
-    next: u64,
-}
-
-impl<'b> PositionBytes<'b> {
-    fn of(position: &'b Position) -> Self {
-        Self { name: &position.name, incarnation: position.incarnation, next: position.next }
-    }
-}
-
-#[derive(Encode, BorrowDecode)]
-pub(super) struct SnapshotRequestBytes<'b> {
-    positions: List<PositionBytes<'b>, MEMBERS_MAX>,
-}
-
-impl<'b> SnapshotRequestBytes<'b> {
-    pub(super) fn of(request: &'b SnapshotRequest) -> Result<Self, PeerWriteError> {
-        Ok(Self { positions: List::of_positions(&request.positions)? })
-    }
-
-    pub(super) fn check(self) -> Result<SnapshotRequest, PayloadError> {
-        Ok(SnapshotRequest { positions: self.positions.to_positions()? })
-    }
-}
-
-#[derive(Encode, BorrowDecode)]
-pub(super) struct SnapshotHeadBytes<'b> {
-    first: u64,
-    last: u64,
-    end: bool,
-    own_next: u64,
-    cursors: List<PositionBytes<'b>, MEMBERS_MAX>,
-    size: u32,
-    members: List<&'b str, MEMBERS_MAX>,
-}
-
-impl<'b> SnapshotHeadBytes<'b> {
-    pub(super) fn of(head: &'b SnapshotHead) -> Result<Self, PeerWriteError> {
-        let bytes = Self {
-            first: head.first,
-            last: head.last,
-            end: head.end,
-            own_next: head.own_next,
-            cursors: List::of_positions(&head.cursors)?,
-            size: head.size,
-            members: List::of_names(&head.members)?,
-        };
-        bytes.verify()?;
-        Ok(bytes)
-    }
-
-    /// Checks the invariants that both the writer and the reader enforce.
-    fn verify(&self) -> Result<(), PeerWriteError> {
-        verify_number(self.first <= self.last)?;
-        verify_size(self.size)
-    }
-
-    pub(super) fn check(self) -> Result<SnapshotHead, PayloadError> {
-        self.verify()?;
-        Ok(SnapshotHead {
-            first: self.first,
-            last: self.last,
-            end: self.end,
-            own_next: self.own_next,
-            cursors: self.cursors.to_positions()?,
-            size: self.size,
-            members: self.members.to_names()?,
-        })
-    }
-}
-
 /// A list of at most `MAX` entries, encoded like a `Vec`.
 struct List<T, const MAX: usize>(Vec<T>);
 
@@ -375,10 +289,6 @@ impl ListElement for &str {
 
 impl ListElement for LimitBytes {
     const BYTES_MIN: usize = 4;
-}
-
-impl ListElement for PositionBytes<'_> {
-    const BYTES_MIN: usize = 3;
 }
 
 impl<T, const MAX: usize> List<T, MAX> {
@@ -406,23 +316,6 @@ impl<'b, const MAX: usize> List<&'b str, MAX> {
             return Err(PayloadError::Malformed);
         }
         Ok(self.0.iter().map(|name| (*name).to_owned()).collect())
-    }
-}
-
-impl<'b, const MAX: usize> List<PositionBytes<'b>, MAX> {
-    fn of_positions(positions: &'b [Position]) -> Result<Self, PeerWriteError> {
-        positions.iter().try_for_each(|position| verify_name(&position.name))?;
-        Self::of(positions.iter().map(PositionBytes::of))
-    }
-
-    fn to_positions(&self) -> Result<Vec<Position>, PayloadError> {
-        self.0.iter().try_for_each(|position| verify_name(position.name))?;
-        let owned = |position: &PositionBytes<'_>| Position {
-            name: position.name.to_owned(),
-            incarnation: position.incarnation,
-            next: position.next,
-        };
-        Ok(self.0.iter().map(owned).collect())
     }
 }
 

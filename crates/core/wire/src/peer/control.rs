@@ -1,4 +1,4 @@
-//! Control messages: the handshake and the snapshot request. `codec.rs` encodes them.
+//! Control messages of the handshake. `codec.rs` encodes them.
 
 use super::error::PeerWriteError;
 use super::frame::FrameType;
@@ -110,7 +110,7 @@ pub enum RefusalReason {
     Cluster,
     /// The peer has a different secret. Code 2.
     Secret,
-    /// The nodes have no protocol version in common. Code 3.
+    /// The nodes have no protocol version in common, or one runs a release before 0.8.0. Code 3.
     Protocol,
     /// The peer's name does not match its certificate. Code 4.
     Identity,
@@ -203,25 +203,6 @@ pub struct RefusedFrame {
     pub node: Option<String>,
 }
 
-/// How far the sender has received the frames of a named member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
-    /// The member's name, 1 to [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.
-    pub name: String,
-    /// The member's incarnation.
-    pub incarnation: u64,
-    /// The member's next sequence number. The sender has received all earlier frames.
-    pub next: u64,
-}
-
-/// Requests a snapshot that contains all usage before these positions.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SnapshotRequest {
-    /// One position per linked peer of the requester, at most
-    /// [`limiter::replication::MEMBERS_MAX`].
-    pub positions: Vec<Position>,
-}
-
 /// Appends a hello to `out`.
 ///
 /// # Errors
@@ -250,16 +231,4 @@ pub fn write_refused(out: &mut Vec<u8>, refusal: RefusalReason, text: &str, node
     let written =
         codec::append(out, FrameType::Refused, codec::RefusedBytes::of(refusal, text, node));
     debug_assert!(written.is_ok(), "a bounded text is always written");
-}
-
-/// Appends a snapshot request to `out`.
-///
-/// # Errors
-/// Fails if there are too many positions, or if a name is empty or too long.
-pub fn write_snapshot_request(
-    out: &mut Vec<u8>,
-    request: &SnapshotRequest,
-) -> Result<(), PeerWriteError> {
-    let bytes = codec::SnapshotRequestBytes::of(request)?;
-    codec::append(out, FrameType::SnapshotRequest, bytes)
 }

@@ -3,7 +3,7 @@
 use limiter::replication::OperatorCommand;
 
 use super::batch::BatchFrame;
-use super::control::{Done, Hello, HelloAnswer, RefusedFrame, SnapshotRequest};
+use super::control::{Done, Hello, HelloAnswer, RefusedFrame};
 use super::error::{PayloadError, PeerFrameError};
 use super::limits::{self, LimitsFrame, TermsFrame};
 use super::load::{self, LoadReport};
@@ -11,31 +11,28 @@ use super::merge::MergeFrame;
 use super::query::{self, QueryFrame};
 use super::receipts::{RECEIPTS_BYTES_MAX, ReceiptsFrame};
 use super::reservations::{self, ReservationsFrame};
-use super::resync::ResyncFrame;
-use super::snapshot::SnapshotChunk;
-use super::stored::{self, StoredFrame};
-use super::timed::{TimedBacklog, TimedSnapshot};
+use super::resync::{self, ResyncFrame};
+use super::timed::TimedSnapshot;
 use super::{
-    BATCH_BYTES_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, SMALL_FRAME_BYTES_MAX,
-    SNAPSHOT_REQUEST_BYTES_MAX, codec, commands, signal,
+    BATCH_BYTES_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, SMALL_FRAME_BYTES_MAX, codec,
+    commands, signal,
 };
 use crate::cursor::ByteReader;
 
 /// A node refuses the connection on an unknown type from this value up, and skips one below it.
 const MUST_UNDERSTAND: u8 = 0x80;
 
-/// The first byte of a header. `06` is taken: releases before 0.3.0 send it, and later ones skip it.
+/// The first byte of a header. `02`, `06`, `09`, `85`, `88` and `89` are retired. Release 0.8.0
+/// still reads most of them, so no new frame may take one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum FrameType {
     Ping = 0x01,
-    TimedBacklog = 0x02,
     TimedSnapshot = 0x03,
     Clock = 0x04,
     Limits = 0x05,
     Commands = 0x07,
     Parameters = 0x08,
-    Stored = 0x09,
     Reservations = 0x0a,
     Query = 0x0b,
     Exact = 0x0c,
@@ -46,11 +43,8 @@ pub(super) enum FrameType {
     Done = 0x82,
     Refused = 0x83,
     Batch = 0x84,
-    Ack = 0x85,
     Resync = 0x86,
     ResyncAck = 0x87,
-    SnapshotRequest = 0x88,
-    SnapshotChunk = 0x89,
     Leave = 0x8a,
     Forget = 0x8b,
     Merge = 0x8c,
@@ -58,15 +52,13 @@ pub(super) enum FrameType {
 }
 
 impl FrameType {
-    const ALL: [Self; 27] = [
+    const ALL: [Self; 22] = [
         Self::Ping,
-        Self::TimedBacklog,
         Self::TimedSnapshot,
         Self::Clock,
         Self::Limits,
         Self::Commands,
         Self::Parameters,
-        Self::Stored,
         Self::Reservations,
         Self::Query,
         Self::Exact,
@@ -77,11 +69,8 @@ impl FrameType {
         Self::Done,
         Self::Refused,
         Self::Batch,
-        Self::Ack,
         Self::Resync,
         Self::ResyncAck,
-        Self::SnapshotRequest,
-        Self::SnapshotChunk,
         Self::Leave,
         Self::Forget,
         Self::Merge,
@@ -95,29 +84,22 @@ impl FrameType {
     /// Returns the maximum size of a frame, including its header.
     fn bytes_max(self) -> usize {
         match self {
-            Self::Hello | Self::Answer | Self::SnapshotChunk | Self::Merge | Self::Exact => {
-                PEER_FRAME_BYTES_MAX
-            }
-            // Older versions skip some of these types, but only up to this size.
+            Self::Hello | Self::Answer | Self::Merge | Self::Exact => PEER_FRAME_BYTES_MAX,
             Self::Batch
-            | Self::Resync
-            | Self::TimedBacklog
             | Self::TimedSnapshot
             | Self::Limits
             | Self::Commands
-            | Self::Stored
             | Self::Reservations
             | Self::Query
             | Self::Parameters => BATCH_BYTES_MAX,
             Self::Receipts => RECEIPTS_BYTES_MAX,
-            Self::SnapshotRequest => SNAPSHOT_REQUEST_BYTES_MAX,
             Self::Ping
             | Self::Clock
             | Self::Behind
             | Self::Load
             | Self::Done
             | Self::Refused
-            | Self::Ack
+            | Self::Resync
             | Self::ResyncAck
             | Self::Leave
             | Self::Forget => SMALL_FRAME_BYTES_MAX,
@@ -138,24 +120,15 @@ pub enum PeerFrame<'b> {
     Refused(RefusedFrame),
     /// The sender's new usage.
     Batch(BatchFrame<'b>),
-    /// Acknowledges that all batches and resync frames before `next` were applied.
-    Ack {
-        /// The next expected sequence number.
-        next: u64,
-    },
-    /// Like [`Self::Ack`], with receipts. Only a peer that announces the capability may get one.
+    /// Acknowledges batches, and says which ones the sender has from its other peers.
     Receipts(ReceiptsFrame<'b>),
-    /// A resync frame: the sender's backlog from the time when the nodes were not linked.
-    Resync(ResyncFrame<'b>),
+    /// The sender is synced.
+    Resync(ResyncFrame),
     /// Acknowledges that a resync frame was applied.
     ResyncAck {
         /// The sequence number of the resync frame.
         seq: u64,
     },
-    /// Requests a snapshot.
-    SnapshotRequest(SnapshotRequest),
-    /// A part of a snapshot.
-    SnapshotChunk(SnapshotChunk<'b>),
     /// The sender is stopping and leaves the cluster.
     Leave,
     /// An operator removed a member permanently.
@@ -165,9 +138,7 @@ pub enum PeerFrame<'b> {
     },
     /// The sender is alive.
     Ping,
-    /// Sums of windows and logs, which belong to the next resync frame on the stream.
-    TimedBacklog(TimedBacklog<'b>),
-    /// States of windows and logs, which belong to the next snapshot chunk on the stream.
+    /// States of buckets, which belong to the next chunk of a merge on the stream.
     TimedSnapshot(TimedSnapshot<'b>),
     /// The sender's wall clock. The receiver uses it only to report skew.
     Clock {
@@ -176,7 +147,7 @@ pub enum PeerFrame<'b> {
     },
     /// The sender's sync round is far behind.
     Behind,
-    /// What the sender adds to the weight of samples. Only a peer that announces the capability gets one.
+    /// What the sender adds to the weight of samples.
     Load(LoadReport),
     /// Operator commands (bans and overrides) that the receiver may lack.
     Commands(Vec<OperatorCommand>),
@@ -184,15 +155,13 @@ pub enum PeerFrame<'b> {
     Limits(LimitsFrame),
     /// The parameters of buckets of the per-request limit.
     Terms(TermsFrame),
-    /// A step in the transfer of the usage that a restarted node had stored.
-    Stored(StoredFrame),
     /// Records of reservations that the receiver may lack.
     Reservations(ReservationsFrame),
-    /// A step of a merge. Only a peer that announces the capability may get one.
+    /// A step of a merge.
     Merge(MergeFrame<'b>),
     /// A request for a report, or its reply.
     Query(QueryFrame<'b>),
-    /// A message of [`crate::exact`]. Old peers must not get one.
+    /// A message of [`crate::exact`].
     Exact(&'b [u8]),
 }
 
@@ -291,28 +260,23 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::Refused => {
             PeerFrame::Refused(codec::read::<codec::RefusedBytes<'_>>(payload)?.check()?)
         }
-        FrameType::SnapshotRequest => PeerFrame::SnapshotRequest(
-            codec::read::<codec::SnapshotRequestBytes<'_>>(payload)?.check()?,
-        ),
         FrameType::Forget => {
             PeerFrame::Forget { name: codec::read::<codec::ForgetBytes<'_>>(payload)?.check()? }
         }
         FrameType::Batch => PeerFrame::Batch(BatchFrame::read(payload)?),
-        FrameType::Resync => PeerFrame::Resync(ResyncFrame::read(payload)?),
-        FrameType::SnapshotChunk => PeerFrame::SnapshotChunk(SnapshotChunk::read(payload)?),
-        FrameType::Ack => PeerFrame::Ack { next: signal::read_number(payload)? },
+        FrameType::Resync => {
+            PeerFrame::Resync(resync::read(payload).ok_or(PayloadError::Malformed)?)
+        }
         FrameType::Receipts => PeerFrame::Receipts(ReceiptsFrame::read(payload)?),
         FrameType::ResyncAck => PeerFrame::ResyncAck { seq: signal::read_number(payload)? },
         FrameType::Leave => signal::read_empty(payload).map(|()| PeerFrame::Leave)?,
         FrameType::Ping => signal::read_empty(payload).map(|()| PeerFrame::Ping)?,
         FrameType::Behind => signal::read_empty(payload).map(|()| PeerFrame::Behind)?,
         FrameType::Load => PeerFrame::Load(load::read(payload)?),
-        FrameType::TimedBacklog => PeerFrame::TimedBacklog(TimedBacklog::read(payload)?),
         FrameType::TimedSnapshot => PeerFrame::TimedSnapshot(TimedSnapshot::read(payload)?),
         FrameType::Limits => PeerFrame::Limits(limits::read_limits(payload)?),
         FrameType::Parameters => PeerFrame::Terms(limits::read_terms(payload)?),
         FrameType::Commands => PeerFrame::Commands(commands::read(payload)?),
-        FrameType::Stored => PeerFrame::Stored(stored::read(payload)?),
         FrameType::Reservations => PeerFrame::Reservations(reservations::read(payload)?),
         FrameType::Merge => PeerFrame::Merge(MergeFrame::read(payload)?),
         FrameType::Exact => PeerFrame::Exact(payload),

@@ -2,9 +2,9 @@
 //! [`PEER_VERSION_MAX`].
 //!
 //! A frame is a header of [`PEER_HEADER_BYTES`] and a payload. A transport finds its length with
-//! [`peer_frame_length`] and passes the whole frame to [`decode_peer`]. Control messages (the
-//! handshake and snapshot requests) use bincode. Batches, resync frames, acknowledgements and
-//! snapshots have custom layouts, so that their buckets can be read without allocating.
+//! [`peer_frame_length`] and passes the whole frame to [`decode_peer`]. Control messages, such as
+//! the handshake, use bincode. Batches, receipts and the frames of a merge
+//! have custom layouts, so that their buckets can be read without allocating.
 //!
 //! `crates/core/wire/peer-protocol.md` specifies the format. This module does not check the order of
 //! frames.
@@ -25,16 +25,13 @@ mod reservations;
 mod resync;
 mod signal;
 mod sizes;
-mod snapshot;
-mod stored;
 mod timed;
 
 pub use batch::{BatchFrame, BatchWriter, Deltas};
 pub use commands::write_commands;
 pub use control::{
-    Cursor, Done, Hello, HelloAnswer, HelloOrigin, LimitParameters, Position, RefusalReason,
-    RefusedFrame, SnapshotRequest, write_answer, write_done, write_hello, write_refused,
-    write_snapshot_request,
+    Cursor, Done, Hello, HelloAnswer, HelloOrigin, LimitParameters, RefusalReason, RefusedFrame,
+    write_answer, write_done, write_hello, write_refused,
 };
 pub use error::{PeerFrameError, PeerWriteError};
 pub use exact::{is_exact, write_exact};
@@ -45,15 +42,13 @@ pub use merge::{
     MERGE_REMEMBERED_MAX, MergeFrame, MergeStep, OriginVersions, write_merge, write_merge_rows,
 };
 pub use query::{QUERY_BODY_BYTES_MAX, QueryFrame, is_query, write_query};
-pub use receipts::{Receipt, ReceiptsFrame, is_receipts, write_receipts};
+pub use receipts::{Receipt, ReceiptsFrame, write_receipts};
 pub use reservations::{LedgerStep, ReservationsFrame, write_ledger_step, write_reservations};
-pub use resync::{BacklogEntries, ResyncFrame, write_resync};
+pub use resync::{ResyncFrame, write_resync};
 pub use signal::{
-    write_ack, write_behind, write_clock, write_forget, write_leave, write_ping, write_resync_ack,
+    write_behind, write_clock, write_forget, write_leave, write_ping, write_resync_ack,
 };
-pub use snapshot::{SnapshotChunk, SnapshotEntries, SnapshotHead, write_snapshot_chunk};
-pub use stored::{StoredFrame, write_stored_end, write_stored_part, write_stored_taken};
-pub use timed::{TimedBacklog, TimedSnapshot, write_timed_backlog, write_timed_snapshot};
+pub use timed::{TimedSnapshot, write_timed_snapshot};
 
 /// The lowest protocol version that this crate supports.
 pub const PEER_VERSION_MIN: u16 = 1;
@@ -62,16 +57,14 @@ pub const PEER_VERSION_MAX: u16 = 1;
 
 /// The size of a frame's header.
 pub const PEER_HEADER_BYTES: usize = 8;
-/// The maximum size of any frame, including its header. It fits a snapshot chunk, or a hello with
-/// the most limits that a plan can have.
+/// The maximum size of any frame, including its header. It fits a hello with the most limits that
+/// a plan can have.
 pub const PEER_FRAME_BYTES_MAX: usize = 4 << 20;
-/// The maximum size of a batch, a resync frame or a frame of unknown type, including its header. At
+/// The maximum size of a batch or of a frame of unknown type, including its header. At
 /// 100 Mbit/s, such a frame delays an urgent batch by about 20 ms at most.
 pub const BATCH_BYTES_MAX: usize = 256 << 10;
 /// The number of deltas that always fit in one batch. The longest delta has 67 bytes.
 pub const BATCH_DELTAS_MAX: usize = 3_900;
-/// The maximum size of a snapshot request, including its header.
-pub const SNAPSHOT_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of a frame of any other type, including its header.
 pub const SMALL_FRAME_BYTES_MAX: usize = 1 << 10;
 
@@ -81,11 +74,7 @@ pub const PEER_NAME_BYTES_MAX: usize = 255;
 pub const LIMITS_MAX: usize = limiter::RULES_MAX;
 /// The maximum length of a refusal's text.
 pub const REFUSED_TEXT_BYTES_MAX: usize = 256;
-/// The maximum number of entries per resync frame, including the timed backlog before it. They take
-/// at most 240 kB of the frame.
-pub const RESYNC_ENTRIES_MAX: usize = 12_288;
-/// The maximum number of bucket states per snapshot chunk or timed frame. This many fit in a chunk
-/// even with the largest head.
+/// The maximum number of bucket states per timed snapshot.
 pub const SNAPSHOT_ENTRIES_MAX: usize = 65_536;
 /// The largest `shift` of a demand. It scales one second of any limit's refill, up to 2^64 units,
 /// to 16 bits.

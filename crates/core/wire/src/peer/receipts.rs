@@ -15,10 +15,6 @@ use crate::varint::{self, VARINT_BYTES_MAX};
 pub(super) const RECEIPTS_BYTES_MAX: usize =
     super::PEER_HEADER_BYTES + 8 + MEMBERS_MAX * (1 + 8 + VARINT_BYTES_MAX);
 
-/// Returns whether `frame` has this type, without decoding it.
-pub fn is_receipts(frame: &[u8]) -> bool {
-    frame.first() == Some(&(FrameType::Receipts as u8))
-}
 /// This bit of a row's number means that an origin follows.
 const NEW_ORIGIN: u8 = 0x80;
 

@@ -50,7 +50,7 @@ pub enum LedgerStep {
     End,
     /// The sender has merged one more part.
     Taken,
-    /// Its records have changed, and their usage follows. Releases before 0.3.0 refuse this step.
+    /// Its records have changed, and their usage follows.
     BeforeUsage,
     /// That usage is complete, and these are its new records.
     AfterUsage,

@@ -1,14 +1,9 @@
-//! Frames with at most one field: acknowledgements, leave, forget, ping, clock and behind.
+//! Frames with at most one field: resync acknowledgement, leave, forget, ping, clock and behind.
 
 use super::codec;
 use super::error::{PayloadError, PeerWriteError};
 use super::frame::{FrameType, PeerFrameWriter, ensure_consumed};
 use crate::cursor::ByteReader;
-
-/// Appends an acknowledgement of all sequence numbers below `next`.
-pub fn write_ack(out: &mut Vec<u8>, next: u64) {
-    write_number(out, FrameType::Ack, next);
-}
 
 /// Appends an acknowledgement of the resync frame `seq`.
 pub fn write_resync_ack(out: &mut Vec<u8>, seq: u64) {

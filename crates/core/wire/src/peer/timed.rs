@@ -4,17 +4,15 @@
 //! local to the node, so they travel as ages, and writers and readers need the current time. Ages
 //! round down to whole milliseconds, so that usage never expires early at the receiver.
 //!
-//! The backlog and snapshot entries of these buckets have their own frames, which belong to the
-//! next resync frame or snapshot chunk on the stream. Older versions skip them, and have no such
-//! limits anyway.
+//! The states of a merge's chunk have a frame of their own here, which precedes that chunk.
 
 use limiter::BucketId;
-use limiter::replication::{BacklogEntry, SnapshotEntry, When};
+use limiter::replication::{SnapshotEntry, When};
 
+use super::SNAPSHOT_ENTRIES_MAX;
 use super::batch::{append_demand, demand_bytes, read_demand};
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
-use super::{RESYNC_ENTRIES_MAX, SNAPSHOT_ENTRIES_MAX};
 use crate::cursor::ByteReader;
 use crate::varint;
 
@@ -30,8 +28,6 @@ const SAME_BUCKET: u8 = 1 << 2;
 /// Bucket state flag: a demand and its shift follow.
 const HAS_DEMAND: u8 = 1 << 3;
 
-/// Flags and ticks.
-const SUM_BYTES_MIN: usize = 2;
 /// Flags, `missing` and `charge`.
 const SNAPSHOT_ENTRY_BYTES_MIN: usize = 3;
 /// Rule number and hash.
@@ -39,50 +35,11 @@ const BUCKET_BYTES: usize = 10;
 /// The size of the largest entry count as a varint.
 const COUNT_BYTES_MAX: usize = 3;
 
-/// Validated entries of windows and logs, borrowed from the input. They belong to the next resync
-/// frame on the stream.
-#[derive(Clone, Copy, Debug)]
-pub struct TimedBacklog<'b> {
-    /// The sequence number of that resync frame.
-    pub seq: u64,
-    entries_len: usize,
-    backlog_entries: ByteReader<'b>,
-}
-
-impl<'b> TimedBacklog<'b> {
-    /// Validates the whole payload, so that iteration cannot fail.
-    pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
-        let mut cursor = ByteReader::new(payload);
-        let seq = cursor.u64().ok_or(PayloadError::Malformed)?;
-        let mut reader = TimedEntryReader::new(0);
-        let (entries_len, backlog_entries) =
-            read_list(&mut cursor, RESYNC_ENTRIES_MAX, SUM_BYTES_MIN, |cursor| reader.sum(cursor))?;
-        Ok(Self { seq, entries_len, backlog_entries })
-    }
-
-    /// Returns the number of entries.
-    pub fn len(&self) -> usize {
-        self.entries_len
-    }
-
-    /// Whether the frame has no entries.
-    pub fn is_empty(&self) -> bool {
-        self.entries_len == 0
-    }
-
-    /// Returns the entries in order, with ages resolved against `now_ns`. Their rule numbers and
-    /// ticks are the sender's.
-    pub fn backlog_entries(&self, now_ns: u64) -> impl Iterator<Item = BacklogEntry> + use<'b> {
-        let (mut cursor, mut reader) = (self.backlog_entries, TimedEntryReader::new(now_ns));
-        (0..self.entries_len).map_while(move |_| reader.sum(&mut cursor))
-    }
-}
-
-/// Validated states of windows and logs, borrowed from the input. They belong to the next snapshot
-/// chunk on the stream.
+/// Validated states of buckets, borrowed from the input. They belong to the next chunk of a merge
+/// on the stream.
 #[derive(Clone, Copy, Debug)]
 pub struct TimedSnapshot<'b> {
-    /// The start of that chunk's hash range.
+    /// The first part of that chunk.
     pub first: u64,
     entries_len: usize,
     snapshot_entries: ByteReader<'b>,
@@ -93,11 +50,16 @@ impl<'b> TimedSnapshot<'b> {
     pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
         let mut cursor = ByteReader::new(payload);
         let first = cursor.u64().ok_or(PayloadError::Malformed)?;
+        let count = varint::read(&mut cursor).ok_or(PayloadError::Malformed)?;
+        if count > SNAPSHOT_ENTRIES_MAX as u64 {
+            return Err(PayloadError::Bound);
+        }
         let mut reader = TimedEntryReader::new(0);
         let (entries_len, snapshot_entries) =
-            read_list(&mut cursor, SNAPSHOT_ENTRIES_MAX, SNAPSHOT_ENTRY_BYTES_MIN, |cursor| {
+            validate_list(&mut cursor, count, SNAPSHOT_ENTRY_BYTES_MIN, |cursor| {
                 reader.snapshot_entry(cursor)
             })?;
+        ensure_consumed(&cursor)?;
         Ok(Self { first, entries_len, snapshot_entries })
     }
 
@@ -119,22 +81,6 @@ impl<'b> TimedSnapshot<'b> {
     }
 }
 
-/// Validates a counted list of up to `count_max` entries, which must end the payload.
-fn read_list<'b, T>(
-    cursor: &mut ByteReader<'b>,
-    count_max: usize,
-    entry_bytes_min: usize,
-    read: impl FnMut(&mut ByteReader<'b>) -> Option<T>,
-) -> Result<(usize, ByteReader<'b>), PayloadError> {
-    let count = varint::read(cursor).ok_or(PayloadError::Malformed)?;
-    if count > count_max as u64 {
-        return Err(PayloadError::Bound);
-    }
-    let list = validate_list(cursor, count, entry_bytes_min, read)?;
-    ensure_consumed(cursor)?;
-    Ok(list)
-}
-
 /// Reads consecutive entries, and remembers the last bucket for [`SAME_BUCKET`].
 struct TimedEntryReader {
     now_ns: u64,
@@ -144,15 +90,6 @@ struct TimedEntryReader {
 impl TimedEntryReader {
     fn new(now_ns: u64) -> Self {
         Self { now_ns, bucket: None }
-    }
-
-    fn sum(&mut self, cursor: &mut ByteReader<'_>) -> Option<BacklogEntry> {
-        let flags = cursor.u8()?;
-        if flags & !(IN_WINDOW | AT_TIME | SAME_BUCKET) != 0 {
-            return None;
-        }
-        let (bucket, when) = self.bucket_and_time(cursor, flags)?;
-        Some(BacklogEntry { bucket, ticks: varint::read_signed(cursor)?, when })
     }
 
     fn snapshot_entry(&mut self, cursor: &mut ByteReader<'_>) -> Option<SnapshotEntry> {
@@ -234,35 +171,6 @@ fn when_flags(when: When) -> u8 {
     }
 }
 
-/// Appends a frame with the longest prefix of `backlog_entries` that fits, and returns its length.
-/// One entry always fits. Ages are relative to `now_ns`.
-///
-/// The caller puts the rest in further frames, and then sends the resync frame `seq` on the same
-/// stream.
-pub fn write_timed_backlog(
-    out: &mut Vec<u8>,
-    seq: u64,
-    now_ns: u64,
-    backlog_entries: &[BacklogEntry],
-) -> usize {
-    let backlog_entries = &backlog_entries[..backlog_entries.len().min(RESYNC_ENTRIES_MAX)];
-    let bytes =
-        |entry: &BacklogEntry| when_bytes(entry.when, now_ns) + varint::signed_len(entry.ticks);
-    let bucket = |entry: &BacklogEntry| entry.bucket;
-    write_list(
-        out,
-        FrameType::TimedBacklog,
-        seq,
-        backlog_entries,
-        (bucket, bytes),
-        |out, entry, same| {
-            append_bucket(out, when_flags(entry.when), entry.bucket, same);
-            append_when(out, entry.when, now_ns);
-            varint::append_signed(out, entry.ticks);
-        },
-    )
-}
-
 /// Appends a frame with the longest prefix of `snapshot_entries` that fits, and returns its length.
 /// One state always fits. Ages are relative to `now_ns`.
 ///
@@ -275,66 +183,47 @@ pub fn write_timed_snapshot(
     snapshot_entries: &[SnapshotEntry],
 ) -> usize {
     let snapshot_entries = &snapshot_entries[..snapshot_entries.len().min(SNAPSHOT_ENTRIES_MAX)];
-    let demand =
-        |snapshot_entry: &SnapshotEntry| (snapshot_entry.others, snapshot_entry.shift) != (0, 0);
-    let bytes = |snapshot_entry: &SnapshotEntry| {
-        let demand = if demand(snapshot_entry) { demand_bytes(snapshot_entry.others) } else { 0 };
-        when_bytes(snapshot_entry.when, now_ns)
-            + varint::signed_len(snapshot_entry.missing)
-            + varint::signed_len(snapshot_entry.unreplicated)
-            + demand
-    };
-    let bucket = |snapshot_entry: &SnapshotEntry| snapshot_entry.bucket;
-    let kind = FrameType::TimedSnapshot;
-    write_list(out, kind, first, snapshot_entries, (bucket, bytes), |out, snapshot_entry, same| {
-        let has_demand = if demand(snapshot_entry) { HAS_DEMAND } else { 0 };
-        append_bucket(
-            out,
-            when_flags(snapshot_entry.when) | has_demand,
-            snapshot_entry.bucket,
-            same,
-        );
-        append_when(out, snapshot_entry.when, now_ns);
-        varint::append_signed(out, snapshot_entry.missing);
-        varint::append_signed(out, snapshot_entry.unreplicated);
-        if demand(snapshot_entry) {
-            append_demand(out, snapshot_entry.others, snapshot_entry.shift);
-        }
-    })
-}
-
-/// Appends a frame with `number` and as many of `entries` as fit. `bytes` returns an entry's size
-/// without flags and bucket. The last argument of `append` is whether the previous entry has the
-/// same bucket.
-fn write_list<T>(
-    out: &mut Vec<u8>,
-    frame_type: FrameType,
-    number: u64,
-    entries: &[T],
-    (bucket, bytes): (impl Fn(&T) -> BucketId, impl Fn(&T) -> usize),
-    append: impl Fn(&mut Vec<u8>, &T, bool),
-) -> usize {
-    let mut frame = PeerFrameWriter::new(out, frame_type);
-    frame.out().extend_from_slice(&number.to_le_bytes());
-    let mut remaining = frame.remaining().saturating_sub(COUNT_BYTES_MAX);
-    let mut last = None;
-    let fitting = entries.iter().take_while(|entry| {
-        let own = if last == Some(bucket(entry)) { 0 } else { BUCKET_BYTES };
-        last = Some(bucket(entry));
-        let left = remaining.checked_sub(1 + own + bytes(entry));
-        remaining = left.unwrap_or(0);
-        left.is_some()
-    });
-    let count = fitting.count();
+    let mut frame = PeerFrameWriter::new(out, FrameType::TimedSnapshot);
+    frame.out().extend_from_slice(&first.to_le_bytes());
+    let room = frame.remaining().saturating_sub(COUNT_BYTES_MAX);
+    let count = count_fitting(snapshot_entries, now_ns, room);
     let out = frame.out();
     varint::append(out, count as u64);
     let mut last = None;
-    for entry in &entries[..count] {
-        append(out, entry, last == Some(bucket(entry)));
-        last = Some(bucket(entry));
+    for entry in &snapshot_entries[..count] {
+        let flags = when_flags(entry.when) | if has_demand(entry) { HAS_DEMAND } else { 0 };
+        append_bucket(out, flags, entry.bucket, last == Some(entry.bucket));
+        append_when(out, entry.when, now_ns);
+        varint::append_signed(out, entry.missing);
+        varint::append_signed(out, entry.unreplicated);
+        if has_demand(entry) {
+            append_demand(out, entry.others, entry.shift);
+        }
+        last = Some(entry.bucket);
     }
     frame.finish();
     count
+}
+
+/// Returns how many of `entries` fit in `room` bytes.
+fn count_fitting(entries: &[SnapshotEntry], now_ns: u64, room: usize) -> usize {
+    let mut bytes = 0;
+    let mut last = None;
+    for (count, entry) in entries.iter().enumerate() {
+        let bucket = if last == Some(entry.bucket) { 0 } else { BUCKET_BYTES };
+        let demand = if has_demand(entry) { demand_bytes(entry.others) } else { 0 };
+        let usage = varint::signed_len(entry.missing) + varint::signed_len(entry.unreplicated);
+        bytes += 1 + bucket + when_bytes(entry.when, now_ns) + usage + demand;
+        if bytes > room {
+            return count;
+        }
+        last = Some(entry.bucket);
+    }
+    entries.len()
+}
+
+fn has_demand(entry: &SnapshotEntry) -> bool {
+    (entry.others, entry.shift) != (0, 0)
 }
 
 fn append_bucket(out: &mut Vec<u8>, flags: u8, bucket: BucketId, same: bool) {

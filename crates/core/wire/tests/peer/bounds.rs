@@ -1,18 +1,16 @@
 //! Tests each bound of the peer frames at its value and above.
 
-use limiter::replication::{BacklogEntry, Delta, MEMBERS_MAX, SnapshotEntry, When};
+use limiter::replication::{Delta, MEMBERS_MAX, SnapshotEntry, When};
 use wire::peer::{
     BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BatchWriter, Hello, LIMITS_MAX, LimitParameters,
-    PEER_FRAME_BYTES_MAX, PEER_NAME_BYTES_MAX, PeerFrame, PeerFrameError, PeerWriteError, Position,
-    REFUSED_TEXT_BYTES_MAX, RESYNC_ENTRIES_MAX, RefusalReason, SHIFT_MAX, SMALL_FRAME_BYTES_MAX,
-    SNAPSHOT_ENTRIES_MAX, SNAPSHOT_REQUEST_BYTES_MAX, SnapshotHead, SnapshotRequest, decode_peer,
-    peer_frame_length, write_forget, write_hello, write_refused, write_resync,
-    write_snapshot_chunk, write_snapshot_request, write_timed_backlog, write_timed_snapshot,
+    PEER_FRAME_BYTES_MAX, PEER_NAME_BYTES_MAX, PeerFrame, PeerFrameError, PeerWriteError,
+    REFUSED_TEXT_BYTES_MAX, RefusalReason, SHIFT_MAX, SMALL_FRAME_BYTES_MAX, SNAPSHOT_ENTRIES_MAX,
+    decode_peer, peer_frame_length, write_forget, write_hello, write_refused, write_timed_snapshot,
 };
 
 use crate::{
-    MINUTE, NOW_NS, ago, backlog_entry, bucket, delta, fault, frame, framed, head, hello, position,
-    snapshot_entry, with_fixed_length,
+    MINUTE, NOW_NS, ago, bucket, delta, fault, frame, framed, hello, snapshot_entry,
+    with_fixed_length,
 };
 
 /// The longest name, ending in `index`.
@@ -22,10 +20,6 @@ fn longest_name(index: usize) -> String {
 
 fn longest_names(count: usize) -> Vec<String> {
     (0..count).map(longest_name).collect()
-}
-
-fn longest_positions(count: usize) -> Vec<Position> {
-    (0..count).map(|index| position(&longest_name(index), u64::MAX, u64::MAX)).collect()
 }
 
 /// Returns the longest untimed delta without reserved units.
@@ -49,17 +43,13 @@ fn a_frame_has_at_most_the_length_of_its_type() {
     let bounds = [
         (0x80, PEER_FRAME_BYTES_MAX),
         (0x81, PEER_FRAME_BYTES_MAX),
-        (0x89, PEER_FRAME_BYTES_MAX),
         (0x84, BATCH_BYTES_MAX),
-        (0x86, BATCH_BYTES_MAX),
-        (0x88, SNAPSHOT_REQUEST_BYTES_MAX),
-        (0x02, BATCH_BYTES_MAX),
+        (0x86, SMALL_FRAME_BYTES_MAX),
         (0x03, BATCH_BYTES_MAX),
         (0x01, SMALL_FRAME_BYTES_MAX),
         (0x04, SMALL_FRAME_BYTES_MAX),
         (0x82, SMALL_FRAME_BYTES_MAX),
         (0x83, SMALL_FRAME_BYTES_MAX),
-        (0x85, SMALL_FRAME_BYTES_MAX),
         (0x87, SMALL_FRAME_BYTES_MAX),
         (0x8a, SMALL_FRAME_BYTES_MAX),
         (0x8b, SMALL_FRAME_BYTES_MAX),
@@ -159,10 +149,6 @@ fn a_control_message_out_of_bounds_is_rejected() {
     assert_eq!(fault(&framed(0x83, &text_of_refusal)), PeerFrameError::Bound(0x83));
     assert_eq!(fault(&framed(0x8b, &text)), PeerFrameError::Bound(0x8b));
     assert_eq!(fault(&framed(0x8b, &[0])), PeerFrameError::Bound(0x8b));
-    let positions = [&[65][..], &[0; 200]].concat();
-    assert_eq!(fault(&framed(0x88, &positions)), PeerFrameError::Bound(0x88));
-    let name_of_position = [&[1][..], &text, &[1, 1]].concat();
-    assert_eq!(fault(&framed(0x88, &name_of_position)), PeerFrameError::Bound(0x88));
     let claim = [1, 0xfd, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
     assert!(decode_peer(&framed(0x83, &claim)).is_err());
 }
@@ -272,36 +258,6 @@ fn the_maximum_number_of_deltas_always_fits_in_a_batch() {
 }
 
 #[test]
-fn a_timed_backlog_takes_as_many_frames_as_it_needs() {
-    let longest = |hash: u64| BacklogEntry {
-        when: LONGEST_WINDOW,
-        ..backlog_entry(u16::MAX, hash, i64::MIN)
-    };
-    let backlog_entries: Vec<BacklogEntry> = (0..20_000).map(longest).collect();
-    let mut rest = &backlog_entries[..];
-    let mut taken = Vec::new();
-    while !rest.is_empty() {
-        let mut out = Vec::new();
-        let fit = write_timed_backlog(&mut out, 9, NOW_NS, rest);
-        assert!(out.len() <= BATCH_BYTES_MAX);
-        let PeerFrame::TimedBacklog(read) = frame(&out) else { panic!("no timed backlog") };
-        assert!(read.backlog_entries(NOW_NS).eq(rest[..fit].iter().copied()));
-        taken.push(fit);
-        rest = &rest[fit..];
-    }
-    // An entry takes 41 bytes. The header, sequence number and count take 19.
-    let most = (BATCH_BYTES_MAX - 19) / 41;
-    assert_eq!(taken, [most, most, most, 20_000 - 3 * most]);
-
-    let short =
-        vec![BacklogEntry { when: ago(0), ..backlog_entry(1, 2, 3) }; RESYNC_ENTRIES_MAX + 1];
-    assert_eq!(write_timed_backlog(&mut Vec::new(), 9, NOW_NS, &short), RESYNC_ENTRIES_MAX);
-    let count = [0x81, 0x60];
-    let payload = [&[0; 8][..], &count, &[0; 12 * 12_289]].concat();
-    assert_eq!(fault(&framed(0x02, &payload)), PeerFrameError::Bound(0x02));
-}
-
-#[test]
 fn a_timed_snapshot_takes_as_many_frames_as_it_needs() {
     let longest = |hash: u64| SnapshotEntry {
         others: u32::MAX,
@@ -332,20 +288,7 @@ fn a_timed_snapshot_takes_as_many_frames_as_it_needs() {
     let payload = [&[0; 8][..], &[0x81, 0x80, 4], &[0; 3 * 65_537]].concat();
     assert_eq!(fault(&framed(0x03, &payload)), PeerFrameError::Bound(0x03));
 
-    for none in [
-        write_timed_snapshot(&mut out, 9, NOW_NS, &[]),
-        write_timed_backlog(&mut out, 9, NOW_NS, &[]),
-    ] {
-        assert_eq!(none, 0);
-    }
-}
-
-#[test]
-fn a_resync_frame_is_marked_last_only_on_request() {
-    let mut out = Vec::new();
-    assert_eq!(write_resync(&mut out, (1, 2), false, &[backlog_entry(1, 2, 3)]), 1);
-    let PeerFrame::Resync(read) = frame(&out) else { panic!("no resync frame") };
-    assert!(!read.last);
+    assert_eq!(write_timed_snapshot(&mut out, 9, NOW_NS, &[]), 0);
 }
 
 #[test]
@@ -360,95 +303,4 @@ fn a_batch_may_take_deltas_in_several_calls() {
     let expected = [delta(1, 2, 3), delta(4, 5, 6), longest_delta()];
     assert_eq!(read.deltas(NOW_NS).len(), 3);
     assert!(read.deltas(NOW_NS).eq(expected));
-}
-
-#[test]
-fn a_large_backlog_spans_resync_frames_and_only_the_last_is_marked() {
-    let backlog_entries: Vec<BacklogEntry> =
-        (0..30_000).map(|hash| backlog_entry(7, hash, i64::MIN)).collect();
-    let mut rest = &backlog_entries[..];
-    let mut lasts = Vec::new();
-    loop {
-        let mut out = Vec::new();
-        let taken = write_resync(&mut out, (1, 2), true, rest);
-        let PeerFrame::Resync(read) = frame(&out) else { panic!("no resync frame") };
-        assert!(read.backlog_entries().eq(rest[..taken].iter().copied()));
-        lasts.push(read.last);
-        rest = &rest[taken..];
-        if rest.is_empty() {
-            break;
-        }
-        assert_eq!(taken, RESYNC_ENTRIES_MAX);
-        assert!(out.len() <= BATCH_BYTES_MAX, "{}", out.len());
-    }
-    assert_eq!(lasts, [false, false, true]);
-
-    let mut nothing = Vec::new();
-    assert_eq!(write_resync(&mut nothing, (1, 2), true, &[]), 0);
-    let PeerFrame::Resync(read) = frame(&nothing) else { panic!("no resync frame") };
-    assert_eq!((read.last, read.backlog_entries().len()), (true, 0));
-}
-
-#[test]
-fn the_longest_chunk_of_a_snapshot_fits_and_a_longer_one_is_refused() {
-    let longest = SnapshotEntry {
-        bucket: bucket(u16::MAX, u64::MAX),
-        others: u32::MAX,
-        shift: SHIFT_MAX,
-        ..snapshot_entry(0, 0, i64::MIN, i64::MIN)
-    };
-    let head = SnapshotHead {
-        first: u64::MAX,
-        own_next: u64::MAX,
-        cursors: longest_positions(MEMBERS_MAX),
-        size: 64,
-        members: longest_names(MEMBERS_MAX),
-        ..head()
-    };
-    let mut snapshot_entries = vec![longest; SNAPSHOT_ENTRIES_MAX];
-    let mut out = Vec::new();
-    write_snapshot_chunk(&mut out, &head, &snapshot_entries).unwrap();
-    let PeerFrame::SnapshotChunk(read) = frame(&out) else { panic!("no chunk") };
-    assert_eq!(read.head, head);
-    assert!(read.snapshot_entries().eq(snapshot_entries.iter().copied()));
-
-    snapshot_entries.push(longest);
-    out.clear();
-    let refused = write_snapshot_chunk(&mut out, &head, &snapshot_entries);
-    assert_eq!((refused, out.len()), (Err(PeerWriteError::TooMany), 0));
-    let count = [0x81, 0x80, 4];
-    let payload = [&[7, 0, 0, 0], &[0; 7][..], &count, &[0; 14 * 65_537]].concat();
-    assert_eq!(fault(&framed(0x89, &payload)), PeerFrameError::Bound(0x89));
-}
-
-#[test]
-fn a_snapshot_head_out_of_bounds_is_not_written() {
-    let refused = [
-        (SnapshotHead { first: 2, last: 1, ..head() }, PeerWriteError::Number),
-        (SnapshotHead { size: 65, ..head() }, PeerWriteError::Number),
-        (SnapshotHead { cursors: longest_positions(65), ..head() }, PeerWriteError::TooMany),
-        (SnapshotHead { members: longest_names(65), ..head() }, PeerWriteError::TooMany),
-        (SnapshotHead { cursors: vec![position("", 1, 1)], ..head() }, PeerWriteError::Name),
-    ];
-    for (head, error) in refused {
-        let mut out = b"before".to_vec();
-        assert_eq!(write_snapshot_chunk(&mut out, &head, &[]), Err(error));
-        assert_eq!(out, b"before");
-    }
-}
-
-#[test]
-fn a_snapshot_request_has_a_position_for_each_member_and_no_more() {
-    let mut out = Vec::new();
-    let longest = SnapshotRequest { positions: longest_positions(MEMBERS_MAX) };
-    write_snapshot_request(&mut out, &longest).unwrap();
-    let PeerFrame::SnapshotRequest(read) = frame(&out) else { panic!("no request") };
-    assert_eq!(read, longest);
-
-    out.clear();
-    let more = SnapshotRequest { positions: longest_positions(MEMBERS_MAX + 1) };
-    assert_eq!(write_snapshot_request(&mut out, &more), Err(PeerWriteError::TooMany));
-    let nameless = SnapshotRequest { positions: vec![position("", 1, 1)] };
-    assert_eq!(write_snapshot_request(&mut out, &nameless), Err(PeerWriteError::Name));
-    assert_eq!(out, b"");
 }

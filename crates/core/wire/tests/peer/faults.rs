@@ -79,7 +79,7 @@ fn every_value_of_every_byte_is_read_without_panic() {
 
 #[test]
 fn each_invalid_header_field_has_its_own_error() {
-    let whole = bytes(vectors::ACK);
+    let whole = bytes(vectors::RESYNC_ACK);
     let with = |at: usize, value: u8| {
         let mut bytes = whole.clone();
         bytes[at] = value;
@@ -96,7 +96,7 @@ fn each_invalid_header_field_has_its_own_error() {
     assert_eq!(with(4, 7), PeerFrameError::Length(7));
     assert_eq!(with(4, 15), PeerFrameError::Length(15));
     assert_eq!(with(4, 17), PeerFrameError::Length(17));
-    let too_large = PeerFrameError::TooLarge { frame_type: 0x85, length: 0x0001_0010 };
+    let too_large = PeerFrameError::TooLarge { frame_type: 0x87, length: 0x0001_0010 };
     assert_eq!(with(6, 1), too_large);
 }
 
@@ -105,7 +105,15 @@ fn an_unknown_type_is_skipped_below_0x80_and_refused_from_there() {
     for frame_type in 0..=u8::MAX {
         let bytes = framed(frame_type, b"whatever it says");
         match frame_type {
-            0x01..=0x05 | 0x07..=0x0e | 0x80..=0x8d => {
+            0x01
+            | 0x03..=0x05
+            | 0x07
+            | 0x08
+            | 0x0a..=0x0e
+            | 0x80..=0x84
+            | 0x86
+            | 0x87
+            | 0x8a..=0x8d => {
                 assert!(!matches!(decode_peer(&bytes), Ok(PeerDecoded::Skipped(_))));
             }
             0x80.. => assert_eq!(fault(&bytes), PeerFrameError::Type(frame_type)),
@@ -123,21 +131,12 @@ fn bytes_after_a_control_message_are_skipped_and_after_any_other_refused() {
         let whole = bytes(vector);
         let longer = with_fixed_length([&whole[..], b"\0new"].concat());
         match whole[0] {
-            0x80..=0x83 | 0x88 | 0x8b => assert_eq!(rewritten(&frame(&longer)), whole),
+            0x80..=0x83 | 0x8b => assert_eq!(rewritten(&frame(&longer)), whole),
             // A body or a message is the rest of its frame.
             0x0b | 0x0c => assert_eq!(rewritten(&frame(&longer)), longer),
             _ => assert_eq!(fault(&longer), PeerFrameError::Malformed(whole[0])),
         }
     }
-}
-
-#[test]
-fn bytes_after_the_head_of_a_chunk_are_skipped() {
-    let whole = bytes(vectors::SNAPSHOT_CHUNK);
-    let (before, snapshot_entries) = whole.split_at(8 + 4 + 38);
-    let mut longer = with_fixed_length([before, b"new", snapshot_entries].concat());
-    longer[8] += 3;
-    assert_eq!(rewritten(&frame(&longer)), whole);
 }
 
 #[test]
@@ -151,17 +150,11 @@ fn a_count_above_the_bytes_that_follow_is_malformed_before_memory_is_taken() {
     limits.extend_from_slice(&[0xfb, 0xff, 0xff]);
     limits.resize(limits.len() + 4 * 65_535 - 1, 0);
     assert_eq!(fault(&with_fixed_length(limits)), PeerFrameError::Malformed(0x80));
-    let positions = framed(0x88, &[64, 0, 0]);
-    assert_eq!(fault(&positions), PeerFrameError::Malformed(0x88));
 
     // Lists in frames with custom layouts.
     let count = [0xff, 0xff, 3];
     let batch = [&[0; 8][..], &[1, 4, 0, 0, 0], &count, &[0]].concat();
     assert_eq!(fault(&framed(0x84, &batch)), PeerFrameError::Malformed(0x84));
-    let resync = [&[0; 16][..], &[1], &count].concat();
-    assert_eq!(fault(&framed(0x86, &resync)), PeerFrameError::Malformed(0x86));
-    let chunk = [&[7, 0, 0, 0], &[0; 7][..], &count].concat();
-    assert_eq!(fault(&framed(0x89, &chunk)), PeerFrameError::Malformed(0x89));
     // Each section type has its own minimum delta size.
     for (section, bytes_min) in [(1, 12), (2, 14), (3, 13)] {
         let length = u8::try_from(1 + 2 * bytes_min - 1).unwrap();
@@ -169,10 +162,8 @@ fn a_count_above_the_bytes_that_follow_is_malformed_before_memory_is_taken() {
         let body = [&[0; 8][..], &[section, length, 0, 0, 0, 2], &deltas].concat();
         assert_eq!(fault(&framed(0x84, &body)), PeerFrameError::Malformed(0x84));
     }
-    for frame_type in [0x02, 0x03] {
-        let timed = [&[0; 8][..], &[0xff, 0x5f], &[0; 3]].concat();
-        assert_eq!(fault(&framed(frame_type, &timed)), PeerFrameError::Malformed(frame_type));
-    }
+    let timed = [&[0; 8][..], &[0xff, 0x5f], &[0; 3]].concat();
+    assert_eq!(fault(&framed(0x03, &timed)), PeerFrameError::Malformed(0x03));
 }
 
 #[test]
@@ -203,22 +194,11 @@ fn a_value_that_its_field_cannot_have_is_malformed() {
     assert_eq!(with(vectors::BATCH, 70, 49), batch, "a shift above 48");
     assert_eq!(with(vectors::BATCH, 17, 0x34), batch, "a section past the end");
     assert_eq!(with(vectors::BATCH, 21, 2), batch, "a section longer than its deltas");
-    assert_eq!(
-        with(vectors::RESYNC, 24, 3),
-        PeerFrameError::Malformed(0x86),
-        "a flag of a resync frame"
-    );
+    let resync = PeerFrameError::Malformed(0x86);
+    assert_eq!(with(vectors::RESYNC, 24, 0), resync, "another end");
+    assert_eq!(with(vectors::RESYNC, 25, 1), resync, "another end");
     let timed = PeerFrameError::Malformed(0x84);
     assert_eq!(with(vectors::BATCH_TIMED, 50, 0x0c), timed, "a flag of a delta of a window");
-    let backlog_entries = PeerFrameError::Malformed(0x02);
-    assert_eq!(with(vectors::TIMED_BACKLOG, 17, 3), backlog_entries, "in a window and at a time");
-    assert_eq!(with(vectors::TIMED_BACKLOG, 17, 5), backlog_entries, "no previous bucket");
-    assert_eq!(with(vectors::TIMED_BACKLOG, 17, 9), backlog_entries, "an entry with a demand");
-    assert_eq!(
-        with(vectors::TIMED_BACKLOG, 16, 2),
-        backlog_entries,
-        "more entries than were counted"
-    );
     let snapshot_entries = PeerFrameError::Malformed(0x03);
     assert_eq!(with(vectors::TIMED_SNAPSHOT, 17, 0x19), snapshot_entries, "an unknown flag");
     assert_eq!(
@@ -228,14 +208,7 @@ fn a_value_that_its_field_cannot_have_is_malformed() {
     );
     assert_eq!(with(vectors::TIMED_SNAPSHOT, 17, 0x0d), snapshot_entries, "no previous bucket");
     assert_eq!(with(vectors::TIMED_SNAPSHOT, 41, 49), snapshot_entries, "a shift above 48");
-    let chunk = PeerFrameError::Malformed(0x89);
-    assert_eq!(with(vectors::SNAPSHOT_CHUNK, 12, 0xff), chunk, "no integer");
-    assert_eq!(with(vectors::SNAPSHOT_CHUNK, 84, 49), chunk, "a shift above 48");
-    let mut backwards = bytes(vectors::SNAPSHOT_CHUNK);
-    backwards[12] = 1;
-    backwards.splice(13..22, [0]);
-    backwards[8] = 30;
-    assert_eq!(fault(&with_fixed_length(backwards)), chunk, "a range that ends before it begins");
+    assert_eq!(with(vectors::TIMED_SNAPSHOT, 16, 3), snapshot_entries, "more than were counted");
 }
 
 #[test]

@@ -10,14 +10,12 @@ mod reservations;
 mod vectors;
 
 use limiter::BucketId;
-use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, When};
+use limiter::replication::{Delta, SnapshotEntry, When};
 use wire::peer::{
-    BatchWriter, Hello, LimitParameters, PeerDecoded, PeerFrame, PeerFrameError, Position,
-    SnapshotHead, StoredFrame, decode_peer, write_ack, write_answer, write_behind, write_clock,
-    write_commands, write_done, write_forget, write_hello, write_leave, write_ledger_step,
-    write_limits, write_ping, write_receipts, write_refused, write_resync, write_resync_ack,
-    write_snapshot_chunk, write_snapshot_request, write_stored_end, write_stored_part,
-    write_stored_taken, write_terms, write_timed_backlog, write_timed_snapshot,
+    BatchWriter, Hello, LimitParameters, PeerDecoded, PeerFrame, PeerFrameError, decode_peer,
+    write_answer, write_behind, write_clock, write_commands, write_done, write_forget, write_hello,
+    write_leave, write_ledger_step, write_limits, write_ping, write_receipts, write_refused,
+    write_resync, write_resync_ack, write_terms, write_timed_snapshot,
 };
 
 /// The current time for writers and readers. It is a whole number of milliseconds, so that ages
@@ -58,30 +56,12 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
             assert_eq!(writer.spends(&deltas), deltas.len());
             writer.finish();
         }
-        PeerFrame::Ack { next } => write_ack(&mut out, *next),
         PeerFrame::Receipts(frame) => write_receipts(&mut out, frame.next, frame.receipts()),
-        PeerFrame::Resync(resync) => {
-            let backlog_entries: Vec<_> = resync.backlog_entries().collect();
-            let written =
-                write_resync(&mut out, (resync.seq, resync.upto), resync.last, &backlog_entries);
-            assert_eq!(written, backlog_entries.len());
-        }
+        PeerFrame::Resync(resync) => write_resync(&mut out, *resync),
         PeerFrame::ResyncAck { seq } => write_resync_ack(&mut out, *seq),
-        PeerFrame::SnapshotRequest(request) => write_snapshot_request(&mut out, request).unwrap(),
-        PeerFrame::SnapshotChunk(chunk) => {
-            let snapshot_entries: Vec<_> = chunk.snapshot_entries().collect();
-            write_snapshot_chunk(&mut out, &chunk.head, &snapshot_entries).unwrap();
-        }
         PeerFrame::Leave => write_leave(&mut out),
         PeerFrame::Forget { name } => write_forget(&mut out, name).unwrap(),
         PeerFrame::Ping => write_ping(&mut out),
-        PeerFrame::TimedBacklog(timed) => {
-            let backlog_entries: Vec<_> = timed.backlog_entries(NOW_NS).collect();
-            assert_eq!(
-                write_timed_backlog(&mut out, timed.seq, NOW_NS, &backlog_entries),
-                backlog_entries.len()
-            );
-        }
         PeerFrame::TimedSnapshot(timed) => {
             let snapshot_entries: Vec<_> = timed.snapshot_entries(NOW_NS).collect();
             let written = write_timed_snapshot(&mut out, timed.first, NOW_NS, &snapshot_entries);
@@ -94,11 +74,6 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Commands(commands) => {
             assert_eq!(write_commands(&mut out, commands), commands.len());
         }
-        PeerFrame::Stored(StoredFrame::Part(buckets)) => {
-            assert_eq!(write_stored_part(&mut out, buckets), buckets.len());
-        }
-        PeerFrame::Stored(StoredFrame::End) => write_stored_end(&mut out),
-        PeerFrame::Stored(StoredFrame::Taken) => write_stored_taken(&mut out),
         PeerFrame::Reservations(frame) => {
             // In the middle of the clock's range, no time saturates.
             let records = frame.clone().records(1 << 63);
@@ -119,15 +94,6 @@ fn exhaust(bytes: &[u8]) {
     match decode_peer(bytes) {
         Ok(PeerDecoded::Frame(PeerFrame::Batch(batch))) => {
             assert_eq!(batch.deltas(NOW_NS).count(), batch.deltas(NOW_NS).len());
-        }
-        Ok(PeerDecoded::Frame(PeerFrame::Resync(resync))) => {
-            assert_eq!(resync.backlog_entries().count(), resync.backlog_entries().len());
-        }
-        Ok(PeerDecoded::Frame(PeerFrame::SnapshotChunk(chunk))) => {
-            assert_eq!(chunk.snapshot_entries().count(), chunk.snapshot_entries().len());
-        }
-        Ok(PeerDecoded::Frame(PeerFrame::TimedBacklog(timed))) => {
-            assert_eq!(timed.backlog_entries(NOW_NS).count(), timed.len());
         }
         Ok(PeerDecoded::Frame(PeerFrame::TimedSnapshot(timed))) => {
             assert_eq!(timed.snapshot_entries(NOW_NS).count(), timed.len());
@@ -172,10 +138,6 @@ fn delta(rule_number: u16, hash: u64, spent: i64) -> Delta {
     Delta { bucket, spent, demand: 0, shift: 0, earmarked: None, level: None, when: When::Untimed }
 }
 
-fn backlog_entry(rule_number: u16, hash: u64, ticks: i64) -> BacklogEntry {
-    BacklogEntry { bucket: bucket(rule_number, hash), ticks, when: When::Untimed }
-}
-
 fn snapshot_entry(rule_number: u16, hash: u64, missing: i64, unreplicated: i64) -> SnapshotEntry {
     SnapshotEntry {
         bucket: bucket(rule_number, hash),
@@ -189,10 +151,6 @@ fn snapshot_entry(rule_number: u16, hash: u64, missing: i64, unreplicated: i64) 
 
 fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
-}
-
-fn position(name: &str, incarnation: u64, next: u64) -> Position {
-    Position { name: name.to_owned(), incarnation, next }
 }
 
 /// Returns the message of `hello.hex`.
@@ -216,18 +174,5 @@ fn hello() -> Hello {
         unix_ms: 1_700_000_000_000,
         size: 3,
         origin: None,
-    }
-}
-
-/// Returns the head of `snapshot_chunk.hex`.
-fn head() -> SnapshotHead {
-    SnapshotHead {
-        first: 0,
-        last: u64::MAX,
-        end: true,
-        own_next: 43,
-        cursors: vec![position("edge-3", 3, 250)],
-        size: 3,
-        members: names(&["edge-2", "edge-3"]),
     }
 }

@@ -3,16 +3,14 @@
 use wincode::config::{Configuration, deserialize, serialize};
 use wire::peer::Hello;
 
+use crate::hello;
 use crate::vectors::{self, answer, bytes};
-use crate::{head, hello};
 
 /// The fields of a hello in wire order.
 type HelloFields = (
     (u16, u16, u64, String, String, String, u64, bool),
     (Vec<String>, u64, Vec<(u64, u64, u64, u64)>, [u8; 16], u64, u32),
 );
-/// The name, incarnation and next sequence number of each position.
-type Positions = Vec<(String, u64, u64)>;
 
 fn fields(hello: Hello) -> HelloFields {
     let limits = hello.limits.iter().map(|l| (l.id, l.burst, l.per_ns, l.per_unit)).collect();
@@ -53,14 +51,4 @@ fn another_codec_reads_and_writes_every_control_message() {
     let (refusal, text) = read!((u8, String), payload(vectors::REFUSED));
     assert_eq!((refusal, text.as_str()), (2, "another secret"));
     assert_eq!(read!(String, payload(vectors::FORGET)), "edge-3");
-
-    let positions = read!(Positions, payload(vectors::SNAPSHOT_REQUEST));
-    let expected = [("edge-2".to_owned(), 1_000, 7), ("edge-3".to_owned(), 1 << 32, 0)];
-    assert_eq!(positions, expected);
-    let chunk = payload(vectors::SNAPSHOT_CHUNK);
-    type Head = (u64, u64, bool, u64, Positions, u32, Vec<String>);
-    let (first, last, end, own_next, cursors, size, members) = read!(Head, chunk[4..42].to_vec());
-    assert_eq!((first, last, end, own_next, size), (0, u64::MAX, true, 43, 3));
-    assert_eq!(cursors, [("edge-3".to_owned(), 3, 250)]);
-    assert_eq!(members, head().members);
 }

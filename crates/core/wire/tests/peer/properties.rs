@@ -1,15 +1,13 @@
 //! Property tests: frames round-trip, and no input makes a decoder panic.
 
 use limiter::BucketId;
-use limiter::replication::{BacklogEntry, Delta, MEMBERS_MAX, SnapshotEntry, When};
+use limiter::replication::{Delta, MEMBERS_MAX, SnapshotEntry, When};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use wire::peer::{
     BatchWriter, Cursor, Done, Hello, HelloAnswer, HelloOrigin, LimitParameters, PeerFrame,
-    Position, RefusalReason, SnapshotHead, SnapshotRequest, peer_frame_length, write_ack,
-    write_answer, write_done, write_forget, write_hello, write_refused, write_resync,
-    write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_timed_backlog,
-    write_timed_snapshot,
+    RefusalReason, ResyncFrame, peer_frame_length, write_answer, write_done, write_forget,
+    write_hello, write_refused, write_resync, write_resync_ack, write_timed_snapshot,
 };
 
 use crate::{NOW_NS, ago, exhaust, frame, framed};
@@ -51,14 +49,6 @@ fn delta() -> impl Strategy<Value = Delta> {
     )
 }
 
-fn backlog_entry() -> impl Strategy<Value = BacklogEntry> {
-    (bucket(), signed()).prop_map(|(bucket, ticks)| BacklogEntry {
-        bucket,
-        ticks,
-        when: When::Untimed,
-    })
-}
-
 fn snapshot_entry() -> impl Strategy<Value = SnapshotEntry> {
     (bucket(), signed(), signed(), demand()).prop_map(
         |(bucket, missing, unreplicated, (others, shift))| SnapshotEntry {
@@ -82,14 +72,6 @@ fn when() -> impl Strategy<Value = When> {
 /// Draws from few buckets, so that adjacent entries often share one.
 fn one_of_few() -> impl Strategy<Value = BucketId> {
     (0u16..2, 0u64..2).prop_map(|(rule_number, hash)| BucketId { rule_number, hash })
-}
-
-fn position() -> impl Strategy<Value = Position> {
-    (name(), number(), number()).prop_map(|(name, incarnation, next)| Position {
-        name,
-        incarnation,
-        next,
-    })
 }
 
 fn members() -> impl Strategy<Value = Vec<String>> {
@@ -138,21 +120,6 @@ fn hello() -> impl Strategy<Value = Hello> {
                     has_stored,
                 }),
             }
-        },
-    )
-}
-
-fn head() -> impl Strategy<Value = SnapshotHead> {
-    let range = (any::<u64>(), any::<u64>(), any::<bool>());
-    (range, number(), vec(position(), 0..6), size(), members()).prop_map(
-        |((one, other, end), own_next, cursors, size, members)| SnapshotHead {
-            first: one.min(other),
-            last: one.max(other),
-            end,
-            own_next,
-            cursors,
-            size,
-            members,
         },
     )
 }
@@ -241,18 +208,8 @@ proptest! {
     #[test]
     fn timed_frames_round_trip(
         number: u64,
-        backlog_entries in vec((one_of_few(), signed(), when()), 0..300),
         snapshot_entries in vec((one_of_few(), snapshot_entry(), when()), 0..300),
     ) {
-        let backlog_entries: Vec<_> =
-            backlog_entries.into_iter().map(|(bucket, ticks, when)| BacklogEntry { bucket, ticks, when }).collect();
-        let bytes = written(|out| {
-            assert_eq!(write_timed_backlog(out, number, NOW_NS, &backlog_entries), backlog_entries.len());
-        });
-        let PeerFrame::TimedBacklog(read) = frame(&bytes) else { panic!("no timed backlog") };
-        prop_assert_eq!((read.seq, read.len()), (number, backlog_entries.len()));
-        prop_assert_eq!(read.backlog_entries(NOW_NS).collect::<Vec<_>>(), backlog_entries);
-
         let snapshot_entries: Vec<_> = snapshot_entries
             .into_iter()
             .map(|(bucket, snapshot_entry, when)| SnapshotEntry { bucket, when, ..snapshot_entry })
@@ -266,40 +223,14 @@ proptest! {
     }
 
     #[test]
-    fn resync_frames_round_trip(seq: u64, upto: u64, backlog_entries in vec(backlog_entry(), 0..300)) {
-        let bytes =
-            written(|out| assert_eq!(write_resync(out, (seq, upto), true, &backlog_entries), backlog_entries.len()));
+    fn resync_frames_round_trip(seq: u64, upto: u64) {
+        let resync = ResyncFrame { seq, upto };
+        let bytes = written(|out| write_resync(out, resync));
         let PeerFrame::Resync(read) = frame(&bytes) else { panic!("no resync frame") };
-        prop_assert_eq!((read.seq, read.upto, read.last), (seq, upto, true));
-        prop_assert_eq!(read.backlog_entries().collect::<Vec<_>>(), backlog_entries);
-    }
-
-    #[test]
-    fn acknowledgements_round_trip(next: u64, seq: u64) {
-        let bytes = written(|out| write_ack(out, next));
-        let PeerFrame::Ack { next: read } = frame(&bytes) else { panic!("no acknowledgement") };
-        prop_assert_eq!(read, next);
+        prop_assert_eq!(read, resync);
         let bytes = written(|out| write_resync_ack(out, seq));
         let PeerFrame::ResyncAck { seq: read } = frame(&bytes) else { panic!("no acknowledgement") };
         prop_assert_eq!(read, seq);
-    }
-
-    #[test]
-    fn snapshots_round_trip(
-        positions in vec(position(), 0..6),
-        head in head(),
-        snapshot_entries in vec(snapshot_entry(), 0..300),
-    ) {
-        let request = SnapshotRequest { positions };
-        let bytes = written(|out| write_snapshot_request(out, &request).unwrap());
-        let PeerFrame::SnapshotRequest(read) = frame(&bytes) else { panic!("no request") };
-        prop_assert_eq!(read, request);
-
-        let bytes = written(|out| write_snapshot_chunk(out, &head, &snapshot_entries).unwrap());
-        let PeerFrame::SnapshotChunk(read) = frame(&bytes) else { panic!("no chunk") };
-        prop_assert_eq!(&read.head, &head);
-        prop_assert_eq!(read.snapshot_entries().len(), snapshot_entries.len());
-        prop_assert_eq!(read.snapshot_entries().collect::<Vec<_>>(), snapshot_entries);
     }
 
     #[test]

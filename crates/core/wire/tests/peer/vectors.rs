@@ -1,21 +1,19 @@
 //! Test vectors for every frame type. Changing their bytes changes the protocol.
 
 use limiter::replication::{
-    BacklogEntry, CommandEffect, CommandTarget, Delta, KeyParameters, OperatorCommand,
-    SnapshotEntry, When,
+    CommandEffect, CommandTarget, Delta, KeyParameters, OperatorCommand, SnapshotEntry, When,
 };
 use limiter::{BucketId, Rate, Subject, Terms};
 use wire::peer::{
     BatchFrame, BatchWriter, Cursor, Done, Hello, HelloAnswer, LimitParameters, PeerFrame,
-    RefusalReason, SnapshotRequest, peer_frame_length, write_ack, write_answer, write_behind,
-    write_clock, write_commands, write_done, write_forget, write_hello, write_leave, write_limits,
-    write_ping, write_refused, write_resync, write_resync_ack, write_snapshot_chunk,
-    write_snapshot_request, write_terms, write_timed_backlog, write_timed_snapshot,
+    RefusalReason, ResyncFrame, peer_frame_length, write_answer, write_behind, write_clock,
+    write_commands, write_done, write_forget, write_hello, write_leave, write_limits, write_ping,
+    write_refused, write_resync, write_resync_ack, write_terms, write_timed_snapshot,
 };
 
 use crate::{
-    HASH, INCARNATION, MINUTE, MINUTE_BEFORE, NOW_NS, ago, backlog_entry, delta, frame, head,
-    hello, names, position, rewritten, snapshot_entry,
+    HASH, INCARNATION, MINUTE, MINUTE_BEFORE, NOW_NS, ago, delta, frame, hello, names, rewritten,
+    snapshot_entry,
 };
 
 pub(crate) const HELLO: &str = include_str!("vectors/hello.hex");
@@ -25,17 +23,12 @@ pub(crate) const REFUSED: &str = include_str!("vectors/refused.hex");
 pub(crate) const BATCH: &str = include_str!("vectors/batch.hex");
 pub(crate) const BATCH_OF_LATER_VERSION: &str = include_str!("vectors/batch_of_later_version.hex");
 pub(crate) const BATCH_TIMED: &str = include_str!("vectors/batch_timed.hex");
-pub(crate) const ACK: &str = include_str!("vectors/ack.hex");
 pub(crate) const RESYNC: &str = include_str!("vectors/heal.hex");
 pub(crate) const RESYNC_ACK: &str = include_str!("vectors/heal_ack.hex");
-pub(crate) const SNAPSHOT_REQUEST: &str = include_str!("vectors/snapshot_request.hex");
-pub(crate) const SNAPSHOT_CHUNK: &str = include_str!("vectors/snapshot_chunk.hex");
 pub(crate) const LEAVE: &str = include_str!("vectors/leave.hex");
 pub(crate) const FORGET: &str = include_str!("vectors/forget.hex");
 pub(crate) const PING: &str = include_str!("vectors/ping.hex");
-pub(crate) const TIMED_BACKLOG: &str = include_str!("vectors/timed_sums.hex");
 pub(crate) const TIMED_SNAPSHOT: &str = include_str!("vectors/timed_standings.hex");
-pub(crate) const CREDITS: &str = include_str!("vectors/credits.hex");
 pub(crate) const LIMITS: &str = include_str!("vectors/limits.hex");
 pub(crate) const PARAMETERS: &str = include_str!("vectors/terms.hex");
 pub(crate) const COMMANDS: &str = include_str!("vectors/acts.hex");
@@ -50,7 +43,7 @@ pub(crate) const LOAD: &str = include_str!("vectors/load.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
-pub(crate) const WRITTEN: [&str; 28] = [
+pub(crate) const WRITTEN: [&str; 24] = [
     EXACT,
     QUERY,
     MERGE_REPORT,
@@ -63,15 +56,11 @@ pub(crate) const WRITTEN: [&str; 28] = [
     REFUSED,
     BATCH,
     BATCH_TIMED,
-    ACK,
     RESYNC,
     RESYNC_ACK,
-    SNAPSHOT_REQUEST,
-    SNAPSHOT_CHUNK,
     LEAVE,
     FORGET,
     PING,
-    TIMED_BACKLOG,
     TIMED_SNAPSHOT,
     CLOCK,
     BEHIND,
@@ -238,24 +227,6 @@ fn a_time_travels_as_an_age_in_whole_milliseconds() {
 }
 
 #[test]
-fn a_timed_backlog_has_the_bytes_of_its_vector() {
-    let vector = bytes(TIMED_BACKLOG);
-    let timed = |when: When, entry: BacklogEntry| BacklogEntry { when, ..entry };
-    let backlog_entries = [
-        timed(MINUTE, backlog_entry(1, 2, 7)),
-        timed(MINUTE_BEFORE, backlog_entry(1, 2, 300)),
-        timed(ago(31_250), backlog_entry(2, 3, 4)),
-    ];
-    assert_eq!(
-        written(|out| assert_eq!(write_timed_backlog(out, 43, NOW_NS, &backlog_entries), 3)),
-        vector
-    );
-    let PeerFrame::TimedBacklog(read) = frame(&vector) else { panic!("no timed backlog") };
-    assert_eq!((read.seq, read.len()), (43, 3));
-    assert_eq!(read.backlog_entries(NOW_NS).collect::<Vec<_>>(), backlog_entries);
-}
-
-#[test]
 fn a_timed_snapshot_has_the_bytes_of_its_vector() {
     let vector = bytes(TIMED_SNAPSHOT);
     let timed =
@@ -294,9 +265,7 @@ fn a_load_has_the_bytes_of_its_vector() {
 }
 
 #[test]
-fn acknowledgements_have_the_bytes_of_their_vectors() {
-    assert_eq!(written(|out| write_ack(out, 42)), bytes(ACK));
-    assert!(matches!(frame(&bytes(ACK)), PeerFrame::Ack { next: 42 }));
+fn a_resync_acknowledgement_has_the_bytes_of_its_vector() {
     assert_eq!(written(|out| write_resync_ack(out, 43)), bytes(RESYNC_ACK));
     assert!(matches!(frame(&bytes(RESYNC_ACK)), PeerFrame::ResyncAck { seq: 43 }));
 }
@@ -304,39 +273,9 @@ fn acknowledgements_have_the_bytes_of_their_vectors() {
 #[test]
 fn a_resync_frame_has_the_bytes_of_its_vector() {
     let vector = bytes(RESYNC);
-    let backlog_entries = [backlog_entry(0, HASH, 300_000_000), backlog_entry(1, 2, -5)];
-    assert_eq!(
-        written(|out| assert_eq!(write_resync(out, (43, 42), true, &backlog_entries), 2)),
-        vector
-    );
-    let PeerFrame::Resync(read) = frame(&vector) else { panic!("no resync frame") };
-    assert_eq!((read.seq, read.upto, read.last, read.backlog_entries().len()), (43, 42, true, 2));
-    assert_eq!(read.backlog_entries().collect::<Vec<_>>(), backlog_entries);
-}
-
-#[test]
-fn a_snapshot_request_has_the_bytes_of_its_vector() {
-    let vector = bytes(SNAPSHOT_REQUEST);
-    let positions = vec![position("edge-2", 1_000, 7), position("edge-3", 1 << 32, 0)];
-    let request = SnapshotRequest { positions };
-    assert_eq!(written(|out| write_snapshot_request(out, &request).unwrap()), vector);
-    let PeerFrame::SnapshotRequest(read) = frame(&vector) else { panic!("no request") };
-    assert_eq!(read, request);
-}
-
-#[test]
-fn a_chunk_of_a_snapshot_has_the_bytes_of_its_vector() {
-    let vector = bytes(SNAPSHOT_CHUNK);
-    let mut snapshot_entries =
-        [snapshot_entry(0, HASH, 300_000_000, 0), snapshot_entry(1, 3, -1, 150)];
-    snapshot_entries[0].others = 512;
-    snapshot_entries[1].shift = 3;
-    let chunk = written(|out| write_snapshot_chunk(out, &head(), &snapshot_entries).unwrap());
-    assert_eq!(chunk, vector);
-    let PeerFrame::SnapshotChunk(read) = frame(&vector) else { panic!("no chunk") };
-    assert_eq!(read.head, head());
-    assert_eq!(read.snapshot_entries().len(), 2);
-    assert_eq!(read.snapshot_entries().collect::<Vec<_>>(), snapshot_entries);
+    let resync = ResyncFrame { seq: 43, upto: 42 };
+    assert_eq!(written(|out| write_resync(out, resync)), vector);
+    assert!(matches!(frame(&vector), PeerFrame::Resync(read) if read == resync));
 }
 
 #[test]
@@ -394,7 +333,6 @@ fn the_protocol_document_explains_every_byte_of_the_vectors_that_it_shows() {
         BATCH,
         RESYNC,
         BATCH_TIMED,
-        TIMED_BACKLOG,
         TIMED_SNAPSHOT,
         COMMANDS,
         LIMITS,
@@ -417,7 +355,7 @@ fn the_protocol_document_lists_every_type_with_its_bound_and_every_refusal() {
             let [a, b, c, d] = (kib << 10).to_le_bytes();
             peer_frame_length(&[frame_type, 0, 0, 0, a, b, c, d]).is_ok()
         };
-        let kib = [4 << 10, 256, 64, 1].into_iter().find(|kib| is_accepted(*kib)).unwrap();
+        let kib = [4 << 10, 256, 1].into_iter().find(|kib| is_accepted(*kib)).unwrap();
         let bound = if kib == 4 << 10 { "4 MiB".to_owned() } else { format!("{kib} KiB") };
         let row = |line: &&str| line.starts_with(&format!("| `{frame_type:02x}` |"));
         let row = document.lines().find(row).unwrap();
@@ -490,12 +428,6 @@ fn changed_limits_and_parameters_are_written_and_read() {
     assert_eq!(written(|out| assert_eq!(write_terms(out, &[(17, terms)]), 1)), bytes(PARAMETERS));
     let PeerFrame::Terms(read) = frame(&bytes(PARAMETERS)) else { panic!("no parameters") };
     assert_eq!(read.terms, [(17, terms)]);
-}
-
-#[test]
-fn the_credits_of_an_old_peer_are_skipped() {
-    use wire::peer::{PeerDecoded, decode_peer};
-    assert!(matches!(decode_peer(&bytes(CREDITS)), Ok(PeerDecoded::Skipped(0x06))));
 }
 
 #[test]

@@ -172,8 +172,7 @@ impl ReplicatedBucket<'_> {
         // The keys of a flood never return, and their earmarks would hold all rows for seconds.
         let (taken, free) = self.hot_rows();
         let is_flood = self.is_new() && taken > free;
-        // A peer of release 0.1 counts an earmark as spent, so nothing is kept beside one.
-        self.conditions().keeps_units() && !is_flood && (will_return || cost > 1 || is_earmarked)
+        !is_flood && (will_return || cost > 1 || is_earmarked)
     }
 
     /// Keeps `cost` units, which may be `earmarked` already. Returns the time until every peer

@@ -13,7 +13,7 @@ const VACANT: LimitParameters = LimitParameters { id: 0, burst: 0, per_ns: 0, pe
 const PER_REQUEST: LimitParameters = LimitParameters { id: 0, burst: 0, per_ns: 0, per_unit: 1 };
 
 /// Marks an entry that has the digest of a limit's table in place of its burst. Such entries follow
-/// the rules. To an earlier release they are limits without buckets, whose parameters differ.
+/// the rules.
 const CUSTOMERS: LimitParameters = LimitParameters { id: 0, burst: 0, per_ns: 1, per_unit: 0 };
 
 fn is_customers(entry: &LimitParameters) -> bool {
@@ -86,7 +86,7 @@ impl OwnLimits {
 
     /// Whether a peer's `digests` give some key of the limit `id` another quota.
     fn has_other_customers(&self, id: u64, digests: &BTreeMap<u64, u64>) -> bool {
-        // A release before 0.7.0 sends no second digest.
+        // A peer whose limit counts no unlisted key sends no second digest.
         let unlisted = digests.get(&unlisted_id(id));
         digests.get(&id) != self.digests.get(&id)
             || (unlisted.is_some() && unlisted != self.digests.get(&unlisted_id(id)))

@@ -45,7 +45,7 @@ pub(crate) struct Membership {
     /// Grows with each change to the set of members.
     version: u64,
     removals: u64,
-    /// The cursors of removed members, oldest first. An old peer that returns needs its cursor.
+    /// The cursors of removed members, oldest first. One that returns continues at its cursor.
     former: VecDeque<(String, Cursor)>,
 }
 

@@ -23,8 +23,6 @@ pub(crate) struct Peer {
     /// When the peer last had a link on which it may have served checks, or was first expected.
     pub(crate) missing_since_ns: u64,
     pub(crate) link: Option<PeerLink>,
-    /// Whether the peer's last link was to a release that cannot merge.
-    pub(crate) is_old: bool,
     /// The times of the latest flaps, oldest first.
     flaps_ns: Vec<u64>,
 }
@@ -54,7 +52,6 @@ impl Peer {
         let is_recent = |at_ns: &&u64| now_ns.saturating_sub(**at_ns) <= FLAP_WINDOW_NS;
         let is_flapping = self.flaps_ns.iter().filter(is_recent).count() >= FLAPS_MAX;
         let probation_until_ns = if is_flapping { now_ns.saturating_add(PROBATION_NS) } else { 0 };
-        self.is_old = !greeting.merges;
         self.link = Some(PeerLink {
             id,
             is_starting: greeting.is_starting,

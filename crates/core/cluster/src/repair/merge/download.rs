@@ -10,7 +10,7 @@ use crate::config::LinkId;
 use crate::context::NodeContext;
 use crate::event::ClusterEvent;
 use crate::link::limits::RuleMap;
-use crate::link::membership::{Membership, PeerLink};
+use crate::link::membership::Membership;
 use crate::link::vectors::send_step;
 use crate::output::LinkRefusal;
 use crate::repair::preamble::{CHUNK_ENTRIES_MAX, Preamble};
@@ -91,8 +91,7 @@ enum ChunkPurpose {
     /// This node has asked for a comparison or a fetch, or the peer sends [listed](super::queue)
     /// buckets of its own accord.
     Comparison,
-    /// The peer is about to return units, and first sends the usage that they cancel. A release before
-    /// 0.5.0 also sends its listed buckets in this way.
+    /// The peer is about to return units, and first sends the usage that they cancel.
     Unrequested,
 }
 
@@ -136,12 +135,10 @@ impl MergeDownload {
         self.request = Some(MergeRequest { base, ..MergeRequest::new(cx, scope) });
     }
 
-    /// Asks for a comparison of `rules`. An earlier release can only compare all.
-    pub(super) fn fetch(&mut self, cx: &mut NodeContext, link: &PeerLink, rules: Vec<u16>) {
+    /// Asks for a comparison of `rules`.
+    pub(super) fn fetch(&mut self, cx: &mut NodeContext, link: LinkId, rules: Vec<u16>) {
         let scope = ChunkScope::AntiEntropy;
-        let step =
-            if link.greeting.fetches { MergeStep::Fetch(rules) } else { MergeStep::Request(scope) };
-        send_step(cx, link.id, &step);
+        send_step(cx, link, &MergeStep::Fetch(rules));
         // This node's gap may be in another rule.
         self.request = Some(MergeRequest { gap_changes: None, ..MergeRequest::new(cx, scope) });
     }
@@ -247,7 +244,6 @@ impl MergeDownload {
         let MergeRequest { scope, buckets, has_forked, has_gap, gap_changes, .. } = request;
         if scope != ChunkScope::CatchUp
             && !has_gap
-            && members.link(peer).greeting.reports_gaps()
             && gap_changes == Some(cx.limiter.replica().gap_changes(cx.now_ns))
         {
             cx.limiter.replica().close_gap();

@@ -28,7 +28,7 @@ use limiter::replication::{ChunkScope, Members, MergeBase, VersionVector};
 
 pub(crate) use self::download::{MergeDownload, MergeRequest};
 use self::fetch::Fetches;
-pub(crate) use self::queue::{RepairQueues, count_buckets};
+pub(crate) use self::queue::RepairQueues;
 use crate::context::NodeContext;
 use crate::link::limits::LimitTables;
 use crate::link::membership::{Membership, PerLink};
@@ -175,7 +175,7 @@ impl Merges {
         }
         let rules = self.fetches.begin(peer, limits.rule_map(peer));
         vectors.report_vector(cx, members);
-        self.links[peer].download.fetch(cx, members.link(peer), rules);
+        self.links[peer].download.fetch(cx, members.link(peer).id, rules);
     }
 
     /// Starts the next comparison, unless any merge is under way.

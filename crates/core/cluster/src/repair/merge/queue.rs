@@ -99,7 +99,7 @@ impl RepairQueues {
     }
 
     /// Queues what the limiter has listed. Call this once per report.
-    pub(crate) fn collect(&mut self, cx: &NodeContext, members: &Membership, limits: &LimitTables) {
+    pub(crate) fn collect(&mut self, cx: &NodeContext, members: &Membership) {
         // A whole cluster delivers each batch within the time for its acknowledgement.
         let since_ns = self.aged_ns.max(members.changed_ns());
         if members.is_whole() && cx.elapsed_ns(since_ns) >= cx.timeouts().acknowledge_ns() {
@@ -112,10 +112,6 @@ impl RepairQueues {
         for (peer, RepairQueue { listed, cut, has_ready, .. }) in self.queues.iter_mut() {
             listed.extend(&new);
             cut.extend(&periods);
-            // An earlier release does not ask for the rules that it gains.
-            if !members.link(peer).greeting.fetches {
-                limits.rule_map(peer).unshared.iter().for_each(|it| listed.add_rule(*it));
-            }
             // A starting peer has yet to decide what becomes of its stored usage.
             *has_ready =
                 !(listed.is_empty() && cut.is_empty()) && members.reachable().contains(peer);
@@ -251,7 +247,7 @@ impl Step<'_> {
             let (chunk, _) =
                 cx.limiter.replica().read_selected(cx.now_ns, extent, theirs, selection);
             self.work += search_work + chunk.entries();
-            let remembers = chunk.remembered.as_ref().is_some_and(|it| !it.is_empty());
+            let remembers = !chunk.remembered.is_empty();
             if remembers || chunk.states.iter().any(|state| is_listed(state.bucket)) {
                 self.send(cx, &chunk);
             }
@@ -286,6 +282,6 @@ fn has_little_time(cx: &NodeContext) -> bool {
 }
 
 /// Counts the buckets in `entries`, where those of one bucket are adjacent.
-pub(crate) fn count_buckets(entries: &[SnapshotEntry]) -> u64 {
+pub(super) fn count_buckets(entries: &[SnapshotEntry]) -> u64 {
     entries.chunk_by(|a, b| a.bucket == b.bucket).count() as u64
 }

@@ -15,7 +15,6 @@ pub(super) struct Setup {
     round_trip_ns: u64,
     memory_bytes: u64,
     waits_for_late_peers: bool,
-    has_old_member: bool,
     limits: Vec<(Limit, Option<Overdraft>)>,
 }
 
@@ -26,7 +25,6 @@ impl Setup {
             round_trip_ns: members.amount_of("rtt").unwrap_or(2 * MS),
             memory_bytes: members.amount_of("kib").unwrap_or(1_024) << 10,
             waits_for_late_peers: members.flag("wait_for_late_peers"),
-            has_old_member: members.flag("last_without_receipts"),
             limits: limits.zip(NAMES).map(|(line, name)| to_limit(name, line)).collect(),
         };
         members.finish();
@@ -40,7 +38,6 @@ impl Setup {
     /// Returns a cluster that is stable, and that has measured its round trips.
     pub(super) fn form(&self) -> Network {
         let mut net = Network::new();
-        net.without_receipts = self.names.last().copied().filter(|_| self.has_old_member);
         net.far.set_round_trip(self.names, self.names, self.round_trip_ns);
         self.names.iter().for_each(|name| self.start(&mut net, name));
         net.run(3 * SECOND);

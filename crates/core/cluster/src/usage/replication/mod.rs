@@ -21,7 +21,7 @@ use self::acks::PendingAcks;
 use self::missed::{LossEvidence, MissedUsage, mark_replicated};
 use self::received::ReceivedLog;
 use self::returns::ReturnOrder;
-pub(crate) use self::sender::{BatchSender, FIRST_POSITION, encode_batch};
+pub(crate) use self::sender::BatchSender;
 use crate::context::NodeContext;
 use crate::event::Cause;
 use crate::ledger;

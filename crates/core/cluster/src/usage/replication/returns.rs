@@ -17,7 +17,7 @@ const CAUSES_PER_REPORT_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub(super) struct ReturnOrder {
-    /// What all peers that can merge have seen.
+    /// What all linked peers have seen.
     seen: VersionVector,
     causes_left: usize,
 }

@@ -19,9 +19,8 @@ use crate::link::membership::{Membership, PerLink};
 use crate::output::{Channel, encode};
 use crate::timeouts::budget_gap_ns;
 
-/// The sequence number of a batch is its position. Releases before 0.3.0 count from 0, and never
-/// reach this one.
-pub(crate) const FIRST_POSITION: u64 = 1 << 40;
+/// The sequence number of a batch is its position. A process begins with this one.
+const FIRST_POSITION: u64 = 1 << 40;
 
 #[derive(Debug)]
 pub(crate) struct BatchSender {
@@ -183,17 +182,10 @@ impl BatchSender {
         self.receipts.remove_links(peers);
     }
 
-    /// Returns the number of the first batch that one of `peers` has not acknowledged, if any.
-    pub(crate) fn acknowledged_by(&self, peers: Members) -> u64 {
-        let open = self.acked_by(peers).map(|(_, acked)| acked).filter(|it| *it < self.batches_end);
-        open.fold(u64::MAX, u64::min)
-    }
-
     /// Divides `deltas` into batches, records those in the history, and returns their numbers.
     pub(super) fn record(&mut self, cx: &NodeContext, deltas: &[Delta]) -> Vec<u64> {
-        let is_apart = cx.has_segment_per_batch;
         let record = |batch| {
-            let seq = if is_apart { segment_end(self.next_seq) } else { self.next_seq };
+            let seq = self.next_seq;
             (self.next_seq, self.batches_end) = (seq + 1, seq + 1);
             let place = BatchPlace { origin: cx.incarnation, previous: 0, positions: seq..seq + 1 };
             cx.limiter.replica().record(cx.now_ns, &place, batch);
@@ -244,7 +236,7 @@ impl BatchSender {
         (self.next_seq - 1, self.batches_end)
     }
 
-    pub(crate) fn handle_ack(
+    pub(super) fn handle_ack(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
@@ -302,7 +294,7 @@ impl BatchSender {
 
     /// Returns how many peers a batch may skip. The rest, with this node, stay a majority.
     fn spare_peers(&self, cx: &NodeContext, members: &Membership) -> usize {
-        let may_skip = cx.skips_late_peers;
+        let may_skip = !cx.config.waits_for_late_peers;
         if may_skip { members.reached().saturating_sub(members.size() / 2 + 1) } else { 0 }
     }
 
@@ -353,7 +345,7 @@ fn free(cx: &mut NodeContext, deltas: &[Delta]) {
     cx.outbox.wake(deltas.iter().map(|delta| delta.bucket).collect());
 }
 
-pub(crate) fn encode_batch(seq: u64, now_ns: u64, deltas: &[Delta]) -> Arc<[u8]> {
+fn encode_batch(seq: u64, now_ns: u64, deltas: &[Delta]) -> Arc<[u8]> {
     encode(|out| {
         let mut writer = BatchWriter::new(out, seq, now_ns);
         assert_eq!(writer.spends(deltas), deltas.len(), "`BATCH_DELTAS_MAX` deltas always fit");
