@@ -60,7 +60,6 @@ pub(crate) struct Gateway<'c> {
 struct Leader {
     name: Arc<str>,
     term: u64,
-    keeps_vouchers: bool,
 }
 
 impl<'c> Gateway<'c> {
@@ -87,7 +86,8 @@ impl<'c> Gateway<'c> {
         let age_ns = |at: usize| self.context.host.now_ns() - self.in_flight[at].at_ns;
         let usual_ns = || self.context.host.limiter().round_trip().smoothed_ns;
         let has_row = self.in_flight.len() + self.doubted.len() < ROWS_MAX;
-        self.leader.as_ref().is_some_and(|it| has_row || !it.keeps_vouchers)
+        self.leader.is_some()
+            && has_row
             && match self.in_flight.len() {
                 ..IN_FLIGHT_NEAR => true,
                 IN_FLIGHT_MAX.. => false,
@@ -107,22 +107,14 @@ impl<'c> Gateway<'c> {
         poll_fn(move |task| uplink.poll_calls(task, BUCKETS_MAX))
     }
 
-    pub(crate) fn send(&mut self, mut calls: Vec<Call>) {
+    pub(crate) fn send(&mut self, calls: Vec<Call>) {
         let to = self.leader.clone().expect("it may send");
         let at_ns = self.context.host.now_ns();
-        if !to.keeps_vouchers {
-            let uplink = self.context.host.limiter().uplink();
-            calls.extract_if(.., |it| is_withdrawal(it)).for_each(|call| uplink.give_up(call));
-        }
         self.next_id += 1;
         let takes = calls.iter().map(|call| call.take().clone()).collect();
         let takes = Takes { id: self.next_id, sender_ns: at_ns, takes };
-        let row = to.keeps_vouchers.then(|| self.free_row());
-        let message = match row {
-            Some(row) => ExactMessage::RecordedTakes(row, takes),
-            None => ExactMessage::Takes(takes),
-        };
-        if self.context.send(&to.name, message) {
+        let row = self.free_row();
+        if self.context.send(&to.name, ExactMessage::RecordedTakes(row, takes)) {
             self.in_flight.push_back(SentTakes { id: self.next_id, row, at_ns, calls });
         } else {
             self.put_back(&to.name, calls);
@@ -136,7 +128,7 @@ impl<'c> Gateway<'c> {
     /// The first row whose voucher this node does not need any more.
     fn free_row(&self) -> u64 {
         let mut rows = (0..).map(|index| self.first_row.wrapping_add(index));
-        rows.find(|row| self.unanswered().all(|it| it.row != Some(*row))).expect("rows never end")
+        rows.find(|row| self.unanswered().all(|it| it.row != *row)).expect("rows never end")
     }
 
     pub(crate) fn handle_taken(&mut self, from: &str, id: u64, outcome: TakesOutcome) {
@@ -147,18 +139,18 @@ impl<'c> Gateway<'c> {
         let Some(sent) = in_flight.or_else(|| remove(&mut self.doubted)) else { return };
         let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
         let (decided_at, answers) = match outcome {
-            TakesOutcome::Recorded(decided_at, answers) => (Some(decided_at), answers),
-            TakesOutcome::Committed(answers) => (None, answers),
+            TakesOutcome::Recorded(decided_at, answers) => (decided_at, answers),
             TakesOutcome::Declined => return self.put_back(from, sent.calls),
             TakesOutcome::Uncertain => return self.doubt(sent),
             TakesOutcome::Voucher(Some(it)) => return sent.finish_by_voucher(limiter, now_ns, it),
-            TakesOutcome::Voucher(None) => return sent.give_up(limiter),
+            TakesOutcome::Voucher(None) | TakesOutcome::Committed(_) => {
+                return sent.give_up(limiter);
+            }
         };
         if was_in_flight && self.leader.is_some() {
             self.measure(now_ns - sent.at_ns);
         }
-        let may_be_inflated =
-            decided_at.is_some() && answers.iter().flatten().flatten().any(is_spent);
+        let may_be_inflated = answers.iter().flatten().flatten().any(is_spent);
         let inflated = if may_be_inflated { self.inflated(sent.at_ns) } else { BTreeSet::new() };
         let again = sent.finish(limiter, now_ns, decided_at, answers, &inflated);
         if self.leader.is_some() && !again.is_empty() {
@@ -183,14 +175,9 @@ impl<'c> Gateway<'c> {
     /// Leaves the unanswered messages to the next process.
     pub(crate) fn stop(self) {
         let limiter = self.context.host.limiter();
-        let mut owed = OwedTakes::default();
-        for sent in self.doubted.into_iter().chain(self.in_flight) {
-            match sent.to_doubted() {
-                Some(doubted) => owed.doubted.push(doubted),
-                None => sent.give_up(limiter),
-            }
-        }
-        limiter.uplink().inherit(owed);
+        let unanswered = self.doubted.into_iter().chain(self.in_flight);
+        let doubted = unanswered.map(|sent| sent.to_doubted()).collect();
+        limiter.uplink().inherit(OwedTakes { unsent: Vec::new(), doubted });
     }
 
     fn put_back(&mut self, voter: &str, calls: Vec<Call>) {
@@ -212,21 +199,18 @@ impl<'c> Gateway<'c> {
         for inherited in limiter.uplink().take_doubted() {
             self.doubt(SentTakes::from_doubted(inherited));
         }
-        // Without a voucher, only the receiver can still tell the outcome.
-        let patience_ns = self.context.ticks_ns(PATIENCE_TICKS);
         for sent in std::mem::take(&mut self.doubted) {
-            let age_ns_max = if sent.row.is_some() { TAKE_AGE_NS_MAX } else { patience_ns };
-            if now_ns.saturating_sub(sent.at_ns) > age_ns_max {
+            if now_ns.saturating_sub(sent.at_ns) > TAKE_AGE_NS_MAX {
                 sent.give_up(limiter);
             } else {
                 self.doubted.push_back(sent);
             }
         }
-        if let Some(leader) = self.leader.as_ref().filter(|it| it.keeps_vouchers)
+        if let Some(leader) = &self.leader
             && now_ns >= self.next_inquiry_ns
         {
             self.next_inquiry_ns = now_ns + self.context.ticks_ns(INQUIRY_TICKS);
-            for (row, id) in self.doubted.iter().filter_map(|it| Some((it.row?, it.id))) {
+            for &SentTakes { row, id, .. } in &self.doubted {
                 self.context.send(&leader.name, ExactMessage::Inquiry { row, id });
             }
         }
@@ -267,11 +251,9 @@ impl<'c> Gateway<'c> {
         }
         let (roster, settings) = (context.roster.lock(), context.settings.borrow());
         let (leader, group) = (
-            roster.leader(now_ns).map(|(name, it)| Leader {
-                name: Arc::clone(name),
-                term: it.term,
-                keeps_vouchers: it.keeps_vouchers,
-            }),
+            roster
+                .leader(now_ns)
+                .map(|(name, it)| Leader { name: Arc::clone(name), term: it.term }),
             roster.group(now_ns),
         );
         let works = |name: &&String| roster.find(now_ns, name).is_some_and(|it| it.beacon.id != 0);

@@ -9,8 +9,8 @@ use wire::exact::Voucher;
 #[derive(Debug)]
 pub(crate) struct SentTakes {
     pub(crate) id: u64,
-    /// The row for its voucher, if its leader keeps vouchers.
-    pub(crate) row: Option<u64>,
+    /// The row for its voucher.
+    pub(crate) row: u64,
     pub(crate) at_ns: u64,
     pub(crate) calls: Vec<Call>,
 }
@@ -18,13 +18,12 @@ pub(crate) struct SentTakes {
 impl SentTakes {
     pub(crate) fn from_doubted(DoubtedTakes { row, id, sent_ns, takes }: DoubtedTakes) -> Self {
         let calls = takes.into_iter().map(Call::inherited).collect();
-        Self { id, row: Some(row), at_ns: sent_ns, calls }
+        Self { id, row, at_ns: sent_ns, calls }
     }
 
-    /// `None` means that no later process could learn its outcome.
-    pub(crate) fn to_doubted(&self) -> Option<DoubtedTakes> {
+    pub(crate) fn to_doubted(&self) -> DoubtedTakes {
         let takes = self.calls.iter().map(Call::to_inherited).collect();
-        Some(DoubtedTakes { row: self.row?, id: self.id, sent_ns: self.at_ns, takes })
+        DoubtedTakes { row: self.row, id: self.id, sent_ns: self.at_ns, takes }
     }
 
     /// Ends the calls with their `answers`, and returns those that must be sent again.
@@ -35,12 +34,12 @@ impl SentTakes {
         self,
         limiter: &Limiter,
         now_ns: u64,
-        decided_at: Option<LeaderTime>,
+        decided_at: LeaderTime,
         answers: Vec<Option<Vec<TakenBucket>>>,
         inflated: &BTreeSet<u64>,
     ) -> Vec<Call> {
         let mut answers = answers.into_iter();
-        let mut late = LateGrants::new(decided_at);
+        let mut late = LateGrants::new(Some(decided_at));
         let mut again = Vec::new();
         for mut call in self.calls {
             let is_inflated = |hash| inflated.contains(&hash) || late.contains(hash);

@@ -183,10 +183,9 @@ impl Exact {
                 gateway.follow_roster();
             }
             ExactMessage::Taken(id, outcome) => gateway.handle_taken(&from, id, outcome),
+            // Only a handover has this message.
             #[cfg(feature = "engine")]
-            ExactMessage::Takes(takes) => {
-                self.seat.handle_question(from, Question::Takes { row: None, takes });
-            }
+            ExactMessage::Takes(_) => {}
             #[cfg(feature = "engine")]
             ExactMessage::RecordedTakes(row, takes) => {
                 self.seat.handle_question(from, Question::Takes { row: Some(row), takes });

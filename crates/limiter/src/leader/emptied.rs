@@ -46,8 +46,7 @@ impl NewWindow {
         if self.is_billed {
             return usage;
         }
-        // A leader of release 0.5.0 ignores a row without units. It reads this one as a spent window
-        // that ends when the new one begins, so it cannot reopen the previous one either.
+        // The voters store this row as a spent window that ends when the new one begins.
         ExactUsage(SavedUsage::Window {
             start_ms: self.start_ms,
             length_ms: self.length_ms,

@@ -143,7 +143,7 @@ impl PendingReply {
         slot.taken.take()
     }
 
-    /// The time of the answer. Leaders before release 0.5.0 do not tell it.
+    /// The time of the answer, once it has come.
     pub(crate) fn decided_at(&self) -> Option<LeaderTime> {
         self.0.lock().decided_at
     }

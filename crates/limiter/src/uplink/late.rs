@@ -15,7 +15,7 @@ pub struct LateGrants {
 }
 
 impl LateGrants {
-    /// Leaders before release 0.5.0 tell no time, and cannot withdraw a grant.
+    /// `decided_at` is `None` if no answer has come, and then no grant is late.
     pub fn new(decided_at: Option<LeaderTime>) -> Self {
         Self { decided_at, buckets: BTreeMap::new() }
     }

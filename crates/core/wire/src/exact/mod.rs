@@ -57,16 +57,16 @@ pub fn read_owed(bytes: &[u8]) -> Option<OwedTakes> {
 pub enum ExactMessage {
     /// A voter's state.
     Beacon(Beacon),
-    /// Requests to the leader.
+    /// Requests that a process hands to its successor. No member sends them to another.
     Takes(Takes),
-    /// Its answer to the [`Takes`] with this id.
+    /// The leader's answer to the [`Takes`] with this id.
     Taken(u64, TakesOutcome),
     /// A call of Raft.
     Call(RaftCall),
     /// The reply to the [`RaftCall`] with this id.
     Reply(u64, RaftReply),
-    /// Requests to a leader that [keeps vouchers](Beacon::keeps_vouchers), with the hash of the row
-    /// for their voucher. The ids that a sender uses with one row ascend.
+    /// Requests to the leader, with the hash of the row for their voucher.
+    /// The ids that a sender uses with one row ascend.
     RecordedTakes(u64, Takes),
     /// Asks what became of recorded takes, and makes them void if no leader has applied them.
     Inquiry {
@@ -113,7 +113,7 @@ pub struct Beacon {
     pub fault: String,
     /// The part of its table's memory that is in use.
     pub table_percent: u64,
-    /// Whether it knows vouchers and withdrawals, as voters do from release 0.5.0 on.
+    /// Always true. Without it, a member of release 0.8.0 would ask for no vouchers.
     pub keeps_vouchers: bool,
 }
 codec_struct!(Beacon {

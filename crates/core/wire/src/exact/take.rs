@@ -57,7 +57,7 @@ codec_enum!(SavedUsage {
     3 Log(ages)
 });
 
-/// The notes follow all takes, where release 0.3.0 has stopped reading.
+/// The notes follow all takes.
 impl Codec for Takes {
     fn write(&self, out: &mut Vec<u8>) {
         [self.id, self.sender_ns, self.takes.len() as u64].write(out);

@@ -141,7 +141,7 @@ fn notes_follow_the_bytes_that_release_0_3_reads() {
 }
 
 #[test]
-fn the_flag_for_vouchers_follows_the_beacon_that_release_0_4_reads() {
+fn the_flag_for_vouchers_ends_the_beacon() {
     let [old, new] = [false, true].map(|keeps_vouchers| {
         let message = ExactMessage::Beacon(Beacon { keeps_vouchers, ..Beacon::default() });
         let mut bytes = Vec::new();

@@ -5,13 +5,11 @@ use limiter::{
     Costs, DEFAULT_UNIT, Quota, Rate, Reason, Request, ReserveAnswer, ReserveOptions, Window,
 };
 use tokio::sync::mpsc;
-use wire::exact::{Beacon, ExactMessage, read_message};
 
 use super::fleet::{Fleet, simulate, sleep_ms};
 use super::group::{ASKER, LOGINS};
-use super::host::{MS, SECOND, name_of};
+use super::host::{MS, SECOND};
 use crate::Host;
-use crate::context::encode;
 
 const CHECKED: u64 = 0;
 const REFUNDED: u64 = 1;
@@ -208,36 +206,6 @@ fn a_refund_is_given_up_before_its_voucher_can_expire() {
         (0..3).for_each(|voter| fleet.kill(voter));
         tokio::time::advance(std::time::Duration::from_nanos(TAKE_AGE_NS_MAX)).await;
         sleep_ms(100).await;
-        assert_eq!(fleet.service(ASKER).status().counts.lost, 1);
-    });
-}
-
-/// Its successor has no voucher, although the refund was applied.
-#[test]
-fn a_refund_at_a_leader_of_release_0_4_is_never_repeated() {
-    simulate(async {
-        let mut fleet = Fleet::started(LOGINS, None).await;
-        let leader = fleet.whole().await;
-        let (detour, mut messages) = mpsc::channel(64);
-        let inbox = fleet.world().machines[ASKER].inbox.replace(detour).unwrap();
-        tokio::spawn(async move {
-            while let Some((from, mut bytes)) = messages.recv().await {
-                if let Some(ExactMessage::Beacon(beacon)) = read_message(&bytes) {
-                    let keeps_vouchers = *from != name_of(leader);
-                    bytes =
-                        encode(&ExactMessage::Beacon(Beacon { keeps_vouchers, ..beacon })).into();
-                }
-                inbox.try_send((from, bytes)).unwrap();
-            }
-        });
-        fleet.whole().await;
-        assert_eq!(fleet.passes(ASKER, REFUNDED, 5).await, 5);
-        lose_answers(&fleet, leader);
-        fleet.refund(ASKER, REFUNDED);
-        sleep_ms(50).await;
-        fleet.kill(leader);
-        sleep_ms(3_000).await;
-        assert_eq!(fleet.passes(ASKER, REFUNDED, 5).await, 1);
         assert_eq!(fleet.service(ASKER).status().counts.lost, 1);
     });
 }

@@ -16,7 +16,7 @@ const LIFE_NS: u64 = TAKE_AGE_NS_MAX + 86_400 * 1_000_000_000;
 /// A message that only the leader can answer.
 #[derive(Debug)]
 pub(crate) enum Question {
-    /// Members before release 0.5.0 name no `row` for a voucher.
+    /// The leader's own sweep names no `row` for a voucher.
     Takes {
         row: Option<u64>,
         takes: Takes,
