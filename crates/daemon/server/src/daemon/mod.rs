@@ -28,7 +28,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use self::assembly::{Assembled, assemble};
-use self::handover::{Inheritance, Launcher, Predecessor, supervisor};
+use self::handover::{Launcher, Predecessor, supervisor};
 use self::listeners::{RunningListeners, raise_open_files};
 pub use self::reload::ConfigSource;
 use self::reload::Reloader;
@@ -146,7 +146,6 @@ impl RunningServer {
         let is_service =
             inheritance.as_ref().map_or_else(supervisor::is_service, |it| it.is_service);
         let launcher = Launcher::new(is_service);
-        let is_hidden = inheritance.as_ref().is_some_and(Inheritance::hides_successor);
         let workers = available_parallelism().map_or(1, NonZero::get);
         let mut bound =
             Bound::bind(&config.listen, workers, inherited).map_err(ServerError::Bind)?;
@@ -158,9 +157,6 @@ impl RunningServer {
         if let Some(predecessor) = &mut predecessor {
             node.restarts().begin();
             predecessor.catch_up(&node, &transfers).await.map_err(ServerError::Handover)?;
-        }
-        if is_hidden {
-            node.restarts().ask_for_another();
         }
         node.set_readiness(NodeReadiness::Ready);
         let listeners =

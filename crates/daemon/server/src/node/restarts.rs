@@ -20,8 +20,7 @@ pub struct ProcessStatus {
     pub failed_restarts: u64,
     /// Why the latest of them failed.
     pub restart_error: Option<String>,
-    /// Whether systemd would kill this process at a stop, until another restart replaces it.
-    #[serde(default)]
+    /// Always false. The field is a documented part of the status.
     pub restart_again: bool,
 }
 
@@ -70,16 +69,6 @@ impl Restarts {
         let reply = requested.await.expect("only a request takes the sender");
         self.begin();
         reply
-    }
-
-    /// Sets [`ProcessStatus::restart_again`].
-    pub(crate) fn ask_for_another(&self) {
-        tracing::warn!(
-            target: LOG_TARGET,
-            "release 0.2.0 has started this process, so systemd would kill it at a stop; run \
-             `rlnode restart` once more"
-        );
-        self.0.lock().status.restart_again = true;
     }
 
     pub(crate) fn record_failure(&self, error: &str) {

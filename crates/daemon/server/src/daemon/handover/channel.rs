@@ -56,14 +56,12 @@ pub(super) enum HandoverStep {
     /// The old process has released the peer socket and the storage folder.
     End {
         is_unshared: bool,
-        /// Whether a member's history follows. Release 0.2.0 stops reading here.
-        #[serde(default)]
+        /// Whether a member's history follows.
         has_history: bool,
-        /// The lists with takes for the leader, which follow last. Release 0.3.0 does not read them.
+        /// The lists with takes for the leader, which follow last.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         owed_lists: Option<usize>,
-        /// Whether a list with withdrawals and doubted takes follows those. Release 0.4.0 does not
-        /// read it.
+        /// Whether a list with withdrawals and doubted takes follows those.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         has_doubts: bool,
         /// The debits, refunds and settlements that the old process has given up while it stopped.
@@ -87,30 +85,20 @@ pub(crate) struct Inheritance {
     pub(crate) is_ready: bool,
     /// The size of its cluster, if it has one.
     pub(crate) members: Option<usize>,
-    /// Absent if it has no cluster, or is of release 0.5.0 or earlier.
+    /// Absent if it has no cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) view: Option<ClusterView>,
-    /// Absent if it reaches no peer, or is of release 0.2.0.
+    /// Absent if it reaches no peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) accepted: Option<AcceptedMember>,
-    /// Whether its storage fails. Release 0.2.0 does not say.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) has_storage_fault: Option<bool>,
+    /// Whether its storage fails.
+    pub(super) has_storage_fault: bool,
     /// Whether it is a voter that has failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_voter_fault: bool,
-    #[serde(default)]
     pub(crate) protection: Protection,
     /// Whether it is the main process of a systemd service.
     pub(crate) is_service: bool,
-}
-
-impl Inheritance {
-    /// Whether the old process is a service that has started the new one as its own child, as
-    /// release 0.2.0 does. systemd then kills the new one at a stop, instead of waiting for it.
-    pub(crate) fn hides_successor(&self) -> bool {
-        self.is_service && self.has_storage_fault.is_none()
-    }
 }
 
 impl std::fmt::Debug for Inheritance {

@@ -38,7 +38,7 @@ pub(crate) fn check_fitness(
     (member, exact): (Option<&Settings>, &exact::Settings),
     storage: Option<&StorageStart>,
 ) -> Result<(), String> {
-    if let Some(storage) = storage.filter(|_| previous.has_storage_fault == Some(false)) {
+    if let Some(storage) = storage.filter(|_| !previous.has_storage_fault) {
         storage.check_access()?;
     }
     if exact.has_voter(node.name()) && !previous.has_voter_fault {

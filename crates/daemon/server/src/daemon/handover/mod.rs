@@ -7,6 +7,7 @@
 //! | `predecessor` | the new process's side |
 //! | `launch` | how the old process starts the new one |
 //! | `fitness` | whether the new one would be worse |
+//! | `release` | whether the old one is recent enough |
 //! | `view` | which members the old one reached |
 //! | `channel` | their messages |
 //! | `supervisor` | systemd and containers |
@@ -17,6 +18,7 @@ mod channel;
 mod fitness;
 mod launch;
 mod predecessor;
+mod release;
 mod successor;
 pub(crate) mod supervisor;
 mod view;

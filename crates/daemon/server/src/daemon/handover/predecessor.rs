@@ -1,6 +1,6 @@
 //! The old process of a restart, as the new one sees it.
 
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
@@ -10,6 +10,7 @@ use persist::handover::UsageReceiver;
 use super::channel::{
     HandoverChannel, HandoverMessage, HandoverStep, Inheritance, VERSION, encode, unexpected,
 };
+use super::release::{check_release, unknown_offer};
 use super::view::ClusterView;
 use crate::host::{clock, environment};
 use crate::listener::bind::Sockets;
@@ -40,44 +41,28 @@ fn socket() -> Option<io::Result<UnixStream>> {
     Some(io::stdin().as_fd().try_clone_to_owned().map(UnixStream::from))
 }
 
-/// The view of the process that has made `offer`, if it serves in a cluster.
-async fn view_of(offer: &Inheritance, sockets: &Sockets) -> Option<ClusterView> {
-    if !offer.is_ready {
-        return None;
-    }
-    // An earlier release is worth asking only if it reaches a peer.
-    if offer.view.is_some() || offer.accepted.is_none() {
-        return offer.view;
-    }
-    let asked = ClusterView::ask(sockets).await.inspect_err(|error| {
-        tracing::info!(
-            target: LOG_TARGET,
-            %error,
-            "the previous process did not report its status, so this one starts with its partition quota"
-        );
-    });
-    asked.ok()
-}
-
 impl Predecessor {
     /// Receives the sockets. `None` means that this process replaces no other.
     pub(crate) async fn meet() -> io::Result<Option<(Self, Inheritance, Sockets)>> {
         let Some(socket) = socket() else { return Ok(None) };
         let (mut channel, mut sockets) = (HandoverChannel::new(socket?)?, Sockets::new());
         loop {
-            match channel.receive().await? {
-                HandoverMessage::Step(HandoverStep::Socket(role), Some(socket)) => {
+            match channel.receive().await {
+                Ok(HandoverMessage::Step(HandoverStep::Socket(role), Some(socket))) => {
                     sockets.push((role, socket.into()));
                 }
-                HandoverMessage::Step(HandoverStep::Offer(offer), _)
+                Ok(HandoverMessage::Step(HandoverStep::Offer(offer), _))
                     if offer.version == VERSION =>
                 {
-                    let view = view_of(&offer, &sockets).await;
+                    check_release(&sockets).await?;
+                    let view = offer.view.filter(|_| offer.is_ready);
                     let predecessor =
                         Self { channel, usage: UsageReceiver::new(offer.fingerprint), view };
                     return Ok(Some((predecessor, *offer, sockets)));
                 }
-                _ => return Err(unexpected()),
+                Ok(_) => return Err(unexpected()),
+                Err(error) if error.kind() == ErrorKind::InvalidData => return Err(unknown_offer()),
+                Err(error) => return Err(error),
             }
         }
     }
@@ -192,7 +177,7 @@ impl Predecessor {
             match self.channel.receive().await? {
                 HandoverMessage::Usage(list) => {
                     let loaded = self.usage.receive(node.limiter(), clock::boot_ns(), &list);
-                    loaded.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+                    loaded.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
                     if list.has_commands() {
                         node.expiries().handle_change(node.limiter());
                     }

@@ -74,7 +74,7 @@ impl<'n> Successor<'n> {
             members: status.as_ref().map(|it| it.members),
             view: status.as_ref().map(ClusterView::of),
             accepted: status.and_then(|it| AcceptedMember::of(node, &it)),
-            has_storage_fault: Some(node.storage().is_some_and(|it| it.status().error.is_some())),
+            has_storage_fault: node.storage().is_some_and(|it| it.status().error.is_some()),
             has_voter_fault: node.has_voter_fault(),
             protection: node.access().protection(),
             is_service: launcher.is_service,
@@ -161,7 +161,7 @@ impl<'n> Successor<'n> {
             )
             .await?;
         if has_history {
-            // An older release has closed the channel, and a newer one logs what it lacks.
+            // A process with another secret reads no history. Any other logs what it lacks.
             let _ = self.send_history().await;
         }
         self.channel.send_usage(&mut owed).await

@@ -52,7 +52,6 @@ pub(super) enum Affected {
     Node,
     Caller {
         name: String,
-        has_empty_file: bool,
     },
     /// The node can use the file, but some or all TLS clients would fail.
     TlsClients,

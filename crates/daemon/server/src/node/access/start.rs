@@ -9,12 +9,12 @@ use super::source::{AccessSource, Affected, FileFault};
 use super::{Access, WOULD_OPEN};
 use crate::node::labels::ListenerAddress;
 
-/// What the old process of a restart says about its credentials. A release before 0.5.0 says nothing.
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// What the old process of a restart says about its credentials.
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Protection {
     is_closed: bool,
     /// The callers that have no token to lose.
-    without_tokens: Option<Vec<String>>,
+    without_tokens: Vec<String>,
     /// The certificates that it uses for `cert` and for `client_ca`, each in DER.
     tls: Option<[Vec<Vec<u8>>; 2]>,
 }
@@ -35,10 +35,7 @@ impl Access {
         let (access, faults) = Self::read(source, listeners);
         let is_fatal = |fault: &FileFault| match (&fault.affected, previous) {
             (Affected::Node, _) => true,
-            (Affected::Caller { name, has_empty_file }, Some(previous)) => {
-                // Before 0.5.0, an empty file has withdrawn its tokens at once.
-                !previous.without_tokens.as_ref().map_or(*has_empty_file, |it| it.contains(name))
-            }
+            (Affected::Caller { name }, Some(previous)) => !previous.without_tokens.contains(name),
             _ => false,
         };
         let lost_tls = || access.tls.as_ref()?.loss_against(previous?.tls.as_ref()?);
@@ -50,7 +47,7 @@ impl Access {
         let without_tokens = self.token_files.iter().filter(|(_, file)| file.tokens().is_empty());
         Protection {
             is_closed: self.is_closed(),
-            without_tokens: Some(without_tokens.map(|(name, _)| name.clone()).collect()),
+            without_tokens: without_tokens.map(|(name, _)| name.clone()).collect(),
             tls: self.tls.as_ref().map(|it| it.to_der()),
         }
     }

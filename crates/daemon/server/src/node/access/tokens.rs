@@ -107,10 +107,9 @@ impl TokenFile {
             text += "; the tokens that were commented out have ended all the same";
         }
         let Some(name) = caller else { return Err(FileFault::of_node(text, &[])) };
-        let has_empty_file = matches!(fault, TokenFault::Empty);
         Err(FileFault {
             text: format!("caller `{name}`: {text}"),
-            affected: Affected::Caller { name: name.to_owned(), has_empty_file },
+            affected: Affected::Caller { name: name.to_owned() },
             is_invalid: matches!(fault, TokenFault::Invalid { .. }),
         })
     }
