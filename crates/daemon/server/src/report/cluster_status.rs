@@ -28,40 +28,31 @@ pub struct ClusterStatusJson {
     /// Reachable members, this node included.
     pub reached: u64,
     /// The number of nodes that have a link with a peer, but none with this node.
-    #[serde(default)]
     pub indirect: u64,
     /// Whether the node reaches too few members to take over the quota of missing members
     /// automatically.
     pub isolated: bool,
     /// The limits and overrides whose usage the node is still fetching from its peers.
-    #[serde(default)]
     pub fetching: Vec<String>,
     /// The percentage of ten recent seconds in which the replication thread had work.
-    #[serde(default)]
     pub busy_percent: u64,
     /// The milliseconds by which a sync round exceeds the sync interval.
-    #[serde(default)]
     pub behind_ms: u64,
     /// Whether the node has longer timeouts and weaker limits, because some member is far behind.
-    #[serde(default)]
     pub is_saturated: bool,
-    /// The most units that one sample of a flood spends, or 1. A release before 0.8.0 does not say.
-    #[serde(default)]
+    /// The most units that one sample of a flood spends, or 1.
     pub sampling_weight: u64,
     /// Whether keys may be in debt for their samples. That outlasts the sampling.
-    #[serde(default)]
     pub tolerates_debt: bool,
     /// When the certificate of this node expires, in Unix seconds.
     pub certificate_ends_s: i64,
-    /// When it should be renewed. A release before 0.5.0 does not say.
+    /// When it should be renewed.
     pub certificate_due_s: Option<i64>,
     /// Entries of `peers` that do not resolve, each with the reason.
     pub unresolved: BTreeMap<String, String>,
     /// The entries of `peers` that lead to a host without a link, member or not.
-    #[serde(default)]
     pub absent: Vec<AbsentJson>,
     /// The members that were forgotten in the last hour without having left, and are not back.
-    #[serde(default)]
     pub forgotten_members: Vec<ForgottenJson>,
     /// Why this node has no link to its cluster, if the fault is probably on this host.
     pub cut_off: Option<CutOffJson>,
@@ -70,14 +61,11 @@ pub struct ClusterStatusJson {
     pub advice: Option<String>,
     /// The smoothed round trip to the slowest reachable peer in microseconds, if there is one.
     pub round_trip_us: Option<u64>,
-    /// The `max_wait` that a deferred check needs at that round trip, in milliseconds. It is 0 in
-    /// the status of an earlier release.
-    #[serde(default)]
+    /// The `max_wait` that a deferred check needs at that round trip, in milliseconds.
     pub wait_needed_ms: u64,
-    /// The time between sync rounds. An earlier release reports none.
+    /// The time between sync rounds.
     pub sync_interval_ms: Option<u64>,
     /// The settings that do not suit the distance to the peers, each with a remedy.
-    #[serde(default)]
     pub warnings: Vec<String>,
     /// The other members and the newcomers, sorted by name. Members that never connected come last.
     pub peers: Vec<PeerStatusJson>,
@@ -166,10 +154,8 @@ pub struct ClusterCounts {
     pub rows_full: u64,
     /// Charges during a partition that counted against the whole limit, because there was no room
     /// to track their partition quota.
-    #[serde(default)]
     pub untracked: u64,
     /// Batches for which this node skipped a late peer.
-    #[serde(default)]
     pub skips: u64,
     /// Deepest debt seen in any bucket, in thousandths of its capacity.
     pub debt_permille: u64,
@@ -182,8 +168,7 @@ pub struct ClusterCounts {
 pub struct PeerStatusJson {
     /// The peer's name. `None` means that it is expected but has never connected.
     pub name: Option<String>,
-    /// The peer's last known incarnation, in hexadecimal. `None` means that it has never connected,
-    /// or that the status is that of an earlier release.
+    /// The peer's last known incarnation, in hexadecimal. `None` means that it has never connected.
     #[serde(rename = "life")]
     pub incarnation: Option<String>,
     /// The peer's region.
@@ -195,7 +180,6 @@ pub struct PeerStatusJson {
     /// Milliseconds since the peer went missing, if it is missing.
     pub missing_ms: Option<u64>,
     /// Batches of this node that the peer has not acknowledged.
-    #[serde(default)]
     pub unacknowledged: u64,
     /// The replication lag from this node to the peer, in milliseconds.
     pub lag_ms: u64,
@@ -210,7 +194,6 @@ pub struct PeerStatusJson {
     /// seconds. `None` means that the peer is not connected.
     pub skew_ms: Option<i64>,
     /// Whether the clock skew is large enough for a warning.
-    #[serde(default)]
     pub clock_off: bool,
     /// Limits whose parameters differ on the peer.
     #[serde(rename = "drift")]

@@ -68,7 +68,6 @@ pub struct UsagePage {
     /// Whether the node lacks usage of members that it does not reach.
     pub is_partial: bool,
     /// Whether each member has its own usage of the limit, so that this is only the asked node's.
-    #[serde(default)]
     pub per_node: bool,
 }
 

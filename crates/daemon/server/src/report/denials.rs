@@ -30,7 +30,6 @@ pub struct DenialsJson {
     /// The latest comes first.
     pub denials: Vec<RunJson>,
     /// The same for forwarded requests that got 400, or would without shadow mode.
-    #[serde(default)]
     pub ambiguous: Vec<RunJson>,
     /// No later denial is missing. `None` means that a member has not searched.
     pub complete_since_ms: Option<u64>,
@@ -39,7 +38,6 @@ pub struct DenialsJson {
     /// See [`limiter::denials::Denials::missing`].
     pub missing: BTreeSet<String>,
     /// The rules that have denied this caller too, but whose conditions the given values fail.
-    #[serde(default)]
     pub left_out: BTreeSet<String>,
 }
 
@@ -53,7 +51,6 @@ pub struct RunJson {
     /// The key template that was looked up. The run has the denials of all who share those values.
     pub by: String,
     /// Whether all callers share the bucket, so that the denials may be those of others.
-    #[serde(default)]
     pub shared: bool,
     /// The reason, as in a decision. An ambiguous request has `invalid` if it got 400, and
     /// `shadow_invalid` if it would once the shadow limits are enforced.
@@ -96,7 +93,7 @@ pub enum GapCause {
     Cut,
     /// The member has no link, or has not replied in time.
     Unreachable,
-    /// The member runs an earlier release, or is part of another program.
+    /// The member is part of another program.
     #[serde(other)]
     NoHistory,
 }
@@ -115,14 +112,12 @@ impl DenialsJson {
             match reply {
                 Ok(reply) => all.add(reply),
                 Err(NoReport::Silent) => all.add_absent(name, GapCause::Unreachable),
-                Err(NoReport::OldRelease | NoReport::Declined) => {
+                Err(NoReport::Declined) => {
                     all.add_absent(name, GapCause::NoHistory);
                 }
             }
         }
         unasked.into_iter().for_each(|name| all.add_absent(name, GapCause::Unreachable));
-        // A member of an earlier release does not say this.
-        all.denials.iter_mut().for_each(|run| run.shared = is_shared_key(&run.by));
         all.sort();
         let day_ago_ms = all.now_ms.saturating_sub(KEPT_MS);
         all.complete_since_ms = all.gaps.first().map_or(Some(day_ago_ms), |it| it.until_ms);

@@ -15,7 +15,6 @@ pub struct DiffJson {
     /// The limits and overrides that differ.
     pub limits: Vec<LimitChangeJson>,
     /// What `[allow]`, `[ban]` and `trusted_proxies` gain and lose, for people.
-    #[serde(default)]
     pub lists: Vec<String>,
     /// The usage that would be lost.
     pub losses: Vec<LossJson>,

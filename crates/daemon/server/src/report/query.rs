@@ -30,8 +30,7 @@ pub struct TopOptions {
     pub minutes: u8,
     /// The name of a limit. `None` means all of them.
     pub limit: Option<String>,
-    /// A release before 0.4.0 neither sends nor reads this.
-    #[serde(default)]
+    /// The measure of the ranking.
     pub by: RankedBy,
 }
 
@@ -50,8 +49,6 @@ pub enum RankedBy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NoReport {
-    /// It runs a release before 0.3.0.
-    OldRelease,
     /// It is a program that embeds a member, or its report cannot be read.
     Declined,
     /// It did not reply in time.
@@ -67,7 +64,6 @@ pub(super) async fn ask<T: DeserializeOwned>(
     let read = |reply| match reply {
         PeerReply::Body(body) => serde_json::from_slice(&body).map_err(|_| NoReport::Declined),
         PeerReply::Declined => Err(NoReport::Declined),
-        PeerReply::OldRelease => Err(NoReport::OldRelease),
         PeerReply::Silent => Err(NoReport::Silent),
     };
     let replies = node.ask_peers(to_body(query)).await;

@@ -36,17 +36,14 @@ pub struct NodeStatusJson {
     pub freshness: String,
     /// Milliseconds since the node started.
     pub uptime_ms: u64,
-    /// Why it does not keep up with its checks. A release before 0.8.0 reports no symptom.
-    #[serde(default)]
+    /// Why it does not keep up with its checks.
     pub overload: Overload,
     /// The size and counters of the bucket store.
     #[serde(flatten)]
     pub store: StoreStatus,
     /// The reservations that the node knows, and their counters.
-    #[serde(default)]
     pub reservations: ReservationStatus,
     /// The state of the configuration file.
-    #[serde(default)]
     pub file: FileStatus,
     /// The node's cluster, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -55,7 +52,6 @@ pub struct NodeStatusJson {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exact: Option<ExactJson>,
     /// The node's process and its restarts.
-    #[serde(default)]
     pub process: ProcessStatus,
     /// The state of the storage, if it is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -66,13 +62,10 @@ pub struct NodeStatusJson {
     /// Each limit and override, in the order of the file.
     pub limits: Vec<LimitStatus>,
     /// The forwarded requests that got 400, or would without shadow mode.
-    #[serde(default)]
     pub ambiguous: Vec<AmbiguousStatus>,
     /// The rules that cannot work with the checks that this node gets.
-    #[serde(default)]
     pub notices: Vec<FleetNotice>,
     /// The table of each limit that has one.
-    #[serde(default)]
     pub customers: Vec<CustomersStatus>,
     /// One entry per kind of listener.
     #[serde(rename = "doors")]
@@ -86,8 +79,7 @@ pub struct StoreStatus {
     pub entries: u64,
     /// The maximum number of entries.
     pub entries_max: u64,
-    /// How many more token buckets fit. Release 0.2.0 does not report it.
-    #[serde(default)]
+    /// How many more token buckets fit.
     pub entries_free: Option<u64>,
     /// Bytes of the tables.
     pub table_bytes: u64,
@@ -147,11 +139,9 @@ pub struct FileStatus {
     /// The names of changed settings that need a restart.
     pub needs_restart: Vec<String>,
     /// Why the last reload kept the previous token or certificate, if it did.
-    #[serde(default)]
     pub not_renewed: Vec<String>,
     /// Warnings about customers that vanished in the last reload, a blank list of bans, and a
     /// refund that the file does not allow.
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 
@@ -218,7 +208,6 @@ pub struct LimitStatus {
     /// `name` or `name/override`.
     pub name: String,
     /// The algorithm, or `concurrency`. `None` means that the rule counts nothing.
-    #[serde(default)]
     pub algorithm: Option<String>,
     /// Checks allowed.
     pub allowed: u64,
@@ -235,7 +224,6 @@ pub struct LimitStatus {
     /// Units spent.
     pub units: u64,
     /// Checks denied because the node's share was exhausted, although the bucket had units left.
-    #[serde(default)]
     pub share_denied: u64,
 }
 
@@ -267,7 +255,6 @@ pub struct ListenerStatus {
     /// The bound addresses and socket paths. The list is empty if the listener is disabled.
     pub addresses: Vec<String>,
     /// Those of them that serve TLS.
-    #[serde(default)]
     pub tls_addresses: Vec<String>,
     /// Frames or requests received.
     pub frames: u64,

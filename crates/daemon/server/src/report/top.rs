@@ -35,7 +35,7 @@ pub struct TopJson {
     pub untracked_denials: u64,
     /// The limits that had checks. The one with the most denials comes first.
     pub limits: Vec<LimitTopJson>,
-    /// The measure, unless it is the default. A peer of an earlier release ignores the one asked for.
+    /// The measure, unless it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<RankedBy>,
 }
@@ -98,9 +98,7 @@ impl TopJson {
         let sum = tokio::task::spawn_blocking(move || {
             let (mut top, mut nodes) = (own_top(&node, &options), vec![node.name().to_owned()]);
             for (name, reply) in replies {
-                if let Ok(reply) = reply
-                    && reply.by.unwrap_or_default() == options.by
-                {
+                if let Ok(reply) = reply {
                     top.add(reply.to_top());
                     nodes.push(name);
                 }

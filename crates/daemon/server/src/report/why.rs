@@ -56,8 +56,7 @@ pub struct WhyJson {
     /// How the node has read the request, if it is a forwarded one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<RequestWhy>,
-    /// Whether the client may use `POST /v1/denials`. A node without that route omits this.
-    #[serde(default)]
+    /// Whether the client may use `POST /v1/denials`.
     pub may_find_denials: bool,
 }
 
@@ -74,7 +73,6 @@ pub struct NextWhy {
     pub retry_after_ms: Option<u64>,
     /// Milliseconds that the caller would have to wait before it proceeds, although the check is
     /// allowed.
-    #[serde(default)]
     pub delay_ms: Option<u64>,
     /// Whether the check would be denied now but might be allowed if it were deferred.
     pub may_wait: bool,
@@ -124,19 +122,14 @@ pub struct AppliedWhy {
     /// The cost of the request in that unit.
     pub cost: u64,
     /// The algorithm, as named in the configuration. `None` means that the rule counts nothing.
-    #[serde(default)]
     pub algorithm: Option<String>,
     /// The lease of a slot in milliseconds. `None` means that this is no concurrency limit.
-    #[serde(default)]
     pub lease_ms: Option<u64>,
     /// Whether the estimate of an expired reservation is returned, as `on_expiry` says.
-    #[serde(default)]
     pub returns_on_expiry: bool,
     /// Whether the limit is exact. On a member, the bucket is then as the leader has it.
-    #[serde(default)]
     pub exact: bool,
     /// Whether each member keeps the limit for itself.
-    #[serde(default)]
     pub per_node: bool,
     /// Whether this is a shadow limit, which counts and reports but never denies.
     pub shadow: bool,
@@ -220,7 +213,6 @@ pub struct BucketWhy {
     /// The level that all nodes should agree on; negative in debt.
     pub level: i64,
     /// The units by which checks may take the level below 0, because of a sampled flood.
-    #[serde(default)]
     pub tolerated_debt: u64,
     /// The partition quota: the part of the capacity that belongs to this node's group.
     pub part: u64,

@@ -61,7 +61,7 @@ pub struct Health {
     pub restart_error: Option<String>,
     /// The members that it counts but does not reach.
     pub unreached: Vec<String>,
-    /// Its links. A release before 0.4.0 reports none.
+    /// Its links.
     pub links: Vec<LinkHealth>,
     /// The number of nodes that have a link with one of its peers, but none with it.
     pub indirect: u64,
@@ -79,15 +79,15 @@ pub struct Health {
     pub behind_ms: u64,
     /// Whether it has longer timeouts and weaker limits, because some member is far behind.
     pub is_saturated: bool,
-    /// The most units that one of its samples spends, or 1. A release before 0.8.0 does not say.
+    /// The most units that one of its samples spends, or 1.
     pub sampling_weight: u64,
-    /// Why it does not keep up with its checks. A release before 0.8.0 reports no symptom.
+    /// Why it does not keep up with its checks.
     pub overload: Overload,
     /// Its storage, if that is enabled.
     pub storage: Option<StorageHealth>,
     /// When its certificate expires, in Unix seconds. A standalone node has none.
     pub certificate_ends_s: Option<i64>,
-    /// When it should be renewed. A release before 0.5.0 does not say.
+    /// When it should be renewed.
     pub certificate_due_s: Option<i64>,
     /// When the certificate of its listeners expires, if it has `[tls]`.
     pub listener_certificate_ends_s: Option<i64>,
@@ -104,7 +104,7 @@ pub struct Health {
     pub entries: u64,
     /// The maximum number of entries.
     pub entries_max: u64,
-    /// How full its tables are, in percent. A release before 0.4.0 reports 0.
+    /// How full its tables are, in percent.
     pub memory_percent: u64,
     /// The limit that holds the most of them.
     pub largest_limit: Option<LargestLimit>,

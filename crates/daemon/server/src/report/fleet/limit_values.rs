@@ -110,7 +110,7 @@ impl LimitValues {
         for (label, own, other) in differing(&self.rules, &usual.rules) {
             match (own, other) {
                 (Some(own), Some(other)) => {
-                    found.extend(describe_settings(label, own, other, self.is_for_operator))
+                    found.extend(describe_settings(label, own, other, self.is_for_operator));
                 }
                 (Some(_), None) if usual.is_complete => found.push(format!("`{label}` is extra")),
                 (None, Some(_)) if self.is_complete => found.push(format!("`{label}` is missing")),

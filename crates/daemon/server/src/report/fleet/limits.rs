@@ -26,7 +26,7 @@ pub struct FleetLimit {
     pub checks: u64,
     /// Checks that it denied.
     pub denied: u64,
-    /// Checks that lacked a value of its key. A release before 0.6.0 does not count them.
+    /// Checks that lacked a value of its key.
     pub skipped: Option<u64>,
 }
 

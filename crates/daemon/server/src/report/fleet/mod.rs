@@ -47,7 +47,6 @@ pub struct FleetJson {
     /// What needs attention, the most urgent first.
     pub attention: Vec<Attention>,
     /// What may be intended, and so needs no attention.
-    #[serde(default)]
     pub notices: Vec<FleetNotice>,
     /// The members and the recently forgotten ones, sorted by name.
     pub members: Vec<FleetMember>,
@@ -61,10 +60,8 @@ pub struct FleetJson {
     /// The limits that had checks lately. The one with the most denials comes first.
     pub limits: Vec<FleetLimit>,
     /// The other limits. The one that has skipped the most checks comes first.
-    #[serde(default)]
     pub idle_limits: Vec<FleetLimit>,
     /// Checks that `limits` lacks, because too many other limits had checks in their minute.
-    #[serde(default)]
     pub untracked_checks: u64,
     /// The length of a step of `traffic`.
     pub step_s: u64,
@@ -139,12 +136,9 @@ pub(super) struct MemberReply {
     /// The totals of its heavy hitters, without keys.
     recent: TopJson,
     traffic: Vec<TrafficStep>,
-    /// Seconds since its steady traffic ended. A release before 0.6.0 sends neither this nor `skips`.
+    /// Seconds since its steady traffic ended.
     stopped_for_s: Option<u64>,
-    #[serde(default)]
     skips: Vec<LimitSkips>,
-    /// A release before 0.7.0 sends none.
-    #[serde(default)]
     findings: Vec<FleetNotice>,
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use super::{Findings, Kind, Severity};
 use crate::report::fleet::{FleetMember, LimitValues};
-use crate::report::query::NoReport;
 
 const VERSION: Kind = (Severity::Warning, "version");
 const LIMITS: Kind = (Severity::Critical, "limits");
@@ -15,10 +14,7 @@ const CUSTOMERS: Kind = (Severity::Critical, "customers");
 
 impl Findings {
     pub(super) fn of_differences(&mut self, members: &[FleetMember], limits: &[LimitValues]) {
-        let version = |it: &FleetMember| match &it.health {
-            Some(health) => Some(health.version.clone()),
-            None => (it.no_report? == NoReport::OldRelease).then(|| "before 0.3.0".to_owned()),
-        };
+        let version = |it: &FleetMember| Some(it.health.as_ref()?.version.clone());
         let other_versions = outliers(members, version);
         for (name, [own, _], usual) in &other_versions {
             let problem = format!("runs another version ({own}) than {usual}");

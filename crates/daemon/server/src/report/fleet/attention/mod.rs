@@ -218,9 +218,7 @@ impl Findings {
 
     fn of_memory(&mut self, name: &str, health: &Health) {
         const RAISE: &str = "raise `max` in `[memory]`, and restart";
-        // Earlier releases report only their entries.
-        let entries_percent = health.entries.saturating_mul(100) / health.entries_max.max(1);
-        if health.memory_percent.max(entries_percent) > MEMORY_PERCENT_MAX {
+        if health.memory_percent > MEMORY_PERCENT_MAX {
             let problem = format!("more than {MEMORY_PERCENT_MAX} % of the memory is in use");
             let largest = health.largest_limit.as_ref();
             let holder = largest.map(|it| format!(", and the limit `{}` holds the most", it.name));
@@ -331,9 +329,9 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 31] = [
+        let faults: [(&str, Fault); 30] = [
             ("undeclared_attribute", |it| {
-                it.undeclared_attributes = [("a".into(), "l".into())].into()
+                it.undeclared_attributes = [("a".into(), "l".into())].into();
             }),
             ("overloaded", |it| it.overload.is_dropping = true),
             ("overloaded", |it| it.overload.is_starved = true),
@@ -360,7 +358,6 @@ mod tests {
             ("storage", |it| it.storage.as_mut().expect("storage").saved_ago_ms = 31_000),
             ("storage", |it| it.storage.as_mut().expect("storage").error = Some("full".into())),
             ("listener_certificate", |it| it.listener_certificate_ends_s = Some(NOW_S)),
-            ("memory", |it| it.entries = 81),
             ("memory", |it| it.memory_percent = 81),
             ("gap", |it| it.has_gap = true),
             ("untracked", |it| it.has_untracked_usage = true),
@@ -387,14 +384,15 @@ mod tests {
         for member in &mut members[..2] {
             member.health.as_mut().expect("a report").lists_digest = "1".into();
         }
-        let reasons = [NoReport::OldRelease, NoReport::Declined, NoReport::Silent];
-        for (member, why) in members[5..].iter_mut().zip(reasons) {
+        members[5].health.as_mut().expect("a report").version = "0.8.0".into();
+        let reasons = [NoReport::Declined, NoReport::Silent];
+        for (member, why) in members[6..].iter_mut().zip(reasons) {
             (member.health, member.no_report) = (None, Some(why));
         }
         let cluster = ClusterStatusJson::default();
         assert_eq!(found(&cluster, &members), ["lists a+b", "version old", "no_report slow"]);
         let lists = &find("a", (Some(&cluster), None), &members, &[], NOW_S)[0];
-        assert!(lists.problem.ends_with("than c and 2 more"), "{lists}");
+        assert!(lists.problem.ends_with("than c and 3 more"), "{lists}");
     }
 
     /// They were listed as "an expected member, an expected member".
