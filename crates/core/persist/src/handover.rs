@@ -3,8 +3,6 @@
 //!
 //! Both processes run on one host, so every call takes the time since boot.
 
-use std::fmt;
-
 use limiter::Limiter;
 use limiter::replication::{
     CommandTarget, LedgerReader, LoadMode, OwedTakes, ReservationRecord, SaveScope, SavedHistory,
@@ -123,7 +121,7 @@ impl UsageSender {
     }
 
     /// Removes what a member has yet to tell the leader of the exact limits. Returns the lists
-    /// that release 0.4.0 reads, and one with the withdrawals and the doubted takes.
+    /// with the plain takes, and one with the withdrawals and the doubted takes.
     pub fn take_owed(limiter: &Limiter, boot_ns: u64) -> (Vec<UsageList>, Option<UsageList>) {
         let mut owed = limiter.uplink().take_owed();
         let plain: Vec<_> =
@@ -186,16 +184,9 @@ pub struct UsageReceiver {
 }
 
 /// The old process sent a list that cannot be decoded. Nothing of it was loaded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the other process sent usage that cannot be decoded")]
 pub struct MalformedList;
-
-impl fmt::Display for MalformedList {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the other process sent usage that cannot be decoded")
-    }
-}
-
-impl std::error::Error for MalformedList {}
 
 impl UsageReceiver {
     /// Expects the usage of a limiter with this [fingerprint](Limiter::fingerprint).

@@ -1,43 +1,30 @@
 //! Replaces the credentials of a running member.
 
-use std::fmt;
-
 use super::run::SyncLoop;
 use crate::tls::Credentials;
 
 /// Why a member keeps its previous credentials.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RenewError {
     /// The certificate belongs to another node.
+    #[error("the certificate belongs to another node; use this node's own")]
     Name,
     /// The cluster secret differs.
+    #[error(
+        "the cluster secret has changed, which needs a restart of all nodes; issue the key with the \
+         same `ca.key` as before"
+    )]
     Secret,
     /// No trusted authority signed the certificate.
+    #[error("no authority in the file `ca` signed the certificate; add its authority there")]
     Authority,
     /// The certificate has expired.
+    #[error("the certificate has expired; run `rlnode cert renew`")]
     Expired,
     /// The member has stopped, or is too busy.
+    #[error("the member is stopping or busy; try again")]
     Unavailable,
 }
-
-impl fmt::Display for RenewError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Name => "the certificate belongs to another node; use this node's own",
-            Self::Secret => {
-                "the cluster secret has changed, which needs a restart of all nodes; issue the \
-                 key with the same `ca.key` as before"
-            }
-            Self::Authority => {
-                "no authority in the file `ca` signed the certificate; add its authority there"
-            }
-            Self::Expired => "the certificate has expired; run `rlnode cert renew`",
-            Self::Unavailable => "the member is stopping or busy; try again",
-        })
-    }
-}
-
-impl std::error::Error for RenewError {}
 
 impl SyncLoop {
     /// Accepts only credentials with which the node can still make links.

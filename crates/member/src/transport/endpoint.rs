@@ -1,7 +1,6 @@
 //! The QUIC endpoint: one UDP socket that dials and accepts peers.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::pin::pin;
@@ -63,20 +62,12 @@ pub struct EndpointConfig<'c> {
 }
 
 /// The peer socket could not be bound.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen for peers on `{address}`: {error}; choose another `listen`")]
 pub struct BindError {
     address: SocketAddr,
     error: io::Error,
 }
-
-impl fmt::Display for BindError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { address, error } = self;
-        write!(f, "cannot listen for peers on `{address}`: {error}; choose another `listen`")
-    }
-}
-
-impl std::error::Error for BindError {}
 
 /// Binds the socket on which a node accepts and dials its peers.
 ///

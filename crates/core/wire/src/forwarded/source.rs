@@ -212,24 +212,15 @@ impl fmt::Display for Source {
 }
 
 /// Why a text names no [`Source`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSource {
     /// The word before the colon is unknown.
+    #[error("write `header:NAME`, `cookie:NAME`, `query:NAME`, `query` or `gateway`")]
     Kind,
     /// No request can have the name after it.
+    #[error("write one plain name after the colon, as in `header:X-Api-Key`")]
     Name,
     /// Not every gateway forwards `Host` among the headers.
+    #[error("use the attribute `host`, which every request has")]
     Host,
 }
-
-impl fmt::Display for InvalidSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Kind => "write `header:NAME`, `cookie:NAME`, `query:NAME`, `query` or `gateway`",
-            Self::Name => "write one plain name after the colon, as in `header:X-Api-Key`",
-            Self::Host => "use the attribute `host`, which every request has",
-        })
-    }
-}
-
-impl std::error::Error for InvalidSource {}

@@ -6,25 +6,34 @@ use super::header::{FrameKind, header_bytes};
 use super::{CHECKS_MAX, ERROR_BYTES, FRAME_BYTES_MAX, HEADER_BYTES, VERSION};
 
 /// Why a frame cannot be decoded. The sender is at fault, and nothing was spent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The input is shorter than a header.
+    #[error("the frame is shorter than its {HEADER_BYTES}-byte header")]
     Short,
     /// The input does not start with the magic bytes.
+    #[error("not a frame: it does not begin with `RL`")]
     Magic,
     /// The reader does not accept this kind of frame.
+    #[error("unexpected frame kind `{0}`")]
     Kind(u8),
     /// The reader does not support this version.
+    #[error("unsupported frame version `{0}`; use version {VERSION}")]
     Version(u8),
     /// The header has unknown flags.
+    #[error("unknown frame flags `{0:#06x}`")]
     Flags(u16),
     /// The length is below [`HEADER_BYTES`] or differs from the size of the message.
+    #[error("the frame's length `{0}` does not match the message's size")]
     Length(u32),
     /// The length exceeds [`FRAME_BYTES_MAX`].
+    #[error("the frame's length `{0}` is above {FRAME_BYTES_MAX}")]
     TooLarge(u32),
     /// The record count is 0 or exceeds [`CHECKS_MAX`].
+    #[error("the frame has `{0}` records; send 1 to {CHECKS_MAX}")]
     Count(u16),
     /// The record at this index has inconsistent lengths or counts.
+    #[error("record `{0}` has inconsistent lengths or counts")]
     Record(u16),
 }
 
@@ -72,34 +81,6 @@ impl FrameError {
         }
     }
 }
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Short => write!(f, "the frame is shorter than its {HEADER_BYTES}-byte header"),
-            Self::Magic => write!(f, "not a frame: it does not begin with `RL`"),
-            Self::Kind(kind) => write!(f, "unexpected frame kind `{kind}`"),
-            Self::Version(version) => {
-                write!(f, "unsupported frame version `{version}`; use version {VERSION}")
-            }
-            Self::Flags(flags) => write!(f, "unknown frame flags `{flags:#06x}`"),
-            Self::Length(length) => {
-                write!(f, "the frame's length `{length}` does not match the message's size")
-            }
-            Self::TooLarge(length) => {
-                write!(f, "the frame's length `{length}` is above {FRAME_BYTES_MAX}")
-            }
-            Self::Count(count) => {
-                write!(f, "the frame has `{count}` records; send 1 to {CHECKS_MAX}")
-            }
-            Self::Record(index) => {
-                write!(f, "record `{index}` has inconsistent lengths or counts")
-            }
-        }
-    }
-}
-
-impl std::error::Error for FrameError {}
 
 /// The code of an error frame. The node rejected the whole frame and decided none of its checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -314,29 +295,18 @@ impl fmt::Display for Status {
 impl std::error::Error for Status {}
 
 /// Why a request was not written. The frame is unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// The frame has [`CHECKS_MAX`] checks or too little space. The request fits in a new frame.
+    #[error("the frame is full; send it and begin another")]
     Full,
     /// The request or one of its fields is too long for any frame.
+    #[error("a key, endpoint, attribute or unit is too long for a frame")]
     TooLong,
     /// The operation is an operator command, which frames do not carry.
+    #[error("frames do not carry this operation; use the admin interface")]
     Op,
 }
-
-impl fmt::Display for WriteError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Full => write!(f, "the frame is full; send it and begin another"),
-            Self::TooLong => {
-                write!(f, "a key, endpoint, attribute or unit is too long for a frame")
-            }
-            Self::Op => write!(f, "frames do not carry this operation; use the admin interface"),
-        }
-    }
-}
-
-impl std::error::Error for WriteError {}
 
 /// Appends an error frame of [`ERROR_BYTES`] to `out`. `id` is the [`frame_id`](super::frame_id) of
 /// the rejected input.

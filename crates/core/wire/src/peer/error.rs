@@ -1,6 +1,6 @@
 //! Errors in decoding and encoding peer frames.
 
-use std::fmt;
+use limiter::replication::MEMBERS_MAX;
 
 use super::{
     LIMITS_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, PEER_NAME_BYTES_MAX, SNAPSHOT_ENTRIES_MAX,
@@ -8,19 +8,25 @@ use super::{
 
 /// Why a peer's frame cannot be decoded. The peer is at fault, and nothing of the frame was
 /// applied. The receiver must close the connection, because the frame's content is lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerFrameError {
     /// The input is shorter than a header.
+    #[error("the peer frame is shorter than its {PEER_HEADER_BYTES}-byte header")]
     Short,
     /// The type is unknown and not skippable.
+    #[error("unknown peer frame type `{0:#04x}`; run the same version on all nodes")]
     Type(u8),
     /// The header has flags, but this version defines none.
+    #[error("unknown peer frame flags `{0:#04x}`")]
     Flags(u8),
     /// The reserved field is not 0.
+    #[error("the reserved field of a peer frame is `{0:#06x}`, not 0")]
     Reserved(u16),
     /// The length is below the header's size or differs from the input's size.
+    #[error("the peer frame's length `{0}` does not match its size")]
     Length(u32),
     /// The length exceeds the maximum for the frame's type.
+    #[error("a peer frame of type `{frame_type:#04x}` is too long: `{length}` bytes")]
     TooLarge {
         /// The frame's type.
         frame_type: u8,
@@ -28,8 +34,10 @@ pub enum PeerFrameError {
         length: u32,
     },
     /// The payload of a frame of this type is too short, too long, or has an invalid value.
+    #[error("the payload of a peer frame of type `{0:#04x}` is malformed")]
     Malformed(u8),
     /// A name, list or count in a frame of this type exceeds its bound.
+    #[error("a name, list or count in a peer frame of type `{0:#04x}` is too long")]
     Bound(u8),
 }
 
@@ -49,72 +57,24 @@ impl PeerFrameError {
     }
 }
 
-impl fmt::Display for PeerFrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Short => {
-                write!(f, "the peer frame is shorter than its {PEER_HEADER_BYTES}-byte header")
-            }
-            Self::Type(frame_type) => {
-                write!(
-                    f,
-                    "unknown peer frame type `{frame_type:#04x}`; run the same version on all nodes"
-                )
-            }
-            Self::Flags(flags) => write!(f, "unknown peer frame flags `{flags:#04x}`"),
-            Self::Reserved(reserved) => {
-                write!(f, "the reserved field of a peer frame is `{reserved:#06x}`, not 0")
-            }
-            Self::Length(length) => {
-                write!(f, "the peer frame's length `{length}` does not match its size")
-            }
-            Self::TooLarge { frame_type, length } => {
-                write!(f, "a peer frame of type `{frame_type:#04x}` is too long: `{length}` bytes")
-            }
-            Self::Malformed(frame_type) => {
-                write!(f, "the payload of a peer frame of type `{frame_type:#04x}` is malformed")
-            }
-            Self::Bound(frame_type) => {
-                write!(
-                    f,
-                    "a name, list or count in a peer frame of type `{frame_type:#04x}` is too long"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for PeerFrameError {}
-
 /// Why a frame was not written. The buffer is unchanged. The caller is at fault, because a node
 /// validates its configuration before it connects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerWriteError {
     /// A name is longer than [`PEER_NAME_BYTES_MAX`], or the name of a node is empty.
+    #[error("a name is empty or longer than {PEER_NAME_BYTES_MAX} bytes")]
     Name,
     /// A list has more entries, or a body more bytes, than a frame can carry.
+    #[error(
+        "a frame carries at most {MEMBERS_MAX} members, {LIMITS_MAX} limits, {SNAPSHOT_ENTRIES_MAX} \
+         bucket states, and {PEER_FRAME_BYTES_MAX} bytes"
+    )]
     TooMany,
     /// A number is out of range: an incarnation of 0, a range that ends before it starts, or more
-    /// members than [`limiter::replication::MEMBERS_MAX`].
+    /// members than [`MEMBERS_MAX`].
+    #[error("a number is out of range for its field")]
     Number,
 }
-
-impl fmt::Display for PeerWriteError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Name => write!(f, "a name is empty or longer than {PEER_NAME_BYTES_MAX} bytes"),
-            Self::TooMany => write!(
-                f,
-                "a frame carries at most {} members, {LIMITS_MAX} limits, {SNAPSHOT_ENTRIES_MAX} \
-                 bucket states, and {PEER_FRAME_BYTES_MAX} bytes",
-                limiter::replication::MEMBERS_MAX
-            ),
-            Self::Number => write!(f, "a number is out of range for its field"),
-        }
-    }
-}
-
-impl std::error::Error for PeerWriteError {}
 
 /// Why a payload is invalid. `decode_peer` adds the frame's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,5 @@
 //! Parses Redis commands.
 
-use std::fmt;
-
 use arrayvec::ArrayVec;
 
 /// The maximum number of arguments, including the command's name.
@@ -34,42 +32,31 @@ pub enum Parsed<'a> {
 }
 
 /// A protocol error. The connection must close, because the start of the next command is unknown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RespError {
     /// The argument count is invalid or exceeds [`ARGUMENTS_MAX`].
+    #[error("invalid multibulk length (at most {ARGUMENTS_MAX})")]
     Count,
     /// An argument does not begin with `$`.
+    #[error("expected '$', got '{}'", .0.escape_ascii())]
     Kind(u8),
     /// An argument's length is invalid or exceeds [`ARGUMENT_BYTES_MAX`].
+    #[error("invalid bulk length (at most {ARGUMENT_BYTES_MAX})")]
     Length,
     /// An argument is not followed by CRLF at its declared length.
+    #[error("an argument does not end where it should")]
     End,
     /// The command is longer than [`COMMAND_BYTES_MAX`].
+    #[error("the command is longer than {COMMAND_BYTES_MAX} bytes")]
     TooLong,
     /// The name of an inline command contains this control character, which suggests a binary
     /// protocol.
+    #[error("no command begins with byte 0x{0:02x}; connect without TLS")]
     Control(u8),
     /// A quote of an inline command is not closed, or its argument continues after it closes.
+    #[error("unbalanced quotes in request")]
     Quotes,
 }
-
-impl fmt::Display for RespError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Count => write!(f, "invalid multibulk length (at most {ARGUMENTS_MAX})"),
-            Self::Kind(byte) => write!(f, "expected '$', got '{}'", byte.escape_ascii()),
-            Self::Length => write!(f, "invalid bulk length (at most {ARGUMENT_BYTES_MAX})"),
-            Self::End => f.write_str("an argument does not end where it should"),
-            Self::Quotes => f.write_str("unbalanced quotes in request"),
-            Self::TooLong => write!(f, "the command is longer than {COMMAND_BYTES_MAX} bytes"),
-            Self::Control(byte) => {
-                write!(f, "no command begins with byte 0x{byte:02x}; connect without TLS")
-            }
-        }
-    }
-}
-
-impl std::error::Error for RespError {}
 
 /// Parses the first command in `bytes`: an array of bulk strings, or an inline command.
 ///

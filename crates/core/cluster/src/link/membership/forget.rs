@@ -1,34 +1,23 @@
 //! Selects the missing members to forget, for an operator or after a timeout.
 
-use std::fmt;
-
 use limiter::replication::Members;
 
 use super::{Membership, Peer};
 use crate::context::NodeContext;
 
 /// Why a member could not be forgotten. Nothing has changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForgetError {
     /// The member is this node. Make it leave instead.
+    #[error("this is the node itself; stop it instead")]
     Itself,
     /// No member has this name, and every expected member has been seen.
+    #[error("no member has this name")]
     Unknown,
     /// The member is linked. Make it leave instead.
+    #[error("the member is connected; stop it instead")]
     Linked,
 }
-
-impl fmt::Display for ForgetError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Itself => "this is the node itself; stop it instead",
-            Self::Unknown => "no member has this name",
-            Self::Linked => "the member is connected; stop it instead",
-        })
-    }
-}
-
-impl std::error::Error for ForgetError {}
 
 /// Returns the missing member `name`. A name that was never a member selects an unseen member.
 pub(crate) fn by_name(members: &Membership, name: &str) -> Result<Members, ForgetError> {
