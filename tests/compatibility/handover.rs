@@ -1,8 +1,7 @@
-//! `rlnode restart` between release 0.2.0 and the current tree, in both directions.
+//! Plays either process of a `rlnode restart` to a node of the current tree.
 //!
-//! `handover/` has recordings of real restarts. The tests first play their old process.
-//! For the other direction, they then play a new one, and must get back what they gave.
-//! [`crate::recordings`] does the same for the later releases.
+//! [`crate::recordings`] first plays the recorded old process of the latest release. For the other
+//! direction, it then plays a new one, and must get back what it gave.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -36,7 +35,6 @@ use crate::node::{folder_with, spawn_by, write_private};
 use crate::pattern;
 use crate::promise::{Promises, text};
 use crate::saved::{History, Records};
-use crate::storage;
 
 pub(crate) const LOSS: &str =
     "upgrades and rollbacks by `rlnode restart`: they fail, or lose usage";
@@ -155,7 +153,7 @@ pub(crate) fn hand_over(
             Recorded::Step(step) => {
                 let socket = if let Some(role) = step.get("socket") {
                     let (socket, address) = bind(role, folder.path());
-                    // Release 0.2.0 has a UDP socket for each worker, all with one address.
+                    // A node has a UDP socket for each worker, all with one address.
                     if !role["listener"].is_null() && roles.insert(role.to_string()) {
                         addresses.push(address);
                     }
@@ -193,32 +191,6 @@ pub(crate) fn hand_over(
     }
     wait_until("the restart ends", PATIENCE, || node.status()["process"]["restarting"] == false);
     (node, clients)
-}
-
-fn hand_over_standalone() -> (Node, Vec<(Value, UnixStream)>) {
-    let folder = folder_with(&text("storage/0.2.0/cluster.toml"));
-    hand_over(&folder, "n1", &recording(&text("handover/messages.txt")))
-}
-
-/// systemd waits at a stop only for its own child, and release 0.2.0 starts its successor itself.
-#[test]
-fn a_service_of_0_2_0_is_followed_by_a_second_restart() {
-    for is_service in [false, true] {
-        let folder = folder_with(&text("storage/0.2.0/cluster.toml"));
-        let field = format!("\"is_service\":{is_service}");
-        let messages = text("handover/messages.txt").replace("\"is_service\":false", &field);
-        let (node, _clients) = hand_over(&folder, "n1", &recording(&messages));
-        assert_eq!(node.status()["process"]["restart_again"], is_service);
-    }
-}
-
-#[test]
-fn a_process_of_0_2_0_hands_over_to_this_one() {
-    let mut promises = Promises::new(LOSS);
-    let (node, clients) = hand_over_standalone();
-    storage::check_usage(&node, &mut promises);
-    check_connections(clients, &mut promises);
-    promises.assert_kept();
 }
 
 /// Completes the request that each client of a recording had begun.
@@ -286,8 +258,7 @@ fn the_new_process_passes_its_input_to_the_test() {
 }
 
 /// Plays a new process of a release, which refuses every other step, order and kind of message.
-/// Release 0.2.0 does not read the history.
-pub(crate) fn take_over(channel: &Channel, reads_history: bool) -> Vec<Recorded> {
+pub(crate) fn take_over(channel: &Channel) -> Vec<Recorded> {
     let mut messages = Vec::new();
     let mut phase = "sockets";
     let mut last_kinds = Vec::new();
@@ -316,7 +287,7 @@ pub(crate) fn take_over(channel: &Channel, reads_history: bool) -> Vec<Recorded>
                 reply = Some(json!("serving"));
                 phase = "serving";
             }
-            ("serving", "end", _) if reads_history && step["end"]["has_history"] == true => {
+            ("serving", "end", _) if step["end"]["has_history"] == true => {
                 phase = "history";
             }
             ("serving", "end", _) | ("history", "history_end", _) => phase = "ended",
@@ -366,7 +337,7 @@ pub(crate) fn hand_back(node: &mut Node, recording: &[Recorded], promises: &mut 
     let given = Sent::of(recording);
     let mut operator = node.connection();
     let (channel, _process) = begin_restart(node, &mut operator);
-    let found = Sent::of(&take_over(&channel, given.steps.contains(&json!("history_end"))));
+    let found = Sent::of(&take_over(&channel));
     let response = operator.receive().expect("a response").json();
     let expected = json!({ "process": "<number>" });
     promises.check("`POST /v1/restart`", &pattern::faults(&expected, &response));
@@ -398,15 +369,6 @@ pub(crate) fn await_connections(node: &Node, clients: &[(Value, UnixStream)]) {
     });
 }
 
-#[test]
-fn this_process_hands_over_to_one_of_0_2_0() {
-    let mut promises = Promises::new(LOSS);
-    let (mut node, clients) = hand_over_standalone();
-    await_connections(&node, &clients);
-    hand_back(&mut node, &recording(&text("handover/messages.txt")), &mut promises);
-    promises.assert_kept();
-}
-
 /// The other member is absent, so the usage and the cluster's size can come only from `messages`.
 fn hand_over_member(messages: &str) -> (Node, Vec<Recorded>) {
     let at = [free_address(), free_address()];
@@ -419,7 +381,7 @@ fn hand_over_member(messages: &str) -> (Node, Vec<Recorded>) {
     (hand_over(&folder, "a", &recording).0, recording)
 }
 
-/// The member's messages, with the field `view` that release 0.6.0 has added to the offer.
+/// The member's messages, with this `view` in the offer.
 fn with_view(members: usize, reached: usize, isolated: bool) -> String {
     let view = json!({ "members": members, "reached": reached, "isolated": isolated });
     let fields = format!("\"members\":{members},\"view\":{view}");
@@ -445,16 +407,55 @@ fn a_member_goes_on_with_the_offered_view_but_never_passes_it_on() {
     promises.assert_kept();
 }
 
+/// Offers a standalone node's sockets, and reports `version` if that is given. Returns the reply.
+fn reply_to_offer(offer: &Value, version: Option<&str>) -> Value {
+    let folder = folder_with(&text("storage/0.2.0/cluster.toml"));
+    let (ours, theirs) = UnixStream::pair().expect("sockets");
+    let mut command = rlnode(&[]);
+    command.env("RLNODE_HANDOVER", "1");
+    let _node = spawn_by(command, OwnedFd::from(theirs).into(), &folder, "n1");
+    let channel = Channel::new(ours);
+    let role = json!({ "listener": "http", "address": "n1.http" });
+    let http = UnixListener::from(bind(&role, folder.path()).0);
+    channel.send_step(&json!({ "socket": role }), Some(http.as_fd()));
+    channel.send_step(&json!({ "offer": offer }), None);
+    if let Some(version) = version {
+        channel.send_step(&json!("catch_up"), None);
+        let mut asking = None;
+        wait_until("the new process asks for the status", PATIENCE, || {
+            asking = http.accept().ok();
+            asking.is_some()
+        });
+        let (mut asking, _) = asking.expect("a connection");
+        let mut request = [0; 27];
+        asking.read_exact(&mut request).expect("a request");
+        assert_eq!(&request, b"GET /v1/status HTTP/1.0\r\n\r\n");
+        let response = format!("HTTP/1.0 200 OK\r\n\r\n{}", json!({ "version": version }));
+        asking.write_all(response.as_bytes()).expect("the new process waits");
+    }
+    serde_json::from_slice(&channel.receive().1).expect("JSON")
+}
+
 #[test]
-fn a_member_takes_over_from_one_of_0_2_0_and_hands_back() {
-    let mut promises = Promises::new(LOSS);
-    let (mut node, recording) = hand_over_member(&text("handover/member.txt"));
-    let why = node.connection().get("/v1/why?key=alice").json();
-    let limit = json!({ "applied": { "bucket": { "level": 90 } } });
-    let expected = json!({ "cluster": { "members": 2 }, "limits": [limit] });
-    promises.check("the member has the usage", &pattern::faults(&expected, &why));
-    hand_back(&mut node, &recording, &mut promises);
-    promises.assert_kept();
+fn a_process_before_0_8_0_is_refused_with_advice() {
+    let advice = "upgrade a release before 0.8.0 through 0.8.0";
+    let error = |reply: Value| reply["failed"]["error"].as_str().unwrap_or_default().to_owned();
+    let mut offer = json!({
+        "version": 1, "folder": 0, "fingerprint": 1, "secret": null, "is_ready": true,
+        "members": null, "has_storage_fault": false, "is_service": false,
+    });
+    // Up to release 0.4.0, the offer itself lacks a field.
+    let refused = error(reply_to_offer(&offer, None));
+    assert!(refused.contains(&format!("speaks another protocol; {advice}")), "{refused}");
+
+    offer["protection"] = json!({ "is_closed": false, "without_tokens": [], "tls": null });
+    for version in ["0.5.0", "0.7.0"] {
+        let refused = error(reply_to_offer(&offer, Some(version)));
+        assert!(refused.contains(&format!("runs `{version}`; {advice}")), "{refused}");
+    }
+    for version in ["0.8.0", "0.10.0", "1.0.0"] {
+        assert_eq!(reply_to_offer(&offer, Some(version)), "caught_up", "{version}");
+    }
 }
 
 #[test]

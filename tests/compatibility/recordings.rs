@@ -1,4 +1,4 @@
-//! What the binaries of the releases since 0.3.0 have sent and stored, played to the current tree.
+//! What each release since 0.3.0 has stored, and what the latest one has sent, played to the current tree.
 //!
 //! [`crate::recorder`] writes the recordings. No test here depends on their age.
 
@@ -24,7 +24,7 @@ use crate::promise::{Promises, data, folder, text};
 use crate::storage;
 use scenario::{Scenario, await_answers};
 
-/// These releases are older than the recorder. Their entries are in `peers/`, `handover/` and `storage/`.
+/// These releases are older than the recorder. Their journals are in `storage/`.
 const UNRECORDED: [&str; 2] = ["0.1.0", "0.2.0"];
 
 /// A folder of `releases/`.
@@ -43,6 +43,11 @@ impl Release {
         let all: Vec<_> = recorded.map(|it| Self { version: it.to_owned() }).collect();
         assert!(!all.is_empty(), "`releases/commits.txt` lists no recorded release");
         all
+    }
+
+    /// The only release with which a node links, and from which it takes over.
+    fn latest() -> Self {
+        Self::all().pop().expect("the list is not empty")
     }
 
     /// Runs `test` for all releases at once, because its nodes mostly wait for each other.

@@ -1,6 +1,4 @@
-//! Saved usage, as release 0.2.0 reads it in a journal, a handover and a peer frame, and the history
-//! that release 0.3.0 added to a handover. Release 0.4.0 added calendars to overrides, gaps and owed takes.
-//! Release 0.5.0 added doubted takes, and release 0.8.0 the period of a log.
+//! The usage, the history and the owed takes of a handover, as release 0.8.0 reads them.
 //!
 //! Each record becomes a line without its times, so that equal usage gives equal lines. A reader
 //! panics where that release refuses the bytes.

@@ -52,7 +52,7 @@ struct Usage {
 }
 
 /// Checks that `node` has the usage with which the recorded node of release 0.2.0 ended.
-pub(crate) fn check_usage(node: &Node, promises: &mut Promises) {
+fn check_usage(node: &Node, promises: &mut Promises) {
     check_usage_with(&[], node, promises);
 }
 

@@ -191,7 +191,7 @@ pub(super) fn record_handover(
 ) {
     let mut operator = node.connection();
     let (channel, _process) = begin_restart(&node, &mut operator);
-    let lines = take_over(&channel, true).into_iter().map(|message| match message {
+    let lines = take_over(&channel).into_iter().map(|message| match message {
         Recorded::Step(step) => {
             placeholders.iter().fold(format!("0 {step}"), |line, (placeholder, value)| {
                 line.replace(value, placeholder)

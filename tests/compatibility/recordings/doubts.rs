@@ -40,57 +40,54 @@ fn a_voter_settles_the_doubts_that_a_released_one_has_stored() {
 
 #[test]
 fn a_voter_settles_the_doubts_that_a_released_one_hands_over() {
-    for release in Release::since("0.5.0") {
-        let mut promises = release.promises(LOSS);
-        let site = site_with_vouchers(&release);
-        let (a, _) = hand_over(&site.folder, "a", &redated_handover(&release, &site));
-        let _others = ["b", "c"].map(|name| spawn(&site.folder, name));
-        await_answers(&release.scenario().doubts_checks, "", &a, &mut promises);
-        promises.assert_kept();
-    }
+    let release = Release::latest();
+    let mut promises = release.promises(LOSS);
+    let site = site_with_vouchers(&release);
+    let (a, _) = hand_over(&site.folder, "a", &redated_handover(&release, &site));
+    let _others = ["b", "c"].map(|name| spawn(&site.folder, name));
+    await_answers(&release.scenario().doubts_checks, "", &a, &mut promises);
+    promises.assert_kept();
 }
 
 #[test]
 fn a_voter_hands_its_doubts_over_to_a_released_one() {
-    for release in Release::since("0.5.0") {
-        let mut promises = release.promises(LOSS);
-        let site = Site::cluster(&release, "doubts.toml", &["a"]);
-        let messages = redated_handover(&release, &site);
-        let (mut a, _) = hand_over(&site.folder, "a", &messages);
-        hand_back(&mut a, &messages, &mut promises);
-        promises.assert_kept();
-    }
+    let release = Release::latest();
+    let mut promises = release.promises(LOSS);
+    let site = Site::cluster(&release, "doubts.toml", &["a"]);
+    let messages = redated_handover(&release, &site);
+    let (mut a, _) = hand_over(&site.folder, "a", &messages);
+    hand_back(&mut a, &messages, &mut promises);
+    promises.assert_kept();
 }
 
 #[test]
 fn a_voter_asks_a_released_leader_for_vouchers_and_follows_them() {
-    for release in Release::since("0.5.0") {
-        let _promises = release.promises(LOSS);
-        let lines = transcript::read(&release.text("doubts/link.txt"));
-        let site = Site::cluster(&release, "doubts.toml", &[&lines[0].to]);
-        site.restore_owed(&redated_file(&release));
-        let peer = PlayedPeer::start(&site, &lines);
-        let node = spawn(&site.folder, "a");
-        peer.play(lines.iter().filter(|it| it.frame.kind() != EXACT));
-        let _node = node.await_ready();
-        let leader = PlayedLeader::new(peer, &lines);
+    let release = Release::latest();
+    let _promises = release.promises(LOSS);
+    let lines = transcript::read(&release.text("doubts/link.txt"));
+    let site = Site::cluster(&release, "doubts.toml", &[&lines[0].to]);
+    site.restore_owed(&redated_file(&release));
+    let peer = PlayedPeer::start(&site, &lines);
+    let node = spawn(&site.folder, "a");
+    peer.play(lines.iter().filter(|it| it.frame.kind() != EXACT));
+    let _node = node.await_ready();
+    let leader = PlayedLeader::new(peer, &lines);
 
-        let inquiry = leader.announce_until(INQUIRY);
-        assert!(leader.messages.contains(&inquiry), "the release has not sent {inquiry:?}");
-        for message in &leader.messages {
-            if matches!(message, ExactMessage::Taken(_, TakesOutcome::Voucher(_))) {
-                leader.send(message);
-            }
+    let inquiry = leader.announce_until(INQUIRY);
+    assert!(leader.messages.contains(&inquiry), "the release has not sent {inquiry:?}");
+    for message in &leader.messages {
+        if matches!(message, ExactMessage::Taken(_, TakesOutcome::Voucher(_))) {
+            leader.send(message);
         }
+    }
 
-        let recorded = leader.messages.iter().filter_map(takes_in);
-        let mut expected: Vec<_> = recorded.flat_map(|it| &it.takes).collect();
-        assert_eq!(expected.len(), 2, "the release withdraws a grant, and repeats a debit");
-        while !expected.is_empty() {
-            for take in &takes_in(&leader.announce_until(RECORDED_TAKES)).expect("takes").takes {
-                assert!(expected.contains(&take), "{take:?} is none of {expected:?}");
-                expected.retain(|it| *it != take);
-            }
+    let recorded = leader.messages.iter().filter_map(takes_in);
+    let mut expected: Vec<_> = recorded.flat_map(|it| &it.takes).collect();
+    assert_eq!(expected.len(), 2, "the release withdraws a grant, and repeats a debit");
+    while !expected.is_empty() {
+        for take in &takes_in(&leader.announce_until(RECORDED_TAKES)).expect("takes").takes {
+            assert!(expected.contains(&take), "{take:?} is none of {expected:?}");
+            expected.retain(|it| *it != take);
         }
     }
 }

@@ -15,12 +15,11 @@ const LOSS: &str = "clusters in which a member lacks usage: it can erase that us
 
 #[test]
 fn a_member_inherits_the_gap_of_a_released_one() {
-    for release in Release::since("0.4.0") {
-        let _promises = release.promises(LOSS);
-        let site = Site::cluster(&release, "gap.toml", &["b"]);
-        let (_peer, node) = play_until_leave(&site, &release.text("gap/link.txt"));
-        await_gap(&node);
-    }
+    let release = Release::latest();
+    let _promises = release.promises(LOSS);
+    let site = Site::cluster(&release, "gap.toml", &["b"]);
+    let (_peer, node) = play_until_leave(&site, &release.text("gap/link.txt"));
+    await_gap(&node);
 }
 
 #[test]
@@ -37,15 +36,14 @@ fn a_member_finds_its_gap_in_a_released_journal() {
 
 #[test]
 fn a_member_takes_over_the_gap_of_a_released_one_and_hands_it_back() {
-    for release in Release::since("0.4.0") {
-        let mut promises = release.promises(LOSS);
-        let site = Site::cluster(&release, "gap.toml", &["a"]);
-        let messages = handover_of(&release, &site, "gap", "a");
-        let (mut node, _) = hand_over(&site.folder, "a", &messages);
-        await_gap(&node);
-        hand_back(&mut node, &messages, &mut promises);
-        promises.assert_kept();
-    }
+    let release = Release::latest();
+    let mut promises = release.promises(LOSS);
+    let site = Site::cluster(&release, "gap.toml", &["a"]);
+    let messages = handover_of(&release, &site, "gap", "a");
+    let (mut node, _) = hand_over(&site.folder, "a", &messages);
+    await_gap(&node);
+    hand_back(&mut node, &messages, &mut promises);
+    promises.assert_kept();
 }
 
 fn await_gap(node: &Node) {

@@ -1,21 +1,22 @@
 //! Recorded links between two members. All usage reaches `a` from `b`, which then leaves.
 
 use serde_json::json;
-use testkit::Node;
 use testkit::fleet::{await_cluster, await_left, await_reachable, left};
 use testkit::process::rlnode;
+use testkit::time::PATIENCE;
+use testkit::{Node, run_in, wait_until};
 use wire::exact::{read_message, write_message};
-use wire::peer::{self, BatchWriter, PeerDecoded, PeerFrame, decode_peer};
+use wire::peer::{self, BatchWriter, PeerDecoded, PeerFrame, RefusalReason, decode_peer};
 
 use super::Release;
 use super::played_peer::{PlayedPeer, Query};
 use super::scenario::await_answers;
 use super::site::Site;
-use super::transcript::{self, ACK, LEAVE, LOAD, Line, MERGE, RECEIPTS};
+use super::transcript::{self, LEAVE, LOAD, Line, MERGE, RECEIPTS, REFUSED};
 use crate::frames::{assert_goaway, hex_of, open_session};
 use crate::node::spawn;
 use crate::pattern;
-use crate::promise::Promises;
+use crate::promise::{Promises, text};
 
 const LOSS: &str = "rolling upgrades: old and new members refuse each other, or count apart";
 /// The step of a merge that asks for the usage of some limits.
@@ -39,53 +40,68 @@ fn a_member_merges_with_a_released_one_after_a_partition() {
 /// The recorded reply says that `b` has only four clients.
 #[test]
 fn a_member_sends_clients_to_a_released_one_with_a_vacancy() {
-    for release in Release::since("0.4.0") {
-        let _promises = release.promises("rolling upgrades: the last member stays without clients");
-        let site = Site::cluster(&release, "node.toml", &["b"]);
-        let (_peer, node) = play_until_leave(&site, &release.text("batches/link.txt"));
-        let mut clients = [(); 8].map(|()| open_session(&node));
-        assert_goaway(&mut clients);
-    }
+    let release = Release::latest();
+    let _promises = release.promises("rolling upgrades: the last member stays without clients");
+    let site = Site::cluster(&release, "node.toml", &["b"]);
+    let (_peer, node) = play_until_leave(&site, &release.text("batches/link.txt"));
+    let mut clients = [(); 8].map(|()| open_session(&node));
+    assert_goaway(&mut clients);
 }
 
 #[test]
 fn a_member_fetches_the_usage_of_a_gained_limit_from_a_released_one() {
-    for release in Release::since("0.6.0") {
-        let _promises = release.promises(LOSS);
-        let site = Site::cluster(&release, "fetch.toml", &["b"]);
-        let lines = transcript::read(&release.text("fetch/link.txt"));
-        let is_fetch = |it: &Line| it.frame.kind() == MERGE && it.frame.payload()[0] == FETCH;
-        let fetch = lines.iter().position(is_fetch).expect("`a` fetches");
-        let peer = PlayedPeer::start(&site, &lines);
-        let node = site.spawn_without_gained(rlnode(&[]));
-        peer.play(&lines[..fetch]);
-        let node = node.await_ready();
-        await_reachable(&node, 2);
+    let release = Release::latest();
+    let _promises = release.promises(LOSS);
+    let site = Site::cluster(&release, "fetch.toml", &["b"]);
+    let lines = transcript::read(&release.text("fetch/link.txt"));
+    let is_fetch = |it: &Line| it.frame.kind() == MERGE && it.frame.payload()[0] == FETCH;
+    let fetch = lines.iter().position(is_fetch).expect("`a` fetches");
+    let peer = PlayedPeer::start(&site, &lines);
+    let node = site.spawn_without_gained(rlnode(&[]));
+    peer.play(&lines[..fetch]);
+    let node = node.await_ready();
+    await_reachable(&node, 2);
 
-        site.reload_with_shared_file(&node);
-        assert_eq!(peer.receive(MERGE, &[FETCH]).0, lines[fetch].frame.0);
-        assert_eq!(left(&node, "other"), 100, "only the fetch brings the usage");
-        peer.play(&lines[fetch..]);
-        await_left(&node, "other", 99);
-    }
+    site.reload_with_shared_file(&node);
+    assert_eq!(peer.receive(MERGE, &[FETCH]).0, lines[fetch].frame.0);
+    assert_eq!(left(&node, "other"), 100, "only the fetch brings the usage");
+    peer.play(&lines[fetch..]);
+    await_left(&node, "other", 99);
 }
 
 /// The recording ends with the report of an overloaded `b`.
 #[test]
 fn a_member_samples_when_a_released_one_is_overloaded() {
-    for release in Release::since("0.8.0") {
-        let _promises = release.promises("rolling upgrades: a flood overloads the cluster");
-        let site = Site::cluster(&release, "sampling.toml", &["b"]);
-        let link = release.text("sampling/link.txt");
-        let (calm, report) = link.trim_end().rsplit_once('\n').expect("several lines");
-        let (peer, node) = play_until_leave(&site, calm);
-        assert_eq!(node.cluster()["sampling_weight"], 1, "only the report begins the sampling");
+    let release = Release::latest();
+    let _promises = release.promises("rolling upgrades: a flood overloads the cluster");
+    let site = Site::cluster(&release, "sampling.toml", &["b"]);
+    let link = release.text("sampling/link.txt");
+    let (calm, report) = link.trim_end().rsplit_once('\n').expect("several lines");
+    let (peer, node) = play_until_leave(&site, calm);
+    assert_eq!(node.cluster()["sampling_weight"], 1, "only the report begins the sampling");
 
-        peer.play(&transcript::read(report));
-        await_cluster(&node, "`a` samples", |it| it["sampling_weight"].as_u64() > Some(1));
-        let own = peer.receive(LOAD, &[]);
-        assert_eq!(own.payload(), [0; 16], "`a` has no load, and does not need the sampling");
-    }
+    peer.play(&transcript::read(report));
+    await_cluster(&node, "`a` samples", |it| it["sampling_weight"].as_u64() > Some(1));
+    let own = peer.receive(LOAD, &[]);
+    assert_eq!(own.payload(), [0; 16], "`a` has no load, and does not need the sampling");
+}
+
+#[test]
+fn a_member_refuses_one_of_0_7_0_and_says_how_to_upgrade() {
+    let site = Site::cluster(&Release::latest(), "node.toml", &["b"]);
+    let lines = transcript::read(&text("peers/handshake_0.7.0.txt"));
+    let peer = PlayedPeer::start(&site, &lines);
+    let node = spawn(&site.folder, "a");
+    peer.play(&lines);
+
+    let advice = "`b` runs a release before 0.8.0; upgrade it through 0.8.0";
+    let refusal = peer.receive(REFUSED, &[RefusalReason::Protocol.to_u8()]);
+    assert!(String::from_utf8_lossy(refusal.payload()).contains(advice), "{refusal:?}");
+    wait_until("the advice in the log", PATIENCE, || node.log().text().contains(advice));
+    wait_until("the advice in the status", PATIENCE, || {
+        let status = run_in(site.folder.path(), &["status", "--addr", "./a.http"]).stdout;
+        status.contains("for `protocol` (upgrade a release before 0.8.0 through 0.8.0)")
+    });
 }
 
 /// Starts `a`, and plays the part of `b` in `link` to it.
@@ -100,30 +116,25 @@ pub(super) fn play_until_leave(site: &Site, link: &str) -> (PlayedPeer, Node) {
 }
 
 fn assert_follows(recording: &str) {
-    Release::for_each(|release| {
-        let mut promises = release.promises(LOSS);
-        let site = Site::cluster(&release, "node.toml", &["b"]);
-        if release.path(recording).join("a.usage").exists() {
-            site.restore_journal(&release.path(recording), "a");
-        }
-        let link = release.text(&format!("{recording}/link.txt"));
-        let lines = transcript::read(&link);
-        let leave = lines.iter().position(|it| it.frame.kind() == LEAVE).expect("`b` leaves");
-        let (peer, node) = play_until_leave(&site, &link);
-        check_reports(&release, &node, &mut promises);
-        await_answers(&release.scenario().link_checks, "", &node, &mut promises);
-        check_replies(&lines, &peer, &mut promises);
-        // The node acknowledges with the type of frame that the release has used.
-        let mut sent = lines.iter().filter(|it| it.from == "a").map(|it| it.frame.kind());
-        if let Some(kind) = sent.find(|it| [ACK, RECEIPTS].contains(it)) {
-            peer.receive(kind, &[]);
-        }
+    let release = Release::latest();
+    let mut promises = release.promises(LOSS);
+    let site = Site::cluster(&release, "node.toml", &["b"]);
+    if release.path(recording).join("a.usage").exists() {
+        site.restore_journal(&release.path(recording), "a");
+    }
+    let link = release.text(&format!("{recording}/link.txt"));
+    let lines = transcript::read(&link);
+    let leave = lines.iter().position(|it| it.frame.kind() == LEAVE).expect("`b` leaves");
+    let (peer, node) = play_until_leave(&site, &link);
+    check_reports(&release, &node, &mut promises);
+    await_answers(&release.scenario().link_checks, "", &node, &mut promises);
+    check_replies(&lines, &peer, &mut promises);
+    peer.receive(RECEIPTS, &[]);
 
-        peer.send(&lines[leave].frame);
-        await_cluster(&node, "`b` has left", |it| it["members"] == 1);
-        release.check_usage(recording, &node, &mut promises);
-        promises.assert_kept();
-    });
+    peer.send(&lines[leave].frame);
+    await_cluster(&node, "`b` has left", |it| it["members"] == 1);
+    release.check_usage(recording, &node, &mut promises);
+    promises.assert_kept();
 }
 
 fn check_reports(release: &Release, node: &Node, promises: &mut Promises) {
@@ -145,12 +156,8 @@ fn check_reports(release: &Release, node: &Node, promises: &mut Promises) {
     promises.check("`GET /v1/top` has the released member's report", &faults);
 
     let top = node.connection().get("/v1/top?by=units").json();
-    let expected = match &*release.version {
-        "0.3.0" => json!({ "nodes": ["a"], "lacking": ["b"] }),
-        _ => json!({ "nodes": ["a", "b"], "lacking": [] }),
-    };
-    let faults = pattern::faults(&expected, &top);
-    promises.check("a ranking by units has the member's report, or says that it has none", &faults);
+    let faults = pattern::faults(&json!({ "nodes": ["a", "b"], "lacking": [] }), &top);
+    promises.check("a ranking by units has the released member's report", &faults);
 }
 
 fn check_replies(lines: &[Line], peer: &PlayedPeer, promises: &mut Promises) {
@@ -166,32 +173,27 @@ fn check_replies(lines: &[Line], peer: &PlayedPeer, promises: &mut Promises) {
 /// Equal bytes show that the reader drops nothing, and that the release can read what the writer writes.
 #[test]
 fn every_recorded_frame_is_written_as_it_was_read() {
-    Release::for_each(|release| {
-        let mut promises = release.promises(LOSS);
-        let links =
-            ["batches", "snapshot", "partition", "voters"].map(|it| format!("{it}/link.txt"));
-        let receipts = (release.version != "0.3.0").then_some("partition/receipts.txt");
-        let doubts = release.path("doubts.toml").exists().then_some("doubts/link.txt");
-        let fetch = release.path("fetch.toml").exists().then_some("fetch/link.txt");
-        let sampling = release.path("sampling.toml").exists().then_some("sampling/link.txt");
-        let others = [Some("voters/founding.txt"), receipts, doubts, fetch, sampling];
-        for file in links.iter().map(String::as_str).chain(others.into_iter().flatten()) {
-            for (number, line) in (1..).zip(transcript::read(&release.text(file))) {
-                let fault = match decode_peer(&line.frame.0) {
-                    Ok(PeerDecoded::Frame(frame)) => {
-                        let changed = rewritten(frame).filter(|it| *it != line.frame.0);
-                        changed.map(|it| format!("it becomes {}", hex_of(&it)))
-                    }
-                    unread => Some(format!("it is not read: {unread:?}")),
-                };
-                promises.check(&format!("line {number} of {file}"), fault.as_slice());
-            }
+    let release = Release::latest();
+    let mut promises = release.promises(LOSS);
+    let links = ["batches", "snapshot", "partition", "voters", "doubts", "fetch", "sampling"];
+    let links = links.map(|it| format!("{it}/link.txt"));
+    let others = ["voters/founding.txt", "partition/receipts.txt"];
+    for file in links.iter().map(String::as_str).chain(others) {
+        for (number, line) in (1..).zip(transcript::read(&release.text(file))) {
+            let fault = match decode_peer(&line.frame.0) {
+                Ok(PeerDecoded::Frame(frame)) => {
+                    let changed = rewritten(frame).filter(|it| *it != line.frame.0);
+                    changed.map(|it| format!("it becomes {}", hex_of(&it)))
+                }
+                unread => Some(format!("it is not read: {unread:?}")),
+            };
+            promises.check(&format!("line {number} of {file}"), fault.as_slice());
         }
-        promises.assert_kept();
-    });
+    }
+    promises.assert_kept();
 }
 
-/// Encodes a frame with usage, receipts, a load or a message of the voters. The vectors pin the other frames.
+/// Encodes a frame with usage, receipts, a resync, a load or a message of the voters. The vectors pin the other frames.
 fn rewritten(frame: PeerFrame<'_>) -> Option<Vec<u8>> {
     /// No recorded age reaches back to the start of this clock.
     const NOW_NS: u64 = 1_000_000_000_000_000_000;
@@ -214,6 +216,7 @@ fn rewritten(frame: PeerFrame<'_>) -> Option<Vec<u8>> {
             peer::write_commands(&mut out, &commands);
         }
         PeerFrame::Receipts(frame) => peer::write_receipts(&mut out, frame.next, frame.receipts()),
+        PeerFrame::Resync(resync) => peer::write_resync(&mut out, resync),
         PeerFrame::Load(report) => peer::write_load(&mut out, report),
         PeerFrame::Exact(bytes) => {
             let mut message = Vec::new();

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::site::{Site, runtime};
 use super::transcript::{
-    ACK, BATCH, DONE, Frame, HELLO, Line, MERGE, QUERY, RECEIPTS, RESYNC, RESYNC_ACK,
+    BATCH, DONE, Frame, HELLO, Line, MERGE, QUERY, RECEIPTS, RESYNC, RESYNC_ACK,
 };
 use crate::peers::reader::Fields;
 
@@ -47,9 +47,7 @@ impl PlayedPeer {
         let runtime = runtime();
         let (endpoint, events) = site.bind(name, &runtime);
         let talk = Arc::default();
-        let has_receipts = transcript.iter().any(|it| it.frame.kind() == RECEIPTS);
-        let ack = if has_receipts { RECEIPTS } else { ACK };
-        runtime.spawn(listen(events, Arc::clone(&talk), ack, Query::all_of(dialler, transcript)));
+        runtime.spawn(listen(events, Arc::clone(&talk), Query::all_of(dialler, transcript)));
         Self { name: name.clone(), talk, _endpoint: endpoint, _runtime: runtime }
     }
 
@@ -58,7 +56,7 @@ impl PlayedPeer {
     pub(super) fn play<'l>(&self, lines: impl IntoIterator<Item = &'l Line>) {
         for Line { from, frame, .. } in lines {
             match (*from == self.name, frame.kind(), frame.payload()) {
-                (true, ACK | RECEIPTS | RESYNC_ACK | QUERY, _) | (true, MERGE, [TAKEN]) => {}
+                (true, RECEIPTS | RESYNC_ACK | QUERY, _) | (true, MERGE, [TAKEN]) => {}
                 (true, ..) => self.send(frame),
                 (false, kind @ (HELLO | DONE), _) => drop(self.receive(kind, &[])),
                 (false, MERGE, [step @ (REQUEST | END), ..]) => drop(self.receive(MERGE, &[*step])),
@@ -127,19 +125,14 @@ fn query_in(frame: &Frame, step: u8) -> Option<([u8; 8], &[u8])> {
     (frame.kind() == QUERY).then_some((*id, body))
 }
 
-async fn listen(
-    mut events: mpsc::Receiver<Event>,
-    talk: Arc<Mutex<Talk>>,
-    ack: u8,
-    queries: Vec<Query>,
-) {
+async fn listen(mut events: mpsc::Receiver<Event>, talk: Arc<Mutex<Talk>>, queries: Vec<Query>) {
     while let Some(event) = events.recv().await {
         let mut talk = talk.lock();
         match event {
             Event::Connected { link, .. } => talk.link = Some(link),
             Event::Frame { bytes, .. } => {
                 let frame = Frame(bytes);
-                if let Some((reply, link)) = answer(&frame, ack, &queries).zip(talk.link.as_ref()) {
+                if let Some((reply, link)) = answer(&frame, &queries).zip(talk.link.as_ref()) {
                     // If the link has ended, the test fails at its next step.
                     let _ = link.send(reply.channel(), reply.0);
                 }
@@ -150,10 +143,10 @@ async fn listen(
     }
 }
 
-fn answer(frame: &Frame, ack: u8, queries: &[Query]) -> Option<Frame> {
+fn answer(frame: &Frame, queries: &[Query]) -> Option<Frame> {
     let number = || Fields::of(frame.payload(), 0).fixed(8);
     match (frame.kind(), frame.payload()) {
-        (BATCH, _) => Some(Frame::new(ack, &(number() + 1).to_le_bytes())),
+        (BATCH, _) => Some(Frame::new(RECEIPTS, &(number() + 1).to_le_bytes())),
         (RESYNC, _) => Some(Frame::new(RESYNC_ACK, &number().to_le_bytes())),
         (MERGE, [CHUNK, _scope, 1, ..]) => Some(Frame::new(MERGE, &[TAKEN])),
         _ => {

@@ -86,81 +86,75 @@ fn members_add_up_the_released_journals_of_a_partition() {
 
 #[test]
 fn a_standalone_node_takes_over_from_a_released_one() {
-    Release::for_each(|release| {
-        let mut promises = release.promises(handover::LOSS);
-        let site = Site::standalone(&release);
-        let messages = handover_of(&release, &site, "standalone", "n1");
-        let (node, clients) = hand_over(&site.folder, "n1", &messages);
-        handover::check_connections(clients, &mut promises);
-        check_standalone(&release, &node, &mut promises);
-        promises.assert_kept();
-    });
+    let release = Release::latest();
+    let mut promises = release.promises(handover::LOSS);
+    let site = Site::standalone(&release);
+    let messages = handover_of(&release, &site, "standalone", "n1");
+    let (node, clients) = hand_over(&site.folder, "n1", &messages);
+    handover::check_connections(clients, &mut promises);
+    check_standalone(&release, &node, &mut promises);
+    promises.assert_kept();
 }
 
 #[test]
 fn a_standalone_node_hands_over_to_a_released_one() {
-    Release::for_each(|release| {
-        let mut promises = release.promises(handover::LOSS);
-        let site = Site::standalone(&release);
-        let messages = handover_of(&release, &site, "standalone", "n1");
-        let (mut node, clients) = hand_over(&site.folder, "n1", &messages);
-        handover::await_connections(&node, &clients);
-        hand_back(&mut node, &messages, &mut promises);
-        promises.assert_kept();
-    });
+    let release = Release::latest();
+    let mut promises = release.promises(handover::LOSS);
+    let site = Site::standalone(&release);
+    let messages = handover_of(&release, &site, "standalone", "n1");
+    let (mut node, clients) = hand_over(&site.folder, "n1", &messages);
+    handover::await_connections(&node, &clients);
+    hand_back(&mut node, &messages, &mut promises);
+    promises.assert_kept();
 }
 
 #[test]
 fn a_member_takes_over_the_history_of_a_released_one() {
-    Release::for_each(|release| {
-        let mut promises = release.promises(handover::LOSS);
-        let site = Site::cluster(&release, "node.toml", &NAMES);
-        site.restore_journal(&release.path("partition"), "a");
-        let _others = ["a", "c"].map(|name| spawn(&site.folder, name));
-        let (b, _) = hand_over(&site.folder, "b", &handover_of(&release, &site, "partition", "b"));
-        await_reachable(&b, 3);
-        release.check_usage("partition", &b, &mut promises);
-        promises.assert_kept();
-    });
+    let release = Release::latest();
+    let mut promises = release.promises(handover::LOSS);
+    let site = Site::cluster(&release, "node.toml", &NAMES);
+    site.restore_journal(&release.path("partition"), "a");
+    let _others = ["a", "c"].map(|name| spawn(&site.folder, name));
+    let (b, _) = hand_over(&site.folder, "b", &handover_of(&release, &site, "partition", "b"));
+    await_reachable(&b, 3);
+    release.check_usage("partition", &b, &mut promises);
+    promises.assert_kept();
 }
 
 /// The member `a` stays away, so `b` must keep its whole tail.
 #[test]
 fn a_member_hands_its_history_over_to_a_released_one() {
-    Release::for_each(|release| {
-        let mut promises = release.promises(handover::LOSS);
-        let site = Site::cluster(&release, "node.toml", &NAMES);
-        let messages = handover_of(&release, &site, "partition", "b");
-        let _c = spawn(&site.folder, "c");
-        let (mut b, _) = hand_over(&site.folder, "b", &messages);
-        await_reachable(&b, 2);
-        hand_back(&mut b, &messages, &mut promises);
-        promises.assert_kept();
-    });
+    let release = Release::latest();
+    let mut promises = release.promises(handover::LOSS);
+    let site = Site::cluster(&release, "node.toml", &NAMES);
+    let messages = handover_of(&release, &site, "partition", "b");
+    let _c = spawn(&site.folder, "c");
+    let (mut b, _) = hand_over(&site.folder, "b", &messages);
+    await_reachable(&b, 2);
+    hand_back(&mut b, &messages, &mut promises);
+    promises.assert_kept();
 }
 
 #[test]
 fn a_voter_tells_the_leader_what_a_released_one_owed() {
-    for release in Release::since("0.4.0") {
-        let mut promises = release.promises(handover::LOSS);
-        let site = Site::cluster(&release, "voter.toml", &NAMES);
-        let (a, _) = hand_over(&site.folder, "a", &handover_of(&release, &site, "owed", "a"));
-        let _others = ["b", "c"].map(|name| spawn(&site.folder, name));
-        await_answers(&release.scenario().owed_checks, "", &a, &mut promises);
-        promises.assert_kept();
-    }
+    let release = Release::latest();
+    let mut promises = release.promises(handover::LOSS);
+    let site = Site::cluster(&release, "voter.toml", &NAMES);
+    let (a, _) = hand_over(&site.folder, "a", &handover_of(&release, &site, "owed", "a"));
+    let _others = ["b", "c"].map(|name| spawn(&site.folder, name));
+    await_answers(&release.scenario().owed_checks, "", &a, &mut promises);
+    promises.assert_kept();
 }
 
 #[test]
 fn a_voter_hands_what_it_owes_over_to_a_released_one() {
-    for release in Release::since("0.4.0") {
-        let mut promises = release.promises(handover::LOSS);
-        let site = Site::cluster(&release, "voter.toml", &["a"]);
-        let messages = handover_of(&release, &site, "owed", "a");
-        let (mut a, _) = hand_over(&site.folder, "a", &messages);
-        hand_back(&mut a, &messages, &mut promises);
-        promises.assert_kept();
-    }
+    let release = Release::latest();
+    let mut promises = release.promises(handover::LOSS);
+    let site = Site::cluster(&release, "voter.toml", &["a"]);
+    let messages = handover_of(&release, &site, "owed", "a");
+    let (mut a, _) = hand_over(&site.folder, "a", &messages);
+    hand_back(&mut a, &messages, &mut promises);
+    promises.assert_kept();
 }
 
 fn check_standalone(release: &Release, node: &Node, promises: &mut Promises) {

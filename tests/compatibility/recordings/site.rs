@@ -90,9 +90,7 @@ impl Site {
     /// Starts the voter `a` by `command`, from a file that also has the limits of `added.toml`.
     pub(crate) fn spawn_with_added(&self, release: &Release, command: Command) -> Node {
         let mut file = fs::read_to_string(self.path("cluster.toml")).expect("our own file");
-        if release.path("added.toml").exists() {
-            file += &release.text("added.toml");
-        }
+        file += &release.text("added.toml");
         self.spawn_with_own_file(&file, command)
     }
 

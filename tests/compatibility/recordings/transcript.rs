@@ -14,8 +14,8 @@ pub(crate) const BEHIND: u8 = 0x0d;
 pub(crate) const LOAD: u8 = 0x0e;
 pub(crate) const HELLO: u8 = 0x80;
 pub(super) const DONE: u8 = 0x82;
+pub(super) const REFUSED: u8 = 0x83;
 pub(super) const BATCH: u8 = 0x84;
-pub(super) const ACK: u8 = 0x85;
 pub(super) const RESYNC: u8 = 0x86;
 pub(super) const RESYNC_ACK: u8 = 0x87;
 pub(crate) const LEAVE: u8 = 0x8a;
@@ -24,7 +24,6 @@ pub(crate) const RECEIPTS: u8 = 0x8d;
 
 /// How the messages of exact limits begin: with the version and the variant.
 pub(super) const BEACON: [u8; 2] = [1, 0];
-pub(super) const TAKES: [u8; 2] = [1, 1];
 pub(crate) const TAKEN: [u8; 2] = [1, 2];
 pub(super) const REPLY: [u8; 2] = [1, 4];
 pub(crate) const RECORDED_TAKES: [u8; 2] = [1, 5];

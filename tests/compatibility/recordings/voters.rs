@@ -13,7 +13,7 @@ use super::Release;
 use super::played_peer::PlayedPeer;
 use super::scenario::{Call, await_answers};
 use super::site::{NAMES, Site, copy_folder};
-use super::transcript::{self, BEACON, EXACT, Frame, Line, RECORDED_TAKES, REPLY, TAKES};
+use super::transcript::{self, BEACON, EXACT, Frame, Line, RECORDED_TAKES, REPLY};
 use super::voter_files::redated;
 use crate::node::spawn;
 use crate::pattern;
@@ -45,30 +45,29 @@ fn voters_continue_from_released_logs_and_snapshots() {
 
 #[test]
 fn a_voter_follows_a_released_leader_and_asks_it() {
-    Release::for_each(|release| {
-        let mut promises = release.promises(LOSS);
-        let lines = transcript::read(&release.text("voters/link.txt"));
-        let name = lines[0].to.as_str();
-        let site = Site::cluster(&release, "voter.toml", &[name]);
-        copy_folder(&release.path("voters/a.behind"), &site.path("a.exact"), <[u8]>::to_vec);
-        let peer = PlayedPeer::start(&site, &lines);
-        let node = site.spawn_with_added(&release, rlnode(&[]));
-        peer.play(lines.iter().filter(|it| it.frame.kind() != EXACT));
-        let node = node.await_ready();
+    let release = Release::latest();
+    let mut promises = release.promises(LOSS);
+    let lines = transcript::read(&release.text("voters/link.txt"));
+    let name = lines[0].to.as_str();
+    let site = Site::cluster(&release, "voter.toml", &[name]);
+    copy_folder(&release.path("voters/a.behind"), &site.path("a.exact"), <[u8]>::to_vec);
+    let peer = PlayedPeer::start(&site, &lines);
+    let node = site.spawn_with_added(&release, rlnode(&[]));
+    peer.play(lines.iter().filter(|it| it.frame.kind() != EXACT));
+    let node = node.await_ready();
 
-        let leader = PlayedLeader::new(peer, &lines);
-        leader.await_beacon("the voter runs", |it| it.group != 0);
-        leader.check_replies(&mut promises);
-        let mut end = release.json("voters/end.json")["exact"].take();
-        leader.await_beacon("the voter has every row", |it| it.rows == end["rows"]);
-        end["leader"] = name.into();
-        wait_until(&format!("the status {end}"), PATIENCE, || {
-            leader.announce();
-            pattern::faults(&end, &node.status()["exact"]).is_empty()
-        });
-        leader.check_takes(&release.scenario().exact_late, &node, &mut promises);
-        promises.assert_kept();
+    let leader = PlayedLeader::new(peer, &lines);
+    leader.await_beacon("the voter runs", |it| it.group != 0);
+    leader.check_replies(&mut promises);
+    let mut end = release.json("voters/end.json")["exact"].take();
+    leader.await_beacon("the voter has every row", |it| it.rows == end["rows"]);
+    end["leader"] = name.into();
+    wait_until(&format!("the status {end}"), PATIENCE, || {
+        leader.announce();
+        pattern::faults(&end, &node.status()["exact"]).is_empty()
     });
+    leader.check_takes(&release.scenario().exact_late, &node, &mut promises);
+    promises.assert_kept();
 }
 
 /// Gives the voters their files from `recording`, as if that had ended now instead of at `end_ms`.
@@ -149,17 +148,14 @@ impl PlayedLeader {
                 let [asked, ExactMessage::Taken(_, outcome)] = pair else {
                     panic!("{pair:?} is not a take and its outcome");
                 };
-                let is_recorded = matches!(asked, ExactMessage::RecordedTakes(..));
-                let message = self.receive(if is_recorded { RECORDED_TAKES } else { TAKES });
+                let message = self.receive(RECORDED_TAKES);
                 let found = takes_in(&message).expect("takes");
                 let expected = takes_in(asked).expect("takes precede their outcome");
                 self.send(&ExactMessage::Taken(found.id, outcome.clone()));
                 if found.takes != expected.takes {
                     faults.push(format!("it sends {:?}, not {:?}", found.takes, expected.takes));
                 }
-                let (TakesOutcome::Committed(answers) | TakesOutcome::Recorded(_, answers)) =
-                    outcome
-                else {
+                let TakesOutcome::Recorded(_, answers) = outcome else {
                     panic!("{outcome:?} has no answers")
                 };
                 if *answers != [None] {
@@ -185,7 +181,7 @@ impl PlayedLeader {
 
 pub(super) fn takes_in(message: &ExactMessage) -> Option<&Takes> {
     match message {
-        ExactMessage::Takes(takes) | ExactMessage::RecordedTakes(_, takes) => Some(takes),
+        ExactMessage::RecordedTakes(_, takes) => Some(takes),
         _ => None,
     }
 }

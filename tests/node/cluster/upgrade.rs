@@ -79,10 +79,6 @@ fn old_and_new_nodes_hand_over_without_a_gap() {
 #[ignore = "needs the program of a former release: scripts/upgrade"]
 fn no_member_denies_a_job_during_an_upgrade() {
     use super::handovers::{NAMES, assert_jobs_pass_a_restart};
-    // The limits need `when_late`.
-    if ["0.1.0", "0.3.0", "0.4.0"].contains(&former_version().as_str()) {
-        return;
-    }
     assert_jobs_pass_a_restart(|fleet| {
         let nodes = NAMES.map(|name| spawn(fleet, name, Program::Former)).map(Node::await_ready);
         install(fleet, "c", Program::This);
@@ -119,7 +115,7 @@ fn old_and_new_nodes_hold_a_window_together() {
     outcome.assert_usage_agrees(&nodes);
 }
 
-/// A release that cannot hand over its sockets must stop before its successor starts.
+/// Without a handover, a node stops before its successor starts.
 #[test]
 #[ignore = "needs the program of a former release: scripts/upgrade"]
 fn an_upgrade_by_stopping_leaves_a_gap() {
@@ -164,9 +160,6 @@ fn old_and_new_nodes_hold_many_keys_and_a_small_limit_together() {
 #[ignore = "needs the program of a former release: scripts/upgrade"]
 fn old_and_new_voters_hold_an_exact_limit_together() {
     use super::exact::{LOGINS, VOTERS, await_voters, logins};
-    if is_former_before_0_3_0() {
-        return process::report("the former release has no exact limits");
-    }
     for replacement in [Replacement::StopAndStart, Replacement::Handover] {
         let (fleet, mut nodes) = start_former(&format!("{VOTERS}{LOGINS}"));
         await_voters(&nodes);
@@ -190,7 +183,7 @@ fn old_and_new_voters_hold_an_exact_limit_together() {
     }
 }
 
-/// A member before 0.3.0 keeps its old file until it is upgraded, and gets none of the voters' messages.
+/// A member of the former release is linked while the others become voters.
 #[test]
 #[cfg(feature = "exact")]
 #[ignore = "needs the program of a former release: scripts/upgrade"]
@@ -214,8 +207,7 @@ fn exact_limits_start_beside_an_old_member() {
     assert_eq!(logins(&nodes[3].stream_path(), "alice", 9), 2);
 }
 
-/// The old member's usage reached the node that was cut off twice: in its backlog, and in a merge
-/// with the other new member.
+/// The node that was cut off can get the old member's usage from it, and from the other new member.
 #[test]
 #[ignore = "needs the program of a former release: scripts/upgrade"]
 fn a_partition_of_a_half_upgraded_cluster_counts_nothing_twice() {
@@ -255,15 +247,10 @@ fn the_fleet_status_names_a_member_of_the_former_release() {
     // A revision since the last release has this tree's version.
     assert_eq!(is_named, version != env!("CARGO_PKG_VERSION"), "{report}");
     let lacking = |node: &Node| node.connection().get("/v1/top").json()["lacking"].take();
-    if is_former_before_0_3_0() {
-        assert_eq!(report["members"][1]["no_report"], "old_release");
-        assert_eq!(lacking(&nodes[0]), json!(["b"]));
-    } else {
-        assert_eq!(report["members"][1]["health"]["version"], version);
-        let report = nodes[1].connection().get("/v1/fleet").json();
-        assert_eq!(report["members"][0]["health"]["version"], env!("CARGO_PKG_VERSION"));
-        nodes.iter().for_each(|node| assert_eq!(lacking(node), json!([])));
-    }
+    assert_eq!(report["members"][1]["health"]["version"], version);
+    let report = nodes[1].connection().get("/v1/fleet").json();
+    assert_eq!(report["members"][0]["health"]["version"], env!("CARGO_PKG_VERSION"));
+    nodes.iter().for_each(|node| assert_eq!(lacking(node), json!([])));
 }
 
 /// Starts three nodes of the former release.
@@ -358,11 +345,6 @@ fn former_version() -> String {
     command.arg("--version");
     let printed = process::finish(command).stdout;
     printed.trim().strip_prefix("rlnode ").expect("a version").to_owned()
-}
-
-/// Release 0.2.0 reports the version 0.1.0 too.
-fn is_former_before_0_3_0() -> bool {
-    former_version() == "0.1.0"
 }
 
 /// Asserts that no node refused a peer as foreign or incompatible.
