@@ -4,15 +4,14 @@
 use crate::limiter::Limiter;
 use crate::model::{BucketId, Quota};
 use crate::plan::Rule;
-use crate::replication::{
-    BacklogEntry, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, SnapshotEntry,
-    TickParameters,
-};
 pub use crate::replication::{
     Booking, BookingStage, BucketHold, Closing, Delta, HOLDS_MAX, LedgerHandle, LedgerPart,
     LedgerReader, LoadCounts, LoadMode, Loss, MEMBERS_MAX, Members, Replica, ReservationExpiry,
     ReservationRecord, SaveScope, SavedBucket, SavedUsage, Saver, Sender, ShareConfig, ShareCounts,
     SlotRestoration, StorePart, SyncState, View, ViewMember, When, member_id, rendezvous,
+};
+use crate::replication::{
+    CommandEffect, CommandTarget, KeyParameters, OperatorCommand, SnapshotEntry, TickParameters,
 };
 
 #[deprecated(note = "use `replication::CommandTarget`")]
@@ -29,8 +28,6 @@ pub type Holds = CommandEffect;
 pub type Numbers = TickParameters;
 #[deprecated(note = "use `replication::SnapshotEntry`")]
 pub type Standing = SnapshotEntry;
-#[deprecated(note = "use `replication::BacklogEntry`")]
-pub type Sum = BacklogEntry;
 
 #[doc(hidden)]
 impl Limiter {

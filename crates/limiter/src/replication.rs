@@ -9,15 +9,15 @@ pub use crate::bucket::{
 pub use crate::history::HistoryGuard;
 pub use crate::leader::{DaySweep, TakeClock};
 pub use crate::model::{
-    AMENDMENTS_MAX, Amendment, BacklogEntry, BatchPlace, Booking, BookingStage, BucketHold,
-    BucketOwner, ChunkScope, Closing, Delta, DoubtedTakes, EXACT_LISTED_PERCENT, EXACT_LOG_MAX,
-    ExactTable, ExactUsage, HOLDS_MAX, LeaderTime, LedgerPart, LedgerReader, LoadCounts, LoadMode,
-    Loss, MEMBERS_MAX, Members, MergeBase, MergeChunk, ORIGINS_MAX, OriginVersion, OwedTakes,
-    PARTS, PackedUsage, PartSet, ReservationExpiry, ReservationRecord, RoundTrip, SEGMENT_BITS,
-    SaveScope, SavedBucket, SavedHistory, SavedUsage, Sender, ShareCounts, SnapshotEntry,
-    StorePart, TAKE_AGE_NS_MAX, TAKE_BUCKETS_MAX, TailRow, Take, TakeBucket, TakeNote, TakeOp,
-    TakenBucket, TickParameters, UnsentReview, VersionVector, View, ViewMember, When, member_id,
-    part_of, rendezvous, segment_end, segment_start,
+    AMENDMENTS_MAX, Amendment, BatchPlace, Booking, BookingStage, BucketHold, BucketOwner,
+    ChunkScope, Closing, Delta, DoubtedTakes, EXACT_LISTED_PERCENT, EXACT_LOG_MAX, ExactTable,
+    ExactUsage, HOLDS_MAX, LeaderTime, LedgerPart, LedgerReader, LoadCounts, LoadMode, Loss,
+    MEMBERS_MAX, Members, MergeBase, MergeChunk, ORIGINS_MAX, OriginVersion, OwedTakes, PARTS,
+    PackedUsage, PartSet, ReservationExpiry, ReservationRecord, RoundTrip, SEGMENT_BITS, SaveScope,
+    SavedBucket, SavedHistory, SavedUsage, Sender, ShareCounts, SnapshotEntry, StorePart,
+    TAKE_AGE_NS_MAX, TAKE_BUCKETS_MAX, TailRow, Take, TakeBucket, TakeNote, TakeOp, TakenBucket,
+    TickParameters, UnsentReview, VersionVector, View, ViewMember, When, member_id, part_of,
+    rendezvous, segment_end, segment_start,
 };
 pub use crate::operator::{
     BlockedKey, CommandEffect, CommandTarget, KeyParameters, OperatorCommand,

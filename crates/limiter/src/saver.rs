@@ -89,18 +89,6 @@ impl<'l> Saver<'l> {
         }
     }
 
-    /// Saves every bucket that is not full, without the usage that missing members may lack.
-    pub fn save_common(
-        &self,
-        now_ns: u64,
-        (from, max): (StorePart, usize),
-        out: &mut Vec<SavedBucket>,
-    ) -> Option<StorePart> {
-        self.plan.scan(now_ns, (from, max), out, |shard, out| {
-            shard.save_all(SaveScope::All, SavedPart::Common, out);
-        })
-    }
-
     /// Loads buckets that were saved `age_ns` ago. A member does not replicate them.
     ///
     /// A window or log keeps its times only if `now_ns` is larger than their age.

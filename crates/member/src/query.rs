@@ -18,8 +18,6 @@ pub enum PeerReply {
     Body(Bytes),
     /// Its program serves no queries, does not know this one, or has too many.
     Declined,
-    /// It runs a release before 0.3.0, so it was not asked.
-    OldRelease,
     /// No reply arrived in time.
     Silent,
 }

@@ -30,9 +30,6 @@ async fn a_program_of_0_4_0_reads_the_counters_that_no_report_shows() {
     let status = members[1].status_now().await;
     assert!(status.cluster.counts.resyncs_received > 0_u64);
     assert!(!status.cluster.peers[0].owed, "`b` has spent nothing");
-    // Only a peer before release 0.3.0 raises these.
-    assert_eq!(status.cluster.counts.chunks_ignored, 0_u64);
-    assert_eq!(status.cluster.counts.snapshots_deferred, 0_u64);
 }
 
 #[tokio::test]

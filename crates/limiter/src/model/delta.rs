@@ -73,17 +73,6 @@ pub struct Sender {
     pub adds_usage: bool,
 }
 
-/// An entry of the backlog that releases before 0.3.0 exchange: usage that a peer has not received.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BacklogEntry {
-    /// The bucket.
-    pub bucket: BucketId,
-    /// The usage, in ticks.
-    pub ticks: i64,
-    /// The time of the usage.
-    pub when: When,
-}
-
 /// The state of one bucket, for a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotEntry {

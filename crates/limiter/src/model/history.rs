@@ -24,7 +24,7 @@ pub const ORIGINS_MAX: usize = 16_384;
 ///
 /// Its `seen` is always 0, so no merge copies it. The segment of its `dropped` is the Unix minute
 /// from which that usage no longer counts. As a version, the gap goes wherever the state goes: into
-/// reports, chunks, the journal and a handover. Release 0.3.0 ignores it.
+/// reports, chunks, the journal and a handover.
 pub(crate) const GAP_ORIGIN: u64 = u64::from_le_bytes(*b"gap mark");
 const MINUTE_NS: u64 = 60_000_000_000;
 
@@ -199,8 +199,8 @@ pub struct MergeChunk {
     /// The rows of the listed buckets, from the segments that either node may lack a part of.
     pub rows: Vec<TailRow>,
     /// The published usage that the listed buckets remember of a former quota, as a journal has it
-    /// but under their limit's own identity. `None` means that the sender does not tell.
-    pub remembered: Option<Vec<SavedBucket>>,
+    /// but under their limit's own identity.
+    pub remembered: Vec<SavedBucket>,
     /// Further rows, which count only for remembered usage. A receiver may have them in `rows`.
     pub remembered_rows: Vec<TailRow>,
 }
@@ -214,15 +214,14 @@ impl MergeChunk {
             scope,
             states: Vec::new(),
             rows: Vec::new(),
-            remembered: None,
+            remembered: Vec::new(),
             remembered_rows: Vec::new(),
         }
     }
 
     /// Returns the number of entries in all its lists.
     pub fn entries(&self) -> usize {
-        let remembered = self.remembered.as_ref().map_or(0, Vec::len);
-        self.states.len() + self.rows.len() + remembered + self.remembered_rows.len()
+        self.states.len() + self.rows.len() + self.remembered.len() + self.remembered_rows.len()
     }
 }
 

@@ -69,8 +69,6 @@ pub enum SaveScope {
 pub enum LoadMode {
     /// The loaded usage is newer, and replaces it.
     Replace,
-    /// Both may contain the same units, so the larger one stays.
-    Larger,
     /// The loaded usage replaces all but this node's unpublished usage. A node that publishes
     /// nothing cannot tell those apart, and keeps the larger one.
     Published,

@@ -14,8 +14,6 @@ pub(crate) enum SavedPart {
     Total,
     /// The usage that batches have carried, which the history describes.
     Published,
-    /// The usage without what missing members lack.
-    Common,
 }
 
 impl LockedShard<'_> {
@@ -91,11 +89,8 @@ impl LockedShard<'_> {
                 );
             }
         }
-        // Only peers of releases before 0.3.0 get the common part.
-        if part != SavedPart::Common {
-            for id in self.shard.remembered_ids() {
-                self.save_with_remembered(id, part, out);
-            }
+        for id in self.shard.remembered_ids() {
+            self.save_with_remembered(id, part, out);
         }
     }
 
@@ -104,7 +99,6 @@ impl LockedShard<'_> {
     fn save(&self, id: BucketId, record: RecordPeek<'_>, part: SavedPart) -> Option<SavedBucket> {
         let rule = self.plan.rule(id.rule_number)?;
         let RecordPeek { own, full_at, count, hot, unreplicated } = record;
-        let unreplicated = unreplicated.filter(|_| part != SavedPart::Common);
         let tally = self.shard.peers.as_ref().and_then(|it| it.find_tally(id.hash));
         let tallied = tally.map(|(_, it)| HotState::from_tally(it, self.now.ns));
         let unpublished = hot.or(tallied.as_ref()).filter(|_| part == SavedPart::Published);

@@ -103,7 +103,9 @@ fn the_larger_usage_stays_and_nothing_counts_twice() {
         let now_ns = START + SECOND;
         let saved = [&small, &large].map(|limiter| lasting(limiter, now_ns));
         for limiter in [&small, &large] {
-            saved.iter().for_each(|it| _ = limiter.saver().load(now_ns, 0, it, LoadMode::Larger));
+            saved
+                .iter()
+                .for_each(|it| _ = limiter.saver().load(now_ns, 0, it, LoadMode::Published));
             assert_eq!(left(limiter, now_ns, "alice"), 60, "{quota:?}");
         }
     }
@@ -207,7 +209,7 @@ fn absurd_usage_is_bounded() {
         let limiter = per_key(quota.clone());
         passes(&limiter, START, "alice", 1);
         let saved = SavedBucket { usage: usage.clone(), ..lasting(&limiter, START).remove(0) };
-        limiter.saver().load(START, 0, &[saved], LoadMode::Larger);
+        limiter.saver().load(START, 0, &[saved], LoadMode::Published);
         assert!(passes(&limiter, START, "alice", 100) < 100);
         assert!(limiter.usage().table_bytes < 1 << 20);
         assert_eq!(left(&limiter, START + 300 * HOUR, "alice"), 100, "{quota:?} {usage:?}");

@@ -243,7 +243,7 @@ impl Fleet {
         let journal = saved(|out| restored.saver().save_lasting(now_ns, ALL, out));
         show((
             limiter.counts(),
-            saved(|out| limiter.saver().save_common(now_ns, ALL, out)),
+            handed_over(limiter, now_ns),
             saved(|out| limiter.saver().save_lasting(now_ns, ALL, out)),
             journal,
         ))
@@ -273,10 +273,11 @@ impl Fleet {
                     ..Conditions::default()
                 });
             }
+            // In a partition, this would load what only one side has as the usage of all.
+            4 if self.is_split => {}
             4 => {
-                let usage =
-                    saved(|out| self.nodes[0].limiter.saver().save_common(now_ns, ALL, out));
-                return show(limiter.saver().load(now_ns, 0, &usage, LoadMode::Larger));
+                let usage = handed_over(&self.nodes[0].limiter, now_ns);
+                return show(limiter.saver().load(now_ns, 0, &usage, LoadMode::Published));
             }
             kind if self.may_split && (kind == 3 || self.is_split) => self.split_or_reunite(),
             _ => limiter.sweep(now_ns, limiter.sweep_round()),
@@ -424,4 +425,11 @@ fn saved<T>(save: impl FnOnce(&mut Vec<SavedBucket>) -> T) -> Vec<SavedBucket> {
 
 fn show(value: impl Debug) -> String {
     format!("{value:?}")
+}
+
+fn handed_over(limiter: &Limiter, now_ns: u64) -> Vec<SavedBucket> {
+    limiter.saver().track(now_ns, SaveScope::All, true);
+    let buckets = saved(|out| limiter.saver().save_changes(now_ns, SaveScope::All, ALL, out));
+    limiter.saver().untrack(now_ns, SaveScope::All);
+    buckets
 }

@@ -24,17 +24,14 @@ impl Member {
         };
         let mut replies = Vec::new();
         for AskedPeer { name, reply } in timeout(max_wait, ask).await.unwrap_or_default() {
-            let reply = match reply {
-                None => PeerReply::OldRelease,
-                Some(reply) => tokio::select! {
-                    biased;
-                    body = reply => match body {
-                        Ok(body) if body.is_empty() => PeerReply::Declined,
-                        Ok(body) => PeerReply::Body(body),
-                        Err(_) => PeerReply::Silent,
-                    },
-                    () = &mut deadline => PeerReply::Silent,
+            let reply = tokio::select! {
+                biased;
+                body = reply => match body {
+                    Ok(body) if body.is_empty() => PeerReply::Declined,
+                    Ok(body) => PeerReply::Body(body),
+                    Err(_) => PeerReply::Silent,
                 },
+                () = &mut deadline => PeerReply::Silent,
             };
             replies.push((name, reply));
         }

@@ -29,7 +29,6 @@ impl OpenBatches {
     /// age of the oldest, in ns.
     pub(crate) fn received(&mut self, peer: usize, frame: &[u8], now_ns: u64) -> Option<u64> {
         let next = match decode_peer(frame) {
-            Ok(PeerDecoded::Frame(PeerFrame::Ack { next })) => next,
             Ok(PeerDecoded::Frame(PeerFrame::Receipts(frame))) => frame.next,
             _ => return None,
         };
@@ -52,11 +51,11 @@ impl OpenBatches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use wire::peer::write_ack;
+    use wire::peer::write_receipts;
 
     fn ack(next: u64) -> Vec<u8> {
         let mut frame = Vec::new();
-        write_ack(&mut frame, next);
+        write_receipts(&mut frame, next, []);
         frame
     }
 

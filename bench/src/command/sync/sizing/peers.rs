@@ -15,8 +15,8 @@ use rng::Rng;
 use siphasher::sip128::{Hasher128, SipHasher24};
 use wire::peer::{
     BatchFrame, BatchWriter, Cursor, Hello, HelloAnswer, HelloOrigin, LoadReport, MergeStep,
-    PeerDecoded, PeerFrame, Receipt, decode_peer, write_answer, write_clock, write_load,
-    write_merge, write_receipts, write_resync, write_resync_ack,
+    PeerDecoded, PeerFrame, Receipt, ResyncFrame, decode_peer, write_answer, write_clock,
+    write_load, write_merge, write_receipts, write_resync, write_resync_ack,
 };
 
 use super::script::{RECORDING_NS, RecordedBatch, Script, ScriptCursor};
@@ -172,12 +172,11 @@ impl ScriptedPeers {
             PeerFrame::Resync(frame) => {
                 let peer = &mut self.peers[index];
                 write_resync_ack(out, frame.seq);
-                let _ = write_resync(out, (peer.next_seq, peer.batches_end), true, &[]);
+                write_resync(out, ResyncFrame { seq: peer.next_seq, upto: peer.batches_end });
                 peer.next_seq += 1;
             }
             PeerFrame::Batch(frame) => self.handle_batch(index, now_ns, &frame, out),
             PeerFrame::Receipts(frame) => self.handle_ack(index, now_ns, frame.next),
-            PeerFrame::Ack { next } => self.handle_ack(index, now_ns, next),
             PeerFrame::Merge(frame) => self.handle_merge(index, now_ns, frame.step(now_ns), out),
             PeerFrame::Clock { .. } => {
                 write_clock(out, unix_ms);

@@ -53,8 +53,11 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
         let is_unexpected = |reason: &&str| !EXPECTED_REFUSALS.contains(reason);
         for (reason, count) in refused.iter().filter(|(reason, _)| is_unexpected(&reason.as_ref()))
         {
-            let meaning =
-                if reason == "authority" { " (a certificate was not accepted)" } else { "" };
+            let meaning = match reason.as_ref() {
+                "authority" => " (a certificate was not accepted)",
+                "protocol" => " (upgrade a release before 0.8.0 through 0.8.0)",
+                _ => "",
+            };
             let _ = writeln!(text, "connections refused{by}: {count} for `{reason}`{meaning}");
         }
     }

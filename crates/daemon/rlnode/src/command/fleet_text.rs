@@ -83,7 +83,6 @@ fn member_row(member: &FleetMember, unix_s: u64) -> Vec<String> {
         MemberState::Forgotten => format!("forgotten {since} ago"),
     };
     let no_report = member.no_report.map(|why| match why {
-        NoReport::OldRelease => "no report: a release before 0.3.0",
         NoReport::Declined => "no report: it is embedded in a program",
         NoReport::Silent => "no report: it did not reply in time",
     });
@@ -162,7 +161,6 @@ fn limit_row(limit: &FleetLimit) -> Vec<String> {
     ]
 }
 
-/// A node of an earlier release lacks some counts.
 fn count_cell(count: Option<u64>) -> String {
     count.map_or_else(|| "-".to_owned(), |it| it.to_string())
 }

@@ -33,11 +33,7 @@ pub(crate) struct RestartArgs {
 impl RestartArgs {
     /// Requests the restart, and waits until the next node of the cluster may follow.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
-        let restarted = self.restart().and_then(|status| match status.process.restart_again {
-            true => self.restart(),
-            false => Ok(status),
-        });
-        match restarted {
+        match self.restart() {
             Ok(NodeStatusJson { node, version, process, freshness, .. }) => {
                 let id = process.id;
                 output.print_line(&format_args!(

@@ -71,7 +71,6 @@ impl TopArgs {
             path.push_str("&limit=");
             path.push_str(&percent_encoded(limit));
         }
-        // A node of an earlier release refuses the parameter.
         if self.by == Measure::Units {
             path.push_str("&by=units");
         }

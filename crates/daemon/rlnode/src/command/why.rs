@@ -88,7 +88,7 @@ impl WhyArgs {
         let denials = if why.may_find_denials {
             self.denials_for(question, &operator)
         } else {
-            Err("only an operator can ask for them, at a node after release 0.5.0".into())
+            Err("only an operator can ask for them".into())
         };
         let not_shown = |cause| format!("denials of the last day: not shown; {cause}");
         Ok(format!("{text}\n{}", denials.unwrap_or_else(not_shown)))

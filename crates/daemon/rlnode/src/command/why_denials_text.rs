@@ -97,7 +97,7 @@ fn format_gap(gap: &GapJson, until: &str) -> String {
         GapCause::Unreachable if node.is_empty() => "a member has never connected".into(),
         GapCause::Unreachable => format!("{node} does not answer"),
         GapCause::NoHistory => {
-            format!("{node} keeps no denials: it runs an earlier release, or a program embeds it")
+            format!("{node} keeps no denials: a program embeds it")
         }
     }
 }

@@ -35,7 +35,6 @@ pub(crate) struct ConnectionState {
     /// The received bytes of an incomplete request.
     pub(crate) input: Vec<u8>,
     pub(crate) redis: Option<SavedSession>,
-    /// Release 0.4.0 does not say, so all its connections count as callers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_stranger: bool,
 }

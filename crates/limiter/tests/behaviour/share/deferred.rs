@@ -289,21 +289,6 @@ fn a_client_that_cannot_wait_and_goes_from_node_to_node_has_the_last_unit_within
 }
 
 #[test]
-fn nothing_is_kept_beside_a_peer_that_counts_earmarks_as_spent() {
-    let group = Group::sharing(2, bucket(100, 100, HOUR));
-    group.nodes[0]
-        .sync_state()
-        .conditions
-        .store(Conditions { keeps_units: false, ..Conditions::default() });
-    let all = alice().with_cost(100);
-    let ticket = deferred(group.nodes[0].check(START, &all, true).unwrap());
-    assert!(!group.nodes[0].give_up(START, ticket).verdict.allowed);
-    assert!(!group.nodes[0].decide(START, &all).unwrap().verdict.allowed);
-    group.sync_round(START);
-    assert_eq!(group.passes(1, START, "alice", 1), 1);
-}
-
-#[test]
 fn a_peek_and_a_shadow_limit_see_the_last_unit_on_every_node() {
     for at in 0..5 {
         let group = Group::sharing(5, bucket(1, 1, HOUR));

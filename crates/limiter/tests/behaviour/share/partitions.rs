@@ -1,8 +1,6 @@
 //! Partitions and resyncs.
 
-use limiter::replication::{
-    BacklogEntry, BatchPlace, ChunkScope, Conditions, Members, PARTS, When,
-};
+use limiter::replication::{BatchPlace, ChunkScope, Conditions, Delta, Members, PARTS, When};
 use limiter::{Op, Quota, Request};
 use proptest::prelude::*;
 
@@ -220,8 +218,7 @@ fn an_impossible_delta_is_clamped() {
     group.passes(0, START, "alice", 1);
     let delta = group.due(0, START)[0];
     for spent in [i64::MAX, i64::MIN] {
-        let bounded =
-            group.nodes[1].replica().bounded(limiter::replication::Delta { spent, ..delta });
+        let bounded = group.nodes[1].replica().bounded(Delta { spent, ..delta });
         assert_eq!(bounded.spent.unsigned_abs(), 200);
     }
 }
@@ -232,7 +229,7 @@ fn the_in_flight_usage_of_all_members_counts_exactly() {
     group.passes(0, START, "alice", 1);
     let delta = group.due(0, START)[0];
     for _ in 0..4 {
-        let all = limiter::replication::Delta { spent: 100, ..delta };
+        let all = Delta { spent: 100, ..delta };
         group.nodes[4].replica().receive(START, &[all], sender(0), &mut Vec::new());
     }
     let state = group.nodes[4].bucket_state(START, delta.bucket).unwrap();
@@ -395,8 +392,17 @@ fn logs_stay_within_the_memory_while_members_are_missing() {
     let bucket = |hash| limiter::BucketId { rule_number: 0, hash };
     for hash in 1..400_u64 {
         let bucket = bucket(hash.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let entry = BacklogEntry { bucket, ticks: i64::MAX, when: When::At { ns: START } };
-        node.replica().receive_backlog(START, &[entry]);
+        let when = When::At { ns: START };
+        let delta = Delta {
+            bucket,
+            spent: i64::MAX,
+            demand: 0,
+            shift: 0,
+            earmarked: None,
+            level: None,
+            when,
+        };
+        node.replica().receive(START, &[delta], sender(1), &mut Vec::new());
         is_within();
     }
     assert!(node.share_counts().dropped > 0);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::replication::{BacklogEntry, When};
+use limiter::replication::{Delta, SaveScope, Sender, When};
 use limiter::{Op, ReserveOptions, Settlement};
 
 use super::{CallAction, CallStep, GatewayCall, GatewayLoad, scenario};
@@ -106,7 +106,9 @@ fn a_node_moves_a_slot_to_the_time_in_its_record() {
         let (process, ns) = simulation.running(1);
         let mut saved = Vec::new();
         let all = (limiter::replication::StorePart::START, usize::MAX);
-        process.limiter.saver().save_common(ns + 7 * SECOND / 4, all, &mut saved);
+        let saver = process.limiter.saver();
+        saver.track(ns, SaveScope::All, true);
+        saver.save_changes(ns + 7 * SECOND / 4, SaveScope::All, all, &mut saved);
         assert!(saved.iter().all(|it| it.hash != bucket.hash), "the lease has ended: {saved:?}");
     });
 }
@@ -114,9 +116,12 @@ fn a_node_moves_a_slot_to_the_time_in_its_record() {
 /// Changes the slots of the call's key on node 1, each by a count and at an age.
 fn add_slots(simulation: &mut Simulation, changes: &[(i64, u64)]) -> limiter::BucketId {
     let ((process, ns), bucket) = (simulation.running(1), simulation.judge().slots_of(0));
-    for &(ticks, age_ns) in changes {
-        let backlog_entries = [BacklogEntry { bucket, ticks, when: When::At { ns: ns - age_ns } }];
-        process.limiter.replica().receive_backlog(ns, &backlog_entries);
+    let sender = Sender { index: 1, is_calm: true, adds_usage: true };
+    for &(spent, age_ns) in changes {
+        let when = When::At { ns: ns - age_ns };
+        let delta =
+            Delta { bucket, spent, demand: 0, shift: 0, earmarked: None, level: None, when };
+        process.limiter.replica().receive(ns, &[delta], sender, &mut Vec::new());
     }
     bucket
 }

@@ -65,11 +65,8 @@ impl RunningNodes {
         let (limits, source) = match file {
             Some(limits) => (limits, "the file".to_owned()),
             None => (
-                self.limits_of(0).map_err(|why| {
-                    format!(
-                        "{why}; if the node has an earlier release, give its file with --config"
-                    )
-                })?,
+                self.limits_of(0)
+                    .map_err(|why| format!("{why}; give the node's file with --config"))?,
                 self.name(0),
             ),
         };

@@ -23,9 +23,7 @@ pub(super) struct RedisSession {
     pub(super) origin: ClientOrigin,
     /// The token of the last `AUTH` that succeeded.
     pub(super) token: Option<TokenDigest>,
-    /// A release before 0.5.0 has handed over an operator's connection, without its token.
-    pub(super) is_operator: bool,
-    /// What these three allow, as of the last [`Self::review`].
+    /// What these two allow, as of the last [`Self::review`].
     pub(super) grant: Grant,
     pub(super) transaction: Transaction,
     pub(super) stall: Stall,
@@ -40,7 +38,6 @@ impl RedisSession {
             grant: node.access().grant(&origin, None),
             origin,
             token: None,
-            is_operator: false,
             transaction: Transaction::Closed,
             stall: Stall::default(),
         }
@@ -48,15 +45,12 @@ impl RedisSession {
 
     /// Judges the credentials again, because they or the node's callers may have changed.
     pub(super) fn review(&mut self, node: &Node) {
-        self.grant = match self.is_operator {
-            true => Grant::OPERATOR,
-            false => node.access().grant(&self.origin, self.token),
-        };
+        self.grant = node.access().grant(&self.origin, self.token);
     }
 
     pub(super) fn save(self) -> SavedSession {
         let Self { name, token, transaction, .. } = self;
-        let is_operator = self.is_operator || self.grant.rights.has(Right::Operate);
+        let is_operator = self.grant.rights.has(Right::Operate);
         SavedSession {
             is_resp3: self.version == RespVersion::V3,
             name,
@@ -67,11 +61,9 @@ impl RedisSession {
     }
 
     pub(super) fn restore(&mut self, saved: SavedSession) {
-        let SavedSession { is_resp3, name, is_operator, token, transaction } = saved;
+        let SavedSession { is_resp3, name, token, transaction, .. } = saved;
         self.version = if is_resp3 { RespVersion::V3 } else { RespVersion::V2 };
         (self.name, self.transaction) = (name, transaction);
-        self.is_operator =
-            is_operator && token.is_none() && !matches!(self.origin, ClientOrigin::Owner);
         self.token = token;
     }
 
@@ -79,7 +71,7 @@ impl RedisSession {
     pub(super) fn reset(&mut self, node: &Node) {
         self.version = RespVersion::V2;
         self.name.clear();
-        (self.token, self.is_operator) = (None, false);
+        self.token = None;
         self.review(node);
         self.transaction.end();
     }

@@ -14,7 +14,7 @@ const GAP_CAUSES = {
   overwritten: "a flood has overwritten older denials",
   cut: "older denials did not fit in the answer",
   unreachable: "no answer",
-  no_history: "an earlier release or an embedded member keeps no history",
+  no_history: "an embedded member keeps no history",
 };
 
 const SHARED_NOTE = "All callers share the following buckets, so these denials may be those of others.";

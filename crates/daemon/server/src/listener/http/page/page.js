@@ -65,7 +65,6 @@ const EXACT_REASONS = {
 
 /** @type {Record<string, string | undefined>} */
 const NO_REPORTS = {
-  old_release: "no report: a release before 0.3.0",
   declined: "no report: it is embedded in a program",
   silent: "no report: it did not reply in time",
 };

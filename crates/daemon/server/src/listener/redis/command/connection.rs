@@ -82,7 +82,6 @@ fn authenticate(call: &mut CommandContext<'_, '_>, token: &[u8]) -> Result<(), &
         return Err("WRONGPASS invalid username-password pair: it is not the token of [admin] or \
                     of a [[caller]]");
     }
-    call.session.is_operator = false;
     call.session.token = Some(token);
     call.session.review(call.node);
     Ok(())
