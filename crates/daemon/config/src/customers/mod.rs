@@ -21,6 +21,7 @@ use wire::forwarded::RequestReader;
 use self::billing::BillingStart;
 use self::rows::{Column, Fault, Rows, key_of, value_of};
 use crate::csv::unmarked;
+use crate::encoding::decode_lossy;
 use crate::syntax::error::{ConfigErrors, quoted};
 use crate::table::customers::{BILLING_DAY, CustomerSource, divide, quota_columns};
 use crate::table::key_override::OverrideParameters;
@@ -61,7 +62,7 @@ pub(crate) fn parse_with_warnings(
     request: &RequestReader,
 ) -> Result<(CustomerTable, Vec<String>), ConfigErrors> {
     let refuse = |why: String| ConfigErrors::about_file(&source.file, why);
-    let text = crate::encoding::decode(bytes).map_err(|error| refuse(error.to_string()))?;
+    let text = decode_lossy(bytes);
     let mut rows = Rows::after_header(&text, &columns(source)).map_err(refuse)?;
     refuse_foreign_quota(&rows, source).map_err(refuse)?;
     let mut reader = TableReader {
@@ -100,7 +101,7 @@ pub fn parse_keys(
     column: Option<&str>,
 ) -> Result<Vec<String>, ConfigErrors> {
     let refuse = |why: String| ConfigErrors::about_file(file, why);
-    let text = crate::encoding::decode(bytes).map_err(|error| refuse(error.to_string()))?;
+    let text = decode_lossy(bytes);
     let columns = [Some(Column { role: "key", name: column.unwrap_or("key"), is_required: true })];
     let mut rows = match Rows::after_header(&text, &columns) {
         // In a plain list, a later line `key` is a key, and so are those above it.

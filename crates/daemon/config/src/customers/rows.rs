@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::path::Path;
 
+use super::KEY;
 use crate::csv::{SEPARATORS, first_row};
+use crate::encoding::{NOT_TEXT, is_stray};
 use crate::syntax::error::{ConfigErrors, ERRORS_MAX, quoted};
 
 /// The header must be among this many lines. Titles and empty rows may precede it.
@@ -82,13 +84,18 @@ impl<'t, const N: usize> Rows<'t, N> {
             }
         }
         let Column { role, name, .. } = nearest.1.expect("a column is required");
-        Err(match text.trim().is_empty() {
-            true => "the file is empty; it needs at least its header".into(),
-            false => format!(
-                "no header in the first {HEADER_LINES_MAX} lines has the column {}; add it, or name \
-                 the right one in the limit with `columns = {{ {role} = \"NAME\" }}`",
-                quoted(name)
-            ),
+        if text.trim().is_empty() {
+            return Err("the file is empty; it needs at least its header".into());
+        }
+        let why = format!(
+            "no header in the first {HEADER_LINES_MAX} lines has the column {}; add it, or name \
+             the right one in the limit with `columns = {{ {role} = \"NAME\" }}`",
+            quoted(name)
+        );
+        // The name may have an accent, or the file may be a workbook.
+        Err(match text.lines().take(HEADER_LINES_MAX).position(|it| it.contains(is_stray)) {
+            Some(index) => format!("line {} {NOT_TEXT}. As it is, {why}", index + 1),
+            None => why,
         })
     }
 
@@ -146,9 +153,8 @@ impl<'t, const N: usize> Rows<'t, N> {
                 continue;
             }
             let cell = |column: Option<(_, usize)>| column.and_then(|(_, at)| cells.get(at));
-            let Err(Fault { column, why }) =
-                read(line, self.columns.map(|it| cell(it).map_or("", |it| it)))
-            else {
+            let wanted = self.columns.map(|it| cell(it).map_or("", |it| it));
+            let Err(Fault { column, why }) = read_text(wanted, |it| read(line, it)) else {
                 continue;
             };
             let Some((column, position)) = column.and_then(|index| self.columns[index]) else {
@@ -201,11 +207,27 @@ impl<'t, const N: usize> Rows<'t, N> {
     }
 }
 
-/// Compares the names of columns. `API Key`, `api_key` and `apiKey` are the same.
+/// Calls `read`, and blames a stray byte if that spoils the key or the cell that `read` refuses.
+fn read_text<const N: usize>(
+    cells: [&str; N],
+    read: impl FnOnce([&str; N]) -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    let stray = |column| Fault::at(column, format!("this cell {NOT_TEXT}"));
+    if cells[KEY].contains(is_stray) {
+        return Err(stray(KEY));
+    }
+    read(cells).map_err(|fault| match fault.column {
+        Some(column) if cells[column].contains(is_stray) => stray(column),
+        _ => fault,
+    })
+}
+
+/// Compares the names of columns. `API Key`, `api_key` and `apiKey` are the same. A stray byte may
+/// be a no-break space, and must not hide a column of quotas.
 fn is_same_name(one: &str, other: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = char> {
         name.chars()
-            .filter(|c| !c.is_whitespace() && !matches!(c, '_' | '-'))
+            .filter(|c| !c.is_whitespace() && !matches!(c, '_' | '-' | '\u{fffd}'))
             .flat_map(char::to_lowercase)
     }
     letters(one).eq(letters(other))

@@ -180,6 +180,22 @@ fn every_way_to_save_a_table_gives_the_same_customers() {
 }
 
 #[test]
+fn a_byte_of_windows_1252_matters_only_in_a_cell_that_is_read() {
+    let expected = digest(b"key,plan,rate\nk1,pro,\nk2,,5/s\n");
+    let excel =
+        b"Soci\xE9t\xE9;key;plan;rate\xA0\r\nRen\xE9e \x8Aimek;k1;pro;\r\n\"M\xFCller; \x80\";k2;;5/s\r\n";
+    assert_eq!(digest(excel), Ok(expected.unwrap()));
+    let error = digest(&[excel, &b"a;k3;d\xE9mo;\r\n"[..]].concat()).unwrap_err();
+    assert!(error.contains("line 4, column 3 (`plan`): this cell has a byte that"), "{error}");
+
+    let keys = |bytes: &[u8]| parse_keys(bytes, Path::new("k"), None).map_err(|it| it.to_string());
+    assert_eq!(keys(excel).unwrap(), ["k1", "k2"]);
+    for list in [&b"ann\nzo\xEB\n"[..], b"a\0\n\0b\0o\0b\0\n\0"] {
+        assert!(keys(list).unwrap_err().contains("line 2, column 1 (`key`): this cell has a byte"));
+    }
+}
+
+#[test]
 fn a_bad_row_is_reported_by_line_and_column_and_never_quoted() {
     let long = "k".repeat(1_025);
     let cases = [
@@ -224,14 +240,14 @@ fn a_key_that_only_resembles_a_changed_number_is_read() {
 #[test]
 fn a_file_that_is_no_table_is_refused_with_the_cause() {
     let cases: [(&[u8], _); 9] = [
-        (b"PK\x03\x04\x14\0", "the file is a ZIP archive, such as an `.xlsx`"),
-        (b"\x1F\x8B\x08\0", "the file is compressed with gzip"),
+        (b"PK\x03\x04\x14\0", "line 1 has a byte that is not text"),
+        (b"k\0e\0y\0,\0p\0l\0a\0n\0\n\0", "or in UTF-16 with a byte order mark"),
         (b"key,plan,limit\nann,pro,5/s\n", "write `columns = { rate = \"limit\" }`"),
         (b"", "the file is empty"),
         (b"sk_live_51,pro\n", "no header in the first 50 lines has the column `key`"),
         (b"key;tier\n", "has the column `plan`; add it, or name the right one"),
         (b"key,plan,Plan\n", "line 1, column 3: column 2 is `plan` too"),
-        (b"key,plan\nzo\xEB,pro\n", "line 2 has the byte `0xEB`, which is not UTF-8"),
+        (b"key,plan\nzo\xEB,pro\n", "line 2, column 1 (`key`): this cell has a byte that is not"),
         (&[b"key,plan\n", &b"k,gold\n".repeat(1_000)[..]].concat(), "line 21, column 2"),
     ];
     for (file, expected) in cases {

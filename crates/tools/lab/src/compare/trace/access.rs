@@ -9,7 +9,6 @@ use memchr::{memchr, memchr2};
 use super::TraceOptions;
 use super::address::{begins_with_address, has_address, is_address, without_port};
 use super::fields::{LineFields, USUAL_FIELDS, split_request};
-use super::lines::with_latin_1;
 use LogToken::{Bracketed, Quoted, Word};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +109,7 @@ fn unescaped(text: &str) -> Cow<'_, str> {
             }
             [b'\\', b't', after @ ..] => (b'\t', after),
             [b'\\', byte @ (b'"' | b'\\'), after @ ..] | [byte, after @ ..] => (*byte, after),
-            [] => return with_latin_1(&plain).into(),
+            [] => return String::from_utf8_lossy(&plain).into_owned().into(),
         };
         plain.push(byte);
         rest = after;

@@ -1,7 +1,6 @@
 //! Restores the user agents that CloudFront and IIS encode, so that words match as in a node.
 
 use super::fields::is_same_name;
-use super::lines::with_latin_1;
 
 /// Whether those programs write a user agent under this name.
 pub(super) fn is_encoded(name: &str) -> bool {
@@ -40,7 +39,7 @@ fn unescaped(text: &str) -> String {
             rest = after;
         }
     }
-    with_latin_1(&plain)
+    String::from_utf8_lossy(&plain).into_owned()
 }
 
 #[cfg(test)]
@@ -54,7 +53,7 @@ mod tests {
             ("Tide%2520Bot/2%2520%255Bde%255D", "Tide Bot/2 [de]"),
             ("My%2520App/1%20Net/2", "My%20App/1 Net/2"),
             ("My%20App/1 Net/2", "My%20App/1 Net/2"),
-            ("B%C3%B6t%20%E4", "Böt ä"),
+            ("B%C3%B6t%20%E4", "Böt \u{fffd}"),
             ("100%/%+1%2", "100%/%+1%2"),
         ] {
             assert_eq!(decode_escapes(logged), sent);

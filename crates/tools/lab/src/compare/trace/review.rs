@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::address::{Choice, is_address};
 use super::fields::{ParsedCall, split_request};
-use super::lines::TraceLine;
+use super::lines::{TraceLine, is_damaged};
 use super::{
     NO_KEY, TraceCall, TraceOptions, TraceReport, UnreadableLine, printable, printable_excerpt,
 };
@@ -40,7 +40,7 @@ pub(super) struct FileReview<'o> {
 pub(super) enum Doubt {
     NoZone,
     SpreadsheetDays,
-    Latin1,
+    StrayByte,
     UnknownHeader,
     SurplusCells,
     NoEndpoint,
@@ -105,10 +105,11 @@ impl<'o> FileReview<'o> {
         let needs_endpoint = self.options.needs_endpoints;
         let lacks_endpoint = needs_endpoint && call.endpoint.is_empty();
         let address = String::from_utf8_lossy(&call.address);
+        let readings = call.values.iter().flat_map(|it| &it.readings);
         for (applies, doubt) in [
             (parsed.is_zone_assumed, Doubt::NoZone),
             (SPREADSHEET_DAYS.contains(&(call.unix_ns / 1_000_000_000)), Doubt::SpreadsheetDays),
-            (line.is_latin_1, Doubt::Latin1),
+            (readings.chain([&call.endpoint]).any(|it| is_damaged(it)), Doubt::StrayByte),
             (parsed.is_address_ambiguous, Doubt::SeveralAddresses),
             (parsed.choice == Choice::FirstEntry, Doubt::FirstEntry),
             (parsed.choice == Choice::ByProxies { hides_caller: true }, Doubt::HiddenCaller),
@@ -256,7 +257,10 @@ impl<'o> FileReview<'o> {
                 "times were read as seconds, but may be a spreadsheet's days; save those as dates"
                     .to_owned()
             }
-            Doubt::Latin1 => "bytes that are not UTF-8 were read as Latin-1".to_owned(),
+            Doubt::StrayByte => {
+                "endpoints and values that differ only in bytes that are not UTF-8 count as one"
+                    .into()
+            }
             Doubt::UnknownHeader => "columns were read as `time,key,endpoint,cost`; \
                  `--time` and `--key` name those of a header"
                 .to_owned(),

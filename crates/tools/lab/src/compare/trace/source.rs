@@ -3,9 +3,11 @@
 use std::io::{self, BufRead};
 use std::iter;
 
+use config::encoding::{NOT_TEXT, is_stray};
+
 use super::csv::CsvColumns;
 use super::fields::{ParsedCall, is_same_name};
-use super::lines::{LINE_BYTES_MAX, TraceLine, TraceLines};
+use super::lines::{LINE_BYTES_MAX, TraceLine, TraceLines, is_damaged};
 use super::review::{Doubt, FileReview};
 use super::{TraceCall, TraceOptions, access, json};
 
@@ -15,7 +17,7 @@ pub(super) fn read<'o>(
     options: &'o TraceOptions,
     mut handle_call: impl FnMut(&TraceCall) -> io::Result<()>,
 ) -> io::Result<FileReview<'o>> {
-    let lines = TraceLines::new(input)?;
+    let lines = TraceLines::new(input);
     let review = FileReview::new(options);
     let mut file = TraceFile { lines, options, table: None, is_log: false, review };
     file.skip_to_table()?;
@@ -29,6 +31,9 @@ pub(super) fn read<'o>(
             file.parse(text, line.number)
         };
         match parsed {
+            Ok(Some(parsed)) if is_damaged(&parsed.call.key) => {
+                file.review.handle_unreadable(&line, format!("its key {NOT_TEXT}"));
+            }
             Ok(Some(parsed)) => {
                 file.review.handle_call(&line, &parsed);
                 iter::repeat_n(&parsed.call, count.into()).try_for_each(&mut handle_call)?;
@@ -91,7 +96,7 @@ impl<R: BufRead> TraceFile<'_, R> {
             joined.extend(["\n", &line.text]);
             if table.fields(&joined).is_ok() {
                 row.text = joined;
-                self.lines.take_peeked(index + 1).for_each(|it| row.is_latin_1 |= it.is_latin_1);
+                self.lines.take_peeked(index + 1).for_each(drop);
                 break;
             }
         }
@@ -145,6 +150,9 @@ impl<R: BufRead> TraceFile<'_, R> {
             "HAProxy logs no requests without `option httplog`"
         } else if self.is_log {
             "not an access log line"
+        } else if text.contains(is_stray) {
+            "not text in UTF-8, or in UTF-16 with a byte order mark; save a workbook as CSV, and \
+             unpack an archive, as in `zcat FILE | rlnode compare --trace -`"
         } else {
             "neither a line of an access log, nor JSON, nor a row or header with a known time"
         }

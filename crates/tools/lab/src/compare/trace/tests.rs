@@ -249,7 +249,6 @@ fn saved(text: &str) -> Vec<Vec<u8>> {
         let marked = format!("\u{feff}{text}");
         files.push(marked.encode_utf16().flat_map(u16::to_le_bytes).collect());
         files.push(marked.encode_utf16().flat_map(u16::to_be_bytes).collect());
-        files.push(text.chars().map(|c| u8::try_from(c).unwrap()).collect());
         files.extend([text.into(), marked.into()]);
     }
     files
@@ -295,6 +294,19 @@ fn a_log_means_the_same_however_it_is_saved() {
         assert_eq!(force(bytes).0, vec![call("::/64", "::1"); lines.len()]);
     }
     assert_eq!(force("1,a\r\n\r\n2,b\r3,c\n").1.lines, 4);
+}
+
+#[test]
+fn a_stray_byte_spoils_a_line_only_in_its_key() {
+    let log = [format!("::1 {COMMON} \"-\" \"").as_bytes(), b"B\xF6t\"\n"].concat();
+    let excel = b"time;Pr\xE9nom;key;endpoint\r\n1791180428;Ren\xE9e;::/64;PUT /cart\r\n";
+    for bytes in [&log[..], excel] {
+        let (calls, report) = read(bytes);
+        assert_eq!((keys(&calls), report.unreadable), (vec!["::/64"], 0));
+    }
+    let (calls, report) = force(b"1,a\n2,M\xFCller\n3,M\xF6ller\n");
+    assert_eq!((keys(&calls), report.unreadable, report.told[0].line), (vec!["a"], 2, 2));
+    assert!(report.told[0].why.starts_with("its key has a byte that is not text"), "{report:?}");
 }
 
 #[test]
@@ -370,7 +382,7 @@ fn reports_what_it_assumed() {
     for (bytes, note) in [
         (&b"2026-10-05 06:07:08,a,/"[..], "file: times without a zone were read as UTC"),
         (b"46300.25,a,/", "a spreadsheet's days"),
-        (b"1,a,/\n2,\xe4,/\n3,\xf6,/", "Latin-1 (line 2 and 1 more)"),
+        (b"1,a,/\n2,a,/\xe4\n3,a,/\xf6", "not UTF-8 count as one (line 2 and 1 more)"),
         (b"time,key,endpoint\n1,Doe, Jo,/", "beyond the last column"),
         (b"1,a,/\n2,a,/\n3,a", "without an endpoint match no limit that names one (line 3)"),
         (b"1,a,put /cart", "taken literally"),
@@ -389,7 +401,8 @@ fn a_refusal_names_its_cause() {
     let endless = "junk\n".repeat(2 * usize::try_from(LEADING_ERRORS_MAX).unwrap());
     for (bytes, cause) in [
         (&b"\x1f\x8b\x08\x00"[..], "zcat"),
-        (b"PK\x03\x04", "save it as CSV"),
+        (b"PK\x03\x04\x14\0", "save a workbook as CSV"),
+        (b"1\0,\0a\0,\0/\0\n\0", "UTF-16 with a byte order mark"),
         (b"time,cost,who\n1,5,alice\n", "name one of `time`, `cost`, `who` with `--key NAME`"),
         (b"timestamp,status,user\n1,200,alice\n", "with `--key NAME`"),
         (b"time,key\n10/05/2026 06:07:08,a", "the day or the month"),
