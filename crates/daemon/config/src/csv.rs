@@ -1,22 +1,36 @@
 //! Splits the rows of CSV with any common separator, and writes cells that a spreadsheet takes as
 //! text.
 //!
-//! Unlike RFC 4180, it ignores spaces around a cell. Spaces inside quotes count.
+//! Unlike RFC 4180, it ignores spaces around a cell. Spaces inside quotes count. `csv_core`
+//! finds the cells. It accepts any quotes, so this module refuses those that could hide a row.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
+
+use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 
 /// The comma comes last, because tables with other separators may have decimal commas.
 pub const SEPARATORS: [char; 4] = ['\t', ';', '|', ','];
 /// The error for a row that ends inside quotes.
 pub const UNCLOSED: &str = "a quoted field has no closing quote";
+/// The error for a row with more than [`CELLS_MAX`] cells.
+pub(crate) const TOO_WIDE: &str = "the row has more than 16,384 cells";
+/// The width of a sheet in Excel. It bounds the memory of a row.
+const CELLS_MAX: usize = 16_384;
 
-/// Splits all of `row`. A quoted cell may contain separators, line breaks and doubled quotes.
+thread_local! {
+    /// One for each separator. Building a reader takes as long as reading a hundred rows.
+    static READERS: RefCell<[Reader; 4]> =
+        RefCell::new(SEPARATORS.map(|it| ReaderBuilder::new().delimiter(it as u8).build()));
+}
+
+/// Splits one `row`. A quoted cell may contain separators, line breaks and doubled quotes.
 ///
 /// # Errors
-/// The quotes are unbalanced.
+/// The quotes are unbalanced, or the row is too wide.
 pub fn cells(row: &str, separator: char) -> Result<Vec<Cow<'_, str>>, &'static str> {
     let mut cells = Vec::new();
-    split(row, separator, |_| false, &mut cells).map(|_| cells)
+    first_row(row, separator, &mut cells).map(|_| cells)
 }
 
 /// Replaces `cells` by those of the first row of `text`, and returns the text after its line end.
@@ -24,58 +38,62 @@ pub fn cells(row: &str, separator: char) -> Result<Vec<Cow<'_, str>>, &'static s
 /// # Errors
 /// As [`cells`]. The cells before the faulty one stay in `cells`.
 pub(crate) fn first_row<'t>(
-    text: &'t str,
+    mut text: &'t str,
     separator: char,
     cells: &mut Vec<Cow<'t, str>>,
 ) -> Result<&'t str, &'static str> {
-    cells.clear();
-    let rest = split(text, separator, |c| c == '\n' || c == '\r', cells)?;
-    let rest = rest.strip_prefix('\r').unwrap_or(rest);
-    Ok(rest.strip_prefix('\n').unwrap_or(rest))
-}
-
-/// Appends cells up to the first unquoted character that `is_end`, and returns the text from there.
-fn split<'t>(
-    mut rest: &'t str,
-    separator: char,
-    is_end: impl Fn(char) -> bool,
-    cells: &mut Vec<Cow<'t, str>>,
-) -> Result<&'t str, &'static str> {
-    let ends_cell = |c: char| c == separator || is_end(c);
+    let index = SEPARATORS.iter().position(|it| *it == separator).expect("a known separator");
+    let ends_cell = |c: char| c == separator || c == '\r' || c == '\n';
     // Exports of fixed-width records pad with zeros, and pasted text brings characters without
     // width.
     let is_padding = |c: char| {
         (c.is_whitespace() || matches!(c, '\0' | '\u{200b}' | '\u{feff}')) && !ends_cell(c)
     };
-    loop {
-        let (cell, after) = match rest.trim_start_matches(is_padding).strip_prefix('"') {
-            Some(quoted) => unquote(quoted)?,
-            None => {
-                let (cell, after) = rest.split_at(rest.find(ends_cell).unwrap_or(rest.len()));
-                (cell.trim_matches(is_padding).into(), after)
-            }
-        };
-        let after = after.trim_start_matches(is_padding);
-        if !after.is_empty() && !after.starts_with(ends_cell) {
-            return Err("there is text after a closing quote");
+    cells.clear();
+    READERS.with_borrow_mut(|readers| {
+        let reader = &mut readers[index];
+        reader.reset();
+        while cells.len() < CELLS_MAX {
+            text = text.trim_start_matches(is_padding);
+            // The reader would skip an empty line, but the caller counts it.
+            let len = if text.starts_with(ends_cell) { 0 } else { cell_len(reader, text)? };
+            let (cell, after) = text.split_at(len);
+            cells.push(unquoted(cell.trim_end_matches(is_padding))?);
+            let Some(more) = after.strip_prefix(separator) else {
+                let after = after.strip_prefix('\r').unwrap_or(after);
+                return Ok(after.strip_prefix('\n').unwrap_or(after));
+            };
+            text = more;
         }
-        cells.push(cell);
-        match after.strip_prefix(separator) {
-            Some(more) => rest = more,
-            None => return Ok(after),
-        }
-    }
+        Err(TOO_WIDE)
+    })
 }
 
-/// Splits `text` at its closing quote.
-fn unquote(mut text: &str) -> Result<(Cow<'_, str>, &str), &'static str> {
-    let mut cell = Cow::from("");
-    loop {
-        let (part, after) = text.split_once('"').ok_or(UNCLOSED)?;
-        cell += part;
-        let Some(more) = after.strip_prefix('"') else { return Ok((cell, after)) };
-        cell += "\"";
-        text = more;
+/// The bytes of the first cell of `text`, with its quotes.
+fn cell_len(reader: &mut Reader, text: &str) -> Result<usize, &'static str> {
+    // The cells borrow from `text`, so the reader's copy is not needed.
+    let mut copy = [0; 64];
+    let mut len = 0;
+    while len < text.len() {
+        let (result, read, _) = reader.read_field(&text.as_bytes()[len..], &mut copy);
+        len += read;
+        if matches!(result, ReadFieldResult::Field { .. }) {
+            return Ok(len - 1);
+        }
+    }
+    // Only inside quotes does the reader copy a line end.
+    let (_, _, copied) = reader.read_field(b"\n", &mut copy);
+    if copied == 0 { Ok(len) } else { Err(UNCLOSED) }
+}
+
+fn unquoted(cell: &str) -> Result<Cow<'_, str>, &'static str> {
+    let Some(quoted) = cell.strip_prefix('"') else { return Ok(cell.into()) };
+    match quoted.strip_suffix('"') {
+        Some(text) if !text.contains('"') => Ok(text.into()),
+        Some(text) if !text.replace("\"\"", "").contains('"') => {
+            Ok(text.replace("\"\"", "\"").into())
+        }
+        _ => Err("there is text after a closing quote"),
     }
 }
 
@@ -119,9 +137,21 @@ mod tests {
         assert_eq!(parse("\"\",,"), ["", "", ""]);
         assert_eq!(parse(" 5\0 , \" a,b\" "), ["5", " a,b"]);
         assert_eq!(cells("a\t\t\"b\"\t", '\t').unwrap(), ["a", "", "b", ""]);
-        for text in ["\"a", "\"a\"b,c", "a,\""] {
+        for text in ["\"a", "\"a\"b,c", "a,\"", "\"a\"\"", "\"a\"b\"", "\"a\" \"b\""] {
             assert!(cells(text, ',').is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_cell_may_have_any_length_but_a_row_is_bounded() {
+        for len in 0..200 {
+            let cell = "x".repeat(len);
+            let row = format!("{cell},\"{cell}\",{cell}");
+            assert_eq!(cells(&row, ',').unwrap(), [cell.as_str(); 3]);
+            assert_eq!(cells(&format!("\"{cell}"), ','), Err(UNCLOSED));
+        }
+        assert_eq!(cells(&",".repeat(CELLS_MAX - 1), ',').unwrap().len(), CELLS_MAX);
+        assert_eq!(cells(&",".repeat(CELLS_MAX), ','), Err(TOO_WIDE));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::path::Path;
 
 use super::KEY;
-use crate::csv::{SEPARATORS, first_row};
+use crate::csv::{SEPARATORS, TOO_WIDE, first_row};
 use crate::encoding::{NOT_TEXT, is_stray};
 use crate::syntax::error::{ConfigErrors, ERRORS_MAX, quoted};
 
@@ -140,7 +140,10 @@ impl<'t, const N: usize> Rows<'t, N> {
         while !self.rest.is_empty() && errors.len() < ERRORS_MAX {
             let line = self.line;
             if let Err(why) = self.advance(&mut cells) {
-                let remedy = "write a quote inside a quoted cell twice, and close the cell";
+                let remedy = match why {
+                    TOO_WIDE => "export only the columns that the limit reads",
+                    _ => "write a quote inside a quoted cell twice, and close the cell",
+                };
                 errors.push(format!("line {line}, column {}: {why}; {remedy}", cells.len() + 1));
                 break;
             }

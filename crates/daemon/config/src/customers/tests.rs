@@ -219,6 +219,8 @@ fn a_bad_row_is_reported_by_line_and_column_and_never_quoted() {
         ("\"a\nb\",pro,,\nKEY", "line 9, column 2: the row ends early"),
         ("KEY,pro,,,x", "line 7, column 5: the row has more cells than the header"),
         ("KEY,\"pro,,", "line 7, column 2: a quoted field has no closing quote"),
+        ("\"KEY,pro,,\n\"x\",pro,,", "line 7, column 1: there is text after a closing quote"),
+        (&",".repeat(1_000_000), "line 7, column 16385: the row has more than 16,384 cells"),
     ];
     for (row, expected) in cases {
         let error = digest(format!("Title\n{TABLE}{}\n", row.replace("KEY", SECRET)).as_bytes())
