@@ -19,13 +19,14 @@
 //! | [`ceiling`] | the proven overshoot of a limit in a given cluster |
 //! | `syntax` | what all tables share: schemas, typed values and error messages |
 //! | [`descriptor`], `dialect`, `rights` | how Envoy's descriptors map to checks; the conventions for rate limit headers; what a caller may do |
-//! | [`attack_results`], [`wait`], [`csv`], [`encoding`] | measured overshoots; the bounds of `max_wait`; rows and cells; text from editors |
+//! | [`attack_results`], [`wait`], [`csv`], [`date`], [`encoding`] | measured overshoots; the bounds of `max_wait`; rows and cells; dates; text from editors |
 //! | [`display`] | text for people |
 
 pub mod attack_results;
 pub mod ceiling;
 pub mod csv;
 mod customers;
+pub mod date;
 pub mod descriptor;
 mod dialect;
 pub mod diff;

@@ -1,0 +1,45 @@
+//! Reads dates and times in `strptime` layouts. The caller lists the layouts that it accepts.
+
+use jiff::civil::{Date, Time};
+use jiff::fmt::strtime::{self, BrokenDownTime};
+use jiff::tz::Offset;
+
+/// Each date that `text` begins with under one of `layouts`, with the text of its time.
+///
+/// The third character of a layout must be a literal, as in `%d.%m.%Y`. A year may have fewer than
+/// four digits.
+pub fn dates<'t>(text: &'t str, layouts: &[&str]) -> impl Iterator<Item = (Date, &'t str)> {
+    // A failed attempt allocates its error, which would dominate the time to read a table.
+    let literal = text.bytes().find(|byte| !byte.is_ascii_alphanumeric());
+    let layouts = layouts.iter().filter(move |it| Some(it.as_bytes()[2]) == literal);
+    layouts.filter_map(move |layout| {
+        let (parts, len) = BrokenDownTime::parse_prefix(layout, text).ok()?;
+        let rest = &text[len..];
+        let time = rest.trim_start_matches([' ', 'T', 't', ',', ':']);
+        let is_whole = rest.is_empty() || time.len() < rest.len();
+        Some((parts.to_date().ok().filter(|_| is_whole)?, time))
+    })
+}
+
+/// Reads a time of day in the first of `layouts` that fits, and its offset from UTC if it has one.
+pub fn time_of_day(text: &str, layouts: &[&str]) -> Option<(Time, Option<Offset>)> {
+    layouts.iter().find_map(|layout| {
+        let (parts, len) = BrokenDownTime::parse_prefix(layout, text).ok()?;
+        let offset = match text[len..].trim() {
+            "" => None,
+            zone => Some(offset(zone)?),
+        };
+        Some((parts.to_time().ok()?, offset))
+    })
+}
+
+/// Reads `Z`, `UTC`, `GMT`, `+01:00`, `+0100` or `+01`. Go writes a name after the number.
+fn offset(text: &str) -> Option<Offset> {
+    if ["Z", "UTC", "GMT"].iter().any(|it| it.eq_ignore_ascii_case(text)) {
+        return Some(Offset::UTC);
+    }
+    let number = text.split(' ').next()?;
+    strtime::parse(if number.len() == "+0100".len() { "%z" } else { "%:::z" }, number)
+        .ok()?
+        .offset()
+}
