@@ -35,12 +35,6 @@ const PRIVATE_KEY_TAG: &str = "PRIVATE KEY";
 const SECRET_TAG: &str = "RLNODE SECRET";
 /// The subject of every authority, and thus the issuer of every node certificate.
 const AUTHORITY_NAME: &str = "rlnode authority";
-/// The DER of the basic constraints extension with `CA:TRUE, pathlen:0`. It marks an authority that
-/// may sign for nodes but not for other authorities. Node certificates do not contain it.
-const IS_AUTHORITY: [u8; 18] = [
-    0x06, 0x03, 0x55, 0x1d, 0x13, 0x01, 0x01, 0xff, 0x04, 0x08, 0x30, 0x06, 0x01, 0x01, 0xff, 0x02,
-    0x01, 0x00,
-];
 /// Prefix of the URI that carries a node's name in its certificate.
 const NAME_URI_PREFIX: &str = "rlnode:node:";
 /// Certificates are backdated by this much, for hosts whose clocks are behind.
@@ -219,13 +213,15 @@ fn issuer(
     certificate: &Pem,
     pair: KeyPair,
 ) -> Result<Issuer<'static, KeyPair>, CertificateError> {
-    // The DER contains these values verbatim. A byte search recognises the one kind of
-    // certificate that `new_authority` creates, and saves the dozen crates of an X.509 parser.
-    let contains = |bytes: &[u8]| certificate.contents().windows(bytes.len()).any(|at| at == bytes);
-    if !contains(&IS_AUTHORITY) || !contains(name.as_bytes()) {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate.contents())
+        .map_err(|_| CertificateError::Certificate)?;
+    let constraints = parsed.basic_constraints().ok().flatten();
+    let is_authority =
+        constraints.is_some_and(|it| it.value.ca && it.value.path_len_constraint == Some(0));
+    if !is_authority || !parsed.subject().iter_common_name().any(|it| it.as_str() == Ok(name)) {
         return Err(CertificateError::Certificate);
     }
-    if !contains(&pair.subject_public_key_info()) {
+    if parsed.public_key().raw != pair.subject_public_key_info() {
         return Err(CertificateError::Pair);
     }
     // Any dates will do: issued certificates do not include the issuer's validity.
