@@ -199,7 +199,7 @@ pub fn request_bytes(method: &str, target: &str, headers: &[(&str, &str)], body:
 
 /// Percent-encodes every byte, for use in a query.
 pub fn percent_encoded(text: &[u8]) -> String {
-    text.iter().map(|byte| format!("%{byte:02X}")).collect()
+    text.iter().copied().map(percent_encoding::percent_encode_byte).collect()
 }
 
 fn parse_head(head: &str) -> io::Result<(u16, Vec<(String, String)>)> {

@@ -372,25 +372,12 @@ pub(super) fn percent_decoded(text: &str) -> Cow<'_, [u8]> {
     if !bytes.iter().any(|byte| matches!(byte, b'%' | b'+')) {
         return Cow::Borrowed(bytes);
     }
-    let mut percent_decoded = Vec::with_capacity(bytes.len());
-    let mut rest = bytes;
-    while let [byte, tail @ ..] = rest {
-        let (byte, tail) = match (byte, tail) {
-            (b'%', [high, low, after @ ..]) => match (hex(*high), hex(*low)) {
-                (Some(high), Some(low)) => (high << 4 | low, after),
-                _ => (b'%', tail),
-            },
-            (b'+', tail) => (b' ', tail),
-            (byte, tail) => (*byte, tail),
-        };
-        percent_decoded.push(byte);
-        rest = tail;
+    let mut decoded = Vec::with_capacity(bytes.len());
+    for (index, word) in text.split('+').enumerate() {
+        decoded.extend((index > 0).then_some(b' '));
+        decoded.extend(percent_encoding::percent_decode_str(word));
     }
-    Cow::Owned(percent_decoded)
-}
-
-fn hex(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
+    Cow::Owned(decoded)
 }
 
 #[cfg(test)]

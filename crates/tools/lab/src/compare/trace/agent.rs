@@ -25,21 +25,7 @@ pub(super) fn decode_escapes(agent: &str) -> String {
 }
 
 fn unescaped(text: &str) -> String {
-    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
-    let mut plain = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [byte, after @ ..] = rest {
-        if let [b'%', high, low, after @ ..] = rest
-            && let Some((high, low)) = digit(high).zip(digit(low))
-        {
-            plain.push(16 * high + low);
-            rest = after;
-        } else {
-            plain.push(*byte);
-            rest = after;
-        }
-    }
-    String::from_utf8_lossy(&plain).into_owned()
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]
