@@ -22,8 +22,8 @@ fn a_key_command_that_misses_says_so_and_what_to_add() {
     command(&node, "check /in k --attribute account=ann --cost 3", 0);
     for (line, code, note) in [
         ("reset ann --all", 0, "nothing changed: no limit counts"),
-        ("reset ann", 0, "give --endpoint '/in' --attribute account=ann"),
-        ("reset a;b", 0, "--attribute 'account=a;b'"),
+        ("reset ann", 0, "give --endpoint /in --attribute account=ann"),
+        ("reset a;b", 0, "--attribute account='a;b'"),
         ("reset ann --limit ip", 1, "counts by `{ip}`"),
         ("reset 2001:db8::/64", 0, "--attribute ip=2001:db8::\n"),
         ("reset k --endpoint /in --attribute ip=2001:db8::/64", 0, "give one address"),

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::config_file::{FILE_NAME, already_exists, write};
+use super::key_notes::shell_word;
 use super::starter::{DEFAULT_RATE, StarterFlags, checked_rate};
 use super::{Console, host};
 use crate::exit::Exit;
@@ -87,7 +88,7 @@ impl InitArgs {
     }
 
     fn next_steps(&self) -> String {
-        let file = shell_word(&self.output);
+        let file = shell_word(&self.output.to_string_lossy());
         let start = match self.output == Path::new(FILE_NAME) {
             true => "rlnode".to_owned(),
             false => format!("rlnode --config {file}"),
@@ -95,7 +96,7 @@ impl InitArgs {
         if self.peers.is_empty() {
             return format!("wrote {file}; start the node with:\n  {start}\n");
         }
-        let certs = shell_word(&self.output.with_file_name("certs"));
+        let certs = shell_word(&self.output.with_file_name("certs").to_string_lossy());
         format!(
             "wrote {file}; create the certificates with:\n  \
              rlnode cert init --dir {certs}\n  \
@@ -104,13 +105,6 @@ impl InitArgs {
              {start}\n"
         )
     }
-}
-
-/// Quotes `path` if a shell would not read it as it is.
-fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let is_plain = text.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it));
-    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Asks on standard error, because standard output may be the file.

@@ -93,17 +93,14 @@ pub(super) fn by_attribute(rule: &LeftOutRule, key: &str) -> Option<String> {
 pub(super) fn flags(by: &ReachedBy) -> String {
     let endpoint =
         (!by.endpoint.is_empty()).then(|| format!("--endpoint {}", shell_word(&by.endpoint)));
-    let pairs = by.attributes.iter().map(|(name, value)| shell_word(&format!("{name}={value}")));
-    let attributes = pairs.map(|pair| format!("--attribute {pair}"));
-    escaped(&endpoint.into_iter().chain(attributes).collect::<Vec<_>>().join(" "))
+    let attribute = |name, value| format!("--attribute {}={}", shell_word(name), shell_word(value));
+    let attributes = by.attributes.iter().map(|(name, value)| attribute(name, value));
+    endpoint.into_iter().chain(attributes).collect::<Vec<_>>().join(" ")
 }
 
-/// Callers choose their keys, and an operator may paste the note into a shell.
-fn shell_word(text: &str) -> String {
-    match text.chars().all(|c| c.is_ascii_alphanumeric() || "=-_.:@".contains(c)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', "'\"'\"'")),
-    }
+/// Quotes `text` for a command that an operator may paste into a shell. Callers choose their keys.
+pub(super) fn shell_word(text: &str) -> String {
+    shlex::try_quote(&escaped(text)).expect("`escaped` leaves no zero").into_owned()
 }
 
 fn attributes_of(rule: &LeftOutRule) -> impl Iterator<Item = &str> {
