@@ -1,7 +1,5 @@
 //! Formats numbers and dates for reports and charts.
 
-use time::OffsetDateTime;
-
 /// Formats `number` with thousands separators, as in `12,345`.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
@@ -15,12 +13,11 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// Formats a time as `2026-12-01 00:00:00.123`. 64 bits of nanoseconds are always in range.
+/// Formats a time as `2026-12-01 00:00:00.123`. An earlier time than 1970 becomes its start.
 pub(crate) fn utc(unix_ns: impl Into<i128>) -> String {
-    let at =
-        OffsetDateTime::from_unix_timestamp_nanos(unix_ns.into()).expect("a year below 10,000");
-    let (hour, minute, second, ms) = at.to_hms_milli();
-    format!("{} {hour:02}:{minute:02}:{second:02}.{ms:03}", at.date())
+    let unix_ms =
+        u64::try_from(unix_ns.into().max(0) / 1_000_000).expect("it has fewer than 64 bits");
+    format!("{}.{:03}", config::display::utc(unix_ms), unix_ms % 1_000)
 }
 
 #[cfg(test)]
