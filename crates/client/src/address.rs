@@ -298,7 +298,7 @@ pub fn is_private_folder(folder: &Path, user_id: u32) -> io::Result<bool> {
 }
 
 /// Why an address could not be parsed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct AddressError {
     text: String,
     kind: AddressErrorKind,
@@ -353,8 +353,6 @@ impl fmt::Display for AddressError {
         }
     }
 }
-
-impl std::error::Error for AddressError {}
 
 #[cfg(test)]
 mod tests {

@@ -99,26 +99,15 @@ impl FromStr for Addresses {
 }
 
 /// Why the caller's list of addresses is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressesError {
     /// An entry is not an address, or the environment has unusable credentials for it.
+    #[error(transparent)]
     Address(AddressError),
     /// The list has this many entries: none, or more than [`ADDRESSES_MAX`].
+    #[error("the list has {0} addresses; give 1 to {ADDRESSES_MAX}")]
     Count(usize),
 }
-
-impl fmt::Display for AddressesError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Address(error) => error.fmt(f),
-            Self::Count(count) => {
-                write!(f, "the list has {count} addresses; give 1 to {ADDRESSES_MAX}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for AddressesError {}
 
 #[cfg(test)]
 mod tests {

@@ -95,22 +95,13 @@ impl fmt::Debug for Token {
 }
 
 /// Why a client with credentials cannot be created.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SetupError {
     /// The caller's options are out of range or inconsistent.
+    #[error(transparent)]
     Options(OptionsError),
     /// A setting or file of the caller's credentials is unusable. The message names it.
+    #[error("{0}")]
     Credentials(String),
 }
-
-impl fmt::Display for SetupError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Options(error) => error.fmt(f),
-            Self::Credentials(message) => f.write_str(message),
-        }
-    }
-}
-
-impl std::error::Error for SetupError {}

@@ -8,7 +8,7 @@ use wire::{ErrorCode, Status, WriteError};
 use crate::Refusal;
 
 /// Why a check has no answer. Nothing was spent for it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The caller's request is invalid. It was not sent.
     Request(RequestError),
@@ -53,8 +53,6 @@ impl fmt::Display for Error {
         }
     }
 }
-
-impl std::error::Error for Error {}
 
 impl From<RequestError> for Error {
     fn from(error: RequestError) -> Self {

@@ -1,6 +1,5 @@
 //! A client's time-outs, backoffs and fallback policy.
 
-use std::fmt;
 use std::time::Duration;
 
 use limiter::{Limit, Limiter, Plan, PlanError, Quota, StoreConfig, Unmatched};
@@ -138,11 +137,19 @@ impl OnSilence {
 const LOCAL_MEMORY_BYTES: u64 = 16 << 20;
 
 /// Why options cannot be used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OptionsError {
     /// The time-out is zero or above [`TIMEOUT_MAX`].
+    #[error(
+        "the time-out `{0:?}` is out of range; give more than zero and at most \
+         {TIMEOUT_MAX:?}"
+    )]
     Timeout(Duration),
     /// The node could still be deferring a check when the client times out.
+    #[error(
+        "max_wait `{max_wait:?}` is not below the time-out `{timeout:?}`; lengthen the \
+         time-out or shorten the wait"
+    )]
     MaxWait {
         /// The wait that was given.
         max_wait: Duration,
@@ -150,25 +157,6 @@ pub enum OptionsError {
         timeout: Duration,
     },
 }
-
-impl fmt::Display for OptionsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Timeout(timeout) => write!(
-                f,
-                "the time-out `{timeout:?}` is out of range; give more than zero and at most \
-                 {TIMEOUT_MAX:?}"
-            ),
-            Self::MaxWait { max_wait, timeout } => write!(
-                f,
-                "max_wait `{max_wait:?}` is not below the time-out `{timeout:?}`; lengthen the \
-                 time-out or shorten the wait"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for OptionsError {}
 
 #[cfg(test)]
 mod tests {

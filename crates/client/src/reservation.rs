@@ -1,7 +1,6 @@
 //! The rules for reservations that both clients share: what a guard holds, what a reply means, and
 //! when a settlement is sent again. This module does no I/O.
 
-use std::fmt;
 use std::slice;
 use std::time::Duration;
 
@@ -21,32 +20,21 @@ use crate::{Backoff, Error};
 pub const SETTLE_ATTEMPTS_MAX: u32 = 4;
 
 /// Why a commit, release or renew has no outcome. It is always safe to send it again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettleError {
     /// No node answered any attempt, and this is the cause of the last. A node may have applied it
     /// all the same. Otherwise the reservation expires.
+    #[error("{0}; settle again, or let the reservation expire")]
     Unanswered(Silence),
     /// The caller named more than [`COSTS_MAX`] costs. Nothing was sent.
+    #[error("a commit has too many costs; name up to {COSTS_MAX}")]
     TooManyCosts,
     /// It failed like a check. A node that has no reservations causes
     /// [`Status::UnsupportedOp`](crate::Status::UnsupportedOp).
+    #[error(transparent)]
     Client(Error),
 }
-
-impl fmt::Display for SettleError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unanswered(silence) => {
-                write!(f, "{silence}; settle again, or let the reservation expire")
-            }
-            Self::TooManyCosts => write!(f, "a commit has too many costs; name up to {COSTS_MAX}"),
-            Self::Client(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for SettleError {}
 
 /// What a guard knows of its reservation.
 #[derive(Debug)]

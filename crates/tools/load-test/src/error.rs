@@ -4,7 +4,8 @@
 use std::fmt;
 
 /// The reason why a benchmark could not run.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct BenchError(String);
 
 impl BenchError {
@@ -18,11 +19,3 @@ impl BenchError {
         Self(format!("{tried}: {cause}"))
     }
 }
-
-impl fmt::Display for BenchError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for BenchError {}

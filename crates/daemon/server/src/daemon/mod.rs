@@ -11,12 +11,12 @@ pub mod reload;
 mod restart;
 mod upkeep;
 
+use std::io;
 use std::num::NonZero;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 use std::time::Duration;
-use std::{fmt, io};
 
 use config::Config;
 use futures_util::future::OptionFuture;
@@ -314,55 +314,42 @@ async fn close_files(node: &Node, owed: OwedTakes) {
 }
 
 /// The reason why the node did not start, or stopped unexpectedly.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     /// A listener could not be bound.
+    #[error(transparent)]
     Bind(ListenError),
     /// The cluster member could not start.
+    #[error(transparent)]
     Member(StartError),
     /// The audit recorder could not start.
+    #[error(transparent)]
     Audit(AuditError),
     /// A token or a file of `[tls]` is unusable, for this reason.
+    #[error("{0}")]
     Access(String),
     /// Another process uses this storage folder.
+    #[error(
+        "another process uses the storage folder `{0}`; stop it, or set `dir` in [storage] \
+         to another folder"
+    )]
     Storage(PathBuf),
     /// This process could not take over from the previous one.
+    #[error("cannot take over from the previous process: {0}")]
     Handover(io::Error),
     /// The operating system refused threads, a signal handler or random bytes.
+    #[error("the system refused to start the node: {0}")]
     System(io::Error),
     /// This build cannot run the file, for this reason.
+    #[error("{0}")]
     Unsupported(&'static str),
     /// A listener failed, so the node stopped.
+    #[error("a listener failed; the log says why")]
     BoundListener,
     /// The replication thread failed. The node stopped rather than act as if it were standalone.
+    #[error("the replication thread failed; the log says why")]
     Peers,
 }
-
-impl fmt::Display for ServerError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Bind(error) => error.fmt(f),
-            Self::Member(error) => error.fmt(f),
-            Self::Audit(error) => error.fmt(f),
-            Self::Access(why) => f.write_str(why),
-            Self::Storage(dir) => write!(
-                f,
-                "another process uses the storage folder `{}`; stop it, or set `dir` in [storage] \
-                 to another folder",
-                dir.display()
-            ),
-            Self::Handover(error) => {
-                write!(f, "cannot take over from the previous process: {error}")
-            }
-            Self::System(error) => write!(f, "the system refused to start the node: {error}"),
-            Self::Unsupported(why) => f.write_str(why),
-            Self::BoundListener => write!(f, "a listener failed; the log says why"),
-            Self::Peers => write!(f, "the replication thread failed; the log says why"),
-        }
-    }
-}
-
-impl std::error::Error for ServerError {}
 
 /// The signals that stop the node.
 struct Signals {

@@ -191,7 +191,7 @@ impl Drop for PathLock {
 }
 
 /// A socket file could not be created. Nothing was changed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub struct SocketFileError {
     path: PathBuf,
     fault: SocketFileFault,
@@ -255,8 +255,6 @@ impl fmt::Display for SocketFileError {
         }
     }
 }
-
-impl std::error::Error for SocketFileError {}
 
 /// `path` with `suffix` appended to its name.
 pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

@@ -266,7 +266,7 @@ fn group_id_in(groups: &str, name: &str) -> Option<u32> {
 }
 
 /// The node cannot listen. No socket stays bound.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     /// A port cannot be bound.
     Port {
@@ -365,8 +365,6 @@ impl fmt::Display for ListenError {
         }
     }
 }
-
-impl std::error::Error for ListenError {}
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,6 @@
 //!
 //! Checks need none of this: the limiter defers them, and the member waits for the answer.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -47,18 +46,11 @@ impl ExactState {
 }
 
 /// The leader of the exact limits has not answered. It may still have acted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the leader of the exact limits did not answer; see `rlnode status`, and peek at the key before you repeat a change"
+)]
 pub struct NoLeader;
-
-impl fmt::Display for NoLeader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            "the leader of the exact limits did not answer; see `rlnode status`, and peek at the key before you repeat a change",
-        )
-    }
-}
-
-impl std::error::Error for NoLeader {}
 
 impl Node {
     /// The voters, if the node's file has any.

@@ -1,6 +1,5 @@
 //! Executes, counts and logs operator commands for all listeners.
 
-use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use config::OverrideParameters;
@@ -19,11 +18,13 @@ const KINDS: [&str; 7] =
 const END_BLOCKS: usize = 6;
 
 /// Why an operator command failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OperateError {
     /// The limiter has refused it, and nothing has changed.
+    #[error(transparent)]
     Refused(OperationError),
     /// It has not changed the other limits.
+    #[error(transparent)]
     NoLeader(NoLeader),
 }
 
@@ -32,17 +33,6 @@ impl From<OperationError> for OperateError {
         Self::Refused(error)
     }
 }
-
-impl fmt::Display for OperateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(error) => error.fmt(f),
-            Self::NoLeader(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for OperateError {}
 
 /// The number of executed operator commands, by kind.
 #[derive(Debug, Default)]

@@ -1,6 +1,5 @@
 //! Passes an operator's request for a reload to the daemon, and records the outcomes.
 
-use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -173,20 +172,29 @@ pub struct Reloaded {
 }
 
 /// The reason why a reload failed. The previous configuration stays active.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ReloadError {
     /// This build cannot run the file, for this reason.
+    #[error("{0}")]
     Unsupported(&'static str),
     /// The file is invalid or unreadable.
+    #[error(transparent)]
     Config(ConfigErrors),
     /// The new limits cannot replace the active ones while the node runs.
+    #[error(transparent)]
     Limits(ReplaceError),
     /// The open Redis listener needs the per-request limit, but the file takes its name or has too
     /// many limits.
+    #[error(
+        "the Redis listener stays open until a restart, and needs the limit `{CARRIED}`; \
+         rename the limit of that name, or remove a limit if there are too many"
+    )]
     PerRequestLimit,
     /// The node was not started from a file.
+    #[error("the node has no configuration file; write one with `rlnode init`")]
     NoFile,
     /// The node is stopping.
+    #[error("the node is stopping")]
     Stopping,
 }
 
@@ -204,24 +212,3 @@ impl ReloadError {
         }
     }
 }
-
-impl fmt::Display for ReloadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unsupported(why) => f.write_str(why),
-            Self::Config(errors) => errors.fmt(f),
-            Self::Limits(error) => error.fmt(f),
-            Self::PerRequestLimit => write!(
-                f,
-                "the Redis listener stays open until a restart, and needs the limit `{CARRIED}`; \
-                 rename the limit of that name, or remove a limit if there are too many"
-            ),
-            Self::NoFile => {
-                f.write_str("the node has no configuration file; write one with `rlnode init`")
-            }
-            Self::Stopping => f.write_str("the node is stopping"),
-        }
-    }
-}
-
-impl std::error::Error for ReloadError {}

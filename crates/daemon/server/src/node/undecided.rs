@@ -1,31 +1,18 @@
 //! The reasons for which a node leaves a request undecided.
 
-use std::fmt;
-
 use limiter::RequestError;
 use wire::Status;
 
 /// Why there is no decision. Nothing was changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Undecided {
     /// The client sent an invalid request.
+    #[error(transparent)]
     Request(RequestError),
     /// The node does not have the cluster's usage yet.
+    #[error("the node is starting and does not have the cluster's usage yet")]
     Starting,
 }
-
-impl fmt::Display for Undecided {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Request(error) => error.fmt(f),
-            Self::Starting => {
-                f.write_str("the node is starting and does not have the cluster's usage yet")
-            }
-        }
-    }
-}
-
-impl std::error::Error for Undecided {}
 
 impl From<RequestError> for Undecided {
     fn from(error: RequestError) -> Self {

@@ -96,33 +96,24 @@ pub struct UsageRow {
 }
 
 /// Why a query has no page. The caller is at fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UsageError {
     /// No limit has the name, or one value does not select its bucket.
+    #[error(
+        "there is no limit of that name whose key is a single `{{name}}`; `rlnode status` \
+         lists the limits"
+    )]
     NoLimit,
     /// The query has no keys, and the limit has no table.
+    #[error("the limit has no table of customers; give the keys")]
     NoTable,
     /// The query has more than [`USAGE_KEYS_MAX`] keys.
+    #[error("there are more than {USAGE_KEYS_MAX} keys; send fewer")]
     TooManyKeys,
     /// The table has credentials, and lacks the one that `after` stands for.
+    #[error("the table lacks the row in `after`; list it again")]
     LostPlace,
 }
-
-impl std::fmt::Display for UsageError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::NoLimit => f.write_str(
-                "there is no limit of that name whose key is a single `{name}`; `rlnode status` \
-                 lists the limits",
-            ),
-            Self::NoTable => f.write_str("the limit has no table of customers; give the keys"),
-            Self::LostPlace => f.write_str("the table lacks the row in `after`; list it again"),
-            Self::TooManyKeys => write!(f, "there are more than {USAGE_KEYS_MAX} keys; send fewer"),
-        }
-    }
-}
-
-impl std::error::Error for UsageError {}
 
 impl UsagePage {
     /// The buckets of the page, if the limit is exact and `query` is valid.

@@ -32,11 +32,11 @@ mod tally;
 mod traffic;
 mod view;
 
+use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use limiter::{Limit, Plan, PlanError, Quota, Rate, Unmatched};
 use member::StartError;
@@ -112,53 +112,34 @@ pub enum DemoMode {
 }
 
 /// The reason why the demo failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum DemoError {
     /// The script is invalid.
+    #[error(transparent)]
     Script(ScriptError),
     /// The named system resource is unavailable.
+    #[error("cannot create the {0}: {1}")]
     System(&'static str, io::Error),
     /// The demo's limit is invalid.
+    #[error("the demo's limit is invalid: {0}")]
     Plan(PlanError),
     /// The node with this index failed to start.
+    #[error("node `{name}` failed to start: {1}", name = node_name(*.0))]
     Start(usize, StartError),
     /// The nodes did not form a cluster in time.
+    #[error("the nodes did not find each other within {} s; is UDP on loopback blocked, or the \
+         machine overloaded?", CLUSTER_TIMEOUT_NS / NS_PER_S)]
     NoCluster,
     /// The node with this index stopped unexpectedly.
+    #[error("node `{}` has failed", node_name(*.0))]
     Failed(usize),
     /// The terminal or the output stream failed.
+    #[error("the demo cannot be shown: {0}; try it with --plain")]
     Show(io::Error),
     /// The picture cannot be written to this file.
+    #[error("the picture cannot be written to `{0}`: {1}")]
     Picture(PathBuf, io::Error),
 }
-
-impl fmt::Display for DemoError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Script(error) => error.fmt(f),
-            Self::System(what, error) => write!(f, "cannot create the {what}: {error}"),
-            Self::Plan(error) => write!(f, "the demo's limit is invalid: {error}"),
-            Self::Start(index, error) => {
-                write!(f, "node `{}` failed to start: {error}", node_name(*index))
-            }
-            Self::NoCluster => write!(
-                f,
-                "the nodes did not find each other within {} s; is UDP on loopback blocked, or the \
-                 machine overloaded?",
-                CLUSTER_TIMEOUT_NS / NS_PER_S
-            ),
-            Self::Failed(index) => write!(f, "node `{}` has failed", node_name(*index)),
-            Self::Picture(path, error) => {
-                write!(f, "the picture cannot be written to `{}`: {error}", path.display())
-            }
-            Self::Show(error) => {
-                write!(f, "the demo cannot be shown: {error}; try it with --plain")
-            }
-        }
-    }
-}
-
-impl std::error::Error for DemoError {}
 
 /// Stops the demo from another thread, for example on a signal.
 #[derive(Debug, Default)]

@@ -64,7 +64,7 @@ pub(super) struct Script {
 }
 
 /// An invalid step in a script.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ScriptError {
     /// The step, counted from 1.
     number: usize,
@@ -116,8 +116,6 @@ impl fmt::Display for ScriptError {
         }
     }
 }
-
-impl std::error::Error for ScriptError {}
 
 impl Script {
     /// Returns the default script for `members` nodes, which must be a valid demo size.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
-use std::{fmt, io, thread};
+use std::{io, thread};
 
 use config::AuditSettings;
 use limiter::{Accuracy, Plan, Quota, Rate, Spend};
@@ -45,7 +45,8 @@ pub struct Clocks {
 }
 
 /// The audit could not start.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("the folder `{dir}` of [audit] cannot be used: {error}; create it, or change `dir`")]
 pub struct AuditError {
     dir: PathBuf,
     error: io::Error,
@@ -56,19 +57,6 @@ impl AuditError {
         Self { dir: settings.dir.clone(), error }
     }
 }
-
-impl fmt::Display for AuditError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { dir, error } = self;
-        write!(
-            f,
-            "the folder `{}` of [audit] cannot be used: {error}; create it, or change `dir`",
-            dir.display()
-        )
-    }
-}
-
-impl std::error::Error for AuditError {}
 
 /// Starts the thread that writes the spends from `receiver`. `begin` is the header of every file,
 /// and the writer fills in its `file`. The thread exits on command or when the senders are dropped.

@@ -52,43 +52,33 @@ pub struct CertificateFiles {
 }
 
 /// A certificate cannot be read or created from the given input.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
     /// The authority's certificate cannot be read.
+    #[error("it contains no certificate from `rlnode cert init`")]
     Certificate,
     /// The authority's key cannot be read.
+    #[error("it contains no private key that can sign")]
     Key,
     /// The authority's key file has no secret of [`SECRET_BYTES`] bytes.
+    #[error(
+        "it contains no `{SECRET_TAG}` block of {SECRET_BYTES} bytes; use the key file \
+         from `rlnode cert init`"
+    )]
     Secret,
     /// The authority's key does not match its certificate.
+    #[error("it is not the key of that certificate")]
     Pair,
     /// A node's key file has another secret than the authority.
+    #[error("it belongs to a cluster with another secret")]
     OtherSecret,
     /// The validity period is outside the range that a certificate can express.
+    #[error("the certificate would expire after the year 9999")]
     Time,
     /// Key generation or signing failed.
+    #[error("the certificate cannot be created: {0}")]
     Signing(String),
 }
-
-impl fmt::Display for CertificateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Certificate => f.write_str("it contains no certificate from `rlnode cert init`"),
-            Self::Key => f.write_str("it contains no private key that can sign"),
-            Self::Secret => write!(
-                f,
-                "it contains no `{SECRET_TAG}` block of {SECRET_BYTES} bytes; use the key file \
-                 from `rlnode cert init`"
-            ),
-            Self::Pair => f.write_str("it is not the key of that certificate"),
-            Self::OtherSecret => f.write_str("it belongs to a cluster with another secret"),
-            Self::Time => f.write_str("the certificate would expire after the year 9999"),
-            Self::Signing(why) => write!(f, "the certificate cannot be created: {why}"),
-        }
-    }
-}
-
-impl std::error::Error for CertificateError {}
 
 /// Creates an authority that is valid for [`AUTHORITY_DAYS`] from the Unix time `unix_s`. Its key
 /// file includes the cluster's `secret`.

@@ -116,7 +116,8 @@ pub enum CheckBody {
 }
 
 /// An invalid request, with a message for the client. Nothing was charged.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct InvalidHttpRequest {
     pub(super) message: String,
     pub(super) is_too_many: bool,
@@ -127,14 +128,6 @@ impl InvalidHttpRequest {
         Self { message: message.into(), is_too_many: false }
     }
 }
-
-impl fmt::Display for InvalidHttpRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for InvalidHttpRequest {}
 
 /// Parses the body of `POST /v1/check`.
 ///

@@ -137,7 +137,7 @@ impl WantedValue {
 }
 
 /// The user has described a value that no limit reads, which is probably a typo.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub struct UnreadValue {
     name: String,
     choices: Vec<String>,
@@ -155,8 +155,6 @@ impl fmt::Display for UnreadValue {
         }
     }
 }
-
-impl std::error::Error for UnreadValue {}
 
 /// The option that names the field of the value `name`.
 pub(super) fn option_for(name: &str) -> String {
