@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 
-use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
+use csv_core::{Reader, ReaderBuilder};
 
 /// The comma comes last, because tables with other separators may have decimal commas.
 pub const SEPARATORS: [char; 4] = ['\t', ';', '|', ','];
@@ -47,7 +47,9 @@ pub(crate) fn first_row<'t>(
     // Exports of fixed-width records pad with zeros, and pasted text brings characters without
     // width.
     let is_padding = |c: char| {
-        (c.is_whitespace() || matches!(c, '\0' | '\u{200b}' | '\u{feff}')) && !ends_cell(c)
+        !c.is_ascii_graphic()
+            && (c.is_whitespace() || matches!(c, '\0' | '\u{200b}' | '\u{feff}'))
+            && !ends_cell(c)
     };
     cells.clear();
     READERS.with_borrow_mut(|readers| {
@@ -75,14 +77,15 @@ fn cell_len(reader: &mut Reader, text: &str) -> Result<usize, &'static str> {
     let mut copy = [0; 64];
     let mut len = 0;
     while len < text.len() {
-        let (result, read, _) = reader.read_field(&text.as_bytes()[len..], &mut copy);
+        // With room for one end, this reads one cell, and is faster than `read_field`.
+        let (_, read, _, ends) = reader.read_record(&text.as_bytes()[len..], &mut copy, &mut [0]);
         len += read;
-        if matches!(result, ReadFieldResult::Field { .. }) {
+        if ends == 1 {
             return Ok(len - 1);
         }
     }
     // Only inside quotes does the reader copy a line end.
-    let (_, _, copied) = reader.read_field(b"\n", &mut copy);
+    let (_, _, copied, _) = reader.read_record(b"\n", &mut copy, &mut [0]);
     if copied == 0 { Ok(len) } else { Err(UNCLOSED) }
 }
 

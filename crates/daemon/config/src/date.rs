@@ -6,12 +6,18 @@ use jiff::tz::Offset;
 
 /// Each date that `text` begins with under one of `layouts`, with the text of its time.
 ///
-/// The third character of a layout must be a literal, as in `%d.%m.%Y`. A year may have fewer than
-/// four digits.
+/// A layout must begin with two specifiers and a literal between them, as in `%d.%m.%Y`. A year at
+/// its end may have fewer than four digits.
 pub fn dates<'t>(text: &'t str, layouts: &[&str]) -> impl Iterator<Item = (Date, &'t str)> {
-    // A failed attempt allocates its error, which would dominate the time to read a table.
-    let literal = text.bytes().find(|byte| !byte.is_ascii_alphanumeric());
-    let layouts = layouts.iter().filter(move |it| Some(it.as_bytes()[2]) == literal);
+    // A failed attempt builds an error, which takes longer than reading the whole row.
+    let mut words = text.as_bytes().split(|byte| !byte.is_ascii_alphanumeric());
+    let first = words.next().expect("a split is never empty");
+    let second = words.next().unwrap_or_default();
+    let literal = text.as_bytes().get(first.len());
+    let layouts = layouts.iter().filter(move |layout| {
+        let layout = layout.as_bytes();
+        literal == Some(&layout[2]) && may_fit(layout[1], first) && may_fit(layout[4], second)
+    });
     layouts.filter_map(move |layout| {
         let (parts, len) = BrokenDownTime::parse_prefix(layout, text).ok()?;
         let rest = &text[len..];
@@ -19,6 +25,16 @@ pub fn dates<'t>(text: &'t str, layouts: &[&str]) -> impl Iterator<Item = (Date,
         let is_whole = rest.is_empty() || time.len() < rest.len();
         Some((parts.to_date().ok().filter(|_| is_whole)?, time))
     })
+}
+
+fn may_fit(specifier: u8, word: &[u8]) -> bool {
+    match specifier {
+        b'Y' => word.len() == 4,
+        b'd' => word.len() <= 2,
+        b'm' => matches!(word, [_] | [b'0', _] | [b'1', b'0'..=b'2']),
+        b'b' | b'B' => word.first().is_some_and(u8::is_ascii_alphabetic),
+        _ => true,
+    }
 }
 
 /// Reads a time of day in the first of `layouts` that fits, and its offset from UTC if it has one.

@@ -18,9 +18,11 @@ const UNKNOWN_TIME: &str = "this time or its zone is ambiguous or invalid; write
                             `2026-03-15 18:30:00+01:00`, or only the date";
 const NO_MONTH: &str = "a yearly quota needs the month too; write a date such as `2026-03-15`";
 
-const YEAR_FIRST: [&str; 3] = ["%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d"];
 /// Those who write dots put the day first.
-const YEAR_LAST: [&str; 12] = [
+const DATES: [&str; 15] = [
+    "%Y-%m-%d",
+    "%Y/%m/%d",
+    "%Y.%m.%d",
     "%d.%m.%Y",
     "%d/%m/%Y",
     "%m/%d/%Y",
@@ -34,7 +36,8 @@ const YEAR_LAST: [&str; 12] = [
     "%B %d, %Y",
     "%a, %d %b %Y",
 ];
-const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%.f %p", "%I:%M %p"];
+const TIMES: [&str; 2] = ["%H:%M:%S%.f", "%H:%M"];
+const HALF_DAY_TIMES: [&str; 2] = ["%I:%M:%S%.f %p", "%I:%M %p"];
 
 /// When a subscription began, as far as its cell says.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +58,9 @@ impl BillingStart {
         if time.is_empty() {
             return Ok(Self::Date(day));
         }
-        match time_of_day(time, &TIMES).ok_or(UNKNOWN_TIME)? {
+        let has_half = time.bytes().any(|byte| matches!(byte, b'A' | b'a' | b'P' | b'p'));
+        let half_day = has_half.then(|| time_of_day(time, &HALF_DAY_TIMES)).flatten();
+        match half_day.or_else(|| time_of_day(time, &TIMES)).ok_or(UNKNOWN_TIME)? {
             (_, None) => Ok(Self::Date(day)),
             (time, Some(offset)) => {
                 offset.to_timestamp(day.to_datetime(time)).map(Self::Moment).or(Err(UNREADABLE))
@@ -91,8 +96,7 @@ impl BillingStart {
 
 /// The one date that `cell` can mean, with the text of its time.
 fn only_date(cell: &str) -> Result<(Date, &str), &'static str> {
-    let is_year_first = cell.bytes().take_while(u8::is_ascii_digit).count() == 4;
-    let mut meanings = dates(cell, if is_year_first { &YEAR_FIRST[..] } else { &YEAR_LAST });
+    let mut meanings = dates(cell, &DATES);
     let (date, time) = meanings.next().ok_or(UNREADABLE)?;
     if date.year() < 1000 {
         return Err(SHORT_YEAR);

@@ -402,7 +402,7 @@ fn a_refusal_names_its_cause() {
     for (bytes, cause) in [
         (&b"\x1f\x8b\x08\x00"[..], "zcat"),
         (b"PK\x03\x04\x14\0", "save a workbook as CSV"),
-        (b"1\0,\0a\0,\0/\0\n\0", "UTF-16 with a byte order mark"),
+        (b"1\x007\0,\0a\0,\0/\0\n\0", "UTF-16 with a byte order mark"),
         (b"time,cost,who\n1,5,alice\n", "name one of `time`, `cost`, `who` with `--key NAME`"),
         (b"timestamp,status,user\n1,200,alice\n", "with `--key NAME`"),
         (b"time,key\n10/05/2026 06:07:08,a", "the day or the month"),

@@ -66,7 +66,9 @@ impl TimeSyntax {
         };
         let unix_ns = time.ok()?.as_nanosecond().try_into().ok()?;
         let time = LoggedTime { unix_ns, is_zone_assumed: offset.is_none() };
-        self.last.replace(Some((text.to_owned(), time)));
+        let mut known = self.last.take().map(|(known, _)| known).unwrap_or_default();
+        text.clone_into(&mut known);
+        self.last.replace(Some((known, time)));
         Some(time)
     }
 
@@ -116,8 +118,7 @@ fn epoch(text: &str) -> Option<LoggedTime> {
 
 /// Parses a date, a time of day with seconds, and an optional offset.
 fn date_and_time(text: &str) -> Option<(DateTime, Option<Offset>)> {
-    let is_year_first = text.bytes().take_while(u8::is_ascii_digit).count() == 4;
-    let (date, time) = dates(text, if is_year_first { &YEAR_FIRST } else { &DAY_FIRST }).next()?;
+    let (date, time) = dates(text, &DATES).next()?;
     let (time, offset) = time_of_day(time, &TIMES)?;
     Some((date.to_datetime(time), offset))
 }
@@ -126,8 +127,7 @@ fn number<T: FromStr>(text: &str) -> Option<T> {
     text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-const YEAR_FIRST: [&str; 3] = ["%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d"];
-const DAY_FIRST: [&str; 3] = ["%d/%b/%Y", "%d-%b-%Y", "%d.%m.%Y"];
+const DATES: [&str; 6] = ["%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d", "%d/%b/%Y", "%d-%b-%Y", "%d.%m.%Y"];
 const TIMES: [&str; 2] = ["%H:%M:%S%.f", "%H:%M:%S,%f"];
 
 #[cfg(test)]
