@@ -8,6 +8,7 @@ mod keys;
 mod long_values;
 mod memory;
 mod networks;
+pub(crate) mod odd_paths;
 pub(crate) mod paths;
 mod queues;
 mod skips;

@@ -62,7 +62,7 @@ fn a_gateways_path_is_one_endpoint_however_it_is_spelled() {
         assert_eq!(applied["bucket"]["remaining"], left, "{path}: {why}");
     }
     // These are other paths.
-    for path in ["/Login", "/login/", "/login;v=1", "/%256cogin", "/a%2F..%2Flogin", "/login%3F"] {
+    for path in ["/Login", "/login/", "/%256cogin", "/login%3F"] {
         let forwarded = [("X-Forwarded-Method", "POST"), ("X-Forwarded-Uri", path)];
         assert_eq!(auth(&mut connection, "/v1/auth?key=k", &forwarded).0, "per-key", "{path}");
     }

@@ -94,7 +94,7 @@ fn normal_where(endpoint: &[u8], is_verbatim: fn(&[u8]) -> bool) -> Cow<'_, [u8]
 }
 
 /// Splits off the leading word and its space. The first part is empty if there is no such word.
-fn split_word(endpoint: &[u8]) -> (&[u8], &[u8]) {
+pub(crate) fn split_word(endpoint: &[u8]) -> (&[u8], &[u8]) {
     match endpoint.iter().position(|byte| matches!(byte, b' ' | b'/')) {
         Some(at @ 1..) if endpoint[at] == b' ' => endpoint.split_at(at + 1),
         _ => (&[], endpoint),

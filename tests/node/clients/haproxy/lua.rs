@@ -17,6 +17,7 @@ use crate::clients::proxy::{
 };
 use crate::clients::site::{PER_HOST, assert_stall_is_brief};
 use crate::clients::{Application, free_port};
+use crate::limits::odd_paths::{LOGIN_LIMIT, ODD};
 
 const RELEASED: &str = include_str!("released.md");
 const PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy-lua.md");
@@ -197,6 +198,16 @@ fn the_recipes_of_the_page_and_of_0_5_limit() {
         let node = Node::start(&config());
         assert_limits(&start_action(&program, &node, &application, rules, page), &application);
     }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn no_spelling_of_a_path_escapes_its_limit() {
+    let Some(program) = installed("haproxy") else { return };
+    let (node, application) = (Node::start(&Config::new(LOGIN_LIMIT)), Application::start());
+    let proxy = start_page(&program, &node, &application);
+    let statuses = || ODD.map(|path| proxy.connection().get(path).status);
+    assert_eq!([statuses(), statuses()], [[200; 4], [429; 4]]);
 }
 
 #[test]

@@ -19,6 +19,7 @@ use crate::clients::site::{
     example_with_gateway_key,
 };
 use crate::clients::{Application, free_port, local_mode};
+use crate::limits::odd_paths::{LOGIN_LIMIT, ODD};
 
 const PAGE: &str = include_str!("../../../../docs/connect/recipes/nginx.md");
 const NODE: &str = "127.0.0.1:7480";
@@ -93,6 +94,16 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
             in_front_of(page, site, &node.http().to_string(), "", &[])
         });
     }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn no_spelling_of_a_path_escapes_its_limit() {
+    let Some(program) = program() else { return };
+    let (node, application) = (Node::start(&Config::new(LOGIN_LIMIT)), Application::start());
+    let proxy = start(&program, &recipe(&node.http().to_string(), &application, "", &[]));
+    let statuses = || ODD.map(|path| proxy.connection().get(path).status);
+    assert_eq!([statuses(), statuses()], [[200; 4], [429; 4]]);
 }
 
 #[test]

@@ -24,6 +24,7 @@ pub use self::method::METHOD_HEADERS;
 pub use self::proxies::TrustedProxies;
 pub use self::source::{InvalidSource, Source};
 use self::target::Endpoints;
+pub use self::target::Spellings;
 use crate::normal_host;
 
 /// The attributes that every forwarded request has: the caller's address, and the site's name.

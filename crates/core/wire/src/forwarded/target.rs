@@ -8,7 +8,7 @@ use limiter::forwarded::Ambiguity;
 use smallvec::SmallVec;
 
 use super::text::{decode_where, split_once};
-use crate::path::{normal, path_of, with_normal_escapes};
+use crate::path::{normal, path_of, split_word, with_normal_escapes};
 
 /// Stands for a method that is not a word, which patterns could not tell from its path.
 const OTHER_METHOD: &[u8] = b"OTHER";
@@ -29,6 +29,40 @@ const NORMAL_STEPS: [Step; 3] =
 
 type Step = fn(&[u8]) -> Vec<u8>;
 pub(super) type Endpoints = SmallVec<[Vec<u8>; 1]>;
+
+/// What applications may take the endpoint of a check for, if a gateway has made that of a path.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Spellings {
+    /// The distinct endpoints, beginning with the most reduced one.
+    pub endpoints: Vec<Vec<u8>>,
+    /// Why an application may find yet another.
+    pub ambiguity: Option<Ambiguity>,
+}
+
+impl Spellings {
+    /// Returns `None` if `endpoint`, which is in its normal form, has no other spelling.
+    #[inline]
+    pub fn of(endpoint: &[u8]) -> Option<Self> {
+        // Without an early exit, the compiler tests many bytes at once.
+        let is_odd = endpoint.iter().fold(false, |odd, byte| odd | matches!(byte, b'%' | b';'));
+        if is_odd { Self::of_odd(endpoint) } else { None }
+    }
+
+    /// Adds `endpoint`, unless it is there.
+    pub fn add(&mut self, endpoint: Vec<u8>) {
+        if !self.endpoints.contains(&endpoint) {
+            self.endpoints.push(endpoint);
+        }
+    }
+
+    fn of_odd(endpoint: &[u8]) -> Option<Self> {
+        let (word, path @ [b'/', ..]) = split_word(endpoint) else { return None };
+        let mut all = Self::default();
+        let ambiguity = for_each_reading(path, |path| all.add([word, path].concat())).err();
+        all.add(endpoint.to_vec());
+        (all.endpoints.len() > 1 || ambiguity.is_some()).then_some(Self { ambiguity, ..all })
+    }
+}
 
 /// Returns the distinct endpoints, beginning with the most reduced one. With an ambiguity, an
 /// application may find yet another.

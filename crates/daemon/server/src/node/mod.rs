@@ -29,6 +29,7 @@ pub mod headers;
 pub mod histogram;
 pub mod labels;
 pub mod member_report;
+pub(crate) mod odd_path;
 mod operation;
 pub mod overload;
 mod queries;

@@ -3,11 +3,14 @@
 use config::descriptor::{MappedRequest, is_kuadrant_limit};
 use limiter::{ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT, Decision, Op, Reason, Request};
 use tonic::Status;
+use wire::path::Paths;
 
 use super::descriptor_limit::{SuppliedLimit, multiplier};
 use super::messages::RateLimitDescriptor;
 use super::response::DescriptorDecision;
 use crate::node::Node;
+use crate::node::labels::ListenerKind;
+use crate::node::odd_path::OddPath;
 
 /// The maximum number of descriptors per call. Envoy sends one for each action list of a route.
 pub(super) const DESCRIPTORS_MAX: usize = 64;
@@ -17,6 +20,8 @@ pub(super) struct DescriptorRequest {
     pub(super) op: Op,
     cost: u64,
     mapped: MappedRequest,
+    /// The further spellings of the mapped endpoint.
+    path: Option<Box<OddPath>>,
     /// The descriptor's own limit, if that decides instead of the configuration.
     limit: Option<SuppliedLimit>,
     position: usize,
@@ -42,7 +47,18 @@ impl DescriptorRequest {
             descriptors.iter().flat_map(|it| &it.entries).any(|it| is_kuadrant_limit(&it.key));
         let mut requests = Vec::with_capacity(descriptors.len());
         for (position, descriptor) in descriptors.iter().enumerate() {
-            let mapped = if is_of_kuadrant && descriptor.limit.is_none() {
+            // Envoy has chosen a descriptor's own limit for the path as it was sent.
+            let may_be_odd = paths == Paths::Normal
+                && descriptor.limit.is_none()
+                && descriptor.pairs().any(|(_, value)| may_be_odd_path(value));
+            let spelled = may_be_odd
+                .then(|| mappings.map_spellings(domain, descriptor.pairs(), is_of_kuadrant));
+            let mut spellings = Vec::new().into_iter();
+            let mapped = if let Some(spelled) = spelled.flatten() {
+                let (mapped, of_each): (Vec<_>, Vec<_>) = spelled.into_iter().unzip();
+                spellings = of_each.into_iter();
+                mapped
+            } else if is_of_kuadrant && descriptor.limit.is_none() {
                 mappings.map_merged(paths, domain, descriptor.pairs())
             } else {
                 vec![mappings.map_descriptor(paths, domain, descriptor.pairs())]
@@ -55,11 +71,15 @@ impl DescriptorRequest {
                     op,
                     cost,
                     mapped,
+                    path: None,
                     limit: None,
                     position,
                     has_multiplier,
                     wants_details: false,
                 };
+                request.path = spellings
+                    .next()
+                    .map(|it| Box::new(OddPath::new(&request.mapped_request(), it)));
                 request.limit = descriptor.limit.and_then(|sent| {
                     let identity = mappings.identity(paths, domain, descriptor.pairs())?;
                     SuppliedLimit::new(sent, &identity).filter(|it| request.is_decided_by(node, it))
@@ -71,7 +91,22 @@ impl DescriptorRequest {
         if requests.iter().any(|it| it.mapped.always_charge) {
             requests.iter_mut().for_each(|it| it.wants_details = true);
         }
+        // A caller's path can multiply the requests, and Envoy may fail open on an error.
+        if requests.len() > DESCRIPTORS_MAX && requests.iter().any(|it| it.path.is_some()) {
+            requests.dedup_by_key(|it| it.position);
+        }
         validate(domain, requests.len()).map(|()| requests)
+    }
+
+    /// The denial of the whole call, if the path of one of its `descriptors` is refused.
+    pub(super) fn refusal<'n>(
+        node: &'n Node,
+        descriptors: &[Self],
+    ) -> Option<DescriptorDecision<'n>> {
+        descriptors.iter().find_map(|it| {
+            let path = it.path.as_ref()?;
+            Some(it.decided(node.refuse_path(&it.request(), path, ListenerKind::Envoy)?))
+        })
     }
 
     /// Whether `limit` decides. Bans and lists come first, but they name the mapped caller and not
@@ -94,6 +129,9 @@ impl DescriptorRequest {
             None => self.mapped_request(),
         };
         request.details = self.wants_details;
+        if let Some(path) = &self.path {
+            path.apply(&mut request);
+        }
         request
     }
 
@@ -149,6 +187,11 @@ impl DescriptorRequest {
         let Self { position, has_multiplier, .. } = *self;
         DescriptorDecision { decision, may_deny: self.may_deny(), position, has_multiplier }
     }
+}
+
+fn may_be_odd_path(value: &[u8]) -> bool {
+    let mut path = value.iter().take_while(|byte| **byte != b'?');
+    value.starts_with(b"/") && path.any(|byte| matches!(byte, b'%' | b';' | b'\\' | 0))
 }
 
 fn validate(domain: &str, descriptors: usize) -> Result<(), Status> {

@@ -28,6 +28,9 @@ pub(super) async fn check(
     let peeks = DescriptorRequest::from_call(&node, &call.domain, &call.descriptors, |sent, _| {
         (Op::Peek, call.cost_of(sent).max(1))
     })?;
+    if let Some(denial) = DescriptorRequest::refusal(&node, &peeks) {
+        return Ok(response(call.descriptors.len(), &[denial]));
+    }
     let requests: Vec<_> = peeks.iter().map(DescriptorRequest::request).collect();
     let decisions = peek_each(&node, node.clock().now_ns(), &requests, max_wait).await?;
     let decisions: Vec<_> =
@@ -60,6 +63,9 @@ pub(super) async fn reserve(
         })?;
     // Refuse a reservation that no commit could settle.
     costs_of(&descriptors, call.amount)?;
+    if DescriptorRequest::refusal(&node, &descriptors).is_some() {
+        return Ok(KuadrantReserveResponse { code: Code::OverLimit.into(), ..Default::default() });
+    }
     let requests: Vec<_> = descriptors.iter().map(DescriptorRequest::request).collect();
     let ttl = call.ttl.and_then(super::messages::Duration::to_std);
     let options = ReserveOptions { ttl, ..ReserveOptions::default() };

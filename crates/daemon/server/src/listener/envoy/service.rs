@@ -32,6 +32,9 @@ pub(super) async fn should_rate_limit(
             }
         })?;
     let descriptors = refunds.select(descriptors);
+    if let Some(denial) = DescriptorRequest::refusal(&node, &descriptors) {
+        return Ok(response(call.descriptors.len(), &[denial]));
+    }
     let decided = if descriptors.iter().all(|it| it.op == Op::Check) {
         let checks: Vec<_> = descriptors.iter().map(DescriptorRequest::request).collect();
         let decisions = check_all(&node, node.clock().now_ns(), &checks, max_wait).await?;

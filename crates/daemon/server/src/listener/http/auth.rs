@@ -7,6 +7,8 @@ use axum::response::{IntoResponse, Response};
 use config::Dialect;
 use config::wait::DEFAULT_MAX_WAIT;
 use limiter::Decision;
+use wire::forwarded::Spellings;
+use wire::path::Paths;
 
 use super::forwarded::{Forwarded, parse_forwarded};
 use super::problem::ProblemDetails;
@@ -14,6 +16,7 @@ use super::response_headers::add_rate_limit_headers;
 use super::routes::{measured, refuse_invalid, refuse_undecided, warn_of_refusal};
 use crate::node::headers::rate_limit_headers;
 use crate::node::labels::ListenerKind;
+use crate::node::odd_path::OddPath;
 use crate::node::{Node, Submission, Undecided};
 
 /// Answers a request. The response may take over the memory of `headers`.
@@ -29,25 +32,36 @@ async fn decide(node: &Node, mut now_ns: u64, query: &str, headers: &mut HeaderM
             return refuse_invalid(node, error);
         }
     };
-    let dialects = {
+    let (dialects, paths) = {
         let settings = node.settings();
         check = check.with_paths(settings.paths);
-        settings.headers
+        (settings.headers, settings.paths)
     };
     check.details = has_body(denied) || dialects.has(Dialect::RateLimit06);
     let mut limits = dialects.has(Dialect::RateLimit).then(Vec::new);
     // A gateway may time out after a few milliseconds, unless it sends `max_wait_ms`.
     let max_wait = Some(check.max_wait_or(DEFAULT_MAX_WAIT));
     let listener = ListenerKind::Http;
-    let submitted =
-        node.submit_with_limits(now_ns, &check.to_request(), listener, max_wait, limits.as_mut());
+    let spellings = Spellings::of(&check.endpoint).filter(|_| paths == Paths::Normal);
+    let path = spellings.map(|it| Box::new(OddPath::new(&check.to_request(), it)));
+    let request = || {
+        let mut request = check.to_request();
+        if let Some(path) = &path {
+            path.apply(&mut request);
+        }
+        request
+    };
+    let submitted = match path.as_ref().and_then(|it| node.refuse_path(&request(), it, listener)) {
+        Some(denial) => Ok(Submission::Decided(denial)),
+        None => node.submit_with_limits(now_ns, &request(), listener, max_wait, limits.as_mut()),
+    };
     let decision = match submitted {
         Ok(Submission::Decided(decision)) => decision,
         Ok(Submission::Deferred(deferred)) => {
             let decision = deferred.await;
             now_ns = node.clock().now_ns();
             if let Some(limits) = &mut limits {
-                *limits = node.limiter().service_limits(now_ns, &check.to_request(), &decision);
+                *limits = node.limiter().service_limits(now_ns, &request(), &decision);
             }
             decision
         }

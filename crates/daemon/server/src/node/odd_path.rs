@@ -1,0 +1,82 @@
+//! Gives the checks of the older gateway recipes the readings of a forwarded path.
+//!
+//! Such a check counts once in each bucket that any spelling of its path selects.
+
+use std::time::Duration;
+
+use limiter::forwarded::{Ambiguity, PATH_IGNORES};
+use limiter::{
+    ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Decision, ENDPOINT_BYTES_MAX, Op, Request,
+};
+use wire::forwarded::Spellings;
+
+use super::Node;
+use super::labels::{CheckOutcome, ListenerKind};
+
+/// The spellings of a check's endpoint, in the form that the limiter reads.
+#[derive(Debug)]
+pub(crate) struct OddPath {
+    /// The most reduced one, which `{endpoint}` in a key uses.
+    endpoint: Vec<u8>,
+    /// The value of [`PATH_IGNORES`] with the others, if the request has room for it.
+    ignores: Option<Vec<u8>>,
+    ambiguity: Option<Ambiguity>,
+}
+
+impl OddPath {
+    #[cold]
+    pub(crate) fn new(request: &Request<'_>, spellings: Spellings) -> Self {
+        let mut endpoints = spellings.endpoints.into_iter();
+        let mut endpoint = endpoints.next().expect("a path has a spelling");
+        endpoint.truncate(ENDPOINT_BYTES_MAX);
+        let sent = ignored_by(request);
+        let lines: Vec<_> =
+            [sent.unwrap_or_default().to_vec()].into_iter().chain(endpoints).collect();
+        let has_room = sent.is_some() || request.attributes.len() < ATTRIBUTES_MAX;
+        let ignores =
+            Some(lines.join(&b'\n')).filter(|it| has_room && it.len() <= ATTRIBUTE_VALUE_BYTES_MAX);
+        let ambiguity = spellings.ambiguity.or(ignores.is_none().then_some(Ambiguity::Path));
+        Self { endpoint, ignores, ambiguity }
+    }
+
+    /// Puts the spellings into the `request` that they were made for.
+    pub(crate) fn apply<'r>(&'r self, request: &mut Request<'r>) {
+        request.endpoint = &self.endpoint;
+        if let Some(ignores) = &self.ignores {
+            request.attributes.retain(|(name, _)| *name != PATH_IGNORES.as_bytes());
+            request.attributes.push((PATH_IGNORES.as_bytes(), ignores));
+        }
+    }
+}
+
+/// What the gateway says that its application's router ignores.
+pub(crate) fn ignored_by<'r>(request: &Request<'r>) -> Option<&'r [u8]> {
+    let attribute = request.attributes.iter().find(|(name, _)| *name == PATH_IGNORES.as_bytes());
+    attribute.map(|(_, value)| *value)
+}
+
+impl Node {
+    /// The denial of a `request` with the spellings of `path`, if a forwarded one would be refused.
+    /// It is no error, because a gateway that fails open would let the request pass.
+    #[cold]
+    pub(crate) fn refuse_path(
+        &self,
+        request: &Request<'_>,
+        path: &OddPath,
+        listener: ListenerKind,
+    ) -> Option<Decision<'_>> {
+        if !matches!(request.op, Op::Check | Op::Peek) {
+            return None;
+        }
+        let now_ns = self.clock().now_ns();
+        let denial = self.limiter().refuse_endpoints(now_ns, request, path.ambiguity)?;
+        self.count(
+            listener,
+            CheckOutcome::new(request, &denial),
+            &denial,
+            request.key,
+            Duration::ZERO,
+        );
+        Some(denial)
+    }
+}

@@ -1,0 +1,123 @@
+//! The checks of the older recipes count under each reading of their path.
+
+use std::io::Write;
+use std::os::unix::net::UnixStream;
+
+use testkit::client::read_frame;
+use testkit::{Config, Node, check};
+use wire::{RequestWriter, ServerFrame, decode_reply};
+
+use crate::grpc::{Descriptor, GrpcClient, call};
+
+/// Servers take each for `/api/login`.
+pub(crate) const ODD: [&str; 4] =
+    ["/api;v=1/login", "/api/login;.css", "/api%5Clogin", "/api%3Bx/login"];
+/// A limit for `/api/login` that lets four requests pass, and exempts style sheets.
+pub(crate) const LOGIN_LIMIT: &str = "[[limit]]\nname = 'login'\nendpoint = '/api/*'\n\
+    key = '{endpoint}'\nrate = '4/h'\noverride = [{ endpoint = '*.css', unlimited = true }]\n";
+
+const ENVOY: &str = "envoy = '127.0.0.1:0'";
+
+/// Whether a request for a path passes.
+type Recipe = fn(&Node, &str) -> bool;
+const RECIPES: [Recipe; 3] = [auth_request, lua, descriptors];
+
+fn start(limits: &str) -> Node {
+    Node::start(&Config::new(limits).listen(ENVOY))
+}
+
+fn auth_request(node: &Node, path: &str) -> bool {
+    let headers = [
+        ("X-RateLimit-Key", "k"),
+        ("X-RateLimit-Attribute-Path-Ignores", "all"),
+        ("X-Forwarded-Method", "GET"),
+        ("X-Forwarded-Uri", path),
+    ];
+    let status = node.connection().request("GET", "/v1/auth?deny=403", &headers, b"").status;
+    assert!([200, 403].contains(&status), "{path}: {status}");
+    status == 200
+}
+
+fn lua(node: &Node, path: &str) -> bool {
+    let endpoint = format!("GET {path}");
+    let mut frame = Vec::new();
+    let mut writer = RequestWriter::new(&mut frame, 1);
+    writer.want_headers(true);
+    let request = check(&endpoint, "k").with_attribute(b"path-ignores", b"all");
+    writer.check(&request, None).expect("a valid check");
+    writer.finish();
+    let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");
+    stream.write_all(&frame).expect("it is open");
+    let reply = read_frame(&mut stream).expect("a reply");
+    let Ok(ServerFrame::Reply(reply)) = decode_reply(&reply) else { panic!("no reply") };
+    reply.answers().next().expect("an answer").expect("a decision").allowed
+}
+
+fn descriptors(node: &Node, path: &str) -> bool {
+    let descriptor = Descriptor::of(&[("method", "GET"), ("path", path), ("user", "k")]);
+    let reply = GrpcClient::connect(node).check(&call("edge", &[descriptor]));
+    !reply.expect("an answer").is_over
+}
+
+#[test]
+fn every_spelling_shares_the_bucket_and_counts_once() {
+    for passes in RECIPES {
+        let node = start(&format!("{LOGIN_LIMIT}[[limit]]\nname = 'all'\nrate = '6/h'\n"));
+        assert_eq!(ODD.map(|path| passes(&node, path)), [true; 4]);
+        assert_eq!(ODD.map(|path| passes(&node, path)), [false; 4]);
+        assert!(!passes(&node, "/api/login"));
+        assert_eq!([(); 3].map(|()| passes(&node, "/a;jsessionid=1")), [true, true, false]);
+    }
+}
+
+#[test]
+fn a_limit_on_the_path_as_it_was_sent_still_applies() {
+    for passes in RECIPES {
+        let node = start("[[limit]]\nname = 'a'\nendpoint = '/map;all'\nrate = '1/h'\n");
+        assert_eq!(
+            ["/map;all", "/map;all", "/map"].map(|it| passes(&node, it)),
+            [true, false, true]
+        );
+    }
+}
+
+#[test]
+fn a_path_that_can_mean_any_other_is_denied() {
+    for passes in RECIPES {
+        let node = start(LOGIN_LIMIT);
+        let paths = ["/x/..;/api/login", "/x%5C..%5Capi/login", "/api/login"];
+        assert_eq!(paths.map(|path| passes(&node, path)), [false, false, true]);
+    }
+}
+
+#[test]
+fn a_file_that_lists_what_may_pass_must_list_every_spelling() {
+    for passes in RECIPES {
+        let config = Config::new("[[limit]]\nname = 'a'\nendpoint = '*.css'\nrate = '9/h'")
+            .top("unmatched = 'deny'");
+        let node = Node::start(&config.listen(ENVOY));
+        let paths = ["/a.css", "/a;x/b.css", "/admin;.css", "/a.css;x"];
+        assert_eq!(paths.map(|path| passes(&node, path)), [true, true, false, false]);
+    }
+}
+
+#[test]
+fn a_suspended_customer_is_denied_under_every_spelling() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let table = folder.path().join("customers.csv");
+    std::fs::write(&table, "key,rate\nk,deny\n").expect("a writable folder");
+    let node = start(&format!(
+        "[[limit]]\nname = 'a'\nrate = '9/h'\ncustomers = {table:?}\ndeny_in_overrides = true\n\
+         override = [{{ endpoint = '/b', rate = '1/h' }}]\n"
+    ));
+    assert_eq!(RECIPES.map(|passes| passes(&node, "/b;x")), [false; 3]);
+}
+
+#[test]
+fn a_mapping_of_one_path_meets_its_other_spellings() {
+    let node = start(
+        "[[limit]]\nname = 'a'\nendpoint = 'login'\nrate = '1/h'\n[[envoy]]\n\
+         descriptor = ['method', 'path=/api/login', 'user']\nendpoint = 'login'\nkey = '{user}'\n",
+    );
+    assert_eq!(ODD.map(|path| descriptors(&node, path)), [true, false, false, false]);
+}
