@@ -94,13 +94,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps its previous limits. Run rlnode validate there."
       - alert: RlnodeCertificateExpires
-        # Releases before 0.5.0 report only the end.
-        expr: (rlnode_cluster_certificate_due_time_seconds or rlnode_cluster_certificate_end_time_seconds - 30 * 86400) < time()
+        expr: rlnode_cluster_certificate_due_time_seconds < time()
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires soon. Run rlnode cert renew."
       - alert: RlnodeListenerCertificateExpires
-        expr: ((rlnode_listener_certificate_due_time_seconds > 0) or (rlnode_listener_certificate_end_time_seconds > 0) - 30 * 86400) < time()
+        expr: (rlnode_listener_certificate_due_time_seconds > 0) < time()
         labels: {severity: warning}
         annotations:
           summary: "The certificate that {{ $labels.instance }} shows to callers expires soon. Replace the files of [tls]."
@@ -115,8 +114,7 @@ groups:
         annotations:
           summary: "New keys do not fit on {{ $labels.instance }}. Raise max in [memory]."
       - alert: RlnodeMemorySoonFull
-        # Releases before 0.4.0 report only their entries.
-        expr: (rlnode_memory_used_ratio or rlnode_entries / rlnode_entries_max) > 0.8
+        expr: rlnode_memory_used_ratio > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -143,13 +141,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Checks at {{ $labels.instance }} lack an attribute that a limit needs. Look at the gateway."
-      # Releases before 0.4.0 have only the histogram that includes the waits for peers and voters.
       - alert: RlnodeSlow
-        expr: >
-          histogram_quantile(0.99, sum by (job, instance, le) (
-            rate(rlnode_prompt_frame_duration_seconds_bucket[5m])
-            or on (job, instance) rate(rlnode_frame_duration_seconds_bucket[5m])
-          )) > 0.001
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(rlnode_prompt_frame_duration_seconds_bucket[5m]))) > 0.001
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -95,7 +95,7 @@ tests:
   - name: a certificate and a disk age
     interval: 1m
     input_series:
-      - {series: 'rlnode_cluster_certificate_end_time_seconds{job="rlnode", instance="a"}', values: 2592300x10}
+      - {series: 'rlnode_cluster_certificate_due_time_seconds{job="rlnode", instance="a"}', values: 300x10}
       - {series: 'rlnode_storage_last_success_timestamp_seconds{job="rlnode", instance="a"}', values: 0+60x5 300x5}
     alert_rule_test:
       - {alertname: RlnodeCertificateExpires, eval_time: 4m, exp_alerts: []}
@@ -123,9 +123,9 @@ tests:
       - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="malformed"}', values: 0+1x25}
       - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="forbidden"}', values: 0+1x4 100+100x20}
       - {series: 'rlnode_missing_attribute_total{job="rlnode", instance="a"}', values: 0x4 1+1x20}
-      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.0005"}', values: 0+100x10 1000x15}
-      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.004"}', values: 0+100x26}
-      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="+Inf"}', values: 0+100x26}
+      - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.0005"}', values: 0+100x10 1000x15}
+      - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.004"}', values: 0+100x26}
+      - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="a", le="+Inf"}', values: 0+100x26}
     alert_rule_test:
       - {alertname: RlnodeMemoryFull, eval_time: 4m, exp_alerts: []}
       - alertname: RlnodeMemoryFull

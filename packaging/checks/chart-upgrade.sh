@@ -58,10 +58,6 @@ for values in "$VALUES" "$NEW_VALUES,exact.updateStrategy=OnDelete"; do
     immutable_fields | diff "$released/chart-immutable.jsonl" -
 done
 
-claim "voters whose image stays at 0.3.0 keep the probe that it has"
-render 100/day --set "$VOTERS,image.tag=0.3.0"
-rendered StatefulSet '.[0].spec.template.spec.containers[0].readinessProbe.httpGet.path == "/readyz"'
-
 claim "a file that the running pods could not use gets another ConfigMap"
 for values in listeners.{udp,tcp}=true tls.secret=a {callers.a,admin}.token.name=a files.a.configMap.name=a \
     'access.anonymous={check}' storage.hostPath=/a cluster.secret.name=a; do

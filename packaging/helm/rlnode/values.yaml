@@ -15,8 +15,9 @@ imagePullSecrets: []
 # The limits, and any other part of cluster.toml except [listen], [memory], [cluster], [exact], [tls],
 # [[caller]] and [access]. A change needs no restart.
 # Begin yours with `fit_limits = true` (docs/guide/choosing.md), so that busy nodes deny no honest checks.
-# The default lacks that line, because images before 0.7.0 refuse it.
 config: |
+  fit_limits = true
+
   [[limit]]
   name = "per-key"
   rate = "100/min"

@@ -25,8 +25,6 @@ spec:
 {{- $credentials := include "rlnode.credentials" . | fromYamlArray -}}
 {{- $fileVolumes := include "rlnode.fileVolumes" . | fromYamlArray -}}
 {{- $probePort := printf (empty (include "rlnode.isTlsOnly" .) | ternary "port: http%s" "port: https%s, scheme: HTTPS") (include "rlnode.monitorPortSuffix" .) -}}
-{{- /* The voters' disruption budget counts ready pods. Images before 0.4.0 lack their probe. */ -}}
-{{- $hasVoterProbe := and $isVoter (not (regexMatch `^v?0\.3\.` (toString .Values.image.tag))) -}}
 {{- $values := set (omit .Values "priorityClassName") "priorityClassName" (include "rlnode.priorityClassName" .) -}}
 {{- if or $isVoter (and $hostPath (.Values.tier).members) -}}
 {{- /* One host must not take two voters with it, and two members cannot share its folder. */ -}}
@@ -95,7 +93,7 @@ containers:
       httpGet: { path: /livez, {{ $probePort }} }
       timeoutSeconds: 3
     readinessProbe:
-      httpGet: { path: {{ $hasVoterProbe | ternary "/voterz" "/readyz" }}, {{ $probePort }} }
+      httpGet: { path: {{ $isVoter | ternary "/voterz" "/readyz" }}, {{ $probePort }} }
       periodSeconds: 2
     lifecycle:
       # The node keeps answering while the host stops routing new clients to it.
