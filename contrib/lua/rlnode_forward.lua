@@ -220,15 +220,13 @@ forwarder.__index = forwarder
 
 -- Creates a limiter that forwards requests. Raises an error that names an invalid option.
 local function new(options)
-    -- Over UDP, a caller's large headers could crowd out other datagrams, and a report could count twice.
-    client.checked(options.unix, "unix", "an absolute path")
     client.checked(not options.attributes, "attributes", "an option here; set `$rlnode_attributes`")
     for _, name in ipairs({ "paths", "ambiguous_paths" }) do
         client.checked(not options[name], name, "an option here, because the node reads the path")
     end
     -- `put_headers` needs these. If a version of the module lacks them, nginx must fail to start, and not in each request.
     assert(ffi.C.ngx_http_lua_ffi_req_get_headers_count and ffi.C.ngx_http_lua_ffi_req_get_headers)
-    local self = setmetatable(client.new(options), forwarder)
+    local self = setmetatable(client.new_limiter(options), forwarder)
     -- All ones ask for a notice. No node waits longer than a second.
     self.wait_us = self.wait == "announced" and 2 ^ 32 - 1 or floor(math.min(self.wait, 1e3) * 1e3)
     return self

@@ -1,7 +1,7 @@
--- The client for nginx that builds its own checks, for contrib/nginx/lua.conf. rlnode_forward.lua extends it.
+-- The part of the client for nginx that talks to the node. rlnode_forward.lua extends it, and sites load only that.
 --
 -- A `link` carries the checks of one worker to the node, and judges whether the node is silent. A `limiter` turns a
--- request into a check, and the answer into a response. Both are in one file, because operators copy it by its name.
+-- request into a check, and the answer into a response.
 
 local rlnode = require("rlnode")
 local semaphore = require("ngx.semaphore")
@@ -15,10 +15,6 @@ local IN_FLIGHT_MAX = 256
 local QUEUED_MAX = 65536
 -- About as much as a unix socket takes at once. The time of a frame must not run while large ones keep it in the worker.
 local UNREAD_BYTES_MAX = 128 * 1024
--- A check whose datagram is lost this often gets 503.
-local SENDINGS_MAX = 3
--- A UDP socket of nginx cannot send while it receives, so a link opens further ones while replies are outstanding.
-local UDP_SOCKETS_MAX = 32
 local READ_BYTES = 65536
 -- How soon an idle link notices that its worker exits.
 local IDLE_S = 1
@@ -108,7 +104,7 @@ function link:new_call(check, encode)
         return nil, fault
     end
     -- Naming every field here saves the table from growing.
-    return { id = check.id, frame = frame, sendings = 0, sequence = 0, due = 0, is_done = false, after = false, reply = false }
+    return { id = check.id, frame = frame, sequence = 0, due = 0, is_done = false, after = false, reply = false }
 end
 
 function link:enqueue(call)
@@ -135,7 +131,7 @@ function link:may_send()
         return false
     end
     -- Frames that were lost or given up never get a reply, and must not hold back others.
-    return self.sequence - self.answered < UNREAD_BYTES_MAX or self.in_flight == 0 or not self.options.unix
+    return self.sequence - self.answered < UNREAD_BYTES_MAX or self.in_flight == 0
 end
 
 -- Waits until calls may be sent, and returns them.
@@ -148,7 +144,6 @@ function link:take_batch()
         local call = self:dequeue()
         self.sequence = self.sequence + #call.frame
         call.sequence = self.sequence
-        call.sendings = call.sendings + 1
         call.due = self.round + self.rounds_max
         self.sent[call.id] = call
         self.in_flight = self.in_flight + 1
@@ -182,7 +177,6 @@ function link:handle_frame(id, frame)
     self.answered = math.max(self.answered, call.sequence)
     if wait_s then
         call.due = call.due + math.ceil(wait_s / ROUND_S)
-        call.is_deferred = true
         return wake(self.has_work)
     end
     self:withdraw(call)
@@ -210,16 +204,7 @@ function link:end_round()
     self.round = self.round + 1
     for _, call in pairs(self.sent) do
         if call.due <= self.round then
-            -- The node reads in order. If it has answered a later datagram, it has never got this one.
-            if self.options.unix or call.is_deferred or call.sequence >= self.answered then
-                return self:give_up(TIMED_OUT)
-            end
-            self:withdraw(call)
-            if call.sendings < SENDINGS_MAX then
-                self:enqueue(call)
-            else
-                fail(call, OVERLOADED)
-            end
+            return self:give_up(TIMED_OUT)
         end
     end
 end
@@ -290,59 +275,13 @@ function link:read_stream(socket)
     end
 end
 
-function link:open_udp()
-    local socket = ngx.socket.udp()
-    socket:settimeout(IDLE_S * 1e3)
-    local is_open, fault = socket:setpeername(self.options.address, self.options.port)
-    if is_open then
-        self.udp_sockets = self.udp_sockets + 1
-        self:spawn(self.exchange_datagrams, socket)
-    end
-    return fault
-end
-
-function link:exchange_datagrams(socket)
-    while true do
-        local calls = self:take_batch()
-        if self.has_work:count() >= 0 and self.udp_sockets < UDP_SOCKETS_MAX then
-            -- If nginx has no connection left, the present sockets must do.
-            self:open_udp()
-        end
-        for _, call in ipairs(calls) do
-            local is_sent, fault = socket:send(call.frame)
-            if not is_sent then
-                return fault
-            end
-        end
-        for _, call in ipairs(calls) do
-            local sequence = call.sequence
-            while self.sent[call.id] and call.sequence == sequence do
-                local bytes, fault = socket:receive(rlnode.ANSWER_BYTES_MAX)
-                if bytes then
-                    self:handle_frame(select(2, rlnode.frame(bytes)), bytes)
-                elseif fault ~= TIMED_OUT then
-                    return fault
-                end
-            end
-        end
-    end
-end
-
 local function run(_, self)
     if self.state ~= "starting" then
         return
     end
     self.state = "running"
     self:spawn(self.watch)
-    if self.options.unix then
-        return self:spawn(self.write_stream)
-    end
-    self.udp_sockets = 0
-    local fault = self:open_udp()
-    if fault then
-        self:stop(fault)
-        ngx.exit(ngx.OK)
-    end
+    self:spawn(self.write_stream)
 end
 
 -- Connects in a timer, because a socket cannot outlive the request that has opened it.
@@ -367,15 +306,11 @@ limiter.__index = limiter
 
 local PROBLEM = '{"type":"about:blank","title":"%s","status":%d}\n'
 local TITLES = {
-    [400] = "Bad Request",
     [429] = "Too Many Requests",
     [431] = "Request Header Fields Too Large",
     [503] = "Service Unavailable",
 }
 local FAILURE_MODES = { open = true, closed = true, ["local"] = true }
--- A check has at most 16 attributes, of which `protect` sets three itself.
-local SITE_ATTRIBUTES_MAX = 13
-local ADVICE = "; lua-http.conf does not have this fault, see docs/connect/recipes/nginx-lua.md"
 
 local function checked(is_sound, name, meaning)
     if not is_sound then
@@ -383,50 +318,31 @@ local function checked(is_sound, name, meaning)
     end
 end
 
-local function warn_of_many(attributes)
-    local count = 0
-    for _ in pairs(attributes) do
-        count = count + 1
-    end
-    if count > SITE_ATTRIBUTES_MAX then
-        ngx.log(ngx.ERR, "rlnode: `attributes` has ", count, " entries, and a request with more than ", SITE_ATTRIBUTES_MAX,
-            " skips all limits of the node", ADVICE)
-    end
-end
-
--- Creates a limiter. Raises an error that names an invalid option. See the manual's page and lua.conf for the options.
-local function new(options)
+-- Creates a limiter. Raises an error that names an invalid option. See docs/connect/recipes/nginx-lua.md.
+local function new_limiter(options)
     local self = setmetatable({
         unix = options.unix,
-        address = options.address or "127.0.0.1",
-        port = options.port or 7400,
         timeout_ms = options.timeout_ms or TIMEOUT_MS,
-        paths = options.paths or "normal",
         silent = options.silent or "open",
         away_s = options.away_s or 0.2,
         dict = ngx.shared[options.dict or "rlnode"],
         limit = options.limit,
         window_s = options.window_s,
-        attributes = options.attributes or {},
         error_pages = options.error_pages,
-        ambiguous_paths = options.ambiguous_paths,
-        was_empty = {},
         unanswered = 0,
         warns_at_s = 0,
     }, limiter)
     checked(self.dict, "dict", "the name of a lua_shared_dict")
-    checked(not self.unix or tostring(self.unix):find("^/"), "unix", "an absolute path")
-    self.target = self.unix and "unix:" .. self.unix or self.address .. ":" .. self.port
+    checked(tostring(self.unix):find("^/"), "unix", "an absolute path")
+    self.target = "unix:" .. self.unix
     checked(self.timeout_ms >= 1, "timeout_ms", "1 at least")
     self.wait = options.timeout_ms and options.timeout_ms / 2 or "announced"
     checked(self.away_s > 0, "away_s", "above 0")
-    checked(self.paths == "normal" or self.paths == "as-sent", "paths", '"normal" or "as-sent"')
     checked(FAILURE_MODES[self.silent], "silent", '"open", "closed" or "local"')
     if self.silent == "local" then
         checked(type(self.limit) == "number" and self.limit >= 1, "limit", "a number of at least 1")
         checked(type(self.window_s) == "number" and self.window_s >= 1, "window_s", "a number of at least 1")
     end
-    warn_of_many(self.attributes)
     return self
 end
 
@@ -443,9 +359,7 @@ function limiter:ask(check)
         local path = (ngx.var.request_uri or ""):match("^[^?]*")
         check.endpoint = ngx.req.get_method() .. " " .. (path == "" and "/" or path)
     end
-    if self.paths == "normal" then
-        check.endpoint = rlnode.normal(check.endpoint)
-    end
+    check.endpoint = rlnode.normal(check.endpoint)
     if check.key == nil or check.key == "" then
         check.key = rlnode.EMPTY_KEY
     end
@@ -524,12 +438,6 @@ function limiter:access(check)
     return self:fall_back(fault, self.silent, check.key)
 end
 
--- Applications differ in how they read an escaped slash, `.` and `..`.
-local function is_ambiguous(uri)
-    return (uri:find("%", 1, true) or uri:find("/.", 1, true))
-        and ngx.re.find(uri, "^[^?]*(%2f|/([.]|%2e){1,2}(/|[?#]|$))", "ijo")
-end
-
 -- Mapped addresses and those of NAT64 stand for IPv4 callers, who would all share one /64.
 local MAPPED_PREFIX = ("\0"):rep(10) .. "\255\255"
 local NAT64_PREFIX = "\0\100\255\155"
@@ -550,45 +458,4 @@ function limiter:protect_alone(fault)
     return self:fall_back(fault, FAILURE_MODES[mode] and mode or self.silent, caller_of(var.binary_remote_addr))
 end
 
--- Like `access`, but the variables of contrib/nginx/lua.conf describe the check and take its result. nginx keeps them
--- through internal redirects, so a request counts once.
-function limiter:protect()
-    local var = ngx.var
-    if var.rlnode == "off" or var.rlnode_verdict ~= "" or ngx.is_subrequest then
-        return
-    end
-    local cost = var.rlnode_cost
-    -- An invalid cost must not bypass the limit. Fifteen digits stay below 2^53.
-    local has_bad_cost = cost ~= "" and not (cost:find("^%d+$") and #cost <= 15)
-    if has_bad_cost or not self.ambiguous_paths and is_ambiguous(var.request_uri or "") then
-        var.rlnode_verdict = "denied"
-        return self:refuse(400)
-    end
-    local address, endpoint = var.remote_addr, var.rlnode_endpoint
-    local attributes = { ip = address, host = var.host, ["path-ignores"] = "all" }
-    for name, variable in pairs(self.attributes) do
-        attributes[name] = var[variable]
-        if attributes[name] == "" and not self.was_empty[name] then
-            self.was_empty[name] = true
-            ngx.log(ngx.ERR, "rlnode: `$", variable, "` is empty, and all such requests share one bucket of a limit by `{",
-                name, "}`", ADVICE)
-        end
-    end
-    local answer, fault = self:ask({
-        key = var.rlnode_key,
-        endpoint = endpoint ~= "" and endpoint or nil,
-        cost = tonumber(cost),
-        attributes = attributes,
-    })
-    if not answer then
-        return self:protect_alone(fault)
-    end
-    var.rlnode_verdict = answer.allowed and "allowed" or "denied"
-    if not answer.allowed then
-        var.rlnode_limit = answer.limit_name
-    end
-    return self:enforce(answer)
-end
-
--- Only `new` is for sites.
-return { new = new, limiter = limiter, checked = checked }
+return { new_limiter = new_limiter, limiter = limiter, checked = checked }

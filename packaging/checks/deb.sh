@@ -81,7 +81,6 @@ echo 'include /usr/share/rlnode/nginx/lua-http.conf;' >/etc/nginx/conf.d/rlnode.
 host nginx
 eventually prints 'X-RateLimit-Limit: 100' host curl -si http://127.0.0.1/
 host nginx -s stop
-test -s /usr/share/rlnode/haproxy/spoe.conf
 test -s /usr/share/rlnode/haproxy/forward.conf
 
 claim "a reload applies a valid file, and fails for an invalid one"

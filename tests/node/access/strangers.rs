@@ -49,7 +49,7 @@ fn strangers_make_room_on_every_listener_and_callers_stay() {
         read_frame(&mut frames).expect("a reply");
         assert_eq!(redis.line("echo a").bulk(), b"a");
         assert_eq!(ask(&mut gateway, "a"), 200);
-        assert!(!agent.check(&[("token", &shop)]).values.is_empty());
+        assert!(!agent.check(&[("target", "/"), ("token", &shop)]).values.is_empty());
         assert_eq!(grpc.early_status("/grpc.health.v1.Health/Check", Some(&shop), None), None);
     };
     use_all();

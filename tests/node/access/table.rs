@@ -191,7 +191,7 @@ fn a_message_of_haproxy_needs_the_right_to_check() {
         let token = client.token.as_deref().map(|token| ("token", token));
         let refusals = node.metrics().errors("spoe", "forbidden");
         assert_eq!(
-            agent.check(token.as_slice()).values.is_empty(),
+            agent.check(&[&[("target", "/")], token.as_slice()].concat()).values.is_empty(),
             !client.may(Check),
             "{client:?}"
         );

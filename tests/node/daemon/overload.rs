@@ -80,7 +80,7 @@ fn flood_listener(node: &Node, listener: &str, goes_on: impl Fn() -> bool) {
             flood(tcp(), &command.repeat(1_000), goes_on);
         }
         "spoe" => {
-            let message = notify(1, &[("key", "flood")]);
+            let message = notify(1, &[("target", "/"), ("key", "flood")]);
             flood(SpopClient::connect(node).0, &message.repeat(1_000), goes_on);
         }
         "envoy" => {

@@ -18,13 +18,13 @@ fn start(limits: &str) -> (Node, SpopClient) {
 #[test]
 fn an_ack_has_the_verdict_the_headers_and_the_denying_limit() {
     let (node, mut client) = start(PER_KEY);
-    let allowed = client.check(&[("key", "ann"), ("cost", "2")]);
+    let allowed = client.check(&[("target", "/"), ("key", "ann"), ("cost", "2")]);
     let names: Vec<_> = allowed.values.keys().collect();
     assert_eq!(names, ["limit", "policy", "remaining", "reset", "state", "verdict"]);
     let values = ["verdict", "limit", "remaining", "policy"].map(|name| &allowed.values[name]);
     assert_eq!(values, ["allowed", "2", "0", "\"per-key\";q=2;w=3600"]);
     let socket = UnixStream::connect(node.path("spoe")).expect("a unix socket");
-    let denied = SpopClient::over(socket).check(&[("key", "ann")]);
+    let denied = SpopClient::over(socket).check(&[("target", "/"), ("key", "ann")]);
     assert_eq!(["verdict", "denied_by"].map(|name| &denied.values[name]), ["denied", "per-key"]);
     assert!(
         denied.values["retry_after"].parse().is_ok_and(|it: u64| (1_700..=1_800).contains(&it))
@@ -33,59 +33,21 @@ fn an_ack_has_the_verdict_the_headers_and_the_denying_limit() {
 }
 
 #[test]
-fn all_spellings_of_a_path_and_a_host_share_a_bucket() {
-    let (_node, mut client) =
-        start("[[limit]]\nname = 'a'\nendpoint = 'GET /login'\nkey = '{host}'\nrate = '1/h'\n");
-    for (path, host, verdict) in [
-        ("/login", "shop.example", "allowed"),
-        ("//%6cogin", "Shop.Example.:8443", "denied"),
-        ("/login", "other.example", "allowed"),
-    ] {
-        let ack = client.check(&[("method", "GET"), ("path", path), ("attr.host", host)]);
-        assert_eq!(ack.get("verdict"), Some(verdict), "{path} {host}");
-    }
-    let named = [("endpoint", "GET /login"), ("path", "/"), ("attr.host", "shop.example")];
-    assert_eq!(client.check(&named).get("verdict"), Some("denied"));
-}
-
-#[test]
-fn every_value_gets_a_verdict() {
-    let (node, mut client) = start(PER_KEY);
-    let long = vec![0xff; FRAME_BYTES_MAX - 100];
-    for (name, value, verdict) in [
-        ("key", &b"\xff\0"[..], "allowed"),
-        ("key", &long, "allowed"),
-        ("key", b"", "allowed"),
-        ("path", &[b"/", &long[..]].concat(), "allowed"),
-        // The empty key and the missing ones have shared a bucket.
-        ("attr.ip", b"\0", "denied"),
-        ("cost", b"-1", "denied"),
-        ("cost", b"+0", "denied"),
-        ("cost", b"", "denied"),
-        ("cost.bytes", b"99999999999999999999", "denied"),
-    ] {
-        client.send(&notify(1, &[(name, value)]));
-        assert_eq!(client.receive().get("verdict"), Some(verdict), "{name}");
-    }
-    assert_eq!(node.metrics().errors("spoe", "bad_check"), 4);
-}
-
-#[test]
 fn a_wrong_message_gets_no_verdict_and_is_reported() {
     let (node, mut client) = start(PER_KEY);
-    for arguments in [&[("kye", "ann")][..], &[("attr.a", ""); 17], &[("cost", "1"); 5]] {
+    for arguments in [&[("key", "bob")][..], &[], &[("delay_ms", "1"), ("kye", "ann")]] {
         assert!(client.check(arguments).values.is_empty(), "{arguments:?}");
     }
     assert_eq!(node.metrics().errors("spoe", "malformed"), 3);
-    assert!(node.log().wait_for("unknown argument `kye`", testkit::time::PATIENCE));
-    assert_eq!(client.check(&[("key", "ann")]).get("remaining"), Some("1"));
+    assert!(node.log().wait_for("use forward.conf", testkit::time::PATIENCE));
+    assert_eq!(client.check(&[("target", "/"), ("key", "ann")]).get("remaining"), Some("1"));
 }
 
 #[test]
 fn an_oversized_frame_ends_the_connection_after_the_earlier_acks() {
     let (node, mut client) = start(PER_KEY);
     let length = u32::try_from(FRAME_BYTES_MAX + 1).expect("it fits").to_be_bytes();
-    client.send(&[&notify(1, &[("key", "ann")])[..], &length].concat());
+    client.send(&[&notify(1, &[("target", "/"), ("key", "ann")])[..], &length].concat());
     assert_eq!(client.receive().get("verdict"), Some("allowed"));
     assert_eq!(client.receive().get("status-code"), Some("3"));
     assert!(AgentFrame::read(&mut client.0).is_none());
@@ -96,8 +58,8 @@ fn an_oversized_frame_ends_the_connection_after_the_earlier_acks() {
 fn a_queued_request_learns_its_delay_and_waits_for_it() {
     let (node, mut client) =
         start(&format!("{PER_KEY}algorithm = 'leaky-bucket'\nburst = 5\nqueue = true\n"));
-    assert_eq!(client.check(&[("key", "ann")]).get("delay_ms"), None);
-    let delay_ms = client.check(&[("key", "ann")]).values["delay_ms"].parse();
+    assert_eq!(client.check(&[("target", "/"), ("key", "ann")]).get("delay_ms"), None);
+    let delay_ms = client.check(&[("target", "/"), ("key", "ann")]).values["delay_ms"].parse();
     assert!(delay_ms.is_ok_and(|ms: u64| (1_700_000..=1_800_000).contains(&ms)));
     let stopwatch = Stopwatch::start();
     let waits = [(1, "1000"), (2, "500"), (3, "none")];
@@ -125,7 +87,7 @@ fn requests_beyond_a_full_queue_pass_at_once_and_the_others_at_a_stop() {
 #[test]
 fn a_connection_continues_through_a_restart_in_the_middle_of_a_frame() {
     let (mut node, mut client) = start(PER_KEY);
-    let frame = notify(7, &[("key", "ann")]);
+    let frame = notify(7, &[("target", "/"), ("key", "ann")]);
     client.send(&[&frame[..], &frame[..11]].concat());
     assert_eq!(client.receive().get("remaining"), Some("1"));
     node.restart();
@@ -141,20 +103,19 @@ fn a_restart_turns_the_listener_on_and_off() {
     std::fs::write(&file, Config::new(PER_KEY).listen("spoe = true").text()).expect("a file");
     node.restart();
     let mut client = SpopClient::over(UnixStream::connect(node.path("spoe")).expect("a socket"));
-    assert_eq!(client.check(&[("key", "ann")]).get("verdict"), Some("allowed"));
+    assert_eq!(client.check(&[("target", "/"), ("key", "ann")]).get("verdict"), Some("allowed"));
     std::fs::write(&file, Config::new(PER_KEY).text()).expect("a file");
     node.restart();
     assert!(AgentFrame::read(&mut client.0).is_none());
 }
 
 #[test]
-fn a_forwarded_request_shares_its_bucket_with_a_check() {
-    let (_node, mut client) =
+fn the_key_of_a_request_may_come_from_its_headers() {
+    let (node, mut client) =
         start(&format!("[request]\nkey = 'cookie:sid'\n{PER_KEY}\npresent = 'key'"));
-    let ack = client.check(&[("target", "/"), ("headers", "\x06cookie\x07sid=ann\0\0")]);
-    let names: Vec<_> = ack.values.keys().chain(ack.binaries.keys()).collect();
-    assert_eq!(names, ["limit", "policy", "remaining", "reset", "state", "verdict"]);
-    assert_eq!(client.check(&[("key", "ann")]).get("remaining"), Some("0"));
+    client.check(&[("target", "/"), ("headers", "\x06cookie\x07sid=ann\0\0")]);
+    let answer = node.connection().get("/v1/auth?key=ann");
+    assert_eq!(answer.number("X-RateLimit-Remaining"), 0);
 }
 
 #[test]

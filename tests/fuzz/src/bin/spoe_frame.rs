@@ -1,11 +1,8 @@
-//! A frame from HAProxy decodes only when it is complete, and its message maps to a request whose
-//! key and endpoint the limiter accepts. HAProxy's callers choose those.
+//! A frame from HAProxy decodes only when it is complete, and its headers are no larger than it.
 #![no_main]
 
-use limiter::RequestError;
 use rlnode_fuzz::fuzz_target;
 use server::listener::spoe::Notification;
-use wire::path::Paths;
 use wire::spop::{FRAME_BYTES_MAX, SpopFrame, decode};
 
 fuzz_target!(|bytes: &[u8]| {
@@ -19,7 +16,7 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(length, frame.len());
     let SpopFrame::Notify(_, arguments) = decoded else { return };
     assert!(arguments.clone().count() <= body.len());
-    match Notification::parse(arguments, Paths::Normal) {
+    match Notification::parse(arguments) {
         Ok(Notification::Request(message)) => message.with_request(|request| {
             let lines = request.headers.iter();
             assert!(lines.clone().all(|(name, _)| !name.is_empty()));
@@ -27,11 +24,7 @@ fuzz_target!(|bytes: &[u8]| {
                 lines.map(|(name, value)| name.len() + value.len()).sum::<usize>() < body.len()
             );
         }),
-        Ok(Notification::Report(_)) => {}
-        Ok(Notification::Check(message)) => {
-            let error = message.to_request().and_then(|request| request.validate().err());
-            assert!(matches!(error, None | Some(RequestError::Attribute | RequestError::Cost)));
-        }
+        Ok(Notification::Report(_) | Notification::Wait(_)) => {}
         Err(error) => drop(error.to_string()),
     }
 });

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::clients::flood::{LIMIT, assert_flood_is_limited, await_turn, flood_during};
 use crate::clients::proxy::{
-    Proxy, RECIPES_0_5, assert_limits, assert_outage, block, config, installed, replaced,
+    Proxy, assert_limits, assert_outage, block, config, installed, replaced,
 };
 use crate::clients::site::{
     PER_HOST, assert_no_refusal_is_stored, assert_repeated_key_gains_nothing, assert_stall_is_brief,
@@ -146,11 +146,14 @@ fn more_queued_requests_than_the_backend_has_slots_hold_up_no_other() {
 }
 
 /// A real deferral ends within a second, which is too short to gather the most that the node allows.
-/// The waits of the old queue stand in for them, because they too are acks that the node holds back.
+/// Waits that the node counts down stand in for them, because they too are acks that the node holds back.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_most_deferred_checks_hold_up_no_other() {
-    assert_waiting_requests_hold_up_no_other(RECIPES_0_5, 2_048);
+    let page = "```haproxy\n# queue\n    \
+        filter spoe engine rlnode-queue config /usr/share/rlnode/haproxy/forward.conf\n    \
+        http-request send-spoe-group rlnode-queue wait if { var(txn.rlnode.delay_ms) -m found }\n```\n";
+    assert_waiting_requests_hold_up_no_other(page, 2_048);
 }
 
 #[track_caller]

@@ -54,7 +54,7 @@ fn invalid_options_are_refused_at_startup() {
 
 /// Asserts that nginx ends with `output` if the file of the line `include` has `option`.
 #[track_caller]
-pub(super) fn assert_refused_at_startup(include: &str, option: &str, output: &str) {
+fn assert_refused_at_startup(include: &str, option: &str, output: &str) {
     let Some(program) = program() else { return };
     let folder = tempfile::tempdir().expect("a folder");
     let socket = folder.path().join("rlnode.sock");

@@ -3,7 +3,6 @@
 mod auth_request;
 mod codec;
 mod lua;
-mod lua_released;
 mod module;
 mod module_faults;
 mod module_floods;

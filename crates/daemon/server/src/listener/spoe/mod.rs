@@ -28,8 +28,8 @@ use tokio::time::{sleep, timeout};
 use wire::spop::{self, AckWriter, NotifyId, SpopError, SpopFrame};
 
 use self::answer::{MessageResponder, PendingAck};
-pub use self::message::{InvalidMessage, SpoeMessage};
-pub use self::notification::{Notification, ReportMessage, RequestMessage};
+pub use self::message::InvalidMessage;
+pub use self::notification::{Notification, ReportMessage, RequestMessage, WaitMessage};
 use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
 use super::strangers::Standing;

@@ -3,16 +3,15 @@
 //! It leaves the meaning of a request to the node, so no caller can make a message invalid.
 
 use wire::forwarded::{Pair, RawRequest};
-use wire::path::Paths;
 use wire::spop::{self, Arguments, SpopValue};
 
-use super::message::{InvalidMessage, SpoeMessage, Text, to_text, to_whole};
+use super::message::{InvalidMessage, Text, to_text, to_whole};
 
 /// What a frame asks of the node.
 #[derive(Clone, Debug)]
 pub enum Notification<'f> {
-    /// To decide a check that HAProxy has put together, or to wait.
-    Check(SpoeMessage<'f>),
+    /// To answer late.
+    Wait(WaitMessage<'f>),
     /// To read and decide a request.
     Request(RequestMessage<'f>),
     /// To count a response.
@@ -20,23 +19,24 @@ pub enum Notification<'f> {
 }
 
 impl<'f> Notification<'f> {
-    /// Reads the arguments. The first one says which kind of message this is, because a released
-    /// check may have any name.
+    /// Reads the arguments. The first one says which kind of message this is.
     ///
     /// # Errors
-    /// An argument is malformed or unknown, or a check has too many.
-    pub fn parse(arguments: Arguments<'f>, paths: Paths) -> Result<Self, InvalidMessage<'f>> {
+    /// An argument is malformed or unknown.
+    pub fn parse(arguments: Arguments<'f>) -> Result<Self, InvalidMessage> {
         match arguments.clone().next() {
             Some(Ok((b"target", _))) => RequestMessage::parse(arguments).map(Self::Request),
             Some(Ok((b"report", _))) => ReportMessage::parse(arguments).map(Self::Report),
-            _ => SpoeMessage::parse(arguments, paths).map(Self::Check),
+            Some(Ok((b"delay_ms", _))) => WaitMessage::parse(arguments).map(Self::Wait),
+            Some(Err(_)) => Err(InvalidMessage::Malformed),
+            _ => Err(InvalidMessage::Unknown),
         }
     }
 
     /// HAProxy's credential.
     pub(super) fn token(&self) -> Option<&[u8]> {
         match self {
-            Self::Check(message) => message.token.as_deref(),
+            Self::Wait(message) => message.token.as_deref(),
             Self::Request(message) => message.token.as_deref(),
             Self::Report(message) => message.token.as_deref(),
         }
@@ -56,7 +56,7 @@ pub struct RequestMessage<'f> {
 }
 
 impl<'f> RequestMessage<'f> {
-    fn parse(arguments: Arguments<'f>) -> Result<Self, InvalidMessage<'f>> {
+    fn parse(arguments: Arguments<'f>) -> Result<Self, InvalidMessage> {
         let mut message = Self::default();
         for argument in arguments {
             let (name, value) = argument.map_err(|_| InvalidMessage::Malformed)?;
@@ -112,7 +112,7 @@ pub struct ReportMessage<'f> {
 }
 
 impl<'f> ReportMessage<'f> {
-    fn parse(arguments: Arguments<'f>) -> Result<Self, InvalidMessage<'f>> {
+    fn parse(arguments: Arguments<'f>) -> Result<Self, InvalidMessage> {
         let mut message = Self::default();
         for argument in arguments {
             let (name, value) = argument.map_err(|_| InvalidMessage::Malformed)?;
@@ -130,6 +130,29 @@ impl<'f> ReportMessage<'f> {
     }
 }
 
-fn to_number<T: TryFrom<u64>>(text: &[u8]) -> Result<T, InvalidMessage<'static>> {
+/// The wait of a queued request for its turn.
+#[derive(Clone, Debug, Default)]
+pub struct WaitMessage<'f> {
+    pub(super) delay_ms: u64,
+    token: Option<Text<'f>>,
+}
+
+impl<'f> WaitMessage<'f> {
+    fn parse(arguments: Arguments<'f>) -> Result<Self, InvalidMessage> {
+        let mut message = Self::default();
+        for argument in arguments {
+            let (name, value) = argument.map_err(|_| InvalidMessage::Malformed)?;
+            let Some(text) = to_text(value) else { continue };
+            match name {
+                b"delay_ms" => message.delay_ms = to_whole(&text).unwrap_or(0),
+                b"token" => message.token = Some(text),
+                _ => return Err(InvalidMessage::Malformed),
+            }
+        }
+        Ok(message)
+    }
+}
+
+fn to_number<T: TryFrom<u64>>(text: &[u8]) -> Result<T, InvalidMessage> {
     to_whole(text).and_then(|number| number.try_into().ok()).ok_or(InvalidMessage::Report)
 }

@@ -19,7 +19,7 @@ fn frame(kind: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 fn notify(stream: u8, key: u8) -> Vec<u8> {
-    frame(3, stream, &[&b"\x05check\x01\x03key\x08\x01"[..], &[key]].concat())
+    frame(3, stream, &[&b"\x05check\x02\x06target\x08\x01/\x03key\x08\x01"[..], &[key]].concat())
 }
 
 /// What `connection` has ready after it has read `input`, with escapes for binary bytes.
@@ -100,7 +100,7 @@ async fn a_frame_without_a_message_is_no_check() {
         exchange(&mut connection, &frame(3, 1, b"")),
         frame(103, 1, b"").escape_ascii().to_string()
     );
-    assert!(exchange(&mut connection, &frame(3, 2, b"\x05check\0")).contains("allowed"));
+    assert!(exchange(&mut connection, &notify(2, b'a')).contains("allowed"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,11 +129,7 @@ async fn a_connection_that_is_idle_or_not_read_times_out() {
 
 #[test]
 fn the_shipped_engines_outlast_what_a_connection_holds() {
-    assert_engines_outlast(include_str!("../../../../../../contrib/haproxy/forward.conf"));
-    assert_engines_outlast(include_str!("../../../../../../contrib/haproxy/spoe.conf"));
-}
-
-fn assert_engines_outlast(file: &str) {
+    let file = include_str!("../../../../../../contrib/haproxy/forward.conf");
     let settings = |name| {
         let values = file.lines().filter_map(|line| line.trim().strip_prefix(name));
         values.map(|it| it.trim().trim_end_matches('s').parse().unwrap()).collect::<Vec<u64>>()

@@ -5,9 +5,9 @@ use wire::spop::{AckWriter, NotifyId};
 use crate::node::GatewayAnswer;
 use crate::node::headers::RateLimitHeader;
 
-pub(super) const VERDICT: &str = "verdict";
-pub(super) const ALLOWED: &str = "allowed";
-pub(super) const DENIED: &str = "denied";
+const VERDICT: &str = "verdict";
+const ALLOWED: &str = "allowed";
+const DENIED: &str = "denied";
 
 /// Appends the ack for `answer`. A variable that has no value stays unset.
 pub(super) fn write_answer(out: &mut Vec<u8>, id: NotifyId, answer: &GatewayAnswer<'_>) {
