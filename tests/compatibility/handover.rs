@@ -233,7 +233,7 @@ pub(crate) fn check_connections(clients: Vec<(Value, UnixStream)>, promises: &mu
                 b"*1\r\n+PONG\r\n$3\r\napp\r\n+OK\r\n_\r\n",
             ),
             Some("spoe") => (
-                b"\0\x15\x03\0\0\0\x01\x07\x01\x05check\x01\x03key\x08\x01a",
+                b"\0\x18\x03\0\0\0\x01\x07\x01\x05check\x01\x06target\x08\x01/",
                 b"\0\0\0\x1b\x67\0\0\0\x01\x07\x01\x01\x03\x02\x07verdict\x08\x07allowed",
             ),
             _ => (

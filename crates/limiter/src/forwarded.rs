@@ -6,4 +6,4 @@ pub use crate::check::forwarded::report::{InvalidToken, REPORT_TOKEN_BYTES_MAX, 
 pub use crate::model::{
     Ambiguity, CountedEvent, Field, KEY_FIELD, Objection, READINGS_MAX, Readings, ResponsePart,
 };
-pub use crate::plan::{CountError, shared_spelling};
+pub use crate::plan::{CountError, PATH_IGNORES, shared_spelling};

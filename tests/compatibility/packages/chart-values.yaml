@@ -7,6 +7,8 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 config: |
+  fit_limits = true
+
   [[limit]]
   name = "per-key"
   rate = "100/min"

@@ -649,7 +649,7 @@ fn what_is_not_toml_is_refused_with_its_line() {
     let bytes = b"[[limit]]\nname = \"\xff\"\n";
     let errors = parse(bytes, Path::new("f.toml"), &node("a")).expect_err("not UTF-8");
     assert!(
-        errors.to_string().starts_with("f.toml: line 2 has the byte `0xFF`, which is not UTF-8"),
+        errors.to_string().starts_with("f.toml: line 2 has a byte that is not text in UTF-8"),
         "{errors}"
     );
 }

@@ -40,7 +40,9 @@ pub(crate) use lists::{Bans, ListedBy, Listing, OpaqueAddress};
 pub(crate) use long::Digester;
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub(crate) use matching::{Matched, Routes, RuleIndex};
-pub use matching::{Precedence, check_endpoint, check_value_pattern, shared_spelling};
+pub use matching::{
+    PATH_IGNORES, Precedence, check_endpoint, check_value_pattern, shared_spelling,
+};
 pub(crate) use names::Names;
 pub use other_buckets::OtherBuckets;
 pub(crate) use owners::MemoryBudget;

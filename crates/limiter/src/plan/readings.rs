@@ -37,7 +37,7 @@ impl Plan {
     }
 
     /// Judges a [`Readings::ambiguity`]. `None` means that no rule depends on it.
-    pub(super) fn objection_to(&self, ambiguity: Ambiguity) -> Option<Objection> {
+    pub(crate) fn objection_to(&self, ambiguity: Ambiguity) -> Option<Objection> {
         if self.unmatched() == Unmatched::Deny {
             return Some(Objection::Enforced(ambiguity));
         }

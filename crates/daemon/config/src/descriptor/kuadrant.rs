@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wire::path::Paths;
 
 use super::mapping::{
-    DescriptorMapping, DescriptorMappings, Entry, MappedRequest, normalise, unmapped,
+    DescriptorMapping, DescriptorMappings, Entry, MappedRequest, NormalisedEntry, apply, normalise,
 };
 
 /// Whether Kuadrant has named an entry after one of its policies' limits.
@@ -43,20 +43,30 @@ impl DescriptorMappings {
         entries: impl IntoIterator<Item = Entry<'e>>,
     ) -> Vec<MappedRequest> {
         let entries = normalise(paths, entries);
-        if let Some(mapping) = self.most_specific(domain, &entries) {
-            return vec![mapping.apply(&entries)];
+        let mappings = self.merged(domain, &entries);
+        mappings.into_iter().map(|it| apply(it, domain, &entries)).collect()
+    }
+
+    /// The mappings of [`Self::map_merged`]. `None` is the default one.
+    pub(super) fn merged(
+        &self,
+        domain: &str,
+        entries: &[NormalisedEntry<'_>],
+    ) -> Vec<Option<&DescriptorMapping>> {
+        if let Some(mapping) = self.most_specific(domain, entries) {
+            return vec![Some(mapping)];
         }
         let limits: BTreeSet<_> =
             entries.iter().map(|it| it.name).filter(|it| is_kuadrant_limit(it)).collect();
-        let mapped = limits.iter().filter_map(|name| {
+        let chosen = limits.iter().filter_map(|name| {
             let named = self.kuadrant.0.get(*name)?.iter().map(|at| &self.mappings[*at]);
-            let fitting = named.filter(|it| it.matches_some(domain, &entries));
-            Some(fitting.max_by_key(|it| (it.descriptor.len(), it.rank()))?.apply(&entries))
+            let fitting = named.filter(|it| it.matches_some(domain, entries));
+            fitting.max_by_key(|it| (it.descriptor.len(), it.rank()))
         });
-        let mut mapped: Vec<_> = mapped.collect();
-        if mapped.len() < limits.len() {
-            mapped.push(unmapped(domain, &entries));
+        let mut chosen: Vec<_> = chosen.map(Some).collect();
+        if chosen.len() < limits.len() {
+            chosen.push(None);
         }
-        mapped
+        chosen
     }
 }

@@ -196,10 +196,7 @@ impl DescriptorMappings {
         entries: impl IntoIterator<Item = Entry<'e>>,
     ) -> MappedRequest {
         let entries = normalise(paths, entries);
-        match self.most_specific(domain, &entries) {
-            Some(mapping) => mapping.apply(&entries),
-            None => unmapped(domain, &entries),
-        }
+        apply(self.most_specific(domain, &entries), domain, &entries)
     }
 
     /// Returns the bytes that identify a descriptor for its own limit, or `None` if its mapping
@@ -269,7 +266,7 @@ pub(super) struct NormalisedEntry<'e> {
     value: &'e [u8],
     /// The value for matching and for endpoints. Any value that begins with `/` is treated as a
     /// path, because Envoy sends paths with their query and under any configured name.
-    normalised: Cow<'e, [u8]>,
+    pub(super) normalised: Cow<'e, [u8]>,
 }
 
 impl<'e> NormalisedEntry<'e> {
@@ -302,8 +299,17 @@ fn attribute(value: Vec<u8>) -> Vec<u8> {
     truncate(value, ATTRIBUTE_VALUE_BYTES_MAX)
 }
 
+/// Applies `mapping`, or else the default one.
+pub(super) fn apply(
+    mapping: Option<&DescriptorMapping>,
+    domain: &str,
+    entries: &[NormalisedEntry<'_>],
+) -> MappedRequest {
+    mapping.map_or_else(|| unmapped(domain, entries), |it| it.apply(entries))
+}
+
 /// The default mapping, for descriptors that no configured mapping matches.
-pub(super) fn unmapped(domain: &str, entries: &[NormalisedEntry<'_>]) -> MappedRequest {
+fn unmapped(domain: &str, entries: &[NormalisedEntry<'_>]) -> MappedRequest {
     let normalised = |name| find(entries, name).map(|entry| &*entry.normalised);
     let endpoint = match (normalised("method"), normalised("path"), normalised("generic_key")) {
         (Some(method), Some(path), _) => [method, b" ", path].concat(),

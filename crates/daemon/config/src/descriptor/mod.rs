@@ -3,6 +3,7 @@
 mod index;
 mod kuadrant;
 mod mapping;
+mod spellings;
 mod template;
 mod values;
 

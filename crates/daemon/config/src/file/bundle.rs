@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::read::{open_table, read, read_list, read_table, with_tables};
 use super::{Config, parse_with_lists};
+use crate::encoding::decode_lossy;
 use crate::syntax::error::ConfigErrors;
 use crate::table::listen::HostContext;
 
@@ -28,7 +29,7 @@ impl Bundle {
         let name = file.file_name().map_or(file, Path::new);
         let mut files = BTreeMap::new();
         let mut keep = |path: &Path, bytes: Vec<u8>| {
-            files.insert(path.to_owned(), decode(&bytes, path)?);
+            files.insert(path.to_owned(), decode_lossy(&bytes).into_owned());
             Ok(bytes)
         };
         let bytes = read(file)?;
@@ -37,7 +38,7 @@ impl Bundle {
         })?;
         let config =
             with_tables(config, &mut |table| keep(table, read_table(&folder.join(table))?))?;
-        Ok((Self { text: decode(&bytes, file)?, files }, config))
+        Ok((Self { text: decode_lossy(&bytes).into_owned(), files }, config))
     }
 
     /// Parses the configuration as if it were at `file`, and opens nothing.
@@ -57,9 +58,4 @@ impl Bundle {
         let config = parse_with_lists(self.text.as_bytes(), file, node, &mut content_of)?;
         with_tables(config, &mut content_of)
     }
-}
-
-fn decode(bytes: &[u8], file: &Path) -> Result<String, ConfigErrors> {
-    let text = crate::encoding::decode(bytes);
-    text.map(Into::into).map_err(|error| ConfigErrors::about_file(file, error.to_string()))
 }

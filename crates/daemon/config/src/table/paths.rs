@@ -91,8 +91,8 @@ fn endpoint_error(selector: &Selector, has_name: bool) -> Option<String> {
         )
     } else {
         format!(
-            "at the top of the file, write {AS_SENT} if `/v1/auth`, Envoy's descriptors or \
-             HAProxy's `spoe.conf` must match this spelling, and otherwise `paths = \"normal\"`"
+            "at the top of the file, write {AS_SENT} if `/v1/auth` or Envoy's descriptors \
+             must match this spelling, and otherwise `paths = \"normal\"`"
         )
     };
     Some(format!("the endpoint {} is not in normal form; {advice}", quoted(endpoint)))

@@ -34,7 +34,8 @@ fn a_file_means_the_same_as_its_entries_however_it_is_saved() {
                 "\u{feff}# ours\r\n\r\n  {one}\t# why\r\n\u{feff}# theirs\r\n{two}\u{a0}\r\n\u{1a}"
             ),
         ] {
-            let utf16: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let marked = format!("\u{feff}{text}");
+            let utf16: Vec<_> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
             assert_eq!([hash(place, text.as_bytes()), hash(place, &utf16)], [inline; 2], "{text}");
         }
         assert_ne!(hash(place, one.as_bytes()), inline, "hosts with other lists must differ");
@@ -148,7 +149,7 @@ fn an_error_names_the_file_and_the_line() {
         (1, "*", "cut short"),
         (1, "\"*bot*\",", "quotes"),
         (1, "<html>502</html>", "error page"),
-        (1, "*bot\0\0", "invisible"),
+        (1, "*bot\u{1}", "invisible"),
         (2, "10.1.2.3/8", "write `10.0.0.0/8`"),
         (4, "192.0.0.0/2", "cut short"),
     ] {

@@ -17,7 +17,8 @@ fn encodings_and_line_ends_do_not_change_the_result() {
             let text = format!("{mark}{}", original.replace('\n', line_end));
             assert_eq!(meaning(text.as_bytes()), expected);
             for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-                let bytes: Vec<_> = text.encode_utf16().flat_map(to_bytes).collect();
+                let marked = format!("\u{feff}{}", original.replace('\n', line_end));
+                let bytes: Vec<_> = marked.encode_utf16().flat_map(to_bytes).collect();
                 assert_eq!(meaning(&bytes), expected);
             }
         }

@@ -12,7 +12,8 @@ use crate::check::ticket::{Answer, TicketMatch, rematch};
 use crate::denials::DenialKind;
 use crate::handle::Limiter;
 use crate::model::{
-    Ambiguity, Decision, KEY_FIELD, Missing, Objection, Op, Readings, Request, Unmatched,
+    Ambiguity, Decision, KEY_FIELD, Missing, Objection, Op, Readings, Reason, Request, Unmatched,
+    Verdict,
 };
 use crate::plan::{Combinations, Listing, Routes, Rule};
 use crate::store::StalePlan;
@@ -83,6 +84,34 @@ impl Limiter {
                 return Ok(CheckedReadings { answer, quotas, report, shadow_ambiguity });
             }
         }
+    }
+
+    /// Denies a check with [further endpoints](crate::forwarded::PATH_IGNORES) where a forwarded
+    /// request would be refused: an enforced rule depends on their `ambiguity`, or the file lists
+    /// what may pass and lacks one of them.
+    #[doc(hidden)]
+    pub fn refuse_endpoints(
+        &self,
+        now_ns: u64,
+        request: &Request<'_>,
+        ambiguity: Option<Ambiguity>,
+    ) -> Option<Decision<'_>> {
+        let plan = self.state.plan();
+        let stages = Stages { state: &self.state, plan: &plan, now_ns };
+        if matches!(self.state.listing(now_ns, &plan, request), Ok(Some(_))) {
+            return None;
+        }
+        let objection = ambiguity.and_then(|it| plan.objection_to(it));
+        if let Some(objection) = objection.filter(|it| !it.is_shadow()) {
+            stages.keep_objection(request, objection);
+            return Some(stages.decision(Verdict::uncounted("", Reason::Deny)));
+        }
+        let is_enforced = |index| !plan.rule_at(index).shadow;
+        let is_matched =
+            |route: &[_]| plan.matcher.matched_on(route, request).into_iter().any(is_enforced);
+        let is_unmatched = plan.unmatched() == Unmatched::Deny
+            && !plan.matcher.routes_of_check(request).chunks(1).all(is_matched);
+        is_unmatched.then(|| stages.decision(Verdict::uncounted("", Reason::Unmatched)))
     }
 
     /// Like [`Limiter::service_limits`], for the `decision` on checked readings.

@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 use super::index::{Matches, PatternId};
 use super::networks::NetworkMap;
 use super::pattern::{Pattern, PatternRank};
-use super::spelling::EndpointPatterns;
+use super::spelling::{EndpointPatterns, PATH_IGNORES};
 use super::values::{ListId, ValueCondition, ValueIndex, ValueLists};
 use crate::model::{Network, Request, Selector, caller_network, ip};
 use crate::plan::template::KeyTemplate;
@@ -261,7 +261,7 @@ impl Matcher {
     }
 
     /// The rule of each limit that applies to `request`: its most specific override that matches,
-    /// else the limit itself.
+    /// else the limit itself. With [further endpoints](PATH_IGNORES), each of those has its own rule.
     #[inline]
     pub(crate) fn matched<'a>(
         &'a self,
@@ -300,7 +300,12 @@ impl Matcher {
     }
 
     fn search(&self, request: &Request<'_>, found: &mut Matched) {
-        self.search_with(request, &self.index.matches(request), found);
+        let endpoint = match request.attribute(PATH_IGNORES) {
+            None => self.index.as_written.matches(request.endpoint),
+            Some(lines) if lines.contains(&b'\n') => return self.search_routes(request, found),
+            Some(ignored) => self.index.matches_ignoring(request.endpoint, ignored),
+        };
+        self.search_with(request, &endpoint, found);
     }
 
     /// Like [`Self::matched`], for a request whose endpoint matches the patterns `endpoint`.

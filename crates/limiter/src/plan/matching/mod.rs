@@ -23,6 +23,6 @@ pub(crate) use pattern::{Pattern, matches_every_path};
 pub use pattern::{check_endpoint, endpoint_elsewhere};
 pub use precedence::Precedence;
 pub(crate) use routes::Routes;
-pub use spelling::shared_spelling;
+pub use spelling::{PATH_IGNORES, shared_spelling};
 pub(crate) use values::ValueLists;
 pub use values::check_value_pattern;

@@ -8,12 +8,16 @@ use smallvec::SmallVec;
 use super::index::Matches;
 use super::matcher::{Matched, Matcher, RuleIndex};
 use super::pattern::split_method;
+use super::spelling::PATH_IGNORES;
 use crate::model::{Readings, Request};
 
 /// Even a strict router answers `HEAD` with the handler of `GET`.
 pub(super) const STRICT: &[u8] = b"method";
 pub(super) const LENIENT: &[u8] = b"all";
 const LENIENT_BUT_FOR_CASE: &[u8] = b"method,escapes,slash";
+
+/// A gateway's path has fewer endpoints than this. Each costs a search.
+const ENDPOINTS_MAX: usize = 64;
 
 /// The distinct routes of a request. There is at least one.
 pub(crate) type Routes = SmallVec<[Matches; 2]>;
@@ -48,6 +52,20 @@ impl Matcher {
             }
         }
         routes
+    }
+
+    /// The route of each endpoint of a check. See [`PATH_IGNORES`].
+    pub(crate) fn routes_of_check(&self, request: &Request<'_>) -> Routes {
+        let lines = request.attribute(PATH_IGNORES).unwrap_or_default();
+        let mut lines = lines.split(|byte| *byte == b'\n');
+        let ignored = lines.next().expect("a split is never empty");
+        let endpoints = std::iter::once(request.endpoint).chain(lines).take(ENDPOINTS_MAX);
+        endpoints.map(|it| self.index.matches_ignoring(it, ignored)).collect()
+    }
+
+    #[cold]
+    pub(super) fn search_routes(&self, request: &Request<'_>, found: &mut Matched) {
+        *found = self.matched_on(&self.routes_of_check(request), request);
     }
 
     /// The route of each spelling in the most lenient router. It leaves out those that override the

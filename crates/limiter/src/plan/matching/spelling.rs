@@ -7,13 +7,14 @@ use super::pattern::{PathPattern, Pattern, Segment, split_method};
 use crate::model::Request;
 
 /// The attribute that lists what the application's router ignores: `case`, `slash`, `escapes` and
-/// `method` with commas between them, or `all`.
-const ATTRIBUTE: &str = "path-ignores";
+/// `method` with commas between them, or `all`. The node appends a line for each further endpoint
+/// that an application may take a gateway's path for.
+pub const PATH_IGNORES: &str = "path-ignores";
 
 /// The endpoint patterns of a plan.
 #[derive(Debug, Default)]
 pub(crate) struct EndpointPatterns {
-    as_written: EndpointIndex,
+    pub(super) as_written: EndpointIndex,
     /// The same patterns in lower case, if that changes any.
     folded: Option<EndpointIndex>,
 }
@@ -28,7 +29,7 @@ impl EndpointPatterns {
     /// Every pattern that the endpoint of `request` matches.
     #[inline]
     pub(crate) fn matches(&self, request: &Request<'_>) -> Matches {
-        match request.attribute(ATTRIBUTE) {
+        match request.attribute(PATH_IGNORES) {
             None => self.as_written.matches(request.endpoint),
             Some(ignored) => self.matches_ignoring(request.endpoint, ignored),
         }
@@ -219,7 +220,7 @@ mod tests {
             ("GET /Plain/", "slash,case", Some(4)),
         ] {
             let request = Request::check(endpoint.as_bytes(), b"k")
-                .with_attribute(ATTRIBUTE.as_bytes(), ignored.as_bytes());
+                .with_attribute(PATH_IGNORES.as_bytes(), ignored.as_bytes());
             assert_eq!(patterns.matches(&request)[..], *expected.as_slice(), "{endpoint}");
         }
     }
