@@ -21,6 +21,6 @@ pub use pattern::{InvalidPattern, check_endpoint, endpoint_elsewhere};
 pub(crate) use pattern::{PathPattern, Pattern, Segment, matches_every_path};
 pub use precedence::Precedence;
 pub(crate) use routes::Routes;
-pub use spelling::shared_spelling;
+pub use spelling::{PATH_IGNORES, shared_spelling};
 pub(crate) use values::ValueLists;
 pub use values::check_value_pattern;

@@ -35,12 +35,6 @@ const PRIVATE_KEY_TAG: &str = "PRIVATE KEY";
 const SECRET_TAG: &str = "RLNODE SECRET";
 /// The subject of every authority, and thus the issuer of every node certificate.
 const AUTHORITY_NAME: &str = "rlnode authority";
-/// The DER of the basic constraints extension with `CA:TRUE, pathlen:0`. It marks an authority that
-/// may sign for nodes but not for other authorities. Node certificates do not contain it.
-const IS_AUTHORITY: [u8; 18] = [
-    0x06, 0x03, 0x55, 0x1d, 0x13, 0x01, 0x01, 0xff, 0x04, 0x08, 0x30, 0x06, 0x01, 0x01, 0xff, 0x02,
-    0x01, 0x00,
-];
 /// Prefix of the URI that carries a node's name in its certificate.
 const NAME_URI_PREFIX: &str = "rlnode:node:";
 /// Certificates are backdated by this much, for hosts whose clocks are behind.
@@ -58,43 +52,33 @@ pub struct CertificateFiles {
 }
 
 /// A certificate cannot be read or created from the given input.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
     /// The authority's certificate cannot be read.
+    #[error("it contains no certificate from `rlnode cert init`")]
     Certificate,
     /// The authority's key cannot be read.
+    #[error("it contains no private key that can sign")]
     Key,
     /// The authority's key file has no secret of [`SECRET_BYTES`] bytes.
+    #[error(
+        "it contains no `{SECRET_TAG}` block of {SECRET_BYTES} bytes; use the key file \
+         from `rlnode cert init`"
+    )]
     Secret,
     /// The authority's key does not match its certificate.
+    #[error("it is not the key of that certificate")]
     Pair,
     /// A node's key file has another secret than the authority.
+    #[error("it belongs to a cluster with another secret")]
     OtherSecret,
     /// The validity period is outside the range that a certificate can express.
+    #[error("the certificate would expire after the year 9999")]
     Time,
     /// Key generation or signing failed.
+    #[error("the certificate cannot be created: {0}")]
     Signing(String),
 }
-
-impl fmt::Display for CertificateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Certificate => f.write_str("it contains no certificate from `rlnode cert init`"),
-            Self::Key => f.write_str("it contains no private key that can sign"),
-            Self::Secret => write!(
-                f,
-                "it contains no `{SECRET_TAG}` block of {SECRET_BYTES} bytes; use the key file \
-                 from `rlnode cert init`"
-            ),
-            Self::Pair => f.write_str("it is not the key of that certificate"),
-            Self::OtherSecret => f.write_str("it belongs to a cluster with another secret"),
-            Self::Time => f.write_str("the certificate would expire after the year 9999"),
-            Self::Signing(why) => write!(f, "the certificate cannot be created: {why}"),
-        }
-    }
-}
-
-impl std::error::Error for CertificateError {}
 
 /// Creates an authority that is valid for [`AUTHORITY_DAYS`] from the Unix time `unix_s`. Its key
 /// file includes the cluster's `secret`.
@@ -219,13 +203,15 @@ fn issuer(
     certificate: &Pem,
     pair: KeyPair,
 ) -> Result<Issuer<'static, KeyPair>, CertificateError> {
-    // The DER contains these values verbatim. A byte search recognises the one kind of
-    // certificate that `new_authority` creates, and saves the dozen crates of an X.509 parser.
-    let contains = |bytes: &[u8]| certificate.contents().windows(bytes.len()).any(|at| at == bytes);
-    if !contains(&IS_AUTHORITY) || !contains(name.as_bytes()) {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate.contents())
+        .map_err(|_| CertificateError::Certificate)?;
+    let constraints = parsed.basic_constraints().ok().flatten();
+    let is_authority =
+        constraints.is_some_and(|it| it.value.ca && it.value.path_len_constraint == Some(0));
+    if !is_authority || !parsed.subject().iter_common_name().any(|it| it.as_str() == Ok(name)) {
         return Err(CertificateError::Certificate);
     }
-    if !contains(&pair.subject_public_key_info()) {
+    if parsed.public_key().raw != pair.subject_public_key_info() {
         return Err(CertificateError::Pair);
     }
     // Any dates will do: issued certificates do not include the issuer's validity.

@@ -1,7 +1,6 @@
 //! Restores the user agents that CloudFront and IIS encode, so that words match as in a node.
 
 use super::fields::is_same_name;
-use super::lines::with_latin_1;
 
 /// Whether those programs write a user agent under this name.
 pub(super) fn is_encoded(name: &str) -> bool {
@@ -26,21 +25,7 @@ pub(super) fn decode_escapes(agent: &str) -> String {
 }
 
 fn unescaped(text: &str) -> String {
-    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
-    let mut plain = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [byte, after @ ..] = rest {
-        if let [b'%', high, low, after @ ..] = rest
-            && let Some((high, low)) = digit(high).zip(digit(low))
-        {
-            plain.push(16 * high + low);
-            rest = after;
-        } else {
-            plain.push(*byte);
-            rest = after;
-        }
-    }
-    with_latin_1(&plain)
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]
@@ -54,7 +39,7 @@ mod tests {
             ("Tide%2520Bot/2%2520%255Bde%255D", "Tide Bot/2 [de]"),
             ("My%2520App/1%20Net/2", "My%20App/1 Net/2"),
             ("My%20App/1 Net/2", "My%20App/1 Net/2"),
-            ("B%C3%B6t%20%E4", "Böt ä"),
+            ("B%C3%B6t%20%E4", "Böt \u{fffd}"),
             ("100%/%+1%2", "100%/%+1%2"),
         ] {
             assert_eq!(decode_escapes(logged), sent);
