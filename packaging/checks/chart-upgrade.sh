@@ -5,7 +5,7 @@ source "${BASH_SOURCE[0]%/*}/helm.sh"
 
 readonly VOTERS=exact.voters=3,exact.storageSize=2Gi,exact.storageClass=fast
 readonly NEW_VALUES=tls.secret=server,callers.shop.token.name=shop,listeners.tcp=true,priority=1000
-released=$repository/tests/compatibility/packages
+released=$repository/tests/contract/packages
 
 # Prints the fields of the rendered resources that Kubernetes refuses to change.
 immutable_fields() {

@@ -14,7 +14,7 @@ block() { sed -n "/^# $1\$/,/^\`/{/^\`/!p}" "$repository/docs/connect/recipes/ng
 # Makes standard input a part of nginx's `http` block.
 configure_nginx() { on web sh -ec 'cat >/etc/nginx/conf.d/rlnode.conf; nginx -qt; systemctl reload nginx'; }
 
-# Prints the status and the module's variables for the path $1 of the compatibility entry.
+# Prints the status and the module's variables for the path $1 of the contract's entry.
 result() { curl -s -o /dev/null -w '%{http_code} %header{result}\n' "http://web:8000$1"; }
 
 deb=$(package "${NAME}_*.deb")
@@ -47,7 +47,7 @@ prints '^99 200 21 429$' statuses 'http://web/?[1-120]'
 on web runuser -u nobody -- test ! -w /run/rlnode/rlnode.sock
 
 claim "the released directives and variables work"
-configure_nginx <"$repository/tests/compatibility/packages/nginx-module.conf"
+configure_nginx <"$repository/tests/contract/packages/nginx-module.conf"
 eventually prints '^200 ,,$' result /off
 prints '^200 allowed,,$' result '/?key=alice&cost=100'
 prints '^429 denied,per-key,limit$' result '/?key=alice'

@@ -1,5 +1,5 @@
 //! Tests counting by outcome and the application's own refusal, in process. `tests/node` covers nodes,
-//! and `tests/compatibility` a member.
+//! and `tests/contract` a member.
 
 use std::collections::VecDeque;
 use std::io;

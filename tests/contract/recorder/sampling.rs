@@ -16,7 +16,7 @@ const PIPELINE_LEN: usize = 200;
 /// The recording ends with the first report of `b` that has a capacity. It leaves out the flood's
 /// batches, which take megabytes.
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn sampling() {
     let recorder = Recorder::new("sampling");
     let site = Site::behind_fronts(&recorder.release, "sampling.toml", &["b"]);

@@ -40,7 +40,7 @@ impl Drop for Promises {
             show(&format!(
                 "\nwhat users lose: {}\nThis worked in a release. Make it work again. Change the \
                  entry only for a break that users gain from, and put its upgrade step into the \
-                 changelog. Stored data must always open. See tests/compatibility/README.md.\n",
+                 changelog. Stored data must always open. See tests/contract/README.md.\n",
                 self.loss
             ));
         }
@@ -54,7 +54,7 @@ fn show(text: &str) {
 
 /// Where the data of this test is.
 pub(crate) fn folder() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/compatibility")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/contract")
 }
 
 /// The text of a data file.
@@ -67,6 +67,5 @@ pub(crate) fn text(file: &str) -> String {
 /// What a data file in TOML says.
 #[track_caller]
 pub(crate) fn data<T: DeserializeOwned>(file: &str) -> T {
-    toml::from_str(&text(file))
-        .unwrap_or_else(|error| panic!("tests/compatibility/{file}: {error}"))
+    toml::from_str(&text(file)).unwrap_or_else(|error| panic!("tests/contract/{file}: {error}"))
 }

@@ -12,7 +12,7 @@ use super::{Recorder, released, spawn_released};
 use crate::recordings::site::Site;
 
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn bench() {
     let recorder = Recorder::new("bench");
     let site = Site::cluster(&recorder.release, "bench.toml", &["a", "b"]);

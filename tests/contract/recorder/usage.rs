@@ -23,7 +23,7 @@ const SETTLING: Duration = Duration::from_secs(2);
 const REMEMBERED: u8 = 7;
 
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn standalone() {
     let recorder = Recorder::new("standalone");
     let site = Site::standalone(&recorder.release);
@@ -48,7 +48,7 @@ fn standalone() {
 }
 
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn batches() {
     let recorder = Recorder::new("batches");
     let site = Site::behind_fronts(&recorder.release, "node.toml", &["b"]);
@@ -69,7 +69,7 @@ fn batches() {
 }
 
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn snapshot() {
     let recorder = Recorder::new("snapshot");
     let site = Site::behind_fronts(&recorder.release, "node.toml", &["b"]);
@@ -83,7 +83,7 @@ fn snapshot() {
 
 /// The members `a` and `b` end while they are apart. They then start from their journals, and merge.
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn partition() {
     let recorder = Recorder::new("partition");
     let site = Site::behind_fronts(&recorder.release, "node.toml", &NAMES);
@@ -120,7 +120,7 @@ fn partition() {
 
 /// The member `b` starts from a damaged journal, and the newcomer `a` inherits its gap.
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn gap() {
     let recorder = Recorder::new("gap");
     let site = Site::behind_fronts(&recorder.release, "gap.toml", &["b"]);
@@ -142,7 +142,7 @@ fn gap() {
 
 /// The member `a` gains a limit in which `b` already has usage.
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn fetch() {
     let recorder = Recorder::new("fetch");
     let site = Site::behind_fronts(&recorder.release, "fetch.toml", &["b"]);

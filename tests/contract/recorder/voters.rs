@@ -26,7 +26,7 @@ const FILLER_KEYS: usize = 256;
 const FILLER_FRAMES: u64 = 355;
 
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn voters() {
     let recorder = Recorder::new("voters");
     let scenario = recorder.release.scenario();
@@ -73,7 +73,7 @@ fn voters() {
 
 /// A single voter has no leader, so it still owes its takes when it restarts.
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn owed() {
     let recorder = Recorder::new("owed");
     let site = Site::cluster(&recorder.release, "voter.toml", &["a"]);
@@ -85,7 +85,7 @@ fn owed() {
 /// The voter `a` stops while it does not know what has become of its takes. One successor inquires
 /// about them, and another hands them over.
 #[test]
-#[ignore = "records a release: see tests/compatibility/README.md"]
+#[ignore = "records a release: see tests/contract/README.md"]
 fn doubts() {
     let recorder = Recorder::new("doubts");
     let scenario = recorder.release.scenario();
