@@ -215,7 +215,10 @@ pub(crate) fn check_connections(clients: Vec<(Value, UnixStream)>, promises: &mu
         };
         let mut found = vec![0; expected.len()];
         let read = client.write_all(rest).and_then(|()| client.read_exact(&mut found));
-        let fault = (found != expected).then(|| format!("`{}`: {read:?}", found.escape_ascii()));
+        // The length of HAProxy's frame depends on the rate limit headers that follow the verdict.
+        let from = if listener == "spoe" { 4 } else { 0 };
+        let fault = (found[from..] != expected[from..])
+            .then(|| format!("`{}`: {read:?}", found.escape_ascii()));
         promises.check(&format!("a connection of {listener} continues"), fault.as_slice());
     }
 }

@@ -1,7 +1,8 @@
 //! The set-ups of the pages in docs/operate whose sessions need a cluster.
 
 use testkit::fleet::await_connected;
-use testkit::{Config, Node, check, free_port};
+use testkit::time::PATIENCE;
+use testkit::{Config, Node, check, free_port, wait_until};
 
 use super::nodes::{LOGIN, PER_KEY, THREE, crash_last, fleet, initialised, send};
 use super::reader::Reader;
@@ -18,6 +19,9 @@ pub(super) fn cluster(reader: &mut Reader) {
     let mut nodes = fleet.start();
     let terminal = Terminal::at(&nodes[0]);
     reader.follow("Freshness", &terminal);
+    // A link is up before its first comparison of clocks has returned.
+    let skews = || nodes[0].metrics().text().matches("peer_clock_skew_seconds{").count();
+    wait_until("both clocks are compared", PATIENCE, || skews() == 2);
     // Both sessions show measurements, which a busy machine raises.
     reader.follow_with("Wall clocks", &terminal, Leeway::any(&["0.0"]));
     reader.follow_with("Too much traffic", &terminal, Leeway::any(&["0.0"]));

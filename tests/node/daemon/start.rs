@@ -57,7 +57,7 @@ fn a_node_without_a_file_names_flags_in_its_errors() {
 #[test]
 fn init_quotes_the_path_in_the_command_that_it_proposes() {
     let ended = run_in(folder().path(), &["init", "--limit", "1/s", "--output", "it's new.toml"]);
-    assert!(ended.stdout.contains(r"rlnode --config 'it'\''s new.toml'"), "{ended:?}");
+    assert!(ended.stdout.contains(r#"rlnode --config "it's new.toml""#), "{ended:?}");
 }
 
 #[test]
