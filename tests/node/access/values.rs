@@ -191,8 +191,9 @@ fn answers(node: &Node, (key, path, (name, value)): Caller) -> Vec<String> {
     let mut redis = RespClient::connect(node);
     redis.send(&testkit::resp::command(&["RL.CHECK", key, &endpoint, "ATTR", name, value]));
     answers.push(text_of(&redis.receive()));
-    let attribute = if name == "ip" { "address".to_owned() } else { format!("attr.{name}") };
-    let arguments = [("target", path), ("method", "GET"), ("key", key), (&attribute, value)];
+    let attribute = format!("attr.{name}");
+    let added = if name == "ip" { "address" } else { &attribute };
+    let arguments = [("target", path), ("method", "GET"), ("key", key), (added, value)];
     answers.push(format!("{:?}", SpopClient::connect(node).check(&arguments)));
     let entries = [("site", "zqx-site"), ("key", key), ("route", &endpoint), ("value", value)];
     let reply = GrpcClient::connect(node).check(&call(name, &[Descriptor::of(&entries)]));
