@@ -42,8 +42,10 @@ render 100/day --set nameOverride=null,fullnameOverride=null,openshift=null,stor
 cmp before.json pod.json
 
 claim "a caller or a volume that is \`false\` is gone"
-render 100/day --set callers.shop=false,files.tables=false
-cmp before.json pod.json
+render 100/day --set 'access.anonymous={check}'
+cp pod.json without.json
+render 100/day --set 'access.anonymous={check},callers.shop=false,files.tables=false'
+cmp without.json pod.json
 
 claim "every released value is accepted, and has the default that it had"
 for values in "$VALUES" "cluster.secret.name=secret,storage.hostPath=/usage,exact.voters=3,exact.storageSize=2Gi" \
