@@ -104,7 +104,9 @@ fn verify(program: &str, script: Option<&str>, arguments: &[&str], transports: &
     let Some(network) = Network::open(2) else { return };
     let udp = format!("{}:7400", network.address(0));
     let listen = format!("udp = \"{udp}\"\nhttp = \"{}:0\"", network.address(0));
-    let fixture = Fixture::new(&Config::of_rate("100/h").listen(&listen));
+    let fixture = Fixture::new(
+        &Config::of_rate("100/h").top("access.anonymous = ['check', 'read']").listen(&listen),
+    );
     let _node = Node::spawn(fixture.clone(), fixture.command_on(network.host_process(0)));
     let open = opener(|| {
         let mut command = command_on(network.host_process(1), program);

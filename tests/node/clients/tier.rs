@@ -58,7 +58,7 @@ impl Tier {
             let table = format!("[node.{name}.listen]");
             let listen = replaced(listen, &[("[listen]", &table), ("0.0.0.0", host)]);
             text.push_str(&format!(
-                "{listen}\nudp = false\nhttp = '{host}:0'\nunix = '{name}.sock'\n\
+                "{listen}\nhttp = '{host}:0'\nunix = '{name}.sock'\n\
                  [node.{name}.cluster]\nlisten = '{host}:7401'\n"
             ));
         }
