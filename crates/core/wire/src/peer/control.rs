@@ -41,7 +41,7 @@ pub struct Hello {
     /// The number of members that the node expects or counts, including itself. At most
     /// [`limiter::replication::MEMBERS_MAX`].
     pub size: u32,
-    /// Where the node's usage comes from. `None` means that it knows no [`super::StoredFrame`].
+    /// Where the node's usage comes from. Only a release that is refused sends `None`.
     pub origin: Option<HelloOrigin>,
 }
 
