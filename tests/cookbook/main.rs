@@ -14,7 +14,7 @@ mod time;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use limiter::{Limiter, StoreConfig, WhenFull};
+use limiter::{Limiter, StoreConfig};
 
 use recipe::{Recipe, Row, recipes};
 
@@ -62,7 +62,7 @@ fn run_recipe(recipe: &Recipe<'_>) -> Vec<String> {
 }
 
 fn parse_config(file: &str) -> Result<config::Config, String> {
-    let environment = client::Environment {
+    let environment = client::internals::Environment {
         address: None,
         runtime_directory: None,
         xdg_runtime_dir: Some("/run/user/1000".into()),
@@ -84,12 +84,7 @@ fn limiter(recipe: &Recipe<'_>) -> Result<Limiter, String> {
             .with_customers(limit.name(), table.map_err(|errors| errors.to_string())?)
             .map_err(|why| why.to_string())?;
     }
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [7; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [7; 16]);
     let limiter = Limiter::new(plan, store);
     limiter.set_wall(START_NS, recipe.start_unix_ns);
     Ok(limiter)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use limiter::forwarded::ResponsePart;
+use limiter::internals::ResponsePart;
 use limiter::{Answer, Limiter, StoreConfig, WhenFull};
 use wire::forwarded::{RawRequest, RequestReader};
 
@@ -74,8 +74,7 @@ impl Site {
     fn with_file(title: &'static str, file: &str) -> Self {
         let config = parse_config(file).expect(title);
         let when_full = WhenFull::Overflow;
-        let store =
-            StoreConfig { memory_bytes: 1 << 24, entries_max: None, when_full, secret: [7; 16] };
+        let store = StoreConfig::new(1 << 24, [7; 16]).with_when_full(when_full);
         let limiter = Limiter::new(config.plan, store);
         Self { title, reader: config.live.request, limiter, now_ns: START_NS }
     }

@@ -94,7 +94,9 @@ fn bucket_knows_no_feature(tree: &Tree) -> Findings {
 
 /// The row of each module in the table, counted from the top.
 fn rows(lib: &str) -> BTreeMap<&str, usize> {
-    let cells = lib.lines().filter_map(|line| line.strip_prefix("//! |")?.split('|').next());
+    let cells = lib.lines().filter_map(|line| {
+        line.strip_prefix("//! |").or(line.strip_prefix("// |"))?.split('|').next()
+    });
     cells
         .enumerate()
         .flat_map(|(row, cell)| cell.split('`').skip(1).step_by(2).map(move |name| (name, row)))

@@ -7,6 +7,7 @@
 mod documents;
 mod examples;
 mod layers;
+mod libraries;
 mod manifests;
 mod manual;
 mod sources;

@@ -14,8 +14,10 @@ pub(crate) fn limit(name: &str, rate: &str) -> String {
 
 /// The lines with `overdraft`, `evict` and `when_late` that the only limit of a file amounts to.
 pub(crate) fn settings(file: &str) -> String {
-    let host =
-        config::HostContext { name: "a".into(), environment: client::Environment::default() };
+    let host = config::HostContext {
+        name: "a".into(),
+        environment: client::internals::Environment::default(),
+    };
     let config =
         config::parse(file.as_bytes(), "cluster.toml".as_ref(), &host).expect("a valid file");
     let is_fitted =

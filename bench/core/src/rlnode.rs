@@ -2,11 +2,8 @@
 
 use std::hint::black_box;
 
-use limiter::replication::{ShareConfig, StorePart, View, ViewMember, member_id};
-use limiter::{
-    Decision, Limit, Limiter, Plan, Quota, Rate, Request, RequestError, StoreConfig, Terms,
-    Unmatched, WhenFull,
-};
+use limiter::internals::{ShareConfig, StorePart, View, ViewMember, member_id, Terms};
+use limiter::{Decision, Limit, Limiter, Plan, Quota, Rate, Request, RequestError, StoreConfig, Unmatched, WhenFull};
 
 use crate::CoreResult;
 use crate::case::rate_per_s;
@@ -41,12 +38,7 @@ impl RlnodeLimiter {
         let parameters = (variant == Variant::PerRequest).then_some(Terms { rate, burst: BURST });
         let plan = Plan::compile(limits, Unmatched::Allow)?;
         let plan = if parameters.is_some() { plan.with_carried() } else { plan };
-        let store = StoreConfig {
-            memory_bytes: if keys > 1_000_000 { 4 << 30 } else { 1 << 30 },
-            entries_max: None,
-            when_full: WhenFull::Overflow,
-            secret: [5; 16],
-        };
+        let store = StoreConfig::new(if keys > 1_000_000 { 4 << 30 } else { 1 << 30 }, [5; 16]);
         let limiter = if variant.is_member() {
             Limiter::new_member(plan, store, first_of_three())
         } else {
@@ -191,12 +183,7 @@ mod tests {
         let fault = |burst, keys: KeyList| {
             let quota = Quota::TokenBucket { rate: Rate { count: 1, period_ns: NS_PER_S }, burst };
             let plan = Plan::compile(vec![Limit::new("l", quota)], Unmatched::Allow).unwrap();
-            let store = StoreConfig {
-                memory_bytes: 1 << 20,
-                entries_max: Some(8),
-                when_full: WhenFull::Overflow,
-                secret: [5; 16],
-            };
+            let store = StoreConfig::new(1 << 20, [5; 16]).with_entries_max(Some(8));
             let mut subject = RlnodeLimiter::new(Variant::Single, 1).unwrap();
             subject.limiter = Limiter::new(plan, store);
             subject.check(&keys, || 1);

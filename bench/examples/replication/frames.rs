@@ -11,7 +11,7 @@ use cluster::{
     Output,
 };
 use limiter::Limiter;
-use limiter::replication::ShareConfig;
+use limiter::internals::ShareConfig;
 
 use crate::load::{
     self, BURST_GAP_NS, COUNTED_BURSTS, Callers, NAMES, Outcome, QUIET_NS, SYNC_INTERVAL_NS,

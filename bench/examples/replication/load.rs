@@ -72,5 +72,5 @@ pub(crate) fn plan() -> Plan {
 
 pub(crate) fn store() -> StoreConfig {
     let when_full = WhenFull::Overflow;
-    StoreConfig { memory_bytes: 256 << 20, entries_max: None, when_full, secret: [5; 16] }
+    StoreConfig::new(256 << 20, [5; 16]).with_when_full(when_full)
 }

@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use limiter::{DEFAULT_UNIT, Freshness, Op, Reason, Request, Verdict, Wait};
+use limiter::internals::{DEFAULT_UNIT};
+use limiter::{Freshness, Op, Reason, Request, Verdict, Wait};
 use rateguard::Guard;
 use wire::{DecodedCheck, ERROR_BYTES, ReplyWriter, RequestFrame, Status};
 
@@ -59,30 +60,14 @@ impl Answerer {
                 Some(u64::try_from(retry_after.as_nanos()).unwrap_or(u64::MAX))
             }
         };
-        Ok(limiter::Decision {
-            verdict: self.verdict(retry_after),
-            freshness: self.freshness(),
-            stale_ms: 0,
-            details: Vec::new(),
-        })
+        Ok(limiter::Decision::new(self.verdict(retry_after), self.freshness()))
     }
 
     /// `rateguard` reports only the decision and the retry time. Capacity, remainder and reset time
     /// are encoded as all ones, which means no value.
     fn verdict(&self, retry_after_ns: Option<u64>) -> Verdict<'_> {
         let allowed = retry_after_ns.is_none();
-        Verdict {
-            limit_name: &self.name,
-            allowed,
-            reason: if allowed { Reason::Ok } else { Reason::Limit },
-            shadow: false,
-            limit: None,
-            remaining: None,
-            reset_after: Wait::NEVER,
-            retry_after: Wait::from_ns(retry_after_ns.unwrap_or(0)),
-            delay: Wait::ZERO,
-            window: Wait::ZERO,
-        }
+        { let mut verdict = Verdict::uncounted(&self.name, if allowed { Reason::Ok } else { Reason::Limit }); verdict.allowed = allowed; verdict.reset_after = Wait::NEVER; verdict.retry_after = Wait::from_ns(retry_after_ns.unwrap_or(0)); verdict }
     }
 
     fn freshness(&self) -> Freshness {
@@ -196,7 +181,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_check_that_breaks_a_bound_gets_the_status_that_rlnode_gives_it() {
-        let long = [b'k'; limiter::KEY_BYTES_MAX + 1];
+        let long = [b'k'; limiter::internals::KEY_BYTES_MAX + 1];
         let mut frame = frame_of(&[Request::check(b"", b"kk"), Request::check(b"", b"k")]);
         // Set the first record's key length to 0. The decoder skips the remaining bytes.
         frame[wire::HEADER_BYTES + 10] = 0;

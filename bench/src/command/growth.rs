@@ -13,7 +13,7 @@ use bench::histogram::TimeHistogram;
 use bench::keys::key_text;
 use bench::pin::CpuList;
 use clap::Args;
-use limiter::{Limit, Limiter, Plan, Quota, Rate, Request, StoreConfig, Unmatched, WhenFull};
+use limiter::{Limit, Limiter, Plan, Quota, Rate, Request, StoreConfig, Unmatched};
 use serde::Serialize;
 
 use crate::arguments::{MANY_KEYS_MAX, THREADS_MAX};
@@ -161,12 +161,7 @@ fn limiter() -> Result<Limiter, BenchError> {
 pub(crate) fn limiter_of(quota: Quota, memory_bytes: u64) -> Result<Limiter, BenchError> {
     let plan = Plan::compile(vec![Limit::new("per-key", quota)], Unmatched::Allow)
         .map_err(|error| BenchError::because("invalid limit", error))?;
-    let config = StoreConfig {
-        memory_bytes,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: *b"rlbench's secret",
-    };
+    let config = StoreConfig::new(memory_bytes, *b"rlbench's secret");
     Ok(Limiter::new(plan, config))
 }
 

@@ -12,9 +12,8 @@ use bench::generator::ServerAddress;
 use bench::local::LocalNode;
 use bench::pin::Pins;
 use clap::Args;
-use limiter::{
-    DEFAULT_RESERVATIONS_MAX, Request, ReservationId, ReserveOptions, SettleOutcome, Settlement,
-};
+use limiter::internals::DEFAULT_RESERVATIONS_MAX;
+use limiter::{Request, ReservationId, ReserveOptions, SettleOutcome, Settlement};
 use serde::Serialize;
 use wire::{HEADER_BYTES, RequestWriter, ServerFrame, WriteError};
 

@@ -238,12 +238,7 @@ mod tests {
     fn limiter(burst: u64) -> Limiter {
         let quota = Quota::TokenBucket { rate: Rate { count: 1, period_ns: 1 << 40 }, burst };
         let plan = Plan::compile(vec![Limit::new("l", quota)], Unmatched::Deny).unwrap();
-        let config = StoreConfig {
-            memory_bytes: 1 << 20,
-            entries_max: None,
-            when_full: WhenFull::Deny,
-            secret: [0; 16],
-        };
+        let config = StoreConfig::new(1 << 20, [0; 16]).with_when_full(WhenFull::Deny);
         Limiter::new(plan, config)
     }
 

@@ -24,6 +24,7 @@ pub(crate) const NEEDS_TLS_FEATURE: &str =
 
 /// Where a node listens. For `tcp://` and `tls://`, parse [`Addresses`](crate::Addresses).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum Address {
     /// A UDP port. One frame is one datagram.
     Udp {
@@ -42,6 +43,7 @@ pub enum Address {
 impl Address {
     /// Returns the default addresses of a node in order of preference: the unix socket in each of
     /// [`socket_folders`], then UDP on loopback.
+    #[doc(hidden)]
     pub fn defaults(environment: &Environment) -> Vec<Self> {
         let mut addresses: Vec<Self> = socket_folders(environment)
             .into_iter()
@@ -63,6 +65,7 @@ impl Address {
     ///
     /// # Errors
     /// Fails if the chosen text is not a valid address.
+    #[doc(hidden)]
     pub fn choose(explicit: Option<&str>, environment: &Environment) -> Result<Self, AddressError> {
         if let Some(text) = explicit.or(environment.address.as_deref()) {
             return text.parse();

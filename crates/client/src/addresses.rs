@@ -100,6 +100,7 @@ impl FromStr for Addresses {
 
 /// Why the caller's list of addresses is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum AddressesError {
     /// An entry is not an address, or the environment has unusable credentials for it.
     #[error(transparent)]

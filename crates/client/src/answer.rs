@@ -8,7 +8,10 @@ use limiter::{Freshness, Reason, Verdict, Wait};
 use rustix::io::Errno;
 
 /// The answer to one check. All values belong to the deciding limit.
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// A test can make one from [`Answer::default`], which is a denial without values.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Answer {
     /// Whether the node or the client's fallback answered.
     pub source: Source,
@@ -123,7 +126,8 @@ impl Answer {
 }
 
 /// One limit's verdict on a check.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Detail {
     /// `name`, or `name/override`.
     pub limit_name: String,
@@ -180,9 +184,10 @@ fn to_duration(wait: Wait) -> Option<Duration> {
 }
 
 /// The origin of an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Source {
     /// The node.
+    #[default]
     Node,
     /// The client, because the node did not answer. It follows its [`OnSilence`](crate::OnSilence)
     /// policy in an outage, and otherwise denies.
@@ -191,6 +196,7 @@ pub enum Source {
 
 /// Why the node gave no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Silence {
     /// The client could not connect, or is backing off after a failed attempt. The check was not
     /// sent.

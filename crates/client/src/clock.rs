@@ -12,14 +12,14 @@ const SINCE_BOOT: ClockId = ClockId::Monotonic;
 
 /// Returns the nanoseconds since boot, including suspension. The node uses the same clock.
 #[expect(clippy::disallowed_methods, reason = "the client's only read of the host's clock")]
-pub(crate) fn now_ns() -> u64 {
+pub fn now_ns() -> u64 {
     let reading = rustix::time::clock_gettime(SINCE_BOOT);
     to_ns(Duration::try_from(reading).unwrap_or_default())
 }
 
-/// Returns the wall clock. It only dates the local fallback's `reset_at` and affects no decision.
+/// Returns the wall clock, which aligns windows and dates `reset_at`.
 #[expect(clippy::disallowed_methods, reason = "the client's only read of the wall clock")]
-pub(crate) fn wall() -> SystemTime {
+pub fn wall() -> SystemTime {
     SystemTime::now()
 }
 
@@ -38,7 +38,12 @@ pub(crate) fn sleep(ns: u64) {
     std::thread::sleep(Duration::from_nanos(ns));
 }
 
+/// Converts to nanoseconds of Unix time. A time before 1970 counts as 1970.
+pub fn to_unix_ns(time: SystemTime) -> u64 {
+    to_ns(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
+}
+
 /// Converts to nanoseconds, saturating at about 584 years.
-pub(crate) fn to_ns(duration: Duration) -> u64 {
+pub fn to_ns(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

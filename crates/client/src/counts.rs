@@ -4,6 +4,7 @@ use crate::fallback::Fallback;
 
 /// Counts dropped replies, failed connections and fallback answers since the client was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Counts {
     /// Late or duplicate replies, which no caller was waiting for.
     pub late_replies: u64,

@@ -9,6 +9,7 @@ use crate::Refusal;
 
 /// Why a check has no answer. Nothing was spent for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     /// The caller's request is invalid. It was not sent.
     Request(RequestError),

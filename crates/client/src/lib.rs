@@ -4,9 +4,9 @@
 //! [`Client`] runs on tokio, is cheap to clone, and multiplexes many checks on one socket.
 //! [`blocking::Client`] serves one thread and needs no runtime. Both use the local frame over UDP,
 //! TCP, TLS or unix sockets. Both answer by a policy if the node is silent.
-//! The crate evaluates no limits itself, except those of [`OnSilence::Local`].
+//! [`LocalLimiter`] needs no node.
 
-pub mod address;
+mod address;
 mod addresses;
 mod answer;
 mod backoff;
@@ -23,8 +23,11 @@ mod fallback;
 mod guard;
 mod host;
 mod inbound;
+#[doc(hidden)]
+pub mod internals;
 mod link;
 mod liveness;
+mod local;
 mod nodes;
 mod options;
 mod overload;
@@ -44,7 +47,7 @@ pub use limiter::{
 pub use wire::ratelimit::RateLimitFields;
 pub use wire::{ErrorCode, Status, WriteError};
 
-pub use address::{Address, AddressError, Environment};
+pub use address::{Address, AddressError};
 pub use addresses::{ADDRESS_VARIABLE, ADDRESSES_MAX, Addresses, AddressesError};
 pub use answer::{Answer, Detail, Silence, Source};
 pub use backoff::Backoff;
@@ -53,12 +56,9 @@ pub use counts::Counts;
 pub use credentials::{Credentials, SetupError};
 pub use error::Error;
 pub use guard::ReservationGuard;
+pub use local::LocalLimiter;
 pub use options::{DEFAULT_TIMEOUT, OnSilence, Options, OptionsError, TIMEOUT_MAX};
 pub use pacer::{AcquireError, DENIED_MAX, Pacer, PacerError};
 pub use pending::FRAMES_IN_FLIGHT_MAX;
 pub use refusal::Refusal;
 pub use reservation::{SETTLE_ATTEMPTS_MAX, SettleError};
-// For the commands of `rlnode`, which read the same CA file.
-#[cfg(feature = "tls")]
-#[doc(hidden)]
-pub use tcp::verifier::NodeVerifier;

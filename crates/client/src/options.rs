@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use limiter::{Limit, Limiter, Plan, PlanError, Quota, StoreConfig, Unmatched};
+use limiter::{Limit, Limiter, Plan, PlanError, Quota, Unmatched};
 use wire::NeededWait;
 
+use crate::local::new_limiter;
 use crate::overload::CallTerms;
 use crate::packing::FrameStyle;
 use crate::{Addresses, Backoff};
@@ -101,6 +102,7 @@ impl Options {
 /// How to answer when the node does not. The policy also applies to peeks, debits, refunds and
 /// reserves. [`Answer::source`](crate::Answer::source) always identifies a fallback answer.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum OnSilence {
     /// Allow.
     Open,
@@ -122,10 +124,7 @@ impl OnSilence {
     /// Panics if the system provides no random bytes.
     pub fn local(quota: impl Into<Quota>) -> Result<Self, PlanError> {
         let plan = Plan::compile(vec![Limit::new("local", quota.into())], Unmatched::Allow)?;
-        let mut secret = [0; 16];
-        getrandom::fill(&mut secret).expect("the system has random bytes");
-        let store = StoreConfig::new(LOCAL_MEMORY_BYTES, secret);
-        Ok(Self::Local(Box::new(Limiter::new(plan, store))))
+        Ok(Self::Local(Box::new(new_limiter(plan, LOCAL_MEMORY_BYTES))))
     }
 }
 
@@ -134,6 +133,7 @@ const LOCAL_MEMORY_BYTES: u64 = 16 << 20;
 
 /// Why options cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum OptionsError {
     /// The time-out is zero or above [`TIMEOUT_MAX`].
     #[error(

@@ -257,7 +257,8 @@ impl FrameOutcome {
 mod tests {
     use super::CallContent::Checks;
     use super::*;
-    use limiter::{ATTRIBUTES_MAX, COSTS_MAX, Op, RequestError, VALUE_BYTES_MAX};
+    use limiter::internals::{ATTRIBUTES_MAX, COSTS_MAX, VALUE_BYTES_MAX};
+    use limiter::{Op, RequestError};
     use std::time::Duration;
     use wire::RequestFrame;
 

@@ -4,9 +4,9 @@
 use std::slice;
 use std::time::Duration;
 
+use limiter::internals::COSTS_MAX;
 use limiter::{
-    COSTS_MAX, Costs, Op, Request, Reservation, ReservationId, SettleOutcome, Settled, Settlement,
-    Wait,
+    Costs, Op, Request, Reservation, ReservationId, SettleOutcome, Settled, Settlement, Wait,
 };
 use wire::UnknownCosts;
 
@@ -27,7 +27,7 @@ pub enum SettleError {
     /// all the same. Otherwise the reservation expires.
     #[error("{0}; settle again, or let the reservation expire")]
     Unanswered(Silence),
-    /// The caller named more than [`COSTS_MAX`] costs. Nothing was sent.
+    /// The caller named more than 4 costs. Nothing was sent.
     #[error("a commit has too many costs; name up to {COSTS_MAX}")]
     TooManyCosts,
     /// It failed like a check. A node that has no reservations causes
@@ -49,8 +49,7 @@ pub(crate) struct GuardState {
 
 impl GuardState {
     /// The answer to any settlement of a guard without an id.
-    pub(crate) const NOT_ISSUED: Settled =
-        Settled { outcome: SettleOutcome::Unknown, ttl: Wait::ZERO };
+    pub(crate) const NOT_ISSUED: Settled = Settled::new(SettleOutcome::Unknown, Wait::ZERO);
 
     fn new(reservation: &Reservation) -> Self {
         Self {
@@ -103,7 +102,8 @@ impl OwnedSettlement {
 /// Checks the costs of a commit as a node would.
 pub(crate) fn valid_costs<'a>(costs: &[(&'a [u8], u64)]) -> Result<Costs<'a>, SettleError> {
     let costs = Costs::try_from(costs).map_err(|_| SettleError::TooManyCosts)?;
-    let request = Request { costs, ..Request::check(b"", b"-") };
+    let mut request = Request::check(b"", b"-");
+    request.costs = costs;
     request.validate().map_err(|error| SettleError::Client(error.into()))?;
     Ok(request.costs)
 }

@@ -10,11 +10,12 @@ use std::hint::black_box;
 use std::net::Ipv4Addr;
 use std::ops::ControlFlow;
 
-use limiter::forwarded::CountedEvent;
-use limiter::replication::{Delta, Sender, ShareConfig, StorePart, View, ViewMember, member_id};
+use limiter::internals::{
+    CountedEvent, Delta, Sender, ShareConfig, StorePart, View, ViewMember, member_id,
+};
 use limiter::{
     Answer, Calendar, CalendarSpan, Limit, Limiter, Op, Plan, Quota, Rate, Request, RequestError,
-    Selector, StoreConfig, Ticket, Unmatched, WhenFull, Window,
+    Selector, StoreConfig, Ticket, Unmatched, Window,
 };
 
 const WORKLOADS: [(&str, Node, Limits); 10] = [
@@ -195,12 +196,7 @@ impl Outcome {
 /// Creates the member with the index `me`, or else a standalone limiter.
 fn start(limits: Limits, me: Option<u8>) -> Limiter {
     let plan = Plan::compile(limits.to_vec(), Unmatched::Deny).expect("the limits are valid");
-    let store = StoreConfig {
-        memory_bytes: 1 << 30,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [5; 16],
-    };
+    let store = StoreConfig::new(1 << 30, [5; 16]);
     let limiter = match me {
         None => Limiter::new(plan, store),
         Some(me) => {

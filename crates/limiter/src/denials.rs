@@ -14,8 +14,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-pub use crate::denial_table::{DenialKind, DenialRun};
-use crate::denial_table::{DenialTable, RuleTables};
+pub(crate) use crate::denial_table::DenialKind;
+use crate::denial_table::{DenialRun, DenialTable, RuleTables};
 use crate::model::Request;
 use crate::plan::{ActivePlan, BucketHasher, KeyTemplate, Rule};
 

@@ -24,6 +24,7 @@ use crate::uplink::{PendingReply, Uplink};
 
 /// Bounds and secret of the store.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct StoreConfig {
     /// The memory budget of the tables in bytes, including allocator overhead. The store always has
     /// at least one table of eight entries.
@@ -44,8 +45,33 @@ impl StoreConfig {
         Self { memory_bytes, entries_max: None, when_full: WhenFull::Overflow, secret }
     }
 
+    /// Sets [`Self::memory_bytes`].
+    #[must_use]
+    pub fn with_memory_bytes(self, memory_bytes: u64) -> Self {
+        Self { memory_bytes, ..self }
+    }
+
+    /// Sets [`Self::entries_max`].
+    #[must_use]
+    pub fn with_entries_max(self, entries_max: Option<u64>) -> Self {
+        Self { entries_max, ..self }
+    }
+
+    /// Sets [`Self::when_full`].
+    #[must_use]
+    pub fn with_when_full(self, when_full: WhenFull) -> Self {
+        Self { when_full, ..self }
+    }
+
+    /// Sets [`Self::secret`].
+    #[must_use]
+    pub fn with_secret(self, secret: [u8; 16]) -> Self {
+        Self { secret, ..self }
+    }
+
     /// Returns how much the listed keys of `plan` need, in percent of the most that such a store
     /// sets aside for them. Above 100, other keys can take their room.
+    #[doc(hidden)]
     pub fn listed_percent(&self, plan: &Plan, is_member: bool) -> u64 {
         let Self { memory_bytes, entries_max, .. } = *self;
         StoreBounds { memory_bytes, entries_max, is_member }.listed_percent(plan)

@@ -2,7 +2,7 @@
 
 #![expect(clippy::print_stdout, reason = "the example prints its result")]
 
-use member::limiter::{Limit, Plan, Rate, StoreConfig, Unmatched};
+use member::limiter::{Limit, Plan, Rate, Request, StoreConfig, Unmatched};
 use member::{Clock, Member, Settings, tls::TlsFiles};
 
 #[tokio::main]
@@ -17,7 +17,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let member = Member::start(settings, plan, StoreConfig::new(64 << 20, [0; 16]), Clock::SYSTEM)?;
     member.ready().await;
 
-    let verdict = member.allow(b"alice", b"GET /")?.verdict;
+    let verdict = member.decide(&Request::check(b"GET /", b"alice"))?.verdict;
     println!("allowed: {}, remaining: {:?}", verdict.allowed, verdict.remaining);
     member.leave().await;
     Ok(())

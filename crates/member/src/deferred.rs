@@ -4,11 +4,10 @@
 use std::future::poll_fn;
 use std::time::Duration;
 
-use limiter::replication::PendingReply;
-use limiter::{
-    Answer, BucketId, Decision, Limiter, ReserveAnswer, ReserveTicket, Reserved, Ticket,
-    TogetherAnswer, TogetherTicket,
+use limiter::internals::{
+    BucketId, PendingReply, ReserveAnswer, ReserveTicket, TogetherAnswer, TogetherTicket,
 };
+use limiter::{Answer, Decision, Limiter, Reserved, Ticket};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 

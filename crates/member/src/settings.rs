@@ -5,7 +5,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::Witness;
+use limiter::internals::Witness;
 use rustix::time::ClockId;
 
 use crate::tls::{CredentialsError, Identity, TlsFiles};
@@ -78,10 +78,12 @@ pub struct Settings {
     /// prevents that if all members do it, but one slow member then makes all others deny.
     pub wait_for_late_peers: bool,
     /// An observer that is notified of all local usage.
+    #[doc(hidden)]
     pub witness: Option<Arc<dyn Witness>>,
     /// A socket from [`crate::transport::bind_peer_socket`], on which the member starts paused. It
     /// neither reads the socket nor handles commands until [`crate::Member::resume`]. Meanwhile the
     /// caller can load saved usage into the limiter.
+    #[doc(hidden)]
     pub paused_on: Option<Arc<UdpSocket>>,
 }
 

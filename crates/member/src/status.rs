@@ -8,6 +8,7 @@ use crate::transport;
 
 /// A member as an operator sees it.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Status {
     /// The node and its peers as the cluster's state machine sees them.
     pub cluster: cluster::Status,
@@ -17,6 +18,7 @@ pub struct Status {
     pub certificate_expiry: Expiry,
     /// The transport's refusals, drops and failures since startup. `transport.authority` counts
     /// rejected certificates.
+    #[doc(hidden)]
     pub transport: transport::Snapshot,
     /// The addresses at which this node looks for peers.
     pub addresses: Vec<AddressStatus>,
@@ -46,7 +48,8 @@ pub struct Status {
 
 impl Status {
     /// The status of a member that has not dialled yet.
-    pub(crate) fn new(cluster: cluster::Status, listen: SocketAddr, expiry: Expiry) -> Self {
+    #[doc(hidden)]
+    pub fn new(cluster: cluster::Status, listen: SocketAddr, expiry: Expiry) -> Self {
         Self {
             cluster,
             listen,
@@ -120,6 +123,7 @@ pub struct AddressStatus {
 
 /// The result of dialling an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum AddressState {
     /// The peer at this address is linked.
     Linked,

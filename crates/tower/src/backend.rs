@@ -1,24 +1,20 @@
 //! Decides checks and reservations: in this process, as a cluster member, or at a node.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use client::{Answer, Client, RateLimitFields, ReservationGuard, Source};
+use client::internals::clock;
+use client::{Answer, Client, LocalLimiter, RateLimitFields, ReservationGuard, Source};
+use limiter::internals::ServiceLimit;
+#[cfg(feature = "member")]
+use limiter::internals::SweepTimer;
 use limiter::{
-    Decision, Limiter, Op, Request, RequestError, ReservationId, ReserveOptions, ServiceLimit,
-    Settled, Settlement,
+    Decision, Limiter, Op, Request, RequestError, ReservationId, ReserveOptions, Settled,
+    Settlement,
 };
 use wire::WriteError;
 
-use crate::clock;
 use crate::warning::NodeWarnings;
 
-/// Requests sweep the limiter, so the layer needs no task. At most one does so in this interval.
-const SWEEP_INTERVAL_NS: u64 = 20_000_000;
-/// A sweep of this many buckets takes some tens of microseconds. Under steady traffic, the sweeps
-/// cover 64 MiB of tables in ten seconds.
-const SWEEP_BUCKETS: usize = 8 * 1024;
 /// The size limit of both `RateLimit` headers. Proxies commonly allow 4 KiB for all headers.
 const HEADER_BYTES_MAX: usize = 2 * 1024;
 /// The longest wait of a member's deferred check, as on a node.
@@ -28,7 +24,7 @@ pub(crate) const MAX_WAIT_MAX: Duration = Duration::from_secs(1);
 /// What decides the checks of a layer.
 #[derive(Debug)]
 pub(crate) enum LimitBackend {
-    InProcess(Arc<Limiter>, SweepTimer),
+    InProcess(LocalLimiter),
     /// The duration bounds the wait of a deferred check.
     #[cfg(feature = "member")]
     Member(member::Member, Duration, SweepTimer),
@@ -100,9 +96,13 @@ impl LimitBackend {
     ) -> Result<(Answer, RateLimitFields), NoDecision> {
         let mut limits = Vec::new();
         match self {
-            Self::InProcess(limiter, timer) => {
-                let now_ns = maintain_limiter(limiter, timer);
-                match limiter.check_with_limits(now_ns, request, false, &mut limits)? {
+            Self::InProcess(local) => {
+                match local.limiter().check_with_limits(
+                    local.now_ns(),
+                    request,
+                    false,
+                    &mut limits,
+                )? {
                     limiter::Answer::Decided(decision) => Ok(describe(&decision, &limits)),
                     limiter::Answer::Held(_) => unreachable!("the check may not be deferred"),
                 }
@@ -126,10 +126,11 @@ impl LimitBackend {
         request: &Request<'_>,
         ttl: Option<Duration>,
     ) -> Result<((Answer, RateLimitFields), Option<Grant>), NoDecision> {
-        let options = ReserveOptions { ttl, ..ReserveOptions::default() };
+        let options = ReserveOptions::default().with_ttl(ttl);
         let (limiter, now_ns, reserved): (&Limiter, _, _) = match self {
-            Self::InProcess(limiter, timer) => {
-                let now_ns = maintain_limiter(limiter, timer);
+            Self::InProcess(local) => {
+                let now_ns = local.now_ns();
+                let limiter = local.limiter();
                 (limiter, now_ns, limiter.reserve(now_ns, std::slice::from_ref(request), &options)?)
             }
             #[cfg(feature = "member")]
@@ -170,9 +171,7 @@ impl LimitBackend {
         settlement: &Settlement<'_>,
     ) -> Settled {
         let settled = match self {
-            Self::InProcess(limiter, _) => {
-                limiter.settle_reservation(clock::now_ns(), id, settlement)
-            }
+            Self::InProcess(local) => local.settle_reservation(id, settlement),
             #[cfg(feature = "member")]
             Self::Member(member, ..) => {
                 member.settle_reservation_at((member.clock().now_ns)(), id, settlement)
@@ -185,7 +184,7 @@ impl LimitBackend {
     /// Returns the limiter, if it is in this process.
     pub(crate) fn limiter(&self) -> Option<&Limiter> {
         match self {
-            Self::InProcess(limiter, _) => Some(limiter),
+            Self::InProcess(local) => Some(local.limiter()),
             #[cfg(feature = "member")]
             Self::Member(member, ..) => Some(member.limiter()),
             Self::Node(..) => None,
@@ -216,23 +215,11 @@ fn apply_policy(
     if is_closed { Err(NoDecision::Unavailable) } else { Ok((answer, fields)) }
 }
 
-/// Sweeps if that is due, and returns the limiter's time.
-fn maintain_limiter(limiter: &Limiter, timer: &SweepTimer) -> u64 {
-    let now_ns = clock::now_ns();
-    if timer.is_due(now_ns) {
-        limiter.follow_wall(now_ns, clock::to_unix_ns(clock::wall()));
-        sweep(limiter, now_ns);
-    }
-    now_ns
-}
-
 /// Sweeps if that is due, and returns the member's time.
 #[cfg(feature = "member")]
 fn maintain_member(member: &member::Member, timer: &SweepTimer) -> u64 {
     let now_ns = (member.clock().now_ns)();
-    if timer.is_due(now_ns) {
-        sweep(member.limiter(), now_ns);
-    }
+    timer.sweep(member.limiter(), now_ns);
     now_ns
 }
 
@@ -241,25 +228,9 @@ fn meets_all_of(one: &Answer, other: &Answer) -> bool {
     !other.details_cut && other.details.iter().all(|it| meets(&it.limit_name))
 }
 
-fn sweep(limiter: &Limiter, now_ns: u64) {
-    limiter.sweep(now_ns, SWEEP_BUCKETS.min(limiter.sweep_round()));
-}
-
 fn describe(decision: &Decision<'_>, limits: &[ServiceLimit<'_>]) -> (Answer, RateLimitFields) {
     let answer = Answer::from_decision(Source::Node, decision, clock::wall());
     (answer, RateLimitFields::new(limits, HEADER_BYTES_MAX))
-}
-
-/// When the next sweep is due, in nanoseconds of the limiter's clock.
-#[derive(Debug, Default)]
-pub(crate) struct SweepTimer(AtomicU64);
-
-impl SweepTimer {
-    /// Returns `true` to one caller in each interval.
-    fn is_due(&self, now_ns: u64) -> bool {
-        let next = |due_ns| (now_ns >= due_ns).then(|| now_ns.saturating_add(SWEEP_INTERVAL_NS));
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
-    }
 }
 
 impl From<RequestError> for NoDecision {
@@ -288,17 +259,5 @@ impl From<member::CheckError> for NoDecision {
             member::CheckError::Request(error) => error.into(),
             _ => Self::Unavailable,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_request_in_each_interval_sweeps() {
-        let timer = SweepTimer::default();
-        let times_ns = [5, 5, SWEEP_INTERVAL_NS + 4, SWEEP_INTERVAL_NS + 5, SWEEP_INTERVAL_NS + 6];
-        assert_eq!(times_ns.map(|now_ns| timer.is_due(now_ns)), [true, false, false, true, false]);
     }
 }

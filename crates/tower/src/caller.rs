@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use http::HeaderName;
 use http::request::Parts;
-use limiter::{Network, caller_network, forwarded_addresses};
+use limiter::Network;
+use limiter::internals::{caller_network, forwarded_addresses};
 
 /// One customer usually has a whole network of this size, so its addresses share a key.
 const IPV6_PREFIX: u8 = 64;

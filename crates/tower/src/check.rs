@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use http::request::Parts;
 use http::{Method, Uri};
-use limiter::{DEFAULT_UNIT, Request};
+use limiter::Request;
+use limiter::internals::DEFAULT_UNIT;
 
 /// All callers without a key share this one.
 const ANONYMOUS: &[u8] = b"-";
@@ -73,7 +74,7 @@ impl HttpCheck {
     /// Returns `None` if there are too many attributes or costs.
     pub(crate) fn to_request(&self) -> Option<Request<'_>> {
         let key = if self.key.is_empty() { ANONYMOUS } else { &self.key };
-        let mut request = Request { details: true, ..Request::check(&self.endpoint, key) };
+        let mut request = Request::check(&self.endpoint, key).with_details(true);
         for (name, value) in &self.attributes {
             request.attributes.try_push((name.as_bytes(), value)).ok()?;
         }

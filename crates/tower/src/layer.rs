@@ -5,14 +5,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Addresses, AddressesError, Answer, Client, Options, RateLimitFields};
+use client::{Addresses, AddressesError, Answer, Client, LocalLimiter, Options, RateLimitFields};
 use http::request::Parts;
 use http::{HeaderName, Response};
-use limiter::{Limit, Limiter, Network, Plan, Quota, Request, StoreConfig, Unmatched};
+use limiter::{Limiter, Network, Plan, Quota, Request};
 use tower_layer::Layer;
 
 use crate::attempt::Attempt;
-use crate::backend::{LimitBackend, NoDecision, SweepTimer};
+use crate::backend::{LimitBackend, NoDecision};
 use crate::caller::{CallerKey, TrustedProxies, address_key, client_address};
 use crate::check::{HttpCheck, has_dot_segment};
 use crate::cors::PreflightMemory;
@@ -20,9 +20,6 @@ use crate::passage::Passage;
 use crate::response;
 use crate::service::RateLimit;
 use crate::warning::NodeWarnings;
-
-/// The memory cap of a limiter that the layer creates: enough for two million active keys.
-const MEMORY_BYTES: u64 = 64 << 20;
 
 /// Limits the requests to a service. It answers a denied request with 429 and
 /// `application/problem+json`, and adds rate limit headers to every response.
@@ -52,8 +49,8 @@ impl RateLimitLayer {
     /// that as an error.
     #[track_caller]
     pub fn new(quota: impl Into<Quota>) -> Self {
-        match Plan::compile(vec![Limit::new("per-key", quota.into())], Unmatched::Allow) {
-            Ok(plan) => Self::from_plan(plan),
+        match LocalLimiter::new(quota) {
+            Ok(local) => Self::from_backend(LimitBackend::InProcess(local)),
             Err(error) => panic!("{error}"),
         }
     }
@@ -64,15 +61,13 @@ impl RateLimitLayer {
     /// # Panics
     /// Panics if the system provides no random bytes.
     pub fn from_plan(plan: Plan) -> Self {
-        let mut secret = [0; 16];
-        getrandom::fill(&mut secret).expect("the system has random bytes");
-        Self::from_limiter(Arc::new(Limiter::new(plan, StoreConfig::new(MEMORY_BYTES, secret))))
+        Self::from_backend(LimitBackend::InProcess(LocalLimiter::from_plan(plan)))
     }
 
     /// Decides with `limiter`, which the layer also sweeps. Any other user of the limiter must pass
     /// the time of `CLOCK_BOOTTIME`, as the layer does. On macOS, that is `CLOCK_MONOTONIC`.
     pub fn from_limiter(limiter: Arc<Limiter>) -> Self {
-        Self::from_backend(LimitBackend::InProcess(limiter, SweepTimer::default()))
+        Self::from_backend(LimitBackend::InProcess(LocalLimiter::from_limiter(limiter)))
     }
 
     /// Decides as a member of a cluster, whose limiter the layer also sweeps. Requests get 503
@@ -87,7 +82,11 @@ impl RateLimitLayer {
     /// one round trip, bursts and large costs are denied although units are left.
     #[cfg(feature = "member")]
     pub fn from_member_with_max_wait(member: member::Member, max_wait: Duration) -> Self {
-        Self::from_backend(LimitBackend::Member(member, max_wait, SweepTimer::default()))
+        Self::from_backend(LimitBackend::Member(
+            member,
+            max_wait,
+            limiter::internals::SweepTimer::default(),
+        ))
     }
 
     /// Asks the node in `RLNODE_ADDR`, or else the one on this host. Requests pass while it is

@@ -6,7 +6,6 @@ mod backend;
 mod body;
 mod caller;
 mod check;
-mod clock;
 mod cors;
 mod layer;
 mod outcome;

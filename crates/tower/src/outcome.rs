@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
-use limiter::{Costs, DEFAULT_UNIT};
+use limiter::Costs;
+use limiter::internals::DEFAULT_UNIT;
 
 const DEFAULT_FAILURE_UNIT: &str = "failures";
 

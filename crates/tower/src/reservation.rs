@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use client::internals::clock;
 use client::{Error, SettleError};
 use limiter::{ReservationId, Settlement};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::backend::{Grant, LimitBackend};
-use crate::clock;
 use crate::outcome::{Ending, Outcome};
 use crate::warning::CommitWarnings;
 

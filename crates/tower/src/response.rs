@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use client::internals::clock;
 use client::{Answer, RateLimitFields, Source};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 use wire::problem::{ABOUT_BLANK, DenialText, MEDIA_TYPE};
 
 use crate::backend::NoDecision;
-use crate::clock;
 
 /// Adds the headers that describe the caller's quota. A fallback's answer says nothing about it.
 ///

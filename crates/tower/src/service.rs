@@ -5,13 +5,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use client::internals::clock;
 use http::{Request, Response};
 use tower_service::Service;
 
 use crate::attempt::Attempt;
 use crate::cors::CrossOriginCall;
 use crate::layer::RateLimitLayer;
-use crate::{clock, response};
+use crate::response;
 
 /// Limits the requests to the service `S`. [`RateLimitLayer`] creates it.
 ///

@@ -14,16 +14,11 @@ from pathlib import Path
 from typing import Any
 
 LIBRARIES = ("limiter", "member", "client", "rlnode_tower")
-INTERNAL = "limiter::replication"
 # Programs only read these structs, so they may get new fields.
 REPORTS = (
     "cluster::Counts",
     "cluster::PeerStatus",
     "cluster::Status",
-    "limiter::replication::ShareCounts",
-    "member::Status",
-    "member::tls::Expiry",
-    "member::transport::Snapshot",
 )
 
 # The name of a crate, and the id of an item in it.
@@ -64,8 +59,7 @@ class Workspace:
                 self.add_export(f"{path}::{child['name']}", (key[0], number))
 
     def public_paths(self) -> set[str]:
-        paths = {path for path in self.exports if path.startswith(LIBRARIES)}
-        return {path for path in paths if not path.startswith(INTERNAL)}
+        return {path for path in self.exports if path.startswith(LIBRARIES)}
 
     def resolve(self, key: Key) -> Key:
         """Returns the key of the same item in the crate that defines it."""
@@ -76,8 +70,6 @@ class Workspace:
 
     def promised(self) -> set[Key]:
         pending = {self.resolve(self.exports[path]) for path in self.public_paths()}
-        internal = {key for at, key in self.exports.items() if at.startswith(INTERNAL)}
-        internal -= pending
         found: set[Key] = set()
         while pending:
             key = pending.pop()
@@ -85,8 +77,6 @@ class Workspace:
             if item is None or not is_documented(item) or "module" in item["inner"]:
                 continue
             used = {self.resolve((key[0], it)) for it in ids_in(item["inner"])}
-            if "function" in item["inner"] and used & internal:
-                continue
             found.add(key)
             pending |= used - found
         # The tool finds an item only through its modules.

@@ -5,11 +5,11 @@ use std::ffi::OsString;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use client::address::{
-    DEFAULT_UDP_PORT, SEQPACKET_SUFFIX, SOCKET_FILE_NAME, SOCKET_PATH_BYTES_MAX,
+use client::internals::{
+    DEFAULT_UDP_PORT, Environment, SEQPACKET_SUFFIX, SOCKET_FILE_NAME, SOCKET_PATH_BYTES_MAX,
     default_socket_path, is_private_folder, private_folder, service_folder, socket_folders,
 };
-use client::{Address, AddressError, Environment};
+use client::{Address, AddressError};
 
 use crate::promise::Promises;
 

@@ -39,6 +39,7 @@ async fn serve(address: &str) -> Outcome {
         malformed_replies,
         failed_connections,
         fallback_answers,
+        ..
     } = client.counts();
     assert_eq!((late_replies, unknown_replies, malformed_replies), (0, 0, 0));
     assert_eq!((failed_connections, fallback_answers), (0, 0));
@@ -66,6 +67,7 @@ async fn every_field_of_an_answer(client: &Client) -> Outcome {
         stale,
         details,
         details_cut,
+        ..
     } = client.check(&request).await?;
     assert_eq!((source, allowed, limit_name.as_str()), (Source::Node, true, "uploads"));
     assert_eq!((limit, remaining), (Some(1_000), Some(600)));
@@ -89,6 +91,7 @@ async fn every_field_of_an_answer(client: &Client) -> Outcome {
         reset_after,
         retry_after,
         delay,
+        ..
     } = details[0].clone();
     assert_eq!(
         (limit_name.as_str(), allowed, reason, shadow),

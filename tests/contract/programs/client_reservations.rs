@@ -27,7 +27,9 @@ fn upload(bytes: u64) -> Request<'static> {
 }
 
 fn range() -> ReserveOptions<'static> {
-    ReserveOptions { ttl: Some(MINUTE), min_costs: [(&b"bytes"[..], 100)].into_iter().collect() }
+    ReserveOptions::default()
+        .with_ttl(MINUTE)
+        .with_min_costs([(&b"bytes"[..], 100)].into_iter().collect())
 }
 
 async fn reserve(addresses: Addresses) -> Result<(), Box<dyn Error>> {
@@ -40,7 +42,7 @@ async fn reserve(addresses: Addresses) -> Result<(), Box<dyn Error>> {
     let guard: ReservationGuard =
         client.reserve(&upload(4_000), &range()).await?.1.ok_or("denied")?;
     assert_eq!((guard.granted(), guard.ttl()), (&[1_000][..], Some(MINUTE)));
-    let Settled { outcome, ttl } = guard.renew(Some(2 * MINUTE)).await?;
+    let Settled { outcome, ttl, .. } = guard.renew(Some(2 * MINUTE)).await?;
     assert_eq!((outcome, ttl.to_secs()), (SettleOutcome::Ok, Some(120)));
     let id: ReservationId = guard.id().ok_or("no id")?;
     // The future borrows nothing, so it can run in a task.
@@ -107,6 +109,7 @@ fn a_local_limit_decides_for_a_silent_node() -> Result<(), Box<dyn Error>> {
     match Addresses::try_from(Vec::new()) {
         Err(AddressesError::Count(count)) => assert_eq!(count, 0_usize),
         other @ (Ok(_) | Err(AddressesError::Address(_))) => panic!("{other:?}"),
+        _ => unreachable!("a new variant"),
     }
     let _: fn() -> Result<Addresses, AddressesError> = Addresses::from_environment;
     assert_eq!((ADDRESS_VARIABLE, ADDRESSES_MAX, SETTLE_ATTEMPTS_MAX), ("RLNODE_ADDR", 16, 4));

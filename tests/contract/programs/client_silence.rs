@@ -4,7 +4,7 @@ use std::error::Error;
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use client::limiter::{Limit, Limiter, Plan, PlanError, Quota, StoreConfig, Unmatched, WhenFull};
+use client::limiter::{Limit, Limiter, Plan, PlanError, Quota, StoreConfig, Unmatched};
 use client::{
     Address, Backoff, Client, Freshness, OnSilence, Options, Rate, Reason, Request, Silence,
     Source, blocking,
@@ -20,12 +20,7 @@ fn own_limit() -> Result<Limiter, PlanError> {
     let rate = Rate { count: 2, period_ns: 3_600_000_000_000 };
     let limit = Limit::new("alone", Quota::TokenBucket { rate, burst: 2 });
     let plan = Plan::compile(vec![limit], Unmatched::Allow)?;
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [7; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [7; 16]);
     Ok(Limiter::new(plan, store))
 }
 

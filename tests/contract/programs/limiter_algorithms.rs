@@ -16,12 +16,7 @@ const MONDAY_NS: u64 = 1_767_571_200 * SECOND_NS;
 
 fn limiter(quota: Quota) -> Limiter {
     let plan = Plan::compile(vec![Limit::new("l", quota)], Unmatched::Allow).expect("a limit");
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Deny,
-        secret: [0; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [0; 16]).with_when_full(WhenFull::Deny);
     let limiter = Limiter::new(plan, store);
     limiter.set_wall(SECOND_NS, MONDAY_NS);
     limiter

@@ -1,6 +1,7 @@
 //! Programs of release 0.6.0 that select requests by lists and wildcards.
 
-use limiter::{Limit, PATTERN_BYTES_MAX, PATTERNS_MAX, Plan, Quota, Selector, Unmatched};
+use limiter::internals::{PATTERN_BYTES_MAX, PATTERNS_MAX};
+use limiter::{Limit, Plan, Quota, Selector, Unmatched};
 
 #[test]
 fn a_selector_takes_conditions_and_tells_them() {

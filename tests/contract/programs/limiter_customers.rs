@@ -3,11 +3,13 @@
 use std::error::Error;
 use std::net::IpAddr;
 
+use limiter::internals::{
+    CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, KeyStanding, KeyUsage,
+    TogetherAnswer, UsageReader, caller_network,
+};
 use limiter::{
-    CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, CustomerError, CustomerPlan,
-    CustomerPlanId, CustomerTable, CustomerTableBuilder, KeyStanding, KeyUsage, Limit, Limiter,
-    Plan, Quota, Rate, Request, StoreConfig, TogetherAnswer, Unmatched, UsageReader,
-    caller_network,
+    CustomerError, CustomerPlan, CustomerPlanId, CustomerTable, CustomerTableBuilder, Limit,
+    Limiter, Plan, Quota, Rate, Request, StoreConfig, Unmatched,
 };
 
 use crate::promise::Promises;
@@ -32,10 +34,10 @@ fn word_for(error: CustomerError) -> String {
 
 fn customers(limit: &Limit) -> Result<CustomerTable, Box<dyn Error>> {
     let mut builder: CustomerTableBuilder<'_> = CustomerTable::builder(limit)?;
-    let plan = CustomerPlan { name: Some("pro".to_owned()), quota: Rate::per_hour(100).into() };
+    let plan = CustomerPlan::new(Some("pro".to_owned()), Rate::per_hour(100).into());
     plan.validate(limit)?;
     let pro: CustomerPlanId = builder.add_plan(plan)?;
-    let own = builder.add_plan(CustomerPlan { name: None, quota: Rate::per_hour(5).into() })?;
+    let own = builder.add_plan(CustomerPlan::new(None, Rate::per_hour(5).into()))?;
     assert!(builder.add_row(b"ann", pro)? && builder.add_row(b"bob", own)?);
     assert_eq!(builder.add_row(b"ann", own).map_err(word_for), Err("row 0".to_owned()));
     assert_eq!(builder.add_row(b"", own).map_err(word_for), Err("length".to_owned()));

@@ -2,8 +2,7 @@
 
 use limiter::{
     Decision, Freshness, Limit, Limiter, Missing, Op, Override, Plan, PlanError, Quota, Rate,
-    Reason, Request, RequestError, Selector, StoreConfig, Unmatched, Verdict, Wait, WhenFull,
-    WhenIsolated,
+    Reason, Request, RequestError, Selector, StoreConfig, Unmatched, Verdict, Wait, WhenIsolated,
 };
 
 use crate::promise::Promises;
@@ -29,7 +28,7 @@ fn limits() -> Vec<Limit> {
     let per_key = Limit::new("per-key", bucket(100, HOUR, 100))
         .with_selector(Selector::default())
         .with_key("{key}")
-        .with_unit(limiter::DEFAULT_UNIT)
+        .with_unit(limiter::internals::DEFAULT_UNIT)
         .with_missing(Missing::Skip)
         .with_ipv6_prefix(64)
         .with_shadow(false)
@@ -48,12 +47,7 @@ fn limits() -> Vec<Limit> {
 }
 
 fn limiter(limits: Vec<Limit>, unmatched: Unmatched) -> Result<Limiter, PlanError> {
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: Some(10_000),
-        when_full: WhenFull::Overflow,
-        secret: [7; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [7; 16]).with_entries_max(Some(10_000));
     Ok(Limiter::new(Plan::compile(limits, unmatched)?, store))
 }
 
@@ -64,7 +58,7 @@ fn an_answer_has_every_field_that_it_had() {
     let mut request =
         Request::check(b"GET /", b"alice").with_cost(10).with_unit_cost(b"bytes", 900);
     request.details = true;
-    let Decision { verdict, freshness, stale_ms, details } =
+    let Decision { verdict, freshness, stale_ms, details, .. } =
         limiter.decide(SECOND_NS, &request).expect("a decision");
     assert_eq!((freshness, stale_ms), (Freshness::Alone, 0));
     let Verdict {
@@ -78,6 +72,7 @@ fn an_answer_has_every_field_that_it_had() {
         retry_after,
         delay,
         window,
+        ..
     } = verdict;
     assert_eq!((limit_name, allowed, reason, shadow), ("bytes", true, Reason::Ok, false));
     assert_eq!((limit, remaining), (Some(1_000), Some(100)));

@@ -3,9 +3,10 @@
 use std::error::Error;
 use std::time::Duration;
 
+use limiter::internals::{LOCKOUT_STEPS_MAX, ServiceLimit};
 use limiter::{
-    Answer, BillingDay, Calendar, CalendarSpan, LOCKOUT_STEPS_MAX, Limit, Limiter, Lockout, Plan,
-    Quota, Rate, Request, ServiceLimit, StoreConfig, Unmatched, Window,
+    Answer, BillingDay, Calendar, CalendarSpan, Limit, Limiter, Lockout, Plan, Quota, Rate,
+    Request, StoreConfig, Unmatched, Window,
 };
 
 use crate::promise::Promises;

@@ -2,7 +2,8 @@
 
 use std::error::Error;
 
-use limiter::{Leeway, Limit, Overdraft, Plan, Rate, Unmatched, WhenLate};
+use limiter::internals::Leeway;
+use limiter::{Limit, Overdraft, Plan, Rate, Unmatched, WhenLate};
 
 #[test]
 fn a_limit_can_have_an_overdraft_with_a_price() -> Result<(), Box<dyn Error>> {

@@ -3,11 +3,14 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use limiter::internals::{
+    DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, REMEMBERED_FOR, ReservationCounts, ReserveAnswer,
+    ReserveTicket, ServiceLimit, TTL_MAX,
+};
 use limiter::{
-    Answer, DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, InvalidReservationId, Limit, Limiter, Network,
-    OnExpiry, Plan, Quota, REMEMBERED_FOR, Rate, Reason, Request, Reservation, ReservationCounts,
-    ReservationId, ReserveAnswer, ReserveOptions, ReserveTicket, Reserved, ServiceLimit,
-    SettleOutcome, Settled, Settlement, StoreConfig, TTL_MAX, Unmatched, WhenFull,
+    Answer, InvalidReservationId, Limit, Limiter, Network, OnExpiry, Plan, Quota, Rate, Reason,
+    Request, Reservation, ReservationId, ReserveOptions, Reserved, SettleOutcome, Settled,
+    Settlement, StoreConfig, Unmatched, WhenFull,
 };
 
 use crate::promise::Promises;
@@ -40,14 +43,15 @@ fn constructors_and_constants_mean_what_they_meant() {
         assert_eq!(rate, Rate::per(5, Duration::from_secs(seconds)));
         assert_eq!(Quota::from(rate), Quota::TokenBucket { rate, burst: 5 });
     }
-    let StoreConfig { memory_bytes, entries_max, when_full, secret } = StoreConfig::new(9, [7; 16]);
+    let StoreConfig { memory_bytes, entries_max, when_full, secret, .. } =
+        StoreConfig::new(9, [7; 16]);
     assert_eq!(
         (memory_bytes, entries_max, when_full, secret),
         (9, None, WhenFull::Overflow, [7; 16])
     );
     assert_eq!([DEFAULT_TTL, REMEMBERED_FOR, TTL_MAX].map(|it| it.as_secs()), [60, 3_600, 86_400]);
     assert_eq!((DEFAULT_RESERVATIONS_MAX, OnExpiry::default()), (200_000, OnExpiry::Charge));
-    let (OnExpiry::Charge | OnExpiry::Return) = OnExpiry::default();
+    assert_ne!(OnExpiry::default(), OnExpiry::Return);
     let network: Network = "192.0.2.0/24".parse().expect("a network");
     assert!(network.contains([192, 0, 2, 7].into()));
 
@@ -63,6 +67,7 @@ fn constructors_and_constants_mean_what_they_meant() {
             SettleOutcome::Repeated => ("repeated", false),
             SettleOutcome::Expired => ("expired", false),
             SettleOutcome::Unknown => ("unknown", false),
+            _ => unreachable!("a new variant"),
         };
         assert_eq!((outcome.as_str(), outcome.is_accepted()), expected);
     }
@@ -87,7 +92,7 @@ fn batches_are_decided_as_they_were() {
     );
     assert_eq!(allowed, [true, false, true, false, false]);
 
-    let request = Request { details: true, ..call(9) };
+    let request = call(9).with_details(true);
     let decision = limiter.decide(NOW_NS, &request).expect("valid");
     let ServiceLimit { limit_name, unit, limit, window, remaining, more_after } =
         limiter.service_limits(NOW_NS, &request, &decision).remove(0);
@@ -101,10 +106,11 @@ fn reservations_are_settled_as_they_were() {
     let _promise = Promises::new(LOSS);
     let limiter = limiter();
     let min_costs = [(&b"tokens"[..], 100)].into_iter().collect();
-    let range = ReserveOptions { ttl: Some(Duration::from_secs(10)), min_costs };
+    let range =
+        ReserveOptions::default().with_ttl(Duration::from_secs(10)).with_min_costs(min_costs);
     let reserve = |now_ns| limiter.reserve(now_ns, &[call(4_000)], &range).expect("valid");
-    let Reserved { decision, reservation } = reserve(NOW_NS);
-    let Reservation { id, ttl, granted } = reservation.expect("allowed");
+    let Reserved { decision, reservation, .. } = reserve(NOW_NS);
+    let Reservation { id, ttl, granted, .. } = reservation.expect("allowed");
     assert_eq!(
         (decision.verdict.allowed, ttl.to_secs(), &granted[..]),
         (true, Some(10), &[1_000][..])
@@ -113,12 +119,13 @@ fn reservations_are_settled_as_they_were() {
     for settlement in
         [Settlement::Renew(Some(Duration::from_secs(20))), commit, Settlement::Release]
     {
-        let Settled { outcome, ttl } =
+        let Settled { outcome, ttl, .. } =
             limiter.settle_reservation(NOW_NS, id, &settlement).expect("valid");
         let expected = match settlement {
             Settlement::Renew(_) => (SettleOutcome::Ok, Some(20)),
             Settlement::Commit(_) => (SettleOutcome::Ok, Some(0)),
             Settlement::Release => (SettleOutcome::Repeated, Some(0)),
+            _ => unreachable!("a new variant"),
         };
         assert_eq!((outcome, ttl.to_secs()), expected);
     }

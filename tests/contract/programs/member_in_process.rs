@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use limiter::{
     Answer, Decision, Freshness, Limit, Op, Plan, Quota, Rate, Request, RequestError, StoreConfig,
-    Unmatched, WhenFull,
+    Unmatched,
 };
 use member::tls::TlsFiles;
 use member::{CheckError, Clock, Member, Settings, StartError};
@@ -45,12 +45,11 @@ fn start(
         node,
         listen,
         peers.to_vec(),
-        TlsFiles {
-            ca: folder.join("ca.pem"),
-            cert: folder.join(format!("{node}.pem")),
-            key: folder.join(format!("{node}.key")),
-            secret: None,
-        },
+        TlsFiles::new(
+            folder.join("ca.pem"),
+            folder.join(format!("{node}.pem")),
+            folder.join(format!("{node}.key")),
+        ),
     );
     settings.sync_interval = Duration::from_millis(100);
     settings.expect = Some(2);
@@ -58,12 +57,7 @@ fn start(
     let rate = Rate { count: 100, period_ns: 3_600_000_000_000 };
     let limit = Limit::new("per-key", Quota::TokenBucket { rate, burst: 100 });
     let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a limit");
-    let store = StoreConfig {
-        memory_bytes: 16 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [0; 16],
-    };
+    let store = StoreConfig::new(16 << 20, [0; 16]);
     Member::start(settings, plan, store, Clock { now_ns, unix_ns })
 }
 

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use limiter::{Freshness, Limit, Op, Plan, Rate, Request, StoreConfig, Unmatched};
+use member::internals::Restored;
+use member::internals::transport::bind_peer_socket;
 use member::tls::TlsFiles;
-use member::transport::bind_peer_socket;
-use member::{Clock, Member, Restored, Settings};
+use member::{Clock, Member, Settings};
 use rlnode_tower::RateLimitLayer;
 
 use crate::cluster::free_address;

@@ -5,9 +5,10 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
 
+use limiter::internals::ReserveAnswer;
 use limiter::{
-    Freshness, Limit, Op, Plan, Rate, Request, ReserveAnswer, ReserveOptions, SettleOutcome,
-    Settlement, StoreConfig, Unmatched,
+    Freshness, Limit, Op, Plan, Rate, Request, ReserveOptions, SettleOutcome, Settlement,
+    StoreConfig, Unmatched,
 };
 use member::tls::{Credentials, TlsFiles};
 use member::{Clock, DEFAULT_FORGET_AFTER, DEFAULT_SYNC_INTERVAL, Member, RenewError, Settings};

@@ -3,10 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use limiter::{
-    Answer, Freshness, Limit, Op, Plan, Rate, Request, StoreConfig, TogetherAnswer, TogetherTicket,
-    Unmatched,
-};
+use limiter::internals::{TogetherAnswer, TogetherTicket};
+use limiter::{Answer, Freshness, Limit, Op, Plan, Rate, Request, StoreConfig, Unmatched};
 use member::tls::TlsFiles;
 use member::{Clock, DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX, Member, Settings};
 

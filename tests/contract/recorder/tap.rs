@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use member::transport::{CloseCode, Endpoint, Event, Link};
+use member::internals::transport::{CloseCode, Endpoint, Event, Link};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 

@@ -1,7 +1,7 @@
 //! What a member derives from a file with every setting: the identities of its rules, and the digests
 //! of its plan.
 
-use member::transport::Event;
+use member::internals::transport::Event;
 use testkit::Node;
 use testkit::time::PATIENCE;
 use wire::peer::{LimitParameters, PeerDecoded, PeerFrame, decode_peer};

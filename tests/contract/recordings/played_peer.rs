@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use member::transport::{Endpoint, Event, Link};
+use member::internals::transport::{Endpoint, Event, Link};
 use parking_lot::Mutex;
 use testkit::time::PATIENCE;
 use testkit::wait_until;

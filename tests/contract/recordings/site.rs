@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use member::internals::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig, Event};
 use member::tls::{Credentials, TlsFiles};
-use member::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig, Event};
 use serde_json::json;
 use tempfile::TempDir;
 use testkit::address::on_loopback;
@@ -123,7 +123,7 @@ impl Site {
     /// Accepts connections in place of the member `name`.
     pub(crate) fn bind(&self, name: &str, runtime: &Runtime) -> (Endpoint, mpsc::Receiver<Event>) {
         let secret = Some(self.path("secret.pem"));
-        let files = TlsFiles { secret, ..TlsFiles::in_folder(self.folder.path(), name) };
+        let files = TlsFiles::in_folder(self.folder.path(), name).with_secret(secret);
         let config = EndpointConfig {
             listen: self.front(name),
             credentials: &Credentials::load(&files).expect("certificates"),

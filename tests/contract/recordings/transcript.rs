@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use member::transport::Channel;
+use member::internals::transport::Channel;
 
 use crate::frames::{bytes_of, hex_of};
 

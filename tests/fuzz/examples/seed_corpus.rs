@@ -6,7 +6,8 @@ use std::error::Error;
 use std::path::Path;
 use std::{fs, io};
 
-use limiter::{ATTRIBUTES_MAX, COSTS_MAX, Op, Request};
+use limiter::internals::{ATTRIBUTES_MAX, COSTS_MAX};
+use limiter::{Op, Request};
 use wire::{ErrorCode, ReplyWriter, RequestWriter, Status, write_error};
 
 fn main() -> Result<(), Box<dyn Error>> {

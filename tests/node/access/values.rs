@@ -182,7 +182,7 @@ fn assert_reports_clean(node: &Node) {
 fn answers(node: &Node, (key, path, (name, value)): Caller) -> Vec<String> {
     let endpoint = format!("GET {path}");
     let request = check(&endpoint, key).with_attribute(name.as_bytes(), value.as_bytes());
-    let detailed = limiter::Request { details: true, ..request.clone() };
+    let detailed = request.clone().with_details(true);
     let mut answers = Vec::new();
     for listener in Listener::ALL {
         let mut client = node.client(listener);

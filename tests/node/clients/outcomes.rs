@@ -14,7 +14,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use limiter::{Op, Request};
+use limiter::Op;
 use rustix::process::Signal;
 use testkit::fleet::Fleet;
 use testkit::http::request_bytes;
@@ -92,7 +92,7 @@ fn open_reservations(node: &Node) -> u64 {
 }
 
 fn left(node: &Node, endpoint: &str, limit: &str, caller: &str) -> u64 {
-    let mut peek = Request { details: true, ..check(endpoint, caller).with_op(Op::Peek) };
+    let mut peek = check(endpoint, caller).with_op(Op::Peek).with_details(true);
     peek.attributes.push((b"ip", caller.as_bytes()));
     let details = node.client(Listener::Stream).details(&peek);
     details.into_iter().find(|(name, _)| name == limit).and_then(|it| it.1).expect("the limit")

@@ -12,7 +12,8 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use limiter::{Leeway, WhenLate};
+use limiter::WhenLate;
+use limiter::internals::Leeway;
 use rustix::process::Signal;
 use testkit::fleet::HUNDRED_PER_HOUR;
 use testkit::time::PATIENCE;

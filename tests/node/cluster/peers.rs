@@ -4,8 +4,8 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use member::internals::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig, Event};
 use member::tls::{Credentials, TlsFiles};
-use member::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig, Event};
 use rustix::process::Signal;
 use testkit::config::PLENTY;
 use testkit::fleet::{
@@ -258,12 +258,7 @@ fn stalled_handshakes_block_no_join() {
         .build()
         .expect("a runtime");
     let folder = fleet.folder();
-    let files = TlsFiles {
-        ca: folder.join("ca.pem"),
-        cert: folder.join("x.pem"),
-        key: folder.join("x.key"),
-        secret: None,
-    };
+    let files = TlsFiles::new(folder.join("ca.pem"), folder.join("x.pem"), folder.join("x.key"));
     let credentials = Credentials::load(&files).expect("files of the fleet");
     let mut gone = 0;
     let entered = runtime.enter();

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use client::blocking::Client;
 use client::{Address, Options};
+use limiter::internals::{DEFAULT_UNIT, unknown_variant};
 use limiter::{
-    DEFAULT_UNIT, Limit, Limiter, Op, Plan, Reason, Request, StoreConfig, Unmatched, Verdict, Wait,
-    WhenFull,
+    Limit, Limiter, Op, Plan, Reason, Request, StoreConfig, Unmatched, Verdict, Wait, WhenFull,
 };
 use rng::Rng;
 use server::host::clock::{boot_ns, unix_ns};
@@ -89,6 +89,7 @@ impl Api {
     }
 
     #[track_caller]
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn decide(&mut self, request: &Request<'_>) -> Reported {
         match self {
             Self::Native(_, client) => {
@@ -135,6 +136,7 @@ impl Api {
                     Op::Debit => client.debit(request),
                     Op::Refund => client.refund(request),
                     Op::Reset => panic!("clients cannot reset"),
+                    _ => unknown_variant(),
                 };
                 let answer = answer.expect("a decision");
                 let ms = |it: Option<Duration>| it.map(|it| rounded_up_ms(it.as_nanos()));
@@ -168,8 +170,7 @@ fn reference_limiter((now_ns, unix_ns): (u64, u64)) -> Limiter {
     });
     let plan = Plan::compile(limits.into(), Unmatched::Allow).expect("valid limits");
     let when_full = WhenFull::Overflow;
-    let store =
-        StoreConfig { memory_bytes: 1 << 24, entries_max: None, when_full, secret: [3; 16] };
+    let store = StoreConfig::new(1 << 24, [3; 16]).with_when_full(when_full);
     let limiter = Limiter::new(plan, store);
     limiter.set_wall(now_ns, unix_ns);
     limiter

@@ -288,7 +288,7 @@ fn restarts_between_expiries_lose_no_refund() {
     let token = check("", "alice").with_unit_cost(b"tokens", 1);
     for _ in 0..6 {
         let mut reserve = |ttl| {
-            let options = ReserveOptions { ttl, ..Default::default() };
+            let options = ReserveOptions::default().with_ttl(ttl);
             exchange(&mut client, |frame| frame.reserve(&token, &options, None)).expect("room")
         };
         let open: Vec<_> = (0..400).map(|_| reserve(None)).collect();

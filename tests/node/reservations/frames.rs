@@ -92,8 +92,8 @@ fn a_range_gets_what_is_left_and_a_commit_may_exceed_it() {
         let (mut client, key) = (blocking_client(&node, listener), listener.label());
         let first = take(&mut client, &tokens(key, 9_300)).unwrap();
         let ttl = Some(Duration::from_secs(30));
-        let range = ReserveOptions { ttl, min_costs: tokens(key, 100).costs };
-        let request = Request { details: true, ..tokens(key, 1_000).with_unit_cost(b"cents", 20) };
+        let range = ReserveOptions::default().with_ttl(ttl).with_min_costs(tokens(key, 100).costs);
+        let request = tokens(key, 1_000).with_unit_cost(b"cents", 20).with_details(true);
         let (answer, guard) = client.reserve(&request, &range).unwrap();
         let mut guard = guard.unwrap();
         assert_eq!((guard.granted(), guard.ttl()), (&[700, 20][..], ttl));
@@ -129,7 +129,7 @@ fn only_its_own_id_frees_a_slot_and_any_listener_settles_it() {
 fn a_commit_after_the_time_to_live_is_late_and_charges_once() {
     let node = Node::start(&Config::new(&format!("{TOKENS}on_expiry = \"return\"\n")));
     let mut client = blocking_client(&node, Listener::Udp);
-    let brief = ReserveOptions { ttl: Some(Duration::from_millis(1)), ..Default::default() };
+    let brief = ReserveOptions::default().with_ttl(Duration::from_millis(1));
     let id = client.reserve(&tokens("a", 1_000), &brief).unwrap().1.unwrap().detach().unwrap();
     wait_until("the expiry", PATIENCE, || tokens_left(&mut client, "a") == Some(10_000));
     assert_eq!(client.renew(id, None).unwrap().outcome, SettleOutcome::Expired);
@@ -144,7 +144,7 @@ fn a_reserve_beyond_the_nodes_share_is_deferred_and_keeps_its_place_in_the_frame
     let nodes = Fleet::new(&["a", "b"], TOKENS).start();
     fleet::await_connected(&nodes);
     for listener in Listener::FRAMES {
-        let request = Request { details: true, ..tokens(listener.label(), 4_900) };
+        let request = tokens(listener.label(), 4_900).with_details(true);
         let mut frame = Vec::new();
         let mut writer = RequestWriter::new(&mut frame, 1);
         writer.want_headers(true);

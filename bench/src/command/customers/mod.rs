@@ -17,7 +17,8 @@ use bench::error::BenchError;
 use bench::process::Folder;
 use clap::Args;
 use config::HostContext;
-use limiter::{BATCH_MAX, CUSTOMERS_MAX, Limiter, Plan, Request, StoreConfig};
+use limiter::internals::{BATCH_MAX, CUSTOMERS_MAX};
+use limiter::{Limiter, Plan, Request, StoreConfig};
 use rng::{Rng, mix};
 use serde::Serialize;
 

@@ -8,7 +8,7 @@ use bench::convert::to_usize;
 use bench::local::{InjectedFaults, LinkProfile, NodeOutage, parse_outage, parse_percent};
 use bench::units::parse_duration;
 use clap::{Args, ValueEnum};
-use limiter::LOG_MAX;
+use limiter::internals::LOG_MAX;
 use serde::Serialize;
 use sim::SimAlgorithm;
 

@@ -11,7 +11,7 @@ use bench::convert::{to_ns, to_usize};
 use bench::error::BenchError;
 use bench::local::certificates;
 use bench::process::{Folder, free_udp_port, ports};
-use limiter::{Limit, Plan, Quota, Rate, Selector, StoreConfig, Unmatched, WhenFull};
+use limiter::{Limit, Plan, Quota, Rate, Selector, StoreConfig, Unmatched};
 use member::tls::TlsFiles;
 use member::{Clock, Member, Settings};
 use serde::{Deserialize, Serialize};
@@ -98,13 +98,8 @@ impl SyncCluster {
         );
         settings.sync_interval = Duration::from_nanos(self.interval_ns);
         settings.forget_after = FORGET_AFTER;
-        let store = StoreConfig {
-            memory_bytes: MEMORY_BYTES,
-            entries_max: None,
-            when_full: WhenFull::Overflow,
-            // The member replaces this with the cluster's secret.
-            secret: [0; 16],
-        };
+        // The member replaces these zeros with the cluster's secret.
+        let store = StoreConfig::new(MEMORY_BYTES, [0; 16]);
         // The machine does not suspend during a measurement, so the monotonic clock is enough.
         let clock = Clock { now_ns: clock::now_ns, unix_ns: clock::unix_ns };
         Member::start(settings, plan()?, store, clock)

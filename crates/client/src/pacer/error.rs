@@ -8,6 +8,7 @@ use crate::Error;
 
 /// Why a pacer cannot be created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum PacerError {
     /// The count or the period of the rate is 0.
     #[error("invalid rate of `{}` turns per `{}` ns; both must be at least 1", .0.count, .0.period_ns)]
@@ -22,6 +23,7 @@ pub enum PacerError {
 
 /// Why a caller got no turn. No turn was used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum AcquireError {
     /// The queue of waiting callers is full.
     #[error("the pacer's queue is full; retry in {retry_after:?}, or lengthen the queue")]

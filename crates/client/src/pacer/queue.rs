@@ -254,7 +254,7 @@ impl Spacing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use limiter::{Limit, Limiter, Plan, Quota, Request, StoreConfig, Unmatched, WhenFull};
+    use limiter::{Limit, Limiter, Plan, Quota, Request, StoreConfig, Unmatched};
 
     const MS: u64 = 1_000_000;
     const SECOND: u64 = 1_000 * MS;
@@ -538,12 +538,7 @@ mod tests {
     fn queueing_limiter(burst: u64) -> Limiter {
         let quota = Quota::LeakyBucket { rate: rate(50, SECOND), burst, queue: true };
         let plan = Plan::compile(vec![Limit::new("queue", quota)], Unmatched::Allow);
-        let store = StoreConfig {
-            memory_bytes: 1 << 20,
-            entries_max: None,
-            when_full: WhenFull::Overflow,
-            secret: [7; 16],
-        };
+        let store = StoreConfig::new(1 << 20, [7; 16]);
         Limiter::new(plan.expect("a valid limit"), store)
     }
 

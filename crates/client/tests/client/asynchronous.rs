@@ -41,23 +41,24 @@ async fn returns_the_nodes_answer_on_every_transport() {
         let node = FakeNode::run(kind, FakeListener::serve_one);
         let client = patient(node.address(), OnSilence::Closed);
         let answer = client.check(&request("41")).await.expect("an answer");
-        let expected = Answer {
-            source: Source::Node,
-            allowed: true,
-            limit_name: "per-key/pro".into(),
-            limit: Some(100),
-            remaining: Some(41),
-            reset_after: Some(Duration::from_micros(1_500)),
-            reset_at: Some(SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_123)),
-            retry_after: Some(Duration::ZERO),
-            delay: Some(Duration::ZERO),
-            reason: Some(Reason::Ok),
-            freshness: Some(Freshness::Alone),
-            stale: Duration::from_millis(7),
-            details: Vec::new(),
-            details_cut: false,
-        };
-        assert_eq!(answer, expected, "{kind:?}");
+        assert_eq!(answer.source, Source::Node, "{kind:?}");
+        assert!(answer.allowed, "{kind:?}");
+        assert_eq!(answer.limit_name, "per-key/pro", "{kind:?}");
+        assert_eq!(answer.limit, Some(100), "{kind:?}");
+        assert_eq!(answer.remaining, Some(41), "{kind:?}");
+        assert_eq!(answer.reset_after, Some(Duration::from_micros(1_500)), "{kind:?}");
+        assert_eq!(
+            answer.reset_at,
+            Some(SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_123)),
+            "{kind:?}"
+        );
+        assert_eq!(answer.retry_after, Some(Duration::ZERO), "{kind:?}");
+        assert_eq!(answer.delay, Some(Duration::ZERO), "{kind:?}");
+        assert_eq!(answer.reason, Some(Reason::Ok), "{kind:?}");
+        assert_eq!(answer.freshness, Some(Freshness::Alone), "{kind:?}");
+        assert_eq!(answer.stale, Duration::from_millis(7), "{kind:?}");
+        assert_eq!(answer.details, [], "{kind:?}");
+        assert!(!answer.details_cut, "{kind:?}");
         node.finish();
     }
 }
@@ -171,7 +172,7 @@ async fn faulty_requests_fail_in_their_place_and_are_not_sent() {
         listener.send(&allow(&frame));
     });
     let client = patient(node.address(), OnSilence::Closed);
-    let long = "k".repeat(limiter::KEY_BYTES_MAX + 1);
+    let long = "k".repeat(limiter::internals::KEY_BYTES_MAX + 1);
     let requests =
         [request(""), request("1"), request(&long), request("2").with_op(Op::Reset), request("2")];
     let answers = client.check_batch(&requests).await;

@@ -12,7 +12,6 @@ use std::time::Duration;
 use client::{Address, Freshness, Reason};
 use limiter::{
     Decision, Limit, Limiter, Op, Plan, Quota, Rate, StoreConfig, Unmatched, Verdict, Wait,
-    WhenFull,
 };
 use socket2::{Domain, SockAddr, Socket, Type};
 use wire::{ErrorCode, FRAME_BYTES_MAX, ReplyWriter, RequestFrame, Status};
@@ -260,23 +259,22 @@ pub(crate) fn decision(
     remaining: Option<u64>,
     retry_after: Wait,
 ) -> Decision<'static> {
-    Decision {
-        verdict: Verdict {
-            limit_name: "per-key/pro",
-            allowed,
-            reason: if allowed { Reason::Ok } else { Reason::Limit },
-            shadow: false,
-            limit: Some(100),
-            remaining,
-            reset_after: Wait::from_ns(1_500_000),
-            retry_after,
-            delay: Wait::ZERO,
-            window: Wait::from_ns(10_000_000_000),
+    let mut decision = Decision::new(
+        {
+            let mut verdict =
+                Verdict::uncounted("per-key/pro", if allowed { Reason::Ok } else { Reason::Limit });
+            verdict.allowed = allowed;
+            verdict.limit = Some(100);
+            verdict.remaining = remaining;
+            verdict.reset_after = Wait::from_ns(1_500_000);
+            verdict.retry_after = retry_after;
+            verdict.window = Wait::from_ns(10_000_000_000);
+            verdict
         },
-        freshness: Freshness::Alone,
-        stale_ms: 7,
-        details: Vec::new(),
-    }
+        Freshness::Alone,
+    );
+    decision.stale_ms = 7;
+    decision
 }
 
 /// Returns a fallback limiter that admits `burst` checks, and then one per year.
@@ -285,11 +283,6 @@ pub(crate) fn local_limit(burst: u64) -> Box<Limiter> {
     let rate = Rate { count: 1, period_ns: YEAR_NS };
     let limit = Limit::new("local", Quota::TokenBucket { rate, burst });
     let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a valid limit");
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [0; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [0; 16]);
     Box::new(Limiter::new(plan, store))
 }

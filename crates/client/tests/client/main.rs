@@ -4,6 +4,7 @@
 mod asynchronous;
 mod blocking;
 mod fake_node;
+mod local;
 mod notices;
 mod overload;
 mod pacing;

@@ -21,7 +21,7 @@ use crate::fake_node::{
 
 const ID: ReservationId = ReservationId::from_bytes([7; 16]);
 const TTL: Duration = Duration::from_secs(30);
-const OK: Settled = Settled { outcome: SettleOutcome::Ok, ttl: Wait::ZERO };
+const OK: Settled = Settled::new(SettleOutcome::Ok, Wait::ZERO);
 const COSTS: [(&[u8], u64); 1] = [(b"tokens", 400)];
 /// A time-out that a test lets expire. It is long enough for the answers that must arrive.
 const SHORT: Duration = Duration::from_millis(500);
@@ -44,7 +44,9 @@ fn estimate() -> Request<'static> {
 }
 
 fn range() -> ReserveOptions<'static> {
-    ReserveOptions { ttl: Some(TTL), min_costs: [(&b"tokens"[..], 100)].into_iter().collect() }
+    ReserveOptions::default()
+        .with_ttl(TTL)
+        .with_min_costs([(&b"tokens"[..], 100)].into_iter().collect())
 }
 
 fn commit_of_the_grant() -> Settlement<'static> {
@@ -78,8 +80,8 @@ fn reply_to(frame: &[u8], write: impl FnOnce(&mut ReplyWriter<'_>)) -> Vec<u8> {
 
 fn granting(frame: &[u8], granted: &[u64]) -> Vec<u8> {
     let granted = granted.iter().copied().collect();
-    let reservation = Some(Reservation { id: ID, ttl: Wait::from_ns(30_000_000_000), granted });
-    let reserved = Reserved { decision: decision(true, Some(0), Wait::ZERO), reservation };
+    let reservation = Some(Reservation::new(ID, Wait::from_ns(30_000_000_000), granted));
+    let reserved = Reserved::new(decision(true, Some(0), Wait::ZERO), reservation);
     reply_to(frame, |reply| reply.reserved(&reserved, None, None))
 }
 

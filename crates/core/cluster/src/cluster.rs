@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use limiter::replication::{BlockedKey, View};
-use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
+use limiter::internals::{BlockedKey, BucketId, View};
+use limiter::{Limiter, Operated, Operation, OperationError};
 
 use crate::config::{CertifiedNames, LinkId, NodeSettings, Restored};
 use crate::link::membership::{ForgetError, Membership};

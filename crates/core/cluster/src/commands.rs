@@ -2,7 +2,7 @@
 //!
 //! Resets and grants travel as negative usage instead; see `usage::replication::returns`.
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 use wire::peer::write_commands;
 
 use crate::context::NodeContext;

@@ -17,7 +17,7 @@ pub struct NodeSettings {
     /// The time between sync rounds, in nanoseconds.
     pub sync_interval_ns: u64,
     /// The number of members at the first start, including this node. It is clamped to the range
-    /// from 1 to [`limiter::replication::MEMBERS_MAX`].
+    /// from 1 to [`limiter::internals::MEMBERS_MAX`].
     pub expect: usize,
     /// Whether the node serves checks within its own partition quota before it has the peers'
     /// usage.

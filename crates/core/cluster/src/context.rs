@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use limiter::Limiter;
-use limiter::replication::{Conditions, Delta};
+use limiter::internals::{Conditions, Delta};
 
 use crate::config::{MS, NodeSettings};
 use crate::output::Outbox;

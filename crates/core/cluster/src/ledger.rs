@@ -5,7 +5,7 @@
 //! ledger flows in the background, as fast as the peer merges it.
 
 use limiter::ReservationId;
-use limiter::replication::{
+use limiter::internals::{
     BookingStage, LedgerPart, LedgerReader, Members, ReservationRecord, SlotRestoration, member_id,
 };
 use wire::peer::{LedgerStep, ReservationsFrame, write_ledger_step};

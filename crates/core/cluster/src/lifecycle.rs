@@ -1,7 +1,7 @@
 //! The node's own state as its clients see it: readiness, freshness and leaving.
 
 use limiter::Freshness;
-use limiter::replication::RoundTrip;
+use limiter::internals::RoundTrip;
 use wire::peer::write_leave;
 
 use crate::config::{MS, SECOND};

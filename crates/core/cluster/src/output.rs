@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use limiter::BucketId;
+use limiter::internals::BucketId;
 use wire::peer::RefusalReason;
 
 use crate::config::LinkId;

@@ -1,7 +1,7 @@
 //! The status and the counters that a node reports to operators.
 
 use limiter::Freshness;
-use limiter::replication::ShareCounts;
+use limiter::internals::ShareCounts;
 use wire::peer::RefusalReason;
 
 use crate::config::LinkId;

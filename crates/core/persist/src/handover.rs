@@ -4,7 +4,7 @@
 //! Both processes run on one host, so every call takes the time since boot.
 
 use limiter::Limiter;
-use limiter::replication::{
+use limiter::internals::{
     CommandTarget, LedgerReader, LoadMode, OwedTakes, ReservationRecord, SaveScope, SavedHistory,
     StorePart, TakeOp,
 };

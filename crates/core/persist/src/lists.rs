@@ -1,6 +1,6 @@
 //! Decodes the saved lists that have the form of peer frames.
 
-use limiter::replication::{OperatorCommand, ReservationRecord};
+use limiter::internals::{OperatorCommand, ReservationRecord};
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 
 /// Decodes bans and key overrides that were saved `age_ns` ago.

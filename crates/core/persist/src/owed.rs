@@ -3,7 +3,7 @@
 //!
 //! It is no part of the journal, whose frames may be loaded many times: a take must count only once.
 
-use limiter::replication::{OwedTakes, TAKE_AGE_NS_MAX, TakeOp, When};
+use limiter::internals::{OwedTakes, TAKE_AGE_NS_MAX, TakeOp, When};
 use wire::exact::{read_owed, write_owed};
 
 use crate::clocks::HostClocks;
@@ -56,7 +56,7 @@ fn decode(file: &[u8]) -> Option<([u64; 4], OwedTakes)> {
 
 #[cfg(test)]
 mod tests {
-    use limiter::replication::{DoubtedTakes, Take};
+    use limiter::internals::{DoubtedTakes, Take};
 
     use super::*;
 

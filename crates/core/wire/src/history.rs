@@ -6,8 +6,7 @@
 
 use std::collections::HashMap;
 
-use limiter::BucketId;
-use limiter::replication::{OriginVersion, PARTS, SavedHistory, TailRow, When};
+use limiter::internals::{BucketId, OriginVersion, PARTS, SavedHistory, TailRow, When};
 
 use crate::cursor::ByteReader;
 use crate::saved::SAVED_LIST_BYTES;

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use limiter::ENDPOINT_BYTES_MAX;
+use limiter::internals::ENDPOINT_BYTES_MAX;
 
 const HEX_DIGITS: &[u8; 16] = b"0123456789ABCDEF";
 /// The prefixes of a target in absolute form, such as `http://host/path`.

@@ -30,9 +30,7 @@ impl DenialText {
             Some(Reason::Limit | Reason::Share | Reason::Isolated | Reason::Full) => {
                 (QUOTA_EXCEEDED, "Request cannot be satisfied as assigned quota has been exceeded")
             }
-            Some(Reason::Ok | Reason::Deny | Reason::Banned | Reason::Unmatched) | None => {
-                (ABOUT_BLANK, "Request is denied")
-            }
+            _ => (ABOUT_BLANK, "Request is denied"),
         };
         let reason = reason.map_or("unknown", Reason::as_str);
         let retry = match retry_after_ms {

@@ -3,7 +3,8 @@
 //! Both are structured field lists (RFC 9651), as draft-ietf-httpapi-ratelimit-headers-10 defines
 //! them. The limiter chooses the limits and computes their times.
 
-use limiter::{DEFAULT_UNIT, ServiceLimit, Wait};
+use limiter::Wait;
+use limiter::internals::{DEFAULT_UNIT, ServiceLimit};
 
 /// Largest integer of a structured field: 15 digits.
 pub const INTEGER_MAX: u64 = 999_999_999_999_999;

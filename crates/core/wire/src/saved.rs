@@ -5,8 +5,8 @@
 
 use std::collections::HashMap;
 
-use limiter::replication::{SavedBucket, SavedUsage};
-use limiter::{LOG_MAX, Rate, Terms};
+use limiter::Rate;
+use limiter::internals::{LOG_MAX, SavedBucket, SavedUsage, Terms};
 
 use crate::cursor::ByteReader;
 use crate::varint::{self, VARINT_BYTES_MAX};

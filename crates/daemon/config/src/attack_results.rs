@@ -1,6 +1,6 @@
 //! The worst overshoot that the simulator has found, with and without injected faults.
 //!
-//! These figures are measurements. `limiter::bound` has the proven ceiling.
+//! These figures are measurements. `limiter::internals::bound` has the proven ceiling.
 //!
 //! `rlnode-sim found` generates this file from the results of `rlnode-sim attack`. The simulator's
 //! tests rerun every result.

@@ -1,12 +1,12 @@
 //! Computes the proven overshoot ceiling of a limit from the size and latency of this cluster.
 //!
-//! The formula is in `limiter::bound`, and the proof is in crates/limiter/ceiling.md.
+//! The formula is in `limiter::internals::bound`, and the proof is in crates/limiter/ceiling.md.
 
 use std::time::Duration;
 
-use limiter::bound::{Circumstances, ceiling_with};
-use limiter::replication::RoundTrip;
-use limiter::{Leeway, Quota};
+use limiter::Quota;
+use limiter::internals::bound::{Circumstances, ceiling_with};
+use limiter::internals::{Leeway, RoundTrip};
 
 use crate::wait::wait_needed;
 

@@ -34,7 +34,8 @@ pub fn warnings(config: &Config) -> Vec<String> {
         return Vec::new();
     }
     let values = QuotedValues::of(config);
-    let labels: HashSet<_> = config.plan.rules().iter().map(limiter::Rule::label).collect();
+    let labels: HashSet<_> =
+        config.plan.rules().iter().map(limiter::internals::Rule::label).collect();
     let attributes: HashSet<_> = config.plan.attribute_names().collect();
     let is_name = |it: &str| labels.contains(it) || attributes.contains(it) || is_own_word(it);
     let to_public = |warning: &String| {

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use limiter::internals::Lists;
 use limiter::{
-    Calendar, CalendarSpan, Lists, Quota, Rate, Subject, Unmatched, Weekday, WhenFull,
-    WhenIsolated, Window,
+    Calendar, CalendarSpan, Quota, Rate, Subject, Unmatched, Weekday, WhenFull, WhenIsolated,
+    Window,
 };
 use proptest::prelude::*;
 
@@ -67,7 +68,7 @@ const CLUSTER_LINES: [&str; 4] = [
 ];
 
 fn node(name: &str) -> HostContext {
-    let environment = client::Environment {
+    let environment = client::internals::Environment {
         address: None,
         runtime_directory: None,
         xdg_runtime_dir: Some("/run/user/1000".into()),
@@ -676,7 +677,7 @@ fn the_most_limits_fit_into_a_file() {
              key = \"{{ip}}\"\nalgorithm = \"fixed-window\"\nlimit = \"100 per 1m\"\n\n"
         )
     };
-    let text: String = (0..limiter::RULES_MAX).map(limit).collect();
+    let text: String = (0..limiter::internals::RULES_MAX).map(limit).collect();
     assert_eq!(accepted(&text).plan.rules().len(), 65_535);
 }
 

@@ -7,9 +7,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 
-use limiter::{
-    Limit, Lists, Network, Plan, Selector, Subject, caller_network, forwarded_addresses,
-};
+use limiter::internals::{Lists, caller_network, forwarded_addresses, unknown_variant};
+use limiter::{Limit, Network, Plan, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
 
 use crate::csv::unmarked;
@@ -155,10 +154,12 @@ fn for_selector(selector: &Selector, keys: &LimitKeys<'_>, has_request: bool) ->
     warnings
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn for_list(list: &[Subject], is_by_address: bool) -> Vec<String> {
     let keys = list.iter().filter_map(|subject| match subject {
         Subject::Key(key) => Some(String::from_utf8_lossy(key)),
         Subject::Network(_) => None,
+        _ => unknown_variant(),
     });
     let doubts = keys.map(|key| match key.parse::<Network>() {
         Ok(_) if is_by_address => Some(NO_KEY),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::replication::RoundTrip;
+use limiter::internals::RoundTrip;
 
 /// The `max_wait` of a request that sets none and does not ask for the needed wait. Such a
 /// client may time out after 10 ms.

@@ -6,7 +6,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use limiter::{Leeway, Plan, Quota, Rule, Selector, WhenIsolated, Window, endpoint_elsewhere};
+use limiter::internals::{Leeway, Rule, endpoint_elsewhere, unknown_variant};
+use limiter::{Plan, Quota, Selector, WhenIsolated, Window};
 use wire::path::{Paths, normal_pattern};
 
 use crate::ceiling::ClusterProfile;
@@ -189,6 +190,7 @@ pub(crate) struct Capacity {
 
 impl Capacity {
     /// Returns `None` if the quota has no fixed capacity.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn of(quota: &Quota) -> Option<Self> {
         let (word, units, full_ns) = match *quota {
             Quota::Deny | Quota::Unlimited | Quota::Carried => return None,
@@ -203,6 +205,7 @@ impl Capacity {
             | Quota::SlidingLog { limit, period_ns } => {
                 ("limit", limit, Some((u128::from(period_ns), 1)))
             }
+            _ => unknown_variant(),
         };
         Some(Self { word, units, full_ns })
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-use limiter::forwarded::CountedEvent;
+use limiter::internals::{CountedEvent, DEFAULT_UNIT, MatchEntry, Rule, unknown_variant};
 use limiter::{
-    Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, MatchEntry, Missing, OnExpiry,
-    Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
+    Calendar, CalendarSpan, CustomerPlan, Limit, Missing, OnExpiry, Overdraft, Plan, Quota,
+    Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
 };
 use wire::forwarded::{RequestReader, Source};
 
@@ -91,6 +91,7 @@ pub(crate) fn settings_of(plan: &Plan, rule: &Rule) -> BTreeMap<String, String> 
 struct Toml(String);
 
 impl Toml {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn limit(&mut self, limit: &Limit, rule: &Rule) {
         let default = Limit::new("", Quota::Deny);
         self.table("[[limit]]");
@@ -123,6 +124,7 @@ impl Toml {
             WhenIsolated::Split => self.text_if(rule.is_exact(), "when_isolated", "split"),
             WhenIsolated::Allow => self.text("when_isolated", "allow"),
             WhenIsolated::Deny => self.text("when_isolated", "deny"),
+            _ => unknown_variant(),
         }
         if rule.ipv4_prefix() < 32 {
             self.value("ipv4_prefix", rule.ipv4_prefix());
@@ -170,7 +172,7 @@ impl Toml {
         if rule.denies_in_overrides() {
             self.value("deny_in_overrides", true);
         }
-        for plan @ CustomerPlan { name, quota } in plans {
+        for plan @ CustomerPlan { name, quota, .. } in plans {
             self.table("[[limit.plan]]");
             name.iter().for_each(|name| self.text("name", name));
             self.quota(quota);
@@ -199,6 +201,7 @@ impl Toml {
         self.texts("ips", selector.networks().map(|network| network.to_string()));
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn quota(&mut self, quota: &Quota) {
         if !matches!(quota, Quota::Concurrency { .. }) {
             quota.algorithm().iter().for_each(|name| self.text("algorithm", name));
@@ -221,12 +224,14 @@ impl Toml {
                 self.text("lease", &time(*lease_ns));
             }
             Quota::Carried => unreachable!("no file has the per-request limit"),
+            _ => unknown_variant(),
         }
         if let Quota::LeakyBucket { queue, .. } = quota {
             self.value("queue", queue);
         }
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn calendar(&mut self, limit: u64, calendar: &Calendar) {
         let unit = match calendar.span() {
             CalendarSpan::Day => CalendarUnit::Day,
@@ -237,17 +242,20 @@ impl Toml {
                 self.text("week_start", day.expect("WEEKDAYS lists every day").0);
                 CalendarUnit::Week
             }
+            _ => unknown_variant(),
         };
         self.text("limit", &format!("{limit} per {}", unit.as_str()));
         self.text("time_zone", calendar.zone());
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn list(&mut self, table: &str, subjects: &[Subject]) {
         let (mut keys, mut ips) = (Vec::new(), Vec::new());
         for subject in subjects {
             match subject {
                 Subject::Key(key) => keys.push(String::from_utf8_lossy(key).into_owned()),
                 Subject::Network(network) => ips.push(network.to_string()),
+                _ => unknown_variant(),
             }
         }
         if !subjects.is_empty() {
@@ -443,7 +451,10 @@ mod tests {
     "#;
 
     fn plan_of(text: &str) -> Plan {
-        let host = HostContext { name: "a".into(), environment: client::Environment::default() };
+        let host = HostContext {
+            name: "a".into(),
+            environment: client::internals::Environment::default(),
+        };
         let config = crate::file::parse(text.as_bytes(), Path::new("test.toml"), &host);
         config.unwrap_or_else(|errors| panic!("{errors}\n{text}")).plan
     }

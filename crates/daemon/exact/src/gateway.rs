@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use limiter::replication::{Call, OwedTakes, RoundTrip, TAKE_AGE_NS_MAX, TakeOp};
+use limiter::internals::{Call, OwedTakes, RoundTrip, TAKE_AGE_NS_MAX, TakeOp};
 use wire::exact::{ExactMessage, Takes, TakesOutcome};
 
 use crate::context::{Context, LOG_TARGET};

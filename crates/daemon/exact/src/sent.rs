@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use limiter::replication::{Call, DoubtedTakes, LateGrants, LeaderTime, TakeOp, TakenBucket};
+use limiter::internals::{Call, DoubtedTakes, LateGrants, LeaderTime, TakeOp, TakenBucket};
 use limiter::{Limiter, Reason, Wait};
 use wire::exact::Voucher;
 

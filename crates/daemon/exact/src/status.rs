@@ -1,6 +1,6 @@
 //! What a member knows about the voters.
 
-use limiter::replication::UplinkCounts;
+use limiter::internals::UplinkCounts;
 
 /// A table that is this full takes no further marks, so reservations return no units.
 pub const MARKS_PERCENT_MAX: u64 = 50;

@@ -47,7 +47,7 @@ const FADED: u128 = 20 * ONE;
 /// # Examples
 ///
 /// ```
-/// use limiter::bound::{Circumstances, ceiling};
+/// use limiter::internals::bound::{Circumstances, ceiling};
 /// use limiter::Rate;
 ///
 /// const MS: u64 = 1_000_000;

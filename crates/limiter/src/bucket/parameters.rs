@@ -344,7 +344,7 @@ impl Terms {
     /// # Examples
     ///
     /// ```
-    /// use limiter::{Rate, Terms};
+    /// use limiter::{Rate, internals::Terms};
     ///
     /// let terms = |burst, count, seconds: u64| {
     ///     Terms { burst, rate: Rate { count, period_ns: seconds * 1_000_000_000 } }

@@ -47,6 +47,7 @@ impl Limiter {
     ///
     /// # Errors
     /// See [`Limiter::decide`].
+    #[doc(hidden)]
     pub fn check_with_limits<'l>(
         &'l self,
         now_ns: u64,
@@ -78,6 +79,7 @@ impl Limiter {
     ///
     /// A request uses the enforced limits in which it has a cost, and those that deny it. A peek
     /// uses all that apply. The deciding limit comes first, then the others in configuration order.
+    #[doc(hidden)]
     pub fn service_limits<'l>(
         &'l self,
         now_ns: u64,

@@ -24,6 +24,7 @@ pub struct Ticket(pub(crate) Box<TicketState>);
 
 impl Ticket {
     /// Returns the bucket whose acknowledgement may let the check pass.
+    #[doc(hidden)]
     pub fn bucket(&self) -> BucketId {
         self.0.waits_for
     }

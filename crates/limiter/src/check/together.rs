@@ -81,6 +81,7 @@ impl Limiter {
     ///
     /// # Errors
     /// Reports the first request that violates a bound. Nothing has changed.
+    #[doc(hidden)]
     pub fn check_together(
         &self,
         now_ns: u64,
@@ -105,6 +106,7 @@ impl Limiter {
     }
 
     /// Like [`Limiter::retry`], for checks that were deferred together.
+    #[doc(hidden)]
     pub fn retry_together(
         &self,
         now_ns: u64,
@@ -137,6 +139,7 @@ impl Limiter {
     }
 
     /// Like [`Limiter::abandon`], for checks that were deferred together.
+    #[doc(hidden)]
     pub fn abandon_together(&self, now_ns: u64, ticket: TogetherTicket) {
         deferred::abandon(&self.state, now_ns, ticket.ticket);
     }

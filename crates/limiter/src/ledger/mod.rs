@@ -28,7 +28,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// `member` is this node's [`crate::replication::member_id`], if it is in a cluster.
+    /// `member` is this node's [`crate::internals::member_id`], if it is in a cluster.
     pub(crate) fn new(secret: &[u8; 16], member: Option<u64>, reserved: ReservedBuckets) -> Self {
         Self {
             table: Mutex::new(LedgerTable::new(secret, member, reserved)),

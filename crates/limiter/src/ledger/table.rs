@@ -20,7 +20,7 @@ const UNREAD_MAX: u64 = 100_000;
 
 #[derive(Debug)]
 pub(crate) struct LedgerTable {
-    /// This node's [`crate::replication::member_id`], if it is in a cluster.
+    /// This node's [`crate::internals::member_id`], if it is in a cluster.
     pub(crate) member: Option<u64>,
     entries: HashMap<ReservationId, Box<LedgerEntry>>,
     /// The open reservations, by the time at which this node must act on them.
@@ -30,7 +30,7 @@ pub(crate) struct LedgerTable {
     pub(crate) ids: IdIssuer,
     reserved: ReservedBuckets,
     /// While the other process of a restart is the keeper: the reservations with a settlement that
-    /// waits for this one. See [`crate::replication::LedgerHandle::pause`].
+    /// waits for this one. See [`crate::internals::LedgerHandle::pause`].
     pub(crate) paused: Option<BTreeSet<ReservationId>>,
     pub(crate) feeds: LedgerFeeds,
     /// `open` and `ended` are filled in on reading.

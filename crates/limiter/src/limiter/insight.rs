@@ -24,11 +24,13 @@ pub struct PlanDigests {
 
 impl Limiter {
     /// Returns the counters since startup for the active plan.
+    #[doc(hidden)]
     pub fn counts(&self) -> Counts {
         self.counts_of(&self.state.plan())
     }
 
     /// Returns the counters since startup for `plan`, which must be or have been active here.
+    #[doc(hidden)]
     pub fn counts_of(&self, plan: &Plan) -> Counts {
         let rules = plan.rules().iter().map(|rule| rule.counters.as_ref().map(|it| it.read()));
         self.state.counters.read(rules.map(Option::unwrap_or_default).collect())
@@ -36,11 +38,13 @@ impl Limiter {
 
     /// Returns how full the tables are, whatever the algorithms. This visits every shard and some
     /// thousand buckets, so do not call it per request.
+    #[doc(hidden)]
     pub fn occupancy(&self) -> Occupancy {
         self.state.store.occupancy(&self.state.plan())
     }
 
     /// Returns where the key of `bucket` stands, if its limit has a lockout.
+    #[doc(hidden)]
     pub fn lockout_standing(&self, now_ns: u64, bucket: BucketId) -> Option<LockoutStanding> {
         let plan = self.state.pin();
         let rule = plan.rule(bucket.rule_number).filter(|it| plan.block_log(it).is_some())?;
@@ -48,13 +52,15 @@ impl Limiter {
     }
 
     /// Starts to keep the heavy hitters. Their minutes advance with [`Self::sweep`].
+    #[doc(hidden)]
     pub fn enable_top(&self, now_ns: u64) {
         self.state.top.enable(now_ns, &self.state.plan());
     }
 
     /// Returns the `keys_max` keys with the most checks and denials in each limit. The counts cover
-    /// the last `minutes`, at most [`crate::TOP_MINUTES_MAX`], and up to a minute before them. They
+    /// the last `minutes`, at most [`crate::internals::TOP_MINUTES_MAX`], and up to a minute before them. They
     /// are empty without [`Self::enable_top`].
+    #[doc(hidden)]
     pub fn top(&self, now_ns: u64, minutes: u8, keys_max: usize) -> Top {
         self.state.top.advance(now_ns, &self.state.plan());
         self.state.top.read(now_ns, minutes, keys_max, &self.state.names)
@@ -109,6 +115,7 @@ impl Limiter {
     }
 
     /// Returns the digests of the active plan.
+    #[doc(hidden)]
     pub fn plan_digests(&self) -> PlanDigests {
         let unkeyed = self.state.plan().fingerprints();
         let keyed = |hash: u64| {

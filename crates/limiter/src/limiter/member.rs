@@ -15,6 +15,7 @@ impl Limiter {
     ///
     /// # Panics
     /// Panics unless the limiter comes from [`Limiter::new_member`].
+    #[doc(hidden)]
     pub fn replica(&self) -> Replica<'_> {
         Replica::new(&self.state, self.sync_state(), &self.regrouping)
     }
@@ -22,6 +23,7 @@ impl Limiter {
     /// Keeps other threads from publishing, receiving or merging usage, until the result is
     /// dropped. The sync thread holds this during each step. Any other holder thus finds that the
     /// published usage of the buckets matches the history. Checks continue. Calls may nest.
+    #[doc(hidden)]
     pub fn lock_history(&self) -> HistoryGuard<'_> {
         self.state.history.lock()
     }
@@ -30,11 +32,13 @@ impl Limiter {
     ///
     /// # Panics
     /// Panics unless the limiter comes from [`Limiter::new_member`].
+    #[doc(hidden)]
     pub fn sync_state(&self) -> &SyncState {
         self.state.sync.as_ref().expect("only a member's limiter replicates")
     }
 
     /// Returns the buckets that the cluster must compare with its peers.
+    #[doc(hidden)]
     pub fn repairs(&self) -> &RepairList {
         &self.state.reactions.repairs
     }
@@ -46,6 +50,7 @@ impl Limiter {
     }
 
     /// Returns whether some shards have yet to get the latest change of the group.
+    #[doc(hidden)]
     pub fn is_regrouping(&self) -> bool {
         self.regrouping.lock().is_pending()
     }
@@ -65,16 +70,19 @@ impl Limiter {
 
     /// Returns whether an early flush was requested since the last call. Call this after a check,
     /// and wake the sync thread if it returns `true`.
+    #[doc(hidden)]
     pub fn flush_wanted(&self) -> bool {
         self.state.sync.as_deref().is_some_and(|it| it.flushes.take_flush_wanted())
     }
 
     /// Returns the `freshness` and `stale_ms` that decisions report.
+    #[doc(hidden)]
     pub fn freshness(&self) -> (Freshness, u32) {
         self.state.freshness()
     }
 
     /// Returns the share counters since startup. This visits every shard.
+    #[doc(hidden)]
     pub fn share_counts(&self) -> ShareCounts {
         let mut counts = self.state.reactions.statistics.counts();
         if self.state.sync.is_some() {
@@ -86,12 +94,14 @@ impl Limiter {
     /// Returns the deepest debt of any bucket since startup for each rule of `plan`, in rule order
     /// and in units rounded up. Debt comes from overshoot and debits. A standalone node returns
     /// zeros.
+    #[doc(hidden)]
     pub fn deepest_debts(&self, plan: &Plan) -> Vec<u64> {
         self.state.reactions.statistics.deepest_debts(plan.rules().iter().map(|it| it.rule_number))
     }
 
     /// Returns the state of `bucket` at `now_ns`, or `None` if the rule does not exist or the node
     /// is standalone.
+    #[doc(hidden)]
     pub fn bucket_state(&self, now_ns: u64, bucket: BucketId) -> Option<BucketState> {
         self.state.sync.as_ref()?;
         let plan = self.state.pin();

@@ -27,6 +27,7 @@ use crate::state::{LimiterState, ShareConfig, StoreConfig};
 
 /// The occupancy of the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Usage {
     /// The number of entries. An idle bucket needs none.
     pub entries: u64,
@@ -46,6 +47,7 @@ impl Limiter {
 
     /// Creates a cluster member's limiter with every bucket full. It uses only its own partition
     /// quota until the cluster state machine drives its replication methods.
+    #[doc(hidden)]
     pub fn new_member(plan: Plan, config: StoreConfig, share: ShareConfig) -> Self {
         let commands = ActiveCommands::new(share.view.own_id());
         let state = LimiterState::new(plan, config, Some(share));
@@ -54,6 +56,7 @@ impl Limiter {
 
     /// Sets an observer that is notified of all local usage.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_witness(mut self, witness: Arc<dyn Witness>) -> Self {
         self.state.witness = Some(witness);
         self
@@ -78,7 +81,7 @@ impl Limiter {
 
     /// Activates `plan` at `now_ns`. Each request is decided entirely by one plan.
     ///
-    /// A rule with an unchanged [`crate::Rule::id`] keeps its slot and its usage in units, even if
+    /// A rule with an unchanged [`crate::internals::Rule::id`] keeps its slot and its usage in units, even if
     /// its parameters change. A removed rule loses its usage, even if it is added again later.
     /// A member then fetches what its peers still have.
     ///
@@ -120,6 +123,7 @@ impl Limiter {
     ///
     /// # Errors
     /// See [`Limiter::decide`].
+    #[doc(hidden)]
     pub fn check(
         &self,
         now_ns: u64,
@@ -152,8 +156,9 @@ impl Limiter {
         );
     }
 
-    /// Like [`Limiter::decide_batch`], for [`Limiter::check`]. Both callbacks get the request's
-    /// index. If `answer` breaks, the remaining requests stay undecided.
+    /// Like [`Limiter::decide_batch`], but a member of a cluster may defer the checks that
+    /// `may_defer` allows. Both callbacks get the request's index.
+    /// If `answer` breaks, the remaining requests stay undecided.
     pub fn check_batch<'l>(
         &'l self,
         now_ns: u64,
@@ -166,16 +171,19 @@ impl Limiter {
 
     /// Retries a deferred check after its bucket was acknowledged. At the deadline, set `is_last`
     /// to force a decision.
+    #[doc(hidden)]
     pub fn retry(&self, now_ns: u64, ticket: Ticket, is_last: bool) -> Answer<'_> {
         deferred::retry(&self.state, now_ns, ticket, !is_last)
     }
 
     /// Forces a decision on a deferred check, like [`Limiter::retry`] at the deadline.
+    #[doc(hidden)]
     pub fn give_up(&self, now_ns: u64, ticket: Ticket) -> Decision<'_> {
         decided(self.retry(now_ns, ticket, true))
     }
 
     /// Cancels a deferred check without spending anything.
+    #[doc(hidden)]
     pub fn abandon(&self, now_ns: u64, ticket: Ticket) {
         deferred::abandon(&self.state, now_ns, ticket);
     }
@@ -217,6 +225,7 @@ impl Limiter {
     }
 
     /// Returns the handle that saves the usage of the buckets and loads it again.
+    #[doc(hidden)]
     pub fn saver(&self) -> Saver<'_> {
         Saver::new(self.state.pin(), &self.state.history)
     }
@@ -227,12 +236,14 @@ impl Limiter {
     }
 
     /// Returns the generation of the active plan, which grows with each change.
+    #[doc(hidden)]
     pub fn plan_number(&self) -> u64 {
         self.state.plan().generation.into()
     }
 
     /// Returns a fingerprint of the secret. Limiters with equal fingerprints hash buckets
     /// identically. The value reveals nothing else about the secret.
+    #[doc(hidden)]
     pub fn fingerprint(&self) -> u64 {
         self.state.hasher.fingerprint()
     }
@@ -246,12 +257,14 @@ impl Limiter {
     }
 
     /// Returns how many more token buckets fit. Like [`Self::usage`], it visits every shard.
+    #[doc(hidden)]
     pub fn entries_free(&self) -> u64 {
         self.state.store.room(self.state.plan().space)
     }
 
     /// Returns how many of [`Self::entries_free`] a bucket takes that has admitted `units`. Windows
     /// and logs take several.
+    #[doc(hidden)]
     pub fn entries_for(&self, rule_number: u16, units: u64) -> u64 {
         let plan = self.plan();
         let parameters = plan.rule(rule_number).and_then(|rule| rule.parameters());
@@ -282,6 +295,7 @@ impl Limiter {
     ///
     /// # Errors
     /// See [`OperationError`].
+    #[doc(hidden)]
     pub fn operate_noting(
         &self,
         now_ns: u64,
@@ -329,6 +343,7 @@ impl Limiter {
     /// # Errors
     /// Fails without changing anything if the parameters are invalid or use another algorithm than
     /// the rule. Also fails if the rule counts nothing or is the per-request limit.
+    #[doc(hidden)]
     pub fn set_bucket_quota(
         &self,
         now_ns: u64,
@@ -339,23 +354,27 @@ impl Limiter {
     }
 
     /// Returns the active bans.
+    #[doc(hidden)]
     pub fn bans(&self, now_ns: u64) -> Vec<Banned> {
         self.commands.bans(now_ns)
     }
 
     /// Returns the active key overrides.
+    #[doc(hidden)]
     pub fn overridden(&self, now_ns: u64) -> Vec<Overridden> {
         self.commands.overridden(&self.plan(), now_ns)
     }
 
     /// Returns the number of changes to bans and key overrides since startup. It serves as a cursor
     /// for [`Limiter::commands_since`].
+    #[doc(hidden)]
     pub fn command_changes(&self) -> u64 {
         self.commands.changes()
     }
 
     /// Returns up to `max` commands after the cursor `since`, and the new cursor. Pass 0 to start
     /// from the beginning.
+    #[doc(hidden)]
     pub fn commands_since(
         &self,
         now_ns: u64,
@@ -367,6 +386,7 @@ impl Limiter {
 
     /// Merges a peer's bans and key overrides. Returns how many were dropped because the table was
     /// full.
+    #[doc(hidden)]
     pub fn merge_commands(&self, now_ns: u64, commands: Vec<OperatorCommand>) -> usize {
         self.commands.merge(&self.state, now_ns, commands)
     }

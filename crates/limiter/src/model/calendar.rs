@@ -53,6 +53,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// The length of a calendar window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum CalendarSpan {
     /// From midnight to midnight.
     Day,

@@ -38,6 +38,7 @@ pub(crate) const UNKNOWN_WAIT: Wait = Wait::from_ns(1_000_000_000);
 /// The reason for a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
+#[non_exhaustive]
 pub enum Reason {
     /// Allowed.
     Ok = 0,
@@ -88,6 +89,7 @@ impl Reason {
 /// How current this node's view of the other nodes' usage is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
+#[non_exhaustive]
 pub enum Freshness {
     /// Every reachable peer sent data within the last two sync intervals.
     Synced = 0,
@@ -120,6 +122,7 @@ impl Freshness {
 
 /// One limit's result for a request. All values refer to that limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Verdict<'p> {
     /// `name`, or `name/override`; empty when no limit matched.
     pub limit_name: &'p str,
@@ -149,7 +152,7 @@ pub struct Verdict<'p> {
 impl<'p> Verdict<'p> {
     /// A verdict without a bucket. [`Reason::Ok`] admits, and any other reason denies permanently.
     #[inline]
-    pub(crate) fn uncounted(limit_name: &'p str, reason: Reason) -> Self {
+    pub fn uncounted(limit_name: &'p str, reason: Reason) -> Self {
         let allowed = reason == Reason::Ok;
         Self {
             limit_name,
@@ -189,6 +192,7 @@ impl<'p> Verdict<'p> {
 
 /// The limiter's answer to one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Decision<'p> {
     /// The deciding limit's verdict. For a denial, this is the denying limit with the longest wait.
     /// Otherwise it is the limit with the lowest `remaining / limit`.
@@ -200,4 +204,11 @@ pub struct Decision<'p> {
     /// The verdict of every applicable limit, in configuration order. It is empty unless the
     /// request sets `details`.
     pub details: Vec<Verdict<'p>>,
+}
+
+impl<'p> Decision<'p> {
+    /// A decision without details, as a test's stand-in for a limiter would make it.
+    pub fn new(verdict: Verdict<'p>, freshness: Freshness) -> Self {
+        Self { verdict, freshness, stale_ms: 0, details: Vec::new() }
+    }
 }

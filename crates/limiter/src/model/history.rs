@@ -264,7 +264,7 @@ pub enum SavedHistory {
     Origin(u64, Vec<(u16, OriginVersion)>),
     /// The earlier rows of this part are obsolete.
     Clear(u16),
-    /// A row, with the [`crate::Rule::id`] of its limit. Its rule number has no meaning.
+    /// A row, with the [`crate::internals::Rule::id`] of its limit. Its rule number has no meaning.
     Row(u64, TailRow),
 }
 

@@ -43,7 +43,7 @@ impl ReservationRecord {
 /// that two nodes have made is corrected in turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Amendment {
-    /// The [`crate::replication::member_id`] of the keeper that made the change.
+    /// The [`crate::internals::member_id`] of the keeper that made the change.
     pub keeper: u64,
     /// Whether the change belongs to a settlement. Otherwise it belongs to an expiry.
     pub is_settlement: bool,
@@ -74,7 +74,7 @@ pub struct Booking {
     pub stage: BookingStage,
     /// Orders the bookings of one stage. It grows with each change, until the settlement.
     pub revision: u32,
-    /// The [`crate::replication::member_id`] of the keeper, or 0 for a standalone node.
+    /// The [`crate::internals::member_id`] of the keeper, or 0 for a standalone node.
     pub keeper: u64,
     /// The member that has returned units at the expiry, or 0.
     pub returner: u64,
@@ -145,9 +145,9 @@ pub enum Closing {
 /// The units or the slot that a reservation has in one bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketHold {
-    /// [`crate::Rule::id`] of the limit.
+    /// [`crate::internals::Rule::id`] of the limit.
     pub rule: u64,
-    /// [`crate::BucketId::hash`] of the bucket.
+    /// [`crate::internals::BucketId::hash`] of the bucket.
     pub hash: u64,
     /// The units that were granted.
     pub granted: u64,

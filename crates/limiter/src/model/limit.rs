@@ -58,7 +58,7 @@ pub struct Limit {
 
 impl Limit {
     /// A limit of `quota` on every request, with one bucket per key. The `name` has 1 to
-    /// [`NAME_BYTES_MAX`] printable ASCII characters without `"`, `\` and `/`.
+    /// 64 printable ASCII characters without `"`, `\` and `/`.
     pub fn new(name: impl Into<String>, quota: Quota) -> Self {
         Self {
             name: name.into(),
@@ -108,7 +108,7 @@ impl Limit {
         Self { key: template.into(), ..self }
     }
 
-    /// Sets the unit that the limit counts. The default is [`DEFAULT_UNIT`].
+    /// Sets the unit that the limit counts. The default is `requests`.
     #[must_use]
     pub fn with_unit(self, unit: impl Into<String>) -> Self {
         Self { unit: unit.into(), ..self }
@@ -154,7 +154,7 @@ impl Limit {
     }
 
     /// Makes the limit exact, which gives it a new identity. It then excludes eviction, an
-    /// overdraft and [`Self::with_per_node`], and its quotas must pass [`Quota::check_exact`].
+    /// overdraft and [`Self::with_per_node`], and it counts no slots.
     ///
     /// A standalone limiter decides it like any other. A member asks the leader of the voters,
     /// which only the program `rlnode` runs. Without one, [`Self::when_isolated`] applies.
@@ -194,7 +194,7 @@ impl Limit {
     /// Lets each member admit some units of a *quiet* key without a wait or a message. A key is
     /// quiet while no member has denied it lately, or competes for its units.
     ///
-    /// [`crate::Leeway::price`] is the overshoot that this can add. A token or leaky bucket repays
+    /// [`crate::internals::Leeway::price`] is the overshoot that this can add. A token or leaky bucket repays
     /// it from its refill. A standalone limiter stays exact.
     ///
     /// Slots have no overdraft. [`crate::WhenLate::Allow`] needs a token or leaky bucket that has
@@ -359,6 +359,7 @@ impl Override {
 /// What a limit does on a node whose group is isolated: it has less than half of the members, or
 /// exactly half without the first of them by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum WhenIsolated {
     /// The group uses its partition quota, like any other group.
     Split,
@@ -370,6 +371,7 @@ pub enum WhenIsolated {
 
 /// What happens to a request that lacks an attribute of the limit's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Missing {
     /// Skips the limit and counts the event.
     Skip,
@@ -379,6 +381,7 @@ pub enum Missing {
 
 /// What happens to a request that no limit matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Unmatched {
     /// Admits the request and counts the event.
     Allow,
@@ -388,6 +391,7 @@ pub enum Unmatched {
 
 /// What happens to a new key when the store is full and no entry is idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum WhenFull {
     /// All such keys share one bucket per limit.
     Overflow,

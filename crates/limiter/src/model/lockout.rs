@@ -28,7 +28,7 @@ impl Lockout {
     /// on. The last step repeats.
     ///
     /// # Errors
-    /// Fails unless there are 1 to [`LOCKOUT_STEPS_MAX`] steps of a second to a year, none of them
+    /// Fails unless there are 1 to 8 steps of a second to a year, none of them
     /// shorter than the one before.
     pub fn new(steps: Vec<Duration>) -> Result<Self, LockoutError> {
         let Some(longest) = steps.last().filter(|_| steps.len() <= LOCKOUT_STEPS_MAX) else {

@@ -14,8 +14,9 @@ pub const OPERATION_NS_MAX: u64 = 10 * 365 * 86_400 * 1_000_000_000;
 
 /// The callers that a ban or list entry applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[non_exhaustive]
 pub enum Subject {
-    /// Requests with this key. A ban may abbreviate a long key: see [`OPERATION_KEY_BYTES_MAX`].
+    /// Requests with this key. A ban abbreviates a key of over 1,024 bytes.
     Key(Vec<u8>),
     /// Requests whose attribute `ip` is in this network.
     Network(Network),
@@ -23,6 +24,7 @@ pub enum Subject {
 
 /// An operator command.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub enum Operation<'a> {
     /// Clears the usage of the buckets that `request` matches.
     Reset {
@@ -44,7 +46,7 @@ pub enum Operation<'a> {
     Ban {
         /// The key or network to ban.
         subject: Subject,
-        /// The duration, at most [`OPERATION_NS_MAX`]. `None` means until an operator ends it.
+        /// The duration, at most ten years. `None` means until an operator ends it.
         for_ns: Option<u64>,
     },
     /// Ends a ban.
@@ -61,7 +63,7 @@ pub enum Operation<'a> {
         limit: &'a str,
         /// Parameters for the limit's own algorithm, or `Deny` or `Unlimited`.
         quota: Quota,
-        /// The duration, at most [`OPERATION_NS_MAX`]. `None` means until an operator ends it.
+        /// The duration, at most ten years. `None` means until an operator ends it.
         for_ns: Option<u64>,
     },
     /// Ends an override.
@@ -75,6 +77,7 @@ pub enum Operation<'a> {
 
 /// The result of an operator command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Operated {
     /// The number of changed buckets, bans or overrides.
     pub changed: usize,
@@ -93,7 +96,7 @@ pub enum OperationError {
     /// No limit applies to the request, or none of that name.
     #[error("no limit of that name applies to the key")]
     NoLimit,
-    /// [`OPERATIONS_MAX`] bans or key overrides are already active.
+    /// There are already 10,000 bans or key overrides.
     #[error("{OPERATIONS_MAX} are already active; end some, or give them a duration")]
     Full,
     /// The parameters are invalid or use another algorithm, or the command does not suit the limit.

@@ -16,6 +16,7 @@ pub struct Overdraft {
 
 /// What happens to a check that the known level covers, but that cannot wait for the peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub enum WhenLate {
     /// It is denied with [`crate::Reason::Share`].
     #[default]

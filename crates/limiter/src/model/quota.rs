@@ -7,6 +7,7 @@ use super::take::EXACT_LOG_MAX;
 
 /// How much a limit or override admits, and by which algorithm.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Quota {
     /// Denies every request.
     Deny,
@@ -46,21 +47,22 @@ pub enum Quota {
     },
     /// At most `limit` units in any period. This is exact, because it stores each unit's time.
     SlidingLog {
-        /// Units: 1 to [`LOG_MAX`].
+        /// Units: 1 to 10,000.
         limit: u64,
         /// Length of the period, in nanoseconds.
         period_ns: u64,
     },
     /// A token bucket whose parameters come with each request. Only the per-request limit
-    /// ([`crate::CARRIED`]) uses it.
+    /// ([`crate::internals::CARRIED`]) uses it.
+    #[doc(hidden)]
     Carried,
     /// At most `limit` reservations are open at once. Each takes one slot, whatever its costs. A
     /// plain check takes none, and is denied while none is free.
     Concurrency {
-        /// Slots: 1 to [`LOG_MAX`].
+        /// Slots: 1 to 10,000.
         limit: u64,
         /// How long a slot lasts without a renewal, in nanoseconds: one millisecond to
-        /// [`TTL_MAX`](crate::TTL_MAX).
+        /// 24 hours.
         lease_ns: u64,
     },
 }
@@ -70,6 +72,7 @@ pub const LOG_MAX: u64 = 10_000;
 
 /// How time is divided into fixed windows.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Window {
     /// Windows of this many nanoseconds, aligned to the Unix epoch. The length must be a positive
     /// whole number of milliseconds.

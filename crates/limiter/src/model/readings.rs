@@ -24,7 +24,7 @@ pub struct Readings<'a> {
     pub is_case_sensitive: bool,
     /// The key. Unlike that of a [`Request`], it may be absent.
     pub key: Field<'a>,
-    /// The attributes. Only [`crate::ATTRIBUTES_MAX`] of them may have a value.
+    /// The attributes. Only [`crate::internals::ATTRIBUTES_MAX`] of them may have a value.
     pub attributes: Vec<Field<'a>>,
     /// As [`Request::costs`].
     pub costs: Costs<'a>,

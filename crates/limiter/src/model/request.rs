@@ -29,11 +29,12 @@ pub const UNIT_BYTES_MAX: usize = 64;
 /// Attributes of a request: name and value, opaque bytes, compared exactly.
 pub type Attributes<'a> = ArrayVec<(&'a [u8], &'a [u8]), ATTRIBUTES_MAX>;
 
-/// Costs of a request by unit. An empty unit name means [`DEFAULT_UNIT`].
+/// Costs of a request by unit. An empty unit name means `requests`.
 pub type Costs<'a> = ArrayVec<(&'a [u8], u64), COSTS_MAX>;
 
 /// What to do with the buckets that a request matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Op {
     /// Spend the cost if every enforced limit has enough units. Otherwise change nothing.
     Check,
@@ -62,22 +63,24 @@ pub struct Terms {
 
 /// A request to the limiter.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Request<'a> {
     /// The operation.
     pub op: Op,
     /// The endpoint being called, such as `POST /search`, `/users/7` or `login`. It may contain any
     /// bytes or be empty.
     pub endpoint: &'a [u8],
-    /// The caller's identity: 1 to [`KEY_BYTES_MAX`] opaque bytes.
+    /// The caller's identity: opaque bytes, at least one and at most 256 KiB.
     pub key: &'a [u8],
     /// Further named values that limits can match or use in key templates.
-    pub attributes: Attributes<'a>,
-    /// The costs by unit. [`DEFAULT_UNIT`] defaults to 1, and every other unit to 0.
+    pub attributes: ArrayVec<(&'a [u8], &'a [u8]), ATTRIBUTES_MAX>,
+    /// The costs by unit. The default is 1 for `requests`, and 0 for every other unit.
     pub costs: Costs<'a>,
     /// Report every limit that applied, not only the one that decided.
     pub details: bool,
     /// Parameters supplied by the client. If they are set, only the per-request limit
-    /// ([`crate::CARRIED`]) applies.
+    /// ([`crate::internals::CARRIED`]) applies.
+    #[doc(hidden)]
     pub terms: Option<Terms>,
 }
 
@@ -97,6 +100,7 @@ impl<'a> Request<'a> {
     }
 
     /// Makes the per-request limit decide this request, with the parameters `terms`.
+    #[doc(hidden)]
     pub fn with_terms(mut self, terms: Terms) -> Self {
         self.terms = Some(terms);
         self
@@ -108,10 +112,16 @@ impl<'a> Request<'a> {
         self
     }
 
-    /// Sets the cost in [`DEFAULT_UNIT`]. A cost of 0 is a peek.
+    /// Sets [`Self::details`].
+    pub fn with_details(mut self, details: bool) -> Self {
+        self.details = details;
+        self
+    }
+
+    /// Sets the cost in `requests`. A cost of 0 is a peek.
     ///
     /// # Panics
-    /// Panics if the request already has [`COSTS_MAX`] costs. Decoders must check that bound for
+    /// Panics if the request already has 4 costs. Decoders must check that bound for
     /// untrusted input.
     pub fn with_cost(self, cost: u64) -> Self {
         self.with_unit_cost(DEFAULT_UNIT.as_bytes(), cost)
@@ -126,7 +136,7 @@ impl<'a> Request<'a> {
     /// Adds an attribute.
     ///
     /// # Panics
-    /// Panics if the request already has [`ATTRIBUTES_MAX`] attributes.
+    /// Panics if the request already has 16 attributes.
     pub fn with_attribute(mut self, name: &'a [u8], value: &'a [u8]) -> Self {
         self.attributes.push((name, value));
         self
@@ -148,7 +158,7 @@ impl<'a> Request<'a> {
             && self.attributes.is_empty()
     }
 
-    /// The cost in `unit`. It defaults to 1 for [`DEFAULT_UNIT`], and to 0 for other units.
+    /// The cost in `unit`. It defaults to 1 for `requests`, and to 0 for other units.
     pub(crate) fn cost_in(&self, unit: &str) -> u64 {
         let is_default = unit == DEFAULT_UNIT;
         for (name, cost) in &self.costs {
@@ -215,14 +225,15 @@ pub(crate) fn validate_costs<'a>(costs: &Costs<'a>) -> Result<(), RequestError> 
 
 /// Why a request cannot be decided. The caller is at fault, and nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum RequestError {
     /// The key is empty.
     #[error("the key is empty; send 1 to {KEY_BYTES_MAX} bytes")]
     KeyEmpty,
-    /// The key is longer than [`KEY_BYTES_MAX`].
+    /// The key is longer than 256 KiB.
     #[error("the key is longer than {KEY_BYTES_MAX} bytes")]
     KeyTooLong,
-    /// The endpoint is longer than [`ENDPOINT_BYTES_MAX`].
+    /// The endpoint is longer than 256 KiB.
     #[error("the endpoint is longer than {ENDPOINT_BYTES_MAX} bytes")]
     EndpointTooLong,
     /// An attribute has no name, is too long, or is named twice.

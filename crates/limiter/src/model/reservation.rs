@@ -65,9 +65,10 @@ pub struct InvalidReservationId;
 
 /// What a reservation needs beside its request, whose costs are the estimate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ReserveOptions<'a> {
     /// How long the reservation stays open. `None` or zero selects the lease of its slots, or else
-    /// [`DEFAULT_TTL`]. It is cut to that lease and to [`TTL_MAX`].
+    /// one minute. It is cut to that lease and to 24 hours.
     pub ttl: Option<Duration>,
     /// The least that is of use, by unit. For a unit in this list, the limiter grants as much of
     /// the estimate as is left, and denies only below the minimum. A minimum above the estimate
@@ -75,8 +76,23 @@ pub struct ReserveOptions<'a> {
     pub min_costs: Costs<'a>,
 }
 
+impl<'a> ReserveOptions<'a> {
+    /// Sets [`Self::ttl`].
+    #[must_use]
+    pub fn with_ttl(self, ttl: impl Into<Option<Duration>>) -> Self {
+        Self { ttl: ttl.into(), ..self }
+    }
+
+    /// Sets [`Self::min_costs`].
+    #[must_use]
+    pub fn with_min_costs(self, min_costs: Costs<'a>) -> Self {
+        Self { min_costs, ..self }
+    }
+}
+
 /// The answer to a reservation.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Reserved<'p> {
     /// The decision, as for a check.
     pub decision: Decision<'p>,
@@ -84,8 +100,16 @@ pub struct Reserved<'p> {
     pub reservation: Option<Reservation>,
 }
 
+impl<'p> Reserved<'p> {
+    #[doc(hidden)]
+    pub fn new(decision: Decision<'p>, reservation: Option<Reservation>) -> Self {
+        Self { decision, reservation }
+    }
+}
+
 /// An open reservation.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Reservation {
     /// Settles the reservation.
     pub id: ReservationId,
@@ -95,8 +119,16 @@ pub struct Reservation {
     pub granted: ArrayVec<u64, COSTS_MAX>,
 }
 
+impl Reservation {
+    #[doc(hidden)]
+    pub fn new(id: ReservationId, ttl: Wait, granted: ArrayVec<u64, COSTS_MAX>) -> Self {
+        Self { id, ttl, granted }
+    }
+}
+
 /// What to do with a reservation.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Settlement<'a> {
     /// Charge the real costs and free the slots. A unit that is not named costs what was granted.
     Commit(Costs<'a>),
@@ -109,6 +141,7 @@ pub enum Settlement<'a> {
 
 /// The answer to a [`Settlement`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Settled {
     /// What became of it.
     pub outcome: SettleOutcome,
@@ -116,9 +149,17 @@ pub struct Settled {
     pub ttl: Wait,
 }
 
+impl Settled {
+    #[doc(hidden)]
+    pub const fn new(outcome: SettleOutcome, ttl: Wait) -> Self {
+        Self { outcome, ttl }
+    }
+}
+
 /// What became of a [`Settlement`]. No outcome calls for a retry, and a retry never harms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
+#[non_exhaustive]
 pub enum SettleOutcome {
     /// It is applied.
     Ok = 0,
@@ -159,6 +200,7 @@ impl SettleOutcome {
 
 /// What a limit does with the estimate of a reservation that expires unsettled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum OnExpiry {
     /// The estimate stays charged, because the call has probably run.
     #[default]

@@ -6,9 +6,9 @@ use super::request::Terms;
 /// The usage of one bucket at the moment of saving.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedBucket {
-    /// [`crate::Rule::id`] of its limit.
+    /// [`crate::internals::Rule::id`] of its limit.
     pub rule: u64,
-    /// [`crate::BucketId::hash`] of the bucket.
+    /// [`crate::internals::BucketId::hash`] of the bucket.
     pub hash: u64,
     /// The parameters, if the bucket belongs to the per-request limit.
     pub terms: Option<Terms>,

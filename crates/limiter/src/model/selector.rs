@@ -124,6 +124,7 @@ impl Selector {
 
     /// Like [`Self::with_networks`], for a list that several selectors share.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_network_list(mut self, list: NetworkList) -> Self {
         self.networks.add(list);
         self

@@ -117,9 +117,9 @@ impl OwedTakes {
 /// One bucket of a [`Take`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TakeBucket {
-    /// [`crate::Rule::id`] of the limit.
+    /// [`crate::internals::Rule::id`] of the limit.
     pub rule: u64,
-    /// [`crate::BucketId::hash`] of the bucket.
+    /// [`crate::internals::BucketId::hash`] of the bucket.
     pub hash: u64,
     /// The units.
     pub cost: u64,

@@ -9,7 +9,7 @@ use super::members::{MEMBERS_MAX, Members, rendezvous};
 pub struct ViewMember {
     /// The member's index in this node's table.
     pub index: u8,
-    /// The [`crate::replication::member_id`] of its name. `None` means that it is expected but was
+    /// The [`crate::internals::member_id`] of its name. `None` means that it is expected but was
     /// never seen. Such a member ranks first for every bucket, so that no other node takes units
     /// that may belong to it.
     pub id: Option<u64>,
@@ -44,7 +44,7 @@ impl View {
         self.reach() == self.size()
     }
 
-    /// This node's [`crate::replication::member_id`].
+    /// This node's [`crate::internals::member_id`].
     pub(crate) fn own_id(&self) -> Option<u64> {
         self.members.iter().find(|member| member.index == self.me)?.id
     }

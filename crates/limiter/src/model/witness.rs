@@ -27,7 +27,7 @@ pub enum SpendKind {
 pub struct Spend {
     /// Time at which the bucket changed, in nanoseconds of the limiter's clock.
     pub at_ns: u64,
-    /// The rule's [`crate::Rule::rule_number`].
+    /// The rule's [`crate::internals::Rule::rule_number`].
     pub rule_number: u16,
     /// The bucket's identity: see [`crate::Limiter::fingerprint`].
     pub hash: u64,

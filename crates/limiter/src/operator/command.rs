@@ -11,9 +11,9 @@ pub enum CommandTarget {
     Ban(Subject),
     /// The parameters of one bucket.
     Override {
-        /// [`crate::Rule::id`] of its limit.
+        /// [`crate::internals::Rule::id`] of its limit.
         rule: u64,
-        /// [`crate::BucketId::hash`] of the bucket.
+        /// [`crate::internals::BucketId::hash`] of the bucket.
         hash: u64,
     },
 }
@@ -111,7 +111,7 @@ pub struct CommandEffect {
     /// The remaining duration. `None` means until an operator ends it.
     pub for_ns: Option<u64>,
     /// The key and parameters, if this is an override. A key longer than
-    /// [`crate::OPERATION_KEY_BYTES_MAX`] is abbreviated.
+    /// [`crate::internals::OPERATION_KEY_BYTES_MAX`] is abbreviated.
     pub parameters: Option<(Vec<u8>, KeyParameters)>,
 }
 
@@ -141,7 +141,7 @@ pub struct Banned {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Overridden {
-    /// The key, abbreviated if it is longer than [`crate::OPERATION_KEY_BYTES_MAX`].
+    /// The key, abbreviated if it is longer than [`crate::internals::OPERATION_KEY_BYTES_MAX`].
     pub key: Vec<u8>,
     /// The name of the bucket's limit or override.
     pub limit: String,

@@ -233,6 +233,7 @@ impl Deref for ActivePlan {
 
 /// The number of limits and overrides that a reload kept, changed, added and removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Replaced {
     /// Unchanged rules.
     pub kept: usize,

@@ -32,10 +32,13 @@ pub const OVERRIDES_MAX: usize = 4096;
 #[non_exhaustive]
 pub struct PlanError {
     /// The rule at fault.
+    #[doc(hidden)]
     pub at: RuleAt,
     /// The conflicting rule, if any.
+    #[doc(hidden)]
     pub with: Option<RuleAt>,
     /// The setting that does not suit the rule, if the error is about one of those.
+    #[doc(hidden)]
     pub setting: Option<LimitSetting>,
     /// What is wrong and what to do, in lower case.
     pub message: String,

@@ -103,13 +103,14 @@ impl Plan {
         })
     }
 
-    /// Adds the per-request limit ([`crate::CARRIED`]), which decides only requests that supply
-    /// [`crate::Terms`].
+    /// Adds the per-request limit ([`crate::internals::CARRIED`]), which decides only requests that supply
+    /// [`crate::internals::Terms`].
     ///
     /// The caller should reject a configured limit of the same name, because decisions could not
-    /// distinguish the two. A plan that already has [`crate::RULES_MAX`] rules stays unchanged and
+    /// distinguish the two. A plan that already has [`crate::internals::RULES_MAX`] rules stays unchanged and
     /// rejects requests with terms.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_carried(mut self) -> Self {
         if self.per_request.is_none() && self.rules_len() < RULES_MAX {
             let index = RuleIndex::try_from(self.rules.len()).expect("`RULES_MAX` fits");
@@ -126,6 +127,7 @@ impl Plan {
     /// Like [`Self::with_carried`], for a limiter that may never get such a request. The store sets
     /// memory aside for its buckets only at the first [sweep](crate::Limiter::sweep) after one.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_carried_on_demand(self) -> Self {
         let is_new = self.per_request.is_none();
         let plan = self.with_carried();
@@ -150,6 +152,7 @@ impl Plan {
     ///
     /// # Errors
     /// Fails if a key or network is on both lists. The message names it.
+    #[doc(hidden)]
     pub fn with_lists(mut self, lists: Lists) -> Result<Self, ListConflict> {
         let lists = CompiledLists::new(lists)?;
         self.lists = (!lists.is_empty()).then(|| Box::new(lists));
@@ -233,6 +236,7 @@ impl Plan {
 
     /// Returns all rules in configuration order, each limit before its overrides. The per-request
     /// limit, if any, comes last.
+    #[doc(hidden)]
     pub fn rules(&self) -> &[Rule] {
         &self.rules
     }
@@ -257,6 +261,7 @@ impl Plan {
     }
 
     /// Returns the allow and ban lists, sorted.
+    #[doc(hidden)]
     pub fn lists(&self) -> Lists {
         let mut lists = Lists::default();
         for (subject, is_banned) in self.lists.iter().flat_map(|it| it.sorted()) {
@@ -305,6 +310,7 @@ impl Plan {
     /// Returns the limits that apply to `request` or name its endpoint or key, in configuration
     /// order, and the number of other limits. This evaluates every rule, so use it only for
     /// diagnostics.
+    #[doc(hidden)]
     pub fn consider(&self, request: &Request<'_>) -> (Vec<Consideration>, usize) {
         let found = self.matcher.consider_all(request);
         let others = self.limits.len() - found.len();
@@ -343,6 +349,7 @@ impl Plan {
     }
 
     /// Returns the rule at `rule_number`, if it still exists.
+    #[doc(hidden)]
     pub fn rule(&self, rule_number: u16) -> Option<&Rule> {
         let index = usize::from(self.by_number.get(usize::from(rule_number)).copied().flatten()?);
         self.rules.get(index).or_else(|| self.block_logs.get(index - self.rules.len()))

@@ -16,6 +16,7 @@ impl Quota {
     ///
     /// # Errors
     /// The message says why not, and what to write instead.
+    #[doc(hidden)]
     pub fn check_exact(&self) -> Result<(), QuotaError> {
         match *self {
             Self::Concurrency { .. } => Err(QuotaError::ExactSlots),

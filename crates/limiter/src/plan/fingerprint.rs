@@ -16,6 +16,7 @@ impl Plan {
     /// have the same hash regardless of their order, except where the order of overrides may
     /// decide. The hash excludes the per-request limit, which depends on the listeners, and the
     /// tables, which have [`Rule::customers_digest`].
+    #[doc(hidden)]
     pub fn fingerprint(&self) -> u64 {
         self.fingerprints().all
     }
@@ -260,7 +261,8 @@ fn billing_day_code(billing_day: Option<BillingDay>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Calendar, Lists, Rate, Weekday};
+    use crate::internals::Lists;
+    use crate::{Calendar, Rate, Weekday};
 
     const RATE: Rate = Rate { count: 10, period_ns: 1_000_000_000 };
 

@@ -50,6 +50,7 @@ impl Plan {
     }
 
     /// Returns the name of each limit that blocks keys, and how many blocks this node has started.
+    #[doc(hidden)]
     pub fn blocks_started(&self) -> impl Iterator<Item = (&str, u64)> {
         self.block_logs.iter().map(|log| {
             let started = log.counters.as_ref().map_or(0, |it| it.read().units);

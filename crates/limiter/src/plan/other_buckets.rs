@@ -21,6 +21,7 @@ pub struct OtherBuckets<'a> {
 impl Plan {
     /// Returns the rules that count the key of `request` under other endpoints or attributes, in
     /// configuration order. `limit` selects one limit or override. This evaluates every rule.
+    #[doc(hidden)]
     pub fn other_buckets<'a>(
         &'a self,
         request: &Request<'a>,
@@ -39,6 +40,7 @@ impl Plan {
 
     /// Returns the rules that count by an attribute instead of the key, such as `{ip}`, and in which
     /// `request` selects no bucket. They can deny its caller too. Each limit has one at most.
+    #[doc(hidden)]
     pub fn rules_by_attribute<'a>(&'a self, request: &Request<'a>) -> Vec<&'a Rule> {
         let matched: Vec<_> =
             self.matched(request, &mut Matched::new()).map(|rule| rule.at.limit).collect();

@@ -9,6 +9,7 @@ impl Quota {
     ///
     /// # Errors
     /// The message says why not, and what to write instead.
+    #[doc(hidden)]
     pub fn check_overdraft(&self) -> Result<(), QuotaError> {
         match self {
             Self::Concurrency { .. } => Err(QuotaError::OverdraftOfSlots),

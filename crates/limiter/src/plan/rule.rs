@@ -263,7 +263,7 @@ impl Rule {
         self.template.prefixes().v4
     }
 
-    /// Returns how many checks passed, and left the key above [`crate::NEAR_LIMIT_PERCENT`].
+    /// Returns how many checks passed, and left the key above [`crate::internals::NEAR_LIMIT_PERCENT`].
     pub fn near_limit_count(&self) -> u64 {
         self.counters.as_ref().map_or(0, |it| it.near_limit())
     }
@@ -380,7 +380,7 @@ impl Rule {
         matches!(self.quota, Quota::LeakyBucket { queue: true, .. })
     }
 
-    /// Returns whether this is the per-request limit ([`crate::CARRIED`]).
+    /// Returns whether this is the per-request limit ([`crate::internals::CARRIED`]).
     pub fn is_carried(&self) -> bool {
         matches!(self.allowance, Allowance::PerRequest)
     }

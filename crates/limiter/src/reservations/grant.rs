@@ -108,6 +108,7 @@ impl Limiter {
     ///
     /// # Errors
     /// See [`Limiter::reserve`].
+    #[doc(hidden)]
     pub fn check_reserve(
         &self,
         now_ns: u64,
@@ -168,6 +169,7 @@ impl Limiter {
     }
 
     /// Like [`Limiter::retry`], for a deferred reservation.
+    #[doc(hidden)]
     pub fn retry_reserve(
         &self,
         now_ns: u64,
@@ -201,6 +203,7 @@ impl Limiter {
     }
 
     /// Cancels a deferred reservation without spending anything.
+    #[doc(hidden)]
     pub fn abandon_reserve(&self, now_ns: u64, ticket: ReserveTicket) {
         deferred::abandon(&self.state, now_ns, ticket.ticket);
     }

@@ -89,7 +89,7 @@ impl LedgerHandle<'_> {
 impl LedgerHandle<'_> {
     /// Merges copies of records, and applies their settlements to those that this process keeps.
     ///
-    /// `sender` is the [`crate::replication::member_id`] of the peer that sent them, and `is_peer` tells whether
+    /// `sender` is the [`crate::internals::member_id`] of the peer that sent them, and `is_peer` tells whether
     /// such an id belongs to another member. The result says whether [`Self::adopt`] is due.
     pub fn merge(
         self,

@@ -69,6 +69,7 @@ impl Limiter {
 
     /// Returns whether `name` is new, and remembers it like an ended reservation. Peers learn of it
     /// in the next sync round. This makes a debit safe to repeat.
+    #[doc(hidden)]
     pub fn remember_once(&self, now_ns: u64, name: &[u8]) -> bool {
         let mut ledger = self.state.ledger.lock();
         let id = ledger.ids.of_name(name);
@@ -80,17 +81,19 @@ impl Limiter {
     }
 
     /// Bounds the open reservations that this limiter knows, and separately the ended ones. The
-    /// default is [`DEFAULT_RESERVATIONS_MAX`](crate::DEFAULT_RESERVATIONS_MAX).
+    /// default is 200,000.
     pub fn set_reservations_max(&self, max: usize) {
         self.state.ledger.lock().counts.max = max as u64;
     }
 
     /// Returns the number of reservations, and their counters since startup.
+    #[doc(hidden)]
     pub fn reservation_counts(&self) -> ReservationCounts {
         self.state.ledger.lock().read_counts()
     }
 
     /// Returns the handle that replicates, saves and loads the reservations.
+    #[doc(hidden)]
     pub fn ledger(&self) -> LedgerHandle<'_> {
         LedgerHandle(&self.state)
     }

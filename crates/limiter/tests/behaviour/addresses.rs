@@ -1,8 +1,9 @@
 //! The attribute `ip`: all spellings of an address share one bucket and match the same lists.
 
+use limiter::internals::Lists;
 use limiter::{
-    Limit, Limiter, Lists, Operation, Plan, Quota, Reason, Request, StoreConfig, Subject,
-    Unmatched, WhenFull,
+    Limit, Limiter, Operation, Plan, Quota, Reason, Request, StoreConfig, Subject, Unmatched,
+    WhenFull,
 };
 
 use crate::support::{HOUR, START, bucket, keys, limiter, over, submit};
@@ -65,8 +66,7 @@ fn lists_and_bans_know_an_address_however_a_proxy_writes_it() {
     let lists = Lists { allow: vec![network("10.0.0.0/8")], ban: vec![network("2001:db8::/32")] };
     let plan = Plan::compile(vec![by_address()], Unmatched::Allow).unwrap();
     let when_full = WhenFull::Overflow;
-    let store =
-        StoreConfig { memory_bytes: 1 << 20, entries_max: None, when_full, secret: [5; 16] };
+    let store = StoreConfig::new(1 << 20, [5; 16]).with_when_full(when_full);
     let limiter = Limiter::new(plan.with_lists(lists).unwrap(), store);
     assert!((0..3).all(|port| call(&limiter, &format!("10.0.0.7:{port}")) == (true, Reason::Ok)));
     assert_eq!(call(&limiter, "[2001:db8::1]:443"), (false, Reason::Banned));

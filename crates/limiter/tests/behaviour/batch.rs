@@ -4,11 +4,13 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use limiter::replication::{Delta, Sender, ShareConfig, ShareCounts, StorePart, View, ViewMember};
+use limiter::internals::{
+    BATCH_MAX, BucketId, Counts, Delta, Lists, Sender, ShareConfig, ShareCounts, SpendKind,
+    StorePart, Terms, View, ViewMember,
+};
 use limiter::{
-    Answer, BATCH_MAX, BucketId, Counts, Decision, Limit, Limiter, Lists, Missing, Op, Operation,
-    Plan, Quota, Rate, Request, RequestError, Selector, SpendKind, StoreConfig, Subject, Terms,
-    Ticket, Unmatched, WhenFull, Window,
+    Answer, Decision, Limit, Limiter, Missing, Op, Operation, Plan, Quota, Rate, Request,
+    RequestError, Selector, StoreConfig, Subject, Ticket, Unmatched, WhenFull, Window,
 };
 use proptest::collection::vec;
 use proptest::option::weighted;
@@ -101,7 +103,9 @@ struct NodeSetup {
 impl NodeSetup {
     fn to_limiter(&self) -> Limiter {
         let Self { members, entries_max, when_full, .. } = *self;
-        let store = StoreConfig { memory_bytes: 1 << 22, entries_max, when_full, secret: [5; 16] };
+        let store = StoreConfig::new(1 << 22, [5; 16])
+            .with_entries_max(entries_max)
+            .with_when_full(when_full);
         if members == 0 {
             return Limiter::new(self.plan.to_plan(), store);
         }
@@ -266,7 +270,11 @@ fn settle<'l>(
         let (is_flush_wanted, deltas) = (limiter.flush_wanted(), sync(limiter, now_ns));
         for ticket in tickets {
             let decision = limiter.give_up(now_ns, ticket);
-            effects.push(RoundEffect::Decided(Decision { details: Vec::new(), ..decision }));
+            effects.push(RoundEffect::Decided({
+                let mut decision = decision;
+                decision.details = Vec::new();
+                decision
+            }));
         }
         if setup.members > 1 {
             // A peer with the same traffic competes for the shares.
@@ -378,13 +386,15 @@ fn requests() -> impl Strategy<Value = Request<'static>> {
     let cost = weighted(0.4, (select(&["", "", "bytes"]), select(&[0, 1, 2, 5, 30, u64::MAX])));
     let ip = weighted(0.6, select(&["192.0.2.1", "192.0.2.2", "opaque"]));
     (select(&["/a", "/b"]), key, op, cost, ip, weighted(0.1, 0..4_u64), rarely()).prop_map(
-        |(endpoint, key, op, cost, ip, burst, details)| Request {
-            op: op.unwrap_or(Op::Check),
-            attributes: ip.iter().map(|ip| (&b"ip"[..], ip.as_bytes())).collect(),
-            costs: cost.iter().map(|(unit, cost)| (unit.as_bytes(), *cost)).collect(),
-            terms: burst.map(|burst| Terms { rate: Rate { count: 1, period_ns: SECOND }, burst }),
-            details,
-            ..Request::check(endpoint.as_bytes(), key.as_bytes())
+        |(endpoint, key, op, cost, ip, burst, details)| {
+            let mut request = Request::check(endpoint.as_bytes(), key.as_bytes())
+                .with_op(op.unwrap_or(Op::Check))
+                .with_details(details);
+            request.attributes = ip.iter().map(|ip| (&b"ip"[..], ip.as_bytes())).collect();
+            request.costs = cost.iter().map(|(unit, cost)| (unit.as_bytes(), *cost)).collect();
+            request.terms =
+                burst.map(|burst| Terms { rate: Rate { count: 1, period_ns: SECOND }, burst });
+            request
         },
     )
 }

@@ -1,9 +1,7 @@
 //! Lists of endpoints, wildcards, `match`, `present` and `absent`.
 
-use limiter::{
-    Limit, PATTERN_BYTES_MAX, PATTERNS_MAX, Plan, PlanError, Quota, Request, Selector, Unmatched,
-    VALUE_BYTES_MAX,
-};
+use limiter::internals::{PATTERN_BYTES_MAX, PATTERNS_MAX, VALUE_BYTES_MAX};
+use limiter::{Limit, Plan, PlanError, Quota, Request, Selector, Unmatched};
 use rng::Rng;
 
 use crate::support::{HOUR, START, at, attributes, bucket, limiter, over, submit};

@@ -1,10 +1,11 @@
 //! Limits that take the quotas of their keys from a table.
 
-use limiter::replication::{LoadMode, StorePart};
+use limiter::internals::{
+    CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, KeyStanding, LoadMode, StorePart,
+};
 use limiter::{
-    CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, CustomerError, CustomerPlan,
-    CustomerTable, KeyStanding, Limit, Limiter, Op, Operation, Override, Plan, Quota, Rate, Reason,
-    Request, StoreConfig, Unmatched, Window,
+    CustomerError, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation, Override, Plan,
+    Quota, Rate, Reason, Request, StoreConfig, Unmatched, Window,
 };
 use proptest::prelude::*;
 
@@ -18,7 +19,7 @@ fn hourly(units: u64) -> Quota {
 }
 
 fn unnamed(quota: Quota) -> CustomerPlan {
-    CustomerPlan { name: None, quota }
+    CustomerPlan::new(None, quota)
 }
 
 fn plan(limit: &Limit, rows: &[(&str, Quota)]) -> Plan {
@@ -108,8 +109,8 @@ fn a_denied_row_that_names_its_plan_refills_at_the_pace_of_that_plan() {
     let with = |quota| {
         let mut table = CustomerTable::builder(&limit).unwrap();
         let plans = [("gold", hourly(6_000)), ("pro", hourly(60)), ("pro", quota)];
-        let [.., ann] = plans
-            .map(|(name, quota)| table.add_plan(CustomerPlan { name: Some(name.into()), quota }));
+        let [.., ann] =
+            plans.map(|(name, quota)| table.add_plan(CustomerPlan::new(Some(name.into()), quota)));
         table.add_row(b"ann", ann.unwrap()).unwrap();
         plan(&limit, &[]).with_customers("l", table.finish()).unwrap()
     };

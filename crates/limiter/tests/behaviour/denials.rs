@@ -1,6 +1,6 @@
 //! The history of denials: what it keeps, how long, and what it says about its gaps.
 
-use limiter::denials::{DenialKind, DenialRun, Denials};
+use limiter::internals::{DenialKind, DenialRun, Denials};
 use limiter::{
     Limit, Limiter, Missing, Op, Operation, Plan, Quota, Request, ReserveOptions, Subject,
     Unmatched,
@@ -84,7 +84,12 @@ fn only_a_given_value_rules_a_limit_out_and_only_since_its_last_edit() {
     };
     let crawler =
         with("agent", "bot").with_attribute(b"ip", b"10.0.0.1").with_attribute(b"plan", b"free");
-    let crawler = Request { endpoint: b"GET /a", ..crawler }.with_cost(2);
+    let crawler = {
+        let mut request = crawler;
+        request.endpoint = b"GET /a";
+        request
+    }
+    .with_cost(2);
     assert!(!submit(&limiter, START, &crawler).allowed);
     let runs = |caller| limiter.denials(START + 2 * HOUR, &[caller]).found.len();
     assert_eq!([blank(), crawler.clone(), Request::check(b"/A/", b"")].map(runs), [1; 3]);

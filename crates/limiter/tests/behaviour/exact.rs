@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use limiter::replication::{
+use limiter::internals::{
     BucketOwner, ExactTable, ExactUsage, LateGrants, LeaderTime, Members, ShareConfig, Take,
     TakeClock, TakeNote, TakeOp, View, ViewMember,
 };
@@ -139,7 +139,7 @@ fn held(member: &Limiter, request: &Request<'_>) -> Ticket {
 }
 
 fn bytes_left(member: &Limiter) -> Option<u64> {
-    let peek = Request { details: true, ..upload(1).with_op(Op::Peek) };
+    let peek = upload(1).with_op(Op::Peek).with_details(true);
     let details = member.decide(START, &peek).unwrap().details;
     details.iter().find(|it| it.limit_name == "bytes").unwrap().remaining
 }
@@ -429,7 +429,7 @@ fn a_debit_that_a_full_table_drops_is_counted_and_not_denied() {
 fn a_standalone_node_without_room_denies_whatever_when_full_says() {
     for when_full in [WhenFull::Overflow, WhenFull::Allow] {
         let store =
-            StoreConfig { entries_max: Some(1), when_full, ..StoreConfig::new(16 << 20, [7; 16]) };
+            StoreConfig::new(16 << 20, [7; 16]).with_entries_max(Some(1)).with_when_full(when_full);
         let alone = Limiter::new(plan(&mixed()[..1]), store);
         let reason = |key| alone.decide(START, &Request::check(b"/", key)).unwrap().verdict.reason;
         assert_eq!([reason(b"alice"), reason(b"bob")], [Reason::Ok, Reason::Full]);

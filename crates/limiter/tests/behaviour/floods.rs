@@ -1,6 +1,6 @@
 //! A flood of made-up keys in one limit: what it leaves to the others, and what eviction keeps.
 
-use limiter::replication::{LoadMode, SaveScope, SavedBucket, StorePart};
+use limiter::internals::{LoadMode, SaveScope, SavedBucket, StorePart};
 use limiter::{
     CustomerPlan, CustomerTable, Limit, Limiter, Op, Plan, Quota, Request, ReserveOptions,
     Settlement, StoreConfig, Unmatched, WhenFull,
@@ -35,13 +35,13 @@ fn evicting(quota: &Quota) -> Plan {
 fn with_customers(plan: Plan, count: u64) -> Plan {
     let limit = plan.limits()[0].clone();
     let mut table = CustomerTable::builder(&limit).unwrap();
-    let id = table.add_plan(CustomerPlan { name: None, quota: limit.quota().clone() }).unwrap();
+    let id = table.add_plan(CustomerPlan::new(None, limit.quota().clone())).unwrap();
     (0..count).for_each(|n| _ = table.add_row(format!("customer{n}").as_bytes(), id).unwrap());
     plan.with_customers("flooded", table.finish()).unwrap()
 }
 
 fn store(memory_bytes: u64) -> StoreConfig {
-    StoreConfig { when_full: WhenFull::Deny, ..StoreConfig::new(memory_bytes, [5; 16]) }
+    StoreConfig::new(memory_bytes, [5; 16]).with_when_full(WhenFull::Deny)
 }
 
 fn start(plan: Plan) -> Limiter {

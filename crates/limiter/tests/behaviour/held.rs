@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use limiter::replication::{Conditions, Members, ShareConfig};
+use limiter::internals::{Conditions, Members, ShareConfig};
 use limiter::{Limit, Limiter, Overdraft, Plan, Request, StoreConfig, Unmatched, WhenLate};
 use rng::Rng;
 

@@ -1,9 +1,7 @@
 //! Key overrides: parameters that an operator sets for one bucket.
 
-use limiter::{
-    BucketId, Counted, Limit, Limiter, Quota, Rate, Reason, Request, Unmatched, Wait, WhenFull,
-    Window,
-};
+use limiter::internals::{BucketId, Counted};
+use limiter::{Limit, Limiter, Quota, Rate, Reason, Request, Unmatched, Wait, WhenFull, Window};
 
 use crate::support::{HOUR, SECOND, START, bounded, bucket, check, limiter, passes};
 

@@ -34,7 +34,7 @@ fn a_neutral_name_avoids_a_name_that_the_file_gives() {
     let named = over(keys(&["bob"]), Quota::Deny).with_name("~1");
     limits[0] = limits[0].clone().with_override(named);
     let plan = plan(limits);
-    let labels: Vec<_> = plan.rules().iter().map(limiter::Rule::label).collect();
+    let labels: Vec<_> = plan.rules().iter().map(limiter::internals::Rule::label).collect();
     assert_eq!(labels, ["l", "l/~1~", "l/~1"]);
 }
 

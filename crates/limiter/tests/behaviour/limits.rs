@@ -1,8 +1,9 @@
 //! Matching, several limits per request, keys, overrides, costs by unit and shadow limits.
 
+use limiter::internals::VALUE_BYTES_MAX;
 use limiter::{
     Limit, Limiter, Missing, Op, Operation, OperationError, Plan, Quota, Reason, Request,
-    RequestError, StoreConfig, Subject, Unmatched, VALUE_BYTES_MAX, Wait, WhenFull,
+    RequestError, StoreConfig, Subject, Unmatched, Wait, WhenFull,
 };
 
 use crate::support::{
@@ -282,12 +283,7 @@ fn a_request_that_nothing_matches_is_allowed_or_denied_as_the_file_says() {
 }
 
 fn denying_store() -> StoreConfig {
-    StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Deny,
-        secret: [1; 16],
-    }
+    StoreConfig::new(1 << 20, [1; 16]).with_when_full(WhenFull::Deny)
 }
 
 #[test]

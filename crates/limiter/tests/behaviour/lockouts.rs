@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::replication::{LoadMode, StorePart};
+use limiter::internals::{LoadMode, StorePart};
 use limiter::{
     Limit, Limiter, Lockout, Op, Plan, Quota, Reason, Request, ReserveOptions, Settlement,
     StoreConfig, Unmatched, Wait, WhenFull,
@@ -23,8 +23,7 @@ pub(crate) fn plan(limit: Limit) -> Plan {
 }
 
 pub(crate) fn start(plan: Plan, when_full: WhenFull) -> Limiter {
-    let limiter =
-        Limiter::new(plan, StoreConfig { when_full, ..StoreConfig::new(1 << 20, [7; 16]) });
+    let limiter = Limiter::new(plan, StoreConfig::new(1 << 20, [7; 16]).with_when_full(when_full));
     limiter.set_wall(0, UNIX_NS);
     limiter
 }

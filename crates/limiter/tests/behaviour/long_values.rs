@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
+use limiter::internals::{Lists, OPERATION_KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use limiter::{
-    Limit, Limiter, Lists, OPERATION_KEY_BYTES_MAX, Operation, Plan, Quota, Request, StoreConfig,
-    Subject, Unmatched, VALUE_BYTES_MAX, WhenFull,
+    Limit, Limiter, Operation, Plan, Quota, Request, StoreConfig, Subject, Unmatched, WhenFull,
 };
 use proptest::prelude::*;
 
@@ -81,8 +81,7 @@ fn long_keys_match_the_allow_and_ban_lists() {
     let lists = Lists { allow: vec![subject(&allowed)], ban: vec![subject(&banned)] };
     let plan = Plan::compile(vec![Limit::new("l", bucket(1, 1, HOUR))], Unmatched::Allow).unwrap();
     let when_full = WhenFull::Overflow;
-    let store =
-        StoreConfig { memory_bytes: 1 << 20, entries_max: None, when_full, secret: [5; 16] };
+    let store = StoreConfig::new(1 << 20, [5; 16]).with_when_full(when_full);
     let limiter = Limiter::new(plan.with_lists(lists).unwrap(), store);
     let call = |key: &str| submit(&limiter, START, &Request::check(b"", key.as_bytes())).allowed;
     for (key, calls) in [(&allowed, [true; 2]), (&banned, [false; 2]), (&other, [true, false])] {

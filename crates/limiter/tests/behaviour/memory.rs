@@ -9,7 +9,7 @@ fn within(memory_bytes: u64, period_ns: u64) -> Limiter {
     let plan =
         Plan::compile(vec![Limit::new("l", bucket(1, 1, period_ns))], Unmatched::Allow).unwrap();
     let when_full = WhenFull::Overflow;
-    Limiter::new(plan, StoreConfig { memory_bytes, entries_max: None, when_full, secret: [2; 16] })
+    Limiter::new(plan, StoreConfig::new(memory_bytes, [2; 16]).with_when_full(when_full))
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use limiter::internals::unknown_variant;
 use limiter::{Limit, Op, Quota, Request};
 
 /// The model's decision.
@@ -134,6 +135,7 @@ impl Model {
         u64::try_from((full - level).unsigned_abs().div_ceil(count.unsigned_abs())).unwrap()
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn change(&mut self, op: Op, hit: &MatchedRule) {
         let level = self.level(hit);
         let (_, period, full) = parameters(&hit.quota);
@@ -144,6 +146,7 @@ impl Model {
             Op::Debit => (level - cost).max(-full),
             Op::Refund => (level + cost).min(full),
             Op::Reset => full,
+            _ => unknown_variant(),
         };
         if let Some(bucket) = self.buckets.get_mut(&(hit.name.clone(), hit.key.clone())) {
             bucket.level = after;

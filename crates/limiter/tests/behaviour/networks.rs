@@ -1,8 +1,7 @@
 //! Limits that count by an IPv4 prefix, and selectors that match networks.
 
-use limiter::{
-    CustomerTable, Limit, Limiter, Network, NetworkList, Plan, Quota, Request, Selector, Unmatched,
-};
+use limiter::internals::NetworkList;
+use limiter::{CustomerTable, Limit, Limiter, Network, Plan, Quota, Request, Selector, Unmatched};
 
 use crate::support::{HOUR, START, at, attributes, bucket, keys, limiter, over, submit};
 
@@ -147,7 +146,7 @@ fn limits_that_share_lists_each_match_the_union_of_theirs() {
         [("10.1.1.1", "acd"), ("192.0.2.7", "abcd"), ("2001:db8::1", "bc"), ("::1", "")]
     {
         let request = Request::check(b"", b"k").with_attribute(b"ip", address.as_bytes());
-        let decision = limiter.decide(START, &Request { details: true, ..request }).unwrap();
+        let decision = limiter.decide(START, &request.with_details(true)).unwrap();
         let names: String = decision.details.iter().map(|it| it.limit_name).collect();
         assert_eq!(names, want, "{address}");
     }

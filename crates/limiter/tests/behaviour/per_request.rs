@@ -1,8 +1,9 @@
 //! The per-request limit, whose parameters come with each request.
 
+use limiter::internals::{Attributes, CARRIED, Terms};
 use limiter::{
-    Attributes, CARRIED, Limit, Limiter, Op, Plan, Quota, Rate, Reason, Request, RequestError,
-    StoreConfig, Terms, Unmatched, Verdict, Wait, WhenFull,
+    Limit, Limiter, Op, Plan, Quota, Rate, Reason, Request, RequestError, StoreConfig, Unmatched,
+    Verdict, Wait, WhenFull,
 };
 
 use crate::support::{DAY, HOUR, MS, SECOND, START, bucket, submit};
@@ -18,7 +19,9 @@ fn plan(limits: Vec<Limit>) -> Plan {
 }
 
 fn within(memory_bytes: u64, entries_max: Option<u64>, when_full: WhenFull) -> Limiter {
-    let config = StoreConfig { memory_bytes, entries_max, when_full, secret: [5; 16] };
+    let config = StoreConfig::new(memory_bytes, [5; 16])
+        .with_entries_max(entries_max)
+        .with_when_full(when_full);
     Limiter::new(plan(Vec::new()), config)
 }
 
@@ -128,12 +131,7 @@ fn invalid_parameters_are_rejected() {
 
 #[test]
 fn the_key_alone_selects_the_bucket_and_no_other_limit_applies() {
-    let config = StoreConfig {
-        memory_bytes: 1 << 26,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [5; 16],
-    };
+    let config = StoreConfig::new(1 << 26, [5; 16]);
     let limiter = Limiter::new(plan(vec![Limit::new("file", bucket(1, 1, HOUR))]), config);
     let terms = throttle(2, 1, 60);
     let mut request = Request::check(b"POST /a", b"k").with_terms(terms);
@@ -142,7 +140,7 @@ fn the_key_alone_selects_the_bucket_and_no_other_limit_applies() {
     request.attributes = Attributes::from_iter([(&b"ip"[..], &b"10.0.0.1"[..])]);
     assert_eq!(submit(&limiter, START, &request).remaining, Some(1));
     let request = request.with_unit_cost(b"tokens", 500);
-    let verdict = limiter.decide(START, &Request { details: true, ..request }).unwrap();
+    let verdict = limiter.decide(START, &request.with_details(true)).unwrap();
     assert_eq!((verdict.verdict.remaining, verdict.details.len()), (Some(0), 1));
     // The configured limit is untouched, and it alone decides a request without parameters.
     let plain = Request::check(b"", b"k");

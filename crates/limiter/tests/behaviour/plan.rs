@@ -1,6 +1,7 @@
 //! The validation of limits, and the names and identities of rules.
 
-use limiter::{Limit, Plan, RuleAt, Selector, Unmatched, VALUE_BYTES_MAX};
+use limiter::internals::{RuleAt, VALUE_BYTES_MAX};
+use limiter::{Limit, Plan, Selector, Unmatched};
 
 use crate::support::{HOUR, SECOND, at, attributes, bucket, keys, over};
 

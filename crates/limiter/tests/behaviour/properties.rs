@@ -5,7 +5,7 @@ use crate::model::{Answer, Model};
 use crate::support::{DAY, SECOND};
 use limiter::{
     Decision, Limit, Limiter, Op, Override, Plan, Quota, Rate, Request, Selector, StoreConfig,
-    Unmatched, WhenFull,
+    Unmatched,
 };
 use proptest::prelude::*;
 
@@ -16,12 +16,7 @@ fn limiter(limits: Vec<Limit>) -> Limiter {
 
 fn limiter_of(limits: Vec<Limit>, entries_max: Option<u64>) -> Limiter {
     let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
-    let config = StoreConfig {
-        memory_bytes: 4 << 20,
-        entries_max,
-        when_full: WhenFull::Overflow,
-        secret: [9; 16],
-    };
+    let config = StoreConfig::new(4 << 20, [9; 16]).with_entries_max(entries_max);
     Limiter::new(plan, config)
 }
 

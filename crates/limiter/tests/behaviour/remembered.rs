@@ -1,6 +1,6 @@
 //! Usage that a smaller or shorter quota cannot hold, and that counts again later.
 
-use limiter::replication::{LoadMode, StorePart};
+use limiter::internals::{LoadMode, StorePart};
 use limiter::{Limit, Limiter, Op, Operation, Plan, Quota, Request, StoreConfig, Unmatched};
 
 use crate::algorithms::each;

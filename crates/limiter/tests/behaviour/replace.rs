@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use limiter::replication::{Members, ShareConfig, View, ViewMember, member_id};
+use limiter::internals::{Members, ShareConfig, View, ViewMember, member_id};
 use limiter::{
     Limit, Limiter, Op, Plan, Quota, Rate, Replaced, Request, StoreConfig, Unmatched, WhenFull,
     Window,
@@ -27,8 +27,10 @@ fn fixed(limit: u64, period_ns: u64) -> Quota {
     Quota::FixedWindow { limit, window: Window::Period(period_ns) }
 }
 
-fn replace(limiter: &Limiter, now_ns: u64, plan: Plan) -> Replaced {
-    limiter.replace(now_ns, plan).unwrap()
+/// Returns how many rules were kept, changed, added and removed.
+fn replace(limiter: &Limiter, now_ns: u64, plan: Plan) -> [usize; 4] {
+    let Replaced { kept, changed, added, removed, .. } = limiter.replace(now_ns, plan).unwrap();
+    [kept, changed, added, removed]
 }
 
 /// LM-02: reloading the same limits changes nothing.
@@ -40,7 +42,7 @@ fn the_same_limits_again_change_nothing() {
     for step in 0..100 {
         let now = START + step * 300 * MS;
         let replaced = replace(&limiter, now, one(quota.clone()));
-        assert_eq!(replaced, Replaced { kept: 1, ..Replaced::default() });
+        assert_eq!(replaced, [1, 0, 0, 0]);
         let verdict = check(&limiter, now, "k");
         assert!(!verdict.allowed);
         assert_eq!(verdict.retry_after.to_ms(), Some(60_000 - step * 300));
@@ -53,14 +55,14 @@ fn a_limit_with_changed_matching_keeps_its_usage() {
     let limit = || Limit::new("l", bucket(10, 1, HOUR));
     let limiter = limiter(vec![limit()]);
     assert_eq!(passes(&limiter, START, "k", 4), 4);
-    let changed = Replaced { changed: 1, ..Replaced::default() };
+    let changed = [0, 1, 0, 0];
     let shadow = limit().with_shadow(true);
     assert_eq!(replace(&limiter, START, plan(vec![shadow])), changed);
     let mut matching = limit();
     matching = matching.with_selector(limiter::Selector::default().with_endpoints(["/*"]));
     assert_eq!(replace(&limiter, START, plan(vec![matching])), changed);
     assert_eq!(replace(&limiter, START, plan(vec![limit()])), changed);
-    let kept = Replaced { kept: 1, ..Replaced::default() };
+    let kept = [1, 0, 0, 0];
     assert_eq!(replace(&limiter, START, plan(vec![limit()])), kept);
     assert_eq!(passes(&limiter, START, "k", 10), 6);
 }
@@ -71,7 +73,7 @@ fn a_raised_limit_reaches_keys_in_use() {
     let window = per_key(fixed(5, HOUR));
     assert_eq!(passes(&window, START, "k", 5), 5);
     let replaced = replace(&window, START, one(fixed(12, HOUR)));
-    assert_eq!(replaced, Replaced { changed: 1, ..Replaced::default() });
+    assert_eq!(replaced, [0, 1, 0, 0]);
     let verdict = check(&window, START, "k");
     assert_eq!((verdict.allowed, verdict.limit, verdict.remaining), (true, Some(12), Some(6)));
 
@@ -112,7 +114,7 @@ fn a_changed_window_keeps_the_usage() {
 
     let others = || vec![Limit::new("other", bucket(1, 1, SECOND))];
     let replaced = replace(&limiter, t(121), plan(others()));
-    assert_eq!(replaced, Replaced { added: 1, removed: 1, ..Replaced::default() });
+    assert_eq!(replaced, [0, 0, 1, 1]);
     assert_eq!(limiter.usage().entries, 0, "its memory was given back");
     replace(&limiter, t(122), one(fixed(5, 60 * SECOND)));
     assert_eq!(check(&limiter, t(122), "k").remaining, Some(4));
@@ -201,7 +203,7 @@ fn a_limit_that_stops_counting_loses_its_usage() {
     replace(&limiter, START, one(counted));
     assert_eq!(passes(&limiter, START, "k", 9), 5);
     let replaced = replace(&limiter, START, one(fixed(5, HOUR)));
-    assert_eq!(replaced, Replaced { added: 1, removed: 1, ..Replaced::default() });
+    assert_eq!(replaced, [0, 0, 1, 1]);
     assert_eq!(passes(&limiter, START, "k", 9), 5);
 }
 
@@ -275,12 +277,7 @@ fn a_partitioned_member_keeps_its_usage() {
         reachable: Members::only(0),
         isolated: false,
     };
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [5; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [5; 16]);
     let share = ShareConfig { sync_interval_ns: 200 * MS, view };
     let limiter = Limiter::new_member(one(bucket(100, 1, HOUR)), store, share);
     assert_eq!(passes(&limiter, START, "k", 100), 50, "its partition quota");
@@ -295,12 +292,7 @@ fn a_partitioned_member_keeps_its_usage() {
 /// refilled. The new parameters then bound the debt.
 #[test]
 fn a_member_keeps_excess_usage_until_it_would_have_refilled() {
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [5; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [5; 16]);
     let minute = 60 * SECOND;
     let [limiter, peer] = [0, 1].map(|me| {
         let share = ShareConfig { sync_interval_ns: 200 * MS, view: view(2, me, (0..2).collect()) };
@@ -322,7 +314,7 @@ fn a_member_keeps_excess_usage_until_it_would_have_refilled() {
         .unwrap()
         .counted
     {
-        limiter::Counted::Bucket(_, it) => it.level / i128::from(it.per_unit),
+        limiter::internals::Counted::Bucket(_, it) => it.level / i128::from(it.per_unit),
         other => panic!("{other:?}"),
     };
     assert_eq!((level(START), retry(START)), (-890, Some(60 + (4 * 10 - 9) * 6 + 10)));
@@ -342,15 +334,7 @@ fn no_check_meets_two_plans() {
         let shared = Limit::new("total", bucket(30_000, 1, HOUR));
         plan(vec![named("1"), shared, named("2")])
     };
-    let limiter = Limiter::new(
-        limits("a"),
-        StoreConfig {
-            memory_bytes: 1 << 30,
-            entries_max: None,
-            when_full: WhenFull::Overflow,
-            secret: [5; 16],
-        },
-    );
+    let limiter = Limiter::new(limits("a"), StoreConfig::new(1 << 30, [5; 16]));
     let (allowed, is_over, start) = (AtomicUsize::new(0), AtomicBool::new(false), Barrier::new(5));
     let submit = |thread: usize| {
         let (limiter, allowed, start) = (&limiter, &allowed, &start);
@@ -383,7 +367,7 @@ fn no_check_meets_two_plans() {
         replacer.join().unwrap();
     });
     let plan = limiter.plan();
-    let names: BTreeSet<_> = plan.rules().iter().map(limiter::Rule::name).collect();
+    let names: BTreeSet<_> = plan.rules().iter().map(limiter::internals::Rule::name).collect();
     assert!(names.contains("total"));
     let total = plan.rules().iter().position(|rule| rule.name() == "total").unwrap();
     let allowed = allowed.into_inner();

@@ -1,9 +1,11 @@
 //! Saved usage continues in another limiter, on another clock and under other parameters.
 
-use limiter::replication::{LoadCounts, LoadMode, SaveScope, SavedBucket, SavedUsage, StorePart};
+use limiter::internals::{
+    LoadCounts, LoadMode, SaveScope, SavedBucket, SavedUsage, StorePart, Terms,
+};
 use limiter::{
-    Limit, Limiter, Op, Operation, Plan, Quota, Rate, Request, StoreConfig, Terms, Unmatched,
-    WhenFull, Window,
+    Limit, Limiter, Op, Operation, Plan, Quota, Rate, Request, StoreConfig, Unmatched, WhenFull,
+    Window,
 };
 use proptest::prelude::*;
 

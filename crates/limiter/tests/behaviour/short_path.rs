@@ -9,9 +9,9 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::forwarded::{CountedEvent, Field, KEY_FIELD, Readings, ResponsePart};
-use limiter::replication::{
-    Conditions, Delta, LoadMode, Loss, Members, SaveScope, SavedBucket, Sender, ShareConfig,
+use limiter::internals::{
+    Conditions, CountedEvent, Delta, Field, KEY_FIELD, LoadMode, Loss, Members, Readings,
+    ResponsePart, SaveScope, SavedBucket, Sender, ShareConfig,
 };
 use limiter::{
     Answer, CustomerPlan, CustomerTable, Limit, Limiter, Lockout, Op, Operation, Overdraft, Plan,
@@ -138,7 +138,7 @@ impl Fleet {
                 if rng.chance(100_000) { rng.one_of(&[0, 2, 7, 1 << 21, 1 << 31]) } else { 1 };
             let name: &[u8] = if rng.chance(50_000) { b"other" } else { b"ip" };
             let request = Request::check(b"", key.as_bytes()).with_attribute(name, ip.as_bytes());
-            Request { details: rng.chance(500_000), ..request.with_cost(cost) }
+            request.with_cost(cost).with_details(rng.chance(500_000))
         });
         let mut limits = Vec::new();
         let answer = match rng.below(40) {
@@ -358,7 +358,7 @@ fn plan(seed: u64, factor: u64) -> Plan {
     }
     let mut table = CustomerTable::builder(&limits[0]).unwrap();
     for (key, quota) in [("2", listed.unwrap()), ("5", Quota::Deny), ("6", Quota::Unlimited)] {
-        let plan = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
+        let plan = table.add_plan(CustomerPlan::new(None, quota)).unwrap();
         table.add_row(key.as_bytes(), plan).unwrap();
     }
     let table = table.finish();

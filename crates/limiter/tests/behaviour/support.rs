@@ -34,7 +34,7 @@ pub(crate) fn bounded(limits: Vec<Limit>, entries_max: u64, when_full: WhenFull)
     let entries_max = Some(entries_max);
     Limiter::new(
         plan,
-        StoreConfig { memory_bytes: 1 << 30, entries_max, when_full, secret: [5; 16] },
+        StoreConfig::new(1 << 30, [5; 16]).with_entries_max(entries_max).with_when_full(when_full),
     )
 }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use limiter::replication::{LedgerReader, Members, ShareConfig, View, ViewMember};
+use limiter::internals::{LedgerReader, Members, ReserveAnswer, ShareConfig, View, ViewMember};
 use limiter::{
-    Costs, Limit, Limiter, OnExpiry, Op, Quota, Request, ReservationId, ReserveAnswer,
-    ReserveOptions, Settlement, StoreConfig, Wait,
+    Costs, Limit, Limiter, OnExpiry, Op, Quota, Request, ReservationId, ReserveOptions, Settlement,
+    StoreConfig, Wait,
 };
 
 use crate::algorithms::each;
@@ -45,8 +45,7 @@ impl Site {
     fn reserve(&mut self, at: usize, cost: u64, ttl_ns: u64) -> Result<ReservationId, Wait> {
         let node = &self.nodes[at];
         let requests = [Request::check(b"", b"ann").with_cost(cost)];
-        let options =
-            ReserveOptions { ttl: Some(Duration::from_nanos(ttl_ns)), ..Default::default() };
+        let options = ReserveOptions::default().with_ttl(Duration::from_nanos(ttl_ns));
         let mut answer = node.check_reserve(self.now_ns, &requests, &options, true).unwrap();
         self.leader.serve_at(node, self.now_ns);
         if let ReserveAnswer::Deferred(ticket) = answer {

@@ -1,6 +1,6 @@
 //! Several checks that are decided as one.
 
-use limiter::{Limit, Limiter, Plan, Reason, Request, StoreConfig, Unmatched, WhenFull};
+use limiter::{Limit, Limiter, Plan, Reason, Request, StoreConfig, Unmatched};
 
 use crate::support::{HOUR, START, at, bucket, limiter};
 
@@ -61,12 +61,7 @@ fn an_unmatched_request_denies_all_only_if_configured() {
     let allows = limiter(limits());
     assert_eq!(outcomes(&allows, &[unmatched(), of_user(b"a")]), [(true, None), (true, Some(4))]);
     assert_eq!(allows.counts().unmatched, 1);
-    let store = StoreConfig {
-        memory_bytes: 1 << 30,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [5; 16],
-    };
+    let store = StoreConfig::new(1 << 30, [5; 16]);
     let denies = Limiter::new(Plan::compile(limits(), Unmatched::Deny).unwrap(), store);
     let decisions = denies.decide_together(START, &[unmatched(), of_user(b"a")]).unwrap();
     assert_eq!(decisions[0].verdict.reason, Reason::Unmatched);

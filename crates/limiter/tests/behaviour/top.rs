@@ -1,8 +1,9 @@
 //! The heavy hitters: who has the most checks and denials, and how exact the counts are.
 
+use limiter::internals::{KeyRanking, Top};
 use limiter::{
-    KeyRanking, Limit, Limiter, Missing, Op, Operation, Override, Plan, Quota, Reason, Request,
-    ReserveOptions, Selector, StoreConfig, Subject, Top, Unmatched,
+    Limit, Limiter, Missing, Op, Operation, Override, Plan, Quota, Reason, Request, ReserveOptions,
+    Selector, StoreConfig, Subject, Unmatched,
 };
 
 use crate::support::{HOUR, SECOND, START, at, bucket, check, keys, limiter, over, passes, submit};
@@ -233,7 +234,7 @@ fn ten_abusers_stand_out_among_a_million_keys_on_five_nodes() {
             assert!(key.key.starts_with(b"abuser-"), "{limit:?}");
         }
         assert_eq!([limit.checks.keys.len(), limit.denials.keys.len()], [10, 10]);
-        let is_in_range = |it: &&limiter::KeyCount| {
+        let is_in_range = |it: &&limiter::internals::KeyCount| {
             let most = it.count + it.missed_max + it.sampling_error;
             (it.count - it.sampling_error..=most).contains(&2_000)
         };

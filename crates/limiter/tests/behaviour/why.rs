@@ -1,10 +1,9 @@
 //! `Limiter::why` reports the matching and the buckets of a request, and changes nothing.
 
-use limiter::replication::{Members, ShareConfig, View, ViewMember, member_id};
-use limiter::{
-    CONSIDERED_MAX, Counted, Fit, Lack, Limit, Limiter, Missing, Op, Reason, Request, StoreConfig,
-    Unmatched, WhenFull, Why,
+use limiter::internals::{
+    CONSIDERED_MAX, Counted, Fit, Lack, Members, ShareConfig, View, ViewMember, Why, member_id,
 };
+use limiter::{Limit, Limiter, Missing, Op, Reason, Request, StoreConfig, Unmatched, WhenFull};
 
 use crate::support::{
     HOUR, MS, START, at, attributes, bounded, bucket, check, keys, limiter, over, passes, submit,
@@ -182,12 +181,7 @@ fn why_reports_a_full_store_and_evicts_nothing() {
 fn member() -> Limiter {
     let limit = Limit::new("l", bucket(30, 30, HOUR));
     let plan = limiter::Plan::compile(vec![limit], Unmatched::Allow).unwrap();
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [5; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [5; 16]);
     let of = |(index, name): (u8, &str)| ViewMember { index, id: Some(member_id(name)) };
     let members: Vec<_> = [(0, "a"), (1, "b"), (2, "c")].map(of).into();
     let reachable = (0..3).collect::<Members>();
@@ -234,7 +228,7 @@ fn why_changes_no_hot_state() {
         limiter.replica().collect_due(
             START,
             false,
-            (limiter::replication::StorePart::START, usize::MAX),
+            (limiter::internals::StorePart::START, usize::MAX),
             &mut deltas,
         );
         limiter.replica().acknowledged(START, &deltas);

@@ -2,9 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use limiter::{
-    Limit, Limiter, Op, Plan, Request, Spend, SpendKind, StoreConfig, Unmatched, WhenFull, Witness,
-};
+use limiter::internals::{Spend, SpendKind, Witness};
+use limiter::{Limit, Limiter, Op, Plan, Request, StoreConfig, Unmatched};
 
 use crate::support::{HOUR, START, bucket};
 
@@ -29,12 +28,7 @@ impl Recorder {
 fn limiter(limits: Vec<Limit>, secret: u8) -> (Limiter, Arc<Recorder>) {
     let recorder = Arc::new(Recorder::default());
     let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [secret; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [secret; 16]);
     (Limiter::new(plan, store).with_witness(Arc::clone(&recorder) as Arc<dyn Witness>), recorder)
 }
 

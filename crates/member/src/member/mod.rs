@@ -13,9 +13,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use cluster::{ForgetError, Readiness, Restored};
-use limiter::{
-    Answer, Decision, Limiter, Plan, Request, RequestError, StoreConfig, Ticket, TogetherTicket,
-};
+use limiter::internals::TogetherTicket;
+use limiter::{Answer, Decision, Limiter, Plan, Request, RequestError, StoreConfig, Ticket};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::deferred::Deferrals;
@@ -110,6 +109,7 @@ impl Member {
     }
 
     /// Lets a [paused](Settings::paused_on) member join its cluster. Only the first call has an effect.
+    #[doc(hidden)]
     pub fn resume(&self, restored: Restored) {
         if let Some(resume) = &self.0.resume {
             let _ = resume.try_send(restored);
@@ -138,12 +138,14 @@ impl Member {
 
     /// Returns the certificates with which this member makes new links.
     #[must_use]
+    #[doc(hidden)]
     pub fn trust(&self) -> TlsTrust {
         self.0.shared.trust.lock().clone()
     }
 
     /// Returns the credentials of its start, or of its last renewal.
     #[must_use]
+    #[doc(hidden)]
     pub fn credentials(&self) -> Credentials {
         self.0.shared.credentials.lock().clone().expect("the start has set them")
     }
@@ -193,7 +195,7 @@ impl Member {
 
     /// Decides a request, waiting for the peers' acknowledgement if necessary. A check that still
     /// cannot pass after `max_wait` is denied. [`Member::wait_needed`] suits most callers. A check
-    /// is decided at once unless [`Member::may_defer`] holds.
+    /// is decided at once if `max_wait` is too short for an answer of the peers.
     ///
     /// Requires a tokio runtime with timers. Dropping the future cancels the check and spends
     /// nothing.
@@ -220,6 +222,7 @@ impl Member {
     ///
     /// # Errors
     /// Fails without changing anything if the request violates a bound.
+    #[doc(hidden)]
     pub fn check(
         &self,
         now_ns: u64,
@@ -231,7 +234,7 @@ impl Member {
         reply
     }
 
-    /// Like [`Member::check`], for each of `requests` in order. [`Limiter::check_batch`] describes
+    /// Decides or defers each of `requests` in order. [`Limiter::check_batch`] describes
     /// the callbacks. An early flush that the checks call for starts after the last of them.
     pub fn check_batch<'m>(
         &'m self,
@@ -248,6 +251,7 @@ impl Member {
     ///
     /// # Errors
     /// Fails without changing anything if a request violates a bound.
+    #[doc(hidden)]
     pub fn check_together(
         &self,
         now_ns: u64,
@@ -261,11 +265,13 @@ impl Member {
     /// Starts an early flush if a decision has called for one. Only a program that decides with
     /// [`Member::limiter`] needs this, after each call.
     #[inline]
+    #[doc(hidden)]
     pub fn flush_if_wanted(&self) {
         self.0.shared.wake_if_wanted();
     }
 
     /// Like [`Member::await_decision`], for checks that [`Limiter::check_together`] has deferred.
+    #[doc(hidden)]
     pub fn await_together(
         &self,
         ticket: TogetherTicket,
@@ -295,6 +301,7 @@ impl Member {
     /// Returns whether the node has finished starting, even if it has left since. This is cheap
     /// enough to call for every check.
     #[must_use]
+    #[doc(hidden)]
     pub fn has_started(&self) -> bool {
         self.0.shared.has_started()
     }
@@ -302,6 +309,7 @@ impl Member {
     /// Returns whether the rest of the cluster may lack usage that this node has. Save the value
     /// with the usage, for [`Restored::is_unshared`].
     #[must_use]
+    #[doc(hidden)]
     pub fn has_unshared_usage(&self) -> bool {
         self.0.shared.has_unshared_usage()
     }
@@ -326,6 +334,7 @@ impl Member {
     }
 
     /// Returns the current status of the node and its peers.
+    #[doc(hidden)]
     pub async fn status_now(&self) -> Arc<Status> {
         let (reply, response) = oneshot::channel();
         if self.send(SyncCommand::Status { reply }).await

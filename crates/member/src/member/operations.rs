@@ -1,6 +1,6 @@
 //! The operator commands that a member replicates.
 
-use limiter::replication::BlockedKey;
+use limiter::internals::BlockedKey;
 use limiter::{Operated, Operation, OperationError};
 use tokio::sync::oneshot;
 

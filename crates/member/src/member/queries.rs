@@ -10,11 +10,12 @@ use crate::query::{PeerQuery, PeerReply};
 use crate::sync::{AskedPeer, SyncCommand};
 
 /// Two queries from each peer of the largest cluster. The member declines further ones.
-const WAITING_MAX: usize = 2 * limiter::replication::MEMBERS_MAX;
+const WAITING_MAX: usize = 2 * limiter::internals::MEMBERS_MAX;
 
 impl Member {
     /// Sends `body` to every linked peer, and waits at most `max_wait` for the replies. Returns them
     /// with the peers' names. Requires a tokio runtime with timers.
+    #[doc(hidden)]
     pub async fn ask_peers(&self, body: &[u8], max_wait: Duration) -> Vec<(String, PeerReply)> {
         let mut deadline = std::pin::pin!(sleep(max_wait));
         let (reply, asked) = oneshot::channel();
@@ -40,6 +41,7 @@ impl Member {
 
     /// Returns the peers' queries, to the first caller only. Until then the member declines them.
     #[must_use]
+    #[doc(hidden)]
     pub fn take_queries(&self) -> Option<mpsc::Receiver<PeerQuery>> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
         self.0.shared.query_server.set(sender).is_ok().then_some(receiver)

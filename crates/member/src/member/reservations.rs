@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use limiter::internals::{ReserveAnswer, ReserveTicket};
 use limiter::{
-    Request, RequestError, ReservationId, ReserveAnswer, ReserveOptions, ReserveTicket, Reserved,
-    Settled, Settlement,
+    Request, RequestError, ReservationId, ReserveOptions, Reserved, Settled, Settlement,
 };
 
 use super::{CheckError, Member};
@@ -35,6 +35,7 @@ impl Member {
     ///
     /// # Errors
     /// Fails without changing anything if a request violates a bound.
+    #[doc(hidden)]
     pub fn check_reserve(
         &self,
         now_ns: u64,
@@ -48,6 +49,7 @@ impl Member {
     }
 
     /// Like [`Member::await_decision`], for a deferred reservation.
+    #[doc(hidden)]
     pub fn await_reserve(
         &self,
         ticket: ReserveTicket,
@@ -75,6 +77,7 @@ impl Member {
     ///
     /// # Errors
     /// Fails without changing anything if a cost is invalid.
+    #[doc(hidden)]
     pub fn settle_reservation_at(
         &self,
         now_ns: u64,

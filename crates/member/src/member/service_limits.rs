@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use limiter::{Answer, Decision, Request, ServiceLimit};
+use limiter::internals::ServiceLimit;
+use limiter::{Answer, Decision, Request};
 
 use super::{CheckError, Member};
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-use limiter::replication::MEMBERS_MAX;
+use limiter::internals::MEMBERS_MAX;
 use wire::peer::PEER_NAME_BYTES_MAX;
 
 use super::departures::DEPARTURES_MAX;

@@ -174,7 +174,7 @@ mod tests {
             has_gap: false,
             fetching: Vec::new(),
             counts: cluster::Counts::default(),
-            shares: limiter::replication::ShareCounts::default(),
+            shares: limiter::internals::ShareCounts::default(),
         };
         let status =
             Status::new(cluster, ([0; 4], 7401).into(), Expiry::from_report(EXPIRY_S, None));

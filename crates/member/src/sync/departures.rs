@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 /// Every member of the largest cluster, in both address families. Beyond that, the address that
 /// `peers` has not listed for the longest time makes room.
-pub(super) const DEPARTURES_MAX: usize = 2 * limiter::replication::MEMBERS_MAX;
+pub(super) const DEPARTURES_MAX: usize = 2 * limiter::internals::MEMBERS_MAX;
 
 /// How long a departure outlasts its address in `peers`. Other nodes may get older answers from
 /// DNS, but an address that returns much later belongs to a new host.

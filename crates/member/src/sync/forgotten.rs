@@ -17,7 +17,7 @@ pub(super) struct ForgottenLog(VecDeque<(String, u64)>);
 impl ForgottenLog {
     pub(super) fn add(&mut self, now_ns: u64, name: &str) {
         self.remove(name);
-        if self.0.len() == limiter::replication::MEMBERS_MAX {
+        if self.0.len() == limiter::internals::MEMBERS_MAX {
             self.0.pop_front();
         }
         self.0.push_back((name.to_owned(), now_ns));

@@ -2,7 +2,8 @@
 //!
 //! They must run there, because only that thread knows which batches have arrived from each peer.
 
-use limiter::{Attributes, Operation, Request, Terms};
+use limiter::internals::{Attributes, Terms, unknown_variant};
+use limiter::{Operation, Request};
 
 /// An owned [`Operation::Reset`] or [`Operation::Grant`].
 #[derive(Clone, Debug)]
@@ -18,6 +19,7 @@ pub(crate) struct OwnedGrant {
 
 impl OwnedGrant {
     /// Returns `None` for any other operation.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn from_operation(operation: &Operation<'_>) -> Option<Self> {
         let (request, limit, units) = match operation {
             Operation::Reset { request, limit } => (request, limit, None),
@@ -26,6 +28,7 @@ impl OwnedGrant {
             | Operation::Unban { .. }
             | Operation::Override { .. }
             | Operation::EndOverride { .. } => return None,
+            _ => unknown_variant(),
         };
         let attributes = request.attributes.iter();
         Some(Self {
@@ -41,8 +44,9 @@ impl OwnedGrant {
     pub(crate) fn to_operation(&self) -> Operation<'_> {
         let attributes: Attributes<'_> =
             self.attributes.iter().map(|(name, value)| (&name[..], &value[..])).collect();
-        let request =
-            Request { attributes, terms: self.terms, ..Request::check(&self.endpoint, &self.key) };
+        let mut request = Request::check(&self.endpoint, &self.key);
+        request.attributes = attributes;
+        request.terms = self.terms;
         let limit = self.limit.as_deref();
         match self.units {
             None => Operation::Reset { request, limit },

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cluster::{ForgetError, Readiness};
-use limiter::replication::BlockedKey;
-use limiter::{BucketId, Limiter, Operated, OperationError};
+use limiter::internals::{BlockedKey, BucketId};
+use limiter::{Limiter, Operated, OperationError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 

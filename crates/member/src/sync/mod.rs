@@ -35,7 +35,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use cluster::{Cluster, Restored};
-use limiter::replication::ShareConfig;
+use limiter::internals::ShareConfig;
 use limiter::{Limiter, Plan, StoreConfig};
 use tokio::sync::mpsc;
 

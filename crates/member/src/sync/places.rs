@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use cluster::DEFERRED_CHECKS_MAX;
-use limiter::replication::BucketOwner;
+use limiter::internals::BucketOwner;
 use parking_lot::Mutex;
 
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use crate::query::{PeerQuery, send};
 use crate::transport::LinkId;
 
 /// Four queries to each peer of the largest cluster. Beyond that, a peer counts as silent.
-const OPEN_MAX: usize = 4 * limiter::replication::MEMBERS_MAX;
+const OPEN_MAX: usize = 4 * limiter::internals::MEMBERS_MAX;
 
 /// This node's queries that await a reply.
 #[derive(Debug, Default)]

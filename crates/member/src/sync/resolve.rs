@@ -15,7 +15,7 @@ use crate::status::{AbsentHosts, AddressStatus};
 const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
 /// The maximum number of addresses per name. Each member may have one of each family.
-const NAME_ADDRESSES_MAX: usize = 2 * limiter::replication::MEMBERS_MAX;
+const NAME_ADDRESSES_MAX: usize = 2 * limiter::internals::MEMBERS_MAX;
 
 /// The result of one round of lookups.
 #[derive(Clone, Debug, Default)]
@@ -93,10 +93,10 @@ impl AddressCache {
     }
 }
 
-/// Looks up the first [`limiter::replication::MEMBERS_MAX`] names concurrently.
+/// Looks up the first [`limiter::internals::MEMBERS_MAX`] names concurrently.
 pub(super) async fn resolve(names: Vec<String>) -> PeerLookup {
     let mut lookups = JoinSet::new();
-    for name in names.into_iter().take(limiter::replication::MEMBERS_MAX) {
+    for name in names.into_iter().take(limiter::internals::MEMBERS_MAX) {
         lookups.spawn(async move {
             let found = match timeout(LOOKUP_MAX, lookup_host(&name)).await {
                 Ok(Ok(found)) => Ok(found.take(NAME_ADDRESSES_MAX).collect::<BTreeSet<_>>()),

@@ -33,6 +33,7 @@ pub(super) const KEY_TYPES: &str =
 /// An unusable credentials file. The message names the file, the cause and the fix.
 #[derive(Debug, thiserror::Error)]
 #[error("`{}`: {fault}", shown_path(.file))]
+#[non_exhaustive]
 pub struct CredentialsError {
     file: PathBuf,
     fault: Fault,
@@ -58,6 +59,7 @@ impl CredentialsError {
 
 /// Why a credentials file is unusable.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum Fault {
     /// The file cannot be read.
     Read(io::Error),

@@ -4,12 +4,12 @@
 //! names, so a certificate identifies its node at any address. 0-RTT and resumption are disabled,
 //! so that every connection is fully verified.
 
-mod files;
-mod identity;
-mod secret;
-mod trust;
+pub(crate) mod files;
+pub(crate) mod identity;
+pub(crate) mod secret;
+pub(crate) mod trust;
 mod verifier;
-mod x509;
+pub(crate) mod x509;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,23 +23,21 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 pub use cluster::Identity;
-pub use files::{
-    CredentialsError, Fault, read_certificates, read_key, read_secret, shown_path, without_comments,
-};
-pub use identity::NAME_LEN_MAX;
+pub use files::{CredentialsError, Fault};
 pub(crate) use identity::certified_names;
-pub use secret::{SECRET_LABEL, Secret};
-pub use trust::TlsTrust;
-pub use x509::{Expiry, X509};
+pub(crate) use secret::Secret;
+pub(crate) use trust::TlsTrust;
+pub use x509::Expiry;
 
 use files::{MemberAuthorities, MemberCertificate};
 use verifier::ServerVerifier;
 
 /// The ALPN id of the peer protocol. Rustls refuses a peer that does not offer it.
-pub const ALPN: &[u8] = b"rlnode/1";
+const ALPN: &[u8] = b"rlnode/1";
 
 /// The paths of a node's credentials files.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct TlsFiles {
     /// The authority's certificate, in PEM. The file holds several during a rotation.
     pub ca: PathBuf,
@@ -52,12 +50,23 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
+    /// The files at these paths. The key's file also has the cluster secret.
+    #[must_use]
+    pub fn new(ca: impl Into<PathBuf>, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        Self { ca: ca.into(), cert: cert.into(), key: key.into(), secret: None }
+    }
+
+    /// Sets [`Self::secret`].
+    #[must_use]
+    pub fn with_secret(self, secret: Option<PathBuf>) -> Self {
+        Self { secret, ..self }
+    }
+
     /// The files that `rlnode cert` writes to `folder` for `node`.
     #[must_use]
     pub fn in_folder(folder: impl AsRef<Path>, node: &str) -> Self {
         let file = |name: String| folder.as_ref().join(name);
-        let (cert, key) = (file(format!("{node}.pem")), file(format!("{node}.key")));
-        Self { ca: file("ca.pem".into()), cert, key, secret: None }
+        Self::new(file("ca.pem".into()), file(format!("{node}.pem")), file(format!("{node}.key")))
     }
 }
 
@@ -94,6 +103,7 @@ impl Credentials {
     ///
     /// # Errors
     /// The file is unusable.
+    #[doc(hidden)]
     pub fn with_authorities_of(&self, files: &TlsFiles) -> Result<Self, CredentialsError> {
         Self::join(files::read_authorities(&files.ca)?.into(), Arc::clone(&self.own), files)
     }
@@ -102,6 +112,7 @@ impl Credentials {
     ///
     /// # Errors
     /// Reports the first unusable file.
+    #[doc(hidden)]
     pub fn with_certificate_of(&self, files: &TlsFiles) -> Result<Self, CredentialsError> {
         Self::join(Arc::clone(&self.authorities), files::read_own(files)?.into(), files)
     }
@@ -120,6 +131,7 @@ impl Credentials {
 
     /// Returns the identity in this node's certificate. Of several DNS names, that is the first.
     #[must_use]
+    #[doc(hidden)]
     pub fn identity(&self) -> &Identity {
         &self.own.names.identity
     }
@@ -133,6 +145,7 @@ impl Credentials {
 
     /// The secret that the whole cluster shares.
     #[must_use]
+    #[doc(hidden)]
     pub fn secret(&self) -> &Secret {
         &self.own.secret
     }
@@ -152,12 +165,14 @@ impl Credentials {
     /// Returns whether no trusted authority signed the certificate, ignoring its dates. If so,
     /// either the authority's file or the certificate is wrong.
     #[must_use]
+    #[doc(hidden)]
     pub fn has_untrusted_issuer(&self) -> bool {
         !self.trust.trusts(&self.trust)
     }
 
     /// Returns the certificates.
     #[must_use]
+    #[doc(hidden)]
     pub fn trust(&self) -> &TlsTrust {
         &self.trust
     }

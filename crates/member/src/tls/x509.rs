@@ -10,6 +10,7 @@ const DUE_AHEAD_S_MAX: i64 = 30 * 86_400;
 
 /// Last moment at which a certificate is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub struct Expiry {
     /// Unix time, seconds.
     pub unix_s: i64,

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use member::{Member, PeerReply};
+use member::Member;
+use member::internals::PeerReply;
 use testkit::members::{MemberFleet, acquire, now_ns};
 use wire::peer::QUERY_BODY_BYTES_MAX;
 

@@ -4,8 +4,11 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use bytes::Bytes;
-use member::tls::{Credentials, Secret};
-use member::transport::{CONNECTIONS_MAX, Channel, EVENTS_MAX, Endpoint, EndpointConfig, Event};
+use member::internals::Secret;
+use member::internals::transport::{
+    CONNECTIONS_MAX, Channel, EVENTS_MAX, Endpoint, EndpointConfig, Event,
+};
+use member::tls::Credentials;
 use member::{AddressState, Member, StartError};
 use rcgen::SanType;
 use testkit::members::{

@@ -4,11 +4,11 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use bytes::Bytes;
-use member::tls::Credentials;
-use member::transport::{
+use member::internals::transport::{
     CONNECTIONS_MAX, Channel, CloseCode, EVENTS_MAX, Endpoint, EndpointConfig, Event, Failure,
     Link, SendError,
 };
+use member::tls::Credentials;
 use testkit::members::{Authority, now_ns};
 use testkit::stall::repeat_after_stall;
 use tokio::sync::mpsc;
@@ -204,7 +204,7 @@ async fn a_full_send_queue_closes_the_link() {
         }
     };
     assert_eq!(error, SendError::Full);
-    assert!(sent * LONG_FRAME <= (member::transport::OUTGOING_BYTES_MAX + (128 << 20)));
+    assert!(sent * LONG_FRAME <= (member::internals::transport::OUTGOING_BYTES_MAX + (128 << 20)));
     assert_eq!(a.closed().await, Failure::Full);
     assert_eq!(a.endpoint.counts().snapshot().full, 1);
 }
@@ -215,7 +215,7 @@ async fn too_many_small_frames_close_a_link_too() {
     let ((mut a, from_a), _b) = pair(&authority).await;
     // The loop never yields, so the writer cannot drain the queue.
     let errors = (0..10_000).filter(|_| from_a.send(Channel::Bulk, frame(12, 0)).is_err()).count();
-    assert_eq!(errors, 10_000 - member::transport::OUTGOING_FRAMES_MAX);
+    assert_eq!(errors, 10_000 - member::internals::transport::OUTGOING_FRAMES_MAX);
     assert_eq!(a.closed().await, Failure::Full);
 }
 

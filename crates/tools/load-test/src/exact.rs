@@ -6,6 +6,7 @@
 //! the limiter.
 
 use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
+use limiter::internals::unknown_variant;
 use limiter::{
     Limit, Limiter, Plan, Quota, Rate, Request, StoreConfig, Unmatched, WhenFull, Window,
 };
@@ -171,6 +172,7 @@ impl<'q> ExactQuota<'q> {
 }
 
 /// The units or slots of an unused bucket, or 0 if `quota` counts nothing.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub fn capacity(quota: &Quota) -> u64 {
     match *quota {
         Quota::TokenBucket { burst, .. } | Quota::LeakyBucket { burst, .. } => burst,
@@ -179,6 +181,7 @@ pub fn capacity(quota: &Quota) -> u64 {
         | Quota::SlidingLog { limit, .. }
         | Quota::Concurrency { limit, .. } => limit,
         Quota::Deny | Quota::Unlimited | Quota::Carried => 0,
+        _ => unknown_variant(),
     }
 }
 
@@ -197,7 +200,7 @@ pub(crate) fn refill_rate(quota: &Quota) -> Option<Rate> {
 /// A standalone limiter for `plan` with room for any run. Its time 0 is the Unix time `unix_ns`.
 pub(crate) fn standalone(plan: Plan, unix_ns: u64) -> Limiter {
     let (memory_bytes, when_full) = (4 << 30, WhenFull::Deny);
-    let store = StoreConfig { memory_bytes, entries_max: None, when_full, secret: [0; 16] };
+    let store = StoreConfig::new(memory_bytes, [0; 16]).with_when_full(when_full);
     let limiter = Limiter::new(plan, store);
     limiter.set_wall(0, unix_ns);
     limiter

@@ -1,8 +1,8 @@
 //! Checks a run against the proven ceiling, which bounds the overshoot while all peers are
 //! reachable.
 
-use limiter::Leeway;
-use limiter::bound::{Circumstances, ceiling_with};
+use limiter::internals::Leeway;
+use limiter::internals::bound::{Circumstances, ceiling_with};
 
 use crate::record::{KeyOvershoot, RunRecord};
 use crate::scenario::{LimitSpec, Scenario};

@@ -33,7 +33,7 @@ impl RunFingerprint {
 
     /// Adds a decision with all its verdicts.
     pub fn add_decision(&mut self, at_ns: u64, node: usize, decision: &Decision<'_>) {
-        let Decision { verdict, freshness, stale_ms, details } = decision;
+        let Decision { verdict, freshness, stale_ms, details, .. } = decision;
         self.absorb(&[*freshness as u64, u64::from(*stale_ms)]);
         for verdict in [verdict].into_iter().chain(details) {
             self.absorb_verdict(verdict);
@@ -98,6 +98,7 @@ impl RunFingerprint {
             retry_after,
             delay,
             window,
+            ..
         } = *verdict;
         self.absorb(&[digest(limit_name.as_bytes()), allowed.into(), reason as u64, shadow.into()]);
         for units in [limit, remaining] {
@@ -153,18 +154,9 @@ mod tests {
 
     #[test]
     fn every_field_of_a_decision_matters() {
-        let verdict = Verdict {
-            limit_name: "api",
-            allowed: true,
-            reason: Reason::Ok,
-            shadow: false,
-            limit: Some(0),
-            remaining: Some(0),
-            reset_after: Wait::ZERO,
-            retry_after: Wait::ZERO,
-            delay: Wait::ZERO,
-            window: Wait::ZERO,
-        };
+        let mut verdict = Verdict::uncounted("api", Reason::Ok);
+        verdict.limit = Some(0);
+        verdict.remaining = Some(0);
         let changes: [fn(&mut Decision<'_>); 15] = [
             |_| {},
             |it| it.verdict.limit_name = "apj",
@@ -183,8 +175,7 @@ mod tests {
             |it| it.details.push(it.verdict),
         ];
         let hashes = changes.map(|change| {
-            let mut decision =
-                Decision { verdict, freshness: Freshness::Synced, stale_ms: 0, details: vec![] };
+            let mut decision = Decision::new(verdict, Freshness::Synced);
             change(&mut decision);
             hash_of(|it| it.add_decision(0, 0, &decision))
         });

@@ -5,7 +5,8 @@
 
 mod agreement;
 
-use limiter::{BucketId, BucketState, WhenLate};
+use limiter::WhenLate;
+use limiter::internals::{BucketId, BucketState};
 
 use crate::clock::{MS, SECOND, Wall};
 use crate::exact::Exact;

@@ -3,7 +3,8 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use limiter::{BucketState, Leeway, WhenLate};
+use limiter::WhenLate;
+use limiter::internals::{BucketState, Leeway};
 use sim::attack::finds::{AttackFinds, SIZES};
 use sim::attack::{Attack, AttackSearch, BurstScale, Effort, Family};
 use sim::clock::{MS, SECOND};

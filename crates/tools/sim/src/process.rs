@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::{Cluster, LinkId, NodeSettings};
-use limiter::replication::ShareConfig;
-use limiter::{
-    BucketId, Counted, Limiter, Plan, Request, ReserveOptions, ReserveTicket, StoreConfig, Ticket,
-    WhenFull,
-};
+use limiter::internals::{BucketId, Counted, ReserveTicket, ShareConfig};
+use limiter::{Limiter, Plan, Request, ReserveOptions, StoreConfig, Ticket};
 
 use crate::acknowledged::OpenBatches;
 use crate::clock::MS;
@@ -155,12 +152,7 @@ fn config(scenario: &Scenario, node: usize) -> NodeSettings {
 /// A store of several shards, so that snapshots come in parts. All `keys` can be hot at once.
 fn store(scenario: &Scenario) -> StoreConfig {
     let entries = (scenario.keys.len() as u64 * 32).max(scenario.entries_min);
-    StoreConfig {
-        memory_bytes: (entries * 256).max(64 << 20),
-        entries_max: Some(entries),
-        when_full: WhenFull::Overflow,
-        secret: SECRET,
-    }
+    StoreConfig::new((entries * 256).max(64 << 20), SECRET).with_entries_max(Some(entries))
 }
 
 /// The endpoint and key that the requests for one simulated key carry.

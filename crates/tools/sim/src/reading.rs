@@ -1,6 +1,6 @@
 //! The state of one key on one node, read between two events.
 
-use limiter::{BucketId, BucketState};
+use limiter::internals::{BucketId, BucketState};
 
 use crate::process::SimProcess;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cluster::ClusterEvent;
-use limiter::BucketState;
+use limiter::internals::BucketState;
 
 use crate::clock::SECOND;
 use crate::fingerprint::RunFingerprint;

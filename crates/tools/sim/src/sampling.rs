@@ -2,7 +2,7 @@
 //!
 //! These tests judge the counting. `flood.rs` has members that are short of CPU.
 
-use limiter::Counted;
+use limiter::internals::Counted;
 
 use crate::clock::SECOND;
 use crate::overload::{

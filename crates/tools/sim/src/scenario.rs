@@ -1,7 +1,8 @@
 //! The description of a run: nodes, limits, requests and faults.
 
+use limiter::internals::Leeway;
 use limiter::{
-    Leeway, Limit, Overdraft, Plan, PlanError, Quota, Rate, Selector, Unmatched, WhenLate, Window,
+    Limit, Overdraft, Plan, PlanError, Quota, Rate, Selector, Unmatched, WhenLate, Window,
 };
 
 use crate::client::RetryingClient;

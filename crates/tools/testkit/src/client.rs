@@ -5,6 +5,7 @@ use std::net::UdpSocket;
 use std::os::unix::net::UnixStream;
 
 use base64::Engine;
+use limiter::internals::unknown_variant;
 use limiter::{Op, Request};
 use serde_json::{Value, json};
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -217,6 +218,7 @@ fn frame_with_wait(id: u64, requests: &[Request<'_>], max_wait_ms: Option<u32>) 
 
 /// The body of `POST /v1/check` for one check.
 #[track_caller]
+#[deny(clippy::wildcard_enum_match_arm)]
 pub fn json_of(request: &Request<'_>) -> Value {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("JSON fields are UTF-8");
     let op = match request.op {
@@ -225,6 +227,7 @@ pub fn json_of(request: &Request<'_>) -> Value {
         Op::Debit => "debit",
         Op::Refund => "refund",
         Op::Reset => panic!("clients cannot reset"),
+        _ => unknown_variant(),
     };
     let attributes: serde_json::Map<String, Value> =
         request.attributes.iter().map(|(name, value)| (text(name), text(value).into())).collect();

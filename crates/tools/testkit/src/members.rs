@@ -7,8 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster::{PeerState, Readiness};
-use limiter::{Limit, Plan, Quota, Rate, Request, StoreConfig, Unmatched, WhenFull};
-use member::tls::{Secret, TlsFiles};
+use limiter::{Limit, Plan, Quota, Rate, Request, StoreConfig, Unmatched};
+use member::internals::Secret;
+use member::tls::TlsFiles;
 use member::{Clock, Member, Settings, StartError};
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType,
@@ -88,12 +89,11 @@ impl Authority {
 }
 
 pub fn files(folder: &Path, file: &str) -> TlsFiles {
-    TlsFiles {
-        ca: folder.join("ca.pem"),
-        cert: folder.join(format!("{file}.pem")),
-        key: folder.join(format!("{file}.key")),
-        secret: None,
-    }
+    TlsFiles::new(
+        folder.join("ca.pem"),
+        folder.join(format!("{file}.pem")),
+        folder.join(format!("{file}.key")),
+    )
 }
 
 /// A plan of one limit of `burst` per hour and key.
@@ -104,12 +104,7 @@ pub fn per_hour(burst: u64) -> Plan {
 }
 
 fn store() -> StoreConfig {
-    StoreConfig {
-        memory_bytes: 16 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [0; 16],
-    }
+    StoreConfig::new(16 << 20, [0; 16])
 }
 
 /// The authority and the addresses of one cluster.

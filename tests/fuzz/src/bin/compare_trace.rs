@@ -3,7 +3,7 @@
 #![no_main]
 
 use lab::compare::trace::{TraceOptions, TraceReader};
-use limiter::{ENDPOINT_BYTES_MAX, KEY_BYTES_MAX};
+use limiter::internals::{ENDPOINT_BYTES_MAX, KEY_BYTES_MAX};
 use rlnode_fuzz::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -1,7 +1,7 @@
 //! Any body of a check, reservation or settlement yields bounded lists, or an error message.
 #![no_main]
 
-use limiter::{ATTRIBUTES_MAX, COSTS_MAX};
+use limiter::internals::{ATTRIBUTES_MAX, COSTS_MAX};
 use rlnode_fuzz::fuzz_target;
 use server::listener::http::check::{CheckBody, parse_body};
 use server::listener::http::reservation_body::{ParsedReserve, ParsedSettlement};

@@ -12,7 +12,7 @@ fuzz_target!(|bytes: &[u8]| {
         Err(error) => assert!(!error.is_empty()),
         Ok(imported) if imported.limits == 0 => {}
         Ok(imported) => {
-            let environment = client::Environment::default();
+            let environment = client::internals::Environment::default();
             let node = config::HostContext { name: "fuzz".into(), environment };
             let config = config::parse(imported.file.as_bytes(), Path::new("c.toml"), &node)
                 .unwrap_or_else(|errors| panic!("{errors}\n{}", imported.file));

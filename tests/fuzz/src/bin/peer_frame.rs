@@ -4,7 +4,7 @@
 //! as a whole frame, and as a frame type followed by a payload.
 #![no_main]
 
-use limiter::replication::{Delta, SnapshotEntry, When};
+use limiter::internals::{Delta, SnapshotEntry, When};
 use rlnode_fuzz::fuzz_target;
 use wire::peer::{
     BatchWriter, PeerDecoded, PeerFrame, decode_peer, peer_frame_length, write_answer,

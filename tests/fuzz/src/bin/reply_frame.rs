@@ -57,7 +57,7 @@ fn check_reply(bytes: &[u8], reply: &ReplyFrame<'_>) {
             (_, Some(settled), _) => writer.settled(settled),
             (Ok((decision, reset_at_ms)), _, None) => writer.decision(&decision, reset_at_ms),
             (Ok((decision, reset_at_ms)), _, reservation) => {
-                writer.reserved(&Reserved { decision, reservation }, reset_at_ms, None);
+                writer.reserved(&Reserved::new(decision, reservation), reset_at_ms, None);
             }
         }
     }
@@ -130,26 +130,10 @@ fn decision_of<'a>(answer: &Result<DecodedAnswer<'a>, Status>) -> Option<Decided
         retry_after: answer.retry_after,
         delay: answer.delay,
     });
-    let decision = Decision {
-        verdict: verdict?,
-        freshness: answer.freshness?,
-        stale_ms: answer.stale_ms,
-        details: details?,
-    };
+    let decision = { let mut decision = Decision::new(verdict?, answer.freshness?); decision.stale_ms = answer.stale_ms; decision.details = details?; decision };
     Some(Ok((decision, answer.reset_at_ms)))
 }
 
 fn verdict_of<'a>(detail: &DecodedDetail<'a>) -> Option<Verdict<'a>> {
-    (detail.limit_name.len() <= LIMIT_NAME_BYTES_MAX).then_some(Verdict {
-        limit_name: detail.limit_name,
-        allowed: detail.allowed,
-        reason: detail.reason?,
-        shadow: detail.shadow,
-        limit: detail.limit,
-        remaining: detail.remaining,
-        reset_after: detail.reset_after,
-        retry_after: detail.retry_after,
-        delay: detail.delay,
-        window: Wait::ZERO,
-    })
+    (detail.limit_name.len() <= LIMIT_NAME_BYTES_MAX).then_some({ let mut verdict = Verdict::uncounted(detail.limit_name, detail.reason?); verdict.allowed = detail.allowed; verdict.shadow = detail.shadow; verdict.limit = detail.limit; verdict.remaining = detail.remaining; verdict.reset_after = detail.reset_after; verdict.retry_after = detail.retry_after; verdict.delay = detail.delay; verdict })
 }

@@ -54,7 +54,7 @@ fn lua_encodes_the_same_request_frames() {
     let requests = [
         (7, Request::check(b"GET /", b"alice")),
         (1 << 48, two),
-        (1, Request { op: Op::Peek, ..Request::check(b"", b"-") }),
+        (1, Request::check(b"", b"-").with_op(Op::Peek)),
         (0, Request::check(long_endpoint.as_bytes(), long_key.as_bytes()).with_unit_cost(b"", 0)),
     ];
     let mut lines = output.lines();

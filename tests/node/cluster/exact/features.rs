@@ -154,7 +154,7 @@ fn a_denied_request_costs_nothing_in_exact_or_ordinary_limits() {
     assert_eq!(logins(&nodes[0].stream_path(), "alice", 9), 5);
     assert_eq!(upload(10).limit_name, "login");
     let peek = check(LOGIN, "alice").with_op(Op::Peek).with_unit_cost(b"bytes", 1);
-    let left = node.client(Listener::Stream).patient().details(&Request { details: true, ..peek });
+    let left = node.client(Listener::Stream).patient().details(&peek.with_details(true));
     assert!(left.contains(&("bytes".into(), Some(1_000))), "{left:?}");
 
     let mut client = GrpcClient::connect(node);

@@ -10,7 +10,8 @@ use bench::local::{StatusExcerpt, http_get};
 use bench::pin::CpuList;
 use bench::process::{Folder, Process, free_tcp_port, free_udp_port, ports};
 use config::HostContext;
-use limiter::{BucketId, Limiter, StoreConfig, WhenFull};
+use limiter::internals::BucketId;
+use limiter::{Limiter, StoreConfig, WhenFull};
 use member::tls::{Credentials, TlsFiles};
 use serde::de::DeserializeOwned;
 
@@ -218,6 +219,6 @@ fn namer(text: &str, file: &Path, secret: [u8; 16]) -> Result<Limiter, BenchErro
     let config = config::parse(text.as_bytes(), file, &host)
         .map_err(|errors| BenchError::because("the member's file is invalid", errors))?;
     let when_full = WhenFull::Overflow;
-    let store = StoreConfig { memory_bytes: 16 << 20, entries_max: None, when_full, secret };
+    let store = StoreConfig::new(16 << 20, secret).with_when_full(when_full);
     Ok(Limiter::new(config.plan, store))
 }

@@ -8,10 +8,10 @@ use std::thread::{self, JoinHandle};
 
 use bench::clock;
 use bench::error::BenchError;
-use member::tls::Credentials;
-use member::transport::{
+use member::internals::transport::{
     CONNECTIONS_MAX, Channel, CloseCode, EVENTS_MAX, Endpoint, EndpointConfig, Event, Link,
 };
+use member::tls::Credentials;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
 };

@@ -8,7 +8,7 @@ use std::hash::Hasher;
 
 use bench::clock::NS_PER_MS;
 use bench::histogram::TimeHistogram;
-use limiter::replication::{
+use limiter::internals::{
     ChunkScope, Delta, MEMBERS_MAX, OriginVersion, member_id, segment_end, segment_start,
 };
 use rng::Rng;

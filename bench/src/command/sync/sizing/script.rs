@@ -9,8 +9,7 @@ use std::ops::Range;
 use bench::clock::NS_PER_S;
 use bench::convert::to_usize;
 use bench::error::BenchError;
-use limiter::BucketId;
-use limiter::replication::{Delta, part_of};
+use limiter::internals::{BucketId, Delta, part_of};
 
 /// The length of a recording: five sync intervals.
 pub(super) const RECORDING_NS: u64 = NS_PER_S;
@@ -144,7 +143,7 @@ impl Script {
 
 /// Returns a delta of a token bucket that has only usage.
 pub(super) fn usage(bucket: BucketId, spent: i64) -> Delta {
-    let when = limiter::replication::When::Untimed;
+    let when = limiter::internals::When::Untimed;
     Delta { bucket, spent, demand: 0, shift: 0, earmarked: None, level: None, when }
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 use wire::peer::write_clock;
 
 use super::hello::skew_ms;

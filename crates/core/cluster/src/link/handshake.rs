@@ -29,7 +29,7 @@ pub(crate) const HANDSHAKES_MAX: usize = 256;
 /// What a full cluster tells a further host.
 pub const FULL_CLUSTER_ADVICE: &str = "the cluster is full with 64 members; forget those that are \
     gone, or let further hosts use a tier (docs/operate/tier.md)";
-const _: () = assert!(limiter::replication::MEMBERS_MAX == 64, "the advice names the number");
+const _: () = assert!(limiter::internals::MEMBERS_MAX == 64, "the advice names the number");
 
 /// The connections whose handshake is in progress.
 #[derive(Debug, Default)]

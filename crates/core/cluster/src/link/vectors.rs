@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use limiter::replication::{
+use limiter::internals::{
     BatchPlace, Members, MergeChunk, ORIGINS_MAX, TailRow, VersionVector, member_id,
 };
 use wire::peer::{

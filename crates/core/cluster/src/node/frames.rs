@@ -1,6 +1,6 @@
 //! Routes connection events and incoming frames to the components.
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 use wire::peer::{BatchFrame, PeerDecoded, PeerFrame, RefusedFrame, decode_peer, write_refused};
 
 use super::ClusterNode;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use limiter::replication::{ChunkScope, MergeChunk};
+use limiter::internals::{ChunkScope, MergeChunk};
 use wire::peer::{MergeFrame, MergeStep, OriginVersions};
 
 use super::ClusterNode;

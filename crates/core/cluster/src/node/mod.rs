@@ -11,8 +11,8 @@ mod transitions;
 
 use std::sync::Arc;
 
-use limiter::replication::{BlockedKey, Conditions};
-use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
+use limiter::internals::{BlockedKey, BucketId, Conditions};
+use limiter::{Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
 
 use crate::commands::CommandFeed;

@@ -10,7 +10,7 @@
 //! `remove_members` ends the membership of a peer in any state. A newcomer becomes a member when
 //! it may serve checks. If it loses its link before that, it is removed at once.
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 use wire::peer::{Done, write_done};
 
 use super::ClusterNode;

@@ -1,6 +1,6 @@
 //! Failure detection. A peer fails if it is silent, does not acknowledge, or does not resync.
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 
 use super::resync::Resyncs;
 use crate::config::SECOND;

@@ -3,7 +3,7 @@
 //! Each side sends a resync frame once it is synced, and acknowledges the other's once it has that
 //! peer's usage. Peers that return together then become reachable in one step.
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 use wire::peer::{ResyncFrame, write_resync, write_resync_ack};
 
 use crate::context::NodeContext;

@@ -8,7 +8,7 @@
 //! after those, the node therefore decides as it did during the stall: as if it were alone. The
 //! peers may even have forgotten it, so `when_isolated` applies.
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 
 use crate::context::NodeContext;
 use crate::link::membership::{Membership, PeerLink};

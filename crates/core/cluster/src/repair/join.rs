@@ -6,7 +6,7 @@
 //! A peer that has dropped usage has a *gap*. The node prefers any peer without one. Otherwise it
 //! merges several snapshots, because each may have what the others lack.
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 
 use super::formation::StartingGroup;
 use crate::context::NodeContext;

@@ -4,7 +4,7 @@
 //! segment only while it reaches all members, and once they have all seen it. Nor does it drop any
 //! while it *retains*, because a cluster that it has yet to meet may have dropped its own.
 
-use limiter::replication::segment_start;
+use limiter::internals::segment_start;
 
 use super::join::Joining;
 use crate::config::{MS, SECOND};

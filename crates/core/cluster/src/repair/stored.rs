@@ -7,7 +7,7 @@
 //! A cluster that has run since before the node stopped knows better: it has that usage, and the
 //! resets that followed. Its snapshot then replaces the node's buckets.
 
-use limiter::replication::{
+use limiter::internals::{
     BatchPlace, ChunkScope, MergeBase, PARTS, SnapshotEntry, VersionVector, segment_end,
 };
 

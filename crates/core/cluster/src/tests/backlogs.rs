@@ -1,6 +1,7 @@
 //! All members get more deltas than they can apply.
 
-use limiter::{Counted, Limit, Overdraft, Plan, Quota, Rate, Request, Unmatched, WhenLate, Window};
+use limiter::internals::Counted;
+use limiter::{Limit, Overdraft, Plan, Quota, Rate, Request, Unmatched, WhenLate, Window};
 
 use super::network::{Network, config};
 use crate::config::{MS, SECOND};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use limiter::replication::{LoadMode, StorePart};
+use limiter::internals::{LoadMode, StorePart};
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Op, Plan, Quota,
     Request, Unmatched, Window,
@@ -24,7 +24,7 @@ fn plan(day: u8) -> Plan {
     let limit = Limit::new("l", Quota::FixedWindow { limit: 300, window });
     let quota = limit.quota().clone().with_billing_day(BillingDay::new(1, day.max(1)).unwrap());
     let mut table = CustomerTable::builder(&limit).unwrap();
-    let id = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
+    let id = table.add_plan(CustomerPlan::new(None, quota)).unwrap();
     table.add_row(if day == NO_ROW { b"bob" } else { b"alice" }, id).unwrap();
     let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
     plan.with_customers("l", table.finish()).unwrap()

@@ -1,6 +1,6 @@
 //! Tests that reach the bounds of queues, logs and frames.
 
-use limiter::replication::MEMBERS_MAX;
+use limiter::internals::MEMBERS_MAX;
 use wire::peer::RefusalReason;
 
 use super::network::{Network, config, hourly};

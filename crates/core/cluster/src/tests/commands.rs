@@ -1,9 +1,7 @@
 //! Bans and key overrides converge on all nodes, in whatever order they arrive.
 
-use limiter::replication::{CommandEffect, CommandTarget, OperatorCommand};
-use limiter::{
-    Banned, OPERATIONS_MAX, Operation, OperationError, Quota, Rate, Reason, Request, Subject,
-};
+use limiter::internals::{Banned, CommandEffect, CommandTarget, OPERATIONS_MAX, OperatorCommand};
+use limiter::{Operation, OperationError, Quota, Rate, Reason, Request, Subject};
 
 use super::network::{Network, config, hourly, three};
 use crate::config::{MS, SECOND};

@@ -1,7 +1,7 @@
 //! Levels that differ without any missing batch converge after a change of the membership.
 
-use limiter::replication::{Delta, Sender, When};
-use limiter::{Counted, Request};
+use limiter::Request;
+use limiter::internals::{Counted, Delta, Sender, When};
 
 use super::network::{Network, bucket, config};
 use crate::config::{MS, SECOND};

@@ -12,7 +12,7 @@ fn give(net: &mut Network, name: &str, units: u64) {
     let mut table = CustomerTable::builder(&limit).unwrap();
     for (burst, count) in [(50, 7), (5_000, 11)] {
         let quota = bucket("", burst, count).quota().clone();
-        let plan = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
+        let plan = table.add_plan(CustomerPlan::new(None, quota)).unwrap();
         table.add_row(if burst == units { b"alice" } else { b"other" }, plan).unwrap();
     }
     let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap().with_carried();

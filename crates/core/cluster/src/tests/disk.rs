@@ -1,6 +1,6 @@
 //! What a node stores, and how its next process loads that.
 
-use limiter::replication::{LoadMode, SaveScope, SavedBucket, SavedHistory, StorePart};
+use limiter::internals::{LoadMode, SaveScope, SavedBucket, SavedHistory, StorePart};
 use limiter::{Limit, Quota, Rate, Window};
 
 use super::network::Network;

@@ -237,7 +237,7 @@ fn load_table(net: &Network, name: &str, rows: &[(&str, Option<&str>, &Quota)]) 
 fn load_table_in(net: &Network, name: &str, limit: &Limit, rows: &[(&str, Option<&str>, &Quota)]) {
     let mut table = CustomerTable::builder(limit).unwrap();
     for &(key, plan, quota) in rows {
-        let id = table.add_plan(CustomerPlan { name: plan.map(Into::into), quota: quota.clone() });
+        let id = table.add_plan(CustomerPlan::new(plan.map(Into::into), quota.clone()));
         table.add_row(key.as_bytes(), id.unwrap()).unwrap();
     }
     let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
@@ -392,7 +392,7 @@ fn a_customer_whose_plan_arrives_after_the_limit_is_fetched_again() {
     let subscribe = |net: &Network, name: &str, key: &[u8]| {
         let limit = Limit::new("l", short.clone());
         let mut table = CustomerTable::builder(&limit).unwrap();
-        let id = table.add_plan(CustomerPlan { name: None, quota: yearly.clone() }).unwrap();
+        let id = table.add_plan(CustomerPlan::new(None, yearly.clone())).unwrap();
         table.add_row(key, id).unwrap();
         let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
         let plan = plan.with_customers("l", table.finish()).unwrap();

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use limiter::internals::ReserveAnswer;
 use limiter::{
-    Costs, Limit, Lockout, Op, Plan, Quota, Rate, Reason, Request, ReserveAnswer, ReserveOptions,
-    Settlement, Unmatched,
+    Costs, Limit, Lockout, Op, Plan, Quota, Rate, Reason, Request, ReserveOptions, Settlement,
+    Unmatched,
 };
 
 use super::network::{Network, config};

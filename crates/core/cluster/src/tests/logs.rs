@@ -32,7 +32,7 @@ fn three() -> Network {
 }
 
 fn reserve(net: &Network, name: &str, key: &[u8], cost: u64) -> ReservationId {
-    let options = ReserveOptions { ttl: Some(Duration::from_hours(1)), ..Default::default() };
+    let options = ReserveOptions::default().with_ttl(Duration::from_hours(1));
     let requests = [Request::check(b"", key).with_cost(cost)];
     let reserved = net.nodes[name].limiter.reserve(net.now_ns, &requests, &options);
     reserved.expect("a valid request").reservation.expect("the key has units").id

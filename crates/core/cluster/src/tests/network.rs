@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use limiter::internals::Counted;
 use limiter::{
-    Counted, Limit, Op, Operated, Operation, OperationError, Plan, Quota, Rate, Request, Unmatched,
+    Limit, Op, Operated, Operation, OperationError, Plan, Quota, Rate, Request, Unmatched,
 };
 use rng::Rng;
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer, write_answer, write_hello};

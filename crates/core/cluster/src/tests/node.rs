@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use limiter::replication::ShareConfig;
+use limiter::internals::ShareConfig;
 use limiter::{
     Answer, Limit, Limiter, Plan, Reason, Request, ReserveOptions, StoreConfig, Ticket, Unmatched,
-    Verdict, Wait, WhenFull,
+    Verdict, Wait,
 };
 use wire::peer::RefusalReason;
 
@@ -82,12 +82,7 @@ impl TestNode {
         incarnation: u64,
         now_ns: u64,
     ) -> Self {
-        let store = StoreConfig {
-            memory_bytes,
-            entries_max: None,
-            when_full: WhenFull::Overflow,
-            secret: config.secret,
-        };
+        let store = StoreConfig::new(memory_bytes, config.secret);
         let share = ShareConfig {
             sync_interval_ns: config.sync_interval_ns,
             view: Cluster::<u64>::initial_view(&config),

@@ -2,7 +2,7 @@
 
 use std::slice::from_ref;
 
-use limiter::replication::SaveScope;
+use limiter::internals::SaveScope;
 use limiter::{Limit, Plan, Quota, Request, Unmatched};
 
 use super::network::{Network, config, hourly};
@@ -104,7 +104,7 @@ fn a_member_hands_its_slots_to_a_new_process_but_does_not_store_them() {
     assert_eq!(ALL.map(|name| net.remaining(name)), [1, 2, 2]);
     let saver = net.nodes["a"].limiter.saver();
     let (mut stored, mut handed) = (Vec::new(), Vec::new());
-    let all = (limiter::replication::StorePart::START, usize::MAX);
+    let all = (limiter::internals::StorePart::START, usize::MAX);
     saver.save_lasting(now_ns, all, &mut stored);
     saver.track(now_ns, SaveScope::All, true);
     saver.save_changes(now_ns, SaveScope::All, all, &mut handed);

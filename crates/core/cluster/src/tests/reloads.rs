@@ -1,6 +1,7 @@
 //! Reloads while nodes are linked, and per-request limits.
 
-use limiter::{Limit, Op, Plan, Rate, Request, Terms, Unmatched};
+use limiter::internals::Terms;
+use limiter::{Limit, Op, Plan, Rate, Request, Unmatched};
 
 use super::network::{Network, bucket, config, hourly, three};
 use crate::config::{MS, SECOND};
@@ -19,7 +20,7 @@ fn replace(net: &mut Network, name: &str, limits: Vec<Limit>) {
 fn left(net: &mut Network, name: &str, limit: &str) -> Option<u64> {
     let now_ns = net.now_ns;
     let request = Request::check(b"", b"k").with_op(Op::Peek);
-    let request = Request { details: true, ..request };
+    let request = request.with_details(true);
     let decision = net.node(name).limiter.decide(now_ns, &request).expect("the input is valid");
     let verdict = decision.details.iter().find(|verdict| verdict.limit_name == limit);
     verdict.and_then(|verdict| verdict.remaining)

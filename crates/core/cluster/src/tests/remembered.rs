@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use limiter::replication::{LoadMode, SaveScope, StorePart};
+use limiter::internals::{LoadMode, SaveScope, StorePart};
 use limiter::{Limit, Op, Operation, Plan, Quota, Rate, Request, Unmatched, Window};
 
 use super::disk::{Disk, quotas};

@@ -1,6 +1,6 @@
 //! The queue of repairs for each peer: its pace, its window, and the turns of its causes.
 
-use limiter::replication::ChunkScope;
+use limiter::internals::ChunkScope;
 use limiter::{Limit, Plan, Quota, Unmatched, Window};
 use wire::peer::{MergeStep, write_merge};
 

@@ -81,7 +81,7 @@ fn a_range_that_cannot_wait_gets_the_share_of_its_node() {
     let mut net = three();
     let (now_ns, requests) = (net.now_ns, [Request::check(b"", b"alice").with_cost(500)]);
     let range =
-        ReserveOptions { min_costs: Request::check(b"", b"").with_cost(5).costs, ttl: None };
+        ReserveOptions::default().with_min_costs(Request::check(b"", b"").with_cost(5).costs);
     let reserved = net.node("a").limiter.reserve(now_ns, &requests, &range).expect("it is valid");
     assert_eq!(reserved.reservation.expect("the minimum fits").granted[..], [33]);
 }
@@ -182,7 +182,7 @@ fn split_keeper(quota: &Quota, cost: u64, at: &[&str]) -> Network {
     net.spend_all("a", 20);
     net.run(SECOND);
     let (now_ns, requests) = (net.now_ns, [Request::check(b"", b"alice").with_cost(10)]);
-    let options = ReserveOptions { ttl: Some(Duration::from_secs(8)), ..Default::default() };
+    let options = ReserveOptions::default().with_ttl(Duration::from_secs(8));
     let reserved = net.node("c").limiter.reserve(now_ns, &requests, &options);
     let id = reserved.expect("a valid request").reservation.expect("the key has units").id;
     net.run(SECOND);

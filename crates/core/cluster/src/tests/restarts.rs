@@ -171,10 +171,10 @@ fn forgetting_one_name_on_two_nodes_removes_one_member() {
 }
 
 /// Returns the bucket of the default key.
-fn bucket_of_alice(net: &mut Network) -> limiter::BucketId {
-    let (now_ns, nothing) = (net.now_ns, limiter::replication::VersionVector::default());
+fn bucket_of_alice(net: &mut Network) -> limiter::internals::BucketId {
+    let (now_ns, nothing) = (net.now_ns, limiter::internals::VersionVector::default());
     let (parts, scope) =
-        ((0..limiter::replication::PARTS, usize::MAX), limiter::replication::ChunkScope::All);
+        ((0..limiter::internals::PARTS, usize::MAX), limiter::internals::ChunkScope::All);
     net.node("a").limiter.replica().read_chunk(now_ns, parts, &nothing, scope).states[0].bucket
 }
 
@@ -186,14 +186,14 @@ fn an_impossible_delta_does_not_block_a_key_for_long() {
         net.spend_all("a", 1);
         net.run(2 * SECOND);
         let bucket = bucket_of_alice(&mut net);
-        let delta = limiter::replication::Delta {
+        let delta = limiter::internals::Delta {
             bucket,
             spent,
             demand: 0,
             shift: 0,
             earmarked: None,
             level: None,
-            when: limiter::replication::When::Untimed,
+            when: limiter::internals::When::Untimed,
         };
         let mut bytes = Vec::new();
         let mut writer = wire::peer::BatchWriter::new(&mut bytes, 1 << 40, net.now_ns);

@@ -1,6 +1,7 @@
 //! Who samples, and what stays exact meanwhile. The simulator's `sampling.rs` judges the rates.
 
-use limiter::{Counted, Limit, Op, Overdraft, Plan, Request, ReserveOptions, Unmatched, WhenLate};
+use limiter::internals::Counted;
+use limiter::{Limit, Op, Overdraft, Plan, Request, ReserveOptions, Unmatched, WhenLate};
 
 use super::network::{Network, bucket, config};
 use crate::config::{MS, SECOND};

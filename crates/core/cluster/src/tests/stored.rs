@@ -1,6 +1,6 @@
 //! Nodes that restart with stored usage count nothing twice, with or without a history.
 
-use limiter::replication::SavedBucket;
+use limiter::internals::SavedBucket;
 use limiter::{Limit, Quota};
 use wire::peer::RefusalReason;
 

@@ -245,7 +245,7 @@ fn the_backlog_of_a_log_expires_slightly_late_and_never_early() {
 
 #[test]
 fn a_joining_node_gets_the_longest_log() {
-    let quota = log(limiter::LOG_MAX, 3_600 * SECOND);
+    let quota = log(limiter::internals::LOG_MAX, 3_600 * SECOND);
     let mut net = three(&quota, [0; 3]);
     let mut spent = 0;
     for _ in 0..400 {
@@ -253,7 +253,7 @@ fn a_joining_node_gets_the_longest_log() {
         net.run(10 * MS);
     }
     assert!(spent > 9_000, "{spent}");
-    let left = limiter::LOG_MAX - spent as u64;
+    let left = limiter::internals::LOG_MAX - spent as u64;
     net.start("d", config("d", 3), vec![Limit::new("l", quota)]);
     net.run(3 * SECOND);
     assert_eq!(["a", "b", "c", "d"].map(|name| net.remaining(name)), [left; 4]);

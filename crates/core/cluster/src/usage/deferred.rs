@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::vec;
 
-use limiter::BucketId;
+use limiter::internals::BucketId;
 
 /// The maximum number of deferred checks. Each waits for milliseconds, and further ones are denied.
 pub const DEFERRED_CHECKS_MAX: usize = 2_048;

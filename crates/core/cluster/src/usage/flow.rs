@@ -12,7 +12,7 @@
 //! Usage thus waits in its buckets, and not on the links. There, all checks of a key add up to one
 //! delta, and light usage expires. A heavy key needs no round: its early flushes meet a short queue.
 
-use limiter::replication::{Members, StorePart};
+use limiter::internals::{Members, StorePart};
 
 use super::replication::Replication;
 use crate::config::MS;

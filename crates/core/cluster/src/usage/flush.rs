@@ -7,8 +7,7 @@
 //! [`flow`](super::flow) decides. While a round is far behind, [`saturation`](super::saturation) also
 //! makes early flushes wait.
 
-use limiter::BucketId;
-use limiter::replication::{Delta, LedgerReader, StorePart};
+use limiter::internals::{BucketId, Delta, LedgerReader, StorePart};
 use wire::peer::LedgerStep;
 
 use super::flow::FlowControl;
@@ -187,7 +186,7 @@ fn flush_early(
 }
 
 /// Sends the ledger's changes together with the usage of their buckets, in the order that
-/// [`limiter::replication::LedgerHandle`] requires. Returns whether there were any.
+/// [`limiter::internals::LedgerHandle`] requires. Returns whether there were any.
 fn flush_ledger(cx: &mut NodeContext, members: &Membership, replication: &mut Replication) -> bool {
     cx.limiter.sync_state().flushes.clear_request();
     let ledger = cx.limiter.ledger();

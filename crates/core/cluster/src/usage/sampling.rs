@@ -1,4 +1,4 @@
-//! Decides when the members count a flood by [sampling](limiter::replication::Sampler), and with
+//! Decides when the members count a flood by [sampling](limiter::internals::Sampler), and with
 //! which weight.
 //!
 //! 1. A member is *overloaded* if it is saturated or its checks are late, while replication takes more
@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use limiter::replication::{SampledGroup, SampledLimits, WEIGHT_MAX, WEIGHT_MIN};
+use limiter::internals::{SampledGroup, SampledLimits, WEIGHT_MAX, WEIGHT_MIN};
 use wire::peer::{LoadReport, write_load};
 
 use crate::config::{MS, SECOND};

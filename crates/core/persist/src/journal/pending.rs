@@ -1,7 +1,7 @@
 //! Turns usage into frames, which wait here until they are on the disk.
 
 use limiter::Limiter;
-use limiter::replication::{
+use limiter::internals::{
     LedgerReader, OperatorCommand, ReservationRecord, SavedBucket, SavedHistory,
 };
 use wire::history::write_history;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use limiter::Limiter;
-use limiter::replication::{LoadCounts, LoadMode, SaveScope};
+use limiter::internals::{LoadCounts, LoadMode, SaveScope};
 use wire::history::read_history;
 use wire::saved::read_saved;
 

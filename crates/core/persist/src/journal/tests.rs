@@ -224,7 +224,7 @@ fn billed_from(day: u8) -> Plan {
     let limit = Limit::new("l", monthly.clone().with_billing_day(BillingDay::FIRST));
     let quota = monthly.with_billing_day(BillingDay::new(1, day).unwrap());
     let mut table = CustomerTable::builder(&limit).unwrap();
-    let id = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
+    let id = table.add_plan(CustomerPlan::new(None, quota)).unwrap();
     table.add_row(b"alice", id).unwrap();
     let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
     plan.with_customers("l", table.finish()).unwrap()

@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind};
 use std::ops::RangeInclusive;
 
 use limiter::Limiter;
-use limiter::replication::{LedgerReader, ReservationRecord, SaveScope, StorePart};
+use limiter::internals::{LedgerReader, ReservationRecord, SaveScope, StorePart};
 
 use super::folder::{JournalFile, JournalFolder};
 use super::frame::{FrameContent, FrameHead, UsageIdentity, frames, times_of};

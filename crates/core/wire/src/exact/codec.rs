@@ -32,10 +32,12 @@ macro_rules! codec_struct {
     };
 }
 
-/// Encodes the given byte of a variant, and then its fields.
+/// Encodes the given byte of a variant, and then its fields. An enum that is not exhaustive needs
+/// `else` and its last arm.
 macro_rules! codec_enum {
-    ($name:ident { $($tag:literal $variant:ident $(($($at:ident),+))? $({ $($field:ident),+ })?),+ }) => {
+    ($name:ident { $($tag:literal $variant:ident $(($($at:ident),+))? $({ $($field:ident),+ })?),+ } $(else $other:expr)?) => {
         impl Codec for $name {
+            #[deny(clippy::wildcard_enum_match_arm)]
             fn write(&self, out: &mut Vec<u8>) {
                 match self {
                     $(Self::$variant $(($($at),+))? $({ $($field),+ })? => {
@@ -43,6 +45,7 @@ macro_rules! codec_enum {
                         $($($at.write(out);)+)?
                         $($($field.write(out);)+)?
                     })+
+                    $(_ => $other,)?
                 }
             }
 

@@ -7,7 +7,7 @@ mod take;
 
 use std::sync::Arc;
 
-use limiter::replication::{ExactUsage, LeaderTime, OwedTakes, Take, TakenBucket};
+use limiter::internals::{ExactUsage, LeaderTime, OwedTakes, Take, TakenBucket};
 
 use self::codec::{Codec, codec_enum, codec_struct};
 use crate::cursor::ByteReader;

@@ -1,8 +1,8 @@
 //! The encoding of the limiter's takes, answers and usage.
 
-use limiter::replication::{
+use limiter::internals::{
     DoubtedTakes, ExactUsage, LeaderTime, OwedTakes, SavedUsage, Take, TakeBucket, TakeNote,
-    TakeOp, TakenBucket, When,
+    TakeOp, TakenBucket, When, unknown_variant,
 };
 use limiter::{BillingDay, Calendar, CalendarSpan, Quota, Rate, Reason, Wait, Window};
 
@@ -12,7 +12,7 @@ use crate::cursor::ByteReader;
 
 codec_enum!(TakeNote { 0 Quotas(a), 1 FirstKeeper, 2 Undoes(a) });
 codec_struct!(Rate { count, period_ns });
-codec_enum!(Window { 0 Period(a), 1 Calendar(a) });
+codec_enum!(Window { 0 Period(a), 1 Calendar(a) } else unknown_variant());
 codec_enum!(Quota {
     0 LeakyBucket { rate, burst, queue },
     1 FixedWindow { limit, window },
@@ -23,7 +23,7 @@ codec_enum!(Quota {
     6 Deny,
     7 Unlimited,
     8 Carried
-});
+} else unknown_variant());
 codec_enum!(TakeOp {
     0 Check,
     1 Peek,

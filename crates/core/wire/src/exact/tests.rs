@@ -1,7 +1,7 @@
 //! The bytes of version 1, written from `crates/daemon/exact/design.md`. Voters have stored them, so they
 //! must never change.
 
-use limiter::replication::{DoubtedTakes, SavedUsage, TakeBucket, TakeOp, When};
+use limiter::internals::{DoubtedTakes, SavedUsage, TakeBucket, TakeOp, When};
 use limiter::{Reason, Wait};
 
 use super::*;
@@ -120,7 +120,7 @@ fn every_message_keeps_its_bytes_and_may_grow() {
 
 #[test]
 fn notes_follow_the_bytes_that_release_0_3_reads() {
-    use limiter::replication::TakeNote;
+    use limiter::internals::TakeNote;
     use limiter::{Calendar, CalendarSpan, Quota, Weekday, Window};
 
     let message = |notes| {

@@ -4,7 +4,7 @@
 //! ignore both. Some, such as WordPress, obey them whatever the request's own method is. The node
 //! sees no body, and so no `_method` in a form.
 
-use limiter::forwarded::{Ambiguity, Field};
+use limiter::internals::{Ambiguity, Field};
 use smallvec::SmallVec;
 
 use super::RawRequest;

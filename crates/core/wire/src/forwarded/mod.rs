@@ -17,8 +17,10 @@ mod text;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use limiter::forwarded::{Ambiguity, Field, KEY_FIELD, Readings};
-use limiter::{Costs, Network, caller_network, forwarded_addresses};
+use limiter::internals::{
+    Ambiguity, Field, KEY_FIELD, Readings, caller_network, forwarded_addresses,
+};
+use limiter::{Costs, Network};
 
 pub use self::method::METHOD_HEADERS;
 pub use self::proxies::TrustedProxies;

@@ -5,7 +5,8 @@
 
 use std::net::IpAddr;
 
-use limiter::{Network, forwarded_addresses};
+use limiter::Network;
+use limiter::internals::forwarded_addresses;
 
 use super::RawRequest;
 

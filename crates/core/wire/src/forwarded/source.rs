@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-use limiter::forwarded::{Field, KEY_FIELD};
+use limiter::internals::{Field, KEY_FIELD};
 use smallvec::smallvec;
 
 use super::RawRequest;

@@ -4,7 +4,7 @@
 //! path has one endpoint for each of them. The limiter's matcher knows the smaller differences, such
 //! as letter case.
 
-use limiter::forwarded::Ambiguity;
+use limiter::internals::Ambiguity;
 use smallvec::SmallVec;
 
 use super::text::{decode_where, split_once};

@@ -1,6 +1,6 @@
 //! What the reader makes of odd requests.
 
-use limiter::COSTS_MAX;
+use limiter::internals::COSTS_MAX;
 
 use super::*;
 

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use limiter::internals::unknown_variant;
+
 use super::header::{FrameKind, header_bytes};
 use super::{CHECKS_MAX, ERROR_BYTES, FRAME_BYTES_MAX, HEADER_BYTES, VERSION};
 
@@ -253,6 +255,7 @@ impl Status {
 }
 
 impl From<limiter::RequestError> for Status {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(error: limiter::RequestError) -> Self {
         use limiter::RequestError;
         match error {
@@ -262,6 +265,7 @@ impl From<limiter::RequestError> for Status {
             RequestError::Attribute => Self::BadAttribute,
             // Frames cannot carry a per-request limit, so `Terms` needs no status of its own.
             RequestError::Cost | RequestError::Terms => Self::BadCost,
+            _ => unknown_variant(),
         }
     }
 }

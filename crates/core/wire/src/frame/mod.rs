@@ -46,11 +46,11 @@ pub const FRAME_BYTES_MAX: usize = 65_507;
 /// The maximum number of checks per frame, chosen so that the reply always fits in one frame.
 pub const CHECKS_MAX: usize = 256;
 /// The maximum length of a limit's name in a reply: `name/override`.
-pub const LIMIT_NAME_BYTES_MAX: usize = 2 * limiter::NAME_BYTES_MAX + 1;
+pub const LIMIT_NAME_BYTES_MAX: usize = 2 * limiter::internals::NAME_BYTES_MAX + 1;
 /// The maximum size of a reply record without details.
 pub const REPLY_RECORD_BYTES_MAX: usize = REPLY_RECORD_BYTES + LIMIT_NAME_BYTES_MAX;
 /// The most that a granted reservation adds to a reply record: its id, time to live and amounts.
-pub const RESERVATION_BYTES_MAX: usize = 16 + 4 + 1 + 8 * limiter::COSTS_MAX;
+pub const RESERVATION_BYTES_MAX: usize = 16 + 4 + 1 + 8 * limiter::internals::COSTS_MAX;
 /// The maximum size of the reply to a forwarded request. That is too much for [`CHECKS_MAX`]
 /// answers, so such a request must be alone in its frame.
 pub const FORWARDED_REPLY_BYTES_MAX: usize = 4_096;

@@ -1,6 +1,7 @@
 //! Encodes reply frames.
 
-use limiter::{Decision, Reserved, ServiceLimit, Settled, Verdict};
+use limiter::internals::ServiceLimit;
+use limiter::{Decision, Reserved, Settled, Verdict};
 
 use super::header::{FrameKind, FrameWriter};
 use super::reservation::{UnknownCosts, append_reservation, append_settled};

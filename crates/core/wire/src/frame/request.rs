@@ -186,8 +186,8 @@ impl<'a> RequestRecord<'a> {
 
     /// Returns `None` if a list has too many entries or overruns the record.
     fn check_lists(&self) -> Option<()> {
-        if usize::from(self.attribute_count) > limiter::ATTRIBUTES_MAX
-            || usize::from(self.cost_count) > limiter::COSTS_MAX
+        if usize::from(self.attribute_count) > limiter::internals::ATTRIBUTES_MAX
+            || usize::from(self.cost_count) > limiter::internals::COSTS_MAX
         {
             return None;
         }

@@ -1,5 +1,6 @@
 //! Encodes request frames.
 
+use limiter::internals::unknown_variant;
 use limiter::{Op, Request, ReservationId, ReserveOptions, Settlement};
 
 use super::header::{FrameKind, FrameWriter};
@@ -60,6 +61,7 @@ impl<'b> RequestWriter<'b> {
     ///
     /// # Errors
     /// See [`WriteError`]. The frame is unchanged.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn check(
         &mut self,
         request: &Request<'_>,
@@ -71,6 +73,7 @@ impl<'b> RequestWriter<'b> {
             Op::Debit => 3,
             Op::Refund => 4,
             Op::Reset => return Err(WriteError::Op),
+            _ => unknown_variant(),
         };
         self.record(
             op,

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use arrayvec::ArrayVec;
+use limiter::internals::{COSTS_MAX, DEFAULT_UNIT, unknown_variant};
 use limiter::{
-    COSTS_MAX, Costs, DEFAULT_UNIT, Request, Reservation, ReservationId, ReserveOptions,
-    SettleOutcome, Settled, Settlement, Wait,
+    Costs, Request, Reservation, ReservationId, ReserveOptions, SettleOutcome, Settled, Settlement,
+    Wait,
 };
 
 use super::{EXTRA_HEADERS, OP_COMMIT, OP_RELEASE, OP_RENEW, OP_RESERVE, ReplyExtra};
@@ -45,7 +46,7 @@ impl<'a> ReservationCall<'a> {
                 let minimum = fields.u64()?;
                 min_costs.extend((minimum < amount).then_some((unit, minimum)));
             }
-            let options = ReserveOptions { ttl, min_costs };
+            let options = ReserveOptions::default().with_ttl(ttl).with_min_costs(min_costs);
             return Some(Self::Reserve { request, options, extra });
         }
         let id = ReservationId::from_bytes(request.key.try_into().ok()?);
@@ -89,6 +90,7 @@ pub(super) fn reserve_fields(
 }
 
 /// Returns the operation, the costs and the trailing fields of a settlement.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn settlement_fields<'a>(
     settlement: &Settlement<'a>,
 ) -> (u8, Costs<'a>, TrailingFields) {
@@ -96,6 +98,7 @@ pub(super) fn settlement_fields<'a>(
         Settlement::Commit(costs) => (OP_COMMIT, costs.clone(), trailing_fields(0, None)),
         Settlement::Release => (OP_RELEASE, Costs::new(), trailing_fields(0, None)),
         Settlement::Renew(ttl) => (OP_RENEW, Costs::new(), trailing_fields(0, *ttl)),
+        _ => unknown_variant(),
     }
 }
 
@@ -123,7 +126,7 @@ pub(super) fn read_reservation(fields: &mut ByteReader<'_>) -> Option<Reservatio
     for _ in 0..fields.u8()? {
         granted.try_push(fields.u64()?).ok()?;
     }
-    Some(Reservation { id, ttl, granted })
+    Some(Reservation::new(id, ttl, granted))
 }
 
 /// Appends the fields of a settlement's answer to a reply record.
@@ -137,7 +140,7 @@ pub(super) fn append_settled(out: &mut Vec<u8>, settled: Settled, unknown: Unkno
 pub(super) fn read_settled(fields: &mut ByteReader<'_>, is_accepted: bool) -> Option<Settled> {
     let nearest = if is_accepted { SettleOutcome::Pending } else { SettleOutcome::Unknown };
     let outcome = SettleOutcome::ALL.get(usize::from(fields.u8()?)).copied().unwrap_or(nearest);
-    Some(Settled { outcome, ttl: read_ttl(fields)? })
+    Some(Settled::new(outcome, read_ttl(fields)?))
 }
 
 /// Rounds up, because 0 has its own meaning. The field holds 49 days, which any node cuts anyway.

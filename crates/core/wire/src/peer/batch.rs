@@ -2,8 +2,7 @@
 //!
 //! A batch consists of typed sections. Readers skip unknown types, so later versions can add some.
 
-use limiter::BucketId;
-use limiter::replication::{Delta, When};
+use limiter::internals::{BucketId, Delta, When};
 
 use super::SHIFT_MAX;
 use super::error::PayloadError;

@@ -11,7 +11,7 @@ use bincode::de::read::Reader;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{BorrowDecode, Encode};
-use limiter::replication::MEMBERS_MAX;
+use limiter::internals::MEMBERS_MAX;
 
 use super::control::{
     Cursor, Hello, HelloAnswer, HelloOrigin, LimitParameters, RefusalReason, RefusedFrame,

@@ -2,8 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use limiter::replication::{CommandEffect, CommandTarget, KeyParameters, OperatorCommand};
-use limiter::{Network, OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX, Subject};
+use limiter::internals::{
+    CommandEffect, CommandTarget, KeyParameters, OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX,
+    OperatorCommand, unknown_variant,
+};
+use limiter::{Network, Subject};
 
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter, ensure_consumed};
@@ -51,6 +54,7 @@ pub fn write_commands(out: &mut Vec<u8>, commands: &[OperatorCommand]) -> usize 
     usize::from(written)
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn append(out: &mut Vec<u8>, command: &OperatorCommand) {
     match &command.target {
         CommandTarget::Ban(Subject::Key(key)) => {
@@ -70,6 +74,7 @@ fn append(out: &mut Vec<u8>, command: &OperatorCommand) {
             out.extend_from_slice(&rule.to_le_bytes());
             out.extend_from_slice(&hash.to_le_bytes());
         }
+        _ => unknown_variant(),
     }
     varint::append(out, command.version);
     let Some(effect) = &command.effect else { return out.push(ENDED) };

@@ -27,7 +27,7 @@ pub struct Hello {
     /// Whether the node has the cluster's usage. If not, it requests a snapshot.
     pub synced: bool,
     /// The members that the node counts and knows by name, at most
-    /// [`limiter::replication::MEMBERS_MAX`]. The writer sorts them bytewise and removes
+    /// [`limiter::internals::MEMBERS_MAX`]. The writer sorts them bytewise and removes
     /// duplicates.
     pub members: Vec<String>,
     /// The version of `members`, which the node increases with each change.
@@ -39,7 +39,7 @@ pub struct Hello {
     /// The node's wall clock in milliseconds of Unix time. Peers use it only to report skew.
     pub unix_ms: u64,
     /// The number of members that the node expects or counts, including itself. At most
-    /// [`limiter::replication::MEMBERS_MAX`].
+    /// [`limiter::internals::MEMBERS_MAX`].
     pub size: u32,
     /// Where the node's usage comes from. Only a release that is refused sends `None`.
     pub origin: Option<HelloOrigin>,

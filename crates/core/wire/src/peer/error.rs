@@ -1,6 +1,6 @@
 //! Errors in decoding and encoding peer frames.
 
-use limiter::replication::MEMBERS_MAX;
+use limiter::internals::MEMBERS_MAX;
 
 use super::{
     LIMITS_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, PEER_NAME_BYTES_MAX, SNAPSHOT_ENTRIES_MAX,

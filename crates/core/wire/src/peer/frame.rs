@@ -1,6 +1,6 @@
 //! The header and the types of peer frames.
 
-use limiter::replication::OperatorCommand;
+use limiter::internals::OperatorCommand;
 
 use super::batch::BatchFrame;
 use super::control::{Done, Hello, HelloAnswer, RefusedFrame};

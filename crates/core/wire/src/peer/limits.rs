@@ -1,7 +1,8 @@
 //! Frames that update limits on an open link: a node's table of limits after a reload, and the
 //! bucket parameters of the per-request limit.
 
-use limiter::{Rate, Terms};
+use limiter::Rate;
+use limiter::internals::Terms;
 
 use super::LIMITS_MAX;
 use super::control::LimitParameters;
@@ -33,7 +34,7 @@ pub struct LimitsFrame {
 /// on the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TermsFrame {
-    /// Each [`limiter::BucketId::hash`] with its parameters.
+    /// Each [`limiter::internals::BucketId::hash`] with its parameters.
     pub terms: Vec<(u64, Terms)>,
 }
 

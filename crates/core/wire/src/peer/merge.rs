@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use limiter::replication::{
+use limiter::internals::{
     ChunkScope, MEMBERS_MAX, ORIGINS_MAX, OriginVersion, PARTS, SavedBucket, SavedUsage, TailRow,
 };
 
@@ -73,7 +73,7 @@ pub enum MergeStep {
         /// Those that it knows by name. Each has 1 to 255 bytes.
         members: Vec<String>,
     },
-    /// The [`limiter::replication::member_id`] of each node with which the sender now has a link.
+    /// The [`limiter::internals::member_id`] of each node with which the sender now has a link.
     Links(Vec<u64>),
 }
 

@@ -71,7 +71,7 @@ pub const SMALL_FRAME_BYTES_MAX: usize = 1 << 10;
 /// The maximum length of the name of a node, cluster or region.
 pub const PEER_NAME_BYTES_MAX: usize = 255;
 /// The maximum number of limits in a hello. Each has a 16-bit rule number.
-pub const LIMITS_MAX: usize = limiter::RULES_MAX;
+pub const LIMITS_MAX: usize = limiter::internals::RULES_MAX;
 /// The maximum length of a refusal's text.
 pub const REFUSED_TEXT_BYTES_MAX: usize = 256;
 /// The maximum number of bucket states per timed snapshot.

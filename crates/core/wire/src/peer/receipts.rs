@@ -4,7 +4,7 @@
 //! A node sends thousands of these a second, so each has only what has changed since the last one
 //! on its link. Both ends keep a table with a row for each of the sender's peers.
 
-use limiter::replication::MEMBERS_MAX;
+use limiter::internals::MEMBERS_MAX;
 
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter};

@@ -2,11 +2,11 @@
 //!
 //! Times travel as distances from the moment of writing, so no clocks need to agree.
 
-use limiter::replication::{
-    AMENDMENTS_MAX, Amendment, Booking, BookingStage, BucketHold, Closing, HOLDS_MAX,
-    ReservationExpiry, ReservationRecord, When,
+use limiter::internals::{
+    AMENDMENTS_MAX, Amendment, Booking, BookingStage, BucketHold, COSTS_MAX, Closing, HOLDS_MAX,
+    ReservationExpiry, ReservationRecord, TTL_MAX, Terms, When,
 };
-use limiter::{COSTS_MAX, Rate, ReservationId, TTL_MAX, Terms};
+use limiter::{Rate, ReservationId};
 
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter};

@@ -1,6 +1,6 @@
 //! Shows at compile time that every control message within the bounds fits in its frame.
 
-use limiter::replication::MEMBERS_MAX;
+use limiter::internals::MEMBERS_MAX;
 
 use super::{
     LIMITS_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, PEER_NAME_BYTES_MAX,

@@ -6,8 +6,7 @@
 //!
 //! The states of a merge's chunk have a frame of their own here, which precedes that chunk.
 
-use limiter::BucketId;
-use limiter::replication::{SnapshotEntry, When};
+use limiter::internals::{BucketId, SnapshotEntry, When};
 
 use super::SNAPSHOT_ENTRIES_MAX;
 use super::batch::{append_demand, demand_bytes, read_demand};

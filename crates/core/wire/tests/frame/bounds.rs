@@ -1,6 +1,7 @@
 //! Tests each bound of the frame at its value and one above.
 
-use limiter::{ATTRIBUTES_MAX, COSTS_MAX, Op, Request};
+use limiter::internals::{ATTRIBUTES_MAX, COSTS_MAX};
+use limiter::{Op, Request};
 use wire::{
     CHECKS_MAX, ErrorCode, FRAME_BYTES_MAX, FrameError, HEADER_BYTES, LIMIT_NAME_BYTES_MAX,
     REPLY_RECORD_BYTES_MAX, ReplyWriter, RequestFrame, RequestWriter, Status, WriteError,

@@ -49,22 +49,18 @@ fn reply(bytes: &[u8]) -> ReplyFrame<'_> {
 
 /// Returns an allowing verdict with distinct values, so that swapped fields show up.
 fn verdict(name: &str) -> Verdict<'_> {
-    Verdict {
-        limit_name: name,
-        allowed: true,
-        reason: Reason::Ok,
-        shadow: false,
-        limit: Some(100),
-        remaining: Some(99),
-        reset_after: Wait::from_ns(100_000_000),
-        retry_after: Wait::ZERO,
-        delay: Wait::ZERO,
-        window: Wait::from_ns(10_000_000_000),
-    }
+    let mut verdict = Verdict::uncounted(name, Reason::Ok);
+    verdict.limit = Some(100);
+    verdict.remaining = Some(99);
+    verdict.reset_after = Wait::from_ns(100_000_000);
+    verdict.window = Wait::from_ns(10_000_000_000);
+    verdict
 }
 
 fn decision<'p>(name: &'p str, details: Vec<Verdict<'p>>) -> Decision<'p> {
-    Decision { verdict: verdict(name), freshness: Freshness::Alone, stale_ms: 0, details }
+    let mut decision = Decision::new(verdict(name), Freshness::Alone);
+    decision.details = details;
+    decision
 }
 
 /// Prefixes `records` with a request header that has the correct length and the given `count`.

@@ -22,15 +22,12 @@ struct Owned {
 
 impl Owned {
     fn request(&self) -> Request<'_> {
-        Request {
-            op: self.op,
-            endpoint: &self.endpoint,
-            key: &self.key,
-            attributes: self.attributes.iter().map(|(n, v)| (&n[..], &v[..])).collect(),
-            costs: self.costs.iter().map(|(unit, amount)| (&unit[..], *amount)).collect(),
-            details: self.details,
-            terms: None,
-        }
+        let mut request =
+            Request::check(&self.endpoint, &self.key).with_op(self.op).with_details(self.details);
+        request.attributes = self.attributes.iter().map(|(n, v)| (&n[..], &v[..])).collect();
+        request.costs = self.costs.iter().map(|(unit, amount)| (&unit[..], *amount)).collect();
+        request.terms = None;
+        request
     }
 }
 
@@ -40,8 +37,8 @@ fn bytes(len_max: usize) -> impl Strategy<Value = Vec<u8>> {
 
 fn owned() -> impl Strategy<Value = Owned> {
     let op = prop_oneof![Just(Op::Check), Just(Op::Peek), Just(Op::Debit), Just(Op::Refund)];
-    let attributes = vec((bytes(80), bytes(300)), 0..=limiter::ATTRIBUTES_MAX);
-    let costs = vec((bytes(80), any::<u64>()), 0..=limiter::COSTS_MAX);
+    let attributes = vec((bytes(80), bytes(300)), 0..=limiter::internals::ATTRIBUTES_MAX);
+    let costs = vec((bytes(80), any::<u64>()), 0..=limiter::internals::COSTS_MAX);
     let max_wait_us = proptest::option::of(0..u32::MAX);
     (op, bytes(1_100), bytes(1_100), attributes, costs, any::<bool>(), max_wait_us).prop_map(
         |(op, key, endpoint, attributes, costs, details, max_wait_us)| Owned {
@@ -71,25 +68,23 @@ fn verdict() -> impl Strategy<Value = (String, Verdict<'static>)> {
     ("[ -~]{0,129}", flags, reason, (number(), number()), (wait(), wait(), wait())).prop_map(
         |(name, (allowed, shadow), reason, (limit, remaining), waits)| {
             let (reset_after, retry_after, delay) = waits;
-            let verdict = Verdict {
-                limit_name: "",
-                allowed,
-                reason,
-                shadow,
-                limit,
-                remaining,
-                reset_after,
-                retry_after,
-                delay,
-                window: Wait::ZERO,
-            };
+            let mut verdict = Verdict::uncounted("", reason);
+            verdict.allowed = allowed;
+            verdict.shadow = shadow;
+            verdict.limit = limit;
+            verdict.remaining = remaining;
+            verdict.reset_after = reset_after;
+            verdict.retry_after = retry_after;
+            verdict.delay = delay;
             (name, verdict)
         },
     )
 }
 
 fn named<'a>((name, verdict): &'a (String, Verdict<'static>)) -> Verdict<'a> {
-    Verdict { limit_name: name, ..*verdict }
+    let mut verdict = *verdict;
+    verdict.limit_name = name;
+    verdict
 }
 
 proptest! {
@@ -127,7 +122,7 @@ proptest! {
     ) {
         let verdict = named(&decided);
         let details = details.iter().map(named).collect();
-        let decision = Decision { verdict, freshness, stale_ms, details };
+        let decision = { let mut decision = Decision::new(verdict, freshness); decision.stale_ms = stale_ms; decision.details = details; decision };
         let mut bytes = Vec::new();
         let mut writer = ReplyWriter::new(&mut bytes, id);
         writer.status(status);

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use limiter::internals::{COSTS_MAX, ServiceLimit};
 use limiter::{
-    COSTS_MAX, Costs, Request, Reservation, ReservationId, ReserveOptions, Reserved, ServiceLimit,
-    SettleOutcome, Settled, Settlement, Wait,
+    Costs, Request, Reservation, ReservationId, ReserveOptions, Reserved, SettleOutcome, Settled,
+    Settlement, Wait,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -52,7 +53,7 @@ fn first_call(frame: &[u8]) -> Result<ReservationCall<'_>, Status> {
 
 fn reservation(ttl_ms: u64, granted: &[u64]) -> Option<Reservation> {
     let granted = granted.iter().copied().collect();
-    Some(Reservation { id: ID, ttl: Wait::from_ns(ttl_ms * 1_000_000), granted })
+    Some(Reservation::new(ID, Wait::from_ns(ttl_ms * 1_000_000), granted))
 }
 
 /// The quota that the decision of the vector with header values leaves.
@@ -88,10 +89,14 @@ fn write_call(writer: &mut RequestWriter<'_>, call: &Value) {
         "reserve" => {
             let [endpoint, key] = ["endpoint", "key"].map(|name| text(&call[name]).as_bytes());
             let details = call["details"] == true;
-            let request =
-                Request { costs: costs("costs"), details, ..Request::check(endpoint, key) };
+            let mut request = Request::check(endpoint, key).with_details(details);
+            request.costs = costs("costs");
             writer.want_headers(call["headers"] == true);
-            writer.reserve(&request, &ReserveOptions { ttl, min_costs: costs("min_costs") }, None)
+            writer.reserve(
+                &request,
+                &ReserveOptions::default().with_ttl(ttl).with_min_costs(costs("min_costs")),
+                None,
+            )
         }
         "commit" => writer.settle(id(), &Settlement::Commit(costs("costs"))),
         "release" => writer.settle(id(), &Settlement::Release),
@@ -118,7 +123,7 @@ fn reservations_decode_to_their_meanings() {
         let reply = reply(&vector);
         let answer = reply.answers().next().unwrap().unwrap();
         assert_eq!((reply.id, answer.settled()), (id, None));
-        let Reservation { id, ttl, granted } = answer.reservation().unwrap();
+        let Reservation { id, ttl, granted, .. } = answer.reservation().unwrap();
         let mut described = describe(Ok(answer));
         described["reservation"] =
             json!({"id": id.to_string(), "ttl_ms": ttl.to_ms(), "granted": granted[..]});
@@ -132,7 +137,7 @@ fn settlements_decode_to_their_meanings_and_an_unknown_outcome_follows_its_flag(
         let (reply, meanings) = (reply(&vector), items(&entry["answers"]));
         assert_eq!(reply.len(), meanings.len());
         for (answer, meaning) in reply.answers().map(Result::unwrap).zip(meanings) {
-            let Settled { outcome, ttl } = answer.settled().unwrap();
+            let Settled { outcome, ttl, .. } = answer.settled().unwrap();
             assert!(meaning["outcome"].is_null() || meaning["outcome"] == outcome.as_str());
             assert_eq!(meaning["accepted"], outcome.is_accepted());
             assert_eq!(meaning["ttl_ms"].as_u64(), ttl.to_ms());
@@ -144,12 +149,12 @@ fn settlements_decode_to_their_meanings_and_an_unknown_outcome_follows_its_flag(
 #[test]
 fn replies_have_the_bytes_of_their_vectors() {
     let decision = decision("per-key", vec![verdict("per-key")]);
-    let reserved = Reserved { decision, reservation: reservation(60_000, &[]) };
+    let reserved = Reserved::new(decision, reservation(60_000, &[]));
     let reset_at_ms = Some(1_700_000_000_100);
     let written = reply_of(12, |it| it.reserved(&reserved, reset_at_ms, Some(&[per_key()])));
     assert_eq!(written, bytes(REPLY_HEADERS));
 
-    let settled = Settled { outcome: SettleOutcome::Ok, ttl: Wait::ZERO };
+    let settled = Settled::new(SettleOutcome::Ok, Wait::ZERO);
     assert_eq!(reply_of(13, |it| it.settled(settled)), bytes(REPLY_SETTLED));
 }
 
@@ -157,7 +162,7 @@ fn replies_have_the_bytes_of_their_vectors() {
 fn a_reserve_without_a_reservation_is_a_plain_decision() {
     let decision = decision("per-key", Vec::new());
     let plain = reply_of(1, |it| it.decision(&decision, None));
-    let reserved = Reserved { decision, reservation: None };
+    let reserved = Reserved::new(decision, None);
     assert_eq!(reply_of(1, |it| it.reserved(&reserved, None, None)), plain);
 }
 
@@ -259,7 +264,7 @@ proptest! {
     ) {
         let mut request = Request::check(b"POST /chat", b"alice").with_attribute(b"plan", b"pro");
         let ttl = ttl_ms.map(Duration::from_millis);
-        let mut options = ReserveOptions { ttl, ..ReserveOptions::default() };
+        let mut options = ReserveOptions::default().with_ttl(ttl);
         for (unit, (amount, minimum)) in [&b""[..], b"a", b"bb", b"ccc"].into_iter().zip(amounts) {
             request.costs.push((unit, amount));
             options.min_costs.extend((minimum < amount).then_some((unit, minimum)));
@@ -292,7 +297,7 @@ proptest! {
         outcome in proptest::sample::select(SettleOutcome::ALL.to_vec()),
         ttl_ms: u32,
     ) {
-        let settled = Settled { outcome, ttl: Wait::from_ns(u64::from(ttl_ms) * 1_000_000) };
+        let settled = Settled::new(outcome, Wait::from_ns(u64::from(ttl_ms) * 1_000_000));
         let bytes = reply_of(1, |writer| writer.settled(settled));
         let answer = reply(&bytes).answers().next().unwrap().unwrap();
         prop_assert_eq!((answer.settled(), answer.allowed), (Some(settled), outcome.is_accepted()));
@@ -320,7 +325,7 @@ proptest! {
 
         let name = "n".repeat(LIMIT_NAME_BYTES_MAX);
         let decision = decision(&name, vec![verdict("a"); 9]);
-        let reserved = Reserved { decision, reservation: reservation(1, &[7; COSTS_MAX]) };
+        let reserved = Reserved::new(decision, reservation(1, &[7; COSTS_MAX]));
         let (mut bytes, bytes_max) = (Vec::new(), request.bytes_len() + spare_bytes);
         let mut writer = ReplyWriter::bounded(&mut bytes, 1, request.len(), bytes_max)
             .with_reserves(request.reserves());

@@ -41,15 +41,11 @@ fn a_plain_check_has_the_bytes_of_its_vector() {
 
 #[test]
 fn a_request_with_everything_has_the_bytes_of_its_vector() {
-    let debit = Request {
-        op: Op::Debit,
-        endpoint: b"POST /search",
-        key: b"\x00\xff",
-        attributes: [(&b"plan"[..], &b"pro"[..]), (b"ip", b"")].into_iter().collect(),
-        costs: [(&b""[..], 3), (b"bytes", 1 << 40)].into_iter().collect(),
-        details: true,
-        terms: None,
-    };
+    let mut debit =
+        Request::check(b"POST /search", b"\x00\xff").with_op(Op::Debit).with_details(true);
+    debit.attributes = [(&b"plan"[..], &b"pro"[..]), (b"ip", b"")].into_iter().collect();
+    debit.costs = [(&b""[..], 3), (b"bytes", 1 << 40)].into_iter().collect();
+    debit.terms = None;
     let refund = Request::check(b"", b"b").with_op(Op::Refund);
     let vector = bytes(REQUEST_FULL);
 
@@ -104,36 +100,30 @@ fn an_allowing_answer_has_the_bytes_of_its_vector() {
 
 #[test]
 fn a_denial_for_ever_with_details_has_the_bytes_of_its_vector() {
-    let per_key = Verdict {
-        remaining: Some(40),
-        reset_after: Wait::from_ns(6_000_000_000),
-        ..verdict("per-key")
+    let mut per_key = verdict("per-key");
+    per_key.remaining = Some(40);
+    per_key.reset_after = Wait::from_ns(6_000_000_000);
+    let login = {
+        let mut verdict = verdict("login/pro");
+        verdict.allowed = false;
+        verdict.reason = Reason::Limit;
+        verdict.limit = Some(5);
+        verdict.remaining = Some(5);
+        verdict.reset_after = Wait::ZERO;
+        verdict.retry_after = Wait::NEVER;
+        verdict
     };
-    let login = Verdict {
-        allowed: false,
-        reason: Reason::Limit,
-        limit: Some(5),
-        remaining: Some(5),
-        reset_after: Wait::ZERO,
-        retry_after: Wait::NEVER,
-        ..verdict("login/pro")
-    };
-    let whole_api = Verdict {
-        allowed: false,
-        reason: Reason::Limit,
-        shadow: true,
-        limit: Some(3_000),
-        remaining: Some(2),
-        reset_after: Wait::from_ns(999_333_334),
-        retry_after: Wait::from_ns(1_333_334),
-        ..verdict("whole-api")
-    };
-    let decision = Decision {
-        verdict: login,
-        freshness: Freshness::Stale,
-        stale_ms: 250,
-        details: vec![per_key, login, whole_api],
-    };
+    let mut whole_api = verdict("whole-api");
+    whole_api.allowed = false;
+    whole_api.reason = Reason::Limit;
+    whole_api.shadow = true;
+    whole_api.limit = Some(3_000);
+    whole_api.remaining = Some(2);
+    whole_api.reset_after = Wait::from_ns(999_333_334);
+    whole_api.retry_after = Wait::from_ns(1_333_334);
+    let mut decision = Decision::new(login, Freshness::Stale);
+    decision.stale_ms = 250;
+    decision.details = vec![per_key, login, whole_api];
     let vector = bytes(REPLY_DENIED_NEVER);
     let mut written = Vec::new();
     let mut writer = ReplyWriter::new(&mut written, 9);

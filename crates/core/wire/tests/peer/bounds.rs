@@ -1,6 +1,6 @@
 //! Tests each bound of the peer frames at its value and above.
 
-use limiter::replication::{Delta, MEMBERS_MAX, SnapshotEntry, When};
+use limiter::internals::{Delta, MEMBERS_MAX, SnapshotEntry, When};
 use wire::peer::{
     BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BatchWriter, Hello, LIMITS_MAX, LimitParameters,
     PEER_FRAME_BYTES_MAX, PEER_NAME_BYTES_MAX, PeerFrame, PeerFrameError, PeerWriteError,
@@ -275,7 +275,7 @@ fn a_timed_snapshot_takes_as_many_frames_as_it_needs() {
     assert!(read.snapshot_entries(NOW_NS).eq(snapshot_entries[..taken].iter().copied()));
 
     // A log's entries share their slot and hash, so the longest log fits in one frame.
-    let log: Vec<SnapshotEntry> = (0..limiter::LOG_MAX)
+    let log: Vec<SnapshotEntry> = (0..limiter::internals::LOG_MAX)
         .map(|age| SnapshotEntry { when: ago(900_000 - age), ..snapshot_entry(1, 2, 1, 0) })
         .collect();
     out.clear();

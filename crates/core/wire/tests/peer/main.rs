@@ -9,8 +9,7 @@ mod properties;
 mod reservations;
 mod vectors;
 
-use limiter::BucketId;
-use limiter::replication::{Delta, SnapshotEntry, When};
+use limiter::internals::{BucketId, Delta, SnapshotEntry, When};
 use wire::peer::{
     BatchWriter, Hello, LimitParameters, PeerDecoded, PeerFrame, PeerFrameError, decode_peer,
     write_answer, write_behind, write_clock, write_commands, write_done, write_forget, write_hello,

@@ -1,7 +1,6 @@
 //! Property tests: frames round-trip, and no input makes a decoder panic.
 
-use limiter::BucketId;
-use limiter::replication::{Delta, MEMBERS_MAX, SnapshotEntry, When};
+use limiter::internals::{BucketId, Delta, MEMBERS_MAX, SnapshotEntry, When};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use wire::peer::{

@@ -1,10 +1,10 @@
 //! The frame with the records of reservations.
 
-use limiter::replication::{
+use limiter::internals::{
     AMENDMENTS_MAX, Amendment, Booking, BookingStage, BucketHold, Closing, HOLDS_MAX,
-    ReservationExpiry, ReservationRecord, When,
+    ReservationExpiry, ReservationRecord, Terms, When,
 };
-use limiter::{Rate, ReservationId, Terms};
+use limiter::{Rate, ReservationId};
 use wire::peer::{PeerFrame, PeerFrameError, write_reservations};
 
 use crate::vectors::{RESERVATIONS, bytes};

@@ -1,9 +1,10 @@
 //! Test vectors for every frame type. Changing their bytes changes the protocol.
 
-use limiter::replication::{
-    CommandEffect, CommandTarget, Delta, KeyParameters, OperatorCommand, SnapshotEntry, When,
+use limiter::internals::{
+    BucketId, CommandEffect, CommandTarget, Delta, KeyParameters, OperatorCommand, SnapshotEntry,
+    Terms, When,
 };
-use limiter::{BucketId, Rate, Subject, Terms};
+use limiter::{Rate, Subject};
 use wire::peer::{
     BatchFrame, BatchWriter, Cursor, Done, Hello, HelloAnswer, LimitParameters, PeerFrame,
     RefusalReason, ResyncFrame, peer_frame_length, write_answer, write_behind, write_clock,
@@ -432,7 +433,7 @@ fn changed_limits_and_parameters_are_written_and_read() {
 
 #[test]
 fn the_steps_of_a_merge_are_written_and_read() {
-    use limiter::replication::{ChunkScope, OriginVersion, TailRow};
+    use limiter::internals::{ChunkScope, OriginVersion, TailRow};
     use wire::peer::{MergeStep, write_merge};
     let at_ns = NOW_NS - 20_000_000;
     let changes = vec![(5, OriginVersion { seen: 300, dropped: 0, active_ns: at_ns })];

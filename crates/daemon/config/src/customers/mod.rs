@@ -221,7 +221,7 @@ impl TableReader<'_> {
         if let Some(known) = self.billed.get(&(id, day)) {
             return Ok(*known);
         }
-        let plan = CustomerPlan { name: name.cloned(), quota: quota.clone().with_billing_day(day) };
+        let plan = CustomerPlan::new(name.cloned(), quota.clone().with_billing_day(day));
         let mut billed = self.builder.add_plan(plan);
         if is_paused {
             billed = billed.and_then(|it| self.builder.add_paused_plan(id, it));
@@ -247,7 +247,7 @@ impl TableReader<'_> {
 
     fn add_plan(&mut self, [name, quota, burst]: [&str; 3]) -> Result<CustomerPlanId, Fault> {
         let mut plan = match name {
-            "" => CustomerPlan { name: None, quota: self.limit.quota().clone() },
+            "" => CustomerPlan::new(None, self.limit.quota().clone()),
             name => self.named_plan(name)?,
         };
         if !quota.is_empty() {
@@ -322,7 +322,7 @@ fn parse_quota(base: &Quota, text: &str, burst: &str) -> Result<Quota, Fault> {
         }
         _ => {
             given.concurrency = whole_number(text);
-            format!("a number of slots up to {}", limiter::LOG_MAX).into()
+            format!("a number of slots up to {}", limiter::internals::LOG_MAX).into()
         }
     };
     if !burst.is_empty() {

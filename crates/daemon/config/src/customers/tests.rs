@@ -113,7 +113,7 @@ fn a_row_that_counts_nothing_keeps_its_billing_period() {
 fn only_customers_stay_in_memory_after_their_period() {
     let file = "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\n\
                 limit = '5 per calendar-month'\ncustomers = 'c.csv'\ncolumns.billing_day = 'day'";
-    let store = StoreConfig { when_full: WhenFull::Deny, ..StoreConfig::new(1 << 20, [1; 16]) };
+    let store = StoreConfig::new(1 << 20, [1; 16]).with_when_full(WhenFull::Deny);
     let limiter = Limiter::new(plan(file, b"key,day,limit\nann,1,\n").unwrap(), store);
     limiter.set_wall(0, 0);
     let [january, february] = [20, 40].map(|day| {

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use limiter::{
+use limiter::internals::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, ENDPOINT_BYTES_MAX,
     KEY_BYTES_MAX,
 };
@@ -15,7 +15,7 @@ use super::values::ValuePattern;
 
 /// The maximum number of mappings in the configuration: one that selects each possible limit, and as
 /// many that select none.
-pub const MAPPINGS_MAX: usize = 2 * limiter::RULES_MAX;
+pub const MAPPINGS_MAX: usize = 2 * limiter::internals::RULES_MAX;
 
 /// Entries that always contain a path, however a mapping uses them.
 const PATHS: [&str; 2] = ["path", ":path"];

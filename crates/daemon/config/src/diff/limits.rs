@@ -3,7 +3,8 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use limiter::{CalendarSpan, CustomerPlan, CustomerTable, Plan, Quota, Rule, Window};
+use limiter::internals::{Rule, unknown_variant};
+use limiter::{CalendarSpan, CustomerPlan, CustomerTable, Plan, Quota, Window};
 
 use super::configured;
 use super::lists::{ListChange, Lists};
@@ -273,6 +274,7 @@ fn trends(old: &Quota, new: &Quota) -> [Ordering; 2] {
 }
 
 /// The burst, and the rate as a count and its period in nanoseconds.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn amounts(quota: &Quota) -> [u64; 3] {
     match *quota {
         Quota::Deny => [0, 0, 1],
@@ -290,9 +292,11 @@ fn amounts(quota: &Quota) -> [u64; 3] {
                 CalendarSpan::Week(_) => 7,
                 CalendarSpan::Month => 30,
                 CalendarSpan::Year => 365,
+                _ => unknown_variant(),
             };
             [limit, limit, days * DAY_NS]
         }
+        _ => unknown_variant(),
     }
 }
 

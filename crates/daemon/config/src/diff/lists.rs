@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::forwarded::CountedEvent;
-use limiter::{MatchEntry, Network, Plan, Rule, Selector, Subject};
+use limiter::internals::{CountedEvent, MatchEntry, Rule, unknown_variant};
+use limiter::{Network, Plan, Selector, Subject};
 
 use super::{Baseline, selector_of};
 use crate::file::{Config, LiveSettings};
@@ -136,10 +136,11 @@ impl<'p> Lists<'p> {
         lists
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn of_file(plan: &Plan, live: &LiveSettings) -> Self {
         let mut lists = Self::default();
         let of_keys = secrecy_of_keys(plan.is_secret(Selector::KEY));
-        let limiter::Lists { allow, ban } = plan.lists();
+        let limiter::internals::Lists { allow, ban } = plan.lists();
         for (table, subjects) in [("allow", allow), ("ban", ban)] {
             let mut keys = Vec::new();
             let mut networks = Vec::new();
@@ -147,6 +148,7 @@ impl<'p> Lists<'p> {
                 match subject {
                     Subject::Key(it) => keys.push(Entry::Key(it)),
                     Subject::Network(it) => networks.push(Entry::Network(it)),
+                    _ => unknown_variant(),
                 }
             }
             lists.add(format!("{table}.keys"), of_keys, keys);

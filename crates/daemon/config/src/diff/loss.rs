@@ -6,7 +6,8 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 
-use limiter::{Plan, Rule};
+use limiter::Plan;
+use limiter::internals::Rule;
 
 use super::reading::ChangedFields;
 use super::{by_limit, moves, selector_of};

@@ -9,7 +9,8 @@ mod loss;
 mod moves;
 mod reading;
 
-use limiter::{Plan, Rule, Selector};
+use limiter::internals::Rule;
+use limiter::{Plan, Selector};
 
 pub use self::limits::{Change, LimitChange};
 pub use self::lists::ListChange;

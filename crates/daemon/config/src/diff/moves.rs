@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use limiter::{Plan, Precedence, Rule};
+use limiter::Plan;
+use limiter::internals::{Precedence, Rule};
 
 use super::loss::{Cause, ChangedLimit, Loss};
 use super::selector_of;

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::{Plan, Rule, Selector};
+use limiter::internals::Rule;
+use limiter::{Plan, Selector};
 use wire::forwarded::Source;
 
 use super::selector_of;

@@ -1,7 +1,8 @@
 //! Describes the accuracy of a limit for `rlnode explain`. Proven bounds and the worst results of
 //! simulation always have separate labels.
 
-use limiter::{Leeway, Limit, Quota, Rate, WhenIsolated, Window};
+use limiter::internals::{Leeway, unknown_variant};
+use limiter::{Limit, Quota, Rate, WhenIsolated, Window};
 
 use super::worst_found::{self, OvershootUnit};
 use crate::ceiling::ClusterProfile;
@@ -38,8 +39,7 @@ pub struct StatedCluster {
 
 /// Stands in for the `[cluster]` of a file without one. Bounds depend on no name, address or file.
 pub(super) fn default_cluster() -> ClusterConfig {
-    let tls =
-        member::tls::TlsFiles { ca: "".into(), cert: "".into(), key: "".into(), secret: None };
+    let tls = member::tls::TlsFiles::new("", "", "");
     ClusterConfig {
         member: member::Settings::new("", "", ([0; 4], 0).into(), [""; 0], tls),
         share: None,
@@ -146,6 +146,7 @@ pub(super) fn describe_mode(deployment: &Deployment<'_>, leeway: Leeway) -> &'st
 ///
 /// Returns pairs of label and text; an empty label continues the previous line. `is_short` selects
 /// the form for a list of limits. A quota that counts nothing has no lines.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn describe_accuracy(
     deployment: &Deployment<'_>,
     limit: &Limit,
@@ -163,6 +164,7 @@ pub(super) fn describe_accuracy(
         Quota::Concurrency { limit: slots, .. } => {
             return describe_slots(deployment, limit, *slots, is_short);
         }
+        _ => unknown_variant(),
     };
     let exact = describe_exact(burst, rate);
     let (cluster, profile) = match deployment {
@@ -216,6 +218,7 @@ pub(super) fn describe_accuracy(
     lines
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn describe_partition(
     cluster: &ClusterConfig,
     when_isolated: WhenIsolated,
@@ -231,6 +234,7 @@ fn describe_partition(
         WhenIsolated::Allow => {
             vec![("not proven:", "during a partition: an isolated member allows everything".into())]
         }
+        _ => unknown_variant(),
     }
 }
 

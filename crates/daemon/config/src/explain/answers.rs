@@ -1,7 +1,7 @@
 //! The three answers that begin each rule: what a key usually gets, the most that it gets at once,
 //! and what a host passes while it is cut off.
 
-use limiter::forwarded::CountedEvent;
+use limiter::internals::{CountedEvent, unknown_variant};
 use limiter::{Quota, Rate, WhenIsolated};
 
 use super::ExplainedRule;
@@ -85,6 +85,7 @@ impl ExplainedRule<'_> {
         format!("about {most} at once, {attack} (an estimate, and no bound){edge}")
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn cut_off(&self, capacity: u64) -> String {
         let Some(cluster) = self.deployment.cluster().filter(|_| !self.is_alone()) else {
             return "a single node has no peer to lose; give --members for a cluster".into();
@@ -99,6 +100,7 @@ impl ExplainedRule<'_> {
                 return "a lone host allows the whole count".into();
             }
             WhenIsolated::Split => self.partition_quota(capacity),
+            _ => unknown_variant(),
         };
         if self.is_exact {
             return format!("a host without a leader passes {passed}");

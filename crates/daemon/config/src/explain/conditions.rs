@@ -1,6 +1,7 @@
 //! Describes which requests a rule or a list matches.
 
-use limiter::{Lists, Selector, Subject};
+use limiter::internals::{Lists, unknown_variant};
+use limiter::{Selector, Subject};
 
 use crate::syntax::error::quoted;
 
@@ -8,6 +9,7 @@ use crate::syntax::error::quoted;
 const KEYS_SHOWN_MAX: usize = 5;
 
 /// Returns one line for each non-empty list.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn describe_lists(lists: &Lists) -> String {
     let describe_list = |subjects: &[Subject], what: &str| {
         if subjects.is_empty() {
@@ -16,6 +18,7 @@ pub(super) fn describe_lists(lists: &Lists) -> String {
         let shown = subjects.iter().take(KEYS_SHOWN_MAX).map(|subject| match subject {
             Subject::Key(key) => quoted(&String::from_utf8_lossy(key)),
             Subject::Network(network) => quoted(&network.to_string()),
+            _ => unknown_variant(),
         });
         let shown = shown.collect::<Vec<_>>().join(", ");
         let more = match subjects.len().saturating_sub(KEYS_SHOWN_MAX) {

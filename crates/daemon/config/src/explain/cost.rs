@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use limiter::{Leeway, Quota, Rate, WhenLate};
+use limiter::internals::{Leeway, unknown_variant};
+use limiter::{Quota, Rate, WhenLate};
 
 use crate::ceiling::ClusterProfile;
 use crate::display::{self, count};
@@ -14,6 +15,7 @@ const US_PER_SECOND: u128 = 1_000_000;
 
 /// Returns pairs of label and text; an empty label continues the previous line. `is_short` selects
 /// the form for a list of limits. A single member, and a quota that counts nothing, have no lines.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn describe_cost(
     profile: &ClusterProfile,
     leeway: Leeway,
@@ -29,6 +31,7 @@ pub(super) fn describe_cost(
     let denied = match leeway.when_late {
         WhenLate::Deny => "denied for `share`",
         WhenLate::Allow => "late",
+        _ => unknown_variant(),
     };
     if Duration::from_nanos(profile.round_trip().least_ns) >= profile.wait_needed() {
         let longest = display::duration(profile.wait_needed());
@@ -107,7 +110,7 @@ fn describe_throughput(profile: &ClusterProfile, quota: &Quota, units: u64) -> S
 
 #[cfg(test)]
 mod tests {
-    use limiter::replication::{ShareConfig, View, ViewMember, member_id};
+    use limiter::internals::{ShareConfig, View, ViewMember, member_id};
     use limiter::{Limit, Limiter, Plan, Request, StoreConfig, Unmatched};
 
     use super::*;

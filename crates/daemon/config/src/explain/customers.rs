@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use limiter::{CustomerTable, Rule};
+use limiter::CustomerTable;
+use limiter::internals::Rule;
 
 use super::overdraft::describe_plan_overdraft;
 use super::quota::describe_quota;

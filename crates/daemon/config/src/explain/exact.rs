@@ -1,6 +1,7 @@
 //! What `rlnode explain` says about exact limits and their voters.
 
 use limiter::WhenIsolated;
+use limiter::internals::unknown_variant;
 
 use crate::syntax::error::quoted;
 use crate::table::exact::ExactConfig;
@@ -17,6 +18,7 @@ pub(super) fn describe_voters(exact: &ExactConfig, leader: Option<&str>) -> Stri
 }
 
 /// The labelled lines of an exact limit that counts.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn describe_exact_limit(
     is_member: bool,
     when_isolated: WhenIsolated,
@@ -25,6 +27,7 @@ pub(super) fn describe_exact_limit(
         WhenIsolated::Deny => "without a leader, denies everything",
         WhenIsolated::Allow => "without a leader, allows everything, which is not exact",
         WhenIsolated::Split => "without a leader, each member has its own part, which is not exact",
+        _ => unknown_variant(),
     };
     let lines: &[_] = match is_member {
         false => &[("accuracy", "exact while this node runs; a crash loses usage")],

@@ -1,6 +1,6 @@
 //! What `rlnode explain` says about `[request]` and `count`.
 
-use limiter::forwarded::CountedEvent;
+use limiter::internals::{CountedEvent, unknown_variant};
 use limiter::{Selector, WhenIsolated};
 use wire::forwarded::Source;
 
@@ -67,6 +67,7 @@ pub(super) fn describe_event(
 }
 
 /// The lines about the accuracy of a limit with `count`. `when_isolated` is `None` without a cluster.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn describe_event_accuracy(
     event: &CountedEvent,
     when_isolated: Option<WhenIsolated>,
@@ -80,6 +81,7 @@ pub(super) fn describe_event_accuracy(
             WhenIsolated::Split => "each side of a partition allows the whole count",
             WhenIsolated::Allow => "allows everything",
             WhenIsolated::Deny => "denies everything",
+            _ => unknown_variant(),
         };
         lines.push(("cluster", "no check waits; peers learn of the usage when they sync".into()));
         lines.push(("isolated", isolated.into()));

@@ -15,10 +15,8 @@ mod worst_found;
 
 use std::fmt;
 
-use limiter::forwarded::CountedEvent;
-use limiter::{
-    CARRIED, Leeway, Limit, Missing, OnExpiry, Override, Quota, Rule, Unmatched, WhenIsolated,
-};
+use limiter::internals::{CARRIED, CountedEvent, Leeway, Rule, unknown_variant};
+use limiter::{Limit, Missing, OnExpiry, Override, Quota, Unmatched, WhenIsolated};
 use wire::path::Paths;
 
 pub use self::accuracy::{ClusterMeasurement, StatedCluster};
@@ -91,6 +89,7 @@ pub fn explain(config: &Config, limit: Option<&str>) -> Result<String, UnknownLi
 ///
 /// # Errors
 /// As [`explain`].
+#[deny(clippy::wildcard_enum_match_arm)]
 pub fn explain_measured(
     config: &Config,
     limit: Option<&str>,
@@ -113,6 +112,7 @@ pub fn explain_measured(
         let unmatched = match config.plan.unmatched() {
             Unmatched::Allow => "allowed",
             Unmatched::Deny => "denied",
+            _ => unknown_variant(),
         };
         let mut text = config.cluster.as_ref().map_or_else(String::new, describe_cluster);
         text.extend(voters);
@@ -165,7 +165,7 @@ pub fn explain_measured(
     Ok(format!("{}{bounds}{blank}{}", voters.unwrap_or_default(), selected.join("\n")))
 }
 
-/// Describes the built-in per-request limit, [`limiter::CARRIED`].
+/// Describes the built-in per-request limit, [`limiter::internals::CARRIED`].
 const PER_REQUEST_DESCRIPTION: &str = "\
 limit `cl.throttle` (of the Redis and Envoy listeners)
   lets through  set per request: a token bucket with the parameters of each call
@@ -314,6 +314,7 @@ impl<'c> ExplainedRule<'c> {
     }
 
     /// The lines about the accuracy and `when_isolated`. An exact limit has its own.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn modes(&self) -> Vec<(&'static str, String)> {
         let is_counted = self.quota.algorithm().is_some();
         let mode = describe_mode(&self.deployment, self.leeway);
@@ -325,6 +326,7 @@ impl<'c> ExplainedRule<'c> {
             (Some(_), WhenIsolated::Split) => "continues with the partition quota of its group",
             (Some(_), WhenIsolated::Allow) => "allows everything, and counts it",
             (Some(_), WhenIsolated::Deny) => "denies everything",
+            _ => unknown_variant(),
         };
         let lines = [("accuracy", accuracy), ("isolated", isolated)].into_iter();
         let lines = lines.filter(|(_, words)| !words.is_empty() && !self.is_exact);
@@ -445,7 +447,7 @@ fn describe_cluster(cluster: &ClusterConfig) -> String {
 mod tests {
     use std::path::Path;
 
-    use client::Environment;
+    use client::internals::Environment;
     use limiter::Window;
 
     use super::*;

@@ -1,6 +1,7 @@
 //! Describes an overdraft and its price.
 
-use limiter::{Leeway, Quota, Rule, WhenLate};
+use limiter::internals::{Leeway, Rule};
+use limiter::{Quota, WhenLate};
 
 use crate::display::count;
 use crate::fit::{describe_price, describe_settings};

@@ -1,5 +1,6 @@
 //! Describes how much a quota admits, and how its algorithm counts.
 
+use limiter::internals::unknown_variant;
 use limiter::{Quota, Window};
 
 use crate::display::count;
@@ -10,6 +11,7 @@ use crate::syntax::window::show_calendar;
 /// A sliding log stores one timestamp per unit, and a concurrency limit one per slot.
 const LOG_UNIT_BYTES: u64 = 8;
 
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn describe_quota(quota: &Quota) -> String {
     match quota {
         Quota::Deny => "nothing".into(),
@@ -38,10 +40,12 @@ pub(super) fn describe_quota(quota: &Quota) -> String {
             let lease = show_time(u128::from(*lease_ns), 1);
             format!("{} at a time, each with a lease of {lease}", count(limit, "call"))
         }
+        _ => unknown_variant(),
     }
 }
 
 /// Describes how the algorithm counts. Empty if [`describe_quota`] leaves nothing to add.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn describe_algorithm(quota: &Quota) -> String {
     let how = match quota {
         Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::TokenBucket { .. } => {
@@ -81,6 +85,7 @@ pub(super) fn describe_algorithm(quota: &Quota) -> String {
              with all slots taken, in addition to its entry and the reservations",
             u128::from(*limit) * u128::from(LOG_UNIT_BYTES)
         ),
+        _ => unknown_variant(),
     };
     let algorithm = quota.algorithm().expect("a quota that counts has an algorithm");
     format!("{algorithm}: {how}")

@@ -1,6 +1,7 @@
 //! Compiles the limits that were read into a plan, and gives the limiter's errors their positions.
 
-use limiter::{CARRIED, Plan, RULES_MAX, Unmatched};
+use limiter::internals::{CARRIED, RULES_MAX};
+use limiter::{Plan, Unmatched};
 
 use crate::fit::fit_limit;
 use crate::syntax::error::Problems;
@@ -76,7 +77,7 @@ fn with_per_request_limit(
         return None;
     }
     let plan = plan.with_carried();
-    if !plan.rules().iter().any(limiter::Rule::is_carried) {
+    if !plan.rules().iter().any(limiter::internals::Rule::is_carried) {
         problems.add_about_file(format!(
             "there are {RULES_MAX} limits and overrides, and `[listen] redis` needs one more for \
              its per-request limit; remove one"

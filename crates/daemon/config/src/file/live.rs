@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use limiter::{Lists, Plan};
+use limiter::Plan;
+use limiter::internals::Lists;
 use toml::Spanned;
 use wire::forwarded::{RequestReader, Source};
 use wire::path::Paths;

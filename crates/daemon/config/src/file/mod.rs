@@ -15,7 +15,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use limiter::{Lists, Plan, Subject, Unmatched};
+use limiter::internals::Lists;
+use limiter::{Plan, Subject, Unmatched};
 use toml::de::DeTable;
 use wire::forwarded::RequestReader;
 use wire::path::Paths;
@@ -119,7 +120,7 @@ pub(crate) const SCHEMAS: [&dyn Names; 23] = [
     &COUNT,
 ];
 
-/// The size limit of a configuration file. It leaves 1 KiB for each of [`limiter::RULES_MAX`]
+/// The size limit of a configuration file. It leaves 1 KiB for each of [`limiter::internals::RULES_MAX`]
 /// limits, and stops the node from reading the whole of a log file that was passed by mistake.
 pub const FILE_BYTES_MAX: usize = 64 << 20;
 

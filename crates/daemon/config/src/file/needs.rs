@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::forwarded::CountedEvent;
-use limiter::{Lists, Plan, Rule, Selector, Subject};
+use limiter::internals::{CountedEvent, Lists, Rule};
+use limiter::{Plan, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
 
 use crate::lint::{Conditions, has_bucket, lacks_source};

@@ -9,7 +9,8 @@ mod text;
 
 use std::time::Duration;
 
-use limiter::{CustomerPlan, Leeway, Limit, Quota, Rate, Rule, WhenLate};
+use limiter::internals::{Leeway, Rule};
+use limiter::{CustomerPlan, Limit, Quota, Rate, WhenLate};
 
 pub(crate) use self::limits::fit_limit;
 pub(crate) use self::text::{describe_price, describe_settings};

@@ -1,11 +1,13 @@
 //! The words with which `explain` and `diff` show these settings and their price.
 
-use limiter::{Leeway, Overdraft, Quota, Rule, WhenLate};
+use limiter::internals::{Leeway, Rule, unknown_variant};
+use limiter::{Overdraft, Quota, WhenLate};
 
 use crate::display::count;
 use crate::syntax::value::show_time;
 
 /// The settings of a fitted `rule` as its table would spell them. Only a limit has all three.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(crate) fn describe_settings(rule: &Rule) -> String {
     if rule.is_per_node() {
         return format!("`evict = {}`", rule.evicts());
@@ -17,6 +19,7 @@ pub(crate) fn describe_settings(rule: &Rule) -> String {
     let when_late = match rule.overdraft().map(Overdraft::when_late) {
         Some(WhenLate::Allow) => "allow",
         Some(WhenLate::Deny) | None => "deny",
+        _ => unknown_variant(),
     };
     format!("{overdraft}, `when_late = \"{when_late}\"`, `evict = {}`", rule.evicts())
 }

@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::{MatchEntry, Network, Networks, Selector};
+use limiter::internals::{MatchEntry, Networks};
+use limiter::{Network, Selector};
 
 use super::Budget;
 use crate::syntax::list::{is_stand_in, is_stand_in_network};

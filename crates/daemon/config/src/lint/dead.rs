@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use limiter::forwarded::CountedEvent;
-use limiter::{ATTRIBUTES_MAX, Missing, Rule, Selector};
+use limiter::internals::{ATTRIBUTES_MAX, CountedEvent, Rule};
+use limiter::{Missing, Selector};
 
 use super::conditions::Conditions;
 use super::{Budget, Fault, LintedLimit, Policy, has_bucket};

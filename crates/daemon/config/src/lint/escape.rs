@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use limiter::forwarded::CountedEvent;
-use limiter::{Missing, Quota, Request, Rule, Selector, Unmatched};
+use limiter::internals::{CountedEvent, Rule};
+use limiter::{Missing, Quota, Request, Selector, Unmatched};
 use wire::forwarded::Source;
 
 use super::conditions::{Conditions, fill_segments, split_method};

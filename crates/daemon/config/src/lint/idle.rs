@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use limiter::forwarded::CountedEvent;
-use limiter::{Quota, Rule, Window};
+use limiter::internals::{CountedEvent, Rule};
+use limiter::{Quota, Window};
 
 use super::tiers::stays_below;
 use super::{LintedLimit, Policy, about};

@@ -16,7 +16,8 @@ mod values;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-use limiter::{Limit, Plan, Rule, Selector};
+use limiter::internals::Rule;
+use limiter::{Limit, Plan, Selector};
 use wire::forwarded::{RequestReader, Source};
 
 pub(crate) use self::conditions::Conditions;

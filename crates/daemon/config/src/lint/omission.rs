@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use limiter::forwarded::CountedEvent;
-use limiter::{DEFAULT_UNIT, Quota, Request, Rule, Unmatched};
+use limiter::internals::{CountedEvent, DEFAULT_UNIT, Rule};
+use limiter::{Quota, Request, Unmatched};
 
 use super::conditions::{Conditions, split_method};
 use super::escape::{

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use limiter::forwarded::CountedEvent;
-use limiter::{DEFAULT_UNIT, Missing, Quota, Rate, Window};
+use limiter::internals::{CountedEvent, DEFAULT_UNIT};
+use limiter::{Missing, Quota, Rate, Window};
 
 use super::{Budget, LintedLimit, Policy, about};
 use crate::syntax::error::quoted;

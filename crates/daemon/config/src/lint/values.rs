@@ -1,6 +1,7 @@
 //! Finds keys and conditions that wait for a value which no request has.
 
-use limiter::{MatchEntry, Selector, Subject};
+use limiter::internals::{MatchEntry, unknown_variant};
+use limiter::{Selector, Subject};
 use wire::forwarded::{BUILT_IN_ATTRIBUTES, RequestReader, Source};
 use wire::normal_host;
 
@@ -192,6 +193,7 @@ fn of_host(written: &str) -> Option<String> {
     })
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn of_lists(policy: &Policy<'_>) -> Vec<String> {
     let Some(source) = policy.source(Selector::KEY) else { return Vec::new() };
     let is_public = matches!(source, Source::Header(it) if PUBLIC_HEADERS.contains(&it.as_str()));
@@ -202,6 +204,7 @@ fn of_lists(policy: &Policy<'_>) -> Vec<String> {
             Subject::Key(_) if is_public && name == "allow" => Some(PUBLIC),
             Subject::Key(key) => never_read(source, &String::from_utf8_lossy(key)),
             Subject::Network(_) => None,
+            _ => unknown_variant(),
         })?;
         Some(format!("`[{name}]` has a key that {fault}"))
     };

@@ -3,7 +3,7 @@
 //! Outside strings, such a character explains a syntax error. Inside a string it is valid and may
 //! be intended, so it stays and gets a warning.
 
-use limiter::DEFAULT_UNIT;
+use limiter::internals::DEFAULT_UNIT;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 

@@ -11,7 +11,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use limiter::{Network, NetworkList};
+use limiter::Network;
+use limiter::internals::NetworkList;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 

@@ -2,6 +2,7 @@
 //!
 //! The caller adds the time zone and the position in the file.
 
+use limiter::internals::unknown_variant;
 use limiter::{CalendarSpan, Weekday};
 
 use super::error::quoted;
@@ -92,6 +93,7 @@ pub(crate) fn parse_window_limit(text: &str) -> Result<WindowLimit, String> {
     Ok(WindowLimit { count, per: WindowPeriod::Time(period_ns) })
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(crate) fn show_calendar(span: CalendarSpan) -> String {
     match span {
         CalendarSpan::Day => "calendar day".into(),
@@ -101,6 +103,7 @@ pub(crate) fn show_calendar(span: CalendarSpan) -> String {
         }
         CalendarSpan::Month => "calendar month".into(),
         CalendarSpan::Year => "calendar year".into(),
+        _ => unknown_variant(),
     }
 }
 

@@ -186,7 +186,7 @@ pub(crate) fn read_cluster(
         let share = host.share.or(share);
         let regions = hosts.iter().flat_map(|(_, host)| &host.region).chain(&region);
         let spans_regions = share.is_none() && regions.collect::<BTreeSet<_>>().len() > 1;
-        let tls = TlsFiles { secret: secret.map(Spanned::into_inner), ..tls? };
+        let tls = tls?.with_secret(secret.map(Spanned::into_inner));
         let mut member =
             Settings::new(name?.get_ref(), &node, host.listen.or(listen)?, peers?, tls);
         member.region = host.region.or(region).unwrap_or_default();
@@ -379,7 +379,7 @@ fn read_tls(
             tls.take_parsed(name, parse, problems).map(Spanned::into_inner)
         });
     tls.finish(problems);
-    Some(TlsFiles { ca: ca?, cert: cert?, key: key?, secret: None })
+    Some(TlsFiles::new(ca?, cert?, key?))
 }
 
 fn parse_path(text: &str, node: &str, folder: &Path) -> Result<PathBuf, String> {
@@ -416,7 +416,7 @@ fn read_duration(
 
 #[cfg(test)]
 mod tests {
-    use client::Environment;
+    use client::internals::Environment;
 
     use super::*;
     use crate::{Config, HostContext, parse};
@@ -456,12 +456,7 @@ mod tests {
             "edge-1",
             "0.0.0.0:7401".parse().expect("an address"),
             ["edge-1:7401", "edge-2:7401", "edge-3:7401"].map(String::from),
-            TlsFiles {
-                ca: "/etc/rlnode/ca.pem".into(),
-                cert: "/etc/rlnode/edge-1.pem".into(),
-                key: "/etc/rlnode/edge-1.key".into(),
-                secret: None,
-            },
+            TlsFiles::new("/etc/rlnode/ca.pem", "/etc/rlnode/edge-1.pem", "/etc/rlnode/edge-1.key"),
         );
         want.region = String::new();
         want.advertise = None;

@@ -6,7 +6,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::iter::once;
 
-use limiter::{Limit, Network, NetworkConflict, Override, Plan, Selector, Unmatched};
+use limiter::internals::NetworkConflict;
+use limiter::{Limit, Network, Override, Plan, Selector, Unmatched};
 use toml::de::DeTable;
 
 use super::limits::ParsedLimit;

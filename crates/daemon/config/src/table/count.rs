@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use limiter::forwarded::CountedEvent;
-use limiter::{Rule, Selector};
+use limiter::Selector;
+use limiter::internals::{CountedEvent, Rule};
 use toml::Spanned;
 use toml::de::DeValue;
 

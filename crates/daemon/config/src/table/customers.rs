@@ -86,8 +86,8 @@ struct ParsedPlan {
 impl ParsedPlan {
     /// The position of the value that makes the plan unfit for `limit`.
     fn faulty_value(&self, limit: &Limit) -> SourceSpan {
-        let CustomerPlan { name, quota } = self.plan.get_ref();
-        let fails = |quota| CustomerPlan { name: name.clone(), quota }.validate(limit).is_err();
+        let CustomerPlan { name, quota, .. } = self.plan.get_ref();
+        let fails = |quota| CustomerPlan::new(name.clone(), quota).validate(limit).is_err();
         let burst = self.burst_span.clone().filter(|_| !fails(with_smallest_burst(quota)));
         let value = burst.or(self.quota_span.clone()).filter(|_| !fails(Quota::Deny));
         value.unwrap_or(self.plan.span())
@@ -149,7 +149,7 @@ impl CustomerSettings {
         share: Option<RegionPart>,
     ) -> impl Iterator<Item = (&str, Quota)> {
         self.plans.iter().filter_map(move |parsed| {
-            let CustomerPlan { name, quota } = parsed.plan.get_ref();
+            let CustomerPlan { name, quota, .. } = parsed.plan.get_ref();
             Some((name.as_deref()?, divide(quota, share).ok()?))
         })
     }
@@ -173,7 +173,7 @@ impl CustomerSettings {
         let mut plans = Vec::new();
         let mut names = std::collections::HashMap::<_, SourceSpan>::new();
         for parsed @ ParsedPlan { plan, .. } in &self.plans {
-            let CustomerPlan { name, quota } = plan.get_ref();
+            let CustomerPlan { name, quota, .. } = plan.get_ref();
             if let Some(other) =
                 names.insert(name.as_deref().map(str::to_ascii_lowercase), plan.span())
             {
@@ -181,8 +181,8 @@ impl CustomerSettings {
                     "two plans have this name, whose letter case does not count; rename one";
                 problems.add_pair(&plan.span(), &other, message);
             }
-            let divided = divide(quota, share)
-                .map(|it| CustomerPlan { name: name.clone(), quota: self.billed(it) });
+            let divided =
+                divide(quota, share).map(|it| CustomerPlan::new(name.clone(), self.billed(it)));
             match divided
                 .and_then(|plan| plan.validate(limit).map(|()| plan).map_err(|why| why.to_string()))
             {
@@ -271,7 +271,6 @@ fn read_plan<'v>(
     let burst_span = value_span(section.table(), &["burst"]);
     section.finish(problems);
     let (name, quota) = name.zip(quota)?;
-    let plan =
-        Spanned::new(name.span(), CustomerPlan { name: Some(name.into_inner().into()), quota });
+    let plan = Spanned::new(name.span(), CustomerPlan::new(Some(name.into_inner().into()), quota));
     Some(ParsedPlan { plan, quota_span, burst_span })
 }

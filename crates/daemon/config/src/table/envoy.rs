@@ -1,8 +1,9 @@
 //! `[[envoy]]`: maps the descriptors of Envoy's rate limit filter to checks. It also makes room
 //! for the limits that descriptors supply.
 
-use limiter::{
-    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, CARRIED, Plan, RULES_MAX, Rule, UNIT_BYTES_MAX,
+use limiter::Plan;
+use limiter::internals::{
+    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, CARRIED, RULES_MAX, Rule, UNIT_BYTES_MAX,
 };
 use toml::Spanned;
 

@@ -42,7 +42,7 @@ pub(crate) fn read_headers(top: &mut ConfigSection<'_, '_>, problems: &mut Probl
 mod tests {
     use std::path::Path;
 
-    use client::Environment;
+    use client::internals::Environment;
 
     use super::*;
     use crate::{HostContext, parse};

@@ -1,6 +1,7 @@
 //! Parses the override that an operator gives one key at run time. It uses the syntax of the file.
 
-use limiter::{Calendar, LOG_MAX, Quota, Window};
+use limiter::internals::{LOG_MAX, unknown_variant};
+use limiter::{Calendar, Quota, Window};
 
 use super::reservations::DEFAULT_LEASE_NS;
 use crate::syntax::value::{parse_duration, parse_rate, show_rate, show_time};
@@ -65,6 +66,7 @@ impl OverrideParameters<'_> {
         }
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn bucket(&self, base: &Quota, rate: &str) -> Result<Quota, String> {
         let rate = parse_rate(rate)?;
         let burst = self.burst.unwrap_or(rate.count);
@@ -89,11 +91,13 @@ impl OverrideParameters<'_> {
                 Err(format!("the limit is a `{word}`; give a count per window, as `{example}`"))
             }
             Quota::Concurrency { .. } => Err(NEEDS_SLOTS.into()),
+            _ => unknown_variant(),
         }
     }
 }
 
 /// Formats `quota` as an operator writes it: `100/s burst 500`, `3 per 1h`, `concurrency 5`.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub fn describe_override(quota: &Quota) -> String {
     let time = |ns: u64| show_time(u128::from(ns), 1).replace(' ', "");
     let per = |limit: u64, ns: u64| format!("{limit} per {}", time(ns));
@@ -119,9 +123,11 @@ pub fn describe_override(quota: &Quota) -> String {
             per(*limit, *period_ns)
         }
         Quota::Concurrency { limit, .. } => format!("concurrency {limit}"),
+        _ => unknown_variant(),
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn window(base: &Quota, limit: &str) -> Result<Quota, String> {
     let WindowLimit { count: limit, per } = parse_window_limit(limit)?;
     let needs_fixed_window = "a calendar window needs a limit that is a `fixed-window`";
@@ -167,6 +173,7 @@ fn window(base: &Quota, limit: &str) -> Result<Quota, String> {
             | Quota::Carried,
             _,
         ) => Err("the limit is a bucket; give a rate, as `10/s`, and a burst".into()),
+        _ => unknown_variant(),
     }
 }
 

@@ -5,10 +5,8 @@
 
 use std::path::Path;
 
-use limiter::forwarded::CountedEvent;
-use limiter::{
-    DEFAULT_UNIT, Limit, LimitSetting, Missing, Override, PlanError, Quota, RuleAt, WhenIsolated,
-};
+use limiter::internals::{CountedEvent, DEFAULT_UNIT, LimitSetting, RuleAt};
+use limiter::{Limit, Missing, Override, PlanError, Quota, WhenIsolated};
 use toml::Spanned;
 use toml::de::DeTable;
 

@@ -5,7 +5,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use client::Environment;
+use client::internals::Environment;
 use toml::Spanned;
 
 use super::unix::{
@@ -462,7 +462,7 @@ pub(crate) fn replace_node(text: &str, node: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use client::address::SOCKET_PATH_BYTES_MAX;
+    use client::internals::SOCKET_PATH_BYTES_MAX;
     use toml::de::DeTable;
 
     use super::*;

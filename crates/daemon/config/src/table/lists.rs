@@ -3,7 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 
-use limiter::{KEY_BYTES_MAX, Lists, Network, Subject};
+use limiter::internals::{KEY_BYTES_MAX, Lists, unknown_variant};
+use limiter::{Network, Subject};
 
 use super::json_list;
 use super::network_lines::NetworkLines;
@@ -54,10 +55,12 @@ struct Listed {
 
 impl Listed {
     /// `None` means that `subject` is written in the configuration, as every key is.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn line_of(&self, subject: &Subject) -> Option<&FileLine> {
         match subject {
             Subject::Key(_) => None,
             Subject::Network(network) => self.lines.find(*network),
+            _ => unknown_variant(),
         }
     }
 }
@@ -188,10 +191,12 @@ pub(super) fn parse_network(text: &str) -> Result<Network, String> {
 }
 
 /// A key may be a secret, and the message may reach a log.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn shown(subject: &Subject) -> String {
     match subject {
         Subject::Key(_) => "this key".to_owned(),
         Subject::Network(network) => format!("`{network}`"),
+        _ => unknown_variant(),
     }
 }
 
@@ -206,7 +211,7 @@ fn in_order(listed: SubjectSpans) -> Vec<Subject> {
 mod tests {
     use std::path::Path;
 
-    use client::Environment;
+    use client::internals::Environment;
 
     use crate::{Config, ConfigErrors, HostContext, explain, parse};
 
@@ -299,7 +304,7 @@ mod tests {
 
     #[test]
     fn rejects_empty_lists_and_invalid_keys() {
-        let bytes_max = limiter::KEY_BYTES_MAX;
+        let bytes_max = limiter::internals::KEY_BYTES_MAX;
         let bounds = format!("is not 1 to {bytes_max} bytes long");
         for (lists, why) in [
             ("[ban]\n", "`[ban]` is empty"),

@@ -1,6 +1,7 @@
 //! `[memory]`: the size limits of the bucket tables and of the reservations.
 
-use limiter::{DEFAULT_RESERVATIONS_MAX, Plan, StoreConfig, WhenFull};
+use limiter::internals::DEFAULT_RESERVATIONS_MAX;
+use limiter::{Plan, StoreConfig, WhenFull};
 use toml::Spanned;
 
 use crate::syntax::error::{Problems, quoted};
@@ -62,7 +63,7 @@ impl MemoryConfig {
     /// Warns if the keys that `plan` lists do not fit into the memory that can be set aside.
     pub(crate) fn listed_warning(&self, plan: &Plan, is_member: bool) -> Option<String> {
         let unbounded = StoreConfig::new(self.max_bytes, [0; 16]);
-        let store = StoreConfig { entries_max: self.max_entries, ..unbounded };
+        let store = unbounded.with_entries_max(self.max_entries);
         let percent = Some(store.listed_percent(plan, is_member)).filter(|it| *it > 100)?;
         let setting =
             if unbounded.listed_percent(plan, is_member) > 100 { "max" } else { "max_entries" };

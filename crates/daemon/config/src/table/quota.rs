@@ -1,6 +1,7 @@
 //! Reads the algorithm and its parameters, which `[[limit]]` and `[[limit.override]]` share.
 
-use limiter::{Calendar, CalendarSpan, LOG_MAX, Quota, Rate, Weekday, Window};
+use limiter::internals::LOG_MAX;
+use limiter::{Calendar, CalendarSpan, Quota, Rate, Weekday, Window};
 use toml::Spanned;
 
 use super::reservations::{self, DEFAULT_LEASE_NS};

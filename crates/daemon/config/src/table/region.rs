@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use limiter::internals::unknown_variant;
 use limiter::{Quota, Rate};
 
 use crate::syntax::error::quoted;
@@ -101,6 +102,7 @@ impl RegionPart {
     }
 
     /// Returns this share of the quota `whole`.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn divide(self, whole: &Quota) -> Result<Quota, DivideError> {
         let units = |whole| match self.units(whole) {
             0 => Err(DivideError::NoUnits(whole)),
@@ -127,6 +129,7 @@ impl RegionPart {
             Quota::Concurrency { limit, lease_ns } => {
                 Quota::Concurrency { limit: units(*limit)?, lease_ns: *lease_ns }
             }
+            _ => unknown_variant(),
         })
     }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use limiter::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, Plan};
+use limiter::Plan;
+use limiter::internals::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX};
 use toml::Spanned;
 use wire::forwarded::{BUILT_IN_ATTRIBUTES, RequestReader, Source, TrustedProxies};
 

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use limiter::{DEFAULT_UNIT, LOG_MAX, Limit, OnExpiry, Quota, TTL_MAX};
+use limiter::internals::{DEFAULT_UNIT, LOG_MAX, TTL_MAX};
+use limiter::{Limit, OnExpiry, Quota};
 use toml::Spanned;
 
 use crate::syntax::error::{Problems, SourceSpan, quoted};

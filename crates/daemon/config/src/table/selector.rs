@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use limiter::{Network, Selector, caller_network, check_endpoint, check_value_pattern};
+use limiter::internals::{caller_network, check_endpoint, check_value_pattern};
+use limiter::{Network, Selector};
 use toml::Spanned;
 
 use super::limits::PLAN_MESSAGE_CHARS_MAX;

@@ -3,8 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use client::Environment;
-use client::address::{self, SOCKET_PATH_BYTES_MAX};
+use client::internals::{Environment, SOCKET_PATH_BYTES_MAX, default_socket_path, service_folder};
 use toml::Spanned;
 
 use crate::syntax::error::{Problems, quoted};
@@ -106,9 +105,9 @@ pub(super) fn read_group(
 /// Returns the default path of the stream socket, and its folder if the node must create it. Only
 /// the service manager's runtime directory exists already.
 pub(super) fn default_unix_path(environment: &Environment) -> (PathBuf, Option<PathBuf>) {
-    let path = address::default_socket_path(environment);
+    let path = default_socket_path(environment);
     let folder = path.parent().map(Path::to_owned);
-    let is_made = address::service_folder(environment).is_some();
+    let is_made = service_folder(environment).is_some();
     (path, folder.filter(|_| !is_made))
 }
 

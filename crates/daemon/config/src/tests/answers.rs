@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use limiter::replication::{ShareConfig, View, ViewMember};
+use limiter::internals::{ShareConfig, View, ViewMember};
 use limiter::{Limiter, Request, StoreConfig};
 
 use super::fit_limits::file;

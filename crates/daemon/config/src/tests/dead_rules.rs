@@ -168,7 +168,7 @@ fn no_check_reaches_an_override_that_is_called_dead() {
                 let strict = Request::check(endpoint.as_bytes(), b"k")
                     .with_attribute(b"a", value.as_bytes());
                 for request in [strict.clone().with_attribute(b"path-ignores", b"all"), strict] {
-                    let decider = plan.deciding_in(0, &request).map(limiter::Rule::name);
+                    let decider = plan.deciding_in(0, &request).map(limiter::internals::Rule::name);
                     assert_ne!(decider, Some("a/o"), "{endpoint} with `{value}`:\n{file}");
                 }
             }

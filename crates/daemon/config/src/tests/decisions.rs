@@ -1,16 +1,11 @@
 //! Tests of the decisions that a limiter makes with a parsed file.
 
-use limiter::{Limiter, Request, StoreConfig, WhenFull};
+use limiter::{Limiter, Request, StoreConfig};
 
 use super::{SHIPPED, accepted, explain};
 
 fn limiter(text: &str) -> Limiter {
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [7; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [7; 16]);
     Limiter::new(accepted(text).plan, store)
 }
 

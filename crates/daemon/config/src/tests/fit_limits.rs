@@ -1,6 +1,7 @@
 //! `fit_limits` is a shorthand for the settings that suit each quota.
 
-use limiter::{Leeway, WhenLate};
+use limiter::WhenLate;
+use limiter::internals::Leeway;
 
 use super::diff::compare;
 use super::*;

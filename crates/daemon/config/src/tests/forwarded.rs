@@ -1,7 +1,7 @@
 //! Sends forwarded requests through a file's reader and limiter, on virtual time.
 
-use limiter::forwarded::ResponsePart::{Head, Whole};
-use limiter::forwarded::{Ambiguity, CheckedReadings, InvalidToken, Objection, READINGS_MAX};
+use limiter::internals::ResponsePart::{Head, Whole};
+use limiter::internals::{Ambiguity, CheckedReadings, InvalidToken, Objection, READINGS_MAX};
 use limiter::{Answer, Limiter, Op, Request, StoreConfig, Verdict, WhenFull};
 use wire::forwarded::{RawRequest, RequestReader};
 
@@ -19,12 +19,9 @@ impl Site {
     pub(super) fn new(file: &str) -> Self {
         let config = accepted(file);
         let when_full = WhenFull::Overflow;
-        let store = StoreConfig {
-            memory_bytes: 1 << 24,
-            entries_max: config.memory.max_entries,
-            when_full,
-            secret: [5; 16],
-        };
+        let store = StoreConfig::new(1 << 24, [5; 16])
+            .with_entries_max(config.memory.max_entries)
+            .with_when_full(when_full);
         Self {
             reader: config.live.request,
             limiter: Limiter::new(config.plan, store),

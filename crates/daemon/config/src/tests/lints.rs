@@ -148,8 +148,7 @@ fn a_limit_that_is_called_starved_denies_nothing_in_a_flood() {
         }
         starved += 1;
         let when_full = WhenFull::Deny;
-        let store =
-            StoreConfig { memory_bytes: 1 << 20, entries_max: None, when_full, secret: [5; 16] };
+        let store = StoreConfig::new(1 << 20, [5; 16]).with_when_full(when_full);
         let limiter = Limiter::new(config.plan, store);
         // The flood begins just before all windows end.
         for tick in 290..700 {

@@ -19,8 +19,7 @@ fn with_files(lines: &str, texts: [&str; 2]) -> Result<Config, ConfigErrors> {
 
 fn limiter_of(config: Config) -> Limiter {
     let when_full = WhenFull::Overflow;
-    let store =
-        StoreConfig { memory_bytes: 1 << 20, entries_max: None, when_full, secret: [7; 16] };
+    let store = StoreConfig::new(1 << 20, [7; 16]).with_when_full(when_full);
     Limiter::new(config.plan, store)
 }
 

@@ -1,8 +1,8 @@
 //! An odd request is refused only if an enforced rule depends on its ambiguity.
 
 use limiter::Reason;
-use limiter::forwarded::Ambiguity;
-use limiter::forwarded::Objection::{Enforced, Shadow};
+use limiter::internals::Ambiguity;
+use limiter::internals::Objection::{Enforced, Shadow};
 
 use super::forwarded::{Site, limit};
 

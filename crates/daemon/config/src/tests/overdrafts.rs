@@ -21,7 +21,7 @@ fn overrides_and_plans_have_their_own_overdraft_and_the_limits_can_be_written_ag
     let plans = config.limit_settings[0].customers.as_ref().unwrap().plans();
     assert_eq!(config.plan.rules()[0].leeway_of_plan(&plans[0]).overdraft, 40);
 
-    let table = |_: &limiter::Rule| Some(("c.csv".into(), plans.iter().collect()));
+    let table = |_: &limiter::internals::Rule| Some(("c.csv".into(), plans.iter().collect()));
     let again = accepted(&crate::write_limits_with_plans(&config.plan, table)).plan;
     assert_eq!(again.fingerprint(), config.plan.fingerprint());
     assert_eq!(again.rules()[0].leeway_of_plan(&plans[0]).overdraft, 40);

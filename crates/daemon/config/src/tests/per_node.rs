@@ -40,7 +40,7 @@ fn it_is_fitted_with_eviction_only_and_explained_for_each_host() {
     let config = accepted(&file(5, "", "rate = '100/min';per_node = true"));
     let plan = accepted(&format!("fit_limits = true\n{}", limit("per_node = true"))).plan;
     let rule = &plan.rules()[0];
-    assert!(rule.evicts() && rule.leeway() == limiter::Leeway::default());
+    assert!(rule.evicts() && rule.leeway() == limiter::internals::Leeway::default());
     let text = explain(&config, Some("a")).unwrap();
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
     for words in [

@@ -1,6 +1,7 @@
 //! Tests of several clusters that divide the limits of one file.
 
-use limiter::{Limiter, Operation, Quota, Rate, Request, StoreConfig, Terms, WhenFull};
+use limiter::internals::Terms;
+use limiter::{Limiter, Operation, Quota, Rate, Request, StoreConfig};
 
 use super::{CLUSTER_LINES, ONE_LIMIT, accepted, explain, node, only_error, parse, refused};
 use crate::OverrideParameters;
@@ -165,12 +166,7 @@ fn both_the_whole_limit_and_the_part_are_explained() {
 #[test]
 fn operator_overrides_and_per_request_limits_are_not_divided() {
     let config = accepted(&of_share("1 of 3", &format!("{ONE_LIMIT}[listen]\nredis = true\n")));
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [7; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [7; 16]);
     let limiter = Limiter::new(config.plan, store);
     let limit_of =
         |request: &Request<'_>| limiter.decide(0, request).expect("a valid request").verdict.limit;

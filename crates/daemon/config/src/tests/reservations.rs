@@ -1,6 +1,7 @@
 //! Tests of concurrency limits and of the other settings for reservations.
 
-use limiter::{DEFAULT_RESERVATIONS_MAX, OnExpiry, Quota, Rate, Rule};
+use limiter::internals::{DEFAULT_RESERVATIONS_MAX, Rule};
+use limiter::{OnExpiry, Quota, Rate};
 
 use super::{CLUSTER_LINES, ONE_LIMIT, accepted, explain, only_error};
 

@@ -18,7 +18,7 @@ fn billed_on(day: u8) -> CustomerTable {
     let quota = monthly().with_billing_day(BillingDay::new(1, day).expect("a valid day"));
     let limit = Limit::new("l0", monthly());
     let mut table = CustomerTable::builder(&limit).expect("a plain key");
-    let plan = table.add_plan(CustomerPlan { name: None, quota }).expect("a valid plan");
+    let plan = table.add_plan(CustomerPlan::new(None, quota)).expect("a valid plan");
     table.add_row(b"0", plan).expect("a valid row");
     table.finish()
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster::Cluster;
-use limiter::replication::{Members, ShareConfig, View, ViewMember};
+use limiter::internals::{Members, ShareConfig, View, ViewMember};
 use limiter::{
     Answer, CustomerTable, Limit, Limiter, Op, Plan, Quota, Reason, Request, Selector, StoreConfig,
     Unmatched, WhenIsolated,

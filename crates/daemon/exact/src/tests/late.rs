@@ -1,9 +1,7 @@
 //! Answers that come late, or never. Denied checks were once charged then, and refunds were lost.
 
-use limiter::replication::TAKE_AGE_NS_MAX;
-use limiter::{
-    Costs, DEFAULT_UNIT, Quota, Rate, Reason, Request, ReserveAnswer, ReserveOptions, Window,
-};
+use limiter::internals::{DEFAULT_UNIT, ReserveAnswer, TAKE_AGE_NS_MAX};
+use limiter::{Costs, Quota, Rate, Reason, Request, ReserveOptions, Window};
 use tokio::sync::mpsc;
 
 use super::fleet::{Fleet, simulate, sleep_ms};
@@ -144,7 +142,7 @@ fn a_range_stays_cut_if_a_reload_removes_its_limit_before_the_answer() {
         let process = fleet.world().machines[ASKER].process.upgrade().unwrap();
         let requests = [Request::check(b"0", b"0").with_cost(4)];
         let min_costs = Costs::from_iter([(DEFAULT_UNIT.as_bytes(), 1)]);
-        let options = ReserveOptions { ttl: None, min_costs };
+        let options = ReserveOptions::default().with_min_costs(min_costs);
         let answer = process.limiter.check_reserve(process.now_ns(), &requests, &options, true);
         let Ok(ReserveAnswer::Deferred(ticket)) = answer else { panic!("the leader decides") };
         sleep_ms(50).await;

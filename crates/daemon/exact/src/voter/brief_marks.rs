@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use limiter::replication::{ExactUsage, MEMBERS_MAX};
+use limiter::internals::{ExactUsage, MEMBERS_MAX};
 
 /// This outlasts the longest sync interval and failure timeout together.
 const BRIEF_NS: u64 = 15_000_000_000;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use limiter::Plan;
-use limiter::replication::{
+use limiter::internals::{
     BucketOwner, DaySweep, EXACT_LISTED_PERCENT, ExactTable, ExactUsage, LeaderTime,
 };
 use parking_lot::Mutex;

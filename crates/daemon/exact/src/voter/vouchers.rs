@@ -4,7 +4,7 @@
 //! later leader has both or neither. The member reuses the row once it knows the outcome.
 
 use limiter::Limiter;
-use limiter::replication::{
+use limiter::internals::{
     ExactTable, ExactUsage, LeaderTime, SavedUsage, TAKE_AGE_NS_MAX, Take, TakeClock, TakenBucket,
 };
 use wire::exact::{Takes, TakesOutcome, Voucher};

@@ -7,11 +7,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::address::{
-    DEFAULT_UDP_PORT, SOCKET_FILE_NAME, is_private_folder, private_folder, socket_folders,
+use client::internals::{
+    DEFAULT_UDP_PORT, Environment, SOCKET_FILE_NAME, is_private_folder, private_folder,
+    socket_folders,
 };
-use client::{Address, Addresses, Environment};
+use client::{Address, Addresses};
 use config::DEFAULT_HTTP;
+use limiter::internals::unknown_variant;
 use rustix::fs::{Access, access};
 use server::host::port_owner::Transport;
 use server::host::socket_file::is_live;
@@ -83,6 +85,7 @@ impl NodeAddress {
             .map_or_else(|| HttpTarget::Tcp(DEFAULT_HTTP.to_owned()), HttpTarget::Unix)
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn parse(text: &str) -> Result<Self, String> {
         let port = |text: &str| match text.parse::<Address>() {
             // The client's parser does not know the zones of IPv6.
@@ -94,6 +97,7 @@ impl NodeAddress {
             Ok(Address::Stream(path) | Address::Seqpacket(path)) => Ok(Self::Seqpacket(path)),
             Ok(Address::Udp { .. }) => unreachable!("the text has the scheme of a unix socket"),
             Err(error) => Err(error.to_string()),
+            _ => unknown_variant(),
         };
         match text.split_once("://").map(|(scheme, rest)| (scheme, rest.trim_end_matches('/'))) {
             Some(("udp", rest)) => port(rest).map(Self::Udp),

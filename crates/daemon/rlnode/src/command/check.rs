@@ -9,7 +9,8 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use client::{Answer, blocking};
 use config::display;
-use limiter::{ATTRIBUTES_MAX, Reason, Request};
+use limiter::internals::ATTRIBUTES_MAX;
+use limiter::{Reason, Request};
 use serde::Serialize;
 use serde_json::json;
 
@@ -252,28 +253,24 @@ fn format_verdict(
 mod tests {
     use std::time::SystemTime;
 
-    use client::{Detail, Source};
+    use client::Detail;
     use limiter::Freshness;
 
     use super::*;
 
     fn answer() -> Answer {
-        Answer {
-            source: Source::Node,
-            allowed: true,
-            limit_name: "per-key".to_owned(),
-            limit: Some(100),
-            remaining: Some(99),
-            reset_after: Some(Duration::from_millis(100)),
-            reset_at: Some(SystemTime::UNIX_EPOCH + Duration::from_secs(7)),
-            retry_after: Some(Duration::ZERO),
-            delay: Some(Duration::ZERO),
-            reason: Some(Reason::Ok),
-            freshness: Some(Freshness::Alone),
-            stale: Duration::ZERO,
-            details: Vec::new(),
-            details_cut: false,
-        }
+        let mut answer = Answer::default();
+        answer.allowed = true;
+        answer.limit_name = "per-key".to_owned();
+        answer.limit = Some(100);
+        answer.remaining = Some(99);
+        answer.reset_after = Some(Duration::from_millis(100));
+        answer.reset_at = Some(SystemTime::UNIX_EPOCH + Duration::from_secs(7));
+        answer.retry_after = Some(Duration::ZERO);
+        answer.delay = Some(Duration::ZERO);
+        answer.reason = Some(Reason::Ok);
+        answer.freshness = Some(Freshness::Alone);
+        answer
     }
 
     #[test]
@@ -286,37 +283,32 @@ mod tests {
 
     #[test]
     fn a_denied_answer_says_how_long_to_wait() {
-        let denied = Answer {
-            allowed: false,
-            remaining: Some(0),
-            reason: Some(Reason::Limit),
-            retry_after: Some(Duration::from_millis(800)),
-            reset_after: Some(Duration::from_secs(5)),
-            ..answer()
-        };
+        let mut denied = answer();
+        denied.allowed = false;
+        denied.remaining = Some(0);
+        denied.reason = Some(Reason::Limit);
+        denied.retry_after = Some(Duration::from_millis(800));
+        denied.reset_after = Some(Duration::from_secs(5));
         assert_eq!(
             format_decision(&denied),
             "denied by `per-key`: 0 of 100 left (limit); would pass in 800 ms; full again in 5 s"
         );
-        let never = Answer {
-            limit_name: "closed".to_owned(),
-            limit: Some(0),
-            reason: Some(Reason::Deny),
-            retry_after: None,
-            reset_after: None,
-            reset_at: None,
-            ..denied.clone()
-        };
+        let mut never = denied.clone();
+        never.limit_name = "closed".to_owned();
+        never.limit = Some(0);
+        never.reason = Some(Reason::Deny);
+        never.retry_after = None;
+        never.reset_after = None;
+        never.reset_at = None;
         assert_eq!(format_decision(&never), "denied by `closed` (deny); waiting will not help");
         // A missing attribute causes this denial, so the capacity is irrelevant.
-        let missing = Answer { limit: Some(5), ..never };
+        let mut missing = never;
+        missing.limit = Some(5);
         assert_eq!(format_decision(&missing), "denied by `closed` (deny); waiting will not help");
-        let full = Answer {
-            reason: Some(Reason::Full),
-            retry_after: Some(Duration::from_secs(1)),
-            reset_after: None,
-            ..denied
-        };
+        let mut full = denied;
+        full.reason = Some(Reason::Full);
+        full.retry_after = Some(Duration::from_secs(1));
+        full.reset_after = None;
         assert_eq!(
             format_decision(&full),
             "denied by `per-key`: 0 of 100 left (full); try again in 1 s"
@@ -326,19 +318,26 @@ mod tests {
     #[test]
     fn a_queued_check_shows_its_delay() {
         let delay = Some(Duration::from_millis(1_980));
-        let detail = |limit_name: &str, delay, shadow| Detail {
-            limit_name: limit_name.to_owned(),
-            allowed: true,
-            reason: Some(Reason::Ok),
-            shadow,
-            limit: Some(100),
-            remaining: Some(0),
-            reset_after: Some(Duration::ZERO),
-            retry_after: Some(Duration::ZERO),
-            delay,
+        let detail = |limit_name: &str, delay, shadow| {
+            let mut detail = Detail::default();
+            detail.limit_name = limit_name.to_owned();
+            detail.allowed = true;
+            detail.reason = Some(Reason::Ok);
+            detail.shadow = shadow;
+            detail.limit = Some(100);
+            detail.remaining = Some(0);
+            detail.reset_after = Some(Duration::ZERO);
+            detail.retry_after = Some(Duration::ZERO);
+            detail.delay = delay;
+            detail
         };
         let details = vec![detail("a", Some(Duration::ZERO), false), detail("b", delay, true)];
-        let text = format_decision(&Answer { delay, details, ..answer() });
+        let text = format_decision(&{
+            let mut answer = answer();
+            answer.delay = delay;
+            answer.details = details;
+            answer
+        });
         assert_eq!(
             text,
             "allowed by `per-key`: 99 of 100 left; full again in 100 ms; \
@@ -350,26 +349,29 @@ mod tests {
 
     #[test]
     fn a_full_bucket_shows_no_reset_time() {
-        let untouched =
-            Answer { remaining: Some(100), reset_after: Some(Duration::ZERO), ..answer() };
+        let mut untouched = answer();
+        untouched.remaining = Some(100);
+        untouched.reset_after = Some(Duration::ZERO);
         assert_eq!(format_decision(&untouched), "allowed by `per-key`: 100 of 100 left");
     }
 
     #[test]
     fn details_say_when_they_reset() {
-        let detail = |reset_after| Detail {
-            limit_name: "per-key".to_owned(),
-            allowed: true,
-            reason: Some(Reason::Ok),
-            shadow: false,
-            limit: Some(100),
-            remaining: Some(99),
-            reset_after,
-            retry_after: Some(Duration::ZERO),
-            delay: Some(Duration::ZERO),
+        let detail = |reset_after| {
+            let mut detail = Detail::default();
+            detail.limit_name = "per-key".to_owned();
+            detail.allowed = true;
+            detail.reason = Some(Reason::Ok);
+            detail.limit = Some(100);
+            detail.remaining = Some(99);
+            detail.reset_after = reset_after;
+            detail.retry_after = Some(Duration::ZERO);
+            detail.delay = Some(Duration::ZERO);
+            detail
         };
         let at_ms = |reset_after| {
-            let answer = Answer { details: vec![detail(reset_after)], ..answer() };
+            let mut answer = answer();
+            answer.details = vec![detail(reset_after)];
             json!(to_decision(&answer, true))["details"][0]["reset_at_ms"].as_u64()
         };
         assert_eq!(at_ms(answer().reset_after), Some(7_000));
@@ -379,22 +381,22 @@ mod tests {
 
     #[test]
     fn an_answer_without_a_limit_says_so() {
-        let unmatched =
-            Answer { limit_name: String::new(), limit: None, remaining: None, ..answer() };
+        let mut unmatched = answer();
+        unmatched.limit_name = String::new();
+        unmatched.limit = None;
+        unmatched.remaining = None;
         assert_eq!(format_decision(&unmatched), "allowed: no enforced limit matches");
     }
 
     #[test]
     fn a_ban_is_not_shown_as_unmatched() {
-        let banned = Answer {
-            allowed: false,
-            limit_name: String::new(),
-            limit: None,
-            remaining: None,
-            reason: Some(Reason::Banned),
-            retry_after: Some(Duration::from_secs(900)),
-            ..answer()
-        };
+        let mut banned = answer();
+        banned.allowed = false;
+        banned.limit_name = String::new();
+        banned.limit = None;
+        banned.remaining = None;
+        banned.reason = Some(Reason::Banned);
+        banned.retry_after = Some(Duration::from_secs(900));
         assert_eq!(
             format_decision(&banned),
             "denied before any limit (banned); would pass in 15 min"

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use client::{Answer, Detail, Source};
+use client::{Answer, Detail};
 use limiter::{Freshness, Reason, Request, Wait};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -51,33 +51,34 @@ pub(super) fn to_decision(answer: &Answer, has_details: bool) -> DecisionJson<'s
 pub(super) fn to_answer(decision: DecisionJson<'_>) -> Answer {
     let DecisionJson { verdict, freshness, stale_ms, details } = decision;
     let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
-    let detail = |VerdictDetailJson { verdict, shadow }| Detail {
-        limit_name: verdict.limit_name.into(),
-        allowed: verdict.allowed,
-        reason: verdict.reason.as_deref().and_then(parse_reason),
-        shadow,
-        limit: verdict.limit,
-        remaining: verdict.remaining,
-        reset_after: verdict.reset_after_ms.map(Duration::from_millis),
-        retry_after: verdict.retry_after_ms.map(Duration::from_millis),
-        delay: verdict.delay_ms.map(Duration::from_millis),
+    let detail = |VerdictDetailJson { verdict, shadow }| {
+        let mut detail = Detail::default();
+        detail.limit_name = verdict.limit_name.into();
+        detail.allowed = verdict.allowed;
+        detail.reason = verdict.reason.as_deref().and_then(parse_reason);
+        detail.shadow = shadow;
+        detail.limit = verdict.limit;
+        detail.remaining = verdict.remaining;
+        detail.reset_after = verdict.reset_after_ms.map(Duration::from_millis);
+        detail.retry_after = verdict.retry_after_ms.map(Duration::from_millis);
+        detail.delay = verdict.delay_ms.map(Duration::from_millis);
+        detail
     };
-    Answer {
-        source: Source::Node,
-        allowed: verdict.allowed,
-        limit_name: verdict.limit_name.into(),
-        limit: verdict.limit,
-        remaining: verdict.remaining,
-        reset_after: verdict.reset_after_ms.map(Duration::from_millis),
-        reset_at: verdict.reset_at_ms.and_then(at),
-        retry_after: verdict.retry_after_ms.map(Duration::from_millis),
-        delay: verdict.delay_ms.map(Duration::from_millis),
-        reason: verdict.reason.as_deref().and_then(parse_reason),
-        freshness: Freshness::ALL.into_iter().find(|it| Some(it.as_str()) == freshness.as_deref()),
-        stale: stale_ms.map_or(Duration::MAX, Duration::from_millis),
-        details: details.into_iter().flatten().map(detail).collect(),
-        details_cut: false,
-    }
+    let mut answer = Answer::default();
+    answer.allowed = verdict.allowed;
+    answer.limit_name = verdict.limit_name.into();
+    answer.limit = verdict.limit;
+    answer.remaining = verdict.remaining;
+    answer.reset_after = verdict.reset_after_ms.map(Duration::from_millis);
+    answer.reset_at = verdict.reset_at_ms.and_then(at);
+    answer.retry_after = verdict.retry_after_ms.map(Duration::from_millis);
+    answer.delay = verdict.delay_ms.map(Duration::from_millis);
+    answer.reason = verdict.reason.as_deref().and_then(parse_reason);
+    answer.freshness =
+        Freshness::ALL.into_iter().find(|it| Some(it.as_str()) == freshness.as_deref());
+    answer.stale = stale_ms.map_or(Duration::MAX, Duration::from_millis);
+    answer.details = details.into_iter().flatten().map(detail).collect();
+    answer
 }
 
 /// Returns the fields that the bodies of a check and a reserve share. The request must come from

@@ -1,7 +1,8 @@
 //! `--cost` and `--unit`: the costs of a check, a reservation or a commit.
 
 use clap::Args;
-use limiter::{COSTS_MAX, Costs, DEFAULT_UNIT, Request};
+use limiter::internals::{COSTS_MAX, DEFAULT_UNIT};
+use limiter::{Costs, Request};
 use serde_json::Value;
 
 use super::check::parse_units;
@@ -39,7 +40,8 @@ impl CostArgs {
             return Err(format!("there are {} costs; give {COSTS_MAX} at most", self.cost.len()));
         }
         let costs = self.cost.iter().map(|amount| self.resolve(amount)).collect();
-        let request = Request { costs, ..Request::check(b"", b"-") };
+        let mut request = Request::check(b"", b"-");
+        request.costs = costs;
         request.validate().map_err(|error| error.to_string())?;
         Ok(request.costs)
     }

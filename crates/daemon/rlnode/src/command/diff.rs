@@ -6,7 +6,7 @@ use clap::Args;
 use config::diff::Baseline;
 use config::display::{bytes, duration_ms, escaped, escaped_json};
 use config::{Bundle, Config};
-use member::tls::Secret;
+use member::internals::Secret;
 use serde_json::{Value, json};
 use server::host::credentials::{secret_file, secret_in};
 use server::report::diff::{DiffJson, LossJson, REQUEST_BYTES_MAX};

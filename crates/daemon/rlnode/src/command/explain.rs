@@ -181,8 +181,10 @@ mod tests {
     use crate::command::samples;
 
     fn config(cluster: &str) -> Config {
-        let node =
-            config::HostContext { name: "a".into(), environment: client::Environment::default() };
+        let node = config::HostContext {
+            name: "a".into(),
+            environment: client::internals::Environment::default(),
+        };
         let text = format!("[[limit]]\nname = \"l\"\nrate = \"10/s\"\n{cluster}");
         config::parse(text.as_bytes(), Path::new("c.toml"), &node).expect("a valid file")
     }

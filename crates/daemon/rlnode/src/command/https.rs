@@ -5,8 +5,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use client::NodeVerifier;
-use member::tls::{CredentialsError, Fault, read_certificates, read_key};
+use client::internals::NodeVerifier;
+use member::internals::{read_certificates, read_key};
+use member::tls::{CredentialsError, Fault};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;

@@ -91,8 +91,10 @@ fn check(imported: &Imported) -> Result<(), String> {
     if imported.limits == 0 {
         return Err("no limit can be imported; nothing is written".into());
     }
-    let node =
-        config::HostContext { name: "import".into(), environment: client::Environment::default() };
+    let node = config::HostContext {
+        name: "import".into(),
+        environment: client::internals::Environment::default(),
+    };
     config::parse(imported.file.as_bytes(), Path::new("imported configuration"), &node)
         .map(drop)
         .map_err(|errors| format!("the result is not valid; nothing is written:\n{errors}"))

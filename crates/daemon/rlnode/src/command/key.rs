@@ -109,7 +109,7 @@ struct Refund {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_units)]
     cost: u64,
     /// Unit of the cost
-    #[arg(long, default_value = limiter::DEFAULT_UNIT)]
+    #[arg(long, default_value = limiter::internals::DEFAULT_UNIT)]
     unit: String,
 }
 

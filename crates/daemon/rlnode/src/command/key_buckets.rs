@@ -7,7 +7,8 @@ use std::path::Path;
 use clap::Args;
 use config::HostContext;
 use config::display::{count, escaped};
-use limiter::{ATTRIBUTES_MAX, Network, Plan, Rule};
+use limiter::internals::{ATTRIBUTES_MAX, Rule};
+use limiter::{Network, Plan};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use server::report::customers::{LeftOutJson, LeftOutRule};
@@ -80,7 +81,7 @@ impl BucketArgs {
                     "the key is sent as it is, because the limits are unknown: {error}"
                 ));
             }
-            (_, Some(name)) if name == limiter::CARRIED => {}
+            (_, Some(name)) if name == limiter::internals::CARRIED => {}
             (Some(Ok(plan)), Some(name)) => {
                 let rule = plan.rules().iter().find(|it| it.is_called(name));
                 let rule = rule.ok_or_else(|| format!("there is no limit `{}`", escaped(name)))?;
@@ -176,7 +177,8 @@ fn to_body(target: &KeyTarget) -> Map<String, Value> {
 /// Compiles a copy of the node's limits, without their tables.
 fn limits_of(operator: &Operator) -> Result<Plan, String> {
     let LimitsJson { toml, .. } = operator.get("/v1/limits", READ_TIMEOUT)?;
-    let host = HostContext { name: "key".into(), environment: client::Environment::default() };
+    let host =
+        HostContext { name: "key".into(), environment: client::internals::Environment::default() };
     let config = config::parse_written(&toml, Path::new("the node's limits"), &host);
     Ok(config.map_err(|errors| errors.to_string())?.plan)
 }

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use config::display::escaped;
-use limiter::{ATTRIBUTES_MAX, Network, Plan, Request, Rule, Selector};
+use limiter::internals::{ATTRIBUTES_MAX, Rule};
+use limiter::{Network, Plan, Request, Selector};
 use server::report::customers::{LeftOutRule, ReachedBy};
 
 /// The addresses that are tried for one list of networks. A /24 has no more.

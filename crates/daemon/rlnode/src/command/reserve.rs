@@ -40,7 +40,9 @@ impl ReserveArgs {
         costs: &'a CostArgs,
     ) -> Result<Option<ReserveOptions<'a>>, String> {
         let min_costs = costs.to_minimums(&self.min_cost)?;
-        Ok(self.reserve.then_some(ReserveOptions { ttl: self.ttl, min_costs }))
+        Ok(self
+            .reserve
+            .then_some(ReserveOptions::default().with_ttl(self.ttl).with_min_costs(min_costs)))
     }
 }
 

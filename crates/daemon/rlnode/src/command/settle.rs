@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use client::{SettleError, blocking};
 use config::display;
+use limiter::internals::unknown_variant;
 use limiter::{ReservationId, SettleOutcome, Settled, Settlement};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -107,11 +108,13 @@ struct OutgoingSettlement<'a> {
 impl Deliverable for OutgoingSettlement<'_> {
     type Reply = PrintedOutcome;
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn send_frame(&self, client: &mut blocking::Client) -> Result<PrintedOutcome, Undelivered> {
         let settled = match &self.settlement {
             Settlement::Commit(costs) => client.commit_with_unknown(self.id, costs),
             Settlement::Release => client.release(self.id).map(|it| (it, Vec::new())),
             Settlement::Renew(ttl) => client.renew(self.id, *ttl).map(|it| (it, Vec::new())),
+            _ => unknown_variant(),
         };
         settled.map(PrintedOutcome::new).map_err(|error| match error {
             SettleError::Unanswered(silence) => Undelivered::Silent(silence),
@@ -119,6 +122,7 @@ impl Deliverable for OutgoingSettlement<'_> {
         })
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn send_http(
         &self,
         node: &Operator,
@@ -131,6 +135,7 @@ impl Deliverable for OutgoingSettlement<'_> {
             }
             Settlement::Release => ("/v1/release", json!({"id": id})),
             Settlement::Renew(ttl) => ("/v1/renew", json!({"id": id, "ttl_ms": ms(*ttl)})),
+            _ => unknown_variant(),
         };
         node.post(path, &body, timeout)
     }
@@ -152,7 +157,7 @@ struct PrintedOutcome {
 }
 
 impl PrintedOutcome {
-    fn new((Settled { outcome, ttl }, unknown): (Settled, Vec<&[u8]>)) -> Self {
+    fn new((Settled { outcome, ttl, .. }, unknown): (Settled, Vec<&[u8]>)) -> Self {
         Self {
             unknown_units: unknown
                 .iter()
@@ -165,6 +170,7 @@ impl PrintedOutcome {
     }
 
     /// Formats the outcome's word and its meaning for `settlement`.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn describe(&self, settlement: &Settlement<'_>) -> String {
         let known = SettleOutcome::ALL.into_iter().find(|it| it.as_str() == self.outcome);
         let ttl = display::duration_ms(self.ttl_ms);
@@ -173,6 +179,7 @@ impl PrintedOutcome {
                 Settlement::Commit(_) => "committed",
                 Settlement::Release => "released",
                 Settlement::Renew(_) => &format!("renewed for {ttl}"),
+                _ => unknown_variant(),
             },
             Some(SettleOutcome::Pending) => {
                 "recorded; the node that keeps the reservation applies it"
@@ -184,6 +191,7 @@ impl PrintedOutcome {
             // A newer node may have more outcomes.
             None if self.accepted => "accepted",
             None => "nothing changed",
+            _ => unknown_variant(),
         };
         let units = self.unknown_units.iter();
         let unknown = units.map(|it| format!("; no limit counts `{}`", it.escape_debug()));

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use clap::{Args, ValueEnum, value_parser};
 use config::display::{self, escaped};
-use limiter::TOP_MINUTES_MAX;
+use limiter::internals::TOP_MINUTES_MAX;
 use server::report::top::{KeyCountJson, RankingJson, TOP_COUNT_MAX, TopJson};
 
 use super::Console;

@@ -114,7 +114,7 @@ impl UsageArgs {
         }
         let names = status.limits.into_iter().map(|it| it.name);
         let names: Vec<_> =
-            names.filter(|it| !it.contains('/') && it != limiter::CARRIED).collect();
+            names.filter(|it| !it.contains('/') && it != limiter::internals::CARRIED).collect();
         match names.len() {
             1 => Ok(names),
             count => Err(format!("the node has {count} limits; name one with --limit")),

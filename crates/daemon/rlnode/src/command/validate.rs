@@ -81,7 +81,7 @@ impl ValidateArgs {
 
 /// Warns about the first limit whose usage of a day or more exists only in memory.
 fn unstored_quota(config: &Config) -> Option<String> {
-    let is_long = |rule: &&limiter::Rule| {
+    let is_long = |rule: &&limiter::internals::Rule| {
         let has_voters = rule.is_exact() && config.exact.is_some();
         !rule.has_slots() && !has_voters && rule.refill_ns() >= DAY_NS_MIN
     };
@@ -132,7 +132,7 @@ fn format_tables(plan: &limiter::Plan) -> String {
 }
 
 /// Formats the sizes of the allow and ban lists, unless both are empty.
-fn format_lists(lists: &limiter::Lists) -> String {
+fn format_lists(lists: &limiter::internals::Lists) -> String {
     match (lists.allow.len(), lists.ban.len()) {
         (0, 0) => String::new(),
         (allow, ban) => format!(", {allow} always allowed and {ban} banned"),

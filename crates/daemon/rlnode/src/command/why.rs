@@ -5,7 +5,8 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use limiter::{ATTRIBUTES_MAX, Limiter, StoreConfig};
+use limiter::internals::ATTRIBUTES_MAX;
+use limiter::{Limiter, StoreConfig};
 use serde_json::json;
 use server::host::{clock, random};
 use server::listener::http::parse_why;
@@ -237,13 +238,10 @@ fn find_denials(operator: &Operator, search: &DenialSearch) -> Result<DenialsJso
 /// A node with the limits of `file`, but without its listeners, peers and storage.
 fn unconnected_node(file: &Path) -> Result<Node, Box<dyn Error>> {
     let config = load_config(file, None)?;
-    let store = StoreConfig {
-        memory_bytes: config.memory.max_bytes,
-        entries_max: config.memory.max_entries,
-        when_full: config.memory.when_full,
-        // With a fixed secret, a reader of the output could test guesses against its masks.
-        secret: random::bytes()?,
-    };
+    // With a fixed secret, a reader of the output could test guesses against its masks.
+    let store = StoreConfig::new(config.memory.max_bytes, random::bytes()?)
+        .with_entries_max(config.memory.max_entries)
+        .with_when_full(config.memory.when_full);
     let engine = Engine::Standalone(Box::new(Limiter::new(config.plan, store)));
     let node = Node::new(config.node, Vec::new(), engine);
     node.apply(config.live);

@@ -6,8 +6,10 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use config::{ClusterConfig, Config};
-use limiter::{Limiter, Plan, StoreConfig, Witness};
-use member::{Member, Restored};
+use limiter::internals::Witness;
+use limiter::{Limiter, Plan, StoreConfig};
+use member::Member;
+use member::internals::Restored;
 use persist::journal::UsageIdentity;
 
 use super::handover::{Inheritance, check_fitness};
@@ -88,12 +90,9 @@ fn build(
         (Some(_), 0) => u64::from_le_bytes(random()?).max(1),
         (Some(_), folder) => folder,
     };
-    let store = StoreConfig {
-        memory_bytes: memory.max_bytes,
-        entries_max: memory.max_entries,
-        when_full: memory.when_full,
-        secret: secret.map_or_else(random, Ok)?,
-    };
+    let store = StoreConfig::new(memory.max_bytes, secret.map_or_else(random, Ok)?)
+        .with_entries_max(memory.max_entries)
+        .with_when_full(memory.when_full);
     let secret = cluster.is_none().then_some(store.secret);
 
     let (audit, receiver) = config.audit.as_ref().map(|it| AuditHandle::new(it.sample)).unzip();

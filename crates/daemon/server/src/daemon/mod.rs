@@ -20,8 +20,9 @@ use std::time::Duration;
 
 use config::Config;
 use futures_util::future::OptionFuture;
-use limiter::replication::OwedTakes;
-use member::{Member, Restored, StartError};
+use limiter::internals::OwedTakes;
+use member::internals::Restored;
+use member::{Member, StartError};
 use persist::journal::UsageIdentity;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::wait::DEFAULT_MAX_WAIT;
-use limiter::replication::OwedTakes;
+use limiter::internals::OwedTakes;
 use member::Member;
 
 use super::handover::{Successor, supervisor};

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use config::Config;
 use member::Settings;
-use member::tls::{Credentials, Fault, Secret, TlsFiles, read_secret};
+use member::internals::{Secret, read_secret};
+use member::tls::{Credentials, Fault, TlsFiles};
 
 use super::certificate::expiry_warning;
 use super::clock::unix_s;

@@ -45,8 +45,8 @@ pub fn boot_id() -> Option<[u8; 16]> {
 }
 
 /// Collects the values from which the node and the commands derive the default socket paths.
-pub fn of_process() -> client::Environment {
-    client::Environment {
+pub fn of_process() -> client::internals::Environment {
+    client::internals::Environment {
         address: text(ADDRESS),
         runtime_directory: raw("RUNTIME_DIRECTORY"),
         xdg_runtime_dir: raw("XDG_RUNTIME_DIR"),

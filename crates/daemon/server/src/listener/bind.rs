@@ -87,7 +87,7 @@ impl Bound {
         let role = SocketRole { listener: None, address: address.to_string() };
         let socket = match self.claim(&role).pop() {
             Some(socket) => socket,
-            None => member::transport::bind_peer_socket(address)?.into(),
+            None => member::internals::transport::bind_peer_socket(address)?.into(),
         };
         let copy = socket.try_clone()?;
         self.sockets.push((role, socket));
@@ -241,7 +241,7 @@ fn make_private(folder: &Path) -> Result<(), ListenError> {
         _ => {}
     }
     let user_id = rustix::process::geteuid().as_raw();
-    if client::address::is_private_folder(folder, user_id).map_err(fail)? {
+    if client::internals::is_private_folder(folder, user_id).map_err(fail)? {
         Ok(())
     } else {
         Err(ListenError::SharedFolder { folder: folder.to_owned(), user_id })

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use limiter::forwarded::Objection;
+use limiter::internals::Objection;
 use parking_lot::Mutex;
 use wire::forwarded::{RawRequest, address_key};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use limiter::ATTRIBUTES_MAX;
+use limiter::internals::ATTRIBUTES_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct AwaitedAttributes {

@@ -71,7 +71,8 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
-    use limiter::{BATCH_MAX, Decision, Op};
+    use limiter::internals::BATCH_MAX;
+    use limiter::{Decision, Op};
     use proptest::prelude::*;
     use proptest::sample::select;
 

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use limiter::replication::{BlockedKey, TakeOp};
-use limiter::{BucketId, OperationError};
+use limiter::OperationError;
+use limiter::internals::{BlockedKey, BucketId, TakeOp};
 use tokio::time::{sleep, timeout};
 
 use super::{Node, OperateError};

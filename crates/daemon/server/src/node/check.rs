@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use config::wait::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX};
 use futures_util::future::BoxFuture;
-use limiter::{Answer, BucketId, Decision, Reason, Request, ServiceLimit, Ticket, TogetherAnswer};
+use limiter::internals::{BucketId, ServiceLimit, TogetherAnswer};
+use limiter::{Answer, Decision, Reason, Request, Ticket};
 
 use super::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use super::waiting::BucketWaiterGuard;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use limiter::replication::RoundTrip;
+use limiter::internals::RoundTrip;
 use limiter::{Decision, Limiter, Ticket};
 use member::Member;
 

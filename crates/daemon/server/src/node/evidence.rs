@@ -8,7 +8,8 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arrayvec::ArrayVec;
-use limiter::{Request, forwarded_addresses};
+use limiter::Request;
+use limiter::internals::forwarded_addresses;
 use parking_lot::Mutex;
 use wire::forwarded::{RawRequest, RequestReader};
 

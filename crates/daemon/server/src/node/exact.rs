@@ -7,8 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use exact::Exact;
-use limiter::BucketId;
-use limiter::replication::TakeOp;
+use limiter::internals::{BucketId, TakeOp};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use config::Dialect;
-use limiter::forwarded::{
+use limiter::internals::{
     Ambiguity, CheckedReadings, Objection, Quotas, ResponsePart, WantedReport,
 };
 use limiter::{Answer, Decision, Reason, Wait};
@@ -260,7 +260,7 @@ fn warn_of_unknown_addition(now_ns: u64, listener: ListenerKind, name: &[u8]) {
             held_back,
             "the node ignores the gateway's value `{}`; name it key, endpoint, cost, cost.UNIT or \
              attr.NAME",
-            name[..name.len().min(limiter::ATTRIBUTE_NAME_BYTES_MAX)].escape_ascii()
+            name[..name.len().min(limiter::internals::ATTRIBUTE_NAME_BYTES_MAX)].escape_ascii()
         );
     }
 }

@@ -6,7 +6,8 @@
 
 use arrayvec::ArrayVec;
 use config::{Dialect, Dialects};
-use limiter::{Decision, ServiceLimit, Verdict, Wait};
+use limiter::internals::ServiceLimit;
+use limiter::{Decision, Verdict, Wait};
 use wire::ratelimit::{INTEGER_MAX, RateLimitFields};
 
 const MS_PER_S: u64 = 1_000;
@@ -166,25 +167,19 @@ mod tests {
     const S: u64 = 1_000_000_000;
 
     fn verdict(name: &'static str, limit: u64, remaining: u64) -> Verdict<'static> {
-        Verdict {
-            limit_name: name,
-            allowed: true,
-            reason: Reason::Ok,
-            shadow: false,
-            limit: Some(limit),
-            remaining: Some(remaining),
-            reset_after: Wait::from_ns(30 * S),
-            retry_after: Wait::ZERO,
-            delay: Wait::ZERO,
-            window: Wait::from_ns(3_600 * S),
-        }
+        let mut verdict = Verdict::uncounted(name, Reason::Ok);
+        verdict.limit = Some(limit);
+        verdict.remaining = Some(remaining);
+        verdict.reset_after = Wait::from_ns(30 * S);
+        verdict.window = Wait::from_ns(3_600 * S);
+        verdict
     }
 
     /// A fixed window gains no unit before its reset.
     fn as_fixed_window<'l>(verdict: &Verdict<'l>) -> Option<ServiceLimit<'l>> {
         Some(ServiceLimit {
             limit_name: verdict.limit_name,
-            unit: limiter::DEFAULT_UNIT.into(),
+            unit: limiter::internals::DEFAULT_UNIT.into(),
             limit: verdict.limit?,
             window: verdict.window,
             remaining: verdict.remaining?,
@@ -201,7 +196,8 @@ mod tests {
         details: Vec<Verdict<'_>>,
         reset_at_ms: Option<u64>,
     ) -> Vec<String> {
-        let decision = Decision { verdict, freshness: Freshness::Alone, stale_ms: 0, details };
+        let mut decision = Decision::new(verdict, Freshness::Alone);
+        decision.details = details;
         rendered_in(Dialects::default(), &decision, reset_at_ms)
     }
 
@@ -233,16 +229,14 @@ mod tests {
 
     #[test]
     fn each_dialect_renders_the_same_decision() {
-        let denied = Verdict {
-            allowed: false,
-            reason: Reason::Limit,
-            retry_after: Wait::from_ns(7 * S),
-            reset_after: Wait::from_ns(29 * S + 1),
-            ..verdict("a", 5, 0)
-        };
+        let mut denied = verdict("a", 5, 0);
+        denied.allowed = false;
+        denied.reason = Reason::Limit;
+        denied.retry_after = Wait::from_ns(7 * S);
+        denied.reset_after = Wait::from_ns(29 * S + 1);
         let details = vec![verdict("b", 10, 9)];
-        let decision =
-            Decision { verdict: denied, freshness: Freshness::Alone, stale_ms: 0, details };
+        let mut decision = Decision::new(denied, Freshness::Alone);
+        decision.details = details;
         let render =
             |dialect| rendered_in(Dialects::NONE.with(dialect), &decision, Some(1_700_000_000_001));
         let x = ["x-ratelimit-limit: 5", "x-ratelimit-remaining: 0"];
@@ -279,35 +273,29 @@ mod tests {
     #[test]
     fn retry_after_is_whole_seconds_rounded_up_and_at_least_one() {
         for (wait_ns, seconds) in [(1, "1"), (S, "1"), (S + 1, "2"), (0, "1")] {
-            let denied = Verdict {
-                allowed: false,
-                reason: Reason::Limit,
-                retry_after: Wait::from_ns(wait_ns),
-                ..verdict("a", 5, 0)
-            };
+            let mut denied = verdict("a", 5, 0);
+            denied.allowed = false;
+            denied.reason = Reason::Limit;
+            denied.retry_after = Wait::from_ns(wait_ns);
             let headers = rendered(denied, Vec::new(), None);
             assert!(headers.contains(&format!("retry-after: {seconds}")), "{headers:?}");
         }
-        let denied = Verdict {
-            allowed: false,
-            reason: Reason::Limit,
-            retry_after: Wait::from_ns(7 * S),
-            ..verdict("a", 5, 0)
-        };
+        let mut denied = verdict("a", 5, 0);
+        denied.allowed = false;
+        denied.reason = Reason::Limit;
+        denied.retry_after = Wait::from_ns(7 * S);
         let headers = rendered(denied, Vec::new(), None);
         assert!(headers.contains(&"ratelimit: \"a\";r=0;t=7".to_owned()), "{headers:?}");
     }
 
     #[test]
     fn never_has_no_retry_after_and_no_reset() {
-        let denied = Verdict {
-            allowed: false,
-            reason: Reason::Deny,
-            retry_after: Wait::NEVER,
-            reset_after: Wait::NEVER,
-            window: Wait::ZERO,
-            ..verdict("closed", 0, 0)
-        };
+        let mut denied = verdict("closed", 0, 0);
+        denied.allowed = false;
+        denied.reason = Reason::Deny;
+        denied.retry_after = Wait::NEVER;
+        denied.reset_after = Wait::NEVER;
+        denied.window = Wait::ZERO;
         assert_eq!(
             rendered(denied, Vec::new(), None),
             [
@@ -322,7 +310,11 @@ mod tests {
     #[test]
     fn every_limit_that_decides_is_listed_once_the_deciding_one_first() {
         let deciding = verdict("b/override", 5, 1);
-        let shadow = Verdict { shadow: true, ..verdict("shadow", 1, 0) };
+        let shadow = {
+            let mut verdict = verdict("shadow", 1, 0);
+            verdict.shadow = true;
+            verdict
+        };
         let details = vec![verdict("a", 10, 9), deciding, shadow];
         let headers = rendered(deciding, details, None);
         assert_eq!(headers[2], "ratelimit: \"b/override\";r=1;t=30, \"a\";r=9;t=30");
@@ -331,7 +323,9 @@ mod tests {
 
     #[test]
     fn a_limit_without_a_capacity_has_no_headers() {
-        let unlimited = Verdict { limit: None, remaining: None, ..verdict("open", 0, 0) };
+        let mut unlimited = verdict("open", 0, 0);
+        unlimited.limit = None;
+        unlimited.remaining = None;
         assert_eq!(rendered(unlimited, Vec::new(), Some(1)), Vec::<String>::new());
     }
 

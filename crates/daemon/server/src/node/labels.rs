@@ -4,6 +4,7 @@
 
 use std::net::SocketAddr;
 
+use limiter::internals::unknown_variant;
 use limiter::{Decision, Op, Request};
 use serde::{Deserialize, Serialize};
 
@@ -124,6 +125,7 @@ impl CheckOutcome {
 
     /// The outcome of a decided request.
     #[inline]
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn new(request: &Request<'_>, decision: &Decision<'_>) -> Self {
         match request.op {
             // Most checks name no cost, which spares them the comparison of units.
@@ -134,6 +136,7 @@ impl CheckOutcome {
             Op::Debit => Self::Debit,
             // No listener submits a reset. Like a refund, it would return units.
             Op::Refund | Op::Reset => Self::Refund,
+            _ => unknown_variant(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use config::ClusterConfig;
 use config::ceiling::ClusterProfile;
-use limiter::replication::RoundTrip;
+use limiter::internals::RoundTrip;
 use member::Member;
 use wire::peer::RefusalReason;
 

@@ -405,12 +405,7 @@ mod tests {
         pub(crate) fn with_quota(quota: limiter::Quota) -> Arc<Self> {
             let limit = limiter::Limit::new("per-key", quota);
             let plan = limiter::Plan::compile(vec![limit], limiter::Unmatched::Allow);
-            let store = limiter::StoreConfig {
-                memory_bytes: 1 << 20,
-                entries_max: None,
-                when_full: limiter::WhenFull::Overflow,
-                secret: [7; 16],
-            };
+            let store = limiter::StoreConfig::new(1 << 20, [7; 16]);
             let limiter = Limiter::new(plan.expect("a valid limit"), store);
             let engine = Engine::Standalone(Box::new(limiter));
             Arc::new(Self::new("test".to_owned(), Vec::new(), engine))

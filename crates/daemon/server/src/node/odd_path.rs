@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use limiter::forwarded::{Ambiguity, PATH_IGNORES};
-use limiter::{
-    ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Decision, ENDPOINT_BYTES_MAX, Op, Request,
+use limiter::internals::{
+    ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Ambiguity, ENDPOINT_BYTES_MAX, PATH_IGNORES,
 };
+use limiter::{Decision, Op, Request};
 use wire::forwarded::Spellings;
 
 use super::Node;

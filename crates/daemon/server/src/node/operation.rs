@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use config::OverrideParameters;
-use limiter::replication::TakeOp;
+use limiter::internals::{TakeOp, unknown_variant};
 use limiter::{CustomerTable, Operated, Operation, OperationError, Quota, Request, Subject};
 
 use super::Node;
@@ -49,6 +49,7 @@ impl OperationCounters {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn kind_of(operation: &Operation<'_>) -> usize {
     match operation {
         Operation::Reset { .. } => 0,
@@ -57,10 +58,12 @@ fn kind_of(operation: &Operation<'_>) -> usize {
         Operation::Unban { .. } => 3,
         Operation::Override { .. } => 4,
         Operation::EndOverride { .. } => 5,
+        _ => unknown_variant(),
     }
 }
 
 /// Returns the caller that `operation` targets, or `None` if it targets a network.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn caller_of<'o>(operation: &'o Operation<'_>) -> Option<Request<'o>> {
     match operation {
         Operation::Reset { request, .. }
@@ -70,7 +73,9 @@ fn caller_of<'o>(operation: &'o Operation<'_>) -> Option<Request<'o>> {
         Operation::Ban { subject, .. } | Operation::Unban { subject } => match subject {
             Subject::Key(key) => Some(Request::check(b"", key)),
             Subject::Network(_) => None,
+            _ => unknown_variant(),
         },
+        _ => unknown_variant(),
     }
 }
 
@@ -98,7 +103,8 @@ impl Node {
             Some(member) => member.operate(now_ns, operation).await?,
             None => self.limiter().operate(now_ns, operation)?,
         };
-        let operated = Operated { units: operated.units.saturating_add(exact_units), ..operated };
+        let mut operated = operated;
+        operated.units = operated.units.saturating_add(exact_units);
         self.expiries().handle_change(self.limiter());
         let kind = kind_of(operation);
         self.operations().count(kind);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use member::PeerReply;
+use member::internals::PeerReply;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 

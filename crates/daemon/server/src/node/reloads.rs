@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use config::{Bundle, Config, ConfigErrors, LiveSettings, SettingValues};
-use limiter::{CARRIED, Plan, ReplaceError, Replaced};
+use limiter::internals::CARRIED;
+use limiter::{Plan, ReplaceError, Replaced};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 

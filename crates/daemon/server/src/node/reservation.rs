@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use limiter::internals::{DEFAULT_UNIT, ReserveAnswer, unknown_variant};
 use limiter::{
-    DEFAULT_UNIT, Request, ReservationId, ReserveAnswer, ReserveOptions, Reserved, SettleOutcome,
-    Settled, Settlement,
+    Request, ReservationId, ReserveOptions, Reserved, SettleOutcome, Settled, Settlement,
 };
 use wire::UnknownCosts;
 
@@ -149,11 +149,13 @@ pub(crate) struct SettlementCounters {
 const OPERATIONS: [&str; 3] = ["commit", "release", "renew"];
 
 impl SettlementCounters {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn count(&self, settlement: &Settlement<'_>, outcome: SettleOutcome) {
         let operation = match settlement {
             Settlement::Commit(_) => 0,
             Settlement::Release => 1,
             Settlement::Renew(_) => 2,
+            _ => unknown_variant(),
         };
         self.outcomes[operation][outcome as usize].fetch_add(1, Ordering::Relaxed);
     }

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster::PeerState;
-use limiter::replication::{
+use limiter::internals::{
     Conditions, Members, RoundTrip, ShareConfig, ShareCounts, View, ViewMember, member_id,
 };
 use limiter::{
     Answer, Decision, Freshness, Limit, Limiter, Plan, Quota, Rate, Request, StoreConfig, Ticket,
-    Unmatched, WhenFull,
+    Unmatched,
 };
 use tokio::sync::Notify;
 use wire::RequestWriter;
@@ -44,12 +44,7 @@ impl Scripted {
         let rate = Rate { count: 1, period_ns: 3_600 * 1_000_000_000 };
         let limit = Limit::new("per-key", Quota::TokenBucket { rate, burst });
         let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a valid limit");
-        let store = StoreConfig {
-            memory_bytes: 1 << 20,
-            entries_max: None,
-            when_full: WhenFull::Overflow,
-            secret: [7; 16],
-        };
+        let store = StoreConfig::new(1 << 20, [7; 16]);
         let member = |index, name| ViewMember { index, id: Some(member_id(name)) };
         let view = View {
             members: vec![member(0, "a"), member(1, "b")],
@@ -203,22 +198,11 @@ pub(crate) fn sample() -> MemberReport {
         counts: cluster::Counts { splits: 1, deferrals_refused: 3, ..cluster::Counts::default() },
         shares: ShareCounts::default(),
     };
-    let status = member::Status {
-        cluster,
-        listen: ([127, 0, 0, 1], 7401).into(),
-        certificate_expiry: member::tls::Expiry::from_report(1_800_000_000, None),
-        transport: member::transport::Snapshot { authority: 3, ..Default::default() },
-        addresses: Vec::new(),
-        unresolved: vec![("edge-9:7401".into(), "no such name".into())],
-        absent: Vec::new(),
-        forgotten: Vec::new(),
-        gossip: Vec::new(),
-        gossip_refused: 0,
-        deferrals_refused: 4,
-        busy_percent: 0,
-        kept_out: None,
-        cut_off: None,
-    };
+    let expiry = member::tls::Expiry::from_report(1_800_000_000, None);
+    let mut status = member::Status::new(cluster, ([127, 0, 0, 1], 7401).into(), expiry);
+    status.transport.authority = 3;
+    status.unresolved = vec![("edge-9:7401".into(), "no such name".into())];
+    status.deferrals_refused = 4;
     MemberReport {
         status,
         times: MemberTimes {

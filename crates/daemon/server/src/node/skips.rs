@@ -3,7 +3,8 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use limiter::{Plan, Rule, RuleCounts, TOP_MINUTES_MAX};
+use limiter::Plan;
+use limiter::internals::{Rule, RuleCounts, TOP_MINUTES_MAX};
 
 /// The heavy hitters cover their whole minutes and the running one, and so does this log.
 const KEPT_NS: u64 = (TOP_MINUTES_MAX as u64 + 1) * 60_000_000_000;

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use limiter::BucketId;
+use limiter::internals::BucketId;
 
 /// How many checks wait for each bucket.
 #[derive(Debug, Default)]

@@ -1,10 +1,8 @@
 //! What a node tells about its customers: the tables in the status, the response of
 //! `POST /v1/usage`, and the buckets that an operator command left out.
 
-use limiter::{
-    BucketId, CustomerTable, Freshness, KeyStanding, KeyUsage, OtherBuckets, Plan, Request, Rule,
-    UsageReader,
-};
+use limiter::internals::{BucketId, KeyStanding, KeyUsage, OtherBuckets, Rule, UsageReader};
+use limiter::{CustomerTable, Freshness, Plan, Request};
 use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
@@ -22,7 +20,7 @@ pub struct CustomersStatus {
     pub limit_name: String,
     /// The number of customers.
     pub rows: u64,
-    /// [`limiter::Rule::customers_digest`], in 16 hexadecimal digits. Members with the same
+    /// [`limiter::internals::Rule::customers_digest`], in 16 hexadecimal digits. Members with the same
     /// customers and plans have the same digest.
     pub digest: String,
 }

@@ -87,23 +87,18 @@ mod tests {
     #[test]
     fn waits_are_rounded_up_to_milliseconds_and_never_is_null() {
         let clock = BootClock::new();
-        let decision = Decision {
-            verdict: Verdict {
-                limit_name: "per-key",
-                allowed: false,
-                reason: Reason::Limit,
-                shadow: false,
-                limit: Some(5),
-                remaining: Some(0),
-                reset_after: Wait::NEVER,
-                retry_after: Wait::from_ns(1),
-                delay: Wait::ZERO,
-                window: Wait::ZERO,
+        let decision = Decision::new(
+            {
+                let mut verdict = Verdict::uncounted("per-key", Reason::Limit);
+                verdict.allowed = false;
+                verdict.limit = Some(5);
+                verdict.remaining = Some(0);
+                verdict.reset_after = Wait::NEVER;
+                verdict.retry_after = Wait::from_ns(1);
+                verdict
             },
-            freshness: Freshness::Alone,
-            stale_ms: 0,
-            details: Vec::new(),
-        };
+            Freshness::Alone,
+        );
         let json = DecisionJson::new(&decision, false, &clock, 0);
         assert_eq!(
             serde_json::to_string(&json).expect("json"),

@@ -8,9 +8,8 @@ use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use limiter::denials::Denials;
-use limiter::forwarded::{Field, KEY_FIELD, shared_spelling};
-use limiter::{ATTRIBUTES_MAX, Request};
+use limiter::Request;
+use limiter::internals::{ATTRIBUTES_MAX, Denials, Field, KEY_FIELD, shared_spelling};
 use serde::{Deserialize, Serialize};
 use wire::forwarded::{RequestReader, address_key};
 use wire::normal_host;
@@ -78,7 +77,12 @@ impl DenialSearch {
         // A caller who is known by its address may have sent any key, or none.
         let unknown = address.map(|_| &b""[..]);
         for key in [Some(&key[..]), address, network.as_deref(), unknown].into_iter().flatten() {
-            let reading = |endpoint| Request { key, endpoint, ..caller.clone() };
+            let reading = |endpoint| {
+                let mut request = caller.clone();
+                request.key = key;
+                request.endpoint = endpoint;
+                request
+            };
             readings.extend([sent, &normal, &forwarded].map(reading));
         }
         // `ip` may be a network, and only an address leads to the bucket of one.

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use config::is_shared_key;
 use limiter::Wait;
-use limiter::denials::{DenialKind, KEPT_NS};
-use limiter::forwarded::Objection;
+use limiter::internals::{DENIALS_KEPT_NS, DenialKind, Objection};
 use serde::{Deserialize, Serialize};
 
 use super::denial_search::{DenialSearch, SearchError};
@@ -16,7 +15,7 @@ use crate::node::Node;
 use crate::node::forwarded::INVALID;
 
 /// How far back a search looks.
-const KEPT_MS: u64 = KEPT_NS / 1_000_000;
+const KEPT_MS: u64 = DENIALS_KEPT_NS / 1_000_000;
 /// The runs that one node reports, and likewise its gaps. They must fit into a reply to a peer.
 const ROWS_MAX: usize = 200;
 
@@ -35,7 +34,7 @@ pub struct DenialsJson {
     pub complete_since_ms: Option<u64>,
     /// Why that is less than a day ago. The latest comes first.
     pub gaps: Vec<GapJson>,
-    /// See [`limiter::denials::Denials::missing`].
+    /// See [`limiter::internals::Denials::missing`].
     pub missing: BTreeSet<String>,
     /// The rules that have denied this caller too, but whose conditions the given values fail.
     pub left_out: BTreeSet<String>,
@@ -180,7 +179,7 @@ impl DenialsJson {
         own.denials.truncate(ROWS_MAX);
         own.ambiguous = own.denials.extract_if(.., |run| run.cause.is_some()).collect();
         let began_ns = denials.began_ns.expect("every node keeps a history");
-        if now_ns < began_ns + KEPT_NS {
+        if now_ns < began_ns + DENIALS_KEPT_NS {
             own.gaps.push(gap(GapCause::Started, None, unix_ms(began_ns)));
         }
         Ok(own)

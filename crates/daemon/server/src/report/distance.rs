@@ -8,7 +8,7 @@ use std::time::Duration;
 use config::wait::{DEFAULT_MAX_WAIT, exceeds_fixed_wait, wait_needed};
 use config::{display, forget_after_warning};
 use limiter::Plan;
-use limiter::replication::RoundTrip;
+use limiter::internals::RoundTrip;
 use member::FAILURE_TIMEOUT_MAX;
 
 use crate::node::member_report::MemberReport;

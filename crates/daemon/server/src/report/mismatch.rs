@@ -1,6 +1,7 @@
 //! Puts into words why a request fails a condition.
 
-use limiter::{Lack, Plan, Selector};
+use limiter::internals::Lack;
+use limiter::{Plan, Selector};
 
 use super::Audience;
 

@@ -1,7 +1,7 @@
 //! The reports that members ask of each other. Queries and replies are JSON, so that a later
 //! release can add fields.
 
-use member::PeerReply;
+use member::internals::PeerReply;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ pub(super) enum Query {
 /// What to rank.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopOptions {
-    /// 1 to [`limiter::TOP_MINUTES_MAX`].
+    /// 1 to [`limiter::internals::TOP_MINUTES_MAX`].
     pub minutes: u8,
     /// The name of a limit. `None` means all of them.
     pub limit: Option<String>,

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use limiter::{ReservationCounts, Rule, RuleCounts};
+use limiter::internals::{ReservationCounts, Rule, RuleCounts};
 use serde::{Deserialize, Serialize};
 
 use super::Audience;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use limiter::{KeyCount, KeyRanking, LimitTop, Plan, Reason, TOP_MINUTES_MAX, Top};
+use limiter::internals::{KeyCount, KeyRanking, LimitTop, TOP_MINUTES_MAX, Top};
+use limiter::{Plan, Reason};
 use serde::{Deserialize, Serialize};
 use wire::peer::QUERY_BODY_BYTES_MAX;
 

@@ -1,10 +1,7 @@
 //! The response of `/v1/why`, which explains a decision. `rlnode why` also reads it.
 
-use limiter::forwarded::CountedEvent;
-use limiter::{
-    Applied, Counted, Fit, Lack, LimitWhy, OnExpiry, Plan, Quota, Request, RequestError, Verdict,
-    Wait,
-};
+use limiter::internals::{Applied, Counted, CountedEvent, Fit, Lack, LimitWhy};
+use limiter::{OnExpiry, Plan, Quota, Request, RequestError, Verdict, Wait};
 use serde::{Deserialize, Serialize};
 
 use super::Audience;

@@ -1,6 +1,6 @@
 //! The ban that denies an explained request.
 
-use limiter::MatchedBan;
+use limiter::internals::MatchedBan;
 use serde::{Deserialize, Serialize};
 
 use super::Audience;

@@ -1,14 +1,14 @@
 //! Where one key stands in a limit, for an explanation: its lockout, its row and its bucket.
 
-use limiter::BucketState;
+use limiter::internals::BucketState;
 
 use super::why::{BucketWhy, CustomerWhy, LockoutWhy};
 use crate::node::Node;
 
 pub(super) fn lockout_of(
     node: &Node,
-    rule: &limiter::Rule,
-    bucket: limiter::BucketId,
+    rule: &limiter::internals::Rule,
+    bucket: limiter::internals::BucketId,
 ) -> Option<LockoutWhy> {
     let standing = node.limiter().lockout_standing(node.clock().now_ns(), bucket)?;
     let steps = rule.lockout()?.steps();
@@ -20,7 +20,7 @@ pub(super) fn lockout_of(
     })
 }
 
-pub(super) fn customer_of(rule: &limiter::Rule, hash: u64) -> CustomerWhy {
+pub(super) fn customer_of(rule: &limiter::internals::Rule, hash: u64) -> CustomerWhy {
     let row = rule.customer_plan(hash);
     CustomerWhy {
         is_listed: row.is_some(),

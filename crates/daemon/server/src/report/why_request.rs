@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use limiter::BucketId;
-use limiter::forwarded::{
-    CountedEvent, KEY_FIELD, READINGS_MAX, Reading, Readings, ReadingsWhy, Treatment,
+use limiter::internals::{
+    BucketId, CountedEvent, KEY_FIELD, READINGS_MAX, Reading, Readings, ReadingsWhy, Treatment,
 };
 use serde::{Deserialize, Serialize};
 use wire::forwarded::{Pair, RawRequest, RequestReader, Source};
@@ -160,7 +159,7 @@ impl ReadingWhy {
 
 /// The request's buckets, if the leader of the voters may have some of them.
 fn exact_buckets(node: &Node, raw: &RawRequest<'_>) -> Option<Vec<BucketId>> {
-    if !node.limiter().plan().rules().iter().any(limiter::Rule::is_exact) {
+    if !node.limiter().plan().rules().iter().any(limiter::internals::Rule::is_exact) {
         return None;
     }
     let settings = node.settings();

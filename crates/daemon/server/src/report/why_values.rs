@@ -1,7 +1,7 @@
 //! The values of an explained request, and what an operator learns about the conditions that they meet.
 
-use limiter::forwarded::KEY_FIELD;
-use limiter::{Plan, Request, Rule};
+use limiter::internals::{KEY_FIELD, Rule};
+use limiter::{Plan, Request};
 use serde::{Deserialize, Serialize};
 
 use super::Audience;

@@ -54,7 +54,8 @@ pub struct UsageReader<'l> {
 /// # Usage by key
 impl Limiter {
     /// Returns the handle that reads the usage of keys in the limit or override `name`. `None` means
-    /// that there is no such rule, or that it is not [by a single key](crate::Rule::is_by_single_key).
+    /// that there is no such rule, or that it is not [by a single key](crate::internals::Rule::is_by_single_key).
+    #[doc(hidden)]
     pub fn usage_reader(&self, name: &str) -> Option<UsageReader<'_>> {
         let plan = self.state.pin();
         let is_named = |rule: &Rule| rule.is_called(name) && rule.is_by_single_key();

@@ -31,7 +31,7 @@ pub struct Why<'p> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LimitWhy<'p> {
-    /// Its rules from the most specific to the limit itself, as [`crate::Consideration::rules`].
+    /// Its rules from the most specific to the limit itself, as [`crate::internals::Consideration::rules`].
     pub rules: Vec<Considered>,
     /// Overrides left out of `rules`.
     pub left_out: usize,
@@ -73,7 +73,7 @@ pub enum Counted {
 /// A rule that applies to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppliedRule {
-    /// See [`crate::Rule::rule_number`].
+    /// See [`crate::internals::Rule::rule_number`].
     pub rule_number: u16,
     /// The request's cost in the rule's unit.
     pub cost: u64,
@@ -88,6 +88,7 @@ impl Limiter {
     ///
     /// # Errors
     /// Fails if the request violates a bound.
+    #[doc(hidden)]
     pub fn why(&self, now_ns: u64, request: &Request<'_>) -> Result<Why<'_>, RequestError> {
         let state = &self.state;
         let plan = state.pin();

@@ -21,11 +21,11 @@ pub struct ReadingsWhy<'l> {
     pub readings: Vec<Reading>,
     /// Each way in which a limit treats the readings that reach it, in configuration order.
     pub treatments: Vec<Treatment<'l>>,
-    /// As [`crate::Why::next`].
+    /// As [`crate::internals::Why::next`].
     pub next: Decision<'l>,
-    /// As [`crate::Why::may_wait`].
+    /// As [`crate::internals::Why::may_wait`].
     pub may_wait: bool,
-    /// As [`crate::forwarded::CheckedReadings::shadow_ambiguity`].
+    /// As [`crate::internals::CheckedReadings::shadow_ambiguity`].
     pub shadow_ambiguity: Option<Ambiguity>,
 }
 

@@ -86,7 +86,7 @@ impl Limiter {
         }
     }
 
-    /// Denies a check with [further endpoints](crate::forwarded::PATH_IGNORES) where a forwarded
+    /// Denies a check with [further endpoints](crate::internals::PATH_IGNORES) where a forwarded
     /// request would be refused: an enforced rule depends on their `ambiguity`, or the file lists
     /// what may pass and lacks one of them.
     #[doc(hidden)]

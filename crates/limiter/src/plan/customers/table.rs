@@ -25,6 +25,7 @@ const _: () = assert!(CUSTOMERS_MAX * CUSTOMER_KEY_BYTES_MAX <= u32::MAX as usiz
 
 /// What a limit admits for some of its customers.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct CustomerPlan {
     /// The name, restricted like that of [`Limit::new`]. `None` means that the rows name no plan.
     pub name: Option<String>,
@@ -33,6 +34,11 @@ pub struct CustomerPlan {
 }
 
 impl CustomerPlan {
+    /// A plan for the rows of a table.
+    pub fn new(name: Option<String>, quota: Quota) -> Self {
+        Self { name, quota }
+    }
+
     /// Checks that the plan suits `limit`.
     ///
     /// # Errors
@@ -341,16 +347,16 @@ pub enum CustomerError {
     /// The plan does not suit the limit. The message says what to do.
     #[error("{0}")]
     Plan(String),
-    /// The table already has [`CUSTOMER_PLANS_MAX`] plans.
+    /// The table already has 65,535 plans.
     #[error("the table has more than {CUSTOMER_PLANS_MAX} different quotas; round some of them")]
     TooManyPlans,
-    /// The table already has [`CUSTOMERS_MAX`] rows.
+    /// The table already has 2,000,000 rows.
     #[error(
         "the table has more than {CUSTOMERS_MAX} customers; leave out those that have the \
          limit's own quota"
     )]
     TooManyRows,
-    /// The key is empty, or longer than [`CUSTOMER_KEY_BYTES_MAX`].
+    /// The key is empty, or longer than 1,024 bytes.
     #[error("the key is not 1 to {CUSTOMER_KEY_BYTES_MAX} bytes; correct the row")]
     KeyLength,
     /// An earlier row gives the same bucket another plan.

@@ -80,7 +80,7 @@ struct Call {
 impl Call {
     fn request(&self) -> Request<'static> {
         let request = Request::check(b"", self.key).with_op(self.op).with_cost(self.cost);
-        Request { details: true, ..request }
+        request.with_details(true)
     }
 }
 

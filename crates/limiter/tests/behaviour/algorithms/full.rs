@@ -1,6 +1,6 @@
 //! Logs and windows in a full store.
 
-use limiter::{Limit, Limiter, Op, Plan, Request, StoreConfig, Unmatched, WhenFull};
+use limiter::{Limit, Limiter, Op, Plan, Request, StoreConfig, Unmatched};
 
 use super::{fixed, log, meter};
 use crate::support::{HOUR, START, at, passes, submit};
@@ -8,12 +8,7 @@ use crate::support::{HOUR, START, at, passes, submit};
 const MEMORY: u64 = 1 << 20;
 
 fn store(limits: Vec<Limit>, memory_bytes: u64) -> Limiter {
-    let config = StoreConfig {
-        memory_bytes,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [3; 16],
-    };
+    let config = StoreConfig::new(memory_bytes, [3; 16]);
     Limiter::new(Plan::compile(limits, Unmatched::Allow).unwrap(), config)
 }
 
@@ -43,7 +38,7 @@ fn a_drained_log_still_denies_in_a_full_store() {
 fn refunds_and_resets_reach_a_log_that_cannot_grow() {
     for op in [Op::Refund, Op::Reset] {
         let limiter = full();
-        let request = Request { op, ..Request::check(b"", b"victim") };
+        let request = Request::check(b"", b"victim").with_op(op);
         let verdict = submit(&limiter, START, &request.with_cost(30));
         let left = if op == Op::Reset { 96 } else { 30 };
         assert_eq!(verdict.remaining, Some(left), "{op:?}");

@@ -1,7 +1,7 @@
 //! The memory cap for every algorithm: eviction, new keys in a full store, and releasing memory.
 
-use limiter::replication::{LoadMode, StorePart};
-use limiter::{LOG_MAX, Limit, Limiter, Op, Plan, Request, StoreConfig, Unmatched, WhenFull};
+use limiter::internals::{LOG_MAX, LoadMode, StorePart};
+use limiter::{Limit, Limiter, Op, Plan, Request, StoreConfig, Unmatched, WhenFull};
 
 use super::{NOON, each, fixed, log, sliding};
 use crate::support::{HOUR, SECOND, START, bounded, check, limiter, passes, per_key, submit};
@@ -154,12 +154,7 @@ fn a_log_shrinks_while_it_is_in_use() {
 fn logs_stay_within_the_memory_at_any_cost() {
     let plan = Plan::compile(vec![Limit::new("l", log(LOG_MAX, HOUR))], Unmatched::Allow).unwrap();
     let memory_bytes = 1 << 20;
-    let config = StoreConfig {
-        memory_bytes,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [3; 16],
-    };
+    let config = StoreConfig::new(memory_bytes, [3; 16]);
     let limiter = Limiter::new(plan, config);
     for n in 0..1_000 {
         let key = format!("k{n}");

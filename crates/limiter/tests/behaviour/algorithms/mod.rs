@@ -7,7 +7,8 @@ mod model;
 mod values;
 mod wall_clock;
 
-use limiter::{Calendar, CalendarSpan, LOG_MAX, Limiter, Quota, Rate, Window};
+use limiter::internals::LOG_MAX;
+use limiter::{Calendar, CalendarSpan, Limiter, Quota, Rate, Window};
 
 use crate::support::SECOND;
 

@@ -1,5 +1,6 @@
 //! Reference models of the algorithms. They use fractions and lists, and find waits by search.
 
+use limiter::internals::unknown_variant;
 use limiter::{Op, Quota, Window};
 
 /// One moment on both clocks.
@@ -60,6 +61,7 @@ struct Counted {
 
 impl Model {
     /// A full bucket of `quota`. The windows of a calendar begin at `beginnings`.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn new(quota: &Quota, beginnings: &[u64]) -> Self {
         let windows = |grid, is_sliding| State::Windows { grid, is_sliding, window: None };
         let (state, limit, unit) = match quota {
@@ -84,6 +86,7 @@ impl Model {
             Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::Concurrency { .. } => {
                 panic!("checks count nothing")
             }
+            _ => unknown_variant(),
         };
         Self { state, limit: limit.into(), unit: unit.into() }
     }
@@ -95,6 +98,7 @@ impl Model {
     }
 
     /// Applies `op`. A check must have passed all limits.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn change(&mut self, now: Moment, op: Op, cost: u64) {
         let missing = self.missing(now);
         let (cost, unit, full) = (i128::from(cost), self.unit, self.limit * self.unit);
@@ -107,6 +111,7 @@ impl Model {
                     Op::Check | Op::Debit => (missing + cost * unit).min(2 * full),
                     Op::Refund => (missing - cost * unit).max(0),
                     Op::Reset => 0,
+                    _ => unknown_variant(),
                 };
                 *read_ns = now.ns;
             }
@@ -123,6 +128,7 @@ impl Model {
                         }
                     }
                     Op::Reset => {}
+                    _ => unknown_variant(),
                 }
                 // A cost of 0 starts no window.
                 if cost > 0 {
@@ -141,6 +147,7 @@ impl Model {
                     times.truncate(kept);
                 }
                 Op::Reset => times.clear(),
+                _ => unknown_variant(),
             },
         }
     }

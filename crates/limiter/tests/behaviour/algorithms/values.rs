@@ -508,7 +508,7 @@ fn a_request_that_one_algorithm_refuses_is_charged_by_none() {
     let tight = Limit::new("tight", fixed(1, MINUTE));
     let limiter = crate::support::limiter(limits.chain([tight]).collect());
     assert_eq!(passes(&limiter, START, "k", 5), 1);
-    let request = Request { details: true, ..Request::check(b"", b"k").with_op(Op::Peek) };
+    let request = Request::check(b"", b"k").with_op(Op::Peek).with_details(true);
     let decision = limiter.decide(START, &request).unwrap();
     let left: Vec<_> = decision.details.iter().map(|verdict| verdict.remaining).collect();
     assert_eq!(left, [Some(1), Some(1), Some(1), Some(1), Some(1), Some(1), Some(0)]);

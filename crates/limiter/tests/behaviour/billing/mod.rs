@@ -5,7 +5,7 @@ mod rows;
 use jiff::civil::{Date, date};
 use jiff::tz::TimeZoneDatabase;
 use jiff::{Timestamp, ToSpan};
-use limiter::replication::{LoadMode, StorePart};
+use limiter::internals::{LoadMode, StorePart};
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Plan, Quota,
     Request, StoreConfig, Unmatched, Window,
@@ -70,7 +70,7 @@ impl Model {
         let day = BillingDay::new(self.day.0, self.day.1).unwrap();
         let quota = Quota::FixedWindow { limit: UNITS, window }.with_billing_day(day);
         let mut table = CustomerTable::builder(&limit).unwrap();
-        let id = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
+        let id = table.add_plan(CustomerPlan::new(None, quota)).unwrap();
         table.add_row(if has_row { b"ann" } else { b"bob" }, id).unwrap();
         let plan =
             Plan::compile(vec![limit.clone().with_exact(self.is_exact)], Unmatched::Allow).unwrap();

@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use jiff::civil::date;
 use jiff::tz::TimeZone;
-use limiter::replication::{DaySweep, LoadMode, SavedUsage, StorePart, Take, TakeClock};
+use limiter::internals::{DaySweep, LoadMode, SavedUsage, StorePart, Take, TakeClock};
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation,
     Plan, Quota, Request, StoreConfig, Unmatched, Weekday, Window,
@@ -41,7 +41,7 @@ fn monthly(day: u8) -> Quota {
 fn plan(own: &Quota, quotas: &[Quota], keys: usize, way: Way) -> Plan {
     let limit = Limit::new("l", own.clone()).with_exact(matches!(way, Way::Exact));
     let mut table = CustomerTable::builder(&limit).unwrap();
-    let named = |it: &Quota| CustomerPlan { name: Some("paid".into()), quota: it.clone() };
+    let named = |it: &Quota| CustomerPlan::new(Some("paid".into()), it.clone());
     let ids: Vec<_> = quotas.iter().map(|it| table.add_plan(named(it)).unwrap()).collect();
     for key in 0..keys {
         table.add_row(key.to_string().as_bytes(), *ids.last().unwrap()).unwrap();

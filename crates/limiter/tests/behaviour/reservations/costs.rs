@@ -1,8 +1,9 @@
 //! Estimates, ranges, real costs and expiry on one node.
 
+use limiter::internals::Terms;
 use limiter::{
     Limit, Limiter, OnExpiry, Operation, Plan, Quota, Rate, Reason, Request, ReserveOptions,
-    SettleOutcome, StoreConfig, Subject, Terms, Unmatched, Wait, Window,
+    SettleOutcome, StoreConfig, Subject, Unmatched, Wait, Window,
 };
 
 use super::{
@@ -20,7 +21,7 @@ fn daily(name: &str, units: u64) -> Limit {
 }
 
 fn at_least(tokens: u64) -> ReserveOptions<'static> {
-    ReserveOptions { min_costs: call(tokens).costs, ttl: None }
+    ReserveOptions::default().with_min_costs(call(tokens).costs)
 }
 
 #[test]
@@ -213,7 +214,7 @@ fn the_cost_of_one_request_does_not_reach_the_limits_of_another() {
     let costs = call(40).with_cost(40).costs;
     limiter.settle_reservation(START, id, &limiter::Settlement::Commit(costs)).unwrap();
     let left = requests.map(|it| {
-        let peek = Request { details: true, ..it.with_op(limiter::Op::Peek) };
+        let peek = it.with_op(limiter::Op::Peek).with_details(true);
         let details = limiter.decide(START, &peek).unwrap().details;
         details.iter().map(|it| it.remaining.unwrap()).collect::<Vec<_>>()
     });

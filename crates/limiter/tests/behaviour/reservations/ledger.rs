@@ -1,6 +1,6 @@
 //! Ids, the bounds of the ledger, and records that pass to another process.
 
-use limiter::replication::{HOLDS_MAX, LedgerReader, LoadMode, SaveScope, StorePart};
+use limiter::internals::{HOLDS_MAX, LedgerReader, LoadMode, SaveScope, StorePart};
 use limiter::{Limiter, Reason, ReservationId, SettleOutcome};
 
 use super::{

@@ -34,7 +34,7 @@ fn call(tokens: u64) -> Request<'static> {
 }
 
 fn lasting(seconds: u64) -> ReserveOptions<'static> {
-    ReserveOptions { ttl: Some(Duration::from_secs(seconds)), ..ReserveOptions::default() }
+    ReserveOptions::default().with_ttl(Duration::from_secs(seconds))
 }
 
 fn reserve_with(
@@ -76,7 +76,7 @@ fn settle(
 
 /// What each limit has left.
 fn left(limiter: &Limiter, now_ns: u64) -> Vec<u64> {
-    let peek = Request { details: true, ..call(0).with_op(Op::Peek) };
+    let peek = call(0).with_op(Op::Peek).with_details(true);
     let details = limiter.decide(now_ns, &peek).unwrap().details;
     details.iter().map(|it| it.remaining.unwrap()).collect()
 }

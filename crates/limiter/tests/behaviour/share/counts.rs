@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::forwarded::{CountedEvent, Field, KEY_FIELD, Readings, ResponsePart};
-use limiter::replication::Members;
+use limiter::internals::{CountedEvent, Field, KEY_FIELD, Members, Readings, ResponsePart};
 use limiter::{Costs, Limit, Limiter, Lockout, Plan, Quota, Selector, Unmatched};
 
 use super::{Group, INTERVAL, decided};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use limiter::replication::Conditions;
-use limiter::{Answer, Limit, Reason, Request, SpendKind, Witness};
+use limiter::internals::{Conditions, SpendKind, Witness};
+use limiter::{Answer, Limit, Reason, Request};
 
 use super::{Group, decided, deferred};
 use crate::denials::{rows, search};
@@ -192,7 +192,7 @@ fn a_check_that_waits_earmarks_when_the_one_before_has_gone() {
     let large = alice().with_cost(40);
     let first = deferred(group.nodes[0].check(START, &large, true).unwrap());
     // The second fits only if the first has gone, or after the refill of a round trip.
-    let round_trip = limiter::replication::RoundTrip { least_ns: 100 * MS, ..Default::default() };
+    let round_trip = limiter::internals::RoundTrip { least_ns: 100 * MS, ..Default::default() };
     group.nodes[0]
         .sync_state()
         .conditions
@@ -329,7 +329,7 @@ fn the_earmark_of_a_lost_peer_ends_with_its_fixed_window() {
     let lost_ns = edge_ns - 10 * SECOND;
     assert!(!group.nodes[0].decide(lost_ns, &alice().with_cost(100)).unwrap().verdict.allowed);
     group.sync_round(lost_ns);
-    group.nodes[1].replica().strand_earmarks(lost_ns, limiter::replication::Members::only(0));
+    group.nodes[1].replica().strand_earmarks(lost_ns, limiter::internals::Members::only(0));
     assert_eq!([edge_ns - 1, edge_ns].map(|now_ns| group.passes(1, now_ns, "alice", 1)), [0, 1]);
 }
 

@@ -1,6 +1,6 @@
 //! Merges that cross with batches, with other merges, or with the end of a crashed peer.
 
-use limiter::replication::{
+use limiter::internals::{
     BatchPlace, ChunkScope, Delta, Members, MergeChunk, PARTS, PartSet, part_of, segment_end,
 };
 use limiter::{Limit, Op, Plan, Quota, Request, Unmatched};

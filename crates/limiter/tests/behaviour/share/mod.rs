@@ -11,19 +11,18 @@ mod reservations;
 mod scarcity;
 mod tallies;
 
-use limiter::replication::{Delta, Members, Sender, ShareConfig, View, ViewMember, member_id};
-use limiter::{
-    Answer, BucketId, Decision, Limit, Limiter, Plan, Quota, Request, StoreConfig, Unmatched,
-    WhenFull,
+use limiter::internals::{
+    BucketId, Delta, Members, Sender, ShareConfig, View, ViewMember, member_id,
 };
+use limiter::{Answer, Decision, Limit, Limiter, Plan, Quota, Request, StoreConfig, Unmatched};
 
 use crate::support::MS;
 
 /// Names of the members, in the order of their indices on every node.
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// A cursor and bound that cover the whole store.
-pub(crate) const ALL: (limiter::replication::StorePart, usize) =
-    (limiter::replication::StorePart::START, usize::MAX);
+pub(crate) const ALL: (limiter::internals::StorePart, usize) =
+    (limiter::internals::StorePart::START, usize::MAX);
 /// The sync interval.
 pub(crate) const INTERVAL: u64 = 200 * MS;
 
@@ -53,12 +52,7 @@ impl Group {
     fn with_plan(n: u8, plan: impl Fn() -> Plan, memory_bytes: u64) -> Self {
         let everyone: Members = (0..n).collect();
         let node = |me| {
-            let store = StoreConfig {
-                memory_bytes,
-                entries_max: None,
-                when_full: WhenFull::Overflow,
-                secret: [5; 16],
-            };
+            let store = StoreConfig::new(memory_bytes, [5; 16]);
             let view = view(n, me, everyone);
             Limiter::new_member(plan(), store, ShareConfig { sync_interval_ns: INTERVAL, view })
         };
@@ -119,7 +113,7 @@ impl Group {
         for me in 0..n {
             let group = *groups.iter().find(|group| group.contains(me)).unwrap();
             let view = view(n, me, group);
-            let loss = limiter::replication::Loss {
+            let loss = limiter::internals::Loss {
                 view: &view,
                 age_ns_max: u64::MAX,
                 fold: &[],

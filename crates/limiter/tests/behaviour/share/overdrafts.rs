@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use limiter::replication::{Loss, Members, View};
+use limiter::internals::{Leeway, Loss, Members, View};
 use limiter::{
-    CustomerPlan, CustomerTable, Leeway, Limit, Lockout, Op, Overdraft, Override, Plan, Quota,
-    Reason, Request, ReserveOptions, Selector, Unmatched, Wait, WhenIsolated, WhenLate,
+    CustomerPlan, CustomerTable, Limit, Lockout, Op, Overdraft, Override, Plan, Quota, Reason,
+    Request, ReserveOptions, Selector, Unmatched, Wait, WhenIsolated, WhenLate,
 };
 
 use super::{Group, decided, deferred, view};
@@ -200,7 +200,7 @@ fn overrides_inherit_in_proportion_unless_they_have_their_own() {
     let limit = hourly(100).with_overrides(overrides);
     let overdraft = late(8).with_override(5, 0).with_override(6, 30).with_override(7, 30);
     let plan = compiled(&limit.with_overdraft(overdraft));
-    let leeways = plan.rules().iter().map(limiter::Rule::leeway);
+    let leeways = plan.rules().iter().map(limiter::internals::Rule::leeway);
     let (units, late): (Vec<_>, Vec<_>) =
         leeways.map(|it| (it.overdraft, u8::from(it.when_late == WhenLate::Allow))).unzip();
     assert_eq!(units, [8, 8, 4, 1, 1, 0, 0, 30, 2]);
@@ -213,7 +213,7 @@ fn customers_get_the_overdraft_of_their_plan_in_either_order_of_the_calls() {
     let table = || {
         let mut builder = CustomerTable::builder(&limit).unwrap();
         for (key, name, burst) in [("a", "small", 10), ("b", "pro", 30), ("c", "pro", 15)] {
-            let plan = CustomerPlan { name: Some(name.into()), quota: bucket(burst, 1, HOUR) };
+            let plan = CustomerPlan::new(Some(name.into()), bucket(burst, 1, HOUR));
             let plan = builder.add_plan(plan).unwrap();
             builder.add_row(key.as_bytes(), plan).unwrap();
         }

@@ -1,6 +1,6 @@
 //! Partitions and resyncs.
 
-use limiter::replication::{BatchPlace, ChunkScope, Conditions, Delta, Members, PARTS, When};
+use limiter::internals::{BatchPlace, ChunkScope, Conditions, Delta, Members, PARTS, When};
 use limiter::{Op, Quota, Request};
 use proptest::prelude::*;
 
@@ -389,7 +389,7 @@ fn logs_stay_within_the_memory_while_members_are_missing() {
     }
     assert!(units * 8 <= 1 << 20, "{units} units of 8 bytes");
     assert!(units > limit, "{units} units");
-    let bucket = |hash| limiter::BucketId { rule_number: 0, hash };
+    let bucket = |hash| limiter::internals::BucketId { rule_number: 0, hash };
     for hash in 1..400_u64 {
         let bucket = bucket(hash.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let when = When::At { ns: START };

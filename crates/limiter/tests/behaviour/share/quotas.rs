@@ -1,6 +1,6 @@
 //! Partition quotas.
 
-use limiter::replication::{Members, View, ViewMember, member_id, rendezvous};
+use limiter::internals::{Members, View, ViewMember, member_id, rendezvous};
 use proptest::prelude::*;
 
 use super::view;

@@ -1,7 +1,7 @@
 //! Replication between reachable nodes: usage counts once, and each node keeps to its share.
 
-use limiter::replication::{BatchPlace, ChunkScope, Conditions, PARTS, Sender};
-use limiter::{Limit, Op, Plan, Quota, Rate, Reason, Request, Terms, Unmatched};
+use limiter::internals::{BatchPlace, ChunkScope, Conditions, PARTS, Sender, Terms};
+use limiter::{Limit, Op, Plan, Quota, Rate, Reason, Request, Unmatched};
 
 use super::Group;
 use crate::support::{HOUR, MS, SECOND, START, bucket, check};

@@ -1,12 +1,10 @@
 //! Records and slots that reach a member late, twice or out of order.
 
-use limiter::replication::{
-    BookingStage, Delta, LedgerPart, LedgerReader, Loss, Members, ReservationRecord,
+use limiter::internals::{
+    BookingStage, Counted, Delta, LedgerPart, LedgerReader, Loss, Members, ReservationRecord,
     SlotRestoration, When, member_id,
 };
-use limiter::{
-    Counted, Op, Quota, Request, ReservationId, ReserveOptions, SettleOutcome, Settlement,
-};
+use limiter::{Op, Quota, Request, ReservationId, ReserveOptions, SettleOutcome, Settlement};
 
 use super::{Group, NAMES, sender, view};
 use crate::support::{DAY, MS, SECOND, START, bucket};

@@ -1,7 +1,7 @@
 //! Nodes coordinate only where units are scarce.
 
-use limiter::replication::{Conditions, Delta, RoundTrip};
-use limiter::{Answer, Limit, Op, Plan, Quota, Reason, Request, Ticket, TogetherAnswer, Unmatched};
+use limiter::internals::{Conditions, Delta, RoundTrip, TogetherAnswer};
+use limiter::{Answer, Limit, Op, Plan, Quota, Reason, Request, Ticket, Unmatched};
 
 use super::{Group, decided, deferred, sender};
 use crate::support::{HOUR, MS, SECOND, START, bucket};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use config::wait::MAX_WAIT_MAX;
 use limiter::Rate;
-use limiter::bound::{Circumstances, ceiling_of_fast, ceiling_with};
+use limiter::internals::bound::{Circumstances, ceiling_of_fast, ceiling_with};
 use serde::Serialize;
 
 use super::examine::{AuditFindings, ClusterFindings, LimitFindings, Unrecorded, UsageTotals};

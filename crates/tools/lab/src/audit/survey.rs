@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-use limiter::SpendKind;
+use limiter::internals::SpendKind;
 use server::disk::audit::record::{
     AuditRecord, Begin, ClusterStateRecord, Gap, LimitRecord, OtherRecord, PeerRecord, Records,
     Removed, SpanRecord,

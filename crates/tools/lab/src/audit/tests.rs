@@ -6,10 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use config::{AUDIT_BYTES_MIN, AuditSettings, KeySample};
-use limiter::{
-    Leeway, Limit, Limiter, Op, Plan, Quota, Rate, Request, Spend, SpendKind, StoreConfig,
-    Unmatched, WhenFull, WhenLate, Witness,
-};
+use limiter::internals::{Leeway, Spend, SpendKind, Witness};
+use limiter::{Limit, Limiter, Op, Plan, Quota, Rate, Request, StoreConfig, Unmatched, WhenLate};
 use proptest::prelude::*;
 use server::disk::audit::block::append_block;
 use server::disk::audit::files::EXTENSION;
@@ -55,12 +53,7 @@ fn plan(burst: u64) -> Plan {
 }
 
 fn limiter(burst: u64, witness: Arc<dyn Witness>) -> Limiter {
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [7; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [7; 16]);
     Limiter::new(plan(burst), store).with_witness(witness)
 }
 
@@ -148,12 +141,7 @@ fn reports_totals_of_windows_and_logs_without_judging_them() {
         ]
     };
     let plan = || Plan::compile(limits(), Unmatched::Allow).unwrap();
-    let store = StoreConfig {
-        memory_bytes: 1 << 20,
-        entries_max: None,
-        when_full: WhenFull::Overflow,
-        secret: [7; 16],
-    };
+    let store = StoreConfig::new(1 << 20, [7; 16]);
     let limiter = Limiter::new(plan(), store).with_witness(audit.observer());
     let settings = AuditSettings {
         dir: temp.path().to_owned(),

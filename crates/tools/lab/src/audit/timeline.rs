@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::PathBuf;
 
-use limiter::{Spend, SpendKind};
+use limiter::internals::{Spend, SpendKind};
 use server::disk::audit::record::AuditRecord;
 
 use super::clocks::Alignment;

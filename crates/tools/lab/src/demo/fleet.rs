@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use limiter::{StoreConfig, WhenFull};
+use limiter::StoreConfig;
 use member::{Clock, Member, Settings, StartError};
 use relay::Relay;
 use server::host::clock;
@@ -190,13 +190,8 @@ impl DemoFleet {
         // Behind the relay, a node does not recognise itself in the list of peers.
         settings.expect = Some(self.real.len());
         settings.forget_after = FORGET_AFTER;
-        let store = StoreConfig {
-            memory_bytes: MEMORY_BYTES,
-            entries_max: None,
-            when_full: WhenFull::Overflow,
-            // The member replaces this with the cluster's secret.
-            secret: [0; 16],
-        };
+        // The member replaces these zeros with the cluster's secret.
+        let store = StoreConfig::new(MEMORY_BYTES, [0; 16]);
         let plan = plan(LIMIT).map_err(DemoError::Plan)?;
         let member = Member::start(settings, plan, store, CLOCK)
             .map_err(|error| DemoError::Start(index, error))?;

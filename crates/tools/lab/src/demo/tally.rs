@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use limiter::{Limiter, PlanError, Reason, Request, StoreConfig, WhenFull};
+use limiter::{Limiter, PlanError, Reason, Request, StoreConfig};
 
 use super::{DemoLimit, ENDPOINT, KEY, MEMBERS_MAX, plan};
 use crate::worst_window::{RateBound, WindowSearch};
@@ -89,12 +89,7 @@ impl CallTally {
     /// # Errors
     /// Fails if `limit` is invalid.
     pub(super) fn new(limit: DemoLimit, began_ns: u64) -> Result<Self, PlanError> {
-        let store = StoreConfig {
-            memory_bytes: CENTRAL_BYTES,
-            entries_max: None,
-            when_full: WhenFull::Overflow,
-            secret: [0; 16],
-        };
+        let store = StoreConfig::new(CENTRAL_BYTES, [0; 16]);
         let figures = DemoFigures {
             limit,
             began_ns,

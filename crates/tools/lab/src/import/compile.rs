@@ -10,7 +10,7 @@
 use std::collections::{HashMap, HashSet};
 
 use config::descriptor::{MAPPINGS_MAX, PatternIndex, PatternKey, VALUES_BYTES_MAX, ValuePattern};
-use limiter::{NAME_BYTES_MAX, RULES_MAX};
+use limiter::internals::{NAME_BYTES_MAX, RULES_MAX};
 
 use super::finding::{ImportFindings, SourceLocation};
 use super::reference::{Amount, DescriptorLimit, DescriptorNode, Domain};
@@ -341,7 +341,7 @@ impl TreeCompiler {
 /// Returns the reason why no mapping can express `path`, if any.
 fn unsupported_reason(path: &TreePath<'_>, varying: &[&str]) -> Option<&'static str> {
     let is_twice = |key: &&&str| path.entries.iter().filter(|it| it.key == **key).count() > 1;
-    if varying.len() > limiter::ATTRIBUTES_MAX {
+    if varying.len() > limiter::internals::ATTRIBUTES_MAX {
         Some("more entries without a value than a request has attributes")
     } else if varying.iter().any(|key| key.contains(['{', '}'])) {
         Some("a brace in a `key` without a value")
@@ -369,7 +369,7 @@ fn mapping(domain: &Domain, path: &TreePath<'_>, endpoint: String) -> MappingTab
 
 /// Names the attribute for entry `key`, using `key` itself if a key template allows it.
 fn attribute_name(at: usize, key: &str) -> String {
-    let is_plain = (1..=limiter::ATTRIBUTE_NAME_BYTES_MAX).contains(&key.len())
+    let is_plain = (1..=limiter::internals::ATTRIBUTE_NAME_BYTES_MAX).contains(&key.len())
         && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'));
     if is_plain && !RESERVED_NAMES.contains(&key) { key.to_owned() } else { format!("entry.{at}") }
 }

@@ -20,8 +20,10 @@ fn import(text: &str) -> Imported {
 }
 
 fn config(imported: &Imported) -> Config {
-    let node =
-        config::HostContext { name: "a".into(), environment: client::Environment::default() };
+    let node = config::HostContext {
+        name: "a".into(),
+        environment: client::internals::Environment::default(),
+    };
     config::parse(imported.file.as_bytes(), Path::new("c.toml"), &node)
         .unwrap_or_else(|errors| panic!("{errors}\n{}", imported.file))
 }
@@ -308,7 +310,7 @@ fn imports_thousands_of_descriptors() {
 #[test]
 #[ignore = "takes 20 s: scripts/long variants"]
 fn imports_as_many_descriptors_as_there_can_be_limits() {
-    assert_imports_many(limiter::RULES_MAX);
+    assert_imports_many(limiter::internals::RULES_MAX);
 }
 
 /// Looks up the last descriptor of each kind. `count` is one less than a multiple of four.
@@ -328,7 +330,7 @@ fn assert_imports_many(count: usize) {
 
 #[test]
 fn rejects_too_many_limits() {
-    let text = many_limits(limiter::RULES_MAX + 1);
+    let text = many_limits(limiter::internals::RULES_MAX + 1);
     let error = envoy(&[ImportSource { name: "c.yaml", text: &text }]).expect_err("too many");
     assert!(error.contains("65535 `[[limit]]`"), "{error}");
 }

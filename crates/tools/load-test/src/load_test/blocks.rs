@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use lab::worst_window::DecisionInterval;
-use limiter::replication::RoundTrip;
+use limiter::internals::RoundTrip;
 use limiter::{Quota, Reason};
 use serde::Serialize;
 

@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use limiter::{Op, Request, ReserveOptions};
+use limiter::{Op, ReserveOptions};
 
 use super::limits::{Limits, TestedRule};
 use super::probe::Probe;
@@ -31,7 +31,7 @@ pub(super) fn fit(
         let exact = limits.exact(unix_ns);
         drawn.sort_by_key(|it| it.check.due_ns);
         drawn.retain(|DrawnCheck { check, target, pattern }| {
-            let request = || Request { details: true, ..check.call.to_request() };
+            let request = || check.call.to_request().with_details(true);
             let Ok(peek) = exact.decide(check.due_ns, &request().with_op(Op::Peek)) else {
                 return true;
             };
@@ -51,7 +51,7 @@ pub(super) fn fit(
                 return false;
             }
             let ttl = check.hold_ns.map(Duration::from_nanos);
-            let options = ReserveOptions { ttl, ..ReserveOptions::default() };
+            let options = ReserveOptions::default().with_ttl(ttl);
             match ttl {
                 Some(_) => exact.reserve(check.due_ns, &[request()], &options).is_ok(),
                 None => exact.decide(check.due_ns, &request()).is_ok(),

@@ -8,7 +8,8 @@ use std::net::Ipv4Addr;
 
 use config::Config;
 use config::display::count;
-use limiter::{BillingDay, Calendar, CustomerPlan, Leeway, Plan, Quota, Rule};
+use limiter::internals::{Leeway, Rule};
+use limiter::{BillingDay, Calendar, CustomerPlan, Plan, Quota};
 
 use crate::error::BenchError;
 
@@ -54,7 +55,7 @@ impl TestedPlan {
             let settings = config.limit_settings.get(index);
             let Some(source) = settings.and_then(|it| it.customers.as_ref()) else { continue };
             let is_billed = source.has_billing_days();
-            for plan @ CustomerPlan { name, quota } in source.plans() {
+            for plan @ CustomerPlan { name, quota, .. } in source.plans() {
                 let name = name.clone().expect("a plan in a file has a name");
                 let number = u16::try_from(config.plan.rules().len() + plans.len()).ok();
                 let number = number.filter(|_| plans.len() < PLANS_MAX);

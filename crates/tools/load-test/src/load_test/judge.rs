@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use lab::worst_window::DecisionInterval;
-use limiter::{AppliedRule, Limiter, Request, ReserveOptions};
+use limiter::internals::AppliedRule;
+use limiter::{Limiter, ReserveOptions};
 
 use super::blocks::{Attempt, BlockJudge, LockoutFigures};
 use super::figures::{KeyDenials, RuleFigures, Slice};
@@ -365,7 +366,7 @@ fn decide_exactly(
     check: &Check,
     met: &[AppliedRule],
 ) -> ExactDecision {
-    let request = Request { details: true, ..check.call.to_request() };
+    let request = check.call.to_request().with_details(true);
     let decision = match (&check.answer, check.hold_ns) {
         (None, _) => return ExactDecision::default(),
         (Some(_), None) => exact.decide(sent_ns, &request),
@@ -373,7 +374,7 @@ fn decide_exactly(
             // The expiry stands for the commit.
             let ttl = Some(Duration::from_nanos(answer.received_ns - sent_ns + hold_ns));
             exact
-                .reserve(sent_ns, &[request], &ReserveOptions { ttl, ..ReserveOptions::default() })
+                .reserve(sent_ns, &[request], &ReserveOptions::default().with_ttl(ttl))
                 .map(|it| it.decision)
         }
     };

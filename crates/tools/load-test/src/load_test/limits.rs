@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use config::{Config, HostContext};
-use limiter::{AppliedRule, Leeway, Limit, Limiter, Lockout, Plan, Quota, Request, Rule, Selector};
+use limiter::internals::{AppliedRule, Leeway, Rule};
+use limiter::{Limit, Limiter, Lockout, Plan, Quota, Request, Selector};
 use serde::{Deserialize, Serialize};
 
 use super::customers::{self, TestedPlan};
@@ -26,7 +27,7 @@ pub(super) struct Call {
 impl Call {
     pub(super) fn to_request(&self) -> Request<'_> {
         let mut request = Request::check(self.endpoint.as_bytes(), self.key.as_bytes());
-        let attributes = self.attributes.iter().take(limiter::ATTRIBUTES_MAX);
+        let attributes = self.attributes.iter().take(limiter::internals::ATTRIBUTES_MAX);
         request
             .attributes
             .extend(attributes.map(|(name, value)| (name.as_bytes(), value.as_bytes())));

@@ -273,10 +273,9 @@ impl<'p> Player<'p> {
             frame.want_wait(self.max_wait_us.is_none().then_some(NeededWait::AtMost(u32::MAX)));
             // The padding for headers leaves room for the details too.
             frame.want_headers(self.wants_details);
-            let options = ReserveOptions { ttl: Some(SLOT_TTL), ..ReserveOptions::default() };
+            let options = ReserveOptions::default().with_ttl(SLOT_TTL);
             checks.iter().try_for_each(|check| {
-                let request =
-                    limiter::Request { details: self.wants_details, ..check.call.to_request() };
+                let request = check.call.to_request().with_details(self.wants_details);
                 match check.hold_ns {
                     Some(_) => frame.reserve(&request, &options, self.max_wait_us),
                     None => frame.check(&request, self.max_wait_us),

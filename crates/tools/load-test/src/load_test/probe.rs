@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use limiter::forwarded::CountedEvent;
-use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Limit, Missing, Network, Selector};
+use limiter::internals::{ATTRIBUTES_MAX, CountedEvent, DEFAULT_UNIT};
+use limiter::{Limit, Missing, Network, Selector};
 
 use super::identity::Identity;
 use super::limits::{Call, Limits, TestedRule};
@@ -149,7 +149,7 @@ pub(super) fn shared_rules(limits: &Limits, call: &Call, twin: &Call) -> Vec<u16
             || !limits.rule(met.rule_number).listed_keys().is_empty()
     });
     // The test reports no response.
-    let can_spend = |met: &limiter::AppliedRule| {
+    let can_spend = |met: &limiter::internals::AppliedRule| {
         let event = limits.rule(met.rule_number).rule.counted_event();
         met.cost > 0 || !matches!(event, Some(CountedEvent::Response { .. }))
     };

@@ -1,7 +1,8 @@
 //! The overshoot that a limit promises, and the default threshold that follows from it.
 
 use config::ceiling::ClusterProfile;
-use limiter::{Leeway, WhenLate};
+use limiter::WhenLate;
+use limiter::internals::{Leeway, unknown_variant};
 use serde::Serialize;
 
 use super::limits::TestedRule;
@@ -33,6 +34,7 @@ impl Promise {
         Self::new(recording, rule, members, cluster.is_disturbed())
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn new(
         recording: &Recording,
         rule: TestedRule<'_>,
@@ -43,6 +45,7 @@ impl Promise {
         let setting = match leeway(recording, rule, members).when_late {
             WhenLate::Allow => "when_late",
             WhenLate::Deny => "overdraft",
+            _ => unknown_variant(),
         };
         // No peer has the usage that a node loses when it is killed.
         if members > 1 && rule.rule.is_per_node() && recording.cluster.has_outages() {

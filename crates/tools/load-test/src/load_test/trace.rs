@@ -4,7 +4,8 @@ use std::io;
 use std::net::IpAddr;
 
 use lab::compare::trace::{CallKind, SortedCalls, TraceCall};
-use limiter::{DEFAULT_UNIT, Limit, caller_network};
+use limiter::Limit;
+use limiter::internals::{DEFAULT_UNIT, caller_network};
 
 use super::identity::Identity;
 use super::limits::Call;

@@ -6,7 +6,8 @@
 //! Under a lockout, one more key gets blocked at one node, and then tries all of them.
 //! The keys of `attacks.rs` come on top.
 
-use limiter::{DEFAULT_UNIT, Quota, Rate};
+use limiter::internals::DEFAULT_UNIT;
+use limiter::{Quota, Rate};
 use rng::Rng;
 
 use super::attacks::{self, AttackCheck};

@@ -33,10 +33,9 @@ pub fn issue_for_listeners(folder: &Folder, name: &str) -> Result<TlsFiles, Benc
         .expect("the authority has just been created")
         .issue(CertificateUse::Server, &["127.0.0.1".into()], now_s, DEFAULT_NODE_DAYS)
         .map_err(failed)?;
-    Ok(TlsFiles {
-        ca: folder.write(&format!("{name}-access-ca.pem"), &ca.certificate)?,
-        cert: folder.write(&format!("{name}-server.pem"), &issued.certificate)?,
-        key: folder.write(&format!("{name}-server.key"), &issued.key)?,
-        secret: None,
-    })
+    Ok(TlsFiles::new(
+        folder.write(&format!("{name}-access-ca.pem"), &ca.certificate)?,
+        folder.write(&format!("{name}-server.pem"), &issued.certificate)?,
+        folder.write(&format!("{name}-server.key"), &issued.key)?,
+    ))
 }

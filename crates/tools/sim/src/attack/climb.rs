@@ -2,7 +2,7 @@
 //!
 //! The target, the seed and the effort determine a climb completely.
 
-use limiter::Leeway;
+use limiter::internals::Leeway;
 use rng::Rng;
 
 use super::mutate::{bound_burst, draw, mutate};

@@ -1,6 +1,6 @@
 //! Generates random attacks from patterns that are known to cause overshoot, and mutates them.
 
-use limiter::Leeway;
+use limiter::internals::Leeway;
 use rng::Rng;
 
 use super::plan::{

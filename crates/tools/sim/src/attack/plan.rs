@@ -1,6 +1,6 @@
 //! The description of an attack: one limit, a schedule of requests, and faults.
 
-use limiter::Leeway;
+use limiter::internals::Leeway;
 
 use crate::clock::{MS, SECOND};
 use crate::network::Partition;

@@ -1,6 +1,6 @@
 //! A search for attacks: runs the climbs for each target in turn and reports their results.
 
-use limiter::Leeway;
+use limiter::internals::Leeway;
 
 use super::climb::{Effort, climb};
 use super::finds::{AttackFind, AttackFinds, Origin};

@@ -6,7 +6,8 @@
 use std::fmt::{self, Display};
 use std::num::NonZeroU32;
 
-use limiter::{Leeway, WhenLate};
+use limiter::WhenLate;
+use limiter::internals::Leeway;
 
 use super::plan::{
     Attack, AttackFault, END_US_MAX, FAULTS_MAX, KEYS_MAX, LINK_DELAYS_MAX, LinkDelay, MOVES_MAX,

@@ -1,6 +1,6 @@
 //! Feeds calls to one algorithm on a standalone node, and measures the decisions.
 
-use limiter::{Request, RequestError, StoreConfig, WhenFull};
+use limiter::{Request, RequestError, StoreConfig};
 
 use super::SimAlgorithm;
 use super::exact_node::ExactNode;
@@ -86,10 +86,5 @@ impl AlgorithmRun {
 
 /// A store of at most `entries_max` entries. Further keys share one bucket.
 pub(super) fn store(entries_max: u64) -> StoreConfig {
-    StoreConfig {
-        memory_bytes: MEMORY_BYTES,
-        entries_max: Some(entries_max),
-        when_full: WhenFull::Overflow,
-        secret: *b"compare, no node",
-    }
+    StoreConfig::new(MEMORY_BYTES, *b"compare, no node").with_entries_max(Some(entries_max))
 }

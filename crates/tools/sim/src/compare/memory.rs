@@ -96,7 +96,12 @@ mod tests {
 
     #[test]
     fn the_largest_tables_count() {
-        let usage = |entries, table_bytes| Usage { entries, entries_max: 9, table_bytes };
+        let usage = |entries, table_bytes| {
+            let mut usage = Usage::default();
+            usage.entries = entries;
+            usage.table_bytes = table_bytes;
+            usage
+        };
         let mut memory = TableMemory::default();
         for seen in [usage(1, 100), usage(3, 100), usage(2, 100), usage(2, 80)] {
             memory.sample(seen);

@@ -248,18 +248,12 @@ mod tests {
     use super::*;
 
     fn verdict(allowed: bool, wait_ns: u64, delay_ns: u64) -> Verdict<'static> {
-        Verdict {
-            limit_name: "compared",
-            allowed,
-            reason: if allowed { Reason::Ok } else { Reason::Limit },
-            shadow: false,
-            limit: None,
-            remaining: None,
-            reset_after: Wait::ZERO,
-            retry_after: Wait::from_ns(wait_ns),
-            delay: Wait::from_ns(delay_ns),
-            window: Wait::ZERO,
-        }
+        let mut verdict =
+            Verdict::uncounted("compared", if allowed { Reason::Ok } else { Reason::Limit });
+        verdict.allowed = allowed;
+        verdict.retry_after = Wait::from_ns(wait_ns);
+        verdict.delay = Wait::from_ns(delay_ns);
+        verdict
     }
 
     fn meter() -> DecisionMeter {

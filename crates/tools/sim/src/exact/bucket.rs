@@ -1,7 +1,7 @@
 //! An exact central token bucket.
 
 use limiter::Rate;
-use limiter::replication::TickParameters;
+use limiter::internals::TickParameters;
 
 /// A bucket that counts ticks in true time.
 ///

@@ -8,7 +8,7 @@ mod figures;
 mod load;
 mod table;
 
-use limiter::replication::RoundTrip;
+use limiter::internals::RoundTrip;
 
 use crate::clock::{MS, SECOND};
 use crate::network::LinkMatrix;

@@ -42,12 +42,9 @@ impl FleetTable {
         algorithm: SimAlgorithm,
     ) -> Result<Self, String> {
         if let Some(size) =
-            sizes.iter().find(|size| !(2..=limiter::replication::MEMBERS_MAX).contains(size))
+            sizes.iter().find(|size| !(2..=limiter::internals::MEMBERS_MAX).contains(size))
         {
-            return Err(format!(
-                "`N={size}` is not from 2 to {}",
-                limiter::replication::MEMBERS_MAX
-            ));
+            return Err(format!("`N={size}` is not from 2 to {}", limiter::internals::MEMBERS_MAX));
         }
         let mut table = Self { sizes, ..Self::default() };
         for word in words {

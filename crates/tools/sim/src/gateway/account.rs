@@ -101,7 +101,7 @@ impl CallAccount {
     pub(super) fn handle_renewal(
         &mut self,
         origin: AnswerOrigin,
-        Settled { outcome, ttl }: Settled,
+        Settled { outcome, ttl, .. }: Settled,
         lease_ns: u64,
         arrives_ns: Option<u64>,
     ) {

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::{
-    Costs, DEFAULT_UNIT, Op, Reason, ReserveAnswer, ReserveOptions, ReserveTicket, Settlement,
-};
+use limiter::internals::{DEFAULT_UNIT, ReserveAnswer, ReserveTicket};
+use limiter::{Costs, Op, Reason, ReserveOptions, Settlement};
 
 use super::account::{AnswerOrigin, CallAccount};
 use super::judge::GatewayJudge;
@@ -47,10 +46,9 @@ impl Simulation {
     pub(crate) fn reserve(&mut self, index: usize) {
         let call = &self.gateway_load().calls[index];
         let Some(node) = self.accepting_from(call.node) else { return };
-        let options = ReserveOptions {
-            ttl: call.ttl_ns.map(Duration::from_nanos),
-            min_costs: call.minimum.map(costs).unwrap_or_default(),
-        };
+        let options = ReserveOptions::default()
+            .with_ttl(call.ttl_ns.map(Duration::from_nanos))
+            .with_min_costs(call.minimum.map(costs).unwrap_or_default());
         let (process, local_ns) = self.running(node);
         let (limiter, key) = (Arc::clone(&process.limiter), KeyRequest::new(0, call.key));
         let answer = limiter

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use limiter::{BucketId, OnExpiry, Settled};
+use limiter::internals::BucketId;
+use limiter::{OnExpiry, Settled};
 
 use super::account::{AnswerOrigin, CallAccount};
 use super::summary::GatewayTally;

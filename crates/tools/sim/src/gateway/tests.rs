@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::replication::{Delta, SaveScope, Sender, When};
+use limiter::internals::{Delta, SaveScope, Sender, When};
 use limiter::{Op, ReserveOptions, Settlement};
 
 use super::{CallAction, CallStep, GatewayCall, GatewayLoad, scenario};
@@ -69,7 +69,7 @@ fn finds_a_slot_that_is_freed_while_its_call_runs() {
 fn finds_a_slot_that_belongs_to_no_call() {
     let found = violations(|simulation| {
         let ((process, local_ns), key) = (simulation.running(0), KeyRequest::new(0, 0));
-        let options = ReserveOptions { ttl: Some(Duration::from_secs(3)), ..Default::default() };
+        let options = ReserveOptions::default().with_ttl(Duration::from_secs(3));
         process.limiter.reserve(local_ns, &[key.costing(1)], &options).unwrap();
     });
     assert!(found.contains("a slot is lost"), "{found}");
@@ -105,7 +105,7 @@ fn a_node_moves_a_slot_to_the_time_in_its_record() {
         simulation.run_to(simulation.now_ns + SECOND);
         let (process, ns) = simulation.running(1);
         let mut saved = Vec::new();
-        let all = (limiter::replication::StorePart::START, usize::MAX);
+        let all = (limiter::internals::StorePart::START, usize::MAX);
         let saver = process.limiter.saver();
         saver.track(ns, SaveScope::All, true);
         saver.save_changes(ns + 7 * SECOND / 4, SaveScope::All, all, &mut saved);
@@ -114,7 +114,7 @@ fn a_node_moves_a_slot_to_the_time_in_its_record() {
 }
 
 /// Changes the slots of the call's key on node 1, each by a count and at an age.
-fn add_slots(simulation: &mut Simulation, changes: &[(i64, u64)]) -> limiter::BucketId {
+fn add_slots(simulation: &mut Simulation, changes: &[(i64, u64)]) -> limiter::internals::BucketId {
     let ((process, ns), bucket) = (simulation.running(1), simulation.judge().slots_of(0));
     let sender = Sender { index: 1, is_calm: true, adds_usage: true };
     for &(spent, age_ns) in changes {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::forwarded::{Field, KEY_FIELD, Readings, ResponsePart};
+use limiter::internals::{Field, KEY_FIELD, Readings, ResponsePart};
 use limiter::{
     Answer, Decision, Limiter, Operation, Reason, Request, ReservationId, ReserveOptions,
     SettleOutcome, Settlement,
@@ -77,8 +77,7 @@ impl LifeClient<'_> {
         ttl_ns: u64,
     ) -> (Reply, Option<ReservationId>) {
         let limiter = Arc::clone(&self.limiter);
-        let options =
-            ReserveOptions { ttl: Some(Duration::from_nanos(ttl_ns)), ..ReserveOptions::default() };
+        let options = ReserveOptions::default().with_ttl(Duration::from_nanos(ttl_ns));
         let reserved = limiter.reserve(self.local_ns, &[request], &options);
         let reserved = reserved.expect("the request is valid");
         self.note("reserves", &reserved.reservation);

@@ -1,6 +1,7 @@
 //! The plain life: five limits that never change, under checks, refunds, grants and resets.
 
-use limiter::{BucketId, Op, Operation};
+use limiter::internals::BucketId;
+use limiter::{Op, Operation};
 use rng::Rng;
 
 use super::LifeRun;

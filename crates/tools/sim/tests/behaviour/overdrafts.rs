@@ -1,6 +1,7 @@
 //! With an overdraft, honest keys get local answers, and an attacker gets no more than its price.
 
-use limiter::{Leeway, WhenLate};
+use limiter::WhenLate;
+use limiter::internals::Leeway;
 use rng::Rng;
 use sim::attack::finds::AttackFinds;
 use sim::attack::{AttackSearch, BurstScale, Effort, Family};

@@ -1,6 +1,6 @@
 //! Partition quotas are whole units that sum to the limit, however the cluster splits.
 
-use limiter::replication::{Members, View, ViewMember, member_id};
+use limiter::internals::{Members, View, ViewMember, member_id};
 use rng::Rng;
 
 #[test]

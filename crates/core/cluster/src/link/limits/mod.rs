@@ -4,8 +4,8 @@ mod translate;
 
 use std::collections::BTreeSet;
 
-use limiter::replication::{Delta, Members, SnapshotEntry};
-use limiter::{BucketId, Limiter};
+use limiter::Limiter;
+use limiter::internals::{BucketId, Delta, Members, SnapshotEntry};
 use wire::peer::{
     BatchFrame, LIMITS_PART_MAX, LimitParameters, LimitsFrame, write_limits, write_terms,
 };

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::replication::{Delta, RuleGenerations, SnapshotEntry, TickParameters};
-use limiter::{BucketId, Plan};
+use limiter::Plan;
+use limiter::internals::{BucketId, Delta, RuleGenerations, SnapshotEntry, TickParameters};
 use wire::peer::{LIMITS_MAX, LimitParameters};
 
 /// The rule number of a limit that a reload removed.
@@ -244,7 +244,7 @@ fn rescale(ticks: i64, scale: Option<(u64, u64)>) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use limiter::replication::When;
+    use limiter::internals::When;
     use limiter::{Limit, Quota, Rate, Unmatched};
 
     use super::*;

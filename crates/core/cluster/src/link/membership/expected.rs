@@ -1,7 +1,7 @@
 //! Corrects the number of expected members. It begins as a count of addresses, and falls when two
 //! of them turn out to lead to one node.
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 
 use super::Membership;
 

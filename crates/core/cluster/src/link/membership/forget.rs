@@ -1,6 +1,6 @@
 //! Selects the missing members to forget, for an operator or after a timeout.
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 
 use super::{Membership, Peer};
 use crate::context::NodeContext;

@@ -12,7 +12,7 @@ mod per_member;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use limiter::replication::{MEMBERS_MAX, Members, View, ViewMember, member_id};
+use limiter::internals::{MEMBERS_MAX, Members, View, ViewMember, member_id};
 use wire::peer::Cursor;
 
 use self::expected::Expected;

@@ -1,7 +1,7 @@
 //! A *newcomer* is a linked node that is no member yet, because it serves no checks. It has an index
 //! and gets every batch, but it lowers nobody's quota. The new process of a restart joins as one too.
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 
 use super::Membership;
 

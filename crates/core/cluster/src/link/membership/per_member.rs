@@ -2,7 +2,7 @@
 
 use std::ops::{Index, IndexMut};
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 
 /// A `T` for each linked peer. Indexing panics for any other peer.
 pub(crate) type PerLink<T> = PerMember<T>;

@@ -1,6 +1,6 @@
 //! Receives the chunks of one peer, and merges them into the limiter.
 
-use limiter::replication::{
+use limiter::internals::{
     ChunkScope, MergeBase, MergeChunk, Replica, SavedBucket, SnapshotEntry, TailRow,
 };
 use wire::peer::MergeStep;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use limiter::replication::Members;
+use limiter::internals::Members;
 
 use crate::link::limits::{LimitTables, RuleMap};
 use crate::link::membership::{Membership, PerLink};

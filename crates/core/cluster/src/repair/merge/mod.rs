@@ -24,7 +24,7 @@ mod fetch;
 mod queue;
 mod urgent;
 
-use limiter::replication::{ChunkScope, Members, MergeBase, VersionVector};
+use limiter::internals::{ChunkScope, Members, MergeBase, VersionVector};
 
 pub(crate) use self::download::{MergeDownload, MergeRequest};
 use self::fetch::Fetches;

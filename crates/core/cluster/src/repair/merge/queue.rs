@@ -5,15 +5,16 @@
 //! | an *urgent* merge | the peer lacks batches: it joins, or returns from a partition |
 //! | a comparison of all buckets | the peer has asked for one after a change of the membership |
 //! | a comparison of some rules | the peer [fetches](super::fetch) them |
-//! | *listed* buckets | [they may differ](limiter::replication::RepairList) without a missing batch |
+//! | *listed* buckets | [they may differ](limiter::internals::RepairList) without a missing batch |
 //!
 //! A queue advances in *steps*, whose work counts in entries. An urgent merge goes first, and as fast
 //! as the peer takes it. A comparison and listed buckets take turns, with a pause after each step.
 
 use std::collections::BTreeSet;
 
-use limiter::BucketId;
-use limiter::replication::{BucketSet, ChunkScope, Members, MergeChunk, PARTS, SnapshotEntry};
+use limiter::internals::{
+    BucketId, BucketSet, ChunkScope, Members, MergeChunk, PARTS, SnapshotEntry,
+};
 use wire::peer::MergeStep;
 
 use crate::config::MS;

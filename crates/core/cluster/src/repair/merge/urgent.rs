@@ -3,7 +3,7 @@
 //! The node prefers a *catch-up*, which moves only the buckets with usage that it lacks. That needs a
 //! peer whose tail still has those batches. A *snapshot* moves all buckets, and is the last resort.
 
-use limiter::replication::{ChunkScope, Members, MergeBase, VersionVector, rendezvous};
+use limiter::internals::{ChunkScope, Members, MergeBase, VersionVector, rendezvous};
 
 use super::Merges;
 use crate::context::NodeContext;

@@ -3,8 +3,7 @@
 //! Some must follow local usage on the same stream. They are withheld until the next early flush,
 //! so that one batch serves all the peers that wait.
 
-use limiter::BucketId;
-use limiter::replication::Members;
+use limiter::internals::{BucketId, Members};
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingAcks {

@@ -1,8 +1,7 @@
 //! Reads the logs of sent and received batches, to find the usage that a lost peer may lack. That
 //! usage must come off this group's partition quota in full.
 
-use limiter::BucketId;
-use limiter::replication::When;
+use limiter::internals::{BucketId, When};
 
 use super::received::ReceivedLog;
 use super::sent::SentLog;
@@ -16,7 +15,7 @@ pub(super) struct LossEvidence<'a> {
     pub(super) since_ns: u64,
 }
 
-/// The usage that lost peers may lack. [`limiter::replication::Loss`] describes the lists.
+/// The usage that lost peers may lack. [`limiter::internals::Loss`] describes the lists.
 #[derive(Debug, Default)]
 pub(super) struct MissedUsage {
     pub(super) fold: Vec<(BucketId, When, i64)>,
@@ -71,7 +70,7 @@ pub(super) fn mark_replicated(sent: &mut SentLog, received: &mut ReceivedLog) {
 
 #[cfg(test)]
 mod tests {
-    use limiter::replication::{Delta, PackedUsage};
+    use limiter::internals::{Delta, PackedUsage};
 
     use super::*;
 

@@ -12,7 +12,7 @@ mod returns;
 mod sender;
 mod sent;
 
-use limiter::replication::{
+use limiter::internals::{
     BatchPlace, Delta, Loss, Members, PackedUsage, PartSet, Sender, segment_start,
 };
 use wire::peer::{LedgerStep, ReceiptsFrame};

@@ -4,7 +4,7 @@
 //! Their two majorities share a node, whose receipts show at least one of them that it lacks a batch
 //! of its rival. That one does not skip.
 
-use limiter::replication::{MEMBERS_MAX, Members};
+use limiter::internals::{MEMBERS_MAX, Members};
 use wire::peer::{Cursor, Receipt, ReceiptsFrame, write_receipts};
 
 use crate::context::NodeContext;

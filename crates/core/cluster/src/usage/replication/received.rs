@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use limiter::replication::PackedUsage;
+use limiter::internals::PackedUsage;
 
 use crate::timeouts::PeerTimeouts;
 
@@ -84,8 +84,7 @@ impl LoggedBatch {
 
 #[cfg(test)]
 mod tests {
-    use limiter::BucketId;
-    use limiter::replication::{Delta, When};
+    use limiter::internals::{BucketId, Delta, When};
 
     use super::*;
     use crate::DEFAULT_FAILURE_TIMEOUT_NS;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use limiter::replication::{ChunkScope, Delta, VersionVector, part_of};
+use limiter::internals::{ChunkScope, Delta, VersionVector, part_of};
 
 use crate::context::NodeContext;
 use crate::link::membership::Membership;

@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use limiter::BucketId;
-use limiter::replication::{BatchPlace, Delta, Members, RoundTrip, segment_end};
+use limiter::internals::{BatchPlace, BucketId, Delta, Members, RoundTrip, segment_end};
 use wire::peer::{BATCH_DELTAS_MAX, BatchWriter};
 
 use super::lateness::{LateTally, REACTION_NS, patience_ns};

@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use limiter::BucketId;
-use limiter::replication::Delta;
+use limiter::internals::{BucketId, Delta};
 
 /// Above this size the node drops its slowest peer, instead of running out of memory.
 const SENT_BYTES_MAX: usize = 64 << 20;

@@ -4,10 +4,9 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::replication::PendingReply;
+use limiter::internals::{DEFAULT_UNIT, PendingReply, ReserveAnswer};
 use limiter::{
-    Answer, Costs, DEFAULT_UNIT, Decision, Op, Reason, Request, ReservationId, ReserveAnswer,
-    ReserveOptions, Settlement,
+    Answer, Costs, Decision, Op, Reason, Request, ReservationId, ReserveOptions, Settlement,
 };
 use parking_lot::Mutex;
 use rng::Rng;
@@ -154,7 +153,7 @@ impl Client {
         let from_ns = self.world.lock().now_ns();
         let key = self.key.0.to_string();
         let request = Request::check(self.key.service().name().as_bytes(), key.as_bytes());
-        let request = Request { details: true, ..request };
+        let request = request.with_details(true);
         let mut asking = Asking { process, key: self.key, wait_ms, hangs_up, id: None };
         let reply = match question {
             Question::Check { cost } => asking.check(&request.with_cost(cost), cost).await,
@@ -244,7 +243,7 @@ impl Asking<'_> {
         let process = self.process;
         let limiter = &process.limiter;
         let ttl = Some(Duration::from_millis(TTL_MS));
-        let options = ReserveOptions { ttl, min_costs: costs(least) };
+        let options = ReserveOptions::default().with_ttl(ttl).with_min_costs(costs(least));
         let answer =
             limiter.check_reserve(process.now_ns(), &[request], &options, self.wait_ms > 0);
         let mut answer = answer.expect("a valid request");

@@ -239,7 +239,7 @@ impl File {
             let Some(day) = self.day(key) else { continue };
             let day = BillingDay::new(1, day).expect("a valid day");
             let quota = self.quota(service, self.tier(key)).with_billing_day(day);
-            let plan = table.add_plan(CustomerPlan { name: None, quota }).expect("a valid plan");
+            let plan = table.add_plan(CustomerPlan::new(None, quota)).expect("a valid plan");
             table.add_row(key.0.to_string().as_bytes(), plan).expect("a valid row");
         }
         table.finish()

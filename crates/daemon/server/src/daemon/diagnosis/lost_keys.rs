@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use config::display::escaped;
-use limiter::Rule;
+use limiter::internals::Rule;
 use wire::forwarded::Source;
 
 use super::alarm::{PATIENCE_NS, RecentRate};

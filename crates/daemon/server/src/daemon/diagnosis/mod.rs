@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use config::LiveSettings;
 use config::display::escaped;
-use limiter::{Plan, RuleCounts};
+use limiter::Plan;
+use limiter::internals::RuleCounts;
 use tokio::time::MissedTickBehavior;
 
 use self::lost_keys::LostKeys;

@@ -1,7 +1,7 @@
 //! Sends a node minutes of traffic on virtual time, and reads its notices.
 
 use limiter::Request;
-use limiter::forwarded::ResponsePart;
+use limiter::internals::ResponsePart;
 use wire::forwarded::RawRequest;
 
 use super::*;
@@ -239,9 +239,10 @@ fn only_as_many_attributes_are_awaited_as_a_check_can_carry() {
     let limit = |at| {
         format!("[[limit]]\nname = 'l{at}'\nendpoint = '/{at}'\nrate = '9/s'\npresent = 'a{at}'\n")
     };
-    let mut site = Site::new(&String::from_iter((0..=limiter::ATTRIBUTES_MAX).map(limit)));
+    let mut site =
+        Site::new(&String::from_iter((0..=limiter::internals::ATTRIBUTES_MAX).map(limit)));
     site.serve(1, &[(CHECKS_MIN, ANONYMOUS)]);
-    assert_eq!(site.node.undeclared_attributes().len(), limiter::ATTRIBUTES_MAX);
+    assert_eq!(site.node.undeclared_attributes().len(), limiter::internals::ATTRIBUTES_MAX);
 }
 
 #[test]

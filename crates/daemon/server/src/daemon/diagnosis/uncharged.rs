@@ -5,7 +5,8 @@
 use std::collections::HashMap;
 
 use config::display::escaped;
-use limiter::{DEFAULT_UNIT, Plan, RuleCounts};
+use limiter::Plan;
+use limiter::internals::{DEFAULT_UNIT, RuleCounts};
 
 use super::alarm::Alarm;
 use super::{CHECKS_MIN, Found, Observation};
@@ -80,7 +81,7 @@ impl Uncharged {
 
 #[cfg(test)]
 mod tests {
-    use limiter::forwarded::CountedEvent;
+    use limiter::internals::CountedEvent;
     use limiter::{Limit, Quota, Unmatched};
 
     use super::*;

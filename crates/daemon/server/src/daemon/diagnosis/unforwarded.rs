@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use config::display::escaped;
-use limiter::forwarded::CountedEvent;
+use limiter::internals::CountedEvent;
 
 use super::alarm::Alarm;
 use super::{CHECKS_MIN, Found, Observation};
@@ -183,7 +183,7 @@ const REMEDY: &str = "count requests instead, or use nginx's module, HAProxy wit
 
 #[cfg(test)]
 mod tests {
-    use limiter::RuleCounts;
+    use limiter::internals::RuleCounts;
 
     use super::super::alarm::PATIENCE_NS;
     use super::*;

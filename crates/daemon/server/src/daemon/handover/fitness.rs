@@ -5,7 +5,8 @@
 //! peers will.
 
 use member::Settings;
-use member::tls::{Credentials, TlsTrust};
+use member::internals::TlsTrust;
+use member::tls::Credentials;
 use serde::{Deserialize, Serialize};
 
 use super::Inheritance;

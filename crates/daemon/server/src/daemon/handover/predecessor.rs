@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
-use member::Restored;
+use member::internals::Restored;
 use persist::handover::UsageReceiver;
 
 use super::channel::{

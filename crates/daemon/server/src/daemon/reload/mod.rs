@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use config::{Applied, Bundle, Config, ConfigErrors, HostContext, SettingValues};
-use limiter::{CARRIED, Plan, Replaced, Rule};
+use limiter::internals::{CARRIED, Rule};
+use limiter::{Plan, Replaced};
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
 

@@ -110,7 +110,7 @@ impl Renewal {
 
     fn files(&self) -> Vec<PathBuf> {
         let mut files: Vec<_> = self.source.files().map(PathBuf::from).collect();
-        if let Some(TlsFiles { ca, cert, key, secret }) = &self.member_files {
+        if let Some(TlsFiles { ca, cert, key, secret, .. }) = &self.member_files {
             files.extend([ca, cert, key].into_iter().chain(secret).cloned());
         }
         files

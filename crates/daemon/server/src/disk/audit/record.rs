@@ -3,7 +3,8 @@
 //! A record has the length of its fields (u16, little-endian), its kind (u8), and the fields. The
 //! length lets a reader skip fields and kinds that a later version adds.
 
-use limiter::{Leeway, Spend, SpendKind, WhenLate};
+use limiter::WhenLate;
+use limiter::internals::{Leeway, Spend, SpendKind};
 
 /// Maximum length of a string in a record, in bytes. The encoder truncates longer ones.
 pub const TEXT_BYTES_MAX: usize = 255;

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use config::KeySample;
-use limiter::{Plan, Spend, Witness};
+use limiter::Plan;
+use limiter::internals::{Spend, Witness};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -150,7 +151,8 @@ impl AuditHandle {
 mod tests {
     use std::time::Duration;
 
-    use limiter::{SpendKind, Unmatched};
+    use limiter::Unmatched;
+    use limiter::internals::SpendKind;
 
     use super::*;
 

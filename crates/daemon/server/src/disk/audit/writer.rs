@@ -7,7 +7,8 @@ use std::time::Duration;
 use std::{io, thread};
 
 use config::AuditSettings;
-use limiter::{Plan, Quota, Rate, Spend};
+use limiter::internals::{Spend, unknown_variant};
+use limiter::{Plan, Quota, Rate};
 use tokio::sync::oneshot;
 
 use super::block::append_block;
@@ -375,7 +376,8 @@ fn limit_records(plan: &Plan) -> Vec<Option<AuditRecord>> {
 }
 
 /// Returns the definition of `rule`, or `None` if it counts nothing.
-fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
+#[deny(clippy::wildcard_enum_match_arm)]
+fn limit_record(plan: &Plan, rule: &limiter::internals::Rule) -> Option<AuditRecord> {
     let rule_number = rule.rule_number();
     let (id, name) = (rule.id(), rule.label().to_owned());
     // The rule for per-request limits has no entry in the configuration.
@@ -421,5 +423,6 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
                 rule.quota().algorithm().expect("a counting quota has an algorithm").to_owned();
             AuditRecord::Other(OtherRecord { rule_number, id, shadow, fast, algorithm, name })
         }
+        _ => unknown_variant(),
     })
 }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::fs;
 use std::path::Path;
 
-use limiter::replication::{BatchPlace, PARTS, ShareConfig, StorePart, VersionVector};
+use limiter::internals::{BatchPlace, PARTS, ShareConfig, StorePart, VersionVector};
 use limiter::{Limit, Limiter, Op, Plan, Quota, Rate, Request, StoreConfig, Unmatched};
 use persist::HostClocks;
 use persist::journal::{JournalIndex, JournalInput, JournalWriter, UsageIdentity, frames};
@@ -30,11 +30,11 @@ impl MemberProcess {
             burst: BURST,
         };
         let plan = Plan::compile(vec![Limit::new("l", quota)], Unmatched::Allow).unwrap();
-        let members = vec![limiter::replication::ViewMember { index: 0, id: Some(1) }];
-        let view = limiter::replication::View {
+        let members = vec![limiter::internals::ViewMember { index: 0, id: Some(1) }];
+        let view = limiter::internals::View {
             members,
             me: 0,
-            reachable: limiter::replication::Members::only(0),
+            reachable: limiter::internals::Members::only(0),
             isolated: false,
         };
         let share = ShareConfig { sync_interval_ns: 200_000_000, view };
@@ -98,7 +98,7 @@ impl MemberProcess {
                 now_ns,
                 everything,
                 &VersionVector::default(),
-                limiter::replication::ChunkScope::All,
+                limiter::internals::ChunkScope::All,
             )
             .rows;
         let units = rows.iter().map(|row| row.units.unsigned_abs()).max().unwrap_or(0);

@@ -16,8 +16,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use limiter::Limiter;
-use limiter::replication::OwedTakes;
-use member::{Member, Restored};
+use limiter::internals::OwedTakes;
+use member::Member;
+use member::internals::Restored;
 use parking_lot::Mutex;
 use persist::HostClocks;
 use persist::journal::{JournalIndex, JournalInput, JournalWriter, UsageIdentity, track};

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use limiter::Limiter;
-use limiter::replication::OwedTakes;
+use limiter::internals::OwedTakes;
 use persist::HostClocks;
 
 use super::LOG_TARGET;

@@ -251,7 +251,7 @@ fn a_limit_that_a_reload_removed_does_not_return_with_its_usage() {
 #[test]
 fn files_that_cannot_be_loaded_completely_are_kept_unchanged() {
     let other_secret = StoreConfig::new(64 << 20, [8; 16]);
-    let no_room = StoreConfig { entries_max: Some(1), ..StoreConfig::new(1 << 20, SECRET) };
+    let no_room = StoreConfig::new(1 << 20, SECRET).with_entries_max(Some(1));
     let newer_format = |bytes: &mut Vec<u8>| {
         let (at, length, _) = frames(bytes).last().unwrap();
         bytes[at + 8] = 3;

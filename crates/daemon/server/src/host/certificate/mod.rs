@@ -9,7 +9,8 @@ use std::fmt;
 use std::ops::Range;
 
 use config::display;
-use member::tls::{Expiry, without_comments};
+use member::internals::without_comments;
+use member::tls::Expiry;
 use pem::{EncodeConfig, LineEnding, Pem};
 use rcgen::string::Ia5String;
 use rcgen::{

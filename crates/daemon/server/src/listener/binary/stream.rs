@@ -12,7 +12,7 @@ use std::time::Duration;
 use arrayvec::ArrayVec;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use limiter::BATCH_MAX;
+use limiter::internals::BATCH_MAX;
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, read};
 use rustix::net::send;

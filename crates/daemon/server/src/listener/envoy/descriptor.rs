@@ -1,7 +1,8 @@
 //! Turns the descriptors of a call into requests to the limiter, for every method.
 
 use config::descriptor::{MappedRequest, is_kuadrant_limit};
-use limiter::{ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT, Decision, Op, Reason, Request};
+use limiter::internals::{ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT};
+use limiter::{Decision, Op, Reason, Request};
 use tonic::Status;
 use wire::path::Paths;
 

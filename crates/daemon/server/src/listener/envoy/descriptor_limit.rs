@@ -2,7 +2,8 @@
 //!
 //! `descriptor.rs` decides whether it applies.
 
-use limiter::{KEY_BYTES_MAX, Op, Rate, Request, Terms, Verdict, Wait};
+use limiter::internals::{KEY_BYTES_MAX, Terms, unknown_variant};
+use limiter::{Op, Rate, Request, Verdict, Wait};
 
 use super::messages::{RateLimitOverride, Unit};
 
@@ -55,6 +56,7 @@ impl SuppliedLimit {
     }
 
     /// The request that applies `op` with `cost` to the bucket.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn request(&self, op: Op, cost: u64) -> Request<'_> {
         let cost = match (self.count, op) {
             (1.., _) => cost,
@@ -62,6 +64,7 @@ impl SuppliedLimit {
             // limiter make that denial, so that the other descriptors of the call spend nothing.
             (0, Op::Check | Op::Peek) => u64::MAX,
             (0, Op::Debit | Op::Refund | Op::Reset) => 0,
+            _ => unknown_variant(),
         };
         Request::check(b"", &self.key).with_op(op).with_cost(cost).with_terms(self.terms())
     }

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::{COSTS_MAX, Costs, Op, ReservationId, ReserveOptions, SettleOutcome, Settlement};
+use limiter::internals::COSTS_MAX;
+use limiter::{Costs, Op, ReservationId, ReserveOptions, SettleOutcome, Settlement};
 use tonic::Status;
 
 use super::descriptor::DescriptorRequest;
@@ -68,7 +69,7 @@ pub(super) async fn reserve(
     }
     let requests: Vec<_> = descriptors.iter().map(DescriptorRequest::request).collect();
     let ttl = call.ttl.and_then(super::messages::Duration::to_std);
-    let options = ReserveOptions { ttl, ..ReserveOptions::default() };
+    let options = ReserveOptions::default().with_ttl(ttl);
     let now_ns = node.clock().now_ns();
     let submitted =
         node.reserve(now_ns, &requests, &options, ListenerKind::Envoy, Some(max_wait))?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use limiter::internals::unknown_variant;
 use limiter::{Decision, Op, Request};
 use tonic::Status;
 
@@ -63,6 +64,7 @@ fn charge_denied(
 
 /// Returns the decisions in the order of `descriptors`. The peeks are decided first, then the
 /// checks, all or nothing. Debits and refunds follow, whatever the result of the others.
+#[deny(clippy::wildcard_enum_match_arm)]
 async fn decide_all<'n>(
     node: &'n Node,
     descriptors: &[DescriptorRequest],
@@ -93,6 +95,7 @@ async fn decide_all<'n>(
             Op::Peek => peeked.next(),
             Op::Check => checked.next(),
             Op::Debit | Op::Refund | Op::Reset => applied.next(),
+            _ => unknown_variant(),
         };
         descriptor.decided(decision.expect("every request has a decision"))
     });

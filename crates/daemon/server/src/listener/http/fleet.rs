@@ -9,7 +9,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use limiter::TOP_MINUTES_MAX;
+use limiter::internals::TOP_MINUTES_MAX;
 use serde::Deserialize;
 
 use super::check::InvalidHttpRequest;

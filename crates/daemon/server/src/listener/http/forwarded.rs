@@ -9,7 +9,8 @@ use std::sync::LazyLock;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use config::descriptor::EMPTY_KEY;
-use limiter::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT, Op};
+use limiter::Op;
+use limiter::internals::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT};
 
 use super::check::{InvalidHttpRequest, MAX_WAIT_MS_MAX, ParsedCheck, key_of, too_many};
 

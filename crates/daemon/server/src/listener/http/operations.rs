@@ -10,8 +10,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use config::{OverrideParameters, describe_override};
-use limiter::forwarded::KEY_FIELD;
-use limiter::{Banned, Network, Op, Operated, Operation, OperationError, Overridden, Subject};
+use limiter::internals::{Banned, KEY_FIELD, Overridden, unknown_variant};
+use limiter::{Network, Op, Operated, Operation, OperationError, Subject};
 use serde::Serialize;
 
 use super::check::{
@@ -188,10 +188,11 @@ impl RawKeyCommand {
 
     fn for_ns(&self) -> Result<Option<u64>, InvalidHttpRequest> {
         let Some(JsonU64(ms)) = self.for_ms else { return Ok(None) };
-        let ns =
-            ms.checked_mul(1_000_000).filter(|ns| (1..=limiter::OPERATION_NS_MAX).contains(ns));
+        let ns = ms
+            .checked_mul(1_000_000)
+            .filter(|ns| (1..=limiter::internals::OPERATION_NS_MAX).contains(ns));
         ns.map(Some).ok_or_else(|| {
-            let most = limiter::OPERATION_NS_MAX / 1_000_000;
+            let most = limiter::internals::OPERATION_NS_MAX / 1_000_000;
             InvalidHttpRequest::new(format!("`for_ms` must be 1 to {most}; omit it for no expiry"))
         })
     }
@@ -243,7 +244,9 @@ async fn run_command(
     };
     let mut left_out = LeftOutJson::default();
     match execute(&node, route, &body, &mut left_out).await {
-        Ok(Operated { changed, units }) => Json(Done { changed, units, left_out }).into_response(),
+        Ok(Operated { changed, units, .. }) => {
+            Json(Done { changed, units, left_out }).into_response()
+        }
         Err(KeyRouteError::Invalid(error)) => routes::refuse_invalid(&node, error),
         Err(KeyRouteError::NoLeader(error)) => {
             ProblemDetails::new(StatusCode::GATEWAY_TIMEOUT, error.to_string()).into_response()
@@ -402,6 +405,7 @@ async fn limits(State(node): State<Arc<Node>>) -> Response {
     described.unwrap_or_else(|_| StatusCode::SERVICE_UNAVAILABLE.into_response())
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 async fn bans(State(node): State<Arc<Node>>) -> Response {
     #[derive(Serialize)]
     struct Row {
@@ -422,6 +426,7 @@ async fn bans(State(node): State<Arc<Node>>) -> Response {
                 SubjectJson::of_key(node.limiter().mask_if(is_secret, &key).into())
             }
             Subject::Network(network) => SubjectJson::Ip(network.to_string()),
+            _ => unknown_variant(),
         },
         remaining_ms: ban.for_ns.map(to_ms),
     };
@@ -445,7 +450,7 @@ async fn overrides(State(node): State<Arc<Node>>) -> Response {
 
     let plan = node.limiter().plan();
     let by_secret = plan.rules().iter().filter(|rule| plan.counts_by_secret(rule));
-    let by_secret: HashSet<_> = by_secret.map(limiter::Rule::label).collect();
+    let by_secret: HashSet<_> = by_secret.map(limiter::internals::Rule::label).collect();
     let is_secret = |limit: &str| plan.is_secret(KEY_FIELD) || by_secret.contains(limit);
     let row = |it: Overridden| Row {
         subject: SubjectJson::of_key(node.limiter().mask_if(is_secret(&it.limit), &it.key).into()),

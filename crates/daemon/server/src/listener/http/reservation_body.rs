@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use limiter::{DEFAULT_UNIT, ReservationId, ReserveOptions, Settlement};
+use limiter::internals::DEFAULT_UNIT;
+use limiter::{ReservationId, ReserveOptions, Settlement};
 use serde::Deserialize;
 
 use super::check::{
@@ -53,7 +54,7 @@ impl ParsedReserve {
     pub fn to_options(&self) -> ReserveOptions<'_> {
         let ranges = self.check.costs.iter().zip(&self.minimums);
         let min_costs = ranges.filter_map(|((unit, _), minimum)| Some((&**unit, (*minimum)?)));
-        ReserveOptions { ttl: self.ttl, min_costs: min_costs.collect() }
+        ReserveOptions::default().with_ttl(self.ttl).with_min_costs(min_costs.collect())
     }
 }
 
@@ -204,7 +205,7 @@ mod tests {
         let body = br#"{"key":"a","costs":{"":9,"cents":5,"tokens":700},"ttl_ms":1500,
                         "min_costs":{"tokens":100,"requests":0}}"#;
         let reserve = ParsedReserve::from_body(body).expect("a valid body");
-        let ReserveOptions { ttl, min_costs } = reserve.to_options();
+        let ReserveOptions { ttl, min_costs, .. } = reserve.to_options();
         assert_eq!(ttl, Some(Duration::from_millis(1_500)));
         assert_eq!(min_costs.as_slice(), [(&b""[..], 0), (&b"tokens"[..], 100)]);
     }

@@ -50,7 +50,7 @@ async fn answer_reserve(node: &Node, now_ns: u64, reserve: &ParsedReserve) -> Re
     let max_wait = Some(check.max_wait_or(node.wait_needed()));
     let submitted =
         node.reserve(now_ns, &[check.to_request()], &options, ListenerKind::Http, max_wait);
-    let (Reserved { decision, reservation }, at_ns) = match submitted {
+    let (Reserved { decision, reservation, .. }, at_ns) = match submitted {
         Ok(Submission::Decided(reserved)) => (reserved, now_ns),
         Ok(Submission::Deferred(deferred)) => (deferred.await, node.clock().now_ns()),
         Err(undecided) => return refuse_undecided(undecided),
@@ -81,7 +81,7 @@ async fn settle(
 fn answer_settlement(node: &Node, now_ns: u64, parsed: &ParsedSettlement) -> Response {
     let settlement = parsed.to_settlement();
     match node.settle_reservation(now_ns, parsed.id, &settlement, ListenerKind::Http) {
-        Ok((Settled { outcome, ttl }, unknown)) => Json(SettledJson {
+        Ok((Settled { outcome, ttl, .. }, unknown)) => Json(SettledJson {
             unknown_units: unknown_units(&settlement, unknown)
                 .map(String::from_utf8_lossy)
                 .collect(),

@@ -304,7 +304,7 @@ async fn reload(State(node): State<Arc<Node>>) -> Response {
 
     match node.reloads().request().await {
         Ok(Reloaded { limits, also_changed, needs_restart, not_renewed, warnings }) => {
-            let Replaced { kept, changed, added, removed } = limits;
+            let Replaced { kept, changed, added, removed, .. } = limits;
             Json(Done {
                 kept,
                 changed,

@@ -5,7 +5,8 @@
 use std::ops::ControlFlow;
 
 use arrayvec::ArrayVec;
-use limiter::{BATCH_MAX, Request};
+use limiter::Request;
+use limiter::internals::BATCH_MAX;
 use tokio::io::{AsyncRead, AsyncWrite};
 use wire::resp::{Parsed, RespWriter, parse};
 

@@ -137,7 +137,7 @@ async fn an_operator_command_refuses_too_many_attributes() {
     let (node, _) = Scripted::node(10);
     let mut served = Served::of(&node);
     let attributes: String =
-        (0..=limiter::ATTRIBUTES_MAX).map(|n| format!(" ATTR a{n} v")).collect();
+        (0..=limiter::internals::ATTRIBUTES_MAX).map(|n| format!(" ATTR a{n} v")).collect();
     served.send(&format!("RL.RESET bob /{attributes}\r\n")).await;
     served.client.shutdown().await.expect("a socket");
     assert_eq!(served.rest().await, "-ERR there are more than 16 attributes\r\n");

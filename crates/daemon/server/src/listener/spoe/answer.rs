@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use config::Right;
 use futures_util::future::BoxFuture;
-use limiter::forwarded::ResponsePart;
+use limiter::internals::ResponsePart;
 use wire::spop::{AckWriter, Arguments, NotifyId};
 
 use super::SPOE;

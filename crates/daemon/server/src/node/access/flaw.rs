@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use member::tls::X509;
+use member::internals::X509;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
 

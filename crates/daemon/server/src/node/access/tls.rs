@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use config::ListenerTlsFiles;
-use member::tls::{CredentialsError, Expiry, Fault, read_certificates, read_key, shown_path};
+use member::internals::{read_certificates, read_key, shown_path};
+use member::tls::{CredentialsError, Expiry, Fault};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;

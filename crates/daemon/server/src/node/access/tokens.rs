@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use member::tls::shown_path;
+use member::internals::shown_path;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use wire::TOKEN_BYTES_MAX;

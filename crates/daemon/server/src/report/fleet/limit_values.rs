@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::{Plan, Rule};
+use limiter::Plan;
+use limiter::internals::Rule;
 use serde::{Deserialize, Serialize};
 
 use super::{FleetMember, is_this_release};

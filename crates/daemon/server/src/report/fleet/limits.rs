@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use config::show_rate;
-use limiter::{CalendarSpan, DEFAULT_UNIT, Limit, Plan, Quota, Rate, Top, Window};
+use limiter::internals::{DEFAULT_UNIT, Top, unknown_variant};
+use limiter::{CalendarSpan, Limit, Plan, Quota, Rate, Window};
 use serde::{Deserialize, Serialize};
 
 use super::skips::LimitSkips;
@@ -70,6 +71,7 @@ fn row_of<'r>(rows: &'r mut BTreeMap<String, FleetLimit>, name: &str) -> &'r mut
     rows.entry(name.to_owned()).or_insert_with(new)
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn describe_rate(limit: &Limit) -> String {
     let rate = match limit.quota() {
         Quota::Deny => "deny".to_owned(),
@@ -87,7 +89,9 @@ fn describe_rate(limit: &Limit) -> String {
             CalendarSpan::Week(_) => format!("{limit}/week"),
             CalendarSpan::Month => format!("{limit}/month"),
             CalendarSpan::Year => format!("{limit}/year"),
+            _ => unknown_variant(),
         },
+        _ => unknown_variant(),
     };
     if limit.unit() == DEFAULT_UNIT { rate } else { format!("{rate} ({})", limit.unit()) }
 }

@@ -14,7 +14,7 @@ mod stops;
 
 use std::collections::BTreeMap;
 
-use limiter::TOP_MINUTES_MAX;
+use limiter::internals::TOP_MINUTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use self::attention::Attention;
@@ -193,7 +193,7 @@ impl FleetJson {
         let values = LimitValues::of_fleet(node, &members, audience).await;
 
         let reports = || replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
-        let mut recent = limiter::Top::default();
+        let mut recent = limiter::internals::Top::default();
         reports().for_each(|report| recent.add(report.recent.to_top()));
         let plan = node.limiter().plan();
         label_modes(&mut recent, &plan);
@@ -314,7 +314,7 @@ mod tests {
                 restart_error: Some("f.toml:7:1: `sesame` is no address".into()),
                 ..Health::default()
             },
-            recent: TopJson::from_top(&limiter::Top::default(), RankedBy::Checks),
+            recent: TopJson::from_top(&limiter::internals::Top::default(), RankedBy::Checks),
             traffic: Vec::new(),
             stopped_for_s: None,
             skips: Vec::new(),

@@ -1,7 +1,8 @@
 //! Names the remedy for limits that deny checks although their keys have units left.
 
 use config::is_shared_key;
-use limiter::{Plan, Quota, Rule, WhenLate};
+use limiter::internals::Rule;
+use limiter::{Plan, Quota, WhenLate};
 
 /// A denial counts as recent for this long.
 const RECENT_NS: u64 = 5 * 60_000_000_000;
@@ -57,7 +58,7 @@ fn remedy(plan: &Plan, rule: &Rule) -> String {
 
 #[cfg(test)]
 mod tests {
-    use limiter::replication::{ShareConfig, View, ViewMember};
+    use limiter::internals::{ShareConfig, View, ViewMember};
     use limiter::{Limit, Limiter, Overdraft, Rate, Reason, Request, StoreConfig, Unmatched};
 
     use super::*;

@@ -57,7 +57,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> En
 #[cfg(test)]
 pub(super) mod tests {
     use exact::{GroupStatus, VoterStatus};
-    use limiter::replication::UplinkCounts;
+    use limiter::internals::UplinkCounts;
     use prometheus_client::collector::Collector;
     use prometheus_client::registry::Registry;
 

@@ -2,7 +2,8 @@
 
 use cluster::PeerState;
 use config::ceiling::ClusterProfile;
-use limiter::{Freshness, Rule};
+use limiter::Freshness;
+use limiter::internals::Rule;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;

@@ -14,7 +14,8 @@ mod storage;
 
 use std::sync::Arc;
 
-use limiter::{Counts, Plan, RuleCounts, Usage};
+use limiter::internals::{Counts, RuleCounts};
+use limiter::{Plan, Usage};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeMetric, NoLabelSet, prometheus_text, text,

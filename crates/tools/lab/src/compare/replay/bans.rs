@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use config::NetworkLines;
-use limiter::forwarded::KEY_FIELD;
-use limiter::{MatchedBan, Network, Plan};
+use limiter::internals::{KEY_FIELD, MatchedBan};
+use limiter::{Network, Plan};
 use serde::Serialize;
 
 use super::Denials;

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use config::Config;
-use limiter::forwarded::KEY_FIELD;
-use limiter::{Counts, Plan, Reason, Rule};
+use limiter::internals::{Counts, KEY_FIELD, Rule};
+use limiter::{Plan, Reason};
 use sim::compare::Series;
 
 use self::bans::BanCounts;

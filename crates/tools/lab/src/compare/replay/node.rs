@@ -1,8 +1,8 @@
 //! Puts the calls of a trace to one exact node, as their gateway or application would.
 
 use config::Config;
-use limiter::forwarded::{Ambiguity, Field, KEY_FIELD, Readings};
-use limiter::{Answer, AppliedRule, Decision, Limiter, MatchedBan, Request, StoreConfig};
+use limiter::internals::{Ambiguity, AppliedRule, Field, KEY_FIELD, MatchedBan, Readings};
+use limiter::{Answer, Decision, Limiter, Request, StoreConfig};
 use sim::compare::ExactNode;
 
 use crate::compare::trace::{COST_PREFIX, CallKind, CallValue, ENDPOINT, IP, TraceCall};
@@ -14,12 +14,9 @@ pub(super) struct ReplayNode {
 
 impl ReplayNode {
     pub(super) fn new(config: Config, start_unix_ns: u64) -> Self {
-        let store = StoreConfig {
-            memory_bytes: config.memory.max_bytes,
-            entries_max: config.memory.max_entries,
-            when_full: config.memory.when_full,
-            secret: *b"compare, no node",
-        };
+        let store = StoreConfig::new(config.memory.max_bytes, *b"compare, no node")
+            .with_entries_max(config.memory.max_entries)
+            .with_when_full(config.memory.when_full);
         Self {
             node: ExactNode::new(config.plan, store, start_unix_ns).with_rare_sweeps(),
             has_case_sensitive_paths: config.live.request.has_case_sensitive_paths,

@@ -1,6 +1,6 @@
 //! Defines the JSON output of `rlnode compare --config`.
 
-use limiter::RuleCounts;
+use limiter::internals::RuleCounts;
 use serde::Serialize;
 
 use super::bans::BansReport;

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 
-use limiter::forwarded::KEY_FIELD;
-use limiter::{Plan, Request, Rule};
+use limiter::internals::{KEY_FIELD, Rule};
+use limiter::{Plan, Request};
 
 use super::report::CallerReport;
 use super::tally::{Rank, Tally};
@@ -59,7 +59,7 @@ fn key_of(plan: &Plan, rule: &Rule, call: &TraceCall, masks: &Masks) -> String {
     let key = masks.shown(plan, call, KEY_FIELD);
     let mut request = Request::check(&call.endpoint, key.as_ref().unwrap_or(&call.key));
     let attributes = values.iter().map(|(name, value)| (name.as_bytes(), &value[..]));
-    request.attributes.extend(attributes.take(limiter::ATTRIBUTES_MAX));
+    request.attributes.extend(attributes.take(limiter::internals::ATTRIBUTES_MAX));
     printable_excerpt(&String::from_utf8_lossy(&rule.key_text(&request)))
 }
 

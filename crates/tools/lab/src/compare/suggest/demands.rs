@@ -5,7 +5,8 @@ use std::io;
 use std::net::IpAddr;
 
 use config::Config;
-use limiter::{AppliedRule, Plan};
+use limiter::Plan;
+use limiter::internals::AppliedRule;
 use rng::Rng;
 use wire::forwarded::TrustedProxies;
 

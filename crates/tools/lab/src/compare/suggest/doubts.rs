@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use config::display::{count, duration_ms};
-use limiter::forwarded::CountedEvent;
-use limiter::{LOG_MAX, Plan, Rule};
+use limiter::Plan;
+use limiter::internals::{CountedEvent, LOG_MAX, Rule};
 
 use super::demands::Bucket;
 use super::peak::{Kind, Shape};

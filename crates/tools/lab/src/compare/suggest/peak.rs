@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use config::describe_override;
+use limiter::internals::unknown_variant;
 use limiter::{BillingDay, Calendar, CalendarSpan, Quota, Rate, Window};
 
 const MS: u64 = 1_000_000;
@@ -59,6 +60,7 @@ pub(super) enum Kind<'q> {
 
 impl<'q> Shape<'q> {
     /// Returns `None` for a quota without a period.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn of(quota: &'q Quota) -> Option<Self> {
         let (configured, kind) = match *quota {
             Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
@@ -75,6 +77,7 @@ impl<'q> Shape<'q> {
             Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::Concurrency { .. } => {
                 return None;
             }
+            _ => unknown_variant(),
         };
         Some(Self { configured, kind })
     }
@@ -100,6 +103,7 @@ impl<'q> Shape<'q> {
     }
 
     /// `limit` as a file has it, such as `100/min`.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn describe(self, limit: u64) -> String {
         let window = match self.kind {
             Kind::Bucket { period_ns, burst } => {
@@ -118,6 +122,7 @@ impl<'q> Shape<'q> {
                     CalendarSpan::Week(_) => "week",
                     CalendarSpan::Month => "month",
                     CalendarSpan::Year => "year",
+                    _ => unknown_variant(),
                 };
                 return format!("{limit} per calendar-{span}");
             }

@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use config::is_shared_key;
-use limiter::{Limit, Plan, Rule};
+use limiter::internals::Rule;
+use limiter::{Limit, Plan};
 
 use super::demands::Bucket;
 use super::doubts::ProxySigns;

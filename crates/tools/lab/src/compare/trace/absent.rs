@@ -1,6 +1,6 @@
 //! Counts the calls that lack a value which a limit reads. Such a limit would seem to harm nobody.
 
-use limiter::forwarded::KEY_FIELD;
+use limiter::internals::KEY_FIELD;
 use serde::Serialize;
 
 use super::fields::listed;

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use limiter::forwarded_addresses;
+use limiter::internals::forwarded_addresses;
 use wire::forwarded::{Pair, RawRequest, RequestReader};
 
 use super::fields::{FORWARDED_FOR, LineFields, PEERS, is_same_name};

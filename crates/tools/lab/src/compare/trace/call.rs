@@ -1,6 +1,6 @@
 //! One call of a trace.
 
-use limiter::forwarded::{Ambiguity, KEY_FIELD, ResponsePart};
+use limiter::internals::{Ambiguity, KEY_FIELD, ResponsePart};
 
 /// One call of a trace. Its key and its endpoint each have at most 8 KiB.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,6 +1,6 @@
 //! Splits a line that ends in a JSON object. Nested fields get names such as `request.uri`.
 
-use limiter::forwarded::READINGS_MAX;
+use limiter::internals::READINGS_MAX;
 use serde_json::{Map, Value};
 
 use super::agent;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use limiter::forwarded::{Field, KEY_FIELD};
+use limiter::internals::{Field, KEY_FIELD};
 use wire::forwarded::{Pair, RawRequest, Source};
 use wire::normal_host;
 

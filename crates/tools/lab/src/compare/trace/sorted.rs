@@ -4,7 +4,7 @@
 
 use std::io;
 
-use limiter::forwarded::Ambiguity;
+use limiter::internals::Ambiguity;
 
 use super::{CallKind, CallValue, TraceCall};
 use crate::compare::progress::Progress;

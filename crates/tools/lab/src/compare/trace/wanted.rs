@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use config::Config;
-use limiter::forwarded::{CountedEvent, KEY_FIELD};
-use limiter::{DEFAULT_UNIT, Plan, Rule, Selector, Subject};
+use limiter::internals::{CountedEvent, DEFAULT_UNIT, KEY_FIELD, Rule, unknown_variant};
+use limiter::{Plan, Selector, Subject};
 use wire::forwarded::{METHOD_HEADERS, RequestReader, Source};
 
 use super::fields::{LineFields, is_same_name, listed};
@@ -191,6 +191,7 @@ fn find<'v>(
     Err(UnreadValue { name: name.into(), choices })
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn texts_of(plan: &Plan, reader: &RequestReader) -> BTreeMap<String, WantedValue> {
     let lists = plan.lists();
     let to_entry = |name: &str| {
@@ -199,6 +200,7 @@ fn texts_of(plan: &Plan, reader: &RequestReader) -> BTreeMap<String, WantedValue
         let is_listed_by = |subject: &Subject| match subject {
             Subject::Key(_) => name == KEY_FIELD,
             Subject::Network(_) => name == IP,
+            _ => unknown_variant(),
         };
         for (list, subjects) in [("[allow]", &lists.allow), ("[ban]", &lists.ban)] {
             limits.extend(subjects.iter().any(is_listed_by).then(|| list.into()));

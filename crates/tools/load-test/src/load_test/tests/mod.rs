@@ -7,7 +7,7 @@ mod sharing;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use limiter::{Request, ReserveOptions};
+use limiter::ReserveOptions;
 use server::report::customers::CustomersStatus;
 use server::report::status::NodeStatusJson;
 
@@ -106,9 +106,9 @@ fn answered(mut recording: Recording, enforced: &str, count: usize) -> Recording
     recording.unix_ns = START_UNIX_NS;
     for check in &mut recording.checks {
         let (limiter, now_ns) = (&limiters[check.node % count], check.due_ns);
-        let request = Request { details: true, ..check.call.to_request() };
+        let request = check.call.to_request().with_details(true);
         let ttl = check.hold_ns.map(Duration::from_nanos);
-        let options = ReserveOptions { ttl, ..ReserveOptions::default() };
+        let options = ReserveOptions::default().with_ttl(ttl);
         let decision = match ttl {
             Some(_) => limiter.reserve(now_ns, &[request], &options).unwrap().decision,
             None => limiter.decide(now_ns, &{ request }).unwrap(),

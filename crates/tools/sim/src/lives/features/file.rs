@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use limiter::forwarded::CountedEvent;
+use limiter::internals::CountedEvent;
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerError, CustomerPlan, CustomerTable, Limit, Lockout,
     Overdraft, Plan, Quota, Selector, Unmatched, Window,
@@ -178,7 +178,7 @@ impl LimitEntry {
             let Some(row) = row else { continue };
             let day = BillingDay::new(1, row.day).expect("January has every day");
             let quota = self.quota(row.size).with_billing_day(day);
-            let id = table.add_plan(CustomerPlan { name: None, quota }).expect("the plan is valid");
+            let id = table.add_plan(CustomerPlan::new(None, quota)).expect("the plan is valid");
             table.add_row(KeyRequest::new(0, key).costing(1).key, id).expect("the key is new");
         }
         plan.with_customers(limit.name(), table.finish())

@@ -49,7 +49,7 @@ impl FeatureKey {
     }
 
     pub(super) fn check(&self, cost: i64) -> Request<'_> {
-        Request { details: true, ..self.request.costing(cost.cast_unsigned()) }
+        self.request.costing(cost.cast_unsigned()).with_details(true)
     }
 
     pub(super) fn peek(&self, cost: i64) -> Request<'_> {

@@ -60,7 +60,7 @@ impl LimitsFile {
         for (limit, entry) in limits.iter().zip(&entries) {
             let Some((key, size)) = entry.customer else { continue };
             let mut table = CustomerTable::builder(limit).unwrap();
-            let id = table.add_plan(CustomerPlan { name: None, quota: entry.quota(size) }).unwrap();
+            let id = table.add_plan(CustomerPlan::new(None, entry.quota(size))).unwrap();
             table.add_row(&key_name(key), id).unwrap();
             plan = plan.with_customers(limit.name(), table.finish()).unwrap();
         }

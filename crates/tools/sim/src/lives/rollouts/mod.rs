@@ -230,7 +230,7 @@ impl RolloutFleet {
             .rules()
             .iter()
             .find(|it| it.rule_number() == rule_number)
-            .map(limiter::Rule::id)
+            .map(limiter::internals::Rule::id)
     }
 
     /// What the model has for each request, while all hosts have the same file.

@@ -1,6 +1,7 @@
 //! The answers that cannot be written yet, because a record of their frame is deferred.
 
-use limiter::{Decision, Request, Reserved, ServiceLimit, Settled};
+use limiter::internals::ServiceLimit;
+use limiter::{Decision, Request, Reserved, Settled};
 use wire::{RequestFrame, RequestWriter, Status, UnknownCosts};
 
 use crate::node::{GatewayAnswer, Submission};

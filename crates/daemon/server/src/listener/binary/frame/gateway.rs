@@ -1,6 +1,6 @@
 //! Answers the records of a gateway: forwarded requests and reports.
 
-use limiter::forwarded::ResponsePart;
+use limiter::internals::ResponsePart;
 use wire::forwarded::RawRequest;
 use wire::frame::{GatewayCall, GatewayReply};
 use wire::{ReplyWriter, RequestRecord};

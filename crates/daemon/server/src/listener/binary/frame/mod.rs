@@ -15,7 +15,8 @@ use std::pin::Pin;
 use arrayvec::ArrayVec;
 use config::Right;
 use futures_util::future::join_all;
-use limiter::{BATCH_MAX, Decision, Op, Reason, Request, ServiceLimit};
+use limiter::internals::{BATCH_MAX, ServiceLimit};
+use limiter::{Decision, Op, Reason, Request};
 use wire::{
     ERROR_BYTES, ErrorCode, FRAME_BYTES_MAX, FrameError, PausedReply, ReplyExtra, ReplyWriter,
     RequestFrame, Status,
@@ -736,7 +737,7 @@ mod tests {
         let kinds = [
             check(),
             Request::check(b"/", b"bob").with_cost(2).with_attribute(b"plan", b"pro"),
-            Request { details: true, ..check().with_op(Op::Peek) },
+            check().with_op(Op::Peek).with_details(true),
             Request::check(b"/", b""),
             Request::check(b"/", b"bob").with_op(Op::Refund),
         ];

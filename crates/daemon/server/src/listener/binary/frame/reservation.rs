@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn a_forgeable_sender_must_pad_for_the_reservation() {
         let node = Node::with_burst(1);
-        let frame = padded_frame(|it| reserve(it, &Request { details: true, ..costing(1) }));
+        let frame = padded_frame(|it| reserve(it, &costing(1).with_details(true)));
         assert_eq!(frame.len(), 20 + 193 + 53);
         let mut short = frame[..frame.len() - 1].to_vec();
         short[4] -= 1;
@@ -219,7 +219,7 @@ mod tests {
         let frame = padded_frame(|writer| {
             writer.check(&costing(1), None).unwrap();
             writer.want_headers(true);
-            reserve(writer, &Request { details: true, ..Request::check(b"/", b"bob") });
+            reserve(writer, &Request::check(b"/", b"bob").with_details(true));
             writer.settle(id, &Settlement::Renew(None)).unwrap();
             writer.check(&Request::check(b"/", b"bob").with_op(Op::Peek), None).unwrap();
         });

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use hyper::Response;
 use hyper::body::Incoming;
-use limiter::forwarded::ResponsePart;
+use limiter::internals::ResponsePart;
 use tonic::Status;
 use tonic::body::Body;
 

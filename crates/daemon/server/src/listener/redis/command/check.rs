@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use limiter::{ATTRIBUTES_MAX, COSTS_MAX, Costs, DEFAULT_UNIT, Decision, Op, Request};
+use limiter::internals::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT};
+use limiter::{Costs, Decision, Op, Request};
 use wire::resp::RespWriter;
 
 use super::{RedisCheck, RedisErrorText, RedisWait, is_word, syntax_error, unsigned};

@@ -2,7 +2,8 @@
 //! `RL.ENDOVERRIDE`.
 
 use config::{OverrideParameters, parse_time};
-use limiter::{ATTRIBUTES_MAX, Network, Operated, Operation, Subject};
+use limiter::internals::ATTRIBUTES_MAX;
+use limiter::{Network, Operated, Operation, Subject};
 use wire::resp::{RespVersion, RespWriter};
 
 use super::{CommandContext, Execution, RedisErrorText, is_word, syntax_error, unsigned};
@@ -126,7 +127,7 @@ fn encode_outcome(version: RespVersion, outcome: Result<Operated, OperateError>)
     let mut out = Vec::new();
     let mut reply = RespWriter::new(&mut out, version);
     match outcome {
-        Ok(Operated { changed, units }) => {
+        Ok(Operated { changed, units, .. }) => {
             reply.array(2);
             reply.unsigned(changed as u64);
             reply.unsigned(units);

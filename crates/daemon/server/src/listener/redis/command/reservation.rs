@@ -187,7 +187,11 @@ fn write_reserved<'u>(
     }
 }
 
-fn write_settled(reply: &mut RespWriter<'_>, Settled { outcome, ttl }: Settled, unknown: &[&[u8]]) {
+fn write_settled(
+    reply: &mut RespWriter<'_>,
+    Settled { outcome, ttl, .. }: Settled,
+    unknown: &[&[u8]],
+) {
     reply.map(3 + usize::from(!unknown.is_empty()));
     reply.bulk(b"outcome");
     reply.bulk(outcome.as_str().as_bytes());

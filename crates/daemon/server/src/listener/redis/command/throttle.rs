@@ -3,7 +3,8 @@
 //! Both use the per-request limit: the command supplies the parameters, and the key alone selects
 //! the bucket.
 
-use limiter::{DEFAULT_UNIT, Decision, Rate, Request, Terms, Verdict, Wait};
+use limiter::internals::{DEFAULT_UNIT, Terms};
+use limiter::{Decision, Rate, Request, Verdict, Wait};
 use wire::resp::RespWriter;
 
 use super::{RedisCheck, RedisErrorText, RedisWait, unsigned};

@@ -9,7 +9,7 @@ mod voters;
 use std::fmt;
 
 use config::display;
-use limiter::CARRIED;
+use limiter::internals::CARRIED;
 use member::tls::Expiry;
 use serde::{Deserialize, Serialize};
 
