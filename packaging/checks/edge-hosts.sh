@@ -51,7 +51,7 @@ query() { curl -fs http://127.0.0.1:9090/api/v1/query --data-urlencode "query=$1
 # A reload returns before the gateway's new workers serve.
 # Shadow mode serves even an ambiguous path, so only the node can tell that they have asked.
 is_checking() {
-    [[ $(statuses "http://$1/a/..;/b") =~ ^1\ (200|404)$ && $(on "$1" rlnode status) == *'would get 400'* ]]
+    [[ $(statuses "http://$1/a/..;/b") =~ ^1\ (200|404)$ && $(on "$1" rlnode status) == *'would not pass'* ]]
 }
 
 certificate_end() { curl -fs "http://$1:7483/metrics" | sed -n 's/^rlnode_cluster_certificate_end_time_seconds //p'; }

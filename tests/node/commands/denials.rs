@@ -166,11 +166,11 @@ fn why_and_the_status_show_ambiguous_requests_before_and_after_enforcement() {
     assert_eq!(rows(&found["denials"], &["count"]), [""; 0]);
     assert_eq!(rows(&found["ambiguous"], &["count", "reason"]), ["2 shadow_invalid", "3 invalid"]);
     for (words, part) in [
-        ("status", "ambiguous: 2 requests with `..` or the like in the path would get 400"),
-        ("status", "ambiguous: 3 requests with `..` or the like in the path got 400"),
+        ("status", "ambiguous: 2 requests with `..` or the like in the path would not pass"),
+        ("status", "ambiguous: 3 requests with `..` or the like in the path did not pass"),
         ("status", "from 192.0.2.1, for /a/../\\xc3\\xa9;\n"),
-        ("status --fleet", "were ambiguous, and got 400"),
-        ("status --fleet", "were ambiguous, and would get 400"),
+        ("status --fleet", "were ambiguous, and did not pass"),
+        ("status --fleet", "were ambiguous, and would not pass"),
     ] {
         let text = command(&node, words, 0).stdout;
         assert!(text.contains(part), "{part}: {text}");

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::os::unix::net::UnixStream;
 
 use testkit::client::read_frame;
-use testkit::{Config, Node, check};
+use testkit::{Config, Node, check, run_in};
 use wire::{RequestWriter, ServerFrame, decode_reply};
 
 use crate::grpc::{Descriptor, GrpcClient, call};
@@ -59,6 +59,11 @@ fn descriptors(node: &Node, path: &str) -> bool {
     !reply.expect("an answer").is_over
 }
 
+fn printed(node: &Node, words: &[&str]) -> String {
+    let address = node.http_path().display().to_string();
+    run_in(node.fixture().folder(), &[words, &["--addr", &address]].concat()).stdout
+}
+
 #[test]
 fn every_spelling_shares_the_bucket_and_counts_once() {
     for passes in RECIPES {
@@ -87,6 +92,27 @@ fn a_path_that_can_mean_any_other_is_denied() {
         let node = start(LOGIN_LIMIT);
         let paths = ["/x/..;/api/login", "/x%5C..%5Capi/login", "/api/login"];
         assert_eq!(paths.map(|path| passes(&node, path)), [false, false, true]);
+    }
+}
+
+#[test]
+fn the_status_names_each_path_that_is_denied_or_would_be() {
+    let shadow = format!("{LOGIN_LIMIT}shadow = true\n");
+    let listed = Config::new("[[limit]]\nname = 'a'\nendpoint = '*.css'\nrate = '9/h'");
+    let cases = [
+        (Config::new(LOGIN_LIMIT), "/x/..;/b", "did not pass"),
+        (Config::new(&shadow), "/x/..;/b", "would not pass"),
+        (listed.top("unmatched = 'deny'"), "/admin;.css", "did not pass"),
+    ];
+    for (config, path, effect) in cases {
+        let node = Node::start(&config.listen(ENVOY));
+        assert_eq!(RECIPES.map(|passes| passes(&node, path)), [effect == "would not pass"; 3]);
+        let status = printed(&node, &["status"]);
+        let line = status.lines().find(|line| line.contains("ambiguous: 3 requests"));
+        let shown = path.split_inclusive(';').next().expect("it has a part");
+        assert!(line.is_some_and(|it| it.contains(effect) && it.ends_with(shown)), "{status}");
+        let fleet = printed(&node, &["status", "--fleet"]);
+        assert!(fleet.contains(&format!("were ambiguous, and {effect}")), "{fleet}");
     }
 }
 

@@ -19,8 +19,11 @@ const REASONS: [(&str, &str); 5] = [
     ("share", "the node needed an answer from its peers, and did not have it in time"),
     ("isolated", "the node was cut off from most members, or from the leader of an exact limit"),
     ("full", "the node had no room for another key or reservation"),
-    ("invalid", "the request was ambiguous, and got 400"),
-    ("shadow_invalid", "the request was ambiguous, and would get 400 once the limits are enforced"),
+    ("invalid", "the request was ambiguous, and did not pass"),
+    (
+        "shadow_invalid",
+        "the request was ambiguous, and would not pass once the limits are enforced",
+    ),
 ];
 
 /// List the fleet's most denied and busiest keys of the last minutes

@@ -1,4 +1,4 @@
-//! Counts the forwarded requests that rules have objected to, and keeps the latest of each kind.
+//! Counts the requests that rules have objected to, and keeps the latest of each kind.
 //!
 //! Scanners send such requests all day, so the log does not name them. The example lets an operator
 //! tell a scanner from an honest client.

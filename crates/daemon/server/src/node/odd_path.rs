@@ -8,7 +8,7 @@ use limiter::internals::{
     ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Ambiguity, ENDPOINT_BYTES_MAX, PATH_IGNORES,
 };
 use limiter::{Decision, Op, Request};
-use wire::forwarded::Spellings;
+use wire::forwarded::{RawRequest, Spellings};
 
 use super::Node;
 use super::labels::{CheckOutcome, ListenerKind};
@@ -21,11 +21,16 @@ pub(crate) struct OddPath {
     /// The value of [`PATH_IGNORES`] with the others, if the request has room for it.
     ignores: Option<Vec<u8>>,
     ambiguity: Option<Ambiguity>,
+    /// The least reduced path, for the status.
+    example: Vec<u8>,
 }
 
 impl OddPath {
     #[cold]
     pub(crate) fn new(request: &Request<'_>, spellings: Spellings) -> Self {
+        let least_reduced = spellings.endpoints.last().expect("a path has a spelling");
+        let method_bytes = least_reduced.iter().position(|byte| *byte == b'/').unwrap_or(0);
+        let example = least_reduced[method_bytes..].to_vec();
         let mut endpoints = spellings.endpoints.into_iter();
         let mut endpoint = endpoints.next().expect("a path has a spelling");
         endpoint.truncate(ENDPOINT_BYTES_MAX);
@@ -36,7 +41,7 @@ impl OddPath {
         let ignores =
             Some(lines.join(&b'\n')).filter(|it| has_room && it.len() <= ATTRIBUTE_VALUE_BYTES_MAX);
         let ambiguity = spellings.ambiguity.or(ignores.is_none().then_some(Ambiguity::Path));
-        Self { endpoint, ignores, ambiguity }
+        Self { endpoint, ignores, ambiguity, example }
     }
 
     /// Puts the spellings into the `request` that they were made for.
@@ -69,7 +74,14 @@ impl Node {
             return None;
         }
         let now_ns = self.clock().now_ns();
-        let denial = self.limiter().refuse_endpoints(now_ns, request, path.ambiguity)?;
+        let (denial, objection) = self.limiter().refuse_endpoints(now_ns, request, path.ambiguity);
+        if let Some(objection) = objection {
+            let ip = request.attributes.iter().find(|(name, _)| *name == b"ip");
+            let address = ip.map_or(&b""[..], |(_, value)| value);
+            let example = RawRequest { target: &path.example, address, ..RawRequest::default() };
+            self.ambiguous.add(now_ns, objection, &example);
+        }
+        let denial = denial?;
         self.count(
             listener,
             CheckOutcome::new(request, &denial),

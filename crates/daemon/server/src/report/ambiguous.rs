@@ -1,4 +1,4 @@
-//! Describes the forwarded requests that got 400 as ambiguous, and those that shadow mode spared.
+//! Describes the requests that were refused as ambiguous, and those that shadow mode spared.
 
 use config::display;
 use limiter::Wait;
@@ -15,7 +15,7 @@ const NOTICE_NS: u64 = 3_600_000_000_000;
 pub struct AmbiguousStatus {
     /// What they had, in a few words.
     cause: String,
-    /// Whether they get 400 only once the shadow limits are enforced.
+    /// Whether they are refused only once the shadow limits are enforced.
     shadow: bool,
     count: u64,
     /// The time of the latest one, in Unix milliseconds.
@@ -50,6 +50,7 @@ impl AmbiguousStatus {
         let effect = effect(self.shadow);
         let text = format!("{requests} with {} {effect}; the latest came {age} ago", self.cause);
         match (&self.last_address, &self.last_path) {
+            (Some(address), Some(path)) if address.is_empty() => format!("{text} for {path}"),
             (Some(address), Some(path)) => format!("{text} from {address}, for {path}"),
             _ => text,
         }
@@ -73,6 +74,7 @@ pub(super) fn notices(node: &Node, now_ns: u64) -> Vec<String> {
     notices
 }
 
+/// A forwarded request gets 400, and a check of the older recipes is denied.
 fn effect(is_shadow: bool) -> &'static str {
-    if is_shadow { "would get 400 once the shadow limits are enforced" } else { "got 400" }
+    if is_shadow { "would not pass once the shadow limits are enforced" } else { "did not pass" }
 }

@@ -28,7 +28,7 @@ pub struct DenialsJson {
     pub nodes: Vec<String>,
     /// The latest comes first.
     pub denials: Vec<RunJson>,
-    /// The same for forwarded requests that got 400, or would without shadow mode.
+    /// The same for requests that were refused as ambiguous, or would be without shadow mode.
     pub ambiguous: Vec<RunJson>,
     /// No later denial is missing. `None` means that a member has not searched.
     pub complete_since_ms: Option<u64>,
@@ -51,7 +51,7 @@ pub struct RunJson {
     pub by: String,
     /// Whether all callers share the bucket, so that the denials may be those of others.
     pub shared: bool,
-    /// The reason, as in a decision. An ambiguous request has `invalid` if it got 400, and
+    /// The reason, as in a decision. An ambiguous request has `invalid` if it was refused, and
     /// `shadow_invalid` if it would once the shadow limits are enforced.
     pub reason: String,
     /// What made the requests ambiguous, in a few words.

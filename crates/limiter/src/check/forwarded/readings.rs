@@ -88,30 +88,40 @@ impl Limiter {
 
     /// Denies a check with [further endpoints](crate::internals::PATH_IGNORES) where a forwarded
     /// request would be refused: an enforced rule depends on their `ambiguity`, or the file lists
-    /// what may pass and lacks one of them.
+    /// what may pass and lacks one of them. Also returns the objection, which a shadow limit raises
+    /// without a denial.
     #[doc(hidden)]
     pub fn refuse_endpoints(
         &self,
         now_ns: u64,
         request: &Request<'_>,
         ambiguity: Option<Ambiguity>,
-    ) -> Option<Decision<'_>> {
+    ) -> (Option<Decision<'_>>, Option<Objection>) {
         let plan = self.state.plan();
         let stages = Stages { state: &self.state, plan: &plan, now_ns };
         if matches!(self.state.listing(now_ns, &plan, request), Ok(Some(_))) {
-            return None;
+            return (None, None);
         }
+        let denial = |reason| Some(stages.decision(Verdict::uncounted("", reason)));
         let objection = ambiguity.and_then(|it| plan.objection_to(it));
-        if let Some(objection) = objection.filter(|it| !it.is_shadow()) {
+        if let Some(objection) = objection {
             stages.keep_objection(request, objection);
-            return Some(stages.decision(Verdict::uncounted("", Reason::Deny)));
+            if !objection.is_shadow() {
+                return (denial(Reason::Deny), Some(objection));
+            }
+        }
+        if plan.unmatched() != Unmatched::Deny {
+            return (None, objection);
         }
         let is_enforced = |index| !plan.rule_at(index).shadow;
         let is_matched =
             |route: &[_]| plan.matcher.matched_on(route, request).into_iter().any(is_enforced);
-        let is_unmatched = plan.unmatched() == Unmatched::Deny
-            && !plan.matcher.routes_of_check(request).chunks(1).all(is_matched);
-        is_unmatched.then(|| stages.decision(Verdict::uncounted("", Reason::Unmatched)))
+        if plan.matcher.routes_of_check(request).chunks(1).all(is_matched) {
+            return (None, objection);
+        }
+        let objection = Objection::Enforced(Ambiguity::Path);
+        stages.keep_objection(request, objection);
+        (denial(Reason::Unmatched), Some(objection))
     }
 
     /// Like [`Limiter::service_limits`], for the `decision` on checked readings.

@@ -51,8 +51,8 @@ const REASONS = {
   banned: "banned",
   unmatched: "no limit matches",
   full: "the node is full",
-  invalid: "ambiguous, got 400",
-  shadow_invalid: "ambiguous, would get 400 without shadow mode",
+  invalid: "ambiguous, refused",
+  shadow_invalid: "ambiguous, would be refused without shadow mode",
 };
 
 /** @type {Record<string, string | undefined>} */
