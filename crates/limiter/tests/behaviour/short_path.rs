@@ -272,8 +272,6 @@ impl Fleet {
                     ..Conditions::default()
                 });
             }
-            // In a partition, this would load what only one side has as the usage of all.
-            4 if self.is_split => {}
             4 => {
                 let usage = handed_over(&self.nodes[0].limiter, now_ns);
                 return show(limiter.saver().load(now_ns, 0, &usage, LoadMode::Published));
