@@ -176,8 +176,7 @@ mod tests {
             counts: cluster::Counts::default(),
             shares: limiter::internals::ShareCounts::default(),
         };
-        let status =
-            Status::new(cluster, ([0; 4], 7401).into(), Expiry::from_report(EXPIRY_S, None));
+        let status = Status::new(cluster, ([0; 4], 7401).into(), Expiry::from_report(EXPIRY_S, 0));
         Status { absent: (1..).zip(reasons).map(host).collect(), ..status }
     }
 

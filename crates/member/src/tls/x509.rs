@@ -22,6 +22,7 @@ pub struct Expiry {
 impl Expiry {
     /// Returns `None` if the certificate is not valid X.509.
     #[must_use]
+    #[doc(hidden)]
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let X509 { begins_s, ends_s, .. } = X509::parse(certificate)?;
         let ahead_s = ((ends_s - begins_s) / 4).clamp(0, DUE_AHEAD_S_MAX);
@@ -30,6 +31,7 @@ impl Expiry {
 
     /// The earliest times in a `chain`. Returns `None` if it is empty or has invalid X.509.
     #[must_use]
+    #[doc(hidden)]
     pub fn of_chain(chain: &[CertificateDer<'_>]) -> Option<Self> {
         let earlier = |a: Option<Self>, b: Option<Self>| {
             Some(Self { unix_s: a?.unix_s.min(b?.unix_s), due_s: a?.due_s.min(b?.due_s) })
@@ -37,10 +39,11 @@ impl Expiry {
         chain.iter().map(Self::of).reduce(earlier)?
     }
 
-    /// The times that a node has reported. A release before 0.5.0 reports no `due_s`.
+    /// The times that a node has reported.
+    #[doc(hidden)]
     #[must_use]
-    pub fn from_report(unix_s: i64, due_s: Option<i64>) -> Self {
-        Self { unix_s, due_s: due_s.unwrap_or(unix_s.saturating_sub(DUE_AHEAD_S_MAX)) }
+    pub fn from_report(unix_s: i64, due_s: i64) -> Self {
+        Self { unix_s, due_s }
     }
 }
 

@@ -94,7 +94,6 @@ fn append(out: &mut Vec<u8>, command: &OperatorCommand) {
             varint::append(out, *limit);
             varint::append(out, period_ns.unwrap_or(0));
         }
-        // Release 0.3.0 skips the span, and keeps the limit's own window.
         KeyParameters::Calendar { limit, span } => {
             out.push(COUNT);
             varint::append(out, *limit);

@@ -165,12 +165,7 @@ fn measured_by(status: &NodeStatusJson, config: &Config) -> Option<ClusterMeasur
     Some(ClusterMeasurement {
         node: status.node.clone(),
         members: usize::try_from(cluster.members).ok()?,
-        // An earlier release reports round trips only by peer.
-        round_trip_us: cluster.round_trip_us.or(cluster
-            .peers
-            .iter()
-            .filter_map(|peer| peer.rtt_us)
-            .max()),
+        round_trip_us: cluster.round_trip_us,
         leader: status.exact.as_ref().and_then(|exact| exact.leader.clone()),
     })
 }

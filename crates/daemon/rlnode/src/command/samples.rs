@@ -40,7 +40,7 @@ pub(super) fn cluster() -> ClusterStatusJson {
         members: 3,
         reached: 2,
         certificate_ends_s: 1_800_000_000,
-        certificate_due_s: None,
+        certificate_due_s: 1_797_408_000,
         unresolved: [("edge-9:7401".into(), "no such name".into())].into(),
         advice: Some(advice.into()),
         peers: vec![a, c],

@@ -198,7 +198,7 @@ pub(crate) fn sample() -> MemberReport {
         counts: cluster::Counts { splits: 1, deferrals_refused: 3, ..cluster::Counts::default() },
         shares: ShareCounts::default(),
     };
-    let expiry = member::tls::Expiry::from_report(1_800_000_000, None);
+    let expiry = member::tls::Expiry::from_report(1_800_000_000, 1_797_408_000);
     let mut status = member::Status::new(cluster, ([127, 0, 0, 1], 7401).into(), expiry);
     status.transport.authority = 3;
     status.unresolved = vec![("edge-9:7401".into(), "no such name".into())];

@@ -47,7 +47,7 @@ pub struct ClusterStatusJson {
     /// When the certificate of this node expires, in Unix seconds.
     pub certificate_ends_s: i64,
     /// When it should be renewed.
-    pub certificate_due_s: Option<i64>,
+    pub certificate_due_s: i64,
     /// Entries of `peers` that do not resolve, each with the reason.
     pub unresolved: BTreeMap<String, String>,
     /// The entries of `peers` that lead to a host without a link, member or not.
@@ -227,7 +227,7 @@ impl ClusterStatusJson {
             sampling_weight: status.sampling_weight,
             tolerates_debt: status.tolerates_debt,
             certificate_ends_s: member.status.certificate_expiry.unix_s,
-            certificate_due_s: Some(member.status.certificate_expiry.due_s),
+            certificate_due_s: member.status.certificate_expiry.due_s,
             unresolved: member.status.unresolved.iter().cloned().collect(),
             absent: member.status.absent.iter().map(AbsentJson::new).collect(),
             forgotten_members: (member.status.forgotten.iter())

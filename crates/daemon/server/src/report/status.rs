@@ -61,7 +61,7 @@ pub struct NodeStatusJson {
     pub audit: Option<AuditStatus>,
     /// Each limit and override, in the order of the file.
     pub limits: Vec<LimitStatus>,
-    /// The forwarded requests that got 400, or would without shadow mode.
+    /// The requests that were refused as ambiguous, or would be without shadow mode.
     pub ambiguous: Vec<AmbiguousStatus>,
     /// The rules that cannot work with the checks that this node gets.
     pub notices: Vec<FleetNotice>,
@@ -80,7 +80,7 @@ pub struct StoreStatus {
     /// The maximum number of entries.
     pub entries_max: u64,
     /// How many more token buckets fit.
-    pub entries_free: Option<u64>,
+    pub entries_free: u64,
     /// Bytes of the tables.
     pub table_bytes: u64,
     /// Idle entries evicted for a new key.
@@ -286,7 +286,7 @@ impl NodeStatusJson {
             store: StoreStatus {
                 entries: usage.entries,
                 entries_max: usage.entries_max,
-                entries_free: Some(node.limiter().entries_free()),
+                entries_free: node.limiter().entries_free(),
                 table_bytes: usage.table_bytes,
                 evicted: counts.evicted,
                 expired: counts.expired,

@@ -168,18 +168,10 @@ impl TestedNodes {
     }
 
     /// The fewest entries, and the fewest reservations, that a node has room for.
-    pub(super) fn room(&self, limits: &Limits) -> [u64; 2] {
-        let sizes = limits.rules().map(|rule| limits.entries_for(rule.number(), u64::MAX));
-        let largest = sizes.fold(1, u64::max);
+    pub(super) fn room(&self) -> [u64; 2] {
         self.listeners.iter().fold([u64::MAX; 2], |[entries, reservations], node| {
             let NodeStatusJson { store, reservations: open, .. } = &node.status;
-            // If a node does not tell, each of its entries may be of the largest kind.
-            let least = store.entries_max.saturating_sub(store.entries.saturating_mul(largest));
-            // A release without reservations reports a bound of 0, and takes none.
-            [
-                entries.min(store.entries_free.unwrap_or(least)),
-                reservations.min(open.max.saturating_sub(open.open)),
-            ]
+            [entries.min(store.entries_free), reservations.min(open.max.saturating_sub(open.open))]
         })
     }
 
@@ -227,7 +219,7 @@ fn members_of(status: &NodeStatusJson) -> Vec<String> {
     names
 }
 
-/// The incarnations that a node knows. Up to release 0.3.0, it tells only its own.
+/// The incarnations that a node knows.
 fn incarnations_of(status: &NodeStatusJson) -> Incarnations {
     let Some(cluster) = &status.cluster else { return Incarnations::default() };
     let peers = cluster.peers.iter().filter_map(|it| it.name.clone().zip(it.incarnation.clone()));

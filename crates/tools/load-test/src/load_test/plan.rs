@@ -314,7 +314,7 @@ impl<'l, 'o> Planner<'l, 'o> {
             buckets.iter().map(|((rule, _), units)| self.limits.entries_for(*rule, *units));
         let needs = [entries.sum(), checks.iter().filter(|it| it.hold_ns.is_some()).count() as u64];
         for ((needed, room), what) in
-            needs.into_iter().zip(self.nodes.room(self.limits)).zip(["entries", "reservations"])
+            needs.into_iter().zip(self.nodes.room()).zip(["entries", "reservations"])
         {
             if needed > room / ROOM_ONE_IN {
                 return Err(BenchError::new(format!(

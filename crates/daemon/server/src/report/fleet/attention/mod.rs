@@ -253,7 +253,8 @@ impl Findings {
             ),
         ];
         for (ends_s, due_s, [kind, what, remedy]) in certificates {
-            let expiry = ends_s.map(|it| Expiry::from_report(it, due_s));
+            let expiry =
+                ends_s.zip(due_s).map(|(ends_s, due_s)| Expiry::from_report(ends_s, due_s));
             let Some(state) = expiry.and_then(|it| expiry_state(it, unix_s)) else { continue };
             let severity =
                 if ends_s <= Some(unix_s) { Severity::Critical } else { Severity::Warning };
@@ -301,6 +302,7 @@ mod tests {
         let health = Health {
             readiness: "ready".into(),
             certificate_ends_s: Some(NOW_S + 100 * DAY_S),
+            certificate_due_s: Some(NOW_S + 70 * DAY_S),
             storage: Some(StorageHealth { saved_ago_ms: 900, ..StorageHealth::default() }),
             entries: 80,
             entries_max: 100,
@@ -354,10 +356,13 @@ mod tests {
             ("restart", |it| it.restart_error = Some("bad".into())),
             ("credentials", |it| it.not_renewed = vec!["bad".into()]),
             ("not_ready", |it| it.readiness = "starting".into()),
-            ("certificate", |it| it.certificate_ends_s = Some(NOW_S + 9 * DAY_S)),
+            ("certificate", |it| it.certificate_due_s = Some(NOW_S - DAY_S)),
             ("storage", |it| it.storage.as_mut().expect("storage").saved_ago_ms = 31_000),
             ("storage", |it| it.storage.as_mut().expect("storage").error = Some("full".into())),
-            ("listener_certificate", |it| it.listener_certificate_ends_s = Some(NOW_S)),
+            ("listener_certificate", |it| {
+                it.listener_certificate_ends_s = Some(NOW_S);
+                it.listener_certificate_due_s = Some(NOW_S - DAY_S);
+            }),
             ("memory", |it| it.memory_percent = 81),
             ("gap", |it| it.has_gap = true),
             ("untracked", |it| it.has_untracked_usage = true),
