@@ -33,7 +33,7 @@ fn the_first_window_ends_by_the_wall_clock() {
     let before = unix_s();
     let verdict = limiter.decide(&Request::check(b"", b"alice")).unwrap().verdict;
     let left = verdict.reset_after.to_secs().unwrap();
-    assert!((before - 1..=unix_s() + 1).any(|now| (now + left) % 86_400 == 0), "{left}");
+    assert!((before - 1..=unix_s() + 1).any(|now| (now + left).is_multiple_of(86_400)), "{left}");
 }
 
 #[test]

@@ -205,6 +205,7 @@ impl Capacity {
             | Quota::SlidingLog { limit, period_ns } => {
                 ("limit", limit, Some((u128::from(period_ns), 1)))
             }
+            Quota::FixedWindow { .. } => unknown_variant(),
             _ => unknown_variant(),
         };
         Some(Self { word, units, full_ns })

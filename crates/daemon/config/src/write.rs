@@ -224,6 +224,7 @@ impl Toml {
                 self.text("lease", &time(*lease_ns));
             }
             Quota::Carried => unreachable!("no file has the per-request limit"),
+            Quota::FixedWindow { .. } => unknown_variant(),
             _ => unknown_variant(),
         }
         if let Quota::LeakyBucket { queue, .. } = quota {

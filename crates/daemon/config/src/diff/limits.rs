@@ -296,6 +296,7 @@ fn amounts(quota: &Quota) -> [u64; 3] {
             };
             [limit, limit, days * DAY_NS]
         }
+        Quota::FixedWindow { .. } => unknown_variant(),
         _ => unknown_variant(),
     }
 }

@@ -40,6 +40,7 @@ pub(super) fn describe_quota(quota: &Quota) -> String {
             let lease = show_time(u128::from(*lease_ns), 1);
             format!("{} at a time, each with a lease of {lease}", count(limit, "call"))
         }
+        Quota::FixedWindow { .. } => unknown_variant(),
         _ => unknown_variant(),
     }
 }
@@ -54,7 +55,7 @@ pub(super) fn describe_algorithm(quota: &Quota) -> String {
         Quota::LeakyBucket { queue: false, .. } => {
             "a meter: a call that fits passes at once, as with a token bucket".into()
         }
-        Quota::LeakyBucket { rate, burst, queue: true } => {
+        Quota::LeakyBucket { rate, burst, .. } => {
             let (period, count) = (u128::from(rate.period_ns), u128::from(rate.count));
             let last = show_time(period * u128::from(burst.saturating_sub(1)), count);
             format!(
@@ -85,6 +86,7 @@ pub(super) fn describe_algorithm(quota: &Quota) -> String {
              with all slots taken, in addition to its entry and the reservations",
             u128::from(*limit) * u128::from(LOG_UNIT_BYTES)
         ),
+        Quota::FixedWindow { .. } => unknown_variant(),
         _ => unknown_variant(),
     };
     let algorithm = quota.algorithm().expect("a quota that counts has an algorithm");

@@ -82,12 +82,8 @@ impl OverrideParameters<'_> {
             }
             Quota::FixedWindow { .. } | Quota::SlidingWindow { .. } | Quota::SlidingLog { .. } => {
                 let word = base.algorithm().expect("windows and logs have an algorithm");
-                let example = match base {
-                    Quota::FixedWindow { window: Window::Calendar(_), .. } => {
-                        "1000 per calendar-day"
-                    }
-                    _ => "5 per 15m",
-                };
+                let example =
+                    if base.calendar().is_some() { "1000 per calendar-day" } else { "5 per 15m" };
                 Err(format!("the limit is a `{word}`; give a count per window, as `{example}`"))
             }
             Quota::Concurrency { .. } => Err(NEEDS_SLOTS.into()),
@@ -123,6 +119,7 @@ pub fn describe_override(quota: &Quota) -> String {
             per(*limit, *period_ns)
         }
         Quota::Concurrency { limit, .. } => format!("concurrency {limit}"),
+        Quota::FixedWindow { .. } => unknown_variant(),
         _ => unknown_variant(),
     }
 }
@@ -138,9 +135,10 @@ fn window(base: &Quota, limit: &str) -> Result<Quota, String> {
                     "the limit uses fixed-length windows; give one, such as `5 per 15m`".into()
                 );
             };
-            let week_start = match calendar.span() {
-                limiter::CalendarSpan::Week(day) => day,
-                _ => limiter::Weekday::Monday,
+            let week_start = if let limiter::CalendarSpan::Week(day) = calendar.span() {
+                day
+            } else {
+                limiter::Weekday::Monday
             };
             let calendar = Calendar::new(unit.span(week_start), calendar.zone())
                 .map_err(|why| why.to_string())?;

@@ -86,6 +86,7 @@ impl Model {
             Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::Concurrency { .. } => {
                 panic!("checks count nothing")
             }
+            Quota::FixedWindow { .. } => unknown_variant(),
             _ => unknown_variant(),
         };
         Self { state, limit: limit.into(), unit: unit.into() }

@@ -91,6 +91,7 @@ fn describe_rate(limit: &Limit) -> String {
             CalendarSpan::Year => format!("{limit}/year"),
             _ => unknown_variant(),
         },
+        Quota::FixedWindow { .. } => unknown_variant(),
         _ => unknown_variant(),
     };
     if limit.unit() == DEFAULT_UNIT { rate } else { format!("{rate} ({})", limit.unit()) }

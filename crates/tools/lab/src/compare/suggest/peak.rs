@@ -77,6 +77,7 @@ impl<'q> Shape<'q> {
             Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::Concurrency { .. } => {
                 return None;
             }
+            Quota::FixedWindow { .. } => unknown_variant(),
             _ => unknown_variant(),
         };
         Some(Self { configured, kind })
