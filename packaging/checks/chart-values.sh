@@ -79,6 +79,12 @@ done
 prints 'may need 1344Mi' notes --set memory.max=1GiB,resources.limits.memory=1088Mi
 prints 'may need 382Mi' notes --set memory.max=266MB,resources.limits.memory=266Mi
 
+claim "the node chooses when isolated hosts take over, and an empty value still means never"
+template >default.yaml
+prints '^0$' grep -c forget_isolated_after default.yaml
+prints 'forget_isolated_after = .*never' template --set-string cluster.forgetIsolatedAfter=
+prints 'forget_isolated_after = .*2m' template --set cluster.forgetIsolatedAfter=2m
+
 claim "on OpenShift, the pod asks for nothing that restricted-v2 forbids"
 openshift=(--api-versions security.openshift.io/v1)
 render 100/day "${openshift[@]}" --set openshift=false

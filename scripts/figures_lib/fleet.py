@@ -54,7 +54,7 @@ SECTIONS = [
         """Real members get single checks with the default wait: a third each of first
         logins, pages of four calls and pages of six, all far below their limits. In
         `local` rows, the pages have the overdraft and `when_late` that `fit_limits`
-        chooses, and the login has the overdraft of 1 from `rlnode init`. Throttled
+        chooses, and the login has an overdraft of 1. Throttled
         members stop for 30 ms of every 100. CPU is that of all members together, less
         their idle use, and then with it. Batches replace pings, so a light load can cost
         less than none. `script` is one Redis under the same checks. In a separate

@@ -22,7 +22,7 @@ fn check_page(page: &Page, folder: &Path) -> Vec<String> {
 }
 
 /// Cargo's manifests are the only other TOML that a reader writes.
-fn is_manifest(block: &str) -> bool {
+pub(crate) fn is_manifest(block: &str) -> bool {
     block.lines().any(|line| line == "[package]" || line == "[dependencies]")
 }
 
@@ -38,12 +38,12 @@ fn validate(block: &str, folder: &Path) -> Result<(), String> {
     Ok(())
 }
 
-fn parse(text: &str) -> Result<Table, String> {
+pub(crate) fn parse(text: &str) -> Result<Table, String> {
     text.parse().map_err(|error: toml::de::Error| error.to_string())
 }
 
 /// Turns a fragment into a whole file.
-fn complete(block: &str) -> Result<String, String> {
+pub(crate) fn complete(block: &str) -> Result<String, String> {
     // Settings without any table continue the limit that the page has shown before.
     let has_table = block.lines().any(|line| line.starts_with('['));
     let mut file = if has_table { block.to_owned() } else { format!("{LIMIT}{block}") };
@@ -80,7 +80,7 @@ fn tables<'a>(file: &'a Table, name: &str) -> impl Iterator<Item = &'a Table> {
 }
 
 /// Writes each token that `file` names, and each customer table with one row.
-fn write_named_files(file: &Table, folder: &Path) {
+pub(crate) fn write_named_files(file: &Table, folder: &Path) {
     let write = |name: &str, text: &str| {
         fs::write(folder.join(name), text).expect(name);
         fs::set_permissions(folder.join(name), Permissions::from_mode(0o600)).expect(name);
@@ -121,7 +121,7 @@ const VOTERS: &str = "[exact]\nvoters = [\"edge-1\", \"edge-2\", \"edge-3\"]\ndi
 const TLS: &str = "[tls]\ncert = \"server.crt\"\nkey = \"server.key\"\n";
 const WITHOUT_UDP: &str = "[listen]\nudp = false\n";
 /// The settings that every `[cluster]` needs.
-const CLUSTER: [(&str, &str); 4] = [
+pub(crate) const CLUSTER: [(&str, &str); 4] = [
     ("name", r#""rlnode""#),
     ("listen", r#""0.0.0.0:7401""#),
     ("peers", r#"["edge-1:7401", "edge-2:7401", "edge-3:7401"]"#),

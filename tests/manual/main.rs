@@ -12,6 +12,7 @@
 
 mod commands;
 mod configurations;
+mod defaults;
 mod output;
 mod page;
 mod sessions;

@@ -20,7 +20,8 @@ pub(crate) fn settings(file: &str) -> String {
     };
     let config =
         config::parse(file.as_bytes(), "cluster.toml".as_ref(), &host).expect("a valid file");
-    let is_fitted =
-        |line: &&str| ["overdraft", "evict", "when_late"].iter().any(|it| line.starts_with(it));
-    config::write_limits(&config.plan).split_inclusive('\n').filter(is_fitted).collect()
+    let rule = &config.plan.rules()[0];
+    let limiter::internals::Leeway { overdraft, when_late } = rule.leeway();
+    let late = if when_late == limiter::WhenLate::Allow { "when_late = \"allow\"\n" } else { "" };
+    format!("overdraft = {overdraft}\nevict = {}\n{late}", rule.evicts())
 }

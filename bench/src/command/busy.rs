@@ -11,7 +11,6 @@ use bench::keys::draw_below;
 use bench::local::{LocalCluster, LocalClusterConfig, throttle_steps};
 use bench::units::percent;
 use clap::{Args, ValueEnum, value_parser};
-use config::fit::QuotaFit;
 use limiter::Quota;
 use rng::Rng;
 use serde::Serialize;
@@ -89,7 +88,7 @@ enum LimitKind {
 struct MixedLimit {
     rate: &'static str,
     calls: u64,
-    /// What `rlnode init` writes for a login. Other limits are local by the choice of `fit_limits`.
+    /// What the manual writes for a login. Other limits are local by the choice of `fit_limits`.
     written_overdraft: Option<u32>,
 }
 
@@ -274,8 +273,12 @@ impl MixedLimit {
             return (overdraft, "deny");
         }
         let rate = config::parse_rate(self.rate).expect("the mix has valid rates");
-        let fit = QuotaFit::new(&Quota::TokenBucket { rate, burst: rate.count }, members);
-        (fit.overdraft, if fit.passes_late() { "allow" } else { "deny" })
+        let quota = Quota::TokenBucket { rate, burst: rate.count };
+        let leeway = limiter::internals::QuotaFit::new(members).leeway(&quota, None);
+        (
+            leeway.overdraft,
+            if leeway.when_late == limiter::WhenLate::Allow { "allow" } else { "deny" },
+        )
     }
 
     fn to_toml(&self, index: usize, kind: LimitKind, members: usize) -> String {
@@ -287,7 +290,7 @@ impl MixedLimit {
             LimitKind::Local => {
                 format!("{limit}overdraft = {overdraft}\nwhen_late = '{when_late}'\n")
             }
-            LimitKind::Balanced => limit,
+            LimitKind::Balanced => format!("{limit}overdraft = 0\n"),
         }
     }
 }

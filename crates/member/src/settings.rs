@@ -88,7 +88,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings of `node` in `cluster`, with the defaults of a configuration file.
+    /// The settings of `node` in `cluster`, with the defaults of a configuration file, except for the
+    /// times to forget a member. Those of a file depend on its limits and regions.
     #[must_use]
     pub fn new(
         cluster: &str,

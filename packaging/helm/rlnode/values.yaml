@@ -14,10 +14,7 @@ imagePullSecrets: []
 
 # The limits, and any other part of cluster.toml except [listen], [memory], [cluster], [exact], [tls],
 # [[caller]] and [access]. A change needs no restart.
-# Begin yours with `fit_limits = true` (docs/guide/choosing.md), so that busy nodes deny no honest checks.
 config: |
-  fit_limits = true
-
   [[limit]]
   name = "per-key"
   rate = "100/min"
@@ -39,8 +36,9 @@ cluster:
   # Nodes that start without a running cluster divide each limit by it until they have met.
   expect: null
   # If half of the hosts or more are gone for this long, the others take over their part of each
-  # limit. With "" they wait for an operator, and a long partition can admit no second limit.
-  forgetIsolatedAfter: 5m
+  # limit. With "never" or "" they wait for an operator, and a long partition can admit no second
+  # limit. The default is 5m, or never if a limit has `when_isolated = "deny"`.
+  forgetIsolatedAfter: null
   # With false, checks skip a host that is late, and one that is cut off may add half a burst. With
   # true, the proven ceiling holds then too, but one slow host makes all others deny.
   waitForLatePeers: false

@@ -84,7 +84,7 @@ pub(super) fn restart(reader: &mut Reader) {
     follow_restart(reader, "Restarting without a gap", &mut nodes[0]);
 
     // This file has its rate in line 9, as the page's has.
-    let mut node = Node::start(&Config::new(PER_KEY).top("fit_limits = true"));
+    let mut node = Node::start(&Config::new(PER_KEY));
     Terminal::at(&node).prepare("sed -i 's|100/min|100/dya|' cluster.toml");
     follow_restart(reader, "If the restart fails", &mut node);
 }

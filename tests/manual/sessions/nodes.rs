@@ -1,7 +1,5 @@
 //! The nodes and the traffic that several set-ups need.
 
-use std::fs;
-
 use limiter::Request;
 use testkit::{Fleet, Listener, Node};
 
@@ -19,15 +17,9 @@ rate = "5/15m"
 overdraft = 1
 "#;
 
-/// Prepares a cluster with `fit_limits`, as `rlnode init` writes it. A stall of the machine causes
-/// no partition in it.
+/// Prepares a cluster in which a stall of the machine causes no partition.
 pub(super) fn fleet(cluster: &str, names: &[&str], tables: &str) -> Fleet {
-    let fleet =
-        Fleet::with(names, &format!("name = \"{cluster}\"\nfailure_timeout = \"2s\""), tables);
-    let path = fleet.folder().join("cluster.toml");
-    let file = fs::read_to_string(&path).expect("the fleet has written it");
-    fs::write(path, format!("fit_limits = true\n{file}")).expect("a writable folder");
-    fleet
+    Fleet::with(names, &format!("name = \"{cluster}\"\nfailure_timeout = \"2s\""), tables)
 }
 
 /// Opens a terminal beside the file that `rlnode init` writes for these hosts. No node runs it.

@@ -115,7 +115,7 @@ fn a_peer_denies_like_the_node_that_admitted() {
 #[test]
 fn a_partition_divides_the_next_window() {
     const WINDOW_MS: u64 = 4_000;
-    let limit = "[[limit]]\nname = \"per-key\"\nalgorithm = \"fixed-window\"\n\
+    let limit = "[[limit]]\nname = \"per-key\"\noverdraft = 0\nalgorithm = \"fixed-window\"\n\
                  limit = \"90 per 4s\"\n";
     let (fleet, relay) = Fleet::behind_relay(&NAMES, CLUSTER, limit, 7);
     let nodes = fleet.start();

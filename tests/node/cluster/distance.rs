@@ -8,7 +8,8 @@ use testkit::{Listener, Node, check, run};
 
 use crate::grpc::{Descriptor, GrpcClient, call};
 
-const TOKENS: &str = "[[limit]]\nname = \"tokens\"\nendpoint = \"tokens\"\nrate = \"10000/h\"";
+const TOKENS: &str =
+    "[[limit]]\nname = \"tokens\"\noverdraft = 0\nendpoint = \"tokens\"\nrate = \"10000/h\"";
 
 fn post(node: &Node, path: &str, body: &Value) -> Value {
     node.connection().request("POST", path, &[], body.to_string().as_bytes()).json()
@@ -90,7 +91,8 @@ fn gateways_redis_clients_and_commands_opt_in() {
 
 #[test]
 fn an_envoy_call_with_several_descriptors_waits_for_all_of_them() {
-    let limit = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"100/h\"";
+    let limit =
+        "[[limit]]\nname = \"per-address\"\noverdraft = 0\nkey = \"{ip}\"\nrate = \"100/h\"";
     let cluster = DistantCluster::with(150, "envoy = \"127.0.0.1:0\"", limit);
     let descriptor = |(ip, hits)| Descriptor::of(&[("remote_address", ip)]).with_hits(hits);
     let both = call("edge", &[("192.0.2.7", 60), ("192.0.2.8", 70)].map(descriptor));

@@ -8,7 +8,8 @@ use testkit::fleet::{await_connected, left};
 use testkit::time::PATIENCE;
 use testkit::{Fleet, Listener, Node, Stopwatch, check, pause, process, run, wait_until};
 
-const LARGE: &str = "[[limit]]\nname = \"large\"\nendpoint = \"GET /\"\nrate = \"100/30d\"\n";
+const LARGE: &str =
+    "[[limit]]\nname = \"large\"\noverdraft = 0\nendpoint = \"GET /\"\nrate = \"100/30d\"\n";
 const KEYS: usize = 1_000_000;
 
 #[test]

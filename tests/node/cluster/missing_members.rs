@@ -100,6 +100,32 @@ fn the_first_of_a_pair_forgets_the_second_by_itself() {
     assert_eq!(left(a, "alice"), 100);
 }
 
+/// The survivor is isolated. A reload adds and removes a limit that must stay shut in a cut.
+#[test]
+fn the_second_of_a_pair_takes_over_unless_a_limit_denies_in_a_cut() {
+    let lines = "name = \"test\"\nforget_after = \"1s\"";
+    let shut =
+        "[[limit]]\nname = 'shut'\nendpoint = '/shut'\nrate = '9/h'\nwhen_isolated = 'deny'\n";
+    let fleet = Fleet::with(&["a", "b"], lines, HUNDRED_PER_HOUR);
+    let mut nodes = fleet.start();
+    let reload = |node: &Node, limits: &str| {
+        fleet.write(lines, limits);
+        let answer = node.connection().request("POST", "/v1/reload", &[], b"").json();
+        assert_eq!(answer["needs_restart"], serde_json::json!([]), "{answer}");
+    };
+    reload(&nodes[1], &format!("{HUNDRED_PER_HOUR}{shut}"));
+    nodes.remove(0).crash();
+    let b = &nodes[0];
+    await_cluster(b, "has missed `a` for thrice the time", |cluster| {
+        cluster["peers"][0]["missing_ms"].as_u64() > Some(3_000)
+    });
+    assert!(b.cluster()["advice"].as_str().expect("advice").contains("until it reaches `a`"));
+    assert_eq!(b.client(Listener::Http).decide(&check("/shut", "ann")).reason, "isolated");
+    reload(b, HUNDRED_PER_HOUR);
+    await_all_reachable(b, 1);
+    assert_eq!(left(b, "alice"), 100);
+}
+
 /// A limit can replace the partition quota with allowing or denying everything.
 #[test]
 fn an_isolated_node_follows_when_isolated() {

@@ -1,8 +1,11 @@
 //! `overdraft` and `when_late` on real members whose peers are too far away for the default wait.
 
+use std::time::Duration;
+
+use relay::LinkProfile;
 use testkit::distant::DistantCluster;
 use testkit::time::PATIENCE;
-use testkit::{Node, run, wait_until};
+use testkit::{Fleet, Node, run, wait_until};
 
 const LIMITS: &str = r#"
 [[limit]]
@@ -22,6 +25,7 @@ when_late = "allow"
 name = "old"
 endpoint = "old"
 rate = "12/h"
+overdraft = 0
 "#;
 
 fn passes(node: &Node, endpoint: &str, key: &str, cost: u64) -> bool {
@@ -45,6 +49,36 @@ fn honest_checks_pass_at_once_and_their_usage_reaches_the_peers() {
     wait_until("a peer knows the usage", PATIENCE, || {
         command(&nodes[1], &["check", "pages", "alice", "--op", "peek"]).code == Some(1)
     });
+}
+
+/// Half of these requests were denied, unless the file had `fit_limits = true`.
+#[test]
+fn a_bare_file_passes_hasty_pages_on_five_hosts_that_are_20_ms_apart() {
+    let pages_passed = |top: &str| {
+        let limit = format!("[[limit]]\nname = 'api'\nrate = '100/min'\n{top}");
+        // A stall of the machine must cause no partition, which ends `when_late`.
+        let lines = "name = 'test'\nfailure_timeout = '3s'";
+        let (fleet, relay) = Fleet::behind_relay(&["a", "b", "c", "d", "e"], lines, &limit, 1);
+        let profile = LinkProfile { delay: Duration::from_millis(10), ..LinkProfile::default() };
+        for from in 0..5 {
+            (0..5).filter(|to| *to != from).for_each(|to| relay.set_profile(from, to, profile));
+        }
+        let nodes = fleet.start();
+        let page = |(visitor, node): (usize, &Node)| {
+            let path = format!("/v1/auth?endpoint=/&key=visitor-{visitor}");
+            let mut connections: Vec<_> = (0..40).map(|_| node.connection()).collect();
+            std::thread::scope(|scope| {
+                let calls = connections.iter_mut().map(|it| scope.spawn(|| it.get(&path).status));
+                let calls: Vec<_> = calls.collect();
+                calls.into_iter().map(|it| it.join().unwrap()).filter(|it| *it == 200).count()
+            })
+        };
+        nodes.iter().cycle().take(10).enumerate().map(page).sum::<usize>()
+    };
+    assert_eq!(pages_passed(""), 400);
+    let balanced = pages_passed("overdraft = 0\n");
+    testkit::process::report(&format!("without an overdraft, {balanced} of 400 requests pass"));
+    assert!(balanced < 400, "the pages are not hasty");
 }
 
 #[test]
@@ -71,6 +105,27 @@ fn an_operators_override_inherits_the_overdraft() {
             passes(&nodes[0], "login", &key, 1) && !passes(&nodes[0], "login", &key, 1),
             "{key}"
         );
+    }
+}
+
+/// A key that was throttled to 20 a day got them on every host.
+#[test]
+fn a_key_that_an_operator_throttles_does_not_pass_late() {
+    for lines in ["", "overdraft = 8\nwhen_late = 'allow'\n"] {
+        let limit = format!("[[limit]]\nname = 'api'\nrate = '100/min'\n{lines}");
+        let DistantCluster { nodes, .. } = &DistantCluster::with(400, "", &limit);
+        let socket = nodes[0].stream_path().display().to_string();
+        let line = "key override bob --limit api --rate 20/day --for 1h --addr";
+        let ended = run(&Vec::from_iter(line.split(' ').chain([socket.as_str()])));
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        let passed_late = |key: &str, cost| {
+            for _ in 0..20 {
+                passes(&nodes[0], "/", key, cost);
+            }
+            nodes[0].metrics().sum("rlnode_cluster_passed_late_total", &[])
+        };
+        assert_eq!(passed_late("bob", 1), 0, "{lines}");
+        assert!(passed_late("ann", 8) > 0, "{lines}");
     }
 }
 

@@ -60,7 +60,7 @@ fn a_node_that_comes_back_elsewhere_is_the_same_member() {
 }
 
 /// A limit that refills nothing during a test.
-const EIGHTY: &str = "[[limit]]\nname = \"per-key\"\nrate = \"80/30d\"\n";
+const EIGHTY: &str = "[[limit]]\nname = \"per-key\"\noverdraft = 0\nrate = \"80/30d\"\n";
 
 /// PE-08: each half of a partition still counts the other's members, so their quotas sum to the
 /// limit.
@@ -306,7 +306,7 @@ fn stalled_handshakes_block_no_join() {
 /// the other nodes.
 #[test]
 fn a_healthy_fleet_does_not_divide_by_its_size() {
-    let limit = "[[limit]]\nname = \"per-key\"\nrate = \"1/60s\"\nburst = 90\n";
+    let limit = "[[limit]]\nname = \"per-key\"\noverdraft = 0\nrate = \"1/60s\"\nburst = 90\n";
     let fleet = Fleet::new(&["a", "b", "c"], limit);
     let nodes = fleet.start();
     let alone = spend(&nodes[0], "alice", 100);

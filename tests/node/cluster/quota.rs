@@ -66,7 +66,7 @@ fn last_units(size: usize) -> Client {
 
 fn large_costs(size: usize) -> Client {
     let second = format!(
-        "[[limit]]\nname = \"second\"\nkey = \"{{endpoint}} {{key}}\"\nrate = \"1000/{LONG}\"\n"
+        "[[limit]]\nname = \"second\"\noverdraft = 0\nkey = \"{{endpoint}} {{key}}\"\nrate = \"1000/{LONG}\"\n"
     );
     let nodes = Fleet::with(
         &NAMES[..size],

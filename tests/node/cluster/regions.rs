@@ -32,7 +32,8 @@ fn long_links(names: &[&str]) -> Vec<(usize, usize)> {
 
 #[track_caller]
 fn across_regions(names: &[&str], settings: &str) -> (Fleet, Relay) {
-    let limits = format!("[[limit]]\nname = \"quota\"\nrate = \"1/h\"\nburst = {QUOTA}\n");
+    let limits =
+        format!("[[limit]]\nname = \"quota\"\noverdraft = 0\nrate = \"1/h\"\nburst = {QUOTA}\n");
     let lines = format!("name = \"test\"\n{settings}");
     let (fleet, relay) = Fleet::behind_relay(names, &lines, &limits, 1);
     let file = fleet.folder().join("cluster.toml");

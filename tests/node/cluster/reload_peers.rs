@@ -10,7 +10,7 @@ use testkit::time::PATIENCE;
 use testkit::{Fleet, Node, pause, wait_until};
 
 /// No unit of this limit refills during the long run.
-const LIMIT: &str = "[[limit]]\nname = \"per-key\"\nrate = \"100/30d\"\n";
+const LIMIT: &str = "[[limit]]\nname = \"per-key\"\noverdraft = 0\nrate = \"100/30d\"\n";
 
 /// How long the nodes get to dial an absent peer. They dial an address five times a second.
 const DIAL_TIME: Duration = Duration::from_millis(100);

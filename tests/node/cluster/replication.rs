@@ -160,7 +160,10 @@ fn a_node_that_stops_leaves_at_once_and_loses_nothing() {
 /// Six of ten units remain after every node has restarted in turn.
 #[test]
 fn a_rolling_restart_forgets_nothing() {
-    let fleet = Fleet::new(&["a", "b", "c"], "[[limit]]\nname = \"per-key\"\nrate = \"10/h\"\n");
+    let fleet = Fleet::new(
+        &["a", "b", "c"],
+        "[[limit]]\nname = \"per-key\"\noverdraft = 0\nrate = \"10/h\"\n",
+    );
     let mut nodes = fleet.start();
     assert_eq!(spend(&nodes[0], "alice", 4), 4);
     for _ in 0..3 {
@@ -182,7 +185,7 @@ fn a_rolling_restart_forgets_nothing() {
 /// be assigned to other members.
 #[test]
 fn a_burst_at_one_node_is_deferred_and_passes() {
-    let limit = "[[limit]]\nname = \"per-key\"\nrate = \"20/h\"\n";
+    let limit = "[[limit]]\nname = \"per-key\"\noverdraft = 0\nrate = \"20/h\"\n";
     let fleet = Fleet::new(&["a", "b", "c"], limit);
     let nodes = fleet.start();
     for (key, listener) in

@@ -36,20 +36,7 @@ fn the_overdraft_fits_the_rate_and_the_hosts() {
         let file = written(rate, peers);
         let text = crate::recommended::settings(&file);
         assert!(text.starts_with(&format!("overdraft = {overdraft}\nevict = true\n")), "{text}");
-        let uncommented = ["overdraft", "when_late", "evict"].iter().fold(file, |file, name| {
-            file.replacen(&format!("# {name} ="), &format!("{name} ="), 1)
-        });
-        assert_eq!(crate::recommended::settings(&uncommented), text);
         assert_eq!(text.contains("\nwhen_late = \"allow\"\n"), passes_late, "{text}");
-    }
-}
-
-#[test]
-fn only_a_pair_takes_over_after_ten_seconds_of_isolation() {
-    for (peers, time) in [(1, "5m"), (2, "10s"), (3, "5m")] {
-        let text = written("100/min", peers);
-        assert!(text.contains(&format!("\nforget_isolated_after = \"{time}\"\n")), "{text}");
-        assert_eq!(text.contains("twice the limit"), peers == 2, "{text}");
     }
 }
 

@@ -272,7 +272,8 @@ fn a_process_with_too_little_memory_does_not_take_over() {
     let mut client = node.client(Listener::Stream);
     let keys: Vec<_> = (0..2_000).map(|key| key.to_string()).collect();
     assert!(keys.iter().all(|key| client.decide(&check("", key)).allowed));
-    let smaller = format!("{}[memory]\nmax_entries = 1000\n", Config::of_rate("5/30d").text());
+    let smaller =
+        format!("{}evict = false\n[memory]\nmax_entries = 1000\n", Config::of_rate("5/30d").text());
     fs::write(fixture.config_path(), smaller).expect("a file");
     let ended = node.try_restart();
     assert!(ended.code == Some(1) && ended.stderr.contains("do not fit"), "{ended:?}");

@@ -22,7 +22,7 @@ const QUIET: Duration = Duration::from_secs(1);
 /// 10,000 tokens in a period in which nothing refills.
 fn budget(algorithm: Algorithm) -> String {
     let lines = algorithm.lines(10_000, "365d");
-    format!("[[limit]]\nname = \"tokens\"\nunit = \"tokens\"\n{lines}\n")
+    format!("[[limit]]\nname = \"tokens\"\noverdraft = 0\nunit = \"tokens\"\n{lines}\n")
 }
 
 fn slots(lease: &str) -> String {
@@ -149,8 +149,10 @@ fn the_first_call_of_a_small_customer_gets_what_the_budget_has() {
 
 #[test]
 fn calls_in_flight_outlast_windows_and_never_go_negative() {
-    let window =
-        format!("[[limit]]\nname = \"w\"\n{}\n", Algorithm::FixedWindow.lines(1_000, "1s"));
+    let window = format!(
+        "[[limit]]\nname = \"w\"\noverdraft = 0\n{}\n",
+        Algorithm::FixedWindow.lines(1_000, "1s")
+    );
     on_one_and_three(&(window + &slots("10m")), |nodes| {
         let passed = reserve_in_parallel(nodes, 0);
         assert_passed(nodes, &passed, 10);

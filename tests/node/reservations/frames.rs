@@ -13,8 +13,7 @@ use tokio::task::JoinSet;
 use wire::{RequestWriter, ServerFrame};
 
 /// A budget that refills less than one token during a test.
-const TOKENS: &str =
-    "[[limit]]\nname = \"tokens\"\nunit = \"tokens\"\nrate = \"1/h\"\nburst = 10000\n";
+const TOKENS: &str = "[[limit]]\nname = \"tokens\"\noverdraft = 0\nunit = \"tokens\"\nrate = \"1/h\"\nburst = 10000\n";
 const TWO_SLOTS: &str = "[[limit]]\nname = \"in-flight\"\nconcurrency = 2\nlease = \"5m\"\n";
 
 fn address(node: &Node, listener: Listener) -> Address {

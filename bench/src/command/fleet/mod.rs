@@ -63,7 +63,10 @@ fn measure(
         optional: &[OptionalListener::Envoy],
         memory_mib: DEFAULT_MEMORY_MIB,
         cluster: "",
-        limits: &format!("[[limit]]\nname = 'fleet'\nrate = '{}'\n", case.limit.text),
+        limits: &format!(
+            "[[limit]]\nname = 'fleet'\noverdraft = 0\nrate = '{}'\n",
+            case.limit.text
+        ),
     })?;
     let version = cluster.nodes()[0].status()?.version;
     let targets: Vec<_> = cluster.nodes().iter().map(|node| LoadListener::Udp.of(node)).collect();

@@ -18,7 +18,8 @@ use crate::traffic::LoadTarget;
 /// Memory of each node for its tables, in MiB: far more than the keys of a run take.
 const MEMORY_MIB: u64 = 64;
 const MS_PER_S: u64 = 1000;
-const LIMIT: &str = "[[limit]]\nname = 'overshoot'\n";
+/// It is balanced, like the simulator's limit that a run is compared with.
+const LIMIT: &str = "[[limit]]\nname = 'overshoot'\noverdraft = 0\n";
 
 /// The configuration of the nodes.
 #[derive(Clone, Copy, Debug)]
@@ -268,7 +269,7 @@ mod tests {
             assert!(text(3, node).ends_with(&format!("rate = '1000/3s'\nburst = {burst}\n")));
         }
         assert!(text(10, 4).ends_with("burst = 1\n"));
-        assert!(text(10, 5).ends_with("name = 'overshoot'\ndeny = true\n"));
+        assert!(text(10, 5).ends_with("name = 'overshoot'\noverdraft = 0\ndeny = true\n"));
     }
 
     #[test]

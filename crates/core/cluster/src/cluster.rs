@@ -118,6 +118,11 @@ impl<W> Cluster<W> {
         self.node.joining.set_silent_seeds(has_any);
     }
 
+    /// Replaces [`NodeSettings::forget_isolated_after_ns`], also for a partition that has begun.
+    pub fn set_forget_isolated_after_ns(&mut self, after_ns: Option<u64>) {
+        self.node.cx.config.forget_isolated_after_ns = after_ns;
+    }
+
     /// Lowers `expect` to `members`, because it has counted several addresses of one node. Only
     /// members that were never seen are removed.
     pub fn correct_expect(&mut self, now_ns: u64, members: usize) {

@@ -134,6 +134,8 @@ pub struct Status {
     pub indirect: usize,
     /// The group has less than half of the members, or exactly half without the first by name.
     pub isolated: bool,
+    /// See [`crate::NodeSettings::forget_isolated_after_ns`].
+    pub forget_isolated_after_ns: Option<u64>,
     /// Whether the node is ready for checks.
     pub readiness: Readiness,
     /// How current the node's view of the cluster's usage is.

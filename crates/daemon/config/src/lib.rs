@@ -14,7 +14,7 @@
 //! | `customers` | a limit's table of customers, from CSV |
 //! | `lint` | errors and warnings about a policy that does not limit what it should |
 //! | `warnings`, `unmatchable`, `unreachable` | warnings about a valid file |
-//! | [`fit`] | the settings that fit a rate and a fleet |
+//! | `fit` | the settings that fit a rate and a fleet |
 //! | `table` | one module for each table of the file. **A new setting goes here.** |
 //! | [`ceiling`] | the proven overshoot of a limit in a given cluster |
 //! | `syntax` | what all tables share: schemas, typed values and error messages |
@@ -34,7 +34,7 @@ pub mod display;
 pub mod encoding;
 mod explain;
 mod file;
-pub mod fit;
+mod fit;
 mod lint;
 pub mod public;
 mod rights;

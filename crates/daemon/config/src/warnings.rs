@@ -13,7 +13,7 @@ use wire::path::{Paths, normal_pattern};
 use crate::ceiling::ClusterProfile;
 use crate::descriptor::DescriptorMappings;
 use crate::display;
-use crate::fit::{Debtor, overdraft_warnings};
+use crate::fit::{debtor_of, overdraft_warnings};
 use crate::syntax::error::{WARNINGS_MAX, proposed, quoted};
 use crate::syntax::value::{show_rate, show_time};
 use crate::table::cluster::ClusterConfig;
@@ -52,7 +52,7 @@ pub(crate) fn for_overdrafts(
     let all = rules.flat_map(|rule| {
         let table = settings[rule.at().limit].customers.as_ref();
         let table = table.filter(|_| rule.at().override_index.is_none());
-        let debtor = Debtor::of(&plan.limits()[rule.at().limit]);
+        let debtor = debtor_of(&plan.limits()[rule.at().limit]);
         overdraft_warnings(rule, table.map_or(&[], |it| it.plans()), members, debtor)
     });
     truncate(all.collect())

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use limiter::internals::{CountedEvent, DEFAULT_UNIT, MatchEntry, Rule, unknown_variant};
 use limiter::{
-    Calendar, CalendarSpan, CustomerPlan, Limit, Missing, OnExpiry, Overdraft, Plan, Quota,
-    Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
+    Calendar, CalendarSpan, CustomerPlan, Limit, Missing, OnExpiry, Plan, Quota, Selector, Subject,
+    Unmatched, WhenIsolated, WhenLate, Window,
 };
 use wire::forwarded::{RequestReader, Source};
 
+use crate::fit::{copy, late_word};
 use crate::lint::Policy;
 use crate::syntax::window::{CalendarUnit, WEEKDAYS};
 use crate::table::conflicts::COPIED_LISTS;
@@ -21,12 +22,14 @@ use crate::table::selector::key_fields;
 /// The limits, overrides, lists and the `unmatched` policy of `plan`, as TOML. Each quota is
 /// complete, and already divided by the cluster's `share`. Further tables may follow the text.
 ///
-/// Billing days and `deny_in_overrides` are part of the fingerprint, and valid only with a table.
+/// Billing days and a written `deny_in_overrides` are part of the fingerprint, and valid only with a table.
 /// A limit with one of them therefore names `customers.csv`, whatever its real file is. Likewise,
 /// `missing` and `absent` can need a source of the key, which is then `gateway`. A plan has no `status`.
 pub fn write_limits(plan: &Plan) -> String {
     write_limits_with_plans(plan, |rule| {
-        let needs_table = rule.denies_in_overrides() || has_billing_day(rule.quota());
+        let implied = plan.limits()[rule.at().limit].implied();
+        let needs_table = (rule.denies_in_overrides() && !implied.deny_in_overrides)
+            || has_billing_day(rule.quota());
         needs_table.then(|| ("customers.csv".into(), Vec::new()))
     })
 }
@@ -37,9 +40,10 @@ pub fn write_limits_with_plans<'p>(
     plan: &Plan,
     table_of: impl Fn(&Rule) -> Option<(String, Vec<&'p CustomerPlan>)>,
 ) -> String {
-    let mut toml = Toml::default();
+    let fitting = plan.limits().iter().find_map(|it| it.overdraft()?.fitting());
+    let mut toml = Toml(copy::first_lines(fitting));
     if plan.has_conflicts() || has_dead_rules(plan) {
-        toml.0 = format!("{COPIED_LISTS}\n");
+        toml.0.extend([COPIED_LISTS, "\n"]);
     }
     toml.text_if(plan.unmatched() == Unmatched::Deny, "unmatched", "deny");
     if plan.limits().iter().any(needs_key_source) || selects_keyless(plan) {
@@ -48,18 +52,19 @@ pub fn write_limits_with_plans<'p>(
     let lists = plan.lists();
     toml.list("[allow]", &lists.allow);
     toml.list("[ban]", &lists.ban);
-    for (at, rule) in plan.rules().iter().enumerate().filter(|(_, rule)| !rule.is_carried()) {
+    for rule in plan.rules().iter().filter(|rule| !rule.is_carried()) {
         let limit = &plan.limits()[rule.at().limit];
         let Some(index) = rule.at().override_index else {
             toml.limit(limit, rule);
             let table = table_of(rule);
-            // The file refuses `when_late` unless a quota that it has can pass late.
-            let of_rules = plan.rules()[at..=at + limit.overrides().len()].iter().map(Rule::leeway);
-            let plans = table.iter().flat_map(|(_, plans)| plans);
-            let mut leeways = of_rules.chain(plans.map(|it| rule.leeway_of_plan(it)));
-            toml.text_if(leeways.any(|it| it.when_late == WhenLate::Allow), "when_late", "allow");
+            let plans = table.as_ref().map_or(&[][..], |(_, plans)| plans);
+            toml.leeway(limit, plans, fitting.is_some());
+            let is_stated = rule.evicts() && !limit.implied().eviction;
+            if is_stated || !(rule.evicts() || rule.is_exact()) {
+                toml.value("evict", rule.evicts());
+            }
             if let Some((file, plans)) = table {
-                toml.customers(rule, &file, &plans);
+                toml.customers(limit, rule, &file, &plans);
             }
             continue;
         };
@@ -67,6 +72,7 @@ pub fn write_limits_with_plans<'p>(
             let _ = write!(toml.0, "\n# {}", rule.label());
         }
         toml.exception(limit, index, rule);
+        toml.overdraft(rule.overdraft().and_then(|it| it.of_override(index)));
     }
     toml.0
 }
@@ -79,10 +85,11 @@ pub(crate) fn settings_of(plan: &Plan, rule: &Rule) -> BTreeMap<String, String> 
         toml.exception(limit, index, rule);
     } else {
         toml.limit(limit, rule);
-        let when_late = rule.overdraft().map(Overdraft::when_late);
-        toml.text_if(when_late == Some(WhenLate::Allow), "when_late", "allow");
-        toml.value("deny_in_overrides", rule.denies_in_overrides());
+        toml.value("evict", rule.evicts());
+        toml.value("deny_in_overrides", rule.denies_in_overrides() || rule.customers().is_none());
     }
+    toml.value("overdraft", rule.leeway().overdraft);
+    toml.text("when_late", late_word(rule.leeway().when_late));
     let lines = toml.0.lines().filter_map(|line| line.split_once(" = "));
     lines.map(|(name, value)| (name.into(), value.into())).collect()
 }
@@ -103,15 +110,11 @@ impl Toml {
         rule.counted_event().into_iter().for_each(|event| self.count(event));
         self.text_if(limit.missing() == Missing::Deny, "missing", "deny");
         self.text_if(rule.on_expiry() == OnExpiry::Return, "on_expiry", "return");
-        self.overdraft(rule.overdraft().map(Overdraft::units).filter(|units| *units > 0));
         if rule.is_exact() {
             self.value("exact", true);
         }
         if rule.is_per_node() {
             self.value("per_node", true);
-        }
-        if rule.evicts() {
-            self.value("evict", true);
         }
         if let Some(lockout) = rule.lockout() {
             let text = |it: &Duration| time(u64::try_from(it.as_nanos()).expect("a year fits"));
@@ -137,6 +140,32 @@ impl Toml {
         }
     }
 
+    /// Writes what the file has said about the leeway of a limit that will have these `plans`.
+    fn leeway(&mut self, limit: &Limit, plans: &[&CustomerPlan], fits_others: bool) {
+        let overdraft = limit.overdraft().cloned().unwrap_or_default();
+        let when_late = if let Some(fitting) = overdraft.fitting() {
+            // If only a plan that the text lacks passes late, `allow` would reach the limit's own quota.
+            let overrides = limit.overrides().iter().map(|it| &it.quota).zip(&fitting.overrides);
+            let own = plans.iter().map(|it| &it.quota).chain([limit.quota()]);
+            let mut fits = overrides.chain(own.map(|quota| (quota, &fitting.fit)));
+            let has_effect = fitting.is_own_late || fits.any(|(it, fit)| fit.passes_late(it));
+            fitting.fit.when_late.map(|it| if has_effect { it } else { WhenLate::Deny })
+        } else {
+            let has_slots = matches!(limit.quota(), Quota::Concurrency { .. });
+            let could_be_fitted =
+                fits_others && !has_slots && !limit.is_exact() && !limit.is_per_node();
+            self.overdraft(Some(overdraft.units()).filter(|units| *units > 0 || could_be_fitted));
+            // The file refuses `when_late` unless a quota that it has can pass late.
+            let of_overrides =
+                (0..limit.overrides().len()).filter_map(|it| overdraft.of_override(it));
+            let of_plans = plans.iter().filter_map(|it| overdraft.of_plan(it.name.as_deref()?));
+            let has_units =
+                of_overrides.chain(of_plans).chain([overdraft.units()]).any(|it| it > 0);
+            Some(overdraft.when_late()).filter(|it| *it == WhenLate::Allow && has_units)
+        };
+        when_late.into_iter().for_each(|it| self.text("when_late", late_word(it)));
+    }
+
     fn exception(&mut self, limit: &Limit, index: usize, rule: &Rule) {
         let exception = &limit.overrides()[index];
         self.table("[[limit.override]]");
@@ -144,7 +173,6 @@ impl Toml {
         rule.original_name().iter().for_each(|name| self.text("original_name", name));
         self.selector(&exception.selector);
         self.quota(&exception.quota);
-        self.overdraft(rule.overdraft().and_then(|it| it.of_override(index)));
     }
 
     fn count(&mut self, event: &CountedEvent) {
@@ -164,21 +192,20 @@ impl Toml {
         self.0.extend(table.0.lines().flat_map(|line| ["count.", line, "\n"]));
     }
 
-    fn customers(&mut self, rule: &Rule, file: &str, plans: &[&CustomerPlan]) {
+    fn customers(&mut self, limit: &Limit, rule: &Rule, file: &str, plans: &[&CustomerPlan]) {
         self.text("customers", file);
         if plans.iter().map(|it| &it.quota).chain([rule.quota()]).any(has_billing_day) {
             self.value("columns", format_args!("{{ {BILLING_DAY} = {} }}", string(BILLING_DAY)));
         }
-        if rule.denies_in_overrides() {
-            self.value("deny_in_overrides", true);
+        if !rule.denies_in_overrides() || !limit.implied().deny_in_overrides {
+            self.value("deny_in_overrides", rule.denies_in_overrides());
         }
-        for plan @ CustomerPlan { name, quota, .. } in plans {
+        for CustomerPlan { name, quota, .. } in plans {
             self.table("[[limit.plan]]");
             name.iter().for_each(|name| self.text("name", name));
             self.quota(quota);
-            let own = rule.leeway_of_plan(plan).overdraft;
-            let may_differ = rule.overdraft().is_some() && quota.algorithm().is_some();
-            self.overdraft(may_differ.then_some(own));
+            let own = rule.overdraft().zip(name.as_deref()).and_then(|(it, name)| it.of_plan(name));
+            self.overdraft(own.filter(|_| quota.algorithm().is_some()));
         }
     }
 

@@ -52,8 +52,19 @@ pub struct Limit {
     pub(crate) lockout: Option<Lockout>,
     pub(crate) overdraft: Option<Arc<Overdraft>>,
     pub(crate) denies_in_overrides: bool,
+    pub(crate) implied: Implied,
     pub(crate) count: Option<CountedEvent>,
     pub(crate) overrides: Vec<Override>,
+}
+
+/// The settings of a limit that its file does not state. The fingerprint leaves them out, so that
+/// releases with different defaults agree on one file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Implied {
+    /// That of [`Limit::with_eviction`].
+    pub eviction: bool,
+    /// That of [`Limit::with_deny_in_overrides`].
+    pub deny_in_overrides: bool,
 }
 
 impl Limit {
@@ -78,6 +89,7 @@ impl Limit {
             lockout: None,
             overdraft: None,
             denies_in_overrides: false,
+            implied: Implied::default(),
             count: None,
             overrides: Vec::new(),
         }
@@ -209,6 +221,19 @@ impl Limit {
     #[must_use]
     pub fn with_deny_in_overrides(self, denies_in_overrides: bool) -> Self {
         Self { denies_in_overrides, ..self }
+    }
+
+    /// Names the settings that the limit's file does not state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_implied(self, implied: Implied) -> Self {
+        Self { implied, ..self }
+    }
+
+    /// Returns the value of [`Self::with_implied`].
+    #[doc(hidden)]
+    pub fn implied(&self) -> Implied {
+        self.implied
     }
 
     /// Lets the limit count `event` in place of its checks.

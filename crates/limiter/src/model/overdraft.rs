@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::fit::{BucketFit, Debtor, QuotaFit};
 use super::quota::Quota;
 
 /// Lets members answer honest keys from their own memory. See [`crate::Limit::with_overdraft`].
@@ -12,7 +13,24 @@ pub struct Overdraft {
     when_late: WhenLate,
     overrides: BTreeMap<usize, u32>,
     plans: BTreeMap<String, u32>,
+    fitting: Option<Box<Fitting>>,
 }
+
+/// Gives each quota of a limit the leeway that suits it, in place of an inherited one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fitting {
+    /// That of the limit, its plans and its rows.
+    pub fit: QuotaFit,
+    /// That of each override.
+    pub overrides: Vec<QuotaFit>,
+    /// Whether the limit's own quota passes late although it is slow.
+    pub is_own_late: bool,
+    /// The values as the fingerprint has them. `None` leaves them out, like other implied ones.
+    pub stated: Option<Overdraft>,
+}
+
+/// An overdraft, and the quota that it was written for.
+pub(crate) type WrittenUnits<'q> = (u32, &'q Quota);
 
 /// What happens to a check that the known level covers, but that cannot wait for the peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +60,9 @@ impl Overdraft {
     }
 
     /// Sets what the limit's token and leaky buckets do when the peers are late.
+    ///
+    /// An override, plan or single key with a lower rate than the limit's gets [`WhenLate::Allow`] only
+    /// if a minute refills its whole burst, and at least 30 units.
     #[must_use]
     pub fn with_when_late(self, when_late: WhenLate) -> Self {
         Self { when_late, ..self }
@@ -59,6 +80,19 @@ impl Overdraft {
     pub fn with_plan(mut self, name: &str, units: u32) -> Self {
         self.plans.insert(name.to_owned(), units);
         self
+    }
+
+    /// Fits every quota that has no overdraft of its own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_fitting(self, fitting: Fitting) -> Self {
+        Self { fitting: Some(Box::new(fitting)), ..self }
+    }
+
+    /// Returns the value of [`Self::with_fitting`].
+    #[doc(hidden)]
+    pub fn fitting(&self) -> Option<&Fitting> {
+        self.fitting.as_deref()
     }
 
     /// Returns the overdraft of the limit itself.
@@ -90,8 +124,38 @@ impl Overdraft {
         self.plans.values().any(|units| *units > 0)
     }
 
-    /// The leeway of `quota`, which inherits an overdraft of `units` that was written for `parent`.
-    pub(crate) fn leeway(&self, units: u32, parent: &Quota, quota: &Quota) -> Leeway {
+    /// The settings that the fingerprint covers.
+    pub(crate) fn stated(&self) -> &Self {
+        self.fitting().and_then(|it| it.stated.as_ref()).unwrap_or(self)
+    }
+
+    /// The leeway of a bucket with `quota`, in the limit or its override `at`. It has the overdraft
+    /// `own`, if one was written for it. Otherwise it may inherit from `parent`.
+    pub(crate) fn leeway(
+        &self,
+        at: Option<usize>,
+        own: Option<WrittenUnits<'_>>,
+        parent: WrittenUnits<'_>,
+        quota: &Quota,
+    ) -> Leeway {
+        let written = self.written_leeway(own.unwrap_or(parent), quota);
+        if let Some(fitting) = self.fitting() {
+            let fit = at.map_or(fitting.fit, |index| fitting.overrides[index]);
+            return fit.leeway(quota, own.map(|_| written.overdraft));
+        }
+        let [bucket, usual] = [quota, parent.1].map(|it| BucketFit::of(it, Debtor::Key));
+        if bucket.zip(usual).is_some_and(|(bucket, usual)| bucket.throttles(usual)) {
+            return Leeway { when_late: WhenLate::Deny, ..written };
+        }
+        written
+    }
+
+    /// The leeway of `quota` whatever its rate, if it inherits `units` that were written for `parent`.
+    pub(crate) fn written_leeway(
+        &self,
+        (units, parent): WrittenUnits<'_>,
+        quota: &Quota,
+    ) -> Leeway {
         let Some(burst) = burst_of(quota).filter(|_| units > 0) else { return Leeway::default() };
         let parent_burst = burst_of(parent).unwrap_or(burst);
         let units = u128::from(parent_burst.min(units.into()));
@@ -101,6 +165,17 @@ impl Overdraft {
             overdraft: u32::try_from(reduced.max(1)).expect("it is at most `units`"),
             when_late: if is_bucket { self.when_late } else { WhenLate::Deny },
         }
+    }
+}
+
+impl Fitting {
+    /// The leeway of the limit's own `quota`.
+    pub fn own_leeway(&self, quota: &Quota) -> Leeway {
+        let leeway = self.fit.leeway(quota, None);
+        if !self.is_own_late || BucketFit::of(quota, self.fit.debtor).is_none() {
+            return leeway;
+        }
+        Leeway { overdraft: leeway.overdraft.max(1), when_late: WhenLate::Allow }
     }
 }
 

@@ -7,15 +7,16 @@ use super::customers::CustomerPlan;
 use super::identity::unkeyed_hash;
 use super::rule::Rule;
 use crate::model::{
-    BillingDay, CalendarSpan, CountedEvent, Leeway, Limit, Missing, OnExpiry, Override, Quota,
-    Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window, ip,
+    BillingDay, CalendarSpan, CountedEvent, Implied, Leeway, Limit, Missing, OnExpiry, Override,
+    Quota, Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window, ip,
 };
 
 impl Plan {
     /// Returns a hash of the limits, overrides, lists and the `unmatched` policy. Equivalent plans
     /// have the same hash regardless of their order, except where the order of overrides may
     /// decide. The hash excludes the per-request limit, which depends on the listeners, and the
-    /// tables, which have [`Rule::customers_digest`].
+    /// tables, which have [`Rule::customers_digest`]. It also excludes the defaults that a node's
+    /// file implies, because those can differ between releases.
     #[doc(hidden)]
     pub fn fingerprint(&self) -> u64 {
         self.fingerprints().all
@@ -23,7 +24,7 @@ impl Plan {
 
     pub(crate) fn fingerprints(&self) -> Fingerprints {
         *self.fingerprints.get_or_init(|| {
-            let rules = self.rules().iter().zip(self.rule_digests());
+            let rules = self.rules().iter().zip(self.digests(Scope::Stated));
             let rules = rules.filter(|(rule, _)| !rule.is_carried());
             let mut rules: Vec<_> = rules.map(|(rule, digest)| (rule.id(), digest)).collect();
             rules.sort_unstable();
@@ -50,6 +51,10 @@ impl Plan {
     /// A hash of each rule's settings. A limit's hash excludes its overrides. An override's hash
     /// includes the settings that it inherits.
     pub(crate) fn rule_digests(&self) -> Vec<u64> {
+        self.digests(Scope::InForce)
+    }
+
+    fn digests(&self, scope: Scope) -> Vec<u64> {
         let of_limit = |limit: &Limit| {
             let mut encoder = SettingsEncoder::default();
             encoder.limit(limit);
@@ -73,10 +78,11 @@ impl Plan {
             if rule.on_expiry() == OnExpiry::Return {
                 encoder.number(1);
             }
-            if rule.evicts() {
+            let left_out = if scope == Scope::Stated { limit.implied } else { Implied::default() };
+            if rule.evicts() && !left_out.eviction {
                 encoder.number(2);
             }
-            if rule.denies_in_overrides() {
+            if rule.denies_in_overrides() && !left_out.deny_in_overrides {
                 encoder.number(3);
             }
             if let Some(lockout) = rule.lockout() {
@@ -84,7 +90,10 @@ impl Plan {
                     encoder.bytes(&time.as_nanos().to_le_bytes());
                 }
             }
-            encoder.leeway(rule.leeway());
+            match scope {
+                Scope::Stated => encoder.leeway(limit.stated_leeway(at.override_index)),
+                Scope::InForce => encoder.leeways_of(rule),
+            }
             if rule.ipv4_prefix() < 32 {
                 encoder.number(6);
                 encoder.number(rule.ipv4_prefix().into());
@@ -96,6 +105,15 @@ impl Plan {
         };
         self.rules().iter().map(of_rule).collect()
     }
+}
+
+/// The settings that a hash covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Those that the file states. Nodes of different releases compare them.
+    Stated,
+    /// Also those that it implies.
+    InForce,
 }
 
 /// A hash of the name, the quota and the `leeway` of `plan`, which is equal on all nodes.
@@ -188,6 +206,17 @@ impl SettingsEncoder {
         if leeway != Leeway::default() {
             self.number(if leeway.when_late == WhenLate::Allow { 5 } else { 4 });
             self.number(leeway.overdraft.into());
+        }
+    }
+
+    /// The leeway of `rule`, and those in its table, whatever the order of the rows.
+    fn leeways_of(&mut self, rule: &Rule) {
+        self.leeway(rule.leeway());
+        let in_table = rule.customers.iter().flat_map(|it| it.parameters());
+        let distinct: BTreeSet<_> =
+            in_table.map(|it| (it.leeway.overdraft, it.leeway.when_late)).collect();
+        for (overdraft, when_late) in distinct {
+            self.leeway(Leeway { overdraft, when_late });
         }
     }
 

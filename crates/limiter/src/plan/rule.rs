@@ -104,14 +104,7 @@ impl Rule {
         let original_name = over.and_then(|it| it.original_name.as_deref());
         let override_name = original_name.or(name.get(limit.name.len() + 1..)).unwrap_or_default();
         template.set_ipv4_prefix(limit.ipv4_prefix);
-        if let Some(overdraft) = limit.overdraft() {
-            allowance.set_leeway(
-                match at.override_index.and_then(|it| overdraft.of_override(it)) {
-                    Some(units) => overdraft.leeway(units, quota, quota),
-                    None => overdraft.leeway(overdraft.units(), &limit.quota, quota),
-                },
-            );
-        }
+        allowance.set_leeway(limit.leeway(at.override_index));
         let has_slots = matches!(quota, Quota::Concurrency { .. });
         Self {
             id: RuleIdentity::new(limit, override_name, quota).id(),

@@ -82,7 +82,11 @@ fn objection_to_late(limit: &Limit, overdraft: &Overdraft, rules: &[Rule]) -> Op
         return Some(LATE_WINDOW);
     }
     let has_effect = overdraft.has_plan_units()
-        || rules.iter().any(|rule| rule.leeway().when_late == WhenLate::Allow);
+        || overdraft.fitting().is_some_and(|it| !it.is_own_late)
+        || rules.iter().any(|rule| {
+            let stated = limit.stated_leeway(rule.at.override_index);
+            rule.leeway().when_late.max(stated.when_late) == WhenLate::Allow
+        });
     (!has_effect).then_some(LATE_WITHOUT_OVERDRAFT)
 }
 

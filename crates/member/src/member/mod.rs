@@ -369,6 +369,15 @@ impl Member {
         self.send(SyncCommand::SetPeers { peers, reply }).await && response.await.is_ok()
     }
 
+    /// Replaces [`Settings::forget_isolated_after`]. Returns `false` if this node is no longer a member.
+    #[doc(hidden)]
+    pub async fn set_forget_isolated_after(&self, after: Option<Duration>) -> bool {
+        let (reply, response) = oneshot::channel();
+        let after_ns = after.map(|it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
+        let command = SyncCommand::SetForgetIsolatedAfter { after_ns, reply };
+        self.send(command).await && response.await.is_ok()
+    }
+
     /// Uses `credentials` for new connections. Existing links stay.
     ///
     /// # Errors

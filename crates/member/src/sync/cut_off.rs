@@ -157,6 +157,7 @@ mod tests {
             reached: 1,
             indirect: 0,
             isolated: false,
+            forget_isolated_after_ns: None,
             readiness: Readiness::Ready,
             freshness: limiter::Freshness::Synced,
             stale_ms: 0,

@@ -65,6 +65,10 @@ pub(crate) enum SyncCommand {
         peers: Vec<String>,
         reply: oneshot::Sender<()>,
     },
+    SetForgetIsolatedAfter {
+        after_ns: Option<u64>,
+        reply: oneshot::Sender<()>,
+    },
     Grant {
         grant: OwnedGrant,
         reply: oneshot::Sender<Result<Operated, OperationError>>,

@@ -342,6 +342,10 @@ impl SyncLoop {
                 self.set_peers(now_ns, peers);
                 let _ = reply.send(());
             }
+            SyncCommand::SetForgetIsolatedAfter { after_ns, reply } => {
+                self.machine.set_forget_isolated_after_ns(after_ns);
+                let _ = reply.send(());
+            }
             SyncCommand::Grant { grant, reply } => {
                 let result = self.machine.operate(now_ns, &grant.to_operation());
                 self.deliver(now_ns);

@@ -66,7 +66,7 @@ impl Algorithm {
     pub fn limit_of_each(limit: u64, period: &str) -> String {
         let one = |it: &Self| {
             let (name, lines) = (it.name(), it.lines(limit, period));
-            format!("[[limit]]\nname = \"{name}\"\nendpoint = \"{name}\"\n{lines}\n")
+            format!("[[limit]]\nname = \"{name}\"\noverdraft = 0\nendpoint = \"{name}\"\n{lines}\n")
         };
         Self::ALL.iter().map(one).collect()
     }
@@ -78,7 +78,9 @@ impl Algorithm {
             let (name, lines) = (it.name(), it.lines(limit, period));
             format!("[[limit.override]]\nname = \"{name}\"\nkeys = [\"{name}\"]\n{lines}\n")
         };
-        let base = format!("[[limit]]\nname = \"per-key\"\nrate = \"{limit}/{period}\"\n\n");
+        let base = format!(
+            "[[limit]]\nname = \"per-key\"\noverdraft = 0\nrate = \"{limit}/{period}\"\n\n"
+        );
         base + &Self::ALL.iter().map(one).collect::<String>()
     }
 }

@@ -13,8 +13,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// A file with these TOML tables, usually limits. If they come from the manual, and have
-    /// `fit_limits`, that line moves to the top.
+    /// A file with these TOML tables, usually limits. A line with `fit_limits` moves to the top.
     pub fn new(tables: &str) -> Self {
         let is_top = |line: &&str| line.starts_with("fit_limits ");
         let (top, tables) = tables.split_inclusive('\n').partition(is_top);

@@ -9,21 +9,25 @@ use crate::fleet::{STEADY_CLUSTER, await_cluster};
 use crate::stall::{FIRST_CALL_MARGIN, repeat_after_stall};
 use crate::{Fleet, Listener, Node, check};
 
+/// They are balanced, so that their checks need the peers.
 const LIMITS: &str = r#"
 [[limit]]
 name = "burst"
 endpoint = "burst"
 rate = "100/h"
+overdraft = 0
 
 [[limit]]
 name = "login"
 endpoint = "login"
 rate = "5/15m"
+overdraft = 0
 
 [[limit]]
 name = "tokens"
 endpoint = "tokens"
 rate = "10000/h"
+overdraft = 0
 "#;
 
 /// The nodes, and the relay that delays their traffic.

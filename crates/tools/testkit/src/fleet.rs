@@ -18,8 +18,9 @@ use crate::{
     Answer, Fixture, Listener, Network, Node, NodeClient, check, pause, run_in, wait_until,
 };
 
-/// One limit: 100 an hour for each key.
-pub const HUNDRED_PER_HOUR: &str = "[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n";
+/// One limit: 100 an hour for each key. It is balanced, so that a test can count its units exactly.
+pub const HUNDRED_PER_HOUR: &str =
+    "[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\noverdraft = 0\n";
 
 /// The deadline for usage to reach every node. It is twice the documented time, because all tests
 /// share the machine.

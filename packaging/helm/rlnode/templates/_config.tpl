@@ -27,6 +27,7 @@ that needs other volumes, another node name or a newer image gets a name that on
     "storage" (.Values.storage).hostPath
     "secret" (.Values.cluster.secret).name
     "tlsSecretType" (eq (toString .Values.cluster.tlsSecretType) "kubernetes.io/tls")
+    "never" (has .Values.cluster.forgetIsolatedAfter (list "" "never"))
     "waitForLatePeers" .Values.cluster.waitForLatePeers -}}
 {{- if $isOn }}{{ $needs = append $needs $feature }}{{ end -}}
 {{- end -}}
@@ -52,7 +53,9 @@ udp = {{ .Values.listeners.udp | ternary (quote "{node}:7400") "false" }}
 
 [memory]
 max = {{ quote .Values.memory.max }}
+{{- if ne .Values.memory.whenFull "overflow" }}
 when_full = {{ quote .Values.memory.whenFull }}
+{{- end }}
 {{- if (.Values.storage).hostPath }}
 
 [storage]
@@ -65,8 +68,8 @@ name = "{{ include "rlnode.fullname" . }}"
 listen = "{{ $any }}:7401"
 peers = ["{{ include "rlnode.fullname" . }}-peers.{{ $domain }}:7401"{{ if $voters }}, "{{ include "rlnode.voterName" . }}.{{ $domain }}:7401"{{ end }}]
 expect = {{ required "set cluster.expect to the smallest number of hosts that run the DaemonSet, or set tier.members" (coalesce .Values.cluster.expect (.Values.tier).members) | add (len $voters) }}
-{{- with .Values.cluster.forgetIsolatedAfter }}
-forget_isolated_after = {{ quote . }}
+{{- if kindIs "string" .Values.cluster.forgetIsolatedAfter }}
+forget_isolated_after = {{ .Values.cluster.forgetIsolatedAfter | default "never" | quote }}
 {{- end }}
 {{- if .Values.cluster.waitForLatePeers }}
 wait_for_late_peers = true

@@ -367,7 +367,8 @@ fn a_cost_that_envoy_does_not_send_limits_nothing() {
 #[ignore = "needs real clients: scripts/clients"]
 fn envoy_waits_for_distant_peers() {
     let Some(program) = program() else { return };
-    let limit = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"100/h\"";
+    let limit =
+        "[[limit]]\nname = \"per-address\"\noverdraft = 0\nkey = \"{ip}\"\nrate = \"100/h\"";
     let cluster = DistantCluster::with(150, "envoy = \"127.0.0.1:0\"", limit);
     let (node, application) = (&cluster.nodes[0], Application::start());
     let envoy = start(&program, &address_of(node), &application, true);

@@ -140,8 +140,8 @@ fn assert_last_login(nodes: &[Node], listener: &str, mut log_in: impl FnMut(&str
 
 #[test]
 fn a_denied_request_costs_nothing_in_exact_or_ordinary_limits() {
-    let limits = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"1000/day\"\nmissing = \"skip\"\n\
-                  [[limit]]\nname = \"bytes\"\nendpoint = \"/login\"\nunit = \"bytes\"\nrate = \"1000/day\"\n\
+    let limits = "[[limit]]\nname = \"per-address\"\noverdraft = 0\nkey = \"{ip}\"\nrate = \"1000/day\"\nmissing = \"skip\"\n\
+                  [[limit]]\nname = \"bytes\"\noverdraft = 0\nendpoint = \"/login\"\nunit = \"bytes\"\nrate = \"1000/day\"\n\
                   [[envoy]]\ndescriptor = [\"user\"]\nkey = \"{user}\"\nendpoint = \"/login\"\n\
                   [node.d.listen]\nenvoy = \"127.0.0.1:0\"\n";
     let (_relay, nodes) = start_with_distant_asker(limits);

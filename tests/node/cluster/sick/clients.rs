@@ -10,11 +10,11 @@ use testkit::{Listener, Node, NodeClient, Stopwatch, Traffic, check, frame_of};
 /// The burst of the last three limits.
 pub(super) const UNITS: u64 = 100;
 pub(super) const LIMITS: &str = "\
-    [[limit]]\nname = 'login'\nendpoint = '/login'\nrate = '5/15m'\n\
-    [[limit]]\nname = 'burst'\nendpoint = '/burst'\nrate = '10/s'\n\
-    [[limit]]\nname = 'known'\nendpoint = '/known'\nrate = '100/365d'\n\
-    [[limit]]\nname = 'contended'\nendpoint = '/contended'\nrate = '100/365d'\n\
-    [[limit]]\nname = 'flood'\nendpoint = '/flood'\nrate = '100/365d'\n";
+    [[limit]]\nname = 'login'\noverdraft = 0\nendpoint = '/login'\nrate = '5/15m'\n\
+    [[limit]]\nname = 'burst'\noverdraft = 0\nendpoint = '/burst'\nrate = '10/s'\n\
+    [[limit]]\nname = 'known'\noverdraft = 0\nendpoint = '/known'\nrate = '100/365d'\n\
+    [[limit]]\nname = 'contended'\noverdraft = 0\nendpoint = '/contended'\nrate = '100/365d'\n\
+    [[limit]]\nname = 'flood'\noverdraft = 0\nendpoint = '/flood'\nrate = '100/365d'\n";
 /// No fault has this period, so the floods meet each of its phases.
 pub(super) const FLOOD_EVERY_MS: u64 = 1_730;
 /// A flood makes eight nodes on two CPUs late for a moment. No login or burst starts that soon

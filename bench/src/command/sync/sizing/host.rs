@@ -29,7 +29,7 @@ const LIMITS: [(&str, &str); 3] = [
     ("per-key", ""),
     (
         "per-address",
-        "[[limit]]\nname = 'per-address'\nkey = '{ip}'\nrate = '1000/min'\nevict = true\n\
+        "[[limit]]\nname = 'per-address'\nkey = '{ip}'\nrate = '1000/min'\n\
          overdraft = 8\nwhen_late = 'allow'\n",
     ),
     (

@@ -351,6 +351,7 @@ impl ClusterNode {
             reached: members.reached(),
             indirect: replication.vectors.missed_for_ns(cx).count(),
             isolated: members.is_isolated(),
+            forget_isolated_after_ns: self.cx.config.forget_isolated_after_ns,
             readiness: self.lifecycle.readiness(),
             freshness: cx.conditions.freshness,
             stale_ms: cx.conditions.stale_ms,

@@ -46,16 +46,14 @@ fn digest(table: &[u8]) -> Result<u64, String> {
 }
 
 #[test]
-fn a_denied_row_reaches_the_overrides_only_if_the_limit_says_so() {
+fn a_denied_row_reaches_the_overrides_unless_the_limit_says_otherwise() {
     let overrides =
         "override = [{ endpoint = '/a', rate = '9/h' }, { endpoint = '/b', unlimited = true }]";
-    for (line, passes, warnings) in [
-        ("", true, 1),
-        ("deny_in_overrides = false", true, 0),
-        ("deny_in_overrides = true", false, 0),
-    ] {
+    for (line, passes) in
+        [("", false), ("deny_in_overrides = false", true), ("deny_in_overrides = true", false)]
+    {
         let file = format!("{LIMIT}{overrides}\n{line}");
-        assert_eq!(config(&file).unwrap().warnings.len(), warnings);
+        assert_eq!(config(&file).unwrap().warnings, [""; 0]);
         let limiter = start(&file, TABLE.as_bytes()).unwrap();
         for endpoint in [b"GET /a", b"GET /b"] {
             assert!(limiter.decide(0, &Request::check(endpoint, b"ann")).unwrap().verdict.allowed);
@@ -112,7 +110,8 @@ fn a_row_that_counts_nothing_keeps_its_billing_period() {
 #[test]
 fn only_customers_stay_in_memory_after_their_period() {
     let file = "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\n\
-                limit = '5 per calendar-month'\ncustomers = 'c.csv'\ncolumns.billing_day = 'day'";
+                limit = '5 per calendar-month'\ncustomers = 'c.csv'\ncolumns.billing_day = 'day'\n\
+                evict = false";
     let store = StoreConfig::new(1 << 20, [1; 16]).with_when_full(WhenFull::Deny);
     let limiter = Limiter::new(plan(file, b"key,day,limit\nann,1,\n").unwrap(), store);
     limiter.set_wall(0, 0);

@@ -83,7 +83,7 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
             let former = former.map(|rule| Lists::of_rule(old, rule)).unwrap_or_default();
             change.lists = former.changes_to(&Lists::of_rule(new, after));
             if is_fitted && counts_units(after.quota()) {
-                change.details.push(describe_settings(after));
+                change.details.push(describe_settings(after.leeway()));
                 change.details.extend(price_of(after, fitted_hosts));
                 change.details.extend(largest_price_in_table(after, fitted_hosts));
             }
@@ -92,7 +92,8 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
         };
         let mut found = Differences::default();
         found.compare_quotas(before, after);
-        found.compare_settings(&settings_of(old, before), &settings_of(new, after), is_fitted);
+        let has_new_quota = before.quota() != after.quota();
+        found.compare_settings(&settings_of(old, before), &settings_of(new, after), has_new_quota);
         let has_new_price = (before.leeway(), before.quota()) != (after.leeway(), after.quota());
         if has_new_price {
             found.details.extend(price_of(after, fitted_hosts));
@@ -179,7 +180,7 @@ impl Differences {
         &mut self,
         old: &BTreeMap<String, String>,
         new: &BTreeMap<String, String>,
-        is_fitted: bool,
+        has_new_quota: bool,
     ) {
         let names: BTreeSet<_> = old.keys().chain(new.keys()).map(String::as_str).collect();
         for name in names.into_iter().filter(|name| !QUOTA_SETTINGS.contains(name)) {
@@ -188,9 +189,15 @@ impl Differences {
             if before == after {
                 continue;
             }
-            // A fitted overdraft shrinks with the rate, and a lower rate should still tighten.
-            let follows_quota = is_fitted && name == "overdraft";
-            if !NEUTRAL_SETTINGS.contains(&name) && !follows_quota {
+            // The leeway shrinks with the rate, and a lower rate should still tighten.
+            let follows_quota = has_new_quota && name == "overdraft";
+            if name == "when_late" && has_new_quota {
+                // A rule that admitted everything gains nothing by passing late.
+                let counted = !old.contains_key("unlimited") && !new.contains_key("unlimited");
+                let trend =
+                    if after.contains("allow") { Ordering::Greater } else { Ordering::Less };
+                self.trends.extend(counted.then_some(trend));
+            } else if !NEUTRAL_SETTINGS.contains(&name) && !follows_quota {
                 self.trends.extend(BOTH_WAYS);
             }
             let setting = name.trim_start_matches("count.");

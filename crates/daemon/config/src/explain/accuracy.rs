@@ -10,6 +10,7 @@ use crate::display::count;
 use crate::syntax::error::quoted;
 use crate::syntax::value::{show_rate, show_time};
 use crate::table::cluster::ClusterConfig;
+use crate::table::forgetting::WrittenTimes;
 
 /// Stands for a bound that needs the size of the cluster.
 const UNKNOWN_SIZE: &str = "depends on how many members there are, which the file does not say: \
@@ -40,11 +41,8 @@ pub struct StatedCluster {
 /// Stands in for the `[cluster]` of a file without one. Bounds depend on no name, address or file.
 pub(super) fn default_cluster() -> ClusterConfig {
     let tls = member::tls::TlsFiles::new("", "", "");
-    ClusterConfig {
-        member: member::Settings::new("", "", ([0; 4], 0).into(), [""; 0], tls),
-        share: None,
-        spans_regions: false,
-    }
+    let member = member::Settings::new("", "", ([0; 4], 0).into(), [""; 0], tls);
+    WrittenTimes::default().apply(member, None, false)
 }
 
 /// The nodes that enforce the limits.
@@ -380,7 +378,7 @@ mod tests {
                  is skipped\n\
                  proven:       during a partition, the quotas of all groups sum to the \
                  limit,\n              \
-                 until one forgets the other (1 min), while memory lasts\n\
+                 until one forgets the other (10 s), while memory lasts\n\
                  not proven:   a ceiling for a window in which members come, go or are lost, \
                  and for\n              \
                  groups that share a member\n"

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use limiter::internals::{Leeway, unknown_variant};
+use limiter::internals::{BucketFit, Debtor, Leeway, unknown_variant};
 use limiter::{Quota, Rate, WhenLate};
 
 use crate::ceiling::ClusterProfile;
 use crate::display::{self, count};
-use crate::fit::{BucketFit, Debtor};
 use crate::wait::{DEFAULT_MAX_WAIT, exceeds_fixed_wait};
 use crate::warnings::Capacity;
 

@@ -30,7 +30,7 @@ use self::overdraft::{describe_fit, describe_overdraft};
 use self::quota::{describe_algorithm, describe_quota};
 pub use self::worst_found::{has_worst_found, worst_overshoot};
 use crate::file::Config;
-use crate::fit::{Debtor, overdraft_warning};
+use crate::fit::{debtor_of, overdraft_warning};
 use crate::syntax::error::quoted;
 use crate::syntax::section::nearest;
 use crate::syntax::value::show_time;
@@ -278,7 +278,7 @@ impl<'c> ExplainedRule<'c> {
             return lines.into_iter().flatten().chain(warned).collect();
         }
         let members = self.deployment.members();
-        let debtor = Debtor::of(limit);
+        let debtor = debtor_of(limit);
         warned.extend(overdraft_warning(&quoted(name), leeway, quota, members, debtor));
         let mut lines = self.modes();
         lines.extend(describe_overdraft(leeway, quota, members));
@@ -400,8 +400,8 @@ impl fmt::Display for ExplainedRule<'_> {
             row("missing", "denies a request that lacks an attribute of the key")?;
         }
         self.fitted.iter().try_for_each(|(what, words)| row(what, words))?;
-        if self.evicts && counts_units(self.quota) {
-            row("evicts", "keys that have used at most half, if memory is full")?;
+        if !self.evicts && !self.limit.is_exact() && counts_units(self.quota) {
+            row("evicts", "nothing, so a flood of keys can lock new ones out")?;
         }
         if self.limit.is_shadow() {
             row("shadow", "counted and reported, decides nothing")?;
@@ -453,7 +453,7 @@ mod tests {
     use super::*;
     use crate::{HostContext, parse};
 
-    const FILE: &str = r#"
+    const FILE: &str = r#"fit_limits = false
 unmatched = "deny"
 [[limit]]
 name = "per-key"
@@ -616,8 +616,8 @@ limit `login` (line 19)
 A member of the cluster `edge` that peers reach at `127.0.0.1:7401` and that looks for peers at \
 `edge-1:7401`, `edge-2:7401`.
 It begins with 2 members, sends them its usage every 200 ms, and forgets one that is \
-missing for 1 min
-unless it is isolated itself.
+missing for 10 s
+or for 10 s if it is isolated itself.
 
 Every limit that matches";
         assert!(words.starts_with(want), "{words}");

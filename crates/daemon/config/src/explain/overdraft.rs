@@ -18,22 +18,22 @@ pub(super) fn describe_fit(
     members: Option<usize>,
 ) -> Vec<(&'static str, String)> {
     let is_limit = rule.at().override_index.is_none();
-    let has_values =
-        counts_units(rule.quota()) || (is_limit && (rule.overdraft().is_some() || rule.evicts()));
-    let Some(hosts) = settings.fitted_hosts.filter(|_| has_values) else { return Vec::new() };
-    let mut lines = vec![("fitted", format!("to {hosts} hosts: {}", describe_settings(rule)))];
+    let Some(hosts) = settings.fitted_hosts.filter(|_| counts_units(rule.quota())) else {
+        return Vec::new();
+    };
+    let mut lines =
+        vec![("fitted", format!("to {hosts} hosts: {}", describe_settings(rule.leeway())))];
     if !is_limit {
         return lines;
     }
     for plan in settings.customers.iter().flat_map(|source| source.plans()) {
         if let Some(name) = plan.name.as_deref().filter(|_| counts_units(&plan.quota)) {
-            let units = rule.leeway_of_plan(plan).overdraft;
-            lines.push(("", format!("in the plan {}: `overdraft = {units}`", quoted(name))));
+            let values = describe_settings(rule.leeway_of_plan(plan));
+            lines.push(("", format!("in the plan {}: {values}", quoted(name))));
         }
     }
     if rule.leeway().when_late == WhenLate::Allow {
-        let words =
-            "if you set `overdraft` or raise `burst`, write the other values too, to keep them";
+        let words = "if you set `overdraft` or raise `burst`, write `when_late` too, to keep it";
         lines.push(("", words.into()));
     }
     if let Some(members) = members.filter(|members| *members != hosts) {

@@ -29,7 +29,7 @@ pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
 };
 use self::rules::check_rules;
-use crate::fit::{fleet_size, takeover_warning};
+use crate::fit::{FittedFleet, copy, fleet_size};
 use crate::lint;
 use crate::syntax::characters::{string_warnings, syntax_cause};
 use crate::syntax::error::{ConfigErrors, LineIndex, Problems, quoted};
@@ -47,6 +47,7 @@ use crate::table::envoy::{ENVOY, read_mappings};
 use crate::table::exact::{
     EXACT, ExactConfig, read_exact, report_missing_voters, standalone_warning,
 };
+use crate::table::forgetting::{self, takeover_warning};
 use crate::table::limits::{LIMIT, LimitSettings, OVERRIDE, ParsedLimit, read_limits};
 use crate::table::listen::{HostContext, LISTEN, Listen, NODE_LISTEN};
 use crate::table::lists::{ALLOW, BAN, ParsedLists, read_lists};
@@ -65,7 +66,7 @@ use crate::warnings;
 pub(crate) const TOP: Schema<Config> = Schema {
     title: "at the top of the file",
     settings: &[
-        Setting::plain("fit_limits", "fit_limits = true"),
+        Setting::plain("fit_limits", "fit_limits = false"),
         Setting::reload("unmatched", r#"unmatched = "allow""#, |it| hash(&it.plan.unmatched())),
         Setting::reload("show_keys", "show_keys = false", |it| hash(&it.live.show_keys)),
         Setting::reload("page", "page = true", |it| hash(&it.live.has_page)),
@@ -214,7 +215,8 @@ pub fn parse(bytes: &[u8], file: &Path, node: &HostContext) -> Result<Config, Co
 pub fn parse_written(text: &str, file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
     // A stored recording can have this line. No setting admits the same, so the default stands in.
     let text = text.replace("\naccuracy = \"fast\"\n", "\n");
-    parse(format!("{text}\n{COPIED_LISTS}\n").as_bytes(), file, node)
+    let top = copy::lacking_line(&text);
+    parse(format!("{top}{text}\n{COPIED_LISTS}\n").as_bytes(), file, node)
 }
 
 /// Like [`parse`]. `read_list` returns the content of each file with a list, and is asked only once
@@ -308,7 +310,7 @@ fn read_document(
     let live = LiveSettings::read(&mut top, problems);
     let paths = read_paths(&mut top, problems);
     let (listen, cluster) = read_listen_and_cluster(&mut top, file, node, problems);
-    let fitted_hosts = read_fit_limits(&mut top, cluster.as_ref(), problems);
+    let fleet = read_fit_limits(&mut top, cluster.as_ref(), lines.text(), problems);
     let memory = top.take_section("memory", &MEMORY, problems);
     let memory = memory.map(|section| read_memory(section, problems)).unwrap_or_default();
     let folder = file.parent().unwrap_or(Path::new(""));
@@ -342,8 +344,7 @@ fn read_document(
     }
     let share = cluster.as_ref().and_then(|cluster| cluster.share);
     let mut conflicts = Conflicts::new(lines.text());
-    let plan =
-        divide_and_compile(&mut limits, share, fitted_hosts, unmatched, &mut conflicts, problems)?;
+    let plan = divide_and_compile(&mut limits, share, fleet, unmatched, &mut conflicts, problems)?;
     check_rules((root, lines.text()), (&limits, &plan), request.as_ref(), problems);
     let (plan, envoy_warning) = with_listener_limits(plan, &listen, &limits, problems)?;
     // `read_lists` has already settled or reported any subject that is in both lists.
@@ -363,14 +364,13 @@ fn read_document(
     warnings.extend(cluster.iter().flat_map(|it| unreachable::for_cluster(&it.member, &listen)));
     warnings
         .extend(envoy_warning.into_iter().chain(list_warnings).chain(conflicts.into_warnings()));
-    warnings.extend(limits.iter().filter_map(ParsedLimit::suspension_warning));
     let live = LiveSettings { paths, envoy, blank_ban_file, ban_lines, ..live };
     let mut config = Config {
         node: node.name.clone(),
         warnings,
         host_name_warning: host_name_warning(root, &node.name),
         listen,
-        cluster,
+        cluster: cluster.map(|it| forgetting::for_limits(it, &plan)),
         exact,
         memory,
         storage,
@@ -387,17 +387,19 @@ fn read_document(
     Some(config)
 }
 
-/// Returns the size of the fleet to fit the limits to, if the file asks for that.
+/// Returns the fleet to fit the limits to, unless the file with this `text` declines that.
 fn read_fit_limits(
     top: &mut ConfigSection<'_, '_>,
     cluster: Option<&ClusterConfig>,
+    text: &str,
     problems: &mut Problems,
-) -> Option<usize> {
-    let hosts = match cluster {
+) -> Option<FittedFleet> {
+    let hosts = copy::hosts(text).unwrap_or_else(|| match cluster {
         Some(cluster) => fleet_size(&cluster.member.peers, cluster.member.expect),
         None => fleet_size(&[], None),
-    };
-    top.take_bool("fit_limits", problems)?.into_inner().then_some(hosts)
+    });
+    let written = top.take_bool("fit_limits", problems).map(toml::Spanned::into_inner);
+    written.unwrap_or(true).then_some(FittedFleet { hosts, is_stated: written.is_some() })
 }
 
 fn read_unmatched(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Unmatched {

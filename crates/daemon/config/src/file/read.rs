@@ -6,7 +6,6 @@ use std::path::Path;
 
 use super::{Config, FILE_BYTES_MAX, parse_with_lists};
 use crate::customers::{CUSTOMER_FILE_BYTES_MAX, parse_with_warnings};
-use crate::fit::{Debtor, slow_rows_warning};
 use crate::syntax::error::ConfigErrors;
 use crate::table::listen::HostContext;
 
@@ -74,15 +73,6 @@ pub(super) fn with_tables(
         config.warnings.extend(warnings);
         let plan = config.plan.with_customers(limit.name(), table);
         config.plan = plan.expect("the table was built for this limit");
-    }
-    for rule in config.plan.rules().iter().filter(|rule| rule.customers().is_some()) {
-        let index = rule.at().limit;
-        if config.cluster.is_some()
-            && let Some(hosts) = config.limit_settings[index].fitted_hosts
-        {
-            let debtor = Debtor::of(&config.plan.limits()[index]);
-            config.warnings.extend(slow_rows_warning(rule, hosts, debtor));
-        }
     }
     config.warnings.extend(config.memory.listed_warning(&config.plan, config.cluster.is_some()));
     Ok(config)

@@ -1,27 +1,22 @@
 //! The words with which `explain` and `diff` show these settings and their price.
 
-use limiter::internals::{Leeway, Rule, unknown_variant};
-use limiter::{Overdraft, Quota, WhenLate};
+use limiter::internals::Leeway;
+use limiter::{Quota, WhenLate};
 
 use crate::display::count;
 use crate::syntax::value::show_time;
 
-/// The settings of a fitted `rule` as its table would spell them. Only a limit has all three.
-#[deny(clippy::wildcard_enum_match_arm)]
-pub(crate) fn describe_settings(rule: &Rule) -> String {
-    if rule.is_per_node() {
-        return format!("`evict = {}`", rule.evicts());
+/// A fitted `leeway`, as a file would spell it.
+pub(crate) fn describe_settings(leeway: Leeway) -> String {
+    format!("`overdraft = {}`, `when_late = \"{}\"`", leeway.overdraft, late_word(leeway.when_late))
+}
+
+/// The value of `when_late` in a file.
+pub(crate) fn late_word(when_late: WhenLate) -> &'static str {
+    match when_late {
+        WhenLate::Allow => "allow",
+        WhenLate::Deny => "deny",
     }
-    let overdraft = format!("`overdraft = {}`", rule.leeway().overdraft);
-    if rule.at().override_index.is_some() {
-        return overdraft;
-    }
-    let when_late = match rule.overdraft().map(Overdraft::when_late) {
-        Some(WhenLate::Allow) => "allow",
-        Some(WhenLate::Deny) | None => "deny",
-        _ => unknown_variant(),
-    };
-    format!("{overdraft}, `when_late = \"{when_late}\"`, `evict = {}`", rule.evicts())
 }
 
 /// What a key can get above the limit, and whether it pays for that.

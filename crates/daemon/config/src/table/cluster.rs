@@ -9,12 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use member::tls::TlsFiles;
-use member::{
-    DEFAULT_FAILURE_TIMEOUT, DEFAULT_FORGET_AFTER, DEFAULT_SYNC_INTERVAL, FAILURE_TIMEOUT_MAX,
-    Settings,
-};
+use member::{DEFAULT_FAILURE_TIMEOUT, DEFAULT_SYNC_INTERVAL, FAILURE_TIMEOUT_MAX, Settings};
 use toml::Spanned;
 
+use super::forgetting::WrittenTimes;
 use super::listen::{parse_address_like, replace_node};
 use super::node_advice::suggest_node;
 use super::region::RegionPart;
@@ -50,7 +48,7 @@ pub(crate) const CLUSTER: Schema<ClusterConfig> = Schema {
         Setting::restart("forget_after", r#"forget_after = "60s""#, |it| {
             hash(&it.member.forget_after)
         }),
-        Setting::restart("forget_isolated_after", r#"forget_isolated_after = "5m""#, |it| {
+        Setting::reload("forget_isolated_after", r#"forget_isolated_after = "5m""#, |it| {
             hash(&it.member.forget_isolated_after)
         }),
         Setting::restart("failure_timeout", r#"failure_timeout = "500ms""#, |it| {
@@ -96,10 +94,6 @@ pub const MEMBERS_MAX: usize = 64;
 const SYNC_INTERVAL_RANGE: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_secs(10);
 
-/// A restart takes longer than the minimum, and an operator notices a lost member within a week.
-const FORGET_AFTER_RANGE: RangeInclusive<Duration> =
-    Duration::from_secs(1)..=Duration::from_secs(7 * SECS_PER_DAY);
-
 const FAILURE_TIMEOUT_RANGE: RangeInclusive<Duration> =
     DEFAULT_FAILURE_TIMEOUT..=FAILURE_TIMEOUT_MAX;
 
@@ -119,6 +113,8 @@ pub struct ClusterConfig {
     pub share: Option<RegionPart>,
     /// Whether the file puts the members of this cluster in more than one region.
     pub spans_regions: bool,
+    /// Whether the file has `forget_isolated_after`.
+    pub(crate) is_isolated_time_written: bool,
 }
 
 impl ClusterConfig {
@@ -158,9 +154,7 @@ pub(crate) fn read_cluster(
     let ready_early = section.take_word("ready", &words, problems);
     let tls = read_tls(&mut section, node, folder, problems);
     let secret = section.take_parsed("secret", |text| parse_path(text, node, folder), problems);
-    let forget_after = read_duration(&mut section, "forget_after", FORGET_AFTER_RANGE, problems);
-    let forget_isolated_after =
-        read_duration(&mut section, "forget_isolated_after", FORGET_AFTER_RANGE, problems);
+    let times = WrittenTimes::read(&mut section, problems);
     let failure_timeout =
         read_duration(&mut section, "failure_timeout", FAILURE_TIMEOUT_RANGE, problems);
     let wait_for_late_peers = section.take_bool("wait_for_late_peers", problems);
@@ -194,11 +188,9 @@ pub(crate) fn read_cluster(
         member.sync_interval = sync_interval.unwrap_or(DEFAULT_SYNC_INTERVAL);
         member.expect = expect;
         member.ready_early = ready_early.unwrap_or(false);
-        member.forget_after = forget_after.unwrap_or(DEFAULT_FORGET_AFTER);
-        member.forget_isolated_after = forget_isolated_after;
         member.failure_timeout = failure_timeout.unwrap_or(DEFAULT_FAILURE_TIMEOUT);
         member.wait_for_late_peers = wait_for_late_peers.is_some_and(Spanned::into_inner);
-        Some(ClusterConfig { member, share, spans_regions })
+        Some(times.apply(member, share, spans_regions))
     }
 }
 
@@ -393,25 +385,34 @@ fn parse_name(text: &str, what: &str) -> Result<String, String> {
     check_name(text, what).map(|()| text.to_owned())
 }
 
-fn read_duration(
+pub(super) fn read_duration(
     section: &mut ConfigSection<'_, '_>,
     name: &'static str,
     range: RangeInclusive<Duration>,
     problems: &mut Problems,
 ) -> Option<Duration> {
+    let parse = |text: &str| parse_duration_in(text, name, &range);
+    section.take_parsed(name, parse, problems).map(Spanned::into_inner)
+}
+
+/// Parses the value of the setting `name`.
+pub(super) fn parse_duration_in(
+    text: &str,
+    name: &str,
+    range: &RangeInclusive<Duration>,
+) -> Result<Duration, String> {
     let show = |bound: &Duration| match (bound.subsec_nanos(), bound.as_secs()) {
         (0, secs) if secs.is_multiple_of(SECS_PER_DAY) => format!("{}d", secs / SECS_PER_DAY),
         (0, secs) => format!("{secs}s"),
         _ => format!("{}ms", bound.as_millis()),
     };
-    let parse = |text: &str| match Duration::from_nanos(parse_duration(text)?) {
+    match Duration::from_nanos(parse_duration(text)?) {
         duration if range.contains(&duration) => Ok(duration),
         _ => {
             let (text, min, max) = (quoted(text), show(range.start()), show(range.end()));
             Err(format!("{text} is out of range for `{name}`; write `{min}` to `{max}`"))
         }
-    };
-    section.take_parsed(name, parse, problems).map(Spanned::into_inner)
+    }
 }
 
 #[cfg(test)]
@@ -463,7 +464,8 @@ mod tests {
         want.sync_interval = Duration::from_millis(200);
         want.expect = None;
         want.ready_early = false;
-        want.forget_after = Duration::from_secs(60);
+        want.forget_after = Duration::from_secs(10);
+        want.forget_isolated_after = Some(Duration::from_mins(5));
         // `Settings` does not implement `PartialEq`.
         assert_eq!(format!("{cluster:?}"), format!("{want:?}"));
         assert!(read_as("edge-1", LIMIT).expect("a file").cluster.is_none());
@@ -507,6 +509,8 @@ mod tests {
         let warnings = |rate: &str, line: &str, region: &str| {
             let regions = format!("region = \"eu\"\n[node.b.cluster]\nregion = \"{region}\"\n");
             let text = file(&[LISTEN, PEERS, TLS, line, "\n", &regions]).replace("10/s", rate);
+            // Only a limit without an overdraft asks its peers.
+            let text = format!("fit_limits = false\n{text}");
             read_as("edge-1", &text).expect("a file").warnings
         };
         let patient = "forget_after = \"1h\"";

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use limiter::internals::{CountedEvent, DEFAULT_UNIT, LimitSetting, RuleAt};
+use limiter::internals::{CountedEvent, DEFAULT_UNIT, Implied, LimitSetting, RuleAt};
 use limiter::{Limit, Missing, Override, PlanError, Quota, WhenIsolated};
 use toml::Spanned;
 use toml::de::DeTable;
@@ -69,7 +69,7 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("share", r#"share = "all""#),
         Setting::plain("customers", r#"customers = "customers.csv""#),
         Setting::plain("columns", r#"columns = { key = "api_key" }"#),
-        Setting::plain("deny_in_overrides", "deny_in_overrides = true"),
+        Setting::plain("deny_in_overrides", "deny_in_overrides = false"),
         Setting::plain("plan", "[[limit.plan]]"),
         Setting::plain("override", "[[limit.override]]"),
     ],
@@ -215,18 +215,6 @@ impl ParsedLimit<'_> {
     ) -> impl Iterator<Item = (&str, Quota)> {
         let share = share.filter(|_| !self.is_undivided);
         self.customers.iter().flat_map(move |it| it.plan_quotas(share))
-    }
-
-    /// Warns if an override admits a customer whom the table denies, unless the file says so.
-    pub(crate) fn suspension_warning(&self) -> Option<String> {
-        let is_unsaid = self.customers.as_ref()?.deny_in_overrides.is_none();
-        (is_unsaid && self.limit.overrides().iter().any(|it| it.quota != Quota::Deny)).then(|| {
-            format!(
-                "a customer whom the table of the limit {} suspends with `deny` still passes in its \
-                 overrides; write `deny_in_overrides = true` in the limit, or `false` to keep that",
-                quoted(self.limit.name())
-            )
-        })
     }
 
     /// Reports the quotas of an exact limit and its overrides that cannot be exact.
@@ -382,7 +370,7 @@ fn read_limit<'v>(
     let ipv4_prefix = read_ipv4_prefix(&mut section, problems);
     let ipv6_prefix = read_ipv6_prefix(&mut section, problems);
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
-    let evict = section.take_bool("evict", problems).is_some_and(Spanned::into_inner);
+    let evict = section.take_bool("evict", problems).map_or(!is_exact, Spanned::into_inner);
     let lockout = read_lockout(&mut section, problems);
     let mut overdraft = OverdraftSettings::read(&mut section, problems);
     let is_undivided =
@@ -417,9 +405,8 @@ fn read_limit<'v>(
         .with_exact(is_exact)
         .with_per_node(is_per_node)
         .with_eviction(evict)
-        .with_deny_in_overrides(
-            customers.as_ref().is_some_and(|it| it.deny_in_overrides == Some(true)),
-        );
+        .with_deny_in_overrides(customers.as_ref().is_some_and(|it| it.deny_in_overrides))
+        .with_implied(implied(tables[0]));
     limit = missing.into_iter().fold(limit, Limit::with_missing);
     limit = ipv4_prefix.into_iter().fold(limit, Limit::with_ipv4_prefix);
     limit = lockout.into_iter().fold(limit, Limit::with_lockout);
@@ -441,6 +428,11 @@ fn read_limit<'v>(
         fitted_hosts: None,
         customers,
     })
+}
+
+fn implied(limit: &DeTable<'_>) -> Implied {
+    let lacks = |setting: &str| limit.get(setting).is_none();
+    Implied { eviction: lacks("evict"), deny_in_overrides: lacks("deny_in_overrides") }
 }
 
 fn read_override<'v>(

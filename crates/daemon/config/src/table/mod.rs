@@ -10,6 +10,7 @@ pub(crate) mod count;
 pub(crate) mod customers;
 pub(crate) mod envoy;
 pub(crate) mod exact;
+pub(crate) mod forgetting;
 pub(crate) mod headers;
 mod json_list;
 pub(crate) mod key_override;

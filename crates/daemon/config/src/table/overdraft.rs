@@ -1,5 +1,6 @@
 //! `overdraft` and `when_late`: what a member admits before its peers know.
 
+use limiter::internals::Fitting;
 use limiter::{Overdraft, Quota, WhenLate};
 
 use crate::syntax::error::{Problems, SourceSpan};
@@ -52,18 +53,15 @@ impl OverdraftSettings {
         }
     }
 
-    /// What the file says, until [`Self::replace`].
+    /// What the file says, without what [`Self::fit`] adds.
     pub(crate) fn written(&self) -> &Overdraft {
         &self.overdraft
     }
 
-    /// Takes `overdraft` as if the file had it at `span`.
-    pub(crate) fn replace(&mut self, overdraft: Overdraft, span: &SourceSpan) {
+    /// Fits the limit at `span`.
+    pub(crate) fn fit(&mut self, fitting: Fitting, span: &SourceSpan) {
         self.units_span.get_or_insert(span.clone());
-        if overdraft.when_late() == WhenLate::Allow {
-            self.late_span.get_or_insert(span.clone());
-        }
-        self.overdraft = overdraft;
+        self.overdraft = std::mem::take(&mut self.overdraft).with_fitting(fitting);
     }
 
     /// The settings, unless they have no effect.

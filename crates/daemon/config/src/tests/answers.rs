@@ -52,11 +52,14 @@ fn the_most_allows_for_each_member_that_can_be_skipped() {
         let text = answers(&accepted(&file(peers, cluster, limit)));
         text.lines().nth(1).unwrap().to_owned()
     };
-    assert!(most(3, "", "rate = '1000/h'").starts_with("at most 3000 at once"));
+    assert!(most(3, "", "rate = '1000/h';overdraft = 0").starts_with("at most 3000 at once"));
     // The ceiling is 3,427, and seven members can be late.
-    assert!(most(16, "wait_for_late_peers = true", "rate = '1000/h'").starts_with("at most 4427 "));
-    assert!(most(16, "", "rate = '1000/h'").starts_with("at most 7927 "));
-    assert!(most(2, "", "rate = '1000/h'").starts_with("at most 1901 "));
+    assert!(
+        most(16, "wait_for_late_peers = true", "rate = '1000/h';overdraft = 0")
+            .starts_with("at most 4427 ")
+    );
+    assert!(most(16, "", "rate = '1000/h';overdraft = 0").starts_with("at most 7927 "));
+    assert!(most(2, "", "rate = '1000/h';overdraft = 0").starts_with("at most 1901 "));
 
     let log = "algorithm = 'sliding-log';limit = '1000 per 1h'";
     let estimates = ["wait_for_late_peers = true", ""].map(|cluster| {
@@ -89,14 +92,19 @@ fn each_kind_of_limit_has_its_own_answers() {
     let window = "algorithm = 'fixed-window';limit = '100 per 1h'";
     let exact = "rate = '5/h';exact = true;[exact];voters = ['a', 'b', 'c'];dir = 'd'";
     for (peers, limit, want) in [
-        (16, "rate = '100/min'", "passes 6 or 7 at once, and then one per 9.6 s\n"),
-        (16, "rate = '5/15m'", "passes 1 or nothing, since only 5 of the 16 hosts keep a unit\n"),
+        (
+            16,
+            "rate = '100/min'",
+            "passes 6 or 7 at once, and then one per 9.6 s; after 5 min, the whole limit\n",
+        ),
+        (16, "rate = '5/15m'", "passes 1 or nothing, since only 5 of the 16 hosts keep a unit;"),
         (5, "rate = '9/s';key = '*'", "all callers together get 9 at once"),
         (5, "rate = '9/s';when_isolated = 'deny'", "passes nothing\n"),
         (5, "rate = '9/s';count.status = 401", "at most no bound"),
-        (5, window, "next window begins\ncut off a lone host passes 20 of the 100\n"),
+        (5, window, "next window begins\ncut off a lone host passes 20 of the 100;"),
         (5, exact, "at most 5 at once\ncut off a host without a leader passes nothing\n"),
-        (2, "rate = '9/s'", "the first of the pair by name passes half, and all after 1 min"),
+        (2, "rate = '9/s'", "; after 10 s, the whole limit\n"),
+        (2, "rate = '9/s';when_isolated = 'deny'", "by name passes half, and all after 10 s"),
         (1, "rate = '9/s'", "passes 1/N of the limit (give --members"),
     ] {
         let text = answers(&accepted(&file(peers, "", limit)));

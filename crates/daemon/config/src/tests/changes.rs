@@ -36,7 +36,7 @@ fn each_setting_that_differs_is_named_once() {
         (line(""), line("sync_interval = \"100ms\""), "cluster.sync_interval"),
         (line(""), line("expect = 3"), "cluster.expect"),
         (line(""), line("ready = \"early\""), "cluster.ready"),
-        (line(""), line("region = \"eu\""), "cluster.region"),
+        (line("region = \"us\""), line("region = \"eu\""), "cluster.region"),
         (line(""), line("forget_after = \"7s\""), "cluster.forget_after"),
         (line(""), line("wait_for_late_peers = true"), "cluster.wait_for_late_peers"),
         (line(""), line("").replace("\"edge\"", "\"other\""), "cluster.name"),

@@ -193,7 +193,9 @@ fn customers_keep_usage_between_plans_but_not_in_an_override() {
     let (changes, losses) = compare(&old, &with_table(&[], "k1,pro,\nk2,pro,\nk3,pro,\n"));
     assert_eq!(
         changes,
-        ["a loosens: 2 customers: no row (100/h burst 100) -> plan `pro` (900/h burst 900)"]
+        [
+            "a loosens: 2 customers: no row (100/h burst 100) -> plan `pro` (900/h burst 900, overdraft 8)"
+        ]
     );
     assert_eq!(losses, [""; 0]);
     assert_eq!(compare(&old, &with_table(&["keys = 'k1'"], "k1,pro,\n")).1, ["a moved k1"]);

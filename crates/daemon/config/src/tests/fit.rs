@@ -48,19 +48,43 @@ fn a_fleet_can_grow_until_the_price_has_doubled() {
 }
 
 #[test]
-fn a_slow_override_gets_a_warning_for_the_when_late_that_it_inherits() {
+fn a_slow_override_inherits_no_when_late_and_so_gets_no_warning() {
     let limit = "rate = '100/min'\noverdraft = 8\nwhen_late = 'allow'\n\
                  [[limit.override]]\nname = 'login'\nendpoint = '/login'\nrate = '5/15m'";
-    let [warning] = warnings(3, "", limit).try_into().unwrap();
-    assert!(warning.contains("`api/login`") && warning.contains("waits 30 min"), "{warning}");
-    assert_eq!(warnings(3, "", &format!("{limit}\noverdraft = 0")), [""; 0]);
+    assert_eq!(warnings(3, "", limit), [""; 0]);
+}
+
+#[test]
+fn the_times_to_forget_a_member_follow_from_the_file() {
+    let shut = "when_isolated = 'deny'";
+    let exact = "exact = true;[exact];voters = ['a', 'b', 'c'];dir = 'd'";
+    for (peers, cluster, limit, want) in [
+        (1, "", "", (10, Some(300))),
+        (1, "expect = 2", "", (10, Some(300))),
+        (2, "", "", (10, Some(10))),
+        (2, "expect = 3", "", (10, Some(300))),
+        (2, "forget_after = '30s'", "", (30, Some(30))),
+        (3, "", "", (10, Some(300))),
+        (3, "region = 'eu'", "", (60, Some(300))),
+        (3, "forget_after = '1h'", "", (3_600, Some(3_600))),
+        (3, "forget_isolated_after = 'never'", "", (10, None)),
+        (2, "", shut, (10, None)),
+        (3, "", shut, (10, None)),
+        (3, "forget_isolated_after = '1m'", shut, (10, Some(60))),
+        (3, "", exact, (10, Some(300))),
+    ] {
+        let text = super::fit_limits::file(peers, cluster, &format!("rate = '100/min';{limit}"));
+        let member = accepted(&text).cluster.unwrap().member;
+        let isolated = member.forget_isolated_after.map(|it| it.as_secs());
+        assert_eq!((member.forget_after.as_secs(), isolated), want, "{text}");
+    }
 }
 
 #[test]
 fn only_a_listed_pair_gets_a_warning_for_a_slow_takeover() {
     let slow = "forget_after = '10s'\nforget_isolated_after = '5m'";
     let [warning] = warnings(2, slow, "rate = '100/min'").try_into().unwrap();
-    assert!(warning.contains("for 5 min; lower `forget_isolated_after` to the 10 s"), "{warning}");
+    assert!(warning.contains("for 5 min; drop `forget_isolated_after`"), "{warning}");
     for (peers, cluster) in [
         (2, slow.replace("5m", "10s")),
         (2, String::new()),

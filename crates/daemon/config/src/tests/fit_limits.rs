@@ -1,14 +1,14 @@
-//! `fit_limits` is a shorthand for the settings that suit each quota.
+//! By default, each quota gets the settings that suit it.
 
 use limiter::WhenLate;
-use limiter::internals::Leeway;
+use limiter::internals::{Leeway, Rule};
 
 use super::diff::compare;
 use super::*;
 
-const LINE: &str = "fit_limits = true\n";
+const UNFITTED: &str = "fit_limits = false\n";
 
-/// A file without the line, for so many `peers`. In `cluster` and `limit`, `;` separates lines.
+/// A file for so many `peers`. In `cluster` and `limit`, `;` separates lines.
 pub(super) fn file(peers: usize, cluster: &str, limit: &str) -> String {
     let [name, listen, _, tls] = CLUSTER_LINES;
     let peers: Vec<_> = (0..peers).map(|host| format!("edge-{host}:7401")).collect();
@@ -19,33 +19,44 @@ pub(super) fn file(peers: usize, cluster: &str, limit: &str) -> String {
 }
 
 fn fitted(peers: usize, cluster: &str, limit: &str) -> Config {
-    accepted(&format!("{LINE}{}", file(peers, cluster, limit)))
+    accepted(&file(peers, cluster, limit))
 }
 
-/// The settings of each rule and then of each plan, such as `8 late evict, 0`.
+fn unfitted(peers: usize, limit: &str) -> Config {
+    accepted(&format!("{UNFITTED}{}", file(peers, "", limit)))
+}
+
+/// The settings of each rule and then of each plan, such as `8 late, 0`.
 #[track_caller]
 fn settings(config: &Config) -> String {
-    let spelled_out = accepted(&write_limits(&config.plan));
-    assert_eq!(spelled_out.plan.fingerprint(), config.plan.fingerprint());
-    let describe = |leeway: Leeway, evicts: bool| {
-        let late = if leeway.when_late == WhenLate::Allow { " late" } else { "" };
-        format!("{}{late}{}", leeway.overdraft, if evicts { " evict" } else { "" })
-    };
+    let copy = accepted(&write_limits(&config.plan));
+    assert_eq!(copy.plan.fingerprint(), config.plan.fingerprint());
     let rules = config.plan.rules();
-    let mut all: Vec<_> = rules.iter().map(|it| describe(it.leeway(), it.evicts())).collect();
+    let mut all: Vec<_> = rules.iter().map(Rule::leeway).collect();
+    assert_eq!(Vec::from_iter(copy.plan.rules().iter().map(Rule::leeway)), all);
     let plans = config.customer_sources().flat_map(|(_, source)| source.plans());
-    all.extend(plans.map(|plan| describe(rules[0].leeway_of_plan(plan), false)));
-    all.join(", ")
+    all.extend(plans.map(|plan| rules[0].leeway_of_plan(plan)));
+    Vec::from_iter(all.into_iter().map(describe)).join(", ")
+}
+
+fn describe(leeway: Leeway) -> String {
+    let late = if leeway.when_late == WhenLate::Allow { " late" } else { "" };
+    format!("{}{late}", leeway.overdraft)
+}
+
+fn with_table(text: String, rows: &str) -> Config {
+    let files = [("c.csv".into(), format!("key,plan,rate\n{rows}\n"))].into();
+    Bundle { text, files }.parse(Path::new("c.toml"), &node("a")).unwrap()
 }
 
 #[test]
 fn a_name_and_a_rate_get_what_suits_the_fleet() {
     for (hosts, limit, want) in [
-        (5, "rate = '100/min'", "8 late evict"),
-        (16, "rate = '100/min'", "6 late evict"),
-        (64, "rate = '100/min'", "1 late evict"),
-        (64, "rate = '30/min'", "0 evict"),
-        (5, "rate = '3/s'", "3 late evict"),
+        (5, "rate = '100/min'", "8 late"),
+        (16, "rate = '100/min'", "6 late"),
+        (64, "rate = '100/min'", "1 late"),
+        (64, "rate = '30/min'", "0"),
+        (5, "rate = '3/s'", "3 late"),
         (5, "rate = '100/min';burst = 101", "8"),
         (2, "rate = '5/15m'", "1"),
         (6, "rate = '5/15m'", "1"),
@@ -58,9 +69,7 @@ fn a_name_and_a_rate_get_what_suits_the_fleet() {
         (5, "concurrency = 100", "0"),
     ] {
         assert_eq!(settings(&fitted(hosts, "", limit)), want, "{limit} on {hosts}");
-        for top in ["", "fit_limits = false\n"] {
-            assert_eq!(settings(&accepted(&format!("{top}{}", file(hosts, "", limit)))), "0");
-        }
+        assert_eq!(settings(&unfitted(hosts, limit)), "0");
     }
 }
 
@@ -75,13 +84,12 @@ fn what_may_guard_a_login_or_names_its_own_settings_gets_less() {
         ("overdraft = 0", "0"),
         ("overdraft = 20", "20"),
         ("evict = false", "8 late"),
-        ("when_late = 'deny'", "8 evict"),
-        ("endpoint = '/a';evict = true", "8 evict"),
+        ("when_late = 'deny'", "8"),
         ("endpoint = '/a';when_late = 'allow'", "8 late"),
     ] {
         assert_eq!(settings(&fitted(5, "", &format!("rate = '100/min';{lines}"))), want, "{lines}");
     }
-    assert_eq!(settings(&accepted(&format!("{LINE}{ONE_LIMIT}exact = true"))), "0");
+    assert_eq!(settings(&accepted(&format!("{ONE_LIMIT}exact = true"))), "0");
 }
 
 /// A login of `30/min` with a burst of 5 got an overdraft of 5, and so 25 tries on five hosts.
@@ -89,7 +97,7 @@ fn what_may_guard_a_login_or_names_its_own_settings_gets_less() {
 fn a_strict_bucket_in_a_small_fleet_gets_the_overdraft_of_a_large_one() {
     let quick = "rate = '30/min';burst = 5";
     for (hosts, limit, want) in [
-        (5, quick.to_owned(), "5 late evict"),
+        (5, quick.to_owned(), "5 late"),
         (5, format!("{quick};endpoint = '/login'"), "2"),
         (5, format!("{quick};algorithm = 'leaky-bucket';queue = true"), "2"),
         (2, "rate = '5/min';lockout = '1h'".into(), "1"),
@@ -126,15 +134,15 @@ fn a_shared_bucket_repays_its_overdraft_within_a_minute() {
 fn a_shared_bucket_passes_late_only_if_it_repays_that_within_ten_seconds() {
     let office = "[[limit.override]];name = 'o';ips = '192.0.2.0/24'";
     for (hosts, key, lines, want) in [
-        (5, "*", "rate = '600/min'".to_owned(), "8 evict"),
-        (5, "{host}/{endpoint}", "rate = '600/min'".into(), "8 evict"),
-        (5, "{host}/{ip}", "rate = '600/min'".into(), "8 late evict"),
-        (5, "*", "rate = '600/min';burst = 25".into(), "8 late evict"),
-        (5, "*", "rate = '600/min';burst = 26".into(), "8 evict"),
-        (5, "*", "rate = '3000/s'".into(), "8 late evict"),
-        (12, "*", "rate = '3000/s'".into(), "8 evict"),
-        (5, "*", format!("rate = '3000/s';{office};rate = '600/min'"), "8 late evict, 0 evict"),
-        (5, "*", format!("rate = '600/min';{office};rate = '3000/s'"), "8 evict, 8 evict"),
+        (5, "*", "rate = '600/min'".to_owned(), "8"),
+        (5, "{host}/{endpoint}", "rate = '600/min'".into(), "8"),
+        (5, "{host}/{ip}", "rate = '600/min'".into(), "8 late"),
+        (5, "*", "rate = '600/min';burst = 25".into(), "8 late"),
+        (5, "*", "rate = '600/min';burst = 26".into(), "8"),
+        (5, "*", "rate = '3000/s'".into(), "8 late"),
+        (12, "*", "rate = '3000/s'".into(), "8"),
+        (5, "*", format!("rate = '3000/s';{office};rate = '600/min'"), "8 late, 8"),
+        (5, "*", format!("rate = '600/min';{office};rate = '3000/s'"), "8, 8 late"),
     ] {
         let config = fitted(hosts, "", &format!("key = '{key}';{lines}"));
         assert_eq!(settings(&config), want, "{key} {lines} on {hosts}");
@@ -153,25 +161,30 @@ fn each_override_and_plan_is_fitted_alone_and_no_strict_one_passes_late() {
     let login = "[[limit.override]];endpoint = '/login'";
     let plan = "customers = 'c.csv';[[limit.plan]];name = 'p'";
     for (table, lines, want) in [
-        (listed, "rate = '1000/min'", "6 late evict, 8 late evict"),
-        (listed, "rate = '1000/min';overdraft = 50", "6 late evict, 50 late evict"),
-        (listed, "rate = '100/h'", "6 late, 0"),
-        (listed, "rate = '5/15m';overdraft = 1", "6, 1"),
+        (listed, "rate = '1000/min'", "6 late, 8 late"),
+        (listed, "rate = '1000/min';overdraft = 50", "6 late, 50 late"),
+        (listed, "rate = '100/h'", "6 late, 6"),
+        (listed, "rate = '5/15m';overdraft = 1", "6 late, 1"),
         (listed, "algorithm = 'fixed-window';limit = '300 per 1h'", "6 late, 2"),
         (listed, "concurrency = 5", "6 late, 0"),
-        (login, "rate = '60/min'", "6 late, 0"),
-        (login, "unlimited = true", "6 late evict, 0 evict"),
+        (login, "rate = '60/min'", "6 late, 4"),
+        (login, "unlimited = true", "6 late, 0"),
         (&format!("when_late = 'deny';{login}"), "rate = '60/min'", "6, 4"),
-        (&format!("when_late = 'allow';{login}"), "rate = '60/min'", "6 late, 0"),
-        (&format!("when_late = 'allow';{login}"), "rate = '20/min'", "6 late, 0"),
-        (plan, "rate = '1000/min'", "6 late evict, 8 late"),
-        (plan, "rate = '100/h'", "6 late evict, 0"),
+        (&format!("when_late = 'allow';{login}"), "rate = '60/min'", "6 late, 4"),
+        (
+            &format!("when_late = 'allow';{login}"),
+            "rate = '60/min';overdraft = 2",
+            "6 late, 2 late",
+        ),
+        (&format!("when_late = 'allow';{login}"), "rate = '20/min'", "6 late, 1"),
+        (plan, "rate = '1000/min'", "6 late, 8 late"),
+        (plan, "rate = '100/h'", "6 late, 6"),
     ] {
         let limit = format!("rate = '100/min';{table};{lines}");
         assert_eq!(settings(&fitted(16, "", &limit)), want, "{limit}");
     }
     let only_listed = fitted(16, "", &format!("unlimited = true;{listed};rate = '100/min'"));
-    assert_eq!(settings(&only_listed), "0 evict, 6 late evict");
+    assert_eq!(settings(&only_listed), "0, 6 late");
 }
 
 #[test]
@@ -179,22 +192,59 @@ fn a_written_when_late_reaches_a_slow_limit_only_if_it_can_mean_nothing_else() {
     let login = "rate = '5/15m';when_late = 'allow'";
     assert_eq!(settings(&fitted(16, "", login)), "1 late");
     let office = "[[limit.override]];keys = 'office';rate = '600/min';overdraft = 8";
-    assert_eq!(settings(&fitted(3, "", &format!("{login};{office}"))), "0, 8 late");
+    assert_eq!(settings(&fitted(3, "", &format!("{login};{office}"))), "1, 8 late");
+}
+
+/// A row of `5/15m` under `100/min` got its burst on every host, and a quick plan of a slow limit waited.
+#[test]
+fn a_plan_and_a_row_are_fitted_by_their_own_rates() {
+    let table = "customers = 'c.csv';[[limit.plan]];name = 'pro';rate = '900/min'";
+    let rows = "a,,5/15m\nb,pro,20/day\nc,pro,\nd,,50/s";
+    for (lines, want) in [
+        ("rate = '100/min'", ["1", "1", "8 late", "8 late"]),
+        ("rate = '100/h'", ["1", "1", "8 late", "8 late"]),
+        ("rate = '100/min';when_late = 'deny'", ["1", "1", "8", "8"]),
+        ("rate = '100/min';overdraft = 8;when_late = 'allow'", ["1", "1", "8 late", "4 late"]),
+    ] {
+        let config = with_table(file(3, "", &format!("{lines};{table}")), rows);
+        let rule = &config.plan.rules()[0];
+        let table = rule.customers().unwrap();
+        let plan_of = |key| &table.plans()[table.plan_index(key).unwrap()];
+        let found = [b"a", b"b", b"c", b"d"].map(|key| rule.leeway_of_plan(plan_of(key)));
+        assert_eq!(found.map(describe), want, "{lines}");
+        assert_eq!(config.warnings, [""; 0]);
+    }
+}
+
+/// Members compare these hashes during a rolling upgrade. The values are those of release 0.8.0.
+#[test]
+fn the_hash_of_a_file_is_the_same_under_other_defaults() {
+    let login = "[[limit.override]];name = 'l';endpoint = '/login';rate = '5/15m'";
+    let table = "customers = 'c.csv';[[limit.plan]];name = 'p';rate = '100/h'";
+    for (limit, want) in [
+        ("rate = '100/min'".to_owned(), ["59c8168c5459ebfc", "c2d1cefcc0b0350c"]),
+        ("rate = '5/15m';endpoint = '/login'".into(), ["4fce38ba839cb186", "bdcd8a25b80a0b46"]),
+        (format!("rate = '100/min';{login}"), ["e584839b6edfbd23", "702d68e773ec8ca2"]),
+        (format!("rate = '100/min';{table};{login}"), ["e584839b6edfbd23", "702d68e773ec8ca2"]),
+        (
+            format!("rate = '100/min';overdraft = 8;when_late = 'allow';{login}"),
+            ["2e73862d5a3335e8", "2e73862d5a3335e8"],
+        ),
+    ] {
+        let found = ["", "fit_limits = true\n"].map(|top| {
+            let plan = accepted(&format!("{top}{}", file(5, "", &limit))).plan;
+            assert_eq!(accepted(&write_limits(&plan)).plan.fingerprint(), plan.fingerprint());
+            format!("{:016x}", plan.fingerprint())
+        });
+        assert_eq!(found, want, "{limit}");
+    }
 }
 
 #[test]
-fn a_slow_row_gets_a_warning_whose_advice_ends_it() {
-    let limit = "rate = '100/min';customers = 'c.csv';[[limit.plan]];name = 'slow';rate = '5/15m'";
-    let with_row = |row: &str| {
-        let files = [("c.csv".into(), format!("key,plan,rate\n{row}\n"))].into();
-        let bundle = Bundle { text: format!("{LINE}{}", file(3, "", limit)), files };
-        bundle.parse(Path::new("c.toml"), &node("a")).unwrap()
-    };
-    let [warning] = with_row("bob,,5/15m").warnings.try_into().unwrap();
-    assert!(warning.contains("`5 per 15 min burst 5`, which inherits `when_late`"), "{warning}");
-    let mended = with_row("bob,slow,\nann,,900/min");
-    assert_eq!(mended.warnings, [""; 0]);
-    assert!(explain(&mended, None).unwrap().contains("in the plan `slow`: `overdraft = 0`"));
+fn the_limits_that_an_earlier_release_has_written_stay_unfitted() {
+    let read = |text: &str| parse_written(text, Path::new("c.toml"), &node("a")).unwrap();
+    assert_eq!(settings(&read(ONE_LIMIT)), "0");
+    assert_eq!(settings(&read(&write_limits(&fitted(16, "", "rate = '100/min'").plan))), "6 late");
 }
 
 #[test]
@@ -223,10 +273,7 @@ fn no_size_of_the_fleet_causes_an_error_or_a_further_warning() {
     }
     for hosts in 1..=MEMBERS_MAX {
         for limit in &limits {
-            assert_eq!(
-                fitted(hosts, "", limit).warnings,
-                accepted(&file(hosts, "", limit)).warnings
-            );
+            assert_eq!(fitted(hosts, "", limit).warnings, unfitted(hosts, limit).warnings);
         }
         let late = fitted(hosts, "", "rate = '30/min';when_late = 'allow'");
         assert!(settings(&late).contains("late"), "{hosts}");
@@ -236,15 +283,15 @@ fn no_size_of_the_fleet_causes_an_error_or_a_further_warning() {
 #[test]
 fn explain_and_the_preview_show_the_values_with_their_price() {
     let with = fitted(16, "", "rate = '100/min'");
-    let values = "`overdraft = 6`, `when_late = \"allow\"`, `evict = true`";
+    let values = "`overdraft = 6`, `when_late = \"allow\"`";
     let price =
         "can get 1500 units more than the limit, and then waits 15 min longer to repay that";
     let text = explain(&with, None).unwrap();
     assert!(text.contains(&format!("to 16 hosts: {values}")) && text.contains(price), "{text}");
 
-    let (changes, losses) = compare(&accepted(&file(16, "", "rate = '100/min'")), &with);
+    let (changes, losses) = compare(&unfitted(16, "rate = '100/min'"), &with);
     assert!(
-        changes[0].contains("`overdraft`: default -> 6") && changes[0].ends_with(price),
+        changes[0].contains("`overdraft`: 0 -> 6") && changes[0].ends_with(price),
         "{changes:?}"
     );
     assert_eq!(losses, [""; 0]);
@@ -269,16 +316,16 @@ fn the_preview_shows_the_largest_price_in_a_table() {
         let bundle = Bundle { text: format!("{top}{}", file(5, "", &limit)), files };
         bundle.parse(Path::new("c.toml"), &node("a")).unwrap()
     };
-    let with = config(LINE, "1000/min", "");
+    let with = config("", "1000/min", "");
     for (old, new, owner, price) in [
-        (&config("", "1000/min", ""), &with, "of the plan `pro`", 4000),
-        (&with, &config(LINE, "2000/min", ""), "of the plan `pro`", 8000),
-        (&with, &config(LINE, "1000/min", "ann,,50/s\ncy,,3000/min"), "burst 3000)", 12000),
+        (&config(UNFITTED, "1000/min", ""), &with, "of the plan `pro`", 4000),
+        (&with, &config("", "2000/min", ""), "of the plan `pro`", 8000),
+        (&with, &config("", "1000/min", "ann,,50/s\ncy,,3000/min"), "burst 3000)", 12000),
     ] {
         let [change] = compare(old, new).0.try_into().unwrap();
         let want = format!("{owner} that calls 5 members at once can get {price} units more");
         assert!(change.contains(&want), "{change}");
     }
-    let [change] = compare(&with, &config(LINE, "1000/min", "ann,pro,")).0.try_into().unwrap();
+    let [change] = compare(&with, &config("", "1000/min", "ann,pro,")).0.try_into().unwrap();
     assert!(!change.contains("price"), "{change}");
 }

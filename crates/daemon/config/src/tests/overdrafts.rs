@@ -44,7 +44,7 @@ fn a_refusal_points_at_the_setting() {
         (format!("{slots}when_late = \"allow\"\n"), 4, "a concurrency limit has no refill"),
         (format!("{WINDOW}{LATE}"), 6, "a window or log never repays"),
         (format!("{API}{LATE}lockout = [\"1m\"]\n"), 5, "drop `when_late`, or the `lockout`"),
-        (format!("{API}when_late = \"allow\"\n"), 4, "write `overdraft = 8`"),
+        (format!("fit_limits = false\n{API}when_late = \"allow\"\n"), 5, "write `overdraft = 8`"),
         (format!("{special}unlimited = true\noverdraft = 1\n"), 7, "no effect"),
         (format!("{API}overdraft = -1\n"), 4, "overdraft"),
     ] {
@@ -103,5 +103,5 @@ fn explain_states_the_price() {
         let text = explained(&text, members);
         assert!(text.contains(want), "{text}");
     }
-    assert!(!explained(API, Some(6)).contains("price"));
+    assert!(!explained(&format!("{API}overdraft = 0\n"), Some(6)).contains("price"));
 }

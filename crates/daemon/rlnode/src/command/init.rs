@@ -56,7 +56,7 @@ impl InitArgs {
         if self.flags.limit.is_none() && stdin().is_terminal() {
             self.ask(&mut stdin().lock(), output)?;
         }
-        let text = self.flags.to_toml(&self.peers, true);
+        let text = self.flags.to_toml(&self.peers);
         let config = config::parse(text.as_bytes(), &self.output, &host(None)?)
             .map_err(|errors| format!("the result is not valid; nothing is written:\n{errors}"))?;
         for warning in &config.warnings {

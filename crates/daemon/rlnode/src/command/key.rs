@@ -49,8 +49,7 @@ enum KeyCommand {
     Bans(NodeAccessArgs),
     /// Override the parameters of a limit for one key; its usage is kept
     ///
-    /// `fit_limits` ignores the new rate, which inherits the overdraft and `when_late` of its plan
-    /// or limit. Even a slow rate can thus get `when_late = "allow"`.
+    /// The key gets the overdraft and `when_late` that suit its new rate.
     Override(OverrideArgs),
     /// End an override
     EndOverride(EndOverride),

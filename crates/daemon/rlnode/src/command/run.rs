@@ -116,7 +116,7 @@ impl RunArgs {
     fn load(&self, file: Option<PathBuf>) -> Result<(Config, Option<ConfigSource>), String> {
         let host = host(self.node.clone())?;
         let Some(file) = file else {
-            let text = self.flags.to_toml(&[], false);
+            let text = self.flags.to_toml(&[]);
             let config = config::parse(text.as_bytes(), Path::new("the flags"), &host);
             return Ok((config.map_err(|errors| errors.to_string())?, None));
         };

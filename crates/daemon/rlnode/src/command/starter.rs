@@ -3,9 +3,7 @@
 use std::net::SocketAddr;
 
 use clap::Args;
-use config::fit::{QuotaFit, TAKEOVER, fleet_size, is_pair};
 use config::{DEFAULT_HTTP, DEFAULT_UDP, Rights};
-use limiter::Quota;
 
 /// The rate of a configuration that names none.
 pub(super) const DEFAULT_RATE: &str = "100/min";
@@ -39,22 +37,22 @@ pub(super) struct StarterFlags {
 }
 
 impl StarterFlags {
-    /// Renders the configuration. With `peers`, the node is a member of their cluster. Only a file
-    /// `evicts`, because its reader sees the setting.
-    pub(super) fn to_toml(&self, peers: &[String], evicts: bool) -> String {
-        let or_default = |port: Option<SocketAddr>, default: &str| {
-            Some(port.map_or_else(|| default.to_owned(), |port| port.to_string()))
+    /// Renders the configuration. With `peers`, the node is a member of their cluster.
+    pub(super) fn to_toml(&self, peers: &[String]) -> String {
+        let shown = |port: Option<SocketAddr>| port.map(|port| port.to_string());
+        let line = |(name, port, default, users): (&str, Option<String>, Option<&str>, &str)| {
+            let comment = if port.is_some() { "" } else { "# " };
+            Some(format!("{comment}{name} = {:?}  # {users}\n", port.as_deref().or(default)?))
         };
-        let optional = |port: Option<SocketAddr>| port.map(|port| port.to_string());
         let listen: String = [
-            ("udp", or_default(self.udp, DEFAULT_UDP), "clients and middleware"),
-            ("http", or_default(self.http, DEFAULT_HTTP), "gateways, status and metrics"),
-            ("redis", optional(self.redis), "Redis clients"),
-            ("envoy", optional(self.envoy), "Envoy's rate limit filter"),
-            ("unix", self.unix.clone(), "clients on this host"),
+            ("udp", shown(self.udp), Some(DEFAULT_UDP), "clients and middleware"),
+            ("http", shown(self.http), Some(DEFAULT_HTTP), "gateways, status and metrics"),
+            ("redis", shown(self.redis), None, "Redis clients"),
+            ("envoy", shown(self.envoy), None, "Envoy's rate limit filter"),
+            ("unix", self.unix.clone(), None, "clients on this host"),
         ]
         .into_iter()
-        .filter_map(|(name, port, users)| Some(format!("{name} = {:?}  # {users}\n", port?)))
+        .filter_map(line)
         .collect();
         let access = self.access_table();
         let cluster = if peers.is_empty() { String::new() } else { cluster_table(peers) };
@@ -63,10 +61,9 @@ impl StarterFlags {
             Some(burst) => format!("burst = {burst}  # the requests that a key may send at once"),
             None => "# burst = 20  # the requests at once; the default is the rate's count".into(),
         };
-        let fitted = fitted_lines(rate, self.burst, peers, evicts);
         format!(
             r#"# A running node reloads its limits when you save this file. `rlnode validate` checks it.
-fit_limits = true  # a limit needs only a name and a rate; `rlnode explain` shows the rest, and its price
+# A limit needs only a name and a rate. `rlnode explain` shows the rest, and its price.
 
 [listen]
 {listen}{access}{cluster}
@@ -75,14 +72,13 @@ fit_limits = true  # a limit needs only a name and a rate; `rlnode explain` show
 name = "per-key"
 rate = {rate:?}
 {burst}
-{fitted}
+
 # A request must pass every limit that matches it. This one counts by the client's address.
 # [[limit]]
 # name = "login"
 # endpoint = "POST /login"
 # key = "{{ip}}"
 # rate = "5/15m"
-# overdraft = 1  # a first login never waits; a guesser gets about one more try for each node
 "#
         )
     }
@@ -98,24 +94,6 @@ rate = {rate:?}
     }
 }
 
-/// Renders what `fit_limits` gives the limit, as comments for a reader who wants other values. Only
-/// `evict` can differ from that: this limit sees every key of a flood, whatever its rate.
-fn fitted_lines(rate: &str, burst: Option<u64>, peers: &[String], evicts: bool) -> String {
-    let rate = config::parse_rate(rate).expect("the rate was checked");
-    let quota = Quota::TokenBucket { rate, burst: burst.unwrap_or(rate.count) };
-    let fit = QuotaFit::new(&quota, fleet_size(peers, None));
-    let QuotaFit { overdraft, refills_quickly } = fit;
-    let when_late = if fit.passes_late() { "allow" } else { "deny" };
-    let comment = if evicts && refills_quickly { "# " } else { "" };
-    format!(
-        r#"# As written, this limit gets the values below. If you set `overdraft` yourself, set the other two as well.
-# overdraft = {overdraft}  # in a cluster, each node admits this many of a key without asking the others
-# when_late = "{when_late}"  # whether a node admits more if a check cannot wait for them
-{comment}evict = {evicts}  # if memory is full, forget the keys that have used the least; not for logins
-"#
-    )
-}
-
 /// Renders `[cluster]`. Every node listens on the port of the first peer.
 fn cluster_table(peers: &[String]) -> String {
     let port_of = |peer: &str| peer.rsplit_once(':')?.1.parse::<u16>().ok();
@@ -125,19 +103,6 @@ fn cluster_table(peers: &[String]) -> String {
     let peers: Vec<_> = peers.iter().map(with_port).collect();
     let is_ipv6 = peers.iter().any(|peer| peer.starts_with('['));
     let any_address = if is_ipv6 { "[::]" } else { "0.0.0.0" };
-    let forget_after = format!("{}s", TAKEOVER.as_secs());
-    let (isolated_after, takeover) = match is_pair(&peers) {
-        true => (
-            forget_after.as_str(),
-            "Either host takes over when the other is gone for this long. In a cut both do, and \
-             together\n# they admit twice the limit. With a third host, use \"5m\".",
-        ),
-        false => (
-            "5m",
-            "If half of the hosts or more are gone for this long, the others take over their part \
-             of each limit.",
-        ),
-    };
     format!(
         r#"
 # Every host uses this file and these certificates.
@@ -146,11 +111,6 @@ name = "rlnode"
 listen = "{any_address}:{port}"
 peers = {peers:?}
 tls = {{ ca = "certs/ca.pem", cert = "certs/fleet.pem", key = "certs/fleet.key" }}
-# A dead host's part of each limit stays unused for this long. A host that is only cut off for longer
-# keeps serving its part, on top of the whole limit. The default is "60s"; between regions, use "1h" for both.
-forget_after = "{forget_after}"
-# {takeover}
-forget_isolated_after = "{isolated_after}"
 "#
     )
 }

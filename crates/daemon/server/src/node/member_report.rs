@@ -88,8 +88,6 @@ fn reasons() -> impl Iterator<Item = RefusalReason> {
 pub struct MemberTimes {
     /// How long a peer may be missing before it is forgotten, in nanoseconds.
     pub forget_after_ns: u64,
-    /// The same for an isolated group, if it forgets at all.
-    pub forget_isolated_after_ns: Option<u64>,
     /// The time between two sync rounds, in nanoseconds.
     pub sync_interval_ns: u64,
     /// How long a peer may be silent before it is lost, in nanoseconds.
@@ -101,7 +99,6 @@ impl From<&ClusterConfig> for MemberTimes {
         let to_ns = |time: Duration| u64::try_from(time.as_nanos()).expect("a week at most");
         Self {
             forget_after_ns: to_ns(cluster.member.forget_after),
-            forget_isolated_after_ns: cluster.member.forget_isolated_after.map(to_ns),
             sync_interval_ns: cluster.sync_interval_ns(),
             failure_timeout_ns: to_ns(cluster.member.failure_timeout),
         }

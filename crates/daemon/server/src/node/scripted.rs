@@ -179,6 +179,7 @@ pub(crate) fn sample() -> MemberReport {
         reached: 2,
         indirect: 0,
         isolated: false,
+        forget_isolated_after_ns: None,
         readiness: cluster::Readiness::Ready,
         freshness: Freshness::Split,
         stale_ms: 0,
@@ -207,7 +208,6 @@ pub(crate) fn sample() -> MemberReport {
         status,
         times: MemberTimes {
             forget_after_ns: 60_000_000_000,
-            forget_isolated_after_ns: None,
             sync_interval_ns: 200_000_000,
             failure_timeout_ns: 500_000_000,
         },

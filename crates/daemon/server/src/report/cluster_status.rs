@@ -351,7 +351,7 @@ fn advice(member: &member::Status, times: MemberTimes) -> Option<String> {
     let left_s = |after_ns: u64, missing_ms: Option<u64>| {
         (after_ns / 1_000_000).saturating_sub(missing_ms.unwrap_or(0)).div_ceil(1_000)
     };
-    let outlook = match (status.isolated, times.forget_isolated_after_ns) {
+    let outlook = match (status.isolated, status.forget_isolated_after_ns) {
         (true, None) => format!("isolated: this node stays at {part} until it reaches {names}"),
         (true, Some(after_ns)) => format!(
             "isolated: this node stays at {part} without {names}; missing members are forgotten \

@@ -28,6 +28,8 @@ pub(crate) struct Customers {
     pub(super) table: CustomerTable,
     /// One for each plan of the table.
     allowances: Vec<Allowance>,
+    /// The leeway of each plan, as the digest has it.
+    stated: Vec<Leeway>,
     /// For each plan, see [`ageing::choose`].
     ages_by: Vec<Option<usize>>,
     /// The plan with the largest capacity, if any counts.
@@ -48,20 +50,22 @@ impl Customers {
         let widest = widest.map(|(_, at)| at);
         let mut ages_by = ageing::choose(table.plans(), &allowances, own);
         table.paused.iter().for_each(|(plan, by)| ages_by[plan.index()] = Some(by.index()));
-        Ok(Self { table, allowances, ages_by, widest, index: CustomerIndex::new(0), digest: None })
+        let stated = vec![Leeway::default(); allowances.len()];
+        let index = CustomerIndex::new(0);
+        Ok(Self { table, allowances, stated, ages_by, widest, index, digest: None })
     }
 
-    /// Gives each plan of the table its leeway.
-    pub(super) fn set_leeways(&mut self, leeways: &[Leeway]) {
-        self.allowances.iter_mut().zip(leeways).for_each(|(it, leeway)| it.set_leeway(*leeway));
+    /// Gives each plan of the table its leeway, and the one for the digest.
+    pub(super) fn set_leeways(&mut self, leeways: &[(Leeway, Leeway)]) {
+        for (allowance, (leeway, _)) in self.allowances.iter_mut().zip(leeways) {
+            allowance.set_leeway(*leeway);
+        }
+        self.stated = leeways.iter().map(|(_, stated)| *stated).collect();
     }
 
     /// Hashes every key as a check of the rule `id` would.
     pub(super) fn activate(&mut self, hasher: &BucketHasher, id: u64, template: &KeyTemplate) {
-        let digest_of = |at: usize| {
-            let leeway = self.allowances[at].parameters().map(|it| it.leeway);
-            customer_plan_digest(&self.table.plans()[at], leeway.unwrap_or_default())
-        };
+        let digest_of = |at: usize| customer_plan_digest(&self.table.plans()[at], self.stated[at]);
         let with_ageing = |(at, ages_by): (usize, &Option<usize>)| {
             digest_of(at) ^ ages_by.filter(|it| *it != at).map_or(0, digest_of)
         };

@@ -208,6 +208,19 @@ fn overrides_inherit_in_proportion_unless_they_have_their_own() {
 }
 
 #[test]
+fn a_rate_that_is_slow_and_below_the_limits_inherits_no_when_late() {
+    let minute = 60 * SECOND;
+    let quotas = [bucket(50, 50, minute), bucket(20, 20, 24 * HOUR), bucket(900, 200, minute)];
+    let overrides = quotas.into_iter().enumerate().map(|(index, quota)| {
+        Override::new(Selector::default().with_endpoints([format!("/{index}")]), quota)
+    });
+    let limit = Limit::new("l", bucket(100, 100, minute)).with_overrides(overrides);
+    let plan = compiled(&limit.with_overdraft(late(8)));
+    let late = plan.rules().iter().map(|it| it.leeway().when_late == WhenLate::Allow);
+    assert_eq!(Vec::from_iter(late), [true, true, false, true]);
+}
+
+#[test]
 fn customers_get_the_overdraft_of_their_plan_in_either_order_of_the_calls() {
     let limit = hourly(20);
     let table = || {

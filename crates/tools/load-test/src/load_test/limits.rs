@@ -8,6 +8,7 @@ use config::{Config, HostContext};
 use limiter::internals::{AppliedRule, Leeway, Rule};
 use limiter::{Limit, Limiter, Lockout, Plan, Quota, Request, Selector};
 use serde::{Deserialize, Serialize};
+use server::report::limits::limits_hash;
 
 use super::customers::{self, TestedPlan};
 use crate::convert::to_ns;
@@ -49,6 +50,7 @@ impl Call {
 #[derive(Debug)]
 pub struct Limits {
     text: String,
+    hash: String,
     /// It only matches calls, and never spends.
     matcher: Limiter,
     plan: Arc<Plan>,
@@ -78,6 +80,7 @@ impl Limits {
         let matcher = standalone(with_customers(config, &customer_plans)?, 0);
         Ok(Self {
             text: text.into(),
+            hash: limits_hash(&matcher.plan()),
             plan: matcher.plan(),
             matcher,
             customer_plans,
@@ -92,7 +95,7 @@ impl Limits {
     pub fn of(plan: &Plan) -> Result<Self, BenchError> {
         let tables = plan.rules().iter().filter(|rule| rule.customers().is_some());
         let left_out = tables.map(|rule| customers::untested(rule.name(), Some(plan))).collect();
-        Ok(Self { left_out, ..Self::parse(&config::write_limits(plan))? })
+        Ok(Self { left_out, hash: limits_hash(plan), ..Self::parse(&config::write_limits(plan))? })
     }
 
     /// The limits of `plan`, with made-up customers in their tables. `named` is as in
@@ -115,7 +118,14 @@ impl Limits {
 
     /// The hash that nodes with these limits report.
     pub fn hash(&self) -> String {
-        server::report::limits::limits_hash(&self.plan)
+        self.hash.clone()
+    }
+
+    /// Takes the `hash` of the node that has reported these limits. Its plans, which the text lacks,
+    /// can bear on that.
+    #[must_use]
+    pub fn with_hash(self, hash: String) -> Self {
+        Self { hash, ..self }
     }
 
     /// Describes how `other` differs, with `names` for both sides. The text names no key.

@@ -256,11 +256,15 @@ fn voters(config: &Config, limits: &Limits, members: usize) -> Result<String, Be
 /// because an earlier release knows only some of these settings.
 fn cluster_timing(config: &Config) -> String {
     let Some(cluster) = &config.cluster else { return String::new() };
+    // No run lasts a week, and an earlier release does not know `never`.
+    let isolated_after =
+        cluster.member.forget_isolated_after.unwrap_or(Duration::from_hours(7 * 24));
     let times = [
         ("sync_interval", Some(cluster.member.sync_interval), member::DEFAULT_SYNC_INTERVAL),
         ("failure_timeout", Some(cluster.member.failure_timeout), member::DEFAULT_FAILURE_TIMEOUT),
-        ("forget_after", Some(cluster.member.forget_after), member::DEFAULT_FORGET_AFTER),
-        ("forget_isolated_after", cluster.member.forget_isolated_after, Duration::ZERO),
+        // The defaults of these two differ between releases and fleets.
+        ("forget_after", Some(cluster.member.forget_after), Duration::ZERO),
+        ("forget_isolated_after", Some(isolated_after), Duration::ZERO),
     ];
     let line = |(name, time, default): (&str, Option<Duration>, _)| {
         Some(format!("{name} = '{}ms'\n", time.filter(|it| *it != default)?.as_millis()))

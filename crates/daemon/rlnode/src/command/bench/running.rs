@@ -102,8 +102,8 @@ impl RunningNodes {
     }
 
     fn limits_of(&self, node: usize) -> Result<Limits, String> {
-        let LimitsJson { toml, .. } = self.operators[node].get("/v1/limits", TIMEOUT)?;
-        Limits::parse(&toml).map_err(|error| error.to_string())
+        let LimitsJson { toml, limits_hash } = self.operators[node].get("/v1/limits", TIMEOUT)?;
+        Ok(Limits::parse(&toml).map_err(|error| error.to_string())?.with_hash(limits_hash))
     }
 
     fn name(&self, node: usize) -> String {

@@ -223,6 +223,11 @@ impl Reloader {
             Ok((activate(&task_node, config)?, values, warnings))
         });
         let (limits, values, warnings) = task.await.map_err(|_| ReloadError::Stopping)??;
+        if let (Some(running), Some(settings)) = (node.member(), &member) {
+            // Its default follows the limits and the peers, which a reload changes.
+            let _is_member =
+                running.set_forget_isolated_after(settings.forget_isolated_after).await;
+        }
         let (peers, tls) = member.map(|it| (it.peers, it.tls)).unzip();
         if let (Some(member), Some(peers)) = (node.member(), peers) {
             // A member that has left needs no peers.

@@ -28,7 +28,7 @@ fn remedy(plan: &Plan, rule: &Rule) -> String {
     if rule.has_slots() {
         return "let its callers wait longer, with `max_wait`".to_owned();
     } else if rule.is_carried() {
-        return "write it into the file as a `[[limit]]` with an `overdraft`".to_owned();
+        return "write it into the file as a `[[limit]]`".to_owned();
     }
     // An overdraft or `when_late` would let one caller put all visitors in debt.
     if is_shared_key(plan.limits()[rule.at().limit].key()) {
@@ -50,7 +50,7 @@ fn remedy(plan: &Plan, rule: &Rule) -> String {
         }
         _ => {
             "let its callers wait longer, or raise its `overdraft` if that is below the burst, and then \
-             write `when_late` and `evict` too if `fit_limits` gave them"
+             write `when_late` too if it was fitted"
         }
     };
     format!("if those keys are honest, {change}; `rlnode explain` then states the price")
