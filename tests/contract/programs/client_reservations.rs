@@ -35,7 +35,7 @@ fn range() -> ReserveOptions<'static> {
 async fn reserve(addresses: Addresses) -> Result<(), Box<dyn Error>> {
     let client = Client::with_failover(addresses, options())?;
     let call = Request::check(b"GET /", b"bob");
-    let (answer, RateLimitFields { state, policy }) = client.check_with_headers(&call).await?;
+    let (answer, RateLimitFields { state, policy, .. }) = client.check_with_headers(&call).await?;
     assert_eq!((answer.source, answer.remaining), (Source::Node, Some(99)));
     assert_eq!((&*state, &*policy), (r#""per-key";r=99;t=36"#, r#""per-key";q=100;w=3600"#));
 

@@ -81,6 +81,7 @@ pub struct LinkId(pub u64);
 
 /// The identity that a verified certificate proves.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Identity {
     /// The holder is the node with this name.
     Named(String),

@@ -8,6 +8,7 @@ use crate::config::LinkId;
 
 /// Whether a node is ready for checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Readiness {
     /// The node does not have the cluster's usage yet. Checks fail with the error `starting`.
     Starting,

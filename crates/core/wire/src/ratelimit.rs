@@ -13,6 +13,7 @@ const ITEM_BYTES_USUAL: usize = 64;
 
 /// The values of both headers, in printable ASCII. An empty value means that there is no header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RateLimitFields {
     /// `RateLimit`, such as `"name";r=50;t=30`.
     pub state: String,
@@ -22,6 +23,7 @@ pub struct RateLimitFields {
 
 impl RateLimitFields {
     /// Encodes the first of `limits`, as many as fit in `bytes_max` for both values together.
+    #[doc(hidden)]
     pub fn new(limits: &[ServiceLimit<'_>], bytes_max: usize) -> Self {
         let list = || String::with_capacity(limits.len() * ITEM_BYTES_USUAL);
         let mut fields = Self { state: list(), policy: list() };

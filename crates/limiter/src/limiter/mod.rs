@@ -81,7 +81,7 @@ impl Limiter {
 
     /// Activates `plan` at `now_ns`. Each request is decided entirely by one plan.
     ///
-    /// A rule with an unchanged [`crate::internals::Rule::id`] keeps its slot and its usage in units, even if
+    /// A rule with the same name, key, unit and algorithm keeps its usage in units, even if
     /// its parameters change. A removed rule loses its usage, even if it is added again later.
     /// A member then fetches what its peers still have.
     ///

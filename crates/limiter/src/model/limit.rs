@@ -206,7 +206,7 @@ impl Limit {
     /// Lets each member admit some units of a *quiet* key without a wait or a message. A key is
     /// quiet while no member has denied it lately, or competes for its units.
     ///
-    /// [`crate::internals::Leeway::price`] is the overshoot that this can add. A token or leaky bucket repays
+    /// `rlnode explain` shows the overshoot that this can add. A token or leaky bucket repays
     /// it from its refill. A standalone limiter stays exact.
     ///
     /// Slots have no overdraft. [`crate::WhenLate::Allow`] needs a token or leaky bucket that has

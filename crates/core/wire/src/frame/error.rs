@@ -86,6 +86,7 @@ impl FrameError {
 
 /// The code of an error frame. The node rejected the whole frame and decided none of its checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ErrorCode {
     /// The frame's lengths and counts do not add up. Code 1.
     Malformed,
@@ -172,6 +173,7 @@ impl std::error::Error for ErrorCode {}
 /// Why the node did not decide a check. The check spent nothing, and the other checks of its frame
 /// are not affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Status {
     /// The node has no such operation. Status 1.
     UnsupportedOp,
@@ -300,6 +302,7 @@ impl std::error::Error for Status {}
 
 /// Why a request was not written. The frame is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum WriteError {
     /// The frame has [`CHECKS_MAX`] checks or too little space. The request fits in a new frame.
     #[error("the frame is full; send it and begin another")]

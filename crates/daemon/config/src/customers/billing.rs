@@ -19,7 +19,7 @@ const UNKNOWN_TIME: &str = "this time or its zone is ambiguous or invalid; write
 const NO_MONTH: &str = "a yearly quota needs the month too; write a date such as `2026-03-15`";
 
 /// Those who write dots put the day first.
-const DATES: [&str; 15] = [
+const DATES: [&str; 19] = [
     "%Y-%m-%d",
     "%Y/%m/%d",
     "%Y.%m.%d",
@@ -34,7 +34,11 @@ const DATES: [&str; 15] = [
     "%d %B %Y",
     "%b %d, %Y",
     "%B %d, %Y",
+    "%b %d %Y",
+    "%B %d %Y",
     "%a, %d %b %Y",
+    "%A, %d %B %Y",
+    "%A, %B %d, %Y",
 ];
 const TIMES: [&str; 2] = ["%H:%M:%S%.f", "%H:%M"];
 const HALF_DAY_TIMES: [&str; 2] = ["%I:%M:%S%.f %p", "%I:%M %p"];
@@ -123,6 +127,9 @@ mod tests {
             "15/03/2024",
             "3/15/2024 11:30:00 PM",
             "March 15, 2024",
+            "Mar 15 2024",
+            "Friday, March 15, 2024",
+            "Friday, 15 March 2024",
             "15 March 2024",
             "15 Mar 2024",
             "15.03.2024 23:30",

@@ -77,6 +77,7 @@ impl<'t, const N: usize> Rows<'t, N> {
                 if lacking.is_none() {
                     rows.columns = columns.map(|it| it.and_then(|it| Some((it, position(&it)?))));
                     rows.separator = separator;
+                    rows.refuse_unreadable_names()?;
                     return rows.refuse_repeated_columns().map(|()| rows);
                 } else if found > nearest.0 {
                     nearest = (found, lacking);
@@ -97,6 +98,21 @@ impl<'t, const N: usize> Rows<'t, N> {
             Some(index) => format!("line {} {NOT_TEXT}. As it is, {why}", index + 1),
             None => why,
         })
+    }
+
+    /// A stray byte may be a no-break space after `rate`, or the `€` of a price that is no quota.
+    fn refuse_unreadable_names(&self) -> Result<(), String> {
+        for (column, position) in self.columns.iter().flatten() {
+            if self.header[*position].contains(is_stray) {
+                return Err(format!(
+                    "line {}, column {}: this name, which may mean {}, {NOT_TEXT}",
+                    self.line - 1,
+                    position + 1,
+                    quoted(column.name)
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The rows of a text that has only the first of `columns`.
@@ -225,8 +241,8 @@ fn read_text<const N: usize>(
     })
 }
 
-/// Compares the names of columns. `API Key`, `api_key` and `apiKey` are the same. A stray byte may
-/// be a no-break space, and must not hide a column of quotas.
+/// Compares the names of columns. `API Key`, `api_key` and `apiKey` are the same. A stray byte must
+/// not hide a column of quotas.
 fn is_same_name(one: &str, other: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = char> {
         name.chars()

@@ -182,10 +182,14 @@ fn every_way_to_save_a_table_gives_the_same_customers() {
 fn a_byte_of_windows_1252_matters_only_in_a_cell_that_is_read() {
     let expected = digest(b"key,plan,rate\nk1,pro,\nk2,,5/s\n");
     let excel =
-        b"Soci\xE9t\xE9;key;plan;rate\xA0\r\nRen\xE9e \x8Aimek;k1;pro;\r\n\"M\xFCller; \x80\";k2;;5/s\r\n";
+        b"Soci\xE9t\xE9;key;plan;rate\r\nRen\xE9e \x8Aimek;k1;pro;\r\n\"M\xFCller; \x80\";k2;;5/s\r\n";
     assert_eq!(digest(excel), Ok(expected.unwrap()));
     let error = digest(&[excel, &b"a;k3;d\xE9mo;\r\n"[..]].concat()).unwrap_err();
     assert!(error.contains("line 4, column 3 (`plan`): this cell has a byte that"), "{error}");
+    for name in [&b"rate\xA0"[..], b"Rate \x80"] {
+        let error = digest(&[b"key;plan;", name, b"\r\nk1;pro;80/h\r\n"].concat()).unwrap_err();
+        assert!(error.contains("line 1, column 3: this name, which may mean `rate`, has"), "{error}");
+    }
 
     let keys = |bytes: &[u8]| parse_keys(bytes, Path::new("k"), None).map_err(|it| it.to_string());
     assert_eq!(keys(excel).unwrap(), ["k1", "k2"]);

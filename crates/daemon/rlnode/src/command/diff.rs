@@ -96,12 +96,7 @@ impl DiffArgs {
             let size = bytes(REQUEST_BYTES_MAX as u64);
             return Err(format!("the file, its lists and its tables exceed {size}; {USE_FILES}"));
         }
-        operator.post("/v1/diff", &body, COMMAND_TIMEOUT).map_err(|failure| {
-            match failure.message.contains("unknown path; use") {
-                true => format!("the node is too old for a preview; {USE_FILES}"),
-                false => failure.message,
-            }
-        })
+        operator.post("/v1/diff", &body, COMMAND_TIMEOUT).map_err(|failure| failure.message)
     }
 }
 

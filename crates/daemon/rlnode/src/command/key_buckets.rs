@@ -202,7 +202,6 @@ impl KeyOutcome {
         send: impl Fn(Map<String, Value>) -> Result<Value, String>,
     ) -> Result<Self, String> {
         let mut answer = send(body.clone())?;
-        // An earlier release names none.
         let mut others = LeftOutJson::deserialize(&answer).unwrap_or_default();
         further.retain(|it| others.left_out.iter().all(|named| named.limit_name != it.limit_name));
         others.left_out.extend(further);

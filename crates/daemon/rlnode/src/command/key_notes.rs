@@ -70,7 +70,7 @@ pub(super) fn of_address(body: &Map<String, Value>) -> Option<String> {
 }
 
 /// Says how to reach `rule`, supposing that `key` is the value of its attribute. `None` means that
-/// the node, of an earlier release, does not tell.
+/// it does not count by an attribute.
 pub(super) fn by_attribute(rule: &LeftOutRule, key: &str) -> Option<String> {
     let mut by = rule.selector.clone()?;
     let is_single = attributes_of(rule).count() == 1;
