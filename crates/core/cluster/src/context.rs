@@ -18,8 +18,6 @@ pub(crate) struct NodeContext {
     pub(crate) config: NodeSettings,
     /// The random, nonzero id of this run of the node.
     pub(crate) incarnation: u64,
-    /// The id of the node's storage folder, or 0.
-    pub(crate) folder: u64,
     pub(crate) limiter: Arc<Limiter>,
     /// The time of the input that the node is handling.
     pub(crate) now_ns: u64,

@@ -194,7 +194,6 @@ impl Handshakes {
             return Ok(None);
         }
         own.check_admission(cx, &greeting.node)?;
-        own.check_folder(cx, &greeting)?;
         own.check_old_link(cx, &greeting, greeting.node < cx.config.node)?;
         Ok(Some(self.finish(cx, link, greeting)))
     }
@@ -300,7 +299,8 @@ impl OwnState<'_> {
             unix_ms: self.unix_ms.unwrap_or(0),
             size: self.members.wire_size(),
             origin: Some(HelloOrigin {
-                folder: cx.folder,
+                // A copy of a folder counts nothing twice, so no peer needs to refuse one.
+                folder: 0,
                 cluster_age_ms: self.formed_ns.map_or(0, |ns| cx.elapsed_ns(ns) / MS),
                 has_stored: self.has_stored,
             }),
@@ -324,26 +324,7 @@ impl OwnState<'_> {
     ) -> Result<Greeting, LinkRefusal> {
         hello::verify(cx, names, &hello)?;
         self.check_admission(cx, &hello.node)?;
-        let greeting = Greeting::new(hello, cx.now_ns, self.unix_ms);
-        self.check_folder(cx, &greeting)?;
-        Ok(greeting)
-    }
-
-    /// Refuses a peer whose storage folder is a copy of another member's. Of two nodes with one
-    /// folder, the synced one stays. If that leaves a tie, their incarnations break it.
-    fn check_folder(&self, cx: &NodeContext, greeting: &Greeting) -> Result<(), LinkRefusal> {
-        let Some(folder) = greeting.folder() else { return Ok(()) };
-        let is_first =
-            (self.is_synced, cx.incarnation) > (greeting.is_synced, greeting.incarnation);
-        let own = (folder == cx.folder && is_first).then_some(&cx.config.node);
-        let linked = self.members.links().map(|(_, link)| &link.greeting);
-        let mut same = linked.filter(|it| it.folder() == Some(folder) && it.node != greeting.node);
-        let Some(first) = own.or(same.next().map(|it| &it.node)) else { return Ok(()) };
-        let text = format!(
-            "`{}` has a copy of the storage folder of `{first}`; restart it with an empty folder",
-            greeting.node
-        );
-        Err(LinkRefusal::new(RefusalReason::DuplicateStorage, text))
+        Ok(Greeting::new(hello, cx.now_ns, self.unix_ms))
     }
 
     fn check_admission(&self, cx: &NodeContext, name: &str) -> Result<(), LinkRefusal> {

@@ -65,11 +65,6 @@ impl Greeting {
             formed_ns: age_ms.map(|age_ms| now_ns.saturating_sub(age_ms.saturating_mul(MS))),
         }
     }
-
-    /// Returns the id of the peer's storage folder, if it has one.
-    pub(crate) fn folder(&self) -> Option<u64> {
-        self.origin.map(|origin| origin.folder).filter(|folder| *folder != 0)
-    }
 }
 
 /// Checks that `hello` comes from another node of this cluster, and reports the first mismatch.

@@ -76,7 +76,6 @@ impl ClusterNode {
         let mut cx = NodeContext {
             config,
             incarnation,
-            folder: 0,
             limiter,
             now_ns,
             begins_round: false,
@@ -115,7 +114,6 @@ impl ClusterNode {
             // The earlier process may have been cut off after it passed on its view.
             self.cx.limiter.sync_state().conditions.end_inherited_view();
         }
-        self.cx.folder = restored.folder;
         self.stored.restore(&self.cx, restored);
         self.joining.restore(self.cx.now_ns, restored.age_ns.is_some());
     }

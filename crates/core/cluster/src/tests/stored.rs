@@ -2,11 +2,9 @@
 
 use limiter::internals::SavedBucket;
 use limiter::{Limit, Quota};
-use wire::peer::RefusalReason;
 
 use super::disk::{Disk, quotas};
 use super::network::{Network, config};
-use crate::Readiness;
 use crate::config::{MS, SECOND};
 
 const THREE: [&str; 3] = ["a", "b", "c"];
@@ -174,29 +172,31 @@ fn a_large_store_arrives_whole_before_any_node_is_ready() {
     assert_eq!(THREE.map(|name| net.members(name)), [(3, 3); 3]);
 }
 
+/// Clones of a machine image have the same folder, with usage that only the original knew of.
 #[test]
-fn the_second_node_with_a_copy_of_a_folder_is_refused() {
-    let quota = &quotas()[0];
-    let mut net = formed(quota);
-    let disks = THREE.map(|name| Disk::save(&mut net, name));
-    THREE.into_iter().for_each(|name| net.crash(name));
-    start(&mut net, "a", quota, &disks[0]);
-    start(&mut net, "b", quota, &disks[1]);
-    net.run(2 * SECOND);
-    start(&mut net, "c", quota, &disks[0]);
-    net.run(10 * SECOND);
-    assert_eq!(net.status("c").readiness, Readiness::Starting);
-    assert!(net.node("c").refusals.contains(&RefusalReason::DuplicateStorage));
-    assert_eq!(["a", "b"].map(|name| net.members(name)), [(2, 3); 2]);
-}
-
-#[test]
-fn of_two_copies_that_start_together_exactly_one_becomes_ready() {
-    let quota = &quotas()[0];
-    let mut net = formed(quota);
-    let disk = Disk::save(&mut net, "a");
-    THREE.into_iter().for_each(|name| net.crash(name));
-    ["a", "b"].into_iter().for_each(|name| start(&mut net, name, quota, &disk));
-    net.run(10 * SECOND);
-    assert_eq!(net.node("a").ready + net.node("b").ready, 1);
+fn members_that_start_from_copies_of_one_folder_count_its_usage_once() {
+    for (quota, has_history) in
+        quotas().into_iter().flat_map(|it| [(it.clone(), true), (it, false)])
+    {
+        for pause_ms in [0, 3_000] {
+            let mut net = formed(&quota);
+            net.spend_all("b", 30);
+            net.run(500 * MS);
+            ["b", "c"].into_iter().for_each(|name| net.crash(name));
+            net.spend_all("a", 20);
+            net.run(2 * SECOND);
+            let mut image = Disk::save(&mut net, "a");
+            image.history.retain(|_| has_history);
+            net.crash("a");
+            for name in THREE {
+                start(&mut net, name, &quota, &image);
+                net.run(pause_ms * MS);
+            }
+            net.run(3 * SECOND);
+            THREE.into_iter().for_each(|name| net.spend_all(name, 10));
+            net.run(SECOND);
+            let left = THREE.map(|name| (net.members(name), net.remaining(name)));
+            assert_eq!(left, [((3, 3), 220); 3], "{quota:?} {has_history} {pause_ms}");
+        }
+    }
 }

@@ -48,7 +48,7 @@ pub struct Hello {
 /// What a peer needs to know about stored usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HelloOrigin {
-    /// The random id of the node's storage folder, or 0 if it has none.
+    /// Nodes send 0, and ignore it. Releases before 0.9.0 send the id of their storage folder.
     pub folder: u64,
     /// The time since the node's cluster formed, or 0 if the node is not synced.
     pub cluster_age_ms: u64,
@@ -126,7 +126,7 @@ pub enum RefusalReason {
     Malformed,
     /// This node is leaving. Code 10.
     Leaving,
-    /// Another member uses a copy of the same storage folder. Code 11.
+    /// Another member uses a copy of the same storage folder. Only releases before 0.9.0 refuse that. Code 11.
     DuplicateStorage,
     /// A code that this version does not know.
     Unknown(u8),
