@@ -15,8 +15,11 @@
 // | `sync/` | the thread that owns the state machine, dials, gossips and runs timers |
 // | `internals.rs` | the items that only our own crates need |
 // | `alarm.rs` | a precise timer |
+// | `control_group.rs` | where the kernel states the process's limits |
 
 mod alarm;
+#[doc(hidden)]
+pub mod control_group;
 mod deferred;
 mod exact;
 #[doc(hidden)]

@@ -3,24 +3,25 @@
 //! Within its quota, a thread runs at full speed. Its times alone therefore do not show how near the
 //! process is to being throttled.
 
-use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
+
+use crate::control_group;
 
 /// The process may run for `quota_us` in every `period_us`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CpuQuota {
-    quota_us: u32,
-    period_us: u32,
+    pub(super) quota_us: u32,
+    pub(super) period_us: u32,
 }
 
 impl CpuQuota {
     const ONE_CPU: Self = Self { quota_us: 1, period_us: 1 };
 
     /// Returns `None` unless the quota is below one CPU, which is all that a thread can use.
-    pub(super) fn of_this_process() -> Option<Self> {
-        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        Self::least_of(&groups, Path::new("/sys/fs/cgroup"))
+    pub(super) fn of_this_process() -> io::Result<Option<Self>> {
+        control_group::folders("cpu").map(|groups| Self::least_of(&groups))
     }
 
     /// The time in which the quota grants this much CPU time to one thread.
@@ -28,23 +29,11 @@ impl CpuQuota {
         cpu.saturating_mul(self.period_us) / self.quota_us
     }
 
-    /// Finds the least quota of these `groups` and their parents. A container may see only its own group,
-    /// as the `root`.
-    fn least_of(groups: &str, root: &Path) -> Option<Self> {
+    fn least_of(groups: &[PathBuf]) -> Option<Self> {
         let mut least = Self::ONE_CPU;
-        for line in groups.lines() {
-            let [_, controllers, group] = line.splitn(3, ':').collect::<Vec<_>>()[..] else {
-                continue;
-            };
-            if !controllers.is_empty() && !controllers.split(',').any(|it| it == "cpu") {
-                continue;
-            }
-            let folder = root.join(controllers).join(group.trim_start_matches('/'));
-            let folders = folder.ancestors().take_while(|it| it.starts_with(root));
-            for quota in folders.filter_map(Self::read) {
-                if quota.time_for(Duration::from_secs(1)) > least.time_for(Duration::from_secs(1)) {
-                    least = quota;
-                }
+        for quota in groups.iter().filter_map(|group| Self::read(group)) {
+            if quota.time_for(Duration::from_secs(1)) > least.time_for(Duration::from_secs(1)) {
+                least = quota;
             }
         }
         (least != Self::ONE_CPU).then_some(least)
@@ -74,7 +63,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        let quota = CpuQuota::least_of(groups, root.path())?;
+        let quota = CpuQuota::least_of(&control_group::folders_below(root.path(), groups, "cpu"))?;
         Some(quota.time_for(Duration::from_millis(100)).as_millis())
     }
 

@@ -5,10 +5,14 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
+use super::LOG_TARGET;
 use super::cpu_quota::CpuQuota;
 
 /// A merge or a burst of keys fills the thread for a moment, which is no reason to warn.
 const PERIOD_NS: u64 = 10_000_000_000;
+
+/// Kubernetes and `systemctl set-property` change the CPU quota of a running process.
+const QUOTA_EVERY_NS: u64 = 5_000_000_000;
 
 /// The part of the time in which the thread has work, whether or not it gets a CPU for that.
 #[derive(Debug)]
@@ -39,6 +43,45 @@ impl ThreadLoad {
     }
 }
 
+/// Adds up how long the thread's work has taken, under a CPU quota that may change.
+#[derive(Debug, Default)]
+pub(super) struct WorkClock {
+    quota: Option<CpuQuota>,
+    quota_due_ns: u64,
+    /// The work under earlier quotas.
+    earlier_ns: u64,
+    /// What [`work_ns`] returned for `quota` when that began.
+    start_ns: u64,
+}
+
+impl WorkClock {
+    /// Returns the sum so far. It never jumps, so that a new quota does not look like an overload.
+    pub(super) fn read_ns(&mut self, now_ns: u64) -> u64 {
+        if now_ns >= self.quota_due_ns {
+            self.quota_due_ns = now_ns + QUOTA_EVERY_NS;
+            // A flood of connections can leave no file descriptor, and the quota still holds then.
+            self.set_quota(CpuQuota::of_this_process().unwrap_or(self.quota), work_ns);
+        }
+        self.sum_ns(work_ns)
+    }
+
+    fn set_quota(&mut self, quota: Option<CpuQuota>, work_ns: impl Fn(Option<CpuQuota>) -> u64) {
+        if quota == self.quota {
+            return;
+        }
+        let percent =
+            quota.map_or(100, |it| 100 * u64::from(it.quota_us) / u64::from(it.period_us));
+        tracing::info!(target: LOG_TARGET, "the CPU quota lets replication use {percent} % of a CPU");
+        self.earlier_ns = self.sum_ns(&work_ns);
+        self.start_ns = work_ns(quota);
+        self.quota = quota;
+    }
+
+    fn sum_ns(&self, work_ns: impl Fn(Option<CpuQuota>) -> u64) -> u64 {
+        self.earlier_ns.saturating_add(work_ns(self.quota).saturating_sub(self.start_ns))
+    }
+}
+
 /// Returns for how long the runtime of this thread has been awake.
 pub(super) fn busy_time() -> Duration {
     tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0)
@@ -47,7 +90,7 @@ pub(super) fn busy_time() -> Duration {
 /// Returns how long the work of this thread has taken. Under a `quota`, that is the time in which the
 /// process earns its CPU time, because the thread also waits whenever others have used up the quota.
 #[expect(clippy::disallowed_methods, reason = "this is no time of day, and decides no check")]
-pub(super) fn work_ns(quota: Option<CpuQuota>) -> u64 {
+fn work_ns(quota: Option<CpuQuota>) -> u64 {
     let cpu = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
     let time = quota.map_or_else(busy_time, |quota| quota.time_for(cpu()));
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
@@ -64,5 +107,17 @@ mod tests {
         let percents = readings
             .map(|(now_s, busy_s)| load.update(now_s * 1_000_000_000, Duration::from_secs(busy_s)));
         assert_eq!(percents, [0, 80, 80, 10]);
+    }
+
+    #[test]
+    fn a_new_quota_stretches_only_the_work_that_follows_it() {
+        let after = |cpu_ns: u64| {
+            move |quota: Option<CpuQuota>| cpu_ns * quota.map_or(1, |it| u64::from(it.period_us))
+        };
+        let mut clock = WorkClock::default();
+        clock.set_quota(Some(CpuQuota { quota_us: 1, period_us: 4 }), after(100));
+        assert_eq!([100, 110].map(|ns| clock.sum_ns(after(ns))), [100, 140]);
+        clock.set_quota(None, after(110));
+        assert_eq!([110, 120].map(|ns| clock.sum_ns(after(ns))), [140, 150]);
     }
 }

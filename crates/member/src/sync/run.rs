@@ -14,7 +14,6 @@ use tokio::time::timeout;
 use wire::peer::RefusalReason;
 
 use super::contacts::Contacts;
-use super::cpu_quota::CpuQuota;
 use super::departures::Departures;
 use super::dialer::Dialer;
 use super::event_log::EventLog;
@@ -22,7 +21,7 @@ use super::forgotten::ForgottenLog;
 use super::gossip::Gossip;
 use super::hosts::ListedHosts;
 use super::links::OpenLink;
-use super::load::ThreadLoad;
+use super::load::{ThreadLoad, WorkClock};
 use super::mailbox::{AckWaiter, MemberShared, SyncCommand};
 use super::queries::OpenQueries;
 use super::resolve::{AddressCache, PeerLookup};
@@ -105,7 +104,7 @@ pub(super) struct SyncLoop {
     pub(super) slow_upkeep_at_ns: u64,
     pub(super) status_at_ns: u64,
     pub(super) load: ThreadLoad,
-    pub(super) cpu_quota: Option<CpuQuota>,
+    pub(super) work: WorkClock,
     /// The callers that wait for this node to leave.
     pub(super) leavers: Vec<oneshot::Sender<()>>,
     pub(super) has_left: bool,
@@ -168,7 +167,7 @@ impl SyncLoop {
             slow_upkeep_at_ns: now_ns,
             status_at_ns: now_ns,
             load: ThreadLoad::new(now_ns),
-            cpu_quota: CpuQuota::of_this_process(),
+            work: WorkClock::default(),
             leavers: Vec::new(),
             has_left: false,
             has_silent_seeds: true,

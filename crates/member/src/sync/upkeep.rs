@@ -11,7 +11,7 @@ use super::cut_off::{diagnose, route_mtu};
 use super::dialer::DIAL_EVERY_NS;
 use super::gossip::Gossip;
 use super::hosts::Host;
-use super::load::{busy_time, work_ns};
+use super::load::busy_time;
 use super::resolve::{PeerLookup, is_own, resolve};
 use super::run::SyncLoop;
 use crate::status::Status;
@@ -47,7 +47,8 @@ impl SyncLoop {
         self.dial(now_ns);
         self.update_strangers(now_ns);
         self.correct_expect();
-        let (busy_ns, has_late_checks) = (work_ns(self.cpu_quota), self.shared.take_late_checks());
+        let busy_ns = self.work.read_ns(now_ns);
+        let has_late_checks = self.shared.take_late_checks();
         self.machine.report_work(self.now_ns(), busy_ns, has_late_checks);
         if self.has_silent_seeds {
             self.find_silent_seeds();
