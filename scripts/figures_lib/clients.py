@@ -95,7 +95,8 @@ def servers(binaries: Path) -> Iterator[tuple[list[str], list[str]]]:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         unix, redis = folder / "rlnode.sock", folder / "redis.sock"
         config = folder / "cluster.toml"
-        config.write_text(CONFIGURATION.format(udp=udp, unix=unix), encoding="utf-8")
+        settings = CONFIGURATION.format(udp=udp, unix=unix)
+        config.write_text(f"storage = false\n{settings}", encoding="utf-8")
         node = [str(binaries / "rlnode"), "--config", str(config)]
         stack.enter_context(server(node, unix))
         store = ["redis-server", "--port", "0", "--unixsocket", str(redis)]

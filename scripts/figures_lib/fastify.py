@@ -51,7 +51,8 @@ def measure(rlnode: Path, config: str) -> list[Json]:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         (folder / "load.lua").write_text(LOAD, encoding="utf-8")
         udp = f"127.0.0.1:{free_port(socket.SOCK_DGRAM)}"
-        settings = config.format(udp=udp, unix=folder / "rlnode.sock")
+        settings = "storage = false\n"
+        settings += config.format(udp=udp, unix=folder / "rlnode.sock")
         (folder / "cluster.toml").write_text(settings, encoding="utf-8")
         valkey = str(free_port(socket.SOCK_STREAM))
         variables = {"RLNODE_ADDR": udp, "REDIS_PORT": valkey}

@@ -121,7 +121,6 @@ pub(super) fn security(reader: &mut Reader) {
 }
 
 pub(super) fn storage(reader: &mut Reader) {
-    let storage = reader.page.code("Storage", "toml").replace("/var/lib/rlnode/", "");
-    let node = Node::start(&Config::new(&format!("{PER_KEY}{storage}")));
+    let node = Node::start(&Config::new(PER_KEY));
     reader.follow_with("Storage", &Terminal::at(&node), Leeway::any(&["190"]));
 }

@@ -142,7 +142,7 @@ fn untuned_settings_and_impatient_callers_are_warned_of() {
 fn a_tuned_cluster_has_no_warning() {
     let (fleet, _relay) = across_regions(&["eu-1", "us-1"], TUNED);
     let valid = run_in(fleet.folder(), &["validate", "cluster.toml", "--node", "eu-1"]);
-    let of_cluster = valid.stderr.lines().find(|line| !line.ends_with("add [storage]"));
+    let of_cluster = valid.stderr.lines().next();
     assert_eq!((valid.code, of_cluster), (Some(0), None));
     let nodes = fleet.start();
     await_cluster(&nodes[0], "is distant and content", |cluster| {

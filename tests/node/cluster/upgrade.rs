@@ -316,6 +316,8 @@ fn spawn(fleet: &Fleet, name: &str, program: Program) -> Node {
     let mut command = Command::new(install(fleet, name, program));
     command.env_clear().arg("--config").arg(fixture.config_path()).args(["--node", name]);
     command.current_dir(fixture.folder()).env("TMPDIR", fixture.folder());
+    // A node that returns to this program finds the default folder that it had before the rollback.
+    command.env(testkit::node::STATE_DIRECTORY, "");
     Node::spawn_unready(fixture, command)
 }
 

@@ -33,18 +33,6 @@ fn files_that_cannot_work_are_an_error_and_those_of_another_host_a_warning() {
 }
 
 #[test]
-fn a_daily_or_monthly_limit_without_storage_gets_a_warning() {
-    let fleet = Fleet::new(&["a"], SHORT);
-    for quota in ["rate = '9/day'", "algorithm = 'fixed-window'\nlimit = '9 per calendar-month'"] {
-        let limits = format!("{SHORT}[[limit]]\nname = 'long'\n{quota}\n");
-        fleet.write("name = 'test'", &limits);
-        assert_ends(&validate(&fleet, "a"), 0, "the limit `long` counts for a day or more");
-        fleet.write("name = 'test'", &format!("[storage]\ndir = 'usage'\n{limits}"));
-        assert!(!validate(&fleet, "a").stderr.contains("[storage]"));
-    }
-}
-
-#[test]
 fn a_certificate_for_servers_only_is_an_error() {
     let fleet = Fleet::new(&["a"], SHORT);
     fs::write(fleet.folder().join("usage"), "subjectAltName=DNS:a\nextendedKeyUsage=serverAuth\n")

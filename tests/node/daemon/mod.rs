@@ -1,7 +1,9 @@
 //! The life of one process: start, reload, storage, restart, stop, logs and metrics.
 
 mod configuration;
+mod default_storage;
 mod file_descriptors;
+mod host_limits;
 mod logging;
 mod metrics;
 mod overload;

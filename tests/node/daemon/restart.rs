@@ -41,7 +41,8 @@ fn install(folder: &Path, script: &str) {
 #[test]
 fn usage_of_every_length_and_commands_survive_without_storage() {
     let short = "[[limit]]\nname = \"short\"\nendpoint = \"short\"\nrate = \"1/min\"\n";
-    let mut node = Node::start(&Config::new(&format!("{short}{}", limits())));
+    let mut node =
+        Node::start(&Config::new(&format!("{short}{}", limits())).top("storage = false"));
     debit_each(&node, 4_000);
     operate(&node, &["ban", "mallory"]);
     operate(&node, &["override", "bob", "--limit", "per-key", "--rate", "50/30d"]);

@@ -95,7 +95,7 @@ fn exactly_one_of_two_concurrent_starts_wins() {
 /// PR-12: a clean stop leaves nothing behind.
 #[test]
 fn a_clean_stop_leaves_nothing_behind() {
-    let fixture = Fixture::new(&config());
+    let fixture = Fixture::new(&config().top("storage = false"));
     let node = fixture.start();
     assert_eq!(left_behind(&fixture).len(), 3, "{:?}", left_behind(&fixture));
     node.stop();

@@ -8,7 +8,7 @@ use std::process::Command;
 use limiter::Op;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use testkit::algorithm::Algorithm;
-use testkit::fleet::{await_cluster, await_connected, left};
+use testkit::fleet::{await_connected, left};
 use testkit::process::{rlnode_path, skip};
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Config, Fixture, Fleet, Listener, Node, check, run, wait_until};
@@ -61,7 +61,7 @@ pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+pub(super) fn copy_folder(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("cp");
     assert!(copied.success());
 }
@@ -162,21 +162,6 @@ fn the_last_node_to_stop_brings_its_usage_and_a_running_cluster_keeps_its_resets
     let nodes = [a, fleet.spawn("b").await_ready()];
     await_connected(&nodes);
     assert_eq!(nodes.each_ref().map(left_of_each), [[10_000; 6]; 2]);
-}
-
-#[test]
-fn a_second_member_with_a_copy_of_a_folder_is_refused() {
-    let fleet = Fleet::new(&["a", "b", "c"], &format!("{STORAGE}{}", limits()));
-    let [a, b] = ["a", "b"].map(|name| fleet.spawn(name)).map(Node::await_ready);
-    await_saved(&a);
-    copy_folder(&fleet.folder().join("usage-a"), &fleet.folder().join("usage-c"));
-    let c = fleet.spawn("c");
-    assert!(c.log().wait_for("`c` has a copy of the storage folder of `a`", PATIENCE));
-    for node in [&a, &b] {
-        await_cluster(node, "refuses", |it| it["refused"]["duplicate_storage"].is_u64());
-        assert_eq!(node.cluster()["reached"], 2);
-    }
-    assert_eq!(c.status()["readiness"], "starting");
 }
 
 #[test]

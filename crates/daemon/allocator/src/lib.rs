@@ -23,6 +23,10 @@ const DECAY_MS: isize = 100;
 /// # Errors
 /// The allocator rejects a setting. It still works, but keeps freed memory for longer.
 pub fn configure() -> Result<()> {
+    // Each worker thread has an arena and a stack. Where the kernel backs all memory with huge pages,
+    // an idle node took 417 MiB on 96 CPUs, against 16 without them. jemalloc's own `thp:never` left 215.
+    // A sandbox may refuse the call, and the other settings must still apply.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     for name in ["arenas.dirty_decay_ms\0", "arena.0.dirty_decay_ms\0"] {
         name.name().write(DECAY_MS)?;
     }

@@ -82,6 +82,7 @@ pub use table::memory::{
 pub use table::network_lines::NetworkLines;
 pub use table::region::{PARTS_MAX, RegionPart};
 pub use table::selector::is_shared_key;
+pub use table::storage::StorageConfig;
 pub use table::unix::{DEFAULT_UNIX_MODE, UnixSocket};
 pub use unmatchable::{key_list_warnings, never_read};
 pub use warnings::forget_after_warning;

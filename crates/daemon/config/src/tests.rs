@@ -39,6 +39,7 @@ mod exact;
 mod fit;
 mod fit_limits;
 mod forwarded;
+mod host;
 mod lints;
 mod list_conflicts;
 mod lockouts;
@@ -200,6 +201,7 @@ fn every_setting_is_read() {
     assert_eq!((unix.mode, unix.group.as_deref()), (0o660, Some("www-data")));
     let memory = MemoryConfig {
         max_bytes: 64 << 20,
+        is_max_default: false,
         max_entries: Some(100_000),
         when_full: WhenFull::Deny,
         reservations: 5_000,

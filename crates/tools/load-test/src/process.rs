@@ -58,6 +58,8 @@ impl Process {
         let output = File::create(&log).map_err(fail)?;
         command
             .current_dir(folder.path())
+            // A node would keep its usage there, beyond the run and perhaps in a real node's place.
+            .env_remove("STATE_DIRECTORY")
             .stdin(Stdio::null())
             .stdout(output.try_clone().map_err(fail)?)
             .stderr(output);

@@ -6,6 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -24,6 +25,9 @@ pub const SOCKET_FILE: &str = "n.sock";
 /// The name of a standalone node.
 pub const NODE_NAME: &str = "n1";
 const CONFIG_FILE: &str = "cluster.toml";
+/// Each start gets an empty one, unless the test sets this variable. A node thus stores as by default,
+/// but only `[storage]` or its peers bring back the usage of an earlier process.
+pub const STATE_DIRECTORY: &str = "STATE_DIRECTORY";
 
 /// A temporary directory with a configuration file. A node can start in it repeatedly.
 #[derive(Debug)]
@@ -174,6 +178,11 @@ impl Node {
     /// Like [`Self::spawn_unready`], with a standard input.
     #[track_caller]
     pub fn spawn_with_input(fixture: Arc<Fixture>, mut command: Command, input: Stdio) -> Self {
+        if command.get_envs().all(|(name, _)| name != STATE_DIRECTORY) {
+            static STARTS: AtomicU64 = AtomicU64::new(0);
+            let own = format!("state-{}", STARTS.fetch_add(1, Ordering::Relaxed));
+            command.env(STATE_DIRECTORY, fixture.folder().join(own));
+        }
         command.stdin(input).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let log = Log::read(child.stderr.take().expect("it is piped"));

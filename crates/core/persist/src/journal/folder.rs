@@ -30,6 +30,9 @@ pub trait JournalDisk: Debug + Send {
     /// the lock.
     fn lock(&mut self) -> io::Result<Vec<(String, u64)>>;
 
+    /// Releases the lock. A disk that only one process can reach has nothing to do.
+    fn unlock(&mut self) {}
+
     /// Whether a start would miss what was written: the path leads to another folder than the locked
     /// one, or one of `files` is gone, replaced, unreadable or changed.
     fn has_lost(&self, files: &[(String, u64)]) -> bool;
@@ -107,8 +110,9 @@ impl JournalFolder {
         Ok(())
     }
 
-    /// Forgets the files, until the folder is opened again.
+    /// Forgets the files and releases the lock, until the folder is opened again.
     pub(super) fn close(&mut self) {
+        self.disk.unlock();
         self.files.clear();
         self.marker = None;
         (self.is_open, self.is_appending, self.next_number) = (false, false, 1);

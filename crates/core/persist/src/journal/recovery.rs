@@ -111,7 +111,7 @@ impl JournalIndex {
         identity: UsageIdentity,
         clocks: HostClocks,
     ) -> (JournalWriter, Recovered) {
-        let (recovered, last) = (self.load(limiter, clocks), self.newest());
+        let (recovered, last) = (self.load(limiter, identity, clocks), self.newest());
         track(limiter, clocks.node_ns());
         if recovered.counts.converted > 0 {
             // The next start would age that usage by the former quota, unless its key calls meanwhile.
@@ -119,8 +119,10 @@ impl JournalIndex {
         }
         let heads = |file| self.frames.iter().filter(move |it| it.file == file).map(|it| it.head);
         let loaded = (0..self.folder.files.len()).filter_map(|it| times_of(heads(it))).collect();
+        let has_leftovers = recovered.counts.unknown > 0
+            || self.frames.iter().any(|it| it.head.identity.fingerprint != identity.fingerprint);
         let writer = JournalWriter::new(self.folder, identity);
-        (writer.continuing(last, loaded, limiter, recovered.counts.unknown > 0), recovered)
+        (writer.continuing(last, loaded, limiter, has_leftovers), recovered)
     }
 
     fn newest(&self) -> Option<FrameHead> {
@@ -128,7 +130,12 @@ impl JournalIndex {
     }
 
     /// Marks and logs the files that it cannot load completely.
-    fn load(&mut self, limiter: &Limiter, clocks: HostClocks) -> Recovered {
+    fn load(
+        &mut self,
+        limiter: &Limiter,
+        identity: UsageIdentity,
+        clocks: HostClocks,
+    ) -> Recovered {
         let now_ns = clocks.node_ns();
         let Some(newest) = self.newest() else { return self.finish(Recovered::default()) };
         let journal_ns = newest.journal_ns.saturating_add(clocks.since(newest.clocks));
@@ -136,9 +143,7 @@ impl JournalIndex {
             .frames
             .iter()
             .partition(|it| it.head.identity.fingerprint == limiter.fingerprint());
-        for place in foreign {
-            self.faults.insert(place.file, "was written with another secret".to_owned());
-        }
+        self.leave_out(&foreign, identity);
         let own = self.committed(own);
         let age_ns = |place: &FramePlace| journal_ns - place.head.journal_ns;
         let with = |content| own.iter().filter(move |place| place.head.content == content);
@@ -191,6 +196,28 @@ impl JournalIndex {
             counts,
             damaged_files: 0,
         })
+    }
+
+    /// Marks the files with these frames, which have another secret than the node's `identity`.
+    fn leave_out(&mut self, foreign: &[FramePlace], identity: UsageIdentity) {
+        let mut has_standalone_usage = false;
+        for place in foreign {
+            // Most members begin as standalone nodes, so those frames are no fault.
+            if identity.secret.is_some() || place.head.identity.secret.is_none() {
+                self.faults.insert(place.file, "was written with another secret".to_owned());
+            } else if place.length > HEAD_BYTES {
+                self.folder.files[place.file].must_keep = true;
+                has_standalone_usage = true;
+            }
+        }
+        if has_standalone_usage {
+            tracing::info!(
+                target: LOG_TARGET,
+                "a member cannot use what it stored as a standalone node, so those files in `{}` \
+                 get the suffix `{KEPT_SUFFIX}`",
+                self.folder.path().display()
+            );
+        }
     }
 
     /// Removes the frames that lack their commit, because a crash cut their step short.

@@ -13,7 +13,7 @@ use limiter::Limiter;
 use limiter::internals::{LedgerReader, ReservationRecord, SaveScope, StorePart};
 
 use super::folder::{JournalFile, JournalFolder};
-use super::frame::{FrameContent, FrameHead, UsageIdentity, frames, times_of};
+use super::frame::{FrameContent, FrameHead, HEAD_BYTES, UsageIdentity, frames, times_of};
 use super::pending::{JournalBuffer, JournalInput};
 
 /// Operators filter their logs by this released name.
@@ -50,6 +50,8 @@ pub struct JournalWriter {
     folder: JournalFolder,
     /// Whether the files of another node that the folder has at its next opening are set aside.
     is_taking_over: bool,
+    /// Whether another process has had the folder meanwhile. Its files are never set aside.
+    was_locked: bool,
     /// The files that made the last opening fail. They are not read again while they stay the same.
     unloaded: Vec<JournalFile>,
     /// The journal times of each file whose usage the limiter has, apart from this process's own.
@@ -107,6 +109,7 @@ impl JournalWriter {
         Self {
             folder,
             is_taking_over: false,
+            was_locked: false,
             unloaded: Vec::new(),
             loaded: Vec::new(),
             pending: JournalBuffer::new(identity),
@@ -348,7 +351,9 @@ impl JournalWriter {
         if self.folder.is_open() {
             return Ok(());
         }
-        self.folder.open()?;
+        self.folder
+            .open()
+            .inspect_err(|it| self.was_locked |= it.kind() == ErrorKind::WouldBlock)?;
         self.adopt_files().inspect_err(|_| self.folder.close())
     }
 
@@ -381,14 +386,16 @@ impl JournalWriter {
             let is_foreign = heads.iter().any(|head| head.identity != self.pending.identity);
             // A copy of the folder has the same id, so only the times tell its files apart.
             let times = times_of(heads.iter().copied().filter(|it| Some(*it) != self.pending.seam));
-            if self.is_taking_over {
+            if self.is_taking_over && !(is_foreign && self.was_locked) {
                 self.loaded.extend(times);
             } else if is_foreign || times.is_some_and(|it| !self.has_frames(&it)) {
                 self.unloaded.clone_from(&self.folder.files);
                 return Err(unloaded());
             }
             last = last.into_iter().chain(heads).max_by_key(|head| head.journal_ns);
-            file.must_keep = is_foreign || lengths.iter().sum::<u64>() < file.bytes;
+            let has_content = lengths.iter().any(|length| *length > HEAD_BYTES as u64);
+            file.must_keep =
+                (is_foreign && has_content) || lengths.iter().sum::<u64>() < file.bytes;
         }
         if files.iter().any(|file| file.must_keep) {
             let path = self.folder.path().display();

@@ -51,14 +51,13 @@ use crate::table::forgetting::{self, takeover_warning};
 use crate::table::limits::{LIMIT, LimitSettings, OVERRIDE, ParsedLimit, read_limits};
 use crate::table::listen::{HostContext, LISTEN, Listen, NODE_LISTEN};
 use crate::table::lists::{ALLOW, BAN, ParsedLists, read_lists};
-use crate::table::lockout::unstored_blocks_warning;
 use crate::table::memory::{MEMORY, MemoryConfig, read_memory};
 use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
 use crate::table::node_advice::host_name_warning;
 use crate::table::paths::{add_escaped_spellings, check_normal_paths, read_paths};
 use crate::table::region::RegionPart;
 use crate::table::request::{REQUEST, read_request, secrets_of};
-use crate::table::storage::{STORAGE, read_storage};
+use crate::table::storage::{STORAGE, StorageConfig, read_storage};
 use crate::unmatchable;
 use crate::unreachable;
 use crate::warnings;
@@ -138,8 +137,8 @@ pub struct Config {
     pub exact: Option<ExactConfig>,
     /// The size limits of the bucket tables and of the reservations.
     pub memory: MemoryConfig,
-    /// The folder in which the node keeps its usage. `None` means that it stores nothing.
-    pub storage: Option<PathBuf>,
+    /// Where the node keeps its usage.
+    pub storage: StorageConfig,
     /// The audit settings. `None` means that the audit is off.
     pub audit: Option<AuditSettings>,
     /// The file with the token for remote operator commands. `None` disables those commands.
@@ -184,6 +183,19 @@ impl Config {
         self.lists.ban.extend(kept);
         self.plan = self.plan.with_lists(self.lists.clone()).expect("no subject is in both lists");
         self
+    }
+
+    /// Lowers the default of `memory.max` for a process that may use only `host_bytes`.
+    #[must_use]
+    pub fn fitting_memory(mut self, host_bytes: u64) -> Self {
+        let fitted = self.memory.within(host_bytes);
+        let [former, warning] =
+            [self.memory, fitted].map(|it| it.listed_warning(&self.plan, self.cluster.is_some()));
+        if warning != former {
+            self.warnings.retain(|it| Some(it) != former.as_ref());
+            self.warnings.extend(warning);
+        }
+        Self { memory: fitted, ..self }
     }
 
     /// The values of all settings but the limits, to compare them with those of another file.
@@ -314,9 +326,8 @@ fn read_document(
     let memory = top.take_section("memory", &MEMORY, problems);
     let memory = memory.map(|section| read_memory(section, problems)).unwrap_or_default();
     let folder = file.parent().unwrap_or(Path::new(""));
-    let storage = top.take_section("storage", &STORAGE, problems);
-    let storage = storage.and_then(|section| read_storage(section, folder, &node.name, problems));
-    let exact = read_exact(&mut top, (folder, storage.as_deref()), &node.name, problems);
+    let storage = read_storage(&mut top, folder, &node.name, problems);
+    let exact = read_exact(&mut top, (folder, storage.dir()), &node.name, problems);
     let lacks_voters = top.has("cluster") && !top.has("exact");
     let audit = top.take_section("audit", &AUDIT, problems);
     let audit = audit.map(|section| read_audit(section, folder, &node.name, problems));
@@ -412,7 +423,6 @@ fn limit_warnings(config: &Config, request: Option<&RequestReader>) -> Vec<Strin
     let Config { plan, cluster, limit_settings, .. } = config;
     let mut all = Vec::from_iter(config.live.blank_ban_notice());
     if let Some(cluster) = cluster {
-        all.extend(unstored_blocks_warning(plan).filter(|_| config.storage.is_none()));
         all.extend(warnings::for_limits(plan, cluster));
         all.extend(warnings::for_regions(plan, cluster));
         all.extend(takeover_warning(cluster));

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use limiter::{Lockout, Plan};
+use limiter::Lockout;
 use toml::Spanned;
 
 use crate::display;
-use crate::syntax::error::{Problems, quoted};
+use crate::syntax::error::Problems;
 use crate::syntax::section::ConfigSection;
 use crate::syntax::value::parse_duration;
 
@@ -43,14 +43,4 @@ pub(crate) fn describe_lockout(lockout: &Lockout) -> String {
         Duration::ZERO => blocks,
         quiet => format!("{blocks}; starts over {} after a block", display::duration(quiet)),
     }
-}
-
-/// The warning for a cluster without storage, where only the voters have files.
-pub(crate) fn unstored_blocks_warning(plan: &Plan) -> Option<String> {
-    let rule = plan.rules().iter().find(|it| it.is_exact() && it.lockout().is_some())?;
-    Some(format!(
-        "the voters keep the usage of the exact limit {}, but its blocks end if all members stop; \
-         add `[storage]`",
-        quoted(rule.label())
-    ))
 }

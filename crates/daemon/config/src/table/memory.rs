@@ -20,8 +20,11 @@ pub(crate) const MEMORY: Schema<MemoryConfig> = Schema {
     refused: &[],
 };
 
-/// The default of `memory.max`.
+/// The default of `memory.max`, on a host with enough memory.
 pub const DEFAULT_MEMORY_BYTES: u64 = 1 << 30;
+/// By default, the tables get at most this part of the host's memory. A member's history adds a
+/// quarter, and a restart doubles both, which leaves a sixth for the processes and their connections.
+const HOST_PART: u64 = 3;
 /// The minimum of `memory.max`. Less would not fit a few thousand keys.
 pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
 /// The maximum of `memory.max`.
@@ -40,6 +43,8 @@ pub const RESERVATIONS_MAX: u64 = 1_000_000;
 pub struct MemoryConfig {
     /// Memory for the tables, in bytes: [`MEMORY_BYTES_MIN`] to [`MEMORY_BYTES_MAX`].
     pub max_bytes: u64,
+    /// Whether the file leaves `max_bytes` to the node.
+    pub is_max_default: bool,
     /// The entry limit, 1 to [`ENTRIES_MAX`]. `None` means as many as fit in the memory.
     pub max_entries: Option<u64>,
     /// How a new key is treated when the tables are full and no bucket is idle.
@@ -52,6 +57,7 @@ impl Default for MemoryConfig {
     fn default() -> Self {
         Self {
             max_bytes: DEFAULT_MEMORY_BYTES,
+            is_max_default: true,
             max_entries: None,
             when_full: WhenFull::Overflow,
             reservations: DEFAULT_RESERVATIONS_MAX,
@@ -60,6 +66,17 @@ impl Default for MemoryConfig {
 }
 
 impl MemoryConfig {
+    /// The limits for a process that may use `host_bytes`. A `max` that the file sets stays.
+    pub(crate) fn within(self, host_bytes: u64) -> Self {
+        if !self.is_max_default {
+            return self;
+        }
+        Self {
+            max_bytes: (host_bytes / HOST_PART).clamp(MEMORY_BYTES_MIN, DEFAULT_MEMORY_BYTES),
+            ..self
+        }
+    }
+
     /// Warns if the keys that `plan` lists do not fit into the memory that can be set aside.
     pub(crate) fn listed_warning(&self, plan: &Plan, is_member: bool) -> Option<String> {
         let unbounded = StoreConfig::new(self.max_bytes, [0; 16]);
@@ -100,6 +117,7 @@ pub(crate) fn read_memory(
     let reservations = reservations.map(|it| usize::try_from(*it.get_ref()).expect("in range"));
     section.finish(problems);
     MemoryConfig {
+        is_max_default: max.is_none(),
         max_bytes: max.map_or(default.max_bytes, Spanned::into_inner),
         max_entries: max_entries.map(Spanned::into_inner),
         when_full: when_full.unwrap_or(default.when_full),

@@ -32,6 +32,7 @@ fn each_setting_that_differs_is_named_once() {
         (String::new(), "[audit]\ndir = \"a\"\n".to_owned(), "audit"),
         ("[audit]\ndir = \"a\"\n".to_owned(), "[audit]\ndir = \"b\"\n".to_owned(), "audit.dir"),
         (String::new(), "[storage]\ndir = \"d\"\n".to_owned(), "storage.dir"),
+        (String::new(), "storage = false\n".to_owned(), "storage.dir"),
         (String::new(), line(""), "cluster"),
         (line(""), line("sync_interval = \"100ms\""), "cluster.sync_interval"),
         (line(""), line("expect = 3"), "cluster.expect"),

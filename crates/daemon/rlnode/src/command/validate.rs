@@ -49,7 +49,7 @@ impl ValidateArgs {
                     Err(error) => (Vec::new(), Some(error)),
                 };
                 let warnings = warnings.chain(unnamed_overrides(&config));
-                for warning in warnings.chain(unstored_quota(&config)).chain(of_files) {
+                for warning in warnings.chain(of_files) {
                     output.print_error(&format_args!("warning: {warning}"));
                 }
                 let unsupported = server::daemon::exact::unsupported(&config).map(str::to_owned);
@@ -77,20 +77,6 @@ impl ValidateArgs {
             }
         }
     }
-}
-
-/// Warns about the first limit whose usage of a day or more exists only in memory.
-fn unstored_quota(config: &Config) -> Option<String> {
-    let is_long = |rule: &&limiter::internals::Rule| {
-        let has_voters = rule.is_exact() && config.exact.is_some();
-        !rule.has_slots() && !has_voters && rule.refill_ns() >= DAY_NS_MIN
-    };
-    let rule = config.plan.rules().iter().find(is_long).filter(|_| config.storage.is_none())?;
-    let loss = if config.cluster.is_some() { "all nodes stop" } else { "the node stops" };
-    Some(format!(
-        "the limit `{}` counts for a day or more, but starts afresh when {loss}; add [storage]",
-        rule.label()
-    ))
 }
 
 /// Warns, once for each limit, of the overrides whose usage of a day or more depends on their conditions.

@@ -15,7 +15,7 @@ use persist::journal::UsageIdentity;
 use super::handover::{Inheritance, check_fitness};
 use super::{ServerError, audit, exact};
 use crate::disk::audit::AuditHandle;
-use crate::disk::storage::StorageStart;
+use crate::disk::storage::{StoragePlace, StorageStart};
 use crate::host::{clock, random};
 use crate::listener::bind::Bound;
 use crate::node::Node;
@@ -35,6 +35,7 @@ pub(super) struct Assembled {
 /// from stopping.
 pub(super) async fn assemble(
     mut config: Config,
+    storage: Option<StoragePlace>,
     bound: &mut Bound,
     inheritance: Option<Inheritance>,
 ) -> Result<Assembled, ServerError> {
@@ -52,9 +53,9 @@ pub(super) async fn assemble(
     let reads_files = cluster.is_some()
         || access.files().next().is_some()
         || config.audit.is_some()
-        || config.storage.is_some();
+        || storage.is_some();
     let addresses = bound.addresses.clone();
-    let build = move || build(config, &access, cluster, addresses, inheritance);
+    let build = move || build(config, storage, &access, cluster, addresses, inheritance);
     if !reads_files {
         return build();
     }
@@ -65,6 +66,7 @@ pub(super) async fn assemble(
 /// A member resolves its peers first, which can block for a few seconds.
 fn build(
     config: Config,
+    storage: Option<StoragePlace>,
     access: &AccessSource,
     cluster: Option<(ClusterConfig, UdpSocket)>,
     addresses: Vec<ListenerAddress>,
@@ -75,9 +77,9 @@ fn build(
     let Config { node: name, memory, plan, .. } = config;
     let protection = inheritance.as_ref().map(|it| &it.protection);
     let access = Access::start(access, &addresses, protection).map_err(ServerError::Access)?;
-    let storage = config.storage.map(|dir| match inheritance {
-        Some(_) => Ok(StorageStart::inherit(dir)),
-        None => StorageStart::read(dir.clone()).map_err(|_| ServerError::Storage(dir)),
+    let storage = storage.map(|place| match inheritance {
+        Some(_) => Ok(StorageStart::inherit(place)),
+        None => StorageStart::read(&place).map_err(|_| ServerError::Storage(place.path)),
     });
     let storage = storage.transpose()?;
     let (folder, secret) = match (&inheritance, storage.as_ref().and_then(StorageStart::identity)) {

@@ -36,9 +36,10 @@ use self::reload::Reloader;
 use self::restart::RestartOutcome;
 use self::upkeep::Upkeep;
 use crate::disk::audit::AuditError;
-use crate::disk::storage::Storage;
+use crate::disk::storage::{Storage, StoragePlace};
 use crate::host::drops::DropCounter;
 use crate::host::shutdown::{DRAIN, ShutdownPhase};
+use crate::host::{environment, memory};
 use crate::listener::bind::{Bound, ListenError};
 use crate::listener::transfer::Transfers;
 use crate::node::reloads::ReloadRequest;
@@ -47,6 +48,9 @@ use crate::report::balance;
 
 const LOG_TARGET: &str = "rlnode::server";
 
+/// A busy worker takes about 0.3 MiB, for its stack, its allocator's caches and its UDP buffers. With this
+/// many, a loaded node took 44 MiB, within the 64 MiB that the manual allows for the process.
+const WORKERS_MAX: usize = 96;
 /// Leaving the cluster takes a second at most. With this margin, a whole shutdown still takes less
 /// than five seconds, unless many clients on TCP must move.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_300);
@@ -56,23 +60,40 @@ const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 /// first copy of a large store is incomplete.
 const STORAGE_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs the node until it receives SIGTERM or SIGINT, or another process has replaced it. Without a `source`, it never reloads.
+/// Runs the node until it receives SIGTERM or SIGINT, or another process has replaced it. Without a `source`, it never reloads,
+/// and stores nothing.
 ///
 /// # Errors
 /// Fails if the node cannot start, in which case no socket stays bound, or if a listener or the
 /// replication thread fails later.
 pub fn run(config: Config, source: Option<ConfigSource>) -> Result<(), ServerError> {
+    let config = config.fitting_memory(memory::limit_bytes());
+    let state_directory = environment::state_directory();
+    let storage = source
+        .as_ref()
+        .and_then(|it| StoragePlace::of(&config, &it.file, state_directory.as_deref()));
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
     // By default, tokio starts one worker per available CPU.
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(ServerError::System)?;
-    let ended = runtime.block_on(start(config, source));
+    if workers() == WORKERS_MAX {
+        runtime.worker_threads(WORKERS_MAX);
+    }
+    let runtime = runtime.enable_all().build().map_err(ServerError::System)?;
+    let ended = runtime.block_on(start(config, source, storage));
     // All tasks have ended, but a read of the configuration may still hang on an unresponsive disk.
     // It must not block the exit.
     runtime.shutdown_background();
     ended
 }
 
-async fn start(config: Config, source: Option<ConfigSource>) -> Result<(), ServerError> {
+fn workers() -> usize {
+    available_parallelism().map_or(1, NonZero::get).min(WORKERS_MAX)
+}
+
+async fn start(
+    config: Config,
+    source: Option<ConfigSource>,
+    storage: Option<StoragePlace>,
+) -> Result<(), ServerError> {
     let mut signals = Signals::new().map_err(ServerError::System)?;
     let hang_up = signal(SignalKind::hangup()).map_err(ServerError::System)?;
     if let Some(source) = &source {
@@ -82,12 +103,20 @@ async fn start(config: Config, source: Option<ConfigSource>) -> Result<(), Serve
             "using the configuration"
         );
     }
+    if config.memory.is_max_default && config.memory.max_bytes < config::DEFAULT_MEMORY_BYTES {
+        tracing::info!(
+            target: LOG_TARGET,
+            "the node may use {} of memory, so `max` in [memory] defaults to {}",
+            config::display::bytes(memory::limit_bytes()),
+            config::display::bytes(config.memory.max_bytes)
+        );
+    }
     for warning in config::public::warnings(&config) {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }
     let reloader = source.map(|source| Reloader::new(source, &config));
     let (mut server, predecessor) = tokio::select! {
-        prepared = RunningServer::prepare(config, reloader.is_some()) => prepared?,
+        prepared = RunningServer::prepare(config, storage, reloader.is_some()) => prepared?,
         name = signals.next() => {
             tracing::info!(
                 target: LOG_TARGET,
@@ -137,6 +166,7 @@ impl RunningServer {
     /// Binds the sockets, builds the node, gets its usage and starts the listeners.
     async fn prepare(
         config: Config,
+        storage: Option<StoragePlace>,
         has_file: bool,
     ) -> Result<(Self, Option<Predecessor>), ServerError> {
         let (mut predecessor, inheritance, inherited) =
@@ -147,12 +177,11 @@ impl RunningServer {
         let is_service =
             inheritance.as_ref().map_or_else(supervisor::is_service, |it| it.is_service);
         let launcher = Launcher::new(is_service);
-        let workers = available_parallelism().map_or(1, NonZero::get);
         let mut bound =
-            Bound::bind(&config.listen, workers, inherited).map_err(ServerError::Bind)?;
+            Bound::bind(&config.listen, workers(), inherited).map_err(ServerError::Bind)?;
         raise_open_files(&bound.addresses);
         let Assembled { node, identity, restored } =
-            assemble(config, &mut bound, inheritance).await?;
+            assemble(config, storage, &mut bound, inheritance).await?;
         let (node, transfers) = (Arc::new(node), Arc::new(Transfers::new(&bound.addresses)));
         let reloads = has_file.then(|| node.reloads().requests());
         if let Some(predecessor) = &mut predecessor {
@@ -247,7 +276,7 @@ impl RunningServer {
         if self.node.storage().is_none()
             && let lost @ 1.. = owed.count()
         {
-            tracing::warn!(target: LOG_TARGET, lost, "no leader has confirmed the last changes to exact limits; [storage] or `rlnode restart` would keep them");
+            tracing::warn!(target: LOG_TARGET, lost, "no leader has confirmed the last changes to exact limits; storage or `rlnode restart` would keep them");
         }
         close_files(&self.node, owed).await;
     }

@@ -1,6 +1,7 @@
 //! The only module that reads environment variables and the identity of the host.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 /// The node's name, unless `--node` is given.
 pub const NODE: &str = "RLNODE_NODE";
@@ -42,6 +43,12 @@ pub fn boot_id() -> Option<[u8; 16]> {
     let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
     u128::from_str_radix(&digits, 16).ok().map(u128::to_be_bytes)
+}
+
+/// Returns the folder that the service manager has made for lasting files. systemd separates several
+/// with colons.
+pub(crate) fn state_directory() -> Option<PathBuf> {
+    std::env::split_paths(&raw("STATE_DIRECTORY")?).find(|it| !it.as_os_str().is_empty())
 }
 
 /// Collects the values from which the node and the commands derive the default socket paths.

@@ -6,6 +6,7 @@ pub mod credentials;
 pub(crate) mod drops;
 pub mod environment;
 pub mod log;
+pub(crate) mod memory;
 pub mod port_owner;
 pub mod random;
 pub mod shutdown;

@@ -234,9 +234,11 @@ fn file_text(spec: &NodeSpec<'_>, listeners: &NodeListeners) -> String {
         OptionalListener::Spoe => format!("spoe = '{scheme}{spoe}'\n"),
         OptionalListener::Tls => String::new(),
     };
+    // Unless it measures the storage, a run must not depend on the disk, or on a node's earlier life.
+    let storage = if spec.tables.contains("\n[storage]\n") { "" } else { "storage = false\n" };
     // Single quotes make TOML literal strings. The generated paths contain no quote.
     format!(
-        "{}\n[listen]\nudp = '{udp}'\nhttp = {http}\nunix = '{}'\n{}\n[memory]\nmax = '{}MiB'\n",
+        "{storage}{}\n[listen]\nudp = '{udp}'\nhttp = {http}\nunix = '{}'\n{}\n[memory]\nmax = '{}MiB'\n",
         spec.tables,
         unix.display(),
         spec.optional.iter().map(line).collect::<String>(),
@@ -298,8 +300,8 @@ mod tests {
             NodeSpec { program: None, cpus: None, memory_mib: 256, optional, tables: "REST" };
         assert_eq!(
             file_text(&spec, &listeners),
-            "REST\n[listen]\nudp = '127.0.0.1:1'\nhttp = '127.0.0.1:2'\nunix = '/x/a.sock'\n\
-             redis = '127.0.0.1:4'\n\n[memory]\nmax = '256MiB'\n"
+            "storage = false\nREST\n[listen]\nudp = '127.0.0.1:1'\nhttp = '127.0.0.1:2'\n\
+             unix = '/x/a.sock'\nredis = '127.0.0.1:4'\n\n[memory]\nmax = '256MiB'\n"
         );
     }
 }

@@ -17,8 +17,8 @@ use self::customers::{TableWatcher, vanished_rows};
 use self::renewal::Renewal;
 use self::watch::{FileContent, POLL_INTERVAL, Watcher, hash_content};
 use super::exact;
-use crate::host::clock;
 use crate::host::shutdown::{Shutdown, ShutdownPhase};
+use crate::host::{clock, memory};
 use crate::node::Node;
 use crate::node::access::AccessSource;
 use crate::node::labels::ListenerKind;
@@ -247,6 +247,7 @@ fn prepare(
     config: Config,
     has_per_request_limit: bool,
 ) -> Result<Config, ReloadError> {
+    let config = config.fitting_memory(memory::limit_bytes());
     let mut config = config.keeping_bans_of(&node.limiter().plan());
     if has_per_request_limit {
         config.plan = with_per_request_limit(node, config.plan)?;

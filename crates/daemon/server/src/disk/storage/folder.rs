@@ -3,18 +3,24 @@
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::SystemTime;
 
 use persist::journal::{JournalDisk, JournalFolder};
 use rustix::fs::{Access, access};
 
+use super::StoragePlace;
 use crate::disk::folder::{FILE_MODE, lock_folder};
 
 /// The storage folder at `path`.
+#[cfg(test)]
 pub(super) fn folder_at(path: &Path) -> JournalFolder {
+    folder_of(&StoragePlace::named(path))
+}
+
+pub(super) fn folder_of(place: &StoragePlace) -> JournalFolder {
     JournalFolder::new(HostDisk {
-        path: path.to_owned(),
+        place: place.clone(),
         directory: None,
         file: None,
         modified: None,
@@ -23,7 +29,7 @@ pub(super) fn folder_at(path: &Path) -> JournalFolder {
 
 #[derive(Debug)]
 struct HostDisk {
-    path: PathBuf,
+    place: StoragePlace,
     /// The folder itself. Closing it releases the lock.
     directory: Option<File>,
     /// The file that was created last, with its name.
@@ -44,14 +50,17 @@ impl HostDisk {
 
 impl JournalDisk for HostDisk {
     fn path(&self) -> &Path {
-        &self.path
+        &self.place.path
     }
 
     fn lock(&mut self) -> io::Result<Vec<(String, u64)>> {
-        (self.directory, self.file, self.modified) = (None, None, None);
-        let directory = lock_folder(&self.path)?;
+        self.unlock();
+        let directory = lock_folder(&self.place.path)?;
+        self.place.check_owner()?;
+        // A folder that takes no files may still have usage to load, and the first write reports it.
+        let _ = self.place.hide_from_git();
         let mut files = Vec::new();
-        for entry in fs::read_dir(&self.path)? {
+        for entry in fs::read_dir(&self.place.path)? {
             let entry = entry?;
             // Another program may remove its own files meanwhile.
             match (entry.file_name().into_string(), entry.metadata()) {
@@ -64,18 +73,22 @@ impl JournalDisk for HostDisk {
         Ok(files)
     }
 
+    fn unlock(&mut self) {
+        (self.directory, self.file, self.modified) = (None, None, None);
+    }
+
     fn has_lost(&self, files: &[(String, u64)]) -> bool {
         let is_whole = |(name, bytes): &(String, u64)| {
             let open = self.file.as_ref().filter(|(own, _)| own == name).map(|(_, file)| file);
-            size_at(&self.path.join(name), open).is_some_and(|size| size == *bytes)
+            size_at(&self.place.path.join(name), open).is_some_and(|size| size == *bytes)
         };
-        size_at(&self.path, self.directory.as_ref()).is_none()
+        size_at(&self.place.path, self.directory.as_ref()).is_none()
             || !files.iter().all(is_whole)
             || self.read_modified() != self.modified
     }
 
     fn read(&self, name: &str, offset: u64, bytes_max: u64, out: &mut Vec<u8>) -> io::Result<()> {
-        let mut file = File::open(self.path.join(name))?;
+        let mut file = File::open(self.place.path.join(name))?;
         file.seek(SeekFrom::Start(offset))?;
         file.take(bytes_max).read_to_end(out).map(drop)
     }
@@ -83,7 +96,7 @@ impl JournalDisk for HostDisk {
     fn create(&mut self, name: &str) -> io::Result<()> {
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(FILE_MODE);
-        self.file = Some((name.to_owned(), options.open(self.path.join(name))?));
+        self.file = Some((name.to_owned(), options.open(self.place.path.join(name))?));
         self.modified = self.read_modified();
         Ok(())
     }
@@ -102,9 +115,9 @@ impl JournalDisk for HostDisk {
     }
 
     fn retire(&mut self, name: &str, new_name: Option<&str>) -> io::Result<()> {
-        let path = self.path.join(name);
+        let path = self.place.path.join(name);
         let retired = match new_name {
-            Some(new_name) => fs::rename(&path, self.path.join(new_name)),
+            Some(new_name) => fs::rename(&path, self.place.path.join(new_name)),
             None => fs::remove_file(&path),
         };
         self.sync_directory().and(retired)

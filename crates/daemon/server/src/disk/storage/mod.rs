@@ -7,11 +7,11 @@ mod folder;
 #[cfg(test)]
 mod member_tests;
 mod owed;
+mod place;
 #[cfg(test)]
 mod tests;
 
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -25,13 +25,17 @@ use persist::journal::{JournalIndex, JournalInput, JournalWriter, UsageIdentity,
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use self::folder::folder_at;
+use self::folder::folder_of;
+pub(crate) use self::place::StoragePlace;
 use crate::host::{clock, environment};
 
 const LOG_TARGET: &str = "rlnode::storage";
 
 /// A crash loses this interval, and the time that one step takes.
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a start waits for the folder. A node that stops frees its ports about a second before it.
+const LOCK_WAIT_NS: u64 = 2_000_000_000;
+const LOCK_RETRY: Duration = Duration::from_millis(20);
 /// The remedy for a folder with usage that the node has not loaded.
 const LOAD_OR_MOVE: &str = "stop and start the node to load that, or move those files away to keep the usage since its start";
 
@@ -57,7 +61,7 @@ pub struct StorageStatus {
 /// A storage folder at the start of a node, before the limiter exists.
 #[derive(Debug)]
 pub(crate) struct StorageStart {
-    path: PathBuf,
+    place: StoragePlace,
     /// `None` means that the previous process still has the folder.
     index: Option<io::Result<JournalIndex>>,
 }
@@ -66,23 +70,37 @@ impl StorageStart {
     /// Locks and reads the folder.
     ///
     /// # Errors
-    /// Fails only if another process uses the folder.
-    pub(crate) fn read(path: PathBuf) -> io::Result<Self> {
-        match JournalIndex::read(folder_at(&path)) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Err(error),
-            index => Ok(Self { index: Some(index), path }),
+    /// Fails only if another process uses a folder that the operator has named.
+    pub(crate) fn read(place: &StoragePlace) -> io::Result<Self> {
+        let deadline_ns = clock::boot_ns() + LOCK_WAIT_NS;
+        let is_locked = |error: &io::Error| error.kind() == ErrorKind::WouldBlock;
+        loop {
+            match JournalIndex::read(folder_of(place)) {
+                #[expect(
+                    clippy::disallowed_methods,
+                    reason = "a short, bounded wait off the workers"
+                )]
+                Err(error) if is_locked(&error) && clock::boot_ns() < deadline_ns => {
+                    std::thread::sleep(LOCK_RETRY);
+                }
+                Err(error) if is_locked(&error) && !place.is_default => return Err(error),
+                index => return Ok(Self { index: Some(index), place: place.clone() }),
+            }
         }
     }
 
     /// A start that gets its usage from the previous process instead of the files.
-    pub(crate) fn inherit(path: PathBuf) -> Self {
-        Self { path, index: None }
+    pub(crate) fn inherit(place: StoragePlace) -> Self {
+        Self { place, index: None }
     }
 
-    /// Fails if the node could not write to the folder. It does not need the lock.
+    /// Fails if the node could not write to a folder that the operator has named. It does not need the lock.
     pub(crate) fn check_access(&self) -> Result<(), String> {
-        let path = self.path.display();
-        super::folder::check_access(&self.path).map_err(|error| {
+        if self.place.is_default {
+            return Ok(());
+        }
+        let path = self.place.path.display();
+        super::folder::check_access(&self.place.path).map_err(|error| {
             format!("usage cannot be stored in `{path}`: {error}; correct `dir` in [storage]")
         })
     }
@@ -103,7 +121,7 @@ impl StorageStart {
                 let (buckets, of_other_limits) = (limiter.usage().entries, loaded.counts.unknown);
                 tracing::info!(
                     target: LOG_TARGET,
-                    dir = %self.path.display(),
+                    dir = %self.place.path.display(),
                     buckets,
                     of_other_limits,
                     "loaded usage"
@@ -116,22 +134,22 @@ impl StorageStart {
                 journal
             }
             Some(Err(error)) => {
-                record_failure(&mut status, &self.path, &error);
+                record_failure(&mut status, &self.place, &error);
                 track(limiter, clock::node_ns());
-                JournalWriter::new(folder_at(&self.path), identity)
+                JournalWriter::new(folder_of(&self.place), identity)
             }
-            None => JournalWriter::taking_over(folder_at(&self.path), identity),
+            None => JournalWriter::taking_over(folder_of(&self.place), identity),
         };
         let (stop, stopped) = mpsc::sync_channel(1);
         let writer = Mutex::new(Some(StorageWriter { journal, stopped }));
-        (Storage { path: self.path, status: Mutex::new(status), writer, stop }, restored)
+        (Storage { place: self.place, status: Mutex::new(status), writer, stop }, restored)
     }
 }
 
 /// The storage of a running node.
 #[derive(Debug)]
 pub struct Storage {
-    path: PathBuf,
+    place: StoragePlace,
     status: Mutex<StorageStatus>,
     /// What the thread takes when it starts.
     writer: Mutex<Option<StorageWriter>>,
@@ -177,11 +195,11 @@ impl Storage {
         let mut status = self.status.lock();
         (status.bytes, status.written_bytes) = journal.bytes();
         if let Err(error) = outcome {
-            return record_failure(&mut status, &self.path, &error);
+            return record_failure(&mut status, &self.place, &error);
         }
         status.saved_at_ms = clock::unix_ms();
         if status.error.take().is_some() {
-            tracing::info!(target: LOG_TARGET, dir = %self.path.display(), "usage is stored again");
+            tracing::info!(target: LOG_TARGET, dir = %self.place.path.display(), "usage is stored again");
         }
     }
 }
@@ -202,11 +220,11 @@ impl StorageWriter {
             let is_unshared = member.is_some_and(Member::has_unshared_usage);
             JournalInput { limiter, is_unshared, read_clocks }
         };
-        if let Err(error) = owed::load(&storage.path, limiter, read_clocks()) {
+        if let Err(error) = owed::load(&storage.place, limiter, read_clocks()) {
             storage.status.lock().damaged_files += 1;
             tracing::warn!(
                 target: LOG_TARGET,
-                dir = %storage.path.display(),
+                dir = %storage.place.path.display(),
                 %error,
                 "the file `owed` cannot be used, so exact limits lack the last changes before the stop"
             );
@@ -225,12 +243,12 @@ impl StorageWriter {
             }
         };
         if let Ok(request) = &done {
-            owed::save(&storage.path, limiter, &request.owed, read_clocks());
+            owed::save(&storage.place, limiter, &request.owed, read_clocks());
         }
         if let Err(error) = journal.finish(input()) {
             tracing::error!(
                 target: LOG_TARGET,
-                dir = %storage.path.display(),
+                dir = %storage.place.path.display(),
                 %error,
                 "the last usage was not stored"
             );
@@ -240,8 +258,11 @@ impl StorageWriter {
 }
 
 /// Counts a failure, and logs it unless it is the same as the one before.
-fn record_failure(status: &mut StorageStatus, path: &Path, error: &io::Error) {
+fn record_failure(status: &mut StorageStatus, place: &StoragePlace, error: &io::Error) {
     let remedy = match error.kind() {
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem if place.is_default => {
+            "let the node's user read and write it, set `dir` in [storage], or write `storage = false`"
+        }
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
             "let the node's user read and write it"
         }
@@ -249,7 +270,7 @@ fn record_failure(status: &mut StorageStatus, path: &Path, error: &io::Error) {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => "make room",
         _ => "fix that, or set `dir` in [storage] to another folder",
     };
-    let error = format!("usage cannot be stored in `{}`: {error}; {remedy}", path.display());
+    let error = format!("usage cannot be stored in `{}`: {error}; {remedy}", place.path.display());
     if status.error.as_ref() != Some(&error) {
         tracing::error!(target: LOG_TARGET, "{error}");
     }

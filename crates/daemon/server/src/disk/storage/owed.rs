@@ -9,15 +9,16 @@ use limiter::Limiter;
 use limiter::internals::OwedTakes;
 use persist::HostClocks;
 
-use super::LOG_TARGET;
+use super::{LOG_TARGET, StoragePlace};
 use crate::disk::folder::FILE_MODE;
 
 const FILE: &str = "owed";
 
-/// Writes `owed` to `folder`, if it has any takes.
-pub(super) fn save(folder: &Path, limiter: &Limiter, owed: &OwedTakes, clocks: HostClocks) {
+/// Writes `owed` to `place`, if it has any takes.
+pub(super) fn save(place: &StoragePlace, limiter: &Limiter, owed: &OwedTakes, clocks: HostClocks) {
     let takes @ 1.. = owed.count() else { return };
-    match write(folder, &persist::owed::to_file(owed, limiter.fingerprint(), clocks)) {
+    let content = persist::owed::to_file(owed, limiter.fingerprint(), clocks);
+    match place.check_owner().and_then(|()| write(&place.path, &content)) {
         Ok(()) => {
             tracing::info!(target: LOG_TARGET, takes, "stored the changes to exact limits that no leader has confirmed");
         }
@@ -27,20 +28,20 @@ pub(super) fn save(folder: &Path, limiter: &Limiter, owed: &OwedTakes, clocks: H
     }
 }
 
-/// Queues the takes in `folder`, if it has any.
+/// Queues the takes in `place`, if it has any.
 ///
 /// # Errors
 /// Fails if the folder has such a file, and its takes are lost.
-pub(super) fn load(folder: &Path, limiter: &Limiter, clocks: HostClocks) -> io::Result<()> {
-    let path = folder.join(FILE);
+pub(super) fn load(place: &StoragePlace, limiter: &Limiter, clocks: HostClocks) -> io::Result<()> {
+    let path = place.path.join(FILE);
     // The journal reports a folder that cannot be read.
-    if !path.exists() {
+    if !path.exists() || place.check_owner().is_err() {
         return Ok(());
     }
     let file = fs::read(&path)?;
     // No take may be sent while a later start could find it again.
     fs::remove_file(&path)?;
-    File::open(folder)?.sync_all()?;
+    File::open(&place.path)?.sync_all()?;
     let owed = persist::owed::from_file(&file, limiter.fingerprint(), clocks);
     limiter.uplink().inherit(owed.map_err(|why| io::Error::new(ErrorKind::InvalidData, why))?);
     Ok(())

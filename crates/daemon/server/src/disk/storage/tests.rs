@@ -385,6 +385,23 @@ fn a_volume_that_arrives_after_the_start_stays_untouched_until_its_files_are_mov
     assert_eq!(Process::start_with(dir.path(), later(BOOTED, SECOND), store).used("bob"), 5);
 }
 
+/// Such a process once kept the lock after it had seen the files, or set them aside after a restart.
+#[test]
+fn a_process_that_waits_for_a_folder_leaves_it_to_its_owner() {
+    for writer in [JournalWriter::new, JournalWriter::taking_over] {
+        let (dir, elsewhere) = (with_alice(), tempfile::tempdir().unwrap());
+        let owner = Process::start(dir.path(), BOOTED);
+        let mut second = Process::start(elsewhere.path(), BOOTED);
+        let fingerprint = second.limiter.fingerprint();
+        let identity = UsageIdentity { folder: 6, fingerprint, secret: Some(SECRET) };
+        second.journal = writer(folder_at(dir.path()), identity);
+        assert_eq!(second.try_step().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+        drop(owner);
+        assert_eq!(second.try_step().unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
+        assert_eq!(Process::start(dir.path(), BOOTED).used("alice"), 100);
+    }
+}
+
 #[test]
 fn only_one_process_gets_a_folder() {
     let dir = with_alice();

@@ -412,7 +412,7 @@ mod tests {
 
     use super::*;
     use crate::disk::audit::AuditHandle;
-    use crate::disk::storage::StorageStart;
+    use crate::disk::storage::{StoragePlace, StorageStart};
     use crate::node::scripted::{Scripted, sample};
 
     const MANUAL: &str = include_str!("../../../../../../docs/reference/metrics.md");
@@ -427,7 +427,8 @@ mod tests {
         let (audit, _) = AuditHandle::new(KeySample::one_in(1));
         let node = Arc::into_inner(node).expect("the only reference").with_audit(Some(audit));
         let identity = UsageIdentity { folder: 1, fingerprint: 2, secret: None };
-        let (storage, _) = StorageStart::inherit("unused".into()).load(node.limiter(), identity);
+        let place = StoragePlace::named("unused".as_ref());
+        let (storage, _) = StorageStart::inherit(place).load(node.limiter(), identity);
         let node = node.with_storage(Some(storage));
         let text = encode(&Arc::new(node), Some(sample()), MetricsFormat::Prometheus);
         (text + &exact::tests::sample()).lines().map(ToOwned::to_owned).collect()

@@ -1,4 +1,4 @@
-//! The storage metrics. A node without `[storage]` does not export them.
+//! The storage metrics. A node that stores nothing does not export them.
 
 use prometheus_client::encoding::DescriptorEncoder;
 

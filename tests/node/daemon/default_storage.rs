@@ -1,0 +1,231 @@
+//! A file that says nothing about storage keeps usage and bans, and its folder never prevents a start.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::process::Signal;
+use testkit::fleet::await_connected;
+use testkit::node::STATE_DIRECTORY;
+use testkit::process::skip;
+use testkit::time::PATIENCE;
+use testkit::{Config, Fixture, Fleet, Node, run, wait_until};
+
+use super::storage::{await_saved, copy_folder, debit_each, files, left_of_each, limits, operate};
+
+/// The folder of a standalone node, beside its file.
+const FOLDER: &str = "cluster.n1.usage";
+
+fn bare() -> Arc<Fixture> {
+    Fixture::new(&Config::new(&limits()))
+}
+
+/// An empty `state_directory` counts as none.
+fn spawn(fixture: &Arc<Fixture>, state_directory: &str) -> Node {
+    let mut command = fixture.command();
+    command.env(STATE_DIRECTORY, state_directory);
+    Node::spawn_unready(Arc::clone(fixture), command)
+}
+
+fn start(fixture: &Arc<Fixture>) -> Node {
+    spawn(fixture, "").await_ready()
+}
+
+fn status(node: &Node, flags: &[&str]) -> String {
+    run(&[&["status", "--addr", &node.http_path().to_string_lossy()], flags].concat()).stdout
+}
+
+#[track_caller]
+fn await_error(node: &Node, words: &str) {
+    wait_until(words, PATIENCE, || node.status()["storage"]["error"].to_string().contains(words));
+}
+
+#[track_caller]
+fn assert_stores_without_a_problem(node: &Node) {
+    await_saved(node);
+    let storage = node.status()["storage"].take();
+    assert!(storage["failures"] == 0 && storage["damaged_files"] == 0, "{storage}");
+}
+
+fn kept_files(folder: &Path) -> usize {
+    files(folder).iter().filter(|file| file.extension().is_some_and(|it| it == "kept")).count()
+}
+
+#[test]
+fn usage_and_bans_stay_in_a_private_folder_that_git_ignores() {
+    for (state_directory, folder) in [("", FOLDER), ("first:second", "first/usage")] {
+        let fixture = bare();
+        let node = spawn(&fixture, state_directory).await_ready();
+        operate(&node, &["ban", "mallory"]);
+        debit_each(&node, 4_000);
+        node.stop();
+        let node = spawn(&fixture, state_directory).await_ready();
+        assert_eq!(left_of_each(&node), [6_000; 6]);
+        assert!(operate(&node, &["bans"]).contains("mallory"));
+        let folder = fixture.folder().join(folder);
+        assert_eq!(folder.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        assert_eq!(fs::read_to_string(folder.join(".gitignore")).unwrap(), "*\n");
+    }
+}
+
+#[test]
+fn storage_false_and_a_node_without_a_file_store_nothing() {
+    let off = Fixture::new(&Config::new(&limits()).top("storage = false"));
+    for node in [off.start(), Fixture::start_with_limit("1/day", &[])] {
+        assert!(node.status()["storage"].is_null());
+        assert!(!files(node.fixture().folder()).iter().any(|it| it.is_dir()));
+    }
+}
+
+#[test]
+fn a_restart_turns_storage_on_and_off_without_losing_usage() {
+    let on = Config::new(&limits());
+    let off = on.clone().top("storage = false");
+    let fixture = Fixture::new(&off);
+    let mut node = start(&fixture);
+    for config in [&on, &off, &on] {
+        debit_each(&node, 1_000);
+        fs::write(fixture.config_path(), config.text()).unwrap();
+        node.restart();
+    }
+    assert_stores_without_a_problem(&node);
+    node.end(Signal::KILL);
+    assert_eq!(left_of_each(&start(&fixture)), [7_000; 6]);
+}
+
+#[test]
+fn a_folder_that_cannot_be_made_prevents_neither_a_start_nor_a_restart() {
+    let fixture = Fixture::new(&Config::new(&limits()).top("storage = false"));
+    let folder = fixture.folder().join(FOLDER);
+    fs::write(&folder, "in the way").unwrap();
+    let mut node = start(&fixture);
+    debit_each(&node, 4_000);
+    fs::write(fixture.config_path(), Config::new(&limits()).text()).unwrap();
+    node.restart();
+    assert_eq!(left_of_each(&node), [6_000; 6]);
+    await_error(&node, "usage cannot be stored");
+    node.end(Signal::KILL);
+
+    let node = start(&fixture);
+    debit_each(&node, 1_000);
+    assert!(status(&node, &[]).contains("** usage cannot be stored"));
+    assert!(status(&node, &["--fleet"]).contains("a crash would lose usage"));
+    fs::remove_file(&folder).unwrap();
+    await_saved(&node);
+    node.crash();
+    assert_eq!(left_of_each(&start(&fixture)), [9_000; 6]);
+}
+
+#[test]
+fn a_second_node_with_the_same_folder_starts_and_leaves_it_to_the_first() {
+    let (owner, other) = (bare(), bare());
+    let state_directory = owner.folder().to_str().unwrap();
+    let first = spawn(&owner, state_directory).await_ready();
+    debit_each(&first, 4_000);
+    let second = spawn(&other, state_directory).await_ready();
+    assert_eq!(left_of_each(&second), [10_000; 6]);
+    await_error(&second, "another process uses it");
+    first.stop();
+    await_error(&second, "usage that the node has not loaded");
+    assert_eq!(left_of_each(&spawn(&owner, state_directory).await_ready()), [6_000; 6]);
+}
+
+/// A node that stops frees its ports before its folder.
+#[test]
+fn a_start_waits_for_a_folder_that_is_about_to_be_free() {
+    let fixture = bare();
+    let node = start(&fixture);
+    debit_each(&node, 4_000);
+    node.stop();
+    let lock = File::open(fixture.folder().join(FOLDER)).unwrap();
+    lock.lock().unwrap();
+    let node = spawn(&fixture, "");
+    wait_until("the socket", PATIENCE, || fixture.socket_path().exists());
+    testkit::pause(std::time::Duration::from_millis(200));
+    lock.unlock().unwrap();
+    assert_eq!(left_of_each(&node.await_ready()), [6_000; 6]);
+}
+
+#[test]
+fn another_user_cannot_plant_a_folder_in_a_public_one() {
+    if !rustix::process::geteuid().is_root() {
+        return skip("only root can give a folder to another user");
+    }
+    let fixture = bare();
+    let node = start(&fixture);
+    operate(&node, &["ban", "alice"]);
+    node.stop();
+    chown(fixture.folder().join(FOLDER), Some(65_534), None).unwrap();
+    fs::set_permissions(fixture.folder(), PermissionsExt::from_mode(0o1777)).unwrap();
+    let node = start(&fixture);
+    await_error(&node, "it belongs to another user");
+    assert!(!operate(&node, &["bans"]).contains("alice"));
+}
+
+#[test]
+fn a_standalone_node_becomes_a_member_without_a_problem() {
+    for (is_handover, is_used) in [(false, false), (false, true), (true, false), (true, true)] {
+        let fleet = Fleet::new(&["a"], &limits());
+        let fixture = fleet.fixture("a");
+        let of_member = fs::read(fixture.config_path()).unwrap();
+        let standalone = Config::new(&limits()).listen("unix = 'a.sock'");
+        fs::write(fixture.config_path(), standalone.text()).unwrap();
+        let mut node = start(&fixture);
+        if is_used {
+            debit_each(&node, 1);
+        }
+        await_saved(&node);
+        fs::write(fixture.config_path(), of_member).unwrap();
+        if is_handover {
+            node.restart();
+        } else {
+            node.crash();
+            node = start(&fixture);
+        }
+        debit_each(&node, 4_000);
+        assert_stores_without_a_problem(&node);
+        node.end(Signal::TERM);
+
+        let node = start(&fixture);
+        assert_eq!(left_of_each(&node), [6_000; 6]);
+        assert_eq!(node.status()["storage"]["damaged_files"], 0);
+        assert_eq!(kept_files(&fleet.folder().join("cluster.a.usage")) > 0, is_used);
+    }
+}
+
+#[test]
+fn clones_of_a_member_join_and_count_its_usage_once() {
+    let fleet = Fleet::new(&["a", "b", "c"], &limits());
+    let spawn = |name| spawn(&fleet.fixture(name), name);
+    let nodes = ["a", "b", "c"].map(spawn).map(Node::await_ready);
+    await_connected(&nodes);
+    let [a, b, c] = nodes;
+    debit_each(&a, 4_000);
+    wait_until("the usage on `b`", PATIENCE, || left_of_each(&b) == [6_000; 6]);
+    await_saved(&a);
+    c.stop();
+    fs::remove_dir_all(fleet.folder().join("c")).unwrap();
+    copy_folder(&fleet.folder().join("a"), &fleet.folder().join("c"));
+    debit_each(&a, 1_000);
+    let nodes = [a, b, spawn("c").await_ready()];
+    await_connected(&nodes);
+    for node in &nodes {
+        wait_until("the same usage", PATIENCE, || left_of_each(node) == [5_000; 6]);
+    }
+    assert_stores_without_a_problem(&nodes[2]);
+}
+
+#[test]
+#[cfg(feature = "lab")]
+fn the_nodes_of_a_load_test_leave_nothing_behind() {
+    let fixture = Fixture::new(&Config::of_rate("100/h"));
+    let mut command = testkit::process::rlnode_in(
+        fixture.folder(),
+        &["bench", "--config", "cluster.toml", "--duration", "1s"],
+    );
+    command.env(STATE_DIRECTORY, fixture.folder());
+    let ended = testkit::process::finish(command);
+    assert!(ended.code.is_some_and(|code| code < 2), "{ended:?}");
+    assert_eq!(files(fixture.folder()), [fixture.config_path()]);
+}
