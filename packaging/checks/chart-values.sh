@@ -39,6 +39,7 @@ prints 'needs the ipFamily IPv4' template --set listeners.udp=true,ipFamily=IPv6
 prints 'set cluster.secret.name' template --set cluster.tlsSecretType=kubernetes.io/tls
 prints 'hostPath' template --set storage.hostPath=/
 prints 'remove that table' template --set 'storage.hostPath=/usage,config=[storage]'
+prints 'turns the storage off' template --set 'storage.hostPath=/usage,config=storage = false'
 
 claim "names and selectors that were valid in earlier charts stay the same"
 long=$(printf 'a%.0s' {1..53})

@@ -67,6 +67,8 @@ sed -Ei 's/^# (\[|\w+ += )/\1/; s/^peers .*/peers = ["127.0.0.1:7401"]/' /etc/rl
 host systemctl restart rlnode
 eventually prints 'cluster edge: reaches 1 of 1' host rlnode status
 prints '^reloaded' rlnode reload --addr 127.0.0.1:7480 --token-file /etc/rlnode/token
+prints '"error":null,"damaged_files":0' curl -s http://127.0.0.1:7480/v1/status
+prints '^700 rlnode$' stat -c '%a %U' /var/lib/rlnode/usage
 eventually prints '^(rlnode)+$' find /var/lib/rlnode/audit -type f -printf %u
 
 claim "a drop-in gives the sockets to a group"

@@ -27,6 +27,11 @@ prints '^reloaded' exec_image image reload
 kill "$node"
 wait "$node"
 
+claim "it stores usage in a volume, with a read-only root and as any user"
+prints '^/var/lib/rlnode$' jq -r '.Volumes | keys[]' image.json
+prints '^1777$' stat -c %a image/var/lib/rlnode
+prints '^700 65532$' stat -c '%a %u' image/var/lib/rlnode/usage
+
 claim "flags replace the default configuration"
 exec_image image --limit 7/day --http 0.0.0.0:7480 2>flags.log &
 eventually is_ready 192.0.2.1

@@ -36,6 +36,9 @@
 {{- if regexMatch `(?m)^[ \t]*\[[ \t]*storage[ \t]*\]` .Values.config -}}
 {{- fail "storage.hostPath adds `[storage]`; remove that table from config" -}}
 {{- end -}}
+{{- if regexMatch `(?m)^[ \t]*storage[ \t]*=[ \t]*false` .Values.config -}}
+{{- fail "config turns the storage off; remove `storage = false` from it, or remove storage.hostPath" -}}
+{{- end -}}
 {{- end -}}
 
 {{- if regexMatch `(?m)^[ \t]*\[[ \t]*exact[ \t]*\]` .Values.config -}}
