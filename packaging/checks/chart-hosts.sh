@@ -41,6 +41,10 @@ publish 1 2 3
 all_print '1 2 3' 'ready, synced.*reaches 3 of 3' status
 all_print '1 2 3' ' 70 of 100 left' check / alice --op peek
 
+claim "each pod stores its usage, although its root and its configuration are read-only"
+all_print '1 2 3' 'storage [1-9][^*]*$' status
+test -s pod-1/var/lib/rlnode/usage/.gitignore
+
 claim "a changed limit leaves the pod template alone, and applies without a restart"
 cp pod.json before.json
 render 200/day
