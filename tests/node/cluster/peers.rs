@@ -251,6 +251,8 @@ fn stalled_handshakes_block_no_join() {
     // Drop all packets to `x`, so that its handshakes stall.
     [0, 1].iter().for_each(|other| relay.block(*other, 2));
     let a = fleet.spawn("a").await_ready();
+    // The journal opens its file at the first write.
+    crate::daemon::storage::await_saved(&a);
     let files_before = open_files(a.id());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

@@ -54,6 +54,8 @@ fn change_peers(times: usize) {
     await_connected(&nodes);
     assert_eq!(spend(&nodes[0], "alice", 40), 40);
     let a = &nodes[0];
+    // The journal opens its file at the first write.
+    crate::daemon::storage::await_saved(a);
     let resources = || (open_files(a.id()), threads(a.id()));
     let (mut before, mut grown_kib) = (None, 0);
     for time in 0..times {

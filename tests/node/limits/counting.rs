@@ -51,6 +51,8 @@ fn failed_requests_leak_nothing() {
     let node = Node::start(&Config::of_rate("100/h"));
     let mut rng = Rng::new(7);
     node.client(Listener::Stream).decide(&check("GET /", "first"));
+    // The journal opens its file at the first write.
+    crate::daemon::storage::await_saved(&node);
     let files_before = open_files(node.id());
     let frame = frame_of(1, &[check("GET /", "cut")]);
     let mut spoiled = frame.clone();

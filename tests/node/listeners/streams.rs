@@ -192,6 +192,8 @@ fn idle_connections_block_no_client() {
     let mut silent = UnixStream::connect(node.stream_path()).expect("the node listens");
     silent.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     node.client(Listener::Stream).decide(&check("GET /", "first"));
+    // The journal opens its file at the first write.
+    crate::daemon::storage::await_saved(&node);
     let files_before = open_files(node.id());
     let mut idle: Vec<Box<dyn Write>> = Vec::new();
     for number in 0..EACH {
