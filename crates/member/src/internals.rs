@@ -3,6 +3,7 @@
 
 pub use cluster::Restored;
 
+pub use crate::control_group::folders as control_group_folders;
 pub use crate::exact::ExactLinks;
 pub use crate::query::{PeerQuery, PeerReply};
 pub use crate::tls::files::{

@@ -18,8 +18,7 @@
 // | `control_group.rs` | where the kernel states the process's limits |
 
 mod alarm;
-#[doc(hidden)]
-pub mod control_group;
+mod control_group;
 mod deferred;
 mod exact;
 #[doc(hidden)]

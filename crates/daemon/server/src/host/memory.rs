@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-use member::control_group;
+use member::internals::control_group_folders;
 
 /// Version 2 kills a group at the first limit, and stalls it at the second. The third is that of
 /// version 1. A group without a limit has `max` there, or a huge number.
@@ -18,7 +18,7 @@ pub(crate) fn limit_bytes() -> u64 {
         let machine = u128::from(system.totalram) * u128::from(system.mem_unit);
         let machine = u64::try_from(machine).unwrap_or(u64::MAX);
         // Without `/proc`, as in a bare chroot, only the machine's memory is known.
-        let groups = control_group::folders("memory").unwrap_or_default();
+        let groups = control_group_folders("memory").unwrap_or_default();
         least_limit(&groups).map_or(machine, |limit| limit.min(machine))
     });
     *BYTES
