@@ -6,6 +6,13 @@ use crate::{Findings, assert_finds, assert_holds};
 const LIBRARIES: [&str; 4] =
     ["crates/limiter/src/", "crates/member/src/", "crates/client/src/", "crates/tower/src/"];
 
+const CORE: [&str; 4] = [
+    "crates/core/cluster/src/config.rs",
+    "crates/core/cluster/src/status.rs",
+    "crates/core/wire/src/frame/error.rs",
+    "crates/core/wire/src/ratelimit.rs",
+];
+
 /// The types that programs may build and match in full. A new field or variant is a break.
 const COMPLETE: [&str; 6] = [
     // They are what their names say, and no more.
@@ -45,8 +52,9 @@ fn is_frozen(source: &str, name: &str) -> bool {
 fn types_can_grow(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
     for folder in LIBRARIES {
-        let sources: Vec<_> =
-            tree.ending_in(&[".rs"]).filter(|(path, _)| path.starts_with(folder)).collect();
+        // A library also exports types of the core's crates.
+        let is_source = |path: &str| path.starts_with(folder) || CORE.contains(&path);
+        let sources: Vec<_> = tree.ending_in(&[".rs"]).filter(|it| is_source(it.0)).collect();
         let public = ["lib.rs", "tls/mod.rs"].map(|file| tree.text(&format!("{folder}{file}")));
         let library = folder.split('/').nth(1).expect("it is below `crates`");
         for name in public.into_iter().flatten().flat_map(exports) {

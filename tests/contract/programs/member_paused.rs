@@ -34,7 +34,7 @@ async fn work(members: [Member; 2]) {
     let (peek, waited) = (Request::check(b"", b"alice").with_op(Op::Peek), Stopwatch::start());
     for member in &members {
         assert!(member.decide(&peek).is_err(), "a paused member is not ready");
-        member.resume(Restored { folder: 0, age_ns: None, is_unshared: false });
+        member.resume(Restored { age_ns: None, is_unshared: false });
     }
     let is_synced =
         |it: &Member| it.decide(&peek).is_ok_and(|it| it.freshness == Freshness::Synced);

@@ -66,8 +66,6 @@ impl fmt::Debug for NodeSettings {
 /// What a node brings from an earlier process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Restored {
-    /// The random id of the node's storage folder, or 0. It has no effect: members may start from copies of one folder.
-    pub folder: u64,
     /// How long ago the usage in the limiter was saved. `None` means that none was loaded.
     pub age_ns: Option<u64>,
     /// Whether the rest of the cluster may have lacked that usage. See

@@ -7,10 +7,11 @@ use wire::peer::RefusalReason;
 use crate::config::LinkId;
 
 /// Whether a node is ready for checks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Readiness {
     /// The node does not have the cluster's usage yet. Checks fail with the error `starting`.
+    #[default]
     Starting,
     /// The node serves checks.
     Ready,
@@ -69,6 +70,7 @@ pub struct LinkedPeer<'c> {
 
 /// One peer as a node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PeerStatus {
     /// The peer's name. `None` means that it was never seen.
     pub name: Option<String>,
@@ -115,8 +117,9 @@ pub struct PeerStatus {
 }
 
 /// A node as it sees itself and its cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the states are independent")]
+#[non_exhaustive]
 pub struct Status {
     /// The node's name.
     pub node: String,
@@ -205,6 +208,7 @@ impl Refusals {
 
 /// A node's cluster counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Counts {
     /// Handshakes that led to a link.
     pub links: u64,

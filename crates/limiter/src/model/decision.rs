@@ -87,7 +87,7 @@ impl Reason {
 }
 
 /// How current this node's view of the other nodes' usage is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 #[non_exhaustive]
 pub enum Freshness {
@@ -100,6 +100,7 @@ pub enum Freshness {
     /// The node does not have the cluster's usage yet.
     Starting = 3,
     /// There is no cluster.
+    #[default]
     Alone = 4,
 }
 

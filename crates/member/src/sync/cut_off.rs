@@ -148,35 +148,15 @@ mod tests {
             let addresses = vec![AddressStatus { address, node: None, configured: true, state }];
             AbsentHosts { entry: address.to_string(), hosts: 1, addresses }
         };
-        let cluster = cluster::Status {
-            node: "a".into(),
-            cluster: "edge".into(),
-            region: String::new(),
-            incarnation: 1,
-            members: 1,
-            reached: 1,
-            indirect: 0,
-            isolated: false,
-            forget_isolated_after_ns: None,
-            readiness: Readiness::Ready,
-            freshness: limiter::Freshness::Synced,
-            stale_ms: 0,
-            peers: Vec::new(),
-            deferred: 0,
-            behind_ms: 0,
-            is_saturated: false,
-            sampling_weight: 1,
-            tolerates_debt: false,
-            log_batches: 0,
-            log_bytes: 0,
-            handshakes: 0,
-            tail_bytes: 0,
-            retains_tail: false,
-            has_gap: false,
-            fetching: Vec::new(),
-            counts: cluster::Counts::default(),
-            shares: limiter::internals::ShareCounts::default(),
-        };
+        let mut cluster = cluster::Status::default();
+        cluster.node = "a".into();
+        cluster.cluster = "edge".into();
+        cluster.incarnation = 1;
+        cluster.members = 1;
+        cluster.reached = 1;
+        cluster.readiness = Readiness::Ready;
+        cluster.freshness = limiter::Freshness::Synced;
+        cluster.sampling_weight = 1;
         let status = Status::new(cluster, ([0; 4], 7401).into(), Expiry::from_report(EXPIRY_S, 0));
         Status { absent: (1..).zip(reasons).map(host).collect(), ..status }
     }

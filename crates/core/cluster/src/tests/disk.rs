@@ -25,7 +25,6 @@ pub(super) struct Disk {
     pub(super) history: Vec<SavedHistory>,
     saved_ns: u64,
     is_unshared: bool,
-    folder: u64,
 }
 
 impl Disk {
@@ -36,8 +35,8 @@ impl Disk {
         saver.save_lasting(saved_ns, (StorePart::START, usize::MAX), &mut buckets);
         saver.save_origins(SaveScope::All, &mut history);
         saver.save_tail(SaveScope::All, (0, usize::MAX), &mut history);
-        let (is_unshared, folder) = (node.cluster.has_unshared_usage(), name.as_bytes()[0].into());
-        Self { buckets, history, saved_ns, is_unshared, folder }
+        let is_unshared = node.cluster.has_unshared_usage();
+        Self { buckets, history, saved_ns, is_unshared }
     }
 
     /// Starts a node with this usage, and one limit of `quota`.
@@ -57,7 +56,7 @@ impl Disk {
         let node = net.node(name);
         node.limiter.saver().load(now_ns, age_ns, &self.buckets, LoadMode::Replace);
         node.limiter.saver().load_history(now_ns, &self.history);
-        let Self { folder, is_unshared, .. } = *self;
-        node.cluster.restore(now_ns, Restored { folder, age_ns: Some(age_ns), is_unshared });
+        let is_unshared = self.is_unshared;
+        node.cluster.restore(now_ns, Restored { age_ns: Some(age_ns), is_unshared });
     }
 }

@@ -188,7 +188,10 @@ fn a_byte_of_windows_1252_matters_only_in_a_cell_that_is_read() {
     assert!(error.contains("line 4, column 3 (`plan`): this cell has a byte that"), "{error}");
     for name in [&b"rate\xA0"[..], b"Rate \x80"] {
         let error = digest(&[b"key;plan;", name, b"\r\nk1;pro;80/h\r\n"].concat()).unwrap_err();
-        assert!(error.contains("line 1, column 3: this name, which may mean `rate`, has"), "{error}");
+        assert!(
+            error.contains("line 1, column 3: this name, which may mean `rate`, has"),
+            "{error}"
+        );
     }
 
     let keys = |bytes: &[u8]| parse_keys(bytes, Path::new("k"), None).map_err(|it| it.to_string());

@@ -227,7 +227,7 @@ impl RunningServer {
         let node = Arc::clone(&self.node);
         // The previous process is done within seconds, and a signal waits that long.
         if let Some(predecessor) = predecessor {
-            self.restored = predecessor.outlive(&node, &self.transfers, self.restored).await;
+            self.restored = predecessor.outlive(&node, &self.transfers).await;
         }
         if let Some(member) = node.member() {
             member.resume(self.restored);

@@ -144,61 +144,43 @@ impl Drop for AbandonOnDrop<'_> {
 /// A peer, missing for 20 s if it is not linked.
 pub(crate) fn peer(name: Option<&str>, state: PeerState) -> cluster::PeerStatus {
     let is_linked = matches!(state, PeerState::Linked | PeerState::Counted);
-    cluster::PeerStatus {
-        name: name.map(ToOwned::to_owned),
-        region: "eu".into(),
-        state,
-        incarnation: 5,
-        synced: true,
-        heard_ms: is_linked.then_some(12),
-        missing_ms: (!is_linked).then_some(20_000),
-        unacknowledged: 1,
-        lag_ms: 3,
-        rtt_us: Some(400),
-        skew_ms: Some(-7),
-        linked_skew_ms: Some(-8),
-        clock_off: false,
-        differing_limits: vec!["per-key".into()],
-        unknown_there: vec!["login".into()],
-        unknown_here: 1,
-        least_rtt_us: Some(300),
-        late_percent: Some(2),
-        owed: false,
-        flapping: false,
-    }
+    let mut peer = cluster::PeerStatus::default();
+    peer.name = name.map(ToOwned::to_owned);
+    peer.region = "eu".into();
+    peer.state = state;
+    peer.incarnation = 5;
+    peer.synced = true;
+    peer.heard_ms = is_linked.then_some(12);
+    peer.missing_ms = (!is_linked).then_some(20_000);
+    peer.unacknowledged = 1;
+    peer.lag_ms = 3;
+    peer.rtt_us = Some(400);
+    peer.skew_ms = Some(-7);
+    peer.linked_skew_ms = Some(-8);
+    peer.differing_limits = vec!["per-key".into()];
+    peer.unknown_there = vec!["login".into()];
+    peer.unknown_here = 1;
+    peer.least_rtt_us = Some(300);
+    peer.late_percent = Some(2);
+    peer
 }
 
 /// The status of node `b` in a cluster of three: `a` is reachable and `c` is missing.
 pub(crate) fn sample() -> MemberReport {
-    let cluster = cluster::Status {
-        node: "b".into(),
-        cluster: "edge".into(),
-        region: "eu".into(),
-        incarnation: 0xab,
-        members: 3,
-        reached: 2,
-        indirect: 0,
-        isolated: false,
-        forget_isolated_after_ns: None,
-        readiness: cluster::Readiness::Ready,
-        freshness: Freshness::Split,
-        stale_ms: 0,
-        peers: vec![peer(Some("a"), PeerState::Counted), peer(Some("c"), PeerState::Missing)],
-        deferred: 2,
-        behind_ms: 0,
-        is_saturated: false,
-        sampling_weight: 1,
-        tolerates_debt: false,
-        log_batches: 0,
-        log_bytes: 0,
-        handshakes: 0,
-        tail_bytes: 0,
-        retains_tail: false,
-        has_gap: false,
-        fetching: Vec::new(),
-        counts: cluster::Counts { splits: 1, deferrals_refused: 3, ..cluster::Counts::default() },
-        shares: ShareCounts::default(),
-    };
+    let mut cluster = cluster::Status::default();
+    cluster.node = "b".into();
+    cluster.cluster = "edge".into();
+    cluster.region = "eu".into();
+    cluster.incarnation = 0xab;
+    cluster.members = 3;
+    cluster.reached = 2;
+    cluster.readiness = cluster::Readiness::Ready;
+    cluster.freshness = Freshness::Split;
+    cluster.peers = vec![peer(Some("a"), PeerState::Counted), peer(Some("c"), PeerState::Missing)];
+    cluster.deferred = 2;
+    cluster.sampling_weight = 1;
+    cluster.counts.splits = 1;
+    cluster.counts.deferrals_refused = 3;
     let expiry = member::tls::Expiry::from_report(1_800_000_000, 1_797_408_000);
     let mut status = member::Status::new(cluster, ([127, 0, 0, 1], 7401).into(), expiry);
     status.transport.authority = 3;

@@ -431,7 +431,9 @@ mod tests {
 
     #[test]
     fn a_member_that_peers_reach_is_not_to_be_forgotten() {
-        let status = status_of(&cluster::Status { indirect: 1, ..sample().status.cluster });
+        let mut cluster = sample().status.cluster;
+        cluster.indirect = 1;
+        let status = status_of(&cluster);
         assert!(status.advice.expect("a member is missing").ends_with("forgotten in 40 s"));
     }
 }

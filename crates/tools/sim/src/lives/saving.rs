@@ -29,14 +29,14 @@ impl SimStorage {
         let folder = index.identity().map_or(new_id, |it| it.folder);
         let identity = UsageIdentity { folder, fingerprint: limiter.fingerprint(), secret: None };
         let (journal, loaded) = index.resume(limiter, identity, clocks);
-        let restored = Restored { folder, age_ns: loaded.age_ns, is_unshared: loaded.is_unshared };
+        let restored = Restored { age_ns: loaded.age_ns, is_unshared: loaded.is_unshared };
         (Self { journal, identity }, restored)
     }
 
     /// The storage of this process's successor, which does not read `folder`.
     pub(super) fn inherit(self, folder: &SimFolder, is_unshared: bool) -> (Self, Restored) {
         let journal = JournalWriter::taking_over(JournalFolder::new(folder.clone()), self.identity);
-        let restored = Restored { folder: self.identity.folder, age_ns: Some(0), is_unshared };
+        let restored = Restored { age_ns: Some(0), is_unshared };
         (Self { journal, ..self }, restored)
     }
 

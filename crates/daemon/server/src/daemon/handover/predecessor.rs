@@ -115,14 +115,9 @@ impl Predecessor {
         self.channel.send(&HandoverStep::Serving, None).await
     }
 
-    /// Adopts the clients' connections, until the previous process is done or gone. `restored` has
-    /// the id of the storage folder, and the result adds what the member must know about the usage.
-    pub(crate) async fn outlive(
-        mut self,
-        node: &Node,
-        transfers: &Transfers,
-        restored: Restored,
-    ) -> Restored {
+    /// Adopts the clients' connections, until the previous process is done or gone. Returns
+    /// what the member must know about the usage.
+    pub(crate) async fn outlive(mut self, node: &Node, transfers: &Transfers) -> Restored {
         let is_unshared = self.receive_rest(node, transfers).await.unwrap_or_else(|error| {
             tracing::warn!(
                 target: LOG_TARGET,
@@ -140,7 +135,7 @@ impl Predecessor {
                 "usage did not fit, and is lost; raise `max` in [memory]"
             );
         }
-        Restored { age_ns: self.has_same_secret(node).then_some(0), is_unshared, ..restored }
+        Restored { age_ns: self.has_same_secret(node).then_some(0), is_unshared }
     }
 
     /// Loads the last usage and the history. Returns whether the cluster may lack some of it.

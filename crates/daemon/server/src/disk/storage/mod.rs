@@ -113,7 +113,7 @@ impl StorageStart {
     /// Loads the files into `limiter`.
     pub(crate) fn load(self, limiter: &Limiter, identity: UsageIdentity) -> (Storage, Restored) {
         let mut status = StorageStatus { saved_at_ms: clock::unix_ms(), ..Default::default() };
-        let mut restored = Restored { folder: identity.folder, ..Restored::default() };
+        let mut restored = Restored::default();
         let journal = match self.index {
             Some(Ok(index)) => {
                 let clocks = read_clocks(boot_id());
