@@ -114,7 +114,7 @@ groups:
         annotations:
           summary: "New keys do not fit on {{ $labels.instance }}. Raise max in [memory]."
       - alert: RlnodeMemorySoonFull
-        expr: rlnode_memory_used_ratio > 0.8
+        expr: rlnode_memory_used_ratio > 0.8 unless rlnode_memory_evictable_ratio > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -117,6 +117,9 @@ tests:
     input_series:
       - {series: 'rlnode_full_total{job="rlnode", instance="a"}', values: 0x4 1+1x20}
       - {series: 'rlnode_memory_used_ratio{job="rlnode", instance="a"}', values: 0.7x4 0.9x20}
+      - {series: 'rlnode_memory_evictable_ratio{job="rlnode", instance="a"}', values: 0.2x25}
+      - {series: 'rlnode_memory_used_ratio{job="rlnode", instance="b"}', values: 0.9x25}
+      - {series: 'rlnode_memory_evictable_ratio{job="rlnode", instance="b"}', values: 0.9x25}
       - {series: 'rlnode_entries{job="rlnode", instance="a"}', values: 22x25}
       - {series: 'rlnode_entries_max{job="rlnode", instance="a"}', values: 100x25}
       - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="accept"}', values: 0x4 1+1x20}

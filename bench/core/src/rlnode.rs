@@ -182,7 +182,8 @@ mod tests {
     fn a_denial_or_an_overflow_fails_the_run() {
         let fault = |burst, keys: KeyList| {
             let quota = Quota::TokenBucket { rate: Rate { count: 1, period_ns: NS_PER_S }, burst };
-            let plan = Plan::compile(vec![Limit::new("l", quota)], Unmatched::Allow).unwrap();
+            let limit = Limit::new("l", quota).with_eviction(false);
+            let plan = Plan::compile(vec![limit], Unmatched::Allow).unwrap();
             let store = StoreConfig::new(1 << 20, [5; 16]).with_entries_max(Some(8));
             let mut subject = RlnodeLimiter::new(Variant::Single, 1).unwrap();
             subject.limiter = Limiter::new(plan, store);

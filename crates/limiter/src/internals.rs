@@ -16,11 +16,11 @@ pub use crate::limiter::PlanDigests;
 pub use crate::model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Attributes, BucketFit,
     BucketId, BucketState, CARRIED, COSTS_MAX, DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, DEFAULT_UNIT,
-    Debtor, ENDPOINT_BYTES_MAX, Fitting, Implied, KEY_BYTES_MAX, LOCKOUT_STEPS_MAX, LOG_MAX,
-    Leeway, Lists, LockoutStanding, MatchEntry, NAME_BYTES_MAX, NetworkList, Networks,
-    OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX, OPERATIONS_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX,
-    QuotaError, QuotaFit, REMEMBERED_FOR, RULES_MAX, ReservationCounts, Spend, SpendKind, TTL_MAX,
-    Terms, UNIT_BYTES_MAX, VALUE_BYTES_MAX, Witness, caller_network, forwarded_addresses,
+    Debtor, ENDPOINT_BYTES_MAX, Fitting, KEY_BYTES_MAX, LOCKOUT_STEPS_MAX, LOG_MAX, Leeway, Lists,
+    LockoutStanding, MatchEntry, NAME_BYTES_MAX, NetworkList, Networks, OPERATION_KEY_BYTES_MAX,
+    OPERATION_NS_MAX, OPERATIONS_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX, QuotaError, QuotaFit,
+    REMEMBERED_FOR, RULES_MAX, ReservationCounts, Spend, SpendKind, TTL_MAX, Terms, UNIT_BYTES_MAX,
+    VALUE_BYTES_MAX, Witness, caller_network, forwarded_addresses,
 };
 pub use crate::operator::{Banned, Overridden};
 pub use crate::plan::{

@@ -53,7 +53,7 @@ fn a_limit_can_evict_and_suspend() -> Result<(), Box<dyn Error>> {
         .with_deny_in_overrides(true);
     let plan = Plan::compile(vec![limit], Unmatched::Allow)?;
     let rule = &plan.rules()[0];
-    assert!(rule.evicts() && rule.denies_in_overrides() && rule.lockout().is_none());
+    assert!(rule.evicts() && plan.limits()[0].denies_in_overrides() && rule.lockout().is_none());
     Ok(())
 }
 

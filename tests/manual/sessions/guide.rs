@@ -11,7 +11,6 @@ use crate::output::Leeway;
 pub(super) fn before_production(reader: &mut Reader) {
     let planned = initialised(&FIVE);
     reader.follow_with("Checklist", &planned, Leeway::NONE);
-    reader.follow_with("Memory is full", &planned, Leeway::NONE);
 
     let guesses = r#"
         [[limit]]

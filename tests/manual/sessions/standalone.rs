@@ -26,34 +26,29 @@ pub(super) fn customers(reader: &mut Reader) {
 }
 
 pub(super) fn floods(reader: &mut Reader) {
-    let evicting = reader.page.code("Eviction", "toml");
-    let limits = evicting.replace("evict = true", "evict = false");
+    let limits = reader.page.code("Eviction", "toml");
     let config = Config::new(&format!("{limits}{LOGIN}[memory]\nmax = \"1MiB\"\n"));
     let node = Node::start(&config);
     let terminal = Terminal::at(&node).alias("edge-1", node.fixture().node());
-    flood(&node, 0..40_000);
-    reader.follow("During a flood", &terminal);
-    reader.follow_with(
-        "How limits divide the memory",
-        &terminal,
-        Leeway::about(&["23040", "16961"]),
-    );
-
-    terminal.prepare("sed -i 's/evict = false/evict = true/' cluster.toml && rlnode reload");
-    flood(&node, 40_000..42_000);
-    reader.follow_with("Eviction", &terminal, Leeway::any(&["2310"]));
+    flood(&node, 0..40_000, 1);
+    reader.follow_with("Eviction", &terminal, Leeway::about(&["17310"]));
+    reader.follow_with("How limits divide the memory", &terminal, Leeway::about(&["22690"]));
+    flood(&node, 40_000..80_000, 90);
+    reader.follow("When the status warns", &terminal);
 
     // Only a member has this metric.
     let members = fleet("rlnode", &["edge-1"], PER_KEY).start();
     reader.follow("Gaps", &Terminal::at(&members[0]));
 }
 
-/// Spends one unit of each of these keys.
-fn flood(node: &Node, keys: Range<u32>) {
+/// Spends `cost` units of each of these keys.
+fn flood(node: &Node, keys: Range<u32>, cost: u64) {
     let keys: Vec<_> = keys.map(|key| key.to_string()).collect();
     let mut client = node.client(Listener::Stream);
     for batch in keys.chunks(100) {
-        client.decide_all(&batch.iter().map(|key| check("/", key)).collect::<Vec<_>>());
+        client.decide_all(
+            &batch.iter().map(|key| check("/", key).with_cost(cost)).collect::<Vec<_>>(),
+        );
     }
 }
 

@@ -51,7 +51,7 @@ fn a_flood_of_keys_stays_within_the_cap_and_is_forgotten() {
 /// check, and logs one warning.
 #[test]
 fn new_keys_of_a_full_table_share_one_bucket() {
-    let node = Node::start(&config("max_entries = 1000", "rate = \"2/h\""));
+    let node = Node::start(&config("max_entries = 1000", "rate = \"2/h\"\nevict = false"));
     let mut client = node.client(Listener::Stream);
     for _ in 0..2 {
         check_each(&mut client, &keys("old", 4_000));
@@ -75,7 +75,7 @@ fn new_keys_of_a_full_table_share_one_bucket() {
 fn when_full_decides_what_new_keys_get() {
     for (when_full, allowed, reason) in [("allow", 500, "ok"), ("deny", 0, "full")] {
         let memory = format!("max_entries = 1000\nwhen_full = \"{when_full}\"");
-        let node = Node::start(&config(&memory, "rate = \"2/h\""));
+        let node = Node::start(&config(&memory, "rate = \"2/h\"\nevict = false"));
         let mut client = node.client(Listener::Stream);
         check_each(&mut client, &keys("old", 4_000));
         let answers = check_each(&mut client, &keys("new", 500));
@@ -116,7 +116,7 @@ fn an_operator_sees_a_flood_and_ends_its_lockout_by_a_reload() {
 
     let file = node.fixture().config_path();
     let text = std::fs::read_to_string(&file).expect("the file");
-    std::fs::write(&file, text.replace("evict = false", "evict = true")).expect("a writable file");
+    std::fs::write(&file, text.replace("evict = false", "")).expect("a writable file");
     wait_until("the reload", PATIENCE, || node.status()["file"]["reloads"] == 1);
     assert!(check_each(&mut client, &keys("new", 10_000)).iter().all(|it| it.allowed));
     assert!(node.metrics().sum("rlnode_usage_evicted_total", &[("limit", "per-key")]) >= 10_000);

@@ -4,6 +4,7 @@ mod addresses;
 mod algorithms;
 mod costs;
 mod counting;
+mod eviction;
 mod keys;
 mod long_values;
 mod memory;

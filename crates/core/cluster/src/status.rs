@@ -170,7 +170,8 @@ pub struct Status {
     pub tail_bytes: u64,
     /// Whether the node keeps its whole tail, because it may yet meet another cluster.
     pub retains_tail: bool,
-    /// Whether the node lacks usage that may still count, because it or a peer had no room.
+    /// Whether the node lacks usage that may still count, because it or a peer had no room, and
+    /// could not evict.
     pub has_gap: bool,
     /// The sorted names of the limits and overrides whose usage the node is still fetching from a
     /// linked peer. Until then, their keys may get units again here.

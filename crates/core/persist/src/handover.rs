@@ -3,11 +3,11 @@
 //!
 //! Both processes run on one host, so every call takes the time since boot.
 
-use limiter::Limiter;
 use limiter::internals::{
-    CommandTarget, LedgerReader, LoadMode, OwedTakes, ReservationRecord, SaveScope, SavedHistory,
-    StorePart, TakeOp,
+    CommandTarget, LedgerReader, LoadMode, OwedTakes, ReservationRecord, Rule, SaveScope,
+    SavedHistory, StorePart, TakeOp,
 };
+use limiter::{Limit, Limiter};
 use wire::exact::{ExactMessage, Takes, read_message, read_owed, write_message, write_owed};
 use wire::history::{read_history, write_history};
 use wire::peer::{write_commands, write_reservations};
@@ -171,6 +171,13 @@ fn add_lists<T>(
     }
 }
 
+/// The buckets that the enforced limits of `limiter` have evicted.
+fn evicted(limiter: &Limiter) -> u64 {
+    let plan = limiter.plan();
+    let is_shadow = |rule: &Rule| plan.limits().get(rule.at().limit).is_some_and(Limit::is_shadow);
+    plan.rules().iter().filter(|it| !is_shadow(it)).map(Rule::evicted_count).sum()
+}
+
 /// The new process's side.
 #[derive(Debug)]
 pub struct UsageReceiver {
@@ -228,6 +235,11 @@ impl UsageReceiver {
             BUCKETS => {
                 let buckets = read_saved(bytes).ok_or(MalformedList)?;
                 self.dropped += limiter.saver().load(now_ns, age_ns, &buckets, self.mode).dropped;
+                // Only a smaller memory must evict for the copy. Later, a flood's new keys may
+                // arrive before the old process's evictions.
+                if self.passes <= 1 {
+                    self.dropped = self.dropped.max(evicted(limiter));
+                }
             }
             RESERVATIONS => {
                 let records = read_reservations(bytes, saved_ns).ok_or(MalformedList)?;

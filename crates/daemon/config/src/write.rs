@@ -27,9 +27,9 @@ use crate::table::selector::key_fields;
 /// `missing` and `absent` can need a source of the key, which is then `gateway`. A plan has no `status`.
 pub fn write_limits(plan: &Plan) -> String {
     write_limits_with_plans(plan, |rule| {
-        let implied = plan.limits()[rule.at().limit].implied();
-        let needs_table = (rule.denies_in_overrides() && !implied.deny_in_overrides)
-            || has_billing_day(rule.quota());
+        let limit = &plan.limits()[rule.at().limit];
+        let needs_table =
+            limit.written_deny_in_overrides() == Some(true) || has_billing_day(rule.quota());
         needs_table.then(|| ("customers.csv".into(), Vec::new()))
     })
 }
@@ -59,10 +59,6 @@ pub fn write_limits_with_plans<'p>(
             let table = table_of(rule);
             let plans = table.as_ref().map_or(&[][..], |(_, plans)| plans);
             toml.leeway(limit, plans, fitting.is_some());
-            let is_stated = rule.evicts() && !limit.implied().eviction;
-            if is_stated || !(rule.evicts() || rule.is_exact()) {
-                toml.value("evict", rule.evicts());
-            }
             if let Some((file, plans)) = table {
                 toml.customers(limit, rule, &file, &plans);
             }
@@ -86,7 +82,7 @@ pub(crate) fn settings_of(plan: &Plan, rule: &Rule) -> BTreeMap<String, String> 
     } else {
         toml.limit(limit, rule);
         toml.value("evict", rule.evicts());
-        toml.value("deny_in_overrides", rule.denies_in_overrides() || rule.customers().is_none());
+        toml.value("deny_in_overrides", limit.denies_in_overrides());
     }
     toml.value("overdraft", rule.leeway().overdraft);
     toml.text("when_late", late_word(rule.leeway().when_late));
@@ -115,6 +111,9 @@ impl Toml {
         }
         if rule.is_per_node() {
             self.value("per_node", true);
+        }
+        if let Some(evicts) = limit.written_eviction() {
+            self.value("evict", evicts);
         }
         if let Some(lockout) = rule.lockout() {
             let text = |it: &Duration| time(u64::try_from(it.as_nanos()).expect("a year fits"));
@@ -197,8 +196,8 @@ impl Toml {
         if plans.iter().map(|it| &it.quota).chain([rule.quota()]).any(has_billing_day) {
             self.value("columns", format_args!("{{ {BILLING_DAY} = {} }}", string(BILLING_DAY)));
         }
-        if !rule.denies_in_overrides() || !limit.implied().deny_in_overrides {
-            self.value("deny_in_overrides", rule.denies_in_overrides());
+        if let Some(denies) = limit.written_deny_in_overrides() {
+            self.value("deny_in_overrides", denies);
         }
         for CustomerPlan { name, quota, .. } in plans {
             self.table("[[limit.plan]]");

@@ -19,6 +19,8 @@ pub(crate) enum BucketEvent {
     Raised,
     /// It has lost usage, or has not got it, for want of room.
     Dropped,
+    /// The same, but its limit has chosen it to make room.
+    Evicted,
     /// A peer's delta has left its level below zero.
     InDebt { ticks: u128 },
     /// This matters only to the statistics.

@@ -160,8 +160,8 @@ impl Parameters {
         (1..=self.capacity).contains(&cost)
     }
 
-    /// Whether eviction may forget `ticks` of usage: at most half of the capacity beyond a tolerated
-    /// debt, and no slots.
+    /// Whether it costs little to forget `ticks` of usage: they are at most half of the capacity beyond
+    /// a tolerated debt, and no slots.
     pub(crate) fn is_light(&self, ticks: i128) -> bool {
         let ticks = ticks - i128::from(self.tolerated_debt());
         2 * ticks <= self.full() && !self.counter().is_some_and(Counter::has_slots)

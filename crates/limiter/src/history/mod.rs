@@ -19,14 +19,15 @@ use self::recent::RecentBatches;
 pub(crate) use self::tail::sum_rows;
 use self::tail::{PackedRow, TailPart};
 use crate::model::{
-    BucketId, GAP_ORIGIN, OriginVersion, PARTS, SavedHistory, TailRow, VersionVector, part_of,
-    segment_end,
+    BucketId, Gap, OriginVersion, PARTS, SavedHistory, TailRow, VersionVector, part_of, segment_end,
 };
 
 /// The tail may take this fraction of the memory of the tables, on top of them.
 const MEMORY_PART: u64 = 4;
 /// It may take at least this much, which holds a second of 100,000 deltas twice over.
 const BYTES_MIN: u64 = 16 << 20;
+/// The gaps of single rules must leave room for the origins. A further one is a gap anywhere.
+const GAPS_MAX: usize = 512;
 
 /// The history behind its lock. The sync thread holds the lock for a whole step, and takes it again
 /// for each call.
@@ -211,14 +212,23 @@ impl History {
         }
     }
 
-    /// Makes the gap last until the Unix time `end_ns` at least, and returns its end.
-    pub(crate) fn extend_gap(&mut self, now_ns: u64, end_ns: u64) -> u64 {
-        if end_ns > self.origins.version(GAP_ORIGIN).gap_end_ns() {
+    /// Records that any bucket may lack usage until the Unix time `end_ns`.
+    pub(crate) fn extend_gap(&mut self, now_ns: u64, end_ns: u64) {
+        self.add_gap(Gap::Anywhere, now_ns, end_ns);
+    }
+
+    /// Makes `gap` last until the Unix time `end_ns` at least. It counts as active at `now_ns`.
+    pub(crate) fn add_gap(&mut self, gap: Gap, now_ns: u64, end_ns: u64) {
+        let gaps = self.origins.gaps().0;
+        let has_room = gaps.len() < GAPS_MAX || gaps.contains_key(&gap.to_origin());
+        let origin = if has_room { gap } else { Gap::Anywhere }.to_origin();
+        let former_end_ns = self.origins.version(origin).gap_end_ns();
+        if end_ns > former_end_ns {
             // This marks the origin for the journal.
-            self.origins.clear(GAP_ORIGIN);
-            self.origins.load(GAP_ORIGIN, &[(0, OriginVersion::from_gap(now_ns, end_ns))]);
+            self.origins.clear(origin);
         }
-        self.origins.version(GAP_ORIGIN).gap_end_ns()
+        let version = OriginVersion::from_gap(now_ns, end_ns.max(former_end_ns));
+        self.origins.load(origin, &[(0, version)]);
     }
 
     fn purge(&mut self) {
@@ -262,5 +272,26 @@ impl History {
 
     pub(crate) fn clear_part(&mut self, part: u16) {
         self.parts[usize::from(part)].retain(|_| false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::RuleTag;
+
+    #[test]
+    fn too_many_gaps_become_a_gap_anywhere() {
+        SharedHistory::new(0).with(|history| {
+            let is_anywhere = |history: &History| {
+                history.origins.gaps().gaps(0).any(|(gap, _)| gap == Gap::Anywhere)
+            };
+            for id in (0..GAPS_MAX as u64).chain([0]) {
+                history.add_gap(Gap::Evicted(RuleTag::from_id(id)), 1, 1);
+            }
+            assert!(!is_anywhere(history));
+            history.add_gap(Gap::Lost(RuleTag::from_id(0)), 1, 1);
+            assert!(is_anywhere(history));
+        });
     }
 }

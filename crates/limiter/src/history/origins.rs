@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::model::{
-    BatchPlace, ORIGINS_MAX, OriginVersion, PARTS, PartSet, SavedHistory, VersionVector,
+    BatchPlace, Gap, ORIGINS_MAX, OriginVersion, PARTS, PartSet, SavedHistory, VersionVector,
     segment_end, segment_start,
 };
 
@@ -77,6 +77,12 @@ impl OriginTable {
     /// Returns what all parts have.
     pub(crate) fn vector(&self) -> VersionVector {
         VersionVector(self.states().map(|it| (it.id, it.least())).collect())
+    }
+
+    /// Returns only the origins that stand for gaps, including those that have ended.
+    pub(crate) fn gaps(&self) -> VersionVector {
+        let origins = Gap::origins().into_iter().flat_map(|origins| self.by_id.range(origins));
+        VersionVector(origins.map(|(id, _)| (*id, self.version(*id))).collect())
     }
 
     /// Returns the position before which `part` has all batches of `origin`.

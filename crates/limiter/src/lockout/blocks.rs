@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::counters::RuleEvent;
-use crate::model::{BucketId, LOCKOUT_STEPS_MAX, LockoutStanding, Op, Wait};
+use crate::model::{BucketId, LOCKOUT_STEPS_MAX, LockoutStanding, Op, Wait, step_hash};
 use crate::plan::Rule;
 use crate::store::LockedShard;
 
@@ -84,13 +84,3 @@ impl LockedShard<'_> {
         Some(changed)
     }
 }
-
-/// The hash of a step's bucket, which all releases must agree on.
-fn step_hash(hash: u64, step: usize) -> u64 {
-    hash ^ ((step as u64 + 1) << STEP_SHIFT)
-}
-
-/// The bits in which it differs from the hash of the key's bucket. These four weigh least in the
-/// choice of a shard, so one lock covers a key's bucket and its steps.
-pub(crate) const STEP_BITS: u64 = 0xf;
-pub(crate) const STEP_SHIFT: u32 = 32;

@@ -16,7 +16,6 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
-pub(crate) use self::blocks::{STEP_BITS, STEP_SHIFT};
 use self::denials::DeniedUsage;
 pub(crate) use self::excess::Shortfall;
 use self::suspects::Suspects;

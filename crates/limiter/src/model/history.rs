@@ -20,14 +20,6 @@ pub const SEGMENT_BITS: u32 = 24;
 /// The most origins in a vector.
 pub const ORIGINS_MAX: usize = 16_384;
 
-/// The origin that stands for the usage which a state has dropped for want of room: its *gap*.
-///
-/// Its `seen` is always 0, so no merge copies it. The segment of its `dropped` is the Unix minute
-/// from which that usage no longer counts. As a version, the gap goes wherever the state goes: into
-/// reports, chunks, the journal and a handover.
-pub(crate) const GAP_ORIGIN: u64 = u64::from_le_bytes(*b"gap mark");
-const MINUTE_NS: u64 = 60_000_000_000;
-
 /// Returns the part of the bucket with this hash. A shard of the store covers adjacent parts.
 #[inline]
 pub fn part_of(hash: u64) -> u16 {
@@ -56,16 +48,6 @@ pub struct OriginVersion {
 }
 
 impl OriginVersion {
-    /// The version of [`GAP_ORIGIN`] for a gap that ends at the Unix time `end_ns`.
-    pub(crate) fn from_gap(now_ns: u64, end_ns: u64) -> Self {
-        Self { seen: 0, dropped: end_ns.div_ceil(MINUTE_NS) << SEGMENT_BITS, active_ns: now_ns }
-    }
-
-    /// The inverse of [`Self::from_gap`], rounded up.
-    pub(crate) fn gap_end_ns(self) -> u64 {
-        (self.dropped >> SEGMENT_BITS).saturating_mul(MINUTE_NS)
-    }
-
     /// Returns the position that another state must have seen to catch up from the tail.
     pub fn catch_up_from(self) -> u64 {
         self.dropped.min(self.seen)

@@ -48,23 +48,14 @@ pub struct Limit {
     pub(crate) on_expiry: OnExpiry,
     pub(crate) is_exact: bool,
     pub(crate) is_per_node: bool,
-    pub(crate) evicts: bool,
+    /// `None` until [`Self::with_eviction`] sets it.
+    pub(crate) evicts: Option<bool>,
     pub(crate) lockout: Option<Lockout>,
     pub(crate) overdraft: Option<Arc<Overdraft>>,
-    pub(crate) denies_in_overrides: bool,
-    pub(crate) implied: Implied,
+    /// `None` until [`Self::with_deny_in_overrides`] sets it.
+    pub(crate) denies_in_overrides: Option<bool>,
     pub(crate) count: Option<CountedEvent>,
     pub(crate) overrides: Vec<Override>,
-}
-
-/// The settings of a limit that its file does not state. The fingerprint leaves them out, so that
-/// releases with different defaults agree on one file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Implied {
-    /// That of [`Limit::with_eviction`].
-    pub eviction: bool,
-    /// That of [`Limit::with_deny_in_overrides`].
-    pub deny_in_overrides: bool,
 }
 
 impl Limit {
@@ -85,11 +76,10 @@ impl Limit {
             on_expiry: OnExpiry::default(),
             is_exact: false,
             is_per_node: false,
-            evicts: false,
+            evicts: None,
             lockout: None,
             overdraft: None,
-            denies_in_overrides: false,
-            implied: Implied::default(),
+            denies_in_overrides: None,
             count: None,
             overrides: Vec::new(),
         }
@@ -165,8 +155,8 @@ impl Limit {
         Self { on_expiry, ..self }
     }
 
-    /// Makes the limit exact, which gives it a new identity. It then excludes eviction, an
-    /// overdraft and [`Self::with_per_node`], and it counts no slots.
+    /// Makes the limit exact, which gives it a new identity. It then never evicts, excludes an
+    /// overdraft and [`Self::with_per_node`], and counts no slots.
     ///
     /// A standalone limiter decides it like any other. A member asks the leader of the voters,
     /// which only the program `rlnode` runs. Without one, [`Self::when_isolated`] applies.
@@ -185,14 +175,16 @@ impl Limit {
         Self { is_per_node, ..self }
     }
 
-    /// Lets the limit evict. Without room for a new key, it then drops those of its buckets that
-    /// have used the least.
+    /// Sets whether the limit evicts, as every limit that is not exact does by default. Without room
+    /// for a new key, it then drops those of its buckets that have used the least. It keeps slots, and
+    /// every bucket that belongs to a listed key, has an operator's quota, or has an open reservation.
     ///
-    /// It keeps every bucket that has used more than half of its capacity, belongs to a listed key,
-    /// has an operator's quota, or has an open reservation.
+    /// With `false`, [`crate::WhenFull`] decides the checks of new keys instead. `true` goes beyond the
+    /// default: a member that has no room to ask its peers then admits half of a key's capacity
+    /// without them, even if the limit may guard a login.
     #[must_use]
     pub fn with_eviction(self, evicts: bool) -> Self {
-        Self { evicts, ..self }
+        Self { evicts: Some(evicts), ..self }
     }
 
     /// Blocks a key that exceeds the limit, and denies it with [`crate::Reason::Limit`]. A shadow
@@ -216,24 +208,11 @@ impl Limit {
         Self { overdraft: Some(Arc::new(overdraft)), ..self }
     }
 
-    /// Lets a `deny` in the limit's [table](crate::Plan::with_customers) apply in its overrides
-    /// too.
+    /// Sets whether a `deny` in the limit's [table](crate::Plan::with_customers) applies in its
+    /// overrides too, as it does by default.
     #[must_use]
     pub fn with_deny_in_overrides(self, denies_in_overrides: bool) -> Self {
-        Self { denies_in_overrides, ..self }
-    }
-
-    /// Names the settings that the limit's file does not state.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_implied(self, implied: Implied) -> Self {
-        Self { implied, ..self }
-    }
-
-    /// Returns the value of [`Self::with_implied`].
-    #[doc(hidden)]
-    pub fn implied(&self) -> Implied {
-        self.implied
+        Self { denies_in_overrides: Some(denies_in_overrides), ..self }
     }
 
     /// Lets the limit count `event` in place of its checks.
@@ -321,8 +300,14 @@ impl Limit {
         self.is_per_node
     }
 
-    /// Returns the value of [`Self::with_eviction`].
+    /// Returns whether the limit evicts. See [`Self::with_eviction`].
     pub fn evicts(&self) -> bool {
+        self.evicts.unwrap_or(!self.is_exact)
+    }
+
+    /// Returns the value of [`Self::with_eviction`], if that was called.
+    #[doc(hidden)]
+    pub fn written_eviction(&self) -> Option<bool> {
         self.evicts
     }
 
@@ -338,6 +323,12 @@ impl Limit {
 
     /// Returns the value of [`Self::with_deny_in_overrides`].
     pub fn denies_in_overrides(&self) -> bool {
+        self.denies_in_overrides.unwrap_or(true)
+    }
+
+    /// Returns the value of [`Self::with_deny_in_overrides`], if that was called.
+    #[doc(hidden)]
+    pub fn written_deny_in_overrides(&self) -> Option<bool> {
         self.denies_in_overrides
     }
 

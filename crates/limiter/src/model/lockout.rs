@@ -78,7 +78,7 @@ impl Lockout {
         MEMORY_MIN.max(self.longest() + self.forget_after)
     }
 
-    fn longest(&self) -> Duration {
+    pub(crate) fn longest(&self) -> Duration {
         *self.steps.last().expect("a lockout has a step")
     }
 
@@ -150,3 +150,18 @@ impl LockoutStanding {
     pub(crate) const CLEAN: Self =
         Self { step: 0, blocked_for: Wait::ZERO, forgotten_after: Wait::ZERO };
 }
+
+/// The hash of a step's bucket, which all releases must agree on. `hash` is the key's own bucket.
+pub(crate) fn step_hash(hash: u64, step: usize) -> u64 {
+    hash ^ ((step as u64 + 1) << STEP_SHIFT)
+}
+
+/// What the hashes of a key's bucket and of all its steps have in common.
+pub(crate) fn step_stem(hash: u64) -> u64 {
+    hash & !(STEP_BITS << STEP_SHIFT)
+}
+
+/// The bits in which they differ. These four weigh least in the choice of a shard, so one lock covers
+/// a key's bucket and its steps.
+pub(crate) const STEP_BITS: u64 = 0xf;
+pub(crate) const STEP_SHIFT: u32 = 32;

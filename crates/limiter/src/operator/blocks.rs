@@ -4,8 +4,9 @@
 //! any step leads to the others. The resets replicate like those of single keys.
 
 use super::grant::{grant_to, tell_witness};
-use crate::lockout::{STEP_BITS, STEP_SHIFT};
-use crate::model::{BucketId, LOCKOUT_STEPS_MAX, OperationError, RuleNumber};
+use crate::model::{
+    BucketId, LOCKOUT_STEPS_MAX, OperationError, RuleNumber, STEP_BITS, STEP_SHIFT, step_stem,
+};
 use crate::plan::{Plan, Rule};
 use crate::state::{LimiterState, PinnedPlan};
 
@@ -28,7 +29,7 @@ impl BlockedKey {
 
     /// What all those hashes have in common.
     fn stem(self) -> u64 {
-        self.step.hash & !(STEP_BITS << STEP_SHIFT)
+        step_stem(self.step.hash)
     }
 }
 

@@ -192,6 +192,9 @@ impl Plan {
         let customers = Customers::new(table, own).map_err(CustomerError::Plan)?;
         self.rules[first].customers = Some(Box::new(customers));
         self.rules[first].pass_overdraft_to_plans();
+        for rule in &mut self.rules[first..=first + limit.overrides.len()] {
+            rule.denies_in_overrides = limit.denies_in_overrides();
+        }
         Ok(self)
     }
 

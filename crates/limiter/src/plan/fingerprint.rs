@@ -7,8 +7,8 @@ use super::customers::CustomerPlan;
 use super::identity::unkeyed_hash;
 use super::rule::Rule;
 use crate::model::{
-    BillingDay, CalendarSpan, CountedEvent, Implied, Leeway, Limit, Missing, OnExpiry, Override,
-    Quota, Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window, ip,
+    BillingDay, CalendarSpan, CountedEvent, Leeway, Limit, Missing, OnExpiry, Override, Quota,
+    Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window, ip,
 };
 
 impl Plan {
@@ -78,12 +78,15 @@ impl Plan {
             if rule.on_expiry() == OnExpiry::Return {
                 encoder.number(1);
             }
-            let left_out = if scope == Scope::Stated { limit.implied } else { Implied::default() };
-            if rule.evicts() && !left_out.eviction {
+            if limit.written_eviction() == Some(true) {
                 encoder.number(2);
             }
-            if rule.denies_in_overrides() && !left_out.deny_in_overrides {
+            if limit.written_deny_in_overrides() == Some(true) {
                 encoder.number(3);
+            }
+            if scope == Scope::InForce {
+                encoder.number(limit.evicts().into());
+                encoder.number(limit.denies_in_overrides().into());
             }
             if let Some(lockout) = rule.lockout() {
                 for time in lockout.steps().iter().chain([&lockout.forget_after()]) {

@@ -9,7 +9,7 @@ use super::compile::{LimitSetting, PlanError, unmatched_rule};
 use super::compiled::Plan;
 use super::rule::{Rule, RuleAt};
 use crate::bucket::Allowance;
-use crate::model::{LOG_MAX, Limit, Quota, RULES_MAX};
+use crate::model::{LOG_MAX, Limit, Quota, RULES_MAX, RuleNumber};
 
 /// The block logs of `limits`, which have `rules_len` rules. A shadow limit blocks nobody.
 pub(super) fn block_logs(limits: &[Limit], rules_len: usize) -> Result<Vec<Rule>, PlanError> {
@@ -25,7 +25,9 @@ pub(super) fn block_logs(limits: &[Limit], rules_len: usize) -> Result<Vec<Rule>
         let quota = Quota::SlidingLog { limit: LOG_MAX, period_ns };
         let allowance = Allowance::new(&quota).expect("a log can last for two years");
         // No configured name has a space, so this identity is unique.
-        let log = Limit::new(format!("{} (lockout)", limit.name), quota);
+        let log = Limit::new(format!("{} (lockout)", limit.name), quota)
+            // A block is never exact, so those of an exact limit give way too.
+            .with_eviction(limit.evicts != Some(false));
         logs.push(unmatched_rule(&log, index, allowance));
     }
     Ok(logs)
@@ -38,6 +40,13 @@ impl Plan {
         rule.lockout.as_ref()?;
         let at = self.block_logs.binary_search_by_key(&rule.at.limit, |it| it.at.limit);
         Some(&self.block_logs[at.ok()?])
+    }
+
+    /// The limit whose block log has this number, if it is that of a block log.
+    pub(crate) fn blocking_rule(&self, log_number: RuleNumber) -> Option<&Rule> {
+        let limit = self.rule(log_number)?.at.limit;
+        let rule = self.rules().get(self.rules().partition_point(|it| it.at.limit < limit))?;
+        (self.block_log(rule)?.rule_number == log_number).then_some(rule)
     }
 
     #[doc(hidden)]

@@ -76,7 +76,7 @@ pub struct Rule {
     pub(crate) count: Option<Arc<CompiledCount>>,
     /// See [`Self::overdraft`].
     pub(super) overdraft: Option<Arc<Overdraft>>,
-    /// See [`Self::denies_in_overrides`].
+    /// Whether its limit has a table, whose `deny` applies in the overrides too.
     pub(crate) denies_in_overrides: bool,
     /// Every request that the rule matches goes to one of its buckets.
     pub(crate) always_counts: bool,
@@ -129,11 +129,11 @@ impl Rule {
             is_exact: limit.is_exact,
             is_remote: false,
             is_per_node: limit.is_per_node,
-            evicts: limit.evicts,
+            evicts: limit.evicts(),
             lockout: limit.lockout.clone().map(Box::new),
             count: None,
             overdraft: limit.overdraft.clone(),
-            denies_in_overrides: limit.denies_in_overrides,
+            denies_in_overrides: false,
             always_counts: false,
             suits_short_path: false,
             owner: BucketOwner::Limit(0),
@@ -292,11 +292,6 @@ impl Rule {
     /// Returns the lockout of the rule's limit. See [`Limit::with_lockout`].
     pub fn lockout(&self) -> Option<&Lockout> {
         self.lockout.as_deref()
-    }
-
-    /// Returns whether the rule's limit has [`Limit::with_deny_in_overrides`].
-    pub fn denies_in_overrides(&self) -> bool {
-        self.denies_in_overrides
     }
 
     /// Returns how many of the rule's buckets were evicted while they had usage.

@@ -14,7 +14,7 @@ pub(super) fn check_settings(limit: &Limit, rules: &[Rule]) -> Result<(), PlanEr
     if limit.is_exact && limit.is_per_node {
         return refuse(LimitSetting::PerNode, PER_NODE_EXACT);
     }
-    if limit.is_exact && limit.evicts {
+    if limit.is_exact && limit.evicts() {
         return refuse(LimitSetting::Eviction, EXACT_EVICTION);
     }
     if !(1..=32).contains(&limit.ipv4_prefix) {

@@ -1,50 +1,63 @@
-//! Turns the usage that buckets drop into a *gap* in the history. While it lasts, this node's state
-//! replaces nobody else's.
+//! Turns the usage that buckets drop into [gaps](Gap) in the history. While one lasts, this node's
+//! buckets in it replace nobody else's.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hashbrown::HashMap;
 use parking_lot::Mutex;
 
 use crate::algorithm::Now;
 use crate::bucket::Parameters;
 use crate::history::SharedHistory;
-use crate::model::RuleNumber;
+use crate::model::{Gap, RuleNumber, RuleTag};
 use crate::plan::Plan;
 
 /// The drops that the history has yet to get, because checks never take its lock.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
-    /// By rule: the Unix time until which the dropped usage could count.
-    new: Mutex<HashMap<RuleNumber, u64>>,
+    /// The Unix time until which the dropped usage could count.
+    new: Mutex<BTreeMap<(RuleNumber, Cause), u64>>,
     changes: AtomicU64,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    Loss,
+    Eviction,
+}
+
 impl Gaps {
-    pub(super) fn note_drop(&self, rule_number: RuleNumber, parameters: &Parameters, now: Now) {
+    pub(super) fn note_loss(&self, rule_number: RuleNumber, parameters: &Parameters, now: Now) {
+        self.note((rule_number, Cause::Loss), parameters, now);
+    }
+
+    pub(super) fn note_eviction(&self, rule_number: RuleNumber, parameters: &Parameters, now: Now) {
+        self.note((rule_number, Cause::Eviction), parameters, now);
+    }
+
+    fn note(&self, key: (RuleNumber, Cause), parameters: &Parameters, now: Now) {
         let mut new = self.new.lock();
-        let end_ns = new.entry(rule_number).or_default();
+        let end_ns = new.entry(key).or_default();
         *end_ns = now.unix_ns.saturating_add(parameters.lifetime_ns()).max(*end_ns);
     }
 
-    /// Extends the gap in `history` to `end_ns`, and by what enforced limits have dropped since the
-    /// last call. Returns its end.
-    pub(crate) fn extend(
-        &self,
-        history: &SharedHistory,
-        plan: &Plan,
-        now_ns: u64,
-        end_ns: u64,
-    ) -> u64 {
-        let is_enforced = |rule_number| plan.rule(rule_number).is_some_and(|it| !it.shadow);
+    /// Gives `history` what enforced limits have dropped since the last call.
+    pub(crate) fn record(&self, history: &SharedHistory, plan: &Plan, now_ns: u64) {
         history.with(|history| {
-            let new = self.new.lock().drain().filter(|it| is_enforced(it.0)).map(|it| it.1).max();
-            self.changes.fetch_add(new.is_some().into(), Ordering::Relaxed);
-            history.extend_gap(now_ns, end_ns.max(new.unwrap_or(0)))
-        })
+            let new = std::mem::take(&mut *self.new.lock());
+            for ((rule_number, cause), end_ns) in new {
+                let Some(rule) = plan.rule(rule_number).filter(|it| !it.shadow) else { continue };
+                let gap = match cause {
+                    Cause::Loss => Gap::Lost(RuleTag::from_id(rule.id)),
+                    Cause::Eviction => Gap::Evicted(RuleTag::from_id(rule.id)),
+                };
+                history.add_gap(gap, now_ns, end_ns);
+                self.changes.fetch_add(1, Ordering::Relaxed);
+            }
+        });
     }
 
-    /// How often [`Self::extend`] has found new drops.
+    /// A number that grows whenever [`Self::record`] finds new drops.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | admitted or denied a check | [lockouts](crate::lockout); the rule check calls them itself, since they change the verdict |
 //! | spent or returned units | lockouts, and the store's remembered usage |
-//! | dropped usage | [`gaps`] |
+//! | dropped or evicted usage | [`gaps`] |
 //! | come to differ from its peers | [repairs](crate::repairs) |
 //! | changed its footprint | the store's accounts, when the store closes the bucket |
 
@@ -36,7 +36,8 @@ impl BucketObserver for Reactions {
             BucketEvent::Returned => self.lockouts.forget_denials(id.hash),
             BucketEvent::ReturnCut => self.repairs.add_cut_return(id),
             BucketEvent::Raised => self.repairs.add(id),
-            BucketEvent::Dropped => self.gaps.note_drop(id.rule_number, parameters, now),
+            BucketEvent::Dropped => self.gaps.note_loss(id.rule_number, parameters, now),
+            BucketEvent::Evicted => self.gaps.note_eviction(id.rule_number, parameters, now),
             BucketEvent::InDebt { ticks } => {
                 self.statistics.note_debt(id.rule_number, ticks, parameters);
             }

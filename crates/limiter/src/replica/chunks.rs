@@ -38,7 +38,7 @@ impl Replica<'_> {
         theirs: &VersionVector,
         (scope, wanted): (ChunkScope, &dyn Fn(BucketId) -> bool),
     ) -> (MergeChunk, usize) {
-        self.extend_gap(now_ns, 0);
+        self.record_drops(now_ns);
         let (vector, end) = self.history.with(|history| history.origins.run(&parts));
         let is_enough = theirs.can_catch_up(&vector, self.horizon_ns(now_ns));
         let scope = if is_enough { scope } else { ChunkScope::All };

@@ -1,34 +1,51 @@
-//! Keeps a node that has dropped usage from claiming to be complete. See [`GAP_ORIGIN`].
+//! Keeps a node that has dropped usage from claiming to be complete. See [`Gap`].
 
 use super::handle::Replica;
-use crate::model::{Freshness, GAP_ORIGIN, VersionVector};
+use crate::model::{BucketId, BucketOwner, Freshness, Gap, RuleTag, VersionVector};
 use crate::store::Filling;
 
 impl Replica<'_> {
     /// Returns whether this node lacks usage that may still count, because some node had no room.
     pub fn has_gap(&self, now_ns: u64) -> bool {
-        self.extend_gap(now_ns, 0) > self.plan.store.now(now_ns).unix_ns
+        self.is_gap_in(now_ns, &self.own_gaps(now_ns))
     }
 
-    /// Returns the same for a state with `vector`.
+    /// Like [`Self::has_gap`], without the usage that limits have evicted.
+    pub fn has_lost_usage(&self, now_ns: u64) -> bool {
+        self.gaps_in(now_ns, &self.own_gaps(now_ns)).into_iter().any(Gap::is_fault)
+    }
+
+    /// Like [`Self::has_gap`], for a state with `vector`.
     pub fn is_gap_in(&self, now_ns: u64, vector: &VersionVector) -> bool {
-        vector.of(GAP_ORIGIN).gap_end_ns() > self.plan.store.now(now_ns).unix_ns
+        !self.gaps_in(now_ns, vector).is_empty()
     }
 
     /// Records that this node has taken a snapshot of a state with `vector`.
     pub fn inherit_gap(&self, now_ns: u64, vector: &VersionVector) {
-        self.extend_gap(now_ns, vector.of(GAP_ORIGIN).gap_end_ns());
+        for (gap, version) in vector.gaps(self.plan.store.now(now_ns).unix_ns) {
+            self.history.with(|history| history.add_gap(gap, now_ns, version.gap_end_ns()));
+        }
     }
 
     /// Returns a number that grows whenever this node drops usage of an enforced limit.
     pub fn gap_changes(&self, now_ns: u64) -> u64 {
-        self.extend_gap(now_ns, 0);
+        self.record_drops(now_ns);
         self.reactions.gaps.changes()
     }
 
-    /// Records that this node has merged all usage of a complete peer.
-    pub fn close_gap(&self) {
-        self.disown(GAP_ORIGIN);
+    /// Records that this node has merged all usage of a peer with the gaps `theirs`, in a merge that
+    /// began at `since_ns`. Of each gap that has not grown since, only what the peer lacks too remains.
+    pub fn close_gaps(&self, now_ns: u64, since_ns: u64, theirs: &VersionVector) {
+        let unix_ns = self.plan.store.now(now_ns).unix_ns;
+        for (own, version) in self.own_gaps(now_ns).gaps(unix_ns) {
+            if version.active_ns > since_ns || theirs.gaps(unix_ns).any(|it| it.0.covers(own)) {
+                continue;
+            }
+            self.disown(own.to_origin());
+            for (rest, version) in theirs.gaps(unix_ns).filter(|it| own.covers(it.0)) {
+                self.history.with(|history| history.add_gap(rest, now_ns, version.gap_end_ns()));
+            }
+        }
     }
 
     /// Returns whether a snapshot should be [loaded whole](Self::loading_whole). Full nodes have
@@ -47,7 +64,32 @@ impl Replica<'_> {
         Self { filling: Filling::Load, ..self }
     }
 
-    pub(super) fn extend_gap(&self, now_ns: u64, end_ns: u64) -> u64 {
-        self.reactions.gaps.extend(self.history, &self.plan, now_ns, end_ns)
+    /// Brings the gaps in the history up to date.
+    pub(super) fn record_drops(&self, now_ns: u64) {
+        self.reactions.gaps.record(self.history, &self.plan, now_ns);
+    }
+
+    /// The present gaps of a state with `vector`.
+    pub(super) fn gaps_in(&self, now_ns: u64, vector: &VersionVector) -> Vec<Gap> {
+        vector.gaps(self.plan.store.now(now_ns).unix_ns).map(|(gap, _)| gap).collect()
+    }
+
+    /// Whether the bucket `id` lies in one of `gaps`.
+    pub(super) fn is_in_gap(&self, gaps: &[Gap], id: BucketId) -> bool {
+        gaps.iter().any(|gap| {
+            gap.covers(match self.plan.rule(id.rule_number) {
+                None => Gap::Anywhere,
+                // No limit evicts a listed key.
+                Some(rule) if rule.owner_of(id.hash) == BucketOwner::Listed => {
+                    Gap::Lost(RuleTag::from_id(rule.id))
+                }
+                Some(rule) => Gap::Evicted(RuleTag::from_id(rule.id)),
+            })
+        })
+    }
+
+    fn own_gaps(&self, now_ns: u64) -> VersionVector {
+        self.record_drops(now_ns);
+        self.history.with(|history| history.origins.gaps())
     }
 }

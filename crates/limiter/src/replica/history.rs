@@ -124,7 +124,7 @@ impl Replica<'_> {
     /// Removes some expired rows and origins. If the tail exceeds its memory, this drops all of it
     /// and returns `true`. Call this about twice a second.
     pub fn tidy_history(&self, now_ns: u64) -> bool {
-        self.extend_gap(now_ns, 0);
+        self.record_drops(now_ns);
         // An origin stays for a while after it has ceased to count, so that no peer misses it.
         let since_ns = self.active_since_ns(now_ns, 2);
         self.history.with(|history| {

@@ -79,13 +79,19 @@ impl Replica<'_> {
             if chosen.needs_snapshot() && chunk.scope != ChunkScope::All {
                 continue;
             }
+            let base_gaps = match chosen {
+                MergeBase::Own => self.gaps_in(now_ns, &own_vector),
+                MergeBase::Theirs => self.gaps_in(now_ns, &chunk.vector),
+                MergeBase::Either | MergeBase::Fork => Vec::new(),
+            };
             let run = PartMerge {
                 now_ns,
                 parts,
                 own_vector: &own_vector,
                 chunk: &chunk,
                 their_remembered: &their_remembered,
-                base: self.base_of_run(now_ns, chosen, &own_vector, &chunk),
+                base: chosen,
+                base_gaps: &base_gaps,
             };
             let gained = self.merge_buckets(&run, &is_shared);
             self.record_merge(&run, &gained, since_ns);
@@ -122,25 +128,16 @@ impl Replica<'_> {
         chunk.remembered.iter().filter_map(load).collect()
     }
 
-    /// Returns the `chosen` base, unless that may lack usage which its vector names. The run is then
-    /// merged like a fork: each side adds the late rows of the other, and the larger sum stays.
-    fn base_of_run(
-        &self,
-        now_ns: u64,
-        chosen: MergeBase,
-        own_vector: &VersionVector,
-        chunk: &MergeChunk,
-    ) -> MergeBase {
-        match chosen {
-            // In a comparison, the late rows are so new that both sums are exact. If they differ,
-            // the smaller one lacks usage.
-            MergeBase::Either if chunk.scope == ChunkScope::AntiEntropy => MergeBase::Fork,
-            // A state with a gap has dropped usage for want of room. It must not replace usage that
-            // the other one has.
-            MergeBase::Theirs if self.is_gap_in(now_ns, &chunk.vector) => MergeBase::Fork,
-            MergeBase::Own if self.is_gap_in(now_ns, own_vector) => MergeBase::Fork,
-            _ => chosen,
-        }
+    /// Returns the base of `run`, unless that may lack usage of the bucket `id` which its vector names.
+    /// The bucket is then merged like a fork: each side adds the late rows of the other, and the larger
+    /// sum stays.
+    pub(super) fn sound_base(&self, run: &PartMerge<'_>, id: BucketId) -> MergeBase {
+        // In a comparison, the late rows are so new that both sums are exact. If they differ, the
+        // smaller one lacks usage.
+        let is_compared =
+            run.base == MergeBase::Either && run.chunk.scope == ChunkScope::AntiEntropy;
+        // What one side has dropped for want of room must not replace usage that the other one has.
+        if is_compared || self.is_in_gap(run.base_gaps, id) { MergeBase::Fork } else { run.base }
     }
 
     /// Merges the buckets of `run`, and returns the rows that this node has gained.
@@ -159,8 +156,9 @@ impl Replica<'_> {
             |shard, id| gained.extend(self.merge_bucket(shard, run, *id, &own_rows)),
         );
         // A comparison may also have brought usage that no late row explains.
-        if run.chunk.scope == ChunkScope::AntiEntropy && run.base == MergeBase::Fork {
-            gained.extend(missed_rows(run, &own_rows));
+        if run.chunk.scope == ChunkScope::AntiEntropy {
+            let is_forked = |row: &TailRow| self.sound_base(run, row.bucket) == MergeBase::Fork;
+            gained.extend(missed_rows(run, &own_rows).filter(is_forked));
         }
         gained
     }
@@ -179,7 +177,9 @@ impl Replica<'_> {
             // The buckets that a snapshot leaves out are full at the peer, perhaps after a reset, and
             // that replaces their usage here too. It says nothing of a limit that the peer lacks.
             let stored = self.buckets_in(run.now_ns, &run.parts);
-            ids.extend(stored.into_iter().filter(|id| is_shared(id.rule_number)));
+            let is_replaced =
+                |id: &BucketId| is_shared(id.rule_number) && !self.is_in_gap(run.base_gaps, *id);
+            ids.extend(stored.into_iter().filter(is_replaced));
         }
         sort_buckets(&mut ids);
         ids

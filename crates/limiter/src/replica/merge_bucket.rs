@@ -10,8 +10,8 @@ use super::chunks::{counts, of_bucket};
 use super::handle::Replica;
 use crate::bucket::{MergeSide, PublishedUsage, ReplicatedBucket, Sides};
 use crate::model::{
-    BucketId, ChunkScope, MergeBase, MergeChunk, SaveScope, SnapshotEntry, TailRow, VersionVector,
-    When,
+    BucketId, ChunkScope, Gap, MergeBase, MergeChunk, SaveScope, SnapshotEntry, TailRow,
+    VersionVector, When,
 };
 use crate::reactions;
 use crate::store::{Filling, LockedShard, RememberedSide, RememberedUsage};
@@ -27,6 +27,8 @@ pub(super) struct PartMerge<'a> {
     pub(super) their_remembered: &'a BTreeMap<BucketId, RememberedUsage>,
     /// [`Replica::base_of_bucket`] has the exceptions for single buckets.
     pub(super) base: MergeBase,
+    /// The gaps of the side that is the base.
+    pub(super) base_gaps: &'a [Gap],
 }
 
 /// What both sides have of one bucket before the merge.
@@ -85,7 +87,7 @@ impl Replica<'_> {
             None => (BucketSides::without_parameters(run, id, rows), None),
         };
         store_merged(shard, run, id, &sides, accepted);
-        update_remembered(shard, run, id, &sides);
+        update_remembered(shard, self.sound_base(run, id), id, &sides);
         sides.late.theirs
     }
 
@@ -131,14 +133,15 @@ impl Replica<'_> {
         // replace what this node has, so the larger usage stays.
         let is_in_journal =
             sides.remembering.is_some() || bucket.parameters.is_in(SaveScope::Lasting);
-        if run.base == MergeBase::Theirs && !is_in_journal && !sides.own_entries.is_empty() {
+        let base = self.sound_base(run, bucket.id);
+        if base == MergeBase::Theirs && !is_in_journal && !sides.own_entries.is_empty() {
             return MergeBase::Fork;
         }
-        run.base
+        base
     }
 
-    /// Whether this node does without the `merged` usage, and counts it as dropped. It does if the
-    /// usage finds room only by evicting other buckets, and is so light that it could be evicted too.
+    /// Whether this node does without the `merged` usage, and counts it as evicted. It does if the
+    /// usage finds room only by evicting other buckets, and is so light that it would soon go too.
     /// Full nodes would otherwise trade the keys of a flood for each other's.
     fn declines(
         &self,
@@ -152,6 +155,11 @@ impl Replica<'_> {
         }
         // A key with published usage or demand is in use here, and no mere key of the peer's flood.
         if !sides.own_entries.is_empty() {
+            return false;
+        }
+        // A block is one unit in a long log, so it always looks light. It gets room, and goes first
+        // next time if it is the least valuable.
+        if self.plan.blocking_rule(bucket.id.rule_number).is_some() {
             return false;
         }
         let rule = self.plan.rule(bucket.id.rule_number);
@@ -284,12 +292,12 @@ fn write_merged(bucket: &mut ReplicatedBucket<'_>, merged: PublishedUsage, late:
 /// Brings what the bucket `id` remembers of a former quota up to date, if it remembers anything.
 fn update_remembered(
     shard: &mut LockedShard<'_>,
-    run: &PartMerge<'_>,
+    base: MergeBase,
     id: BucketId,
     sides: &BucketSides<'_>,
 ) {
     if let Some(remembering) = &sides.remembering {
-        shard.merge_remembered(id, remembering.sides, run.base);
+        shard.merge_remembered(id, remembering.sides, base);
         return;
     }
     // With nothing to compare, the late rows count as their deltas would have.

@@ -184,6 +184,12 @@ impl LockedShard<'_> {
         self.store_bare(found, cost);
     }
 
+    /// Tells eviction that the bucket `id` is in use, although a check has spent nothing in it.
+    #[inline(always)]
+    pub(crate) fn note_denied(&mut self, id: BucketId) {
+        self.shard.touch(id);
+    }
+
     /// Applies a peer's delta, if that changes nothing but the usage of a bare bucket. Such a delta
     /// forces no flush. Returns `None` if it has changed nothing.
     #[inline(always)]

@@ -13,9 +13,9 @@ const MEMORY: u64 = 1 << 20;
 /// Several times as many keys as fit.
 const FLOOD: u64 = 60_000;
 
-/// A limit whose name is its endpoint.
+/// A limit whose name is its endpoint, and which does not evict.
 fn limit(name: &str, quota: &Quota) -> Limit {
-    Limit::new(name, quota.clone()).with_selector(at(name))
+    Limit::new(name, quota.clone()).with_selector(at(name)).with_eviction(false)
 }
 
 fn plan_of(limits: Vec<Limit>) -> Plan {
@@ -254,7 +254,7 @@ fn eviction_drops_the_keys_that_have_used_the_least() {
 #[test]
 fn a_flood_of_heavier_keys_does_not_hide_a_steady_key() {
     for (name, quota) in each(20, DAY) {
-        for cost in [1, 3, 10] {
+        for cost in [1, 3, 10, 15] {
             let limiter = Limiter::new(evicting(&quota), store(MEMORY / 4));
             spend(&limiter, "flooded", ("flood", FLOOD / 8), cost);
             let tenth = limiter.usage().entries / 10;
@@ -283,10 +283,10 @@ fn reloads_during_a_flood_do_not_hide_a_steady_key() {
 }
 
 #[test]
-fn eviction_spares_heavy_listed_and_reserved_keys() {
+fn eviction_spares_heavier_listed_and_reserved_keys() {
     for (name, quota) in each(10, DAY) {
         let limiter = start(with_customers(evicting(&quota), 1));
-        for (prefix, cost) in [("heavy", 6), ("half", 5), ("customer", 1)] {
+        for (prefix, cost) in [("heavy", 7), ("half", 5), ("customer", 1)] {
             spend(&limiter, "flooded", (prefix, 1), cost);
         }
         let [_, settled] = ["open", "settled"].map(|key| {
@@ -299,13 +299,12 @@ fn eviction_spares_heavy_listed_and_reserved_keys() {
         });
         let costs = Request::check(b"", b"").with_cost(1).costs;
         limiter.settle_reservation(START, settled.id, &Settlement::Commit(costs)).unwrap();
-        assert!(flood(&limiter, 6) < FLOOD / 2, "{name}: `when_full` applies");
+        assert_eq!(flood(&limiter, 6), FLOOD, "{name}");
         assert_eq!(
-            ["heavy0", "customer0", "open"].map(|it| left(&limiter, it)),
-            [4, 9, 9],
+            ["heavy0", "customer0", "open", "half0", "settled"].map(|it| left(&limiter, it)),
+            [3, 9, 9, 10, 10],
             "{name}"
         );
-        assert_eq!(limiter.plan().rules()[0].evicted_count(), 2, "{name}");
     }
 }
 

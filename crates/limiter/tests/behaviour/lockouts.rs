@@ -205,7 +205,8 @@ fn a_flood_neither_starts_nor_drops_a_block() {
 
 #[test]
 fn without_room_for_a_block_the_limit_still_denies() {
-    let limiter = start(plan(Limit::new("l", bucket(1, 1, DAY))), WhenFull::Deny);
+    let limiter =
+        start(plan(Limit::new("l", bucket(1, 1, DAY)).with_eviction(false)), WhenFull::Deny);
     let keys = || (0..60_000).map(|n| n.to_string());
     let stored: Vec<_> = keys().filter(|key| check(&limiter, START, key).allowed).collect();
     let full_before = limiter.counts().full;

@@ -13,6 +13,7 @@ mod concurrency;
 mod conditions;
 mod customers;
 mod denials;
+mod eviction;
 mod exact;
 mod floods;
 mod held;

@@ -6,7 +6,7 @@ use limiter::{
     Verdict, Wait, WhenFull,
 };
 
-use crate::support::{DAY, HOUR, MS, SECOND, START, bucket, submit};
+use crate::support::{DAY, HOUR, MS, SECOND, START, bucket, check, submit};
 
 /// The parameters of `CL.THROTTLE key max_burst count seconds`.
 fn throttle(max_burst: u64, count: u64, seconds: u64) -> Terms {
@@ -271,7 +271,7 @@ fn a_flood_of_keys_stays_within_the_memory_and_is_swept() {
                 most = most.max(usage.entries);
             }
         }
-        assert!(most > 4 && limiter.counts().full > 0, "{most}");
+        assert!(most > 4 && limiter.plan().rules()[0].evicted_count() > 0, "{most}");
         assert!(kinds != 1 || most * 430 > memory_bytes, "{most} keys in {memory_bytes}");
         let now_ns = START + HOUR;
         for _ in 0..3 {
@@ -287,7 +287,12 @@ fn a_flood_of_keys_stays_within_the_memory_and_is_swept() {
 
 #[test]
 fn keys_with_equal_parameters_share_an_overflow_bucket() {
+    // The per-request limit finds nothing of its own to evict.
     let limiter = within(1 << 30, Some(64), WhenFull::Overflow);
+    let kept = Limit::new("kept", bucket(1, 1, DAY)).with_eviction(false);
+    limiter.replace(START, Plan::compile(vec![kept.clone()], Unmatched::Allow).unwrap()).unwrap();
+    (0..64).for_each(|n| _ = check(&limiter, START, &n.to_string()));
+    limiter.replace(START, plan(vec![kept])).unwrap();
     let terms = throttle(1, 1, 3_600);
     for n in 0..1_000 {
         passes(&limiter, START, &format!("old-{n}"), terms, 2);

@@ -260,7 +260,7 @@ fn the_overflow_bucket_is_kept_too() {
     }
     assert!(limiter.counts().full > 0);
     assert_eq!(passes(&limiter, START, "late", 20), 0, "the fillers used the shared bucket up");
-    replace(&limiter, START, one(bucket(15, 1, HOUR)));
+    replace(&limiter, START, plan(vec![Limit::new("l", bucket(15, 1, HOUR)).with_eviction(false)]));
     let late = passes(&limiter, START, "late", 20);
     assert!(late <= 5, "{late}");
     replace(&limiter, START, plan(vec![Limit::new("m", bucket(10, 1, HOUR))]));

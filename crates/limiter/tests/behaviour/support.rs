@@ -28,8 +28,9 @@ pub(crate) fn limiter(limits: Vec<Limit>) -> Limiter {
     bounded(limits, 1 << 20, WhenFull::Overflow)
 }
 
-/// A limiter that holds at most `entries_max` entries.
+/// A limiter that holds at most `entries_max` entries, and evicts none.
 pub(crate) fn bounded(limits: Vec<Limit>, entries_max: u64, when_full: WhenFull) -> Limiter {
+    let limits = limits.into_iter().map(|it| it.with_eviction(false)).collect();
     let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
     let entries_max = Some(entries_max);
     Limiter::new(

@@ -188,7 +188,9 @@ impl ClusterNode {
             if tries_another {
                 return Ok(());
             }
-            cx.outbox.event(ClusterEvent::JoinedWithGap);
+            if cx.limiter.replica().has_lost_usage(cx.now_ns) {
+                cx.outbox.event(ClusterEvent::JoinedWithGap);
+            }
         }
         self.finish_merge(peer, is_snapshot, size, names);
         Ok(())

@@ -363,7 +363,7 @@ impl ClusterNode {
             log_bytes: (replication.sender.log().bytes() + replication.received.bytes()) as u64,
             handshakes: self.handshakes.len(),
             tail_bytes: cx.limiter.replica().tail_bytes() as u64,
-            has_gap: cx.limiter.replica().has_gap(now_ns),
+            has_gap: cx.limiter.replica().has_lost_usage(now_ns),
             fetching: self.limits.names(self.merges.fetches.pending()),
             retains_tail: now_ns < self.retention.retain_until_ns(),
             counts: cx.counts,

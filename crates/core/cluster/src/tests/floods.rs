@@ -57,7 +57,7 @@ impl Flood {
         let overrides = vec![Override::new(selector, self.quota.clone())];
         let limits = vec![
             limit("flooded", &self.quota).with_overrides(overrides).with_eviction(self.evicts),
-            limit("login", &quotas(5)[0]),
+            limit("login", &quotas(5)[0]).with_eviction(false),
         ];
         Plan::compile(limits, Unmatched::Allow).unwrap()
     }

@@ -1,6 +1,9 @@
 //! A member that had no room for some usage does not pass its gap on.
 
-use limiter::{Limit, Plan, Unmatched};
+use std::time::Duration;
+
+use limiter::internals::segment_end;
+use limiter::{Limit, Lockout, Op, Operation, Override, Plan, Quota, Request, Selector, Unmatched};
 
 use super::disk::{Disk, quotas};
 use super::network::{Network, config, hourly};
@@ -13,7 +16,8 @@ const LARGE: u64 = 1 << 20;
 const KEYS: usize = 150;
 
 fn start(net: &mut Network, name: &'static str, memory_bytes: u64) {
-    let plan = Plan::compile(vec![Limit::new("l", quotas()[0].clone())], Unmatched::Allow).unwrap();
+    let limit = Limit::new("l", quotas()[0].clone()).with_eviction(false);
+    let plan = Plan::compile(vec![limit], Unmatched::Allow).unwrap();
     net.start_within(name, config(name, 3), (plan, memory_bytes));
 }
 
@@ -96,7 +100,7 @@ fn a_restart_with_more_memory_closes_the_gap() {
 fn a_gap_ends_when_its_usage_has_expired() {
     let mut net = Network::new();
     for (name, bytes) in [("a", SMALL), ("b", LARGE)] {
-        let plan = Plan::compile(vec![hourly("l")], Unmatched::Allow).unwrap();
+        let plan = Plan::compile(vec![hourly("l").with_eviction(false)], Unmatched::Allow).unwrap();
         net.start_within(name, config(name, 2), (plan, bytes));
     }
     net.run(2 * SECOND);
@@ -108,20 +112,171 @@ fn a_gap_ends_when_its_usage_has_expired() {
 }
 
 #[test]
-fn eviction_makes_a_gap_and_a_shadow_limit_does_not() {
+fn eviction_makes_a_gap_without_a_warning_and_a_shadow_limit_makes_none() {
     for shadow in [false, true] {
         let mut net = Network::new();
         for (name, bytes) in [("a", SMALL), ("b", LARGE)] {
-            let plan = Plan::compile(
-                vec![hourly("l").with_shadow(shadow).with_eviction(true)],
-                Unmatched::Allow,
-            );
+            let plan = Plan::compile(vec![hourly("l").with_shadow(shadow)], Unmatched::Allow);
             net.start_within(name, config(name, 2), (plan.unwrap(), bytes));
         }
         net.run(2 * SECOND);
         (0..KEYS).for_each(|key| _ = net.spend_key("b", key.to_string().as_bytes(), 1));
         net.run(SECOND);
         assert!(entries(&net, "a") < KEYS);
-        assert_eq!(net.status("a").has_gap, !shadow);
+        assert_eq!(net.nodes["a"].limiter.replica().has_gap(net.now_ns), !shadow);
+        assert!(!net.status("a").has_gap);
+    }
+}
+
+/// Holds some hundred keys.
+const MEDIUM: u64 = 20_000;
+
+/// The limits `pages` and `api`, whose names are their endpoints. `pages` lists the key `vip`.
+fn start_site(net: &mut Network, name: &'static str, evicts: bool, memory_bytes: u64) {
+    let quota = &quotas()[0];
+    let limit = |name: &str| {
+        Limit::new(name, quota.clone()).with_selector(Selector::default().with_endpoints([name]))
+    };
+    let vip = Override::new(Selector::default().with_keys(["vip"]), quota.clone());
+    let pages = limit("pages").with_overrides([vip]);
+    let pages = if evicts { pages } else { pages.with_eviction(false) };
+    let plan = Plan::compile(vec![pages, limit("api")], Unmatched::Allow).unwrap();
+    net.start_within(name, config(name, 3), (plan, memory_bytes));
+}
+
+fn request<'a>(limit: &'a str, key: &'a str) -> Request<'a> {
+    Request::check(limit.as_bytes(), key.as_bytes())
+}
+
+fn debit(net: &mut Network, name: &str, request: Request<'_>) {
+    net.nodes[name].limiter.decide(net.now_ns, &request.with_op(Op::Debit)).unwrap();
+}
+
+fn left(net: &Network, name: &str, request: Request<'_>) -> u64 {
+    let decision = net.nodes[name].limiter.decide(net.now_ns, &request.with_op(Op::Peek));
+    decision.unwrap().verdict.remaining.unwrap()
+}
+
+/// Three members whose limit `pages` has had too many keys, after `ann` and `vip` have spent all.
+fn flooded_site(evicts: bool, memory_bytes: [u64; 3]) -> Network {
+    let (mut net, names) = (Network::new(), ["a", "b", "c"]);
+    for (name, bytes) in names.into_iter().zip(memory_bytes) {
+        start_site(&mut net, name, evicts, bytes);
+    }
+    net.run(5 * SECOND);
+    debit(&mut net, "a", request("api", "ann").with_cost(300));
+    debit(&mut net, "a", request("pages", "vip").with_cost(300));
+    for key in 0..1_500 {
+        debit(&mut net, names[key % 3], request("pages", &key.to_string()));
+        net.run(if key % 30 == 0 { 200 * MS } else { 0 });
+    }
+    net.run(5 * SECOND);
+    net
+}
+
+/// One gap stood for all limits, so the returning member kept its larger usage, and spread it.
+#[test]
+fn a_flood_undoes_no_reset_in_another_limit_or_of_a_listed_key() {
+    for evicts in [true, false] {
+        let mut net = flooded_site(evicts, [MEDIUM; 3]);
+        assert!(net.nodes["a"].limiter.replica().has_gap(net.now_ns));
+        let disk = Disk::save(&mut net, "c");
+        net.crash("c");
+        net.run(SECOND);
+        let keys = [("api", "ann"), ("pages", "vip")];
+        for (limit, key) in keys {
+            let reset = Operation::Reset { request: request(limit, key), limit: None };
+            assert_eq!(net.operate("a", &reset).unwrap().units, 300);
+        }
+        net.run(2 * SECOND);
+        // Without the rows, only a snapshot can bring the member up to date.
+        for name in ["a", "b"] {
+            net.nodes[name].limiter.replica().drop_tail(|_, it| segment_end(it.seen));
+        }
+        start_site(&mut net, "c", evicts, MEDIUM);
+        disk.load(&mut net, "c");
+        net.run(15 * SECOND);
+        for (name, (limit, key)) in
+            ["a", "b", "c"].into_iter().flat_map(|it| keys.map(|key| (it, key)))
+        {
+            assert_eq!(left(&net, name, request(limit, key)), 300, "{key} at {name}, {evicts}");
+        }
+        assert_eq!(["a", "b", "c"].map(|it| net.status(it).has_gap), [!evicts; 3]);
+        assert_eq!(net.node("c").events.contains(&ClusterEvent::JoinedWithGap), !evicts);
+    }
+}
+
+#[test]
+fn peers_that_have_evicted_erase_no_usage_of_a_larger_member() {
+    let mut net = flooded_site(true, [MEDIUM, MEDIUM, LARGE]);
+    let disk = Disk::save(&mut net, "c");
+    net.crash("c");
+    net.run(SECOND);
+    debit(&mut net, "a", request("api", "bob"));
+    net.run(2 * SECOND);
+    for name in ["a", "b"] {
+        net.nodes[name].limiter.replica().drop_tail(|_, it| segment_end(it.seen));
+    }
+    start_site(&mut net, "c", true, LARGE);
+    disk.load(&mut net, "c");
+    await_ready(&mut net, "c");
+    assert!(entries(&net, "a") < 1_000);
+    assert_eq!(entries(&net, "c"), 1_503);
+}
+
+#[test]
+fn peers_that_have_only_evicted_end_the_warning_after_a_damaged_journal() {
+    let mut net = flooded_site(true, [MEDIUM; 3]);
+    let disk = Disk::save(&mut net, "c");
+    net.crash("c");
+    start_site(&mut net, "c", true, MEDIUM);
+    disk.load(&mut net, "c");
+    let unix_ns = net.unix_ms("c") * MS;
+    net.nodes["c"].limiter.saver().note_loss(net.now_ns, unix_ns);
+    assert!(net.status("c").has_gap);
+    net.run(5 * SECOND);
+    assert!(!net.status("c").has_gap && net.nodes["c"].limiter.replica().has_gap(net.now_ns));
+}
+
+/// The small member gets more blocks than it holds: in deltas, and again in snapshots and comparisons.
+#[test]
+fn blocks_that_a_peer_sends_back_displace_no_longer_one() {
+    let start = |net: &mut Network, name, bytes| {
+        let lockout = Lockout::new([2, 600].map(Duration::from_mins).into()).unwrap();
+        let quota = Quota::SlidingLog { limit: 1, period_ns: 30 * SECOND };
+        let limit = Limit::new("l", quota).with_lockout(lockout);
+        net.start_within(
+            name,
+            config(name, 2),
+            (Plan::compile(vec![limit], Unmatched::Allow).unwrap(), bytes),
+        );
+    };
+    let exceed = |net: &mut Network, keys: &[String]| {
+        for key in keys {
+            debit(net, "b", request("", key).with_cost(2));
+            net.spend_key("b", key.as_bytes(), 1);
+        }
+        net.run(200 * MS);
+    };
+    let mut net = Network::new();
+    start(&mut net, "a", 4 * MEDIUM);
+    start(&mut net, "b", 4 * LARGE);
+    net.run(2 * SECOND);
+    exceed(&mut net, &["guesser".into()]);
+    net.run(121 * SECOND);
+    exceed(&mut net, &["guesser".into()]);
+    for round in 0..50 {
+        exceed(&mut net, &Vec::from_iter((0..30).map(|n| format!("{round}-{n}"))));
+    }
+    net.run(35 * SECOND);
+    for is_restarted in [false, true] {
+        if is_restarted {
+            net.crash("a");
+            start(&mut net, "a", 4 * MEDIUM);
+            net.run(20 * SECOND);
+        }
+        let is_blocked = |key| left(&net, "a", request("", key)) == 0;
+        assert_eq!(["guesser", "49-0", "0-0", "user"].map(is_blocked), [true, true, false, false]);
+        assert!(!net.status("a").has_gap);
     }
 }

@@ -1,9 +1,9 @@
-//! What the line `fit_limits = true` adds to the fingerprint. Nothing here decides a check.
+//! What the line `fit_limits = true` adds to the fingerprint.
 //!
 //! Members of different releases compare that hash, so its form is frozen. The form has one `when_late`
 //! for a whole limit, and marks a bucket that stays out of it by an overdraft of 0.
 
-use limiter::internals::{BucketFit, Fitting, Implied, Leeway, QuotaFit};
+use limiter::internals::{BucketFit, Fitting, Leeway, QuotaFit};
 use limiter::{Overdraft, Quota, WhenLate};
 
 use super::limits::has_slots;
@@ -20,8 +20,7 @@ pub(super) fn state_eviction(parsed: &mut ParsedLimit<'_>, fitting: &Fitting) {
         has_slots(quota) || (counts_units(quota) && fit.may_guard_login(quota))
     };
     if rules.iter().any(|(quota, _)| counts_units(quota)) && !rules.iter().any(is_barred) {
-        let implied = Implied { eviction: false, ..limit.implied() };
-        parsed.limit = limit.clone().with_implied(implied);
+        parsed.limit = limit.clone().with_eviction(limit.evicts());
     }
 }
 

@@ -73,7 +73,7 @@ pub(crate) struct CustomerSettings {
     file: Spanned<PathBuf>,
     columns: Vec<(Spanned<String>, String)>,
     plans: Vec<ParsedPlan>,
-    pub(super) deny_in_overrides: bool,
+    pub(super) deny_in_overrides: Option<bool>,
 }
 
 /// A plan with the positions of its values.
@@ -111,7 +111,7 @@ impl CustomerSettings {
         let columns = section.take_string_table("columns", problems).unwrap_or_default();
         let plans = section.take_sections("plan", &PLAN, problems).unwrap_or_default();
         let deny_in_overrides =
-            section.take_bool("deny_in_overrides", problems).is_none_or(Spanned::into_inner);
+            section.take_bool("deny_in_overrides", problems).map(Spanned::into_inner);
         let dependent = ["columns", "plan", "deny_in_overrides"];
         for name in dependent.into_iter().filter(|_| !section.has("customers")) {
             if let Some(span) = section.name_span(name) {

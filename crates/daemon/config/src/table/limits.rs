@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use limiter::internals::{CountedEvent, DEFAULT_UNIT, Implied, LimitSetting, RuleAt};
+use limiter::internals::{CountedEvent, DEFAULT_UNIT, LimitSetting, RuleAt};
 use limiter::{Limit, Missing, Override, PlanError, Quota, WhenIsolated};
 use toml::Spanned;
 use toml::de::DeTable;
@@ -63,7 +63,7 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("count", "count = { status = [401] }"),
         Setting::plain("status", "status = 403"),
         Setting::plain("shadow", "shadow = true"),
-        Setting::plain("evict", "evict = true"),
+        Setting::plain("evict", "evict = false"),
         Setting::plain("lockout", r#"lockout = ["1m", "15m", "1h"]"#),
         Setting::plain("lockout_forget_after", r#"lockout_forget_after = "24h""#),
         Setting::plain("share", r#"share = "all""#),
@@ -370,7 +370,7 @@ fn read_limit<'v>(
     let ipv4_prefix = read_ipv4_prefix(&mut section, problems);
     let ipv6_prefix = read_ipv6_prefix(&mut section, problems);
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
-    let evict = section.take_bool("evict", problems).map_or(!is_exact, Spanned::into_inner);
+    let evict = section.take_bool("evict", problems).map(Spanned::into_inner);
     let lockout = read_lockout(&mut section, problems);
     let mut overdraft = OverdraftSettings::read(&mut section, problems);
     let is_undivided =
@@ -403,10 +403,10 @@ fn read_limit<'v>(
         .with_when_isolated(when_isolated)
         .with_on_expiry(reservations.on_expiry)
         .with_exact(is_exact)
-        .with_per_node(is_per_node)
-        .with_eviction(evict)
-        .with_deny_in_overrides(customers.as_ref().is_some_and(|it| it.deny_in_overrides))
-        .with_implied(implied(tables[0]));
+        .with_per_node(is_per_node);
+    let denies_in_overrides = customers.as_ref().and_then(|it| it.deny_in_overrides);
+    limit = denies_in_overrides.into_iter().fold(limit, Limit::with_deny_in_overrides);
+    limit = evict.into_iter().fold(limit, Limit::with_eviction);
     limit = missing.into_iter().fold(limit, Limit::with_missing);
     limit = ipv4_prefix.into_iter().fold(limit, Limit::with_ipv4_prefix);
     limit = lockout.into_iter().fold(limit, Limit::with_lockout);
@@ -428,11 +428,6 @@ fn read_limit<'v>(
         fitted_hosts: None,
         customers,
     })
-}
-
-fn implied(limit: &DeTable<'_>) -> Implied {
-    let lacks = |setting: &str| limit.get(setting).is_none();
-    Implied { eviction: lacks("evict"), deny_in_overrides: lacks("deny_in_overrides") }
 }
 
 fn read_override<'v>(

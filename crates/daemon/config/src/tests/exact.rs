@@ -27,6 +27,17 @@ fn an_exact_limit_fails_closed_unless_it_says_otherwise() {
     }
 }
 
+/// A written `true` also makes a limit lenient, so the default must not become one.
+#[test]
+fn only_a_limit_that_is_not_exact_evicts_by_default() {
+    let exact = file("rate = \"5/h\"", VOTERS);
+    for (text, evicts) in [(exact.replace("exact = true", ""), true), (exact, false)] {
+        let config = accepted(&text);
+        let limit = &config.plan.limits()[0];
+        assert_eq!((limit.evicts(), limit.written_eviction()), (evicts, None));
+    }
+}
+
 #[test]
 fn what_cannot_work_is_refused() {
     let (rate, long_log) = ("rate = \"5/h\"", "algorithm = \"sliding-log\"\nlimit = \"101 per h\"");

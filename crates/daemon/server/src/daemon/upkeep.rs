@@ -163,7 +163,7 @@ async fn warn_when_full(node: Arc<Node>, mut shutdown: Shutdown) {
                 entries_max = node.limiter().usage().entries_max,
                 largest_limit = node.limiter().occupancy().largest.map(|(name, _)| name),
                 "the memory is full of keys in use: new keys are answered by `when_full`; raise \
-                 `max` in [memory], or give the limit `evict = true`"
+                 `max` in [memory]"
             );
             reported = full;
         }

@@ -142,13 +142,13 @@ impl ReplicatedBucket<'_> {
         true
     }
 
-    /// Returns whether `usage` has no room and could be evicted anyway. It then counts as dropped.
+    /// Returns whether `usage` is light and has no room. It then counts as evicted.
     pub(crate) fn declines_light(&self, usage: &PublishedUsage) -> bool {
         let is_light =
             self.parameters.is_light(usage.total.missing(self.parameters, self.now).into());
         let declines = is_light && !self.has_room(usage.total.footprint());
         if declines {
-            self.report(BucketEvent::Dropped);
+            self.report(BucketEvent::Evicted);
         }
         declines
     }

@@ -3,6 +3,7 @@
 //! Such a limit is a *bystander*: it passes the check, spends nothing and reports no quota. So its
 //! lock need not last for the check. A report that slips in between has simply come later.
 
+use crate::bucket::Spent;
 use crate::check::callers::Callers;
 use crate::check::context::Stages;
 use crate::check::intent::{Intent, RuleMatch, RuleOutcome};
@@ -26,16 +27,21 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         let hash = hash?;
         // A table of customers may deny the key.
-        rule.allowance_of(hash).parameters()?;
+        let parameters = rule.allowance_of(hash).parameters()?;
+        let id = BucketId { rule_number: rule.rule_number, hash };
         let store = &self.state.store;
         let mut shard = store.lock(store.shard_of(hash), self.now_ns, self.plan).ok()?;
         let is_unknown = !shard.has_record(hash)
-            && !shard.remembers(BucketId { rule_number: rule.rule_number, hash })
+            && !shard.remembers(id)
             // A block can outlast the usage that has caused it.
             && shard.lockout_standing(rule, hash).blocked_for == Wait::ZERO;
         let has_whole_limit =
             !shard.replicates() || rule.is_per_node || shard.peers().has_whole_limit(self.now_ns);
-        (is_unknown && has_whole_limit).then_some(())
+        // Without room, the caller's earlier reports have gone to the overflow bucket.
+        (is_unknown
+            && has_whole_limit
+            && shard.could_book(id, Spent::Nothing.growth(parameters, 1)))
+        .then_some(())
     }
 
     /// Counts the check in a bystander, and returns its verdict.

@@ -1,13 +1,14 @@
 //! The rule check on a member that has no hot row or no waiting place for it.
 //!
-//! A limit that evicts may forget the first half of a key anyway. So it admits that half without
-//! its peers, instead of denying new users during a flood. A limit with an overdraft does the same
-//! while the peers are behind, because too much traffic must not cause an outage.
+//! A *lenient* limit admits the first half of a key without its peers, instead of denying new users
+//! during a flood. A limit with an overdraft does the same while the peers are behind, because too much
+//! traffic must not cause an outage.
 
 use super::{Counting, RuleCheck};
 use crate::bucket::{ReplicatedBucket, SyncEvent};
 use crate::check::intent::Intent;
 use crate::model::{Op, WhenIsolated};
+use crate::plan::Plan;
 use crate::store::LockedShard;
 
 impl<'p> RuleCheck<'p> {
@@ -19,13 +20,18 @@ impl<'p> RuleCheck<'p> {
         intent: &Intent,
     ) -> bool {
         shard.replicated(&mut self.bucket).count(SyncEvent::RowsFull);
+        // A check of such a limit needs no row, and would not see a report in the overflow bucket.
+        if intent.op == Op::Debit && self.matched.rule.count.is_some() {
+            self.counting = Counting::Local;
+            return true;
+        }
         let now_ns = shard.now.ns;
         let is_isolated = shard.peers().is_isolated(now_ns);
         if intent.op != Op::Check
             || (is_isolated && self.matched.rule.when_isolated != WhenIsolated::Split)
         {
             return false;
-        } else if self.stays_evictable(shard, intent) || self.outruns_peers(shard, intent) {
+        } else if self.passes_leniently(shard, intent) || self.outruns_peers(shard, intent) {
             self.counting = Counting::Local;
             return true;
         }
@@ -34,14 +40,31 @@ impl<'p> RuleCheck<'p> {
         used_after(&bucket, self.matched.cost) > bucket.parameters.full()
     }
 
-    /// Whether eviction could drop the bucket, even after this check has passed.
+    /// Whether the limit is lenient, and the bucket is still light after this check has passed.
     #[cold]
-    pub(super) fn stays_evictable(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+    pub(super) fn passes_leniently(
+        &mut self,
+        shard: &mut LockedShard<'p>,
+        intent: &Intent,
+    ) -> bool {
         let is_spared = intent.is_reservation || self.bucket.record.own.is_some();
-        let bucket = shard.replicated(&mut self.bucket);
         !is_spared
-            && self.matched.rule.may_evict(bucket.id.hash)
-            && stays_light(&bucket, self.matched.cost)
+            && self.is_lenient(shard.plan)
+            && stays_light(&shard.replicated(&mut self.bucket), self.matched.cost)
+    }
+
+    /// Whether the key's usage may stay unknown to the peers. Eviction alone does not allow that: it
+    /// gives a guesser one try for a whole table of keys, and this gives half a bucket on each member.
+    pub(super) fn is_lenient(&self, plan: &Plan) -> bool {
+        let rule = self.matched.rule;
+        let Some(limit) = plan.limits().get(rule.at.limit) else { return false };
+        // A quick bucket with `when_late` may get more than that anyway. An endpoint may be a login.
+        let serves_pages = || {
+            let own = rule.at.override_index.map(|index| &limit.overrides[index].selector);
+            let mut selectors = own.into_iter().chain([&limit.selector]);
+            rule.can_be_sampled() && selectors.all(|it| it.endpoints().next().is_none())
+        };
+        rule.may_evict(self.bucket.id.hash) && limit.evicts.unwrap_or_else(serves_pages)
     }
 
     /// Whether the rows are taken by usage that waits for slow peers, and this key can do without one.

@@ -150,11 +150,10 @@ impl<'p> RuleCheck<'p> {
         if self.is_short() {
             self.pass_late(request);
         }
-        // A flood has taken all waiting places. It must not shut out a key whose usage is so light that
-        // eviction may forget it anyway.
+        // A flood has taken all waiting places. It must not shut out the light keys of a lenient limit.
         if request.intent.has_no_place
             && self.is_short()
-            && self.stays_evictable(&mut request.shards[self.shard], request.intent)
+            && self.passes_leniently(&mut request.shards[self.shard], request.intent)
         {
             self.denial = None;
         }

@@ -38,9 +38,11 @@ impl<'p> RuleCheck<'p> {
                 if let Some(terms) = new_terms {
                     shard.set_terms(&mut self.bucket, terms);
                 }
-                // Honest callers have no entry in a limit that counts afterwards, and need none.
-                // They must not share the overflow bucket with those who have filled the store.
-                let mut has_room = self.matched.counts_afterwards() || self.book(shard, intent);
+                let mut has_room = if self.matched.counts_afterwards() {
+                    intent.op != Op::Check || self.could_count_report(shard)
+                } else {
+                    self.book(shard, intent)
+                };
                 if has_room && shard.group().is_some() {
                     has_room = self.open_replicated(shard, intent);
                 }
@@ -102,10 +104,14 @@ impl<'p> RuleCheck<'p> {
         self.find_share(shard);
         let state = state.expect("the bucket counts");
 
-        let has_room = self.would_have_room(shard, request.intent, state.has_entry);
-        // A limit that counts afterwards needs no entry for a check. A request with its own parameters
-        // gets the bucket that it has just been given, even if a check would find no room for that.
-        if has_room || self.matched.counts_afterwards() || terms.is_some() {
+        let has_room = if self.matched.counts_afterwards() {
+            self.could_count_report(shard)
+        } else {
+            self.would_have_room(shard, request.intent, state.has_entry)
+        };
+        // A request with its own parameters gets the bucket that it has just been given, even if a
+        // check would find no room for that.
+        if has_room || terms.is_some() {
             return Counted::Bucket(id, state);
         }
         self.fall_back(request);
@@ -132,8 +138,8 @@ impl<'p> RuleCheck<'p> {
         if !shard.replicates_bucket(id) {
             return true;
         }
-        // A light key passes without a hot row if its limit evicts, or if it may outrun slow peers.
-        self.matched.rule.may_evict(id.hash)
+        // A light key passes without a hot row if its limit is lenient, or if it may outrun slow peers.
+        self.is_lenient(shard.plan)
             || shard.replicated(&mut self.bucket).can_be_hot()
             || self.outruns_peers(shard, intent)
     }
@@ -190,6 +196,16 @@ impl<'p> RuleCheck<'p> {
             || (intent.op == Op::Check
                 && !self.bucket.record.usage.spent.is_nothing()
                 && shard.local(&mut self.bucket).test(self.matched.cost).is_some())
+    }
+
+    /// Whether the key's bucket can decide a check of a limit that counts afterwards. The check needs
+    /// no entry. But a report without room goes to `when_full`, so the check must follow it there, or
+    /// nothing would ever stop the key.
+    fn could_count_report(&mut self, shard: &mut LockedShard<'p>) -> bool {
+        let Some(parameters) = self.bucket.parameters() else { return true };
+        let usage = &self.bucket.record.usage;
+        shard.could_book(self.bucket.id, usage.growth(parameters, 1))
+            || (!usage.spent.is_nothing() && shard.local(&mut self.bucket).test(1).is_some())
     }
 
     /// The most units that the request can add to the bucket.

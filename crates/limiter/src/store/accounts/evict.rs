@@ -1,21 +1,24 @@
 //! Drops buckets that have usage. [`room`](super::room) decides when.
 //!
 //! The victims are the least used of the half that has rested longest. By usage alone, a key that
-//! sends single checks would be dropped after each one, if the keys of a flood use more.
+//! sends single checks would be dropped after each one, if the keys of a flood use more. A block
+//! log has [its own order](super::blocks).
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use crate::algorithm::{Algorithm, TokenBucket};
-use crate::bucket::{Allowance, Parameters, Spent};
+use super::Filling;
+use super::blocks::StoredStep;
+use crate::algorithm::{Algorithm, Counter, Now, TokenBucket};
+use crate::bucket::{Allowance, BucketEvent, Parameters, Spent};
 use crate::counters::RuleEvent;
 use crate::model::{BucketId, BucketOwner};
-use crate::plan::Rule;
+use crate::plan::{ActivePlan, Rule};
 use crate::store::locked::LockedShard;
 use crate::store::pools::RecordPeek;
 
 /// After a search that finds too little, the owner skips one request per this many positions. A
-/// flood of spent keys then costs about as much as without eviction.
+/// flood beside buckets that must stay then costs about as much as without eviction.
 const POSITIONS_PER_BACKOFF: usize = 128;
 
 /// The quick search gives up after this many positions in a row without a victim.
@@ -28,9 +31,9 @@ const SAMPLE_LEN: usize = 63;
 /// limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Victims {
-    /// Those of a limit that evicts, if they have used at most half of their capacity.
-    Light,
-    /// Those of them that have used at most one unit, and are not in use. No check uses less.
+    /// Those of a limit that evicts, except for slots.
+    Evictable,
+    /// Those of them that have used at most one unit of several, and are not in use. No check uses less.
     Lightest,
     Any,
 }
@@ -57,7 +60,7 @@ struct Candidate {
 }
 
 impl LockedShard<'_> {
-    /// Evicts buckets of `owner` until that `is_enough`, and returns how many.
+    /// Evicts buckets of `owner` until that `is_enough`.
     ///
     /// It may search the whole table, which takes about as long as growing it.
     pub(super) fn evict(
@@ -65,33 +68,59 @@ impl LockedShard<'_> {
         owner: BucketOwner,
         victims: Victims,
         is_enough: impl Fn(&Self) -> bool,
-    ) -> u64 {
+    ) {
         let backoff = &mut self.accounts().backoff;
         if let Some(left @ 1..) = backoff.remove(&owner) {
             backoff.insert(owner, left - 1);
-            return 0;
+            return;
         }
+        let evicted = self.evict_blocks(owner, &is_enough).unwrap_or_else(|| {
+            self.evict_least_used(VictimSearch { owner, victims, age_min: 0 }, &is_enough)
+        });
+        if !is_enough(self) {
+            let requests = self.shard.table.positions() / POSITIONS_PER_BACKOFF;
+            self.accounts().backoff.insert(owner, requests.saturating_sub(evicted));
+        }
+    }
+
+    /// Returns `None` unless `owner` is a block log.
+    fn evict_blocks(
+        &mut self,
+        owner: BucketOwner,
+        is_enough: impl Fn(&Self) -> bool,
+    ) -> Option<usize> {
+        let BucketOwner::Limit(log) = owner else { return None };
+        let lockout = self.plan.blocking_rule(log)?.lockout()?;
+        let mut evicted = 0;
+        for steps in self.keys_by_block(log, lockout) {
+            if is_enough(self) {
+                break;
+            }
+            evicted += steps.into_iter().filter(|id| self.drop_unreserved(owner, *id)).count();
+        }
+        Some(evicted)
+    }
+
+    fn evict_least_used(
+        &mut self,
+        mut search: VictimSearch,
+        is_enough: impl Fn(&Self) -> bool,
+    ) -> usize {
         self.accounts().ages.advance();
-        let mut search = VictimSearch { owner, victims, age_min: 0 };
-        if victims == Victims::Light {
+        if search.victims == Victims::Evictable {
             search.age_min = self.median_age(search);
         }
         let mut evicted = self.evict_lightest(search, &is_enough);
         if is_enough(self) {
-            return evicted as u64;
+            return evicted;
         }
-        let positions = self.shard.table.positions();
         let mut candidates: BinaryHeap<_> = self.candidates(search).map(Reverse).collect();
-        while !is_enough(self) {
-            let Some(Reverse(Candidate { id, .. })) = candidates.pop() else {
-                let requests = positions / POSITIONS_PER_BACKOFF;
-                let unpaid = requests.saturating_sub(evicted);
-                self.accounts().backoff.insert(owner, unpaid);
-                break;
-            };
-            evicted += usize::from(self.drop_unreserved(owner, id));
+        while !is_enough(self)
+            && let Some(Reverse(Candidate { id, .. })) = candidates.pop()
+        {
+            evicted += usize::from(self.drop_unreserved(search.owner, id));
         }
-        evicted as u64
+        evicted
     }
 
     /// The table is in the order of a secret hash, so its first candidates are a fair sample.
@@ -144,32 +173,19 @@ impl LockedShard<'_> {
         // Only in a shadow limit can a table list a candidate.
         let of_rule = if rule.shadow { rule.parameters_of(id.hash) } else { rule.parameters() };
         let parameters = own.or(of_rule)?;
-        let ticks = self.used_ticks(record, parameters);
-        // An evicted key gets its units again, so a limit must opt in, and keeps its heavy keys.
-        if victims != Victims::Any && !(rule.evicts && parameters.is_light(ticks)) {
+        if victims != Victims::Any && !is_evictable(rule, parameters) {
             return None;
         }
+        let ticks = used_ticks(record, parameters, self.now);
         let is_in_use = self.is_hot(id, record) || self.age_of(id) < age_min;
         // Such victims go without a ranking, so none may be worth more than another candidate.
-        if victims == Victims::Lightest && (is_in_use || ticks > parameters.ticks(1)) {
+        let is_lightest = || ticks <= parameters.ticks(1) && parameters.is_light(ticks);
+        if victims == Victims::Lightest && (is_in_use || !is_lightest()) {
             return None;
         }
         let used = u64::from(parameters.used_part(ticks).min(u32::MAX >> 1));
         let lot = id.hash.wrapping_mul(self.now.ns | 1) >> 32;
         Some(Candidate { rank: u64::from(is_in_use) << 63 | used << 32 | lot, id })
-    }
-
-    /// The usage that evicting `record` would forget, common and unreplicated.
-    #[inline(always)]
-    fn used_ticks(&self, record: &RecordPeek<'_>, parameters: &Parameters) -> i128 {
-        let common = match &parameters.algorithm {
-            Algorithm::Level(level) => {
-                record.full_at.map_or(0, |at| TokenBucket::missing(at, level.tick(self.now.ns)))
-            }
-            Algorithm::Count(counter) => counter.missing(record.count.as_deref(), self.now),
-        };
-        let unreplicated = record.unreplicated.map_or(0, |unreplicated| unreplicated.ticks);
-        i128::from(common) + i128::from(unreplicated)
     }
 
     /// Whether the bucket `id` has usage or demand to replicate, in a tally or in its hot state.
@@ -185,18 +201,77 @@ impl LockedShard<'_> {
         if owner != BucketOwner::Shadow && self.store.reserved.contains(id.hash) {
             return false;
         }
+        let rule = self.plan.rule(id.rule_number).expect("a candidate has a rule");
+        if self.filling == Filling::Load && owner != BucketOwner::Shadow {
+            let record = self.shard.table.find(id.hash);
+            let is_cheap =
+                record.is_some_and(|it| costs_little(self.plan, rule, id, &it.1, self.now));
+            self.shed += u64::from(!is_cheap);
+        }
         self.with(id, |locked, bucket| {
-            locked.report_dropped(bucket);
+            // A load that does not fit also drops what its limit would keep.
+            match bucket.parameters().filter(|it| is_evictable(rule, it)) {
+                Some(parameters) => locked.report_evicted(id, parameters),
+                None => locked.report_dropped(bucket),
+            }
             let usage = &mut bucket.record.usage;
             (usage.spent, usage.unreplicated) = (Spent::Nothing, None);
             if usage.hot.is_none() {
                 locked.shard.replace_own(id, &mut bucket.record, None);
             }
         });
-        let rule = self.plan.rule(id.rule_number).expect("a candidate has a rule");
-        rule.counters().add(RuleEvent::Evicted, 1);
+        let limit = self.plan.blocking_rule(id.rule_number).unwrap_or(rule);
+        limit.counters().add(RuleEvent::Evicted, 1);
         true
     }
+
+    fn report_evicted(&self, id: BucketId, parameters: &Parameters) {
+        if let Some(peers) = &self.shard.peers
+            && !self.plan.is_per_node(id.rule_number)
+        {
+            peers.sync.observer.handle(id, parameters, self.now, BucketEvent::Evicted);
+        }
+    }
+}
+
+/// Whether the bucket `id` of `rule` may be evicted, and little is lost by that.
+pub(super) fn costs_little(
+    plan: &ActivePlan,
+    rule: &Rule,
+    id: BucketId,
+    record: &RecordPeek<'_>,
+    now: Now,
+) -> bool {
+    if rule.owner == BucketOwner::Shadow {
+        return true;
+    }
+    let parameters = record.own.and_then(Allowance::parameters).or(rule.parameters());
+    let Some(parameters) = parameters.filter(|it| is_evictable(rule, it)) else { return false };
+    if let Some(lockout) = plan.blocking_rule(id.rule_number).and_then(Rule::lockout) {
+        return StoredStep::read(id, record).is_none_or(|it| it.age(now.ns) >= lockout.longest());
+    }
+    rule.may_evict(id.hash)
+        && makes_room_for(rule.owner, rule, id, record)
+        && parameters.is_light(used_ticks(record, parameters, now))
+}
+
+/// Whether `rule` may evict a bucket with these `parameters`.
+#[inline(always)]
+fn is_evictable(rule: &Rule, parameters: &Parameters) -> bool {
+    rule.evicts && !parameters.counter().is_some_and(Counter::has_slots)
+}
+
+/// The usage that evicting `record` would forget, common and unreplicated.
+#[inline(always)]
+fn used_ticks(record: &RecordPeek<'_>, parameters: &Parameters, now: Now) -> i128 {
+    let common = match &parameters.algorithm {
+        Algorithm::Level(level) => {
+            record.full_at.map_or(0, |at| TokenBucket::missing(at, level.tick(now.ns)))
+        }
+        Algorithm::Count(counter) => counter.missing(record.count.as_deref(), now),
+    };
+    let unreplicated = record.unreplicated.map_or(0, |unreplicated| unreplicated.ticks);
+    i128::from(common) + i128::from(unreplicated)
 }
 
 /// Whether evicting the bucket `id` of `rule` would free room of `owner`, and lose only usage.

@@ -6,7 +6,8 @@
 //! 4. Shadow limits stay out of the margin, and give way to any bucket that would enter it.
 //! 5. A limit that has run out of room leaves the others what they have recently held, up to its
 //!    own size. A flood would otherwise take the memory of every window that ends.
-//! 6. If that limit evicts, it also does so for any smaller one that has used up its part.
+//! 6. If that limit evicts, it also does so for any smaller one that has used up its part, and so
+//!    does a block log. Only a limit that finds no such *donor* evicts its own buckets.
 //!
 //! The accounts count what a limit has added since the shard reached the margin, and not its size.
 //! A large limit thus keeps its part beside a smaller one that is flooded, and a shard with room
@@ -22,6 +23,7 @@
 //! [`Rationing`]. [`budget`] works out once per plan when a shard needs them.
 
 mod ages;
+mod blocks;
 mod budget;
 mod evict;
 mod occupancy;
@@ -47,6 +49,8 @@ const PEAK_NS: u64 = 3_600_000_000_000;
 const MARGIN_PART: i64 = 8;
 /// With more limits than this, the parts overlap. Smaller ones would hold too few keys.
 const PARTS_MAX: i64 = 16;
+/// One eviction takes at most this fraction of a limit, or it would reach a small limit's spent keys.
+const EVICTED_PART_MAX: i64 = 8;
 /// An owner may hold this many times the free rows, which is seven eighths of all if it is alone.
 const ROWS_PER_FREE: usize = 7;
 /// It may always hold this many, because the hot states of others can outgrow their memory.
@@ -151,11 +155,33 @@ impl ShardAccounts {
     /// The limit that must evict for `owner`, if any.
     fn donor(&self, owner: BucketOwner) -> Option<BucketOwner> {
         let [_, bytes] = &self.resources;
-        let least = bytes.sizes.get(owner).map_or(0, |it| it.held) + bytes.part;
+        let least = self.bytes_of(owner) + bytes.part;
         let donors = bytes.sizes.0.iter().filter(|(other, size)| {
-            size.held > least && size.was_full.contains(&true) && self.evicts(*other)
+            size.held > least
+                && self.evicts(*other)
+                && (size.was_full.contains(&true) || self.gives_way(*other))
         });
         donors.max_by_key(|it| it.1.held).map(|it| it.0).filter(|_| owner != BucketOwner::Shadow)
+    }
+
+    /// Whether `owner` is a donor although it has not run out of room lately.
+    fn gives_way(&self, owner: BucketOwner) -> bool {
+        // The keys of a flood can outlast it by a month, and a restart. A limit that has evicted
+        // still has about half of its part, whereas one that was only large has next to none.
+        let mut added = self.resources.iter().zip(self.added_by(owner));
+        added.any(|(resource, added)| added > resource.part / 3)
+            || matches!(owner, BucketOwner::Limit(log) if self.plan.blocking_rule(log).is_some())
+    }
+
+    fn bytes_of(&self, owner: BucketOwner) -> i64 {
+        let [_, bytes] = &self.resources;
+        bytes.sizes.get(owner).map_or(0, |it| it.held)
+    }
+
+    /// Whether no limit holds more than `owner`.
+    fn is_largest(&self, owner: BucketOwner) -> bool {
+        let [_, bytes] = &self.resources;
+        bytes.sizes.values().all(|it| it.held <= self.bytes_of(owner))
     }
 
     fn evicts(&self, owner: BucketOwner) -> bool {
@@ -248,10 +274,13 @@ impl ShardAccounts {
         above.map(|(owner, _)| *owner).filter(|owner| self.evicts(*owner)).collect()
     }
 
-    /// The spare room that one eviction makes, so that many new keys share its search. With more
-    /// than a part, another flooded limit could take what it frees.
-    fn eviction_step(&self) -> Footprint {
-        let step = |it: &Resource| u32::try_from(it.step()).expect("a shard is small");
+    /// The spare room that one eviction in `owner` makes, so that many new keys share its search. With
+    /// more than a part, another flooded limit could take what it frees.
+    fn eviction_step(&self, owner: BucketOwner) -> Footprint {
+        let step = |it: &Resource| {
+            let most = it.sizes.get(owner).map_or(i64::MAX, |it| it.held.max(0) / EVICTED_PART_MAX);
+            u32::try_from(it.step().min(most)).expect("a shard is small")
+        };
         let [entries, heap_bytes] = self.resources.each_ref().map(step);
         Footprint { entries, heap_bytes, ..Footprint::NONE }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::evict::costs_little;
 use super::{Resource, amounts, capacities};
 use crate::model::BucketOwner;
 use crate::plan::ActivePlan;
@@ -19,6 +20,10 @@ pub struct Occupancy {
     pub used_permille: u64,
     /// The limit that holds the most, with its estimated thousandths of what all buckets take.
     pub largest: Option<(String, u64)>,
+    /// The estimated thousandths of what all buckets take that can be evicted at little cost: keys
+    /// that have used at most half, blocks that have ended, and shadow limits.
+    #[doc(hidden)]
+    pub evictable_permille: u64,
 }
 
 impl Store {
@@ -26,6 +31,7 @@ impl Store {
         let (mut used, mut set_aside, mut listed) = ([0; 2], [0; 2], [0; 2]);
         let add = |sum: &mut [i64; 2], more: [i64; 2]| *sum = [sum[0] + more[0], sum[1] + more[1]];
         let (mut by_limit, mut buckets, mut sampled) = (BTreeMap::<_, u64>::new(), 0, 0);
+        let mut evictable = 0;
         for (index, shard) in self.shards.iter().enumerate() {
             let shard = shard.lock();
             add(&mut used, amounts(shard.used));
@@ -37,11 +43,17 @@ impl Store {
                 continue;
             }
             sampled += 1;
+            let now = self.now(shard.now_ns);
             for (id, record) in shard.table.records() {
                 let Some(rule) = plan.rule(id.rule_number) else { continue };
                 buckets += 1;
                 *by_limit.entry(rule.limit_name()).or_default() +=
                     record.footprint().bytes() as u64;
+                // During a reload, only another plan can read the shard's usage.
+                if shard.generation == plan.generation && costs_little(plan, rule, id, &record, now)
+                {
+                    evictable += record.footprint().bytes() as u64;
+                }
                 if rule.owner_of(id.hash) == BucketOwner::Listed {
                     add(&mut listed, amounts(record.footprint()));
                 }
@@ -57,6 +69,7 @@ impl Store {
         Occupancy {
             used_permille: permille(0).max(permille(1)).min(1_000),
             largest: largest.map(|(name, bytes)| (name.to_owned(), bytes * 1_000 / all)),
+            evictable_permille: evictable * 1_000 / all.max(1),
         }
     }
 }

@@ -57,8 +57,10 @@ impl LockedShard<'_> {
         }
         self.open_accounts();
         let owner = self.plan.owner_of(id);
-        let evicting = [self.evicts(id).then_some(owner), self.accounts().donor(owner)];
+        let own = self.could_evict_for(id, growth).then_some(owner);
+        let evicting = [own, self.accounts().donor(owner)];
         self.admits(owner, growth)
+            || (owner != BucketOwner::Shadow && self.displaces_shadow(growth))
             || sweep::could_evict(&self.shard, self.now.ns, self.plan)
             || evicting.iter().flatten().any(|it| !self.accounts().backoff.contains_key(it))
     }
@@ -78,9 +80,9 @@ impl LockedShard<'_> {
         self.open_accounts();
         let (owner, now_ns) = (self.plan.owner_of(id), self.now.ns);
         self.accounts().age(now_ns);
-        let ample = growth + self.accounts().eviction_step();
         let may_displace = self.filling == Filling::Rationed || !self.admits(owner, growth);
         if owner != BucketOwner::Shadow && may_displace && self.displaces_shadow(growth) {
+            let ample = growth + self.accounts().eviction_step(BucketOwner::Shadow);
             self.evict(BucketOwner::Shadow, Victims::Any, |it| !it.displaces_shadow(ample));
         }
         if !self.admits(owner, growth) {
@@ -88,33 +90,45 @@ impl LockedShard<'_> {
             let step = sweep::sweep(&mut self.shard, EVICTION_POSITIONS, self.now, self.plan);
             self.evicted += step.dropped;
         }
-        if !self.admits(owner, growth) && self.evicts(id) {
-            self.evict(owner, Victims::Light, |it| it.admits(owner, ample));
+        let may_shed = self.filling == Filling::Load
+            && self.plan.budget.is_contested
+            && owner != BucketOwner::Shadow;
+        if !self.admits(owner, growth) {
+            self.take_from_donor(owner, growth);
         }
-        if !self.admits(owner, growth)
-            && let Some(donor) = self.accounts().donor(owner)
-        {
-            let (used, added) = (amounts(self.shard.used), self.accounts().added_by(donor));
-            self.evict(donor, Victims::Light, |it| {
-                amounts(it.shard.used + ample).iter().zip(used).all(|(now, before)| *now <= before)
-            });
-            self.accounts().pass_on(donor, added, owner);
+        if may_shed && !self.admits(owner, growth) && !self.accounts().is_largest(owner) {
+            self.shed_load(growth);
         }
-        let may_shed = self.filling == Filling::Load && self.plan.budget.is_contested;
-        if may_shed && owner != BucketOwner::Shadow && !self.admits(owner, growth) {
-            self.shed_load(ample);
+        if !self.admits(owner, growth) && self.could_evict_for(id, growth) {
+            let ample = growth + self.accounts().eviction_step(owner);
+            self.evict(owner, Victims::Evictable, |it| it.admits(owner, ample));
+        }
+        if may_shed && !self.admits(owner, growth) {
+            self.shed_load(growth);
         }
         self.admits(owner, growth)
     }
 
-    /// Makes `room` for the rest of a load that does not fit. Usage is lost either way, and the
+    /// Lets a larger limit evict for the `growth` of `owner`, if one must.
+    fn take_from_donor(&mut self, owner: BucketOwner, growth: Footprint) {
+        let Some(donor) = self.accounts().donor(owner) else { return };
+        let ample = growth + self.accounts().eviction_step(donor);
+        let (used, added) = (amounts(self.shard.used), self.accounts().added_by(donor));
+        self.evict(donor, Victims::Evictable, |it| {
+            amounts(it.shard.used + ample).iter().zip(used).all(|(now, before)| *now <= before)
+        });
+        self.accounts().pass_on(donor, added, owner);
+    }
+
+    /// Makes room for the rest of a load that does not fit. Usage is lost either way, and the
     /// largest limit is the likely cause.
-    fn shed_load(&mut self, room: Footprint) {
+    fn shed_load(&mut self, growth: Footprint) {
         let is_backing_off = self.accounts().has_overflowed && !self.accounts().backoff.is_empty();
         let holdings = (!is_backing_off).then(|| holdings(&self.shard, self.plan));
         let Some(owner) = holdings.as_ref().and_then(largest_limit) else { return };
         self.accounts().has_overflowed = true;
-        self.shed += self.evict(owner, Victims::Any, |it| it.admits(owner, room));
+        let room = growth + self.accounts().eviction_step(owner);
+        self.evict(owner, Victims::Any, |it| it.admits(owner, room));
         let used = self.shard.used;
         self.accounts().charge_all(owner, used);
     }
@@ -136,8 +150,12 @@ impl LockedShard<'_> {
         self.shard.accounts.as_ref().is_some_and(|it| it.displaces_shadow(self.shard.used + growth))
     }
 
-    fn evicts(&self, id: BucketId) -> bool {
+    /// Whether the limit of the bucket `id` may evict for its `growth`. One that holds less than that
+    /// would lose all its buckets in vain.
+    fn could_evict_for(&mut self, id: BucketId, growth: Footprint) -> bool {
+        let (owner, [_, bytes]) = (self.plan.owner_of(id), amounts(growth));
         self.plan.rule(id.rule_number).is_some_and(|rule| rule.may_evict(id.hash))
+            && (owner == BucketOwner::Shadow || self.accounts().bytes_of(owner) >= bytes)
     }
 }
 
@@ -212,9 +230,9 @@ impl LockedShard<'_> {
         }
         self.open_accounts();
         self.accounts().backoff.clear();
-        let step = self.accounts().eviction_step() + Footprint::LEVEL;
         for owner in self.accounts().overdrawn() {
-            self.evict(owner, Victims::Light, |it| it.admits(owner, step));
+            let step = self.accounts().eviction_step(owner) + Footprint::LEVEL;
+            self.evict(owner, Victims::Evictable, |it| it.admits(owner, step));
         }
     }
 }

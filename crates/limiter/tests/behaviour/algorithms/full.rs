@@ -15,7 +15,7 @@ fn store(limits: Vec<Limit>, memory_bytes: u64) -> Limiter {
 /// A full store, in which the key `victim` has used up its limit and its log's allocation.
 fn full() -> Limiter {
     // A log of 96 units must reallocate for the next one.
-    let limiter = store(vec![Limit::new("l", log(96, HOUR))], MEMORY);
+    let limiter = store(vec![Limit::new("l", log(96, HOUR)).with_eviction(false)], MEMORY);
     assert_eq!(passes(&limiter, START, "victim", 97), 96);
     let mut n = 0;
     while limiter.counts().full == 0 {

@@ -166,7 +166,7 @@ fn logs_stay_within_the_memory_at_any_cost() {
         assert!(usage.table_bytes <= memory_bytes, "{usage:?}");
     }
     assert!(limiter.usage().entries > 5, "{:?}", limiter.usage());
-    assert!(limiter.counts().full > 0);
+    assert!(limiter.plan().rules()[0].evicted_count() > 0);
 }
 
 /// Each key needs one entry per limit, and the full store denies further keys.

@@ -26,8 +26,12 @@ fn failures() -> CountedEvent {
 
 /// Whether a wrong password is tested.
 fn guess(node: &Limiter, now_ns: u64) -> bool {
+    guess_as(node, now_ns, "guesser")
+}
+
+fn guess_as(node: &Limiter, now_ns: u64, name: &str) -> bool {
     let mut key = Field::new(KEY_FIELD);
-    key.add(b"guesser");
+    key.add(name.as_bytes());
     let readings = Readings {
         ambiguity: None,
         endpoints: [Vec::new()].into(),
@@ -86,4 +90,17 @@ fn the_refusals_of_a_share_or_a_partition_quota_do_not_count() {
     assert_is_only_paced("above a share");
     separate(&group);
     assert_is_only_paced("above a quota");
+}
+
+/// Such reports went to the overflow bucket, which no check read.
+#[test]
+fn a_member_without_hot_rows_still_counts_failures() {
+    let strikes = Limit::new("strikes", Quota::SlidingLog { limit: 3, period_ns: HOUR });
+    let strikes = strikes.with_unit("strikes").with_count(failures());
+    let plan = || Plan::compile(vec![strikes.clone()], Unmatched::Allow).unwrap();
+    let group = Group::with_plan(3, plan, 1 << 20);
+    let node = &group.nodes[0];
+    assert!((0..3_000).all(|n| guess_as(node, START, &n.to_string())));
+    assert!(node.share_counts().rows_full > 0);
+    assert_eq!((0..10).filter(|_| guess(node, START)).count(), 3);
 }

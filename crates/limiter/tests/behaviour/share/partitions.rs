@@ -1,7 +1,7 @@
 //! Partitions and resyncs.
 
 use limiter::internals::{BatchPlace, ChunkScope, Conditions, Delta, Members, PARTS, When};
-use limiter::{Op, Quota, Request};
+use limiter::{Limit, Op, Quota, Request};
 use proptest::prelude::*;
 
 use super::{Group, sender, view};
@@ -249,7 +249,7 @@ fn spend_alone(group: &Group, keys: u64) {
 #[test]
 fn keys_beyond_the_bound_on_unreplicated_usage_get_at_most_the_whole_limit() {
     for quota in [bucket(100, 100, HOUR), Quota::SlidingLog { limit: 100, period_ns: HOUR }] {
-        let group = Group::sharing(2, quota);
+        let group = Group::of(2, &Limit::new("l", quota).with_eviction(false));
         partition(&group, START, Members::only(0));
         assert_eq!(group.passes(0, START, "early", 200), 50);
         let rows_max = group.nodes[0].share_counts().rows_max;
@@ -266,7 +266,7 @@ fn keys_beyond_the_bound_on_unreplicated_usage_get_at_most_the_whole_limit() {
 #[test]
 fn overlapping_changes_go_in_bounded_steps_and_keep_all_usage() {
     const KEYS: u64 = 8_000;
-    let limits = [limiter::Limit::new("l", bucket(100, 100, HOUR))];
+    let limits = [Limit::new("l", bucket(100, 100, HOUR))];
     let group = Group::with_memory(2, &limits, 16 << 20);
     let node = &group.nodes[0];
     let whole = view(2, 0, Members::only(0).with(1));
@@ -290,7 +290,7 @@ fn overlapping_changes_go_in_bounded_steps_and_keep_all_usage() {
 
 #[test]
 fn a_smaller_quota_applies_before_a_shard_has_had_its_turn() {
-    let limits = [limiter::Limit::new("l", bucket(100, 100, HOUR))];
+    let limits = [Limit::new("l", bucket(100, 100, HOUR))];
     let group = Group::with_memory(2, &limits, 16 << 20);
     let node = &group.nodes[0];
     (0..8_000).for_each(|key| _ = group.passes(0, START, &format!("hot-{key}"), 1));
@@ -369,7 +369,10 @@ proptest! {
 #[test]
 fn logs_stay_within_the_memory_while_members_are_missing() {
     let limit = 10_000;
-    let group = Group::sharing(2, Quota::SlidingLog { limit, period_ns: HOUR });
+    let group = Group::of(
+        2,
+        &Limit::new("l", Quota::SlidingLog { limit, period_ns: HOUR }).with_eviction(false),
+    );
     group.regroup(START, &[Members::only(0), Members::only(1)]);
     let mut units = 0;
     let node = &group.nodes[0];

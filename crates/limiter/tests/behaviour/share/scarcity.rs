@@ -1,10 +1,12 @@
 //! Nodes coordinate only where units are scarce.
 
 use limiter::internals::{Conditions, Delta, RoundTrip, TogetherAnswer};
-use limiter::{Answer, Limit, Op, Plan, Quota, Reason, Request, Ticket, Unmatched};
+use limiter::{
+    Answer, Limit, Op, Overdraft, Plan, Quota, Reason, Request, Ticket, Unmatched, WhenLate,
+};
 
 use super::{Group, decided, deferred, sender};
-use crate::support::{HOUR, MS, SECOND, START, bucket};
+use crate::support::{HOUR, MS, SECOND, START, at, bucket};
 
 fn alice<'a>() -> Request<'a> {
     Request::check(b"", b"alice")
@@ -430,13 +432,17 @@ fn a_spent_key_of_a_small_limit_claims_nothing() {
 }
 
 #[test]
-fn a_check_without_a_place_passes_only_if_its_bucket_could_be_evicted() {
-    for (evicts, cost, passes) in [(true, 50, true), (true, 51, false), (false, 50, false)] {
+fn a_check_without_a_place_passes_only_if_its_key_is_light_and_its_limit_lenient() {
+    for (evicts, cost, passes) in [
+        (Some(true), 50, true),
+        (Some(true), 51, false),
+        (Some(false), 50, false),
+        (None, 50, false),
+    ] {
         let limit = Limit::new("l", bucket(100, 100, HOUR));
-        let (group, plan) = (
-            Group::of(3, &limit),
-            Plan::compile(vec![limit.with_eviction(evicts)], Unmatched::Allow).unwrap(),
-        );
+        let group = Group::of(3, &limit);
+        let limit = evicts.into_iter().fold(limit, Limit::with_eviction);
+        let plan = Plan::compile(vec![limit], Unmatched::Allow).unwrap();
         let node = &group.nodes[0];
         node.replace(START, plan).unwrap();
         let mut ticket = deferred(node.check(START, &alice().with_cost(cost), true).unwrap());
@@ -444,5 +450,29 @@ fn a_check_without_a_place_passes_only_if_its_bucket_could_be_evicted() {
         assert_eq!(node.give_up(START, ticket).verdict.allowed, passes);
         group.sync_round(START);
         assert_eq!(group.left(START, "alice"), [if passes { 50 } else { 100 }; 3]);
+    }
+}
+
+/// Eviction is the default, but only a limit for pages may pass a key of which its peers never hear.
+#[test]
+fn without_hot_rows_only_a_lenient_limit_passes_new_keys() {
+    let late = Overdraft::new(8).with_when_late(WhenLate::Allow);
+    let pages = Limit::new("l", bucket(100, 100, 60 * SECOND)).with_overdraft(late);
+    let slow = Limit::new("l", bucket(100, 100, HOUR));
+    for (limit, is_lenient) in [
+        (pages.clone(), true),
+        (pages.clone().with_eviction(false), false),
+        (pages.with_selector(at("/login")), false),
+        (slow.clone().with_eviction(true), true),
+        (slow, false),
+    ] {
+        let plan = || Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+        let group = Group::with_plan(3, plan, 1 << 20);
+        let passes = |n: u32| {
+            let key = n.to_string();
+            let request = Request::check(b"/login", key.as_bytes());
+            group.nodes[0].decide(START, &request).unwrap().verdict.allowed
+        };
+        assert_eq!((0..5_000).all(passes), is_lenient, "{limit:?}");
     }
 }

@@ -26,7 +26,7 @@ impl ComparedParameters {
     /// # Errors
     /// Fails with a message for the user if the algorithm does not support the parameters.
     pub(super) fn plan(&self, algorithm: SimAlgorithm) -> Result<Plan, String> {
-        let limit = Limit::new("compared", self.spec(algorithm).quota());
+        let limit = Limit::new("compared", self.spec(algorithm).quota()).with_eviction(false);
         Plan::compile(vec![limit], Unmatched::Deny).map_err(|error| error.message)
     }
 }

@@ -1,7 +1,7 @@
 //! Receives the chunks of one peer, and merges them into the limiter.
 
 use limiter::internals::{
-    ChunkScope, MergeBase, MergeChunk, Replica, SavedBucket, SnapshotEntry, TailRow,
+    ChunkScope, MergeBase, MergeChunk, Replica, SavedBucket, SnapshotEntry, TailRow, VersionVector,
 };
 use wire::peer::MergeStep;
 
@@ -39,8 +39,8 @@ pub(crate) struct MergeRequest {
     is_first_state: bool,
     /// Whether the peer had a gap in any chunk.
     pub(crate) has_gap: bool,
-    /// The changes of this node's gap at the time of the request, if the peer has all its limits.
-    gap_changes: Option<u64>,
+    /// The gaps that it had, if the merge covers all limits of this node.
+    their_gaps: Option<VersionVector>,
 }
 
 impl MergeRequest {
@@ -54,7 +54,7 @@ impl MergeRequest {
             has_skipped: false,
             is_first_state: scope == ChunkScope::All && cx.limiter.replica().awaits_first_state(),
             has_gap: false,
-            gap_changes: Some(cx.limiter.replica().gap_changes(cx.now_ns)),
+            their_gaps: Some(VersionVector::default()),
         }
     }
 
@@ -71,6 +71,7 @@ impl MergeRequest {
         chunk: &MergeChunk,
     ) {
         self.has_gap |= replica.is_gap_in(now_ns, &chunk.vector);
+        self.their_gaps.iter_mut().for_each(|gaps| gaps.add_gaps(&chunk.vector));
         // After a snapshot, this node counts the peer's batches as seen, including the usage for which
         // the peer had no room.
         if self.is_urgent() && chunk.scope == ChunkScope::All {
@@ -78,7 +79,7 @@ impl MergeRequest {
         }
         // This node's gap may be in a limit that the peer lacks, so this merge must not close it.
         if !rule_map.unknown_there.is_empty() {
-            self.gap_changes = None;
+            self.their_gaps = None;
         }
     }
 }
@@ -140,7 +141,7 @@ impl MergeDownload {
         let scope = ChunkScope::AntiEntropy;
         send_step(cx, link, &MergeStep::Fetch(rules));
         // This node's gap may be in another rule.
-        self.request = Some(MergeRequest { gap_changes: None, ..MergeRequest::new(cx, scope) });
+        self.request = Some(MergeRequest { their_gaps: None, ..MergeRequest::new(cx, scope) });
     }
 
     pub(crate) fn add_rows(
@@ -241,12 +242,9 @@ impl MergeDownload {
         peer: u8,
     ) -> Option<MergeRequest> {
         let request = self.request.take()?;
-        let MergeRequest { scope, buckets, has_forked, has_gap, gap_changes, .. } = request;
-        if scope != ChunkScope::CatchUp
-            && !has_gap
-            && gap_changes == Some(cx.limiter.replica().gap_changes(cx.now_ns))
-        {
-            cx.limiter.replica().close_gap();
+        let MergeRequest { scope, buckets, has_forked, since_ns, .. } = request;
+        if let Some(theirs) = request.their_gaps.as_ref().filter(|_| scope != ChunkScope::CatchUp) {
+            cx.limiter.replica().close_gaps(cx.now_ns, since_ns, theirs);
         }
         cx.counts.merges += u64::from(scope != ChunkScope::AntiEntropy);
         if has_forked {

@@ -25,7 +25,7 @@ const BOOTED: HostClocks = HostClocks { boot_id: 1, boot_ns: HOUR, unix_ns: 500_
 /// One limit that refills a unit per hour.
 fn plan(name: &str) -> Plan {
     let quota = Quota::TokenBucket { rate: Rate { count: 1, period_ns: HOUR }, burst: BURST };
-    Plan::compile(vec![Limit::new(name, quota)], Unmatched::Allow).unwrap()
+    Plan::compile(vec![Limit::new(name, quota).with_eviction(false)], Unmatched::Allow).unwrap()
 }
 
 /// A process with a limiter and its journal. Dropping it is a crash.

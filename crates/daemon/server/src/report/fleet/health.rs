@@ -106,9 +106,11 @@ pub struct Health {
     pub entries_max: u64,
     /// How full its tables are, in percent.
     pub memory_percent: u64,
+    /// The part of their contents that eviction can drop at little cost, in percent.
+    pub evictable_percent: u64,
     /// The limit that holds the most of them.
     pub largest_limit: Option<LargestLimit>,
-    /// Whether it lacks usage that may still count, because it or a peer had no room.
+    /// Whether it lacks usage that may still count, because it or a peer had no room, and could not evict.
     pub has_gap: bool,
 }
 
@@ -230,6 +232,7 @@ impl Health {
             entries: usage.entries,
             entries_max: usage.entries_max,
             memory_percent: occupancy.used_permille / 10,
+            evictable_percent: occupancy.evictable_permille / 10,
             largest_limit: occupancy.largest.map(|(name, permille)| LargestLimit {
                 evicts: plan.rules().iter().any(|rule| rule.name() == name && rule.evicts()),
                 name,

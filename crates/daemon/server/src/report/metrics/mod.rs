@@ -243,10 +243,23 @@ fn encode_store(encoder: &mut DescriptorEncoder<'_>, usage: &Usage, counts: &Cou
 
 #[expect(clippy::float_arithmetic, reason = "a ratio in a metric decides no request")]
 fn encode_memory(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
-    let permille = u32::try_from(node.limiter().occupancy().used_permille).expect("at most 1000");
-    let (name, help) = ("rlnode_memory_used_ratio", "How full the tables are, from 0 to 1");
-    let descriptor = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    ConstGauge::new(f64::from(permille) / 1_000.0).encode(descriptor)?;
+    let occupancy = node.limiter().occupancy();
+    for (name, help, permille) in [
+        (
+            "rlnode_memory_used_ratio",
+            "How full the tables are, from 0 to 1",
+            occupancy.used_permille,
+        ),
+        (
+            "rlnode_memory_evictable_ratio",
+            "The part of their contents that eviction can drop at little cost, from 0 to 1",
+            occupancy.evictable_permille,
+        ),
+    ] {
+        let permille = u32::try_from(permille).expect("at most 1000");
+        let descriptor = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        ConstGauge::new(f64::from(permille) / 1_000.0).encode(descriptor)?;
+    }
     counter_family(
         encoder,
         "rlnode_usage_evicted",

@@ -214,7 +214,9 @@ impl<'p> BucketCheck<'p> {
     ) -> Option<BucketResult> {
         let denial = found.bucket.test(self.cost);
         let is_refused = others(denial.is_some() && self.is_enforced)?;
-        if !is_refused && denial.is_none() {
+        if denial.is_some() {
+            shard.note_denied(self.id);
+        } else if !is_refused {
             shard.spend_bare(&mut found, self.cost);
         }
         Some(self.result(denial, found.bucket.read(), |units| found.bucket.test(units)))

@@ -148,6 +148,9 @@ pub fn replay(
         }
     }
     replay.counts = node.limiter().counts();
+    // An eviction changes the result too.
+    let evicted = node.limiter().plan().rules().iter().map(Rule::evicted_count).sum::<u64>();
+    replay.counts.full += evicted;
     drop(node);
     replay.suggestions = demands.map(|it| it.suggest(&plan, trace, &replay.masks)).transpose()?;
     let is_shadow =

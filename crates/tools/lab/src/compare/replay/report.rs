@@ -36,7 +36,7 @@ pub struct ReplayReport {
     pub invalid: u64,
     /// How often a missing attribute made a limit skip or deny a call.
     pub missing: u64,
-    /// How often the table was full, so that `when_full` decided for a new key.
+    /// How often the table was full, so that a key was evicted or `when_full` decided.
     pub full: u64,
     /// Each limit and override, except for concurrency limits.
     pub limits: Vec<ReplayLimitReport>,

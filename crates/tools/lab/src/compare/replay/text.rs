@@ -71,7 +71,7 @@ pub fn replay_to_text(report: &ReplayReport) -> String {
     if report.full > 0 {
         let _ = writeln!(
             text,
-            "{} times [memory] was full, and `when_full` decided for a new key",
+            "{} times [memory] was full, and a key was evicted or `when_full` decided",
             grouped(report.full)
         );
     }

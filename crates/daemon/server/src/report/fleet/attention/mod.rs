@@ -9,7 +9,6 @@ mod voters;
 use std::fmt;
 
 use config::display;
-use limiter::internals::CARRIED;
 use member::tls::Expiry;
 use serde::{Deserialize, Serialize};
 
@@ -218,16 +217,12 @@ impl Findings {
 
     fn of_memory(&mut self, name: &str, health: &Health) {
         const RAISE: &str = "raise `max` in `[memory]`, and restart";
-        if health.memory_percent > MEMORY_PERCENT_MAX {
+        // Eviction looks at half of the buckets, so with more light ones it takes no other.
+        if health.memory_percent > MEMORY_PERCENT_MAX && health.evictable_percent <= 50 {
             let problem = format!("more than {MEMORY_PERCENT_MAX} % of the memory is in use");
             let largest = health.largest_limit.as_ref();
             let holder = largest.map(|it| format!(", and the limit `{}` holds the most", it.name));
-            let remedy = match largest.filter(|it| it.name != CARRIED).map(|it| it.evicts) {
-                Some(false) => format!("in a flood of keys, give it `evict = true`; or {RAISE}"),
-                Some(true) => format!("it evicts to make room; if this is no flood, {RAISE}"),
-                None => RAISE.to_owned(),
-            };
-            self.add(MEMORY, name, problem + &holder.unwrap_or_default(), remedy);
+            self.add(MEMORY, name, problem + &holder.unwrap_or_default(), RAISE);
         }
         if health.has_gap {
             let problem = "lacks usage that found no room, so some keys may get units again there";
