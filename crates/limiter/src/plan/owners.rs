@@ -50,6 +50,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) limits: usize,
     /// Whether there are several owners, or an enforced limit evicts.
     pub(crate) is_contested: bool,
+    /// Whether there are several owners. A single one may take all rows.
+    pub(crate) shares_rows: bool,
     /// What each shard sets aside for listed keys. It is empty without any.
     pub(crate) listed: Box<[Space]>,
     /// A shard that holds no more than this needs no accounts.

@@ -21,8 +21,8 @@ impl Store {
         let listed = self.set_aside(&plan, hasher);
         let mut owners: HashSet<_> = stored_rules(&plan).map(|rule| rule.owner).collect();
         owners.extend(listed.first().map(|_| BucketOwner::Listed));
-        let is_contested =
-            owners.len() > 1 || stored_rules(&plan).any(|it| it.evicts && !it.shadow);
+        let shares_rows = owners.len() > 1;
+        let is_contested = shares_rows || stored_rules(&plan).any(|it| it.evicts && !it.shadow);
         let calm = |of: fn(&Space) -> u32| match is_contested {
             true => (of(&plan.space) - listed.iter().map(of).max().unwrap_or(0)) / 4 * 3,
             false => of(&plan.space),
@@ -31,8 +31,9 @@ impl Store {
             has_per_request,
             limits: owners.iter().filter(|it| matches!(it, BucketOwner::Limit(_))).count(),
             is_contested,
+            shares_rows,
             calm: Space { entries: calm(|it| it.entries), cells: calm(|it| it.cells) },
-            calm_rows: usize::from(match (is_contested, owners.contains(&BucketOwner::Shadow)) {
+            calm_rows: usize::from(match (shares_rows, owners.contains(&BucketOwner::Shadow)) {
                 (false, _) => self.rows_max,
                 (true, false) => self.rows_max / 8 * 7,
                 (true, true) => self.rows_max / 4,

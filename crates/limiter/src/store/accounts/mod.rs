@@ -67,6 +67,8 @@ pub(super) struct ShardAccounts {
     plan: Arc<Plan>,
     /// One for the entries, and one for the bytes. Either can run out first.
     resources: [Resource; 2],
+    /// Whether several owners compete for the rows.
+    shares_rows: bool,
     unreplicated_rows: ByOwner<i64>,
     /// The hot states and tallies. They lack those of the buckets that were open at the first count.
     hot_rows: ByOwner<i64>,
@@ -125,6 +127,7 @@ impl ShardAccounts {
         Self {
             plan: Arc::clone(&plan.plan),
             resources,
+            shares_rows: plan.budget.shares_rows,
             unreplicated_rows: ByOwner(rows.collect()),
             hot_rows: count_hot_rows(shard, plan),
             backoff: BTreeMap::new(),
@@ -292,6 +295,9 @@ impl Rationing for ShardAccounts {
     }
 
     fn grants_row(&self, id: BucketId, kind: RowKind, taken: usize, free: usize) -> bool {
+        if !self.shares_rows {
+            return free > 0;
+        }
         let owner = self.plan.owner_of(id);
         let rows = match (owner, kind) {
             (BucketOwner::Shadow, _) => return taken * FREE_PER_SHADOW_ROW < free,

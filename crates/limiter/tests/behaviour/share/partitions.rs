@@ -249,7 +249,7 @@ fn spend_alone(group: &Group, keys: u64) {
 #[test]
 fn keys_beyond_the_bound_on_unreplicated_usage_get_at_most_the_whole_limit() {
     for quota in [bucket(100, 100, HOUR), Quota::SlidingLog { limit: 100, period_ns: HOUR }] {
-        let group = Group::of(2, &Limit::new("l", quota).with_eviction(false));
+        let group = Group::sharing(2, quota);
         partition(&group, START, Members::only(0));
         assert_eq!(group.passes(0, START, "early", 200), 50);
         let rows_max = group.nodes[0].share_counts().rows_max;

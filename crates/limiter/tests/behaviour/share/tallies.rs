@@ -7,7 +7,7 @@ use crate::support::{DAY, SECOND, START, check};
 
 fn daily(memory_bytes: u64) -> Group {
     let quota = Quota::FixedWindow { limit: 1_000, window: Window::Period(DAY) };
-    Group::with_memory(3, &[Limit::new("l", quota).with_eviction(false)], memory_bytes)
+    Group::with_memory(3, &[Limit::new("l", quota)], memory_bytes)
 }
 
 fn use_keys(group: &Group, keys: u64) {
