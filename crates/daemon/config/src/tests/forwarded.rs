@@ -266,7 +266,7 @@ fn guessers_who_fill_the_store_deny_nobody_else() {
     for guesser in 0..2_000 {
         site.answered(&format!("GET /|k:{guesser}"), 401);
     }
-    assert_eq!(["GET /|k:0", "GET /|k:honest"].map(|it| site.served(it)), [0, 10]);
+    assert_eq!(["GET /|k:1999", "GET /|k:honest"].map(|it| site.served(it)), [0, 10]);
 }
 
 #[test]
