@@ -32,6 +32,23 @@ impl Plan {
         self.block_logs.iter_mut().for_each(|log| log.owner = BucketOwner::Limit(log.rule_number));
     }
 
+    /// Whether a crowded member may admit half of a key's capacity in `rule` without its peers. Eviction
+    /// alone does not allow that: it gives a guesser one try for a whole table of keys, and this gives
+    /// half a bucket on each member.
+    pub(crate) fn is_lenient(&self, rule: &Rule) -> bool {
+        let Some(limit) =
+            self.limits().get(rule.at.limit).filter(|it| it.name == rule.limit_name())
+        else {
+            return false;
+        };
+        // A quick bucket with `when_late` may get more than that anyway. An endpoint may be a login.
+        limit.evicts.unwrap_or_else(|| {
+            let own = rule.at.override_index.map(|index| &limit.overrides[index].selector);
+            let mut selectors = own.into_iter().chain([&limit.selector]);
+            rule.can_be_sampled() && selectors.all(|it| it.endpoints().next().is_none())
+        })
+    }
+
     /// The only keys that `rule` can match, or none if it matches any.
     pub(crate) fn keys_of(&self, rule: &Rule) -> &[Vec<u8>] {
         let limit = self.limits().get(rule.at.limit).filter(|it| it.name == rule.limit_name());
@@ -50,7 +67,7 @@ pub(crate) struct MemoryBudget {
     pub(crate) limits: usize,
     /// Whether there are several owners, or an enforced limit evicts.
     pub(crate) is_contested: bool,
-    /// Whether there are several owners. A single one may take all rows.
+    /// Whether there are several owners, or a lenient limit. Otherwise the one owner may take all rows.
     pub(crate) shares_rows: bool,
     /// What each shard sets aside for listed keys. It is empty without any.
     pub(crate) listed: Box<[Space]>,

@@ -53,18 +53,9 @@ impl<'p> RuleCheck<'p> {
             && stays_light(&shard.replicated(&mut self.bucket), self.matched.cost)
     }
 
-    /// Whether the key's usage may stay unknown to the peers. Eviction alone does not allow that: it
-    /// gives a guesser one try for a whole table of keys, and this gives half a bucket on each member.
+    /// Whether the key's usage may stay unknown to the peers.
     pub(super) fn is_lenient(&self, plan: &Plan) -> bool {
-        let rule = self.matched.rule;
-        let Some(limit) = plan.limits().get(rule.at.limit) else { return false };
-        // A quick bucket with `when_late` may get more than that anyway. An endpoint may be a login.
-        let serves_pages = || {
-            let own = rule.at.override_index.map(|index| &limit.overrides[index].selector);
-            let mut selectors = own.into_iter().chain([&limit.selector]);
-            rule.can_be_sampled() && selectors.all(|it| it.endpoints().next().is_none())
-        };
-        rule.may_evict(self.bucket.id.hash) && limit.evicts.unwrap_or_else(serves_pages)
+        self.matched.rule.may_evict(self.bucket.id.hash) && plan.is_lenient(self.matched.rule)
     }
 
     /// Whether the rows are taken by usage that waits for slow peers, and this key can do without one.

@@ -21,7 +21,9 @@ impl Store {
         let listed = self.set_aside(&plan, hasher);
         let mut owners: HashSet<_> = stored_rules(&plan).map(|rule| rule.owner).collect();
         owners.extend(listed.first().map(|_| BucketOwner::Listed));
-        let shares_rows = owners.len() > 1;
+        // The new keys of a lenient limit pass without a row, so it keeps some for its heavier keys.
+        let shares_rows =
+            owners.len() > 1 || stored_rules(&plan).any(|it| plan.is_lenient(it) && !it.shadow);
         let is_contested = shares_rows || stored_rules(&plan).any(|it| it.evicts && !it.shadow);
         let calm = |of: fn(&Space) -> u32| match is_contested {
             true => (of(&plan.space) - listed.iter().map(of).max().unwrap_or(0)) / 4 * 3,

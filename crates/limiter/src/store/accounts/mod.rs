@@ -67,7 +67,7 @@ pub(super) struct ShardAccounts {
     plan: Arc<Plan>,
     /// One for the entries, and one for the bytes. Either can run out first.
     resources: [Resource; 2],
-    /// Whether several owners compete for the rows.
+    /// Whether the rows are rationed at all.
     shares_rows: bool,
     unreplicated_rows: ByOwner<i64>,
     /// The hot states and tallies. They lack those of the buckets that were open at the first count.
