@@ -30,7 +30,7 @@ pub use crate::plan::{
     endpoint_elsewhere,
 };
 pub use crate::reservations::{ReserveAnswer, ReserveTicket};
-pub use crate::store::Occupancy;
+pub use crate::store::{Occupancy, RetiredCounts};
 pub use crate::sweep_timer::SweepTimer;
 pub use crate::top::{KeyCount, KeyRanking, LimitTop, TOP_MINUTES_MAX, Top};
 

@@ -27,7 +27,7 @@
 // | `state` | the data that those modules share, and reloads |
 // | `reactions` | passes the reports of buckets to the features; gaps |
 // | `lockout` | blocks keys that exceed a limit |
-// | `store` | shards, tables, the memory cap and remembered usage |
+// | `store` | shards, tables, the memory cap, remembered usage and retired buckets |
 // | `ledger`, `history`, `top`, `denials`, `uplink` | the table of reservations; the batches that buckets contain; heavy hitters; the history of denials; the way to the leader of exact limits |
 // | `plan` | compiled limits, matching, key hashing |
 // | `bucket`, `counters`, `denial_table`, `repairs` | one bucket and its operations; statistics; one limit's denials; the buckets to compare with peers |

@@ -1,5 +1,7 @@
 //! Saves the usage of the buckets, and loads it in a later process or on another node.
 
+use std::collections::BTreeSet;
+
 use crate::bucket::{Parameters, PublishedUsage, Spent};
 use crate::history::{History, SharedHistory};
 use crate::model::{
@@ -7,6 +9,7 @@ use crate::model::{
     StorePart, TailRow,
 };
 use crate::plan::Rule;
+use crate::repairs::BucketSet;
 use crate::replica::push_row;
 use crate::state::PinnedPlan;
 use crate::store::{Filling, LockedShard, OpenBucket, REMEMBERED, SavedPart};
@@ -89,7 +92,8 @@ impl<'l> Saver<'l> {
         }
     }
 
-    /// Loads buckets that were saved `age_ns` ago. A member does not replicate them.
+    /// Loads buckets that were saved `age_ns` ago. A member does not replicate them. Those of a rule
+    /// that the plan lacks are retired.
     ///
     /// A window or log keeps its times only if `now_ns` is larger than their age.
     pub fn load(
@@ -99,45 +103,37 @@ impl<'l> Saver<'l> {
         buckets: &[SavedBucket],
         mode: LoadMode,
     ) -> LoadCounts {
-        let (plan, mut counts) = (&self.plan, LoadCounts::default());
+        let plan = &self.plan;
+        let mut load = BucketLoad::new(mode);
         let is_same_shard = |a: &SavedBucket, b: &SavedBucket| {
             plan.store.shard_of(a.hash) == plan.store.shard_of(b.hash)
         };
-        // Remembered usage directly follows the record of its bucket.
-        let mut is_converted = false;
         for run in buckets.chunks(LOAD_MAX).flat_map(|chunk| chunk.chunk_by(is_same_shard)) {
             let mut shard = plan.lock(now_ns, run[0].hash);
             shard.filling = if mode == LoadMode::Replace { Filling::Load } else { Filling::Whole };
             // The shard may have seen a later time than the caller.
             let age_ns = age_ns.saturating_add(shard.now.ns - now_ns);
-            for saved in run {
-                let Some(rule) = plan.rule_by_id(saved.rule) else {
-                    if let Some(rule) = plan.rule_by_id(saved.rule ^ REMEMBERED) {
-                        let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
-                        shard.load_remembered(id, (&saved.usage, age_ns), is_converted);
-                    } else {
-                        counts.unknown += u64::from(saved.usage != SavedUsage::Nothing);
-                    }
-                    continue;
-                };
-                let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
-                is_converted = has_other_quota(shard.parameters_of(id), &saved.usage);
-                counts.converted += u64::from(is_converted);
-                let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
-                let is_loaded = shard.with(id, |shard, bucket| {
-                    let own = bucket.terms();
-                    let is_newer = own.is_none() || mode == LoadMode::Replace;
-                    if let Some(terms) = terms.filter(|terms| is_newer && own != Some(*terms)) {
-                        shard.set_terms(bucket, terms);
-                    }
-                    let has_no_room = terms.is_some() && bucket.terms().is_none();
-                    !has_no_room && load(shard, bucket, (&saved.usage, age_ns), mode)
-                });
-                counts.dropped += u64::from(!is_loaded);
-            }
-            counts.dropped += shard.shed;
+            run.iter().for_each(|saved| load.add(&mut shard, saved, age_ns));
+            load.counts.dropped += shard.shed;
         }
-        counts
+        load.counts
+    }
+
+    /// Gives the rules that a reload has brought back their retired buckets. Returns the replicated
+    /// rules that have got any.
+    pub(crate) fn restore(&self, now_ns: u64) -> BucketSet {
+        let mut load = BucketLoad::new(LoadMode::Larger);
+        let mut rules = BTreeSet::new();
+        for mut shard in self.plan.lock_each(now_ns) {
+            for saved in shard.take_retired(|rule| self.plan.counting_rule(rule).is_some()) {
+                rules.insert(saved.rule);
+                load.add(&mut shard, &saved, 0);
+            }
+        }
+        let mut restored = BucketSet::default();
+        let rules = rules.into_iter().filter_map(|id| self.plan.rule_by_id(id));
+        rules.filter(|it| it.is_replicated()).for_each(|it| restored.add_rule(it.rule_number));
+        restored
     }
 }
 
@@ -215,6 +211,49 @@ impl Saver<'_> {
                 }
             }
         });
+    }
+}
+
+/// Loads saved buckets one after the other.
+struct BucketLoad {
+    mode: LoadMode,
+    counts: LoadCounts,
+    /// Whether the last bucket had another quota. Its remembered usage directly follows it.
+    is_converted: bool,
+}
+
+impl BucketLoad {
+    fn new(mode: LoadMode) -> Self {
+        Self { mode, counts: LoadCounts::default(), is_converted: false }
+    }
+
+    fn add(&mut self, shard: &mut LockedShard<'_>, saved: &SavedBucket, age_ns: u64) {
+        let plan = shard.plan;
+        let mode = self.mode;
+        let Some(rule) = plan.counting_rule(saved.rule) else {
+            if let Some(rule) = plan.counting_rule(saved.rule ^ REMEMBERED) {
+                let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
+                shard.load_remembered(id, (&saved.usage, age_ns), self.is_converted);
+            } else {
+                shard.load_retired(saved, age_ns);
+                self.counts.unknown += u64::from(saved.usage != SavedUsage::Nothing);
+            }
+            return;
+        };
+        let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
+        self.is_converted = has_other_quota(shard.parameters_of(id), &saved.usage);
+        self.counts.converted += u64::from(self.is_converted);
+        let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
+        let is_loaded = shard.with(id, |shard, bucket| {
+            let own = bucket.terms();
+            let is_newer = own.is_none() || mode == LoadMode::Replace;
+            if let Some(terms) = terms.filter(|terms| is_newer && own != Some(*terms)) {
+                shard.set_terms(bucket, terms);
+            }
+            let has_no_room = terms.is_some() && bucket.terms().is_none();
+            !has_no_room && load(shard, bucket, (&saved.usage, age_ns), mode)
+        });
+        self.counts.dropped += u64::from(!is_loaded);
     }
 }
 

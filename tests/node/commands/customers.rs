@@ -301,3 +301,52 @@ fn all_reaches_a_named_limit_that_needs_an_endpoint() {
     command(&node, "key override pia --limit export --deny --all", 0);
     command(&node, "check /export pia", 1);
 }
+
+#[test]
+fn a_table_without_rows_keeps_the_former_ones_unless_a_comment_says_so() {
+    let mut node = start(LIMIT, "ann,pro\nbob,gold\n");
+    let fixture = node.fixture().clone();
+    assert_eq!(spend(&node, "ann", 30), 30);
+    export(fixture.folder(), "");
+    let edited = Config::new(&LIMIT.replace("100/30d", "200/30d"));
+    fs::write(fixture.config_path(), edited.text()).expect("file I/O");
+    let reloaded = command(&node, "reload", 0);
+    assert!(format!("{reloaded:?}").contains("the table of `api` has no rows"), "{reloaded:?}");
+    assert_eq!((left(&node, "ann"), left(&node, "bob"), rows(&node)), (170, 700, 2));
+    assert!(command(&node, "status", 0).stdout.contains("has no rows"));
+
+    export(fixture.folder(), "# none\n");
+    command(&node, "reload", 0);
+    assert_eq!((left(&node, "bob"), rows(&node)), (10, 0));
+    assert!(!command(&node, "status", 0).stdout.contains("has no rows"));
+
+    node.stop();
+    let empty = File::create(fixture.folder().join("customers.csv")).expect("file I/O");
+    empty.set_modified(UNIX_EPOCH).expect("file I/O");
+    node = fixture.start();
+    assert!(command(&node, "status --fleet", 0).stdout.contains("has no rows"));
+}
+
+#[test]
+fn only_a_start_skips_bad_rows_and_reports_them_until_they_are_mended() {
+    let bad =
+        "ann,pro\nsecret-bob,secret-plan\n\"cy,pro\ndee,gold\n".to_owned() + &",pro\n".repeat(50);
+    let mut node = start(LIMIT, &bad);
+    let fixture = node.fixture().clone();
+    assert_eq!([left(&node, "ann"), left(&node, "secret-bob"), left(&node, "dee")], [100, 10, 700]);
+    let status = command(&node, "status --fleet", 1).stdout;
+    let problem = "skipped 52 bad rows in the table of `api`, the first in line 3, column 2";
+    assert!(status.contains(problem) && !status.contains("secret-"), "{status}");
+    assert!(node.log().wait_for(problem, PATIENCE));
+
+    let file = fixture.config_path().display().to_string();
+    assert_eq!(run_in(fixture.folder(), &["validate", "--config", &file]).code, Some(1));
+    command(&node, "reload", 1);
+    export(fixture.folder(), "ann,pro\nsecret-bob,pro\ndee,gold\n");
+    command(&node, "reload", 0);
+    command(&node, "status --fleet", 0);
+
+    export(fixture.folder(), &bad);
+    assert_eq!(node.try_restart().code, Some(1));
+    assert_eq!(left(&node, "secret-bob"), 100);
+}

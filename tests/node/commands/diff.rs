@@ -119,7 +119,7 @@ fn keys_and_warnings_are_bounded_and_credentials_never_show() {
     assert_says(&preview, 1, "101 listed keys");
     assert!(!preview.stdout.contains("caller-"), "{preview:?}");
     assert_says(&apply_draft(&node), 0, "reloaded");
-    assert!(node.log().wait_for("further losses of usage: 3", PATIENCE));
+    assert!(node.log().wait_for("further cases of usage that stops counting: 3", PATIENCE));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod configuration;
 mod default_storage;
+mod edits;
 mod file_descriptors;
 mod host_limits;
 mod logging;

@@ -1,6 +1,6 @@
 //! Stores the records, orders them by time, and bounds their number.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ pub(crate) struct LedgerTable {
     /// waits for this one. See [`crate::internals::LedgerHandle::pause`].
     pub(crate) paused: Option<BTreeSet<ReservationId>>,
     pub(crate) feeds: LedgerFeeds,
+    /// The unit of each removed rule in which reservations had holds, or `None` if it had slots.
+    pub(crate) retired_units: BTreeMap<u64, Option<u64>>,
     /// `open` and `ended` are filled in on reading.
     pub(crate) counts: ReservationCounts,
 }
@@ -85,6 +87,7 @@ impl LedgerTable {
             ids: IdIssuer::new(secret),
             reserved,
             paused: None,
+            retired_units: BTreeMap::new(),
             feeds,
             counts: ReservationCounts {
                 max: DEFAULT_RESERVATIONS_MAX as u64,
@@ -225,16 +228,9 @@ impl LedgerTable {
         ids
     }
 
-    /// Keeps only the holds that `counts` accepts.
-    pub(crate) fn retain_holds(&mut self, counts: impl Fn(&BucketHold) -> bool) {
-        for record in self.entries.values_mut().map(|entry| &mut entry.record) {
-            let holds = &mut record.booking.holds;
-            if !holds.iter().all(&counts) {
-                *holds = std::mem::take(holds).into_iter().filter(&counts).collect();
-            }
-            let amendments = std::mem::take(&mut record.amendments).into_iter();
-            record.amendments = amendments.filter(|it| counts(&it.hold)).collect();
-        }
+    /// The holds of all reservations.
+    pub(crate) fn holds(&self) -> impl Iterator<Item = &BucketHold> {
+        self.entries.values().flat_map(|entry| entry.record.booking.holds.iter())
     }
 
     /// The open reservation that expires or is forgotten next, and when.

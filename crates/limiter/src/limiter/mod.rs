@@ -24,6 +24,7 @@ use crate::plan::{Plan, ReplaceError, Replaced};
 use crate::reservations;
 use crate::saver::Saver;
 use crate::state::{LimiterState, ShareConfig, StoreConfig};
+use crate::store::RetiredCounts;
 
 /// The occupancy of the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,8 +83,8 @@ impl Limiter {
     /// Activates `plan` at `now_ns`. Each request is decided entirely by one plan.
     ///
     /// A rule with the same name, key, unit and algorithm keeps its usage in units, even if
-    /// its parameters change. A removed rule loses its usage, even if it is added again later.
-    /// A member then fetches what its peers still have.
+    /// its parameters change. The usage of a removed rule is kept until it expires or its memory is
+    /// needed, and counts again if the rule returns.
     ///
     /// # Errors
     /// See [`ReplaceError`]. The previous plan stays active.
@@ -98,7 +99,15 @@ impl Limiter {
             self.replica().drop_removed_rows(&before);
             billing::handle_reload(&self.state);
         }
+        // Key overrides come first, because they decide how a bucket counts.
         self.commands.reapply(&self.state, now_ns);
+        if !self.plan().dropped_by(&previous).is_empty() {
+            let restored = self.saver().restore(now_ns);
+            if self.state.sync.is_some() {
+                // A peer that has got the rule back earlier may have had less of its usage.
+                self.repairs().extend(&restored);
+            }
+        }
         reservations::handle_reload(&self.state, &previous);
         Ok(replaced)
     }
@@ -254,6 +263,12 @@ impl Limiter {
         let entries_max =
             self.state.store.shards() as u64 * u64::from(self.state.plan().space.entries);
         Usage { entries, entries_max, table_bytes }
+    }
+
+    /// Counts the buckets that are kept for limits which the plan lacks.
+    #[doc(hidden)]
+    pub fn retired(&self) -> RetiredCounts {
+        self.state.store.retired_counts()
     }
 
     /// Returns how many more token buckets fit. Like [`Self::usage`], it visits every shard.

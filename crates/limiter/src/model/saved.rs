@@ -72,12 +72,14 @@ pub enum LoadMode {
     /// The loaded usage replaces all but this node's unpublished usage. A node that publishes
     /// nothing cannot tell those apart, and keeps the larger one.
     Published,
+    /// Both may describe the same units, so the larger one stays.
+    Larger,
 }
 
 /// What became of the buckets of a load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoadCounts {
-    /// Buckets whose limit does not exist here.
+    /// Buckets whose limit does not count here. They are retired.
     pub unknown: u64,
     /// Buckets for which the store had no room.
     pub dropped: u64,

@@ -52,6 +52,24 @@ impl Registers {
         self.rows.get(target).is_some_and(|row| row.effect.is_some())
     }
 
+    /// The override of a removed limit that must give way to the `new` command, if any.
+    fn retired_override_for(
+        &self,
+        state: &LimiterState,
+        new: &CommandTarget,
+    ) -> Option<CommandTarget> {
+        let same_kind = || self.active().map(|(it, _)| it).filter(|it| is_same_kind(it, new));
+        if self.is_active(new) || same_kind().count() < OPERATIONS_MAX {
+            return None;
+        }
+        let plan = state.plan();
+        let is_retired = |target: &&CommandTarget| match target {
+            CommandTarget::Override { rule, .. } => plan.counting_rule(*rule).is_none(),
+            CommandTarget::Ban(_) => false,
+        };
+        same_kind().find(is_retired).cloned()
+    }
+
     /// Applies a command that is newer than its register. Returns `false` if too many of its kind
     /// are active.
     fn write(&mut self, state: &LimiterState, now_ns: u64, command: OperatorCommand) -> bool {
@@ -189,14 +207,22 @@ impl ActiveCommands {
         if effect.is_none() && !registers.is_active(&target) {
             return Ok(false);
         }
-        let unix_ms = state.store.now(now_ns).unix_ns / 1_000_000;
-        let time = unix_ms.max((registers.version >> 16) + 1).min(u64::MAX >> 16);
-        let version = time << 16 | u64::from(self.node_tag);
+        if let Some(target) = registers.retired_override_for(state, &target) {
+            let version = self.next_version(state, now_ns, &registers);
+            registers.write(state, now_ns, OperatorCommand { target, version, effect: None });
+        }
+        let version = self.next_version(state, now_ns, &registers);
         if !registers.write(state, now_ns, OperatorCommand { target, version, effect }) {
             return Err(OperationError::Full);
         }
         self.publish(state, &mut registers);
         Ok(true)
+    }
+
+    fn next_version(&self, state: &LimiterState, now_ns: u64, registers: &Registers) -> u64 {
+        let unix_ms = state.store.now(now_ns).unix_ns / 1_000_000;
+        let time = unix_ms.max((registers.version >> 16) + 1).min(u64::MAX >> 16);
+        time << 16 | u64::from(self.node_tag)
     }
 
     /// Removes the expired bans and key overrides.
@@ -238,7 +264,8 @@ impl ActiveCommands {
         let running = registers.active().filter(|(_, active)| !active.has_expired(now_ns));
         let overridden = running.filter_map(|(target, active)| {
             let CommandTarget::Override { rule, hash } = target else { return None };
-            let rule = plan.rules().iter().find(|it| it.id() == *rule)?;
+            let rule =
+                plan.rules().iter().find(|it| it.id() == *rule && it.parameters().is_some())?;
             let (key, parameters) = active.parameters.clone()?;
             let quota = parameters.quota(rule, *hash)?;
             let limit = rule.label().to_owned();

@@ -1,7 +1,7 @@
 //! The active plan, and how it takes over from its predecessor.
 
 use std::ops::Deref;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use hashbrown::HashMap;
 
@@ -33,6 +33,9 @@ pub(crate) struct ActivePlan {
     pub(crate) budget: MemoryBudget,
     /// The rules of the previous plan whose buckets must change.
     pub(crate) changes: HashMap<RuleNumber, RuleChange>,
+    /// The previous plan, if some of its rules are removed. It ends with the reload, because its tables
+    /// may be large.
+    previous: Option<Weak<Plan>>,
     /// The customers whose buckets must change.
     pub(crate) moves: CustomerMoves,
     /// The number of each rule, by its id. No check needs it.
@@ -73,6 +76,7 @@ impl ActivePlan {
             space: Space::default(),
             budget: MemoryBudget::default(),
             changes: HashMap::new(),
+            previous: None,
             moves: CustomerMoves::default(),
             rule_numbers: OnceLock::new(),
         }
@@ -125,7 +129,9 @@ impl ActivePlan {
         plan.assign_owners();
         moves.sort();
         let next = Self::unchanged(Arc::new(plan), self.generation + 1);
-        Ok((Self { previous_horizon_ns: self.horizon_ns, changes, moves, ..next }, replaced))
+        let previous = (!dropped.is_empty()).then(|| Arc::downgrade(&self.plan));
+        let previous_horizon_ns = self.horizon_ns;
+        Ok((Self { previous_horizon_ns, changes, previous, moves, ..next }, replaced))
     }
 
     /// The successor of this plan with the same rules, for another capacity of the shards.
@@ -137,6 +143,17 @@ impl ActivePlan {
     pub(crate) fn rule_by_id(&self, id: u64) -> Option<&Rule> {
         let rule_numbers = || self.all_rules().map(|rule| (rule.id, rule.rule_number)).collect();
         self.rule(*self.rule_numbers.get_or_init(rule_numbers).get(&id)?)
+    }
+
+    /// Like [`Self::rule_by_id`], unless the rule counts nothing. Its buckets are retired then.
+    pub(crate) fn counting_rule(&self, id: u64) -> Option<&Rule> {
+        self.rule_by_id(id).filter(|rule| rule.parameters().is_some() || rule.is_carried())
+    }
+
+    /// The previous plan, if some of its rules are removed. Only a shard that adopts this one may ask.
+    pub(crate) fn previous_with_removed(&self) -> Option<Arc<Plan>> {
+        let previous = self.previous.as_ref()?.upgrade();
+        Some(previous.expect("a reload holds the previous plan until all shards have left it"))
     }
 
     /// The parameters that the bucket `id` had in the previous plan, unless it is gone.
@@ -181,7 +198,7 @@ impl ActivePlan {
         matches!(self.changes.get(&rule_number), Some(RuleChange::Removed))
     }
 
-    /// The rule numbers whose buckets are gone.
+    /// The rule numbers whose buckets are retired.
     pub(crate) fn removed(&self) -> impl Iterator<Item = RuleNumber> {
         self.changes.keys().copied().filter(|rule_number| self.is_removed(*rule_number))
     }
@@ -239,9 +256,9 @@ pub struct Replaced {
     pub kept: usize,
     /// Rules whose parameters, table, matching or behaviour changed. They keep their usage.
     pub changed: usize,
-    /// New rules, which start without usage.
+    /// New rules. One that was removed before gets its usage back.
     pub added: usize,
-    /// Removed rules, whose usage is discarded.
+    /// Removed rules, whose usage is kept until it expires.
     pub removed: usize,
 }
 

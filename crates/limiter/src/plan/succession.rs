@@ -6,7 +6,7 @@ use super::compiled::Plan;
 use super::rule::Rule;
 
 impl Plan {
-    /// Returns the rules whose buckets a reload with `next` drops. The plans need not be active.
+    /// Returns the rules whose buckets a reload with `next` retires. The plans need not be active.
     #[doc(hidden)]
     pub fn dropped_by(&self, next: &Self) -> Vec<&Rule> {
         let successors: HashMap<_, _> = next.all_rules().map(|rule| (rule.id, rule)).collect();

@@ -137,7 +137,10 @@ impl LedgerHandle<'_> {
                     || rule.parameters_of(id.hash).is_some_and(|it| it.is_in(scope))
                     || plan.lock(now_ns, id.hash).remembers(id)
             };
-            if scope != SaveScope::All && !plan.rule_by_id(hold.rule).is_some_and(is_saved) {
+            let is_retired = || plan.lock(now_ns, hold.hash).is_retired(hold.hash);
+            if scope != SaveScope::All
+                && !plan.counting_rule(hold.rule).map_or_else(is_retired, is_saved)
+            {
                 hold.when = When::Untimed;
             }
         }

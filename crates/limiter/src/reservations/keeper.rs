@@ -87,6 +87,7 @@ impl<'a> Bookkeeper<'a> {
         let returner = Returner::of(record, self.now_ns);
         let mut changes = Vec::new();
         let mut outcomes = Vec::new();
+        self.close_retired(ledger, record);
         for (rule, hold) in self.with_rules(&mut std::mem::take(&mut record.booking.holds)) {
             let cost = match &record.closing {
                 Some(Closing::Commit(costs)) if !rule.has_slots() => {
@@ -197,7 +198,7 @@ impl<'a> Bookkeeper<'a> {
     }
 
     /// Pairs each hold with its rule. A rule that a reload has removed, or that no longer counts,
-    /// has lost its buckets.
+    /// has only retired buckets.
     fn with_rules<'h>(
         self,
         holds: &'h mut [BucketHold],

@@ -6,7 +6,7 @@
 //! 4. Every node passes the [`outcomes`] on to its lockouts.
 //!
 //! [`handle`] exchanges the records with peers and the storage, and [`slots`] restores the slots of
-//! concurrency limits from them.
+//! concurrency limits from them. [`retired`] settles in the limits that a reload has removed.
 
 mod change;
 mod grant;
@@ -15,10 +15,12 @@ mod keeper;
 mod outcomes;
 mod range;
 mod record;
+mod retired;
 mod settle;
 mod slots;
 
 pub use grant::{ReserveAnswer, ReserveTicket};
 pub use handle::LedgerHandle;
-pub(crate) use settle::{handle_reload, sweep};
+pub(crate) use retired::handle_reload;
+pub(crate) use settle::sweep;
 pub use slots::SlotRestoration;

@@ -4,8 +4,6 @@
 //! Those changes replicate as ordinary usage, so a settlement counts exactly once however often and
 //! wherever it arrives.
 
-use std::collections::BTreeSet;
-
 use super::handle::LedgerHandle;
 use super::keeper::Bookkeeper;
 use super::outcomes::start_due_blocks;
@@ -15,7 +13,6 @@ use crate::model::{
     BookingStage, RequestError, ReservationCounts, ReservationId, SettleOutcome, Settled,
     Settlement, Wait, validate_costs,
 };
-use crate::plan::{Plan, Rule};
 use crate::state::LimiterState;
 
 /// One call ends at most this many reservations, which takes less than a millisecond.
@@ -125,18 +122,4 @@ pub(crate) fn sweep(state: &LimiterState, now_ns: u64) {
     expire(state, now_ns);
     start_due_blocks(state, now_ns);
     state.ledger.lock().forget_overdue(now_ns, EXPIRIES_MAX);
-}
-
-/// Drops the holds in limits that a reload has removed. If such a limit returns, its buckets belong
-/// to other calls. A member keeps the holds of slots, because its peers may still count those, and it
-/// could restore them from nothing else.
-pub(crate) fn handle_reload(state: &LimiterState, previous: &Plan) {
-    let plan = state.pin();
-    let is_restorable =
-        |rule: &Rule| state.sync.is_some() && rule.has_slots() && rule.is_replicated();
-    let removed = plan.removed().filter_map(|rule_number| previous.rule(rule_number));
-    let dropped: BTreeSet<_> = removed.filter(|rule| !is_restorable(rule)).map(Rule::id).collect();
-    if !dropped.is_empty() {
-        state.ledger.lock().retain_holds(|hold| !dropped.contains(&hold.rule));
-    }
 }

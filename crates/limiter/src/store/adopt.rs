@@ -9,7 +9,8 @@ use crate::bucket::{Allowance, BucketUsage, Parameters, Spent};
 use crate::model::BucketId;
 use crate::plan::{ActivePlan, RuleChange};
 
-/// Moves the shard from the previous plan to `plan`. Buckets keep their usage in units.
+/// Moves the shard from the previous plan to `plan`. Buckets keep their usage in units, and those
+/// of a removed rule are [retired](super::retired).
 #[cold]
 pub(super) fn adopt(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &ActivePlan) {
     let previous = shard.accounts.take();
@@ -24,8 +25,12 @@ fn convert(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &Acti
     }
     let own_horizon_ns = shard.own.as_ref().map_or(u64::MAX, |own| own.horizon_ns);
     let horizon_ns = plan.horizon_ns.min(plan.previous_horizon_ns).min(own_horizon_ns);
+    let previous = plan.previous_with_removed();
     if !plan.changes.is_empty() || now.ns - shard.swept_ns > horizon_ns {
-        catch_up(shard, now, |id| plan.previous_parameters(id));
+        catch_up(shard, now, |id| match &previous {
+            Some(previous) if plan.is_removed(id.rule_number) => previous.parameters_of(id),
+            _ => plan.previous_parameters(id),
+        });
     }
     for (id, from) in plan.moves.in_shard(index, |hash| store.shard_of(hash)) {
         // A change of the whole rule converts the bucket below.
@@ -42,10 +47,11 @@ fn convert(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &Acti
     if let Some(peers) = &mut shard.peers {
         peers.retain(|id| !plan.is_removed(id.rule_number));
     }
+    if let Some(previous) = &previous {
+        store.retire((shard, index), previous, plan, now);
+    }
     shard.forget_ended(now.ns, plan);
-    let mut only_remembered = shard.remembered_ids();
-    only_remembered.retain(|id| shard.table.position(id.hash).is_none());
-    for id in shard.table.ids().into_iter().chain(only_remembered) {
+    for id in shard.ids_with_usage().collect::<Vec<_>>() {
         match plan.changes.get(&id.rule_number) {
             Some(RuleChange::Removed) => shard.update(id, |shard, record| {
                 record.usage = BucketUsage::default();
@@ -60,6 +66,20 @@ fn convert(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &Acti
             }
             Some(RuleChange::From(_)) | None => {}
         }
+    }
+    if previous.is_some() {
+        // The retired buckets need the memory that they have had in the table.
+        shard.shrink(false);
+        shard.has_moved = true;
+    }
+}
+
+impl Shard {
+    /// The buckets that have a record or remembered usage.
+    pub(super) fn ids_with_usage(&self) -> impl Iterator<Item = BucketId> + use<> {
+        let mut only_remembered = self.remembered_ids();
+        only_remembered.retain(|id| self.table.position(id.hash).is_none());
+        self.table.ids().into_iter().chain(only_remembered)
     }
 }
 

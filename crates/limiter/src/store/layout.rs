@@ -54,6 +54,11 @@ impl StoreBounds {
         Space { entries, cells }
     }
 
+    /// The memory that each of `shards` may allocate.
+    pub(super) fn shard_bytes(self, shards: usize) -> usize {
+        to_usize(self.memory_bytes - self.memory_bytes / ALLOCATOR_PART) / shards
+    }
+
     fn entries(self) -> usize {
         self.entries_max.map_or(usize::MAX, to_usize).max(1)
     }

@@ -473,6 +473,7 @@ impl Drop for LockedShard<'_> {
 #[cold]
 fn publish_move(shard: &mut Shard, plan: &ActivePlan, (store, index): (&Store, usize)) {
     shard.limit_slack(plan.space);
+    store.fit_retired((shard, index), plan);
     shard.has_moved = false;
     store.addresses.publish(index, shard);
 }

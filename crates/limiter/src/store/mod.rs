@@ -21,6 +21,7 @@ mod pool;
 mod pools;
 mod prefetch;
 mod remembered;
+mod retired;
 mod saving;
 mod shard;
 mod sweep;
@@ -50,6 +51,8 @@ use layout::rows_of;
 pub(crate) use locked::LockedShard;
 pub(crate) use overflow::OverflowBuckets;
 pub(crate) use remembered::{REMEMBERED, RememberedSide, RememberedUsage};
+use retired::RetiredBuckets;
+pub use retired::RetiredCounts;
 pub(crate) use saving::SavedPart;
 pub(crate) use shard::OpenBucket;
 use shard::Shard;
@@ -78,6 +81,8 @@ pub(crate) struct StalePlan;
 #[derive(Debug)]
 pub(crate) struct Store {
     shards: Box<[CachePadded<Mutex<Shard>>]>,
+    /// One for each shard. They lie apart, because no check needs them.
+    retired: Box<[Mutex<RetiredBuckets>]>,
     addresses: ShardAddresses,
     overflow: CachePadded<Mutex<OverflowBuckets>>,
     bounds: StoreBounds,
@@ -107,6 +112,7 @@ impl Store {
         let shard = || Shard { peers: peers().map(Box::new), ..Shard::default() };
         Self {
             shards: (0..shards).map(|_| CachePadded::new(Mutex::new(shard()))).collect(),
+            retired: (0..shards).map(|_| Mutex::default()).collect(),
             addresses: ShardAddresses::new(shards),
             overflow: CachePadded::default(),
             bounds,
@@ -188,6 +194,7 @@ impl Store {
             left -= visit;
             if let Some(size) = step.finished {
                 shard.shard.forget_ended(now_ns, plan);
+                shard.expire_retired();
                 shard.review_accounts();
                 self.addresses.forget_hot(index);
                 // A small table counts like the largest, so a round takes equally long at any load.
@@ -230,11 +237,15 @@ impl Store {
         self.shards.iter().map(|shard| shard.lock().used.room(space)).sum()
     }
 
-    /// The number of entries, and the bytes of all tables.
+    /// The number of entries, and the bytes of all tables and retired buckets.
     pub(crate) fn usage(&self) -> (u64, u64) {
-        self.shards.iter().map(|shard| shard.lock()).fold((0, 0), |(entries, bytes), shard| {
-            (entries + u64::from(shard.used.entries), bytes + shard.bytes() as u64)
-        })
+        let retired_bytes = self.retired.iter().map(|it| it.lock().bytes as u64).sum();
+        self.shards.iter().map(|shard| shard.lock()).fold(
+            (0, retired_bytes),
+            |(entries, bytes), shard| {
+                (entries + u64::from(shard.used.entries), bytes + shard.bytes() as u64)
+            },
+        )
     }
 
     /// Adds the size of the replication state to `counts`.

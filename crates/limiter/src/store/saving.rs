@@ -4,8 +4,11 @@ use super::changes::{ChangedBuckets, ShardChanges};
 use super::locked::LockedShard;
 use super::pools::RecordPeek;
 use super::remembered::REMEMBERED;
+use super::shard::Shard;
+use crate::algorithm::Now;
 use crate::bucket::{Allowance, HotState, Parameters, UsageParts};
 use crate::model::{BucketId, SaveScope, SavedBucket, SavedUsage};
+use crate::plan::Rule;
 
 /// Which usage of a member's bucket to save. A standalone node has only common usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,8 +42,10 @@ impl LockedShard<'_> {
             self.save_all(scope, part, out);
         }
         for id in listed {
-            self.drain_bucket(id);
-            self.save_with_remembered(id, part, out);
+            if !self.save_retired(id.hash, out) {
+                self.drain_bucket(id);
+                self.save_with_remembered(id, part, out);
+            }
         }
     }
 
@@ -72,7 +77,7 @@ impl LockedShard<'_> {
         out.push(SavedBucket { rule: rule ^ REMEMBERED, hash, terms: None, usage });
     }
 
-    /// Appends every bucket of `scope` that is not full.
+    /// Appends every bucket of `scope` that is not full, and all retired ones.
     pub(crate) fn save_all(
         &mut self,
         scope: SaveScope,
@@ -92,27 +97,38 @@ impl LockedShard<'_> {
         for id in self.shard.remembered_ids() {
             self.save_with_remembered(id, part, out);
         }
+        self.save_all_retired(out);
     }
 
     /// Returns `None` if the bucket's rule is gone.
     #[inline]
     fn save(&self, id: BucketId, record: RecordPeek<'_>, part: SavedPart) -> Option<SavedBucket> {
         let rule = self.plan.rule(id.rule_number)?;
-        let RecordPeek { own, full_at, count, hot, unreplicated } = record;
-        let tally = self.shard.peers.as_ref().and_then(|it| it.find_tally(id.hash));
-        let tallied = tally.map(|(_, it)| HotState::from_tally(it, self.now.ns));
-        let unpublished = hot.or(tallied.as_ref()).filter(|_| part == SavedPart::Published);
-        let parts = UsageParts { full_at, count: count.as_deref(), unreplicated, unpublished };
-        let parameters =
-            own.and_then(Allowance::parameters).or_else(|| rule.parameters_of(id.hash));
-        let mut usage = parameters.map_or(SavedUsage::Nothing, |it| parts.save(it, self.now));
-        // A process with a shorter period must know for how long to remember these units.
-        if let SavedUsage::Log(ages) = &mut usage
-            && let Some(counter) = parameters.and_then(Parameters::counter)
-        {
-            ages.push((counter.period().to_ns().div_ceil(1_000_000), 0));
-        }
-        let terms = own.and_then(Allowance::terms);
-        Some(SavedBucket { rule: rule.id, hash: id.hash, terms, usage })
+        Some(save_record(&self.shard, (rule, id.hash), record, part, self.now))
     }
+}
+
+/// Saves the `record` of the bucket `hash` in `rule`.
+#[inline]
+pub(super) fn save_record(
+    shard: &Shard,
+    (rule, hash): (&Rule, u64),
+    record: RecordPeek<'_>,
+    part: SavedPart,
+    now: Now,
+) -> SavedBucket {
+    let RecordPeek { own, full_at, count, hot, unreplicated } = record;
+    let tally = shard.peers.as_ref().and_then(|it| it.find_tally(hash));
+    let tallied = tally.map(|(_, it)| HotState::from_tally(it, now.ns));
+    let unpublished = hot.or(tallied.as_ref()).filter(|_| part == SavedPart::Published);
+    let parts = UsageParts { full_at, count: count.as_deref(), unreplicated, unpublished };
+    let parameters = own.and_then(Allowance::parameters).or_else(|| rule.parameters_of(hash));
+    let mut usage = parameters.map_or(SavedUsage::Nothing, |it| parts.save(it, now));
+    // A process with a shorter period must know for how long to remember these units.
+    if let SavedUsage::Log(ages) = &mut usage
+        && let Some(counter) = parameters.and_then(Parameters::counter)
+    {
+        ages.push((counter.period().to_ns().div_ceil(1_000_000), 0));
+    }
+    SavedBucket { rule: rule.id, hash, terms: own.and_then(Allowance::terms), usage }
 }

@@ -104,11 +104,11 @@ fn an_override_survives_idleness_and_reloads() {
     limiter.replace(now_ns, plan(vec![Limit::new("l", bucket(50, 1, SECOND))])).unwrap();
     assert_eq!(passes(&limiter, now_ns + SECOND, "k", 20), 3);
     assert_eq!(passes(&limiter, now_ns, "other", 60), 50);
-    // Removing the limit ends the override.
+    // Removing the limit ends the bucket's own quota, but not its usage.
     limiter.replace(now_ns, plan(vec![Limit::new("m", bucket(1, 1, HOUR))])).unwrap();
     limiter.replace(now_ns, plan(vec![Limit::new("l", bucket(5, 1, SECOND))])).unwrap();
-    assert_eq!(passes(&limiter, now_ns + SECOND, "k", 20), 5);
-    assert_eq!(limiter.usage().entries, 1);
+    assert_eq!(passes(&limiter, now_ns + SECOND, "k", 20), 2);
+    assert_eq!(limiter.usage().entries, 2);
 }
 
 #[test]

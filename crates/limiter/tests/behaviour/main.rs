@@ -31,6 +31,7 @@ mod properties;
 mod remembered;
 mod replace;
 mod reservations;
+mod retired;
 mod saving;
 mod service_limits;
 mod share;

@@ -328,13 +328,13 @@ fn per_request_buckets_survive_a_reload() {
     assert_eq!((verdict.allowed, verdict.retry_after.to_secs()), (false, Some(59)));
     let counts = limiter.counts();
     assert_eq!((counts.rules[2].allowed, counts.rules[2].denied), (5, 5));
-    // The limit loses its usage when a reload removes it.
+    // The usage returns with the limit.
     limiter.replace(START, Plan::compile(Vec::new(), Unmatched::Allow).unwrap()).unwrap();
     let request = Request::check(b"", b"k").with_terms(terms);
     assert_eq!(limiter.decide(START, &request).unwrap_err(), RequestError::Terms);
     assert_eq!(limiter.usage().entries, 0);
     limiter.replace(START, plan(Vec::new())).unwrap();
-    assert_eq!(call(&limiter, START, "k", terms).remaining, Some(4));
+    assert!(!call(&limiter, START, "k", terms).allowed);
 }
 
 #[test]

@@ -101,7 +101,7 @@ fn a_lowered_limit_turns_excess_usage_into_debt() {
     assert_eq!(check(&log, START + 9 * SECOND, "k").retry_after.to_ms(), Some(57_000));
 }
 
-/// LM-06: a changed window keeps the usage, but a re-added limit starts without any.
+/// LM-06: a changed window keeps the usage, and so does a re-added limit.
 #[test]
 fn a_changed_window_keeps_the_usage() {
     let t = |seconds: u64| 24 * HOUR + seconds * SECOND;
@@ -115,9 +115,9 @@ fn a_changed_window_keeps_the_usage() {
     let others = || vec![Limit::new("other", bucket(1, 1, SECOND))];
     let replaced = replace(&limiter, t(121), plan(others()));
     assert_eq!(replaced, [0, 0, 1, 1]);
-    assert_eq!(limiter.usage().entries, 0, "its memory was given back");
+    assert_eq!(limiter.usage().entries, 0);
     replace(&limiter, t(122), one(fixed(5, 60 * SECOND)));
-    assert_eq!(check(&limiter, t(122), "k").remaining, Some(4));
+    assert_eq!(check(&limiter, t(122), "k").remaining, Some(3));
 }
 
 /// The usage is converted in units, whatever the rate.
@@ -190,9 +190,9 @@ fn limits_that_move_in_the_file_keep_everything() {
     assert_eq!(passes(&limiter, START, "k", 20), 10);
 }
 
-/// A limit loses its usage when it stops counting or changes its algorithm.
+/// Another algorithm has other buckets.
 #[test]
-fn a_limit_that_stops_counting_loses_its_usage() {
+fn a_limit_that_stops_counting_keeps_its_usage() {
     let counted = bucket(5, 1, HOUR);
     let limiter = per_key(counted.clone());
     assert_eq!(passes(&limiter, START, "k", 5), 5);
@@ -201,7 +201,7 @@ fn a_limit_that_stops_counting_loses_its_usage() {
     replace(&limiter, START, one(Quota::Unlimited));
     assert_eq!(passes(&limiter, START, "k", 9), 9);
     replace(&limiter, START, one(counted));
-    assert_eq!(passes(&limiter, START, "k", 9), 5);
+    assert_eq!(passes(&limiter, START, "k", 9), 0);
     let replaced = replace(&limiter, START, one(fixed(5, HOUR)));
     assert_eq!(replaced, [0, 0, 1, 1]);
     assert_eq!(passes(&limiter, START, "k", 9), 5);
@@ -223,7 +223,7 @@ fn overrides_keep_their_own_counts() {
     replace(&limiter, START, one(bucket(9, 1, HOUR)));
     assert_eq!((submit(b"/x"), submit(b"/y")), (Some(6), Some(5)));
     replace(&limiter, START, plan(vec![limit(6)]));
-    assert_eq!((submit(b"/x"), submit(b"/y")), (Some(5), Some(4)));
+    assert_eq!((submit(b"/x"), submit(b"/y")), (Some(2), Some(4)));
 }
 
 /// Adding a log to a plan of levels lowers the number of entries that fit.

@@ -146,14 +146,19 @@ impl ClusterNode {
         let link = members.link(peer);
         let download = self.merges.download(cx.now_ns, peer);
         let states = download.states.take(parts.start.into())?;
+        let foreign = limits.rule_map(peer).usage_only_there(&states);
         let states = limits.to_local_entries(cx, peer, states.into_iter());
         // The frame has only the versions in which these parts differ from the peer's reports.
         let mut vector = replication.vectors.of(peer).vector.clone();
         vector.0.extend(changes);
         let remembered = download.remembered.take(0)?;
 
-        let chunk = MergeChunk { states, remembered, ..MergeChunk::new(parts, vector, scope) };
-        download.merge(cx, limits.rule_map(peer), chunk, is_requested);
+        let chunk =
+            MergeChunk { states, remembered, ..MergeChunk::new(parts.clone(), vector, scope) };
+        if download.merge(cx, limits.rule_map(peer), chunk, is_requested) {
+            let units_of = |rule, hash| foreign.units_of(rule, hash);
+            cx.limiter.replica().cap_retired(cx.now_ns, &parts, units_of);
+        }
         // The peer's queue pauses while too many of its chunks are open, so this node also confirms
         // one that it has skipped. An unrequested chunk does not come from that queue.
         if is_requested {

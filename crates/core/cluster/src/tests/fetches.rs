@@ -11,10 +11,10 @@ use super::network::{Network, bucket, config, hourly};
 use super::reservations::release;
 use crate::config::{MS, SECOND};
 
-const ALL: [&str; 3] = ["a", "b", "c"];
+pub(super) const ALL: [&str; 3] = ["a", "b", "c"];
 
 /// Three members with the limit `l`, whose comparisons have ended.
-fn stable(quota: &Quota) -> Network {
+pub(super) fn stable(quota: &Quota) -> Network {
     let mut net = Network::new();
     start_all(&mut net, quota);
     net
@@ -32,15 +32,15 @@ fn reload(net: &Network, name: &str, limits: Vec<Limit>) {
     net.nodes[name].limiter.replace(net.now_ns, plan).unwrap();
 }
 
-fn lose(net: &Network, name: &str) {
+pub(super) fn lose(net: &Network, name: &str) {
     reload(net, name, vec![hourly("other")]);
 }
 
-fn gain(net: &Network, name: &str, quota: &Quota) {
+pub(super) fn gain(net: &Network, name: &str, quota: &Quota) {
     reload(net, name, vec![Limit::new("l", quota.clone())]);
 }
 
-fn debit(net: &Network, name: &str, units: u64) {
+pub(super) fn debit(net: &Network, name: &str, units: u64) {
     let request = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(units);
     net.nodes[name].limiter.decide(net.now_ns, &request).unwrap();
 }
@@ -55,7 +55,7 @@ fn lacking_at_a(quota: &Quota) -> Network {
 }
 
 #[track_caller]
-fn assert_left(net: &Network, units: u64) {
+pub(super) fn assert_left(net: &Network, units: u64) {
     for (name, node) in &net.nodes {
         let plan = node.limiter.plan();
         assert_eq!(net.remaining(name), units, "{name}: {:?}", plan.rules()[0].quota());

@@ -36,6 +36,7 @@ mod repairs;
 mod reservations;
 mod resets;
 mod restarts;
+mod retired;
 mod rounds;
 mod sampling;
 mod scenarios;

@@ -119,8 +119,8 @@ impl JournalIndex {
         }
         let heads = |file| self.frames.iter().filter(move |it| it.file == file).map(|it| it.head);
         let loaded = (0..self.folder.files.len()).filter_map(|it| times_of(heads(it))).collect();
-        let has_leftovers = recovered.counts.unknown > 0
-            || self.frames.iter().any(|it| it.head.identity.fingerprint != identity.fingerprint);
+        let has_leftovers =
+            self.frames.iter().any(|it| it.head.identity.fingerprint != identity.fingerprint);
         let writer = JournalWriter::new(self.folder, identity);
         (writer.continuing(last, loaded, limiter, has_leftovers), recovered)
     }

@@ -124,8 +124,7 @@ impl JournalWriter {
     }
 
     /// Continues in an open folder whose frames, up to `last`, are in `limiter`. `loaded` has the
-    /// times of each file. With `has_leftovers`, the files also have buckets that the limiter did
-    /// not take.
+    /// times of each file. With `has_leftovers`, the files also have frames of another secret.
     pub(super) fn continuing(
         mut self,
         last: Option<FrameHead>,
@@ -300,7 +299,7 @@ impl JournalWriter {
     }
 
     fn advance_round(&mut self, input: JournalInput<'_>, slice_bytes: u64) -> io::Result<()> {
-        // A reload may have removed a limit, whose buckets must not return with it.
+        // If a reload has removed a limit, the files may lack its last resets.
         let plan_number = input.limiter.plan_number();
         self.needs_round |= std::mem::replace(&mut self.plan_number, plan_number) != plan_number;
         let bytes = self.folder.bytes() + self.pending.bytes.len() as u64;

@@ -51,19 +51,42 @@ pub fn parse_customers(
     source: &CustomerSource,
     limit: &Limit,
 ) -> Result<CustomerTable, ConfigErrors> {
-    parse_with_warnings(bytes, source, limit, &RequestReader::default()).map(|(table, _)| table)
+    let request = RequestReader::default();
+    parse_with_warnings(bytes, (source, limit), &request, BadRows::Refuse).map(|it| it.table)
+}
+
+/// What a bad row does to its table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BadRows {
+    Refuse,
+    /// A node that starts has no former table to keep, and must not stay down for one customer.
+    Skip,
+}
+
+/// A table, and what its file has revealed.
+pub(crate) struct ParsedTable {
+    pub(crate) table: CustomerTable,
+    pub(crate) warnings: Vec<String>,
+    /// It has no rows, and no comment below its header. A failed export leaves such a file.
+    pub(crate) is_blank: bool,
+    /// The number of skipped rows, and the fault of the first.
+    pub(crate) skipped: Option<(usize, String)>,
 }
 
 /// Like [`parse_customers`], and warns about the rows that cannot match.
 pub(crate) fn parse_with_warnings(
     bytes: &[u8],
-    source: &CustomerSource,
-    limit: &Limit,
+    (source, limit): (&CustomerSource, &Limit),
     request: &RequestReader,
-) -> Result<(CustomerTable, Vec<String>), ConfigErrors> {
+    bad_rows: BadRows,
+) -> Result<ParsedTable, ConfigErrors> {
     let refuse = |why: String| ConfigErrors::about_file(&source.file, why);
     let text = decode_lossy(bytes);
-    let mut rows = Rows::after_header(&text, &columns(source)).map_err(refuse)?;
+    let mut rows = match text.trim() {
+        "" => Rows::without_header("", columns(source)),
+        _ => Rows::after_header(&text, &columns(source)).map_err(refuse)?,
+    };
+    let has_comment = rows.has_comment();
     refuse_foreign_quota(&rows, source).map_err(refuse)?;
     let mut reader = TableReader {
         source,
@@ -79,7 +102,11 @@ pub(crate) fn parse_with_warnings(
     for plan in &source.plans {
         reader.builder.add_plan(plan.clone()).map_err(|error| refuse(error.to_string()))?;
     }
-    rows.read_each(&source.file, |line, cells| reader.add(line, cells))?;
+    let add = |line, cells: [&str; 5]| reader.add(line, cells);
+    let skipped = match bad_rows {
+        BadRows::Refuse => rows.read_each(&source.file, add).map(|()| None)?,
+        BadRows::Skip => rows.read_valid(add),
+    };
     let mut warnings = reader.doubts.warnings();
     if rows.has_column(BILLING_DAY) && !source.has_billing_days() {
         warnings.push(format!(
@@ -88,7 +115,9 @@ pub(crate) fn parse_with_warnings(
             quoted(limit.name())
         ));
     }
-    Ok((reader.builder.finish(), warnings))
+    let table = reader.builder.finish();
+    let is_blank = table.is_empty() && skipped.is_none() && !has_comment;
+    Ok(ParsedTable { table, warnings, is_blank, skipped })
 }
 
 /// Parses a list of keys: the column `column` of CSV, or else one key on each line.

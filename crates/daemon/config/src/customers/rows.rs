@@ -40,6 +40,14 @@ impl Fault {
     }
 }
 
+/// A row that was not read.
+struct BadRow {
+    /// It begins with the position.
+    message: String,
+    /// The faults of further rows may only follow from this one.
+    spoils_rest: bool,
+}
+
 /// The rows of a table with `N` columns of interest.
 pub(super) struct Rows<'t, const N: usize> {
     rest: &'t str,
@@ -85,9 +93,6 @@ impl<'t, const N: usize> Rows<'t, N> {
             }
         }
         let Column { role, name, .. } = nearest.1.expect("a column is required");
-        if text.trim().is_empty() {
-            return Err("the file is empty; it needs at least its header".into());
-        }
         let why = format!(
             "no header in the first {HEADER_LINES_MAX} lines has the column {}; add it, or name \
              the right one in the limit with `columns = {{ {role} = \"NAME\" }}`",
@@ -146,6 +151,11 @@ impl<'t, const N: usize> Rows<'t, N> {
         Ok(())
     }
 
+    /// Whether any line below the header is a comment.
+    pub(super) fn has_comment(&self) -> bool {
+        self.rest.split(char::from(self.line_end)).any(|line| line.starts_with("# "))
+    }
+
     /// Calls `read` with the line and the cells of each row. A cell that the row lacks is empty.
     pub(super) fn read_each(
         &mut self,
@@ -154,39 +164,66 @@ impl<'t, const N: usize> Rows<'t, N> {
     ) -> Result<(), ConfigErrors> {
         let (mut cells, mut errors) = (Vec::new(), Vec::new());
         while !self.rest.is_empty() && errors.len() < ERRORS_MAX {
-            let line = self.line;
-            if let Err(why) = self.advance(&mut cells) {
-                let remedy = match why {
-                    TOO_WIDE => "export only the columns that the limit reads",
-                    _ => "write a quote inside a quoted cell twice, and close the cell",
-                };
-                errors.push(format!("line {line}, column {}: {why}; {remedy}", cells.len() + 1));
-                break;
+            if let Err(BadRow { message, spoils_rest }) = self.read_row(&mut cells, &mut read) {
+                errors.push(message);
+                if spoils_rest {
+                    break;
+                }
             }
-            // Exports that were joined repeat their header.
-            if cells.iter().all(|cell| cell.is_empty()) || cells == self.header {
-                continue;
-            }
-            if let Some((position, why)) = self.misfit(&cells) {
-                errors.push(format!("line {line}, column {}: {why}", position + 1));
-                continue;
-            }
-            let cell = |column: Option<(_, usize)>| column.and_then(|(_, at)| cells.get(at));
-            let wanted = self.columns.map(|it| cell(it).map_or("", |it| it));
-            let Err(Fault { column, why }) = read_text(wanted, |it| read(line, it)) else {
-                continue;
-            };
-            let Some((column, position)) = column.and_then(|index| self.columns[index]) else {
-                errors.push(format!("line {line}: {why}"));
-                break;
-            };
-            errors.push(format!(
-                "line {line}, column {} ({}): {why}",
-                position + 1,
-                quoted(column.name)
-            ));
         }
         if errors.is_empty() { Ok(()) } else { Err(ConfigErrors::about_rows(file, errors)) }
+    }
+
+    /// Like [`Self::read_each`], but skips the bad rows. Returns their number and the first fault.
+    pub(super) fn read_valid(
+        &mut self,
+        mut read: impl FnMut(u32, [&str; N]) -> Result<(), Fault>,
+    ) -> Option<(usize, String)> {
+        let mut cells = Vec::new();
+        let mut skipped = None;
+        while !self.rest.is_empty() {
+            if let Err(BadRow { message, .. }) = self.read_row(&mut cells, &mut read) {
+                skipped.get_or_insert((0, message)).0 += 1;
+            }
+        }
+        skipped
+    }
+
+    /// Passes the next row to `read`, and moves on in any case.
+    fn read_row(
+        &mut self,
+        cells: &mut Vec<Cow<'t, str>>,
+        read: &mut impl FnMut(u32, [&str; N]) -> Result<(), Fault>,
+    ) -> Result<(), BadRow> {
+        let line = self.line;
+        if let Err(why) = self.advance(cells) {
+            let remedy = match why {
+                TOO_WIDE => "export only the columns that the limit reads",
+                _ => "write a quote inside a quoted cell twice, and close the cell",
+            };
+            self.rest = self.rest.split_once(char::from(self.line_end)).map_or("", |it| it.1);
+            self.line = line.saturating_add(1);
+            let message = format!("line {line}, column {}: {why}; {remedy}", cells.len() + 1);
+            return Err(BadRow { message, spoils_rest: true });
+        }
+        // Exports that were joined repeat their header.
+        if cells.iter().all(|cell| cell.is_empty()) || *cells == self.header {
+            return Ok(());
+        }
+        if let Some((position, why)) = self.misfit(cells) {
+            let message = format!("line {line}, column {}: {why}", position + 1);
+            return Err(BadRow { message, spoils_rest: false });
+        }
+        let cell = |column: Option<(_, usize)>| column.and_then(|(_, at)| cells.get(at));
+        let wanted = self.columns.map(|it| cell(it).map_or("", |it| it));
+        read_text(wanted, |it| read(line, it)).map_err(|Fault { column, why }| {
+            let Some((column, position)) = column.and_then(|index| self.columns[index]) else {
+                return BadRow { message: format!("line {line}: {why}"), spoils_rest: true };
+            };
+            let name = quoted(column.name);
+            let message = format!("line {line}, column {} ({name}): {why}", position + 1);
+            BadRow { message, spoils_rest: false }
+        })
     }
 
     /// Splits the next row. A comment has no cells.

@@ -247,11 +247,10 @@ fn a_key_that_only_resembles_a_changed_number_is_read() {
 
 #[test]
 fn a_file_that_is_no_table_is_refused_with_the_cause() {
-    let cases: [(&[u8], _); 9] = [
+    let cases: [(&[u8], _); 8] = [
         (b"PK\x03\x04\x14\0", "line 1 has a byte that is not text"),
         (b"k\0e\0y\0,\0p\0l\0a\0n\0\n\0", "or in UTF-16 with a byte order mark"),
         (b"key,plan,limit\nann,pro,5/s\n", "write `columns = { rate = \"limit\" }`"),
-        (b"", "the file is empty"),
         (b"sk_live_51,pro\n", "no header in the first 50 lines has the column `key`"),
         (b"key;tier\n", "has the column `plan`; add it, or name the right one"),
         (b"key,plan,Plan\n", "line 1, column 3: column 2 is `plan` too"),
@@ -346,4 +345,20 @@ fn a_key_named_key_hides_no_line_of_a_list() {
     let keys = |column| parse_keys(b"ann\nkey\nbob\n", Path::new("keys.txt"), column).unwrap();
     assert_eq!(keys(None), ["ann", "key", "bob"]);
     assert_eq!(keys(Some("key")), ["bob"]);
+}
+
+#[test]
+fn kept_rows_follow_their_plans_and_keep_their_own_quotas() {
+    let former = plan(LIMIT, TABLE.as_bytes()).unwrap();
+    let kept = |file: &str| {
+        let plan = plan(file, b"").unwrap().with_rows_of("api", &former);
+        let limiter = Limiter::new(plan, StoreConfig::new(0, [1; 16]));
+        ["ann", "bob", "zoë"].map(|key| capacity(&limiter, key).unwrap())
+    };
+    assert_eq!(kept(LIMIT), [100, 7, 10]);
+    assert_eq!(kept(&LIMIT.replace("100/h", "300/h").replace("10/h", "20/h")), [300, 7, 20]);
+    assert_eq!(kept(&LIMIT.replace("\"pro\"", "\"plus\"")), [100, 7, 10]);
+    // A row's own rate does not suit a window.
+    let windows = LIMIT.replace("rate =", "limit =") + "algorithm = 'fixed-window'\n";
+    assert_eq!(kept(&windows), [100, 10, 10]);
 }

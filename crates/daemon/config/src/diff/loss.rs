@@ -1,4 +1,5 @@
-//! Finds the usage that a new file loses: its bucket is dropped, or its caller gets another bucket.
+//! Finds the usage that a new file *loses*: its bucket is retired, or its caller gets another bucket.
+//! Such usage stops counting. Unless the secret changes, it counts again if the edit is undone.
 //!
 //! A caller whom a new exemption or denial takes from a rule loses nothing, because no other bucket
 //! starts. Neither does a customer who changes plans, because all plans use the limit's buckets.
@@ -152,7 +153,7 @@ pub(super) struct ChangedLimit<'p> {
 }
 
 impl<'p> ChangedLimit<'p> {
-    /// Explains why the reload drops the rules that are `gone`.
+    /// Explains why the reload retires the rules that are `gone`.
     fn dropped(&self, gone: &[&'p Rule]) -> Vec<Loss<'p>> {
         let known: HashSet<u64> = self.before.iter().map(Rule::id).collect();
         let added = self.after[1..].iter().filter(|rule| !known.contains(&rule.id()));

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::read::{open_table, read, read_list, read_table, with_tables};
 use super::{Config, parse_with_lists};
+use crate::customers::BadRows;
 use crate::encoding::decode_lossy;
 use crate::syntax::error::ConfigErrors;
 use crate::table::listen::HostContext;
@@ -36,8 +37,9 @@ impl Bundle {
         let config = parse_with_lists(&bytes, name, node, &mut |list| {
             keep(list, read_list(&open_table(&folder.join(list))?, list)?)
         })?;
-        let config =
-            with_tables(config, &mut |table| keep(table, read_table(&folder.join(table))?))?;
+        let config = with_tables(config, BadRows::Refuse, &mut |table| {
+            keep(table, read_table(&folder.join(table))?)
+        })?;
         Ok((Self { text: decode_lossy(&bytes).into_owned(), files }, config))
     }
 
@@ -56,6 +58,6 @@ impl Bundle {
             }
         };
         let config = parse_with_lists(self.text.as_bytes(), file, node, &mut content_of)?;
-        with_tables(config, &mut content_of)
+        with_tables(config, BadRows::Refuse, &mut content_of)
     }
 }

@@ -48,6 +48,10 @@ pub struct LiveSettings {
     pub denial_statuses: BTreeMap<String, u16>,
     /// The file of `ips` in `[ban]`, if it has not even a comment.
     pub blank_ban_file: Option<PathBuf>,
+    /// The limits whose table has no rows, and no comment which says that this is intended.
+    pub blank_tables: Vec<String>,
+    /// A message for each table in which the start has skipped bad rows.
+    pub skipped_rows: Vec<String>,
     /// The file and line of each network that `[ban]` has from a file.
     pub ban_lines: NetworkLines,
     /// What the limits need from their checks.
@@ -89,6 +93,22 @@ impl LiveSettings {
             "the list of bans {file} is blank: a reload keeps the former addresses, but a start \
              bans none; write the list again, or a comment if nobody is banned"
         ))
+    }
+
+    /// The notices about [`Self::blank_tables`].
+    pub fn blank_table_notices(&self) -> impl Iterator<Item = String> {
+        self.blank_tables.iter().map(|limit| {
+            format!(
+                "the table of {} has no rows: a reload keeps the former ones, but a start has none; \
+                 export it again, or write `# none` below its header if there are no customers",
+                quoted(limit)
+            )
+        })
+    }
+
+    /// The notices about all blank files.
+    pub fn blank_notices(&self) -> Vec<String> {
+        self.blank_ban_notice().into_iter().chain(self.blank_table_notices()).collect()
     }
 
     /// Whether `[request]` or a `status` asks for something that only forwarded requests can do.

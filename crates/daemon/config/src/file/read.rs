@@ -4,9 +4,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use limiter::Plan;
+
 use super::{Config, FILE_BYTES_MAX, parse_with_lists};
-use crate::customers::{CUSTOMER_FILE_BYTES_MAX, parse_with_warnings};
-use crate::syntax::error::ConfigErrors;
+use crate::customers::{BadRows, CUSTOMER_FILE_BYTES_MAX, parse_with_warnings};
+use crate::display::count;
+use crate::syntax::error::{ConfigErrors, quoted};
 use crate::table::listen::HostContext;
 
 /// The size limit of a file with a list. It has room for about a million IPv4 networks.
@@ -55,25 +58,64 @@ pub fn read_customers_from<'f>(
     config: Config,
     files: impl IntoIterator<Item = &'f File>,
 ) -> Result<Config, ConfigErrors> {
+    with_opened_tables(config, files, BadRows::Refuse)
+}
+
+impl Config {
+    /// Like [`read_customers_from`], but skips the bad rows, and notes them in
+    /// [`LiveSettings::skipped_rows`](super::LiveSettings::skipped_rows).
+    ///
+    /// # Errors
+    /// Fails at the first table that is unreadable, too large or without its header.
+    pub fn with_valid_rows(self, files: &[File]) -> Result<Self, ConfigErrors> {
+        with_opened_tables(self, files, BadRows::Skip)
+    }
+
+    /// Takes the rows of each table that is blank now from the `former` plan.
+    #[must_use]
+    pub fn keeping_rows_of(mut self, former: &Plan) -> Self {
+        for limit in &self.live.blank_tables {
+            self.plan = self.plan.with_rows_of(limit, former);
+        }
+        self
+    }
+}
+
+fn with_opened_tables<'f>(
+    config: Config,
+    files: impl IntoIterator<Item = &'f File>,
+    bad_rows: BadRows,
+) -> Result<Config, ConfigErrors> {
     let mut files = files.into_iter();
-    with_tables(config, &mut |file| read_opened(files.next().expect("each table has a file"), file))
+    with_tables(config, bad_rows, &mut |file| {
+        read_opened(files.next().expect("each table has a file"), file)
+    })
 }
 
 /// Adds the tables that `config` names to its plan. `content_of` returns the bytes of each.
 pub(super) fn with_tables(
     mut config: Config,
+    bad_rows: BadRows,
     content_of: &mut dyn FnMut(&Path) -> Result<Vec<u8>, ConfigErrors>,
 ) -> Result<Config, ConfigErrors> {
     for (index, settings) in config.limit_settings.iter().enumerate() {
         let Some(source) = &settings.customers else { continue };
         let limit = config.plan.limits()[index].clone();
         let bytes = content_of(&source.file)?;
-        let (table, warnings) = parse_with_warnings(&bytes, source, &limit, &config.live.request)?;
+        let parsed = parse_with_warnings(&bytes, (source, &limit), &config.live.request, bad_rows)?;
         drop(bytes);
-        config.warnings.extend(warnings);
-        let plan = config.plan.with_customers(limit.name(), table);
+        config.warnings.extend(parsed.warnings);
+        config.live.blank_tables.extend(parsed.is_blank.then(|| limit.name().to_owned()));
+        config.live.skipped_rows.extend(parsed.skipped.map(|(rows, first)| {
+            let rows = count(rows, "bad row");
+            let name = quoted(limit.name());
+            format!("the start has skipped {rows} in the table of {name}, the first in {first}")
+        }));
+        let plan = config.plan.with_customers(limit.name(), parsed.table);
         config.plan = plan.expect("the table was built for this limit");
     }
+    config.warnings.extend(config.live.blank_table_notices());
+    config.warnings.extend_from_slice(&config.live.skipped_rows);
     config.warnings.extend(config.memory.listed_warning(&config.plan, config.cluster.is_some()));
     Ok(config)
 }

@@ -19,12 +19,12 @@ const USE_FILES: &str = "compare two files with `rlnode diff OLD NEW`";
 const UNKNOWN_SECRET: &str = "warning: the cluster secrets could not be read, and another one would \
                               lose all usage; run `rlnode diff NEW` on a host that has the keys";
 
-/// Show what a new file would change, and whose usage it would lose
+/// Show what a new file would change, and whose usage would stop counting
 #[derive(Debug, Args)]
 #[command(
     override_usage = "rlnode diff [OPTIONS] [OLD] NEW",
-    after_help = "Exit codes: 0 if all usage stays, 1 if some would be lost, 2 if a file is invalid, \
-                  or if the node refuses the request or does not answer."
+    after_help = "Exit codes: 0 if all usage stays, 1 if some would stop counting, 2 if a file is \
+                  invalid, or if the node refuses the request or does not answer."
 )]
 pub(crate) struct DiffArgs {
     /// The old file. If it is the only one, it is the new file, and is compared with the running node
@@ -36,7 +36,7 @@ pub(crate) struct DiffArgs {
     /// Name of the node that would read both files [default: $RLNODE_NODE, else the host name]
     #[arg(long, value_name = "NAME", requires = "second", conflicts_with = "addr")]
     node: Option<String>,
-    /// Show the keys that lists gain or lose, those that would lose usage, and names that contain keys
+    /// Show the keys that lists gain or lose, those whose usage would stop counting, and names that contain keys
     #[arg(long)]
     show_keys: bool,
     /// Print JSON
@@ -68,7 +68,7 @@ impl DiffArgs {
     ) -> Result<DiffJson, String> {
         let (_, old) = load(old_file, self.node.clone())?;
         let (_, new) = load(new_file, self.node.clone())?;
-        let new = new.keeping_bans_of(&old.plan);
+        let new = new.keeping_bans_of(&old.plan).keeping_rows_of(&old.plan);
         let secrets = secret_of(old_file, &old).zip(secret_of(new_file, &new));
         let are_members = old.cluster.is_some() && new.cluster.is_some();
         if are_members && secrets.is_none() && secret_file(&old) != secret_file(&new) {
@@ -129,10 +129,15 @@ fn describe(diff: &DiffJson) -> String {
     let verdict = match (diff.losses.is_empty(), diff.needs_restart.is_empty()) {
         (true, true) => "all usage stays",
         (true, false) => "all usage stays with `rlnode restart`, but a stop and start may lose it",
-        (false, _) => "usage would be lost:",
+        (false, _) => "usage would stop counting:",
     };
     lines.push(verdict.into());
     lines.extend(diff.losses.iter().flat_map(describe_loss));
+    // Under another secret, no key finds its bucket, and the node keeps none of them.
+    if !diff.losses.is_empty() && diff.losses.iter().all(|loss| loss.cause != "cluster") {
+        lines
+            .push("the node keeps it until it expires, so it counts again if you undo this".into());
+    }
     lines.iter().map(|line| escaped(line) + "\n").collect()
 }
 

@@ -123,7 +123,10 @@ impl RunArgs {
         // Create the watcher first, so that it notices an edit made while the file is loading.
         let watcher = Watcher::new(&file);
         let mut tables = TableWatcher::default();
-        let loaded = config::read(&file).and_then(|bytes| tables.load(&bytes, &file, &host));
+        // After a failed restart, the previous process goes on with its whole tables.
+        let is_restart = environment::text(environment::HANDOVER).is_some();
+        let load = if is_restart { TableWatcher::load } else { TableWatcher::load_valid_rows };
+        let loaded = config::read(&file).and_then(|bytes| load(&mut tables, &bytes, &file, &host));
         let mut config = loaded.map_err(|errors| errors.to_string())?;
         warn_of_host_name(&mut config, self.node.as_deref());
         Ok((config, Some(ConfigSource { file, host, watcher, tables })))

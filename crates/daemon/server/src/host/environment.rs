@@ -10,7 +10,7 @@ pub const ADDRESS: &str = client::ADDRESS_VARIABLE;
 /// The log filter, unless `--log` is given.
 pub const LOG: &str = "RLNODE_LOG";
 /// Set for a process that replaces another. Its standard input is then a socket to that one.
-pub(crate) const HANDOVER: &str = "RLNODE_HANDOVER";
+pub const HANDOVER: &str = "RLNODE_HANDOVER";
 /// Where a service sends its notifications to systemd.
 pub(crate) const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 /// The id of the run of a systemd service.

@@ -168,7 +168,7 @@ pub struct Reloaded {
     pub needs_restart: Vec<String>,
     /// Why the previous token or certificate stays active, if one does.
     pub not_renewed: Vec<String>,
-    /// Warnings about customers that vanished from a table, and about a blank list of bans.
+    /// Warnings about customers that vanished from a table, and about blank lists and tables.
     pub warnings: Vec<String>,
 }
 

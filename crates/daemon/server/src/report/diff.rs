@@ -16,7 +16,7 @@ pub struct DiffJson {
     pub limits: Vec<LimitChangeJson>,
     /// What `[allow]`, `[ban]` and `trusted_proxies` gain and lose, for people.
     pub lists: Vec<String>,
-    /// The usage that would be lost.
+    /// The usage that would stop counting.
     pub losses: Vec<LossJson>,
     /// The other settings that a reload would change.
     pub also_changed: Vec<String>,
@@ -35,7 +35,7 @@ pub struct LimitChangeJson {
     pub details: Vec<String>,
 }
 
-/// Usage that would be lost.
+/// Usage that would stop counting.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossJson {
     /// The old limit or override, as in the metrics.

@@ -160,7 +160,8 @@ impl FileStatus {
             warnings: state
                 .warnings
                 .into_iter()
-                .chain(node.settings().blank_ban_notice())
+                .chain(node.settings().blank_notices())
+                .chain(node.settings().skipped_rows.clone())
                 .chain(node.refused_refund())
                 .collect(),
         }

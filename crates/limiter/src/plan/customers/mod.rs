@@ -8,6 +8,7 @@ mod ageing;
 mod days;
 mod index;
 mod moves;
+mod succession;
 mod table;
 
 use self::index::CustomerIndex;

@@ -198,6 +198,17 @@ impl CustomerTable {
         }
     }
 
+    /// A copy of the rows, in which each plan gives way to the one at its position in `plans`.
+    pub(super) fn with_plans(&self, plans: Vec<CustomerPlan>) -> Self {
+        Self {
+            plans,
+            paused: self.paused.clone(),
+            keys: self.keys.clone(),
+            ends: self.ends.clone(),
+            row_plans: self.row_plans.clone(),
+        }
+    }
+
     pub(super) fn rows(&self) -> impl Iterator<Item = (&[u8], CustomerPlanId)> {
         self.row_plans.iter().enumerate().map(|(row, plan)| (self.key(row), *plan))
     }

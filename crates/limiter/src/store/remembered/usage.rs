@@ -111,7 +111,7 @@ impl RememberedUsage {
     }
 
     /// All that returns could take off.
-    pub(super) fn returnable(&self, now_ns: u64) -> u64 {
+    pub(crate) fn returnable(&self, now_ns: u64) -> u64 {
         self.units(now_ns).saturating_add(self.interim)
     }
 

@@ -143,15 +143,15 @@ fn a_renewal_follows_the_lease_of_a_reload() {
 }
 
 #[test]
-fn a_limit_that_was_removed_and_added_again_knows_no_old_id() {
+fn a_limit_that_was_removed_and_added_again_still_has_its_slots() {
     let limiter = per_key(slots(1));
     let old = reserve(&limiter, START, 0).unwrap();
     for limits in [vec![], vec![Limit::new("l", slots(1))]] {
         limiter.replace(START, Plan::compile(limits, Unmatched::Allow).unwrap()).unwrap();
     }
-    reserve(&limiter, START + 1, 0).unwrap();
+    assert_eq!(reserve(&limiter, START + 1, 0), None);
     release(&limiter, START + 2, old);
-    assert_eq!(left(&limiter, START + 2), [0]);
+    assert_eq!(left(&limiter, START + 2), [1]);
 }
 
 #[test]

@@ -124,7 +124,7 @@ impl LimitTables {
         Ok(Some(former))
     }
 
-    /// Translates a peer's batch to local rule numbers, and drops unknown limits.
+    /// Translates a peer's batch to local rule numbers. Unknown limits count only in retired buckets.
     pub(crate) fn to_local_deltas(
         &self,
         cx: &mut NodeContext,
@@ -139,7 +139,13 @@ impl LimitTables {
         let replica = cx.limiter.replica();
         // `for_each` reads a whole section in one loop. Deltas are large, so they change in place.
         theirs.for_each(|delta| deltas.push(delta));
-        deltas.retain_mut(|delta| rule_map.translate(delta));
+        deltas.retain_mut(|delta| {
+            let is_known = rule_map.translate(delta);
+            if !is_known && delta.spent != 0 {
+                replica.add_retired(cx.now_ns, delta.bucket.hash, delta.spent, delta.when);
+            }
+            is_known
+        });
         // A return needs no bound, because it can at most fill its bucket. One unit fits any.
         for delta in deltas.iter_mut().filter(|it| it.spent > 1) {
             *delta = replica.bounded(*delta);

@@ -110,7 +110,7 @@ impl OwnLimits {
 /// The replicated rules that reloads have affected.
 #[derive(Debug, Default)]
 pub(crate) struct ReloadedRules {
-    /// Those that have begun without usage.
+    /// Those that are new, or have returned.
     pub(crate) gained: BTreeSet<u16>,
     /// Those that have kept their usage under other quotas.
     pub(crate) changed: BTreeSet<u16>,
@@ -131,6 +131,8 @@ pub(crate) struct RuleMap {
     pub(crate) unknown_here: usize,
     /// The local rules whose usage the peer drops, because it has no buckets for them.
     pub(crate) unshared: BTreeSet<u16>,
+    /// The peer's rules that have buckets only there, by its rule numbers. They may be retired here.
+    only_there: BTreeMap<u16, LimitParameters>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -170,6 +172,11 @@ impl RuleMap {
             *local = Some(LocalRule { rule_number, scale });
             map.unshared.remove(&rule_number);
         }
+        for ((rule_number, theirs), local) in (0..=u16::MAX).zip(limits).zip(&map.rule_numbers) {
+            if local.is_none() && theirs.per_unit > 0 {
+                map.only_there.insert(rule_number, *theirs);
+            }
+        }
         let missing = own.names.iter().zip(is_missing).filter(|(_, is_missing)| *is_missing);
         map.unknown_there = missing.map(|(name, _)| name.clone()).collect();
         map
@@ -188,6 +195,18 @@ impl RuleMap {
     /// Returns the [shared](Self::shared) rules that do not differ.
     pub(crate) fn equal(&self) -> BTreeSet<u16> {
         &self.shared() - &self.differing_rules()
+    }
+
+    /// Returns the usage that the peer's `entries` show in the rules that have buckets only there.
+    pub(crate) fn usage_only_there(&self, entries: &[SnapshotEntry]) -> ForeignUsage {
+        let mut units = BTreeMap::<_, u64>::new();
+        for entry in entries {
+            let Some(rule) = self.only_there.get(&entry.bucket.rule_number) else { continue };
+            let ticks = entry.missing.saturating_add(entry.unreplicated).max(0).unsigned_abs();
+            let sum = units.entry(entry.bucket.hash).or_default();
+            *sum = sum.saturating_add(ticks.div_ceil(rule.per_unit));
+        }
+        ForeignUsage { rules: self.only_there.values().map(|it| it.id).collect(), units }
     }
 
     pub(crate) fn rule_number(&self, theirs: u16) -> Option<u16> {
@@ -231,6 +250,22 @@ impl RuleMap {
         let LocalRule { rule_number, scale } =
             (*self.rule_numbers.get(usize::from(bucket.rule_number))?)?;
         Some((BucketId { rule_number, ..bucket }, scale))
+    }
+}
+
+/// What a peer's chunk shows of the rules that have no buckets here.
+#[derive(Debug)]
+pub(crate) struct ForeignUsage {
+    /// The identities of those rules.
+    rules: BTreeSet<u64>,
+    /// By the hash of the bucket.
+    units: BTreeMap<u64, u64>,
+}
+
+impl ForeignUsage {
+    /// Returns the units in the bucket `hash`, if the peer has its `rule`.
+    pub(crate) fn units_of(&self, rule: u64, hash: u64) -> Option<u64> {
+        self.rules.contains(&rule).then(|| self.units.get(&hash).copied().unwrap_or(0))
     }
 }
 

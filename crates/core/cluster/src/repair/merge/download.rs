@@ -154,14 +154,23 @@ impl MergeDownload {
             return Err(LinkRefusal::malformed("too many rows in a chunk"));
         }
         cx.counts.entries_received += rows.len() as u64;
-        self.rows.extend(
-            rows.iter()
-                .filter_map(|row| Some(TailRow { bucket: rule_map.bucket(row.bucket)?, ..*row })),
-        );
+        let replica = cx.limiter.replica();
+        for row in rows {
+            match rule_map.bucket(row.bucket) {
+                Some(bucket) => self.rows.push(TailRow { bucket, ..*row }),
+                // A retired bucket has no rows that would tell which part of this one it has counted.
+                // It takes only returns, because too little usage is repaired when its limit is back.
+                None if row.units < 0 && row.position >= replica.version(row.origin).seen => {
+                    replica.add_retired(cx.now_ns, row.bucket.hash, row.units, row.when);
+                }
+                None => {}
+            }
+        }
         Ok(())
     }
 
-    /// Merges `chunk` into the limiter, with the rows that preceded it.
+    /// Merges `chunk` into the limiter, with the rows that preceded it. Returns whether it has replaced
+    /// this node's usage.
     ///
     /// 1. It finds the [purpose](ChunkPurpose) of the chunk. A chunk does not name its request, so one
     ///    that `is_requested` counts towards whichever request is open.
@@ -180,7 +189,7 @@ impl MergeDownload {
         rule_map: &RuleMap,
         mut chunk: MergeChunk,
         is_requested: bool,
-    ) {
+    ) -> bool {
         chunk.rows = std::mem::take(&mut self.rows);
         // No peer can know more of this node's batches than it has sent.
         let sent = cx.limiter.replica().version(cx.incarnation).seen;
@@ -202,10 +211,13 @@ impl MergeDownload {
         }
 
         let mut has_forked = false;
+        let mut has_replaced = false;
+        let is_snapshot = chunk.scope == ChunkScope::All;
         let mut has_skipped = has_incomparable_bucket(cx, &chunk);
         let choose_base = |suggested: MergeBase| {
             let base = purpose.choose_base(suggested);
             has_forked |= base == Some(MergeBase::Fork);
+            has_replaced |= is_snapshot && base == Some(MergeBase::Theirs);
             // The limiter compares two buckets only if each side can catch up with the other.
             has_skipped |= purpose == ChunkPurpose::Comparison && suggested != MergeBase::Either;
             base
@@ -218,6 +230,7 @@ impl MergeDownload {
             request.has_forked |= has_forked;
             request.has_skipped |= has_skipped;
         }
+        has_replaced
     }
 
     fn purpose_of_chunk(&self, is_requested: bool) -> ChunkPurpose {

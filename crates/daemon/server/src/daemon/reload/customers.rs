@@ -57,6 +57,31 @@ impl TableWatcher {
         file: &Path,
         host: &HostContext,
     ) -> Result<Config, ConfigErrors> {
+        let config = self.parse(bytes, file, host)?;
+        read_complete(&mut self.tables, |files| config::read_customers_from(config, files))
+    }
+
+    /// Like [`Self::load`], but skips the bad rows of tables. A node that starts has no other tables.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    pub fn load_valid_rows(
+        &mut self,
+        bytes: &[u8],
+        file: &Path,
+        host: &HostContext,
+    ) -> Result<Config, ConfigErrors> {
+        let config = self.parse(bytes, file, host)?;
+        read_complete(&mut self.tables, |files| config.with_valid_rows(files))
+    }
+
+    /// Parses the file with its lists, and notes its tables.
+    fn parse(
+        &mut self,
+        bytes: &[u8],
+        file: &Path,
+        host: &HostContext,
+    ) -> Result<Config, ConfigErrors> {
         self.skip();
         let known = std::mem::take(&mut self.lists);
         let config = config::parse_with_lists(bytes, file, host, &mut |path| {
@@ -70,7 +95,7 @@ impl TableWatcher {
         if !paths().eq(self.tables.iter().map(|it| &it.path)) {
             self.tables = paths().map(|path| WatchedTable::new(path)).collect();
         }
-        read_complete(&mut self.tables, |files| config::read_customers_from(config, files))
+        Ok(config)
     }
 
     /// Returns whether a table has changed since it was read, and a reload need not wait for a writer.

@@ -129,7 +129,7 @@ impl Reloader {
         if reloaded.limits.changed == 0 {
             reloaded.warnings.extend(earlier);
         }
-        reloaded.warnings.extend(node.settings().blank_ban_notice());
+        reloaded.warnings.extend(node.settings().blank_notices());
         Ok(reloaded)
     }
 
@@ -248,22 +248,26 @@ fn prepare(
     has_per_request_limit: bool,
 ) -> Result<Config, ReloadError> {
     let config = config.fitting_memory(memory::limit_bytes());
-    let mut config = config.keeping_bans_of(&node.limiter().plan());
+    let former = node.limiter().plan();
+    let mut config = config.keeping_bans_of(&former).keeping_rows_of(&former);
     if has_per_request_limit {
         config.plan = with_per_request_limit(node, config.plan)?;
     }
     exact::unsupported(&config).map_or(Ok(config), |why| Err(ReloadError::Unsupported(why)))
 }
 
-/// Describes the usage that `config` loses. This is only for the log, because a warning in the
-/// status would ask for attention that cannot help any more.
+/// Describes the usage that stops counting under `config`. This is only for the log, because the
+/// edit is normally intended.
 fn loss_warnings(node: &Node, config: &Config) -> Vec<String> {
     let plan = node.limiter().plan();
     let losses = config::diff::losses(&plan, &node.settings(), config);
-    let shown =
-        losses.iter().take(LOSSES_MAX).map(|it| format!("the reload loses the usage of {it}"));
+    let shown = losses.iter().take(LOSSES_MAX).map(|it| {
+        format!("usage stops counting for {it}; it counts again if you undo that before it expires")
+    });
     let more = losses.len().saturating_sub(LOSSES_MAX);
-    shown.chain((more > 0).then(|| format!("further losses of usage: {more}"))).collect()
+    shown
+        .chain((more > 0).then(|| format!("further cases of usage that stops counting: {more}")))
+        .collect()
 }
 
 /// Activates the file, except for its peers and credentials.

@@ -19,7 +19,7 @@ use crate::report::saturation::SAMPLED_NOTICE;
 
 /// A message is cut to this many characters, so that a report always fits in a reply.
 const MESSAGE_CHARS_MAX: usize = 500;
-/// For the same reason, it names only so many unusable credential files.
+/// For the same reason, it names only so many faulty files.
 const FILE_FAULTS_MAX: usize = 8;
 
 /// The state of one member. Fields may be added.
@@ -53,6 +53,8 @@ pub struct Health {
     pub reload_error: Option<String>,
     /// The warnings of its last reload about customers that vanished.
     pub reload_warnings: Vec<String>,
+    /// The bad rows that its start has skipped, for each table.
+    pub skipped_rows: Vec<String>,
     /// The names of changed settings that need a restart.
     pub needs_restart: Vec<String>,
     /// Why the last reload kept the previous token or certificate, if it did.
@@ -167,7 +169,7 @@ impl Health {
         };
         let mut notices: Vec<_> = node.access().notices().iter().map(|it| first_line(it)).collect();
         notices.extend(node.refusal_notices());
-        notices.extend(node.settings().blank_ban_notice());
+        notices.extend(node.settings().blank_notices().into_iter().take(FILE_FAULTS_MAX));
         notices.extend(ambiguous::notices(node, node.clock().now_ns()));
         let has_sampled = status.is_some_and(|it| it.tolerates_debt && it.sampling_weight == 1);
         notices.extend(has_sampled.then(|| SAMPLED_NOTICE.to_owned()));
@@ -192,15 +194,11 @@ impl Health {
             customers: CustomersStatus::of(&plan),
             undeclared_attributes: node.undeclared_attributes(),
             reload_warnings: file.warnings.iter().map(|it| first_line(it)).collect(),
+            skipped_rows: first_lines(&node.settings().skipped_rows),
             failed_reloads: node.reloads().failures(),
             reload_error: file.failure.map(|failure| first_line(&failure.error)),
             needs_restart: file.needs_restart,
-            not_renewed: file
-                .not_renewed
-                .iter()
-                .take(FILE_FAULTS_MAX)
-                .map(|why| first_line(why))
-                .collect(),
+            not_renewed: first_lines(&file.not_renewed),
             restart_error: node.restarts().status().restart_error.as_deref().map(first_line),
             unreached: unreached.filter_map(|peer| peer.name.clone()).collect(),
             links: status.map(links_of).unwrap_or_default(),
@@ -256,4 +254,8 @@ fn links_of(status: &cluster::Status) -> Vec<LinkHealth> {
 
 fn first_line(message: &str) -> String {
     message.chars().take_while(|it| *it != '\n').take(MESSAGE_CHARS_MAX).collect()
+}
+
+fn first_lines(faults: &[String]) -> Vec<String> {
+    faults.iter().take(FILE_FAULTS_MAX).map(|it| first_line(it)).collect()
 }

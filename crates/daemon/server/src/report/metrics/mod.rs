@@ -90,6 +90,7 @@ impl Collector for NodeCollector {
         customers::encode(&mut encoder, &plan)?;
         notices::encode(&mut encoder, node)?;
         encode_store(&mut encoder, &node.limiter().usage(), &counts)?;
+        encode_retired(&mut encoder, node)?;
         encode_memory(&mut encoder, node)?;
         encode_listeners(&mut encoder, node)?;
         access::encode(&mut encoder, node)?;
@@ -207,6 +208,13 @@ fn outcomes_of(counts: &RuleCounts) -> [(&'static str, u64); 6] {
         ("debit", counts.debits),
         ("refund", counts.refunds),
     ]
+}
+
+fn encode_retired(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
+    let retired = node.limiter().retired();
+    let help = "Buckets of removed limits that gave way for lack of memory";
+    counter(encoder, "rlnode_retired_dropped", help, retired.dropped)?;
+    gauge(encoder, "rlnode_retired_buckets", "Buckets kept for removed limits", retired.buckets)
 }
 
 fn encode_store(encoder: &mut DescriptorEncoder<'_>, usage: &Usage, counts: &Counts) -> Encoded {

@@ -1,11 +1,11 @@
 //! Rolls randomly edited files out to a stable cluster under traffic, and sometimes back.
 //!
-//! A model adds up the answers for each bucket, and forgets a bucket when no host has its rule.
-//! Every host must count exactly that, and a key may lose usage only if the preview has said so.
+//! A model adds up the answers for each bucket, and never forgets any. Every host must count that, and
+//! a key's usage may stop counting only if the preview has said so.
 
 mod file;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use config::diff::lost_usage;
@@ -80,6 +80,13 @@ struct RolloutFleet {
     requests: Vec<KeyRequest>,
     /// The admitted units, by the identity of the rule and the index of the request.
     admitted: BTreeMap<(u64, usize), u64>,
+    /// Those of them that a host had not sent when it lost their rule. They return only with that
+    /// host's retired bucket, if that is the largest.
+    unsent: BTreeMap<(u64, usize), u64>,
+    /// Those admitted while another host was down or lacked their rule. That one may have missed them.
+    missed: BTreeMap<(u64, usize), u64>,
+    /// The rules that no host has had at some time since they were last judged.
+    vanished: BTreeSet<u64>,
 }
 
 /// The identity of the rule that counts a request, and the units that it has admitted.
@@ -108,6 +115,9 @@ impl RolloutFleet {
                 .map(|it| KeyRequest::new(it / KEYS, it % KEYS))
                 .collect(),
             admitted: BTreeMap::new(),
+            unsent: BTreeMap::new(),
+            missed: BTreeMap::new(),
+            vanished: BTreeSet::new(),
         };
         for node in 0..nodes {
             fleet.simulation.stop(node, false);
@@ -127,10 +137,12 @@ impl RolloutFleet {
             } else {
                 self.reload(node, file.to_plan());
             }
+            let rules = self.admitted.keys().map(|(rule, _)| *rule);
+            let vanished: Vec<_> = rules.filter(|rule| self.hosts_with(*rule) == 0).collect();
+            self.vanished.extend(vanished);
         }
     }
 
-    /// With a rule, the host drops the units that it has not sent yet. No peer can bring those back.
     fn reload(&mut self, node: usize, plan: Plan) {
         let (process, now_ns) = self.simulation.running(node);
         let limiter = &process.limiter;
@@ -139,7 +151,7 @@ impl RolloutFleet {
             if let Some(rule) = self.rule_of(node, index).filter(|it| dropped.contains(it)) {
                 let state = limiter.bucket_state(now_ns, request.bucket(limiter).unwrap());
                 let unsent = state.map_or(0, |it| it.unpublished.unsigned_abs());
-                *self.admitted.entry((rule, index)).or_default() -= unsent;
+                *self.unsent.entry((rule, index)).or_default() += unsent;
             }
         }
         limiter.replace(now_ns, plan).unwrap();
@@ -186,7 +198,7 @@ impl RolloutFleet {
         self.disks.insert(node, (folder, storage));
     }
 
-    /// Runs each journal's periodic step, which also erases the buckets of removed limits.
+    /// Runs each journal's periodic step, which also compacts it after a reload.
     fn save(&mut self) {
         for (&node, (_, storage)) in &mut self.disks {
             let (process, _) = self.simulation.running(node);
@@ -215,10 +227,21 @@ impl RolloutFleet {
             let Some(rule) = self.rule_of(node, index) else { continue };
             let (process, now_ns) = self.simulation.running(node);
             let decision = process.limiter.decide(now_ns, &self.requests[index].costing(1));
-            *self.admitted.entry((rule, index)).or_default() +=
-                u64::from(decision.unwrap().verdict.allowed);
+            let units = u64::from(decision.unwrap().verdict.allowed);
+            *self.admitted.entry((rule, index)).or_default() += units;
+            if self.hosts_with(rule) < self.simulation.nodes.len() {
+                *self.missed.entry((rule, index)).or_default() += units;
+            }
             self.simulation.settle_if_wanted(node);
         }
+    }
+
+    /// The number of running hosts on which `rule` counts.
+    fn hosts_with(&self, rule: u64) -> usize {
+        let counts =
+            |it: &limiter::internals::Rule| it.id() == rule && it.tick_parameters().is_some();
+        let running = self.simulation.nodes.iter().filter_map(|it| it.process.as_ref());
+        running.filter(|it| it.limiter.plan().rules().iter().any(counts)).count()
     }
 
     /// The identity of the rule that counts the request `index` at `node`.
@@ -247,21 +270,33 @@ impl RolloutFleet {
         self.serve(SECOND);
         self.save();
         self.simulation.run_to(end_ns);
-        let plan = self.simulation.running(0).0.limiter.plan();
-        let counting = || plan.rules().iter().filter(|it| it.tick_parameters().is_some());
-        self.admitted.retain(|(rule, _), _| counting().any(|it| it.id() == *rule));
-        let counted = self.counted();
         for node in 0..self.disks.len() {
             let (process, now_ns) = self.simulation.running(node);
             assert_eq!(process.cluster.status(now_ns).fetching, [""; 0], "node {node}, {what}");
-            for (request, counted) in self.requests.iter().zip(&counted) {
-                let Some((_, units)) = counted else { continue };
-                let peek = request.costing(1).with_op(Op::Peek);
-                let verdict = process.limiter.decide(now_ns, &peek).unwrap().verdict;
-                let used = verdict.limit.unwrap() - verdict.remaining.unwrap();
-                assert_eq!(used, *units, "node {node}, {request:?}, {what}");
-            }
         }
+        for (index, counted) in self.counted().into_iter().enumerate() {
+            let Some((rule, admitted)) = counted else { continue };
+            let unsent = self.unsent.remove(&(rule, index)).unwrap_or(0);
+            // Only a host that has had the rule all along has the sum. Otherwise the largest part stays.
+            let missed = self.missed.get(&(rule, index)).filter(|_| self.vanished.contains(&rule));
+            let least = admitted.saturating_sub(unsent + missed.copied().unwrap_or(0));
+            let used: Vec<_> = (0..self.disks.len()).map(|node| self.used(node, index)).collect();
+            assert!(
+                used.iter().all(|it| *it == used[0]) && (least..=admitted).contains(&used[0]),
+                "{used:?} is not {least} to {admitted} for {:?}, {what}",
+                self.requests[index]
+            );
+            self.admitted.insert((rule, index), used[0]);
+            self.missed.remove(&(rule, index));
+        }
+        self.vanished.retain(|rule| self.missed.keys().any(|(it, _)| it == rule));
+    }
+
+    fn used(&self, node: usize, index: usize) -> u64 {
+        let (process, now_ns) = self.simulation.running(node);
+        let peek = self.requests[index].costing(1).with_op(Op::Peek);
+        let verdict = process.limiter.decide(now_ns, &peek).unwrap().verdict;
+        verdict.limit.unwrap() - verdict.remaining.unwrap()
     }
 
     /// Asserts that the preview has named each key whose usage from `before` no longer counts.
@@ -271,7 +306,7 @@ impl RolloutFleet {
         for (index, after) in self.counted().into_iter().enumerate() {
             let Some((rule, 1..)) = before[index] else { continue };
             let has_moved = after.is_some_and(|(new_rule, _)| new_rule != rule);
-            if has_moved || !self.admitted.contains_key(&(rule, index)) {
+            if has_moved || self.hosts_with(rule) == 0 {
                 let request = &self.requests[index];
                 let key = request.costing(1).key;
                 let mut of_rule = losses.iter().filter(|it| it.rule.id() == rule);

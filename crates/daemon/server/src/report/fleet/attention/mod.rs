@@ -76,6 +76,7 @@ type Kind = (Severity, &'static str);
 const NOT_READY: Kind = (Severity::Warning, "not_ready");
 const NO_REPORT: Kind = (Severity::Warning, "no_report");
 const VANISHED: Kind = (Severity::Warning, "vanished");
+const SKIPPED_ROWS: Kind = (Severity::Critical, "skipped_rows");
 const RELOAD: Kind = (Severity::Critical, "reload");
 const UNDECLARED: Kind = (Severity::Critical, "undeclared_attribute");
 const RESTART: Kind = (Severity::Warning, "restart");
@@ -188,6 +189,11 @@ impl Findings {
                 warning,
                 "if that is intended, the next reload ends this notice",
             );
+        }
+        for problem in &health.skipped_rows {
+            let remedy =
+                "no reload succeeds until the table is correct; `rlnode validate` shows more";
+            self.add(SKIPPED_ROWS, name, problem, remedy);
         }
         if let Some(error) = &health.reload_error {
             let problem = format!("the reload failed, so the previous limits stay active: {error}");
@@ -326,13 +332,14 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 30] = [
+        let faults: [(&str, Fault); 31] = [
             ("undeclared_attribute", |it| {
                 it.undeclared_attributes = [("a".into(), "l".into())].into();
             }),
             ("overloaded", |it| it.overload.is_dropping = true),
             ("overloaded", |it| it.overload.is_starved = true),
             ("overloaded", |it| it.overload.backlogs = vec!["http".into()]),
+            ("skipped_rows", |it| it.skipped_rows = vec!["line 2 is bad".into()]),
             ("vanished", |it| it.reload_warnings = vec!["half are gone".into()]),
             ("customers", |it| {
                 it.customers.push(CustomersStatus {
