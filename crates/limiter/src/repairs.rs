@@ -16,6 +16,8 @@ const SPREAD_NS: u64 = 2_000_000_000;
 #[derive(Debug, Default)]
 pub struct RepairList {
     due: Mutex<BucketSet>,
+    /// See [`Self::add_restored`], with the time of the last call.
+    restored: Mutex<(u64, BucketSet)>,
     /// The buckets in which a peer has returned more than they counted: the newer and the older.
     cut: Mutex<[BucketSet; 2]>,
     /// The buckets whose billing period a peer with another table must learn.
@@ -31,6 +33,14 @@ impl RepairList {
 
     pub(crate) fn extend(&self, buckets: &BucketSet) {
         self.due.lock().extend(buckets);
+    }
+
+    /// Lists `buckets` that have returned with their rule, once the peers' earlier batches have
+    /// arrived. They have no rows, so a late row would count in full although they contain some of it.
+    pub(crate) fn add_restored(&self, now_ns: u64, buckets: &BucketSet) {
+        let (at_ns, restored) = &mut *self.restored.lock();
+        *at_ns = now_ns;
+        restored.extend(buckets);
     }
 
     pub(crate) fn add_rescaled(&self, now_ns: u64, id: BucketId) {
@@ -69,6 +79,10 @@ impl RepairList {
         rescaled
             .extract_if(.., |_, at_ns| now_ns >= *at_ns + 2 * SPREAD_NS)
             .for_each(|(id, _)| self.add(id));
+        let (at_ns, restored) = &mut *self.restored.lock();
+        if now_ns >= *at_ns + SPREAD_NS {
+            self.extend(&std::mem::take(restored));
+        }
         std::mem::take(&mut self.due.lock())
     }
 }

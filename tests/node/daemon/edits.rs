@@ -17,7 +17,7 @@ const EDITS: [&str; 9] = [
     "[[limit]]\nname = 'api'\nunlimited = true\n",
     "[[limit]]\nname = 'api'\ndeny = true\n",
     "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\nlimit = '1000/365d'\nlockout = '1h'\n",
-    "[[limit]]\nname = 'api'\nrate = '1000/365d'\nlockout = '1h'\nper_node = true\n",
+    "[[limit]]\nname = 'api'\nrate = '1000/365d'\nper_node = true\n",
     "[[limit]]\nname = 'api'\nrate = '1000/365d'\nlockout = '1h'\nkey = '{endpoint}:{key}'\n",
     "[[limit]]\nname = 'api'\nrate = '1000/365d'\nlockout = '1h'\nshadow = true\n",
     "[[limit]]\nname = 'api'\nrate = '1000/365d'\n",
@@ -96,11 +96,11 @@ fn a_handover_passes_retired_usage_on_and_no_list_shows_it() {
     assert!(node.log().wait_for("usage stops counting for all callers of `api`", PATIENCE));
     node.restart();
     assert_eq!(node.metrics().sum("rlnode_entries", &[]), 0);
-    assert!(!operate(&node, &["list"]).contains("bob"));
+    assert!(!operate(&node, &["overrides"]).contains("bob"));
     fs::write(fixture.config_path(), Config::new(RIGHT).text()).expect("file I/O");
     reload(&node);
     await_filled(&node, 100);
-    assert!(operate(&node, &["list"]).contains("bob"));
+    assert!(operate(&node, &["overrides"]).contains("bob"));
 }
 
 #[test]

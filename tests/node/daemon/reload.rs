@@ -190,9 +190,9 @@ fn an_unreadable_file_changes_nothing() {
     wait_until("the error ends", PATIENCE, || file_status(&node)["error"].is_null());
 }
 
-/// LM-06: changing a window's length keeps its usage, but removing the limit discards it.
+/// LM-06: changing a window's length keeps its usage, and so does removing the limit for a while.
 #[test]
-fn a_removed_and_restored_limit_starts_without_usage() {
+fn a_removed_and_restored_limit_has_its_usage() {
     let window = |length: &str| {
         let limit = format!("limit = \"5 per {length}\"\n");
         per_key("1000000/h", 1_000_000)
@@ -209,7 +209,7 @@ fn a_removed_and_restored_limit_starts_without_usage() {
     assert!(reload_with(&node, &with_limits(&node, &per_key("1000000/h", 1_000_000))));
     assert_eq!(spend(&node, "alice", 20), 20);
     assert!(reload_with(&node, &with_limits(&node, &window("10d"))));
-    assert_eq!(decide(&node, "alice").remaining, Some(4));
+    assert!(!decide(&node, "alice").allowed);
 }
 
 #[test]

@@ -105,7 +105,7 @@ impl Limiter {
             let restored = self.saver().restore(now_ns);
             if self.state.sync.is_some() {
                 // A peer that has got the rule back earlier may have had less of its usage.
-                self.repairs().extend(&restored);
+                self.repairs().add_restored(now_ns, &restored);
             }
         }
         reservations::handle_reload(&self.state, &previous);

@@ -1,4 +1,4 @@
-//! Keeps the retired buckets of a member up to date while its peers still have their limit.
+//! Passes the returns of peers that still have a limit on to its retired buckets.
 //!
 //! When the limit returns, the members compare its buckets, and the larger usage stays. A bucket
 //! that had missed a reset would then undo it everywhere.
@@ -9,7 +9,7 @@ use super::handle::Replica;
 use crate::model::{When, part_of};
 
 impl Replica<'_> {
-    /// Counts a peer's `units` in the bucket `hash`, if that is retired here. Negative units come off.
+    /// Counts a peer's negative `units` in the bucket `hash`, if that is retired here.
     pub fn add_retired(&self, now_ns: u64, hash: u64, units: i64, when: When) {
         self.plan.lock(now_ns, hash).add_retired(hash, units, when);
     }

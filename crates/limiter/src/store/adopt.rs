@@ -51,7 +51,7 @@ fn convert(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &Acti
         store.retire((shard, index), previous, plan, now);
     }
     shard.forget_ended(now.ns, plan);
-    for id in shard.ids_with_usage().collect::<Vec<_>>() {
+    for id in shard.ids_with_usage() {
         match plan.changes.get(&id.rule_number) {
             Some(RuleChange::Removed) => shard.update(id, |shard, record| {
                 record.usage = BucketUsage::default();

@@ -426,7 +426,7 @@ fn a_reset_of_units_that_have_refilled_since_cancels_no_newer_usage() {
 }
 
 #[test]
-fn a_limit_that_a_reload_has_removed_gets_no_usage_back_from_a_merge() {
+fn a_limit_that_both_sides_of_a_cut_have_lost_and_regained_keeps_the_larger_usage() {
     for mut fleet in Fleet::each(2) {
         fleet.cut_off("b");
         fleet.spend("a", 60);
@@ -440,7 +440,7 @@ fn a_limit_that_a_reload_has_removed_gets_no_usage_back_from_a_merge() {
             fleet.net.node(name).limiter.replace(now_ns, plan).unwrap();
             fleet.net.run(MS);
         }
-        fleet.assert_used(0);
+        fleet.assert_used(60);
     }
 }
 

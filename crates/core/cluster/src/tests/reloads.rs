@@ -60,7 +60,7 @@ fn a_limit_added_by_a_reload_is_shared() {
 }
 
 #[test]
-fn a_limit_that_is_removed_and_added_again_starts_without_usage() {
+fn a_limit_that_is_removed_and_added_again_has_its_usage() {
     let mut net = three();
     spend(&mut net, "a", 30);
     net.run(SECOND);
@@ -78,7 +78,7 @@ fn a_limit_that_is_removed_and_added_again_starts_without_usage() {
     net.run(SECOND);
     for name in ["a", "b", "c"] {
         let left = left(&mut net, name, "l").expect("it applies");
-        assert!((93..=94).contains(&left), "{name}: {left}");
+        assert!((63..=64).contains(&left), "{name}: {left}");
     }
 }
 

@@ -32,8 +32,10 @@ fn restart(net: &mut Network, name: &'static str, limit: Limit) {
 }
 
 #[test]
-fn usage_from_before_and_during_both_rollouts_adds_up() {
-    for (quota, back) in quotas().into_iter().zip([ALL, ["c", "a", "b"]].repeat(2)) {
+fn only_what_a_member_has_missed_can_be_spent_again() {
+    // If `a` regains the limit first, it lacks the 20 units that the others have admitted without it.
+    let orders = [(ALL, 130), (["c", "a", "b"], 110)];
+    for (quota, (back, left)) in quotas().into_iter().zip(orders.repeat(2)) {
         let mut net = used(&quota);
         roll_out(&mut net, &ALL, |net, name| {
             debit(net, name, 10);
@@ -44,7 +46,7 @@ fn usage_from_before_and_during_both_rollouts_adds_up() {
             gain(net, name, &quota);
             debit(net, name, 20);
         });
-        assert_left(&net, 110);
+        assert_left(&net, left);
     }
 }
 
@@ -56,6 +58,7 @@ fn usage_that_only_a_later_member_has_kept_reaches_the_earlier_ones() {
         debit(&net, "c", 100);
         lose(&net, "c");
         roll_out(&mut net, &ALL, |net, name| gain(net, name, &quota));
+        net.run(2 * SECOND);
         assert_left(&net, 200);
     }
 }

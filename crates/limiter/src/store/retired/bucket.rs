@@ -168,7 +168,7 @@ fn units(usage: &SavedUsage) -> u64 {
 /// Adds `units` to `usage`. If their window `has_ended`, they belong to the previous one.
 fn add(usage: &mut SavedUsage, units: i64, has_ended: bool) {
     match usage {
-        // Nothing says any more how this bucket counts. The member that has spent the units knows.
+        // Nothing says any more how this bucket counts.
         SavedUsage::Nothing => {}
         SavedUsage::Level { missing, per_unit, .. } => {
             let ticks = units.unsigned_abs().saturating_mul(*per_unit);

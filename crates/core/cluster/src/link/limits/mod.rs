@@ -124,7 +124,8 @@ impl LimitTables {
         Ok(Some(former))
     }
 
-    /// Translates a peer's batch to local rule numbers. Unknown limits count only in retired buckets.
+    /// Translates a peer's batch to local rule numbers. Of unknown limits, only returns count, in
+    /// retired buckets.
     pub(crate) fn to_local_deltas(
         &self,
         cx: &mut NodeContext,
@@ -141,7 +142,8 @@ impl LimitTables {
         theirs.for_each(|delta| deltas.push(delta));
         deltas.retain_mut(|delta| {
             let is_known = rule_map.translate(delta);
-            if !is_known && delta.spent != 0 {
+            // A retired bucket has no rows, so a merge could add any usage in it a second time.
+            if !is_known && delta.spent < 0 {
                 replica.add_retired(cx.now_ns, delta.bucket.hash, delta.spent, delta.when);
             }
             is_known

@@ -158,8 +158,7 @@ impl MergeDownload {
         for row in rows {
             match rule_map.bucket(row.bucket) {
                 Some(bucket) => self.rows.push(TailRow { bucket, ..*row }),
-                // A retired bucket has no rows that would tell which part of this one it has counted.
-                // It takes only returns, because too little usage is repaired when its limit is back.
+                // A retired bucket may take a return twice. The peer repairs that when the limit is back.
                 None if row.units < 0 && row.position >= replica.version(row.origin).seen => {
                     replica.add_retired(cx.now_ns, row.bucket.hash, row.units, row.when);
                 }

@@ -240,12 +240,12 @@ fn an_idle_journal_writes_only_once_a_minute() {
 }
 
 #[test]
-fn a_limit_that_a_reload_removed_does_not_return_with_its_usage() {
+fn a_limit_that_a_reload_removed_returns_with_its_usage() {
     let dir = with_alice();
     let mut process = Process::start(dir.path(), BOOTED);
     process.limiter.replace(process.now_ns(), plan("other")).unwrap();
     process.step();
-    assert_eq!(process.restart(dir.path()).used("alice"), 0);
+    assert_eq!(process.restart(dir.path()).used("alice"), 100);
 }
 
 #[test]
