@@ -41,7 +41,8 @@ fn fill(node: &Node) {
 
 #[track_caller]
 fn await_filled(node: &Node, ann_left: u64) {
-    await_left(node, "ann", ann_left);
+    // A member that regains a limit waits two seconds before it sends its peers what they lack.
+    wait_until("the usage of `ann`", PATIENCE, || left(node, "ann") == ann_left);
     await_left(node, "bob", 30);
     assert_eq!(spend(node, "eve", 1), 0);
 }
