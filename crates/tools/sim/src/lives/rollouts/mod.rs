@@ -83,7 +83,7 @@ struct RolloutFleet {
     /// Those of them that a host had not sent when it lost their rule. They return only with that
     /// host's retired bucket, if that is the largest.
     unsent: BTreeMap<(u64, usize), u64>,
-    /// Those admitted while another host was down or lacked their rule. That one may have missed them.
+    /// Those that another host may have missed, because it was down or lacked their rule when they arrived.
     missed: BTreeMap<(u64, usize), u64>,
     /// The rules that no host has had at some time since they were last judged.
     vanished: BTreeSet<u64>,
@@ -132,6 +132,7 @@ impl RolloutFleet {
         for &node in hosts {
             let pause_ns = self.rng.one_of(&[0, TICK_NS, 300 * MS, 1_500 * MS]);
             self.serve(pause_ns);
+            self.note_in_flight(node, &file.to_plan());
             if self.rng.chance(restart_ppm) {
                 self.restart(node, file.to_plan());
             } else {
@@ -140,6 +141,21 @@ impl RolloutFleet {
             let rules = self.admitted.keys().map(|(rule, _)| *rule);
             let vanished: Vec<_> = rules.filter(|rule| self.hosts_with(*rule) == 0).collect();
             self.vanished.extend(vanished);
+        }
+    }
+
+    /// Notes the units that are still on their way to a host which is about to lose their rule.
+    fn note_in_flight(&mut self, node: usize, plan: &Plan) {
+        let old = self.simulation.running(node).0.limiter.plan();
+        let dropped: Vec<_> = old.dropped_by(plan).iter().map(|it| it.id()).collect();
+        for index in 0..self.requests.len() {
+            let Some(rule) = self.rule_of(node, index).filter(|it| dropped.contains(it)) else {
+                continue;
+            };
+            let admitted = self.admitted.get(&(rule, index)).copied().unwrap_or(0);
+            let lacking = admitted.saturating_sub(self.used(node, index));
+            let missed = self.missed.entry((rule, index)).or_default();
+            *missed = lacking.max(*missed);
         }
     }
 
