@@ -5,7 +5,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::internals::Witness;
+use limiter::internals::{Witness, unknown_variant};
 use rustix::time::ClockId;
 
 use crate::tls::{CredentialsError, Identity, TlsFiles};
@@ -152,6 +152,7 @@ pub enum StartError {
     System(io::Error),
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn describe_mismatch(node: &str, certificate: &Identity) -> String {
     match certificate {
         Identity::Named(name) => format!(
@@ -159,6 +160,7 @@ fn describe_mismatch(node: &str, certificate: &Identity) -> String {
              `{node}`, or start it as `{name}`"
         ),
         Identity::Fleet => format!("`{node}` is not a valid node name; choose another"),
+        _ => unknown_variant(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The words with which `explain` and `diff` show these settings and their price.
 
-use limiter::internals::Leeway;
+use limiter::internals::{Leeway, unknown_variant};
 use limiter::{Quota, WhenLate};
 
 use crate::display::count;
@@ -12,10 +12,12 @@ pub(crate) fn describe_settings(leeway: Leeway) -> String {
 }
 
 /// The value of `when_late` in a file.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(crate) fn late_word(when_late: WhenLate) -> &'static str {
     match when_late {
         WhenLate::Allow => "allow",
         WhenLate::Deny => "deny",
+        _ => unknown_variant(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster::PeerState;
 use limiter::internals::{
-    Conditions, Members, RoundTrip, ShareConfig, ShareCounts, View, ViewMember, member_id,
+    Conditions, Members, RoundTrip, ShareConfig, View, ViewMember, member_id,
 };
 use limiter::{
     Answer, Decision, Freshness, Limit, Limiter, Plan, Quota, Rate, Request, StoreConfig, Ticket,
