@@ -128,6 +128,12 @@ impl Replica<'_> {
         if is_comparison && self.reactions.repairs.has_new_ticks(run.now_ns, bucket.id) {
             return MergeBase::Own;
         }
+        // What a starting node has loaded may have been retired, and then lacks usage that its vector
+        // names. The peer's total would make up for that, but not also for this node's late rows.
+        let is_starting = self.filling == Filling::Load;
+        if is_starting && run.base == MergeBase::Either && !sides.late.own.is_empty() {
+            return MergeBase::Fork;
+        }
         // A journal leaves out a bucket that refills within a minute, unless that remembers usage. A
         // peer that has started from one may thus lack usage that its vector names. It must not
         // replace what this node has, so the larger usage stays.

@@ -39,6 +39,12 @@ fn a_new_rate_below_the_largest_plan_adds_no_usage() {
     run(33);
 }
 
+/// A restarted host once lost the units that it had admitted on top of an outdated, retired bucket.
+#[test]
+fn a_check_right_after_a_restart_adds_to_the_peers_usage() {
+    run(31);
+}
+
 #[test]
 #[ignore = "many seeds: scripts/long variants"]
 fn they_have_it_with_many_more_seeds() {
