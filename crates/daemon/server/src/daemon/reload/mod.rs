@@ -85,10 +85,7 @@ impl Reloader {
                 Some(()) = hang_up.recv() => drop(self.reload(&node).await),
                 // Unlike an interval, a sleep keeps two polls a full period apart even if one was
                 // slow.
-                () = tokio::time::sleep(POLL_INTERVAL) => {
-                    self.reload_if_changed(&node).await;
-                    self.renewal.renew_if_changed(&node).await;
-                }
+                () = tokio::time::sleep(POLL_INTERVAL) => self.poll(&node).await,
                 () = shutdown.reached(ShutdownPhase::Closing) => return,
             }
         }
@@ -133,16 +130,21 @@ impl Reloader {
         Ok(reloaded)
     }
 
-    /// Reloads if the file or one of its lists or tables has new content that is stable.
-    async fn reload_if_changed(&mut self, node: &Arc<Node>) {
+    /// Renews the credentials that have changed. Then reloads if the file or one of its lists or tables
+    /// has new content that is stable.
+    async fn poll(&mut self, node: &Arc<Node>) {
         let (file, mut watcher) = (self.source.file.clone(), self.source.watcher.clone());
         // Polling reads the file, and the worker threads must not block on a disk.
         let mut tables = self.source.tables.clone();
+        let credentials = self.renewal.files();
+        // A second task right after this one could find its thread still busy, and start another.
         let poll = tokio::task::spawn_blocking(move || {
-            (watcher.poll(&file), tables.poll(clock::node_ns()), watcher, tables)
+            let stamps = credentials.iter().map(|file| watch::stamp(file)).collect();
+            (stamps, watcher.poll(&file), tables.poll(clock::node_ns()), watcher, tables)
         });
-        let Ok((stable, has_new_table, watcher, tables)) = poll.await else { return };
+        let Ok((stamps, stable, has_new_table, watcher, tables)) = poll.await else { return };
         (self.source.watcher, self.source.tables) = (watcher, tables);
+        self.renewal.renew_if_changed(node, stamps).await;
         // If the file has changed again, the watcher reports it once it is stable.
         let Some(stable) = stable.filter(|it| has_new_table || *it != self.content) else { return };
         let unread = self.source.tables.clone();

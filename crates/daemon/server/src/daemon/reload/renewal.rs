@@ -10,7 +10,7 @@ use member::tls::{Credentials, TlsFiles};
 use member::{Member, RenewError};
 use tokio::task::spawn_blocking;
 
-use super::watch::{FileStamp, stamp};
+use super::watch::FileStamp;
 use crate::host::credentials;
 use crate::node::Node;
 use crate::node::access::{AccessSource, WOULD_OPEN};
@@ -79,14 +79,13 @@ impl Renewal {
 
     /// Renews the credentials once two polls agree on a change. A certificate and its key thus have half
     /// a second to follow each other. This works even while the configuration file is invalid.
-    pub(super) async fn renew_if_changed(&mut self, node: &Arc<Node>) {
+    /// The `stamps` are those of [`Self::files`].
+    pub(super) async fn renew_if_changed(
+        &mut self,
+        node: &Arc<Node>,
+        stamps: Vec<Option<FileStamp>>,
+    ) {
         let known_errors = self.errors();
-        let files = self.files();
-        if files.is_empty() && known_errors.is_empty() {
-            return;
-        }
-        let stamps = spawn_blocking(move || files.iter().map(|file| stamp(file)).collect());
-        let Ok(stamps) = stamps.await else { return };
         let before = std::mem::replace(&mut self.polled, stamps);
         // A file that never comes to rest must not hold up the others.
         let mut stable = before.iter().zip(&self.polled).enumerate().filter(|(_, (a, b))| a == b);
@@ -108,7 +107,7 @@ impl Renewal {
         }
     }
 
-    fn files(&self) -> Vec<PathBuf> {
+    pub(super) fn files(&self) -> Vec<PathBuf> {
         let mut files: Vec<_> = self.source.files().map(PathBuf::from).collect();
         if let Some(TlsFiles { ca, cert, key, secret, .. }) = &self.member_files {
             files.extend([ca, cert, key].into_iter().chain(secret).cloned());
