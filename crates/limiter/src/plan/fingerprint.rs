@@ -78,15 +78,17 @@ impl Plan {
             if rule.on_expiry() == OnExpiry::Return {
                 encoder.number(1);
             }
-            if limit.written_eviction() == Some(true) {
+            let [evicts, denies_in_overrides] = match scope {
+                Scope::Stated => {
+                    [limit.evicts, limit.denies_in_overrides].map(|it| it == Some(true))
+                }
+                Scope::InForce => [limit.evicts(), limit.denies_in_overrides()],
+            };
+            if evicts {
                 encoder.number(2);
             }
-            if limit.written_deny_in_overrides() == Some(true) {
+            if denies_in_overrides {
                 encoder.number(3);
-            }
-            if scope == Scope::InForce {
-                encoder.number(limit.evicts().into());
-                encoder.number(limit.denies_in_overrides().into());
             }
             if let Some(lockout) = rule.lockout() {
                 for time in lockout.steps().iter().chain([&lockout.forget_after()]) {
