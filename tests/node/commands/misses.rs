@@ -109,7 +109,7 @@ fn what_can_match_gets_no_warning() {
     for (settings, rows) in [
         ("endpoint = 'PURGE /a'", "CORP\\bob,\n'tis,\n2001:db8::/64,\n"),
         ("key = '{ip}'\nkeys = ['2001:db8::1']", "[2001:DB8::2]:80,\n"),
-        ("endpoint = 'shop.Cart/Add'\n[ban]\nkeys = ['192.0.2.7', '2001:db8::/64']", ""),
+        ("endpoint = 'shop.Cart/Add'\n[ban]\nkeys = ['192.0.2.7', '2001:db8::/64']", "bob,\n"),
     ] {
         assert_eq!(warnings(settings, rows), "");
     }

@@ -25,7 +25,8 @@ pub(crate) fn per_key(quota: Quota) -> Limiter {
 
 /// A limiter whose store is large enough for any test.
 pub(crate) fn limiter(limits: Vec<Limit>) -> Limiter {
-    bounded(limits, 1 << 20, WhenFull::Overflow)
+    let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
+    Limiter::new(plan, StoreConfig::new(1 << 30, [5; 16]).with_entries_max(Some(1 << 20)))
 }
 
 /// A limiter that holds at most `entries_max` entries, and evicts none.

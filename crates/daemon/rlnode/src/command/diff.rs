@@ -19,7 +19,7 @@ const USE_FILES: &str = "compare two files with `rlnode diff OLD NEW`";
 const UNKNOWN_SECRET: &str = "warning: the cluster secrets could not be read, and another one would \
                               lose all usage; run `rlnode diff NEW` on a host that has the keys";
 
-/// Show what a new file would change, and whose usage would stop counting
+/// Show what a new file changes, and whose usage stops counting
 #[derive(Debug, Args)]
 #[command(
     override_usage = "rlnode diff [OPTIONS] [OLD] NEW",

@@ -66,7 +66,7 @@ rate = "1000/min"
 fn nodes(loaded: &[&str], entries: u64) -> TestedNodes {
     let listener = |name: &&str| {
         let mut status = NodeStatusJson { node: (*name).into(), ..NodeStatusJson::default() };
-        (status.store.entries_max, status.reservations.max) = (entries, entries);
+        (status.store.entries_free, status.reservations.max) = (entries, entries);
         FrameListener { address: ServerAddress::Unix(name.into()), status }
     };
     let mut nodes = TestedNodes::running(loaded.iter().map(listener).collect(), None);
