@@ -5,7 +5,6 @@ use std::io::ErrorKind;
 use std::time::{Duration, SystemTime};
 
 use client::limiter::RequestError;
-use client::limiter::internals::unknown_variant;
 use client::{
     AcquireError, Address, Answer, Client, Counts, DEFAULT_TIMEOUT, DENIED_MAX, Detail, Error,
     ErrorCode, FRAMES_IN_FLIGHT_MAX, Freshness, OnSilence, Options, OptionsError, Pacer,
@@ -58,7 +57,6 @@ fn of_freshness(freshness: Freshness) -> &'static str {
     }
 }
 
-#[deny(clippy::wildcard_enum_match_arm)]
 fn of_error(error: &Error) -> &'static str {
     match error {
         Error::Request(error) => of_request_error(*error),
@@ -76,7 +74,7 @@ fn of_error(error: &Error) -> &'static str {
             ErrorCode::ReplyTooLong => "reply_too_long",
             ErrorCode::Busy => "node_busy",
             ErrorCode::Unknown(_) => "unknown_code",
-            _ => unknown_variant(),
+            _ => "new",
         },
         Error::Refused(status) => match status {
             Status::UnsupportedOp => "unsupported_op",
@@ -89,7 +87,7 @@ fn of_error(error: &Error) -> &'static str {
             Status::Starting => "starting",
             Status::Forbidden => "forbidden",
             Status::Unknown(_) => "unknown",
-            _ => unknown_variant(),
+            _ => "new",
         },
         _ => "new",
     }

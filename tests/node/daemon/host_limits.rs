@@ -20,11 +20,11 @@ fn may_mount() -> bool {
 
 /// Starts a node that is in these `groups`, and sees the fixture's folder `cgroup` with these `files`.
 fn start_in(fixture: Arc<Fixture>, groups: &str, files: &[(&str, &str)]) -> Node {
-    fs::write(fixture.folder().join("groups"), groups).unwrap();
+    fs::write(fixture.folder().join("groups"), groups).expect("a writable folder");
     for (name, text) in files {
         let path = fixture.folder().join("cgroup").join(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, text).unwrap();
+        fs::create_dir_all(path.parent().expect("a folder")).expect("a writable folder");
+        fs::write(path, text).expect("a writable folder");
     }
     let script = r#"mount --bind cgroup /sys/fs/cgroup && mount --bind groups /proc/$$/cgroup && exec "$0" "$@""#;
     let mut command = Command::new("unshare");

@@ -33,7 +33,6 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// assert_eq!(logins.key(), "{ip}");
 /// ```
 #[derive(Clone, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub struct Limit {
     pub(crate) name: String,
     pub(crate) quota: Quota,

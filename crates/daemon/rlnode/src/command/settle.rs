@@ -116,10 +116,11 @@ impl Deliverable for OutgoingSettlement<'_> {
             Settlement::Renew(ttl) => client.renew(self.id, *ttl).map(|it| (it, Vec::new())),
             _ => unknown_variant(),
         };
-        settled.map(PrintedOutcome::new).map_err(|error| match error {
-            SettleError::Unanswered(silence) => Undelivered::Silent(silence),
-            other => Undelivered::Refused(other.to_string()),
-        })
+        match settled {
+            Ok(settled) => Ok(PrintedOutcome::new(settled)),
+            Err(SettleError::Unanswered(silence)) => Err(Undelivered::Silent(silence)),
+            Err(other) => Err(Undelivered::Refused(other.to_string())),
+        }
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]
