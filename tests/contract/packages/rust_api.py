@@ -14,13 +14,6 @@ from pathlib import Path
 from typing import Any
 
 LIBRARIES = ("limiter", "member", "client", "rlnode_tower")
-# Programs only read these structs, so they may get new fields.
-REPORTS = (
-    "cluster::Counts",
-    "cluster::PeerStatus",
-    "cluster::Status",
-)
-
 # The name of a crate, and the id of an item in it.
 Key = tuple[str, int]
 
@@ -92,8 +85,6 @@ class Workspace:
             follows = item["inner"].keys() & {"struct_field", "use"}
             if item["visibility"] == "public" and not follows:
                 item["visibility"] = "crate"
-        for path in self.exports.keys() & REPORTS:
-            self.items[self.exports[path]]["attrs"].append("non_exhaustive")
 
 
 def is_documented(item: Any) -> bool:
