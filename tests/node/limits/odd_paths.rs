@@ -96,6 +96,14 @@ fn a_path_that_can_mean_any_other_is_denied() {
 }
 
 #[test]
+fn no_path_is_ambiguous_to_a_file_that_reads_none() {
+    for passes in RECIPES {
+        let node = start("[[limit]]\nname = 'a'\nrate = '2/h'\n");
+        assert_eq!(["/x/..;/b", "/a%00", "/"].map(|path| passes(&node, path)), [true, true, false]);
+    }
+}
+
+#[test]
 fn the_status_names_each_path_that_is_denied_or_would_be() {
     let shadow = format!("{LOGIN_LIMIT}shadow = true\n");
     let listed = Config::new("[[limit]]\nname = 'a'\nendpoint = '*.css'\nrate = '9/h'");

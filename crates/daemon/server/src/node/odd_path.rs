@@ -40,7 +40,9 @@ impl OddPath {
         let has_room = sent.is_some() || request.attributes.len() < ATTRIBUTES_MAX;
         let ignores =
             Some(lines.join(&b'\n')).filter(|it| has_room && it.len() <= ATTRIBUTE_VALUE_BYTES_MAX);
-        let ambiguity = spellings.ambiguity.or(ignores.is_none().then_some(Ambiguity::Path));
+        // The gateway has parsed the request, so even a malformed path matters only to rules that read it.
+        let is_ambiguous = spellings.ambiguity.is_some() || ignores.is_none();
+        let ambiguity = is_ambiguous.then_some(Ambiguity::Path);
         Self { endpoint, ignores, ambiguity, example }
     }
 
