@@ -174,6 +174,24 @@ fn unnormalised_patterns_get_a_warning() {
     assert!(!validate("paths = \"as-sent\"\n").contains("normal form"));
 }
 
+#[test]
+fn listed_paths_that_no_gateway_would_send_need_a_decision() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for (top, keys, is_valid) in [
+        ("", "'GET /%7Ebob'", false),
+        ("", "'GET //a', 'GET /b?c'", false),
+        ("", "'GET /%7Ebob', 'GET /~bob'", true),
+        ("paths = 'as-sent'", "'GET /%7Ebob'", true),
+    ] {
+        let limit = "[[limit]]\nname = 'a'\nrate = '3/h'\nkey = '{endpoint}'";
+        let text = format!("{top}\n{limit}\nkeys = [{keys}]\n");
+        fs::write(folder.path().join("c.toml"), text).expect("a writable folder");
+        let ended = run_in(folder.path(), &["validate", "c.toml", "--node", "a"]);
+        assert_eq!(ended.code == Some(0), is_valid, "{ended:?}");
+        assert_eq!(ended.stderr.contains("no path in `keys`"), !is_valid, "{ended:?}");
+    }
+}
+
 /// One such endpoint turned the normalisation of all paths off, so that `//login` had no limit.
 #[test]
 fn an_endpoint_that_needs_escapes_matches_in_both_spellings_and_leaves_other_paths_normal() {

@@ -1,6 +1,6 @@
 //! `paths`: whether the node normalises the paths that gateways send.
 
-use limiter::{Plan, Selector};
+use limiter::{Limit, Plan, Selector};
 use wire::path::{Paths, normal_pattern};
 
 use super::limits::ParsedLimit;
@@ -55,11 +55,14 @@ pub(crate) fn check_normal_paths(
     problems: &mut Problems,
 ) {
     for (limit, read) in plan.limits().iter().zip(limits) {
-        if let Some(message) = endpoint_error(limit.selector(), true) {
+        let error = |selector, has_name| {
+            endpoint_error(selector, has_name).or_else(|| key_error(limit, selector))
+        };
+        if let Some(message) = error(limit.selector(), true) {
             problems.add(&read.span, message);
         }
         for (over, span) in limit.overrides().iter().zip(&read.override_spans) {
-            if let Some(message) = endpoint_error(&over.selector, over.name.is_some()) {
+            if let Some(message) = error(&over.selector, over.name.is_some()) {
                 problems.add(span, message);
             }
         }
@@ -99,6 +102,19 @@ fn endpoint_error(selector: &Selector, has_name: bool) -> Option<String> {
         )
     };
     Some(format!("the endpoint {} is not in normal form; {advice}", quoted(endpoint)))
+}
+
+/// The keys of such a limit are paths too. As in [`only_endpoint`], a list may have odd entries.
+fn key_error(limit: &Limit, selector: &Selector) -> Option<String> {
+    let is_odd = |key: &Vec<u8>| Paths::Normal.endpoint(key) != *key;
+    let keys = selector.keys();
+    (limit.key() == "{endpoint}" && !keys.is_empty() && keys.iter().all(is_odd)).then(|| {
+        format!(
+            "no path in `keys` is in normal form; at the top of the file, write {AS_SENT} if \
+             `/v1/auth` or Envoy's descriptors must match these spellings, and otherwise \
+             `paths = \"normal\"`"
+        )
+    })
 }
 
 /// Whether `normal` differs from `sent` only in its escapes. Without a query, a host or a doubled
