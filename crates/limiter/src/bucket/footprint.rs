@@ -81,6 +81,11 @@ impl Footprint {
         (HOT_BYTES + free).saturating_sub(self.hot_bytes as usize) / EARMARKED_BYTES
     }
 
+    /// The memory that must be free for a [`Self::hot_room`] of `rows`.
+    pub(crate) fn borrowed_for(self, rows: usize) -> Self {
+        Self::heap((self.hot_bytes as usize + rows * EARMARKED_BYTES).saturating_sub(HOT_BYTES))
+    }
+
     /// Whether [`Self::hot_room`] is surely above an eighth of a shard's rows.
     #[inline(always)]
     pub(crate) fn has_few_hot_bytes(self) -> bool {

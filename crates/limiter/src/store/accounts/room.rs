@@ -165,13 +165,30 @@ impl LockedShard<'_> {
     #[inline]
     pub(crate) fn heat(&mut self, bucket: &mut OpenBucket<'_>) -> bool {
         self.review_rows();
-        let is_hot = self.replicated(bucket).heat().is_some();
+        let is_hot = self.replicated(bucket).heat().is_some()
+            || (self.evict_for_rows(bucket.id) && self.replicated(bucket).heat().is_some());
         if is_hot && bucket.booked.hot == 0 {
             bucket.booked.hot = 1;
             self.shard.used.hot += 1;
             self.shard.count_rows(bucket.id, 1);
         }
         is_hot
+    }
+
+    /// Frees memory for hot states, which borrow what the buckets leave. Returns whether it could.
+    ///
+    /// In a full table, they would run out long before their rows. A lenient limit does without
+    /// them, but any other would send its new keys to `when_full`.
+    #[cold]
+    fn evict_for_rows(&mut self, id: BucketId) -> bool {
+        let rule = self.plan.rule(id.rule_number);
+        if !rule.is_some_and(|it| it.may_evict(id.hash) && !self.plan.is_lenient(it)) {
+            return false;
+        }
+        let taken = self.shard.hot_rows();
+        let wanted = taken / ROWS_PER_FREE + 2;
+        let rows_max = self.shard.peers.as_ref().map_or(0, |it| usize::from(it.rows_max));
+        taken + wanted <= rows_max && self.make_room(id, self.shard.used.borrowed_for(wanted))
     }
 
     /// Whether the bucket `id` can have a tally without any work.

@@ -476,3 +476,27 @@ fn without_hot_rows_only_a_lenient_limit_passes_new_keys() {
         assert_eq!((0..5_000).all(passes), is_lenient, "{limit:?}");
     }
 }
+
+/// Hot states borrow free memory. A full table once left them too little, and new users of a login
+/// then shared the overflow bucket.
+#[test]
+fn a_full_table_evicts_for_the_hot_states_of_a_strict_limit() {
+    let group = Group::sharing(3, Quota::SlidingLog { limit: 5, period_ns: HOUR });
+    for round in 0..200 {
+        let now_ns = START + round * 200 * MS;
+        let ask = |n: usize| {
+            let key = format!("{round}-{n}");
+            let request = Request::check(b"", key.as_bytes()).with_cost(5);
+            (n % 3, group.nodes[n % 3].check(now_ns, &request, true).unwrap())
+        };
+        let answers: Vec<_> = (0..40).map(ask).collect();
+        assert_eq!(group.nodes.iter().map(|it| it.counts().full).max(), Some(0), "round {round}");
+        group.sync_round(now_ns);
+        for (at, answer) in answers {
+            assert!(group.nodes[at].give_up(now_ns, deferred(answer)).verdict.allowed);
+        }
+        group.sync_round(now_ns);
+        group.nodes.iter().for_each(|it| it.sweep(now_ns, it.sweep_round() / 50));
+    }
+    assert!(group.nodes[0].plan().rules()[0].evicted_count() > 1_000);
+}
