@@ -280,9 +280,11 @@ fn a_limit_with_count_stops_new_guessers_in_a_full_table() {
 
 /// The reports went to the overflow bucket, and the checks to the caller's own, unused one.
 #[test]
-fn a_limit_with_count_that_cannot_make_room_follows_when_full() {
+fn a_limit_with_count_that_cannot_make_room_never_fails_open() {
     for (name, quota) in each(5, DAY).into_iter().filter(|it| it.0 != "queue") {
-        for (when_full, passed) in [(WhenFull::Overflow, 5), (WhenFull::Deny, 0)] {
+        for (when_full, passed) in
+            [(WhenFull::Overflow, 5), (WhenFull::Allow, 5), (WhenFull::Deny, 0)]
+        {
             // One may not evict, and the other has nothing to evict.
             let kept = limit("kept", &quota).with_eviction(false);
             let unwilling = counting(&quota).with_eviction(false);

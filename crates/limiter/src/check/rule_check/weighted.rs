@@ -12,8 +12,12 @@ impl<'p> RuleCheck<'p> {
         let limit = limit
             .or(self.matched.rule.parameters().map(Parameters::capacity))
             .expect("a rule with buckets counts");
-        let when_full =
-            if self.matched.rule.is_exact { WhenFull::Deny } else { request.state.when_full };
+        let when_full = match request.state.when_full {
+            _ if self.matched.rule.is_exact => WhenFull::Deny,
+            // Such a limit guards against guessers, for whom a full memory must not open the door.
+            WhenFull::Allow if self.matched.rule.count.is_some() => WhenFull::Overflow,
+            when_full => when_full,
+        };
         self.counting = match when_full {
             WhenFull::Allow => Counting::Uncounted { limit },
             WhenFull::Overflow if self.find_overflow(request).is_some() => {
