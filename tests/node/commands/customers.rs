@@ -314,6 +314,8 @@ fn a_table_without_rows_keeps_the_former_ones_unless_a_comment_says_so() {
     assert!(format!("{reloaded:?}").contains("the table of `api` has no rows"), "{reloaded:?}");
     assert_eq!((left(&node, "ann"), left(&node, "bob"), rows(&node)), (170, 700, 2));
     assert!(command(&node, "status", 0).stdout.contains("has no rows"));
+    let refused = node.try_restart();
+    assert!(refused.stderr.contains("has no rows") && rows(&node) == 2, "{refused:?}");
 
     export(fixture.folder(), "# none\n");
     command(&node, "reload", 0);

@@ -128,6 +128,9 @@ impl RunArgs {
         let load = if is_restart { TableWatcher::load } else { TableWatcher::load_valid_rows };
         let loaded = config::read(&file).and_then(|bytes| load(&mut tables, &bytes, &file, &host));
         let mut config = loaded.map_err(|errors| errors.to_string())?;
+        if let Some(notice) = config.live.blank_table_notices().next().filter(|_| is_restart) {
+            return Err(notice);
+        }
         warn_of_host_name(&mut config, self.node.as_deref());
         Ok((config, Some(ConfigSource { file, host, watcher, tables })))
     }
