@@ -2,8 +2,11 @@
 
 use std::hint::black_box;
 
-use limiter::internals::{ShareConfig, StorePart, View, ViewMember, member_id, Terms};
-use limiter::{Decision, Limit, Limiter, Plan, Quota, Rate, Request, RequestError, StoreConfig, Unmatched, WhenFull};
+use limiter::internals::{ShareConfig, StorePart, Terms, View, ViewMember, member_id};
+use limiter::{
+    Decision, Limit, Limiter, Plan, Quota, Rate, Request, RequestError, StoreConfig, Unmatched,
+    WhenFull,
+};
 
 use crate::CoreResult;
 use crate::case::rate_per_s;

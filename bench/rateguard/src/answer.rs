@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use limiter::internals::{DEFAULT_UNIT};
+use limiter::internals::DEFAULT_UNIT;
 use limiter::{Freshness, Op, Reason, Request, Verdict, Wait};
 use rateguard::Guard;
 use wire::{DecodedCheck, ERROR_BYTES, ReplyWriter, RequestFrame, Status};
@@ -67,7 +67,14 @@ impl Answerer {
     /// are encoded as all ones, which means no value.
     fn verdict(&self, retry_after_ns: Option<u64>) -> Verdict<'_> {
         let allowed = retry_after_ns.is_none();
-        { let mut verdict = Verdict::uncounted(&self.name, if allowed { Reason::Ok } else { Reason::Limit }); verdict.allowed = allowed; verdict.reset_after = Wait::NEVER; verdict.retry_after = Wait::from_ns(retry_after_ns.unwrap_or(0)); verdict }
+        {
+            let mut verdict =
+                Verdict::uncounted(&self.name, if allowed { Reason::Ok } else { Reason::Limit });
+            verdict.allowed = allowed;
+            verdict.reset_after = Wait::NEVER;
+            verdict.retry_after = Wait::from_ns(retry_after_ns.unwrap_or(0));
+            verdict
+        }
     }
 
     fn freshness(&self) -> Freshness {

@@ -9,7 +9,10 @@ use limiter::{Limiter, Op, Request, StoreConfig};
 use rlnode_fuzz::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    let node = HostContext { name: "edge-1".into(), environment: client::internals::Environment::default() };
+    let node = HostContext {
+        name: "edge-1".into(),
+        environment: client::internals::Environment::default(),
+    };
     let config = match config::parse(bytes, Path::new("/etc/cluster.toml"), &node) {
         Ok(config) => config,
         Err(errors) => {
@@ -23,7 +26,9 @@ fuzz_target!(|bytes: &[u8]| {
     }
     let limiter = Limiter::new(
         config.plan,
-        StoreConfig::new(0, [0; 16]).with_entries_max(config.memory.max_entries).with_when_full(config.memory.when_full),
+        StoreConfig::new(0, [0; 16])
+            .with_entries_max(config.memory.max_entries)
+            .with_when_full(config.memory.when_full),
     );
     for op in [Op::Check, Op::Debit, Op::Refund] {
         let request = Request::check(b"GET /users/7", b"alice").with_op(op);

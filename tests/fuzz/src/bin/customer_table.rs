@@ -13,7 +13,10 @@ const FILE: &str = "[[limit]]\nname = 'api'\nrate = '10/h'\ncustomers = 'c.csv'\
 
 fuzz_target!(|bytes: &[u8]| {
     let _ = config::parse_keys(bytes, Path::new("keys"), None);
-    let node = HostContext { name: "edge-1".into(), environment: client::internals::Environment::default() };
+    let node = HostContext {
+        name: "edge-1".into(),
+        environment: client::internals::Environment::default(),
+    };
     let config = config::parse(FILE.as_bytes(), Path::new("c.toml"), &node).expect("it is valid");
     let (_, source) = config.customer_sources().next().expect("it has a table");
     let table = match config::parse_customers(bytes, source, &config.plan.limits()[0]) {

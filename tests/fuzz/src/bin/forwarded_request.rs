@@ -32,11 +32,13 @@ const SPENT: [(&[u8], Pair<'_>); 3] = [
 ];
 
 static SITE: LazyLock<Site> = LazyLock::new(|| {
-    let host = HostContext { name: "edge-1".into(), environment: client::internals::Environment::default() };
+    let host = HostContext {
+        name: "edge-1".into(),
+        environment: client::internals::Environment::default(),
+    };
     let config = config::parse(FILE.as_bytes(), Path::new("c.toml"), &host).expect("a valid file");
     let when_full = WhenFull::Allow;
-    let store =
-        StoreConfig::new(1 << 24, [0; 16]).with_when_full(when_full);
+    let store = StoreConfig::new(1 << 24, [0; 16]).with_when_full(when_full);
     let site = Site { reader: config.live.request, limiter: Limiter::new(config.plan, store) };
     for (address, header) in SPENT {
         assert!(site.passes(&RawRequest { address, headers: &[header], ..RawRequest::default() }));

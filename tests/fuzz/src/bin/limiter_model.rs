@@ -21,7 +21,9 @@ fuzz_target!(|bytes: &[u8]| {
     let limits: Vec<Limit> = (0..1 + input.byte() % 3).map(|at| limit(at, &mut input)).collect();
     // The store has one shard because the model has a single clock. The shard is small enough to be
     // swept and rebuilt, but large enough for the few keys of a run.
-    let store = StoreConfig::new(1 << 20, [3; 16]).with_entries_max(Some(64)).with_when_full(WhenFull::Deny);
+    let store = StoreConfig::new(1 << 20, [3; 16])
+        .with_entries_max(Some(64))
+        .with_when_full(WhenFull::Deny);
     let Ok(plan) = Plan::compile(limits.clone(), Unmatched::Allow) else { return };
     let real = Limiter::new(plan, store);
     let mut model = Model::new(limits);

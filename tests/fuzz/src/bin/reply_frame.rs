@@ -130,10 +130,25 @@ fn decision_of<'a>(answer: &Result<DecodedAnswer<'a>, Status>) -> Option<Decided
         retry_after: answer.retry_after,
         delay: answer.delay,
     });
-    let decision = { let mut decision = Decision::new(verdict?, answer.freshness?); decision.stale_ms = answer.stale_ms; decision.details = details?; decision };
+    let decision = {
+        let mut decision = Decision::new(verdict?, answer.freshness?);
+        decision.stale_ms = answer.stale_ms;
+        decision.details = details?;
+        decision
+    };
     Some(Ok((decision, answer.reset_at_ms)))
 }
 
 fn verdict_of<'a>(detail: &DecodedDetail<'a>) -> Option<Verdict<'a>> {
-    (detail.limit_name.len() <= LIMIT_NAME_BYTES_MAX).then_some({ let mut verdict = Verdict::uncounted(detail.limit_name, detail.reason?); verdict.allowed = detail.allowed; verdict.shadow = detail.shadow; verdict.limit = detail.limit; verdict.remaining = detail.remaining; verdict.reset_after = detail.reset_after; verdict.retry_after = detail.retry_after; verdict.delay = detail.delay; verdict })
+    (detail.limit_name.len() <= LIMIT_NAME_BYTES_MAX).then_some({
+        let mut verdict = Verdict::uncounted(detail.limit_name, detail.reason?);
+        verdict.allowed = detail.allowed;
+        verdict.shadow = detail.shadow;
+        verdict.limit = detail.limit;
+        verdict.remaining = detail.remaining;
+        verdict.reset_after = detail.reset_after;
+        verdict.retry_after = detail.retry_after;
+        verdict.delay = detail.delay;
+        verdict
+    })
 }
