@@ -5,7 +5,6 @@ use std::hint::black_box;
 use limiter::internals::{ShareConfig, StorePart, Terms, View, ViewMember, member_id};
 use limiter::{
     Decision, Limit, Limiter, Plan, Quota, Rate, Request, RequestError, StoreConfig, Unmatched,
-    WhenFull,
 };
 
 use crate::CoreResult;

@@ -67,14 +67,11 @@ impl Answerer {
     /// are encoded as all ones, which means no value.
     fn verdict(&self, retry_after_ns: Option<u64>) -> Verdict<'_> {
         let allowed = retry_after_ns.is_none();
-        {
-            let mut verdict =
-                Verdict::uncounted(&self.name, if allowed { Reason::Ok } else { Reason::Limit });
-            verdict.allowed = allowed;
-            verdict.reset_after = Wait::NEVER;
-            verdict.retry_after = Wait::from_ns(retry_after_ns.unwrap_or(0));
-            verdict
-        }
+        let reason = if allowed { Reason::Ok } else { Reason::Limit };
+        let mut verdict = Verdict::uncounted(&self.name, reason);
+        verdict.reset_after = Wait::NEVER;
+        verdict.retry_after = Wait::from_ns(retry_after_ns.unwrap_or(0));
+        verdict
     }
 
     fn freshness(&self) -> Freshness {

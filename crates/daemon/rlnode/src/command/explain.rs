@@ -193,9 +193,11 @@ mod tests {
 
     #[test]
     fn measurements_come_only_from_the_same_cluster() {
+        let mut cluster = samples::cluster();
+        cluster.round_trip_us = Some(400);
         let status = NodeStatusJson {
             node: "test".into(),
-            cluster: Some(samples::cluster()),
+            cluster: Some(cluster),
             ..NodeStatusJson::default()
         };
         let measured = measured_by(&status, &member_of("edge")).expect("it is the same cluster");

@@ -46,7 +46,6 @@ pub(super) fn cluster() -> ClusterStatusJson {
         peers: vec![a, c],
         counts: ClusterCounts { splits: 1, deferred: 2, ..ClusterCounts::default() },
         refused: [("authority".into(), 3)].into(),
-        round_trip_us: Some(400),
         ..ClusterStatusJson::default()
     }
 }
