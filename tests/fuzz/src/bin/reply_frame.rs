@@ -1,7 +1,7 @@
 //! Every decodable reply frame survives a round trip, except that its details may be truncated.
 #![no_main]
 
-use limiter::{Decision, Reserved, Verdict, Wait};
+use limiter::{Decision, Reserved, Verdict};
 use rlnode_fuzz::fuzz_target;
 use wire::frame::{FORWARDED_REPLY_BYTES_MAX, GatewayReply};
 use wire::{
