@@ -320,6 +320,7 @@ fn a_table_without_rows_keeps_the_former_ones_unless_a_comment_says_so() {
     export(fixture.folder(), "# none\n");
     command(&node, "reload", 0);
     assert_eq!((left(&node, "bob"), rows(&node)), (10, 0));
+    node.restart();
     assert!(!command(&node, "status", 0).stdout.contains("has no rows"));
 
     node.stop();
