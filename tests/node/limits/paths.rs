@@ -179,7 +179,7 @@ fn listed_paths_that_no_gateway_would_send_need_a_decision() {
     let folder = tempfile::tempdir().expect("a folder");
     for (top, keys, is_valid) in [
         ("", "'GET /%7Ebob'", false),
-        ("", "'GET //a', 'GET /b?c'", false),
+        ("", "'/a|b', '/x'", false),
         ("", "'GET /%7Ebob', 'GET /~bob'", true),
         ("paths = 'as-sent'", "'GET /%7Ebob'", true),
     ] {
@@ -188,7 +188,7 @@ fn listed_paths_that_no_gateway_would_send_need_a_decision() {
         fs::write(folder.path().join("c.toml"), text).expect("a writable folder");
         let ended = run_in(folder.path(), &["validate", "c.toml", "--node", "a"]);
         assert_eq!(ended.code == Some(0), is_valid, "{ended:?}");
-        assert_eq!(ended.stderr.contains("no path in `keys`"), !is_valid, "{ended:?}");
+        assert_eq!(ended.stderr.contains("a path in `keys`"), !is_valid, "{ended:?}");
     }
 }
 

@@ -1,5 +1,7 @@
 //! `paths`: whether the node normalises the paths that gateways send.
 
+use std::collections::HashSet;
+
 use limiter::{Limit, Plan, Selector};
 use wire::path::{Paths, normal_pattern};
 
@@ -104,14 +106,17 @@ fn endpoint_error(selector: &Selector, has_name: bool) -> Option<String> {
     Some(format!("the endpoint {} is not in normal form; {advice}", quoted(endpoint)))
 }
 
-/// The keys of such a limit are paths too. As in [`only_endpoint`], a list may have odd entries.
+/// The keys of a limit by `{endpoint}` are paths too. An odd one needs its normal form beside it.
 fn key_error(limit: &Limit, selector: &Selector) -> Option<String> {
-    let is_odd = |key: &Vec<u8>| Paths::Normal.endpoint(key) != *key;
-    let keys = selector.keys();
-    (limit.key() == "{endpoint}" && !keys.is_empty() && keys.iter().all(is_odd)).then(|| {
+    if limit.key() != "{endpoint}" {
+        return None;
+    }
+    let keys: HashSet<&[u8]> = selector.keys().iter().map(Vec::as_slice).collect();
+    let is_missed = |key: &&[u8]| !keys.contains(&*Paths::Normal.endpoint(key));
+    keys.iter().any(is_missed).then(|| {
         format!(
-            "no path in `keys` is in normal form; at the top of the file, write {AS_SENT} if \
-             `/v1/auth` or Envoy's descriptors must match these spellings, and otherwise \
+            "a path in `keys` is not in normal form; at the top of the file, write {AS_SENT} if \
+             `/v1/auth` or Envoy's descriptors must match its spelling, and otherwise \
              `paths = \"normal\"`"
         )
     })
