@@ -6,15 +6,15 @@ image:
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
+# It began with `fit_limits = true`, which is now the default of the node.
 config: |
-  fit_limits = true
-
   [[limit]]
   name = "per-key"
   rate = "100/min"
 cluster:
   expect: null
-  forgetIsolatedAfter: 5m
+  # It was `5m`, which opened a limit with `when_isolated = "deny"` in a long cut.
+  forgetIsolatedAfter: null
   waitForLatePeers: false
   tlsSecret: ""
   tlsSecretType: Opaque
