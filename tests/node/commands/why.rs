@@ -115,6 +115,8 @@ fn it_counts_nothing() {
         let metrics = node.metrics();
         let lines = metrics.text().lines().filter(|it| it.starts_with("rlnode_"));
         let lines = lines.filter(|it| it.contains("_total") && !it.contains("http"));
+        // The journal writes its first frames on a timer, whatever the node is asked.
+        let lines = lines.filter(|it| !it.starts_with("rlnode_storage_written_bytes_total"));
         lines.map(str::to_owned).collect::<Vec<_>>()
     };
     let before = counters();
