@@ -64,7 +64,7 @@ pub struct ClusterStatusJson {
     /// The `max_wait` that a deferred check needs at that round trip, in milliseconds.
     pub wait_needed_ms: u64,
     /// The time between sync rounds.
-    pub sync_interval_ms: Option<u64>,
+    pub sync_interval_ms: u64,
     /// The settings that do not suit the distance to the peers, each with a remedy.
     pub warnings: Vec<String>,
     /// The other members and the newcomers, sorted by name. Members that never connected come last.
@@ -239,7 +239,7 @@ impl ClusterStatusJson {
             round_trip_us: member.cluster_profile().round_trip_us,
             wait_needed_ms: u64::try_from(wait_needed(member.round_trip).as_millis())
                 .expect("a wait is a second at most"),
-            sync_interval_ms: Some(times.sync_interval_ns / 1_000_000),
+            sync_interval_ms: times.sync_interval_ns / 1_000_000,
             warnings: setting_warnings(member, plan),
             peers: status.peers.iter().map(PeerStatusJson::new).collect(),
             counts: ClusterCounts {

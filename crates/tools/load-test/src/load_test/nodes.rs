@@ -83,7 +83,7 @@ impl TestedNodes {
                 status: node.status_as()?,
             })
         });
-        let mut nodes = Self::running(listeners.collect::<Result<_, BenchError>>()?, Some(config));
+        let mut nodes = Self::running(listeners.collect::<Result<_, BenchError>>()?);
         let kinds = [
             (FaultKind::Partition, &faults.cut),
             (FaultKind::Crash, &faults.kill),
@@ -108,8 +108,8 @@ impl TestedNodes {
         Ok(Self { local: Some((cluster, faults.clone())), ..nodes })
     }
 
-    /// Describes one or more running nodes. `config` adds what an earlier release does not report.
-    pub fn running(listeners: Vec<FrameListener>, config: Option<&Config>) -> Self {
+    /// Describes one or more running nodes.
+    pub fn running(listeners: Vec<FrameListener>) -> Self {
         let statuses = || listeners.iter().map(|it| &it.status);
         let clusters = || statuses().filter_map(|it| it.cluster.as_ref());
         let loaded: Vec<_> = statuses().map(|it| it.node.clone()).collect();
@@ -122,8 +122,6 @@ impl TestedNodes {
                 && BTreeSet::from_iter(&loaded).len() == loaded.len()
                 && !known.iter().any(|a| known.iter().any(|b| a.contradict(b)))
                 && views.iter().all(|view| loaded.iter().all(|it| view.contains(it)));
-        let of_file = config.and_then(|it| it.cluster.as_ref()).map(|it| it.member.sync_interval);
-        let of_file = of_file.unwrap_or(member::DEFAULT_SYNC_INTERVAL);
         let peers = clusters().flat_map(|it| &it.peers);
         let mut description = TestedCluster {
             members: if is_one_cluster { views[0].clone() } else { loaded.clone() },
@@ -131,9 +129,9 @@ impl TestedNodes {
             incarnations: known[0].clone(),
             is_one_cluster,
             sync_interval_ms: clusters()
-                .filter_map(|it| it.sync_interval_ms)
+                .map(|it| it.sync_interval_ms)
                 .max()
-                .unwrap_or(crate::convert::to_ns(of_file) / NS_PER_MS),
+                .unwrap_or(crate::convert::to_ns(member::DEFAULT_SYNC_INTERVAL) / NS_PER_MS),
             round_trip_us: clusters()
                 .filter_map(|it| it.round_trip_us)
                 .max()

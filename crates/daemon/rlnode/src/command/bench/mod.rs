@@ -150,7 +150,7 @@ impl BenchArgs {
         let name = &running.listeners[0].status.node;
         let file = self.config.as_deref().map(|file| load(Some(file), name)).transpose()?;
         let limits = running.limits(file.as_ref().map(|it| Limits::of(&it.plan)).transpose()?)?;
-        let mut nodes = TestedNodes::running(running.listeners.clone(), file.as_ref());
+        let mut nodes = TestedNodes::running(running.listeners.clone());
         let config = file.map_or_else(|| limits.to_config(), Ok)?;
         let plan = self.plan(&limits, &nodes, &config, output)?;
         let _ = writeln!(output.err, "{plan}");

@@ -69,7 +69,7 @@ fn nodes(loaded: &[&str], entries: u64) -> TestedNodes {
         (status.store.entries_free, status.reservations.max) = (entries, entries);
         FrameListener { address: ServerAddress::Unix(name.into()), status }
     };
-    let mut nodes = TestedNodes::running(loaded.iter().map(listener).collect(), None);
+    let mut nodes = TestedNodes::running(loaded.iter().map(listener).collect());
     nodes.description.members = ["a", "b", "c"].map(String::from).into();
     nodes.description.is_one_cluster = true;
     nodes
