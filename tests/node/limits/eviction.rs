@@ -49,6 +49,9 @@ fn a_blocked_guesser_stays_blocked_and_the_flood_leaves_no_warning() {
     assert_eq!(logins(&mut client, ("flood", 10 * TABLE), 1), 10 * TABLE);
     assert_eq!(logins(&mut client, ("guesser", 10), 4), 0);
     assert!(node.metrics().sum("rlnode_usage_evicted_total", &[]) > 8 * TABLE as u64);
+    let status = run(&["status", "--addr", &node.stream_path().display().to_string()]).stdout;
+    let shown = status.split(" evicted").next().and_then(|it| it.rsplit(' ').next()?.parse().ok());
+    assert!(shown > Some(8 * TABLE), "{status}");
     assert!(node.metrics().text().contains("rlnode_memory_evictable_ratio 0.9"));
     assert!(!fleet_status(&node).contains("of the memory"), "{}", fleet_status(&node));
     assert_eq!(node.metrics().sum("rlnode_full_total", &[]), 0);

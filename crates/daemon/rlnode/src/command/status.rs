@@ -87,7 +87,7 @@ fn format_status(status: &NodeStatusJson) -> String {
         store.entries,
         store.entries_max,
         display::bytes(store.table_bytes),
-        store.evicted,
+        store.evicted.saturating_add(store.usage_evicted),
         store.expired,
         display::count(store.full, "check")
     );

@@ -85,6 +85,9 @@ pub struct StoreStatus {
     pub table_bytes: u64,
     /// Idle entries evicted for a new key.
     pub evicted: u64,
+    /// Buckets and blocks of the present limits that were evicted while they had usage.
+    #[serde(default)]
+    pub usage_evicted: u64,
     /// Idle entries that expired.
     pub expired: u64,
     /// Requests that no limit matched.
@@ -290,6 +293,7 @@ impl NodeStatusJson {
                 entries_free: node.limiter().entries_free(),
                 table_bytes: usage.table_bytes,
                 evicted: counts.evicted,
+                usage_evicted: plan.rules().iter().map(Rule::evicted_count).sum(),
                 expired: counts.expired,
                 unmatched: counts.unmatched,
                 missing_attribute: counts.missing,
