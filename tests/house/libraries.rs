@@ -79,9 +79,31 @@ fn last_arms_are_linted(tree: &Tree) -> Findings {
             if !lines.any(|line| line.contains("#[deny(clippy::wildcard_enum_match_arm)]")) {
                 findings.push(format!("{path}: deny `wildcard_enum_match_arm` where it is called"));
             }
+            if is_beyond_the_lint(&source[..at]) {
+                findings.push(format!("{path}: match on the enum alone before `unknown_variant`"));
+            }
         }
     }
     findings
+}
+
+/// Whether the `match` whose last pattern ends `source` has its enum inside an `Option`, a `Result`, a
+/// tuple or another variant. The lint looks only at the outermost type.
+fn is_beyond_the_lint(source: &str) -> bool {
+    let mut lines = source.lines().rev();
+    let last = lines.next().unwrap_or_default();
+    let depth = |line: &str| line.len() - line.trim_start().len();
+    let body = lines.take_while(|line| line.is_empty() || depth(line) >= depth(last));
+    let arms = body.filter(|line| depth(line) == depth(last)).map(str::trim_start);
+    let mut patterns = arms.filter_map(|line| line.split(" if ").next()?.split("=>").next());
+    let is_nested = |pattern: &str| {
+        let pattern = pattern.trim_start_matches("| ");
+        let mut alternatives = pattern.split('|');
+        pattern.starts_with('(')
+            || ["Some(", "Ok(", "Err("].iter().any(|it| pattern.starts_with(it))
+            || alternatives.any(|it| it.matches("::").count() > 1 && it.contains('{'))
+    };
+    !last.trim_end().ends_with('_') || patterns.any(is_nested)
 }
 
 #[test]
@@ -110,4 +132,16 @@ fn finds_a_last_arm_without_the_lint() {
     let bare = "fn f() { match it { _ => unknown_variant() } }";
     let linted = format!("#[deny(clippy::wildcard_enum_match_arm)]\n{bare}");
     assert_finds(last_arms_are_linted, &[("a.rs", bare), ("b.rs", &linted)], &["a.rs"]);
+}
+
+#[test]
+fn finds_a_last_arm_that_the_lint_cannot_see() {
+    let linted = |arm: &str| {
+        let lint = "#[deny(clippy::wildcard_enum_match_arm)]";
+        format!("{lint}\nfn f() {{\n  match it {{\n    {arm} => 1,\n    _ => unknown_variant(),")
+    };
+    let [plain, option, tuple, field] =
+        ["Op::Check", "Some(Op::Check)", "(0, Op::Check)", "A::B { op: Op::Check }"].map(linted);
+    let files = [("a.rs", &*plain), ("b.rs", &option), ("c.rs", &tuple), ("d.rs", &field)];
+    assert_finds(last_arms_are_linted, &files, &["b.rs", "c.rs", "d.rs"]);
 }

@@ -155,3 +155,63 @@ fn a_mapping_of_one_path_meets_its_other_spellings() {
     );
     assert_eq!(ODD.map(|path| descriptors(&node, path)), [true, false, false, false]);
 }
+
+#[test]
+fn the_status_names_a_check_that_only_another_reading_denies() {
+    let exempting = "override = [{ endpoint = '/projects/{id}', unlimited = true }]";
+    for (limit, paths, is_named) in [
+        (exempting, ["/projects/a%2Fb"; 2], true),
+        ("key = '{endpoint}'", ["/p;id=1", "/p;id=2"], true),
+        (exempting, ["/p;id=1", "/p;id=2"], false),
+    ] {
+        for passes in RECIPES {
+            let node = start(&format!("[[limit]]\nname = 'a'\nrate = '1/h'\n{limit}\n"));
+            assert_eq!(paths.map(|path| passes(&node, path)), [true, false], "{limit}");
+            let status = printed(&node, &["status"]);
+            let line = "ambiguous: 1 request with a denied reading of the path";
+            assert_eq!(status.contains(line), is_named, "{limit}: {status}");
+            let fleet = printed(&node, &["status", "--fleet"]);
+            assert_eq!(fleet.contains("`paths = \"as-sent\"`"), is_named, "{limit}: {fleet}");
+        }
+    }
+}
+
+#[test]
+fn the_status_names_a_request_that_only_its_other_method_denies() {
+    let node = start(
+        "[[limit]]\nname = 'a'\nrate = '1/h'\n\
+         override = [{ endpoint = 'POST /form', unlimited = true }]\n",
+    );
+    let status_of = |target| {
+        let headers = [
+            ("X-Forwarded-Method", "POST"),
+            ("X-Forwarded-Uri", target),
+            ("X-Forwarded-For", "192.0.2.7"),
+        ];
+        node.connection().request("GET", "/v1/request", &headers, b"").status
+    };
+    let is_named = || printed(&node, &["status", "--fleet"]).contains("`_method`");
+    assert_eq!(["/other?_method=PUT"; 2].map(status_of), [200, 429]);
+    assert!(!is_named());
+    assert_eq!(["/form", "/form?_method=PUT"].map(status_of), [200, 429]);
+    assert!(is_named());
+}
+
+#[test]
+fn a_table_must_list_a_path_in_the_form_in_which_it_counts() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let write = |name, text: String| std::fs::write(folder.path().join(name), text).expect(name);
+    for (top, rows, is_valid) in [
+        ("", "GET /%7Ebob,deny", false),
+        ("", "GET /p;id=1,deny", false),
+        ("", "GET /p;id=1,deny\nGET /p,deny", true),
+        ("paths = 'as-sent'", "GET /%7Ebob,deny", true),
+    ] {
+        let limit = "name = 'a'\nkey = '{endpoint}'\nrate = '9/h'\ncustomers = 'paths.csv'";
+        write("c.toml", format!("{top}\n[[limit]]\n{limit}\n"));
+        write("paths.csv", format!("key,rate\n{rows}\n"));
+        let ended = run_in(folder.path(), &["validate", "c.toml"]);
+        assert_eq!(ended.code == Some(0), is_valid, "{rows}: {}", ended.stderr);
+        assert_eq!(ended.stderr.contains("line 2 has a path"), !is_valid, "{}", ended.stderr);
+    }
+}

@@ -108,6 +108,16 @@ pub fn escaped_json(json: &str) -> String {
     out
 }
 
+/// Writes `text` as a basic string of TOML.
+pub fn toml_string(text: &str) -> String {
+    let escaped = text.chars().map(|c| match c {
+        '"' | '\\' => format!("\\{c}"),
+        _ if c.is_control() => format!("\\u{:04X}", u32::from(c)),
+        _ => c.to_string(),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}
+
 /// Truncates `text` to `chars_max` characters and escapes its control and invisible characters.
 pub(crate) fn printable(text: &str, chars_max: usize) -> String {
     let mut chars = text.chars();

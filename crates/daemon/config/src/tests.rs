@@ -213,7 +213,7 @@ fn every_setting_is_read() {
 
     let key = |key: &str| Subject::Key(key.as_bytes().to_vec());
     let network = |text: &str| Subject::Network(text.parse().expect("a network"));
-    let allow = vec![key("monitor"), network("10.0.0.0/8"), network("2001:db8::/32")];
+    let allow = vec![key("monitor"), network("10.1.0.0/16"), network("2001:db8::/32")];
     let ban = vec![key("mallory"), key("eve"), network("192.0.2.7")];
     assert_eq!(config.lists, Lists { allow, ban });
 

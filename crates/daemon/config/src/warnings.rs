@@ -50,10 +50,16 @@ pub(crate) fn for_overdrafts(
 ) -> Vec<String> {
     let rules = plan.rules().iter().filter(|rule| rule.overdraft().is_some() && has_shares(rule));
     let all = rules.flat_map(|rule| {
-        let table = settings[rule.at().limit].customers.as_ref();
-        let table = table.filter(|_| rule.at().override_index.is_none());
+        let LimitSettings { customers, may_be_fitted, .. } = &settings[rule.at().limit];
+        let table = customers.as_ref().filter(|_| rule.at().override_index.is_none());
         let debtor = debtor_of(&plan.limits()[rule.at().limit]);
-        overdraft_warnings(rule, table.map_or(&[], |it| it.plans()), members, debtor)
+        overdraft_warnings(
+            rule,
+            table.map_or(&[], |it| it.plans()),
+            members,
+            debtor,
+            *may_be_fitted,
+        )
     });
     truncate(all.collect())
 }
@@ -198,14 +204,15 @@ impl Capacity {
                 let full_ns = u128::from(rate.period_ns) * u128::from(burst);
                 ("burst", burst, Some((full_ns, u128::from(rate.count))))
             }
-            Quota::FixedWindow { limit, window: Window::Calendar(_) } => ("limit", limit, None),
+            Quota::FixedWindow { limit, ref window } => match window {
+                Window::Period(ns) => ("limit", limit, Some((u128::from(*ns), 1))),
+                Window::Calendar(_) => ("limit", limit, None),
+                _ => unknown_variant(),
+            },
             Quota::Concurrency { limit, .. } => ("concurrency", limit, None),
-            Quota::FixedWindow { limit, window: Window::Period(period_ns) }
-            | Quota::SlidingWindow { limit, period_ns }
-            | Quota::SlidingLog { limit, period_ns } => {
+            Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
                 ("limit", limit, Some((u128::from(period_ns), 1)))
             }
-            Quota::FixedWindow { .. } => unknown_variant(),
             _ => unknown_variant(),
         };
         Some(Self { word, units, full_ns })

@@ -11,6 +11,7 @@ use limiter::{
 };
 use wire::forwarded::{RequestReader, Source};
 
+use crate::display::toml_string as string;
 use crate::fit::{copy, late_word};
 use crate::lint::Policy;
 use crate::syntax::window::{CalendarUnit, WEEKDAYS};
@@ -239,18 +240,19 @@ impl Toml {
                 self.text("rate", &format!("{}/{}", rate.count, time(rate.period_ns)));
                 self.value("burst", burst);
             }
-            Quota::FixedWindow { limit, window: Window::Period(period_ns) }
-            | Quota::SlidingWindow { limit, period_ns }
-            | Quota::SlidingLog { limit, period_ns } => {
+            Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
                 self.text("limit", &format!("{limit} per {}", time(*period_ns)));
             }
-            Quota::FixedWindow { limit, window: Window::Calendar(it) } => self.calendar(*limit, it),
+            Quota::FixedWindow { limit, window } => match window {
+                Window::Period(ns) => self.text("limit", &format!("{limit} per {}", time(*ns))),
+                Window::Calendar(it) => self.calendar(*limit, it),
+                _ => unknown_variant(),
+            },
             Quota::Concurrency { limit, lease_ns } => {
                 self.value("concurrency", limit);
                 self.text("lease", &time(*lease_ns));
             }
             Quota::Carried => unreachable!("no file has the per-request limit"),
-            Quota::FixedWindow { .. } => unknown_variant(),
             _ => unknown_variant(),
         }
         if let Quota::LeakyBucket { queue, .. } = quota {
@@ -343,10 +345,12 @@ fn selects_keyless(plan: &Plan) -> bool {
     selectors.any(|it| it.absent().contains(Selector::KEY))
 }
 
-/// Whether the entries of list files, once they stand in the text, prove that a rule is dead.
+/// Whether the entries of list files, once they stand in the text, prove that a rule is dead. A text
+/// without `paths` would also be refused for a rule that names only one reading of a path.
 fn has_dead_rules(plan: &Plan) -> bool {
     let request = RequestReader { key: Some(Source::Gateway), ..RequestReader::default() };
-    !Policy::new(plan, std::iter::repeat(false), Some(&request)).dead_rules().is_empty()
+    let policy = Policy::new(plan, std::iter::repeat(false), Some(&request), &[]);
+    !policy.dead_rules().is_empty() || !policy.partial_readings(false).is_empty()
 }
 
 fn has_billing_day(quota: &Quota) -> bool {
@@ -365,16 +369,6 @@ fn match_list(entries: &[MatchEntry<'_>]) -> String {
         items.push(format!("{{ words = {} }}", array(texts(true))));
     }
     format!("[{}]", items.join(", "))
-}
-
-/// A basic string of TOML.
-fn string(text: &str) -> String {
-    let escaped = text.chars().map(|c| match c {
-        '"' | '\\' => format!("\\{c}"),
-        _ if c.is_control() => format!("\\u{:04X}", u32::from(c)),
-        _ => c.to_string(),
-    });
-    format!("\"{}\"", escaped.collect::<String>())
 }
 
 /// A duration in the largest unit that divides it.

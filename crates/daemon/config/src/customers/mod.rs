@@ -22,6 +22,7 @@ use self::billing::BillingStart;
 use self::rows::{Column, Fault, Rows, key_of, value_of};
 use crate::csv::unmarked;
 use crate::encoding::decode_lossy;
+use crate::lint::{WRITE_PATHS, as_counted};
 use crate::syntax::error::{ConfigErrors, quoted};
 use crate::table::customers::{BILLING_DAY, CustomerSource, divide, quota_columns};
 use crate::table::key_override::OverrideParameters;
@@ -96,6 +97,7 @@ pub(crate) fn parse_with_warnings(
         spelling: String::new(),
         billed: HashMap::new(),
         lines: Vec::new(),
+        odd_paths: Vec::new(),
         doubts: RowDoubts::new(limit, request),
     };
     // The usage of a suspended customer may age by a plan that no row names any more.
@@ -116,6 +118,18 @@ pub(crate) fn parse_with_warnings(
         ));
     }
     let table = reader.builder.finish();
+    if let Some((line, _)) = reader.odd_paths.iter().find(|(_, it)| !table.contains(it)) {
+        let why = format!(
+            "line {line} has a path that is not in normal form, or has `;`, `%2F` or `%5C`; add a \
+             row for its normal form, without the parameters and with `/` for those escapes, \
+             {WRITE_PATHS}"
+        );
+        // The row still serves an application that names its own endpoints, so a start keeps it.
+        match bad_rows {
+            BadRows::Refuse => return Err(refuse(why)),
+            BadRows::Skip => warnings.push(format!("the table of {}: {why}", quoted(limit.name()))),
+        }
+    }
     let is_blank = table.is_empty() && skipped.is_none() && !has_comment;
     Ok(ParsedTable { table, warnings, is_blank, skipped })
 }
@@ -197,6 +211,8 @@ struct TableReader<'s> {
     billed: HashMap<(CustomerPlanId, BillingDay), CustomerPlanId>,
     /// The line of each row in `builder`.
     lines: Vec<u32>,
+    /// The line of each path that counts in another form, and that form.
+    odd_paths: Vec<(u32, Vec<u8>)>,
     doubts: RowDoubts<'s>,
 }
 
@@ -204,6 +220,10 @@ impl TableReader<'_> {
     fn add(&mut self, line: u32, [key, plan, quota, burst, day]: [&str; 5]) -> Result<(), Fault> {
         let key = key_of(key).map_err(|why| Fault::at(KEY, why))?;
         self.doubts.add(line, key);
+        if self.source.needs_counted_paths {
+            let counted = as_counted(key.as_bytes());
+            self.odd_paths.extend((*counted != *key.as_bytes()).then(|| (line, counted.into())));
+        }
         let cells = [plan, quota, burst].map(value_of);
         self.spelling.clear();
         self.spelling.extend(cells.iter().flat_map(|cell| [cell, "\0"]));

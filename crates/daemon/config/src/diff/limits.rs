@@ -290,20 +290,23 @@ fn amounts(quota: &Quota) -> [u64; 3] {
         Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
             [burst, rate.count, rate.period_ns]
         }
-        Quota::FixedWindow { limit, window: Window::Period(period_ns) }
-        | Quota::SlidingWindow { limit, period_ns }
-        | Quota::SlidingLog { limit, period_ns } => [limit, limit, period_ns],
-        Quota::FixedWindow { limit, window: Window::Calendar(ref calendar) } => {
-            let days = match calendar.span() {
-                CalendarSpan::Day => 1,
-                CalendarSpan::Week(_) => 7,
-                CalendarSpan::Month => 30,
-                CalendarSpan::Year => 365,
-                _ => unknown_variant(),
-            };
-            [limit, limit, days * DAY_NS]
+        Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
+            [limit, limit, period_ns]
         }
-        Quota::FixedWindow { .. } => unknown_variant(),
+        Quota::FixedWindow { limit, ref window } => match window {
+            Window::Period(period_ns) => [limit, limit, *period_ns],
+            Window::Calendar(calendar) => {
+                let days = match calendar.span() {
+                    CalendarSpan::Day => 1,
+                    CalendarSpan::Week(_) => 7,
+                    CalendarSpan::Month => 30,
+                    CalendarSpan::Year => 365,
+                    _ => unknown_variant(),
+                };
+                [limit, limit, days * DAY_NS]
+            }
+            _ => unknown_variant(),
+        },
         _ => unknown_variant(),
     }
 }

@@ -195,6 +195,7 @@ struct ExplainedRule<'c> {
     on_expiry: OnExpiry,
     is_exact: bool,
     is_per_node: bool,
+    may_be_fitted: bool,
     tolerated_debt_max: u64,
     ipv4_prefix: u8,
     evicts: bool,
@@ -246,6 +247,7 @@ impl<'c> ExplainedRule<'c> {
             on_expiry,
             is_exact: rule.is_exact(),
             is_per_node: rule.is_per_node(),
+            may_be_fitted: settings.may_be_fitted,
             tolerated_debt_max: deployment.members().map_or(0, |it| rule.tolerated_debt_max(it)),
             evicts: rule.evicts(),
             leeway: rule.leeway(),
@@ -279,7 +281,14 @@ impl<'c> ExplainedRule<'c> {
         }
         let members = self.deployment.members();
         let debtor = debtor_of(limit);
-        warned.extend(overdraft_warning(&quoted(name), leeway, quota, members, debtor));
+        warned.extend(overdraft_warning(
+            &quoted(name),
+            leeway,
+            quota,
+            members,
+            debtor,
+            self.may_be_fitted,
+        ));
         let mut lines = self.modes();
         lines.extend(describe_overdraft(leeway, quota, members));
         if self.is_exact {
@@ -319,13 +328,14 @@ impl<'c> ExplainedRule<'c> {
         let is_counted = self.quota.algorithm().is_some();
         let mode = describe_mode(&self.deployment, self.leeway);
         let accuracy = if is_counted { mode } else { "" };
-        let isolated = match (self.deployment.cluster(), self.limit.when_isolated()) {
-            (None, WhenIsolated::Split) => "",
-            (None, WhenIsolated::Allow) => "allows everything, once in a cluster",
-            (None, WhenIsolated::Deny) => "denies everything, once in a cluster",
-            (Some(_), WhenIsolated::Split) => "continues with the partition quota of its group",
-            (Some(_), WhenIsolated::Allow) => "allows everything, and counts it",
-            (Some(_), WhenIsolated::Deny) => "denies everything",
+        let is_alone = self.deployment.cluster().is_none();
+        let isolated = match self.limit.when_isolated() {
+            WhenIsolated::Split if is_alone => "",
+            WhenIsolated::Allow if is_alone => "allows everything, once in a cluster",
+            WhenIsolated::Deny if is_alone => "denies everything, once in a cluster",
+            WhenIsolated::Split => "continues with the partition quota of its group",
+            WhenIsolated::Allow => "allows everything, and counts it",
+            WhenIsolated::Deny => "denies everything",
             _ => unknown_variant(),
         };
         let lines = [("accuracy", accuracy), ("isolated", isolated)].into_iter();

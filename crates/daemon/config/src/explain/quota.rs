@@ -24,12 +24,15 @@ pub(super) fn describe_quota(quota: &Quota) -> String {
             let rate = show_rate(*rate);
             format!("{rate} sustained, burst {burst}, one per {one}; empty to full in {full}")
         }
-        Quota::FixedWindow { limit, window: Window::Period(ns) } => {
-            format!("{limit} in each window of {}", show_time(u128::from(*ns), 1))
-        }
-        Quota::FixedWindow { limit, window: Window::Calendar(calendar) } => {
-            format!("{limit} in each {}", show_calendar(calendar.span()))
-        }
+        Quota::FixedWindow { limit, window } => match window {
+            Window::Period(ns) => {
+                format!("{limit} in each window of {}", show_time(u128::from(*ns), 1))
+            }
+            Window::Calendar(calendar) => {
+                format!("{limit} in each {}", show_calendar(calendar.span()))
+            }
+            _ => unknown_variant(),
+        },
         Quota::SlidingWindow { limit, period_ns } => {
             format!("{limit} in about any {}", show_time(u128::from(*period_ns), 1))
         }
@@ -40,7 +43,6 @@ pub(super) fn describe_quota(quota: &Quota) -> String {
             let lease = show_time(u128::from(*lease_ns), 1);
             format!("{} at a time, each with a lease of {lease}", count(limit, "call"))
         }
-        Quota::FixedWindow { .. } => unknown_variant(),
         _ => unknown_variant(),
     }
 }
@@ -64,13 +66,16 @@ pub(super) fn describe_algorithm(quota: &Quota) -> String {
                 show_time(period, count)
             )
         }
-        Quota::FixedWindow { window: Window::Period(ns), .. } => {
-            let time = show_time(u128::from(*ns), 1);
-            format!("each window begins a whole number of {time} after 1970-01-01 00:00 UTC")
-        }
-        Quota::FixedWindow { window: Window::Calendar(calendar), .. } => {
-            format!("each begins at a midnight of {}", quoted(calendar.zone()))
-        }
+        Quota::FixedWindow { window, .. } => match window {
+            Window::Period(ns) => {
+                let time = show_time(u128::from(*ns), 1);
+                format!("each window begins a whole number of {time} after 1970-01-01 00:00 UTC")
+            }
+            Window::Calendar(calendar) => {
+                format!("each begins at a midnight of {}", quoted(calendar.zone()))
+            }
+            _ => unknown_variant(),
+        },
         Quota::SlidingWindow { .. } => "counts the current window, plus the previous one \
                                         weighted by its overlap with the last period"
             .into(),
@@ -86,7 +91,6 @@ pub(super) fn describe_algorithm(quota: &Quota) -> String {
              with all slots taken, in addition to its entry and the reservations",
             u128::from(*limit) * u128::from(LOG_UNIT_BYTES)
         ),
-        Quota::FixedWindow { .. } => unknown_variant(),
         _ => unknown_variant(),
     };
     let algorithm = quota.algorithm().expect("a quota that counts has an algorithm");

@@ -58,8 +58,11 @@ pub(super) fn with_listener_limits(
     if listen.redis.unix || listen.has_port("redis") {
         plan = with_per_request_limit(plan, limits, problems)?;
     }
-    let has_envoy = listen.envoy.unix || listen.has_port("envoy");
-    Some(if has_envoy { with_descriptor_limits(plan) } else { (plan, None) })
+    Some(if serves_envoy(listen) { with_descriptor_limits(plan) } else { (plan, None) })
+}
+
+pub(super) fn serves_envoy(listen: &Listen) -> bool {
+    listen.envoy.unix || listen.has_port("envoy")
 }
 
 /// Adds the per-request limit, which the Redis listener needs.

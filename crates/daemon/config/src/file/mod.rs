@@ -22,13 +22,13 @@ use wire::forwarded::RequestReader;
 use wire::path::Paths;
 
 pub use self::bundle::Bundle;
-use self::compile::{divide_and_compile, with_listener_limits};
+use self::compile::{divide_and_compile, serves_envoy, with_listener_limits};
 pub use self::live::LiveSettings;
 pub use self::needs::LimitNeeds;
 pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
 };
-use self::rules::check_rules;
+use self::rules::{Surroundings, check_rules};
 use crate::fit::{FittedFleet, copy, fleet_size};
 use crate::lint;
 use crate::syntax::characters::{string_warnings, syntax_cause};
@@ -40,7 +40,7 @@ use crate::table::access::{ACCESS, AccessConfig, CALLER, TLS, read_access};
 use crate::table::admin::{ADMIN, read_admin};
 use crate::table::audit::{AUDIT, AuditSettings, read_audit};
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, ClusterConfig, NODE_CLUSTER};
-use crate::table::conflicts::{COPIED_LISTS, Conflicts};
+use crate::table::conflicts::{COPIED_LISTS, Conflicts, are_lists_copied};
 use crate::table::count::COUNT;
 use crate::table::customers::{CustomerSource, PLAN};
 use crate::table::envoy::{ENVOY, read_mappings};
@@ -344,7 +344,7 @@ fn read_document(
         report_missing_voters(&span, problems);
     }
     let secrets = secrets_of(request.as_ref());
-    let ParsedLists { lists, ban_lines, blank_ban_file, warnings: list_warnings } =
+    let ParsedLists { lists, written_allow, ban_lines, blank_ban_file, warnings: list_warnings } =
         read_lists(&mut top, problems);
     top.finish(problems);
     if !problems.is_empty() {
@@ -356,7 +356,14 @@ fn read_document(
     let share = cluster.as_ref().and_then(|cluster| cluster.share);
     let mut conflicts = Conflicts::new(lines.text());
     let plan = divide_and_compile(&mut limits, share, fleet, unmatched, &mut conflicts, problems)?;
-    check_rules((root, lines.text()), (&limits, &plan), request.as_ref(), problems);
+    let surroundings = Surroundings {
+        request: request.as_ref(),
+        allowed: &written_allow,
+        // The node that has written such a text has accepted its paths.
+        sets_paths: paths.is_some() || are_lists_copied(lines.text()),
+        has_descriptors: serves_envoy(&listen),
+    };
+    check_rules((root, lines.text()), (&limits, &plan), surroundings, problems);
     let (plan, envoy_warning) = with_listener_limits(plan, &listen, &limits, problems)?;
     // `read_lists` has already settled or reported any subject that is in both lists.
     let plan = plan
@@ -370,7 +377,8 @@ fn read_document(
     // The node normalises the path of a forwarded request in either mode.
     let expected = if request.is_some() { Paths::Normal } else { paths };
     let path_warnings = warnings::for_paths(expected, &plan, &envoy);
-    let limit_settings = limits.iter().map(|it| settings(it, share, lines, problems)).collect();
+    let settings_of = |it| settings(it, (share, fleet), surroundings, lines, problems);
+    let limit_settings = limits.iter().map(settings_of).collect();
     let mut warnings = access.warnings(&listen);
     warnings.extend(cluster.iter().flat_map(|it| unreachable::for_cluster(&it.member, &listen)));
     warnings
@@ -432,21 +440,25 @@ fn limit_warnings(config: &Config, request: Option<&RequestReader>) -> Vec<Strin
     let members = cluster.as_ref().and_then(ClusterConfig::expected_members);
     all.extend(warnings::for_overdrafts(plan, limit_settings, members));
     all.extend(unmatchable::for_file(plan, &config.lists, request.is_some()));
-    all.extend(lint::for_policy(plan, limit_settings, request));
+    all.extend(lint::for_policy(plan, limit_settings, request, &config.lists.allow));
     all
 }
 
 fn settings(
     read: &ParsedLimit<'_>,
-    share: Option<RegionPart>,
+    (share, fleet): (Option<RegionPart>, Option<FittedFleet>),
+    surroundings: Surroundings<'_>,
     lines: &LineIndex<'_>,
     problems: &mut Problems,
 ) -> LimitSettings {
+    let needs_counted_paths = surroundings.may_count_paths(&read.limit);
+    let customers = read.customer_source(share, problems);
     LimitSettings {
         line: lines.line_at(read.span.start),
         override_lines: read.override_spans.iter().map(|span| lines.line_at(span.start)).collect(),
         undivided_quotas: read.undivided_quotas.clone(),
-        customers: read.customer_source(share, problems),
+        customers: customers.map(|it| CustomerSource { needs_counted_paths, ..it }),
+        may_be_fitted: fleet.is_some(),
         fitted_hosts: read.fitted_hosts,
     }
 }

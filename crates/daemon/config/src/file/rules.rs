@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::rc::Rc;
 
-use limiter::Plan;
+use limiter::{Limit, Plan, Subject};
 use toml::de::DeTable;
 use wire::forwarded::RequestReader;
 
@@ -20,12 +20,35 @@ use crate::syntax::list::{ListFile, names_file};
 use crate::syntax::section::ConfigSection;
 use crate::table::conflicts::{Conflicts, are_lists_copied};
 use crate::table::limits::{LIMIT, ParsedLimit, read_limits};
+use crate::table::selector::key_fields;
+
+/// What the file says besides its limits.
+#[derive(Clone, Copy)]
+pub(super) struct Surroundings<'f> {
+    /// The table `[request]` as the file has it.
+    pub(super) request: Option<&'f RequestReader>,
+    /// What `[allow]` has, apart from the content of files.
+    pub(super) allowed: &'f [Subject],
+    pub(super) sets_paths: bool,
+    /// Whether a listener serves Envoy.
+    pub(super) has_descriptors: bool,
+}
+
+impl Surroundings<'_> {
+    /// Whether the keys of `limit` may be paths of gateways, in a file that does not set `paths`.
+    pub(super) fn may_count_paths(self, limit: &Limit) -> bool {
+        let is_path = |field| {
+            field == "endpoint" || (self.has_descriptors && lint::is_sent(self.request, field))
+        };
+        !self.sets_paths && key_fields(limit.key()).any(is_path)
+    }
+}
 
 /// Reports the errors of `limits`, which `root` has, and which have compiled to `plan`.
 pub(super) fn check_rules(
     (root, text): (&DeTable<'_>, &str),
     (limits, plan): (&[ParsedLimit<'_>], &Plan),
-    request: Option<&RequestReader>,
+    Surroundings { request, allowed, sets_paths, has_descriptors }: Surroundings<'_>,
     problems: &mut Problems,
 ) {
     let is_divided = limits.iter().any(|it| !it.undivided_quotas.is_empty());
@@ -38,11 +61,15 @@ pub(super) fn check_rules(
     } else {
         plan
     };
-    let policy = lint::Policy::new(plan, limits.iter().map(|it| it.names("customers")), request);
+    let has_tables = limits.iter().map(|it| it.names("customers"));
+    let policy = lint::Policy::new(plan, has_tables, request, allowed);
     // Such a text no longer shows which entries came from files.
     let dead_rules = if are_lists_copied(text) { Vec::new() } else { policy.dead_rules() };
     // A dead rule can be the cause of an omission, whose remedies would then mislead.
-    let faults = if dead_rules.is_empty() { policy.omissions() } else { dead_rules };
+    let mut faults = if dead_rules.is_empty() { policy.omissions() } else { dead_rules };
+    if !sets_paths {
+        faults.extend(policy.partial_readings(has_descriptors));
+    }
     for fault in faults {
         let at = fault.rule.at();
         let limit = &limits[at.limit];

@@ -38,12 +38,14 @@ pub(crate) fn overdraft_warnings(
     plans: &[CustomerPlan],
     members: Option<usize>,
     debtor: Debtor,
+    may_be_fitted: bool,
 ) -> impl Iterator<Item = String> {
     let name = quoted(rule.label());
-    let own = overdraft_warning(&name, rule.leeway(), rule.quota(), members, debtor);
+    let own = overdraft_warning(&name, rule.leeway(), rule.quota(), members, debtor, may_be_fitted);
     own.into_iter().chain(plans.iter().filter_map(move |plan| {
         let name = format!("{name} in its plan {}", quoted(plan.name.as_deref()?));
-        overdraft_warning(&name, rule.leeway_of_plan(plan), &plan.quota, members, debtor)
+        let leeway = rule.leeway_of_plan(plan);
+        overdraft_warning(&name, leeway, &plan.quota, members, debtor, may_be_fitted)
     }))
 }
 
@@ -54,20 +56,18 @@ pub(crate) fn overdraft_warning(
     quota: &Quota,
     members: Option<usize>,
     debtor: Debtor,
+    may_be_fitted: bool,
 ) -> Option<String> {
     if let Some(bucket) = BucketFit::of(quota, debtor) {
         // A debt that closes the site is worth a warning even if the size of the fleet is unknown.
         let assumed = (debtor == Debtor::Everybody).then_some(ASSUMED_MEMBERS);
-        return bucket_warning(bucket, name, leeway, members.or(assumed)?);
+        return bucket_warning(bucket, name, leeway, members.or(assumed)?, may_be_fitted);
     }
     let limit = window_limit(quota)?;
     let members = members.unwrap_or(ASSUMED_MEMBERS);
     let price = leeway.price(members, limit);
     (price > limit / QuotaFit::LARGE_PRICE_PART).then(|| {
-        let remedy = match QuotaFit::window_overdraft_max(limit, members) {
-            0 => "write `overdraft = 0`".to_owned(),
-            most => format!("lower `overdraft` to {most}"),
-        };
+        let remedy = lowering(QuotaFit::window_overdraft_max(limit, members), may_be_fitted);
         format!(
             "the limit {name} has an overdraft of {}, which a window or log never repays: on \
              {members} members, a key can get {} instead of {limit} in every period; use a token \
@@ -79,7 +79,13 @@ pub(crate) fn overdraft_warning(
 }
 
 /// Warns if the `leeway` of the limit `name` costs too much on this many `members`.
-fn bucket_warning(bucket: BucketFit, name: &str, leeway: Leeway, members: usize) -> Option<String> {
+fn bucket_warning(
+    bucket: BucketFit,
+    name: &str,
+    leeway: Leeway,
+    members: usize,
+    may_be_fitted: bool,
+) -> Option<String> {
     if members < 2 {
         return None;
     }
@@ -87,7 +93,7 @@ fn bucket_warning(bucket: BucketFit, name: &str, leeway: Leeway, members: usize)
     let mut price = Leeway { when_late: WhenLate::Deny, ..leeway }.price(members, bucket.burst);
     let most = bucket.overdraft_max(members);
     if u64::from(leeway.overdraft) > most && price / WARNING_FACTOR >= bucket.price_max() {
-        remedies.push(format!("lower `overdraft` to {most}"));
+        remedies.push(lowering(most, may_be_fitted));
     }
     if leeway.when_late == WhenLate::Allow && !bucket.suits_when_late(members) {
         price = leeway.price(members, bucket.burst);
@@ -108,6 +114,14 @@ fn bucket_warning(bucket: BucketFit, name: &str, leeway: Leeway, members: usize)
         show_time(scaled_ns, bucket.rate.count.into()),
         remedies.join(", and "),
     ))
+}
+
+/// How to get an overdraft of at `most` so many units. It names no number that is the default.
+fn lowering(most: u64, may_be_fitted: bool) -> String {
+    if may_be_fitted || most == 0 {
+        return "drop `overdraft` wherever this limit has it".to_owned();
+    }
+    format!("lower `overdraft` to {most}")
 }
 
 /// The count of a window or log.

@@ -94,11 +94,6 @@ impl<'p> Conditions<'p> {
 
     /// Whether no request meets both.
     pub(crate) fn excludes(&self, other: &Self, budget: &Budget) -> bool {
-        let overlap = |a: &Network, b: &Network| {
-            [(a, b), (b, a)]
-                .into_iter()
-                .any(|(a, b)| is_stand_in_network(a) || covers_network(a, b))
-        };
         budget.affords(self.size.saturating_mul(other.size))
             && (self.contradicts(other)
                 || are_apart(&self.listed_networks(), &other.listed_networks(), overlap))
@@ -130,16 +125,35 @@ impl<'p> Conditions<'p> {
         self.patterns.keys().copied().find(is_contradicted)
     }
 
-    /// Whether there are `keys`, and none meets these conditions as the value of `field`.
-    pub(super) fn refuses_all(&self, field: &str, keys: &[Vec<u8>], budget: &Budget) -> bool {
-        let is_refused = |key: &Vec<u8>| {
-            let text = String::from_utf8_lossy(key);
-            self.absent.contains(field)
-                || self.exact_value(field).is_some_and(|it| it != text)
-                || self.misses_patterns(field, &text)
-                || (!self.keys.is_empty() && !self.keys.contains(key))
+    /// Takes the steps to compare one value with all entries.
+    pub(super) fn affords_a_pass(&self, budget: &Budget) -> bool {
+        budget.affords(self.size)
+    }
+
+    /// Whether a request in which `field` has `value` may meet the conditions on that field.
+    pub(super) fn may_match_value(&self, field: &str, value: &str) -> bool {
+        !self.absent.contains(field)
+            && self.exact_value(field).is_none_or(|it| it == value)
+            && !self.misses_patterns(field, value)
+    }
+
+    /// Whether any address of `network` may meet `ips`.
+    pub(super) fn may_match_network(&self, network: Network) -> bool {
+        self.networks.is_empty() || self.networks.iter().any(|it| overlap(&it, &network))
+    }
+
+    /// Whether a request that counts as `endpoint` in a key may meet the endpoints.
+    pub(super) fn may_match_endpoint(&self, endpoint: &str) -> bool {
+        let (method, path) = split_method(endpoint);
+        // A form's `POST` can stand for any method, and a key has one word for all rare ones.
+        let spelled = match method.map(str::to_ascii_uppercase).as_deref() {
+            None | Some("POST" | "OTHER") => path.to_owned(),
+            Some(method) => format!("{method} {path}"),
         };
-        !keys.is_empty() && keys.iter().all(|key| budget.affords(self.size) && is_refused(key))
+        let may_match = |pattern: &&str| {
+            endpoints_may_meet(pattern, &spelled) || meet(&fill_segments(pattern, "*"), endpoint)
+        };
+        self.endpoints.is_empty() || self.endpoints.iter().any(may_match)
     }
 
     fn misses_patterns(&self, name: &str, value: &str) -> bool {
@@ -182,14 +196,20 @@ fn are_apart<T>(one: &[T], other: &[T], meet: impl Fn(&T, &T) -> bool) -> bool {
     !one.is_empty() && !other.is_empty() && !one.iter().any(|a| other.iter().any(|b| meet(a, b)))
 }
 
-fn covers_network(wide: &Network, narrow: &Network) -> bool {
+fn overlap(one: &Network, other: &Network) -> bool {
+    [(one, other), (other, one)]
+        .into_iter()
+        .any(|(a, b)| is_stand_in_network(a) || covers_network(a, b))
+}
+
+pub(super) fn covers_network(wide: &Network, narrow: &Network) -> bool {
     if is_stand_in_network(narrow) {
         return wide == narrow;
     }
     wide.prefix <= narrow.prefix && wide.contains(narrow.address)
 }
 
-fn covers_endpoint(wide: &str, narrow: &str) -> bool {
+pub(super) fn covers_endpoint(wide: &str, narrow: &str) -> bool {
     let (method, path) = split_method(wide);
     let (narrow_method, narrow_path) = split_method(narrow);
     (method.is_none() || method == narrow_method)
@@ -207,7 +227,7 @@ fn endpoints_may_meet(one: &str, other: &str) -> bool {
         let method = method.map(|it| if it == "HEAD" { "GET" } else { it });
         (method, fill_segments(path, "*").to_ascii_lowercase())
     });
-    let has_other_spellings = |path: &str| path.contains('%') || !path.is_ascii();
+    let has_other_spellings = |path: &str| path.contains(['%', ';']) || !path.is_ascii();
     method.zip(other_method).is_none_or(|(a, b)| a == b)
         && (has_other_spellings(&path)
             || has_other_spellings(&other_path)

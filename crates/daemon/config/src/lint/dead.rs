@@ -9,13 +9,15 @@ use limiter::internals::{ATTRIBUTES_MAX, CountedEvent, Rule};
 use limiter::{Missing, Selector};
 
 use super::conditions::Conditions;
-use super::{Budget, Fault, LintedLimit, Policy, has_bucket};
+use super::{Budget, Fault, LintedLimit, Policy, has_bucket, listed};
 use crate::syntax::error::quoted;
 use crate::table::request::RESERVED_NAMES;
 
 pub(super) fn faults<'p>(policy: &Policy<'p>) -> Vec<Fault<'p>> {
     let by_name: HashMap<_, _> = policy.limits.iter().map(|it| (it.limit.name(), it)).collect();
     let budget = Budget::new();
+    // Long lists must not use up the steps of the other comparisons.
+    let list_budget = Budget::new();
     let mut faults = Vec::new();
     let mut add = |rule, predicate: Option<String>| {
         faults.extend(predicate.map(|predicate| Fault { rule, predicate }));
@@ -24,7 +26,8 @@ pub(super) fn faults<'p>(policy: &Policy<'p>) -> Vec<Fault<'p>> {
         for (rule, conditions) in limit.all_conditions() {
             let fault = of_absence(policy, limit, rule, conditions)
                 .or_else(|| of_room(limit, rule, conditions))
-                .or_else(|| of_contradiction(limit, conditions, &budget));
+                .or_else(|| of_contradiction(conditions, &budget))
+                .or_else(|| listed::fault(limit, conditions, &policy.allowed, &list_budget));
             add(rule, fault);
         }
         let fault = match limit.rule.counted_event() {
@@ -79,21 +82,9 @@ fn of_room(limit: &LintedLimit<'_>, rule: &Rule, conditions: &Conditions<'_>) ->
     })
 }
 
-/// Finds a field whose listed values all miss another condition on the same field.
-fn of_contradiction(
-    limit: &LintedLimit<'_>,
-    conditions: &Conditions<'_>,
-    budget: &Budget,
-) -> Option<String> {
-    let own = &limit.conditions;
-    // Only a key of one field can have `keys`. An address or an endpoint has several spellings.
-    let key_field = limit.key_fields.first().copied().filter(|it| !["ip", "endpoint"].contains(it));
-    let misses_keys = |field: &&str| {
-        [(conditions, conditions), (conditions, own), (own, conditions)]
-            .into_iter()
-            .any(|(listing, other)| other.refuses_all(field, listing.keys, budget))
-    };
-    let field = conditions.contradicted_field(budget).or_else(|| key_field.filter(misses_keys))?;
+/// Finds an attribute whose exact value misses its own patterns.
+fn of_contradiction(conditions: &Conditions<'_>, budget: &Budget) -> Option<String> {
+    let field = conditions.contradicted_field(budget)?;
     Some(format!(
         "selects no request: no value of {} meets all conditions on it; drop one of them",
         quoted(field)

@@ -8,8 +8,10 @@ mod conditions;
 mod dead;
 mod escape;
 mod idle;
+mod listed;
 mod node;
 mod omission;
+mod readings;
 mod tiers;
 mod values;
 
@@ -17,10 +19,12 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use limiter::internals::Rule;
-use limiter::{Limit, Plan, Selector};
+use limiter::{Limit, Plan, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
 
 pub(crate) use self::conditions::Conditions;
+use self::listed::Allowed;
+pub(crate) use self::readings::{WRITE_PATHS, as_counted, is_sent};
 pub(crate) use self::values::lacks_source;
 use crate::syntax::error::{WARNINGS_MAX, quoted};
 use crate::table::count::counted_selector;
@@ -32,8 +36,10 @@ pub(crate) fn for_policy(
     plan: &Plan,
     settings: &[LimitSettings],
     request: Option<&RequestReader>,
+    allowed: &[Subject],
 ) -> Vec<String> {
-    let policy = Policy::new(plan, settings.iter().map(|it| it.customers.is_some()), request);
+    let has_tables = settings.iter().map(|it| it.customers.is_some());
+    let policy = Policy::new(plan, has_tables, request, allowed);
     let mut warnings = Vec::from_iter(escape::warning(&policy));
     // The file is valid, so only the content of a list has made these rules dead.
     warnings.extend(policy.dead_rules().iter().map(|it| about(it.rule, &it.predicate)));
@@ -52,6 +58,7 @@ pub(crate) struct Policy<'p> {
     plan: &'p Plan,
     request: Option<&'p RequestReader>,
     limits: Vec<LintedLimit<'p>>,
+    allowed: Allowed<'p>,
 }
 
 impl<'p> Policy<'p> {
@@ -60,11 +67,12 @@ impl<'p> Policy<'p> {
         plan: &'p Plan,
         has_tables: impl Iterator<Item = bool>,
         request: Option<&'p RequestReader>,
+        allowed: &'p [Subject],
     ) -> Self {
         let rules = plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
         let limits = plan.limits().iter().zip(rules).zip(has_tables);
         let limits = limits.map(|((limit, rules), it)| LintedLimit::new(limit, rules, it));
-        Self { plan, request, limits: limits.collect() }
+        Self { plan, request, limits: limits.collect(), allowed: Allowed::new(allowed) }
     }
 
     /// The rules that no client can make apply.
@@ -75,6 +83,11 @@ impl<'p> Policy<'p> {
     /// The limits whose callers get past all limits by leaving out a value.
     pub(crate) fn omissions(&self) -> Vec<Fault<'_>> {
         omission::faults(self)
+    }
+
+    /// The rules that name only one reading of a path, and so fail if a gateway sends that path.
+    pub(crate) fn partial_readings(&self, has_descriptors: bool) -> Vec<Fault<'p>> {
+        readings::faults(self, has_descriptors)
     }
 
     /// The source that the file names for `field`, which is the key or an attribute.

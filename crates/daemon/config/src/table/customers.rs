@@ -54,6 +54,8 @@ pub struct CustomerSource {
     pub(crate) base: Quota,
     /// Whether the limit is exact, which bounds the quota of a row.
     pub(crate) is_exact: bool,
+    /// Whether a row with a path needs a row for the form in which a gateway's check counts.
+    pub(crate) needs_counted_paths: bool,
 }
 
 impl CustomerSource {
@@ -201,7 +203,8 @@ impl CustomerSettings {
         let columns =
             self.columns.iter().map(|(role, name)| (role.get_ref().clone(), name.clone()));
         let (file, base) = (self.file.get_ref().clone(), base.clone());
-        CustomerSource { file, columns: columns.collect(), plans, share, base, is_exact }
+        let columns = columns.collect();
+        CustomerSource { file, columns, plans, share, base, is_exact, needs_counted_paths: false }
     }
 
     fn check_columns(&self, base: &Quota, problems: &mut Problems) {

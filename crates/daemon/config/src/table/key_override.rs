@@ -104,22 +104,25 @@ pub fn describe_override(quota: &Quota) -> String {
         Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
             format!("{} burst {burst}", show_rate(*rate))
         }
-        Quota::FixedWindow { limit, window: Window::Period(ns) } => per(*limit, *ns),
-        Quota::FixedWindow { limit, window: Window::Calendar(calendar) } => {
-            let from = match calendar.billing_day().filter(|it| *it != limiter::BillingDay::FIRST) {
-                Some(it) if calendar.span() == limiter::CalendarSpan::Year => {
-                    format!(" from day {} of month {}", it.day(), it.month())
-                }
-                Some(it) => format!(" from day {}", it.day()),
-                None => String::new(),
-            };
-            format!("{limit} per {}{from}", show_calendar(calendar.span()))
-        }
+        Quota::FixedWindow { limit, window } => match window {
+            Window::Period(ns) => per(*limit, *ns),
+            Window::Calendar(calendar) => {
+                let from =
+                    match calendar.billing_day().filter(|it| *it != limiter::BillingDay::FIRST) {
+                        Some(it) if calendar.span() == limiter::CalendarSpan::Year => {
+                            format!(" from day {} of month {}", it.day(), it.month())
+                        }
+                        Some(it) => format!(" from day {}", it.day()),
+                        None => String::new(),
+                    };
+                format!("{limit} per {}{from}", show_calendar(calendar.span()))
+            }
+            _ => unknown_variant(),
+        },
         Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
             per(*limit, *period_ns)
         }
         Quota::Concurrency { limit, .. } => format!("concurrency {limit}"),
-        Quota::FixedWindow { .. } => unknown_variant(),
         _ => unknown_variant(),
     }
 }
@@ -127,51 +130,55 @@ pub fn describe_override(quota: &Quota) -> String {
 #[deny(clippy::wildcard_enum_match_arm)]
 fn window(base: &Quota, limit: &str) -> Result<Quota, String> {
     let WindowLimit { count: limit, per } = parse_window_limit(limit)?;
-    let needs_fixed_window = "a calendar window needs a limit that is a `fixed-window`";
+    let length_ns = || match per {
+        WindowPeriod::Time(period_ns) => Ok(period_ns),
+        WindowPeriod::Calendar(_) => {
+            Err("a calendar window needs a limit that is a `fixed-window`")
+        }
+    };
+    match base {
+        Quota::FixedWindow { window, .. } => {
+            Ok(Quota::FixedWindow { limit, window: window_like(window, per)? })
+        }
+        Quota::SlidingWindow { .. } => Ok(Quota::SlidingWindow { limit, period_ns: length_ns()? }),
+        Quota::SlidingLog { .. } => {
+            let period_ns = length_ns()?;
+            if limit > LOG_MAX {
+                return Err(format!("a sliding log allows {LOG_MAX} at most, not {limit}"));
+            }
+            Ok(Quota::SlidingLog { limit, period_ns })
+        }
+        Quota::Concurrency { .. } => Err(NEEDS_SLOTS.into()),
+        Quota::TokenBucket { .. }
+        | Quota::LeakyBucket { .. }
+        | Quota::Deny
+        | Quota::Unlimited
+        | Quota::Carried => {
+            Err("the limit is a bucket; give a rate, as `10/s`, and a burst".into())
+        }
+        _ => unknown_variant(),
+    }
+}
+
+/// The windows of the length `per`, which must be of the same kind as `base`.
+fn window_like(base: &Window, per: WindowPeriod) -> Result<Window, String> {
     match (base, per) {
-        (Quota::FixedWindow { window, .. }, WindowPeriod::Calendar(unit)) => {
-            let Window::Calendar(calendar) = window else {
-                return Err(
-                    "the limit uses fixed-length windows; give one, such as `5 per 15m`".into()
-                );
-            };
+        (Window::Calendar(calendar), WindowPeriod::Calendar(unit)) => {
             let week_start = if let limiter::CalendarSpan::Week(day) = calendar.span() {
                 day
             } else {
                 limiter::Weekday::Monday
             };
-            let calendar = Calendar::new(unit.span(week_start), calendar.zone())
-                .map_err(|why| why.to_string())?;
-            Ok(Quota::FixedWindow { limit, window: Window::Calendar(calendar) })
+            let calendar = Calendar::new(unit.span(week_start), calendar.zone());
+            calendar.map(Window::Calendar).map_err(|why| why.to_string())
         }
-        (Quota::FixedWindow { window: Window::Calendar(_), .. }, WindowPeriod::Time(_)) => {
+        (Window::Calendar(_), WindowPeriod::Time(_)) => {
             Err("the limit uses calendar windows; give one, such as `1000 per calendar-day`".into())
         }
-        (Quota::FixedWindow { .. }, WindowPeriod::Time(period_ns)) => {
-            Ok(Quota::FixedWindow { limit, window: Window::Period(period_ns) })
+        (_, WindowPeriod::Calendar(_)) => {
+            Err("the limit uses fixed-length windows; give one, such as `5 per 15m`".into())
         }
-        (Quota::SlidingWindow { .. }, WindowPeriod::Time(period_ns)) => {
-            Ok(Quota::SlidingWindow { limit, period_ns })
-        }
-        (Quota::SlidingLog { .. }, WindowPeriod::Time(_)) if limit > LOG_MAX => {
-            Err(format!("a sliding log allows {LOG_MAX} at most, not {limit}"))
-        }
-        (Quota::SlidingLog { .. }, WindowPeriod::Time(period_ns)) => {
-            Ok(Quota::SlidingLog { limit, period_ns })
-        }
-        (Quota::SlidingWindow { .. } | Quota::SlidingLog { .. }, WindowPeriod::Calendar(_)) => {
-            Err(needs_fixed_window.into())
-        }
-        (Quota::Concurrency { .. }, _) => Err(NEEDS_SLOTS.into()),
-        (
-            Quota::TokenBucket { .. }
-            | Quota::LeakyBucket { .. }
-            | Quota::Deny
-            | Quota::Unlimited
-            | Quota::Carried,
-            _,
-        ) => Err("the limit is a bucket; give a rate, as `10/s`, and a burst".into()),
-        _ => unknown_variant(),
+        (_, WindowPeriod::Time(period_ns)) => Ok(Window::Period(period_ns)),
     }
 }
 

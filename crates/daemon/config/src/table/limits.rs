@@ -149,6 +149,8 @@ pub struct LimitSettings {
     pub customers: Option<CustomerSource>,
     /// The size of the fleet to which `fit_limits` has fitted the limit, if it has.
     pub fitted_hosts: Option<usize>,
+    /// Whether the file fits the limits that have no `overdraft`.
+    pub(crate) may_be_fitted: bool,
 }
 
 /// A limit with its positions in the file.

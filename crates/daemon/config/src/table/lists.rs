@@ -26,6 +26,8 @@ pub(crate) const BAN: Schema<()> = Schema { title: "in [ban]", settings: LISTED,
 /// Both tables. No subject is in both `lists`.
 pub(crate) struct ParsedLists {
     pub(crate) lists: Lists,
+    /// The allowed subjects that come from no file.
+    pub(crate) written_allow: Vec<Subject>,
     pub(crate) ban_lines: NetworkLines,
     /// A file of banned addresses that is [blank](blank_file).
     pub(crate) blank_ban_file: Option<PathBuf>,
@@ -39,9 +41,11 @@ pub(crate) fn read_lists(top: &mut ConfigSection<'_, '_>, problems: &mut Problem
     let blank_ban_file = section.as_ref().and_then(|section| blank_file(section, "ips"));
     let mut ban = read_list(section, "ban", &BANNED_NETWORKS, problems);
     let mut warnings = settle_conflicts(&mut allow, &mut ban, problems);
+    let written_allow =
+        allow.spans.keys().filter(|it| allow.line_of(it).is_none()).cloned().collect();
     let lists = Lists { allow: in_order(allow.spans), ban: in_order(ban.spans) };
     warnings.extend(private_ban_warning(&lists.ban, &ban.lines));
-    ParsedLists { lists, ban_lines: ban.lines, blank_ban_file, warnings }
+    ParsedLists { lists, written_allow, ban_lines: ban.lines, blank_ban_file, warnings }
 }
 
 type SubjectSpans = HashMap<Subject, SourceSpan>;

@@ -1,8 +1,6 @@
 //! `paths`: whether the node normalises the paths that gateways send.
 
-use std::collections::HashSet;
-
-use limiter::{Limit, Plan, Selector};
+use limiter::{Plan, Selector};
 use wire::path::{Paths, normal_pattern};
 
 use super::limits::ParsedLimit;
@@ -57,14 +55,11 @@ pub(crate) fn check_normal_paths(
     problems: &mut Problems,
 ) {
     for (limit, read) in plan.limits().iter().zip(limits) {
-        let error = |selector, has_name| {
-            endpoint_error(selector, has_name).or_else(|| key_error(limit, selector))
-        };
-        if let Some(message) = error(limit.selector(), true) {
+        if let Some(message) = endpoint_error(limit.selector(), true) {
             problems.add(&read.span, message);
         }
         for (over, span) in limit.overrides().iter().zip(&read.override_spans) {
-            if let Some(message) = error(&over.selector, over.name.is_some()) {
+            if let Some(message) = endpoint_error(&over.selector, over.name.is_some()) {
                 problems.add(span, message);
             }
         }
@@ -104,22 +99,6 @@ fn endpoint_error(selector: &Selector, has_name: bool) -> Option<String> {
         )
     };
     Some(format!("the endpoint {} is not in normal form; {advice}", quoted(endpoint)))
-}
-
-/// The keys of a limit by `{endpoint}` are paths too. An odd one needs its normal form beside it.
-fn key_error(limit: &Limit, selector: &Selector) -> Option<String> {
-    if limit.key() != "{endpoint}" {
-        return None;
-    }
-    let keys: HashSet<&[u8]> = selector.keys().iter().map(Vec::as_slice).collect();
-    let is_missed = |key: &&[u8]| !keys.contains(&*Paths::Normal.endpoint(key));
-    keys.iter().any(is_missed).then(|| {
-        format!(
-            "a path in `keys` is not in normal form; at the top of the file, write {AS_SENT} if \
-             `/v1/auth` or Envoy's descriptors must match its spelling, and otherwise \
-             `paths = \"normal\"`"
-        )
-    })
 }
 
 /// Whether `normal` differs from `sent` only in its escapes. Without a query, a host or a doubled

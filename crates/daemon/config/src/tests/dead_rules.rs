@@ -176,3 +176,71 @@ fn no_check_reaches_an_override_that_is_called_dead() {
     }
     assert!(dead > 15, "{dead}");
 }
+
+#[test]
+fn refuses_keys_that_the_other_conditions_exclude() {
+    let table = "key = '{endpoint}'; endpoint = '/a'; override = [{ keys = 'GET /secret', deny = true }] => override 1 of the limit `a` selects no request
+        key = '{endpoint}'; endpoint = '/a'; override = [{ keys = ['GET /b', 'GET /A/'], deny = true }]
+        key = '{endpoint}'; endpoint = 'PUT /a'; keys = 'GET /a' => no value of `endpoint`
+        key = '{endpoint}'; endpoint = 'PUT /a'; keys = 'POST /a'
+        key = '{endpoint}'; endpoint = 'HEAD /a/{id}'; keys = 'GET /a/7'
+        key = '{endpoint}'; endpoint = 'REPORT /a'; keys = 'OTHER /a'
+        key = '{endpoint}'; endpoint = 'send*'; keys = 'send mail'
+        key = '{endpoint}'; keys = 'GET /a'; override = [{ endpoint = '/b', deny = true }] => override 1
+        key = '{endpoint}'; keys = 'GET /a'; count = { status = 401, endpoint = '/b' } => no value of `endpoint`
+        key = '{ip}'; ips = '10.0.0.0/8'; override = [{ keys = '192.0.2.7', deny = true }] => no value of `ip`
+        key = '{ip}'; ips = '10.0.0.0/8'; override = [{ keys = '::ffff:10.0.0.1', deny = true }]
+        key = '{ip}'; ips = '2001:db8::2'; keys = '2001:db8::1'";
+    assert_errors("", table);
+}
+
+#[test]
+fn refuses_a_rule_whose_callers_are_all_allowed() {
+    let top = "allow = { keys = ['secret', 'b'], ips = ['10.0.0.0/8', '2001:db8::1'] }\n\
+               ban.keys = 'x'\n";
+    let table = "keys = ['secret', 'b'] => `[allow]` has all callers in its `keys`
+        keys = ['secret', 'c']
+        keys = 'x'
+        key = '{user}'; keys = 'secret'
+        override = [{ keys = 'secret', deny = true }] => override 1 of the limit `a` never applies
+        keys = ['b', 'c']; override = [{ keys = ['b', 'd'], deny = true }] => override 1
+        count = { status = 401, keys = 'b' } => never applies
+        override = [{ ips = '10.1.0.0/16', deny = true }] => in its `ips`
+        override = [{ ips = '10.0.0.0/7', deny = true }]
+        key = '{ip}'; keys = '10.0.0.1' => in its `keys`
+        key = '{ip}'; keys = '2001:db8::1'";
+    assert_errors(top, table);
+    let listed = format!("allow.ips = LIST\n{}", limits("ips = '192.0.2.7'"));
+    let warnings = with_list(&listed, "192.0.2.0/24\n").expect("a download decides").warnings;
+    assert!(warnings.concat().contains("`[allow]` has all"), "{warnings:?}");
+}
+
+#[test]
+fn a_rule_for_one_reading_of_a_path_needs_the_setting_paths() {
+    let table = "override = [{ endpoint = '/secret%2Fb', unlimited = true }] => `paths = \"as-sent\"`
+        override = [{ endpoint = ['/c', 'GET *;secret'], rate = '9/s' }] => match that path too
+        override = [{ endpoint = ['/a%2Fb', '/a/b'], unlimited = true }]
+        override = [{ endpoint = '/a;v=1', unlimited = true }, { endpoint = '/a', unlimited = true }]
+        override = [{ endpoint = '/a;v=1', deny = true }]
+        override = [{ endpoint = '/a%3Ab', unlimited = true }]
+        endpoint = '/a;v=1'
+        key = '{endpoint}'; override = [{ keys = 'GET /secret;id=1', deny = true }] => a path in `keys`
+        key = '{endpoint}'; keys = ['GET /%7Esecret'] => a path in `keys`
+        key = '{endpoint}'; keys = ['GET /p;id=1', 'GET /p']";
+    let of_envoy = "attributes.path = '/secret%5Cb' => a path in `attributes`
+        match.path = '*;secret*' => a path in `match`
+        match.agent = '*(compatible;*'
+        keys = '/secret;v=1' => a path in `keys`
+        attributes.path = '/a/b'";
+    let envoy = "listen.envoy = '127.0.0.1:7481'\n";
+    let without_errors = |table: &str| {
+        Vec::from_iter(table.lines().filter_map(|it| it.split(" => ").next())).join("\n")
+    };
+    assert_errors("", table);
+    assert_errors(envoy, of_envoy);
+    assert_errors("", &without_errors(of_envoy));
+    for paths in ["normal", "as-sent"] {
+        let both = without_errors(&format!("{table}\n{of_envoy}"));
+        assert_errors(&format!("paths = '{paths}'\n{envoy}"), &both);
+    }
+}

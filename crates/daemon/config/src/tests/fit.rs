@@ -17,11 +17,11 @@ fn warnings(peers: usize, cluster: &str, limit: &str) -> Vec<String> {
 fn a_burst_that_passes_on_every_host_gets_a_warning_whose_advice_ends_it() {
     let limit = "rate = '5/min'\noverdraft = 5\nwhen_late = 'allow'";
     let want = "the limit `api` has a burst of 5, but on 5 members a key can get 20 more, and then \
-                waits 4 min to repay that; lower `overdraft` to 1, and give this rate a limit \
-                without `when_late`";
+                waits 4 min to repay that; drop `overdraft` wherever this limit has it, and give this \
+                rate a limit without `when_late`";
     assert_eq!(warnings(5, "", limit), [want]);
     assert_eq!(warnings(1, "expect = 5", limit), [want]);
-    assert_eq!(warnings(5, "", "rate = '5/min'\noverdraft = 1"), [""; 0]);
+    assert_eq!(warnings(5, "", "rate = '5/min'"), [""; 0]);
     for size in ["", "expect = 1"] {
         assert_eq!(warnings(1, size, limit), [""; 0]);
     }
@@ -44,7 +44,28 @@ fn a_when_late_that_can_close_the_site_gets_a_warning() {
 fn a_fleet_can_grow_until_the_price_has_doubled() {
     let limit = "rate = '100/min'\noverdraft = 8\nwhen_late = 'allow'";
     assert_eq!(warnings(25, "", limit), [""; 0]);
-    assert!(warnings(26, "", limit)[0].ends_with("2 min to repay that; lower `overdraft` to 4"));
+    assert!(warnings(26, "", limit)[0].contains("2 min to repay that; drop `overdraft`"));
+}
+
+#[test]
+fn the_advice_names_a_number_only_if_the_limit_would_not_get_it_by_itself() {
+    for (top, quota, advice) in [
+        ("", "rate = '100/min'", "drop `overdraft`"),
+        ("", "algorithm = 'fixed-window';limit = '500 per 1h'", "drop `overdraft`"),
+        ("fit_limits = false\n", "rate = '100/min'", "lower `overdraft` to 4"),
+        (
+            "fit_limits = false\n",
+            "algorithm = 'sliding-log';limit = '5 per 1h'",
+            "drop `overdraft`",
+        ),
+    ] {
+        let warnings = |limit: &str| {
+            accepted(&format!("{top}{}", super::fit_limits::file(26, "", limit))).warnings
+        };
+        let warned = warnings(&format!("{quota};overdraft = 8")).concat();
+        assert!(warned.contains(advice), "{top}{quota}: {warned}");
+        assert!(!warnings(quota).concat().contains("`overdraft`"), "{top}{quota}");
+    }
 }
 
 #[test]

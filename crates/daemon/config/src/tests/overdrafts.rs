@@ -61,8 +61,8 @@ fn a_large_overdraft_of_a_window_gets_a_warning() {
         accepted(&format!("{WINDOW}overdraft = 8\n")).warnings,
         [
             "the limit `day` has an overdraft of 8, which a window or log never repays: on 3 members, \
-          a key can get 116 instead of 100 in every period; use a token bucket, or lower \
-          `overdraft` to 5"
+          a key can get 116 instead of 100 in every period; use a token bucket, or drop \
+          `overdraft` wherever this limit has it"
         ]
     );
     let plan = "customers = \"c.csv\"\n[[limit.plan]]\nname = \"trial\"\nlimit = \"9 per 1h\"\n";

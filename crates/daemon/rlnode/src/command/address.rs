@@ -92,11 +92,10 @@ impl NodeAddress {
             Err(error) if text.parse::<SocketAddr>().is_err() => Err(error.to_string()),
             _ => Ok(text.to_owned()),
         };
-        let socket = |text: &str| match text.parse::<Address>() {
-            Ok(Address::Stream(path)) if !text.ends_with(".seq") => Ok(Self::Stream(path)),
-            Ok(Address::Stream(path) | Address::Seqpacket(path)) => Ok(Self::Seqpacket(path)),
-            Ok(Address::Udp { .. }) => unreachable!("the text has the scheme of a unix socket"),
-            Err(error) => Err(error.to_string()),
+        let socket = |text: &str| match text.parse::<Address>().map_err(|it| it.to_string())? {
+            Address::Stream(path) if !text.ends_with(".seq") => Ok(Self::Stream(path)),
+            Address::Stream(path) | Address::Seqpacket(path) => Ok(Self::Seqpacket(path)),
+            Address::Udp { .. } => unreachable!("the text has the scheme of a unix socket"),
             _ => unknown_variant(),
         };
         match text.split_once("://").map(|(scheme, rest)| (scheme, rest.trim_end_matches('/'))) {

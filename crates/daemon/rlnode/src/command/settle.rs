@@ -175,25 +175,24 @@ impl PrintedOutcome {
     fn describe(&self, settlement: &Settlement<'_>) -> String {
         let known = SettleOutcome::ALL.into_iter().find(|it| it.as_str() == self.outcome);
         let ttl = display::duration_ms(self.ttl_ms);
-        let meaning = match known {
-            Some(SettleOutcome::Ok) => match settlement {
+        let renewed = format!("renewed for {ttl}");
+        let describe = |outcome| match outcome {
+            SettleOutcome::Ok => match settlement {
                 Settlement::Commit(_) => "committed",
                 Settlement::Release => "released",
-                Settlement::Renew(_) => &format!("renewed for {ttl}"),
+                Settlement::Renew(_) => &renewed,
                 _ => unknown_variant(),
             },
-            Some(SettleOutcome::Pending) => {
-                "recorded; the node that keeps the reservation applies it"
-            }
-            Some(SettleOutcome::Late) => "the reservation had expired; the cost is still charged",
-            Some(SettleOutcome::Repeated) => "the reservation was settled before; nothing changed",
-            Some(SettleOutcome::Expired) => "the reservation had expired; nothing changed",
-            Some(SettleOutcome::Unknown) => "the node does not know this id; nothing changed",
-            // A newer node may have more outcomes.
-            None if self.accepted => "accepted",
-            None => "nothing changed",
+            SettleOutcome::Pending => "recorded; the node that keeps the reservation applies it",
+            SettleOutcome::Late => "the reservation had expired; the cost is still charged",
+            SettleOutcome::Repeated => "the reservation was settled before; nothing changed",
+            SettleOutcome::Expired => "the reservation had expired; nothing changed",
+            SettleOutcome::Unknown => "the node does not know this id; nothing changed",
             _ => unknown_variant(),
         };
+        // A newer node may have more outcomes.
+        let unknown_outcome = if self.accepted { "accepted" } else { "nothing changed" };
+        let meaning = known.map_or(unknown_outcome, describe);
         let units = self.unknown_units.iter();
         let unknown = units.map(|it| format!("; no limit counts `{}`", it.escape_debug()));
         format!("{}: {meaning}{}", self.outcome, unknown.collect::<Vec<_>>().concat())

@@ -5,13 +5,15 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use config::Dialect;
 use limiter::internals::{
-    Ambiguity, CheckedReadings, Objection, Quotas, ResponsePart, WantedReport,
+    ATTRIBUTES_MAX, Ambiguity, CheckedReadings, Objection, Quotas, Readings, ResponsePart,
+    WantedReport,
 };
-use limiter::{Answer, Decision, Reason, Wait};
+use limiter::{Answer, Decision, Reason, Request, Wait};
 use wire::forwarded::RawRequest;
 use wire::frame::HEADER_VALUES_BYTES_MAX;
 use wire::problem::ABOUT_BLANK;
 
+use super::ambiguous::Cause;
 use super::check::wait_of;
 use super::headers::{RateLimitHeaders, rate_limit_headers};
 use super::labels::{CheckOutcome, ListenerFault, ListenerKind};
@@ -152,6 +154,9 @@ impl Node {
         Ok(match answer {
             Answer::Decided(decision) => {
                 self.count(listener, CheckOutcome::from_check(&decision), &decision, key, wait);
+                if !decision.verdict.allowed {
+                    self.note_other_method(now_ns, &decision, &readings, request);
+                }
                 Submission::Decided(self.answer(now_ns, &decision, quotas, report))
             }
             Answer::Held(ticket) => Submission::Deferred(self.defer(ticket, key, listener, wait))
@@ -209,6 +214,36 @@ impl Node {
         }
     }
 
+    /// Tells the status if `decision` denies `request` only under a method that overrides its own.
+    fn note_other_method(
+        &self,
+        now_ns: u64,
+        decision: &Decision<'_>,
+        readings: &Readings<'_>,
+        request: &RawRequest<'_>,
+    ) {
+        let own_method = method_of(&readings.endpoints[0]);
+        let is_own = |endpoint: &&Vec<u8>| method_of(endpoint) == own_method;
+        if readings.endpoints.iter().all(|it| is_own(&it)) {
+            return;
+        }
+        let present = readings.attributes.iter().filter(|it| !it.first().is_empty());
+        let attributes = present.map(|it| (it.name.as_bytes(), it.first())).take(ATTRIBUTES_MAX);
+        let sent = readings.endpoints.iter().filter(is_own).map(|endpoint| {
+            let mut sent = Request::check(endpoint, readings.key.first());
+            sent.attributes.extend(attributes.clone());
+            sent
+        });
+        if self.denies_other_reading(decision, sent, None) {
+            self.note_request(now_ns, Cause::OtherMethod, request);
+        }
+    }
+
+    fn note_request(&self, now_ns: u64, cause: Cause, request: &RawRequest<'_>) {
+        let address = self.settings().request.address_of(request);
+        self.ambiguous.add(now_ns, cause, &RawRequest { address: &address, ..*request });
+    }
+
     #[cold]
     fn note_objection(
         &self,
@@ -218,8 +253,7 @@ impl Node {
         request: &RawRequest<'_>,
     ) {
         static THROTTLE: Throttle = Throttle::new();
-        let address = self.settings().request.address_of(request);
-        self.ambiguous.add(now_ns, objection, &RawRequest { address: &address, ..*request });
+        self.note_request(now_ns, Cause::Objection(objection), request);
         let fault = objection.ambiguity();
         // Scanners cause the other faults all day, and an operator can do nothing about them.
         if matches!(fault, Ambiguity::Cost | Ambiguity::TooManyAttributes)
@@ -247,6 +281,10 @@ impl Node {
             fault: Some(fault),
         }
     }
+}
+
+fn method_of(endpoint: &[u8]) -> Option<&[u8]> {
+    endpoint.split(|byte| *byte == b' ').next()
 }
 
 /// A typo in the gateway must neither close the site nor go unnoticed.

@@ -13,7 +13,7 @@
 //! The node owns no socket and spawns no task.
 
 pub mod access;
-mod ambiguous;
+pub(crate) mod ambiguous;
 mod awaited;
 mod batch;
 mod blocks;

@@ -11,6 +11,7 @@ use limiter::{Decision, Op, Request};
 use wire::forwarded::{RawRequest, Spellings};
 
 use super::Node;
+use super::ambiguous::Cause;
 use super::labels::{CheckOutcome, ListenerKind};
 
 /// The spellings of a check's endpoint, in the form that the limiter reads.
@@ -78,10 +79,7 @@ impl Node {
         let now_ns = self.clock().now_ns();
         let (denial, objection) = self.limiter().refuse_endpoints(now_ns, request, path.ambiguity);
         if let Some(objection) = objection {
-            let ip = request.attributes.iter().find(|(name, _)| *name == b"ip");
-            let address = ip.map_or(&b""[..], |(_, value)| value);
-            let example = RawRequest { target: &path.example, address, ..RawRequest::default() };
-            self.ambiguous.add(now_ns, objection, &example);
+            self.note_path(now_ns, Cause::Objection(objection), request, path);
         }
         let denial = denial?;
         self.count(
@@ -92,5 +90,27 @@ impl Node {
             Duration::ZERO,
         );
         Some(denial)
+    }
+
+    /// Tells the status if `decision` denies `counted` only for another reading of its `path`.
+    /// `sent` are the checks that the path would have made without those readings.
+    #[cold]
+    pub(crate) fn note_other_reading<'r>(
+        &self,
+        decision: &Decision<'_>,
+        sent: impl IntoIterator<Item = Request<'r>>,
+        counted: &Request<'_>,
+        path: &OddPath,
+    ) {
+        if !decision.verdict.allowed && self.denies_other_reading(decision, sent, Some(counted)) {
+            self.note_path(self.clock().now_ns(), Cause::OtherPath, counted, path);
+        }
+    }
+
+    fn note_path(&self, now_ns: u64, cause: Cause, request: &Request<'_>, path: &OddPath) {
+        let ip = request.attributes.iter().find(|(name, _)| *name == b"ip");
+        let address = ip.map_or(&b""[..], |(_, value)| value);
+        let example = RawRequest { target: &path.example, address, ..RawRequest::default() };
+        self.ambiguous.add(now_ns, cause, &example);
     }
 }

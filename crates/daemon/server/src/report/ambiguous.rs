@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Audience;
 use crate::node::Node;
+use crate::node::ambiguous::Cause;
 
 /// A notice lasts this long after its latest request.
 const NOTICE_NS: u64 = 3_600_000_000_000;
@@ -29,9 +30,9 @@ impl AmbiguousStatus {
     pub(super) fn of(node: &Node, audience: Audience) -> Vec<Self> {
         let shown =
             |text: &[u8]| (audience == Audience::Operator).then(|| text.escape_ascii().to_string());
-        let rows = node.ambiguous_requests().into_iter().map(|(objection, requests)| Self {
-            cause: objection.ambiguity().summary().to_owned(),
-            shadow: objection.is_shadow(),
+        let rows = node.ambiguous_requests().into_iter().map(|(cause, requests)| Self {
+            cause: summary(cause).to_owned(),
+            shadow: matches!(cause, Cause::Objection(it) if it.is_shadow()),
             count: requests.count,
             last_ms: node
                 .clock()
@@ -61,17 +62,41 @@ impl AmbiguousStatus {
 pub(super) fn notices(node: &Node, now_ns: u64) -> Vec<String> {
     let mut recent = node.ambiguous_requests();
     recent.retain(|_, requests| now_ns.saturating_sub(requests.last_ns) < NOTICE_NS);
-    let mut notices = Vec::new();
-    for is_shadow in [false, true] {
-        if recent.keys().any(|objection| objection.is_shadow() == is_shadow) {
-            notices.push(format!(
+    let mut notices: Vec<_> = recent.into_keys().map(notice).collect();
+    notices.dedup();
+    notices
+}
+
+fn notice(cause: Cause) -> String {
+    let (denied, remedy) = match cause {
+        Cause::Objection(objection) => {
+            return format!(
                 "some requests of the last hour were ambiguous, and {}; `rlnode status` on the \
                  host shows their causes, numbers and latest senders",
-                effect(is_shadow)
-            ));
+                effect(objection.is_shadow())
+            );
         }
+        Cause::OtherPath => (
+            "their path without its `;parameters`, or with `/` for `%2F` and `%5C`",
+            "let their rules match that path too, or write `paths = \"as-sent\"`",
+        ),
+        Cause::OtherMethod => (
+            "the method in their `_method` or `X-HTTP-Method-Override`",
+            "let their rules match that method too",
+        ),
+    };
+    format!(
+        "some requests of the last hour were denied only as {denied}; `rlnode status` on the host \
+         shows the latest; if they are honest, {remedy}"
+    )
+}
+
+fn summary(cause: Cause) -> &'static str {
+    match cause {
+        Cause::Objection(objection) => objection.ambiguity().summary(),
+        Cause::OtherPath => "a denied reading of the path",
+        Cause::OtherMethod => "a denied override of the method",
     }
-    notices
 }
 
 /// A forwarded request gets 400, and a check of the older recipes is denied.

@@ -71,12 +71,13 @@ impl Model {
             Quota::LeakyBucket { rate, burst, queue } => {
                 (leaky(rate.count, *queue), *burst, rate.period_ns)
             }
-            Quota::FixedWindow { limit, window: Window::Period(period_ns) } => {
-                (windows(Grid::Period(*period_ns), false), *limit, 1)
-            }
-            Quota::FixedWindow { limit, window: Window::Calendar(_) } => {
-                (windows(Grid::Beginnings(beginnings.to_vec()), false), *limit, 1)
-            }
+            Quota::FixedWindow { limit, window } => match window {
+                Window::Period(period_ns) => (windows(Grid::Period(*period_ns), false), *limit, 1),
+                Window::Calendar(_) => {
+                    (windows(Grid::Beginnings(beginnings.to_vec()), false), *limit, 1)
+                }
+                _ => unknown_variant(),
+            },
             Quota::SlidingWindow { limit, period_ns } => {
                 (windows(Grid::Period(*period_ns), true), *limit, period_ns / 1_000_000)
             }
@@ -86,7 +87,6 @@ impl Model {
             Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::Concurrency { .. } => {
                 panic!("checks count nothing")
             }
-            Quota::FixedWindow { .. } => unknown_variant(),
             _ => unknown_variant(),
         };
         Self { state, limit: limit.into(), unit: unit.into() }

@@ -1,8 +1,8 @@
 //! Writes the imported configuration as TOML.
 
-use std::fmt::Write;
-
 use config::descriptor::ValuePattern;
+
+use config::display::toml_string as quoted;
 
 use super::compile::{Compiled, LimitTable, MappingTable};
 use super::finding::ImportFinding;
@@ -92,22 +92,4 @@ fn comment(text: &mut String, line: &str) {
     text.push_str("# ");
     text.extend(line.chars().map(|c| if c.is_control() { ' ' } else { c }));
     text.push('\n');
-}
-
-/// Quotes `value` as a TOML basic string.
-fn quoted(value: &str) -> String {
-    let mut quoted = String::with_capacity(value.len() + 2);
-    quoted.push('"');
-    for c in value.chars() {
-        match c {
-            '"' | '\\' => quoted.extend(['\\', c]),
-            c if c.is_control() => {
-                // Writing to a `String` does not fail.
-                let _ = write!(quoted, "\\u{:04X}", u32::from(c));
-            }
-            c => quoted.push(c),
-        }
-    }
-    quoted.push('"');
-    quoted
 }

@@ -23,6 +23,8 @@ pub(super) struct DescriptorRequest {
     mapped: MappedRequest,
     /// The further spellings of the mapped endpoint.
     path: Option<Box<OddPath>>,
+    /// With such spellings, what the descriptor maps to without them.
+    sent: Vec<MappedRequest>,
     /// The descriptor's own limit, if that decides instead of the configuration.
     limit: Option<SuppliedLimit>,
     position: usize,
@@ -54,15 +56,19 @@ impl DescriptorRequest {
                 && descriptor.pairs().any(|(_, value)| may_be_odd_path(value));
             let spelled = may_be_odd
                 .then(|| mappings.map_spellings(domain, descriptor.pairs(), is_of_kuadrant));
-            let mut spellings = Vec::new().into_iter();
-            let mapped = if let Some(spelled) = spelled.flatten() {
-                let (mapped, of_each): (Vec<_>, Vec<_>) = spelled.into_iter().unzip();
-                spellings = of_each.into_iter();
-                mapped
-            } else if is_of_kuadrant && descriptor.limit.is_none() {
+            let as_sent = if is_of_kuadrant && descriptor.limit.is_none() {
                 mappings.map_merged(paths, domain, descriptor.pairs())
             } else {
                 vec![mappings.map_descriptor(paths, domain, descriptor.pairs())]
+            };
+            let mut spellings = Vec::new().into_iter();
+            let (mapped, sent) = match spelled.flatten() {
+                Some(spelled) => {
+                    let (mapped, of_each): (Vec<_>, Vec<_>) = spelled.into_iter().unzip();
+                    spellings = of_each.into_iter();
+                    (mapped, as_sent)
+                }
+                None => (as_sent, Vec::new()),
             };
             for mapped in mapped {
                 let (op, cost) = operation(descriptor, &mapped);
@@ -73,6 +79,7 @@ impl DescriptorRequest {
                     cost,
                     mapped,
                     path: None,
+                    sent: sent.clone(),
                     limit: None,
                     position,
                     has_multiplier,
@@ -106,7 +113,7 @@ impl DescriptorRequest {
     ) -> Option<DescriptorDecision<'n>> {
         descriptors.iter().find_map(|it| {
             let path = it.path.as_ref()?;
-            Some(it.decided(node.refuse_path(&it.request(), path, ListenerKind::Envoy)?))
+            Some(it.decided(node, node.refuse_path(&it.request(), path, ListenerKind::Envoy)?))
         })
     }
 
@@ -154,15 +161,13 @@ impl DescriptorRequest {
 
     fn mapped_request(&self) -> Request<'_> {
         let unit = self.mapped_unit();
-        let mut request = Request::check(&self.mapped.endpoint, &self.mapped.key);
+        let mut request = check_of(&self.mapped);
         request.op = self.op;
         request.costs.push((unit.as_bytes(), self.cost));
         if unit != DEFAULT_UNIT {
             // A descriptor with another unit must not also count as one request.
             request.costs.push((DEFAULT_UNIT.as_bytes(), 0));
         }
-        let attributes = self.mapped.attributes.iter().map(|(name, value)| (&**name, &**value));
-        request.attributes.extend(attributes.take(ATTRIBUTES_MAX));
         request
     }
 
@@ -181,13 +186,28 @@ impl DescriptorRequest {
     }
 
     /// Prepares the request's `decision` for the response.
-    pub(super) fn decided<'d>(&self, mut decision: Decision<'d>) -> DescriptorDecision<'d> {
+    pub(super) fn decided<'d>(
+        &self,
+        node: &Node,
+        mut decision: Decision<'d>,
+    ) -> DescriptorDecision<'d> {
+        if let Some(path) = &self.path {
+            let sent = self.sent.iter().map(check_of);
+            node.note_other_reading(&decision, sent, &self.request(), path);
+        }
         if let Some(limit) = &self.limit {
             limit.restate(&mut decision.verdict);
         }
         let Self { position, has_multiplier, .. } = *self;
         DescriptorDecision { decision, may_deny: self.may_deny(), position, has_multiplier }
     }
+}
+
+fn check_of(mapped: &MappedRequest) -> Request<'_> {
+    let mut request = Request::check(&mapped.endpoint, &mapped.key);
+    let attributes = mapped.attributes.iter().map(|(name, value)| (&**name, &**value));
+    request.attributes.extend(attributes.take(ATTRIBUTES_MAX));
+    request
 }
 
 fn may_be_odd_path(value: &[u8]) -> bool {

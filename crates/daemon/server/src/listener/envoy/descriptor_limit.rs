@@ -58,12 +58,12 @@ impl SuppliedLimit {
     /// The request that applies `op` with `cost` to the bucket.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub fn request(&self, op: Op, cost: u64) -> Request<'_> {
-        let cost = match (self.count, op) {
-            (1.., _) => cost,
+        let cost = match op {
+            _ if self.count > 0 => cost,
             // A count of 0 denies everything and counts nothing. A cost that never fits lets the
             // limiter make that denial, so that the other descriptors of the call spend nothing.
-            (0, Op::Check | Op::Peek) => u64::MAX,
-            (0, Op::Debit | Op::Refund | Op::Reset) => 0,
+            Op::Check | Op::Peek => u64::MAX,
+            Op::Debit | Op::Refund | Op::Reset => 0,
             _ => unknown_variant(),
         };
         Request::check(b"", &self.key).with_op(op).with_cost(cost).with_terms(self.terms())

@@ -35,7 +35,7 @@ pub(super) async fn check(
     let requests: Vec<_> = peeks.iter().map(DescriptorRequest::request).collect();
     let decisions = peek_each(&node, node.clock().now_ns(), &requests, max_wait).await?;
     let decisions: Vec<_> =
-        peeks.iter().zip(decisions).map(|(it, decision)| it.decided(decision)).collect();
+        peeks.iter().zip(decisions).map(|(it, decision)| it.decided(&node, decision)).collect();
     Ok(response(call.descriptors.len(), &decisions))
 }
 
@@ -133,7 +133,7 @@ fn decide_each<'n>(
 ) -> Result<Vec<DescriptorDecision<'n>>, Undecided> {
     let requests: Vec<_> = descriptors.iter().map(DescriptorRequest::request).collect();
     let decisions = submit_each(node, node.clock().now_ns(), &requests)?;
-    Ok(descriptors.iter().zip(decisions).map(|(it, decision)| it.decided(decision)).collect())
+    Ok(descriptors.iter().zip(decisions).map(|(it, decision)| it.decided(node, decision)).collect())
 }
 
 #[cfg(test)]

@@ -39,7 +39,11 @@ pub(super) async fn should_rate_limit(
     let decided = if descriptors.iter().all(|it| it.op == Op::Check) {
         let checks: Vec<_> = descriptors.iter().map(DescriptorRequest::request).collect();
         let decisions = check_all(&node, node.clock().now_ns(), &checks, max_wait).await?;
-        descriptors.iter().zip(decisions).map(|(it, decision)| it.decided(decision)).collect()
+        descriptors
+            .iter()
+            .zip(decisions)
+            .map(|(it, decision)| it.decided(&node, decision))
+            .collect()
     } else {
         decide_all(&node, &descriptors, max_wait).await?
     };
@@ -97,7 +101,7 @@ async fn decide_all<'n>(
             Op::Debit | Op::Refund | Op::Reset => applied.next(),
             _ => unknown_variant(),
         };
-        descriptor.decided(decision.expect("every request has a decision"))
+        descriptor.decided(node, decision.expect("every request has a decision"))
     });
     Ok(decisions.collect())
 }

@@ -72,6 +72,9 @@ async fn decide(node: &Node, mut now_ns: u64, query: &str, headers: &mut HeaderM
             return refuse_undecided(undecided);
         }
     };
+    if let Some(path) = &path {
+        node.note_other_reading(&decision, [check.to_request()], &request(), path);
+    }
     let mut response = response_to(&decision, denied, headers);
     let reset_at_ms = node.clock().unix_ms(now_ns, decision.verdict.reset_after);
     let limits = limits.as_deref().unwrap_or_default();

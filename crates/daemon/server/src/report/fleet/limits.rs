@@ -79,19 +79,20 @@ fn describe_rate(limit: &Limit) -> String {
         Quota::Carried => "set per request".to_owned(),
         Quota::Concurrency { limit, .. } => format!("{limit} at a time"),
         Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => show_rate(*rate),
-        Quota::FixedWindow { limit, window: Window::Period(period_ns) }
-        | Quota::SlidingWindow { limit, period_ns }
-        | Quota::SlidingLog { limit, period_ns } => {
+        Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
             show_rate(Rate { count: *limit, period_ns: *period_ns })
         }
-        Quota::FixedWindow { limit, window: Window::Calendar(calendar) } => match calendar.span() {
-            CalendarSpan::Day => format!("{limit}/day"),
-            CalendarSpan::Week(_) => format!("{limit}/week"),
-            CalendarSpan::Month => format!("{limit}/month"),
-            CalendarSpan::Year => format!("{limit}/year"),
+        Quota::FixedWindow { limit, window } => match window {
+            Window::Period(ns) => show_rate(Rate { count: *limit, period_ns: *ns }),
+            Window::Calendar(calendar) => match calendar.span() {
+                CalendarSpan::Day => format!("{limit}/day"),
+                CalendarSpan::Week(_) => format!("{limit}/week"),
+                CalendarSpan::Month => format!("{limit}/month"),
+                CalendarSpan::Year => format!("{limit}/year"),
+                _ => unknown_variant(),
+            },
             _ => unknown_variant(),
         },
-        Quota::FixedWindow { .. } => unknown_variant(),
         _ => unknown_variant(),
     };
     if limit.unit() == DEFAULT_UNIT { rate } else { format!("{rate} ({})", limit.unit()) }

@@ -1,7 +1,7 @@
 //! Names the remedy for limits that deny checks although their keys have units left.
 
 use config::is_shared_key;
-use limiter::internals::Rule;
+use limiter::internals::{QuotaFit, Rule};
 use limiter::{Plan, Quota, WhenLate};
 
 /// A denial counts as recent for this long.
@@ -37,7 +37,13 @@ fn remedy(plan: &Plan, rule: &Rule) -> String {
     }
     let is_bucket = matches!(rule.quota(), Quota::TokenBucket { .. } | Quota::LeakyBucket { .. });
     let may_pass_late = is_bucket && rule.lockout().is_none();
+    let is_fitted = rule.overdraft().is_some_and(|it| it.fitting().is_some());
+    let gains_by_fitting =
+        !is_fitted && QuotaFit::new(QuotaFit::LARGE_FLEET).leeway(rule.quota(), None).overdraft > 0;
     let change = match rule.leeway() {
+        it if it.overdraft == 0 && gains_by_fitting => {
+            "let the node fit it: drop its `overdraft = 0`, or the file's `fit_limits = false`"
+        }
         it if it.overdraft == 0 && is_bucket => {
             "give it an `overdraft`, such as 8, or 1 for logins"
         }
@@ -79,6 +85,14 @@ mod tests {
         let [notice] = at(RECENT_NS).try_into().unwrap();
         assert!(notice.contains("`api`") && notice.contains("give it an `overdraft`"), "{notice}");
         assert!(at(RECENT_NS + 5).is_empty());
+    }
+
+    #[test]
+    fn a_limit_that_declines_the_fitting_is_not_advised_to_write_the_fitted_value() {
+        let rate = Rate { count: 100, period_ns: 60_000_000_000 };
+        let limit = Limit::new("api", Quota::TokenBucket { rate, burst: 100 });
+        let plan = Plan::compile(vec![limit], Unmatched::Allow).unwrap();
+        assert!(remedy(&plan, &plan.rules()[0]).contains("drop its `overdraft = 0`"));
     }
 
     #[test]

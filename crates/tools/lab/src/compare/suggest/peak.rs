@@ -66,18 +66,16 @@ impl<'q> Shape<'q> {
             Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
                 (rate.count, Kind::Bucket { period_ns: rate.period_ns, burst })
             }
-            Quota::FixedWindow { limit, window: Window::Period(period_ns) } => {
-                (limit, Kind::Fixed { period_ns })
-            }
-            Quota::FixedWindow { limit, window: Window::Calendar(ref it) } => {
-                (limit, Kind::Calendar(it))
-            }
+            Quota::FixedWindow { limit, ref window } => match *window {
+                Window::Period(period_ns) => (limit, Kind::Fixed { period_ns }),
+                Window::Calendar(ref it) => (limit, Kind::Calendar(it)),
+                _ => unknown_variant(),
+            },
             Quota::SlidingWindow { limit, period_ns } => (limit, Kind::Sliding { period_ns }),
             Quota::SlidingLog { limit, period_ns } => (limit, Kind::Log { period_ns }),
             Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::Concurrency { .. } => {
                 return None;
             }
-            Quota::FixedWindow { .. } => unknown_variant(),
             _ => unknown_variant(),
         };
         Some(Self { configured, kind })

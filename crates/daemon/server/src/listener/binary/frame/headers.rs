@@ -1,6 +1,6 @@
 //! Answers the checks of a frame that ask for the `RateLimit` headers. They are not batched.
 
-use limiter::Request;
+use limiter::{Decision, Request};
 use wire::forwarded::Spellings;
 use wire::path::Paths;
 
@@ -24,7 +24,7 @@ impl FrameResponder<'_, '_> {
         {
             return self.answer_odd_path(request, spellings, max_wait_us);
         }
-        self.submit_with_headers(request, max_wait_us);
+        self.submit_with_headers(request, max_wait_us, |_| {});
     }
 
     #[cold]
@@ -33,19 +33,29 @@ impl FrameResponder<'_, '_> {
         let mut request = sent.clone();
         path.apply(&mut request);
         let Some(denial) = self.node.refuse_path(&request, &path, self.origin.listener) else {
-            return self.submit_with_headers(&request, max_wait_us);
+            let node = self.node;
+            return self.submit_with_headers(&request, max_wait_us, |decision| {
+                node.note_other_reading(decision, [sent.clone()], &request, &path);
+            });
         };
         let answer = RecordAnswer::DecisionWithLimits(denial, Vec::new());
         self.push_record(Submission::Decided(answer), None);
     }
 
-    fn submit_with_headers(&mut self, request: &Request<'_>, max_wait_us: Option<u32>) {
+    /// Shows the decision to `inspect`, unless the check is deferred.
+    fn submit_with_headers(
+        &mut self,
+        request: &Request<'_>,
+        max_wait_us: Option<u32>,
+        inspect: impl FnOnce(&Decision<'_>),
+    ) {
         let FrameOrigin { listener, may_defer, .. } = self.origin;
         let wait = max_wait(max_wait_us, may_defer);
         let mut limits = Vec::new();
         match self.node.submit_with_limits(self.now_ns, request, listener, wait, Some(&mut limits))
         {
             Ok(Submission::Decided(decision)) => {
+                inspect(&decision);
                 self.count_if_undeferred(request, &decision, max_wait_us);
                 let answer = RecordAnswer::DecisionWithLimits(decision, limits);
                 self.push_record(Submission::Decided(answer), None);
