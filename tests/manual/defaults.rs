@@ -39,7 +39,8 @@ fn repeated_defaults(example: &str, finish: impl Fn(&str) -> Option<String>) -> 
     found
 }
 
-/// Loads `text` as it is, and as a pair and a large fleet would fit it.
+/// Loads `text` as it is, and as a pair would fit it. A line that matters only in a rare, large
+/// fleet does not belong in an example.
 fn load_for_fleets(text: &str, folder: &Path) -> Option<Vec<Config>> {
     let fitted_to =
         |hosts| format!("# rlnode has fitted these limits to this many hosts: {hosts}\n");
@@ -50,7 +51,7 @@ fn load_for_fleets(text: &str, folder: &Path) -> Option<Vec<Config>> {
         let name = if text.contains("[node.a]") { "a" } else { "edge-1" }.into();
         config::load(&file, &HostContext { name, environment }).ok()
     };
-    [String::new(), fitted_to(2), fitted_to(64)].into_iter().map(load).collect()
+    [String::new(), fitted_to(2)].into_iter().map(load).collect()
 }
 
 fn mean_the_same(one: &Config, other: &Config) -> bool {
@@ -120,8 +121,10 @@ fn finds_a_line_that_repeats_a_default() {
     for line in ["fit_limits = true", "unmatched = 'allow'"] {
         assert_eq!(in_whole_file(&format!("{line}\n{limit}")), [line]);
     }
-    // Only a fleet of 13 hosts gets this overdraft by itself.
-    assert_eq!(in_whole_file(&format!("{limit}overdraft = 8\nwhen_late = 'allow'\n")), [""; 0]);
+    let login = |rate| format!("[[limit]]\nname = 'a'\nrate = '{rate}'\noverdraft = 1\n");
+    assert_eq!(in_whole_file(&login("20/h")), ["overdraft = 1"]);
+    // Only a fleet of up to six hosts gets this overdraft by itself.
+    assert_eq!(in_whole_file(&login("5/15m")), [""; 0]);
 }
 
 const SHIPPED: [&str; 4] = [
