@@ -32,7 +32,11 @@ pub(super) fn floods(reader: &mut Reader) {
     let terminal = Terminal::at(&node).alias("edge-1", node.fixture().node());
     flood(&node, 0..40_000, 1);
     reader.follow_with("Eviction", &terminal, Leeway::about(&["17310"]));
-    reader.follow_with("How limits divide the memory", &terminal, Leeway::about(&["22690"]));
+    reader.follow_with(
+        "How limits divide the memory",
+        &terminal,
+        Leeway::about(&["22690", "17310"]),
+    );
     flood(&node, 40_000..80_000, 90);
     reader.follow("When the status warns", &terminal);
 

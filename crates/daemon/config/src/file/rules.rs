@@ -38,7 +38,7 @@ impl Surroundings<'_> {
     /// Whether the keys of `limit` may be paths of gateways, in a file that does not set `paths`.
     pub(super) fn may_count_paths(self, limit: &Limit) -> bool {
         let is_path = |field| {
-            field == "endpoint" || (self.has_descriptors && lint::is_sent(self.request, field))
+            field == "endpoint" || (self.has_descriptors && lint::is_sent_path(self.request, field))
         };
         !self.sets_paths && key_fields(limit.key()).any(is_path)
     }

@@ -24,7 +24,7 @@ use wire::forwarded::{RequestReader, Source};
 
 pub(crate) use self::conditions::Conditions;
 use self::listed::Allowed;
-pub(crate) use self::readings::{WRITE_PATHS, as_counted, is_sent};
+pub(crate) use self::readings::{WRITE_PATHS, as_counted, is_sent_path};
 pub(crate) use self::values::lacks_source;
 use crate::syntax::error::{WARNINGS_MAX, quoted};
 use crate::table::count::counted_selector;

@@ -25,16 +25,18 @@ pub(crate) fn as_counted(sent: &[u8]) -> Cow<'_, [u8]> {
     Spellings::of(&normal).map_or(normal, |mut it| it.endpoints.swap_remove(0).into())
 }
 
-/// Whether only a gateway or an application can give `field` its value.
-pub(crate) fn is_sent(request: Option<&RequestReader>, field: &str) -> bool {
+/// Whether Envoy's descriptors would give `field` a path. Under another name, `/O=Shop/CN=ann` may
+/// be a caller, which stays as it is sent.
+pub(crate) fn is_sent_path(request: Option<&RequestReader>, field: &str) -> bool {
     let mut sources = request.into_iter().flat_map(RequestReader::sources);
-    !sources.any(|(name, source)| name == field && *source != Source::Gateway)
+    field.ends_with("path")
+        && !sources.any(|(name, source)| name == field && *source != Source::Gateway)
 }
 
-/// With `has_descriptors`, Envoy may also send a path as the key or as an attribute.
+/// With `has_descriptors`, Envoy may also send a path as an attribute.
 pub(super) fn faults<'p>(policy: &Policy<'p>, has_descriptors: bool) -> Vec<Fault<'p>> {
     let budget = Budget::new();
-    let may_be_path = |field: &str| has_descriptors && is_sent(policy.request, field);
+    let may_be_path = |field: &str| has_descriptors && is_sent_path(policy.request, field);
     let mut faults = Vec::new();
     for limit in &policy.limits {
         let lists_paths =
@@ -80,11 +82,8 @@ fn of_attributes(
         return Some("attributes");
     }
     let mut lists = conditions.patterns.iter().filter(|(name, _)| may_be_path(name));
-    let has_lost_delimiter = lists.any(|(name, patterns)| {
-        // A user agent has semicolons too, so the pattern or its name must show that it is a path.
-        let is_path = |it: &&String| it.starts_with('/') || name.ends_with("path");
-        patterns.iter().filter(is_path).any(|it| DELIMITERS.iter().any(|odd| it.contains(odd)))
-    });
+    let has_delimiter = |pattern: &String| DELIMITERS.iter().any(|it| pattern.contains(it));
+    let has_lost_delimiter = lists.any(|(_, patterns)| patterns.iter().any(has_delimiter));
     has_lost_delimiter.then_some("match")
 }
 

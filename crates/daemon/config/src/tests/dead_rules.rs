@@ -230,7 +230,8 @@ fn a_rule_for_one_reading_of_a_path_needs_the_setting_paths() {
     let of_envoy = "attributes.path = '/secret%5Cb' => a path in `attributes`
         match.path = '*;secret*' => a path in `match`
         match.agent = '*(compatible;*'
-        keys = '/secret;v=1' => a path in `keys`
+        key = '{path}'; keys = '/secret;v=1' => a path in `keys`
+        keys = '/O=Shop;CN=ann'; attributes.user = '/a//b'
         attributes.path = '/a/b'";
     let envoy = "listen.envoy = '127.0.0.1:7481'\n";
     let without_errors = |table: &str| {
