@@ -53,6 +53,13 @@ pub(super) fn faults<'p>(policy: &Policy<'p>, has_descriptors: bool) -> Vec<Faul
                 );
                 Fault { rule, predicate }
             }));
+            if lists_odd_endpoint(conditions) {
+                let predicate = format!(
+                    "lists an `endpoint` that is not in normal form, as `//login` and `/café` are; \
+                     add its normal form, as in `/login` and `/caf%C3%A9`, {WRITE_PATHS}"
+                );
+                faults.push(Fault { rule, predicate });
+            }
         }
         for (rule, conditions) in &limit.overrides {
             if misses_a_reading(limit, rule, conditions, &budget) {
@@ -66,6 +73,13 @@ pub(super) fn faults<'p>(policy: &Policy<'p>, has_descriptors: bool) -> Vec<Faul
         }
     }
     faults
+}
+
+/// A single endpoint gets a more exact message from `table/paths.rs`.
+fn lists_odd_endpoint(conditions: &Conditions<'_>) -> bool {
+    let endpoints: HashSet<&[u8]> = conditions.endpoints.iter().map(|it| it.as_bytes()).collect();
+    endpoints.len() > 1
+        && conditions.endpoints.iter().any(|it| !endpoints.contains(&*normal_pattern(it)))
 }
 
 fn of_keys(conditions: &Conditions<'_>) -> Option<&'static str> {

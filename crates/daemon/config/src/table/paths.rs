@@ -42,6 +42,7 @@ fn add_escaped_spelling(selector: &mut Selector) {
 }
 
 /// One odd entry of a list, which others may publish, must not keep the node from starting.
+/// `lint/readings.rs` tests those that the file has itself.
 fn only_endpoint(selector: &Selector) -> Option<&str> {
     selector.endpoint().filter(|_| selector.endpoints().count() == 1)
 }

@@ -224,6 +224,9 @@ fn a_rule_for_one_reading_of_a_path_needs_the_setting_paths() {
         override = [{ endpoint = '/a;v=1', deny = true }]
         override = [{ endpoint = '/a%3Ab', unlimited = true }]
         endpoint = '/a;v=1'
+        endpoint = ['/secret%c3%a9', '/c'] => lists an `endpoint`
+        endpoint = ['/café', '/caf%C3%A9', '/c']
+        override = [{ endpoint = ['//secret', '/c'], unlimited = true }] => add its normal form
         key = '{endpoint}'; override = [{ keys = 'GET /secret;id=1', deny = true }] => a path in `keys`
         key = '{endpoint}'; keys = ['GET /%7Esecret'] => a path in `keys`
         key = '{endpoint}'; keys = ['GET /p;id=1', 'GET /p']";
