@@ -14,6 +14,9 @@ const PERIOD_NS: u64 = 10_000_000_000;
 /// Kubernetes and `systemctl set-property` change the CPU quota of a running process.
 const QUOTA_EVERY_NS: u64 = 5_000_000_000;
 
+/// A healthy member takes about 2 µs for a delta. With fifty times that, an overload needs 2,500 a second.
+const DELTA_NS_MAX: u64 = 100_000;
+
 /// The part of the time in which the thread has work, whether or not it gets a CPU for that.
 #[derive(Debug)]
 pub(super) struct ThreadLoad {
@@ -82,6 +85,25 @@ impl WorkClock {
     }
 }
 
+/// Adds up the part of the thread's work that its deltas can explain. Sampling saves only that part, so
+/// neither a handshake nor a wait for a CPU may begin it in a cluster with little traffic.
+#[derive(Debug, Default)]
+pub(super) struct DeltaWork {
+    work_ns: u64,
+    deltas: u64,
+    sum_ns: u64,
+}
+
+impl DeltaWork {
+    /// Takes all work and all deltas since the start, and returns the sum so far.
+    pub(super) fn update(&mut self, work_ns: u64, deltas: u64) -> u64 {
+        let most_ns = deltas.saturating_sub(self.deltas).saturating_mul(DELTA_NS_MAX);
+        let sum_ns = self.sum_ns + work_ns.saturating_sub(self.work_ns).min(most_ns);
+        *self = Self { work_ns, deltas, sum_ns };
+        sum_ns
+    }
+}
+
 /// Returns for how long the runtime of this thread has been awake.
 pub(super) fn busy_time() -> Duration {
     tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0)
@@ -107,6 +129,16 @@ mod tests {
         let percents = readings
             .map(|(now_s, busy_s)| load.update(now_s * 1_000_000_000, Duration::from_secs(busy_s)));
         assert_eq!(percents, [0, 80, 80, 10]);
+    }
+
+    /// A join on a busy machine began 90 s of sampling, and every key got a tolerated debt.
+    #[test]
+    fn work_counts_only_as_far_as_deltas_explain_it() {
+        const MS: u64 = 1_000_000;
+        let mut work = DeltaWork::default();
+        assert_eq!(work.update(200 * MS, 50), 5 * MS, "a handshake");
+        assert_eq!(work.update(290 * MS, 10_050), 95 * MS, "a flood");
+        assert_eq!(work.update(490 * MS, 10_050), 95 * MS, "a stall after it");
     }
 
     #[test]

@@ -47,7 +47,9 @@ impl SyncLoop {
         self.dial(now_ns);
         self.update_strangers(now_ns);
         self.correct_expect();
-        let busy_ns = self.work.read_ns(now_ns);
+        let counts = self.machine.counts();
+        let deltas = counts.deltas_sent + counts.deltas_received;
+        let busy_ns = self.delta_work.update(self.work.read_ns(now_ns), deltas);
         let has_late_checks = self.shared.take_late_checks();
         self.machine.report_work(self.now_ns(), busy_ns, has_late_checks);
         if self.has_silent_seeds {
