@@ -1,7 +1,8 @@
 //! Stores the active bans and key overrides. Each is a last-writer-wins register, so nodes converge
-//! in whatever order they receive the commands.
+//! in whatever order they receive the commands. One that ends or expires stays as a tombstone, because
+//! an absent member or the storage may still have an older command for its target.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -16,13 +17,16 @@ use crate::state::LimiterState;
 
 /// The maximum number of registers of each kind, including tombstones.
 const REGISTERS_MAX: usize = 2 * OPERATIONS_MAX;
+/// This bit of a version says that the command ends sooner than an earlier one for its target would
+/// have. Its tombstone is then the last to be dropped, however many brief commands follow.
+const CUTS_SHORT: u64 = 1;
 
 #[derive(Debug)]
 struct Register {
     version: u64,
     /// The value of [`Registers::changes`] at the last write.
     changed: u64,
-    /// `None` is the tombstone of a command that an operator ended.
+    /// `None` is the tombstone of a command that has ended.
     effect: Option<ActiveEffect>,
 }
 
@@ -35,6 +39,8 @@ struct ActiveEffect {
 #[derive(Debug, Default)]
 struct Registers {
     rows: BTreeMap<CommandTarget, Register>,
+    bans: RegisterKind,
+    overrides: RegisterKind,
     changes: u64,
     /// The highest version seen.
     version: u64,
@@ -42,8 +48,16 @@ struct Registers {
     have_bans_changed: bool,
 }
 
+/// The registers of all bans, or of all overrides.
+#[derive(Debug, Default)]
+struct RegisterKind {
+    active: usize,
+    /// In the order in which they are dropped: by [`CUTS_SHORT`], and then the oldest version first.
+    tombstones: BTreeSet<(u64, u64, CommandTarget)>,
+}
+
 impl Registers {
-    /// The commands that no operator has ended.
+    /// The commands that have not ended.
     fn active(&self) -> impl Iterator<Item = (&CommandTarget, &ActiveEffect)> {
         self.rows.iter().filter_map(|(target, row)| Some((target, row.effect.as_ref()?)))
     }
@@ -52,14 +66,21 @@ impl Registers {
         self.rows.get(target).is_some_and(|row| row.effect.is_some())
     }
 
+    fn kind(&mut self, target: &CommandTarget) -> &mut RegisterKind {
+        if matches!(target, CommandTarget::Ban(_)) { &mut self.bans } else { &mut self.overrides }
+    }
+
+    fn has_room_for(&mut self, target: &CommandTarget) -> bool {
+        self.is_active(target) || self.kind(target).active < OPERATIONS_MAX
+    }
+
     /// The override of a removed limit that must give way to the `new` command, if any.
     fn retired_override_for(
-        &self,
+        &mut self,
         state: &LimiterState,
         new: &CommandTarget,
     ) -> Option<CommandTarget> {
-        let same_kind = || self.active().map(|(it, _)| it).filter(|it| is_same_kind(it, new));
-        if self.is_active(new) || same_kind().count() < OPERATIONS_MAX {
+        if self.has_room_for(new) || matches!(new, CommandTarget::Ban(_)) {
             return None;
         }
         let plan = state.plan();
@@ -67,45 +88,54 @@ impl Registers {
             CommandTarget::Override { rule, .. } => plan.counting_rule(*rule).is_none(),
             CommandTarget::Ban(_) => false,
         };
-        same_kind().find(is_retired).cloned()
+        self.active().map(|(it, _)| it).find(is_retired).cloned()
     }
 
     /// Applies a command that is newer than its register. Returns `false` if too many of its kind
     /// are active.
     fn write(&mut self, state: &LimiterState, now_ns: u64, command: OperatorCommand) -> bool {
         let OperatorCommand { target, version, effect } = command;
-        let active = || self.active().filter(|(it, _)| is_same_kind(it, &target));
-        if effect.is_some() && !self.is_active(&target) && active().count() >= OPERATIONS_MAX {
+        if effect.is_some() && !self.has_room_for(&target) {
             return false;
         }
         let effect = effect.map(|effect| ActiveEffect {
             until_ns: effect.for_ns.map(|ns| now_ns.saturating_add(ns.min(OPERATION_NS_MAX))),
             parameters: effect.parameters,
         });
-        apply_override(state, now_ns, &target, effect.as_ref());
-        self.have_bans_changed |= matches!(target, CommandTarget::Ban(_));
         self.changes += 1;
         self.version = self.version.max(version);
-        self.rows.insert(target.clone(), Register { version, changed: self.changes, effect });
-        let same_kind = || self.rows.iter().filter(|(it, _)| is_same_kind(it, &target));
-        if same_kind().count() > REGISTERS_MAX {
-            // The oldest tombstone is the least likely to be needed again.
-            let ended = same_kind().filter(|(_, row)| row.effect.is_none());
-            let oldest = ended.min_by_key(|(_, row)| row.version).map(|(target, _)| target.clone());
-            oldest.map(|target| self.rows.remove(&target));
-        }
+        self.put(state, now_ns, target, Register { version, changed: self.changes, effect });
         true
     }
-}
 
-fn is_same_kind(a: &CommandTarget, b: &CommandTarget) -> bool {
-    std::mem::discriminant(a) == std::mem::discriminant(b)
+    /// Stores and applies the register `row`. Beyond the bound, that drops a tombstone.
+    fn put(&mut self, state: &LimiterState, now_ns: u64, target: CommandTarget, row: Register) {
+        apply_override(state, now_ns, &target, row.effect.as_ref());
+        self.have_bans_changed |= matches!(target, CommandTarget::Ban(_));
+        let tombstone = |row: &Register| (row.version & CUTS_SHORT, row.version, target.clone());
+        let old = self.rows.remove(&target);
+        let kind = self.kind(&target);
+        match old {
+            Some(Register { effect: Some(_), .. }) => kind.active -= 1,
+            Some(old) => _ = kind.tombstones.remove(&tombstone(&old)),
+            None => {}
+        }
+        match row.effect {
+            Some(_) => kind.active += 1,
+            None => _ = kind.tombstones.insert(tombstone(&row)),
+        }
+        let is_full = kind.active + kind.tombstones.len() > REGISTERS_MAX;
+        let dropped = is_full.then(|| kind.tombstones.pop_first()).flatten();
+        self.rows.insert(target, row);
+        dropped.map(|(.., target)| self.rows.remove(&target));
+    }
 }
 
 /// The bans and key overrides of one limiter.
 #[derive(Debug)]
 pub(crate) struct ActiveCommands {
-    /// Distinguishes the versions that two nodes issue in the same millisecond.
+    /// Distinguishes the versions that two nodes issue in the same millisecond. It leaves
+    /// [`CUTS_SHORT`] free.
     node_tag: u16,
     registers: Mutex<Registers>,
     /// A copy of [`Registers::changes`] that needs no lock.
@@ -119,7 +149,7 @@ impl ActiveCommands {
     pub(crate) fn new(id: Option<u64>) -> Self {
         let [low, high, ..] = id.unwrap_or(0).to_le_bytes();
         Self {
-            node_tag: u16::from_le_bytes([low, high]),
+            node_tag: u16::from_le_bytes([low, high]) << 1,
             registers: Mutex::default(),
             changes: AtomicU64::new(0),
             due_ns: AtomicU64::new(u64::MAX),
@@ -208,10 +238,15 @@ impl ActiveCommands {
             return Ok(false);
         }
         if let Some(target) = registers.retired_override_for(state, &target) {
-            let version = self.next_version(state, now_ns, &registers);
+            let version = self.next_version(state, now_ns, &registers) | CUTS_SHORT;
             registers.write(state, now_ns, OperatorCommand { target, version, effect: None });
         }
-        let version = self.next_version(state, now_ns, &registers);
+        let for_ns = effect.as_ref().map_or(0, |it| it.for_ns.unwrap_or(u64::MAX));
+        let cuts_short = registers.rows.get(&target).is_some_and(|old| {
+            let left_ns = old.effect.as_ref().map(|it| it.left_ns(now_ns).unwrap_or(u64::MAX));
+            old.version & CUTS_SHORT != 0 || left_ns > Some(for_ns)
+        });
+        let version = self.next_version(state, now_ns, &registers) | u64::from(cuts_short);
         if !registers.write(state, now_ns, OperatorCommand { target, version, effect }) {
             return Err(OperationError::Full);
         }
@@ -225,18 +260,20 @@ impl ActiveCommands {
         time << 16 | u64::from(self.node_tag)
     }
 
-    /// Removes the expired bans and key overrides.
+    /// Ends the expired bans and key overrides.
     pub(crate) fn expire(&self, state: &LimiterState, now_ns: u64) {
         if self.due_ns.load(Ordering::Relaxed) > now_ns {
             return;
         }
         let mut registers = self.registers.lock();
         let is_due = |row: &Register| row.effect.as_ref().is_some_and(|it| it.has_expired(now_ns));
-        // A command expires on every node, so it needs no tombstone.
-        for (target, _) in registers.rows.extract_if(.., |_, row| is_due(row)) {
-            apply_override(state, now_ns, &target, None);
+        let due = registers.rows.iter().filter(|(_, row)| is_due(row));
+        // A command expires on every node, so its tombstone is no change that peers must hear of.
+        let ended = |row: &Register| Register { effect: None, ..*row };
+        let due: Vec<_> = due.map(|(it, row)| (it.clone(), ended(row))).collect();
+        for (target, row) in due {
+            registers.put(state, now_ns, target, row);
         }
-        registers.have_bans_changed = true;
         self.publish(state, &mut registers);
     }
 

@@ -121,3 +121,63 @@ fn a_full_table_refuses_local_commands_and_counts_those_of_peers() {
         assert!(net.counts(name).commands_dropped >= 1, "{name}");
     }
 }
+
+/// The register went with the expiry, so the returning member brought the endless command back.
+#[test]
+fn a_shortened_ban_or_override_does_not_return_with_an_absent_member() {
+    let commands = |for_ns| {
+        let request = Request::check(b"", b"k");
+        let deny = Operation::Override { request, limit: "l", quota: Quota::Deny, for_ns };
+        [Operation::Ban { subject: key("m"), for_ns }, deny]
+    };
+    let mut net = three();
+    commands(None).iter().for_each(|it| operate(&mut net, "a", it));
+    net.run(SECOND);
+    net.partition("a", "c");
+    net.partition("b", "c");
+    net.run(2 * SECOND);
+    commands(Some(SECOND)).iter().for_each(|it| operate(&mut net, "a", it));
+    net.run(2 * SECOND);
+    // Both members that have seen the commands start empty, one after the other.
+    for name in ["a", "b"] {
+        let now_ns = net.now_ns;
+        ["a", "b"].iter().for_each(|it| net.node(it).limiter.sweep(now_ns, 0));
+        net.crash(name);
+        net.start(name, config(name, 3), vec![hourly("l")]);
+        net.run(3 * SECOND);
+    }
+    assert_eq!(reason(&mut net, "c", b"m"), Reason::Banned);
+    net.reconnect();
+    net.run(5 * SECOND);
+    for name in ["a", "b", "c"] {
+        assert_eq!([b"m", b"k"].map(|it| reason(&mut net, name, it)), [Reason::Ok; 2], "{name}");
+    }
+}
+
+#[test]
+fn bans_that_merely_expire_push_out_no_ban_that_was_cut_short() {
+    let mut net = three();
+    let (limiter, mut now_ns) = (net.node("a").limiter.clone(), net.now_ns);
+    let ban = |name: &str, for_ns| Operation::Ban { subject: key(name), for_ns };
+    for name in ["lifted", "shortened"] {
+        limiter.operate(now_ns, &ban(name, None)).unwrap();
+    }
+    let (endless, _) = limiter.commands_since(now_ns, 0, usize::MAX);
+    limiter.operate(now_ns, &Operation::Unban { subject: key("lifted") }).unwrap();
+    limiter.operate(now_ns, &ban("shortened", Some(SECOND))).unwrap();
+    limiter.operate(now_ns, &ban("shortened", Some(2 * SECOND))).unwrap();
+    limiter.operate(now_ns, &ban("brief", Some(SECOND))).unwrap();
+    let brief = limiter.commands_since(now_ns, 0, usize::MAX).0.pop().unwrap();
+    for round in 0..5 {
+        let later = (0..OPERATIONS_MAX / 2).map(|at| OperatorCommand {
+            target: CommandTarget::Ban(key(&format!("{round}-{at}"))),
+            ..brief.clone()
+        });
+        assert_eq!(limiter.merge_commands(now_ns, later.collect()), 0);
+        now_ns += 3 * SECOND;
+        limiter.sweep(now_ns, 0);
+    }
+    assert_eq!(limiter.commands_since(now_ns, 0, usize::MAX).0.len(), 2 * OPERATIONS_MAX);
+    limiter.merge_commands(now_ns, endless);
+    assert_eq!(limiter.bans(now_ns), []);
+}

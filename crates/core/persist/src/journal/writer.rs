@@ -415,8 +415,8 @@ impl JournalWriter {
         let clocks = (input.read_clocks)();
         let (commands, cursor) =
             input.limiter.commands_since(clocks.node_ns(), self.commands, usize::MAX);
-        // A command that came and expired within one step cannot replace its predecessor in the
-        // files.
+        // A command whose tombstone the limiter has already dropped cannot replace its predecessor
+        // in the files.
         self.needs_round |= self.commands > 0 && cursor - self.commands > commands.len() as u64;
         self.pending.add_commands(input, clocks, &commands);
         self.commands = cursor;
