@@ -28,8 +28,6 @@ use crate::recommended;
 pub(super) const BURST: u32 = 100;
 /// The pause between the visits of the callers. It is below the time that detects a partition.
 pub(super) const BEAT: Duration = Duration::from_millis(330);
-/// How long a node keeps units for a check that it has denied for `share`.
-pub(super) const EARMARK_MAX: Duration = Duration::from_secs(2);
 /// More checks than any share covers.
 const MANY: u32 = BURST * 6 / 10;
 
@@ -110,7 +108,6 @@ pub(super) struct Callers {
     clock: Stopwatch,
     traffic: Traffic<Vec<Frame>>,
     crashes: Vec<Crash>,
-    cuts: Vec<Duration>,
 }
 
 impl Callers {
@@ -138,7 +135,7 @@ impl Callers {
                 Some(visit.send_all())
             });
         }
-        Self { clock, traffic, crashes: Vec::new(), cuts: Vec::new() }
+        Self { clock, traffic, crashes: Vec::new() }
     }
 
     /// Kills the `node` at `index`, which may lose the usage of its last `loss_max`.
@@ -148,16 +145,11 @@ impl Callers {
         self.crashes.push(Crash { node: index, lost: since..self.clock.elapsed() });
     }
 
-    /// Notes that a node has just been frozen or cut off, and may be forgotten before it returns.
-    pub(super) fn note_cut(&mut self) {
-        self.cuts.push(self.clock.elapsed());
-    }
-
     pub(super) fn stop(self) -> Record {
         let clients = self.traffic.stop();
         let members = clients.len();
         let frames = clients.into_iter().flatten().flat_map(|it| it.result);
-        Record::new(self.clock, members, frames, self.crashes, self.cuts)
+        Record::new(self.clock, members, frames, self.crashes)
     }
 }
 

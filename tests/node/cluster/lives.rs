@@ -98,7 +98,6 @@ fn live(size: usize, seed: u64, goes_on: impl Fn(usize, Duration) -> bool) {
         }
         let mut callers = Callers::start(it.nodes.iter().flatten().map(Node::fixture), clock, BEAT);
         it.relay.isolate(it.rng.index(size));
-        callers.note_cut();
         pause(Duration::from_millis(it.rng.below(3_000)));
         it.operate(operator, round, (&mut right, &mut bans));
         (0..6).for_each(|_| it.inject_fault(operator, &mut callers));
@@ -202,7 +201,6 @@ impl LivingFleet {
                 match kind {
                     3 => {
                         node.suspend();
-                        callers.note_cut();
                         pause(Duration::from_millis(self.rng.below(3_500)));
                         node.signal(Signal::CONT);
                         // Its journal must catch up before a kill.
@@ -212,7 +210,6 @@ impl LivingFleet {
                     4 => {
                         self.relay.rejoin(other);
                         self.relay.isolate(index);
-                        callers.note_cut();
                         "partition"
                     }
                     _ => {

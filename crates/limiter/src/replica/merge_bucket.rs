@@ -271,28 +271,12 @@ fn store_merged(
     }
     shard.with_room(id, sides.added_units(), |bucket| {
         if let Some(merged) = merged {
-            write_merged(bucket, merged, &sides.late_in_bucket().theirs);
+            bucket.write_published(merged);
         }
         if let Some(entry) = with_demand {
             bucket.adopt_demand(entry);
         }
     });
-}
-
-/// Replaces the published usage of `bucket` by that of a merge, which has added the `late` rows.
-fn write_merged(bucket: &mut ReplicatedBucket<'_>, merged: PublishedUsage, late: &[TailRow]) {
-    let parameters = bucket.parameters;
-    let level_before = bucket.level();
-    bucket.write_published(merged);
-    // Usage that no row explains may be the earmark of a crashed node, which the peer has charged.
-    // This node must then not charge it again.
-    let explained: i128 = late.iter().map(|row| parameters.signed_ticks(row.units)).sum();
-    let unexplained_ticks = (level_before - bucket.level() - explained).max(0);
-    // A level has refilled a little of the earmark since, so this rounds to the nearest unit.
-    let unexplained = parameters.units(unexplained_ticks + parameters.ticks(1) / 2);
-    if let Some(earmarks) = bucket.earmarks() {
-        earmarks.presume_spent(u64::try_from(unexplained).unwrap_or(u64::MAX));
-    }
 }
 
 /// Brings what the bucket `id` remembers of a former quota up to date, if it remembers anything.

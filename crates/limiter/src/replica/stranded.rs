@@ -1,7 +1,7 @@
 //! Handles the earmarks of lost peers.
 //!
 //! Such a peer may have spent the units without publishing them, so they stay earmarked until it
-//! reports its usage. If it never can, they count as spent.
+//! reports its usage. If it never can, they are released: its check may as well have been denied.
 
 use super::handle::Replica;
 use crate::bucket::ReplicatedBucket;
@@ -22,34 +22,16 @@ impl Replica<'_> {
                 Some(_) => parameters.refill_ns(parameters.capacity()),
             };
             if let Some(earmarks) = bucket.earmarks() {
-                earmarks.strand(peers, when, |units| now_ns.saturating_add(counts_for_ns(units)));
+                earmarks.strand(peers, |units| now_ns.saturating_add(counts_for_ns(units)));
             }
         });
     }
 
-    /// Releases the extended earmarks of `peer`, which has returned and reported its usage.
-    pub fn free_stranded(&self, now_ns: u64, peer: u8) {
-        self.for_each_earmarked(now_ns, Members::only(peer), |bucket| {
-            bucket.earmarks().and_then(|it| it.take_stranded(peer));
-        });
-    }
-
-    /// Counts the extended earmarks of `peers` as usage, because they crashed or were forgotten
-    /// and will never report.
-    pub fn spend_stranded(&self, now_ns: u64, peers: Members) {
+    /// Releases the extended earmarks of `peers`, which have reported their usage or never will.
+    pub fn free_stranded(&self, now_ns: u64, peers: Members) {
         self.for_each_earmarked(now_ns, peers, |bucket| {
-            for peer in peers.iter() {
-                if let Some((units, when, until_ns)) =
-                    bucket.earmarks().and_then(|it| it.take_stranded(peer))
-                    && bucket.still_counts(when)
-                {
-                    let mut ticks = bucket.parameters.ticks(units);
-                    if bucket.parameters.level().is_some() {
-                        // Only the part that has not refilled since the loss still counts.
-                        ticks = ticks.min(bucket.parameters.flow(until_ns.saturating_sub(now_ns)));
-                    }
-                    bucket.charge_remote(ticks, when);
-                }
+            if let Some(earmarks) = bucket.earmarks() {
+                earmarks.free_stranded(peers);
             }
         });
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cluster::Output;
-use limiter::{Answer, Decision, Operation, Reason};
+use limiter::{Answer, Decision, Operation};
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 
 use crate::clock::MS;
@@ -95,7 +95,7 @@ impl Simulation {
             }
             DeferredRequest::Reserve { call, ticket } => {
                 let answer = limiter.retry_reserve(local_ns, ticket, last);
-                let Some(ticket) = self.handle_reserve_answer(node, call, answer, true) else {
+                let Some(ticket) = self.handle_reserve_answer(node, call, answer) else {
                     return;
                 };
                 DeferredRequest::Reserve { call, ticket }
@@ -285,8 +285,8 @@ impl Simulation {
         // Even a graceful shutdown can lose usage, because a partitioned node cannot hand it over.
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         self.inspector.exited(&process, self.now_ns, local_ns);
-        if let (Some(judge), Some(load)) = (&mut self.judge, &self.scenario.gateways) {
-            judge.handle_exit(self.now_ns, (node, &process), load, is_graceful);
+        if let Some(judge) = &mut self.judge {
+            judge.handle_exit(self.now_ns, (node, &process), is_graceful);
         }
         self.nodes[node].paused_until_ns = 0;
         if is_graceful {
@@ -324,7 +324,7 @@ fn decided(decision: &Decision<'_>, now_ns: u64, deferred: bool) -> SimOutcome {
         allowed: verdict.allowed,
         at_ns: now_ns,
         deferred,
-        share: verdict.reason == Reason::Share,
+        share: decision.lacks_share(),
         retry_ns: verdict.retry_after.to_ns(),
         delay_ns: verdict.delay.to_ns(),
     }

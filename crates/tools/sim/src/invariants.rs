@@ -43,8 +43,6 @@ struct KeyTruth {
     lost: i128,
     /// When `lost` last grew.
     lost_ns: u64,
-    /// Ticks that nodes had earmarked when they exited. Their peers count them as used.
-    presumed: i128,
     /// The time of the last admission.
     admitted_ns: u64,
     /// The time of the last request.
@@ -110,7 +108,6 @@ impl Inspector {
                 by_true,
                 lost: 0,
                 lost_ns: 0,
-                presumed: 0,
                 admitted_ns: 0,
                 requested_ns: 0,
                 degraded_ns: 0,
@@ -207,7 +204,6 @@ impl Inspector {
             let reading = ObservedBucket::of(process, key.bucket, local_ns);
             let in_flight = u64::try_from(reading.unacknowledged).unwrap_or(0);
             key.lose(now_ns, key.truth.ticks(in_flight) + reading.unreplicated.max(0));
-            key.presumed += key.truth.ticks(reading.earmarked.unsigned_abs());
         }
         self.degraded_at_ns = now_ns;
     }
@@ -329,7 +325,6 @@ impl Simulation {
             truth,
             lost,
             lost_ns,
-            presumed,
             admitted_ns,
             requested_ns,
             degraded_ns,
@@ -366,7 +361,7 @@ impl Simulation {
         let unacknowledged: i64 = readings.iter().map(|(_, reading)| reading.unacknowledged).sum();
         let quiet_ns = now_ns - degraded_at_ns.max(*admitted_ns);
         let is_quiet = quiet_ns > QUIET_NS + transit_ns;
-        let (lost, presumed) = (*lost, *presumed);
+        let lost = *lost;
         // Overlapping groups together repay unreplicated usage faster than the limit's rate.
         let overlap = truth.on_average(all_overlapped_ns - *overlapped_ns);
         // Late usage lowers a level. A full bucket starts to refill only when the usage arrives.
@@ -403,7 +398,7 @@ impl Simulation {
             }
             deviations.push((*node, reading.level - level));
             let refilled_before = truth.refilled_before(now_ns, ahead_ns, late_ns + transit_ns);
-            apart = apart.max(slack + refilled_before + lost + presumed + correction);
+            apart = apart.max(slack + refilled_before + lost + correction);
         }
         if is_quiet && let Some(what) = unequal(&deviations, apart) {
             violations.push(format!("key {key}: {what}: {readings:?}"));

@@ -12,7 +12,7 @@ use testkit::process::report;
 use testkit::time::PATIENCE;
 use testkit::{Answer, Listener, Node, NodeClient, Stopwatch, check, pause};
 
-use super::{Caller, Crash, EARMARK_MAX, Frame, Limit};
+use super::{Caller, Crash, Frame, Limit};
 use crate::load::ns;
 
 /// Storage leaves out the limits that refill within this time.
@@ -26,8 +26,6 @@ pub(crate) struct Record {
     members: usize,
     buckets: Vec<Bucket>,
     crashes: Vec<Crash>,
-    /// When a node was frozen or cut off.
-    cuts: Vec<Duration>,
     /// No node was in a partition after this time.
     healed: Duration,
     has_relied_on_storage: bool,
@@ -46,7 +44,6 @@ impl Record {
         members: usize,
         frames: impl Iterator<Item = Frame>,
         crashes: Vec<Crash>,
-        cuts: Vec<Duration>,
     ) -> Self {
         let frames: Vec<_> = frames.collect();
         let healed = (0..members).map(|node| healed(&frames, node)).max().unwrap_or_default();
@@ -57,7 +54,7 @@ impl Record {
             bucket.frames.push(frame);
         }
         let buckets = buckets.into_values().collect();
-        Self { clock, members, buckets, crashes, cuts, healed, has_relied_on_storage: false }
+        Self { clock, members, buckets, crashes, healed, has_relied_on_storage: false }
     }
 
     /// Notes that nodes have stopped while no peer could take their usage.
@@ -126,7 +123,7 @@ impl Record {
         let began = self.clock.elapsed();
         let earliest = self.earliest_full(bucket);
         // A node refills usage only from its arrival, which a fault may have delayed until now.
-        let most = frames.iter().map(|it| self.most_units(it)).sum();
+        let most = frames.iter().map(Self::most_units).sum();
         loop {
             // The refill during a long wait must not hide units that count twice.
             let refilled = self.clock.elapsed().saturating_sub(began + SYNC_DEADLINE);
@@ -167,20 +164,16 @@ impl Record {
 
     fn least_units(&self, frame: &Frame) -> u32 {
         let is_unstored = self.has_relied_on_storage && frame.limit.period <= UNSTORED_MAX;
-        let was_in_flight = self.crashes.iter().any(|it| it.hides(frame, Duration::ZERO));
+        let was_in_flight = self.crashes.iter().any(|it| it.hides(frame));
         if is_unstored || was_in_flight { 0 } else { frame.passed() }
     }
 
-    fn most_units(&self, frame: &Frame) -> u32 {
+    fn most_units(frame: &Frame) -> u32 {
         // A node charges a check before it replies.
         if frame.answers.is_none() {
             return frame.checks;
         }
-        // The peers must count the earmarks of a crashed or forgotten node as used.
-        let earmarked = frame.sent..frame.ended + EARMARK_MAX;
-        let is_stranded = self.crashes.iter().any(|it| it.hides(frame, EARMARK_MAX))
-            || self.cuts.iter().any(|it| earmarked.contains(it));
-        frame.count(|it| it.allowed || (is_stranded && it.reason == "share"))
+        frame.passed()
     }
 }
 
@@ -195,11 +188,9 @@ fn healed(frames: &[Frame], node: usize) -> Duration {
 }
 
 impl Crash {
-    /// Whether the peers may have missed `frame`, or what its node did within `span` after it.
-    fn hides(&self, frame: &Frame, span: Duration) -> bool {
-        self.node == frame.node
-            && frame.sent < self.lost.end
-            && self.lost.start < frame.ended + span
+    /// Whether the peers may have missed `frame`.
+    fn hides(&self, frame: &Frame) -> bool {
+        self.node == frame.node && frame.sent < self.lost.end && self.lost.start < frame.ended
     }
 }
 

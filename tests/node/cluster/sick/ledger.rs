@@ -37,14 +37,14 @@ impl Ledger {
     }
 
     /// Books the checks of this ledger's caller. A node that `is_killed` may lose what it has
-    /// granted, and leave an earmark for what it has denied. No check may count twice.
+    /// granted. No check may count twice, and no denied one at all.
     pub(super) fn add(&mut self, exchanges: &[Exchange], is_killed: bool) {
         for exchange in exchanges.iter().filter(|it| it.caller == self.caller) {
             for (index, key) in exchange.keys.iter().enumerate() {
                 let passed = exchange.passed.as_ref().map(|it| it[index]);
                 let right = self.right.entry(*key).or_default();
                 right.least += u64::from(passed == Some(true) && !is_killed);
-                right.most += u64::from(passed != Some(false) || is_killed);
+                right.most += u64::from(passed != Some(false));
             }
             self.recent.extend(&exchange.keys);
         }
@@ -61,7 +61,7 @@ impl Ledger {
         self.audit(nodes, &self.right.keys().copied().collect::<Vec<_>>())
     }
 
-    /// Reads wrong keys again for a while, because usage and the release of earmarks take time.
+    /// Reads wrong keys again for a while, because usage takes time.
     fn audit(&self, nodes: &[Node], keys: &[u64]) -> Result<(), String> {
         let mut wrong = self.find_wrong(nodes, keys);
         let clock = Stopwatch::start();

@@ -85,10 +85,6 @@ fn soak(length: Duration, known_keys: u64, rows: &mut BTreeMap<&str, Row>) {
     let clock = Stopwatch::start();
     while clock.elapsed() < length {
         for (name, condition) in ROUND {
-            // The ledgers expect earmarks only from the spell of the kill, so earlier ones must end.
-            if condition == Condition::Killed {
-                pause(callers::EARMARK_MAX);
-            }
             let when = format!("{} s, `{}` {name}", clock.elapsed().as_secs(), NAMES[hosts.sick]);
             let mut clients = Clients::new(clock, known_keys);
             // They come with the other floods, which the logins and bursts avoid.

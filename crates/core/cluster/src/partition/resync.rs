@@ -104,7 +104,7 @@ impl Resyncs {
                 progress.withheld_ack.take_if(|_| is_synced && !behind.contains(peer))
             {
                 cx.outbox.send(link.id, |out| write_resync_ack(out, seq));
-                cx.limiter.replica().free_stranded(cx.now_ns, peer);
+                cx.limiter.replica().free_stranded(cx.now_ns, Members::only(peer));
                 progress.is_received = true;
             }
             if progress.is_received && progress.is_acknowledged {

@@ -16,7 +16,7 @@ pub(super) use self::kept::KeptUnits;
 use self::progress::Progress;
 use self::queue::CheckQueue;
 pub(crate) use self::queue::{CheckTurn, PlaceId};
-use crate::model::{Delta, Members, When};
+use crate::model::{Delta, Members};
 
 /// A client may retry this long after `retry_after` and still get its units, even if peers need
 /// them.
@@ -69,13 +69,11 @@ pub(super) struct OwnEarmarks {
 struct PeerEarmark {
     peer: u8,
     units: u64,
-    /// The part of them that another node may have counted as spent, and passed on in a merge.
-    presumed: u64,
     until_ns: u64,
     /// This node has objected to it.
     is_contested: bool,
-    /// When the peer became unreachable, if it did.
-    stranded: Option<When>,
+    /// The peer has become unreachable.
+    is_stranded: bool,
 }
 
 impl Earmarks {
@@ -339,10 +337,9 @@ impl Earmarks {
             self.of_peers.push(PeerEarmark {
                 peer,
                 units,
-                presumed: 0,
                 until_ns,
                 is_contested: false,
-                stranded: None,
+                is_stranded: false,
             });
         } else if let Some(before) = before {
             // An earmark that ended sooner lost to another node, so its client may still be
@@ -355,31 +352,19 @@ impl Earmarks {
         }
     }
 
-    /// Marks the earmarks of `peers`, which became unreachable at `when`. `until_ns` maps the
-    /// units of each to its new expiry.
-    pub(crate) fn strand(&mut self, peers: Members, when: When, until_ns: impl Fn(u64) -> u64) {
+    /// Marks the earmarks of the unreachable `peers`. `until_ns` maps the units of each to its new
+    /// expiry.
+    pub(crate) fn strand(&mut self, peers: Members, until_ns: impl Fn(u64) -> u64) {
         for it in &mut self.of_peers {
-            if peers.contains(it.peer) && it.stranded.is_none() {
-                (it.stranded, it.until_ns) = (Some(when), until_ns(it.units));
+            if peers.contains(it.peer) && !it.is_stranded {
+                (it.is_stranded, it.until_ns) = (true, until_ns(it.units));
             }
         }
     }
 
-    /// Notes that a merge has brought `units` which no batch explains. They may be earmarks of a
-    /// crashed peer, which must not count a second time.
-    pub(crate) fn presume_spent(&mut self, mut units: u64) {
-        for it in &mut self.of_peers {
-            let part = units.min(it.units - it.presumed);
-            (it.presumed, units) = (it.presumed + part, units - part);
-        }
-    }
-
-    /// Removes the stranded earmark of `peer`. Returns its units that do not count yet, the time
-    /// of the loss, and its expiry.
-    pub(crate) fn take_stranded(&mut self, peer: u8) -> Option<(u64, When, u64)> {
-        let it =
-            self.of_peers.extract_if(.., |it| it.peer == peer && it.stranded.is_some()).next()?;
-        Some((it.units - it.presumed, it.stranded?, it.until_ns))
+    /// Removes the stranded earmarks of `peers`.
+    pub(crate) fn free_stranded(&mut self, peers: Members) {
+        self.of_peers.retain(|it| !(it.is_stranded && peers.contains(it.peer)));
     }
 
     /// Ends the local earmarks, because the old group's acknowledgements do not bind the new

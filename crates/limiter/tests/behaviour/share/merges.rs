@@ -1,7 +1,7 @@
 //! Merges that cross with batches, with other merges, or with the end of a crashed peer.
 
 use limiter::internals::{
-    BatchPlace, ChunkScope, Delta, Members, MergeChunk, PARTS, PartSet, part_of, segment_end,
+    BatchPlace, ChunkScope, Delta, MergeChunk, PARTS, PartSet, part_of, segment_end,
 };
 use limiter::{Limit, Op, Plan, Quota, Request, Unmatched};
 
@@ -117,18 +117,6 @@ fn a_chunk_ends_after_much_searching_even_if_it_lists_nothing() {
     }
 }
 
-/// Node 2 earmarks 60 units and crashes. Only the `informed` nodes have heard of the earmark.
-fn crash_with_earmark(group: &Group, informed: &[usize]) {
-    submit(&group.nodes[2], START, &Request::check(b"", b"alice").with_cost(60));
-    let deltas = group.due(2, START);
-    assert_eq!((deltas[0].spent, deltas[0].earmarked), (0, Some(60)));
-    for at in informed {
-        let replica = group.nodes[*at].replica();
-        replica.receive(START, &deltas, sender(2), &mut Vec::new());
-        replica.strand_earmarks(START, Members::only(2));
-    }
-}
-
 /// A batch that was still on an old link counted again, after the new link had brought its usage.
 #[test]
 fn a_batch_and_a_merge_with_the_same_usage_count_once_in_either_order() {
@@ -171,29 +159,4 @@ fn usage_that_came_in_a_snapshot_is_passed_on_in_a_snapshot() {
     merge(&group, 0, 1, ChunkScope::CatchUp);
     merge(&group, 1, 2, ChunkScope::CatchUp);
     assert_eq!(group.left(START, "alice"), [90; 3]);
-}
-
-/// A merge brought a crashed node's earmark as usage, and the node then counted it again.
-#[test]
-fn the_earmark_of_a_crashed_peer_counts_once() {
-    let group = three();
-    crash_with_earmark(&group, &[0, 1]);
-    group.nodes[0].replica().spend_stranded(START, Members::only(2));
-    assert_eq!(group.left(START, "alice")[..2], [40, 100]);
-    merge(&group, 0, 1, ChunkScope::AntiEntropy);
-    assert_eq!(group.left(START, "alice")[..2], [40, 40]);
-    group.nodes[1].replica().spend_stranded(START, Members::only(2));
-    assert_eq!(group.left(START, "alice")[..2], [40, 40]);
-}
-
-/// A comparison under load left out the node's newest usage, and the difference stayed.
-#[test]
-fn a_comparison_adds_the_earmark_of_a_crashed_peer_to_the_newest_usage() {
-    let group = three();
-    crash_with_earmark(&group, &[0]);
-    group.nodes[0].replica().spend_stranded(START, Members::only(2));
-    publish(&group, 1, 5);
-    assert_eq!(group.left(START, "alice")[..2], [40, 95]);
-    merge(&group, 0, 1, ChunkScope::AntiEntropy);
-    assert_eq!(group.left(START, "alice")[1], 35);
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use limiter::internals::{DEFAULT_UNIT, ReserveAnswer, ReserveTicket};
-use limiter::{Costs, Op, Reason, ReserveOptions, Settlement};
+use limiter::{Costs, Op, ReserveOptions, Settlement};
 
 use super::account::{AnswerOrigin, CallAccount};
 use super::judge::GatewayJudge;
@@ -54,7 +54,7 @@ impl Simulation {
         let answer = limiter
             .check_reserve(local_ns, &[key.costing(call.estimate)], &options, call.may_wait)
             .expect("the request is valid");
-        if let Some(ticket) = self.handle_reserve_answer(node, index, answer, false) {
+        if let Some(ticket) = self.handle_reserve_answer(node, index, answer) {
             let request = DeferredRequest::Reserve { call: index, ticket };
             self.defer(node, request, self.scenario.truth[0].max_wait_ns);
         }
@@ -67,7 +67,6 @@ impl Simulation {
         node: usize,
         index: usize,
         answer: ReserveAnswer<'_>,
-        was_deferred: bool,
     ) -> Option<ReserveTicket> {
         let reserved = match answer {
             ReserveAnswer::Decided(reserved) => reserved,
@@ -82,9 +81,6 @@ impl Simulation {
                 call.key, call.estimate
             )
         });
-        if was_deferred || reason == Reason::Share {
-            self.judge_mut().handle_earmark(origin, &call, granted.is_some());
-        }
         let reservation = reserved.reservation?;
         let (units, ttl_ns) = (reservation.granted[0], reservation.ttl.to_ns());
         let wanted_ns = call.ttl_ns.unwrap_or(self.gateway_load().lease_ns);

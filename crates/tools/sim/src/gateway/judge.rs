@@ -6,11 +6,11 @@ use std::ops::RangeInclusive;
 use limiter::internals::BucketId;
 use limiter::{OnExpiry, Settled};
 
+use super::GatewayLoad;
 use super::account::{AnswerOrigin, CallAccount};
 use super::summary::GatewayTally;
-use super::{GatewayCall, GatewayLoad};
 use crate::clock::{MS, SECOND};
-use crate::process::{DeferredRequest, KeyRequest, SimProcess};
+use crate::process::{KeyRequest, SimProcess};
 use crate::queue::ProcessId;
 use crate::scenario::Scenario;
 use crate::simulation::Simulation;
@@ -22,8 +22,6 @@ const RETRANSMIT_NS: u64 = 120 * MS;
 const UNNOTICED_NS: u64 = 500 * MS + RETRANSMIT_NS;
 /// A successor takes over, and nodes compare levels, within this time without faults.
 const SUCCESSION_NS: u64 = 3 * SECOND;
-/// A node keeps an earmark for a denied client for this long.
-const KEPT_NS: u64 = 2 * SECOND;
 
 /// Keeps the accounts of all granted calls, and tracks what the nodes must know of them.
 #[derive(Debug)]
@@ -31,7 +29,6 @@ pub(crate) struct GatewayJudge {
     keys: Vec<JudgedKey>,
     /// The key of each granted call, and its place among that key's accounts.
     places: BTreeMap<usize, (usize, usize)>,
-    earmarks: Vec<PossibleEarmark>,
     on_expiry: OnExpiry,
     slots: u64,
     lease_ns: u64,
@@ -54,19 +51,8 @@ struct JudgedKey {
     slots: BucketId,
     base_units: u64,
     accounts: Vec<CallAccount>,
-    /// The earmarks of killed nodes, which their peers may count as used.
-    presumed_units: u64,
     /// Each node's units and slots at the last inspection, if the record keeps notes.
     narrated: Vec<(usize, i128, i128)>,
-}
-
-/// A node may have set `units` aside until `until_ns`, because its share did not cover them.
-#[derive(Debug)]
-struct PossibleEarmark {
-    process: ProcessId,
-    key: usize,
-    units: u64,
-    until_ns: u64,
 }
 
 impl GatewayJudge {
@@ -76,14 +62,7 @@ impl GatewayJudge {
             let plan = scenario.plan(0).expect("the nodes have compiled the plan");
             let [units, slots] = KeyRequest::new(0, key).reserved_buckets(plan);
             let (base_units, accounts) = (load.base_units, Vec::new());
-            JudgedKey {
-                units,
-                slots,
-                base_units,
-                accounts,
-                presumed_units: 0,
-                narrated: Vec::new(),
-            }
+            JudgedKey { units, slots, base_units, accounts, narrated: Vec::new() }
         };
         // A node gives up on a peer whose acknowledgement takes much longer.
         let is_throttled = scenario.links.bytes_per_s.iter().any(Option::is_some);
@@ -91,7 +70,6 @@ impl GatewayJudge {
         Self {
             keys: (0..load.keys).map(key).collect(),
             places: BTreeMap::new(),
-            earmarks: Vec::new(),
             on_expiry: load.on_expiry,
             slots: load.slots,
             lease_ns: load.lease_ns,
@@ -127,18 +105,6 @@ impl GatewayJudge {
         self.tally.add_in_flight(in_flight, self.slots);
     }
 
-    /// Notes a reserve that was deferred, or denied for `share`.
-    pub(super) fn handle_earmark(
-        &mut self,
-        AnswerOrigin { process, at_ns, .. }: AnswerOrigin,
-        call: &GatewayCall,
-        is_granted: bool,
-    ) {
-        let until_ns = at_ns + if is_granted { 0 } else { KEPT_NS };
-        let (key, units) = (call.key, call.estimate);
-        self.earmarks.push(PossibleEarmark { process, key, units, until_ns });
-    }
-
     /// Records the answer to a commit or release of `cost`, or else to a renewal.
     pub(super) fn handle_settlement(
         &mut self,
@@ -163,7 +129,6 @@ impl GatewayJudge {
         &mut self,
         now_ns: u64,
         (node, process): (usize, &SimProcess),
-        load: &GatewayLoad,
         is_graceful: bool,
     ) {
         let (id, replicated_ns) =
@@ -176,16 +141,6 @@ impl GatewayJudge {
                 if self.fault_ns > replicated_ns && self.ended.contains(&account.grant().process) {
                     account.handle_tear(&(replicated_ns - self.lag_ns..=now_ns));
                 }
-            }
-            let kept = self.earmarks.iter();
-            let kept = kept.filter(|it| it.process == id && it.until_ns > replicated_ns);
-            let waiting = process.deferred.values().filter_map(|request| match request {
-                DeferredRequest::Reserve { call, .. } => Some(&load.calls[*call]),
-                DeferredRequest::Check { .. } => None,
-            });
-            let waiting = waiting.map(|call| (call.key, call.estimate));
-            for (key, units) in kept.map(|it| (it.key, it.units)).chain(waiting) {
-                self.keys[key].presumed_units += units;
             }
         }
         self.handle_fault(now_ns);
@@ -224,8 +179,8 @@ impl GatewayJudge {
 
     /// The units that `key` must have used once every call has ended.
     fn units_due(&self, key: usize) -> RangeInclusive<i128> {
-        let JudgedKey { base_units, presumed_units, .. } = self.keys[key];
-        let (mut least, mut most) = (base_units, base_units + presumed_units);
+        let JudgedKey { base_units, .. } = self.keys[key];
+        let (mut least, mut most) = (base_units, base_units);
         for cost in self.accounts_of(key).map(|account| account.cost(self.on_expiry)) {
             (least, most) = (least + cost.start(), most + cost.end());
         }

@@ -46,7 +46,7 @@ impl Simulation {
         let degraded_ns = inspector.degraded_ns - key.degraded_ns;
         let overlapped_ns = inspector.overlapped_ns - key.overlapped_ns;
         let above = apart + key.lost + key.truth.on_average(overlapped_ns);
-        let below = apart + key.presumed + key.truth.on_average(SECOND + degraded_ns);
+        let below = apart + key.truth.on_average(SECOND + degraded_ns);
         let what = if most - least > apart {
             "the levels do not converge"
         } else if most > truth + above {

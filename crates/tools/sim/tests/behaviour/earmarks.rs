@@ -45,14 +45,14 @@ fn a_partition_neither_loses_earmarked_units_nor_admits_them_twice() {
 }
 
 #[test]
-fn the_earmarks_of_a_crashed_node_count_as_usage() {
+fn a_crash_loses_only_the_earmarked_units_that_were_spent_and_not_yet_sent() {
     let mut passed = passed(|scenario, at_ns| {
         scenario.script =
             vec![(at_ns, ScriptAction::Crash(0)), (3 * SECOND, ScriptAction::Boot(0, 0))];
     });
     passed.sort_unstable();
     passed.dedup();
-    assert_eq!(passed, [10, 100]);
+    assert_eq!(passed, [100, 190]);
 }
 
 #[test]

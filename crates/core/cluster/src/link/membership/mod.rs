@@ -325,7 +325,7 @@ impl Membership {
         if peer.cursor.incarnation != greeting.incarnation {
             peer.cursor = Cursor { incarnation: greeting.incarnation, next: 0 };
             // The old incarnation can no longer report whether it used its earmarks.
-            cx.limiter.replica().spend_stranded(cx.now_ns, Members::only(index));
+            cx.limiter.replica().free_stranded(cx.now_ns, Members::only(index));
         }
         cx.counts.links += 1;
         cx.outbox.event(ClusterEvent::Linked { peer: greeting.node.clone() });

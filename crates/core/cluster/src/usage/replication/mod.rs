@@ -220,7 +220,7 @@ impl Replication {
     ) {
         self.remove_links(removed);
         self.missed_by = self.missed_by.minus(removed);
-        cx.limiter.replica().spend_stranded(cx.now_ns, removed);
+        cx.limiter.replica().free_stranded(cx.now_ns, removed);
         cx.limiter.replica().resize(cx.now_ns, &members.view());
         self.free_acknowledged(cx, members);
     }

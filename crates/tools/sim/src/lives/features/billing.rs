@@ -117,7 +117,6 @@ impl BilledCustomer {
         }
         let cost = client.driver.rng.between(1, 5).cast_signed();
         let reply = client.decide(&self.key.check(cost));
-        self.key.handle_reply(client.now_ns(), reply, cost);
         let days_left = reply.reset_ns.div_ceil(DAY_NS);
         client.driver.narrate(client.node, || {
             format!("{}: {} left for {days_left} days", self.key, reply.remaining)
@@ -146,8 +145,6 @@ impl BilledCustomer {
         if !is_past {
             self.starts_before_midnight = starts(driver);
         }
-        let now = if is_past { Admitted::AfterMidnight } else { Admitted::BeforeMidnight };
-        self.key.follow_set_aside(driver, self.account(now));
         // A folder from before the last judgement may be the only one that is left.
         if self.judged.is_some_and(|mark| !driver.oracle.is_sure(mark)) {
             self.periods.append(&mut self.earlier_periods);

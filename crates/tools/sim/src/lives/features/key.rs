@@ -6,7 +6,6 @@ use std::ops::RangeInclusive;
 use limiter::{Op, Reason, Request};
 
 use super::file::{KEYS, LIMITS, LimitEntry, Size, limit_name};
-use crate::clock::{MS, SECOND};
 use crate::lives::client::{LifeClient, Reply};
 use crate::lives::drive::LifeDriver;
 use crate::lives::oracle::AnswerId;
@@ -15,29 +14,18 @@ use crate::process::KeyRequest;
 /// The oracle has this many accounts for each key. The first has its usage.
 const ACCOUNTS_PER_KEY: usize = 3;
 pub(super) const ACCOUNTS: usize = LIMITS * KEYS * ACCOUNTS_PER_KEY;
-/// A node sets units aside for a retry for two seconds at most. Its peers learn of their end from its
-/// next sync round, which may take 200 ms to come and 25 ms to arrive.
-const SET_ASIDE_NS: u64 = 2 * SECOND + 225 * MS;
 
 pub(super) struct FeatureKey {
     limit: usize,
     pub(super) index: usize,
     request: KeyRequest,
-    /// The time and the cost of each recent denial with the reason `share`.
-    set_aside: Vec<(u64, i64)>,
     /// Whether the key has met one of the cases that `cluster.md` excepts from "all nodes agree".
     pub(super) may_differ: bool,
 }
 
 impl FeatureKey {
     pub(super) fn new(limit: usize, index: usize) -> Self {
-        Self {
-            limit,
-            index,
-            request: KeyRequest::new(limit, index),
-            set_aside: Vec::new(),
-            may_differ: false,
-        }
+        Self { limit, index, request: KeyRequest::new(limit, index), may_differ: false }
     }
 
     pub(super) fn account(&self) -> usize {
@@ -80,27 +68,6 @@ impl FeatureKey {
         client.driver.tally.returns += u64::from(units < 0);
         client.driver.narrate(client.node, || format!("{self}: {units:+}"));
         client.driver.oracle.answered(now_ns, (client.node, account), units)
-    }
-
-    /// Notes the `reply` to a check of `cost` units, which the node may have set aside.
-    pub(super) fn handle_reply(&mut self, now_ns: u64, reply: Reply, cost: i64) {
-        if reply.reason == Reason::Share {
-            self.set_aside.push((now_ns, cost));
-        }
-    }
-
-    /// `accuracy.md`: if "a member is lost while it has units set aside", they may count as used.
-    pub(super) fn follow_set_aside(&mut self, driver: &mut LifeDriver, account: usize) {
-        let now_ns = driver.simulation.now_ns;
-        self.set_aside.retain(|(denied_ns, _)| now_ns <= denied_ns + SET_ASIDE_NS);
-        if driver.is_whole {
-            return;
-        }
-        for (_, units) in self.set_aside.drain(..) {
-            let answer = driver.oracle.announced(now_ns, account, units);
-            driver.oracle.doubt(answer);
-            self.may_differ = true;
-        }
     }
 
     /// Judges a `reply` at any time: a node never forgets the `least` usage that it surely has.

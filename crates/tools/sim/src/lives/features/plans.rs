@@ -49,7 +49,6 @@ impl PlanCustomer {
 
     fn check(&mut self, client: &mut LifeClient<'_>, cost: i64) {
         let reply = client.decide(&self.key.check(cost));
-        self.key.handle_reply(client.now_ns(), reply, cost);
         if reply.is_allowed() {
             self.key.count(client, cost);
         }
@@ -62,7 +61,6 @@ impl PlanCustomer {
     /// Puts in doubt what the manual does not promise while hosts have the brief quota.
     pub(super) fn follow(&mut self, driver: &mut LifeDriver) {
         let account = self.key.account();
-        self.key.follow_set_aside(driver, account);
         let mut nodes = 0..driver.hosts.len();
         let has_size = |size| nodes.clone().any(|node| self.key.size(driver, node) == size);
         let is_brief = has_size(BRIEF);
