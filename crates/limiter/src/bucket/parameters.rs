@@ -235,7 +235,7 @@ impl Parameters {
 
     /// How many of `units` a token or leaky bucket has not refilled at `now_ns`, rounded up. `when`
     /// is the time at which it has refilled them all.
-    pub(super) fn unrefilled(&self, units: u64, when: When, now_ns: u64) -> u64 {
+    pub(crate) fn unrefilled(&self, units: u64, when: When, now_ns: u64) -> u64 {
         let When::At { ns } = when else { return 0 };
         let ticks = self.algorithm.flow(ns.saturating_sub(now_ns));
         u64::try_from(ticks.div_ceil(self.per_unit.into())).map_or(units, |left| left.min(units))

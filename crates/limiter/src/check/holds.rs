@@ -50,8 +50,8 @@ pub(crate) fn protect(
     let matches = checks.iter().filter(|it| it.committed > 0).map(|it| it.matched);
     let mut needy = matches.filter(|it| it.rule.evicts || it.rule.lockout.is_some()).peekable();
     needy.peek()?;
-    let holds = needy.filter_map(|it| Some((it.hash?, it.cost)));
-    Some(request.state.store.reserved.protect(request.shards[0].now.ns, holds))
+    let holds = needy.filter_map(|it| Some((it.hash?, it.cost, When::Untimed)));
+    Some(request.state.store.reserved.protect(None, Some(request.shards[0].now.ns), holds))
 }
 
 /// Returns up to `units` of `hold`. The result says how many, and is due to the witness.

@@ -7,6 +7,7 @@ use super::intent::{Intent, RuleMatch};
 use super::rule_check::{LockedRequest, RuleCheck};
 use crate::counters::LimiterEvent;
 use crate::model::{BucketId, Op, Spend, SpendKind};
+use crate::operator::end_returns;
 use crate::store::{LockedShard, LockedShards, StalePlan};
 
 type RuleChecks<'p> = SmallVec<[RuleCheck<'p>; 4]>;
@@ -76,6 +77,13 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let evicted = shards.as_ref().iter().map(|shard| shard.evicted).sum();
         drop(shards);
         self.state.counters.add(LimiterEvent::Evicted, evicted);
+        if op == Op::Reset {
+            for RuleMatch { rule, hash, .. } in rule_checks.iter().map(|it| it.matched) {
+                let Some(hash) = hash.filter(|_| !rule.has_slots()) else { continue };
+                let ledger = &mut self.state.ledger.lock();
+                end_returns(self.state, ledger, self.now_ns, hash, rule.is_per_node);
+            }
+        }
         let Some(witness) = &self.state.witness else { return };
         let kind = match op {
             Op::Check | Op::Peek => SpendKind::Check,

@@ -49,7 +49,7 @@ pub(crate) struct LedgerEntry {
     pub(crate) is_secondhand: bool,
     /// The entry's time in `open` or `ended`, once it has been there.
     place_ns: Option<u64>,
-    /// Keeps eviction and lockouts from its buckets while it is open.
+    /// Lists its holds until it is settled.
     guard: Option<ReservedGuard>,
 }
 
@@ -71,7 +71,8 @@ impl LedgerEntry {
     pub(crate) fn blank(id: ReservationId, stage: BookingStage, at_ns: u64) -> Box<Self> {
         let booking = Booking { stage, ..Booking::default() };
         let expiry = ReservationExpiry { at_ns, ..ReservationExpiry::default() };
-        Self::new(ReservationRecord { id, booking, expiry, closing: None, amendments: [].into() })
+        let (amendments, reset) = Default::default();
+        Self::new(ReservationRecord { id, booking, expiry, closing: None, amendments, reset })
     }
 }
 
@@ -150,15 +151,40 @@ impl LedgerTable {
             (false, Some(place_ns)) => change.map_or(place_ns, |_| now_ns),
         };
         entry.place_ns = Some(place_ns);
-        let holds = entry.record.booking.holds.iter().map(|hold| (hold.hash, hold.granted));
-        let guard = entry.guard.take();
-        entry.guard =
-            is_open.then(|| guard.unwrap_or_else(|| self.reserved.protect(now_ns, holds)));
+        self.list_holds(now_ns, &mut entry);
         if is_open { &mut self.open } else { &mut self.ended }.insert((place_ns, id));
         self.entries.insert(id, entry);
         // Two for one, so that a surplus shrinks.
         self.evict();
         self.evict();
+    }
+
+    fn list_holds(&self, now_ns: u64, LedgerEntry { record, guard, .. }: &mut LedgerEntry) {
+        let since_ns = record.is_open().then_some(now_ns);
+        let is_listed = record.is_open() || record.booking.stage == BookingStage::Expired;
+        guard.take_if(|it| !is_listed || it.since_ns.is_some() != record.is_open());
+        let holds = record.booking.holds.iter().map(|it| (it.hash, it.granted, it.when));
+        for (hash, ..) in holds.clone().filter(|_| record.is_open()) {
+            self.reserved.expiries.record(hash, record.expiry.at_ns);
+        }
+        if is_listed {
+            guard.get_or_insert_with(|| self.reserved.protect(Some(record.id), since_ns, holds));
+        }
+    }
+
+    /// Notes that a reset has cleared the bucket `hash`, so that no known reservation returns units to
+    /// it. If it `is_per_node`, the other keepers have buckets of their own. Returns whether a record
+    /// has changed.
+    pub(crate) fn note_reset(&mut self, now_ns: u64, hash: u64, is_per_node: bool) -> bool {
+        let mut has_any = false;
+        for id in self.reserved.holders(hash) {
+            let Some(mut entry) = self.take(now_ns, id) else { continue };
+            let is_here = !is_per_node || entry.record.booking.keeper == self.keeper();
+            let has_changed = is_here && entry.record.add_reset(&[hash]);
+            self.put(now_ns, entry, has_changed.then_some(ChangeOrigin::Here));
+            has_any |= has_changed;
+        }
+        has_any
     }
 
     /// Forgets the oldest ended reservation if there are too many. A reader that never learns of

@@ -27,9 +27,19 @@ pub struct ReservationRecord {
     /// The changes of all its keepers that another booking can overrule, in the order of their
     /// keys.
     pub amendments: Box<[Amendment]>,
+    /// The hashes of the holds whose units a reset has already cleared. They return nothing.
+    pub reset: Box<[u64]>,
 }
 
 impl ReservationRecord {
+    /// Adds those `hashes` to [`Self::reset`] that name a hold. Returns whether any was new.
+    pub(crate) fn add_reset(&mut self, hashes: &[u64]) -> bool {
+        let held = self.booking.holds.iter().map(|hold| hold.hash);
+        let all = held.filter(|it| hashes.contains(it) || self.reset.contains(it)).collect();
+        let known = std::mem::replace(&mut self.reset, all);
+        self.reset.iter().any(|it| !known.contains(it))
+    }
+
     /// Returns the holds of the booking and of the amendments.
     pub fn holds_mut(&mut self) -> impl Iterator<Item = &mut BucketHold> {
         self.booking.holds.iter_mut().chain(self.amendments.iter_mut().map(|it| &mut it.hold))

@@ -3,7 +3,7 @@
 //! The store has only hashes. Those of a key's bucket and of its steps differ in a few known bits, so
 //! any step leads to the others. The resets replicate like those of single keys.
 
-use super::grant::{grant_to, tell_witness};
+use super::grant::{end_returns, grant_to, tell_witness};
 use crate::model::{
     BucketId, LOCKOUT_STEPS_MAX, OperationError, RuleNumber, STEP_BITS, STEP_SHIFT, step_stem,
 };
@@ -108,6 +108,10 @@ fn reset(
         if units > 0 && !is_step(&id) {
             tell_witness(state, now_ns, id, units);
         }
+    }
+    // The bucket of an exact limit is not in the store, so only its possible hashes are known.
+    for hash in key.possible_hashes() {
+        end_returns(state, &mut state.ledger.lock(), now_ns, hash, false);
     }
     Ok(())
 }

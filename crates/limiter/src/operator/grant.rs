@@ -1,6 +1,7 @@
 //! Returns units to the buckets of a key.
 
 use crate::bucket::{Spent, saturated};
+use crate::ledger::LedgerTable;
 use crate::model::{BucketId, Op, Operated, OperationError, Request, Spend, SpendKind};
 use crate::plan::{Matched, Rule};
 use crate::reactions;
@@ -36,9 +37,15 @@ pub(super) fn grant(
         }
         // Without a value that the rule's key needs, the command names none of its buckets.
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
+        // Under this lock, no settlement comes between a reset and the end of the returns.
+        let ledger = (units == u64::MAX).then(|| state.ledger.lock());
         let mut shard = plan.lock(now_ns, hash);
         grant.clear_lockout(&mut shard, rule, hash)?;
+        let changed = grant.operated.changed;
         grant.return_units(shard, rule, hash);
+        if let Some(mut ledger) = ledger.filter(|_| grant.operated.changed > changed) {
+            end_returns(state, &mut ledger, now_ns, hash, rule.is_per_node);
+        }
     }
     grant.finish(limit.is_some())
 }
@@ -139,6 +146,22 @@ pub(super) fn grant_to(
         }
         Ok(granted.max(freed))
     })
+}
+
+/// Keeps the reservations in the bucket `hash` from returning what a reset has just cleared, which would
+/// cancel later usage. No shard may be locked.
+pub(crate) fn end_returns(
+    state: &LimiterState,
+    ledger: &mut LedgerTable,
+    now_ns: u64,
+    hash: u64,
+    is_per_node: bool,
+) {
+    if ledger.note_reset(now_ns, hash, is_per_node)
+        && let Some(sync) = &state.sync
+    {
+        sync.flushes.request_early();
+    }
 }
 
 /// Reports granted `units` to the audit. No shard may be locked.

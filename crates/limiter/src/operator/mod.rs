@@ -15,6 +15,7 @@ pub use command::{
     Banned, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, Overridden,
 };
 pub(crate) use commands::ActiveCommands;
+pub(crate) use grant::end_returns;
 pub(crate) use quota::set_quota;
 
 /// Applies `operation`, and appends to `granted` each bucket to which it returned units.

@@ -96,7 +96,9 @@ impl<'a> Bookkeeper<'a> {
                 }
                 _ => 0,
             };
-            let change = self.set_charge(ledger, returner, rule, hold, cost);
+            let when = self.return_time(record, rule, hold, cost);
+            let change =
+                self.set_charge(ledger, returner, rule, &BucketHold { when, ..hold.clone() }, cost);
             changes.extend(change.filter(|_| record.booking.takeovers() > 0));
             if self.lockout_rule(hold).is_some() {
                 let is_charged = cost >= hold.granted;
@@ -120,12 +122,15 @@ impl<'a> Bookkeeper<'a> {
         let mut changes = Vec::new();
         let is_connected =
             self.state.sync.as_ref().is_none_or(|it| it.conditions.is_connected(self.now_ns));
-        for (rule, hold) in self.with_rules(&mut record.booking.holds) {
+        let mut holds = std::mem::take(&mut record.booking.holds);
+        for (rule, hold) in self.with_rules(&mut holds) {
             if rule.has_slots() || (is_connected && rule.on_expiry() == OnExpiry::Return) {
+                hold.when = self.return_time(record, rule, hold, 0);
                 changes.extend(self.set_charge(ledger, returner, rule, hold, 0));
                 hold.is_charged = false;
             }
         }
+        record.booking.holds = holds;
         record.booking.stage = BookingStage::Expired;
         note_changes(ledger, record, changes);
         !self.has_units_to_return(record)
@@ -157,6 +162,34 @@ impl<'a> Bookkeeper<'a> {
                 ReservationExpiry { version, at_ns: expiry.at_ns.min(latest_ns), ttl_ns: max_ns };
         }
         booking.renewed = expiry.version;
+    }
+
+    /// The time by which a bucket judges how many units of `hold` it takes back, if they `cost` less.
+    ///
+    /// A level takes back what it has not refilled. That would cost a long call its estimate, so an open
+    /// reservation also returns refilled units, as far as they fit into one burst beside those of the
+    /// key's other open reservations. In whatever order they end, they thus free at most one burst.
+    fn return_time(
+        self,
+        record: &ReservationRecord,
+        rule: &Rule,
+        hold: &BucketHold,
+        cost: u64,
+    ) -> When {
+        if record.reset.contains(&hold.hash) {
+            return When::Untimed;
+        }
+        let may_exceed = record.is_open() && cost < hold.granted && hold.overflow_weight == 0;
+        let (When::At { ns }, true) = (hold.when, may_exceed) else { return hold.when };
+        let id = BucketId { rule_number: rule.rule_number, hash: hold.hash };
+        let shard = self.plan.lock(self.now_ns, id.hash);
+        let Some(level) = shard.parameters_of(id).filter(|it| it.level().is_some()) else {
+            return hold.when;
+        };
+        let unrefilled = |units, when| level.unrefilled(units, when, self.now_ns);
+        let refilled = self.state.store.reserved.refilled(id.hash, unrefilled);
+        let most = hold.granted.saturating_add(level.capacity()).saturating_sub(refilled);
+        When::At { ns: ns.max(self.now_ns.saturating_add(level.refill_ns(most))) }
     }
 
     /// Debits or returns the difference between `cost` and what `hold` is charged. Returns the

@@ -70,7 +70,7 @@ impl ReservationRecord {
     /// Takes over what `other` knows better. The expiry, the closing, the booking and the amendments
     /// each have their own order, so the result can have some from either copy.
     ///
-    /// Returns whether it has taken any of those four.
+    /// Returns whether it has taken any of those four, or has learnt of a reset.
     pub(super) fn merge(&mut self, other: Self) -> bool {
         let booking_order = other.progress().cmp(&self.progress());
         let latest_progress = self.progress().max(other.progress());
@@ -87,7 +87,7 @@ impl ReservationRecord {
             }
             Ordering::Less => {}
         }
-        let is_amended = self.amend(other.amendments.into_vec());
+        let is_amended = self.amend(other.amendments.into_vec()) | self.add_reset(&other.reset);
         debug_assert_eq!(
             (self.progress(), self.expiry.version),
             (latest_progress, latest_version),

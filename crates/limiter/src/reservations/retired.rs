@@ -40,6 +40,7 @@ impl Bookkeeper<'_> {
             };
             let charged = if hold.is_charged { hold.granted } else { 0 };
             let units = saturated(i128::from(cost) - i128::from(charged));
+            let units = if record.reset.contains(&hold.hash) { units.max(0) } else { units };
             self.plan.lock(self.now_ns, hold.hash).add_retired(hold.hash, units, hold.when);
         }
     }

@@ -5,12 +5,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use limiter::internals::{
-    BucketOwner, ExactTable, ExactUsage, LateGrants, LeaderTime, Members, ShareConfig, Take,
-    TakeClock, TakeNote, TakeOp, View, ViewMember,
+    BucketOwner, ExactTable, ExactUsage, LateGrants, LeaderTime, Members, ReserveAnswer,
+    ShareConfig, Take, TakeClock, TakeNote, TakeOp, View, ViewMember,
 };
 use limiter::{
-    Answer, Calendar, CalendarSpan, Limit, Limiter, Lockout, Op, Plan, Quota, Reason, Request,
-    StoreConfig, Ticket, Unmatched, Verdict, WhenFull, WhenIsolated, Window,
+    Answer, Calendar, CalendarSpan, Limit, Limiter, Lockout, Op, Operation, Plan, Quota, Reason,
+    Request, ReservationId, ReserveOptions, Settlement, StoreConfig, Ticket, Unmatched, Verdict,
+    WhenFull, WhenIsolated, Window,
 };
 use proptest::prelude::*;
 
@@ -433,5 +434,36 @@ fn a_standalone_node_without_room_denies_whatever_when_full_says() {
         let alone = Limiter::new(plan(&mixed()[..1]), store);
         let reason = |key| alone.decide(START, &Request::check(b"/", key)).unwrap().verdict.reason;
         assert_eq!([reason(b"alice"), reason(b"bob")], [Reason::Ok, Reason::Full]);
+    }
+}
+
+fn reserve(leader: &mut Leader, member: &Limiter, request: Request<'_>) -> ReservationId {
+    let options = ReserveOptions::default().with_ttl(Duration::from_hours(1));
+    let answer = member.check_reserve(START, &[request], &options, true).unwrap();
+    let ReserveAnswer::Deferred(ticket) = answer else { panic!("the leader decides") };
+    leader.serve_at(member, START);
+    let ReserveAnswer::Decided(reserved) = member.retry_reserve(START, ticket, true) else {
+        panic!("the leader has answered");
+    };
+    reserved.reservation.unwrap().id
+}
+
+#[test]
+fn a_release_returns_refilled_units_but_none_that_a_reset_has_cleared() {
+    for (is_reset, left) in [(false, 1_000), (true, 600)] {
+        let (member, mut leader) =
+            (member(&[exact(bucket(1_000, 1_000, SECOND))]), Leader::default());
+        let request = |cost| Request::check(b"/", b"alice").with_cost(cost);
+        let id = reserve(&mut leader, &member, request(500));
+        let later = START + 60 * SECOND;
+        if is_reset {
+            // The bucket is full again, so the leader's part of the reset would change nothing.
+            member.operate(later, &Operation::Reset { request: request(1), limit: None }).unwrap();
+        }
+        assert!(leader.decide(&member, later, &request(400)).allowed);
+        member.settle_reservation(later, id, &Settlement::Release).unwrap();
+        leader.serve_at(&member, later);
+        let peek = request(1).with_op(Op::Peek);
+        assert_eq!(leader.decide(&member, later, &peek).remaining, Some(left));
     }
 }

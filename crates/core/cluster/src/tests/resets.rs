@@ -1,8 +1,9 @@
 //! Resets, and usage that arrives late.
 
-use limiter::{Limit, Operation, OperationError, Quota, Rate, Request, Window};
+use limiter::{Limit, Operation, OperationError, Quota, Rate, Request, ReserveOptions, Window};
 
 use super::network::{Network, config};
+use super::reservations::release;
 use crate::config::{MS, SECOND};
 use crate::{NodeSettings, PeerState, Readiness};
 
@@ -255,4 +256,32 @@ fn a_starting_node_refuses_a_reset() {
     let request = Request::check(b"", b"alice");
     let other = Operation::Reset { request, limit: Some("other") };
     assert_eq!(net.operate("a", &other), Err(OperationError::NoLimit));
+}
+
+/// A keeper that has restarted meanwhile learns of the reset with the record.
+#[test]
+fn a_release_after_a_reset_at_another_member_cancels_no_later_usage() {
+    for quota in quotas() {
+        for is_restarted in [false, true] {
+            let mut net = formed(&quota);
+            let (now_ns, requests) = (net.now_ns, [Request::check(b"", b"alice").with_cost(20)]);
+            let reserved =
+                net.node("a").limiter.reserve(now_ns, &requests, &ReserveOptions::default());
+            let id = reserved.unwrap().reservation.unwrap().id;
+            net.run(SECOND);
+            assert_eq!(net.reset("b", b"alice"), 20);
+            net.run(10 * MS);
+            if is_restarted {
+                net.crash("a");
+                net.start("a", config("a", 3), vec![Limit::new("l", quota.clone())]);
+                net.run(5 * SECOND);
+            }
+            net.spend_all("c", 30);
+            net.run(SECOND);
+            release(&mut net, "c", id);
+            net.run(SECOND);
+            assert_eq!(net.node("a").limiter.reservation_counts().open, 0);
+            assert_eq!(left(&net), [70; 3], "{quota:?}");
+        }
+    }
 }

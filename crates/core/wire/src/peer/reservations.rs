@@ -109,11 +109,11 @@ pub fn write_ledger_step(
 
 /// An upper bound on the size of an entry. A hold has at most 77 bytes, and an amendment 18 more.
 fn bytes_max(record: &ReservationRecord) -> usize {
-    160 + 77 * record.booking.holds.len() + 95 * record.amendments.len()
+    162 + 77 * record.booking.holds.len() + 95 * record.amendments.len() + 8 * record.reset.len()
 }
 
 fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
-    let ReservationRecord { id, booking, expiry, closing, amendments } = record;
+    let ReservationRecord { id, booking, expiry, closing, amendments, reset } = record;
     out.extend_from_slice(&id.to_bytes());
     out.push(booking.stage as u8);
     out.extend_from_slice(&booking.keeper.to_le_bytes());
@@ -135,7 +135,7 @@ fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
     }
     varint::append(out, booking.holds.len() as u64);
     booking.holds.iter().for_each(|hold| append_hold(out, now_ns, hold));
-    if booking.returner != 0 || !amendments.is_empty() {
+    if booking.returner != 0 || !amendments.is_empty() || !reset.is_empty() {
         out.extend_from_slice(&booking.returner.to_le_bytes());
         varint::append(out, amendments.len() as u64);
         for Amendment { keeper, is_settlement, step, author, hold } in amendments {
@@ -143,6 +143,10 @@ fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
             out.extend([keeper, author].into_iter().flat_map(|member| member.to_le_bytes()));
             append_hold(out, now_ns, hold);
         }
+    }
+    if !reset.is_empty() {
+        varint::append(out, reset.len() as u64);
+        out.extend(reset.iter().flat_map(|hash| hash.to_le_bytes()));
     }
 }
 
@@ -218,7 +222,10 @@ fn read_record(entry: &mut ByteReader<'_>) -> Option<ReservationRecord> {
     let count = if entry.len() > 0 { varint::read(entry)? } else { 0 };
     let count = Some(count).filter(|count| *count <= AMENDMENTS_MAX as u64)?;
     let amendments = (0..count).map(|_| read_amendment(entry)).collect::<Option<_>>()?;
-    Some(ReservationRecord { id, booking, expiry, closing, amendments })
+    let count = if entry.len() > 0 { varint::read(entry)? } else { 0 };
+    let count = Some(count).filter(|count| *count <= HOLDS_MAX as u64)?;
+    let reset = (0..count).map(|_| entry.u64()).collect::<Option<_>>()?;
+    Some(ReservationRecord { id, booking, expiry, closing, amendments, reset })
 }
 
 fn read_amendment(entry: &mut ByteReader<'_>) -> Option<Amendment> {

@@ -39,6 +39,7 @@ fn record(now_ns: u64) -> ReservationRecord {
         expiry: ReservationExpiry { version: 0, at_ns: now_ns + 20 * SECOND, ttl_ns: 30 * SECOND },
         closing: Some(Closing::Commit([(9, 400)].into())),
         amendments: Box::default(),
+        reset: Box::default(),
     }
 }
 
@@ -75,6 +76,13 @@ fn amendments_are_dated_like_holds_and_bounded() {
 }
 
 #[test]
+fn the_holds_that_were_reset_follow_all_other_fields_and_are_bounded() {
+    let reset = |count| [ReservationRecord { reset: vec![2; count].into(), ..record(NOW_NS) }];
+    assert_eq!(read(&written(&reset(1)).0, NOW_NS), reset(1));
+    assert_eq!(fault(&written(&reset(HOLDS_MAX + 1)).0), PeerFrameError::Malformed(0x0a));
+}
+
+#[test]
 fn the_largest_records_fill_several_frames() {
     let mut largest = record(NOW_NS);
     let rate = Rate { count: u64::MAX, period_ns: u64::MAX };
@@ -87,6 +95,7 @@ fn the_largest_records_fill_several_frames() {
     largest.booking.holds = vec![hold.clone(); HOLDS_MAX].into();
     let amendment = Amendment { keeper: 7, is_settlement: true, step: 0, author: 7, hold };
     largest.amendments = vec![amendment; AMENDMENTS_MAX].into();
+    largest.reset = vec![2; HOLDS_MAX].into();
     largest.closing = Some(Closing::Commit([(1, u64::MAX); 4].into()));
     let records = vec![largest; 20];
     let (frame, count) = written(&records);

@@ -89,6 +89,7 @@ mod tests {
             expiry: ReservationExpiry::default(),
             closing: None,
             amendments: Box::default(),
+            reset: Box::default(),
         };
         assert_eq!(Returner::of(&record, 0).mark_ns, record.forgotten_ns());
         record.booking.count_takeover();

@@ -104,10 +104,9 @@ fn each_limit_charges_or_returns_an_expired_estimate_and_a_late_commit_corrects_
 }
 
 #[test]
-fn units_that_have_come_back_are_not_returned_again() {
+fn units_that_have_left_a_window_or_log_are_not_returned_again() {
     let minute = 60 * SECOND;
     for quota in [
-        bucket(1_000, 1_000, minute),
         Quota::FixedWindow { limit: 1_000, window: Window::Period(minute) },
         Quota::SlidingWindow { limit: 1_000, period_ns: minute },
         Quota::SlidingLog { limit: 1_000, period_ns: minute },
@@ -139,8 +138,6 @@ fn a_release_returns_units_to_the_time_that_counted_them() {
     assert_eq!(left_after_release(sliding, START + minute + half), [700, 700]);
     let log = Quota::SlidingLog { limit: 1_000, period_ns: minute };
     assert_eq!(left_after_release(log, START + half), [700, 700]);
-    // Half of the 600 units have refilled, so the release returns the other half.
-    assert_eq!(left_after_release(bucket(1_000, 600, minute), START + half), [700, 1_000]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod costs;
 mod ledger;
+mod returns;
 mod slots;
 
 use std::time::Duration;

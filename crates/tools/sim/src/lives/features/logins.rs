@@ -15,6 +15,8 @@ pub(super) const FAILED_STATUS: u16 = 401;
 /// The time to live of a reservation that nobody will settle. The others outlast the life.
 const ABANDONED_NS: u64 = SECOND;
 const SETTLED_TTL_NS: u64 = 3_600 * SECOND;
+/// In a whole cluster, a record reaches every node within a sync round and its transit.
+const LAG_NS: u64 = 250 * MS;
 /// The first key of each limit knows its password, and makes at most this many typos. The second
 /// one often fails, and the others always do.
 const TYPOS_MAX: i64 = FEW_TRIES.units - 1;
@@ -56,6 +58,8 @@ struct Call {
     ends_ns: u64,
     succeeds: bool,
     end: CallEnd,
+    /// When a node that surely knew of the call has reset its key.
+    reset_ns: Option<u64>,
 }
 
 /// A commit or release that may not have reached all nodes.
@@ -118,7 +122,7 @@ impl LoginCaller {
         let succeeds = self.draw_success(client.driver);
         let began_ns = client.now_ns();
         let ends_ns = began_ns + client.driver.rng.one_of(&[0, 40, 400, 1_600]) * MS;
-        let call = |ends_ns, end| Call { began_ns, ends_ns, succeeds, end };
+        let call = |ends_ns, end| Call { began_ns, ends_ns, succeeds, end, reset_ns: None };
         // These limits would count an attempt that succeeds, too.
         let is_peek = succeeds && matches!(self.kind, LoginKind::Checks | LoginKind::Refusals);
         let reply = match self.kind {
@@ -142,7 +146,6 @@ impl LoginCaller {
             }
         };
         if !is_peek {
-            self.key.handle_reply(began_ns, reply, 1);
             self.count_attempt(client, reply);
         }
         if !is_peek && reply.reason == Reason::Limit {
@@ -227,11 +230,14 @@ impl LoginCaller {
         let limit = self.key.limit_name();
         client.operate(&Operation::Reset { request: self.key.check(1), limit: Some(&limit) });
         self.blocks.handle_reset(&self.key, client);
+        let now_ns = client.now_ns();
+        for call in self.calls.iter_mut().filter(|it| it.began_ns + LAG_NS <= now_ns) {
+            call.reset_ns.get_or_insert(now_ns);
+        }
     }
 
     /// Ends the calls that are due, and follows what faults do to the usage and the blocks.
     pub(super) fn follow(&mut self, driver: &mut LifeDriver) {
-        self.key.follow_set_aside(driver, self.key.account());
         for call in std::mem::take(&mut self.calls) {
             let is_due = call.ends_ns <= driver.simulation.now_ns;
             match is_due.then(|| driver.any_client()).flatten() {
@@ -288,10 +294,12 @@ impl LoginCaller {
         if !outcome.is_accepted() && driver.lost_ns < call.began_ns {
             driver.violated(&format!("{}: a settlement is {outcome:?}", self.key));
         }
-        // The keeper applies it, whichever node that is.
-        let answer = driver.oracle.announced(now_ns, self.key.account(), -i64::from(call.succeeds));
-        // `reservations.md`: "the key gets back only units that still count against it".
-        if self.returned_ns >= call.began_ns {
+        // The keeper applies it, whichever node that is. After a reset that it knows, it returns nothing.
+        let is_reset = driver.is_whole && call.reset_ns.is_some_and(|ns| ns + LAG_NS <= now_ns);
+        let returned = i64::from(call.succeeds && !is_reset);
+        let answer = driver.oracle.announced(now_ns, self.key.account(), -returned);
+        // A grant may have left nothing to return, and the news of a reset may still be on its way.
+        if self.returned_ns >= call.began_ns && !is_reset {
             driver.oracle.doubt(answer);
             self.key.may_differ = true;
         }
