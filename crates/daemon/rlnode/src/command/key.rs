@@ -435,6 +435,15 @@ fn format_level(detail: &Value) -> String {
     let name = text(detail, "limit_name").unwrap_or_default();
     let number = |name| detail.get(name).and_then(Value::as_u64);
     match (number("remaining"), number("limit"), number("retry_after_ms")) {
+        // Such a denial has read no bucket, so its `remaining` says nothing about the usage.
+        _ if text(detail, "reason") == Some("deny") => {
+            format!(
+                "{name}: denied whatever is left, by `deny` or a missing attribute; see `rlnode why`"
+            )
+        }
+        _ if text(detail, "reason") == Some("full") => {
+            format!("{name}: denied whatever is left, because the memory is full")
+        }
         (Some(left), Some(limit), _) if text(detail, "reason") == Some("isolated") => {
             format!("{name}: {left} of {limit} left while the node is isolated; see `rlnode why`")
         }
@@ -443,5 +452,20 @@ fn format_level(detail: &Value) -> String {
         }
         (Some(left), Some(limit), _) => format!("{name}: {left} of {limit} left"),
         _ => format!("{name}: {}", text(detail, "reason").unwrap_or_default()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A peek without an attribute of the key said that a new customer had nothing left.
+    #[test]
+    fn a_denial_that_has_read_no_bucket_shows_no_level() {
+        let line = |reason| {
+            format_level(&json!({"limit_name": "l", "remaining": 0, "limit": 9, "reason": reason}))
+        };
+        assert_eq!(line("limit"), "l: 0 of 9 left");
+        assert!(["deny", "full"].iter().all(|it| !line(it).contains("0 of 9")));
     }
 }
