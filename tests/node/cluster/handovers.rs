@@ -64,7 +64,8 @@ fn a_restart_gains_an_isolated_member_nothing() {
         let restart = scope.spawn(|| nodes[2].restart());
         wait_until("the new process answers", PATIENCE, || {
             let answer = client.decide(&half);
-            assert_eq!(answer.reason, "limit");
+            assert_eq!(answer.reason, "share");
+            assert!(answer.remaining < Some((BURST / 2).into()), "{answer:?}");
             assert!(answer.retry_after_ms.is_some(), "{answer:?}");
             answer.freshness == "starting" || restart.is_finished()
         });

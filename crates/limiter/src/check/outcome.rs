@@ -6,7 +6,10 @@ use super::intent::{Intent, RuleMatch, RuleOutcome};
 use super::verdicts::verdict;
 use crate::counters::{RuleEvent, Sample};
 use crate::denials::DenialKind;
-use crate::model::{Op, Reason, Verdict};
+use crate::lockout::UNSETTLED_WAIT;
+use crate::model::{Op, Reason, Verdict, Wait};
+use crate::plan::Rule;
+use crate::state::LimiterState;
 
 /// A request that is decided.
 #[derive(Clone, Copy)]
@@ -26,7 +29,15 @@ impl Ending<'_, '_> {
         matched: RuleMatch<'_>,
         outcome: &RuleOutcome,
     ) -> Verdict<'l> {
-        let RuleOutcome { denial, reading, delay, .. } = *outcome;
+        let RuleOutcome { mut denial, reading, delay, .. } = *outcome;
+        if let (Some((Reason::Limit, wait)), Some(hash)) = (&mut denial, matched.hash)
+            && *wait > UNSETTLED_WAIT
+            && (matched.rule.has_slots()
+                || state.store.reserved.expiries.has_any_after(hash, now_ns))
+        {
+            let lacking = matched.cost.saturating_sub(reading.map_or(0, |it| it.remaining));
+            *wait = wait_for_settlements(state, matched.rule, hash, lacking, *wait);
+        }
         if let Some((reason, _)) = denial
             && let Some(hash) = matched.hash
             && !matched.rule.shadow
@@ -72,4 +83,19 @@ impl Ending<'_, '_> {
         }
         None
     }
+}
+
+/// Shortens the `wait` of a denial if open reservations hold the `lacking` units, because each may end
+/// at any moment. They hold every slot. A lockout has done this itself, unless it blocks the key.
+#[cold]
+fn wait_for_settlements(
+    state: &LimiterState,
+    rule: &Rule,
+    hash: u64,
+    lacking: u64,
+    wait: Wait,
+) -> Wait {
+    let is_held =
+        || rule.has_slots() || state.store.reserved.may_have(hash, 0..=u64::MAX, lacking.max(1));
+    if wait != Wait::NEVER && rule.lockout.is_none() && is_held() { UNSETTLED_WAIT } else { wait }
 }

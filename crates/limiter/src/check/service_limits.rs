@@ -186,6 +186,10 @@ fn add<'l>(
         Reason::Limit if own.retry_after != Wait::NEVER => {
             until_available(remaining + 1).min(own.retry_after)
         }
+        // Only a partition quota takes this long, and it refills like a limit.
+        Reason::Share if own.retry_after.to_secs() > Some(1) => {
+            until_available(remaining + 1).min(own.retry_after)
+        }
         _ => own.retry_after,
     };
     // The draft asks that `Retry-After` is never earlier than this time, in whole seconds.

@@ -29,7 +29,7 @@ use crate::store::LockedShard;
 use crate::uplink::Uplink;
 
 /// The wait after a denial that a settlement may lift. It is the shortest that `Retry-After` can name.
-const UNSETTLED_WAIT: Wait = Wait::from_ns(1_000_000_000);
+pub(crate) const UNSETTLED_WAIT: Wait = Wait::from_ns(1_000_000_000);
 /// One call reviews at most this many suspects, because a request may wait for it.
 const REVIEWS_MAX: usize = 256;
 

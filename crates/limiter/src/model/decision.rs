@@ -44,7 +44,8 @@ pub enum Reason {
     Ok = 0,
     /// The limit has too few units left.
     Limit = 1,
-    /// The cluster has units left, but this node's share does not cover the cost yet.
+    /// The cluster has units left, but this node's share does not cover the cost yet, or
+    /// members are missing.
     Share = 2,
     /// The node is isolated and the limit sets `when_isolated = "deny"`.
     Isolated = 3,
@@ -141,7 +142,7 @@ pub struct Verdict<'p> {
     /// The time until the bucket is full again.
     pub reset_after: Wait,
     /// The shortest wait after which the same request would pass, assuming no other requests. It is
-    /// zero if the request is admitted.
+    /// zero if the request is admitted, and at most a second if open reservations hold the units.
     pub retry_after: Wait,
     /// How long the caller must wait before it proceeds with an admitted request.
     pub delay: Wait,
@@ -211,5 +212,11 @@ impl<'p> Decision<'p> {
     /// A decision without details, as a test's stand-in for a limiter would make it.
     pub fn new(verdict: Verdict<'p>, freshness: Freshness) -> Self {
         Self { verdict, freshness, stale_ms: 0, details: Vec::new() }
+    }
+
+    /// Whether a wait for the peers might have avoided this denial. It cannot bring back a missing one.
+    #[doc(hidden)]
+    pub fn lacks_share(&self) -> bool {
+        self.verdict.reason == Reason::Share && self.freshness != Freshness::Split
     }
 }

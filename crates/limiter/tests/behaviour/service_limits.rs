@@ -47,7 +47,8 @@ pub(crate) fn assert_t_is_exact(limiter: &Limiter, sync: impl Fn(u64)) {
         let (verdict, t) = (decision.verdict, limit.more_after.and_then(Wait::to_secs).unwrap());
         let context = format!("call {call}: {limit:?} in {:?}", limiter.plan().rules()[0].quota());
         assert!(verdict.allowed || Some(t) <= verdict.retry_after.to_secs(), "{context}");
-        if (call % 7 == 0 || call % 50 < 4) && verdict.reason != limiter::Reason::Share {
+        let lacks_only_share = !verdict.allowed && limit.remaining > call % 3;
+        if (call % 7 == 0 || call % 50 < 4) && !lacks_only_share {
             now_ns += t * SECOND;
             assert_eq!(left(now_ns - SECOND), limit.remaining, "{context}");
             assert!(left(now_ns) > limit.remaining, "{context}");

@@ -77,7 +77,7 @@ fn the_view_lasts_two_seconds_even_if_the_sync_thread_never_runs() {
     assert!(check(&net, "alice", 30).allowed);
     net.now_ns += 1;
     let denied = check(&net, "bob", 30);
-    assert_eq!((denied.reason, denied.retry_after.to_ns()), (Reason::Limit, 200 * MS));
+    assert_eq!((denied.reason, denied.retry_after.to_ns()), (Reason::Share, 200 * MS));
     assert_eq!(net.spend("e", 1), 0, "her 30 units count against the quota of 20");
 }
 
@@ -126,7 +126,9 @@ fn only_when_late_in_a_whole_cluster_passes_more_than_the_partition_quota() {
         let denied = check(&net, "alice", left);
         assert_eq!((denied.reason, denied.remaining), (Reason::Share, Some(left)));
         assert!(denied.retry_after.to_ns() < SECOND, "{denied:?}");
-        assert_eq!(check(&net, "alice", left + 1).reason, Reason::Limit);
+        let beyond = if missing == 0 { Reason::Limit } else { Reason::Share };
+        assert_eq!(check(&net, "alice", left + 1).reason, beyond);
+        assert_eq!(check(&net, "alice", 81).reason, Reason::Limit);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Failure detection, partitions and resyncs.
 
-use limiter::Freshness;
+use limiter::{Freshness, Limit, Reason, Request};
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
@@ -254,4 +254,26 @@ fn two_nodes_that_formed_apart_exchange_all_usage() {
     net.run(SECOND);
     assert_eq!([net.members("a"), net.members("b")], [(2, 2); 2]);
     assert_eq!([net.remaining("a"), net.remaining("b")], [75; 2]);
+}
+
+/// A customer who had used nothing was denied with the reason `limit`.
+#[test]
+fn only_a_key_that_has_used_the_whole_limit_is_denied_for_the_limit() {
+    for quota in super::resets::quotas() {
+        let mut net = Network::new();
+        for name in ["a", "b", "c"] {
+            net.start(name, config(name, 3), vec![Limit::new("l", quota.clone())]);
+        }
+        net.run(2 * SECOND);
+        net.spend_all("a", 70);
+        net.run(SECOND);
+        net.crash("c");
+        net.run(2 * SECOND);
+        let (now_ns, limiter) = (net.now_ns, &net.node("a").limiter);
+        let reason = |cost| {
+            let request = Request::check(b"", b"alice").with_cost(cost);
+            limiter.decide(now_ns, &request).unwrap().verdict.reason
+        };
+        assert_eq!([30, 31].map(reason), [Reason::Share, Reason::Limit], "{quota:?}");
+    }
 }

@@ -16,7 +16,7 @@ use super::watch::{Presentation, WATCH_HELP};
 use crate::exit::Exit;
 
 const REASONS: [(&str, &str); 5] = [
-    ("share", "the node needed an answer from its peers, and did not have it in time"),
+    ("share", "the key had units left, but the node's peers were missing or answered too late"),
     ("isolated", "the node was cut off from most members, or from the leader of an exact limit"),
     ("full", "the node had no room for another key or reservation"),
     ("invalid", "the request was ambiguous, and did not pass"),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use config::wait::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX};
 use futures_util::future::BoxFuture;
 use limiter::internals::{BucketId, ServiceLimit, TogetherAnswer};
-use limiter::{Answer, Decision, Reason, Request, Ticket};
+use limiter::{Answer, Decision, Request, Ticket};
 
 use super::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use super::waiting::BucketWaiterGuard;
@@ -174,7 +174,7 @@ impl Node {
         wait: Duration,
     ) {
         self.log_denial(listener, decision, key);
-        if decision.verdict.reason == Reason::Share && self.is_short(wait) {
+        if decision.lacks_share() && self.is_short(wait) {
             self.counters().count_short_wait(listener);
         }
     }

@@ -8,7 +8,7 @@ use limiter::internals::{
     ATTRIBUTES_MAX, Ambiguity, CheckedReadings, Objection, Quotas, Readings, ResponsePart,
     WantedReport,
 };
-use limiter::{Answer, Decision, Reason, Request, Wait};
+use limiter::{Answer, Decision, Request, Wait};
 use wire::forwarded::RawRequest;
 use wire::frame::HEADER_VALUES_BYTES_MAX;
 use wire::problem::ABOUT_BLANK;
@@ -47,6 +47,7 @@ pub struct GatewayAnswer<'n> {
     /// The only statuses to report, if the gateway has asked for them. Without any, all are wanted.
     pub report_statuses: Vec<u16>,
     fault: Option<Ambiguity>,
+    lacks_share: bool,
 }
 
 impl GatewayAnswer<'_> {
@@ -57,7 +58,7 @@ impl GatewayAnswer<'_> {
 
     /// Whether the request was denied only because the node's share did not cover it.
     pub fn lacks_share(&self) -> bool {
-        self.reason == Reason::Share.as_str()
+        self.lacks_share
     }
 
     /// The body of a refusal, as `application/problem+json` of under 256 bytes. It leaves the
@@ -196,6 +197,7 @@ impl Node {
             report_needs_bytes: report.needs_bytes,
             report_statuses: report.statuses,
             fault: None,
+            lacks_share: decision.lacks_share(),
         };
         if verdict.allowed {
             // A gateway that reports only some statuses may rightly stay silent for days.
@@ -279,6 +281,7 @@ impl Node {
             report_needs_bytes: false,
             report_statuses: Vec::new(),
             fault: Some(fault),
+            lacks_share: false,
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use super::ReplicatedBucket;
 use crate::bucket::hot::HotState;
+use crate::bucket::local::BucketDenial;
 use crate::bucket::share::{ApartBucket, Share};
+use crate::model::Reason;
 
 impl ReplicatedBucket<'_> {
     /// Whether a check may lower the share of a node that is apart by less than its cost. It first uses up
@@ -10,6 +12,13 @@ impl ReplicatedBucket<'_> {
     pub(crate) fn may_spend_less(&self) -> bool {
         let has_credit = |hot: &HotState| hot.unseen() < 0 || hot.earmarks().is_some();
         self.deduction().ticks < 0 || self.usage.hot.as_ref().is_some_and(has_credit)
+    }
+
+    /// The `denial` of `cost` units as its caller gets it. If the whole limit has them, as far as this node
+    /// knows, the caller is not to blame for the partition quota.
+    pub(crate) fn reported(&self, share: &Share, cost: u64, denial: BucketDenial) -> BucketDenial {
+        let is_reduced = !share.is_whole() && self.level() >= self.parameters.ticks(cost);
+        if denial.0 == Reason::Limit && is_reduced { (Reason::Share, denial.1) } else { denial }
     }
 
     #[cold]

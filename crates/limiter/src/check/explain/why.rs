@@ -168,8 +168,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
                 rule_check.shorten_wait(locked);
                 let name = self.state.names.get(rule.name_at);
                 let delay = rule_check.queue_delay(locked);
-                let verdict =
-                    verdict(name, rule.shadow, rule_check.denial, rule_check.read(locked));
+                let denial = rule_check.denial.map(|it| rule_check.reported(locked, it));
+                let verdict = verdict(name, rule.shadow, denial, rule_check.read(locked));
                 let verdict = Verdict { delay, ..verdict };
                 results.push(TrialResult { rule_number: rule.rule_number, hash, counted, verdict });
             }

@@ -198,9 +198,28 @@ impl<'p> RuleCheck<'p> {
         let is_bystander =
             self.matched.counts_afterwards() && self.denial.is_none() && !intent.is_peek;
         let reading = if is_bystander { None } else { self.read(request) };
+        let denial = self.denial.map(|it| self.reported(request, it));
         self.close(request);
         let is_blocked = matches!(self.counting, Counting::Blocked { .. });
-        RuleOutcome { denial: self.denial, reading, delay, is_blocked }
+        RuleOutcome { denial, reading, delay, is_blocked }
+    }
+
+    /// The `denial` as its caller gets it: a quota that missing members or voters have reduced is a share.
+    #[inline(always)]
+    pub(super) fn reported(
+        &mut self,
+        request: &mut LockedRequest<'_, 'p>,
+        denial: BucketDenial,
+    ) -> BucketDenial {
+        match &self.counting {
+            _ if self.blocked_for != Wait::ZERO || denial.1 == Wait::NEVER => denial,
+            Counting::Replicated(share) => {
+                let bucket = request.shards[self.shard].replicated(&mut self.bucket);
+                bucket.reported(share, self.matched.tested_cost(), denial)
+            }
+            Counting::Mirrored { is_part: true, .. } => (Reason::Share, denial.1),
+            _ => denial,
+        }
     }
 
     /// Records the demand of a decided check in a replicated bucket, unless no share could admit it.

@@ -141,7 +141,7 @@ fn a_partition_gives_each_member_its_overdraft_once() {
         isolate_all(&group);
         assert_eq!(group.passes(0, START, "alice", 10), 8);
         let verdict = group.nodes[0].decide(START, &alice()).unwrap().verdict;
-        assert_eq!((verdict.reason, verdict.retry_after.to_ns()), (Reason::Limit, 500 * MS));
+        assert_eq!((verdict.reason, verdict.retry_after.to_ns()), (Reason::Share, 500 * MS));
         let later = (1..=100).map(|tenth| group.passes(0, START + tenth * 100 * MS, "alice", 10));
         assert_eq!(later.sum::<usize>(), 20, "a fifth of the refill");
     }

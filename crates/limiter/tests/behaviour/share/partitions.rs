@@ -323,7 +323,8 @@ fn assert_waits_are_exact(burst: u64, count: u64, spends: &[(usize, u64)], side:
         }
         let verdict = check(&group.nodes[at], now, "alice");
         sync_within(&group, now, &sides);
-        if verdict.reason == limiter::Reason::Limit && verdict.retry_after != limiter::Wait::NEVER {
+        let is_empty = |it: &limiter::Verdict<'_>| !it.allowed && it.remaining == Some(0);
+        if is_empty(&verdict) && verdict.retry_after != limiter::Wait::NEVER {
             let wait = verdict.retry_after.to_ns();
             // A denial can overload a limit that refills more than a unit in two intervals. The
             // wait then lasts until every node has a unit, which takes at most that much
@@ -336,7 +337,7 @@ fn assert_waits_are_exact(burst: u64, count: u64, spends: &[(usize, u64)], side:
             }
             now += wait;
             let late = check(&group.nodes[at], now, "alice");
-            assert!(late.reason != limiter::Reason::Limit, "{late:?}");
+            assert!(!is_empty(&late), "{late:?}");
             sync_within(&group, now, &sides);
         }
     }
@@ -453,7 +454,7 @@ fn the_wait_of_a_log_is_exact_after_two_partitions_despite_polling() {
     }
     let now = now + 100 * SECOND;
     let denied = check(&group.nodes[0], now, "k");
-    assert_eq!((denied.allowed, denied.reason), (false, limiter::Reason::Limit), "{spent}");
+    assert_eq!((denied.allowed, denied.reason), (false, limiter::Reason::Share), "{spent}");
     let free_at = now + denied.retry_after.to_ns();
     let mut at = now;
     while at < free_at {

@@ -2,7 +2,7 @@
 
 use config::descriptor::{MappedRequest, is_kuadrant_limit};
 use limiter::internals::{ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT};
-use limiter::{Decision, Op, Reason, Request};
+use limiter::{Decision, Freshness, Op, Reason, Request};
 use tonic::Status;
 use wire::path::Paths;
 
@@ -155,7 +155,9 @@ impl DescriptorRequest {
         let verdicts = &decision.details;
         let has_spent = !is_call_denied && verdicts.iter().any(|it| it.allowed);
         // Charging each retry would keep an empty token bucket from ever refilling.
-        let is_retry = self.cost <= 1 && verdicts.iter().any(|it| it.reason == Reason::Limit);
+        let is_split = decision.freshness == Freshness::Split;
+        let is_empty = |reason| reason == Reason::Limit || (is_split && reason == Reason::Share);
+        let is_retry = self.cost <= 1 && verdicts.iter().any(|it| is_empty(it.reason));
         (!has_spent && !is_retry).then(|| self.request().with_op(Op::Debit))
     }
 

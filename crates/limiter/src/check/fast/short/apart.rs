@@ -44,7 +44,9 @@ impl<'p> BucketCheck<'p> {
             if !bucket.has_room(bucket.unreplicated_growth(cost)) || bucket.may_spend_less() {
                 return None;
             }
-            self.decide_by_share(bucket, &mut others)
+            let result = self.decide_by_share(bucket, &mut others)?;
+            let denial = result.denial.map(|it| bucket.reported(&bucket.share(), cost, it));
+            Some(BucketResult { denial, ..result })
         })?
     }
 

@@ -16,7 +16,7 @@ use arrayvec::ArrayVec;
 use config::Right;
 use futures_util::future::join_all;
 use limiter::internals::{BATCH_MAX, ServiceLimit};
-use limiter::{Decision, Op, Reason, Request};
+use limiter::{Decision, Op, Request};
 use wire::{
     ERROR_BYTES, ErrorCode, FRAME_BYTES_MAX, FrameError, PausedReply, ReplyExtra, ReplyWriter,
     RequestFrame, Status,
@@ -359,7 +359,7 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
     ) {
         if !self.origin.may_defer
             && max_wait_us != Some(0)
-            && decision.verdict.reason == Reason::Share
+            && decision.lacks_share()
             && CheckOutcome::new(request, decision) == CheckOutcome::Denied
         {
             self.node.counters().count_fault(self.origin.listener, ListenerFault::DeferralLimit);

@@ -2,7 +2,7 @@
 
 use std::slice;
 
-use limiter::{Reason, Request, ReserveOptions};
+use limiter::{Request, ReserveOptions};
 use wire::{ReplyExtra, RequestRecord, ReservationCall};
 
 use super::answer::{RecordAnswer, RecordSubmission, SavedRequest};
@@ -58,7 +58,7 @@ impl<'n> FrameResponder<'n, '_> {
         if !may_defer
             && max_wait_us != Some(0)
             && let Submission::Decided(reserved) = &submitted
-            && reserved.decision.verdict.reason == Reason::Share
+            && reserved.decision.lacks_share()
         {
             node.counters().count_fault(listener, ListenerFault::DeferralLimit);
         }
