@@ -267,7 +267,9 @@ Counts are estimated under load, so `true count` can be a range.
         assert_eq!(format_top(&top, ShownKeys::First(10)), want);
 
         top.limits[0].denials.keys[1].reason = "share".into();
-        assert!(format_top(&top, ShownKeys::First(2)).contains("\n\n`share`: the node needed"));
+        assert!(
+            format_top(&top, ShownKeys::First(2)).contains("\n\n`share`: the key had units left")
+        );
         assert!(!format_top(&top, ShownKeys::First(1)).contains("share"));
     }
 }

@@ -212,12 +212,14 @@ impl<'p> RuleCheck<'p> {
         denial: BucketDenial,
     ) -> BucketDenial {
         match &self.counting {
-            _ if self.blocked_for != Wait::ZERO || denial.1 == Wait::NEVER => denial,
+            _ if self.blocked_for != Wait::ZERO => denial,
             Counting::Replicated(share) => {
                 let bucket = request.shards[self.shard].replicated(&mut self.bucket);
                 bucket.reported(share, self.matched.tested_cost(), denial)
             }
-            Counting::Mirrored { is_part: true, .. } => (Reason::Share, denial.1),
+            Counting::Mirrored { is_part: true, .. } if denial.1 != Wait::NEVER => {
+                (Reason::Share, denial.1)
+            }
             _ => denial,
         }
     }
