@@ -49,7 +49,7 @@ pub use crate::bucket::{
     WEIGHT_MIN,
 };
 pub use crate::history::HistoryGuard;
-pub use crate::leader::{DaySweep, TakeClock};
+pub use crate::leader::TakeClock;
 pub use crate::model::{
     AMENDMENTS_MAX, Amendment, BatchPlace, Booking, BookingStage, BucketHold, BucketOwner,
     ChunkScope, Closing, Delta, DoubtedTakes, EXACT_LISTED_PERCENT, EXACT_LOG_MAX, ExactTable,

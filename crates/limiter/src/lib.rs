@@ -10,7 +10,8 @@
 //! | reservations | [`ReserveOptions`], [`Reserved`], [`Settlement`], [`Settled`] |
 //! | resets, grants and bans | [`Operation`] |
 
-// `docs/internals/architecture.md` follows a check through the source.
+// `docs/internals/architecture.md` follows a check through the source. `usage.md` says what
+// happens to usage when quotas differ.
 //
 // Each module imports only those below it:
 //
@@ -23,19 +24,18 @@
 // | `leader` | the leader's decision on the buckets of exact limits |
 // | `handle` | the type `Limiter`, to which the modules above add methods |
 // | `replica`, `operator` | replication; operator commands |
-// | `billing` | spreads a changed billing day among members |
 // | `state` | the data that those modules share, and reloads |
 // | `reactions` | passes the reports of buckets to the features; gaps |
 // | `lockout` | blocks keys that exceed a limit |
-// | `store` | shards, tables, the memory cap, remembered usage and retired buckets |
+// | `store` | shards, tables, the memory cap and retired buckets |
 // | `ledger`, `history`, `top`, `denials`, `uplink` | the table of reservations; the batches that buckets contain; heavy hitters; the history of denials; the way to the leader of exact limits |
 // | `plan` | compiled limits, matching, key hashing |
+// | `remembered` | the usage that a key's present quota cannot hold |
 // | `bucket`, `counters`, `denial_table`, `repairs` | one bucket and its operations; statistics; one limit's denials; the buckets to compare with peers |
 // | `algorithm` | the arithmetic of buckets, windows and logs |
 // | `model` | plain data: limits, requests, decisions, deltas |
 
 mod algorithm;
-mod billing;
 mod bucket;
 mod check;
 mod counters;
@@ -53,6 +53,7 @@ mod model;
 mod operator;
 mod plan;
 mod reactions;
+mod remembered;
 mod repairs;
 mod replica;
 mod reservations;

@@ -20,8 +20,6 @@ pub struct RepairList {
     restored: Mutex<(u64, BucketSet)>,
     /// The buckets in which a peer has returned more than they counted: the newer and the older.
     cut: Mutex<[BucketSet; 2]>,
-    /// The buckets whose billing period a peer with another table must learn.
-    periods: Mutex<BucketSet>,
     /// When an override has changed the length of a bucket's ticks. The commands bound its size.
     rescaled: Mutex<BTreeMap<BucketId, u64>>,
 }
@@ -51,15 +49,6 @@ impl RepairList {
     /// its usage, so that waits until all peers are sure too.
     pub fn has_new_ticks(&self, now_ns: u64, id: BucketId) -> bool {
         self.rescaled.lock().get(&id).is_some_and(|at_ns| now_ns < at_ns + SPREAD_NS)
-    }
-
-    pub(crate) fn add_period(&self, id: BucketId) {
-        self.periods.lock().add(id);
-    }
-
-    /// Takes the buckets whose billing period the peers must learn, whichever table they have.
-    pub fn take_periods(&self) -> BucketSet {
-        std::mem::take(&mut self.periods.lock())
     }
 
     pub(crate) fn add_cut_return(&self, id: BucketId) {

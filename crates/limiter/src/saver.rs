@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use crate::algorithm::Now;
 use crate::bucket::{Parameters, PublishedUsage, Spent};
 use crate::history::{History, SharedHistory};
 use crate::model::{
     BucketId, LoadCounts, LoadMode, PARTS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
-    StorePart, TailRow,
+    StorePart, TailRow, When,
 };
 use crate::plan::Rule;
+use crate::remembered::REMEMBERED;
 use crate::repairs::BucketSet;
 use crate::replica::push_row;
 use crate::state::PinnedPlan;
-use crate::store::{Filling, LockedShard, OpenBucket, REMEMBERED, SavedPart};
+use crate::store::{Filling, LockedShard, OpenBucket, SavedPart};
 
 /// The buckets that a load visits under one lock at most.
 const LOAD_MAX: usize = 256;
@@ -241,7 +243,7 @@ impl BucketLoad {
             return;
         };
         let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
-        self.is_converted = has_other_quota(shard.parameters_of(id), &saved.usage);
+        self.is_converted = has_other_quota(shard.parameters_of(id), &saved.usage, shard.now);
         self.counts.converted += u64::from(self.is_converted);
         let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
         let is_loaded = shard.with(id, |shard, bucket| {
@@ -269,9 +271,6 @@ fn load(
     let is_published = mode == LoadMode::Published && shard.replicates_bucket(bucket.id);
     let Some((parameters, usage)) = bucket.split() else { return true };
     let mut spent = Spent::load(saved, parameters, shard.group().map(|it| it.size), shard.now);
-    if let (Some(counter), Spent::Count(count)) = (parameters.counter(), &mut spent) {
-        counter.align(count, shard.now);
-    }
     if mode != LoadMode::Replace && !is_published {
         spent = usage.spent.larger(spent, parameters, shard.now);
     }
@@ -295,16 +294,17 @@ fn load(
 }
 
 /// Whether the `saved` usage ages otherwise than it does under the `parameters` of its bucket.
-fn has_other_quota(parameters: Option<&Parameters>, saved: &SavedUsage) -> bool {
+fn has_other_quota(parameters: Option<&Parameters>, saved: &SavedUsage, now: Now) -> bool {
     let Some(parameters) = parameters else { return false };
     match *saved {
         SavedUsage::Level { per_ns, per_unit, .. } => parameters
             .level()
             .is_none_or(|level| level.per_ns() != per_ns || level.per_unit() != per_unit),
         SavedUsage::Window { start_ms, length_ms, .. } => {
-            parameters.window().is_none_or(|window| {
-                window.is_new_day_for(start_ms) || window.is_longer_than(length_ms)
-            })
+            parameters.is_other_counter(When::Window { start_ms, length_ms }, now)
+                || parameters
+                    .window()
+                    .is_none_or(|it| it.is_sliding() && it.length_ms() > length_ms)
         }
         SavedUsage::Log(_) => {
             let periods = saved.log_period_ms().zip(parameters.counter());

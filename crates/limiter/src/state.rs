@@ -20,7 +20,7 @@ use crate::plan::{
 use crate::reactions::Reactions;
 use crate::store::{LockedShard, Store, StoreBounds};
 use crate::top::HeavyHitters;
-use crate::uplink::{PendingReply, Uplink};
+use crate::uplink::Uplink;
 
 /// Bounds and secret of the store.
 #[derive(Clone, Copy, Debug)]
@@ -114,8 +114,6 @@ pub(crate) struct LimiterState {
     pub(crate) witness: Option<Arc<dyn Witness>>,
     /// Only a member with exact limits uses it.
     pub(crate) uplink: Box<Uplink>,
-    /// The latest calls that tell the leader new billing days. A call that nobody awaits is not sent.
-    pub(crate) announced_days: Mutex<Vec<PendingReply>>,
 }
 
 impl LimiterState {
@@ -151,7 +149,6 @@ impl LimiterState {
             reactions,
             witness: None,
             uplink: Box::default(),
-            announced_days: Mutex::default(),
         }
     }
 

@@ -234,8 +234,8 @@ mod tests {
     #[test]
     fn a_sliding_window_weighs_the_previous_window() {
         let seen = [seen(10, 11, 5), seen(60, 75, 4)];
-        // 5 x 25 / 50 + 4 - 5.
-        assert_eq!(of_five(SimAlgorithm::SlidingWindow, 0, &seen), (1.5, 1.5));
+        // 5 x 25 / 50, rounded down, + 4 - 5.
+        assert_eq!(of_five(SimAlgorithm::SlidingWindow, 0, &seen), (1.0, 1.0));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use super::now::Now;
 use super::window::{WindowCount, WindowCounter, WindowPart};
 use crate::model::{Rate, Wait, When};
 
+const MS: u64 = 1_000_000;
 /// A log merges unpublished usage into this many time slices per period.
 const DELTA_SLICES: u64 = 1_024;
 /// The shortest time slice. The wire format encodes ages in whole milliseconds.
@@ -127,7 +128,11 @@ impl Counter {
         else {
             return false;
         };
-        window.has_just_expired(&window.count_at(Some(*count), now), start_ms, length_ms)
+        window.resolve(start_ms, length_ms, now.unix_ns / MS).is_some_and(
+            |(start_ms, length_ms)| {
+                window.has_just_expired(&window.count_at(Some(*count), now), start_ms, length_ms)
+            },
+        )
     }
 
     /// The usage that counts at `now`, in ticks. `None` means an empty count.
@@ -162,6 +167,24 @@ impl Counter {
         }
     }
 
+    /// The wait that a verdict reports: until no usage counts. A fixed window names its end even if it
+    /// is unused.
+    pub(crate) fn until_reset(&self, count: Option<&Count>, now: Now) -> Wait {
+        let Self::Window(window) = self else { return self.until(count, now, 0) };
+        window.until_reset(&window.count_at(count.and_then(Count::window), now), now.ns)
+    }
+
+    /// The time until nothing of `count` is left, not even a part of a unit.
+    pub(crate) fn life_ns(&self, count: Option<&Count>, now: Now) -> u64 {
+        let (Self::Window(window), Some(Count::Window(count))) = (self, count) else {
+            return self.until(count, now, 0).to_ns();
+        };
+        let count = window.count_at(Some(*count), now);
+        // In a sliding window, the last of very many units fades only at the very end.
+        let [previous, current, next] = count.parts().map(|(_, units)| units.min(1) << 60);
+        window.until(&WindowCount { previous, current, next, ..count }, now.ns, 0).to_ns()
+    }
+
     pub(crate) fn is_idle(&self, count: &Count, now_ns: u64) -> bool {
         match (self, count) {
             (Self::Window(window), Count::Window(count)) => window.is_idle(count, now_ns),
@@ -176,19 +199,20 @@ impl Counter {
         window.when(&window.count_at(count.and_then(Count::window), now), WindowPart::Current)
     }
 
-    /// Adds `units` at `when`, or removes them if they are negative. Returns the actual change.
+    /// Adds `units` at `when`, or removes them if they are negative. Returns the actual change,
+    /// which is 0 for [another counter](WindowCounter::resolve).
     pub(crate) fn add(&self, count: &mut Count, when: When, units: i64, now: Now) -> i64 {
         match (self, count) {
             (Self::Window(window), Count::Window(count)) => {
                 *count = window.count_at(Some(*count), now);
                 let part = match when {
-                    When::Window { start_ms, length_ms }
-                        if units < 0 && window.has_just_expired(count, start_ms, length_ms) =>
-                    {
-                        return 0;
-                    }
                     When::Window { start_ms, length_ms } => {
-                        window.join_window(count, (start_ms, length_ms), units > 0, now)
+                        let own = window.resolve(start_ms, length_ms, now.unix_ns / MS);
+                        let Some((start_ms, length_ms)) = own else { return 0 };
+                        if units < 0 && window.has_just_expired(count, start_ms, length_ms) {
+                            return 0;
+                        }
+                        window.part_of(count, start_ms, length_ms)
                     }
                     When::Untimed | When::At { .. } => WindowPart::Current,
                 };
@@ -254,8 +278,7 @@ impl Counter {
         taken
     }
 
-    /// Converts `count` from the parameters `from`. If the windows differ, all usage that still
-    /// counts moves into the current window.
+    /// Converts `count` from the parameters `from`. See [`WindowCounter::count_of`].
     pub(crate) fn count_of(&self, from: &Self, count: &Count, now: Now) -> Count {
         match (self, from, count) {
             (Self::Window(to), Self::Window(from), Count::Window(count)) => {
@@ -286,6 +309,8 @@ impl Counter {
     pub(crate) fn counts(&self, count: Option<&Count>, when: When, now: Now) -> bool {
         match (self, when) {
             (Self::Window(window), When::Window { start_ms, length_ms }) => {
+                let own = window.resolve(start_ms, length_ms, now.unix_ns / MS);
+                let Some((start_ms, length_ms)) = own else { return !when.has_ended(now.unix_ns) };
                 let count = window.count_at(count.and_then(Count::window), now);
                 start_ms == count.start_ms
                     || start_ms.saturating_add(length_ms) > window.previous_start_ms(&count)

@@ -20,8 +20,7 @@ impl Counter {
             _ if self.is_idle(count, now.ns) => SavedUsage::Nothing,
             (Self::Window(window), Count::Window(count)) => {
                 let count = window.count_at(Some(*count), now);
-                let start_ms = window.saved_id(&count);
-                let (_, length_ms) = window.window(&count, now);
+                let (start_ms, length_ms) = window.window(&count, now);
                 let units = [count.previous, count.current, count.next];
                 let left_ns = count.ends_ns.saturating_sub(now.ns);
                 SavedUsage::Window { start_ms, length_ms, left_ns, units }
@@ -38,7 +37,7 @@ impl Counter {
         }
     }
 
-    /// The count that was saved `age_ns` ago, unless all of it has expired.
+    /// The count that was saved `age_ns` ago, unless all of it has expired, or it is another counter.
     pub(crate) fn load(&self, saved: &SavedUsage, age_ns: u64, now: Now) -> Option<Count> {
         self.load_in(MS, (saved, age_ns), now)
     }
@@ -57,7 +56,7 @@ impl Counter {
                 let left_ns = left_ns.min(length_ms.saturating_mul(2 * MS));
                 let ends_ns = now.ns.saturating_add(left_ns).checked_sub(age_ns)?;
                 let count = WindowCount { start_ms, ends_ns, previous, current, next };
-                Count::Window(load_window(window, count, length_ms, now))
+                Count::Window(load_window(window, count, length_ms, now)?)
             }
             (Self::Log(algorithm), SavedUsage::Log(ages)) => {
                 Count::Log(load_log(algorithm, (ages, unit_ns), age_ns, now.ns))
@@ -96,19 +95,18 @@ fn load_window(
     count: WindowCount,
     length_ms: u64,
     now: Now,
-) -> WindowCount {
-    if let Some(resumed) = window.resume(count, length_ms, now) {
-        return resumed;
+) -> Option<WindowCount> {
+    if window.is_sliding() && window.length_ms() != length_ms {
+        // As in a reload, what still counts moves into the current window.
+        let units = count.current.saturating_add(count.next).saturating_add(count.previous);
+        let current =
+            if now.ns < count.ends_ns && !window.is_much_shorter(length_ms) { units } else { 0 };
+        return Some(WindowCount { current, ..window.count_at(None, now) });
     }
-    let saved = When::Window { start_ms: count.start_ms, length_ms };
-    if window.when(&count, WindowPart::Current) == saved {
-        return window.count_at(Some(count), now);
-    }
-    // The limit has other windows now. As in a reload, what still counts moves into the current one.
-    let previous = if window.is_sliding() { count.previous } else { 0 };
-    let units = count.current.saturating_add(count.next).saturating_add(previous);
-    let current = if now.ns < count.ends_ns { units } else { 0 };
-    WindowCount { current, ..window.count_at(None, now) }
+    let is_own = window.when(&count, WindowPart::Current)
+        == When::Window { start_ms: count.start_ms, length_ms };
+    let count = if is_own { count } else { window.count_of_period(count, length_ms, now.ns)? };
+    Some(window.count_at(Some(count), now))
 }
 
 fn load_log(
@@ -142,7 +140,7 @@ fn larger_window(
     let [mut own, other] = [own, other].map(|count| window.count_at(Some(count), now));
     for (part, units) in other.parts() {
         let When::Window { start_ms, length_ms } = window.when(&other, part) else { continue };
-        let part = window.join_window(&mut own, (start_ms, length_ms), units > 0, now);
+        let part = window.part_of(&own, start_ms, length_ms);
         let own_units = own.units_mut(part);
         *own_units = units.max(*own_units);
     }

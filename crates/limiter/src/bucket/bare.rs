@@ -158,7 +158,7 @@ impl<'a> BareBucket<'a> for BareWindow<'a> {
         BucketReading {
             limit: self.window.limit(),
             remaining: self.window.full().saturating_sub(self.missing) / self.window.per_unit(),
-            reset_after: self.until(0),
+            reset_after: self.window.until_reset(&self.count, self.now_ns),
             window: Wait::from_ns(self.length_ms.saturating_mul(1_000_000)),
         }
     }

@@ -137,7 +137,7 @@ impl<'a> LocalBucket<'a> {
             Algorithm::Count(counter) => BucketReading {
                 limit: counter.limit(),
                 remaining: counter.remaining(counter.missing(count, now)),
-                reset_after: counter.until(count, now, 0),
+                reset_after: counter.until_reset(count, now),
                 window: counter.period_at(count, now),
             },
         }

@@ -23,10 +23,6 @@
 //! The sum is exact for windows and logs, whose rows say when their usage ends. A token or leaky
 //! bucket, here called a *level*, cannot tell how much of a late row has refilled, so its sum is an
 //! estimate. Either sum counts the ticks that are *missing* from a full bucket.
-//!
-//! [`windows`] has what a merge needs only while the two sides count in different windows.
-
-mod windows;
 
 use super::parameters::Parameters;
 use super::spent::Spent;
@@ -57,6 +53,9 @@ pub(crate) struct MergeSide<'a> {
     pub(crate) entries: &'a [SnapshotEntry],
     /// The rows in its tail that the other node has not seen.
     pub(crate) late: &'a [TailRow],
+    /// What it remembers of another quota, as far as this node's quota takes that. Its total is at
+    /// least this.
+    pub(crate) recalled: &'a Spent,
 }
 
 /// The published usage of a bucket.
@@ -127,7 +126,6 @@ impl UsageMath<'_> {
         if !has_changed {
             return None;
         }
-        self.remove_repeated_previous(&mut total, &own, &theirs);
 
         // Members that are still unreachable may lack what the base had kept apart from them, and what
         // the base itself has lacked until now.
@@ -168,26 +166,12 @@ impl UsageMath<'_> {
         other_side: &SummedSide<'_>,
     ) -> Option<Spent> {
         let other_total_plus = |late: &TimedTicks| Some(self.plus(other_side.total.clone(), late));
-        let has_customers_day =
-            self.parameters.window().is_some_and(|window| window.row_day().is_some());
-        let has_ended_period = self.has_ended_period_of(base_side, other_side);
         match base {
-            // The base lacks the usage of the period that it has ended. What it has spent since is new to
-            // the other side, unless a stop has come between the two directions of an earlier merge.
-            MergeBase::Own | MergeBase::Theirs if has_ended_period => {
-                other_total_plus(&self.running_usage(base_side))
-            }
             // The other side cannot be brought up to date. It may have missed a return, so its total
             // proves nothing.
             MergeBase::Own | MergeBase::Theirs => None,
             // Either sum may lack usage, so the larger one stays.
             MergeBase::Fork => other_total_plus(&base_side.late),
-            // A base with the customer's former billing day may have ended a period that the other
-            // side continues. If that one has 100 used, and the base has spent 10 in its new period,
-            // then 110 count. `algorithm/window/billing.rs` says which period prevails.
-            MergeBase::Either if has_customers_day || has_ended_period => {
-                other_total_plus(&base_side.late)
-            }
             // The base may have lost usage, such as to a full table. Only its returns may take the
             // result below the other side's total.
             MergeBase::Either => {
@@ -199,8 +183,9 @@ impl UsageMath<'_> {
     }
 
     /// Adds up the entries of a side, and its late rows.
-    fn sum<'e>(self, MergeSide { entries, late }: MergeSide<'e>) -> SummedSide<'e> {
-        let total = self.plus(Spent::Nothing, &self.without_repeats(usage_in(entries)));
+    fn sum<'e>(self, MergeSide { entries, late, recalled }: MergeSide<'e>) -> SummedSide<'e> {
+        let total = self.plus(Spent::Nothing, &usage_in(entries));
+        let total = total.larger(recalled.clone(), self.parameters, self.now);
         let refilled = self.refilled_returns(late);
         let mut late: TimedTicks =
             late.iter().map(|row| (row.when, self.parameters.signed_ticks(row.units))).collect();
@@ -217,7 +202,6 @@ impl UsageMath<'_> {
             // The rest of the late usage has refilled at its holder.
             *ticks = (*ticks + refilled).clamp(i64::MIN.into(), missing);
         }
-        self.cut_former_periods(&mut late, &total, entries);
         late.retain(|(_, ticks)| *ticks != 0);
         late.iter_mut().for_each(|(_, ticks)| *ticks = saturated(*ticks).into());
         SummedSide { entries, total, late, has_refilled }

@@ -59,7 +59,7 @@ pub(crate) use merge::{MergeSide, PublishedUsage, Sides};
 pub(crate) use parameters::{Allowance, Parameters};
 pub(crate) use peers::ShardPeers;
 pub(crate) use record::{BucketRecord, BucketUsage};
-pub(crate) use replicated::{Flush, RefusedCheck, ReplicatedBucket};
+pub(crate) use replicated::{Flush, Freed, RefusedCheck, ReplicatedBucket};
 pub(crate) use sampling::CommonWeight;
 pub use sampling::{SampledGroup, Sampler, WEIGHT_MAX, WEIGHT_MIN};
 pub(crate) use saved::UsageParts;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::demand::Scale;
 use super::sampling::SampledLimit;
 use super::ticks::{divide, saturated};
-use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
+use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket, WindowCounter};
 use crate::model::{
     Leeway, MEMBERS_MAX, Quota, Rate, SaveScope, Terms, TickParameters, When, WhenLate,
 };
@@ -149,6 +149,20 @@ impl Parameters {
         }
     }
 
+    /// The algorithm, if it is a fixed or sliding window.
+    pub(crate) fn window(&self) -> Option<&WindowCounter> {
+        let Algorithm::Count(Counter::Window(window)) = &self.algorithm else { return None };
+        Some(window)
+    }
+
+    /// Whether `when` names a fixed window of another grid, which is a counter of its own.
+    #[inline]
+    pub(crate) fn is_other_counter(&self, when: When, now: Now) -> bool {
+        let When::Window { start_ms, length_ms } = when else { return false };
+        let unix_ms = now.unix_ns / 1_000_000;
+        self.window().is_some_and(|it| it.resolve(start_ms, length_ms, unix_ms).is_none())
+    }
+
     /// Capacity, in units.
     pub(crate) fn capacity(&self) -> u64 {
         self.capacity
@@ -176,9 +190,15 @@ impl Parameters {
         u32::try_from(divide(ticks.max(0) >> shift << 16, full >> shift)).unwrap_or(u32::MAX)
     }
 
-    /// The most units that one debit can take: a full bucket and the maximum debt.
+    /// The most units that a bucket counts. A window counts all, because its debt ends with it. A level
+    /// would deny for ever longer, and a log needs memory for each unit, so they owe at most one quota.
     pub(crate) fn debit_max(&self) -> u64 {
-        self.capacity.saturating_mul(2)
+        let with_debt = self.capacity.saturating_mul(2);
+        if self.window().is_none() {
+            with_debt
+        } else {
+            with_debt.max(WINDOW_TICKS_MAX / self.per_unit)
+        }
     }
 
     /// Ticks in a unit.
@@ -213,24 +233,16 @@ impl Parameters {
 
     /// How long usage can count. A window has weight in the next one, and a level may be in debt.
     pub(crate) fn lifetime_ns(&self) -> u64 {
-        match self.counter() {
-            Some(Counter::Window(it)) if let Some(ns) = it.billing_period_ns_max() => ns,
-            _ => self.refill_ns(self.capacity).saturating_mul(2),
-        }
+        self.refill_ns(self.capacity).saturating_mul(2)
     }
 
     /// Whether usage lasts long under these parameters, and may last longer than under `other`.
     pub(crate) fn outlasts(&self, other: &Self) -> bool {
-        let day_of = |it: &Self| match it.counter()? {
-            Counter::Window(window) => window.billing_day(),
-            Counter::Log(_) => None,
-        };
-        let has_other_day = day_of(self).is_some_and(|day| Some(day) != day_of(other));
         // A lower rate usually comes with a lower burst, which leaves the lifetime as it was.
         let is_slower = self.counter().is_none()
             && self.refill_ns(self.capacity) > other.refill_ns(self.capacity);
         let lasts_longer = is_slower || self.lifetime_ns() > other.lifetime_ns();
-        self.would_last(self.full()) && (has_other_day || lasts_longer)
+        self.would_last(self.full()) && lasts_longer
     }
 
     /// How many of `units` a token or leaky bucket has not refilled at `now_ns`, rounded up. `when`
@@ -291,6 +303,9 @@ impl Parameters {
 
     /// The same, if the larger parameters allow `larger` units, or 0 without any.
     pub(super) fn missing_max_beside(&self, size: usize, larger: u64) -> u64 {
+        if self.window().is_some() {
+            return MISSING_TICKS_MAX;
+        }
         let each = self.capacity.max(SLACK);
         let ticks_of = |each: u64| u128::from(each) * 2 * size as u128 * u128::from(self.per_unit);
         let ticks = ticks_of(each).saturating_add(self.algorithm.flow(SYNC_INTERVAL_NS_MAX));
@@ -381,5 +396,7 @@ impl Clone for LargerUnits {
 
 /// The longest sync interval that the configuration allows.
 pub(super) const SYNC_INTERVAL_NS_MAX: u64 = 10_000_000_000;
+/// The debt of a window ends here. That is 146 million units in a sliding window of a year.
+const WINDOW_TICKS_MAX: u64 = 1 << 62;
 /// A debt must end within 2^63 ticks, so that wrapping differences stay unambiguous.
 pub(super) const MISSING_TICKS_MAX: u64 = (1 << 63) - 1;

@@ -87,7 +87,11 @@ impl Spent {
             }
             (Algorithm::Level(_), _) => Self::Nothing,
             (Algorithm::Count(counter), _) => {
-                counter.load(saved, age_ns, now).map_or(Self::Nothing, Self::Count)
+                let Some(mut count) = counter.load(saved, age_ns, now) else {
+                    return Self::Nothing;
+                };
+                counter.align(&mut count, now);
+                Self::Count(count)
             }
         }
     }

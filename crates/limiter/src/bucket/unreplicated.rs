@@ -100,13 +100,6 @@ impl Unreplicated {
         result
     }
 
-    /// Begins to count in `period`, unless it counts already.
-    pub(crate) fn begin_in(&mut self, period: Option<Count>) {
-        if self.count.is_none() {
-            self.count = period.map(Box::new);
-        }
-    }
-
     /// Advances a window or log to `now`.
     pub(crate) fn age(&mut self, counter: &Counter, now: Now) {
         self.drained_ns = self.drained_ns.max(now.ns);

@@ -8,8 +8,9 @@ use crate::bucket::saturated;
 use crate::ledger::ReservedGuard;
 use crate::model::{BucketHold, BucketId, Spend, SpendKind, Wait, When};
 use crate::plan::Rule;
+use crate::remembered::RememberedUsage;
 use crate::state::LimiterState;
-use crate::store::{LockedShard, RememberedUsage};
+use crate::store::LockedShard;
 
 /// Describes what `rule_check` has just spent.
 pub(crate) fn hold_of<'p>(
@@ -68,7 +69,8 @@ pub(crate) fn give_back(
     let parameters = shard.remembers(id).then(|| shard.parameters_of(id)).flatten();
     let remembered =
         parameters.and_then(|it| RememberedUsage::return_time(hold.when, it, shard.now));
-    let fallen = remembered.map_or(0, |_| shard.add_remembered(id, -saturated(units.into())));
+    let fallen = remembered.map(|when| shard.add_remembered(id, when, -saturated(units.into())));
+    let fallen = fallen.unwrap_or_default();
     let when = remembered.unwrap_or(hold.when);
     let returned = if units == 0 {
         None
@@ -79,7 +81,7 @@ pub(crate) fn give_back(
     } else if shard.replicates_bucket(id) {
         shard.with_room(id, 0, |bucket| {
             let returned = bucket.give_back(units, when);
-            bucket.return_at_least(returned, fallen)
+            bucket.return_at_least(returned, &fallen)
         })
     } else {
         shard.with(id, |shard, open| {

@@ -1,12 +1,13 @@
 //! One bucket of a take, while the leader decides: how it is loaded, tested and charged.
 
+use super::emptied;
 use super::limit::BucketLimit;
-use super::{emptied, periods};
 use crate::algorithm::Now;
 use crate::bucket::{BucketDenial, LocalBucket, Parameters, Spent};
 use crate::model::{
-    ExactTable, ExactUsage, Op, Reason, SavedUsage, TakeBucket, UNKNOWN_WAIT, Wait,
+    ExactTable, ExactUsage, Op, Reason, SavedUsage, TakeBucket, UNKNOWN_WAIT, Wait, When,
 };
+use crate::remembered::Remembered;
 
 /// The denial of a bucket for which the voters' table has no room.
 pub(super) const TABLE_FULL: BucketDenial = (Reason::Full, UNKNOWN_WAIT);
@@ -21,7 +22,7 @@ pub(super) struct LoadedBucket {
     pub(super) now: Now,
     /// The time since the row was written, or zero without a row.
     pub(super) row_age: Wait,
-    /// The row was written under another rate, or for another billing period.
+    /// The row was written under another rate.
     pub(super) is_row_outdated: bool,
     /// Step 2 has made the usage differ from the row, which must therefore be written.
     pub(super) has_followed_quota: bool,
@@ -34,7 +35,7 @@ impl LoadedBucket {
     ///
     /// A row counts units, so they stay spent if the quota has changed: 8 of 10 become 8 of 20, or 8
     /// of 5 with nothing left. A token or leaky bucket has refilled at the row's own rate until now,
-    /// and at most twice its new burst stays spent. A fixed window that has ended has no usage left.
+    /// and at most twice its new burst stays spent. A fixed window has only the row of that window.
     pub(super) fn new(
         asked: TakeBucket,
         limit: BucketLimit,
@@ -55,14 +56,22 @@ impl LoadedBucket {
         bucket.spent = emptied::load((usage, age_ns), &bucket.limit.parameters, now);
         // The age is negative if a leader with a faster clock has written the row.
         bucket.row_age = Wait::from_ns(age_ns.max(0).unsigned_abs());
-        bucket.is_row_outdated = has_other_rate(usage, &bucket.limit.parameters)
-            || periods::names_other_period(usage, &bucket.local());
+        bucket.is_row_outdated = has_other_rate(usage, &bucket.limit.parameters);
         bucket
     }
 
     /// The bucket as a standalone node would have it. That does all the arithmetic.
     pub(super) fn local(&mut self) -> LocalBucket<'_> {
         LocalBucket { parameters: &self.limit.parameters, spent: &mut self.spent, now: self.now }
+    }
+
+    /// The time until no usage is left. A sliding window must outlast its last whole unit, or a leader
+    /// whose clock is behind would open the previous window afresh.
+    pub(super) fn life_ns(&mut self) -> u64 {
+        let Some(counter) = self.limit.parameters.counter() else {
+            return self.local().read().reset_after.to_ns();
+        };
+        counter.life_ns(self.spent.count(), self.now)
     }
 
     /// Step 4: finds whether the bucket denies its cost. This spends nothing.
@@ -83,7 +92,7 @@ impl LoadedBucket {
     /// Spends or refunds `cost`, and returns the units that the bucket has moved. Those are fewer if a
     /// debit reaches the maximum debt, or a refund fills the bucket.
     pub(super) fn commit(&mut self, op: Op, cost: u64, table: &mut dyn ExactTable) -> u64 {
-        self.update_remembered(op, cost, table);
+        self.update_remembered(When::Untimed, Remembered::change_of(op, cost), table);
         self.local().commit(op, cost).units
     }
 }

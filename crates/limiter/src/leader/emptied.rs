@@ -21,31 +21,24 @@ pub(super) struct NewWindow {
     length_ms: u64,
     until_start_ns: u64,
     limit: u64,
-    is_billed: bool,
 }
 
 impl NewWindow {
     /// The window in which `bucket` counts, if that is new.
     pub(super) fn of(bucket: &LocalBucket<'_>) -> Option<Self> {
         let window = bucket.parameters.window().filter(|it| !it.is_sliding())?;
-        let When::Window { start_ms: id, length_ms } = bucket.when() else { return None };
-        let start_ms = window.start_ms_of(id);
+        let When::Window { start_ms, length_ms } = bucket.when() else { return None };
         let start_ns = start_ms.saturating_mul(MS);
         (start_ns.abs_diff(bucket.now.unix_ns) <= CLOCK_SPREAD_NS).then(|| Self {
             start_ms,
             length_ms,
             until_start_ns: start_ns.saturating_sub(bucket.now.unix_ns),
             limit: window.limit(),
-            is_billed: window.billing_day().is_some(),
         })
     }
 
-    /// The row to store for `usage`, of which nothing counts any more.
-    pub(super) fn to_emptied_row(self, usage: ExactUsage) -> ExactUsage {
-        // The usage of a billing period names that period, if the previous one was used.
-        if self.is_billed {
-            return usage;
-        }
+    /// The row to store once nothing counts any more.
+    pub(super) fn to_emptied_row(self) -> ExactUsage {
         // The voters store this row as a spent window that ends when the new one begins.
         ExactUsage(SavedUsage::Window {
             start_ms: self.start_ms,
@@ -91,7 +84,7 @@ mod tests {
         let parameters = allowance.parameters().unwrap();
         let now = Now { ns: MS, unix_ns: START_MS * MS };
         let window = NewWindow::of(&LocalBucket { parameters, spent: &mut Spent::Nothing, now });
-        let row = window.unwrap().to_emptied_row(ExactUsage::NOTHING);
+        let row = window.unwrap().to_emptied_row();
 
         let now = Now { unix_ns: now.unix_ns - behind_ms * MS, ..now };
         let spent = &mut loader((&row, -(behind_ms * MS).cast_signed()), parameters, now);

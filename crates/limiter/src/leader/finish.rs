@@ -30,8 +30,7 @@ impl LoadedBucket {
 
         let reading = self.local().read();
         let usage = self.spent.to_exact(&self.limit.parameters, self.now);
-        // The row lasts until the bucket is full again, or longer for the sake of a billing period.
-        let life_ns = reading.reset_after.to_ns().max(self.anchor_life_ns());
+        let life_ns = self.life_ns();
         // Each write costs an entry in the voters' log, which a denial or peek normally avoids.
         if moved_units > 0 || self.needs_new_row(take.op, life_ns, table) {
             self.write_row(usage.clone(), life_ns, new_window, table);
@@ -107,7 +106,7 @@ impl LoadedBucket {
     fn may_revive_returned_units(&self, op: TakeOp, table: &dyn ExactTable) -> bool {
         matches!(op, TakeOp::Refund | TakeOp::Return { .. } | TakeOp::Withdraw(_))
             && matches!(self.limit.parameters.counter(), Some(Counter::Log(_)))
-            && self.remembered(table).is_some()
+            && !self.remembered(table).is_empty()
     }
 
     /// Writes `usage` as the bucket's row. A life of 0 deletes the row, unless it is that of a
@@ -122,7 +121,7 @@ impl LoadedBucket {
         let hash = self.asked.hash;
         let deletes_row = life_ns == 0 && table.read(hash).is_some();
         if deletes_row && let Some(window) = new_window {
-            return table.write(hash, window.to_emptied_row(usage), CLOCK_SPREAD_NS);
+            return table.write(hash, window.to_emptied_row(), CLOCK_SPREAD_NS);
         }
         table.write(hash, usage, life_ns);
     }

@@ -2,13 +2,11 @@
 //!
 //! The hosts reload one by one, so the leader's file may differ from the sender's. The leader's own
 //! limit prevails, with the key's plan or an operator's override. Only if it has none does it use
-//! the quota that the member has sent. A sent billing day is the exception: see [`super::periods`].
+//! the quota that the member has sent.
 
-use crate::billing::AnnouncedRow;
 use crate::bucket::{Allowance, Parameters};
-use crate::model::{BucketId, BucketOwner, ExactUsage, Quota, RuleNumber, Take, TakeBucket};
+use crate::model::{BucketId, BucketOwner, Quota, RuleNumber, TakeBucket};
 use crate::plan::Rule;
-use crate::reactions::Reactions;
 use crate::state::PinnedPlan;
 
 /// What the leader needs to know of a bucket's limit.
@@ -28,23 +26,17 @@ pub(super) struct BucketLimit {
 
 impl BucketLimit {
     /// Finds the limit of the bucket `asked`. The take may have `sent` a quota for it, with the hash
-    /// of its unit. `row` is the bucket's usage in the voters' table.
+    /// of its unit.
     ///
     /// `None` means that this node has no such limit, and that no valid quota was sent.
     pub(super) fn find(
         plan: &PinnedPlan<'_>,
-        reactions: &Reactions,
         own_ns: u64,
-        take: &Take,
         asked: TakeBucket,
         sent: Option<&(Quota, u64)>,
-        row: Option<&ExactUsage>,
     ) -> Option<Self> {
         let mut limit = if let Some((rule, parameters)) = rule_of(plan, own_ns, &asked) {
-            let mut own = Self::of_rule(rule, parameters, asked.hash);
-            let announced = sent.and_then(|(quota, _)| AnnouncedRow::from_take(take, asked, quota));
-            own.follow_billing_day(reactions, rule, announced, row);
-            own
+            Self::of_rule(rule, parameters, asked.hash)
         } else {
             let (quota, unit_id) = sent?;
             Self::of_sender(quota, *unit_id, asked.is_shadow)?

@@ -6,7 +6,7 @@
 
 use super::bucket::{LoadedBucket, TABLE_FULL};
 use crate::model::{ExactTable, ExactUsage, Op, SavedUsage, Take, TakeNote, When};
-use crate::store::RememberedUsage;
+use crate::remembered::{Remembered, RememberedUsage};
 
 /// The mark that a return asks the leader to keep.
 pub(super) struct AskedMark {
@@ -28,8 +28,8 @@ impl LoadedBucket {
         mark: AskedMark,
         table: &mut dyn ExactTable,
     ) -> u64 {
-        let remembered_ns = self.remembered(table).map_or(0, |usage| usage.life_ns(self.now.ns));
-        let counts_ns = self.local().read().reset_after.to_ns().max(remembered_ns);
+        let remembered_ns = self.remembered(table).life_ns(self.now.ns);
+        let counts_ns = self.life_ns().max(remembered_ns);
         // No usage counts any more, so there is nothing to free, and no need for a mark.
         if counts_ns == 0 {
             return 0;
@@ -45,7 +45,7 @@ impl LoadedBucket {
         if remembered_ns > 0
             && let Some(when) = RememberedUsage::return_time(when, &self.limit.parameters, self.now)
         {
-            self.update_remembered(Op::Refund, units, table);
+            self.update_remembered(when, Remembered::change_of(Op::Refund, units), table);
             return self.local().give_back(units, when);
         }
         self.local().give_back(units, when)

@@ -29,26 +29,21 @@
 //!
 //! | module | case |
 //! |---|---|
-//! | [`periods`] | The bucket counts in billing periods. |
-//! | [`days`] | A customer with a new billing day sends no request. |
 //! | [`marks`] | A reservation returns units. |
 //! | [`withdraw`] | A grant has come too late for its request, and the member gives it back. |
 //! | [`emptied`] | A window is emptied so early that the next leader might reopen the previous one. |
 
 mod bucket;
-mod days;
 mod emptied;
 mod finish;
 mod limit;
 mod marks;
-mod periods;
 mod remembered;
 mod withdraw;
 
 use smallvec::SmallVec;
 
 use self::bucket::LoadedBucket;
-pub use self::days::DaySweep;
 use self::limit::BucketLimit;
 pub(crate) use self::limit::rule_of;
 use crate::algorithm::Now;
@@ -116,13 +111,11 @@ impl Limiter {
             TakeNote::Quotas(quotas) => quotas.as_slice(),
             _ => &[],
         });
-        let reactions = &self.state.reactions;
         let mut buckets = LoadedBuckets::with_capacity(take.buckets.len());
         for &asked in &take.buckets {
             let sent = sent_quotas.next();
             let row = table.read(asked.hash);
-            let usage = row.map(|(usage, _)| usage);
-            let limit = BucketLimit::find(plan, reactions, clock.own_ns, take, asked, sent, usage)?;
+            let limit = BucketLimit::find(plan, clock.own_ns, asked, sent)?;
             buckets.push(LoadedBucket::new(asked, limit, row, now));
         }
         Some(buckets)

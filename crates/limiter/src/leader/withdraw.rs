@@ -6,7 +6,7 @@
 use super::bucket::LoadedBucket;
 use crate::bucket::{LocalBucket, Spent};
 use crate::handle::Limiter;
-use crate::model::{ExactTable, LeaderTime, Op, SavedUsage, TakeBucket, TakeOp};
+use crate::model::{ExactTable, LeaderTime, SavedUsage, TakeBucket, TakeOp};
 use crate::state::PinnedPlan;
 use crate::uplink::WithdrawnGrant;
 
@@ -26,11 +26,10 @@ impl LoadedBucket {
         self.spent = Spent::from_exact((&usage, 0), &self.limit.parameters, self.now);
         // A smaller quota has cut a part of the grant off the bucket, and a shorter one has forgotten it.
         // The remembered usage still has those units.
-        let remembered_units = self.remembered(table).map_or(0, |usage| {
-            let granted_ms = granted.unix_ns / 1_000_000;
-            usage.units_of_grant(cost, granted_ms, age_ns, &self.limit.parameters, self.now.ns)
-        });
-        self.update_remembered(Op::Refund, units.max(remembered_units), table);
+        let mut remembered = self.remembered(table);
+        let grant = (granted.unix_ns / 1_000_000, age_ns);
+        remembered.withdraw(units..=cost, grant, &self.limit.parameters, self.raise(), self.now.ns);
+        self.remember(&remembered, table);
         units
     }
 }
@@ -59,8 +58,7 @@ fn remove_grant(
             let window = bucket.parameters.window().expect("the usage is that of a window");
             // The clock of the granting leader chose the window, so this needs no margin.
             let granted_ms = granted.unix_ns / 1_000_000;
-            let began_ms = window.start_ms_of(*start_ms);
-            match began_ms.saturating_sub(granted_ms) {
+            match start_ms.saturating_sub(granted_ms) {
                 0 if window.is_sliding() => {
                     // A refund takes the newest units. If those were the grant's, it has left its own.
                     let removed = lower(current, units);

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 pub use self::insight::PlanDigests;
-use crate::billing;
 use crate::bucket::Spent;
 use crate::check::fast::{batch, shortcuts};
 use crate::check::{Answer, Ticket, deferred};
@@ -97,7 +96,6 @@ impl Limiter {
         if let Some(returned) = returned {
             self.replica().keep_returns(now_ns, returned);
             self.replica().drop_removed_rows(&before);
-            billing::handle_reload(&self.state);
         }
         // Key overrides come first, because they decide how a bucket counts.
         self.commands.reapply(&self.state, now_ns);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::counters::RuleEvent;
-use crate::model::{BucketId, LOCKOUT_STEPS_MAX, LockoutStanding, Op, Wait, step_hash};
+use crate::model::{BucketId, LOCKOUT_STEPS_MAX, LockoutStanding, Op, Wait, When, step_hash};
 use crate::plan::Rule;
 use crate::store::LockedShard;
 
@@ -71,7 +71,7 @@ impl LockedShard<'_> {
         // A reload may bring back steps that the lockout lacks now.
         for step in 0..LOCKOUT_STEPS_MAX {
             let id = BucketId { rule_number: log.rule_number, hash: step_hash(hash, step) };
-            self.add_remembered(id, i64::MIN);
+            self.add_remembered(id, When::Untimed, i64::MIN);
             let ended = if !self.has_record(id.hash) {
                 0
             } else if self.replicates() {

@@ -47,10 +47,6 @@ impl BillingDay {
     }
 }
 
-/// A move to another time zone may shorten a billing period by this much, but another day may not.
-const ZONE_SHIFT_MS: u64 = 22 * 3_600_000;
-const DAY_MS: u64 = 24 * 3_600_000;
-
 /// The length of a calendar window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -106,8 +102,8 @@ impl Calendar {
 
     /// Lets months or years begin on `day`. Days and weeks stay as they are.
     ///
-    /// If a key with usage gets another day, its running period lasts until the first such day
-    /// that is at least a month or year after the period began.
+    /// Each window counts by itself. If a key gets another day, it has a fresh quota, and its former
+    /// usage counts again if the former day returns in time.
     #[must_use]
     pub fn with_billing_day(self, day: BillingDay) -> Self {
         let billing_day = match self.span {
@@ -127,35 +123,6 @@ impl Calendar {
     #[doc(hidden)]
     pub fn date_at(&self, time: Timestamp) -> Date {
         self.zone.to_datetime(time).date()
-    }
-
-    /// Whether a window of `length_ms` may be a period of this calendar under another billing day.
-    pub(crate) fn continues(&self, length_ms: u64) -> bool {
-        let days = if self.span == CalendarSpan::Year { 364..=732 } else { 27..=62 };
-        self.billing_day.is_some() && days.contains(&(length_ms / DAY_MS))
-    }
-
-    /// Whether a window is one of a quota such as `100 per 30d`, which only resembles a month.
-    /// `length_ms` is at least a day, and may be off by the difference of two clocks.
-    pub(crate) fn is_fixed_length(&self, start_ms: u64, length_ms: u64) -> bool {
-        let months = || self.clone().with_billing_day(BillingDay::FIRST);
-        start_ms.is_multiple_of((length_ms + DAY_MS / 2) / DAY_MS * DAY_MS)
-            && months().window_at(start_ms).0 != start_ms
-    }
-
-    /// The end of a billing period that began at `start_ms`, and now has the billing `day`.
-    pub(crate) fn period_end_ms(&self, start_ms: u64, day: BillingDay) -> Option<u64> {
-        let whole_ms = self.whole_period_ms(start_ms)?;
-        Some(self.clone().with_billing_day(day).window_at(whole_ms).1)
-    }
-
-    /// The time after which a billing period that began at `start_ms` may end.
-    pub(crate) fn whole_period_ms(&self, start_ms: u64) -> Option<u64> {
-        self.billing_day?;
-        let start = Timestamp::from_millisecond(i64::try_from(start_ms).ok()?).ok()?;
-        let whole = self.zone.to_datetime(start).checked_add(self.length()).ok()?;
-        let whole_ms = self.zone.to_timestamp(whole).ok()?.as_millisecond().unsigned_abs();
-        Some(whole_ms - ZONE_SHIFT_MS)
     }
 
     /// Returns the length of a window.

@@ -1,10 +1,9 @@
 //! Returns units to the buckets of a key.
 
-use crate::bucket::{Spent, saturated};
+use crate::bucket::Spent;
 use crate::ledger::LedgerTable;
-use crate::model::{BucketId, Op, Operated, OperationError, Request, Spend, SpendKind};
+use crate::model::{BucketId, Op, Operated, OperationError, Request, Spend, SpendKind, When};
 use crate::plan::{Matched, Rule};
-use crate::reactions;
 use crate::state::LimiterState;
 use crate::store::LockedShard;
 
@@ -129,10 +128,10 @@ pub(super) fn grant_to(
     id: BucketId,
     units: u64,
 ) -> Result<u64, OperationError> {
-    let freed = reactions::handle_usage(shard, id, -saturated(units.into()));
+    let freed = shard.add_remembered(id, When::Untimed, 0_i64.saturating_sub_unsigned(units));
     if shard.replicates_bucket(id) {
         let granted = shard.with_room(id, 0, |bucket| {
-            bucket.grant(units).map(|it| bucket.return_at_least(it, freed))
+            bucket.grant(units).map(|it| bucket.return_at_least(it, &freed))
         });
         return granted.ok_or(OperationError::NoLimit)?.ok_or(OperationError::NoRoom);
     }
@@ -144,7 +143,7 @@ pub(super) fn grant_to(
         if level.is_some_and(|it| bucket.spent.missing_of_level(it, bucket.now.ns) == 0) {
             *bucket.spent = Spent::Nothing;
         }
-        Ok(granted.max(freed))
+        Ok(freed.total(granted))
     })
 }
 

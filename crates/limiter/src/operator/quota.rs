@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::bucket::{Allowance, Parameters};
+use crate::bucket::Allowance;
 use crate::model::{BucketId, Calendar, CalendarSpan, Quota, QuotaError};
 use crate::plan::{Plan, Rule};
 use crate::state::LimiterState;
@@ -48,9 +48,6 @@ pub(super) fn compile(
     let Some(quota) = quota else { return Ok(None) };
     let mut allowance = Allowance::new(quota).map_err(QuotaError::Parameters)?;
     allowance.set_leeway(rule.inherited_leeway(quota));
-    if rule.parameters_of(bucket.hash).is_some_and(Parameters::is_unlisted) {
-        allowance.set_unlisted();
-    }
     Ok(Some(allowance))
 }
 

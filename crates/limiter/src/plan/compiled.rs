@@ -185,9 +185,6 @@ impl Plan {
                 .try_for_each(|plan| plan.quota.check_exact())
                 .map_err(|why| CustomerError::Plan(why.to_string()))?;
         }
-        if table.has_billing_days(limit) {
-            self.rules[first].allowance.set_unlisted();
-        }
         let own = self.rules[first].parameters().expect("a limit with a table counts");
         let customers = Customers::new(table, own).map_err(CustomerError::Plan)?;
         self.rules[first].customers = Some(Box::new(customers));

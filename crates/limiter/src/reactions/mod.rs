@@ -3,7 +3,7 @@
 //! | a bucket reports that it has | who reacts |
 //! |---|---|
 //! | admitted or denied a check | [lockouts](crate::lockout); the rule check calls them itself, since they change the verdict |
-//! | spent or returned units | lockouts, and the store's remembered usage |
+//! | spent or returned units | lockouts |
 //! | dropped or evicted usage | [`gaps`] |
 //! | come to differ from its peers | [repairs](crate::repairs) |
 //! | changed its footprint | the store's accounts, when the store closes the bucket |
@@ -16,10 +16,10 @@ use self::statistics::ShareStatistics;
 use crate::algorithm::Now;
 use crate::bucket::{BucketEvent, BucketObserver, Parameters};
 use crate::lockout::Lockouts;
-use crate::model::{BucketId, Delta, Op};
+use crate::model::{BucketId, Delta, RuleNumber};
 use crate::plan::Plan;
 use crate::repairs::RepairList;
-use crate::store::{LockedShard, OpenBucket};
+use crate::store::LockedShard;
 
 /// The state of those features that is not in the shards.
 #[derive(Debug, Default)]
@@ -47,6 +47,11 @@ impl BucketObserver for Reactions {
 }
 
 impl Reactions {
+    /// Whether a linked peer has other quotas or customers in a rule.
+    pub(crate) fn differs(&self, rule_number: RuleNumber) -> bool {
+        self.lockouts.differing_rules.lock().contains(&rule_number)
+    }
+
     /// Precedes a peer's batch.
     pub(crate) fn begin_batch(&self, plan: &Plan, now_ns: u64, deltas: &[Delta]) {
         self.lockouts.handle_peer_usage(plan, now_ns, deltas);
@@ -61,22 +66,4 @@ impl Reactions {
     ) {
         self.lockouts.handle_peer_returns(plan, deltas, lock);
     }
-}
-
-/// Follows the commit of a request in its open `bucket`. Returns the units that this has freed beside
-/// the bucket, which the peers must free too.
-#[inline(always)]
-pub(crate) fn handle_commit(
-    shard: &mut LockedShard<'_>,
-    bucket: &OpenBucket<'_>,
-    op: Op,
-    cost: u64,
-) -> u64 {
-    shard.commit_remembered(bucket, op, cost)
-}
-
-/// The same for `units` from a peer, a merge or an operator. They are negative for a return.
-#[inline(always)]
-pub(crate) fn handle_usage(shard: &mut LockedShard<'_>, id: BucketId, units: i64) -> u64 {
-    shard.add_remembered(id, units)
 }

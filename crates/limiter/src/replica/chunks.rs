@@ -10,6 +10,8 @@ use crate::model::{
 };
 use crate::store::LockedShard;
 
+/// Turns the identity of a limit into that under which a chunk describes the usage of a bucket itself.
+pub(super) const PRESENT: u64 = u64::from_le_bytes(*b"presents");
 /// To look up this many buckets, or to sort as many rows, is about as much work as to send one entry.
 const LOOKUPS_PER_ENTRY: usize = 4;
 /// The same for buckets and rows that a search only passes.
@@ -122,8 +124,8 @@ impl Replica<'_> {
         if !is_needed && shard.is_soon_full(id) {
             return;
         }
-        if let Some(saved) = self.saved_remembered(shard, id) {
-            chunk.remembered.push(saved);
+        if remembers || self.reactions.differs(id.rule_number) {
+            self.read_remembered(shard, id, &mut chunk.remembered);
         }
         let read = shard.read_replicated(id, |bucket| {
             if !is_needed && !has_lasting_usage(bucket) {
@@ -143,11 +145,19 @@ impl Replica<'_> {
         }
     }
 
-    /// Returns the published usage that the bucket `id` remembers, in the form of a chunk.
-    fn saved_remembered(&self, shard: &mut LockedShard<'_>, id: BucketId) -> Option<SavedBucket> {
-        let usage = shard.published_remembered(id)?.save(shard.now.ns);
-        let rule = self.plan.rule(id.rule_number)?.id;
-        Some(SavedBucket { rule, hash: id.hash, terms: None, usage })
+    /// Appends what the bucket `id` remembers. While a peer may have another quota, it appends the bucket's
+    /// own usage in that form too, because an entry does not say for how long it counts.
+    fn read_remembered(
+        &self,
+        shard: &mut LockedShard<'_>,
+        id: BucketId,
+        out: &mut Vec<SavedBucket>,
+    ) {
+        let Some(rule) = self.plan.rule(id.rule_number) else { return };
+        out.extend(shard.published_remembered(id).save(rule.id, id.hash, shard.now.ns));
+        if self.reactions.differs(id.rule_number) {
+            out.extend(shard.published_usage(id).save(rule.id ^ PRESENT, id.hash, shard.now.ns));
+        }
     }
 
     /// Returns the replicated buckets of `parts` that have a record or remembered usage. Some may repeat.

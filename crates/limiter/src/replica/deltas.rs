@@ -17,10 +17,8 @@
 use std::sync::atomic::Ordering;
 
 use super::handle::Replica;
-use crate::billing;
 use crate::bucket::{Flush, ReplicatedBucket};
 use crate::model::{BucketId, Delta, Sender, StorePart, UnsentReview};
-use crate::reactions;
 use crate::store::{LockedShard, Visit};
 
 /// A sync round starts loading the shard that comes this much later.
@@ -143,24 +141,18 @@ impl Replica<'_> {
         publish: &mut Vec<BucketId>,
     ) {
         let each = |shard: &mut LockedShard<'_>, delta: &Delta| {
-            // What the bucket remembers of a former quota lies beside it, whichever way follows.
-            if sender.adds_usage {
-                reactions::handle_usage(shard, delta.bucket, delta.spent);
-            }
             // A bucket with plenty still covers its own usage, so it never has to publish first.
-            if self.has_short_path && sender.adds_usage && shard.receive_bare(delta).is_some() {
+            let is_plain = self.has_short_path && !shard.counts_beside(delta.bucket);
+            if is_plain && sender.adds_usage && shard.receive_bare(delta).is_some() {
                 return;
             }
+            if sender.adds_usage {
+                shard.receive_remembered(delta.bucket, delta.when, delta.spent);
+            }
             let receive = |bucket: &mut ReplicatedBucket<'_>| bucket.receive(delta, sender);
-            // Only a window has a billing period, and no window is changed in place.
-            let receive_any = |bucket: &mut ReplicatedBucket<'_>| {
-                let must_publish = receive(bucket);
-                billing::handle_delta(self.reactions, bucket, delta.when);
-                must_publish
-            };
             let must_publish = self
                 .in_place(shard, delta.bucket, receive)
-                .or_else(|| shard.with_room(delta.bucket, delta.spent, receive_any));
+                .or_else(|| shard.with_room(delta.bucket, delta.spent, receive));
             if must_publish == Some(true) {
                 publish.push(delta.bucket);
             }

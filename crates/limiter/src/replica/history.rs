@@ -11,8 +11,8 @@ use crate::model::{
     BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PackedUsage, PartSet,
     RuleNumber, SaveScope, TailRow, VersionVector, part_of,
 };
+use crate::remembered::RememberedUsage;
 use crate::state::PinnedPlan;
-use crate::store::RememberedUsage;
 
 /// An origin counts for at least a day, because a key may have a longer limit than any rule.
 const HORIZON_NS_MIN: u64 = 86_400_000_000_000;
@@ -103,7 +103,7 @@ impl Replica<'_> {
             let shard = self.plan.lock(now_ns, id.hash);
             let parameters = shard.parameters_of(id).filter(|it| it.is_in(SaveScope::Lasting))?;
             let has_slots = parameters.counter().is_some_and(Counter::has_slots);
-            (!has_slots).then(|| (id, RememberedUsage::empty(parameters, shard.now)))
+            Some((id, RememberedUsage::empty(parameters, shard.now)?)).filter(|_| !has_slots)
         };
         (0..PARTS).flat_map(returned_in).filter_map(with_quota).collect()
     }

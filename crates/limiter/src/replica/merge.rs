@@ -24,22 +24,22 @@
 //! | [`Replica::merge`] | chooses the base for some parts, visits their buckets, and records the gained batches |
 //! | [`merge_bucket`](super::merge_bucket) | takes one bucket through the steps of a merge |
 //! | `bucket/merge.rs` | computes the merged usage, and has an example with numbers |
-//! | `store/remembered/merge.rs` | does the same for what a bucket remembers of a former quota |
+//! | `remembered/mod.rs` | does the same for what a bucket remembers of other quotas |
 //! | [`chunks`](super::chunks) | reads a chunk, on the peer |
 
 use std::collections::BTreeMap;
 
-use super::chunks::{has_bucket, of_bucket, sort_buckets};
+use super::chunks::{PRESENT, has_bucket, of_bucket, sort_buckets};
 use super::handle::Replica;
 use super::history::push_row;
-use super::merge_bucket::{PartMerge, beyond_copy};
+use super::merge_bucket::{PartMerge, TheirQuotas, beyond_copy};
 use crate::bucket::ReplicatedBucket;
 use crate::history::sum_rows;
 use crate::model::{
-    BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, SavedBucket, TailRow,
-    VersionVector, When, part_of, segment_start,
+    BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, TailRow, VersionVector, When,
+    part_of, segment_start,
 };
-use crate::store::RememberedUsage;
+use crate::remembered::RememberedUsage;
 
 /// A return that exceeds the usage by less than the refill of this time needs no causes.
 const OVERTAKE_NS: u64 = 500_000_000;
@@ -96,9 +96,6 @@ impl Replica<'_> {
             let gained = self.merge_buckets(&run, &is_shared);
             self.record_merge(&run, &gained, since_ns);
         }
-        if chunk.scope == ChunkScope::AntiEntropy {
-            crate::billing::handle_comparison(self.reactions, &self.plan, now_ns, &chunk.states);
-        }
     }
 
     /// Converts the usage in `chunk` to the ticks of each bucket, and sorts its lists for
@@ -114,18 +111,20 @@ impl Replica<'_> {
         sum_rows(&mut chunk.rows);
     }
 
-    /// Returns what `chunk` remembers in the limits that this node has.
-    fn remembered_in(
-        &self,
-        now_ns: u64,
-        chunk: &MergeChunk,
-    ) -> BTreeMap<BucketId, RememberedUsage> {
-        let load = |saved: &SavedBucket| {
-            let rule_number = self.plan.rule_by_id(saved.rule)?.rule_number;
-            let usage = RememberedUsage::load((&saved.usage, 0), now_ns)?;
-            Some((BucketId { rule_number, hash: saved.hash }, usage))
-        };
-        chunk.remembered.iter().filter_map(load).collect()
+    /// Returns what `chunk` says of other quotas, in the limits that this node has.
+    fn remembered_in(&self, now_ns: u64, chunk: &MergeChunk) -> BTreeMap<BucketId, TheirQuotas> {
+        let mut all = BTreeMap::<_, TheirQuotas>::new();
+        for saved in &chunk.remembered {
+            let present = self.plan.rule_by_id(saved.rule ^ PRESENT);
+            let Some(rule) = present.or_else(|| self.plan.rule_by_id(saved.rule)) else { continue };
+            let Some(usage) = RememberedUsage::load((&saved.usage, 0), now_ns) else { continue };
+            let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
+            match present {
+                Some(_) => all.entry(id).or_default().present = Some(usage),
+                None => all.entry(id).or_default().remembered.keep(usage, now_ns),
+            }
+        }
+        all
     }
 
     /// Returns the base of `run`, unless that may lack usage of the bucket `id` which its vector names.

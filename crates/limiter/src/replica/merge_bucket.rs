@@ -3,18 +3,19 @@
 //! This module gathers what the two sides have, and stores the result. `bucket/merge.rs` has the
 //! arithmetic.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::chunks::{counts, of_bucket};
 use super::handle::Replica;
-use crate::bucket::{MergeSide, PublishedUsage, ReplicatedBucket, Sides};
+use crate::bucket::{MergeSide, Parameters, PublishedUsage, ReplicatedBucket, Sides, Spent};
 use crate::model::{
     BucketId, ChunkScope, Gap, MergeBase, MergeChunk, SaveScope, SnapshotEntry, TailRow,
     VersionVector, When,
 };
-use crate::reactions;
-use crate::store::{Filling, LockedShard, RememberedSide, RememberedUsage};
+use crate::remembered::{Remembered, RememberedUsage};
+use crate::store::{Filling, LockedShard};
 
 /// A *run*: some parts of a peer's chunk, for which this node has one vector.
 pub(super) struct PartMerge<'a> {
@@ -23,31 +24,40 @@ pub(super) struct PartMerge<'a> {
     /// The batches that those parts contained before the merge.
     pub(super) own_vector: &'a VersionVector,
     pub(super) chunk: &'a MergeChunk,
-    /// What the peer's buckets remember of former quotas.
-    pub(super) their_remembered: &'a BTreeMap<BucketId, RememberedUsage>,
+    /// What the peer's buckets have under other quotas.
+    pub(super) their_remembered: &'a BTreeMap<BucketId, TheirQuotas>,
     /// [`Replica::base_of_bucket`] has the exceptions for single buckets.
     pub(super) base: MergeBase,
     /// The gaps of the side that is the base.
     pub(super) base_gaps: &'a [Gap],
 }
 
-/// What both sides have of one bucket before the merge.
+/// What a chunk says of one bucket beside its entries.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TheirQuotas {
+    pub(super) remembered: Remembered,
+    /// The usage of the bucket itself, if the peer knows that the quotas may differ.
+    pub(super) present: Option<RememberedUsage>,
+}
+
+/// What both sides have of one bucket before the merge. The peer's side is as it would be under this
+/// node's quota.
 struct BucketSides<'a> {
     /// The published usage. A full bucket without demand has no entry.
     own_entries: Vec<SnapshotEntry>,
-    their_entries: &'a [SnapshotEntry],
+    their_entries: Cow<'a, [SnapshotEntry]>,
+    /// See [`MergeSide::recalled`].
+    their_recalled: Spent,
+    /// The peer's bucket has a much longer quota, so its total is no usage of this node's bucket.
+    is_outlasted: bool,
+    /// The peer remembers some usage. If not, a shorter quota may have made it forget.
+    has_their_memory: bool,
+    /// The published usage that this node's quota cannot hold.
+    remembered: Sides<Remembered>,
     /// The rows of each side that the other one has not seen.
     late: Sides<Vec<TailRow>>,
-    /// Present if either side remembers usage of a former quota.
-    remembering: Option<Remembering>,
-}
-
-/// Remembered usage outlasts the bucket's own, so it needs rows that have expired in the bucket.
-struct Remembering {
-    /// What each side remembers, with all its late rows.
-    sides: Sides<RememberedSide>,
-    /// Those of the late rows that also count in the bucket itself.
-    late_in_bucket: Sides<Vec<TailRow>>,
+    /// Present if only some of those count in the bucket itself. Remembered usage needs them all.
+    late_in_bucket: Option<Sides<Vec<TailRow>>>,
 }
 
 impl Replica<'_> {
@@ -58,7 +68,7 @@ impl Replica<'_> {
     /// 2. It merges the two into one usage.
     /// 3. It declines that usage if the shard is full, and would evict it anyway.
     /// 4. It stores the usage, and the demand that a snapshot reports.
-    /// 5. It merges what the sides remember of a former quota.
+    /// 5. It merges what the sides remember of other quotas.
     pub(super) fn merge_bucket(
         &self,
         shard: &mut LockedShard<'_>,
@@ -70,38 +80,38 @@ impl Replica<'_> {
             own: of_bucket(own_rows, id, |row| row.bucket),
             theirs: of_bucket(&run.chunk.rows, id, |row| row.bucket),
         };
-        let remembered = Sides {
-            own: shard.published_remembered(id),
-            theirs: run.their_remembered.get(&id).copied(),
-        };
+        let remembered = shard.published_remembered(id);
+        let differs = self.reactions.differs(id.rule_number);
         let outcome = shard.read_replicated(id, |bucket| {
-            let sides = BucketSides::read(run, bucket, rows, remembered);
-            let merged = self.merged_usage(run, bucket, &sides);
+            let sides = BucketSides::read(run, bucket, rows, remembered, differs);
+            let base = self.base_of_bucket(run, bucket, &sides, differs);
+            let merged = self.merged_usage(bucket, &sides, base);
             let accepted = merged.filter(|usage| !self.declines(bucket, &sides, usage));
-            (sides, accepted)
+            (sides, base, accepted)
         });
-        let (sides, accepted) = match outcome {
-            Some(outcome) => outcome,
-            // The bucket has no parameters here, like a full one of the per-request limit. It can
-            // take no usage, but the tail still needs the rows.
-            None => (BucketSides::without_parameters(run, id, rows), None),
+        // The bucket has no parameters here, like a full one of the per-request limit. It can take no
+        // usage, but the tail still needs the rows.
+        let Some((sides, base, accepted)) = outcome else {
+            return late_rows(rows.theirs, rows.own, run.own_vector);
         };
         store_merged(shard, run, id, &sides, accepted);
-        update_remembered(shard, self.sound_base(run, id), id, &sides);
+        shard.merge_remembered(id, sides.remembered, &sides.late, base);
         sides.late.theirs
     }
 
     /// Returns the usage of `bucket` after the merge, or `None` if its own stays as it is.
     fn merged_usage(
         &self,
-        run: &PartMerge<'_>,
         bucket: &ReplicatedBucket<'_>,
         sides: &BucketSides<'_>,
+        base: MergeBase,
     ) -> Option<PublishedUsage> {
-        let base = self.base_of_bucket(run, bucket, sides);
+        let base = if sides.is_outlasted { MergeBase::Own } else { base };
         let late = sides.late_in_bucket();
-        let own = MergeSide { entries: &sides.own_entries, late: &late.own };
-        let mut theirs = MergeSide { entries: sides.their_entries, late: &late.theirs };
+        let own =
+            MergeSide { entries: &sides.own_entries, late: &late.own, recalled: &Spent::Nothing };
+        let recalled = &sides.their_recalled;
+        let mut theirs = MergeSide { entries: &sides.their_entries, late: &late.theirs, recalled };
         // The late rows of a base are in its total already. They only serve as a floor: if the peer has
         // 30 late units, a reset on this node cannot have meant those, and 30 stay. But the returns that
         // a starting node has came from members that knew those units, so that floor must not apply.
@@ -109,9 +119,7 @@ impl Replica<'_> {
         if is_starting && base == MergeBase::Theirs {
             theirs.late = &[];
         }
-        let merged = bucket.math().merge(Sides { own, theirs }, base)?;
-        let forgets_debt = base == MergeBase::Theirs && sides.would_forget_debt(bucket, &merged);
-        (!forgets_debt).then_some(merged)
+        bucket.math().merge(Sides { own, theirs }, base)
     }
 
     /// Returns the base of `run`, unless the peer's total of this `bucket` cannot be trusted.
@@ -120,6 +128,7 @@ impl Replica<'_> {
         run: &PartMerge<'_>,
         bucket: &ReplicatedBucket<'_>,
         sides: &BucketSides<'_>,
+        differs: bool,
     ) -> MergeBase {
         // An override has just changed the length of the bucket's ticks, and the peer's total may
         // still be in the former ones. Its rows are in units, so they count. Another comparison
@@ -134,11 +143,16 @@ impl Replica<'_> {
         if is_starting && run.base == MergeBase::Either && !sides.late.own.is_empty() {
             return MergeBase::Fork;
         }
+        // A member with a shorter quota may have let usage expire, so the larger usage stays. It forgets
+        // nothing once it remembers any, and it keeps every fixed window.
+        if differs && !sides.has_their_memory && !bucket.parameters.is_fixed() {
+            return MergeBase::Fork;
+        }
         // A journal leaves out a bucket that refills within a minute, unless that remembers usage. A
         // peer that has started from one may thus lack usage that its vector names. It must not
         // replace what this node has, so the larger usage stays.
         let is_in_journal =
-            sides.remembering.is_some() || bucket.parameters.is_in(SaveScope::Lasting);
+            sides.late_in_bucket.is_some() || bucket.parameters.is_in(SaveScope::Lasting);
         let base = self.sound_base(run, bucket.id);
         if base == MergeBase::Theirs && !is_in_journal && !sides.own_entries.is_empty() {
             return MergeBase::Fork;
@@ -179,9 +193,28 @@ impl<'a> BucketSides<'a> {
         run: &PartMerge<'a>,
         bucket: &ReplicatedBucket<'_>,
         rows: Sides<&[TailRow]>,
-        remembered: Sides<Option<RememberedUsage>>,
+        own_remembered: Remembered,
+        differs: bool,
     ) -> Self {
-        let remembers = remembered.own.is_some() || remembered.theirs.is_some();
+        let ReplicatedBucket { id, parameters, now, .. } = *bucket;
+        let TheirQuotas { mut remembered, present } =
+            run.their_remembered.get(&id).cloned().unwrap_or_default();
+        let has_their_memory = !remembered.is_empty();
+        let their_recalled = remembered.recall(parameters, differs, now);
+
+        let mut their_entries = Cow::from(of_bucket(&run.chunk.states, id, |entry| entry.bucket));
+        let is_outlasted = present.is_some_and(|it| it.outlasts(parameters))
+            || their_entries.iter().any(|entry| is_much_longer(entry, parameters));
+        remembered.offer(present, parameters, now);
+        for entry in their_entries.iter().filter(|it| parameters.is_other_counter(it.when, now)) {
+            let units = entry.missing.saturating_add(entry.unreplicated);
+            remembered.receive(entry.when, units, None, parameters, now);
+        }
+        if is_outlasted {
+            their_entries.to_mut().clear();
+        }
+
+        let remembers = has_their_memory || !remembered.is_empty() || !own_remembered.is_empty();
         // The peer has left out its expired rows by the same rule.
         let mut own_rows = rows.own.to_vec();
         own_rows.retain(|row| remembers || counts(bucket, row));
@@ -189,54 +222,27 @@ impl<'a> BucketSides<'a> {
             own: late_rows(&own_rows, rows.theirs, &run.chunk.vector),
             theirs: late_rows(rows.theirs, &own_rows, run.own_vector),
         };
-        let mut own_entries = Vec::new();
-        bucket.read_published(&mut own_entries);
-        let their_entries = of_bucket(&run.chunk.states, bucket.id, |entry| entry.bucket);
-        if !remembers {
-            return Self { own_entries, their_entries, late, remembering: None };
-        }
-
-        let own = MergeSide { entries: &own_entries, late: &late.own };
-        let theirs = MergeSide { entries: their_entries, late: &late.theirs };
-        let sides = Sides {
-            own: RememberedSide::new(remembered.own, own, bucket.parameters, bucket.now),
-            theirs: RememberedSide::new(remembered.theirs, theirs, bucket.parameters, bucket.now),
-        };
-        let late_in_bucket = Sides {
+        let late_in_bucket = remembers.then(|| Sides {
             own: rows_in_bucket(bucket, &late.own),
             theirs: rows_in_bucket(bucket, &late.theirs),
-        };
-        let remembering = Some(Remembering { sides, late_in_bucket });
-        Self { own_entries, their_entries, late, remembering }
-    }
-
-    /// Like [`Self::read`], for a bucket that this node cannot read. Only the peer has a side.
-    fn without_parameters(run: &PartMerge<'a>, id: BucketId, rows: Sides<&[TailRow]>) -> Self {
-        let their_late = late_rows(rows.theirs, rows.own, run.own_vector);
+        });
+        let mut own_entries = Vec::new();
+        bucket.read_published(&mut own_entries);
         Self {
-            own_entries: Vec::new(),
-            their_entries: of_bucket(&run.chunk.states, id, |entry| entry.bucket),
-            late: Sides { own: Vec::new(), theirs: their_late },
-            remembering: None,
+            own_entries,
+            their_entries,
+            their_recalled,
+            is_outlasted,
+            has_their_memory,
+            remembered: Sides { own: own_remembered, theirs: remembered },
+            late,
+            late_in_bucket,
         }
     }
 
     /// The late rows, without those that count only for remembered usage.
     fn late_in_bucket(&self) -> &Sides<Vec<TailRow>> {
-        match &self.remembering {
-            Some(remembering) => &remembering.late_in_bucket,
-            None => &self.late,
-        }
-    }
-
-    /// Whether `merged` lacks a debt that this node's `bucket` owes for remembered usage. The peer may have
-    /// a shorter quota, under which its bucket has refilled. A return would lower what it remembers too.
-    fn would_forget_debt(&self, bucket: &ReplicatedBucket<'_>, merged: &PublishedUsage) -> bool {
-        let Some(remembering) = &self.remembering else { return false };
-        let parameters = bucket.parameters;
-        let published = parameters.full() - bucket.level() - bucket.unpublished_ticks();
-        remembering.sides.is_debt_unreturned(parameters, bucket.now.ns)
-            && i128::from(merged.total.missing(parameters, bucket.now)) < published
+        self.late_in_bucket.as_ref().unwrap_or(&self.late)
     }
 
     /// Estimates the units for which the merged bucket needs more room. Only a log needs memory for
@@ -247,7 +253,7 @@ impl<'a> BucketSides<'a> {
             let each = entries.iter().map(|entry| entry.missing.saturating_add(entry.unreplicated));
             each.fold(0, i64::saturating_add)
         };
-        let their_lead = total(self.their_entries).saturating_sub(total(&self.own_entries));
+        let their_lead = total(&self.their_entries).saturating_sub(total(&self.own_entries));
         let late = self.late_in_bucket().theirs.iter().map(|row| row.units);
         their_lead.max(late.fold(0, i64::saturating_add)).max(1)
     }
@@ -279,21 +285,10 @@ fn store_merged(
     });
 }
 
-/// Brings what the bucket `id` remembers of a former quota up to date, if it remembers anything.
-fn update_remembered(
-    shard: &mut LockedShard<'_>,
-    base: MergeBase,
-    id: BucketId,
-    sides: &BucketSides<'_>,
-) {
-    if let Some(remembering) = &sides.remembering {
-        shard.merge_remembered(id, remembering.sides, base);
-        return;
-    }
-    // With nothing to compare, the late rows count as their deltas would have.
-    for row in &sides.late.theirs {
-        reactions::handle_usage(shard, id, row.units);
-    }
+/// Whether `entry` is from a sliding window that is much longer than that of `parameters`.
+fn is_much_longer(entry: &SnapshotEntry, parameters: &Parameters) -> bool {
+    let When::Window { length_ms, .. } = entry.when else { return false };
+    parameters.window().is_some_and(|window| window.is_much_shorter(length_ms))
 }
 
 /// Returns what the `rows` of one bucket add to a state with the rows `copies` and `vector`.

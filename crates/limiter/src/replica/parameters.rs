@@ -63,14 +63,16 @@ impl Replica<'_> {
         let exceeded = self
             .plan
             .parameters_of(id)
-            .filter(|it| spent > it.capacity() && spent > it.spent_max());
+            .filter(|it| spent > it.capacity() && spent > it.spent_max().max(it.debit_max()));
         let Some(of_rule) = exceeded else { return delta };
         // An operator may have given the key larger parameters.
         let own = self
             .plan
             .lock(0, id.hash)
             .with(id, |_, bucket| bucket.parameters().map_or(0, Parameters::spent_max));
-        let most = saturated(own.max(of_rule.spent_max() + of_rule.sampled_depth()).into());
+        let most = saturated(
+            own.max(of_rule.spent_max() + of_rule.sampled_depth()).max(of_rule.debit_max()).into(),
+        );
         Delta { spent: delta.spent.clamp(-most, most), ..delta }
     }
 

@@ -50,7 +50,6 @@ pub(crate) use layout::StoreBounds;
 use layout::rows_of;
 pub(crate) use locked::LockedShard;
 pub(crate) use overflow::OverflowBuckets;
-pub(crate) use remembered::{REMEMBERED, RememberedSide, RememberedUsage};
 use retired::RetiredBuckets;
 pub use retired::RetiredCounts;
 pub(crate) use saving::SavedPart;

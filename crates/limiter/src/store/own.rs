@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use super::remembered::RememberedUsage;
 use crate::bucket::{Allowance, Footprint, Parameters};
 use crate::model::{BucketId, Terms};
+use crate::remembered::Remembered;
 
 /// The cells that a bucket pays for its own quota.
 pub(super) const OWN_CELLS: u32 = 4;
 /// The cells of one distinct set of per-request parameters.
 pub(super) const TERMS_CELLS: u32 = 9;
-/// What remembered usage takes.
+/// What one remembered usage takes.
 pub(super) const REMEMBERED_ROW: Footprint = Footprint { cells: 4, ..Footprint::NONE };
 
 #[derive(Debug)]
@@ -23,7 +23,9 @@ pub(super) struct OwnQuotas {
     by_terms: HashMap<Terms, (Arc<Allowance>, u32)>,
     /// At most the horizon of any level with its own quota.
     pub(super) horizon_ns: u64,
-    pub(super) remembered: BTreeMap<BucketId, RememberedUsage>,
+    pub(super) remembered: BTreeMap<BucketId, Remembered>,
+    /// The usages in all of those.
+    pub(super) remembered_len: usize,
 }
 
 impl Default for OwnQuotas {
@@ -33,6 +35,7 @@ impl Default for OwnQuotas {
             by_terms: HashMap::new(),
             horizon_ns: u64::MAX,
             remembered: BTreeMap::new(),
+            remembered_len: 0,
         }
     }
 }
@@ -74,7 +77,7 @@ impl OwnQuotas {
     pub(super) fn bytes(&self) -> usize {
         self.by_terms.allocation_size()
             + self.by_terms.len() * size_of::<Allowance>()
-            + self.remembered.len() * REMEMBERED_ROW.bytes()
+            + self.remembered_len * REMEMBERED_ROW.bytes()
     }
 }
 

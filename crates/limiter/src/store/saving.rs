@@ -3,12 +3,12 @@
 use super::changes::{ChangedBuckets, ShardChanges};
 use super::locked::LockedShard;
 use super::pools::RecordPeek;
-use super::remembered::REMEMBERED;
 use super::shard::Shard;
 use crate::algorithm::Now;
 use crate::bucket::{Allowance, HotState, Parameters, UsageParts};
 use crate::model::{BucketId, SaveScope, SavedBucket, SavedUsage};
 use crate::plan::Rule;
+use crate::remembered::REMEMBERED;
 
 /// Which usage of a member's bucket to save. A standalone node has only common usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,18 +63,16 @@ impl LockedShard<'_> {
     /// A bucket that is loaded drops its remembered usage, so that must follow it.
     fn save_with_remembered(&self, id: BucketId, part: SavedPart, out: &mut Vec<SavedBucket>) {
         let (id, record) = self.shard.table.find(id.hash).unwrap_or((id, RecordPeek::default()));
-        let unpublished = record.hot.map_or(0, |hot| hot.unpublished);
+        let unpublished = record.hot.filter(|_| part == SavedPart::Published);
         let Some(saved @ SavedBucket { rule, hash, .. }) = self.save(id, record, part) else {
             return;
         };
         out.push(saved);
-        let Some(mut remembered) = self.shard.remembered(id).copied() else { return };
-        if part == SavedPart::Published && unpublished != 0 {
-            // The saved history lacks these units, so a merge would add them again.
-            remembered.add(unpublished.saturating_neg(), self.raise(id, None), self.now.ns);
+        if self.remembers(id) {
+            // The saved history lacks the unpublished units, so a merge would add them again.
+            let remembered = self.remembered_without(id, unpublished);
+            out.extend(remembered.save(rule ^ REMEMBERED, hash, self.now.ns));
         }
-        let usage = remembered.save(self.now.ns);
-        out.push(SavedBucket { rule: rule ^ REMEMBERED, hash, terms: None, usage });
     }
 
     /// Appends every bucket of `scope` that is not full, and all retired ones.

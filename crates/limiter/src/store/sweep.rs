@@ -2,9 +2,9 @@
 
 use super::pools::RecordPeek;
 use super::shard::Shard;
-use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
+use crate::algorithm::{Algorithm, Now, TokenBucket};
 use crate::bucket::{Allowance, Spent};
-use crate::model::{BucketId, BucketOwner};
+use crate::model::BucketId;
 use crate::plan::Plan;
 
 const MS_NS: u64 = 1_000_000;
@@ -87,9 +87,7 @@ fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<B
             let has_grace = has_terms && shard.peers.is_some();
             is_level_idle(level, full_at, has_grace, now_ns)
         }
-        (_, Some(count), Some(Algorithm::Count(counter))) => {
-            is_count_idle(counter, count, id, now_ns, plan)
-        }
+        (_, Some(count), Some(Algorithm::Count(counter))) => counter.is_idle(count, now_ns),
         // No parameters can read this usage any more, so it decides nothing.
         _ => true,
     };
@@ -101,20 +99,6 @@ fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<B
 fn is_level_idle(level: &TokenBucket, full_at: u64, has_grace: bool, now_ns: u64) -> bool {
     let is_full = |at_ns| TokenBucket::missing(full_at, level.tick(at_ns)) == 0;
     is_full(now_ns) && (!has_grace || is_full(now_ns.wrapping_sub(TERMS_GRACE_NS)))
-}
-
-/// Whether the window or log of the bucket `id` has nothing left that could decide a check.
-#[inline(always)]
-fn is_count_idle(counter: &Counter, count: &Count, id: BucketId, now_ns: u64, plan: &Plan) -> bool {
-    // A billing period outlasts its usage, to tell when it began in case its day changes. Only a
-    // listed customer has a billing day that can change, and room to keep the period.
-    if let (Counter::Window(window), Count::Window(count)) = (counter, count)
-        && window.is_only_anchor(count, now_ns)
-        && plan.owner_of(id) != BucketOwner::Listed
-    {
-        return true;
-    }
-    counter.is_idle(count, now_ns)
 }
 
 /// Ages all unreplicated usage up to `now`.

@@ -44,7 +44,9 @@ fn usage_outlasts_a_short_quota_and_a_restart_under_it() {
             assert_eq!(it.saver().load(now_ns, 0, &saved, LoadMode::Replace).unknown, 0);
         }
         for it in restarted.iter().chain([&limiter]) {
-            assert_eq!(left_under(it, &large, now_ns + 5 * SECOND), 93, "{name}");
+            // Each fixed window is a counter of its own.
+            let left = if matches!(large, Quota::FixedWindow { .. }) { 100 } else { 93 };
+            assert_eq!(left_under(it, &large, now_ns + 5 * SECOND), left, "{name}");
         }
     }
 }
@@ -96,6 +98,17 @@ fn a_second_throttle_is_remembered_like_the_first() {
         limiter.replace(START, plan(&second)).unwrap();
         assert_eq!(left_under(&limiter, &daily, START + 5 * SECOND), 95);
     }
+}
+
+/// A key remembered only one former quota, so the hourly usage took the place of the monthly one.
+#[test]
+fn a_key_remembers_the_usage_of_several_former_quotas() {
+    let (monthly, hourly) = (bucket(1_000, 1_000, 30 * DAY), bucket(10_000, 10_000, 2 * HOUR));
+    let limiter = lowered(&monthly, &hourly);
+    assert!(submit(&limiter, START + HOUR, &request(Op::Check, 50)).allowed);
+    limiter.replace(START + HOUR, plan(&bucket(10, 10, SECOND))).unwrap();
+    assert_eq!(left_under(&limiter, &hourly, START + HOUR + 18 * SECOND), 9_975);
+    assert_eq!(left_under(&limiter, &monthly, START + HOUR + 18 * SECOND), 51);
 }
 
 #[test]

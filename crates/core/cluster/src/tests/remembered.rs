@@ -62,6 +62,11 @@ impl Fleet {
         quota
     }
 
+    /// What the long quota counts of `units` that the short one has admitted.
+    fn carried(&self, units: u64) -> u64 {
+        if matches!(self.long, Quota::FixedWindow { .. }) { 0 } else { units }
+    }
+
     fn shorten(&mut self) {
         self.reload(&self.short.clone());
     }
@@ -117,6 +122,7 @@ fn a_rolling_stop_and_start_without_storage_keeps_each_unit_once() {
             }
         }
         assert!(left < 50);
+        let left = 100 - fleet.carried(100 - left);
         fleet.assert_left(left);
     }
 }
@@ -163,7 +169,8 @@ fn a_reset_and_the_usage_of_both_sides_outlast_a_partition() {
             fleet.net.spend_all("b", 5);
             fleet.net.spend_all("c", 3);
             fleet.net.run(apart_ns);
-            fleet.assert_left(292);
+            let left = 300 - fleet.carried(8);
+            fleet.assert_left(left);
         }
     }
 }
@@ -210,6 +217,27 @@ fn a_snapshot_erases_nothing_that_its_sender_has_in_its_bucket() {
         fleet.net.run(3 * SECOND);
     }
     fleet.assert_left(100);
+}
+
+/// The member with the short quota had let the usage refill, and its snapshot replaced the stored one.
+#[test]
+fn a_start_keeps_its_usage_beside_a_member_that_has_only_had_the_short_quota() {
+    for fleet in fleets() {
+        let mut net = Network::new();
+        for (name, quota) in [("a", &fleet.long), ("b", &fleet.short)] {
+            net.start(name, config(name, 2), vec![Limit::new("l", quota.clone())]);
+        }
+        net.run(1_500 * MS);
+        net.spend_all("a", 100);
+        net.run(13 * SECOND);
+        let mut fleet = Fleet { net, ..fleet };
+        let disk = fleet.stop("a");
+        fleet.net.spend_key("b", b"bob", 1);
+        fleet.net.run(5 * SECOND);
+        disk.start(&mut fleet.net, ("a", config("a", 2)), &fleet.long);
+        fleet.net.run(3 * SECOND);
+        assert_eq!(fleet.net.remaining("a"), 200, "{:?}", fleet.long);
+    }
 }
 
 /// Only the member's bucket got the missed units, and forgot them with its short quota.
@@ -279,7 +307,8 @@ fn a_small_quota_keeps_its_debt_beside_peers_with_the_short_one() {
         disk.start(&mut fleet.net, ("c", config("c", 3)), &small);
         fleet.net.run(3 * SECOND);
         assert_eq!(fleet.net.remaining("c"), 0, "{small:?}");
-        fleet.assert_left(99);
+        let left = 100 - fleet.carried(1);
+        fleet.assert_left(left);
     }
 }
 
@@ -500,7 +529,8 @@ fn a_journal_has_remembered_usage_only_once_a_batch_has_carried_it() {
         fleet.net.crash("c");
         fleet.start("c", Some(&disk));
         fleet.start("b", None);
-        fleet.assert_left(99);
+        let left = 100 - fleet.carried(1);
+        fleet.assert_left(left);
     }
 }
 
@@ -532,7 +562,8 @@ fn a_successor_with_the_short_quota_remembers_the_usage_of_both_processes() {
             );
             successor.saver().load(now_ns, 0, &saved, LoadMode::Published);
             successor.replace(now_ns, plan(&fleet.long)).unwrap();
-            assert_eq!(fleet.net.remaining("c"), 93, "{old_is_short}, {:?}", fleet.long);
+            let carried = if old_is_short { fleet.carried(7) } else { 5 + fleet.carried(2) };
+            assert_eq!(fleet.net.remaining("c"), 100 - carried, "{old_is_short}, {:?}", fleet.long);
         }
     }
 }

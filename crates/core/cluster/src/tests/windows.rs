@@ -63,7 +63,7 @@ impl Tally {
             return LIMIT - current;
         }
         let rest_ms = MINUTE_MS - net.unix_ms(name) % MINUTE_MS;
-        (LIMIT * MINUTE_MS - current * MINUTE_MS - previous * rest_ms) / MINUTE_MS
+        LIMIT - current - previous * rest_ms / MINUTE_MS
     }
 
     #[track_caller]

@@ -2,13 +2,13 @@
 //! Such usage stops counting. Unless the secret changes, it counts again if the edit is undone.
 //!
 //! A caller whom a new exemption or denial takes from a rule loses nothing, because no other bucket
-//! starts. Neither does a customer who changes plans, because all plans use the limit's buckets.
+//! starts. Neither does a customer who changes plans, unless the plans have other fixed windows.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 
-use limiter::Plan;
 use limiter::internals::Rule;
+use limiter::{BillingDay, Plan, Quota, Window};
 
 use super::reading::ChangedFields;
 use super::{by_limit, moves, selector_of};
@@ -39,6 +39,8 @@ pub enum Cause<'p> {
     Redefined(&'static str),
     /// The rule becomes `deny` or `unlimited`.
     Uncounted,
+    /// A fixed window gets another period, time zone or billing day, and so is another counter.
+    OtherWindow,
     /// This rule of the new file may decide some of the requests instead.
     Moved(&'p Rule),
     /// The same request may have another value of this field.
@@ -56,7 +58,7 @@ impl Cause<'_> {
     pub fn as_str(&self) -> &'static str {
         match self {
             Self::Removed | Self::Renamed => "removed",
-            Self::Redefined(_) | Self::Uncounted => "redefined",
+            Self::Redefined(_) | Self::Uncounted | Self::OtherWindow => "redefined",
             Self::Moved(_) => "moved",
             Self::Reread(_) => "reread",
             Self::Cluster | Self::Secret => "cluster",
@@ -86,6 +88,7 @@ impl fmt::Display for Loss<'_> {
             Cause::Renamed => f.write_str("its name changes, or the conditions that name it"),
             Cause::Redefined(setting) => write!(f, "its `{setting}` changes"),
             Cause::Uncounted => f.write_str("it no longer counts"),
+            Cause::OtherWindow => f.write_str("another period or billing day begins a fresh quota"),
             Cause::Moved(to) => write!(f, "requests that move to `{}` count anew", to.label()),
             Cause::Reread(field) => write!(f, "`{}` is read in another way", field.escape_debug()),
             Cause::Cluster => f.write_str("the restart adds or removes [cluster]"),
@@ -122,6 +125,7 @@ fn find<'p>(old: &'p Plan, new: &'p Plan, fields: &ChangedFields) -> Vec<Loss<'p
         let (gone, kept): (Vec<_>, Vec<_>) =
             before.iter().filter(|rule| has_bucket(rule)).partition(is_dropped);
         losses.extend(limit.dropped(&gone));
+        losses.extend(limit.in_other_windows(&kept));
         let regrouped = limit.regroups_addresses().then_some("ip");
         if let Some(field) = regrouped.or_else(|| fields.read_by(old, before, &budget)) {
             losses.extend(of_all(kept, &Cause::Reread(field)));
@@ -173,6 +177,23 @@ impl<'p> ChangedLimit<'p> {
         gone.iter().map(|&rule| Loss { rule, keys: keys(rule), cause: explain(rule) }).collect()
     }
 
+    /// Finds the callers of the `kept` rules who get other fixed windows. A row that comes or goes is
+    /// mostly a customer who does, and is left out.
+    fn in_other_windows(&self, kept: &[&'p Rule]) -> Vec<Loss<'p>> {
+        let successors: HashMap<_, _> = self.after.iter().map(|rule| (rule.id(), rule)).collect();
+        let loss_of = |&rule: &&'p Rule| {
+            let new = successors.get(&rule.id()).filter(|_| window_of(rule.quota()).is_some())?;
+            let mut keys = Vec::new();
+            if !has_other_window([rule.quota(), new.quota()]) {
+                let rows = rule.customers()?.shared_with(new.customers()?);
+                keys.extend(rows.filter(|(_, both)| has_other_window(*both)).map(|(key, _)| key));
+                keys.first()?;
+            }
+            Some(Loss { rule, keys, cause: Cause::OtherWindow })
+        };
+        kept.iter().filter_map(loss_of).collect()
+    }
+
     /// A changed setting that is part of the identity of all the limit's rules.
     fn redefined_setting(&self) -> Option<&'static str> {
         let [old, new] = self.versions();
@@ -198,4 +219,19 @@ impl<'p> ChangedLimit<'p> {
             &self.new.limits()[self.after[0].at().limit],
         ]
     }
+}
+
+fn has_other_window([old, new]: [&Quota; 2]) -> bool {
+    old != new && window_of(old).zip(window_of(new)).is_some_and(|(old, new)| old != new)
+}
+
+/// The windows of a fixed `quota`. A calendar without a billing day has the first.
+fn window_of(quota: &Quota) -> Option<Window> {
+    let Quota::FixedWindow { window, .. } = quota else { return None };
+    Some(match window {
+        Window::Calendar(it) if it.billing_day().is_none() => {
+            Window::Calendar(it.clone().with_billing_day(BillingDay::FIRST))
+        }
+        other => other.clone(),
+    })
 }

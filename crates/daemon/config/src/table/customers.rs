@@ -136,8 +136,7 @@ impl CustomerSettings {
         })
     }
 
-    /// With billing days, `quota` has the first as its own. A key then keeps its running period
-    /// while it has no row, or no day.
+    /// With billing days, `quota` has the first as its own.
     pub(crate) fn billed(&self, quota: Quota) -> Quota {
         match self.billing_column() {
             Some(_) => quota.with_billing_day(BillingDay::FIRST),

@@ -188,6 +188,24 @@ fn with_table(overrides: &[&str], rows: &str) -> Config {
 }
 
 #[test]
+fn another_period_or_billing_day_of_a_fixed_window_loses_usage() {
+    let with = |limit: &str, rows: &str| {
+        let text = format!(
+            "[[limit]]\nname = 'a'\nalgorithm = 'fixed-window'\nlimit = '{limit}'\ncustomers = 'c.csv'\n\
+             columns = {{ billing_day = 'since' }}"
+        );
+        let files = [("c.csv".into(), format!("key,limit,since\n{rows}"))].into();
+        Bundle { text, files }.parse(Path::new("etc/cluster.toml"), &node("edge-1")).unwrap()
+    };
+    let monthly = "9 per calendar-month";
+    let old = with(monthly, "k1,,5\nk2,,5\nk3,,5\nk4,,5\n");
+    let rows = "k0,,7\nk1,,6\nk2,99 per calendar-month,5\nk3,9 per calendar-year,2027-01-05\n";
+    assert_eq!(compare(&old, &with(monthly, rows)).1, ["a redefined k1 k3"]);
+    assert_eq!(compare(&old, &with("99 per calendar-month", "k1,,5\n")).1, [""; 0]);
+    assert_eq!(compare(&old, &with("9 per calendar-year", "k1,,2027-01-05\n")).1, ["a redefined"]);
+}
+
+#[test]
 fn customers_keep_usage_between_plans_but_not_in_an_override() {
     let old = with_table(&[], "k1,pro,\n");
     let (changes, losses) = compare(&old, &with_table(&[], "k1,pro,\nk2,pro,\nk3,pro,\n"));

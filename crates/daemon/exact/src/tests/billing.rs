@@ -1,4 +1,4 @@
-//! A billing day that changes in a restart. The former day once opened a second quota then.
+//! A billing day that changes in a restart, and then changes back.
 
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Quota, Window,
@@ -6,8 +6,6 @@ use limiter::{
 
 use super::fleet::{Fleet, simulate};
 use super::group::ASKER;
-
-const DAY_NS: i64 = 86_400_000_000_000;
 
 fn monthly() -> Quota {
     let calendar = Calendar::new(CalendarSpan::Month, "UTC").expect("a known zone");
@@ -25,20 +23,22 @@ fn billed_on(day: u8) -> CustomerTable {
 
 /// The test begins on the 15th.
 #[test]
-fn a_rolling_restart_changes_the_billing_day_of_an_idle_customer() {
+fn the_voters_keep_the_counter_of_each_billing_day() {
     simulate(async {
         let mut fleet = Fleet::new(1, 3, &[monthly()], None);
         fleet.customers = Some(|| billed_on(16));
         fleet.heal();
         fleet.whole().await;
         assert_eq!(fleet.passes(ASKER, 0, 3).await, 3);
-        fleet.customers = Some(|| billed_on(25));
-        for machine in 0..fleet.machines() {
-            fleet.restart(machine).await;
-            fleet.whole().await;
+        let tables: [(fn() -> CustomerTable, _); 2] =
+            [(|| billed_on(25), 5), (|| billed_on(16), 2)];
+        for (table, left) in tables {
+            fleet.customers = Some(table);
+            for machine in 0..fleet.machines() {
+                fleet.restart(machine).await;
+                fleet.whole().await;
+            }
+            assert_eq!(fleet.passes(ASKER, 0, 6).await, left);
         }
-        fleet.world().machines.iter_mut().for_each(|it| it.clock_offset_ns = DAY_NS);
-        fleet.whole().await;
-        assert_eq!(fleet.passes(ASKER, 0, 5).await, 2);
     });
 }

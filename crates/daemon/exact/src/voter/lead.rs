@@ -9,13 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use limiter::Plan;
-use limiter::internals::{
-    BucketOwner, DaySweep, EXACT_LISTED_PERCENT, ExactTable, ExactUsage, LeaderTime,
-};
+use limiter::internals::{BucketOwner, EXACT_LISTED_PERCENT, ExactTable, ExactUsage, LeaderTime};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval, sleep};
-use wire::exact::{ExactMessage, Proposal, TableRow, Takes, TakesOutcome};
+use tokio::time::sleep;
+use wire::exact::{ExactMessage, Proposal, TableRow, TakesOutcome};
 
 use super::brief_marks::BriefMarks;
 use super::margin::TableMargin;
@@ -71,13 +69,6 @@ fn reply(context: &Context, to: &str, id: u64, outcome: TakesOutcome) {
     context.send(to, ExactMessage::Taken(id, outcome));
 }
 
-/// The next step of `sweep`, as a message from this node. No gateway uses its id, so the answer is dropped.
-fn poll_sweep(context: &Context, sweep: &mut DaySweep) -> Option<Question> {
-    let sender_ns = context.host.now_ns();
-    let takes = vec![sweep.poll_take(context.host.limiter(), sender_ns)?];
-    Some(Question::Takes { row: None, takes: Takes { id: 0, sender_ns, takes } })
-}
-
 /// The time from a barrier to the first doubt. It has one clock, which never steps.
 struct Epoch<'v> {
     voter: &'v Voter,
@@ -114,17 +105,10 @@ impl<'v> Epoch<'v> {
 
     async fn serve(&self, queue: &mut TakesQueue) {
         let context = &self.voter.context;
-        let mut sweep = DaySweep::default();
-        let mut ticks = interval(context.ticks(1));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let first = tokio::select! {
                 biased;
                 () = self.ended() => return,
-                _ = ticks.tick() => match poll_sweep(context, &mut sweep) {
-                    Some(question) => (Arc::clone(&context.node), question),
-                    None => continue,
-                },
                 first = queue.recv() => first.expect("the seat owns a sender"),
             };
             let (now_ns, wall_ns) = (context.host.now_ns(), context.host.unix_ns());

@@ -3,8 +3,7 @@
 /// The usage of one bucket, by this node's windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WindowCount {
-    /// Start of the current window, in milliseconds of Unix time: its identity. A billing period has
-    /// its [id](super::period) here.
+    /// Start of the current window, in milliseconds of Unix time: its identity.
     pub(crate) start_ms: u64,
     /// The end of the current window on the monotonic clock.
     pub(crate) ends_ns: u64,

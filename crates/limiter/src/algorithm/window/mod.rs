@@ -1,17 +1,16 @@
 //! Fixed windows, aligned to the Unix epoch or a calendar, and the sliding window counter.
 //!
-//! A fixed window counts only its own usage, and a unit is one tick. A sliding window adds the
-//! previous window, weighted by its overlap with the last period. It admits a cost if `previous *
-//! left + (current + cost) * period <= limit * period`. Here `left` is the rest of the window,
-//! rounded up. Both times are in milliseconds, so a unit is `period` ticks.
+//! A fixed window is a counter, named by its start and length. It counts only the usage under that
+//! name, and a unit is one tick. A sliding window adds the previous window, weighted by its overlap
+//! with the last period. It admits a cost if `floor(previous * left / period) + current + cost <=
+//! limit`. Here `left` is the rest of the window, rounded up. Both times are in milliseconds, and a unit
+//! is `period` ticks.
 //!
 //! A window's end is fixed on the monotonic clock when it begins. The wall clock only positions the
 //! next window, so a clock step never erases usage.
 
-mod billing;
 mod count;
-mod length;
-mod period;
+mod previous_release;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -36,8 +35,6 @@ pub(crate) struct WindowCounter {
     sliding: bool,
     /// Ticks in a unit.
     per_unit: u64,
-    /// What the id of a new billing period adds to its start. Other windows have 0.
-    day_code: u16,
 }
 
 /// How time is divided into windows.
@@ -90,9 +87,7 @@ impl WindowCounter {
                  lower it to {most} or less"
             ));
         }
-        let plain = Self { limit, grid, sliding, per_unit, day_code: 0 };
-        let day_code = plain.billing_day().map_or(0, |day| period::day_code(Some(day)));
-        Ok(Self { day_code, ..plain })
+        Ok(Self { limit, grid, sliding, per_unit })
     }
 
     pub(super) fn to_window(&self) -> Window {
@@ -152,7 +147,7 @@ impl WindowCounter {
             None => {
                 let window = self.current_window(now.unix_ns / MS);
                 WindowCount {
-                    start_ms: window.start_ms + u64::from(self.day_code),
+                    start_ms: window.start_ms,
                     ends_ns: now.ns.saturating_add(until_end_ns(window, now)),
                     previous: 0,
                     current: 0,
@@ -162,31 +157,43 @@ impl WindowCounter {
         }
     }
 
-    /// Converts `count` from the parameters `from`. If the windows differ, all usage that still
-    /// counts moves into the current window.
+    /// Converts `count` from the parameters `from`. A sliding window of another length takes all usage
+    /// that still counts as current, unless it is much shorter. A fixed window takes nothing from another one.
     pub(crate) fn count_of(&self, from: &Self, count: &WindowCount, now: Now) -> WindowCount {
         let count = from.count_at(Some(*count), now);
-        if self.to_window() == from.to_window() && self.day_code == from.day_code {
+        if self.window_at(count.start_ms) == from.window_at(count.start_ms) {
             return count;
         }
-        let mut count = from.with_day(count);
-        if self.is_unlisted() {
-            // The row may return with the day that a peer has overruled.
-            count.start_ms = from.saved_id(&count);
+        let units = (from.missing(&count, now.ns) / from.per_unit).saturating_add(count.next);
+        let takes_usage = self.sliding && !self.is_much_shorter(from.length_ms());
+        WindowCount { current: if takes_usage { units } else { 0 }, ..self.count_at(None, now) }
+    }
+
+    /// Whether this is a sliding window of less than half of `length_ms`. Each member would put the usage of
+    /// such a long window into the window in which it learns of it, and merges would add those up.
+    pub(crate) fn is_much_shorter(&self, length_ms: u64) -> bool {
+        self.sliding && self.length_ms() < length_ms / 2
+    }
+
+    /// The window under which usage of the named one counts at `unix_ms`. `None` means that it is
+    /// another counter: a fixed window of another grid.
+    #[inline]
+    pub(crate) fn resolve(
+        &self,
+        start_ms: u64,
+        length_ms: u64,
+        unix_ms: u64,
+    ) -> Option<(u64, u64)> {
+        let named = WindowSpan { start_ms, end_ms: start_ms.saturating_add(length_ms) };
+        if self.sliding || self.window_at(start_ms) == named {
+            return Some((start_ms, length_ms));
         }
-        if let Some(continued) = self.resume(count, from.window(&count, now).1, now) {
-            return continued;
-        }
-        let units = from.missing(&count, now.ns).div_ceil(from.per_unit);
-        WindowCount { current: units.saturating_add(count.next), ..self.count_at(None, now) }
+        self.window_of_period(named, unix_ms).map(|own| (own.start_ms, own.length_ms()))
     }
 
     /// Advances a count whose window has ended, possibly several windows ago.
     #[inline(never)]
     fn roll(&self, ended: WindowCount, now: Now) -> WindowCount {
-        if self.has_other_day(&ended) {
-            return self.roll_from_other_day(ended, now);
-        }
         let mut window = self.current_window(now.unix_ns / MS);
         let mut ends_ns = now.ns.saturating_add(until_end_ns(window, now));
         // The two clocks can disagree, so skip a window of which less than half is usable.
@@ -213,9 +220,7 @@ impl WindowCounter {
         } else {
             (0, 0)
         };
-        let previous = self.to_previous(previous);
-        let start_ms = self.later_id(ended.start_ms, window.start_ms);
-        WindowCount { start_ms, ends_ns, previous, current, next: 0 }
+        WindowCount { start_ms: window.start_ms, ends_ns, previous, current, next: 0 }
     }
 
     /// The usage of the window after `ended`, or 0 if that window fails the predicate.
@@ -226,13 +231,13 @@ impl WindowCounter {
     /// The missing ticks. `count` must be advanced to `now_ns`.
     #[inline(always)]
     pub(crate) fn missing(&self, count: &WindowCount, now_ns: u64) -> u64 {
-        let current = u128::from(count.current) * u128::from(self.per_unit);
-        let previous = if self.sliding {
-            u128::from(count.previous) * u128::from(self.left_ms(count, now_ns))
-        } else {
-            0
-        };
-        u64::try_from(current + previous).unwrap_or(u64::MAX)
+        if !self.sliding {
+            return count.current;
+        }
+        let weighted = count.previous.saturating_mul(self.left_ms(count, now_ns));
+        // A part of a unit would deny a steady caller who keeps within the limit.
+        let previous = weighted - weighted % self.per_unit;
+        count.current.saturating_mul(self.per_unit).saturating_add(previous)
     }
 
     /// The rest of a sliding window, rounded up. If a clock step has extended the window, the
@@ -258,6 +263,15 @@ impl WindowCounter {
         Wait::from_ns(at_ns.saturating_sub(now_ns))
     }
 
+    /// The wait until no usage counts, and in a fixed window at least until its end.
+    #[inline(always)]
+    pub(crate) fn until_reset(&self, count: &WindowCount, now_ns: u64) -> Wait {
+        if !self.sliding && count.current == 0 {
+            return Wait::from_ns(count.ends_ns.saturating_sub(now_ns));
+        }
+        self.until(count, now_ns, 0)
+    }
+
     /// The first time at which at most `most` ticks are missing. It searches three windows, because
     /// usage in the next window still has weight in the one after.
     fn sliding_until(&self, count: &WindowCount, most: u64) -> u64 {
@@ -280,7 +294,8 @@ impl WindowCounter {
     /// `ends_ns`, if there is one before its end. It may lie before the window.
     fn first_time(&self, previous: u64, current: u64, ends_ns: u64, most: u64) -> Option<u64> {
         let room = most.checked_sub(current.checked_mul(self.per_unit)?)?;
-        let Some(left_ms) = room.checked_div(previous) else {
+        let weighted_max = (room - room % self.per_unit).saturating_add(self.per_unit - 1);
+        let Some(left_ms) = weighted_max.checked_div(previous) else {
             return Some(0);
         };
         (left_ms > 0).then(|| ends_ns.saturating_sub(left_ms.saturating_mul(MS)))
@@ -290,26 +305,16 @@ impl WindowCounter {
     #[inline(always)]
     pub(crate) fn window(&self, count: &WindowCount, now: Now) -> (u64, u64) {
         let start_ms = self.count_at(Some(*count), now).start_ms;
-        (start_ms, self.window_from(start_ms).length_ms())
-    }
-
-    /// The start of the window `id`. The id of a [billing period](period) lies a little after it.
-    pub(crate) fn start_ms_of(&self, id: u64) -> u64 {
-        self.billing_day().map_or(id, |_| self.window_from(id).start_ms)
+        (start_ms, self.window_at(start_ms).length_ms())
     }
 
     /// Identifies one of the count's windows for a delta.
     pub(crate) fn when(&self, count: &WindowCount, part: WindowPart) -> When {
         let window = self.part(count, part);
-        let start_ms = match part {
-            WindowPart::Current if self.day_code != 0 => period::shared_id(count.start_ms),
-            WindowPart::Next => self.next_id(count.start_ms),
-            _ => window.start_ms,
-        };
-        When::Window { start_ms, length_ms: window.length_ms() }
+        When::Window { start_ms: window.start_ms, length_ms: window.length_ms() }
     }
 
-    /// Maps a peer's window to an equal local one, or else to the first that overlaps it. The
+    /// Maps a [resolved](Self::resolve) window to an equal local one, or else to the first that overlaps it. The
     /// fallback is the current window, so a wrong clock loses no usage.
     pub(crate) fn part_of(&self, count: &WindowCount, start_ms: u64, length_ms: u64) -> WindowPart {
         let theirs = WindowSpan { start_ms, end_ms: start_ms.saturating_add(length_ms) };
@@ -341,11 +346,6 @@ impl WindowCounter {
     /// Adds `units` to one window, or removes them if they are negative. The count saturates at 0
     /// and `u64::MAX`. Returns the actual change.
     pub(crate) fn add(&self, count: &mut WindowCount, part: WindowPart, units: i64) -> i64 {
-        if part == WindowPart::Previous && self.billing_day().is_some() {
-            // Any units only mark that period as used, and a late return does not make it unused.
-            count.previous = u64::from(count.previous > 0 || units > 0);
-            return units.max(0);
-        }
         let units_there = count.units_mut(part);
         let before = *units_there;
         *units_there = before.saturating_add_signed(units);
@@ -356,16 +356,13 @@ impl WindowCounter {
     /// Whether all usage in the stored `count` has expired at `now_ns`, whatever the wall clock
     /// says.
     pub(crate) fn is_idle(&self, count: &WindowCount, now_ns: u64) -> bool {
-        let needs_previous = self.sliding || self.billing_day().is_some();
         let Some(since_ns) = now_ns.checked_sub(count.ends_ns) else {
-            return count.current == 0
-                && count.next == 0
-                && (count.previous == 0 || !needs_previous);
+            return count.current == 0 && count.next == 0 && (count.previous == 0 || !self.sliding);
         };
         let length_ns = self.length_max_ns();
         let counts_ns = |windows: u64| length_ns.saturating_mul(windows);
         let (current_ns, next_ns) =
-            if needs_previous { (counts_ns(1), counts_ns(2)) } else { (0, counts_ns(1)) };
+            if self.sliding { (counts_ns(1), counts_ns(2)) } else { (0, counts_ns(1)) };
         (count.current == 0 || since_ns >= current_ns) && (count.next == 0 || since_ns >= next_ns)
     }
 
@@ -375,21 +372,25 @@ impl WindowCounter {
                 Some(before_ms) => self.window_at(before_ms),
                 None => WindowSpan { start_ms: 0, end_ms: 0 },
             },
-            WindowPart::Current => self.window_from(count.start_ms),
+            WindowPart::Current => self.window_at(count.start_ms),
             WindowPart::Next => self.window_after(count.start_ms),
         }
     }
 
     fn window_after(&self, start_ms: u64) -> WindowSpan {
-        self.window_from(self.next_id(start_ms))
+        self.window_at(self.window_at(start_ms).end_ms)
     }
 
-    /// The window of a count with this `start_ms`.
-    #[inline(always)]
-    fn window_from(&self, start_ms: u64) -> WindowSpan {
-        let window = self.window_at(start_ms);
-        let is_usual = window.start_ms + u64::from(self.day_code) == start_ms;
-        if is_usual { window } else { self.continued_from(start_ms) }
+    fn length_max_ns(&self) -> u64 {
+        match &self.grid {
+            WindowGrid::Period(period_ms) => period_ms * MS,
+            WindowGrid::Calendar(calendar, _) => match calendar.span() {
+                CalendarSpan::Day => 2 * DAY_NS,
+                CalendarSpan::Week(_) => 8 * DAY_NS,
+                CalendarSpan::Month => 32 * DAY_NS,
+                CalendarSpan::Year => 367 * DAY_NS,
+            },
+        }
     }
 
     /// Like [`Self::window_at`] for the present time, and caches the result.
@@ -604,11 +605,24 @@ mod tests {
         let (counter, mut count) = (sliding(10, MINUTE), None);
         assert_eq!(passed(&counter, &mut count, at(59 * SECOND), 10), 10);
         let denied = call(&counter, &mut count, at(59 * SECOND), 1);
-        assert_eq!(denied, Some(Wait::from_ns(7 * SECOND)));
-        let denied = call(&counter, &mut count, at(MINUTE), 1);
-        assert_eq!(denied, Some(Wait::from_ns(6 * SECOND)));
-        assert_eq!(call(&counter, &mut count, at(66 * SECOND - MS), 1), Some(Wait::from_ns(MS)));
-        assert_eq!(call(&counter, &mut count, at(66 * SECOND), 1), None);
+        assert_eq!(denied, Some(Wait::from_ns(SECOND + MS)));
+        assert_eq!(passed(&counter, &mut count, at(MINUTE + MS), 2), 1);
+        assert_eq!(call(&counter, &mut count, at(66 * SECOND), 1), Some(Wait::from_ns(MS)));
+        assert_eq!(call(&counter, &mut count, at(66 * SECOND + MS), 1), None);
+    }
+
+    #[test]
+    fn a_steady_caller_within_the_limit_of_a_sliding_window_passes() {
+        for (limit, every_ms) in [(1, 1_300), (1, 1_001), (2, 510), (3, 340)] {
+            let (counter, mut count) = (sliding(limit, SECOND), None);
+            let denied =
+                |n: &u64| call(&counter, &mut count, at((n * every_ms + 1) * MS + 1), 1).is_some();
+            assert_eq!(
+                (0..90).filter(denied).count(),
+                0,
+                "{limit} per second, every {every_ms} ms"
+            );
+        }
     }
 
     #[test]

@@ -175,7 +175,6 @@ impl ReplicatedBucket<'_> {
             return Charged::Whole;
         }
         let least = -saturated(self.missing().into());
-        let period = self.billing_period();
         let Some(unreplicated) = self.unreplicated_with_room(ticks) else {
             // In the common level the usage weighs only n/N on this group, but it is not lost.
             self.count(SyncEvent::Untracked);
@@ -192,7 +191,6 @@ impl ReplicatedBucket<'_> {
             return if is_clipped { Charged::Clipped } else { Charged::Whole };
         };
         let units = parameters.within(ticks, missing_max, unreplicated.ticks);
-        unreplicated.begin_in(period);
         let added = unreplicated.change_count(counter, now, |it| counter.add(it, when, units, now));
         match parameters.signed_ticks(units - added) {
             0 if parameters.signed_ticks(units) < ticks => Charged::Clipped,

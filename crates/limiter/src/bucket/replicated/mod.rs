@@ -43,4 +43,5 @@ mod waits;
 
 pub(crate) use earmarking::RefusedCheck;
 pub(crate) use level::ReplicatedBucket;
+pub(crate) use returns::Freed;
 pub(crate) use sync::Flush;

@@ -204,24 +204,14 @@ impl ReplicatedBucket<'_> {
     /// shard has no room.
     pub(crate) fn add_unreplicated(&mut self, ticks: i128, when: When) -> bool {
         let (parameters, now, missing_max) = (self.parameters, self.now, self.missing_max());
-        let period = self.billing_period();
         let Some(unreplicated) = self.unreplicated_with_room(ticks) else { return false };
         if let Some(counter) = parameters.counter() {
             let units = parameters.within(ticks, missing_max, unreplicated.ticks);
-            unreplicated.begin_in(period);
             unreplicated.change_count(counter, now, |it| counter.add(it, when, units, now));
         } else {
             unreplicated.add(ticks, missing_max);
         }
         true
-    }
-
-    /// The billing period of the common usage, without any units. Unreplicated usage must count in it,
-    /// because its own time may name the period as it was before a new day lengthened it.
-    pub(super) fn billing_period(&self) -> Option<Count> {
-        let counter = self.parameters.counter()?;
-        self.parameters.window()?.billing_day()?;
-        Some(counter.emptied(Some(self.usage.spent.count()?), self.now))
     }
 
     /// Prepares for `ticks` from a merge. If they exceed the maximum debt, the peer had

@@ -118,10 +118,11 @@ impl ReplicatedBucket<'_> {
         match (op, parameters.counter()) {
             (Op::Peek, _) => 0,
             (Op::Check, _) if share.group_has(parameters.ticks(cost)) => self.spend(wanted),
-            // A check that `when_isolated = "allow"` admits is a debit, with one burst of debt.
+            // A check that `when_isolated = "allow"` admits is a debit.
             (Op::Check | Op::Debit, _) => {
                 let level = self.level() + i128::from(parameters.tolerated_debt());
-                self.spend(wanted.min(self.whole_units(level + parameters.full())))
+                let debt_max = parameters.ticks(parameters.debit_max()) - parameters.full();
+                self.spend(wanted.min(self.whole_units(level + debt_max)))
             }
             // A level returns at most what it has used. At a peer, more would cancel other usage.
             (Op::Refund, None) => self.spend(-wanted.min(self.units_used())),

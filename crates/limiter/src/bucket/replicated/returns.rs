@@ -6,6 +6,23 @@ use crate::bucket::events::{BucketEvent, SyncEvent};
 use crate::bucket::ticks::saturated;
 use crate::model::When;
 
+/// What a return has taken off the usage of other quotas.
+#[derive(Debug, Default)]
+pub(crate) struct Freed {
+    /// The units of former quotas, which the bucket itself may have too.
+    pub(crate) repeated: u64,
+    /// The units of each other counter.
+    pub(crate) counters: Vec<(When, u64)>,
+}
+
+impl Freed {
+    /// All units of a return of which the bucket itself has taken the `returned` ones.
+    pub(crate) fn total(&self, returned: u64) -> u64 {
+        let of_counters = self.counters.iter().map(|(_, units)| *units);
+        of_counters.fold(returned.max(self.repeated), u64::saturating_add)
+    }
+}
+
 impl ReplicatedBucket<'_> {
     /// Returns up to `units` for an operator, and flushes early. Returns how many, or `None` if the
     /// shard has too many hot buckets.
@@ -49,15 +66,19 @@ impl ReplicatedBucket<'_> {
         returned.unsigned_abs()
     }
 
-    /// Makes the peers free `least` units, even if this bucket has `returned` fewer. The result is
-    /// the larger number.
-    #[inline]
-    pub(crate) fn return_at_least(&mut self, returned: u64, least: u64) -> u64 {
-        if least > returned && self.heat().is_some() {
-            self.spend(-saturated((least - returned).into()));
+    /// Makes the peers free what other quotas have `freed` beyond the units that this bucket has
+    /// `returned`. The result is the [total](Freed::total).
+    pub(crate) fn return_at_least(&mut self, returned: u64, freed: &Freed) -> u64 {
+        let total = freed.total(returned);
+        if total > returned && self.heat().is_some() {
+            self.spend(-saturated(freed.repeated.saturating_sub(returned).into()));
+            let hot = self.usage.hot.as_mut().expect("the bucket is hot");
+            for &(when, units) in &freed.counters {
+                hot.spend(self.parameters.counter(), when, -saturated(units.into()));
+            }
             self.mark_dirty();
         }
-        returned.max(least)
+        total
     }
 
     /// Reverses [`Self::give_back`], as far as the `units` would still count.

@@ -48,8 +48,8 @@ impl ReplicatedBucket<'_> {
     }
 
     pub(super) fn until_empty(&self, counter: &Counter) -> Wait {
-        let until = |count| counter.until(count, self.now, 0);
-        until(self.usage.spent.count()).max(until(self.unreplicated_count()))
+        let apart = counter.until(self.unreplicated_count(), self.now, 0);
+        counter.until_reset(self.usage.spent.count(), self.now).max(apart)
     }
 
     /// Shortens a `wait` for the refill, if the level's debt will be cut before that. It is cut when

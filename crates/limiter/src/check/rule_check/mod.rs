@@ -19,7 +19,6 @@ use crate::counters::LimiterEvent;
 use crate::lockout::blocked_reading;
 use crate::model::{BucketId, Op, Reason, Terms, Wait};
 use crate::plan::ActivePlan;
-use crate::reactions;
 use crate::state::LimiterState;
 use crate::store::{LockedShard, OpenBucket, OverflowBuckets};
 
@@ -260,9 +259,11 @@ impl<'p> RuleCheck<'p> {
         };
         self.committed = units;
         let shard = &mut request.shards[self.shard];
-        let freed = reactions::handle_commit(shard, &self.bucket, op, cost);
-        if let (1.., Counting::Replicated(_)) = (freed, &self.counting) {
-            shard.replicated(&mut self.bucket).return_at_least(units, freed);
+        if shard.remembers(self.bucket.id) {
+            let freed = shard.commit_remembered(&self.bucket, op, cost);
+            if let Counting::Replicated(_) = self.counting {
+                shard.replicated(&mut self.bucket).return_at_least(units, &freed);
+            }
         }
         request.state.counters.add(LimiterEvent::DebitClipped, is_clipped.into());
     }

@@ -27,7 +27,8 @@ impl<'p> RuleCheck<'p> {
         let new_terms = self.terms(intent).filter(|terms| self.bucket.terms() != Some(*terms));
         match (self.allowance(), new_terms) {
             (Allowance::Unlimited, _) => self.counting = Counting::Unlimited,
-            (Allowance::Deny, _) if !intent.is_settlement => self.counting = Counting::denied(0),
+            // A debit records what has happened, so it counts during a suspension too.
+            (Allowance::Deny, _) if intent.op != Op::Debit => self.counting = Counting::denied(0),
             // Such a request is answered by its own parameters, but leaves the bucket's alone.
             (_, Some(terms)) if !self.could_change(intent.op, terms) => {
                 self.detach(shard);

@@ -45,15 +45,6 @@ impl CustomerIndex {
         self.0.iter().filter_map(|&Slot { hash, plan }| Some((hash, plan?)))
     }
 
-    pub(super) fn slots(&self) -> usize {
-        self.0.len()
-    }
-
-    pub(super) fn hash_at(&self, slot: usize) -> Option<u64> {
-        let Slot { hash, plan } = self.0[slot];
-        plan.map(|_| hash)
-    }
-
     /// The slot that has `hash`, or the vacant one where it belongs.
     #[inline]
     fn position(&self, hash: u64) -> usize {

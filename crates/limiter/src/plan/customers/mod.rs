@@ -5,7 +5,6 @@
 //! table, and a change of plan is a change of parameters like any other.
 
 mod ageing;
-mod days;
 mod index;
 mod moves;
 mod succession;
@@ -110,16 +109,6 @@ impl Customers {
     /// The hashes of all listed buckets.
     pub(crate) fn hashes(&self) -> impl Iterator<Item = u64> {
         self.index.entries().map(|(hash, _)| hash)
-    }
-
-    /// The size of the index, of which half is vacant. It is at least 1.
-    pub(crate) fn slots(&self) -> usize {
-        self.index.slots()
-    }
-
-    /// The listed bucket in one of the [`Self::slots`].
-    pub(crate) fn hash_at(&self, slot: usize) -> Option<u64> {
-        self.index.hash_at(slot)
     }
 
     /// The number of keys in each plan, with its parameters if it counts.

@@ -116,14 +116,9 @@ fn has_row(rule: &Rule, hash: u64) -> bool {
     rule.customers.as_ref().is_some_and(|table| table.index.find(hash).is_some())
 }
 
-/// Whether the bucket `hash` has another quota under `new` than under `old`, or gains a billing day.
+/// Whether the bucket `hash` has another quota under `new` than under `old`.
 fn counts_differently(old: &Rule, new: &Rule, hash: u64) -> bool {
-    if counted_by(old, hash) != counted_by(new, hash) {
-        return true;
-    }
-    // A row gives a period its billing day, even if its quota equals that of the limit.
-    let lacks_day = |rule: &Rule| rule.parameters_of(hash).is_some_and(Parameters::is_unlisted);
-    lacks_day(old) && !lacks_day(new)
+    counted_by(old, hash) != counted_by(new, hash)
 }
 
 /// The quota by which the usage of the bucket `hash` ages.

@@ -9,7 +9,7 @@ use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 
 use crate::bucket::Allowance;
-use crate::model::{BillingDay, Leeway, Limit, Quota};
+use crate::model::{Leeway, Limit, Quota};
 use crate::plan::fingerprint::customer_plan_digest;
 use crate::plan::naming::check_name;
 use crate::plan::template::{KeyTemplate, Value};
@@ -188,14 +188,18 @@ impl CustomerTable {
         self.keys_after(b"").filter(is_missing).count()
     }
 
-    /// Whether the rows of this table for `limit` can set billing days. A limit whose own day is not
-    /// the first has chosen one for the other keys too.
-    pub(in crate::plan) fn has_billing_days(&self, limit: &Limit) -> bool {
-        let day_of = |quota: &Quota| quota.calendar()?.billing_day();
-        match day_of(&limit.quota) {
-            Some(day) => day == BillingDay::FIRST,
-            None => self.plans.iter().any(|it| day_of(&it.quota).is_some()),
-        }
+    /// The keys that both tables have, each with its quota here and in `other`.
+    #[doc(hidden)]
+    pub fn shared_with<'t>(
+        &'t self,
+        other: &'t Self,
+    ) -> impl Iterator<Item = (&'t [u8], [&'t Quota; 2])> {
+        let mut others = other.rows().peekable();
+        self.rows().filter_map(move |(key, own)| {
+            while others.next_if(|(other, _)| *other < key).is_some() {}
+            let (_, theirs) = others.next_if(|(other, _)| *other == key)?;
+            Some((key, [&self.plans[own.index()].quota, &other.plans[theirs.index()].quota]))
+        })
     }
 
     /// A copy of the rows, in which each plan gives way to the one at its position in `plans`.

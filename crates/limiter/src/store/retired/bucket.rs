@@ -2,7 +2,7 @@
 
 use crate::algorithm::Now;
 use crate::model::{LOG_MAX, SavedBucket, SavedUsage, Terms, When};
-use crate::store::remembered::{REMEMBERED, RememberedUsage};
+use crate::remembered::{REMEMBERED, Remembered, RememberedUsage};
 
 const MS: u64 = 1_000_000;
 /// Releases up to 0.7.0 saved a log without its period. No log has a longer one than this.
@@ -22,25 +22,29 @@ pub(super) struct RetiredBucket {
 #[derive(Debug, Default)]
 struct RareParts {
     terms: Option<Terms>,
-    remembered: Option<RememberedUsage>,
+    remembered: Remembered,
 }
 
 impl RetiredBucket {
     /// Retires a bucket that was `saved` some `age_ns` ago.
     pub(super) fn new(saved: &SavedBucket, age_ns: u64, now_ns: u64) -> Self {
         let SavedBucket { rule, hash, terms, ref usage } = *saved;
-        let rare = terms.map(|_| Box::new(RareParts { terms, remembered: None }));
+        let rare = terms.map(|_| Box::new(RareParts { terms, remembered: Remembered::default() }));
         Self { hash, rule, at_ns: now_ns, usage: aged(usage, age_ns), rare }
     }
 
-    pub(super) fn set_remembered(&mut self, remembered: Option<RememberedUsage>) {
-        if remembered.is_some() || self.rare.is_some() {
-            self.rare.get_or_insert_default().remembered = remembered;
+    pub(super) fn remember(
+        &mut self,
+        usages: impl IntoIterator<Item = RememberedUsage>,
+        now_ns: u64,
+    ) {
+        for usage in usages {
+            self.rare.get_or_insert_default().remembered.keep(usage, now_ns);
         }
     }
 
-    fn remembered(&self) -> Option<&RememberedUsage> {
-        self.rare.as_ref()?.remembered.as_ref()
+    fn remembered(&self) -> impl Iterator<Item = RememberedUsage> {
+        self.rare.iter().flat_map(|it| it.remembered.iter())
     }
 
     /// Appends the records of a live bucket with this usage.
@@ -48,21 +52,20 @@ impl RetiredBucket {
         let Self { rule, hash, .. } = *self;
         let terms = self.rare.as_ref().and_then(|it| it.terms);
         out.push(SavedBucket { rule, hash, terms, usage: aged(&self.usage, now_ns - self.at_ns) });
-        if let Some(remembered) = self.remembered().filter(|it| it.life_ns(now_ns) > 0) {
-            let usage = remembered.save(now_ns);
-            out.push(SavedBucket { rule: rule ^ REMEMBERED, hash, terms: None, usage });
-        }
+        out.extend(
+            self.rare.iter().flat_map(|it| it.remembered.save(rule ^ REMEMBERED, hash, now_ns)),
+        );
     }
 
     /// The time until none of its usage counts any more.
     pub(super) fn life_ns(&self, now_ns: u64) -> u64 {
         let own_ns = life_ns(&self.usage).saturating_sub(now_ns - self.at_ns);
-        own_ns.max(self.remembered().map_or(0, |it| it.life_ns(now_ns)))
+        self.remembered().map(|it| it.life_ns(now_ns)).fold(own_ns, u64::max)
     }
 
     /// What a key would gain if the bucket were dropped: its units, times the seconds that they last.
     pub(super) fn weight(&self, now_ns: u64) -> u64 {
-        let remembered = self.remembered().map_or(0, |it| it.returnable(now_ns));
+        let remembered = self.remembered().map(|it| it.units(now_ns)).max().unwrap_or(0);
         let seconds = self.life_ns(now_ns).div_ceil(1_000 * MS);
         units(&self.usage).max(remembered).saturating_mul(seconds)
     }
@@ -72,9 +75,8 @@ impl RetiredBucket {
         self.advance(now.ns);
         let has_ended = when.has_ended(now.unix_ns);
         add(&mut self.usage, units, has_ended);
-        let remembered = self.rare.as_mut().and_then(|it| it.remembered.as_mut());
-        if let Some(remembered) = remembered.filter(|_| !has_ended) {
-            remembered.add(units, None, now.ns);
+        if let Some(rare) = self.rare.as_mut().filter(|_| !has_ended) {
+            rare.remembered.add(when, units, None, now.ns);
         }
     }
 

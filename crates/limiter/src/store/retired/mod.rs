@@ -16,12 +16,12 @@ use parking_lot::MutexGuard;
 use self::bucket::RetiredBucket;
 use super::Store;
 use super::locked::LockedShard;
-use super::remembered::{REMEMBERED, RememberedUsage};
 use super::saving::{SavedPart, save_record};
 use super::shard::Shard;
 use crate::algorithm::Now;
 use crate::model::{BucketId, RuleNumber, SavedBucket, SavedUsage, When};
 use crate::plan::{ActivePlan, Plan};
+use crate::remembered::{REMEMBERED, RememberedUsage};
 
 /// An emptied bucket stays this long, so that the journal can replace its former usage.
 const EMPTIED_NS: u64 = 60_000_000_000;
@@ -61,7 +61,7 @@ impl RetiredBuckets {
             // Remembered usage directly follows the record of its bucket.
             Ok(at) if self.buckets[at].rule == saved.rule ^ REMEMBERED => {
                 let remembered = RememberedUsage::load((&saved.usage, age_ns), now_ns);
-                self.buckets[at].set_remembered(remembered);
+                self.buckets[at].remember(remembered, now_ns);
             }
             Ok(at) => self.buckets[at] = RetiredBucket::new(saved, age_ns, now_ns),
             Err(at) => {
@@ -116,10 +116,10 @@ impl Store {
             let rule = previous.rule(id.rule_number).expect("the previous plan had a removed rule");
             let record = shard.table.find(id.hash).map(|(_, record)| record).unwrap_or_default();
             let saved = save_record(shard, (rule, id.hash), record, SavedPart::Total, now);
-            let remembered = shard.remembered(id).copied();
+            let remembered = shard.remembered(id);
             if saved.usage != SavedUsage::Nothing || remembered.is_some() {
                 let mut bucket = RetiredBucket::new(&saved, 0, now.ns);
-                bucket.set_remembered(remembered);
+                bucket.remember(remembered.into_iter().flat_map(|it| it.iter()), now.ns);
                 retired.buckets.push(bucket);
             }
         }

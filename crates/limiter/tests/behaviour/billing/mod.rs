@@ -2,6 +2,8 @@
 
 mod rows;
 
+use std::collections::BTreeMap;
+
 use jiff::civil::{Date, date};
 use jiff::tz::TimeZoneDatabase;
 use jiff::{Timestamp, ToSpan};
@@ -27,10 +29,8 @@ struct Model {
     span: CalendarSpan,
     day: (u8, u8),
     is_exact: bool,
-    began: Date,
-    used: u64,
-    /// Whether the period before had usage.
-    was_used: bool,
+    /// The units of each period, by its first day and that of the next.
+    used: BTreeMap<[Date; 2], u64>,
 }
 
 impl Model {
@@ -40,27 +40,17 @@ impl Model {
             && date.day() == day.min(date.days_in_month())
     }
 
-    fn end(&self) -> Date {
-        let whole = if self.span == CalendarSpan::Month { 1.month() } else { 1.year() };
-        let earliest = self.began + if self.is_billed(self.began) { 1.day() } else { whole };
-        earliest.series(1.day()).find(|it| self.is_billed(*it)).unwrap()
+    fn period(&self, now_ns: u64) -> [Date; 2] {
+        let now = Timestamp::from_nanosecond((UNIX_NS + now_ns).into()).unwrap();
+        let today = TimeZoneDatabase::bundled().get(self.zone).unwrap().to_datetime(now).date();
+        let days = [today.series(-1.day()), today.tomorrow().unwrap().series(1.day())];
+        days.map(|mut days| days.find(|it| self.is_billed(*it)).unwrap())
     }
 
     fn midnight_ns(&self, date: Date) -> u64 {
         let time =
             TimeZoneDatabase::bundled().get(self.zone).unwrap().to_timestamp(date.into()).unwrap();
         u64::try_from(time.as_nanosecond()).unwrap() - UNIX_NS
-    }
-
-    fn advance(&mut self, now_ns: u64) {
-        let end = self.end();
-        if (self.used == 0 && !self.was_used) || now_ns >= self.midnight_ns(end) {
-            let now = Timestamp::from_nanosecond((UNIX_NS + now_ns).into()).unwrap();
-            let today = TimeZoneDatabase::bundled().get(self.zone).unwrap().to_datetime(now).date();
-            self.began = today.series(-1.day()).find(|it| self.is_billed(*it)).unwrap();
-            self.was_used = self.used > 0 && self.began == end;
-            self.used = 0;
-        }
     }
 
     fn plan(&self, has_row: bool) -> Plan {
@@ -90,36 +80,26 @@ impl Model {
 fn play(seed: u64, is_exact: bool) {
     let mut rng = Rng::new(seed);
     let span = rng.one_of(&[CalendarSpan::Month, CalendarSpan::Month, CalendarSpan::Year]);
-    let began = date(2027, 11, 1);
-    let mut model = Model {
-        zone: rng.one_of(&ZONES),
-        span,
-        day: rng.one_of(&DAYS),
-        is_exact,
-        began,
-        used: 0,
-        was_used: false,
-    };
+    // A key remembers four periods beside its present one.
+    let days = [(); 4].map(|()| rng.one_of(&DAYS));
+    let mut model =
+        Model { zone: rng.one_of(&ZONES), span, day: days[0], is_exact, used: BTreeMap::new() };
     let mut limiter = model.start();
     let mut leader = Leader::default();
-    let mut now_ns = model.midnight_ns(began);
+    let mut now_ns = model.midnight_ns(date(2027, 11, 1));
     let check = Request::check(b"", b"ann");
     for step in 0..60 {
         // Many steps fall on the last minute of a period, or on the first moment of the next.
-        let edge_ns = model.midnight_ns(model.end()) - rng.below(2) * 60 * SECOND;
+        let edge_ns = model.midnight_ns(model.period(now_ns)[1]) - rng.below(2) * 60 * SECOND;
         let later_ns = now_ns + (2 + rng.below(12 * DAY / SECOND)) * SECOND;
         now_ns = if rng.below(4) == 0 && edge_ns > now_ns { edge_ns } else { later_ns };
-        model.advance(now_ns);
         if rng.below(6) == 0 {
             limiter.replace(now_ns, model.plan(false)).unwrap();
-            let cost = u64::from(model.used == 0);
-            leader.decide(&limiter, now_ns, &check.clone().with_cost(cost));
+            leader.decide(&limiter, now_ns, &check);
             now_ns += 2 * SECOND;
-            // Under the short quota, only usage that still counts is remembered.
-            model.was_used = false;
         }
         if rng.below(4) == 0 {
-            model.day = rng.one_of(&DAYS);
+            model.day = rng.one_of(&days);
         }
         if rng.below(4) == 0 {
             let mut saved = Vec::new();
@@ -128,35 +108,18 @@ fn play(seed: u64, is_exact: bool) {
             limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
         }
         limiter.replace(now_ns, model.plan(true)).unwrap();
-        model.advance(now_ns);
 
         let cost = 1 + rng.below(40);
         let verdict = leader.decide(&limiter, now_ns, &check.clone().with_cost(cost));
-        let passes = model.used + cost <= UNITS;
-        model.used += if passes { cost } else { 0 };
+        let period = model.period(now_ns);
+        let used = model.used.entry(period).or_default();
+        let passes = *used + cost <= UNITS;
+        *used += if passes { cost } else { 0 };
         assert_eq!(
             (verdict.allowed, verdict.remaining, verdict.reset_after.to_ns()),
-            (passes, Some(UNITS - model.used), model.midnight_ns(model.end()) - now_ns),
+            (passes, Some(UNITS - model.used[&period]), model.midnight_ns(period[1]) - now_ns),
             "seed {seed}, step {step}: {model:?}"
         );
-    }
-}
-
-#[test]
-fn moving_the_day_to_tomorrow_every_morning_gains_no_quota() {
-    for is_exact in [false, true] {
-        let (span, began) = (CalendarSpan::Month, date(2028, 1, 31));
-        let mut model =
-            Model { zone: "UTC", span, day: (1, 1), is_exact, began, used: 0, was_used: false };
-        let (limiter, mut leader) = (model.start(), Leader::default());
-        let all = Request::check(b"", b"ann").with_cost(UNITS);
-        let granted = began.series(1.day()).take(25).filter(|today| {
-            let now_ns = model.midnight_ns(*today) + DAY / 3;
-            model.day = (1, today.tomorrow().unwrap().day().cast_unsigned());
-            limiter.replace(now_ns, model.plan(true)).unwrap();
-            leader.decide(&limiter, now_ns, &all).allowed
-        });
-        assert_eq!(Vec::from_iter(granted), [began, date(2028, 2, 1)], "exact {is_exact}");
     }
 }
 

@@ -1,11 +1,8 @@
-//! Rows that come late, vanish, or differ between a member and the leader. All dates are in 2028.
-
-use std::collections::BTreeSet;
-use std::task::{Context, Poll, Waker};
+//! Rows that come, go and change their day, and the periods of former releases. All dates are in 2028.
 
 use jiff::civil::date;
 use jiff::tz::TimeZone;
-use limiter::internals::{DaySweep, LoadMode, SavedUsage, StorePart, Take, TakeClock};
+use limiter::internals::{LoadMode, SavedUsage, StorePart};
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation,
     Plan, Quota, Request, StoreConfig, Unmatched, Weekday, Window,
@@ -56,12 +53,6 @@ fn standalone(plan: Plan) -> Limiter {
     limiter
 }
 
-fn takes_of(member: &Limiter) -> Vec<Take> {
-    let calls = member.uplink().poll_calls(&Context::from_waker(Waker::noop()), usize::MAX);
-    let Poll::Ready(calls) = calls else { return Vec::new() };
-    calls.iter().map(|it| it.take().clone()).collect()
-}
-
 struct Host {
     way: Way,
     own: Quota,
@@ -84,7 +75,7 @@ impl Host {
     fn load(&mut self, now_ns: u64, day: Option<u8>) {
         let plan = plan(&self.own, day.map(monthly).as_slice(), day.iter().len(), self.way);
         match self.way {
-            Way::Reload => drop(self.limiter.replace(now_ns, plan).unwrap()),
+            Way::Reload | Way::Exact => drop(self.limiter.replace(now_ns, plan).unwrap()),
             Way::Restart => {
                 let mut saved = Vec::new();
                 self.limiter.saver().save_lasting(
@@ -95,22 +86,6 @@ impl Host {
                 self.limiter = standalone(plan);
                 self.limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
             }
-            Way::Exact => {
-                self.limiter.replace(now_ns, plan).unwrap();
-                // The leader serves whatever is queued.
-                self.leader.decide(&self.limiter, now_ns, &Request::check(b"", b"other"));
-            }
-        }
-    }
-
-    /// Lets `member` load a table, and decides its announcements as a leader with another table.
-    fn hear(&mut self, member: &Self, now_ns: u64, day: Option<u8>) {
-        let plan = plan(&self.own, day.map(monthly).as_slice(), day.iter().len(), Way::Exact);
-        member.limiter.replace(now_ns, plan).unwrap();
-        self.limiter.replica().set_differing_rules([0].into_iter());
-        let clock = TakeClock { own_ns: now_ns, sender_ns: now_ns, unix_ns: UNIX_NS + now_ns };
-        for take in takes_of(&member.limiter) {
-            self.limiter.decide_take(clock, &take, &mut self.leader).unwrap();
         }
     }
 
@@ -125,140 +100,116 @@ impl Host {
 }
 
 #[test]
-fn a_first_row_sets_the_calendar_at_once_and_keeps_the_usage() {
-    for way in WAYS {
-        for (day, end_ns, next_ns) in [(31, on(2, 29), on(3, 31)), (5, on(2, 5), on(3, 5))] {
-            let mut host = Host::new(way, monthly(1));
-            host.spend(on(2, 1), 90, on(3, 1));
-            host.load(on(2, 2), Some(day));
-            host.spend(on(2, 3), 80, end_ns);
-            host.load(end_ns, Some(day));
-            host.spend(end_ns, 90, next_ns);
-        }
-    }
-}
-
-#[test]
-fn thirty_days_without_a_row_are_no_billing_period() {
-    for way in WAYS {
-        let mut host =
-            Host::new(way, Quota::FixedWindow { limit: 100, window: Window::Period(30 * DAY) });
-        host.spend(on(2, 1), 90, on(2, 26));
-        host.load(on(2, 2), Some(5));
-        host.spend(on(2, 3), 80, on(2, 5));
-    }
-}
-
-/// The period from 21 December passed for a window of `31d`, so the new day opened a second quota.
-#[test]
-fn a_change_lengthens_a_period_that_release_0_4_has_saved() {
-    let now_ns = on(1, 10);
-    let mut host = Host::new(Way::Reload, monthly(1));
-    host.load(now_ns, Some(21));
-    host.spend(now_ns, 90, on(1, 21));
-    let mut saved = Vec::new();
-    host.limiter.saver().save_lasting(now_ns, (StorePart::START, usize::MAX), &mut saved);
-    let SavedUsage::Window { start_ms, .. } = &mut saved[0].usage else { panic!("{saved:?}") };
-    *start_ms -= *start_ms % 60_000;
-    host.limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
-    host.load(now_ns, Some(18));
-    host.spend(on(1, 19), 80, on(2, 18));
-}
-
-/// No request comes between the change and the former day.
-#[test]
-fn a_change_from_the_first_lengthens_the_period_even_if_the_row_was_missing_in_between() {
-    for way in WAYS {
-        for between in [Some(1), None] {
-            let mut host = Host::new(way, monthly(1));
-            host.spend(on(1, 2), 90, on(2, 1));
-            host.load(on(1, 3), Some(1));
-            host.load(on(1, 4), between);
-            host.load(on(1, 5), Some(15));
-            host.spend(on(2, 2), 80, on(2, 15));
-        }
-    }
-}
-
-#[test]
-fn a_row_that_is_missing_on_the_first_or_on_its_day_moves_no_period() {
+fn another_day_begins_another_counter_and_the_former_day_finds_its_own() {
     for way in WAYS {
         let mut host = Host::new(way, monthly(1));
-        host.load(on(1, 20), Some(25));
-        host.spend(on(1, 26), 90, on(2, 25));
-        host.load(on(1, 31), None);
-        host.spend(on(2, 2), 80, on(2, 25));
-        host.spend(on(2, 25), 90, on(3, 1));
-        host.load(on(2, 26), Some(25));
-        host.spend(on(3, 2), 80, on(3, 25));
+        for (left, date) in [(90, 2), (80, 3)] {
+            for (day, end_ns) in [(None, on(3, 1)), (Some(31), on(2, 29)), (Some(5), on(2, 5))] {
+                host.load(on(2, date), day);
+                host.spend(on(2, date), left, end_ns);
+            }
+        }
+        host.spend(on(2, 5), 90, on(3, 5));
+        host.load(on(2, 6), Some(1));
+        host.spend(on(2, 6), 70, on(3, 1));
+    }
+}
+
+/// The month's usage once moved into the week, and denied a customer who had not called for weeks.
+#[test]
+fn usage_under_another_period_does_not_count_in_the_month() {
+    let mondays = quota(CalendarSpan::Week(Weekday::Monday), "UTC");
+    let thirty_days = Quota::FixedWindow { limit: 100, window: Window::Period(30 * DAY) };
+    for (own, end_ns) in [(mondays, on(2, 7)), (thirty_days, on(2, 26))] {
+        for way in WAYS {
+            let mut host = Host::new(way, own.clone());
+            for (left, date) in [(90, 1), (80, 2)] {
+                host.load(on(2, date), Some(26));
+                host.spend(on(2, date), left, on(2, 26));
+                host.load(on(2, date), None);
+                host.spend(on(2, date), left, end_ns);
+            }
+        }
     }
 }
 
 #[test]
-fn a_leader_with_the_former_day_follows_the_member_that_has_changed_it() {
-    let [mut old, mut new] = [(); 2].map(|()| Host::new(Way::Exact, monthly(1)));
-    let now_ns = on(1, 20);
-    old.load(now_ns, Some(1));
-    new.load(now_ns, Some(1));
-    old.spend(now_ns, 90, on(2, 1));
-    old.hear(&new, now_ns, Some(15));
-    old.spend(on(2, 2), 80, on(2, 15));
-    old.spend(on(2, 16), 90, on(3, 15));
-    // All members have the former day again.
-    old.limiter.replica().set_differing_rules([].into_iter());
-    old.spend(on(2, 17), 80, on(4, 1));
-}
-
-/// The leader fell back to calendar months, so the first opened a second quota.
-#[test]
-fn a_leader_without_the_row_keeps_its_day_in_later_periods() {
-    let [mut old, new] = [(); 2].map(|()| Host::new(Way::Exact, monthly(1)));
-    old.spend(on(1, 10), 90, on(2, 1));
-    old.hear(&new, on(1, 10), Some(20));
-    old.spend(on(1, 21), 90, on(2, 20));
-    old.spend(on(2, 2), 80, on(2, 20));
-    // No member has the row any more.
-    old.limiter.replica().set_differing_rules([].into_iter());
-    old.spend(on(2, 21), 90, on(3, 1));
-}
-
-#[test]
-fn a_row_that_returns_with_the_former_day_changes_no_exact_period() {
-    let [old, mut new] = [(); 2].map(|()| Host::new(Way::Exact, monthly(1)));
-    let now_ns = on(1, 10);
-    new.load(now_ns, Some(5));
-    new.hear(&old, now_ns, Some(5));
-    new.spend(now_ns, 90, on(2, 5));
-    new.load(now_ns, Some(20));
-    new.hear(&old, now_ns, None);
-    new.hear(&old, now_ns, Some(5));
-    new.spend(on(2, 6), 80, on(2, 20));
-}
-
-#[test]
-fn a_reload_announces_a_bounded_number_of_days() {
-    let host = Host::new(Way::Exact, monthly(1));
-    let many = plan(&monthly(1), &[monthly(15)], 5_000, Way::Exact);
-    host.limiter.replace(on(1, 1), many).unwrap();
-    assert_eq!(takes_of(&host.limiter).iter().map(|it| it.buckets.len()).sum::<usize>(), 4_096);
-}
-
-#[test]
-fn the_sweep_reaches_every_customer_once_the_tables_agree_despite_reloads() {
-    let table = |day| plan(&monthly(1), &[monthly(day)], 1_000, Way::Exact);
-    let limiter = member_with(table(1));
-    let now_ns = on(1, 1);
-    let mut sweep = DaySweep::default();
-    let mut swept = BTreeSet::new();
-    for day in 2..6 {
-        limiter.replace(now_ns, table(day)).unwrap();
-        limiter.replica().set_differing_rules([0].into_iter());
-        assert_eq!(sweep.poll_take(&limiter, now_ns), None);
-        limiter.replica().set_differing_rules([].into_iter());
-        swept.extend(sweep.poll_take(&limiter, now_ns).unwrap().buckets.iter().map(|it| it.hash));
+fn a_key_remembers_the_four_counters_that_are_worth_most() {
+    for way in WAYS {
+        let mut host = Host::new(way, monthly(1));
+        for day in 11..=16 {
+            host.load(on(2, 10), Some(day));
+            host.spend(on(2, 10), 90, on(2, day.cast_signed()));
+        }
+        for (day, left) in [(12, 80), (11, 90)] {
+            host.load(on(2, 10), Some(day));
+            host.spend(on(2, 10), left, on(2, day.cast_signed()));
+        }
     }
-    assert_eq!(swept.len(), 1_000);
-    assert_eq!((0..10).filter_map(|_| sweep.poll_take(&limiter, now_ns)).count(), 3);
+}
+
+#[test]
+fn a_reset_reaches_every_counter_and_a_refund_only_the_present_one() {
+    for way in WAYS {
+        for (op, left) in [(Op::Reset, 90), (Op::Refund, 80)] {
+            let mut host = Host::new(way, monthly(1));
+            host.spend(on(2, 2), 90, on(3, 1));
+            host.load(on(2, 2), Some(5));
+            let request = Request::check(b"", b"0").with_op(op).with_cost(10);
+            host.leader.decide(&host.limiter, on(2, 2), &request);
+            host.load(on(2, 2), None);
+            host.spend(on(2, 2), left, on(3, 1));
+        }
+    }
+}
+
+#[test]
+fn a_debit_counts_in_full_during_a_suspension_and_in_shadow_mode() {
+    let large = Quota::FixedWindow { limit: 1_000, window: Window::Period(366 * DAY) };
+    let small = Quota::FixedWindow { limit: 10, window: Window::Period(366 * DAY) };
+    for way in [Way::Reload, Way::Exact] {
+        for is_shadow in [false, true] {
+            let mut host = Host::new(way, small.clone());
+            let limit =
+                Limit::new("l", small.clone()).with_exact(way == Way::Exact).with_shadow(is_shadow);
+            let mut table = CustomerTable::builder(&limit).unwrap();
+            let suspended = table.add_plan(CustomerPlan::new(None, Quota::Deny)).unwrap();
+            table.add_row(b"0", suspended).unwrap();
+            let denying = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+            host.limiter
+                .replace(on(2, 2), denying.with_customers("l", table.finish()).unwrap())
+                .unwrap();
+            let debit = Request::check(b"", b"0").with_op(Op::Debit).with_cost(500);
+            host.leader.decide(&host.limiter, on(2, 2), &debit);
+            host.limiter.replace(on(2, 2), plan(&large, &[], 0, way)).unwrap();
+            let left =
+                host.leader.decide(&host.limiter, on(2, 2), &Request::check(b"", b"0")).remaining;
+            assert_eq!(left, Some(499), "{way:?}, shadow {is_shadow}");
+        }
+    }
+}
+
+/// Release 0.4.0 stored the plain start. Later ones add the revision as seconds, and the day as milliseconds.
+#[test]
+fn a_period_that_a_former_release_has_stretched_counts_in_the_current_one() {
+    for mark_ms in [0, 1_047, 1_547] {
+        // The period runs from 1 January to 15 February.
+        for (now_ns, end_ns) in [(on(1, 10), on(1, 15)), (on(2, 2), on(2, 15))] {
+            let mut host = Host::new(Way::Reload, monthly(1));
+            host.load(now_ns, Some(15));
+            host.spend(now_ns, 90, end_ns);
+            let mut saved = Vec::new();
+            host.limiter.saver().save_lasting(now_ns, (StorePart::START, usize::MAX), &mut saved);
+            saved[0].usage = SavedUsage::Window {
+                start_ms: (UNIX_NS + on(1, 1)) / 1_000_000 + mark_ms,
+                length_ms: 45 * DAY / 1_000_000,
+                left_ns: on(2, 15) - now_ns,
+                units: [1, 70, 0],
+            };
+            host.limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
+            host.spend(now_ns, 20, end_ns);
+        }
+    }
 }
 
 fn set_override(limiter: &Limiter, now_ns: u64, quota: Quota) {
@@ -266,15 +217,6 @@ fn set_override(limiter: &Limiter, now_ns: u64, quota: Quota) {
     limiter
         .operate(now_ns, &Operation::Override { request, limit: "l", quota, for_ns: None })
         .unwrap();
-}
-
-#[test]
-fn an_override_before_the_first_row_sets_no_billing_day() {
-    let mut host = Host::new(Way::Reload, monthly(1));
-    set_override(&host.limiter, on(2, 1), quota(CalendarSpan::Month, "UTC"));
-    host.spend(on(2, 1), 90, on(3, 1));
-    host.load(on(2, 2), Some(31));
-    host.spend(on(2, 3), 80, on(2, 29));
 }
 
 #[test]

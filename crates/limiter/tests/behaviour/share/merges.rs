@@ -70,7 +70,6 @@ fn a_healed_partition_adds_up_usage_unless_both_sides_have_dropped_their_rows() 
     assert_eq!(left_after(Op::Reset, &[]), [90; 2]);
 }
 
-/// This is the example in `store/remembered/merge.rs`.
 #[test]
 fn remembered_usage_gains_the_late_rows_that_have_expired_in_the_bucket() {
     let long = bucket(1_000, 1, DAY);

@@ -92,7 +92,7 @@ fn model(algorithm: SimAlgorithm, count: u64, period_ns: u64, times: &[u64]) -> 
                 let previous = if begin_ns == 0 { 0 } else { previous };
                 let rest_ms = (begin_ns + period_ns - at_ns).div_ceil(MS);
                 let period_ms = period_ns / MS;
-                previous * rest_ms + (current + 1) * period_ms <= count * period_ms
+                previous * rest_ms / period_ms + current < count
             }
         };
         if fits {

@@ -154,7 +154,7 @@ impl ExactWindow {
             true => self.used(number.wrapping_sub(1)) * i128::from(self.rest_ms(wall_ns)),
             false => 0,
         };
-        self.full() - current - previous
+        self.full() - current - self.rounded_down(previous)
     }
 
     /// The ticks that have not expired at `wall_ns`. Later windows count in full.
@@ -165,7 +165,14 @@ impl ExactWindow {
             _ if self.slides && of + 1 == number => self.rest_ms(wall_ns),
             _ => 0,
         };
-        self.used.iter().map(|(of, units)| i128::from(*units) * i128::from(weight(*of))).sum()
+        let ticks =
+            self.used.iter().map(|(of, units)| i128::from(*units) * i128::from(weight(*of)));
+        self.rounded_down(ticks.sum())
+    }
+
+    /// The previous window counts only in whole units.
+    fn rounded_down(&self, ticks: i128) -> i128 {
+        ticks - ticks % i128::from(self.per_unit())
     }
 }
 

@@ -35,10 +35,10 @@ pub struct LifeTally {
     pub blocks_expired: u64,
     /// The times that a key had to be free after the reset of a long block.
     pub blocks_reset: u64,
-    /// The billing periods that began on their day.
+    /// The billing periods that followed another one.
     pub periods_begun: u64,
-    /// The billing periods that outlasted their former day.
-    pub periods_lengthened: u64,
+    /// The billing periods that were found again after a change of the day was undone.
+    pub periods_found: u64,
     /// The times that usage had to count again after a smaller or shorter quota.
     pub recalls: u64,
     /// The usage of the keys in plain lives.
@@ -93,7 +93,7 @@ impl LifeTally {
             ("expired blocks", &mut self.blocks_expired),
             ("reset blocks", &mut self.blocks_reset),
             ("new periods", &mut self.periods_begun),
-            ("lengthened periods", &mut self.periods_lengthened),
+            ("periods found again", &mut self.periods_found),
             ("recalls", &mut self.recalls),
         ]
     }

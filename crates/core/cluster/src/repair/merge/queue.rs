@@ -62,7 +62,7 @@ struct RepairQueue {
     /// The only rules that it asks for, if it is a fetch.
     fetched: Option<BTreeSet<u16>>,
     listed: BucketSet,
-    /// The listed buckets with a cut return or a new billing day. They do not wait for the peer to have the same limit.
+    /// The listed buckets with a cut return. They do not wait for the peer to have the same limit.
     cut: BucketSet,
     /// Whether a step may find any of `listed` or `cut` ready.
     has_ready: bool,
@@ -109,10 +109,8 @@ impl RepairQueues {
             self.queues.iter_mut().for_each(|(_, queue)| queue.cut.extend(&cut));
         }
         let new = cx.limiter.repairs().take_due(cx.now_ns);
-        let periods = cx.limiter.repairs().take_periods();
         for (peer, RepairQueue { listed, cut, has_ready, .. }) in self.queues.iter_mut() {
             listed.extend(&new);
-            cut.extend(&periods);
             // A starting peer has yet to decide what becomes of its stored usage.
             *has_ready =
                 !(listed.is_empty() && cut.is_empty()) && members.reachable().contains(peer);

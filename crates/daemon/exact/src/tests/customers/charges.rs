@@ -99,9 +99,8 @@ impl<'r> Charges<'r> {
         charges
     }
 
-    /// Lets the usage before the round, and each change in it, be forgotten.
+    /// Lets each change of the round go to another counter.
     pub(super) fn doubt_all(&mut self) {
-        self.before.least = 0;
         self.charges.iter_mut().for_each(|charge| charge.fate = Fate::Unknown);
     }
 
@@ -289,10 +288,10 @@ impl<'r> Charges<'r> {
         if has_crashed || was_missing { Fate::Unknown } else { usual }
     }
 
-    /// Debt from debits ends at "one burst, or one window's limit", and "the rest is dropped", says
-    /// `docs/reference/semantics.md`.
+    /// A bucket or log owes at most one quota, says `docs/reference/semantics.md`. A window counts all.
     fn doubt_deep_debits(&mut self) {
-        if self.peak() <= 2 * self.round.least_capacity(self.key) {
+        let is_window = self.round.file.is_window(self.key.service());
+        if is_window || self.peak() <= 2 * self.round.least_capacity(self.key) {
             return;
         }
         for charge in &mut self.charges {

@@ -1,4 +1,4 @@
-//! The few dates on which billing periods can begin, and the manual's rules for those periods.
+//! The few dates on which billing periods can begin.
 
 use crate::tests::host::{DAY, UNIX_START_NS};
 
@@ -43,49 +43,20 @@ impl Date {
         self.after(DAYS.len())
     }
 
-    fn first_on(self, day: u8) -> Self {
-        (self.0..).map(Self).find(|date| date.day() == day).expect("every month has the day")
-    }
-
     fn latest_on(self, day: u8) -> Self {
         (0..=self.0).map(Self).rfind(|date| date.day() == day).expect("a run begins in January")
     }
 }
 
-/// A customer's billing period. The quotations are from "Billing days" in `docs/operate/customers.md`.
+/// A customer's billing period, which follows from the row and the date alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Period {
-    start: Date,
     pub(super) end: Date,
-    /// Otherwise it is the calendar month of a key without a row.
-    has_day: bool,
 }
 
 impl Period {
-    /// The period of a new key, whose row has `day`, just after the midnight `today`.
+    /// The period of a key whose row has `day`, just after the midnight `today`.
     pub(super) fn new(today: Date, day: Option<u8>) -> Self {
-        let start = today.latest_on(day.unwrap_or(1));
-        Self { start, end: start.month_later(), has_day: day.is_some() }
+        Self { end: today.latest_on(day.unwrap_or(1)).month_later() }
     }
-
-    /// What a table in which the key has `day` makes of this period, if the key has usage.
-    pub(super) fn under(self, today: Date, day: Option<u8>) -> Self {
-        // "A customer whose row vanishes or is suspended keeps the running period."
-        let Some(day) = day else { return self };
-        // "A billing day applies at once, without a longer period, if the key had no row before."
-        if !self.has_day {
-            return Self::new(today, Some(day));
-        }
-        // "The period runs for its full month or year, and then on to the new billing day."
-        Self { end: self.start.month_later().first_on(day), ..self }
-    }
-}
-
-#[test]
-fn a_new_day_lengthens_the_period_as_in_the_manual() {
-    let january = Period::new(Date::BEFORE_START, Some(1));
-    let lengthened = january.under(Date::BEFORE_START, Some(16));
-    // That is 16 February 2027.
-    assert_eq!(lengthened.end.unix_ns() / DAY, 20_865);
-    assert_eq!(lengthened.under(Date::BEFORE_START, Some(1)), january);
 }

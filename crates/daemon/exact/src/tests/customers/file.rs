@@ -8,7 +8,7 @@ use limiter::{
 };
 use rng::Rng;
 
-use super::dates::{DAYS, Date};
+use super::dates::DAYS;
 use crate::tests::host::{DAY, SECOND};
 
 /// The period of all quotas but the monthly ones. No unit refills between two suspensions of the
@@ -138,19 +138,11 @@ impl File {
         }
     }
 
-    /// The next edition, for a rollout that may last over the midnight `tonight`.
-    pub(super) fn edited(&self, rng: &mut Rng, tonight: Option<Date>) -> Self {
+    /// The next edition.
+    pub(super) fn edited(&self, rng: &mut Rng) -> Self {
         let mut next = self.clone();
         for key in Key::all().skip(1) {
-            let former = self.rows[key.0];
-            let row = edited_row(former, key.service(), rng);
-            // "Give all members the new table before a customer's old billing day comes", says
-            // `docs/operate/customers.md`. Without a row, that day is the first.
-            let moves_day = (row.is_listed, row.day) != (former.is_listed, former.day);
-            let is_due = tonight.is_some_and(|date| [1, former.day, row.day].contains(&date.day()));
-            if !(key.service() == Service::Billed && moves_day && is_due) {
-                next.rows[key.0] = row;
-            }
+            next.rows[key.0] = edited_row(self.rows[key.0], key.service(), rng);
         }
         next
     }
@@ -178,6 +170,12 @@ impl File {
     pub(super) fn is_bucket(&self, service: Service) -> bool {
         let algorithm = if service == Service::Login { self.login } else { self.metered };
         service != Service::Billed && matches!(algorithm, Algorithm::TokenBucket | Algorithm::Queue)
+    }
+
+    pub(super) fn is_window(&self, service: Service) -> bool {
+        let algorithm = if service == Service::Login { self.login } else { self.metered };
+        service == Service::Billed
+            || matches!(algorithm, Algorithm::FixedWindow | Algorithm::SlidingWindow)
     }
 
     /// Two services share their requests with another limit: an ordinary one that nobody reaches, and

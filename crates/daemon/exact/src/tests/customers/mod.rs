@@ -53,7 +53,7 @@ async fn play(seed: u64, fingerprint: RunFingerprint, tally: &mut Tally) -> Play
     let mut rng = Rng::new(seed).fork(2);
     let (mut fleet, offset_ms_max) = draw_fleet(seed, &mut rng, &[], fingerprint);
     let file = File::draw(&mut rng);
-    let mut accounts: Vec<_> = Key::all().map(|key| (key, Account::new(key, &file))).collect();
+    let mut accounts: Vec<_> = Key::all().map(|key| (key, Account::new(key))).collect();
     fleet.files = vec![file.clone(); fleet.machines()];
     fleet.heal();
     fleet.whole().await;
@@ -69,7 +69,7 @@ async fn play(seed: u64, fingerprint: RunFingerprint, tally: &mut Tally) -> Play
         // The account of a key is of no use after an objection.
         accounts.retain_mut(|(key, account)| {
             if is_suspended {
-                account.handle_suspension(round.yesterday, &round.former);
+                account.handle_suspension();
             }
             let before = account.clone();
             let Err(finding) = account.judge(&round, tally) else { return true };

@@ -1,14 +1,14 @@
 //! Judges the usage and the billing period of one key from its clients' answers. It shares no code
 //! with the limiter: it only adds units, and counts dates.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use limiter::Reason;
 
 use super::blocks::{Blocks, step_of};
 use super::charges::{Bounds, Charges, Moment, Side};
 use super::client::{Call, Question, Reply};
-use super::dates::{Date, Period};
+use super::dates::Period;
 use super::file::{File, Key, PERIOD_NS, Service, Tier};
 use super::round::Round;
 use super::tally::{Feature, Tally};
@@ -21,11 +21,8 @@ const END_NS_MAX_ERROR: u64 = 60 * SECOND;
 #[derive(Clone, Debug)]
 pub(super) struct Account {
     key: Key,
-    usage: Bounds,
-    /// The billing periods that it may be in. Only the billed service has any.
-    periods: BTreeSet<Period>,
-    /// The billing day of its latest row, even if that has vanished.
-    last_day: Option<u8>,
+    /// The usage of each billing period. Only the billed service has any, and the others have one usage.
+    usage: BTreeMap<Option<Period>, Bounds>,
     bucket: BucketHistory,
     blocks: Blocks,
 }
@@ -42,12 +39,13 @@ struct BucketHistory {
     returned: i64,
 }
 
-/// Whether a key's billing period ends in a round.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ending {
-    No,
-    Tonight,
-    Perhaps,
+/// The calendar of one edition, during a round.
+struct Counter<'r> {
+    /// Its period at the start of the round, and at the end.
+    periods: [Option<Period>; 2],
+    /// The true time at which the first ends, if those differ.
+    edge_ns: Option<u64>,
+    charges: Charges<'r>,
 }
 
 /// An answer that the manual does not allow.
@@ -72,63 +70,51 @@ pub(super) enum Objection {
 pub(super) type Finding = (Objection, Call);
 
 impl Account {
-    pub(super) fn new(key: Key, file: &File) -> Self {
-        let period = Period::new(Date::BEFORE_START, file.day(key));
-        let periods = (key.service() == Service::Billed).then_some(period).into_iter().collect();
+    pub(super) fn new(key: Key) -> Self {
         Self {
             key,
-            usage: Bounds::default(),
-            periods,
-            last_day: file.day(key),
+            usage: BTreeMap::new(),
             bucket: BucketHistory::default(),
             blocks: Blocks::default(),
         }
     }
 
-    /// Follows a suspension of the fleet that has lasted until after the midnight `today`.
-    pub(super) fn handle_suspension(&mut self, today: Date, file: &File) {
+    /// Follows a suspension of the fleet, which only billing periods can outlast.
+    pub(super) fn handle_suspension(&mut self) {
         self.blocks.handle_suspension();
         self.bucket = BucketHistory::default();
-        match self.key.service() {
-            Service::Billed => self.end_periods(today, file),
-            _ => self.usage = Bounds::default(),
-        }
+        self.usage.remove(&None);
     }
 
-    fn end_periods(&mut self, today: Date, file: &File) {
-        let running = self.periods.iter().filter(|period| period.end > today).count();
-        if running == self.periods.len() {
-            return;
-        }
-        self.usage = Bounds { least: 0, most: if running == 0 { 0 } else { self.usage.most } };
-        self.periods.retain(|period| period.end > today);
-        self.add_new_periods(today, file);
-    }
-
-    /// Adds the periods that the key can begin under `file`. A customer whose row has vanished
-    /// "can also begin another period on the former billing day", says `docs/reference/rare-cases.md`.
-    fn add_new_periods(&mut self, today: Date, file: &File) {
-        let day = file.day(self.key);
-        self.periods.extend([day, day.or(self.last_day)].map(|day| Period::new(today, day)));
+    /// The counters that the leader may use in `round`. That of the new edition is last.
+    fn counters<'r>(&self, round: &'r Round) -> Vec<Counter<'r>> {
+        let key = self.key;
+        let periods_of = |file: &File| {
+            let period =
+                |date| (key.service() == Service::Billed).then(|| Period::new(date, file.day(key)));
+            (file.tier(key) != Tier::Brief).then(|| [round.yesterday, round.today()].map(period))
+        };
+        let mut calendars = Vec::from([&round.former, &round.file].map(periods_of));
+        calendars.dedup();
+        let counter = |periods: &[Option<Period>; 2]| {
+            let edge_ns = (periods[0] != periods[1]).then(|| round.today().run_ns());
+            let before = self.usage.get(&periods[0]).copied().unwrap_or_default();
+            let mut charges = Charges::new(round, key, before, edge_ns);
+            // No answer says whose table the leader had when a debit or a return arrived.
+            if calendars.len() > 1 {
+                charges.doubt_all();
+            }
+            Counter { periods: *periods, edge_ns, charges }
+        };
+        calendars.iter().flatten().map(counter).collect()
     }
 
     /// Judges the key's calls in `round`, and then takes over what the audit has read.
     pub(super) fn judge(&mut self, round: &Round, tally: &mut Tally) -> Result<(), Box<Finding>> {
         let key = self.key;
-        let ending = self.ending_in(round);
-        // A brief quota only remembers usage that the key had at its move, and carries its own
-        // usage along, also into a new period. See "Remembered usage" in `docs/operate/customers.md`.
-        let is_brief = [&round.former, &round.file].iter().any(|it| it.tier(key) == Tier::Brief);
-        let may_forget = is_brief && (self.usage.least == 0 || ending != Ending::No);
-        let is_vague = may_forget || ending == Ending::Perhaps;
-        let edge_ns =
-            round.tonight.filter(|_| ending == Ending::Tonight && !is_vague).map(Date::run_ns);
-        let mut charges = Charges::new(round, key, self.usage, edge_ns);
-        if is_vague {
-            charges.doubt_all();
-        }
-        self.follow_tables(round, ending);
+        let mut counters = self.counters(round);
         if round.file.is_bucket(key.service()) {
+            let charges = &mut counters[0].charges;
             let had_residue = self.bucket.has_residue;
             self.bucket.has_residue |= round.calls[key.0].iter().any(Call::may_be_withdrawn);
             self.bucket.peak = self.bucket.peak.max(charges.peak());
@@ -137,71 +123,36 @@ impl Account {
         }
 
         for (position, call) in round.calls[key.0].iter().enumerate() {
-            let judged = self.judge_call(round, &charges, position, edge_ns, tally);
-            judged.map_err(|objection| (objection, *call))?;
+            if call.reply.is_some_and(is_of_brief_quota)
+                && !round.capacities(key).contains(&(Tier::Brief as u64))
+            {
+                return Err(Box::new((Objection::OtherQuota, *call)));
+            }
+            let judged = counters.iter().map(|it| self.judge_call(round, it, position, tally));
+            judged.reduce(Result::or).unwrap_or(Ok(())).map_err(|objection| (objection, *call))?;
         }
         if key.service() == Service::Login {
-            self.blocks.judge(round, key, &charges, self.bucket.has_residue, tally)?;
+            self.blocks.judge(round, key, &counters[0].charges, self.bucket.has_residue, tally)?;
         }
 
-        let side = if edge_ns.is_some() { Side::New } else { Side::Old };
-        self.usage = charges.usage(Moment::Settled, side);
-        // All members have the table now, so its days apply, also to a customer who is idle.
-        let under_table = |period: &Period| period.under(round.today(), round.file.day(key));
-        let is_running = |period: &Period| period.end > round.today();
-        let running = self.periods.iter().filter(|period| is_running(period));
-        self.periods = running.map(under_table).filter(is_running).collect();
+        for Counter { periods: [_, period], edge_ns, charges } in &counters {
+            let side = if edge_ns.is_some() { Side::New } else { Side::Old };
+            self.usage.insert(*period, charges.usage(Moment::Settled, side));
+            tally.note(Feature::EndOfPeriod, edge_ns.is_some());
+        }
         // The leader answers for all nodes, so one peek tells the usage.
         if let Some(audit) = round.audits[key.0].first() {
-            self.adopt(round, audit, tally).map_err(|objection| (objection, *audit))?;
+            let period = counters.last().and_then(|it| it.periods[1]);
+            self.adopt(round, period, audit, tally).map_err(|objection| (objection, *audit))?;
         }
-        tally.note(Feature::EndOfPeriod, edge_ns.is_some());
         Ok(())
-    }
-
-    fn ending_in(&self, round: &Round) -> Ending {
-        // "Changing the day back before the period ends restores the former end", says
-        // `docs/operate/customers.md`, and that end may have passed.
-        let ends_early = |period: &Period| {
-            let end = period.under(round.today(), round.file.day(self.key)).end;
-            end < period.end && end <= round.today()
-        };
-        if self.periods.iter().any(ends_early) {
-            return Ending::Perhaps;
-        }
-        match self.periods.iter().filter(|period| Some(period.end) == round.tonight).count() {
-            0 => Ending::No,
-            ending if ending == self.periods.len() => Ending::Tonight,
-            _ => Ending::Perhaps,
-        }
-    }
-
-    /// Adds the periods that the two editions of a rollout can make, in any order.
-    fn follow_tables(&mut self, round: &Round, ending: Ending) {
-        if self.key.service() != Service::Billed {
-            return;
-        }
-        let days = [&round.former, &round.file].map(|file| file.day(self.key));
-        // A day also applies at once "if the customer has used nothing in this period and the
-        // previous one". The model does not keep the previous one.
-        if self.usage.least == 0 || ending != Ending::No {
-            self.add_new_periods(round.today(), &round.former);
-            self.add_new_periods(round.today(), &round.file);
-        }
-        self.last_day = round.file.day(self.key).or(self.last_day);
-        for day in days.repeat(2) {
-            let running = self.periods.iter().filter(|period| period.end > round.today());
-            let changed: Vec<_> = running.map(|period| period.under(round.today(), day)).collect();
-            self.periods.extend(changed);
-        }
     }
 
     fn judge_call(
         &self,
         round: &Round,
-        charges: &Charges<'_>,
+        &Counter { periods, edge_ns, ref charges }: &Counter<'_>,
         position: usize,
-        edge_ns: Option<u64>,
         tally: &mut Tally,
     ) -> Result<(), Objection> {
         let call = &round.calls[self.key.0][position];
@@ -210,6 +161,10 @@ impl Account {
         if !reply.capacity.is_some_and(|it| round.capacities(self.key).contains(&it)) {
             return Err(Objection::OtherQuota);
         }
+        // The brief windows are counters of their own, which end before anybody can read them.
+        if is_of_brief_quota(reply) {
+            return Ok(());
+        }
         let mut allowed = charges.usage(Moment::Reading(position), Side::Old);
         if reply.granted > 0 {
             let side = charges.side_of_grant(reply);
@@ -217,7 +172,7 @@ impl Account {
             let is_early = edge_ns.is_some_and(|ns| call.to_ns + round.offset_ns_max < ns);
             let is_late = charges.side_from(call.from_ns) == Side::New;
             let is_misplaced = if side == Side::New { is_early } else { is_late };
-            if is_misplaced || self.named_periods(call, reply).is_some_and(|it| it.is_empty()) {
+            if is_misplaced || !periods.iter().any(|it| names(call, reply, *it)) {
                 return Err(Objection::OtherPeriod);
             }
         } else if edge_ns.is_some() {
@@ -239,8 +194,7 @@ impl Account {
         let Some(capacity) = reply.capacity.map(u64::cast_signed) else { return false };
         // "Debt beyond one burst does not count", says `docs/operate/running.md`. That shows once
         // returns have repaid the burst that does count.
-        let has_cut_debt = self.bucket.peak > 2 * capacity && self.bucket.returned > capacity;
-        has_cut_debt || is_of_brief_quota(reply)
+        self.bucket.peak > 2 * capacity && self.bucket.returned > capacity
     }
 
     /// Whether a reservation has got less of its range than was left. The node first tests it "in
@@ -292,36 +246,34 @@ impl Account {
         Ok(Some(seen))
     }
 
-    /// The periods that end when `reply` says. `None` means that it names no period.
-    fn named_periods(&self, call: &Call, reply: Reply) -> Option<BTreeSet<Period>> {
-        if self.periods.is_empty() || reply.reset_after_ns == 0 || is_of_brief_quota(reply) {
-            return None;
-        }
-        let end_ns = call.to_ns + reply.reset_after_ns;
-        let is_named = |period: &Period| period.end.run_ns().abs_diff(end_ns) <= END_NS_MAX_ERROR;
-        Some(self.periods.iter().copied().filter(is_named).collect())
-    }
-
     /// Judges a peek after the round has settled, and narrows the bounds to it.
-    fn adopt(&mut self, round: &Round, audit: &Call, tally: &mut Tally) -> Result<(), Objection> {
+    fn adopt(
+        &mut self,
+        round: &Round,
+        period: Option<Period>,
+        audit: &Call,
+        tally: &mut Tally,
+    ) -> Result<(), Objection> {
         let reply = audit.reply.filter(|reply| matches!(reply.reason, Reason::Ok | Reason::Limit));
         let reply = reply.ok_or(Objection::NoAnswer)?;
         if reply.capacity != Some(round.file.capacity(self.key)) {
             return Err(Objection::OtherQuota);
         }
-        let seen = self.read(audit, reply)?.filter(|_| !self.may_hide_usage(reply));
+        let seen = self
+            .read(audit, reply)?
+            .filter(|_| !self.may_hide_usage(reply) && !is_of_brief_quota(reply));
         let Some(seen) = seen else { return Ok(()) };
-        let allowed = self.usage;
-        self.usage = seen.and(allowed).ok_or(Objection::Usage { seen, allowed })?;
+        let allowed = self.usage[&period];
+        self.usage.insert(period, seen.and(allowed).ok_or(Objection::Usage { seen, allowed })?);
         tally.note_audit(allowed.least == allowed.most && seen.least == seen.most);
-        if let Some(periods) = self.named_periods(audit, reply) {
-            if periods.is_empty() {
-                return Err(Objection::OtherPeriod);
-            }
-            self.periods = periods;
-        }
-        Ok(())
+        if names(audit, reply, period) { Ok(()) } else { Err(Objection::OtherPeriod) }
     }
+}
+
+/// Whether `reply` names the end of `period`, if there is one.
+fn names(call: &Call, reply: Reply, period: Option<Period>) -> bool {
+    let end_ns = call.to_ns + reply.reset_after_ns;
+    period.is_none_or(|it| it.end.run_ns().abs_diff(end_ns) <= END_NS_MAX_ERROR)
 }
 
 fn is_of_brief_quota(reply: Reply) -> bool {

@@ -104,7 +104,7 @@ impl Stage {
 
     pub(super) async fn play(&mut self, tonight: Option<Date>, tally: &mut Tally) -> Round {
         let former = self.file.clone();
-        self.file = former.edited(&mut self.rng, tonight);
+        self.file = former.edited(&mut self.rng);
         let is_calm = self.rng.chance(300_000);
         let restarts = !is_calm && self.rng.chance(300_000);
         let term = self.term();

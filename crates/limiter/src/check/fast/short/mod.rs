@@ -178,7 +178,7 @@ impl<'p> BucketCheck<'p> {
     ) -> Option<BucketResult> {
         let Self { id, parameters, cost, is_per_node, .. } = self;
         let mut shard = state.store.lock(index, now_ns, plan).ok().or_else(cold_none)?;
-        if shard.remembers(id) {
+        if shard.counts_beside(id) {
             return cold_none();
         }
         match &parameters.algorithm {

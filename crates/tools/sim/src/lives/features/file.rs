@@ -153,6 +153,11 @@ impl LimitEntry {
         }
     }
 
+    /// Whether the limit counts all debits, however deep its debt is.
+    pub(super) fn is_window(&self) -> bool {
+        matches!(self.algorithm, SimAlgorithm::FixedWindow | SimAlgorithm::SlidingWindow)
+    }
+
     pub(super) fn size_of(&self, key: usize) -> Size {
         self.rows[key].map_or(self.size, |row| row.size)
     }

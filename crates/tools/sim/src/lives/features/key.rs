@@ -12,7 +12,7 @@ use crate::lives::oracle::AnswerId;
 use crate::process::KeyRequest;
 
 /// The oracle has this many accounts for each key. The first has its usage.
-const ACCOUNTS_PER_KEY: usize = 3;
+const ACCOUNTS_PER_KEY: usize = 5;
 pub(super) const ACCOUNTS: usize = LIMITS * KEYS * ACCOUNTS_PER_KEY;
 
 pub(super) struct FeatureKey {

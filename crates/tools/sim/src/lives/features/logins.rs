@@ -20,8 +20,7 @@ const LAG_NS: u64 = 250 * MS;
 /// The first key of each limit knows its password, and makes at most this many typos. The second
 /// one often fails, and the others always do.
 const TYPOS_MAX: i64 = FEW_TRIES.units - 1;
-/// `semantics.md`: the debt from debits is at most "one burst, or one window's limit". A reload to a
-/// smaller quota cuts any debt to that too.
+/// `semantics.md`: a bucket or log owes at most one quota. A window counts all.
 const COUNTED_UNITS_MAX: i64 = 2 * FEW_TRIES.units;
 
 /// How a limit learns of failures.
@@ -186,9 +185,10 @@ impl LoginCaller {
 
     fn spend(&self, client: &mut LifeClient<'_>) -> AnswerId {
         let answer = self.key.count(client, 1);
+        let is_window = self.key.entry(client.driver, client.node).is_window();
         let oracle = &mut client.driver.oracle;
         let most = |node| oracle.most_at(node, self.key.account());
-        if (0..client.driver.hosts.len()).any(|node| most(node) > COUNTED_UNITS_MAX) {
+        if !is_window && (0..client.driver.hosts.len()).any(|node| most(node) > COUNTED_UNITS_MAX) {
             oracle.doubt(answer);
         }
         answer

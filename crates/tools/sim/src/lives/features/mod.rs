@@ -96,13 +96,13 @@ impl FeatureClients {
                     clients.logins.push(LoginCaller::new(key, kind, &mut client));
                     continue;
                 }
+                if entry.feature == Feature::Billing {
+                    clients.billed.push(BilledCustomer::new(key, &mut client, FIRST_UNITS));
+                    continue;
+                }
                 client.decide(&key.check(FIRST_UNITS).with_op(Op::Debit));
                 key.count(&mut client, FIRST_UNITS);
-                if entry.feature == Feature::Plans {
-                    clients.plans.push(PlanCustomer::new(key));
-                } else {
-                    clients.billed.push(BilledCustomer::new(key, client.driver));
-                }
+                clients.plans.push(PlanCustomer::new(key));
             }
         }
         driver.recover(SPREAD_NS, |driver| clients.follow(driver))?;
@@ -136,7 +136,6 @@ impl FeatureClients {
     /// Lets the models see what the last tick has changed, and the rollout go on.
     fn follow(&mut self, driver: &mut LifeDriver) {
         self.plans.iter_mut().for_each(|it| it.follow(driver));
-        self.billed.iter_mut().for_each(|it| it.follow(driver));
         self.logins.iter_mut().for_each(|it| it.follow(driver));
         let now_ns = driver.simulation.now_ns;
         if driver.is_whole && now_ns.is_multiple_of(10 * TICK_NS) {

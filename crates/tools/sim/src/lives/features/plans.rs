@@ -1,14 +1,16 @@
 //! A customer whose quota shrinks or gets a shorter period, and later returns.
 //!
-//! The model is that of "Remembered usage" in `docs/operate/customers.md`: once the customer has a
-//! large quota again, all usage counts, also that of the time in between.
+//! The model is that of `usage.md` in the crate `limiter`: once the customer has a large quota again, all
+//! usage counts. That includes the time in between, unless that was in other fixed windows.
 
 use limiter::Operation;
 
 use super::file::{BRIEF, KEYS, SMALL};
 use super::key::FeatureKey;
+use crate::clock::SECOND;
 use crate::lives::client::LifeClient;
 use crate::lives::drive::LifeDriver;
+use crate::scenario::SimAlgorithm;
 
 /// Only these first keys of a limit get units back.
 const RETURNING_KEYS: usize = KEYS / 2;
@@ -19,21 +21,27 @@ pub(super) struct PlanCustomer {
     was_brief: bool,
     /// Whether the small or brief quota has hidden usage since a large one was last judged.
     was_shrunk: bool,
+    /// Until then, a brief fixed window may have usage.
+    brief_until_ns: u64,
 }
 
 impl PlanCustomer {
     pub(super) fn new(key: FeatureKey) -> Self {
-        Self { key, was_brief: false, was_shrunk: false }
+        Self { key, was_brief: false, was_shrunk: false, brief_until_ns: 0 }
     }
 
     /// Sends a random check, grant or reset.
     pub(super) fn act(&mut self, client: &mut LifeClient<'_>) {
+        let counts_apart = self.counts_apart(client.driver, client.node);
+        let now_ns = client.now_ns();
         let LifeDriver { rng, oracle, .. } = &mut *client.driver;
         let cost = rng.between(1, 5).cast_signed();
         let may_return =
             self.key.index < RETURNING_KEYS && oracle.has_returns(client.node, self.key.account());
         let choice = rng.below(24);
-        if choice > 2 || !may_return {
+        // A grant goes to the present window. A reset also reaches the others, and reports their sum.
+        let is_readable = !counts_apart || (choice == 0 && now_ns > self.brief_until_ns);
+        if choice > 2 || !may_return || !is_readable {
             return self.check(client, cost);
         }
         let request = self.key.check(cost);
@@ -49,6 +57,10 @@ impl PlanCustomer {
 
     fn check(&mut self, client: &mut LifeClient<'_>, cost: i64) {
         let reply = client.decide(&self.key.check(cost));
+        if self.counts_apart(client.driver, client.node) {
+            self.brief_until_ns = client.now_ns() + 2 * SECOND;
+            return;
+        }
         if reply.is_allowed() {
             self.key.count(client, cost);
         }
@@ -61,14 +73,14 @@ impl PlanCustomer {
     /// Puts in doubt what the manual does not promise while hosts have the brief quota.
     pub(super) fn follow(&mut self, driver: &mut LifeDriver) {
         let account = self.key.account();
-        let mut nodes = 0..driver.hosts.len();
+        let nodes = 0..driver.hosts.len();
         let has_size = |size| nodes.clone().any(|node| self.key.size(driver, node) == size);
         let is_brief = has_size(BRIEF);
         self.was_shrunk |= is_brief || has_size(SMALL);
         self.was_brief |= is_brief;
-        // "The node remembers usage for as long as the former quota would have counted it." A node
-        // without such usage remembers nothing, so what it counts next expires with the brief quota.
-        if is_brief && nodes.any(|node| driver.oracle.least_at(node, account) <= 0) {
+        // A key without any usage has no former quota to remember, so its units expire with the brief one.
+        let is_fixed = self.key.entry(driver, 0).algorithm == SimAlgorithm::FixedWindow;
+        if is_brief && !is_fixed && *driver.oracle.right(account).start() == 0 {
             driver.oracle.doubt_unspread(account, |units| units > 0);
             // `edge-cases.md`: such a node "keeps the extra refill until its next comparison".
             self.key.may_differ = true;
@@ -94,12 +106,18 @@ impl PlanCustomer {
         }
     }
 
-    /// Whether the quota at `node` must count all usage. The brief one forgets it. Under the small
-    /// one, "debt beyond one burst does not count" (`running.md`), so a return may free other units.
+    /// Whether `node` counts in brief fixed windows, which are counters of their own.
+    fn counts_apart(&self, driver: &LifeDriver, node: usize) -> bool {
+        self.key.entry(driver, node).algorithm == SimAlgorithm::FixedWindow
+            && self.key.size(driver, node) == BRIEF
+    }
+
+    /// Whether the quota at `node` must count all usage. The brief one forgets it. A small bucket or log
+    /// owes at most one quota, so a return may free other units.
     fn shows_usage(&self, driver: &LifeDriver, node: usize) -> bool {
         match self.key.size(driver, node) {
             BRIEF => false,
-            SMALL => self.key.index >= RETURNING_KEYS,
+            SMALL => self.key.index >= RETURNING_KEYS || self.key.entry(driver, node).is_window(),
             _ => true,
         }
     }

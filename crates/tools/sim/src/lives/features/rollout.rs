@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::billing::{MIDNIGHT, OTHER_DAYS};
+use super::billing::{MIDNIGHT_DAY, OTHER_DAYS};
 use super::file::FeatureFile;
 use crate::clock::{MS, SECOND};
 use crate::lives::client::LifeClient;
@@ -68,7 +68,7 @@ impl Rollout {
     /// others get the table only after the old day. Chance alone would hardly bring these together.
     pub(super) fn begin_too_late(&mut self, driver: &mut LifeDriver) {
         let day = driver.rng.one_of(&OTHER_DAYS);
-        self.begin(driver, Rc::new(self.file.with_day_changed(MIDNIGHT.day, day)));
+        self.begin(driver, Rc::new(self.file.with_day_changed(MIDNIGHT_DAY, day)));
         let others = self.steps.len() - 1;
         let is_alone_late = driver.rng.chance(500_000);
         let (cut_off, _) = self.steps[if is_alone_late { others } else { 0 }];

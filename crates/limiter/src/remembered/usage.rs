@@ -1,20 +1,14 @@
-//! Usage that a bucket's present quota cannot hold.
-//!
-//! A smaller quota cuts a level to its maximum debt, and a shorter one forgets usage early. The usage
-//! is then remembered for as long as the former quota would have counted it. It
-//! decides nothing until the bucket has a quota that can hold it again.
+//! One usage that a bucket remembers: another counter, or what a former quota would still count.
 
-use crate::algorithm::{Algorithm, Count, Counter, Now, WindowCount, WindowCounter};
-use crate::bucket::{LocalBucket, Parameters, Spent, saturated};
-use crate::model::{Op, SavedUsage, When};
+use crate::algorithm::{Algorithm, Count, Counter, Now};
+use crate::bucket::{Parameters, Spent, saturated};
+use crate::model::{SavedUsage, When};
 
 const MS: u64 = 1_000_000;
 /// Usage that ends less than this much earlier is not worth remembering. Clocks differ as much.
-pub(super) const TOLERANCE_NS: u64 = 2_000 * MS;
-/// Usage that ends sooner than this never takes the place of usage that lasts longer.
-const BRIEF_NS: u64 = 3_600_000 * MS;
-/// Turns the identity of a limit, or the hash of an exact bucket, into that of its remembered usage.
-pub(crate) const REMEMBERED: u64 = u64::from_le_bytes(*b"remember");
+const TOLERANCE_NS: u64 = 2_000 * MS;
+/// Marks the saved start of a counter. Former releases take it for the usage of a former quota.
+const IS_COUNTER: u64 = 1 << 63;
 
 /// It has the shape of a sliding window, whatever the algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +23,7 @@ pub(crate) struct RememberedUsage {
     /// The time from its beginning to its end.
     span_ms: u64,
     ends_ns: u64,
-    /// The start of its window in Unix time, which a billing period keeps. Other usage has 0.
+    /// The start of its window in Unix time, or 0 without one. See also [`IS_COUNTER`].
     start_ms: u64,
 }
 
@@ -51,11 +45,11 @@ impl RememberedUsage {
                 (missing.div_ceil(per_unit.max(1)), 0, life_ns)
             }
             SavedUsage::Window { start_ms, length_ms, left_ns, units: [_, current, _] }
-                if let Some(Counter::Window(window)) = parameters.counter()
-                    && !window.is_sliding() =>
+                if parameters.is_fixed() =>
             {
-                let left_ns = left_ns.checked_sub(age_ns).filter(|ns| *ns > 0)?;
-                (0, current, window.continued_end_ns(start_ms, length_ms, left_ns))
+                let counter =
+                    Self::counter(start_ms, length_ms, left_ns.checked_sub(age_ns)?, now_ns);
+                return counter.filter(|_| current > 0).map(|it| Self { fixed: current, ..it });
             }
             SavedUsage::Window { length_ms, left_ns, units: [previous, current, _], .. } => {
                 let weighted = part(previous, left_ns.saturating_sub(age_ns) / MS, length_ms);
@@ -75,26 +69,46 @@ impl RememberedUsage {
                 (0, ages.iter().map(|it| it.1).fold(0, u64::saturating_add), life_ns_max)
             }
         };
-        let usage = Self {
-            refilling,
-            fixed,
-            interim: 0,
-            span_ms: life_ns / MS,
-            ends_ns: now_ns.saturating_add(life_ns),
-            start_ms: if let SavedUsage::Window { start_ms, .. } = *saved { start_ms } else { 0 },
-        };
+        let start_ms = if let SavedUsage::Window { start_ms, .. } = *saved { start_ms } else { 0 };
+        let usage = Self { refilling, fixed, start_ms, ..Self::lasting(life_ns, now_ns) };
         (life_ns > TOLERANCE_NS && usage.units(now_ns) > 0).then_some(usage)
     }
 
     /// No usage, for as long as `parameters` would count a whole quota that is spent `now`.
-    pub(crate) fn empty(parameters: &Parameters, now: Now) -> Self {
-        let window = parameters.window().filter(|it| !it.is_sliding());
-        let count = window.map(|it| it.count_at(None, now));
-        let refilled_ns = now.ns.saturating_add(parameters.refill_ns(parameters.capacity()));
-        let ends_ns = count.map_or(refilled_ns, |it| it.ends_ns);
-        let start_ms = count.map_or(0, |it| it.start_ms);
-        let span_ms = (ends_ns - now.ns) / MS;
-        Self { refilling: 0, fixed: 0, interim: 0, span_ms, ends_ns, start_ms }
+    pub(crate) fn empty(parameters: &Parameters, now: Now) -> Option<Self> {
+        match parameters.counter().filter(|_| parameters.is_fixed()) {
+            Some(window) => Self::named(window.when(None, now), now),
+            None => Some(Self::lasting(parameters.refill_ns(parameters.capacity()), now.ns)),
+        }
+    }
+
+    /// The empty counter of the window `when`, unless that is about to end.
+    pub(super) fn named(when: When, now: Now) -> Option<Self> {
+        let When::Window { start_ms, length_ms } = when else { return None };
+        let end_ns = start_ms.saturating_add(length_ms).saturating_mul(MS);
+        Self::counter(start_ms, length_ms, end_ns.checked_sub(now.unix_ns)?, now.ns)
+    }
+
+    fn counter(start_ms: u64, span_ms: u64, life_ns: u64, now_ns: u64) -> Option<Self> {
+        // A clock step can extend a window by half of its length.
+        let life_ns = life_ns.min(span_ms.saturating_mul(2 * MS));
+        let start_ms = start_ms | IS_COUNTER;
+        (life_ns > TOLERANCE_NS).then(|| Self {
+            start_ms,
+            span_ms,
+            ..Self::lasting(life_ns, now_ns)
+        })
+    }
+
+    fn lasting(life_ns: u64, now_ns: u64) -> Self {
+        let ends_ns = now_ns.saturating_add(life_ns);
+        Self { refilling: 0, fixed: 0, interim: 0, span_ms: life_ns / MS, ends_ns, start_ms: 0 }
+    }
+
+    /// Its window, if it is a counter.
+    pub(super) fn name(&self) -> Option<When> {
+        let start_ms = self.start_ms.checked_sub(IS_COUNTER)?;
+        Some(When::Window { start_ms, length_ms: self.span_ms })
     }
 
     /// The time until it is forgotten.
@@ -106,31 +120,33 @@ impl RememberedUsage {
         part(self.refilling, self.life_ns(now_ns) / MS, self.span_ms)
     }
 
-    pub(super) fn units(&self, now_ns: u64) -> u64 {
+    pub(crate) fn units(&self, now_ns: u64) -> u64 {
         if now_ns < self.ends_ns { self.unrefilled(now_ns).saturating_add(self.fixed) } else { 0 }
     }
 
-    /// All that returns could take off.
-    pub(crate) fn returnable(&self, now_ns: u64) -> u64 {
-        self.units(now_ns).saturating_add(self.interim)
+    /// Whether `other` adds nothing to this usage. A peer's copy has not aged in transit, and two members
+    /// must not trade that difference.
+    pub(super) fn covers(&self, other: &Self, now_ns: u64) -> bool {
+        if self.name().is_some() || other.name().is_some() {
+            return self.name() == other.name() && self.fixed >= other.fixed;
+        }
+        let later_ns = now_ns.saturating_add(TOLERANCE_NS);
+        self.units(now_ns) >= other.units(later_ns)
+            && self.life_ns(now_ns) >= other.life_ns(later_ns)
     }
 
-    /// Whether this is worth more than `other`. A bucket remembers only one.
-    pub(crate) fn supersedes(&self, other: &Self, now_ns: u64) -> bool {
-        self.units(now_ns) > other.units(now_ns)
-            && self.life_ns(now_ns) >= other.life_ns(now_ns).min(BRIEF_NS)
-    }
-
-    /// Whether this usage counts for longer than a bucket with `parameters` keeps any.
-    pub(super) fn outlasts(&self, parameters: &Parameters) -> bool {
+    /// Whether this is usage of a former quota that counts for longer than a bucket with `parameters`
+    /// keeps any. It tests the usage as it was first remembered. Otherwise the last remains of a monthly
+    /// quota would move into a quota per minute.
+    pub(crate) fn outlasts(&self, parameters: &Parameters) -> bool {
         self.span_ms.saturating_mul(MS).saturating_sub(TOLERANCE_NS) > parameters.lifetime_ns()
     }
 
     /// Counts `units` more. `raise` is the operator's override under which they were spent, if that is
     /// larger than the key's quota. Negative units come off, and the result says how many there were.
-    pub(crate) fn add(&mut self, units: i64, raise: Option<&Parameters>, now_ns: u64) -> u64 {
+    pub(super) fn add(&mut self, units: i64, raise: Option<&Parameters>, now_ns: u64) -> u64 {
         if units >= 0 {
-            let is_interim = raise.is_some_and(|it| self.outlasts(it));
+            let is_interim = self.name().is_none() && raise.is_some_and(|it| self.outlasts(it));
             let sum = if is_interim { &mut self.interim } else { &mut self.fixed };
             *sum = sum.saturating_add_signed(units);
             return 0;
@@ -144,16 +160,6 @@ impl RememberedUsage {
         units.unsigned_abs() - rest
     }
 
-    /// The argument of [`Self::add`] for `op` with `cost`. The present quota cuts neither.
-    pub(crate) fn change_of(op: Op, cost: u64) -> i64 {
-        match op {
-            Op::Peek => 0,
-            Op::Check | Op::Debit => saturated(cost.into()),
-            Op::Refund => -saturated(cost.into()),
-            Op::Reset => i64::MIN,
-        }
-    }
-
     /// The time to use for the return of a reservation from `when`, in a bucket with remembered
     /// usage. `None` means that its units no longer count. A level must not judge that by its
     /// present pace.
@@ -163,20 +169,16 @@ impl RememberedUsage {
             When::At { ns } if parameters.level().is_some() => {
                 (now.ns < ns).then_some(When::At { ns: u64::MAX })
             }
-            When::Window { start_ms, length_ms } if parameters.is_fixed() => {
-                (now.unix_ns / MS < start_ms.saturating_add(length_ms)).then_some(when)
-            }
             When::At { .. } | When::Window { .. } => Some(when),
         }
     }
 
     /// How many of `units` are certainly part of this usage, if a bucket with the algorithm of
     /// `parameters` has granted them at the Unix time `granted_ms`, and at most `age_ns` ago.
-    pub(crate) fn units_of_grant(
+    pub(super) fn units_of_grant(
         &self,
         units: u64,
-        granted_ms: u64,
-        age_ns: u64,
+        (granted_ms, age_ns): (u64, u64),
         parameters: &Parameters,
         now_ns: u64,
     ) -> u64 {
@@ -200,85 +202,33 @@ impl RememberedUsage {
         }
     }
 
-    /// Whether `bucket`, which has got this usage, *holds* it: its quota [suits](Self::suits) the usage,
-    /// and nothing is left over that would have to stay remembered.
-    pub(crate) fn is_held_by(&self, bucket: &LocalBucket<'_>) -> bool {
-        // A log that has the units keeps any debt, and knows their times better.
-        let is_log = matches!(bucket.parameters.counter(), Some(Counter::Log(_)));
-        self.suits(bucket)
-            && (is_log || self.after_recall(bucket.parameters, bucket.now.ns).is_none())
+    /// Whether a bucket with `parameters` can count all of these units.
+    pub(super) fn fits(&self, parameters: &Parameters, now_ns: u64) -> bool {
+        self.units(now_ns) <= parameters.debit_max()
     }
 
-    /// Whether the quota of `bucket` *suits* this usage: it would not forget it early, and its maximum
-    /// debt covers the refilling part. Only then is the usage recalled.
-    ///
-    /// It tests the usage as it was first remembered. Otherwise the last remains of a monthly quota
-    /// would move into a quota per minute.
-    fn suits(&self, bucket: &LocalBucket<'_>) -> bool {
-        let (parameters, reading) = (bucket.parameters, bucket.read());
-        // A level that refills faster only because it is larger forgets nothing.
-        let lasts = parameters.level().is_some()
-            || self.life_ns(bucket.now.ns).saturating_sub(TOLERANCE_NS)
-                <= reading.reset_after.to_ns();
-        lasts && !self.outlasts(parameters) && self.refilling <= parameters.debit_max()
-    }
-
-    /// What stays remembered after [`Self::recall`]: all, if it exceeds the maximum debt. A sliding
-    /// window takes such a debt whole, but a log would need memory for each unit.
-    pub(crate) fn after_recall(&self, parameters: &Parameters, now_ns: u64) -> Option<Self> {
-        let (refilling, span_ms) = (self.units(now_ns), self.life_ns(now_ns) / MS);
-        match parameters.level() {
-            _ if refilling <= parameters.debit_max() => None,
-            Some(_) => Some(Self { refilling, fixed: 0, span_ms, ..*self }),
-            None if parameters.window().is_some_and(WindowCounter::is_sliding) => None,
-            None => Some(*self),
+    /// Returns as much of the usage as fits under `parameters`, if those *suit* it: they have its window,
+    /// or would not forget it early.
+    pub(super) fn to_spent(self, parameters: &Parameters, now: Now) -> Option<Spent> {
+        let (units, left_ns) = (self.units(now.ns), self.life_ns(now.ns));
+        let load = |saved| Spent::load((&saved, 0), parameters, None, now);
+        if let Some(name @ When::Window { start_ms, length_ms }) = self.name() {
+            let saved = SavedUsage::Window { start_ms, length_ms, left_ns, units: [0, units, 0] };
+            return (!parameters.is_other_counter(name, now)).then(|| load(saved));
         }
-    }
-
-    /// Returns the usage under `parameters`, if those can hold it. `members` is as in [`Spent::load`].
-    pub(crate) fn recall(
-        &self,
-        parameters: &Parameters,
-        members: Option<usize>,
-        now: Now,
-    ) -> Option<Spent> {
-        let units = self.units(now.ns);
-        let mut spent = match &parameters.algorithm {
+        let counter = match &parameters.algorithm {
+            _ if self.outlasts(parameters) => return None,
             _ if units == 0 => return Some(Spent::Nothing),
+            // A level that refills faster only because it is larger forgets nothing.
             Algorithm::Level(_) => {
-                let saved = SavedUsage::Level { missing: units, per_ns: 0, per_unit: 1 };
-                Spent::load((&saved, 0), parameters, members, now)
+                return Some(load(SavedUsage::Level { missing: units, per_ns: 0, per_unit: 1 }));
             }
-            Algorithm::Count(Counter::Window(it)) if let Some(count) = self.to_period(it, now) => {
-                return Some(Spent::Count(Count::Window(count)));
-            }
-            Algorithm::Count(counter) => Spent::Count(self.to_count(counter, units, now)),
+            Algorithm::Count(counter) => counter,
         };
-        self.suits(&LocalBucket { parameters, spent: &mut spent, now }).then_some(spent)
-    }
-
-    /// What a level owes when it gets `parameters` that are long enough for this usage, but too small:
-    /// as much as after a direct move from the former quota.
-    pub(crate) fn to_debt(
-        self,
-        parameters: &Parameters,
-        members: Option<usize>,
-        now: Now,
-    ) -> Option<Spent> {
-        let missing = self.units(now.ns).min(parameters.debit_max());
-        let saved = SavedUsage::Level { missing, per_ns: 0, per_unit: 1 };
-        let is_owed =
-            missing > 0 && self.refilling > parameters.debit_max() && !self.outlasts(parameters);
-        is_owed.then(|| Spent::load((&saved, 0), parameters, members, now))
-    }
-
-    /// The billing period that this usage comes from, if `window` continues it.
-    fn to_period(self, window: &WindowCounter, now: Now) -> Option<WindowCount> {
-        let Self { start_ms, ends_ns, .. } = self;
-        let end_ms = now.unix_ns.saturating_add(self.life_ns(now.ns)) / MS;
-        let count =
-            WindowCount { start_ms, ends_ns, previous: 0, current: self.units(now.ns), next: 0 };
-        window.continue_period(count, end_ms.checked_sub(start_ms)?, now)
+        let count = self.to_count(counter, units, now);
+        let lasts = left_ns.saturating_sub(TOLERANCE_NS) <= counter.life_ns(Some(&count), now);
+        // Only a former release remembers a fixed window without its name, and may have stretched it.
+        (lasts || parameters.is_fixed()).then_some(Spent::Count(count))
     }
 
     /// Dates all `units` so that they end about when this usage does.
@@ -301,7 +251,7 @@ impl RememberedUsage {
         count
     }
 
-    /// Describes it for a journal or the voters' table.
+    /// Describes it for a journal, a peer or the voters' table.
     pub(crate) fn save(&self, now_ns: u64) -> SavedUsage {
         let (left_ns, units) = (self.life_ns(now_ns), [self.refilling, self.fixed, self.interim]);
         SavedUsage::Window { start_ms: self.start_ms, length_ms: self.span_ms, left_ns, units }

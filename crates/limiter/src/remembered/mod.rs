@@ -1,0 +1,209 @@
+//! The usage of a key that its present quota cannot hold. `usage.md` of this crate has the model.
+//!
+//! It decides no check, until the bucket has a quota that *recalls* it. The store and the leader of the
+//! exact limits follow the same rules, which are all here.
+
+mod usage;
+
+use std::cmp::Reverse;
+use std::ops::RangeInclusive;
+
+use smallvec::SmallVec;
+
+pub(crate) use self::usage::RememberedUsage;
+use crate::algorithm::{Counter, Now};
+use crate::bucket::{Freed, Parameters, Sides, Spent, saturated};
+use crate::model::{MergeBase, Op, SavedBucket, TailRow, When};
+
+/// Turns the identity of a limit, or the hash of an exact bucket, into that of its remembered usage.
+pub(crate) const REMEMBERED: u64 = u64::from_le_bytes(*b"remember");
+
+/// What one bucket remembers. The usage that lasts longest is first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Remembered(SmallVec<[RememberedUsage; 1]>);
+
+impl Remembered {
+    /// With more usages than this, the one goes whose units last least.
+    pub(crate) const LEN_MAX: usize = 4;
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = RememberedUsage> {
+        self.0.iter().copied()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether what the bucket counts also counts in some of this usage.
+    pub(crate) fn follows_bucket(&self) -> bool {
+        self.iter().any(|it| it.name().is_none())
+    }
+
+    /// The time until all of it is forgotten.
+    pub(crate) fn life_ns(&self, now_ns: u64) -> u64 {
+        self.0.first().map_or(0, |it| it.life_ns(now_ns))
+    }
+
+    pub(crate) fn forget_ended(&mut self, now_ns: u64) {
+        self.0.retain(|it| it.life_ns(now_ns) > 0);
+    }
+
+    /// Remembers `usage`. It may describe the same units as another, so the two never add up.
+    pub(crate) fn keep(&mut self, usage: RememberedUsage, now_ns: u64) {
+        if self.iter().any(|it| it.covers(&usage, now_ns)) {
+            return;
+        }
+        self.0.retain(|it| !usage.covers(it, now_ns));
+        self.0.push(usage);
+        self.forget_ended(now_ns);
+        let weight =
+            |it: &RememberedUsage| u128::from(it.units(now_ns)) * u128::from(it.life_ns(now_ns));
+        self.0.sort_by_key(|it| Reverse(weight(it)));
+        self.0.truncate(Self::LEN_MAX);
+        self.0.sort_by_key(|it| Reverse(it.life_ns(now_ns)));
+    }
+
+    /// Remembers the `usage` that a bucket has had before it got `parameters`, unless those hold all of
+    /// it. Returns whether they do not.
+    pub(crate) fn offer(
+        &mut self,
+        usage: Option<RememberedUsage>,
+        parameters: &Parameters,
+        now: Now,
+    ) -> bool {
+        // Any request may change the parameters that it brings, so they are no quota that could
+        // return. Slots are no usage: reservations hold them.
+        if parameters.terms.is_some() || parameters.counter().is_some_and(Counter::has_slots) {
+            return false;
+        }
+        // A log keeps the units that it has, however many, and knows their times better.
+        let is_log = matches!(parameters.counter(), Some(Counter::Log(_)));
+        let is_held = |it: &RememberedUsage| {
+            it.to_spent(parameters, now).is_some() && (is_log || it.fits(parameters, now.ns))
+        };
+        usage.filter(|it| !is_held(it)).map(|it| self.keep(it, now.ns)).is_some()
+    }
+
+    /// Takes out what `parameters` can hold, and returns the least usage that the bucket then has. If the
+    /// quota `is_new`, usage that is only too large for it stays here, and the bucket gets its deepest debt.
+    pub(crate) fn recall(&mut self, parameters: &Parameters, is_new: bool, now: Now) -> Spent {
+        let mut least = Spent::Nothing;
+        self.0.retain(|usage| {
+            let Some(spent) = usage.to_spent(parameters, now) else { return true };
+            let fits = usage.fits(parameters, now.ns);
+            if fits || is_new {
+                least = least.larger(spent, parameters, now);
+            }
+            !fits
+        });
+        least
+    }
+
+    /// The units of [`Self::add`] for `op` with `cost`. The present quota cuts neither.
+    pub(crate) fn change_of(op: Op, cost: u64) -> i64 {
+        match op {
+            Op::Peek => 0,
+            Op::Check | Op::Debit => saturated(cost.into()),
+            Op::Refund => 0_i64.saturating_sub_unsigned(cost),
+            Op::Reset => i64::MIN,
+        }
+    }
+
+    /// Counts `units` of the time `when`, or returns them if they are negative. A counter gets only those
+    /// of its window, and a reset, which is `i64::MIN`. `raise` is as in [`RememberedUsage::add`].
+    pub(crate) fn add(
+        &mut self,
+        when: When,
+        units: i64,
+        raise: Option<&Parameters>,
+        now_ns: u64,
+    ) -> Freed {
+        let mut freed = Freed::default();
+        for usage in &mut self.0 {
+            match usage.name() {
+                None => freed.repeated = freed.repeated.max(usage.add(units, raise, now_ns)),
+                Some(name) if name == when || units == i64::MIN => {
+                    let fallen = usage.add(units, raise, now_ns);
+                    freed.counters.extend((fallen > 0).then_some((name, fallen)));
+                }
+                Some(_) => {}
+            }
+        }
+        freed
+    }
+
+    /// Like [`Self::add`], for the units of a peer. They begin a counter if `parameters` lack their window.
+    pub(crate) fn receive(
+        &mut self,
+        when: When,
+        units: i64,
+        raise: Option<&Parameters>,
+        parameters: &Parameters,
+        now: Now,
+    ) {
+        if units > 0
+            && parameters.is_other_counter(when, now)
+            && let Some(mut counter) = RememberedUsage::named(when, now)
+            && !self.iter().any(|it| it.name() == Some(when))
+        {
+            counter.add(units, None, now.ns);
+            return self.keep(counter, now.ns);
+        }
+        self.add(when, units, raise, now.ns);
+    }
+
+    /// Takes off a `grant`, which comes with its Unix time in milliseconds and its greatest age. Of its
+    /// `units`, the bucket has found the least. Nothing says which other counter has them, so those stay.
+    pub(crate) fn withdraw(
+        &mut self,
+        units: RangeInclusive<u64>,
+        grant: (u64, u64),
+        parameters: &Parameters,
+        raise: Option<&Parameters>,
+        now_ns: u64,
+    ) {
+        for usage in self.0.iter_mut().filter(|it| it.name().is_none()) {
+            let certain = usage.units_of_grant(*units.end(), grant, parameters, now_ns);
+            usage.add(-saturated(certain.max(*units.start()).into()), raise, now_ns);
+        }
+    }
+
+    /// Merges what two members remember, by the rule of `bucket/merge.rs`: the usage of the `base`, plus the
+    /// `late` rows of the other side. If both sides can be the base, or neither can, the larger sums stay.
+    pub(crate) fn merge(
+        Sides { mut own, mut theirs }: Sides<Self>,
+        late: &Sides<Vec<TailRow>>,
+        base: MergeBase,
+        raise: Option<&Parameters>,
+        parameters: &Parameters,
+        now: Now,
+    ) -> Self {
+        for (side, rows) in [(&mut own, &late.theirs), (&mut theirs, &late.own)] {
+            // Returns come last, so that they find what they cancel. But one that preceded the usage of a
+            // raise must not take that off in place of the older usage.
+            let mut rows: Vec<_> = rows.iter().collect();
+            rows.sort_by_key(|row| (row.units < 0) == raise.is_none());
+            rows.iter().for_each(|row| side.receive(row.when, row.units, raise, parameters, now));
+        }
+        match base {
+            MergeBase::Own => {}
+            MergeBase::Theirs => return theirs,
+            MergeBase::Either | MergeBase::Fork => {
+                theirs.iter().for_each(|it| own.keep(it, now.ns))
+            }
+        }
+        own
+    }
+
+    /// Its records for a journal or a peer. The usage that lasts longest is last, because former releases
+    /// keep only that record.
+    pub(crate) fn save(
+        &self,
+        rule: u64,
+        hash: u64,
+        now_ns: u64,
+    ) -> impl Iterator<Item = SavedBucket> {
+        let lasting = self.0.iter().rev().filter(move |it| it.life_ns(now_ns) > 0);
+        lasting.map(move |it| SavedBucket { rule, hash, terms: None, usage: it.save(now_ns) })
+    }
+}
