@@ -79,7 +79,7 @@ impl Remembered {
         // A log keeps the units that it has, however many, and knows their times better.
         let is_log = matches!(parameters.counter(), Some(Counter::Log(_)));
         let is_held = |it: &RememberedUsage| {
-            it.to_spent(parameters, now).is_some() && (is_log || it.fits(parameters, now.ns))
+            it.to_spent(parameters, now).is_some() && (is_log || it.fits(parameters))
         };
         usage.filter(|it| !is_held(it)).map(|it| self.keep(it, now.ns)).is_some()
     }
@@ -90,7 +90,7 @@ impl Remembered {
         let mut least = Spent::Nothing;
         self.0.retain(|usage| {
             let Some(spent) = usage.to_spent(parameters, now) else { return true };
-            let fits = usage.fits(parameters, now.ns);
+            let fits = usage.fits(parameters);
             if fits || is_new {
                 least = least.larger(spent, parameters, now);
             }
@@ -185,12 +185,13 @@ impl Remembered {
             rows.sort_by_key(|row| (row.units < 0) == raise.is_none());
             rows.iter().for_each(|row| side.receive(row.when, row.units, raise, parameters, now));
         }
+        // A base that remembers nothing has had no place for the late usage of the other side.
+        let is_lacking =
+            |side: &Self, late: &[TailRow]| side.is_empty() && late.iter().any(|row| row.units > 0);
         match base {
-            MergeBase::Own => {}
-            MergeBase::Theirs => return theirs,
-            MergeBase::Either | MergeBase::Fork => {
-                theirs.iter().for_each(|it| own.keep(it, now.ns))
-            }
+            MergeBase::Own if !is_lacking(&own, &late.theirs) => {}
+            MergeBase::Theirs if !is_lacking(&theirs, &late.own) => return theirs,
+            _ => theirs.iter().for_each(|it| own.keep(it, now.ns)),
         }
         own
     }

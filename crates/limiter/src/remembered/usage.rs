@@ -131,7 +131,9 @@ impl RememberedUsage {
             return self.name() == other.name() && self.fixed >= other.fixed;
         }
         let later_ns = now_ns.saturating_add(TOLERANCE_NS);
-        self.units(now_ns) >= other.units(later_ns)
+        // Much shorter usage suits quotas that the longer one does not.
+        self.span_ms / 2 <= other.span_ms
+            && self.units(now_ns) >= other.units(later_ns)
             && self.life_ns(now_ns) >= other.life_ns(later_ns)
     }
 
@@ -202,9 +204,17 @@ impl RememberedUsage {
         }
     }
 
-    /// Whether a bucket with `parameters` can count all of these units.
-    pub(super) fn fits(&self, parameters: &Parameters, now_ns: u64) -> bool {
-        self.units(now_ns) <= parameters.debit_max()
+    /// Whether a bucket with `parameters` can count all of these units. Their refill does not change that,
+    /// or a level would get a debt again that it has repaid.
+    pub(super) fn fits(&self, parameters: &Parameters) -> bool {
+        self.refilling.saturating_add(self.fixed) <= parameters.debit_max()
+    }
+
+    /// Whether `parameters` would count this usage for at most twice as long.
+    pub(crate) fn lasts_like(&self, parameters: &Parameters) -> bool {
+        let capacity = parameters.capacity();
+        let units = parameters.level().map_or(capacity, |_| self.refilling.min(capacity));
+        self.span_ms.saturating_mul(2 * MS) >= parameters.refill_ns(units)
     }
 
     /// Returns as much of the usage as fits under `parameters`, if those *suit* it: they have its window,

@@ -50,8 +50,8 @@ struct BucketSides<'a> {
     their_recalled: Spent,
     /// The peer's bucket has a much longer quota, so its total is no usage of this node's bucket.
     is_outlasted: bool,
-    /// The peer remembers some usage. If not, a shorter quota may have made it forget.
-    has_their_memory: bool,
+    /// The peer may have a shorter quota, and nothing to remember the usage that has expired under it.
+    may_have_forgotten: bool,
     /// The published usage that this node's quota cannot hold.
     remembered: Sides<Remembered>,
     /// The rows of each side that the other one has not seen.
@@ -84,7 +84,7 @@ impl Replica<'_> {
         let differs = self.reactions.differs(id.rule_number);
         let outcome = shard.read_replicated(id, |bucket| {
             let sides = BucketSides::read(run, bucket, rows, remembered, differs);
-            let base = self.base_of_bucket(run, bucket, &sides, differs);
+            let base = self.base_of_bucket(run, bucket, &sides);
             let merged = self.merged_usage(bucket, &sides, base);
             let accepted = merged.filter(|usage| !self.declines(bucket, &sides, usage));
             (sides, base, accepted)
@@ -128,7 +128,6 @@ impl Replica<'_> {
         run: &PartMerge<'_>,
         bucket: &ReplicatedBucket<'_>,
         sides: &BucketSides<'_>,
-        differs: bool,
     ) -> MergeBase {
         // An override has just changed the length of the bucket's ticks, and the peer's total may
         // still be in the former ones. Its rows are in units, so they count. Another comparison
@@ -143,9 +142,12 @@ impl Replica<'_> {
         if is_starting && run.base == MergeBase::Either && !sides.late.own.is_empty() {
             return MergeBase::Fork;
         }
-        // A member with a shorter quota may have let usage expire, so the larger usage stays. It forgets
-        // nothing once it remembers any, and it keeps every fixed window.
-        if differs && !sides.has_their_memory && !bucket.parameters.is_fixed() {
+        // If the base may have let usage expire under a shorter quota, the larger usage stays.
+        let may_have_forgotten = match run.base {
+            MergeBase::Own => sides.is_outlasted && sides.remembered.own.is_empty(),
+            _ => sides.may_have_forgotten,
+        };
+        if may_have_forgotten {
             return MergeBase::Fork;
         }
         // A journal leaves out a bucket that refills within a minute, unless that remembers usage. A
@@ -200,6 +202,11 @@ impl<'a> BucketSides<'a> {
         let TheirQuotas { mut remembered, present } =
             run.their_remembered.get(&id).cloned().unwrap_or_default();
         let has_their_memory = !remembered.is_empty();
+        // Every member keeps every fixed window.
+        let may_have_forgotten = differs
+            && !parameters.is_fixed()
+            && !has_their_memory
+            && !present.is_some_and(|it| it.lasts_like(parameters));
         let their_recalled = remembered.recall(parameters, differs, now);
 
         let mut their_entries = Cow::from(of_bucket(&run.chunk.states, id, |entry| entry.bucket));
@@ -233,7 +240,7 @@ impl<'a> BucketSides<'a> {
             their_entries,
             their_recalled,
             is_outlasted,
-            has_their_memory,
+            may_have_forgotten,
             remembered: Sides { own: own_remembered, theirs: remembered },
             late,
             late_in_bucket,

@@ -103,11 +103,12 @@ fn a_lowered_limit_turns_excess_usage_into_debt() {
 
 /// LM-06: a changed window keeps the usage, and so does a re-added limit.
 #[test]
-fn a_changed_window_keeps_the_usage() {
+fn a_changed_window_begins_afresh() {
     let t = |seconds: u64| 24 * HOUR + seconds * SECOND;
     let limiter = per_key(fixed(5, HOUR));
     assert_eq!(passes(&limiter, t(100), "k", 5), 5);
     replace(&limiter, t(110), one(fixed(5, 60 * SECOND)));
+    assert_eq!(passes(&limiter, t(119), "k", 6), 5);
     let denied = check(&limiter, t(119), "k");
     assert_eq!((denied.allowed, denied.retry_after.to_ms()), (false, Some(1_000)));
     assert_eq!(check(&limiter, t(120), "k").remaining, Some(4));
@@ -118,6 +119,8 @@ fn a_changed_window_keeps_the_usage() {
     assert_eq!(limiter.usage().entries, 0);
     replace(&limiter, t(122), one(fixed(5, 60 * SECOND)));
     assert_eq!(check(&limiter, t(122), "k").remaining, Some(3));
+    replace(&limiter, t(123), one(fixed(9, HOUR)));
+    assert_eq!(check(&limiter, t(123), "k").remaining, Some(3));
 }
 
 /// The usage is converted in units, whatever the rate.
@@ -131,7 +134,6 @@ fn used_units_are_kept_by_every_algorithm() {
         (bucket(10, 7, HOUR), bucket(20, 13, HOUR)),
         (leaky(7, 10), leaky(13, 20)),
         (fixed(10, HOUR), fixed(20, HOUR)),
-        (fixed(10, HOUR), fixed(20, 2 * HOUR)),
         (sliding(10, HOUR), sliding(20, HOUR)),
         (sliding(10, HOUR), sliding(20, 3 * HOUR)),
         (log(10, HOUR), log(20, 2 * HOUR)),

@@ -89,7 +89,9 @@ fn usage_keeps_its_units_under_other_parameters() {
         let (old, new) = (per_key(before), per_key(after.clone()));
         passes(&old, START, "alice", 40);
         new.saver().load(START, 0, &lasting(&old, START), LoadMode::Replace);
-        assert_eq!(left(&new, START, "alice"), 660, "{after:?}");
+        // A fixed window of another length is another counter.
+        let right = if matches!(after, Quota::FixedWindow { .. }) { 700 } else { 660 };
+        assert_eq!(left(&new, START, "alice"), right, "{after:?}");
     }
 }
 

@@ -310,7 +310,7 @@ fn the_queue_drains_at_the_rate_of_the_cluster() {
 }
 
 #[test]
-fn nodes_with_different_window_parameters_share_usage() {
+fn nodes_with_different_fixed_windows_count_in_their_own() {
     let quotas = [
         Quota::FixedWindow { limit: 300, window: Window::Period(60 * SECOND) },
         Quota::FixedWindow { limit: 200, window: Window::Period(30 * SECOND) },
@@ -327,11 +327,11 @@ fn nodes_with_different_window_parameters_share_usage() {
     );
     net.spend_all("a", 20);
     net.run(SECOND);
-    assert_eq!([net.remaining("a"), net.remaining("b")], [280, 180]);
+    assert_eq!([net.remaining("a"), net.remaining("b")], [280, 200]);
     net.spend_all("b", 30);
     net.run(SECOND);
-    assert_eq!([net.remaining("a"), net.remaining("b")], [250, 150]);
+    assert_eq!([net.remaining("a"), net.remaining("b")], [280, 170]);
     // The longer window goes on.
     run_to(&mut net, 31_000);
-    assert_eq!([net.remaining("a"), net.remaining("b")], [250, 200]);
+    assert_eq!([net.remaining("a"), net.remaining("b")], [280, 200]);
 }

@@ -167,19 +167,18 @@ fn a_start_looks_for_a_bounded_number_of_files() {
     assert_eq!(live(&files, false).reported, 64);
 }
 
-/// A start lengthened the period only in memory. If the customer made no call, a further start after
-/// the former day opened a second quota.
 #[test]
-fn a_billing_day_that_a_start_finds_is_saved() {
-    // The 15th of the month begins 96 seconds after `CLOCKS`.
-    assert_eq!(left_after_two_starts(billed_from(15), || billed_from(20)), Some(98));
+fn a_start_with_another_billing_day_stores_the_former_period_again() {
+    let mut days = [5, 20].into_iter();
+    let later = || billed_from(days.next().unwrap());
+    assert_eq!(left_after_two_starts(billed_from(20), later), Some(98));
 }
 
 #[test]
 fn a_slower_quota_that_a_start_finds_is_saved() {
     const HOUR_NS: u64 = 3_600_000_000_000;
     let bucket = |period_ns| Rate { count: 1, period_ns }.with_burst(100);
-    let window = |period_ns| Quota::FixedWindow { limit: 100, window: Window::Period(period_ns) };
+    let window = |period_ns| Quota::SlidingWindow { limit: 100, period_ns };
     let quotas: [fn(u64) -> Quota; 2] = [bucket, window];
     for quota in quotas {
         let plan = |period_ns| {
@@ -191,7 +190,7 @@ fn a_slower_quota_that_a_start_finds_is_saved() {
 
 /// A key spends one unit under the `first` plan. The node starts with the `later` one, and again
 /// after an hour. Only then does the key spend its second unit.
-fn left_after_two_starts(first: Plan, later: impl Fn() -> Plan) -> Option<u64> {
+fn left_after_two_starts(first: Plan, mut later: impl FnMut() -> Plan) -> Option<u64> {
     let states = Arc::new(Mutex::new(vec![Files::new()]));
     let disk = RecordingDisk { states, created: String::new() };
     let live = |plan, clocks: HostClocks, calls: bool| {

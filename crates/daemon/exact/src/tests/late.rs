@@ -130,7 +130,8 @@ fn a_late_grant_is_withdrawn_from_the_remembered_usage() {
         [(&own, &smaller), (&own, &shorter), (&shorter, &shorter)]
             .map(|(at_grant, at_withdrawal)| left_after_withdrawal(&own, at_grant, at_withdrawal))
     });
-    assert_eq!(left, [[27; 3]; 4]);
+    // A withdrawal does not name its counter, so a fixed window that the leader has left stays charged.
+    assert_eq!(left, [[27; 3], [27, 18, 27], [27; 3], [27; 3]]);
 }
 
 /// The client got its whole estimate, although the leader had granted only what was left.

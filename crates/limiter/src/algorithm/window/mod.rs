@@ -726,7 +726,7 @@ mod tests {
         let (counter, mut count) = (sliding(10, MINUTE), None);
         assert_eq!(passed(&counter, &mut count, at(50 * SECOND), 10), 10);
         let now = at_walls(55 * SECOND, 55 * SECOND + HOUR_NS);
-        assert_eq!(call(&counter, &mut count, now, 1), Some(Wait::from_ns(11 * SECOND)));
+        assert_eq!(call(&counter, &mut count, now, 1), Some(Wait::from_ns(5 * SECOND + MS)));
         // The wall clock has jumped an hour, but the ended window still counts as the previous one.
         let now = at_walls(66 * SECOND, 66 * SECOND + HOUR_NS);
         assert_eq!(call(&counter, &mut count, now, 1), None);

@@ -360,7 +360,9 @@ proptest! {
             prop_assert_eq!(peek(now_ns + reported_ns - 1).reset_after.to_ns(), 1);
         }
         let after = peek(now_ns + reported_ns);
-        prop_assert_eq!((after.reset_after.to_ns(), after.remaining), (0, after.limit));
+        // An unused fixed window names its end.
+        let idle_ns = if let Quota::FixedWindow { .. } = quota { after.window.to_ns() } else { 0 };
+        prop_assert_eq!((after.reset_after.to_ns(), after.remaining), (idle_ns, after.limit));
     }
 
     /// P4: denials and peeks change no later decision. P5: a stale timestamp creates no units.

@@ -103,8 +103,10 @@ impl Model {
     pub(crate) fn change(&mut self, now: Moment, op: Op, cost: u64) {
         let missing = self.missing(now);
         let (cost, unit, full) = (i128::from(cost), self.unit, self.limit * self.unit);
-        // The debt is capped at one limit.
-        let bounded = cost.min((2 * full - missing) / unit);
+        // The debt is capped at one limit, except in a window.
+        let is_window = matches!(self.state, State::Windows { .. });
+        let most = if is_window { (2 * full).max(1 << 62) } else { 2 * full };
+        let bounded = cost.min((most - missing).max(0) / unit);
         match &mut self.state {
             State::Leaky { content, read_ns, .. } => {
                 *content = match op {
@@ -176,7 +178,12 @@ impl Model {
             limit: to_u64(self.limit),
             remaining: to_u64((full - self.missing(now)).max(0) / self.unit),
             retry_after_ns: wait,
-            reset_after_ns: self.until(now, 0),
+            reset_after_ns: match &self.state {
+                State::Windows { grid, is_sliding: false, window } => {
+                    rolled(grid, *window, now).ends_ns - now.ns
+                }
+                _ => self.until(now, 0),
+            },
             delay_ns,
             window_ns: match &self.state {
                 State::Leaky { count, .. } => to_u64((full + count - 1) / count),
@@ -255,7 +262,8 @@ fn missing_in(counted: Counted, is_sliding: bool, now_ns: u64) -> i128 {
     }
     let period_ms = counted.length_ns / 1_000_000;
     let left_ms = (counted.ends_ns - now_ns).div_ceil(1_000_000).min(period_ms);
-    counted.here * i128::from(period_ms) + counted.before * i128::from(left_ms)
+    let before = counted.before * i128::from(left_ms) / i128::from(period_ms);
+    (counted.here + before) * i128::from(period_ms)
 }
 
 /// The window at `now`. A window in progress keeps its end. The wall clock then gives the next one,

@@ -274,10 +274,11 @@ fn a_wait_is_never_rounded_down() {
 fn the_wait_of_a_sliding_window_follows_from_its_decay() {
     let limiter = per_key(sliding(10, MINUTE));
     assert_eq!(passes(&limiter, START + 59 * SECOND, "k", 10), 10);
-    assert_eq!(check(&limiter, START + 60 * SECOND, "k").retry_after, secs(6));
-    let nearly = check(&limiter, START + 65_999 * MS, "k").retry_after;
+    assert_eq!(passes(&limiter, START + 60_001 * MS, "k", 2), 1);
+    assert_eq!(check(&limiter, START + 60_001 * MS, "k").retry_after, secs(6));
+    let nearly = check(&limiter, START + 66 * SECOND, "k").retry_after;
     assert_eq!(nearly, Wait::from_ns(MS));
-    assert!(check(&limiter, START + 66 * SECOND, "k").allowed);
+    assert!(check(&limiter, START + 66_001 * MS, "k").allowed);
 }
 
 /// AR-13, LM-01
@@ -366,7 +367,7 @@ fn denied_calls_are_not_counted() {
     };
     assert_eq!(eager(log(10, 600 * SECOND)), (60, ten_units));
     assert_eq!(eager(fixed(10, 600 * SECOND)).0, 60);
-    assert_eq!(eager(sliding(10, 600 * SECOND)).0, 55);
+    assert_eq!(eager(sliding(10, 600 * SECOND)).0, 60);
 }
 
 /// TM-09
@@ -435,8 +436,8 @@ fn the_reset_is_on_every_answer() {
     assert_eq!(resets(bucket(5, 1, SECOND), START), [1, 2, 3, 4, 5, 5]);
     assert_eq!(resets(meter(5, 1, SECOND), START), [1, 2, 3, 4, 5, 5]);
     assert_eq!(resets(log(5, MINUTE), START + 10 * SECOND), [60; 6]);
-    // The usage decays until the end of the next window.
-    assert_eq!(resets(sliding(5, MINUTE), START + 10 * SECOND), [110; 6]);
+    // The usage decays in the next window, until less than a unit is left.
+    assert_eq!(resets(sliding(5, MINUTE), START + 10 * SECOND), [51, 81, 91, 96, 99, 99]);
 }
 
 /// HD-06
@@ -452,17 +453,18 @@ fn every_key_gets_the_exact_wait() {
 }
 
 #[test]
-fn the_debt_of_a_debit_is_capped_at_the_limit() {
+fn the_debt_of_a_debit_is_capped_at_the_limit_except_in_a_window() {
     for (name, quota) in each(5, MINUTE) {
+        let is_window = [fixed(5, MINUTE), sliding(5, MINUTE)].contains(&quota);
         let limiter = per_key(quota);
         assert_eq!(op(&limiter, START, Op::Debit, 7), Some(0), "{name}");
         // A bucket in debt denies even a cost of 0.
         assert!(!with_cost(&limiter, START, 0).0, "{name}");
         assert_eq!(limiter.counts().debits_clipped, 0, "{name}");
         assert_eq!(op(&limiter, START, Op::Debit, 1_000_000), Some(0), "{name}");
-        assert_eq!(limiter.counts().debits_clipped, 1, "{name}");
-        // The usage is capped at ten units, so a refund of six leaves one.
-        assert_eq!(op(&limiter, START, Op::Refund, 6), Some(1), "{name}");
+        assert_eq!(limiter.counts().debits_clipped, u64::from(!is_window), "{name}");
+        let used = if is_window { 1_000_007 } else { 10 };
+        assert_eq!(op(&limiter, START, Op::Refund, used - 4), Some(1), "{name}");
         assert_eq!(op(&limiter, START, Op::Refund, u64::MAX), Some(5), "{name}");
     }
 }
@@ -483,7 +485,7 @@ fn a_refund_removes_the_newest_usage() {
     let now = START + 75 * SECOND;
     assert_eq!(passes(&limiter, now, "k", 20), 20);
     // 60 * 0.75 + 20 = 65. Of thirty, twenty come off this window and ten off the one before.
-    assert_eq!(op(&limiter, now, Op::Refund, 30), Some(62));
+    assert_eq!(op(&limiter, now, Op::Refund, 30), Some(63));
 
     // A refund does not reach the previous fixed window.
     let limiter = per_key(fixed(10, MINUTE));

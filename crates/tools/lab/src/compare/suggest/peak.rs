@@ -206,7 +206,6 @@ fn bucket_admits(demands: &[Demand], rate: Rate, burst: u64) -> bool {
 }
 
 fn sliding_window_admits(demands: &[Demand], limit: u64, period_ms: u64) -> bool {
-    let ticks = |units: u64| u128::from(units) * u128::from(period_ms);
     let mut window = 0;
     let mut previous: u64 = 0;
     let mut current: u64 = 0;
@@ -218,10 +217,11 @@ fn sliding_window_admits(demands: &[Demand], limit: u64, period_ms: u64) -> bool
             window = unix_ms / period_ms;
         }
         let carried = u128::from(previous) * u128::from(period_ms - unix_ms % period_ms);
-        if carried + ticks(current) + ticks(demand.needed) > ticks(limit) {
+        let needed = u128::from(current) + u128::from(demand.needed);
+        if carried / u128::from(period_ms) + needed > u128::from(limit) {
             return false;
         }
-        current = current.saturating_add(demand.spent).min(limit.saturating_mul(2));
+        current = current.saturating_add(demand.spent);
     }
     true
 }

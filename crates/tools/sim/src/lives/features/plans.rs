@@ -21,13 +21,15 @@ pub(super) struct PlanCustomer {
     was_brief: bool,
     /// Whether the small or brief quota has hidden usage since a large one was last judged.
     was_shrunk: bool,
+    /// Whether the key has had no usage at some time since a host got the brief quota.
+    was_unused: bool,
     /// Until then, a brief fixed window may have usage.
     brief_until_ns: u64,
 }
 
 impl PlanCustomer {
     pub(super) fn new(key: FeatureKey) -> Self {
-        Self { key, was_brief: false, was_shrunk: false, brief_until_ns: 0 }
+        Self { key, was_brief: false, was_shrunk: false, was_unused: false, brief_until_ns: 0 }
     }
 
     /// Sends a random check, grant or reset.
@@ -80,7 +82,9 @@ impl PlanCustomer {
         self.was_brief |= is_brief;
         // A key without any usage has no former quota to remember, so its units expire with the brief one.
         let is_fixed = self.key.entry(driver, 0).algorithm == SimAlgorithm::FixedWindow;
-        if is_brief && !is_fixed && *driver.oracle.right(account).start() == 0 {
+        self.was_unused =
+            is_brief && (self.was_unused || *driver.oracle.right(account).start() == 0);
+        if self.was_unused && !is_fixed {
             driver.oracle.doubt_unspread(account, |units| units > 0);
             // `edge-cases.md`: such a node "keeps the extra refill until its next comparison".
             self.key.may_differ = true;
