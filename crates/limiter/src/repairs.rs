@@ -99,7 +99,8 @@ impl BucketSet {
         self.rules.is_empty()
     }
 
-    pub(crate) fn add(&mut self, id: BucketId) {
+    /// Adds one bucket.
+    pub fn add(&mut self, id: BucketId) {
         let rule = self.rules.entry(id.rule_number).or_default();
         rule.listed.insert((part_of(id.hash), id.hash));
         if rule.listed.len() > BUCKETS_MAX {

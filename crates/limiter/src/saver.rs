@@ -161,7 +161,8 @@ impl Saver<'_> {
                     continue;
                 }
                 let has_own = self.plan.has_own_quotas(part);
-                let rule_of = |id: BucketId| {
+                let rule_of = |row: &TailRow| {
+                    let id = row.bucket;
                     let is_in = |it: Option<&Parameters>| it.is_none_or(|it| it.is_in(scope));
                     let is_saved = match has_own {
                         true => {
@@ -170,7 +171,10 @@ impl Saver<'_> {
                         }
                         false => is_in(self.plan.parameters_of(id)),
                     };
-                    self.plan.rule(id.rule_number).filter(|_| is_saved).map(|rule| rule.id)
+                    self.plan
+                        .rule(id.rule_number)
+                        .filter(|_| is_saved || row.is_reset())
+                        .map(|rule| rule.id)
                 };
                 history.save_part((part, is_incremental), rule_of, out);
             }
@@ -205,7 +209,9 @@ impl Saver<'_> {
                     SavedHistory::Origin(origin, runs) => history.origins.load(*origin, runs),
                     SavedHistory::Clear(part) => history.clear_part(*part),
                     SavedHistory::Row(rule, row) => {
-                        let Some(rule) = self.plan.rule_by_id(*rule) else { continue };
+                        let Some(rule) = self.plan.rule_by_id(row.saved_rule(*rule)) else {
+                            continue;
+                        };
                         let Some(index) = history.origins.index(row.origin) else { continue };
                         let bucket = BucketId { rule_number: rule.rule_number, ..row.bucket };
                         push_row(&self.plan, history, now_ns, (index, &TailRow { bucket, ..*row }));

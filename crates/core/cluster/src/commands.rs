@@ -1,6 +1,6 @@
 //! Replicates bans and key overrides: all of them when a link begins, and then each change.
 //!
-//! Resets and grants travel as negative usage instead; see `usage::replication::returns`.
+//! Resets and grants change usage instead; see `usage::replication::returns`.
 
 use limiter::internals::Members;
 use wire::peer::write_commands;

@@ -181,7 +181,7 @@ impl fmt::Display for ClusterEvent {
             Self::Forked { peer } => write!(
                 f,
                 "this node and `{peer}` have no complete record of their time apart: each bucket \
-                 keeps the larger usage, so repeat the resets of that time"
+                 keeps the larger usage instead of the sum"
             ),
             Self::JoinedWithGap => f.write_str(
                 "no peer has all usage, because their memory was full: this node starts with what \

@@ -281,6 +281,31 @@ impl HotState {
         spent
     }
 
+    /// Removes the unpublished returns, and lists them with their times, oldest first.
+    pub(super) fn take_returns(&mut self) -> Vec<(When, i64)> {
+        let Some(rare) = self.rare.as_mut().filter(|it| !it.times.is_empty()) else {
+            let units = self.unpublished.min(0);
+            self.unpublished -= units;
+            return if units < 0 { vec![(When::Untimed, units)] } else { Vec::new() };
+        };
+        // A log may date a unit and its return differently. Neither concerns a peer if it lacks the unit.
+        let is_logged = |(when, units): &(When, i64)| matches!(when, When::At { .. }) && *units > 0;
+        let mut unsent: i64 = rare.times.iter().filter(|it| is_logged(it)).map(|it| it.1).sum();
+        let mut returns: Vec<_> = rare.times.iter().copied().filter(|it| it.1 < 0).collect();
+        for (_, units) in returns.iter_mut().rev() {
+            let cancelled = unsent.min(units.saturating_neg());
+            *units += cancelled;
+            unsent -= cancelled;
+        }
+        if unsent > 0 {
+            return Vec::new();
+        }
+        rare.times.retain(|it| it.1 > 0 && !is_logged(it));
+        self.unpublished = rare.times.iter().map(|it| it.1).fold(0, i64::saturating_add);
+        returns.retain(|(_, units)| *units < 0);
+        returns
+    }
+
     fn open(&mut self, spent: i64) {
         self.in_flight = self.in_flight.saturating_add(spent);
         self.open_deltas = self.open_deltas.saturating_add(1);

@@ -159,9 +159,11 @@ impl History {
         kept.map(|row| row.unpack(self.origins.id(row.origin)))
     }
 
-    /// Removes the rows of `part` that `counts` rejects, given their bucket and time.
-    pub(crate) fn expire(&mut self, part: u16, mut counts: impl FnMut(BucketId, u64) -> bool) {
-        self.parts[usize::from(part)].retain(|row| counts(row.bucket(), row.at_ns));
+    /// Removes the rows of `part` that `counts` rejects, given their bucket, origin and time.
+    pub(crate) fn expire(&mut self, part: u16, mut counts: impl FnMut(BucketId, u64, u64) -> bool) {
+        let origins = &self.origins;
+        self.parts[usize::from(part)]
+            .retain(|row| counts(row.bucket(), origins.id(row.origin), row.at_ns));
     }
 
     /// Adds up the rows of `part` that belong to one segment and bucket.
@@ -183,13 +185,17 @@ impl History {
         }
     }
 
-    /// Drops all rows if they exceed their memory, and returns whether it did.
+    /// Drops all batches if the rows exceed their memory, and returns whether it did. The resets go too
+    /// if they alone take half of it.
     pub(crate) fn enforce_bound(&mut self) -> bool {
-        let is_full = self.bytes() > self.bytes_max;
-        if is_full {
-            self.drop_before(|_, version| segment_end(version.seen));
+        if self.bytes() <= self.bytes_max {
+            return false;
         }
-        is_full
+        self.drop_before(|_, version| segment_end(version.seen));
+        if self.bytes() > self.bytes_max / 2 {
+            (0..PARTS).for_each(|part| self.clear_part(part));
+        }
+        true
     }
 
     pub(crate) fn set_bytes_max(&mut self, bytes_max: usize) {
@@ -244,18 +250,18 @@ impl History {
     }
 
     /// Appends the rows of `part`, or with `is_incremental` only its changes since the last such
-    /// call. `rule_of` returns the identity of a bucket's limit, if the bucket is to be saved.
+    /// call. `rule_of` returns the identity of a row's limit, if the row is to be saved.
     pub(crate) fn save_part(
         &mut self,
         (part, is_incremental): (u16, bool),
-        mut rule_of: impl FnMut(BucketId) -> Option<u64>,
+        mut rule_of: impl FnMut(&TailRow) -> Option<u64>,
         out: &mut Vec<SavedHistory>,
     ) {
         let tail = &mut self.parts[usize::from(part)];
         let first = if is_incremental { tail.take_unsaved() } else { Some(0) };
         let rows = &self.parts[usize::from(part)].rows()[first.unwrap_or(0)..];
         out.extend(first.is_none().then_some(SavedHistory::Clear(part)));
-        let saved = |row: TailRow| Some(SavedHistory::Row(rule_of(row.bucket)?, row));
+        let saved = |row: TailRow| Some(SavedHistory::Row(row.saved_rule(rule_of(&row)?), row));
         out.extend(self.unpack(part, rows).filter_map(saved));
     }
 

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::model::{
-    BatchPlace, Gap, ORIGINS_MAX, OriginVersion, PARTS, PartSet, SavedHistory, VersionVector,
-    segment_end, segment_start,
+    BatchPlace, Gap, ORIGINS_MAX, OriginVersion, PARTS, PartSet, RESET_ORIGINS, SavedHistory,
+    VersionVector, segment_end, segment_start,
 };
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct OriginTable {
     /// Rows refer to their origin by its index here. A removed origin leaves its place free.
+    /// The first places are those of [`RESET_ORIGINS`], which have no version and are never dropped.
     places: Vec<OriginState>,
     free: Vec<u16>,
     by_id: BTreeMap<u64, u16>,
@@ -31,20 +32,32 @@ struct OriginMark {
     dropped: u64,
 }
 
+impl Default for OriginTable {
+    fn default() -> Self {
+        Self {
+            places: RESET_ORIGINS.map(OriginState::new).collect(),
+            free: Vec::new(),
+            by_id: BTreeMap::new(),
+        }
+    }
+}
+
 impl OriginTable {
     /// Returns the index of `origin`, which it adds if necessary. `None` means that the table is full.
     pub(crate) fn index(&mut self, id: u64) -> Option<u16> {
         if let Some(index) = self.by_id.get(&id) {
             return Some(*index);
         }
-        let state =
-            OriginState { id, marks: vec![OriginMark::default()], active_ns: 0, is_saved: false };
+        if RESET_ORIGINS.contains(&id) {
+            return u16::try_from(id - RESET_ORIGINS.start).ok();
+        }
+        let state = OriginState::new(id);
         let index = match self.free.pop() {
             Some(index) => {
                 self.places[usize::from(index)] = state;
                 index
             }
-            None if self.places.len() < ORIGINS_MAX => {
+            None if self.by_id.len() < ORIGINS_MAX => {
                 self.places.push(state);
                 u16::try_from(self.places.len() - 1).expect("`ORIGINS_MAX` is small")
             }
@@ -225,6 +238,10 @@ impl OriginTable {
 }
 
 impl OriginState {
+    fn new(id: u64) -> Self {
+        Self { id, marks: vec![OriginMark::default()], active_ns: 0, is_saved: false }
+    }
+
     #[inline]
     fn mark(&self, part: u16) -> OriginMark {
         *self.marks.get(usize::from(part)).unwrap_or(&self.marks[0])

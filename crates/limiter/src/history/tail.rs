@@ -158,12 +158,13 @@ fn pack_length(length_ms: u64) -> u32 {
 }
 
 /// Sorts `rows` by bucket, and adds up those with the same [`TailRow::sum_key`]. The rows of a log
-/// stay apart, because nodes date them differently.
+/// stay apart, because nodes date them differently. So do resets, or a new one would revive an expired one.
 pub(crate) fn sum_rows(rows: &mut Vec<TailRow>) {
     let key = |row: &TailRow| (row.bucket.hash, row.sum_key());
     rows.sort_by_key(key);
     rows.dedup_by(|row, sum| {
-        let is_same = !matches!(row.when, When::At { .. }) && key(row) == key(sum);
+        let is_same =
+            !matches!(row.when, When::At { .. }) && !row.is_reset() && key(row) == key(sum);
         if is_same {
             sum.units = sum.units.saturating_add(row.units);
             (sum.position, sum.at_ns) = (sum.position.max(row.position), sum.at_ns.max(row.at_ns));

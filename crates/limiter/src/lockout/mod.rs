@@ -23,7 +23,7 @@ use self::suspicion::{Finding, Suspicion};
 use crate::bucket::{BucketDenial, BucketReading, GroupView};
 use crate::counters::{EventCounters, LimiterEvent};
 use crate::ledger::RecentEvents;
-use crate::model::{Delta, Reason, RuleNumber, Wait};
+use crate::model::{BucketId, Delta, Reason, RuleNumber, Wait};
 use crate::plan::{Plan, Rule};
 use crate::store::LockedShard;
 use crate::uplink::Uplink;
@@ -212,15 +212,20 @@ impl Lockouts {
         }
     }
 
-    /// Call this after the whole batch, which may end a block by itself.
+    /// Call this after the whole batch or chunk, which may end a block by itself.
     pub(crate) fn handle_peer_returns<'s>(
         &self,
         plan: &Plan,
-        deltas: &[Delta],
+        returned: impl Iterator<Item = BucketId>,
         lock: impl Fn(u64) -> LockedShard<'s>,
     ) {
-        for (rule, delta) in with_lockouts(plan, deltas).filter(|(_, delta)| delta.spent < 0) {
-            let hash = delta.bucket.hash;
+        if !plan.has_lockouts() {
+            return;
+        }
+        for BucketId { rule_number, hash } in returned {
+            let Some(rule) = plan.rule(rule_number).filter(|it| it.lockout.is_some()) else {
+                continue;
+            };
             let mut shard = lock(hash);
             let lag_ns = shard.peers().sync.conditions.lag_ns();
             self.forget_denials(hash);

@@ -20,6 +20,21 @@ pub const SEGMENT_BITS: u32 = 24;
 /// The most origins in a vector.
 pub const ORIGINS_MAX: usize = 16_384;
 
+/// The origins of the rows that say what resets have forgiven. No process has one, and no vector lists
+/// one. The rows of the n-th last for 2^n nanoseconds.
+pub(crate) const RESET_ORIGINS: Range<u64> = FORGIVEN..FORGIVEN + u64::BITS as u64;
+const FORGIVEN: u64 = u64::from_le_bytes(*b"\0forgive");
+
+/// Returns the origin for a reset whose usage would have counted for up to `lasts_ns`.
+pub(crate) fn reset_origin(lasts_ns: u64) -> u64 {
+    FORGIVEN + u64::from(lasts_ns.checked_next_power_of_two().unwrap_or(u64::MAX).ilog2())
+}
+
+/// Returns for how long the rows of `origin` last, if they are resets.
+pub(crate) fn reset_lifetime_ns(origin: u64) -> Option<u64> {
+    RESET_ORIGINS.contains(&origin).then(|| 1 << (origin - FORGIVEN))
+}
+
 /// Returns the part of the bucket with this hash. A shard of the store covers adjacent parts.
 #[inline]
 pub fn part_of(hash: u64) -> u16 {
@@ -114,6 +129,22 @@ pub struct TailRow {
 }
 
 impl TailRow {
+    /// Whether it stands for a reset, and not for batches. `replica/resets.rs` explains its fields.
+    pub fn is_reset(&self) -> bool {
+        RESET_ORIGINS.contains(&self.origin)
+    }
+
+    /// Whether it is a reset that has yet to expire.
+    pub(crate) fn is_live_reset(&self, now_ns: u64) -> bool {
+        reset_lifetime_ns(self.origin).is_some_and(|ns| now_ns.saturating_sub(self.at_ns) < ns)
+    }
+
+    /// Converts between the [`crate::internals::Rule::id`] of its limit and the saved one. They differ
+    /// for a reset, so that release 0.8.0 skips it after a rollback, and does not apply it in each merge.
+    pub fn saved_rule(&self, rule: u64) -> u64 {
+        if self.is_reset() { rule ^ FORGIVEN } else { rule }
+    }
+
     /// The rows of a bucket add up if they have the same origin, segment, window and sign. Returns
     /// stay apart from usage, because a refill makes them worth less.
     pub(crate) fn sum_key(&self) -> (u64, u64, When, bool) {
@@ -246,7 +277,7 @@ pub enum SavedHistory {
     Origin(u64, Vec<(u16, OriginVersion)>),
     /// The earlier rows of this part are obsolete.
     Clear(u16),
-    /// A row, with the [`crate::internals::Rule::id`] of its limit. Its rule number has no meaning.
+    /// A row, with the [`TailRow::saved_rule`] of its limit. Its rule number has no meaning.
     Row(u64, TailRow),
 }
 

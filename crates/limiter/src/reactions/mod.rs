@@ -15,6 +15,7 @@ use self::gaps::Gaps;
 use self::statistics::ShareStatistics;
 use crate::algorithm::Now;
 use crate::bucket::{BucketEvent, BucketObserver, Parameters};
+use crate::ledger::RecentEvents;
 use crate::lockout::Lockouts;
 use crate::model::{BucketId, Delta, RuleNumber};
 use crate::plan::Plan;
@@ -27,6 +28,8 @@ pub(crate) struct Reactions {
     pub(crate) lockouts: Lockouts,
     pub(crate) gaps: Gaps,
     pub(crate) repairs: RepairList,
+    /// When this node has reset a bucket, or learned of a reset.
+    pub(crate) resets: RecentEvents,
     pub(crate) statistics: ShareStatistics,
 }
 
@@ -64,6 +67,7 @@ impl Reactions {
         deltas: &[Delta],
         lock: impl Fn(u64) -> LockedShard<'s>,
     ) {
-        self.lockouts.handle_peer_returns(plan, deltas, lock);
+        let returned = deltas.iter().filter(|it| it.spent < 0).map(|it| it.bucket);
+        self.lockouts.handle_peer_returns(plan, returned, lock);
     }
 }

@@ -31,8 +31,8 @@ impl Replica<'_> {
         self.read_selected(now_ns, step, theirs, (scope, &|_| true)).0
     }
 
-    /// Like [`Self::read_chunk`]. [`ChunkScope::AntiEntropy`] adds only the buckets that are `wanted`.
-    /// It also returns the work, in entries.
+    /// Like [`Self::read_chunk`]. A bucket whose batches the receiver has is listed only if it is
+    /// `wanted`, except in a snapshot. It also returns the work, in entries.
     pub fn read_selected(
         &self,
         now_ns: u64,
@@ -73,7 +73,10 @@ impl Replica<'_> {
     ) -> usize {
         let rows = self.open_rows(parts.clone(), |_| true, &chunk.vector, theirs);
         // A bucket that is full again has no record, so only its rows show that it has news.
+        // No vector says which resets the receiver has.
         let needed = rows.iter().filter(|row| needs_row(chunk.scope, theirs, row));
+        let needed = needed
+            .filter(|row| !row.is_reset() || chunk.scope == ChunkScope::All || wanted(row.bucket));
         let mut ids: Vec<_> = needed.map(|row| row.bucket).collect();
         let mut skipped = self.history.with_rows(|history| history.rows_len(parts));
         match chunk.scope {
@@ -133,9 +136,10 @@ impl Replica<'_> {
             }
             bucket.read_published(&mut chunk.states);
             // The receiver also needs the rows that it has seen, to tell what its own add to them.
-            chunk.rows.extend(rows.iter().filter(|row| counts(bucket, row)));
+            let is_sent = |row: &&TailRow| row.is_reset() || counts(bucket, row);
+            chunk.rows.extend(rows.iter().filter(is_sent));
             if remembers {
-                chunk.remembered_rows.extend(rows.iter().filter(|row| !counts(bucket, row)));
+                chunk.remembered_rows.extend(rows.iter().filter(|row| !is_sent(row)));
             }
         });
         // A full bucket of the per-request limit has no parameters, but its reset must travel.

@@ -9,7 +9,7 @@ use crate::bucket::GroupView;
 use crate::history::{History, RecentBatch};
 use crate::model::{
     BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PackedUsage, PartSet,
-    RuleNumber, SaveScope, TailRow, VersionVector, part_of,
+    RuleNumber, SaveScope, TailRow, VersionVector, part_of, reset_lifetime_ns,
 };
 use crate::remembered::RememberedUsage;
 use crate::state::PinnedPlan;
@@ -83,7 +83,7 @@ impl Replica<'_> {
             before.iter().filter(is_removed).map(|(rule_number, _)| *rule_number).collect();
         for part in (0..PARTS).filter(|_| !removed.is_empty()) {
             self.history.with_rows(|history| {
-                history.expire(part, |id, _| !removed.contains(&id.rule_number));
+                history.expire(part, |id, _, _| !removed.contains(&id.rule_number));
             });
         }
     }
@@ -135,6 +135,11 @@ impl Replica<'_> {
             history.forget_origins(since_ns);
             history.enforce_bound()
         })
+    }
+
+    /// Returns the longest time for which any limit counts usage.
+    pub fn lifetime_ns(&self) -> u64 {
+        self.plan.lifetime_ns
     }
 
     /// Returns the time before which an origin's usage has expired. If there are very many origins,
@@ -199,7 +204,8 @@ fn expire(plan: &PinnedPlan<'_>, history: &mut History, now_ns: u64, part: u16) 
     };
     // A bucket of the per-request limit loses its parameters when it is full.
     let fallback_ns = |id: BucketId| plan.rule(id.rule_number).map_or(0, |_| HORIZON_NS_MIN / 24);
-    history.expire(part, |id, at_ns| {
-        now_ns.saturating_sub(at_ns) < lifetime_ns(id).unwrap_or_else(|| fallback_ns(id))
+    history.expire(part, |id, origin, at_ns| {
+        let lasts_ns = reset_lifetime_ns(origin).or_else(|| lifetime_ns(id));
+        now_ns.saturating_sub(at_ns) < lasts_ns.unwrap_or_else(|| fallback_ns(id))
     });
 }

@@ -25,6 +25,7 @@
 //! | [`merge_bucket`](super::merge_bucket) | takes one bucket through the steps of a merge |
 //! | `bucket/merge.rs` | computes the merged usage, and has an example with numbers |
 //! | `remembered/mod.rs` | does the same for what a bucket remembers of other quotas |
+//! | [`resets`](super::resets) | finds the resets that one side lacks, which count as late rows |
 //! | [`chunks`](super::chunks) | reads a chunk, on the peer |
 
 use std::collections::BTreeMap;
@@ -95,6 +96,7 @@ impl Replica<'_> {
             };
             let gained = self.merge_buckets(&run, &is_shared);
             self.record_merge(&run, &gained, since_ns);
+            self.handle_gained_resets(now_ns, &gained);
         }
     }
 
@@ -205,7 +207,7 @@ impl Replica<'_> {
                 "a merge never lowers a version"
             );
             for row in gained {
-                if their_vector.of(row.origin).active_ns >= since_ns
+                if (row.is_reset() || their_vector.of(row.origin).active_ns >= since_ns)
                     && let Some(index) = history.origins.index(row.origin)
                 {
                     push_row(&self.plan, history, run.now_ns, (index, row));
@@ -224,8 +226,9 @@ impl Replica<'_> {
         theirs: &VersionVector,
     ) -> bool {
         let id = delta.bucket;
-        let is_unseen =
-            |row: &TailRow| row.origin != origin && row.position >= theirs.of(row.origin).seen;
+        let is_unseen = |row: &TailRow| {
+            !row.is_reset() && row.origin != origin && row.position >= theirs.of(row.origin).seen
+        };
         let rows: Vec<_> = self.history.with_rows(|it| it.rows_of(id).filter(is_unseen).collect());
         let unseen = rows.iter().map(|row| row.units).fold(0, i64::saturating_add);
         let Some(since) = rows.iter().filter(|row| row.units > 0).map(|row| row.when).min() else {

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use super::chunks::{counts, of_bucket};
 use super::handle::Replica;
+use super::resets::late_resets;
 use crate::bucket::{MergeSide, Parameters, PublishedUsage, ReplicatedBucket, Sides, Spent};
 use crate::model::{
     BucketId, ChunkScope, Gap, MergeBase, MergeChunk, SaveScope, SnapshotEntry, TailRow,
@@ -56,6 +57,8 @@ struct BucketSides<'a> {
     remembered: Sides<Remembered>,
     /// The rows of each side that the other one has not seen.
     late: Sides<Vec<TailRow>>,
+    /// The resets that this node lacks. Those that still apply are among the late rows too.
+    gained_resets: Vec<TailRow>,
     /// Present if only some of those count in the bucket itself. Remembered usage needs them all.
     late_in_bucket: Option<Sides<Vec<TailRow>>>,
 }
@@ -92,11 +95,14 @@ impl Replica<'_> {
         // The bucket has no parameters here, like a full one of the per-request limit. It can take no
         // usage, but the tail still needs the rows.
         let Some((sides, base, accepted)) = outcome else {
-            return late_rows(rows.theirs, rows.own, run.own_vector);
+            let late =
+                Sides { own: Vec::new(), theirs: late_rows(rows.theirs, rows.own, run.own_vector) };
+            return [late_resets(run.now_ns, rows, &late, None).theirs, late.theirs].concat();
         };
         store_merged(shard, run, id, &sides, accepted);
         shard.merge_remembered(id, sides.remembered, &sides.late, base);
-        sides.late.theirs
+        let batches = sides.late.theirs.into_iter().filter(|row| !row.is_reset());
+        batches.chain(sides.gained_resets).collect()
     }
 
     /// Returns the usage of `bucket` after the merge, or `None` if its own stays as it is.
@@ -225,16 +231,25 @@ impl<'a> BucketSides<'a> {
         // The peer has left out its expired rows by the same rule.
         let mut own_rows = rows.own.to_vec();
         own_rows.retain(|row| remembers || counts(bucket, row));
-        let late = Sides {
+        let mut late = Sides {
             own: late_rows(&own_rows, rows.theirs, &run.chunk.vector),
             theirs: late_rows(rows.theirs, &own_rows, run.own_vector),
         };
+        let mut own_entries = Vec::new();
+        bucket.read_published(&mut own_entries);
+        // The entries lack what a side only remembers.
+        let entries = Sides { own: &own_entries[..], theirs: &their_entries[..] };
+        let resets =
+            late_resets(now.ns, rows, &late, (!remembers).then_some((parameters, entries)));
+        // A reset outlasts the usage that it cancels, and must then cancel no other.
+        let applies = |row: &&TailRow| remembers || counts(bucket, row);
+        late.own.extend(resets.own.iter().filter(applies));
+        late.theirs.extend(resets.theirs.iter().filter(applies));
+
         let late_in_bucket = remembers.then(|| Sides {
             own: rows_in_bucket(bucket, &late.own),
             theirs: rows_in_bucket(bucket, &late.theirs),
         });
-        let mut own_entries = Vec::new();
-        bucket.read_published(&mut own_entries);
         Self {
             own_entries,
             their_entries,
@@ -243,6 +258,7 @@ impl<'a> BucketSides<'a> {
             may_have_forgotten,
             remembered: Sides { own: own_remembered, theirs: remembered },
             late,
+            gained_resets: resets.theirs,
             late_in_bucket,
         }
     }
@@ -298,7 +314,7 @@ fn is_much_longer(entry: &SnapshotEntry, parameters: &Parameters) -> bool {
     parameters.window().is_some_and(|window| window.is_much_shorter(length_ms))
 }
 
-/// Returns what the `rows` of one bucket add to a state with the rows `copies` and `vector`.
+/// Returns what the batches in the `rows` of one bucket add to a state with the rows `copies` and `vector`.
 ///
 /// A row is the sum of several batches of one segment. If that state has seen the first of them, its
 /// own copy of the row comes off: a row of 15 units adds 5 to a state whose copy has 10.
@@ -306,7 +322,7 @@ fn late_rows(rows: &[TailRow], copies: &[TailRow], vector: &VersionVector) -> Ve
     let is_late = |row: &&TailRow| {
         let version = vector.of(row.origin);
         // A state that has dropped a segment has no copy that could come off.
-        row.position >= version.seen.max(version.dropped)
+        !row.is_reset() && row.position >= version.seen.max(version.dropped)
     };
     rows.iter().filter(is_late).filter_map(|row| beyond_copy(row, copies)).collect()
 }

@@ -13,6 +13,7 @@ mod merge_bucket;
 mod parameters;
 mod partition;
 mod regroup;
+mod resets;
 mod retired;
 mod sampling;
 mod stranded;

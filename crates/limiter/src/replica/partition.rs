@@ -3,7 +3,7 @@
 //! The common level is never rescaled. Usage that missing members lack is kept apart from it, and
 //! merges back when they return.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -29,6 +29,8 @@ pub(super) struct LostUsage {
     age_ns_max: u64,
     fold: Vec<Vec<(BucketId, When, i64)>>,
     unknown: Vec<Vec<(BucketId, i64)>>,
+    /// The buckets of `fold` that a reset may have emptied since. No batch shows that.
+    reset: BTreeSet<BucketId>,
 }
 
 impl GroupChange {
@@ -63,12 +65,18 @@ impl GroupChange {
 }
 
 impl LostUsage {
-    pub(super) fn new(loss: &Loss<'_>, old: Arc<GroupView>, store: &Store) -> Self {
+    pub(super) fn new(
+        loss: &Loss<'_>,
+        old: Arc<GroupView>,
+        store: &Store,
+        was_reset: impl Fn(&BucketId) -> bool,
+    ) -> Self {
         let mut fold = vec![Vec::new(); store.shards()];
         loss.fold.iter().for_each(|it| fold[store.shard_of(it.0.hash)].push(*it));
         let mut unknown = vec![Vec::new(); store.shards()];
         loss.unknown.iter().for_each(|it| unknown[store.shard_of(it.0.hash)].push(*it));
-        Self { old, age_ns_max: loss.age_ns_max, fold, unknown }
+        let reset = loss.fold.iter().map(|it| it.0).filter(was_reset).collect();
+        Self { old, age_ns_max: loss.age_ns_max, fold, unknown, reset }
     }
 
     /// Takes the usage of the shard at `index` out of the common level, for the smaller `group`.
@@ -84,7 +92,9 @@ impl LostUsage {
         // A held tally is set apart when its bucket opens, but only in a partition.
         shard.peers().group = Arc::clone(group);
         for ((id, when), units) in sum_up(&lacking) {
-            shard.with_replicated(id, |it| set_apart(it, (when, units), view, self.age_ns_max));
+            // What a reset has forgiven must not pass for refill, of which the group would owe a part.
+            let age_ns_max = if self.reset.contains(&id) { 0 } else { self.age_ns_max };
+            shard.with_replicated(id, |it| set_apart(it, (when, units), view, age_ns_max));
         }
     }
 }

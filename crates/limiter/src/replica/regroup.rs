@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::handle::Replica;
 use super::partition::{GroupChange, LostUsage};
 use crate::bucket::GroupView;
-use crate::model::{Loss, View};
+use crate::model::{BucketId, Loss, View};
 
 /// A step ends with the shard in which it passes this many buckets: about a millisecond of work.
 const STEP_BUCKETS: usize = 1_024;
@@ -52,7 +52,9 @@ impl Replica<'_> {
         let pending = self.regrouping.lock().pending.back().map(|it| Arc::clone(&it.group));
         let old =
             pending.unwrap_or_else(|| Arc::clone(&self.plan.lock_at(now_ns, 0).peers().group));
-        let lost = LostUsage::new(loss, old, self.plan.store);
+        let since_ns = now_ns.saturating_sub(loss.age_ns_max);
+        let was_reset = |id: &BucketId| self.reactions.resets.has_any_after(id.hash, since_ns);
+        let lost = LostUsage::new(loss, old, self.plan.store, was_reset);
         self.change(now_ns, loss.view, GroupChange::Loss(lost));
     }
 

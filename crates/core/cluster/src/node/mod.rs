@@ -25,6 +25,7 @@ use crate::link::clock::SkewMonitor;
 use crate::link::handshake::Handshakes;
 use crate::link::limits::LimitTables;
 use crate::link::membership::{ForgetError, Membership, Peer, forget};
+use crate::link::previous_release;
 use crate::output::{Effect, Outbox};
 use crate::partition::detect::FailureDetector;
 use crate::partition::resync::Resyncs;
@@ -282,7 +283,11 @@ impl ClusterNode {
         }
         let mut granted = Vec::new();
         let operated = self.cx.limiter.operate_noting(self.cx.now_ns, operation, &mut granted)?;
-        self.publish_granted(&granted);
+        if matches!(operation, Operation::Reset { .. }) {
+            self.publish_resets(&granted);
+        } else {
+            self.publish_granted(&granted);
+        }
         Ok(operated)
     }
 
@@ -295,8 +300,17 @@ impl ClusterNode {
         }
         let mut granted = Vec::new();
         let waiting = self.cx.limiter.end_blocks(self.cx.now_ns, keys, &mut granted);
-        self.publish_granted(&granted);
+        self.publish_resets(&granted);
         Ok(waiting)
+    }
+
+    fn publish_resets(&mut self, buckets: &[BucketId]) {
+        let Self { cx, members, replication, .. } = self;
+        if buckets.is_empty() || !previous_release::all_keep_resets(members) {
+            return self.publish_granted(buckets);
+        }
+        let unsent = replication.publish_resets(cx, members, buckets);
+        self.repairs.add_resets(&unsent);
     }
 
     fn publish_granted(&mut self, granted: &[BucketId]) {

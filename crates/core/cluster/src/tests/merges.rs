@@ -2,89 +2,10 @@
 
 use limiter::{Freshness, Limit, Operation, Quota, Request};
 
-use super::disk::{Disk, quotas};
+use super::fleet::{FIVE, Fleet, holding};
 use super::network::{Network, config};
 use crate::config::{MS, SECOND};
 use crate::{ClusterEvent, NodeSettings, Readiness};
-
-const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
-
-/// A cluster that has run for so long that its nodes no longer hold their tails.
-struct Fleet {
-    net: Network,
-    names: &'static [&'static str],
-    quota: Quota,
-    settings: NodeSettings,
-}
-
-impl Fleet {
-    /// Members are forgotten after two seconds.
-    fn each(size: usize) -> impl Iterator<Item = Self> {
-        Self::with(size, NodeSettings { forget_after_ns: 2 * SECOND, ..config("", size) })
-    }
-
-    fn with(size: usize, settings: NodeSettings) -> impl Iterator<Item = Self> {
-        quotas().into_iter().map(move |quota| {
-            let mut fleet = Self {
-                net: Network::new(),
-                names: &FIVE[..size],
-                quota,
-                settings: settings.clone(),
-            };
-            fleet.net.walls.extend(FIVE.map(|name| (name, 0)));
-            fleet.names.iter().for_each(|name| fleet.start_empty(name));
-            fleet.net.run(4 * SECOND);
-            fleet
-        })
-    }
-
-    fn settings(&self, name: &str) -> NodeSettings {
-        NodeSettings { node: name.into(), ..self.settings.clone() }
-    }
-
-    fn start_empty(&mut self, name: &'static str) {
-        self.net.start(name, self.settings(name), vec![Limit::new("l", self.quota.clone())]);
-    }
-
-    fn start(&mut self, name: &'static str, disk: &Disk) {
-        let settings = self.settings(name);
-        disk.start(&mut self.net, (name, settings), &self.quota);
-    }
-
-    fn stop(&mut self, name: &'static str) -> Disk {
-        let now_ns = self.net.now_ns;
-        self.net.node(name).cluster.leave(now_ns);
-        self.net.run(100 * MS);
-        let disk = Disk::save(&mut self.net, name);
-        self.net.crash(name);
-        disk
-    }
-
-    fn spend(&mut self, name: &str, units: usize) {
-        self.net.spend_all(name, units);
-        self.net.run(SECOND);
-    }
-
-    fn cut_off(&mut self, name: &'static str) {
-        self.names.iter().for_each(|other| self.net.partition(name, other));
-        self.net.run(SECOND);
-    }
-
-    fn forks(&self) -> u64 {
-        self.names.iter().map(|name| self.net.counts(name).forks).sum()
-    }
-
-    /// Ends all partitions, and asserts that all nodes count `units`.
-    #[track_caller]
-    fn assert_used(&mut self, units: u64) {
-        self.net.reconnect();
-        self.net.run(6 * SECOND);
-        for name in self.names {
-            let found = (self.net.members(name).0, 300 - self.net.level_key(name, b"alice"));
-            assert_eq!(found, (self.names.len(), units), "{name}, {:?}", self.quota);
-        }
-    }
-}
 
 #[test]
 fn restarts_while_most_hosts_are_down_count_nothing_twice() {
@@ -296,14 +217,6 @@ fn survivors_get_the_whole_limit_back_only_with_the_setting() {
         fleet.net.run(3 * SECOND);
         assert_eq!(["a", "b"].map(|name| fleet.net.remaining(name)), [left; 2]);
     }
-}
-
-/// A fleet with the real hold, whose groups forget each other within seconds.
-fn holding(size: usize, forget_isolated_after_ns: Option<u64>) -> Fleet {
-    let (forget_after_ns, keep_for_ns) = (2 * SECOND, crate::DEFAULT_KEEP_FOR_NS);
-    let settings =
-        NodeSettings { forget_after_ns, forget_isolated_after_ns, keep_for_ns, ..config("", size) };
-    Fleet::with(size, settings).next().unwrap()
 }
 
 /// Spends on both sides once they have forgotten each other, and asserts that all of it counts.

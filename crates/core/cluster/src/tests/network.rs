@@ -51,9 +51,8 @@ pub(super) fn config(name: &str, expect: usize) -> NodeSettings {
     }
 }
 
-/// Removes the capabilities that release 0.7.0 lacks from a frame of the handshake.
-fn to_earlier_release(frame: Arc<[u8]>) -> Arc<[u8]> {
-    let capabilities = 0b11 << 7;
+/// Removes `capabilities` from a frame of the handshake.
+fn to_earlier_release(frame: Arc<[u8]>, capabilities: u64) -> Arc<[u8]> {
     match decode_peer(&frame) {
         Ok(PeerDecoded::Frame(PeerFrame::Hello(mut hello))) => {
             hello.capabilities &= !capabilities;
@@ -164,8 +163,10 @@ pub(super) struct Network {
     pub(super) authorities: BTreeMap<&'static str, &'static str>,
     /// Frames that never arrive: the receiver and the frame's type.
     pub(super) lost: Vec<(&'static str, u8)>,
-    /// The nodes whose hellos arrive as those of release 0.7.0.
+    /// The nodes whose hellos arrive as those of an earlier release.
     pub(super) earlier: Vec<&'static str>,
+    /// The capabilities that it lacks. By default it is 0.7.0.
+    pub(super) newer_capabilities: u64,
     /// A connection whose frames wait.
     pub(super) stalled: Option<LinkId>,
     /// Frames that arrived: the receiver and the frame's type.
@@ -194,6 +195,7 @@ impl Network {
             authorities: BTreeMap::new(),
             lost: Vec::new(),
             earlier: Vec::new(),
+            newer_capabilities: 0b111 << 7,
             stalled: None,
             arrived: Vec::new(),
         }
@@ -593,7 +595,7 @@ impl Network {
                 Item::Frame(bytes) if self.lost.contains(&(to, bytes[0])) => {}
                 Item::Frame(mut bytes) => {
                     if self.earlier.contains(&from) {
-                        bytes = to_earlier_release(bytes);
+                        bytes = to_earlier_release(bytes, self.newer_capabilities);
                     }
                     node.busy_until_ns = now_ns + node.ns_per_byte * bytes.len() as u64;
                     self.arrived.push((to, bytes[0]));

@@ -3,6 +3,7 @@
 use super::level::ReplicatedBucket;
 use crate::algorithm::Counter;
 use crate::bucket::events::{BucketEvent, SyncEvent};
+use crate::bucket::hot::HotState;
 use crate::bucket::ticks::saturated;
 use crate::model::When;
 
@@ -43,6 +44,11 @@ impl ReplicatedBucket<'_> {
             self.flush_early();
         }
         Some(granted.unsigned_abs())
+    }
+
+    /// Makes the unpublished returns count as published, and lists them. No delta will have them.
+    pub(crate) fn take_returns(&mut self) -> Vec<(When, i64)> {
+        self.usage.hot.as_mut().map_or_else(Vec::new, HotState::take_returns)
     }
 
     /// Like [`LocalBucket::give_back`](crate::bucket::LocalBucket::give_back). It returns nothing

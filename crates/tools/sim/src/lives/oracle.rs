@@ -4,7 +4,8 @@
 //! "What stays approximate" in `docs/reference/accuracy.md`:
 //!
 //! - Every node that surely had an answer has lost its state.
-//! - Two returns overlap, so that both may cancel the same usage.
+//! - A refund or grant overlaps another return, so that both may cancel the same usage.
+//! - Two resets overlap. They cancel what either node surely had, and never any later usage.
 //! - A merge forks, while some node may lack an answer.
 //! - The caller knows another exception that the manual states, and puts the answer in doubt.
 
@@ -33,6 +34,15 @@ struct CountedAnswer {
     /// Since when each node surely has it.
     held_ns: Vec<Option<u64>>,
     is_in_doubt: bool,
+    reset: Option<Reset>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Reset {
+    /// The earlier usage that its node may have lacked.
+    unseen: i64,
+    /// Whether an earlier reset may have cancelled the same usage.
+    may_repeat: bool,
 }
 
 impl CountedAnswer {
@@ -57,9 +67,32 @@ impl UsageOracle {
         (node, account): (usize, usize),
         units: i64,
     ) -> AnswerId {
+        self.record(now_ns, (node, account), units, None)
+    }
+
+    /// Records that `node` has reset `account`, which has returned `units`.
+    pub(super) fn reset(
+        &mut self,
+        now_ns: u64,
+        (node, account): (usize, usize),
+        units: i64,
+    ) -> AnswerId {
+        let lacked = || self.accounts[account].iter().filter(|it| !it.is_sure_at(node));
+        let unseen = lacked().map(|it| it.units.max(0)).sum();
+        let may_repeat = lacked().any(|it| it.reset.is_some());
+        self.record(now_ns, (node, account), -units, Some(Reset { unseen, may_repeat }))
+    }
+
+    fn record(
+        &mut self,
+        now_ns: u64,
+        (node, account): (usize, usize),
+        units: i64,
+        reset: Option<Reset>,
+    ) -> AnswerId {
         let mut is_in_doubt = false;
         for other in self.accounts[account].iter_mut().filter(|it| units < 0 && it.units < 0) {
-            if other.held_ns[node].is_none() {
+            if other.held_ns[node].is_none() && (reset.is_none() || other.reset.is_none()) {
                 (other.is_in_doubt, is_in_doubt) = (true, true);
             }
         }
@@ -67,14 +100,21 @@ impl UsageOracle {
         let answer = &mut self.accounts[account][id.index];
         answer.held_ns[node] = Some(now_ns);
         answer.is_in_doubt = is_in_doubt;
+        answer.reset = reset;
         id
     }
 
     /// Records `units` that some node will count, although none is known to have them yet.
     pub(super) fn announced(&mut self, now_ns: u64, account: usize, units: i64) -> AnswerId {
         let held_ns = vec![None; self.nodes];
-        let answer =
-            CountedAnswer { units, at_ns: now_ns, total: None, held_ns, is_in_doubt: false };
+        let answer = CountedAnswer {
+            units,
+            at_ns: now_ns,
+            total: None,
+            held_ns,
+            is_in_doubt: false,
+            reset: None,
+        };
         self.accounts[account].push(answer);
         AnswerId { account, index: self.accounts[account].len() - 1 }
     }
@@ -89,6 +129,7 @@ impl UsageOracle {
             total,
             held_ns,
             is_in_doubt: false,
+            reset: None,
         });
     }
 
@@ -145,8 +186,11 @@ impl UsageOracle {
         }
     }
 
+    /// A fork undoes no reset, but cannot tell which usage two of them had in common.
     pub(super) fn forked(&mut self) {
-        self.accounts.iter_mut().flatten().for_each(|it| it.is_in_doubt |= !it.is_everywhere());
+        for answer in self.accounts.iter_mut().flatten().filter(|it| !it.is_everywhere()) {
+            answer.is_in_doubt |= answer.reset.is_none_or(|it| it.may_repeat);
+        }
     }
 
     /// Records that all nodes have had the time to learn every answer.
@@ -169,16 +213,17 @@ impl UsageOracle {
     /// The least and the most usage, if only the answers that are `sure` must count.
     fn usage(&self, account: usize, sure: impl Fn(&CountedAnswer) -> bool) -> RangeInclusive<i64> {
         let (mut least, mut most) = (0, 0);
-        for answer in self.accounts[account].iter().rev() {
-            if !sure(answer) {
-                least += answer.units.min(0);
-                most += answer.units.max(0);
-            } else if let Some(total) = answer.total {
-                return least + total..=most + total;
-            } else {
-                least += answer.units;
-                most += answer.units;
-            }
+        for answer in &self.accounts[account] {
+            let CountedAnswer { units, total, reset, is_in_doubt, .. } = *answer;
+            (least, most) = match (sure(answer), total, reset.filter(|_| !is_in_doubt)) {
+                (true, Some(total), _) => (total, total),
+                (is_sure, _, Some(Reset { unseen, may_repeat })) => {
+                    let left = if may_repeat { most.min(unseen) } else { most + units };
+                    ((least + units).max(least.min(0)), if is_sure { left } else { most })
+                }
+                (true, None, None) => (least + units, most + units),
+                (false, _, None) => (least + units.min(0), most + units.max(0)),
+            };
         }
         least..=most
     }
@@ -212,6 +257,17 @@ mod tests {
         assert_eq!((oracle.right(0), oracle.least_at(0, 0)), (10..=10, 0));
         oracle.lost(1, 2);
         assert_eq!(oracle.right(0), 0..=10);
+    }
+
+    #[test]
+    fn two_resets_of_the_same_usage_are_one() {
+        let mut oracle = UsageOracle::new(2, 1);
+        oracle.answered(1, (0, 0), 10);
+        oracle.spread(2);
+        oracle.reset(3, (0, 0), 10);
+        oracle.reset(4, (1, 0), 10);
+        oracle.answered(5, (1, 0), 3);
+        assert_eq!(oracle.right(0), 3..=3);
     }
 
     #[test]

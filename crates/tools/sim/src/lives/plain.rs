@@ -21,7 +21,7 @@ pub(super) const ALGORITHMS: [SimAlgorithm; 5] = [
     SimAlgorithm::SlidingLog,
 ];
 const KEYS: usize = 12 * ALGORITHMS.len();
-/// Only these first keys get returns that overlap.
+/// Only these first keys get refunds and grants that overlap other returns.
 const WILD_KEYS: usize = 2 * ALGORITHMS.len();
 const ROUNDS: usize = 3;
 /// The nodes must agree once they have been whole for this long.
@@ -67,7 +67,7 @@ fn request(driver: &mut LifeDriver, keys: &[(KeyRequest, BucketId)]) {
     let request = keys[key].0.costing(cost);
     let signed = cost.cast_signed();
     let units = match kind {
-        0 if may_return => -client.operate(&Operation::Reset { request, limit: None }),
+        0 => -client.operate(&Operation::Reset { request, limit: None }),
         1 if may_return => -client.operate(&Operation::Grant { request, limit: None, units: cost }),
         // The answer to a refund does not say how much it returns.
         2 if may_return && least > signed => {
@@ -78,7 +78,11 @@ fn request(driver: &mut LifeDriver, keys: &[(KeyRequest, BucketId)]) {
     };
     drop(client);
     if units != 0 {
-        let answer = driver.oracle.answered(driver.simulation.now_ns, (node, key), units);
+        let now_ns = driver.simulation.now_ns;
+        let answer = match kind {
+            0 => driver.oracle.reset(now_ns, (node, key), -units),
+            _ => driver.oracle.answered(now_ns, (node, key), units),
+        };
         // A level that may have been full has perhaps rounded a fraction up to this unit.
         if units == -1 && least <= 0 && ALGORITHMS[key % ALGORITHMS.len()].is_bucket() {
             driver.oracle.doubt(answer);

@@ -62,7 +62,7 @@ struct RepairQueue {
     /// The only rules that it asks for, if it is a fetch.
     fetched: Option<BTreeSet<u16>>,
     listed: BucketSet,
-    /// The listed buckets with a cut return. They do not wait for the peer to have the same limit.
+    /// The listed buckets with a reset or a cut return. They do not wait for the peer to have the same limit.
     cut: BucketSet,
     /// Whether a step may find any of `listed` or `cut` ready.
     has_ready: bool,
@@ -118,6 +118,13 @@ impl RepairQueues {
         if self.queues.iter().any(|(_, queue)| queue.has_ready) {
             let skips = cx.limiter.usage().entries.min(SHARD_ENTRIES_MAX) as usize;
             self.search_work = 1 + skips / SKIPS_PER_ENTRY;
+        }
+    }
+
+    /// Queues `buckets` that have been reset.
+    pub(crate) fn add_resets(&mut self, buckets: &[BucketId]) {
+        for (_, queue) in self.queues.iter_mut() {
+            buckets.iter().for_each(|id| queue.cut.add(*id));
         }
     }
 
@@ -247,7 +254,8 @@ impl Step<'_> {
                 cx.limiter.replica().read_selected(cx.now_ns, extent, theirs, selection);
             self.work += search_work + chunk.entries();
             let remembers = !chunk.remembered.is_empty();
-            if remembers || chunk.states.iter().any(|state| is_listed(state.bucket)) {
+            let has_reset = chunk.rows.iter().any(|row| row.is_reset() && is_listed(row.bucket));
+            if remembers || has_reset || chunk.states.iter().any(|state| is_listed(state.bucket)) {
                 self.send(cx, &chunk);
             }
             self.work < self.budget

@@ -13,7 +13,7 @@ mod sender;
 mod sent;
 
 use limiter::internals::{
-    BatchPlace, Delta, Loss, Members, PackedUsage, PartSet, Sender, segment_start,
+    BatchPlace, BucketId, Delta, Loss, Members, PackedUsage, PartSet, Sender, segment_start,
 };
 use wire::peer::{LedgerStep, ReceiptsFrame};
 
@@ -75,6 +75,21 @@ impl Replication {
         self.returns.send_causes(cx, members, &self.vectors, &deltas);
         self.sender.send(cx, members, &seqs, deltas);
         true
+    }
+
+    /// Records that `buckets` have been reset, and tells every linked peer. Returns those for which
+    /// there is no time now.
+    pub(crate) fn publish_resets(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        buckets: &[BucketId],
+    ) -> Vec<BucketId> {
+        cx.limiter.replica().record_resets(cx.now_ns, buckets);
+        self.missed_by = self.missed_by.union(members.unlinked());
+        // A keeper must learn that its reservations return nothing, before it has the reset.
+        ledger::send_changed(cx, members, LedgerStep::Changes);
+        self.returns.send_parts(cx, members, &self.vectors, buckets)
     }
 
     /// Closes this node's segment, if that has any batch.

@@ -1,0 +1,22 @@
+//! Serves peers of release 0.8.0, which know a reset only as negative usage in a batch. This module
+//! goes with the next release.
+
+use std::borrow::Cow;
+
+use limiter::internals::TailRow;
+
+use super::hello::Greeting;
+use super::membership::Membership;
+
+/// Whether a reset may go as [reset rows](TailRow::is_reset). Otherwise it must go like a grant.
+pub(crate) fn all_keep_resets(members: &Membership) -> bool {
+    members.links().all(|(_, link)| link.greeting.keeps_resets)
+}
+
+/// Returns the `rows` that `peer` understands. Release 0.8.0 would apply a reset in every merge.
+pub(crate) fn rows_for<'r>(peer: &Greeting, rows: &'r [TailRow]) -> Cow<'r, [TailRow]> {
+    if peer.keeps_resets {
+        return Cow::Borrowed(rows);
+    }
+    rows.iter().copied().filter(|row| !row.is_reset()).collect()
+}

@@ -1,0 +1,149 @@
+//! Keeps what resets have forgiven, so that each merge applies a reset exactly once.
+//!
+//! A reset is in no batch. It adds *reset rows* to the tail, whose origin is no process. They stay until
+//! the usage that they cancel would have expired, whatever becomes of the quota. The *position* of such
+//! a row is the sum of all units that its counter has had forgiven, so it only grows.
+//!
+//! A merge takes the rows beyond a side's own position for late returns. Say `a` and `b` both count
+//! 60 units, and are then cut off from each other:
+//!
+//! | during the cut | positions | late for `b` | used afterwards |
+//! |---|---|---|---|
+//! | `a` resets, and `b` spends 5. | 60, 0 | -60 | 5 |
+//! | Both reset, and `b` then spends 5. | 60, 60 | nothing | 5 |
+//! | `a` spends 10 and `b` spends 4, and then both reset. | 70, 64 | 10, -6 and -4 | 0 |
+//!
+//! In the last case, each has forgiven units that the other has not seen, so both go on to 74.
+
+use std::collections::BTreeMap;
+
+use super::handle::Replica;
+use super::history::push_row;
+use crate::bucket::{Parameters, Sides, saturated};
+use crate::model::{BucketId, SnapshotEntry, TailRow, When, reset_origin};
+
+impl Replica<'_> {
+    /// Turns the unpublished returns of `buckets`, which have just been reset, into reset rows. The
+    /// peers get those only in a chunk, together with the usage that they cancel.
+    pub fn record_resets(&self, now_ns: u64, buckets: &[BucketId]) {
+        for &bucket in buckets {
+            let Some((returns, lasts_ns)) = self.take_returns(now_ns, bucket) else { continue };
+            let origin = reset_origin(lasts_ns);
+            self.reactions.resets.record(bucket.hash, now_ns);
+            self.history.with_rows(|history| {
+                let mut forgiven = Forgiven::of(history.rows_of(bucket), now_ns);
+                let index = history.origins.index(origin).expect("it has a reserved place");
+                for (when, units) in returns {
+                    let position = forgiven.position(when).saturating_add(units.unsigned_abs());
+                    let row = TailRow { origin, position, bucket, units, when, at_ns: now_ns };
+                    forgiven.add(row);
+                    push_row(&self.plan, history, now_ns, (index, &row));
+                }
+            });
+        }
+    }
+
+    /// Tells the features that depend on a bucket's past of the resets among the `gained` rows.
+    pub(super) fn handle_gained_resets(&self, now_ns: u64, gained: &[TailRow]) {
+        let buckets = gained.iter().filter(|row| row.is_reset()).map(|row| row.bucket);
+        buckets.clone().for_each(|id| self.reactions.resets.record(id.hash, now_ns));
+        let lock = |hash| self.plan.lock(now_ns, hash);
+        self.reactions.lockouts.handle_peer_returns(&self.plan, buckets, lock);
+    }
+
+    /// Also returns for how long any member may count the usage that they cancel.
+    fn take_returns(&self, now_ns: u64, id: BucketId) -> Option<(Vec<(When, i64)>, u64)> {
+        let mut shard = self.plan.lock(now_ns, id.hash);
+        let remembered_ns = shard.published_remembered(id).life_ns(now_ns);
+        shard.with_replicated(id, |bucket| {
+            let lasts_ns = bucket.parameters.lifetime_ns().max(remembered_ns);
+            (bucket.take_returns(), lasts_ns)
+        })
+    }
+}
+
+/// Returns the resets among the `rows` of each side that the other side lacks.
+///
+/// `late` are the batches that it lacks. `usage` is all that each side counts, if that is known.
+pub(super) fn late_resets(
+    now_ns: u64,
+    rows: Sides<&[TailRow]>,
+    late: &Sides<Vec<TailRow>>,
+    usage: Option<(&Parameters, Sides<&[SnapshotEntry]>)>,
+) -> Sides<Vec<TailRow>> {
+    let own = Forgiven::of(rows.own.iter().copied(), now_ns);
+    let theirs = Forgiven::of(rows.theirs.iter().copied(), now_ns);
+    let mut unions = Vec::new();
+    for (&counter, own_last) in &own.0 {
+        let Some(their_last) = theirs.0.get(&counter) else { continue };
+        let Some((parameters, entries)) = usage else { break };
+        let own_unseen = forgiven_late(counter, &late.own, entries.own, parameters);
+        let their_unseen = forgiven_late(counter, &late.theirs, entries.theirs, parameters);
+        let with_own = continued(own_last, own_unseen, their_last);
+        let with_theirs = continued(their_last, their_unseen, own_last);
+        unions.extend(with_own.into_iter().chain(with_theirs).max_by_key(|row| row.position));
+    }
+    Sides {
+        own: theirs.lacking(rows.own, now_ns).chain(unions.iter().copied()).collect(),
+        theirs: own.lacking(rows.theirs, now_ns).chain(unions).collect(),
+    }
+}
+
+/// The `late` units of a `counter` that their side has forgiven, since its `entries` lack them.
+fn forgiven_late(
+    counter: When,
+    late: &[TailRow],
+    entries: &[SnapshotEntry],
+    parameters: &Parameters,
+) -> u64 {
+    let late = late.iter().filter(|row| counter_of(row.when) == counter);
+    let late_ticks: i128 =
+        late.map(|row| parameters.signed_ticks(row.units)).fold(0, i128::saturating_add);
+    let entries = entries.iter().filter(|entry| counter_of(entry.when) == counter);
+    let used_ticks: i128 =
+        entries.map(|it| i128::from(it.missing) + i128::from(it.unreplicated)).sum();
+    saturated(parameters.units(late_ticks.saturating_sub(used_ticks).max(0))).unsigned_abs()
+}
+
+/// The row that the two `last` rows of a counter lack together. The side of `last` has forgiven
+/// `unseen` units that the `other` side cannot have forgiven.
+fn continued(last: &TailRow, unseen: u64, other: &TailRow) -> Option<TailRow> {
+    let position = other.position.saturating_add(unseen.min(last.position));
+    let units = position.saturating_sub(last.position.max(other.position));
+    (units > 0).then(|| TailRow { position, units: -saturated(units.into()), ..*last })
+}
+
+/// The last reset row of each counter of one bucket.
+struct Forgiven(BTreeMap<When, TailRow>);
+
+impl Forgiven {
+    fn of(rows: impl Iterator<Item = TailRow>, now_ns: u64) -> Self {
+        let mut forgiven = Self(BTreeMap::new());
+        rows.filter(|row| row.is_live_reset(now_ns)).for_each(|row| forgiven.add(row));
+        forgiven
+    }
+
+    fn add(&mut self, row: TailRow) {
+        if row.position > self.position(row.when) {
+            self.0.insert(counter_of(row.when), row);
+        }
+    }
+
+    fn position(&self, when: When) -> u64 {
+        self.0.get(&counter_of(when)).map_or(0, |row| row.position)
+    }
+
+    /// Returns what the resets among `rows` have beyond these positions.
+    fn lacking(&self, rows: &[TailRow], now_ns: u64) -> impl Iterator<Item = TailRow> {
+        rows.iter().filter(move |row| row.is_live_reset(now_ns)).filter_map(|row| {
+            let beyond = row.position.saturating_sub(self.position(row.when));
+            let units = row.units.max(-saturated(beyond.into()));
+            (units < 0).then_some(TailRow { units, ..*row })
+        })
+    }
+}
+
+/// Each window is a counter of its own. A level or a log is one.
+fn counter_of(when: When) -> When {
+    if let When::Window { .. } = when { when } else { When::Untimed }
+}
