@@ -37,13 +37,13 @@ pub struct NodeSettings {
     /// Whether shares and earmarks wait for every reachable peer, instead of skipping late ones. The
     /// proven ceiling then holds with a slow member too, but that member makes all others deny.
     pub waits_for_late_peers: bool,
-    /// How long a node keeps its whole tail after its start or its isolation, in nanoseconds. It
-    /// can merge exactly with any cluster that it meets in that time. See [`DEFAULT_KEEP_FOR_NS`].
+    /// How long a node keeps its whole tail at most after its start or its isolation, in nanoseconds.
+    /// It can merge exactly with any cluster that it meets in that time. See [`DEFAULT_KEEP_FOR_NS`].
     pub keep_for_ns: u64,
 }
 
-/// The value of [`NodeSettings::keep_for_ns`] on a real node.
-pub const DEFAULT_KEEP_FOR_NS: u64 = 3_600 * SECOND;
+/// The value of [`NodeSettings::keep_for_ns`] on a real node: as long as any usage can count.
+pub const DEFAULT_KEEP_FOR_NS: u64 = 2 * 366 * 86_400 * SECOND;
 
 /// Omits the secret.
 impl fmt::Debug for NodeSettings {

@@ -3,6 +3,9 @@
 //! A merge is exact if one of the two sides has kept all that the other lacks. So a node drops a
 //! segment only while it reaches all members, and once they have all seen it. Nor does it drop any
 //! while it *retains*, because a cluster that it has yet to meet may have dropped its own.
+//!
+//! A group that has forgotten the others retains until their usage would have expired. Once it has its
+//! former size again, it probably is the only cluster, and retains for one more hour.
 
 use limiter::internals::segment_start;
 
@@ -22,6 +25,8 @@ const REPORT_EVERY_DELTAS: u64 = 1 << 15;
 const SMALL_CLUSTER_MAX: usize = 16;
 /// Any older cluster that knows an address of a new one dials it many times within this time.
 const FIRST_RETENTION_NS: u64 = 10 * SECOND;
+/// The retention of a node that has no reason to expect another cluster.
+const SHORT_RETENTION_NS: u64 = 3_600 * SECOND;
 /// An idle node closes a segment this often, so that its peers do not forget it as an origin.
 const IDLE_NS_MAX: u64 = 3_600 * SECOND;
 
@@ -31,7 +36,7 @@ pub(crate) struct TailRetention {
     retain_until_ns: u64,
     /// When the process started, until [`Self::end_first_retention`] has decided.
     started_ns: Option<u64>,
-    /// The most members that it has counted. Fewer may be one side of a split.
+    /// The most members that it has counted in this retention. Fewer may be one side of a split.
     size_max: usize,
     report_at_ns: u64,
     report_at_deltas: u64,
@@ -45,7 +50,7 @@ impl TailRetention {
     pub(crate) fn new(cx: &NodeContext) -> Self {
         cx.limiter.replica().publish_alone(cx.now_ns, true);
         Self {
-            retain_until_ns: cx.now_ns.saturating_add(cx.config.keep_for_ns),
+            retain_until_ns: longest_retention_end_ns(cx),
             started_ns: Some(cx.now_ns),
             size_max: 0,
             report_at_ns: cx.now_ns,
@@ -94,9 +99,11 @@ impl TailRetention {
         members: &Membership,
         replication: &mut Replication,
     ) {
-        self.size_max = self.size_max.max(members.size());
+        // Members that went before this retention began are no other side.
+        let former_size = if cx.now_ns < self.retain_until_ns { self.size_max } else { 0 };
+        self.size_max = former_size.max(members.size());
         if must_retain(cx, members, replication) {
-            self.retain_until_ns = cx.now_ns.saturating_add(cx.config.keep_for_ns);
+            self.retain_until_ns = longest_retention_end_ns(cx);
         }
         let is_unrecorded = members.peers().next().is_none() && cx.now_ns >= self.retain_until_ns;
         if std::mem::replace(&mut self.is_unrecorded, is_unrecorded) != is_unrecorded {
@@ -128,12 +135,17 @@ impl TailRetention {
             let retention_of = |peer| replication.vectors.retain_until_ns(peer);
             self.retain_until_ns =
                 members.reachable().iter().map(retention_of).fold(self.retain_until_ns, u64::min);
+            if members.size() >= self.size_max {
+                self.shorten(cx);
+            }
         }
         let may_drop = members.reaches_all() && cx.now_ns >= self.retain_until_ns;
         if may_drop {
             drop_seen(cx, members, replication);
         }
         if cx.limiter.replica().tidy_history(cx.now_ns) {
+            // The next merge is a fork anyway, and a long retention would fill the tail again and again.
+            self.shorten(cx);
             cx.counts.tail_overflows += 1;
             cx.outbox.event(ClusterEvent::TailFull);
         }
@@ -143,6 +155,10 @@ impl TailRetention {
             if cx.now_ns < self.retain_until_ns { self.retain_until_ns } else { 0 };
         replication.report(cx, members, retain_until_ns);
         true
+    }
+
+    fn shorten(&mut self, cx: &NodeContext) {
+        self.retain_until_ns = self.retain_until_ns.min(cx.now_ns + SHORT_RETENTION_NS);
     }
 
     /// Adds a dropped segment, so that every other node must take this node's buckets.
@@ -157,6 +173,11 @@ impl TailRetention {
                 .drop_tail(|origin, it| if origin == cx.incarnation { it.seen } else { 0 });
         }
     }
+}
+
+fn longest_retention_end_ns(cx: &NodeContext) -> u64 {
+    let lasts_ns = cx.limiter.replica().lifetime_ns().max(SHORT_RETENTION_NS);
+    cx.now_ns.saturating_add(lasts_ns.min(cx.config.keep_for_ns))
 }
 
 /// Whether another group may forget this one, and drop its tails. That can happen to an isolated

@@ -253,6 +253,33 @@ fn a_node_that_is_cut_off_soon_after_a_cold_start_loses_nothing() {
     assert_both_sides_count(&mut fleet, ["a", "c"]);
 }
 
+/// The side that had taken over dropped its tail after an hour, so only the larger usage stayed.
+#[test]
+fn both_sides_count_after_a_cut_of_hours() {
+    let mut fleet = holding(3, Some(2 * SECOND));
+    fleet.net.run(12 * SECOND);
+    fleet.cut_off("c");
+    fleet.net.run(12 * SECOND);
+    fleet.spend("a", 60);
+    fleet.spend("c", 40);
+    let disk = fleet.stop("c");
+    fleet.start("c", &disk);
+    fleet.net.run(3_700 * SECOND);
+    fleet.assert_used(100);
+    assert_eq!(fleet.forks(), 0);
+    assert!(fleet.names.iter().all(|name| !fleet.net.status(name).retains_tail));
+}
+
+#[test]
+fn two_sides_that_have_both_taken_over_drop_their_tails_an_hour_after_they_meet() {
+    let mut fleet = holding(2, Some(2 * SECOND));
+    fleet.cut_off("b");
+    assert_both_sides_count(&mut fleet, ["a", "b"]);
+    assert!(fleet.net.status("a").retains_tail);
+    fleet.net.run(3_610 * SECOND);
+    assert_eq!(["a", "b"].map(|name| fleet.net.status(name).tail_bytes), [0; 2]);
+}
+
 /// Each side had two of three members, because both counted `b`.
 #[test]
 fn two_nodes_that_forget_each_other_beside_a_common_peer_lose_nothing() {
