@@ -155,7 +155,8 @@ pub(super) fn read_matches<'l: 'p, 'p>(
             }
             let RuleMatch { rule, cost, .. } = rule_check.matched;
             let name = stages.state.names.get(rule.name_at);
-            let current = verdict(name, false, rule_check.denial, rule_check.read(locked));
+            let denial = rule_check.denial.map(|it| rule_check.reported(locked, it));
+            let current = verdict(name, false, denial, rule_check.read(locked));
             let own = if current.limit_name == deciding.limit_name { deciding } else { &current };
             if cost > 0 || rule.has_slots() || !own.allowed || intent.is_peek {
                 let until_available = |units| rule_check.until_available(locked, units);
