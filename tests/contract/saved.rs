@@ -66,6 +66,14 @@ impl Records {
                 3 => vec![self.read_log(&name, &mut list)],
                 _ => panic!("release 0.2.0 refuses the kind of bucket {kind}"),
             };
+            // Releases up to 0.8.0 add less than a minute to the start of a billing period, and may stretch
+            // it. They take a plain period with the same end for their own.
+            let pair = match pair[..] {
+                [start_ms, length_ms] if *kind == 2 && length_ms >= 27 * 86_400_000 => {
+                    &vec![start_ms - start_ms % 60_000 + length_ms]
+                }
+                _ => pair,
+            };
             self.0.insert(name, format!("kind {kind} {pair:?} {parameters:?}, units {units:?}"));
         }
     }

@@ -54,7 +54,7 @@ fn window_edge_shows_the_admissions_of_each_algorithm() {
         ("leaky-bucket", "103 97 100 103 103"),
         ("leaky-queue", "103 97 2 4 100"),
         ("fixed-window", "200 0 100 200 200"),
-        ("sliding-window", "101 99 100 101 101"),
+        ("sliding-window", "102 98 100 102 102"),
         ("sliding-log", "100 100 100 100 100"),
     ] {
         let of_it: Vec<Vec<&str>> = lines

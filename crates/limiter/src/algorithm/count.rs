@@ -179,10 +179,7 @@ impl Counter {
         let (Self::Window(window), Some(Count::Window(count))) = (self, count) else {
             return self.until(count, now, 0).to_ns();
         };
-        let count = window.count_at(Some(*count), now);
-        // In a sliding window, the last of very many units fades only at the very end.
-        let [previous, current, next] = count.parts().map(|(_, units)| units.min(1) << 60);
-        window.until(&WindowCount { previous, current, next, ..count }, now.ns, 0).to_ns()
+        window.life_ns(&window.count_at(Some(*count), now), now.ns)
     }
 
     pub(crate) fn is_idle(&self, count: &Count, now_ns: u64) -> bool {

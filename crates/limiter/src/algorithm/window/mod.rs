@@ -188,7 +188,9 @@ impl WindowCounter {
         if self.sliding || self.window_at(start_ms) == named {
             return Some((start_ms, length_ms));
         }
-        self.window_of_period(named, unix_ms).map(|own| (own.start_ms, own.length_ms()))
+        let own = self.window_at(start_ms);
+        let own = if own.is_row_of(named) { own } else { self.window_of_period(named, unix_ms)? };
+        Some((own.start_ms, own.length_ms()))
     }
 
     /// Advances a count whose window has ended, possibly several windows ago.
@@ -263,13 +265,30 @@ impl WindowCounter {
         Wait::from_ns(at_ns.saturating_sub(now_ns))
     }
 
-    /// The wait until no usage counts, and in a fixed window at least until its end.
+    /// Like [`Self::life_ns`], but a fixed window names its end even if it is unused.
     #[inline(always)]
     pub(crate) fn until_reset(&self, count: &WindowCount, now_ns: u64) -> Wait {
-        if !self.sliding && count.current == 0 {
+        if !self.sliding && count.next == 0 {
             return Wait::from_ns(count.ends_ns.saturating_sub(now_ns));
         }
-        self.until(count, now_ns, 0)
+        Wait::from_ns(self.life_ns(count, now_ns))
+    }
+
+    /// The time until no usage is left, not even a part of a unit. `count` must be advanced to `now_ns`.
+    #[inline]
+    pub(crate) fn life_ns(&self, count: &WindowCount, now_ns: u64) -> u64 {
+        let after_ns = match *count {
+            WindowCount { current: 0, next: 0, previous, .. } if previous == 0 || !self.sliding => {
+                return 0;
+            }
+            WindowCount { next: 1.., .. } if !self.sliding => {
+                self.window_after(count.start_ms).length_ns()
+            }
+            WindowCount { next: 1.., .. } => (self.per_unit * MS).saturating_mul(2),
+            WindowCount { current: 1.., .. } if self.sliding => self.per_unit * MS,
+            _ => 0,
+        };
+        count.ends_ns.saturating_add(after_ns).saturating_sub(now_ns)
     }
 
     /// The first time at which at most `most` ticks are missing. It searches three windows, because
@@ -426,6 +445,15 @@ impl WindowSpan {
 
     fn length_ns(self) -> u64 {
         self.length_ms().saturating_mul(MS)
+    }
+
+    /// Whether a row of the tail names this window as `named`. It keeps a length of more than 24 days
+    /// in whole seconds, and only up to 68 years.
+    fn is_row_of(self, named: Self) -> bool {
+        let seconds = |it: Self| (it.length_ms() / 1_000).min(68 * 365 * 86_400);
+        self.start_ms == named.start_ms
+            && self.length_ns() > 24 * DAY_NS
+            && seconds(self) == seconds(named)
     }
 
     fn contains(self, unix_ms: u64) -> bool {
@@ -818,6 +846,16 @@ mod tests {
                 panic!("a window counter reports windows")
             };
             assert_eq!(counter.part_of(&count, start_ms, length_ms), part);
+        }
+    }
+
+    /// Such rows counted nowhere, so a merge lost the usage of a partition.
+    #[test]
+    fn a_long_window_knows_its_length_as_a_row_of_the_tail_has_it() {
+        let cut = [(36_500 * DAY_NS, (1 << 31) - 3), (30 * DAY_NS + 500 * MS, 30 * 86_400)];
+        for (period_ns, row_s) in cut {
+            assert_eq!(fixed(1, period_ns).resolve(0, row_s * 1_000, 0), Some((0, period_ns / MS)));
+            assert_eq!(fixed(1, period_ns).resolve(0, 29 * DAY_NS / MS, 0), None);
         }
     }
 

@@ -48,7 +48,7 @@ impl ReplicatedBucket<'_> {
     }
 
     pub(super) fn until_empty(&self, counter: &Counter) -> Wait {
-        let apart = counter.until(self.unreplicated_count(), self.now, 0);
+        let apart = Wait::from_ns(counter.life_ns(self.unreplicated_count(), self.now));
         counter.until_reset(self.usage.spent.count(), self.now).max(apart)
     }
 

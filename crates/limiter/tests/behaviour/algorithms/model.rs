@@ -182,6 +182,12 @@ impl Model {
                 State::Windows { grid, is_sliding: false, window } => {
                     rolled(grid, *window, now).ends_ns - now.ns
                 }
+                // The last part of a unit counts here, although it decides nothing.
+                State::Windows { grid, window, .. } => match rolled(grid, *window, now) {
+                    Counted { here: 0, before: 0, .. } => 0,
+                    Counted { here: 0, ends_ns, .. } => ends_ns - now.ns,
+                    Counted { ends_ns, length_ns, .. } => ends_ns + length_ns - now.ns,
+                },
                 _ => self.until(now, 0),
             },
             delay_ns,

@@ -436,8 +436,8 @@ fn the_reset_is_on_every_answer() {
     assert_eq!(resets(bucket(5, 1, SECOND), START), [1, 2, 3, 4, 5, 5]);
     assert_eq!(resets(meter(5, 1, SECOND), START), [1, 2, 3, 4, 5, 5]);
     assert_eq!(resets(log(5, MINUTE), START + 10 * SECOND), [60; 6]);
-    // The usage decays in the next window, until less than a unit is left.
-    assert_eq!(resets(sliding(5, MINUTE), START + 10 * SECOND), [51, 81, 91, 96, 99, 99]);
+    // The usage decays until the end of the next window.
+    assert_eq!(resets(sliding(5, MINUTE), START + 10 * SECOND), [110; 6]);
 }
 
 /// HD-06

@@ -64,7 +64,13 @@ impl PlanCustomer {
             return;
         }
         if reply.is_allowed() {
-            self.key.count(client, cost);
+            let is_unknown = client.driver.oracle.least_at(client.node, self.key.account()) <= 0;
+            let answer = self.key.count(client, cost);
+            // A node that has started empty remembers nothing until it has met a peer.
+            if is_unknown && self.key.size(client.driver, client.node) == BRIEF {
+                client.driver.oracle.doubt(answer);
+                self.key.may_differ = true;
+            }
         }
         if self.shows_usage(client.driver, client.node) {
             let least = client.driver.oracle.least_at(client.node, self.key.account());
