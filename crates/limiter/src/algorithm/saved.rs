@@ -99,8 +99,7 @@ fn load_window(
     if window.is_sliding() && window.length_ms() != length_ms {
         // As in a reload, what still counts moves into the current window.
         let units = count.current.saturating_add(count.next).saturating_add(count.previous);
-        let current =
-            if now.ns < count.ends_ns && !window.is_much_shorter(length_ms) { units } else { 0 };
+        let current = if now.ns < count.ends_ns { window.units_from(length_ms, units) } else { 0 };
         return Some(WindowCount { current, ..window.count_at(None, now) });
     }
     let is_own = window.when(&count, WindowPart::Current)

@@ -157,20 +157,32 @@ impl WindowCounter {
         }
     }
 
-    /// Converts `count` from the parameters `from`. A sliding window of another length takes all usage
-    /// that still counts as current, unless it is much shorter. A fixed window takes nothing from another one.
+    /// Converts `count` from the parameters `from`. A fixed window takes nothing from another one.
     pub(crate) fn count_of(&self, from: &Self, count: &WindowCount, now: Now) -> WindowCount {
         let count = from.count_at(Some(*count), now);
         if self.window_at(count.start_ms) == from.window_at(count.start_ms) {
             return count;
         }
         let units = (from.missing(&count, now.ns) / from.per_unit).saturating_add(count.next);
-        let takes_usage = self.sliding && !self.is_much_shorter(from.length_ms());
-        WindowCount { current: if takes_usage { units } else { 0 }, ..self.count_at(None, now) }
+        WindowCount {
+            current: self.units_from(from.length_ms(), units),
+            ..self.count_at(None, now)
+        }
     }
 
-    /// Whether this is a sliding window of less than half of `length_ms`. Each member would put the usage of
-    /// such a long window into the window in which it learns of it, and merges would add those up.
+    /// What becomes current of the `units` of another window of `length_ms`. Members that get a much shorter
+    /// window one by one put them into different ones, which merges add up. So that takes at most its limit.
+    pub(super) fn units_from(&self, length_ms: u64, units: u64) -> u64 {
+        /// Nearly every rollout spans several windows of this length, and one more of them is no gain.
+        const BRIEF_MS: u64 = 2_000;
+        match self.is_much_shorter(length_ms) {
+            true if self.length_ms() > BRIEF_MS => units.min(self.limit),
+            false if self.sliding => units,
+            _ => 0,
+        }
+    }
+
+    /// Whether this is a sliding window of less than half of `length_ms`.
     pub(crate) fn is_much_shorter(&self, length_ms: u64) -> bool {
         self.sliding && self.length_ms() < length_ms / 2
     }
