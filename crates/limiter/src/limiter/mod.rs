@@ -91,10 +91,8 @@ impl Limiter {
         let _reloading = self.state.reloading.lock();
         let previous = self.plan();
         let before: Vec<_> = previous.all_rules().map(|rule| (rule.rule_number, rule.id)).collect();
-        let returned = self.state.sync.as_ref().map(|_| self.replica().missed_returns(now_ns));
         let replaced = self.state.reload(now_ns, plan)?;
-        if let Some(returned) = returned {
-            self.replica().keep_returns(now_ns, returned);
+        if self.state.sync.is_some() {
             self.replica().drop_removed_rows(&before);
         }
         // Key overrides come first, because they decide how a bucket counts.

@@ -185,12 +185,10 @@ impl Remembered {
             rows.sort_by_key(|row| (row.units < 0) == raise.is_none());
             rows.iter().for_each(|row| side.receive(row.when, row.units, raise, parameters, now));
         }
-        // A base that remembers nothing has had no place for the late usage of the other side.
-        let is_lacking =
-            |side: &Self, late: &[TailRow]| side.is_empty() && late.iter().any(|row| row.units > 0);
+        // A base that remembers nothing may have had no place for the usage of the other side.
         match base {
-            MergeBase::Own if !is_lacking(&own, &late.theirs) => {}
-            MergeBase::Theirs if !is_lacking(&theirs, &late.own) => return theirs,
+            MergeBase::Own if !own.is_empty() => {}
+            MergeBase::Theirs if !theirs.is_empty() => return theirs,
             _ => theirs.iter().for_each(|it| own.keep(it, now.ns)),
         }
         own

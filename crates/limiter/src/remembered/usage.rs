@@ -74,14 +74,6 @@ impl RememberedUsage {
         (life_ns > TOLERANCE_NS && usage.units(now_ns) > 0).then_some(usage)
     }
 
-    /// No usage, for as long as `parameters` would count a whole quota that is spent `now`.
-    pub(crate) fn empty(parameters: &Parameters, now: Now) -> Option<Self> {
-        match parameters.counter().filter(|_| parameters.is_fixed()) {
-            Some(window) => Self::named(window.when(None, now), now),
-            None => Some(Self::lasting(parameters.refill_ns(parameters.capacity()), now.ns)),
-        }
-    }
-
     /// The empty counter of the window `when`, unless that is about to end.
     pub(super) fn named(when: When, now: Now) -> Option<Self> {
         let When::Window { start_ms, length_ms } = when else { return None };

@@ -4,14 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::handle::Replica;
-use crate::algorithm::Counter;
-use crate::bucket::GroupView;
 use crate::history::{History, RecentBatch};
 use crate::model::{
     BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PackedUsage, PartSet,
-    RuleNumber, SaveScope, TailRow, VersionVector, part_of, reset_lifetime_ns,
+    RuleNumber, TailRow, VersionVector, part_of, reset_lifetime_ns,
 };
-use crate::remembered::RememberedUsage;
 use crate::state::PinnedPlan;
 
 /// An origin counts for at least a day, because a key may have a longer limit than any rule.
@@ -85,34 +82,6 @@ impl Replica<'_> {
             self.history.with_rows(|history| {
                 history.expire(part, |id, _, _| !removed.contains(&id.rule_number));
             });
-        }
-    }
-
-    /// Lists the lasting buckets with a return that a missing member may lack. Call this before a
-    /// reload, and [`Self::keep_returns`] after it.
-    pub(crate) fn missed_returns(&self, now_ns: u64) -> Vec<(BucketId, RememberedUsage)> {
-        if self.plan.lock_at(now_ns, 0).group().is_none_or(GroupView::is_whole) {
-            return Vec::new();
-        }
-        let returned_in = |part| -> BTreeSet<_> {
-            self.history.with_rows(|history| {
-                history.rows(part).filter(|row| row.units < 0).map(|row| row.bucket).collect()
-            })
-        };
-        let with_quota = |id: BucketId| {
-            let shard = self.plan.lock(now_ns, id.hash);
-            let parameters = shard.parameters_of(id).filter(|it| it.is_in(SaveScope::Lasting))?;
-            let has_slots = parameters.counter().is_some_and(Counter::has_slots);
-            Some((id, RememberedUsage::empty(parameters, shard.now)?)).filter(|_| !has_slots)
-        };
-        (0..PARTS).flat_map(returned_in).filter_map(with_quota).collect()
-    }
-
-    /// Keeps the rows of the `returned` buckets from expiring with a shorter quota. The missing member
-    /// remembers the usage that they cancel, but a bucket that was reset would remember nothing.
-    pub(crate) fn keep_returns(&self, now_ns: u64, returned: Vec<(BucketId, RememberedUsage)>) {
-        for (id, empty) in returned {
-            self.plan.lock(now_ns, id.hash).remember_empty(id, empty);
         }
     }
 

@@ -161,13 +161,6 @@ impl LockedShard<'_> {
         }
     }
 
-    /// Lets the bucket `id` remember the `empty` usage of a former quota, unless its present one holds that.
-    pub(crate) fn remember_empty(&mut self, id: BucketId, empty: RememberedUsage) {
-        self.change_remembered(id, None, |it, _, parameters, now| {
-            it.offer(Some(empty), parameters, now)
-        });
-    }
-
     /// Lets `change` work on what the bucket `id` remembers, with its [raise](Self::raise) and its
     /// parameters. An `open` bucket must bring those.
     #[cold]

@@ -138,9 +138,18 @@ impl UsageOracle {
         self.accounts[id.account][id.index].is_in_doubt = true;
     }
 
-    /// The same for each answer of `account` that some node may lack, if its units are `affected`.
-    pub(super) fn doubt_unspread(&mut self, account: usize, affected: fn(i64) -> bool) {
-        for answer in self.accounts[account].iter_mut().filter(|it| affected(it.units)) {
+    /// The same for the usage of `account` that some node may lack.
+    pub(super) fn doubt_unspread_usage(&mut self, account: usize) {
+        self.doubt_unspread(account, |it| it.units > 0);
+    }
+
+    /// The same for its refunds and grants.
+    pub(super) fn doubt_unspread_grants(&mut self, account: usize) {
+        self.doubt_unspread(account, |it| it.units < 0 && it.reset.is_none());
+    }
+
+    fn doubt_unspread(&mut self, account: usize, affected: fn(&CountedAnswer) -> bool) {
+        for answer in self.accounts[account].iter_mut().filter(|it| affected(it)) {
             answer.is_in_doubt |= !answer.is_everywhere();
         }
     }

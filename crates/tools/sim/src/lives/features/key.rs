@@ -58,6 +58,13 @@ impl FeatureKey {
         self.count_in(client, self.account(), units)
     }
 
+    pub(super) fn count_reset(&self, client: &mut LifeClient<'_>, units: i64) {
+        let now_ns = client.now_ns();
+        client.driver.tally.returns += 1;
+        client.driver.narrate(client.node, || format!("{self}: -{units} by a reset"));
+        client.driver.oracle.reset(now_ns, (client.node, self.account()), units);
+    }
+
     pub(super) fn count_in(
         &self,
         client: &mut LifeClient<'_>,

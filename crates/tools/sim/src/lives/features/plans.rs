@@ -52,8 +52,10 @@ impl PlanCustomer {
             _ => Operation::Grant { request, limit: None, units: 5 },
         };
         let units = client.operate(&operation);
-        if units > 0 {
-            self.key.count(client, -units);
+        match (units, choice) {
+            (0, _) => {}
+            (_, 0) => self.key.count_reset(client, units),
+            _ => _ = self.key.count(client, -units),
         }
     }
 
@@ -91,14 +93,14 @@ impl PlanCustomer {
         self.was_unused =
             is_brief && (self.was_unused || *driver.oracle.right(account).start() == 0);
         if self.was_unused && !is_fixed {
-            driver.oracle.doubt_unspread(account, |units| units > 0);
+            driver.oracle.doubt_unspread_usage(account);
             // `edge-cases.md`: such a node "keeps the extra refill until its next comparison".
             self.key.may_differ = true;
         }
-        // "If a key is reset and also moves to a quota with a shorter period while a member is away,
-        // that member can undo the reset when it returns."
+        // "If a key gets a refund or grant and also moves to a quota with a shorter period while a
+        // member is away, that member can undo the return."
         if self.was_brief && !driver.is_whole {
-            driver.oracle.doubt_unspread(account, |units| units < 0);
+            driver.oracle.doubt_unspread_grants(account);
         }
     }
 
