@@ -119,11 +119,6 @@ impl History {
         batch.usage.iter().map(row)
     }
 
-    /// Returns the rows of `part`.
-    pub(crate) fn rows(&self, part: u16) -> impl Iterator<Item = TailRow> {
-        self.unpack(part, self.parts[usize::from(part)].rows())
-    }
-
     /// Returns the rows of `part` from the position on that `first` returns for their origin.
     pub(crate) fn rows_from(
         &self,

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 use super::handle::Replica;
 use super::history::push_row;
-use crate::bucket::{Parameters, Sides, saturated};
+use crate::bucket::{Parameters, ReplicatedBucket, Sides, saturated};
 use crate::model::{BucketId, SnapshotEntry, TailRow, When, reset_origin};
 
 impl Replica<'_> {
@@ -41,6 +41,12 @@ impl Replica<'_> {
                 }
             });
         }
+    }
+
+    /// Returns whether the bucket `id` counts no usage.
+    pub fn is_unused(&self, now_ns: u64, id: BucketId) -> bool {
+        let is_full = |it: &ReplicatedBucket<'_>| it.level() >= it.parameters.full();
+        self.plan.lock(now_ns, id.hash).read_replicated(id, is_full) == Some(true)
     }
 
     /// Tells the features that depend on a bucket's past of the resets among the `gained` rows.

@@ -283,11 +283,13 @@ impl ClusterNode {
         }
         let mut granted = Vec::new();
         let operated = self.cx.limiter.operate_noting(self.cx.now_ns, operation, &mut granted)?;
-        if matches!(operation, Operation::Reset { .. }) {
-            self.publish_resets(&granted);
-        } else {
-            self.publish_granted(&granted);
-        }
+        // A grant that leaves no usage is a reset. No merge could tell it from usage that has expired.
+        let is_reset = matches!(operation, Operation::Reset { .. });
+        let is_emptied =
+            |id: &BucketId| is_reset || self.cx.limiter.replica().is_unused(self.cx.now_ns, *id);
+        let (emptied, others): (Vec<_>, Vec<_>) = granted.into_iter().partition(is_emptied);
+        self.publish_resets(&emptied);
+        self.publish_granted(&others);
         Ok(operated)
     }
 

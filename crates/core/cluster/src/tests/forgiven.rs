@@ -78,6 +78,19 @@ fn a_fork_undoes_no_reset() {
 }
 
 #[test]
+fn grants_add_up_unless_they_leave_no_usage() {
+    for (units, used) in [(10, 40 + 7), (100, 7)] {
+        for mut fleet in cut_after_60() {
+            let grant =
+                Operation::Grant { request: Request::check(b"", b"alice"), limit: None, units };
+            ["a", "c"].into_iter().for_each(|name| _ = fleet.net.operate(name, &grant).unwrap());
+            fleet.spend("c", 7);
+            fleet.assert_used(used);
+        }
+    }
+}
+
+#[test]
 fn a_member_that_has_missed_only_the_second_reset_applies_only_that() {
     for mut fleet in Fleet::with(3, config("", 3)) {
         fleet.spend("a", 60);
