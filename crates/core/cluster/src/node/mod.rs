@@ -282,7 +282,8 @@ impl ClusterNode {
             return Err(OperationError::Starting);
         }
         let mut granted = Vec::new();
-        let operated = self.cx.limiter.operate_noting(self.cx.now_ns, operation, &mut granted)?;
+        let operate = || self.cx.limiter.operate_noting(self.cx.now_ns, operation, &mut granted);
+        let operated = self.retention.recording(&self.cx, operate)?;
         // A grant that leaves no usage is a reset. No merge could tell it from usage that has expired.
         let is_reset = matches!(operation, Operation::Reset { .. });
         let is_emptied =
@@ -301,7 +302,8 @@ impl ClusterNode {
             return Err(OperationError::Starting);
         }
         let mut granted = Vec::new();
-        let waiting = self.cx.limiter.end_blocks(self.cx.now_ns, keys, &mut granted);
+        let end_blocks = || self.cx.limiter.end_blocks(self.cx.now_ns, keys, &mut granted);
+        let waiting = self.retention.recording(&self.cx, end_blocks);
         self.publish_resets(&granted);
         Ok(waiting)
     }

@@ -112,6 +112,18 @@ impl TailRetention {
         }
     }
 
+    /// Runs `act` with a history, even on a sole member. A former peer may return with the usage
+    /// that `act` resets.
+    pub(crate) fn recording<R>(&self, cx: &NodeContext, act: impl FnOnce() -> R) -> R {
+        if !self.is_unrecorded {
+            return act();
+        }
+        cx.limiter.replica().publish_alone(cx.now_ns, true);
+        let result = act();
+        cx.limiter.replica().publish_alone(cx.now_ns, false);
+        result
+    }
+
     /// Reports and drops when that is due, and returns whether it was.
     pub(crate) fn poll(
         &mut self,

@@ -91,6 +91,26 @@ fn grants_add_up_unless_they_leave_no_usage() {
 }
 
 #[test]
+fn a_reset_on_a_sole_member_holds_when_its_peer_returns_with_another_quota() {
+    for mut fleet in Fleet::with(2, config("", 2)) {
+        fleet.spend("a", 60);
+        let disk = fleet.stop("b");
+        fleet.net.run(6 * SECOND);
+        assert_eq!(fleet.net.reset("a", b"alice"), 60);
+        if let Quota::TokenBucket { burst: size, .. }
+        | Quota::FixedWindow { limit: size, .. }
+        | Quota::SlidingWindow { limit: size, .. }
+        | Quota::SlidingLog { limit: size, .. } = &mut fleet.quota
+        {
+            *size = 200;
+        }
+        fleet.start("b", &disk);
+        fleet.net.run(6 * SECOND);
+        assert_eq!(["a", "b"].map(|name| fleet.net.remaining(name)), [300, 200]);
+    }
+}
+
+#[test]
 fn a_member_that_has_missed_only_the_second_reset_applies_only_that() {
     for mut fleet in Fleet::with(3, config("", 3)) {
         fleet.spend("a", 60);
