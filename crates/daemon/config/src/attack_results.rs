@@ -58,12 +58,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 57,
         },
         disturbed: Find {
-            permille: 517,
+            permille: 999,
             class: "disturbed",
-            seed: 0,
-            units: 91,
+            seed: 802,
+            units: 99,
             units_class: "disturbed",
-            units_seed: 1,
+            units_seed: 802,
         },
     },
     Worst {
@@ -77,12 +77,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 1,
         },
         disturbed: Find {
-            permille: 832,
+            permille: 999,
             class: "disturbed",
-            seed: 700,
-            units: 49,
+            seed: 802,
+            units: 99,
             units_class: "disturbed",
-            units_seed: 17,
+            units_seed: 802,
         },
     },
     Worst {
@@ -96,12 +96,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 601,
         },
         disturbed: Find {
-            permille: 931,
+            permille: 999,
             class: "disturbed",
-            seed: 0,
-            units: 98,
+            seed: 802,
+            units: 99,
             units_class: "disturbed",
-            units_seed: 501,
+            units_seed: 802,
         },
     },
     Worst {
@@ -118,9 +118,9 @@ pub const WORST: [Worst; 7] = [
             permille: 1422,
             class: "disturbed",
             seed: 600,
-            units: 115,
+            units: 129,
             units_class: "disturbed",
-            units_seed: 601,
+            units_seed: 801,
         },
     },
     Worst {
@@ -183,7 +183,7 @@ pub const WORST: [Worst; 7] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2027-01-03", commit: "b6d21baf", runs: 238_150 };
+pub const SEARCHED: Searched = Searched { date: "2027-01-05", commit: "39eb67c9", runs: 238_870 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.
