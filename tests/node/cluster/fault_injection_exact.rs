@@ -149,10 +149,10 @@ fn a_crash_loses_exactly_the_usage_in_flight() {
     }
 }
 
-/// On a healthy network, a node that spends more than its share waits for its peers. They thus have
-/// all but the last share of its usage.
+/// On a healthy network, a node that spends more than its share first sends that share. Its peers may
+/// lack the deferred checks that follow, but they count no unit that has not passed.
 #[test]
-fn a_crash_right_after_a_spend_forgets_a_share_at_most() {
+fn a_crash_right_after_a_spend_keeps_the_first_share_and_invents_nothing() {
     let fleet = Fleet::new(&NAMES, HUNDRED_PER_HOUR);
     let mut nodes = fleet.start();
     // Crash a different node each time, because peers do not count a flapping node at once.
@@ -164,9 +164,9 @@ fn a_crash_right_after_a_spend_forgets_a_share_at_most() {
         await_connected(&nodes);
         let known = [&nodes[0], &nodes[1], &nodes[2]].map(|node| left(node, key));
         process::report(&format!("{passed} passed; {known:?} of 100 are left after the crash"));
-        assert!(passed > IN_FLIGHT_MAX, "so little has passed that the crash may forget all of it");
-        // A unit that was set aside for a denied check may count as used.
-        let allowed = 100 - 90..=100 - passed + IN_FLIGHT_MAX;
+        assert!(passed > IN_FLIGHT_MAX, "so little has passed that no check was deferred");
+        // A share may be rounded down.
+        let allowed = 100 - passed..=100 - (SHARE as u64 - 1);
         assert!(known.iter().all(|left| allowed.contains(left)), "{passed} passed, {known:?} left");
     }
     wait_until("no check is deferred", testkit::time::PATIENCE, || {

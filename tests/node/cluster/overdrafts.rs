@@ -137,6 +137,6 @@ fn the_status_names_the_remedy_for_a_limit_that_denies_for_share() {
     assert!(!passes(&nodes[0], "old", "alice", 6));
     wait_until("the notice", PATIENCE, || {
         let text = status();
-        text.contains("the limit `old` has denied") && text.contains("give it an `overdraft`")
+        text.contains("the limit `old` has denied") && text.contains("drop its `overdraft = 0`")
     });
 }

@@ -190,7 +190,7 @@ fn an_unreadable_file_changes_nothing() {
     wait_until("the error ends", PATIENCE, || file_status(&node)["error"].is_null());
 }
 
-/// LM-06: changing a window's length keeps its usage, and so does removing the limit for a while.
+/// LM-06: another length applies at once, with a count of its own. Removing the limit for a while keeps both.
 #[test]
 fn a_removed_and_restored_limit_has_its_usage() {
     let window = |length: &str| {
@@ -202,14 +202,17 @@ fn a_removed_and_restored_limit_has_its_usage() {
     let node = Node::start(&Config::new(&window("30d")));
     assert_eq!(spend(&node, "alice", 6), 5);
     assert!(reload_with(&node, &with_limits(&node, &window("10d"))));
+    assert_eq!(spend(&node, "alice", 6), 5);
     let denied = decide(&node, "alice");
     let at_most_ms = 10 * 86_400_000;
     assert!(!denied.allowed && denied.limit_name == "w", "{denied:?}");
     assert!(denied.retry_after_ms.is_some_and(|wait_ms| wait_ms <= at_most_ms), "{denied:?}");
     assert!(reload_with(&node, &with_limits(&node, &per_key("1000000/h", 1_000_000))));
     assert_eq!(spend(&node, "alice", 20), 20);
-    assert!(reload_with(&node, &with_limits(&node, &window("10d"))));
-    assert!(!decide(&node, "alice").allowed);
+    for length in ["10d", "30d"] {
+        assert!(reload_with(&node, &with_limits(&node, &window(length))));
+        assert!(!decide(&node, "alice").allowed, "{length}");
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! [typist](super::typists) in a log, and a [subscriber](super::subscribers) whose row comes late.
 //! Several customers share a run, whose first seed decides the reloads and restarts.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -54,9 +55,12 @@ struct Customer {
     /// What each host's table says, and the latest export.
     rows: Vec<Row>,
     exported: Row,
+    /// The period in each host's table. In a month, that is the days since the billing day.
+    periods: Vec<u64>,
     has_override: bool,
-    reservation: Option<Value>,
-    usage: UsageModel,
+    /// Its id, and the period that it came from.
+    reservation: Option<(Value, u64)>,
+    usage: BTreeMap<u64, UsageModel>,
     story: Vec<String>,
 }
 
@@ -64,13 +68,14 @@ impl Customer {
     fn new(seed: u64, limit: &'static str, hosts: usize) -> Self {
         let mut rng = Rng::new(seed);
         let exported = rng.one_of(&[Row::Paid, Row::Paid, Row::Missing]);
-        let (rows, usage, story) = (vec![exported; hosts], UsageModel::default(), Vec::new());
+        let (rows, usage, story) = (vec![exported; hosts], BTreeMap::new(), Vec::new());
         Self {
             seed,
             limit,
             rng,
             rows,
             exported,
+            periods: vec![0; hosts],
             has_override: false,
             reservation: None,
             usage,
@@ -79,7 +84,18 @@ impl Customer {
     }
 
     fn has_everywhere(&self, row: Row) -> bool {
-        !self.has_override && self.rows.iter().all(|it| *it == row)
+        !self.has_override
+            && self.rows.iter().all(|it| *it == row)
+            && self.periods.iter().all(|it| *it == self.periods[0])
+    }
+
+    /// Counts `units` in `period`. While the hosts' periods differ, the leader's may get them instead.
+    fn add(&mut self, period: u64, units: i64, is_certain: bool) {
+        let periods = BTreeSet::from_iter(self.periods.iter().copied().chain([period]));
+        let is_only = periods.len() == 1;
+        for period in periods {
+            self.usage.entry(period).or_default().add(units, is_certain && is_only);
+        }
     }
 
     fn ask(&self, node: &Node, route: &str, mut body: Value) -> Value {
@@ -95,21 +111,22 @@ impl Customer {
             (self.rng.index(NAMES.len()) % nodes.len(), self.rng.one_of(&[1, 5, 60, 300]));
         let (node, is_paid, choice) =
             (&nodes[host], self.has_everywhere(Row::Paid), self.rng.below(8));
+        let period = self.periods[host];
         let step = match (choice, self.reservation.take_if(|_| choice < 4)) {
-            (_, Some(id)) => {
+            (_, Some((id, period))) => {
                 let cost = cost.min(2 * ESTIMATE);
                 assert_eq!(
                     post(node, "commit", &json!({"id": id, "cost": cost}))["accepted"],
                     true,
                     "{self:#?}"
                 );
-                self.usage.add(cost.cast_signed() - ESTIMATE.cast_signed(), is_paid);
+                self.add(period, cost.cast_signed() - ESTIMATE.cast_signed(), is_paid);
                 format!("commit {cost}")
             }
             (0 | 1, _) if is_paid => self.spend((nodes, host), "reserve", ESTIMATE),
-            (2, _) if self.usage.least > cost + ESTIMATE => {
+            (2, _) if self.usage[&period].least > cost + ESTIMATE => {
                 self.ask(node, "check", json!({"op": "refund", "cost": cost}));
-                self.usage.add(-cost.cast_signed(), is_paid);
+                self.add(period, -cost.cast_signed(), is_paid);
                 format!("refund {cost}")
             }
             (3, _) => self.switch_override(node),
@@ -121,17 +138,20 @@ impl Customer {
     fn spend(&mut self, (nodes, host): (&[Node], usize), route: &str, cost: u64) -> String {
         let mut answer = self.ask(&nodes[host], route, json!({"cost": cost}));
         let (has_passed, is_paid) = (answer["allowed"] == true, self.has_everywhere(Row::Paid));
+        let period = self.periods[host];
         let is_right = match (has_passed, is_paid) {
-            (true, true) => self.usage.may_pass(cost),
+            (true, true) => self.usage[&period].may_pass(cost),
             (true, false) => !self.has_override || cost <= SMALL,
-            (false, _) => answer["reason"] != "limit" || !is_paid || self.usage.may_deny(cost),
+            (false, _) => {
+                answer["reason"] != "limit" || !is_paid || self.usage[&period].may_deny(cost)
+            }
         };
         assert!(is_right, "{route} of {cost}: {answer} for {self:#?}");
         if has_passed {
-            self.usage.add(cost.cast_signed(), answer["limit"] == PAID);
+            self.add(period, cost.cast_signed(), answer["limit"] == PAID);
         }
         if has_passed && route == "reserve" {
-            self.reservation = Some(answer["reservation"]["id"].take());
+            self.reservation = Some((answer["reservation"]["id"].take(), period));
         }
         format!("{route} {cost}: {} of {}", answer["reason"], answer["limit"])
     }
@@ -154,7 +174,7 @@ impl Customer {
         loop {
             let left: Vec<_> =
                 nodes.iter().map(|it| peek(it)["remaining"].as_u64().expect("a number")).collect();
-            if self.usage.explains(&left) {
+            if self.usage[&self.periods[0]].explains(&left) {
                 return;
             }
             assert!(clock.elapsed() < 3 * PATIENCE, "{left:?} are left for {self:#?}");
@@ -214,8 +234,15 @@ fn export(fleet: &Fleet, host: usize, version: usize, keys: &mut SeededKeys) {
     let table = subscribers::table(&keys.subscribers, version);
     hosts::put(&fleet.folder().join(format!("{name}.subscribers.csv")), &table);
     let customers = &mut keys.customers;
-    let since = |seed| *BEGAN_S - 86_400 * (1 + Rng::new(seed).fork(version as u64).below(24));
-    customers.iter_mut().for_each(|it| it.rows[host] = it.exported);
+    // With three days, many changes are undone.
+    let days = |seed| 1 + 11 * Rng::new(seed).fork(version as u64).below(3);
+    let since = |seed| *BEGAN_S - 86_400 * days(seed);
+    for customer in customers.iter_mut() {
+        let period = if customer.limit.ends_with("month") { days(customer.seed) } else { 0 };
+        customer.rows[host] = customer.exported;
+        customer.periods[host] = period;
+        customer.usage.entry(period).or_default();
+    }
     let listed = customers.iter().filter(|it| it.limit == LIMITS[0] && it.exported != Row::Missing);
     let rows: Vec<_> =
         listed.map(|it| format!("{},{:?},{}\n", it.seed, it.exported, since(it.seed))).collect();
@@ -303,7 +330,8 @@ impl SeededKeys {
         typists.iter_mut().for_each(|it| it.await_usage(nodes));
         typists.iter().for_each(|it| it.assert_times(nodes));
         assert!(guessers.iter().map(|it| it.blocks).sum::<u64>() > guessers.len() as u64);
-        let certain: u64 = customers.iter().map(|it| it.usage.least).sum();
+        let certain: u64 =
+            customers.iter().flat_map(|it| it.usage.values()).map(|it| it.least).sum();
         assert!(certain > 100 * customers.len() as u64, "the seeds test too little");
     }
 }

@@ -62,10 +62,12 @@ impl Subscriber {
         let node = &nodes[self.rng.index(3) % nodes.len()];
         let limit = self.rng.index(LIMITS.len());
         let answer = ask(node, LIMITS[limit], &self.seed.to_string(), "check");
-        self.used[limit] += u64::from(answer["allowed"] == true);
+        // Without a row, the key counts in the calendar month, which is another period.
+        let is_in_period = answer["limit"] == PAID || self.day == 1;
+        self.used[limit] += u64::from(answer["allowed"] == true && is_in_period);
     }
 
-    /// Waits until every node has all the usage, in the period of the twin.
+    /// Waits until every node has all the usage of the period of the twin.
     pub(super) fn await_period(&self, nodes: &[Node]) {
         let end_minute = |it: &Value| it["reset_at_ms"].as_u64().map(|ms| (ms + 30_000) / 60_000);
         for (limit, used) in LIMITS.into_iter().zip(self.used).filter(|(_, used)| *used > 0) {
