@@ -67,7 +67,8 @@ fn a_smaller_plan_on_one_member_does_not_lower_the_others() {
 
 #[test]
 fn a_member_that_joins_with_another_table_or_none_gets_the_usage_in_units() {
-    for (theirs, expected) in [(Some(5_000), 4_970), (Some(50), 20), (None, 70)] {
+    // The limit's own quota would forget the units hours early, so that member only remembers them.
+    for (theirs, expected) in [(Some(5_000), 4_970), (Some(50), 20), (None, 100)] {
         let mut net = with_tables(50);
         net.spend_all("a", 30);
         net.run(SECOND);
@@ -76,6 +77,8 @@ fn a_member_that_joins_with_another_table_or_none_gets_the_usage_in_units() {
         theirs.into_iter().for_each(|units| give(&mut net, "c", units));
         net.run(5 * SECOND);
         assert_eq!(["a", "b", "c"].map(|name| net.remaining(name)), [20, 20, expected]);
+        give(&mut net, "c", 50);
+        assert_left(&net, 20);
     }
 }
 

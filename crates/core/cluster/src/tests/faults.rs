@@ -229,8 +229,7 @@ impl FaultRun {
             let (period, rest_ms) = (unix_ms / period_ms, period_ms - unix_ms % period_ms);
             for key in 0..KEYS {
                 let spent = |period| self.spent.get(&(key, period)).copied().unwrap_or(0);
-                let taken = spent(period) * period_ms + spent(period - 1) * rest_ms;
-                let expected = (BURST * period_ms - taken) / period_ms;
+                let expected = BURST - spent(period) - spent(period - 1) * rest_ms / period_ms;
                 let left = self.net.remaining_key(name, &[key]);
                 assert_eq!(left, expected, "seed {}: {name}, key {key} at {unix_ms}", self.seed);
             }

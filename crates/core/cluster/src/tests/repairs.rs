@@ -1,7 +1,7 @@
 //! The queue of repairs for each peer: its pace, its window, and the turns of its causes.
 
 use limiter::internals::ChunkScope;
-use limiter::{Limit, Plan, Quota, Unmatched, Window};
+use limiter::{Limit, Plan, Quota, Unmatched};
 use wire::peer::{MergeStep, write_merge};
 
 use super::network::{Network, bucket, config};
@@ -14,8 +14,7 @@ const STEP: u64 = 2_200;
 const MERGE_FRAME: u8 = 0x8c;
 
 fn limits(days: u64) -> Vec<Limit> {
-    let window = Window::Period(days * 86_400 * SECOND);
-    vec![Limit::new("l", Quota::FixedWindow { limit: 100, window })]
+    vec![Limit::new("l", Quota::SlidingWindow { limit: 100, period_ns: days * 86_400 * SECOND })]
 }
 
 /// Members that have [`KEYS`] buckets, and nothing to repair.

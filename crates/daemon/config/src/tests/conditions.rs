@@ -5,7 +5,7 @@ use super::*;
 const FILE: &str = "{ file = '{node}.txt' }";
 /// Each place for a list, with two valid entries.
 const PLACES: [(&str, [&str; 2]); 5] = [
-    ("endpoint = LIST", ["POST /login.*", "/a#b"]),
+    ("endpoint = LIST", ["POST /login.*", "a#b"]),
     ("match = { agent = LIST }", ["*Bot*", "café (a ; b)*"]),
     ("[[limit.override]]\nunlimited = true\nips = LIST", ["10.0.0.0/8", "::1"]),
     ("[allow]\nips = LIST", ["10.0.0.0/8", "::1"]),
