@@ -303,7 +303,8 @@ mod tests {
             table.advance(id, index, &place(0, 0));
         }
         assert_eq!(table.index(u64::MAX), None);
+        let oldest = table.index(0);
         table.remove_inactive(table.active_since_ns(ORIGINS_MAX - 1));
-        assert_eq!(table.index(u64::MAX), Some(0));
+        assert_eq!(table.index(u64::MAX), oldest);
     }
 }

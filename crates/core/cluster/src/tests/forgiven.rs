@@ -110,6 +110,20 @@ fn a_reset_on_a_sole_member_holds_when_its_peer_returns_with_another_quota() {
     }
 }
 
+/// Without a missing batch, only the comparison after two seconds brought the reset.
+#[test]
+fn a_member_has_a_missed_reset_as_soon_as_it_is_back() {
+    for mut fleet in cut_after_60() {
+        fleet.net.reset("a", b"alice");
+        fleet.net.run(SECOND);
+        fleet.net.reconnect();
+        while fleet.net.members("c") != (3, 3) {
+            fleet.net.run(MS);
+        }
+        assert_eq!(fleet.net.level_key("c", b"alice"), 300);
+    }
+}
+
 #[test]
 fn a_member_that_has_missed_only_the_second_reset_applies_only_that() {
     for mut fleet in Fleet::with(3, config("", 3)) {

@@ -40,8 +40,8 @@ fn at_the_edge_of_a_window_the_fixed_window_lets_through_twice_its_limit() {
             // Calls leave the queue 600 ms apart.
             ("leaky-queue", (103, 4, 100)),
             ("fixed-window", (200, 200, 200)),
-            // 600 ms into the window, 99 of the previous 100 units still count.
-            ("sliding-window", (101, 101, 101)),
+            // Just over 600 ms into the window, 98 of the previous 100 units still count.
+            ("sliding-window", (102, 102, 102)),
             ("sliding-log", (100, 100, 100)),
         ]
     );

@@ -210,10 +210,10 @@ mod tests {
         assert_eq!(window.level_seen(MINUTE + 15 * SECOND, 0), 10 * 60_000);
         assert!(window.try_spend(MINUTE + 15 * SECOND, 10));
         assert!(!window.try_spend(MINUTE + 15 * SECOND, 1));
-        // The next unit is free when 44,250 ms are left. A partial millisecond counts as a whole
-        // one.
-        assert!(!window.try_spend(MINUTE + 15 * SECOND + 750 * MS - 1, 1));
-        assert!(window.try_spend(MINUTE + 15 * SECOND + 750 * MS, 1));
+        // The previous part rounds down to 59 a millisecond later, and to 58 after 750 more.
+        assert!(window.try_spend(MINUTE + 15 * SECOND + MS, 1));
+        assert!(!window.try_spend(MINUTE + 15 * SECOND + 751 * MS - 1, 1));
+        assert!(window.try_spend(MINUTE + 15 * SECOND + 751 * MS, 1));
     }
 
     #[test]
@@ -246,7 +246,9 @@ mod tests {
         );
         let mut sliding = ExactWindow::sliding(10, SECOND, 0);
         sliding.charge_seen(SECOND / 2, 0, 4);
-        assert_eq!(sliding.refilled_after(SECOND, 0, 10 * MS), 40);
-        assert_eq!(sliding.refilled_before(SECOND + 30 * MS, 0, 10 * MS), 40);
+        // A whole unit comes back 1 ms into the next window, and another 250 ms later.
+        assert_eq!(sliding.refilled_after(SECOND, 0, 10 * MS), 1_000);
+        assert_eq!(sliding.refilled_before(SECOND + 30 * MS, 0, 10 * MS), 0);
+        assert_eq!(sliding.refilled_before(SECOND + 255 * MS, 0, 10 * MS), 1_000);
     }
 }

@@ -89,7 +89,10 @@ impl Replication {
         self.missed_by = self.missed_by.union(members.unlinked());
         // A keeper must learn that its reservations return nothing, before it has the reset.
         ledger::send_changed(cx, members, LedgerStep::Changes);
-        self.returns.send_parts(cx, members, &self.vectors, buckets)
+        let unsent = self.returns.send_parts(cx, members, &self.vectors, buckets);
+        // A node that misses the chunks then misses a batch too, and so merges before it is reachable.
+        self.sender.send_empty(cx, members);
+        unsent
     }
 
     /// Closes this node's segment, if that has any batch.

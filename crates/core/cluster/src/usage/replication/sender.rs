@@ -183,14 +183,22 @@ impl BatchSender {
 
     /// Divides `deltas` into batches, records those in the history, and returns their numbers.
     pub(super) fn record(&mut self, cx: &NodeContext, deltas: &[Delta]) -> Vec<u64> {
-        let record = |batch| {
-            let seq = self.next_seq;
-            (self.next_seq, self.batches_end) = (seq + 1, seq + 1);
-            let place = BatchPlace { origin: cx.incarnation, previous: 0, positions: seq..seq + 1 };
-            cx.limiter.replica().record(cx.now_ns, &place, batch);
-            seq
-        };
-        deltas.chunks(BATCH_DELTAS_MAX).map(record).collect()
+        deltas.chunks(BATCH_DELTAS_MAX).map(|batch| self.record_batch(cx, batch)).collect()
+    }
+
+    fn record_batch(&mut self, cx: &NodeContext, batch: &[Delta]) -> u64 {
+        let seq = self.next_seq;
+        (self.next_seq, self.batches_end) = (seq + 1, seq + 1);
+        let place = BatchPlace { origin: cx.incarnation, previous: 0, positions: seq..seq + 1 };
+        cx.limiter.replica().record(cx.now_ns, &place, batch);
+        seq
+    }
+
+    /// Records and sends a batch without deltas.
+    pub(super) fn send_empty(&mut self, cx: &mut NodeContext, members: &Membership) {
+        let seq = self.record_batch(cx, &[]);
+        send_batch(cx, members, seq, &[]);
+        self.send(cx, members, &[seq], Vec::new());
     }
 
     /// Sends the recorded batches to every linked peer, and logs them until all have acknowledged.
