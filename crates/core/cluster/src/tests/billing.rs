@@ -78,15 +78,6 @@ fn load_all(net: &mut Network, day: u8) {
     net.run(SECOND);
 }
 
-fn stop(net: &mut Network, name: &'static str) -> Disk {
-    let now_ns = net.now_ns;
-    net.node(name).cluster.leave(now_ns);
-    net.run(100 * MS);
-    let disk = Disk::save(net, name);
-    net.crash(name);
-    disk
-}
-
 #[test]
 fn each_member_counts_in_the_period_of_its_own_row_and_keeps_the_others() {
     let mut net = formed(10, LEAP_DAY_MS + 24 * HOUR_MS);
@@ -125,7 +116,7 @@ fn a_member_with_an_older_table_is_the_only_one_left_and_still_has_the_usage() {
         let mut net = formed_with([10, 10, older], LEAP_DAY_MS);
         net.run(20 * SECOND);
         net.crash("b");
-        let disk = stop(&mut net, "a");
+        let disk = Disk::after_stop(&mut net, "a");
         net.spend_key("c", b"bob", 1);
         net.run(5 * SECOND);
         net.start_within("a", config("a", 3), (plan(10), 1 << 22));
@@ -162,7 +153,7 @@ fn both_sides_of_a_partition_add_up_in_each_period() {
 #[test]
 fn a_reset_reaches_the_counter_that_only_other_members_use() {
     let mut net = formed_with([10, 10, NO_ROW], LEAP_DAY_MS);
-    let disk = stop(&mut net, "b");
+    let disk = Disk::after_stop(&mut net, "b");
     assert_eq!(net.reset("c", b"alice"), 100);
     net.run(20 * SECOND);
     net.start_within("b", config("b", 3), (plan(10), 1 << 22));

@@ -4,7 +4,7 @@ use limiter::internals::{LoadMode, SaveScope, SavedBucket, SavedHistory, StorePa
 use limiter::{Limit, Quota, Rate, Window};
 
 use super::network::Network;
-use crate::config::SECOND;
+use crate::config::{MS, SECOND};
 use crate::{NodeSettings, Restored};
 
 const YEAR_NS: u64 = 365 * 86_400 * SECOND;
@@ -37,6 +37,16 @@ impl Disk {
         saver.save_tail(SaveScope::All, (0, usize::MAX), &mut history);
         let is_unshared = node.cluster.has_unshared_usage();
         Self { buckets, history, saved_ns, is_unshared }
+    }
+
+    /// Stops a node in order, and returns what it has saved.
+    pub(super) fn after_stop(net: &mut Network, name: &'static str) -> Self {
+        let now_ns = net.now_ns;
+        net.node(name).cluster.leave(now_ns);
+        net.run(100 * MS);
+        let disk = Self::save(net, name);
+        net.crash(name);
+        disk
     }
 
     /// Starts a node with this usage, and one limit of `quota`.

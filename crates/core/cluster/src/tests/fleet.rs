@@ -5,7 +5,7 @@ use limiter::{Limit, Quota};
 use super::disk::{Disk, quotas};
 use super::network::{Network, config};
 use crate::NodeSettings;
-use crate::config::{MS, SECOND};
+use crate::config::SECOND;
 
 pub(super) const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -52,12 +52,7 @@ impl Fleet {
     }
 
     pub(super) fn stop(&mut self, name: &'static str) -> Disk {
-        let now_ns = self.net.now_ns;
-        self.net.node(name).cluster.leave(now_ns);
-        self.net.run(100 * MS);
-        let disk = Disk::save(&mut self.net, name);
-        self.net.crash(name);
-        disk
+        Disk::after_stop(&mut self.net, name)
     }
 
     pub(super) fn spend(&mut self, name: &str, units: usize) {

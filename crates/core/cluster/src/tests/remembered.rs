@@ -72,12 +72,7 @@ impl Fleet {
     }
 
     fn stop(&mut self, name: &'static str) -> Disk {
-        let now_ns = self.net.now_ns;
-        self.net.node(name).cluster.leave(now_ns);
-        self.net.run(100 * MS);
-        let disk = Disk::save(&mut self.net, name);
-        self.net.crash(name);
-        disk
+        Disk::after_stop(&mut self.net, name)
     }
 
     /// Starts a member with the short quota.
