@@ -88,7 +88,7 @@ descriptors:
         "[listen]\nenvoy = \"127.0.0.1:7481\"\n",
         "name = \"edge:database=users\"\nendpoint = \"envoy:edge:database=users\"\nkey = \"*\"\n\
          algorithm = \"fixed-window\"\nlimit = \"500 per 1s\"\n",
-        "name = \"by-database\"\nendpoint = \"envoy:by-database\"\nkey = \"{key}\"\n\
+        "name = \"by-database\"\nendpoint = \"envoy:by-database\"\n\
          algorithm = \"fixed-window\"\nlimit = \"1000 per 30d\"\n",
         "key = \"{tenant}:{user}\"\nalgorithm = \"fixed-window\"\nlimit = \"7 per 1h\"\nshadow = \
          true\n",

@@ -49,7 +49,9 @@ fn write_limit(text: &mut String, limit: &LimitTable) {
     text.push_str("[[limit]]\n");
     set(text, "name", &quoted(&limit.name));
     set(text, "endpoint", &quoted(&limit.endpoint));
-    set(text, "key", &quoted(&limit.key));
+    if limit.key != "{key}" {
+        set(text, "key", &quoted(&limit.key));
+    }
     match limit.amount {
         Amount::Unlimited => set(text, "unlimited", "true"),
         Amount::Per { count: 0, .. } => set(text, "deny", "true"),
