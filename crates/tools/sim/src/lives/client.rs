@@ -65,10 +65,15 @@ impl LifeClient<'_> {
 
     /// Returns the units that the command has given back. One that fails gives none.
     pub(super) fn operate(&mut self, operation: &Operation<'_>) -> i64 {
+        self.try_operate(operation).unwrap_or(0)
+    }
+
+    /// Returns `None` if the node refuses the command, as a starting one does.
+    pub(super) fn try_operate(&mut self, operation: &Operation<'_>) -> Option<i64> {
         let process = self.driver.serving(self.node).expect("a client has its process");
         let operated = process.cluster.operate(self.local_ns, operation);
         self.note("operates", &operated);
-        operated.map_or(0, |it| it.units.cast_signed())
+        operated.ok().map(|it| it.units.cast_signed())
     }
 
     pub(super) fn reserve(

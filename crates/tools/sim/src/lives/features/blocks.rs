@@ -28,7 +28,7 @@ const PENDING_NS: u64 = 3 * SECOND;
 #[derive(Default)]
 pub(super) struct BlockModel {
     denials: Vec<Denial>,
-    /// Marks that the key has had its short block, and since when that is over.
+    /// Marks the first answer that has shown the short block, with its time.
     first_step: Option<(AnswerId, u64)>,
     /// Marks each node's first answer that has shown the long block, with its time.
     sightings: Vec<(AnswerId, u64)>,
@@ -104,9 +104,10 @@ impl BlockModel {
             && self.is_settled(key, driver, node)
             && !self.may_stay_pending;
         if is_certain && self.due.is_none() && self.is_clear_of_news(driver) {
-            let is_long = self
-                .first_step
-                .is_some_and(|(mark, over_ns)| over_ns <= now_ns && oracle.is_sure_at(node, mark));
+            // A peer may start the same block until it hears of the first one.
+            let is_long = self.first_step.is_some_and(|(mark, seen_ns)| {
+                seen_ns + SHORT_BLOCK_NS + NEWS_NS <= now_ns && oracle.is_sure_at(node, mark)
+            });
             let deadline_ns = now_ns + PENDING_NS;
             self.due =
                 Some(DueBlock { node, is_long, is_seen: false, was_pending: false, deadline_ns });
@@ -122,6 +123,7 @@ impl BlockModel {
         self.due = None;
         self.running = None;
         self.sightings.retain(|(_, seen_ns)| seen_ns + NEWS_NS < now_ns);
+        self.first_step.take_if(|(_, seen_ns)| *seen_ns + NEWS_NS >= now_ns);
     }
 
     /// A reset "ends a block and returns the key to the first step", as far as its node knows them.
@@ -240,11 +242,12 @@ impl BlockModel {
         }
         if !self.denials_at(&client.driver.oracle, node).any(|it| it.is_excess) {
             client.driver.violated(&format!("{key}: node {node} has invented a short block"));
-        } else if self.first_step.is_none() && self.is_settled(key, client.driver, node) {
+        } else if self.first_step.is_none()
+            && now_ns > self.returned_ns + NEWS_NS
+            && self.is_settled(key, client.driver, node)
+        {
             self.running = Some((node, now_ns + reply.retry_ns));
-            // A peer may start the same block until it hears of this one.
-            let over_ns = now_ns + SHORT_BLOCK_NS + NEWS_NS;
-            self.first_step = Some((mark(key, client, "has the short block"), over_ns));
+            self.first_step = Some((mark(key, client, "has the short block"), now_ns));
         }
     }
 

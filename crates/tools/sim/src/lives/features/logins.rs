@@ -228,7 +228,10 @@ impl LoginCaller {
     fn reset(&mut self, client: &mut LifeClient<'_>) {
         self.grant(client, 1_000);
         let limit = self.key.limit_name();
-        client.operate(&Operation::Reset { request: self.key.check(1), limit: Some(&limit) });
+        let reset = Operation::Reset { request: self.key.check(1), limit: Some(&limit) };
+        if client.try_operate(&reset).is_none() {
+            return;
+        }
         self.blocks.handle_reset(&self.key, client);
         let now_ns = client.now_ns();
         for call in self.calls.iter_mut().filter(|it| it.began_ns + LAG_NS <= now_ns) {
