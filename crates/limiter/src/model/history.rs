@@ -4,10 +4,10 @@
 //! *positions*. Positions with the same upper bits form a *segment*, and an origin closes a segment
 //! by skipping to the next. Nodes add up the batches of a segment, and drop only whole segments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::delta::{BucketId, SnapshotEntry, When};
+use super::delta::{BucketId, RuleNumber, SnapshotEntry, When};
 use super::saved::SavedBucket;
 
 /// The hash space has this many *parts*. A node reads, sends and merges a part in one step.
@@ -216,6 +216,11 @@ pub struct MergeChunk {
     pub remembered: Vec<SavedBucket>,
     /// Further rows, which count only for remembered usage. A receiver may have them in `rows`.
     pub remembered_rows: Vec<TailRow>,
+    /// What the buckets of the differing rules count now, and for how long. A receiver has this in
+    /// `remembered`.
+    pub presents: Vec<SavedBucket>,
+    /// The rules in which the other node may have other quotas. This is not sent: each node has its own view.
+    pub differing_rules: BTreeSet<RuleNumber>,
 }
 
 impl MergeChunk {
@@ -229,12 +234,15 @@ impl MergeChunk {
             rows: Vec::new(),
             remembered: Vec::new(),
             remembered_rows: Vec::new(),
+            presents: Vec::new(),
+            differing_rules: BTreeSet::new(),
         }
     }
 
     /// Returns the number of entries in all its lists.
     pub fn entries(&self) -> usize {
-        self.states.len() + self.rows.len() + self.remembered.len() + self.remembered_rows.len()
+        let remembered = self.remembered.len() + self.remembered_rows.len() + self.presents.len();
+        self.states.len() + self.rows.len() + remembered
     }
 }
 

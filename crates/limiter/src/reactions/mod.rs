@@ -17,7 +17,7 @@ use crate::algorithm::Now;
 use crate::bucket::{BucketEvent, BucketObserver, Parameters};
 use crate::ledger::RecentEvents;
 use crate::lockout::Lockouts;
-use crate::model::{BucketId, Delta, RuleNumber};
+use crate::model::{BucketId, Delta};
 use crate::plan::Plan;
 use crate::repairs::RepairList;
 use crate::store::LockedShard;
@@ -50,11 +50,6 @@ impl BucketObserver for Reactions {
 }
 
 impl Reactions {
-    /// Whether a linked peer has other quotas or customers in a rule.
-    pub(crate) fn differs(&self, rule_number: RuleNumber) -> bool {
-        self.lockouts.differing_rules.lock().contains(&rule_number)
-    }
-
     /// Precedes a peer's batch.
     pub(crate) fn begin_batch(&self, plan: &Plan, now_ns: u64, deltas: &[Delta]) {
         self.lockouts.handle_peer_usage(plan, now_ns, deltas);

@@ -170,28 +170,66 @@ impl Remembered {
 
     /// Merges what two members remember, by the rule of `bucket/merge.rs`: the usage of the `base`, plus the
     /// `late` rows of the other side. If both sides can be the base, or neither can, the larger sums stay.
+    /// A base `is_uncut` if its bucket would have all usage that suits `parameters`.
     pub(crate) fn merge(
         Sides { mut own, mut theirs }: Sides<Self>,
         late: &Sides<Vec<TailRow>>,
-        base: MergeBase,
+        (base, is_uncut): (MergeBase, bool),
         raise: Option<&Parameters>,
         parameters: &Parameters,
         now: Now,
     ) -> Self {
-        for (side, rows) in [(&mut own, &late.theirs), (&mut theirs, &late.own)] {
-            // Returns come last, so that they find what they cancel. But one that preceded the usage of a
-            // raise must not take that off in place of the older usage.
-            let mut rows: Vec<_> = rows.iter().collect();
-            rows.sort_by_key(|row| (row.units < 0) == raise.is_none());
-            rows.iter().for_each(|row| side.receive(row.when, row.units, raise, parameters, now));
+        let is_empty = Sides { own: own.is_empty(), theirs: theirs.is_empty() };
+        own.catch_up([&late.own, &late.theirs], is_empty.theirs, raise, parameters, now);
+        theirs.catch_up([&late.theirs, &late.own], is_empty.own, raise, parameters, now);
+        let (mut merged, other) = match base {
+            MergeBase::Theirs => (theirs, own),
+            _ => (own, theirs),
+        };
+        if matches!(base, MergeBase::Own | MergeBase::Theirs) && !merged.is_empty() {
+            return merged;
         }
         // A base that remembers nothing may have had no place for the usage of the other side.
-        match base {
-            MergeBase::Own if !own.is_empty() => {}
-            MergeBase::Theirs if !theirs.is_empty() => return theirs,
-            _ => theirs.iter().for_each(|it| own.keep(it, now.ns)),
+        let is_held = |it: &RememberedUsage| is_uncut && it.to_spent(parameters, now).is_some();
+        other.iter().filter(|it| !is_held(it)).for_each(|it| merged.keep(it, now.ns));
+        merged
+    }
+
+    /// Applies the `late` rows of the other side of a merge, which has not seen the `unseen` ones.
+    fn catch_up(
+        &mut self,
+        [unseen, late]: [&[TailRow]; 2],
+        is_other_empty: bool,
+        raise: Option<&Parameters>,
+        parameters: &Parameters,
+        now: Now,
+    ) {
+        // No return can have meant units that it had not seen. But those of a raise are interim.
+        let floors = self.part_in(if raise.is_none() { unseen } else { &[] }, now.ns);
+        // Returns come last, so that they find what they cancel. But one that preceded the usage of a
+        // raise must not take that off in place of the older usage.
+        let mut rows: Vec<_> = late.iter().collect();
+        rows.sort_by_key(|row| (row.units < 0) == raise.is_none());
+        rows.iter().for_each(|row| self.receive(row.when, row.units, raise, parameters, now));
+        // A side that has reset such usage, and remembers none, has nothing left of what it has seen.
+        // Its rows need not add up to that, because those of its earlier returns may have expired.
+        if is_other_empty {
+            let halfway_ns = |it: &RememberedUsage| now.ns.saturating_add(it.life_ns(now.ns) / 2);
+            self.0.retain(|it| !late.iter().any(|row| row.is_live_reset(halfway_ns(it))));
         }
-        own
+        floors.iter().for_each(|it| self.keep(it, now.ns));
+    }
+
+    /// The part of each usage that `rows` explain.
+    fn part_in(&self, rows: &[TailRow], now_ns: u64) -> Self {
+        let mut parts = self.0.clone();
+        for usage in &mut parts {
+            let own = rows.iter().filter(|row| usage.name().is_none_or(|it| it == row.when));
+            let units = own.map(|row| row.units).fold(0, i64::saturating_add).max(0);
+            let rest = usage.units(now_ns).saturating_sub(units.unsigned_abs());
+            usage.add(-saturated(rest.into()), None, now_ns);
+        }
+        Self(parts)
     }
 
     /// Its records for a journal or a peer. The usage that lasts longest is last, because former releases

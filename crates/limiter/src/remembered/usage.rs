@@ -74,7 +74,7 @@ impl RememberedUsage {
         (life_ns > TOLERANCE_NS && usage.units(now_ns) > 0).then_some(usage)
     }
 
-    /// The empty counter of the window `when`, unless that is about to end.
+    /// The empty counter of the window `when`, unless that has ended or is very short.
     pub(super) fn named(when: When, now: Now) -> Option<Self> {
         let When::Window { start_ms, length_ms } = when else { return None };
         let end_ns = start_ms.saturating_add(length_ms).saturating_mul(MS);
@@ -85,7 +85,7 @@ impl RememberedUsage {
         // A clock step can extend a window by half of its length.
         let life_ns = life_ns.min(span_ms.saturating_mul(2 * MS));
         let start_ms = start_ms | IS_COUNTER;
-        (life_ns > TOLERANCE_NS).then(|| Self {
+        (life_ns > 0 && span_ms > TOLERANCE_NS / MS).then(|| Self {
             start_ms,
             span_ms,
             ..Self::lasting(life_ns, now_ns)
@@ -108,6 +108,12 @@ impl RememberedUsage {
         self.ends_ns.saturating_sub(now_ns)
     }
 
+    /// Like [`Self::life_ns`], less what its copies can differ by. Each transit and each start delays the end.
+    fn least_life_ns(&self, now_ns: u64) -> u64 {
+        let drift_ns = self.span_ms.saturating_mul(MS / 1_000);
+        self.life_ns(now_ns).saturating_sub(TOLERANCE_NS).saturating_sub(drift_ns)
+    }
+
     fn unrefilled(&self, now_ns: u64) -> u64 {
         part(self.refilling, self.life_ns(now_ns) / MS, self.span_ms)
     }
@@ -126,7 +132,7 @@ impl RememberedUsage {
         // Much shorter usage suits quotas that the longer one does not.
         self.span_ms / 2 <= other.span_ms
             && self.units(now_ns) >= other.units(later_ns)
-            && self.life_ns(now_ns) >= other.life_ns(later_ns)
+            && self.life_ns(now_ns) >= other.least_life_ns(now_ns)
     }
 
     /// Whether this is usage of a former quota that counts for longer than a bucket with `parameters`
@@ -202,13 +208,6 @@ impl RememberedUsage {
         self.refilling.saturating_add(self.fixed) <= parameters.debit_max()
     }
 
-    /// Whether `parameters` would count this usage for at most twice as long.
-    pub(crate) fn lasts_like(&self, parameters: &Parameters) -> bool {
-        let capacity = parameters.capacity();
-        let units = parameters.level().map_or(capacity, |_| self.refilling.min(capacity));
-        self.span_ms.saturating_mul(2 * MS) >= parameters.refill_ns(units)
-    }
-
     /// Returns as much of the usage as fits under `parameters`, if those *suit* it: they have its window,
     /// or would not forget it early.
     pub(super) fn to_spent(self, parameters: &Parameters, now: Now) -> Option<Spent> {
@@ -228,7 +227,7 @@ impl RememberedUsage {
             Algorithm::Count(counter) => counter,
         };
         let count = self.to_count(counter, units, now);
-        let lasts = left_ns.saturating_sub(TOLERANCE_NS) <= counter.life_ns(Some(&count), now);
+        let lasts = self.least_life_ns(now.ns) <= counter.life_ns(Some(&count), now);
         // Only a former release remembers a fixed window without its name, and may have stretched it.
         (lasts || parameters.is_fixed()).then_some(Spent::Count(count))
     }
@@ -238,7 +237,8 @@ impl RememberedUsage {
         let (mut count, period_ns) = (counter.fresh(now), counter.period().to_ns());
         match (counter, &mut count) {
             (Counter::Window(window), Count::Window(count)) => {
-                let ends_sooner = self.ends_ns <= count.ends_ns.saturating_add(TOLERANCE_NS);
+                let ends_sooner =
+                    self.least_life_ns(now.ns) <= count.ends_ns.saturating_sub(now.ns);
                 *(if window.is_sliding() && ends_sooner {
                     &mut count.previous
                 } else {
@@ -257,6 +257,25 @@ impl RememberedUsage {
     pub(crate) fn save(&self, now_ns: u64) -> SavedUsage {
         let (left_ns, units) = (self.life_ns(now_ns), [self.refilling, self.fixed, self.interim]);
         SavedUsage::Window { start_ms: self.start_ms, length_ms: self.span_ms, left_ns, units }
+    }
+
+    /// Describes the `usage` of a bucket itself for a peer, unless all its usage is short or has a name.
+    /// It has no interim units, so the bucket's lifetime in milliseconds takes their place.
+    pub(crate) fn save_present(
+        usage: Option<Self>,
+        parameters: &Parameters,
+        now_ns: u64,
+    ) -> Option<SavedUsage> {
+        let lifetime_ns = parameters.lifetime_ns();
+        let is_needed = !parameters.is_fixed() && (usage.is_some() || lifetime_ns > TOLERANCE_NS);
+        let usage = usage.unwrap_or(Self::lasting(0, now_ns));
+        is_needed.then(|| Self { interim: lifetime_ns / MS, ..usage }.save(now_ns))
+    }
+
+    /// Splits a loaded [present](Self::save_present) into its usage, if any, and the lifetime.
+    pub(crate) fn split_present(self) -> (Option<Self>, u64) {
+        let usage = (self.span_ms > 0).then_some(Self { interim: 0, ..self });
+        (usage, self.interim.saturating_mul(MS))
     }
 
     /// The inverse of [`Self::save`], unless the usage has ended.

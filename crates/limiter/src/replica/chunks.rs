@@ -6,12 +6,16 @@ use super::handle::Replica;
 use crate::bucket::ReplicatedBucket;
 use crate::history::sum_rows;
 use crate::model::{
-    BucketId, ChunkScope, MergeChunk, SavedBucket, TailRow, VersionVector, part_of, segment_start,
+    BucketId, ChunkScope, MergeChunk, SavedBucket, SavedUsage, TailRow, VersionVector, part_of,
+    segment_start,
 };
+use crate::remembered::RememberedUsage;
 use crate::store::LockedShard;
 
 /// Turns the identity of a limit into that under which a chunk describes the usage of a bucket itself.
 pub(super) const PRESENT: u64 = u64::from_le_bytes(*b"presents");
+/// In such a description, this hash stands for the buckets that have none.
+pub(super) const ANY_BUCKET: u64 = 0;
 /// To look up this many buckets, or to sort as many rows, is about as much work as to send one entry.
 const LOOKUPS_PER_ENTRY: usize = 4;
 /// The same for buckets and rows that a search only passes.
@@ -46,6 +50,7 @@ impl Replica<'_> {
         let scope = if is_enough { scope } else { ChunkScope::All };
         let parts = parts.start..parts.start;
         let mut chunk = MergeChunk::new(parts, vector, scope);
+        chunk.differing_rules = self.reactions.lockouts.differing_rules.lock().clone();
         let mut search_work = 0;
         while chunk.parts.end < end && chunk.entries() < max && search_work < max {
             let room = max - chunk.entries();
@@ -56,6 +61,9 @@ impl Replica<'_> {
         for entry in &mut chunk.states {
             entry.missing = self.to_rule_ticks(now_ns, entry.bucket, entry.missing);
             entry.unreplicated = self.to_rule_ticks(now_ns, entry.bucket, entry.unreplicated);
+        }
+        if scope == ChunkScope::All {
+            self.read_lifetimes(now_ns, &mut chunk);
         }
         let work = chunk.entries().max(search_work);
         (chunk, work)
@@ -127,8 +135,8 @@ impl Replica<'_> {
         if !is_needed && shard.is_soon_full(id) {
             return;
         }
-        if remembers || self.reactions.differs(id.rule_number) {
-            self.read_remembered(shard, id, &mut chunk.remembered);
+        if remembers || chunk.differing_rules.contains(&id.rule_number) {
+            self.read_remembered(shard, id, chunk);
         }
         let read = shard.read_replicated(id, |bucket| {
             if !is_needed && !has_lasting_usage(bucket) {
@@ -149,18 +157,24 @@ impl Replica<'_> {
         }
     }
 
-    /// Appends what the bucket `id` remembers. While a peer may have another quota, it appends the bucket's
+    /// Appends what the bucket `id` remembers. If a peer may have another quota, it appends the bucket's
     /// own usage in that form too, because an entry does not say for how long it counts.
-    fn read_remembered(
-        &self,
-        shard: &mut LockedShard<'_>,
-        id: BucketId,
-        out: &mut Vec<SavedBucket>,
-    ) {
+    fn read_remembered(&self, shard: &mut LockedShard<'_>, id: BucketId, chunk: &mut MergeChunk) {
         let Some(rule) = self.plan.rule(id.rule_number) else { return };
-        out.extend(shard.published_remembered(id).save(rule.id, id.hash, shard.now.ns));
-        if self.reactions.differs(id.rule_number) {
-            out.extend(shard.published_usage(id).save(rule.id ^ PRESENT, id.hash, shard.now.ns));
+        let now_ns = shard.now.ns;
+        chunk.remembered.extend(shard.published_remembered(id).save(rule.id, id.hash, now_ns));
+        if chunk.differing_rules.contains(&id.rule_number) {
+            let usage = shard.present_usage(id);
+            chunk.presents.extend(usage.map(|usage| present(rule.id, id.hash, usage)));
+        }
+    }
+
+    /// Appends the shortest lifetime in each differing rule, for the buckets that a snapshot leaves out.
+    fn read_lifetimes(&self, now_ns: u64, chunk: &mut MergeChunk) {
+        for rule in chunk.differing_rules.iter().filter_map(|number| self.plan.rule(*number)) {
+            let shortest = rule.all_parameters().min_by_key(|it| it.lifetime_ns());
+            let usage = shortest.and_then(|it| RememberedUsage::save_present(None, it, now_ns));
+            chunk.presents.extend(usage.map(|usage| present(rule.id, ANY_BUCKET, usage)));
         }
     }
 
@@ -191,6 +205,10 @@ impl Replica<'_> {
         sum_rows(&mut rows);
         rows
     }
+}
+
+fn present(rule: u64, hash: u64, usage: SavedUsage) -> SavedBucket {
+    SavedBucket { rule: rule ^ PRESENT, hash, terms: None, usage }
 }
 
 /// Whether a chunk of `scope` must list the bucket of `row`, for a receiver with the vector `theirs`.

@@ -101,8 +101,9 @@ impl Replica<'_> {
         out.reserve(buckets.len());
         let makes_tallies = self.has_short_path && matches!(flush, Flush::Round { .. });
         let each = |shard: &mut LockedShard<'_>, id: &BucketId| {
+            let remembers = shard.counts_beside(*id);
             let mut publish = |bucket: &mut ReplicatedBucket<'_>| {
-                bucket.publish(flush, out);
+                bucket.publish(flush, remembers, out);
                 makes_tallies && bucket.shrink_to_tally()
             };
             let has_tally = self

@@ -30,10 +30,11 @@
 
 use std::collections::BTreeMap;
 
-use super::chunks::{PRESENT, has_bucket, of_bucket, sort_buckets};
+use super::chunks::{ANY_BUCKET, PRESENT, has_bucket, of_bucket, sort_buckets};
 use super::handle::Replica;
 use super::history::push_row;
-use super::merge_bucket::{PartMerge, TheirQuotas, beyond_copy};
+use super::merge_bucket::PartMerge;
+use super::sides::{TheirQuotas, beyond_copy};
 use crate::bucket::ReplicatedBucket;
 use crate::history::sum_rows;
 use crate::model::{
@@ -121,9 +122,11 @@ impl Replica<'_> {
             let Some(rule) = present.or_else(|| self.plan.rule_by_id(saved.rule)) else { continue };
             let Some(usage) = RememberedUsage::load((&saved.usage, 0), now_ns) else { continue };
             let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
-            match present {
-                Some(_) => all.entry(id).or_default().present = Some(usage),
-                None => all.entry(id).or_default().remembered.keep(usage, now_ns),
+            let quotas = all.entry(id).or_default();
+            if present.is_some() {
+                (quotas.present, quotas.lifetime_ns) = usage.split_present();
+            } else {
+                quotas.remembered.keep(usage, now_ns);
             }
         }
         all
@@ -172,7 +175,8 @@ impl Replica<'_> {
     ) -> Vec<BucketId> {
         let with_usage = run.chunk.states.iter().map(|entry| entry.bucket);
         let with_rows = run.chunk.rows.iter().map(|row| row.bucket);
-        let listed = with_usage.chain(with_rows).chain(run.their_remembered.keys().copied());
+        let described = run.their_remembered.keys().copied().filter(|id| id.hash != ANY_BUCKET);
+        let listed = with_usage.chain(with_rows).chain(described);
         let mut ids: Vec<_> = listed.filter(|id| run.parts.contains(&part_of(id.hash))).collect();
         if run.base == MergeBase::Theirs {
             // The buckets that a snapshot leaves out are full at the peer, perhaps after a reset, and

@@ -16,6 +16,7 @@ mod regroup;
 mod resets;
 mod retired;
 mod sampling;
+mod sides;
 mod stranded;
 
 pub use handle::Replica;

@@ -22,16 +22,21 @@ use super::history::push_row;
 use crate::bucket::{Parameters, ReplicatedBucket, Sides, saturated};
 use crate::model::{BucketId, SnapshotEntry, TailRow, When, reset_origin};
 
+/// A row travels with its age, so the times of its copies differ by their transit, and at most by this.
+const COPY_NS: u64 = 1_000_000_000;
+
 impl Replica<'_> {
     /// Turns the unpublished returns of `buckets`, which have just been reset, into reset rows. The
     /// peers get those only in a chunk, together with the usage that they cancel.
     pub fn record_resets(&self, now_ns: u64, buckets: &[BucketId]) {
         for &bucket in buckets {
             let Some((returns, lasts_ns)) = self.take_returns(now_ns, bucket) else { continue };
-            let origin = reset_origin(lasts_ns);
             self.reactions.resets.record(bucket.hash, now_ns);
             self.history.with_rows(|history| {
                 let mut forgiven = Forgiven::of(history.rows_of(bucket), now_ns);
+                // Peers still remember the quota of an earlier reset, although this node may not.
+                let earlier = forgiven.0.values().map(|row| row.origin);
+                let origin = earlier.fold(reset_origin(lasts_ns), u64::max);
                 let index = history.origins.index(origin).expect("it has a reserved place");
                 for (when, units) in returns {
                     let position = forgiven.position(when).saturating_add(units.unsigned_abs());
@@ -83,6 +88,14 @@ pub(super) fn late_resets(
     for (&counter, own_last) in &own.0 {
         let Some(their_last) = theirs.0.get(&counter) else { continue };
         let Some((parameters, entries)) = usage else { break };
+        // A reset travels with the usage that it cancels, so a side that has the other's lacks none of that.
+        // Two resets can look like one, but then have late usage before them.
+        let is_common = has_reset(rows.theirs, own_last) || has_reset(rows.own, their_last);
+        let precedes =
+            |late: &[TailRow], last: &TailRow| late.iter().any(|it| it.at_ns <= last.at_ns);
+        if is_common && !precedes(&late.own, own_last) && !precedes(&late.theirs, their_last) {
+            continue;
+        }
         let own_unseen = forgiven_late(counter, &late.own, entries.own, parameters);
         let their_unseen = forgiven_late(counter, &late.theirs, entries.theirs, parameters);
         let with_own = continued(own_last, own_unseen, their_last);
@@ -93,6 +106,15 @@ pub(super) fn late_resets(
         own: theirs.lacking(rows.own, now_ns).chain(unions.iter().copied()).collect(),
         theirs: own.lacking(rows.theirs, now_ns).chain(unions).collect(),
     }
+}
+
+/// Whether `rows` have a copy of `reset`.
+fn has_reset(rows: &[TailRow], reset: &TailRow) -> bool {
+    let is_copy = |row: &TailRow| {
+        (row.position, counter_of(row.when)) == (reset.position, counter_of(reset.when))
+            && row.at_ns.abs_diff(reset.at_ns) < COPY_NS
+    };
+    rows.iter().any(|row| row.is_reset() && is_copy(row))
 }
 
 /// The `late` units of a `counter` that their side has forgiven, since its `entries` lack them.

@@ -35,8 +35,9 @@ impl Shard {
         }
         usage.convert(from, to, self.group(), now);
         // A reload also comes here for customers whose quota has stayed.
-        let is_new = to.level().is_none() || from.level() != to.level();
-        self.raise_to(remembered.recall(to, is_new, now), (id, to, usage), now);
+        if to.level().is_none() || from.level() != to.level() {
+            self.raise_to(remembered.recall(to, true, now), (id, to, usage), now);
+        }
         remembered.offer(before, to, now);
         self.remember(id, remembered, plan);
     }
@@ -205,14 +206,11 @@ impl LockedShard<'_> {
     }
 
     /// The published usage of the bucket `id` itself, unless its entries name their windows in full.
-    pub(crate) fn published_usage(&mut self, id: BucketId) -> Remembered {
-        let mut published = Remembered::default();
-        let usage = self.read_replicated(id, |it| {
+    pub(crate) fn present_usage(&mut self, id: BucketId) -> Option<SavedUsage> {
+        self.read_replicated(id, |it| {
             let usage = describe(it.usage, it.usage.hot.as_ref(), it.parameters, it.now);
-            usage.filter(|_| !it.parameters.is_fixed())
-        });
-        usage.flatten().inspect(|it| published.keep(*it, self.now.ns));
-        published
+            RememberedUsage::save_present(usage, it.parameters, it.now.ns)
+        })?
     }
 
     /// Stores the [merge](Remembered::merge) of what two `sides` remember of the bucket `id`.
@@ -221,7 +219,7 @@ impl LockedShard<'_> {
         id: BucketId,
         sides: Sides<Remembered>,
         late: &Sides<Vec<TailRow>>,
-        base: MergeBase,
+        base: (MergeBase, bool),
     ) {
         if sides.own.is_empty() && sides.theirs.is_empty() {
             // With nothing to compare, the late rows count as their deltas would have.
@@ -287,8 +285,10 @@ impl LockedShard<'_> {
     ) {
         // A successor may have admitted units during its handover.
         add_unpublished(&mut loaded, usage.hot.as_ref(), 1, self.raise(id, parameters), self.now);
-        let recalled = loaded.recall(parameters, is_new, self.now);
-        self.shard.raise_to(recalled, (id, parameters, usage), self.now);
+        if is_new {
+            let recalled = loaded.recall(parameters, true, self.now);
+            self.shard.raise_to(recalled, (id, parameters, usage), self.now);
+        }
         self.change_remembered(id, Some(parameters), |remembered, _, _, now| {
             loaded.iter().for_each(|it| remembered.keep(it, now.ns));
         });

@@ -234,7 +234,8 @@ impl VectorExchange {
         });
         send_rows(cx, link, &rows_for(&peer.greeting, &chunk.rows));
         send_rows(cx, link, &rows_for(&peer.greeting, &chunk.remembered_rows));
-        for buckets in chunk.remembered.chunks(MERGE_REMEMBERED_MAX) {
+        let lists = [&chunk.remembered, &chunk.presents];
+        for buckets in lists.into_iter().flat_map(|it| it.chunks(MERGE_REMEMBERED_MAX)) {
             send_step(cx, link, &MergeStep::Remembered(buckets.to_vec()));
         }
         let (parts, changes) = (chunk.parts.clone(), chunk.vector.changes(&self.reported));

@@ -109,6 +109,15 @@ fn a_period_that_ends_at_one_member_goes_on_at_the_others() {
     assert_eq!(periods(&mut net), [(290, 29 * 24 - 1); 3]);
 }
 
+#[test]
+fn a_change_that_is_undone_in_the_last_second_of_a_period_gives_no_fresh_quota() {
+    let mut net = formed(29, LEAP_DAY_MS);
+    net.run(16_800 * MS);
+    load(&mut net, "a", 10);
+    load(&mut net, "a", 29);
+    assert_eq!(periods(&mut net), [(200, 0); 3]);
+}
+
 /// The member aged the usage by its own table, and its snapshot then replaced the stored usage.
 #[test]
 fn a_member_with_an_older_table_is_the_only_one_left_and_still_has_the_usage() {

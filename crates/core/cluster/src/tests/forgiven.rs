@@ -97,13 +97,7 @@ fn a_reset_on_a_sole_member_holds_when_its_peer_returns_with_another_quota() {
         let disk = fleet.stop("b");
         fleet.net.run(6 * SECOND);
         assert_eq!(fleet.net.reset("a", b"alice"), 60);
-        if let Quota::TokenBucket { burst: size, .. }
-        | Quota::FixedWindow { limit: size, .. }
-        | Quota::SlidingWindow { limit: size, .. }
-        | Quota::SlidingLog { limit: size, .. } = &mut fleet.quota
-        {
-            *size = 200;
-        }
+        shrink_to_200(&mut fleet);
         fleet.start("b", &disk);
         fleet.net.run(6 * SECOND);
         assert_eq!(["a", "b"].map(|name| fleet.net.remaining(name)), [300, 200]);
@@ -111,6 +105,35 @@ fn a_reset_on_a_sole_member_holds_when_its_peer_returns_with_another_quota() {
 }
 
 /// Without a missing batch, only the comparison after two seconds brought the reset.
+#[test]
+fn a_grant_holds_when_a_peer_returns_with_a_smaller_quota_of_the_same_period() {
+    for mut fleet in Fleet::with(2, config("", 2)) {
+        fleet.spend("a", 60);
+        let disk = fleet.stop("b");
+        let request = Request::check(b"", b"alice");
+        fleet.net.operate("a", &Operation::Grant { request, limit: None, units: 59 }).unwrap();
+        fleet.net.run(20 * SECOND);
+        shrink_to_200(&mut fleet);
+        if let Quota::TokenBucket { rate, .. } = &mut fleet.quota {
+            rate.count = 120;
+        }
+        fleet.start("b", &disk);
+        fleet.net.run(6 * SECOND);
+        assert_eq!(["a", "b"].map(|name| fleet.net.remaining(name)), [299, 199]);
+    }
+}
+
+/// Changes the quota with which members start.
+fn shrink_to_200(fleet: &mut Fleet) {
+    if let Quota::TokenBucket { burst: size, .. }
+    | Quota::FixedWindow { limit: size, .. }
+    | Quota::SlidingWindow { limit: size, .. }
+    | Quota::SlidingLog { limit: size, .. } = &mut fleet.quota
+    {
+        *size = 200;
+    }
+}
+
 #[test]
 fn a_member_has_a_missed_reset_as_soon_as_it_is_back() {
     for mut fleet in cut_after_60() {

@@ -10,7 +10,7 @@
 //! next window, so a clock step never erases usage.
 
 mod count;
-mod previous_release;
+mod former_periods;
 mod span;
 
 pub(crate) use self::count::{WindowCount, WindowPart};

@@ -25,9 +25,10 @@ pub(crate) enum Flush {
 }
 
 impl ReplicatedBucket<'_> {
-    /// Appends the new local usage, demand and earmark to `out`, if there is any.
+    /// Appends the new local usage, demand and earmark to `out`, if there is any. Usage that has expired
+    /// meanwhile is left out, unless the bucket `remembers` it.
     #[inline]
-    pub(crate) fn publish(&mut self, flush: Flush, out: &mut Vec<Delta>) {
+    pub(crate) fn publish(&mut self, flush: Flush, remembers: bool, out: &mut Vec<Delta>) {
         let now_ns = self.now.ns;
         if let (Flush::Round { .. }, Some(earmarks)) = (flush, self.earmarks()) {
             earmarks.yield_kept(now_ns);
@@ -43,7 +44,7 @@ impl ReplicatedBucket<'_> {
         let expired = self
             .unpublished_times()
             .iter()
-            .take_while(|(when, _)| !self.still_counts(*when))
+            .take_while(|(when, _)| !remembers && !self.still_counts(*when))
             .count();
 
         let mut demand = self.claim();

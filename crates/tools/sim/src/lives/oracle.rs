@@ -4,7 +4,7 @@
 //! "What stays approximate" in `docs/reference/accuracy.md`:
 //!
 //! - Every node that surely had an answer has lost its state.
-//! - A refund or grant overlaps another return, so that both may cancel the same usage.
+//! - A refund or grant overlaps a reset, or other returns that may empty the bucket. Their order then matters.
 //! - Two resets overlap. They cancel what either node surely had, and never any later usage.
 //! - A merge forks, while some node may lack an answer.
 //! - The caller knows another exception that the manual states, and puts the answer in doubt.
@@ -50,6 +50,10 @@ impl CountedAnswer {
         self.held_ns.iter().all(Option::is_some)
     }
 
+    fn is_settled(&self) -> bool {
+        !self.is_in_doubt && self.is_everywhere()
+    }
+
     fn is_sure_at(&self, node: usize) -> bool {
         !self.is_in_doubt && self.held_ns[node].is_some()
     }
@@ -91,8 +95,15 @@ impl UsageOracle {
         reset: Option<Reset>,
     ) -> AnswerId {
         let mut is_in_doubt = false;
+        let may_clip =
+            units < 0 && self.usage(account, CountedAnswer::is_settled).start() + units < 0;
         for other in self.accounts[account].iter_mut().filter(|it| units < 0 && it.units < 0) {
-            if other.held_ns[node].is_none() && (reset.is_none() || other.reset.is_none()) {
+            let has_order = match (reset, other.reset) {
+                (Some(_), Some(_)) => false,
+                (None, None) => may_clip,
+                _ => true,
+            };
+            if other.held_ns[node].is_none() && has_order {
                 (other.is_in_doubt, is_in_doubt) = (true, true);
             }
         }
@@ -140,16 +151,7 @@ impl UsageOracle {
 
     /// The same for the usage of `account` that some node may lack.
     pub(super) fn doubt_unspread_usage(&mut self, account: usize) {
-        self.doubt_unspread(account, |it| it.units > 0);
-    }
-
-    /// The same for its refunds and grants.
-    pub(super) fn doubt_unspread_grants(&mut self, account: usize) {
-        self.doubt_unspread(account, |it| it.units < 0 && it.reset.is_none());
-    }
-
-    fn doubt_unspread(&mut self, account: usize, affected: fn(&CountedAnswer) -> bool) {
-        for answer in self.accounts[account].iter_mut().filter(|it| affected(it)) {
+        for answer in self.accounts[account].iter_mut().filter(|it| it.units > 0) {
             answer.is_in_doubt |= !answer.is_everywhere();
         }
     }
@@ -280,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn only_returns_that_overlap_are_in_doubt() {
+    fn returns_that_overlap_are_in_doubt_only_if_they_exceed_the_usage() {
         let mut oracle = UsageOracle::new(2, 1);
         oracle.answered(1, (0, 0), 10);
         oracle.spread(2);
@@ -288,6 +290,8 @@ mod tests {
         oracle.answered(4, (0, 0), -2);
         assert_eq!(oracle.right(0), 7..=7);
         oracle.answered(5, (1, 0), -4);
-        assert_eq!(oracle.right(0), 3..=10);
+        assert_eq!(oracle.right(0), 3..=3);
+        oracle.answered(6, (1, 0), -4);
+        assert_eq!(oracle.right(0), 0..=6);
     }
 }

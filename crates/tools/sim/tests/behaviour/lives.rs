@@ -43,6 +43,36 @@ fn a_check_during_the_first_handover_causes_no_fork() {
     assert_usage_counts_once(4_100_272..4_100_273);
 }
 
+/// In each, an old folder or a peer's copy brought back usage that a grant or reset had returned.
+#[test]
+fn a_return_holds_while_quotas_change() {
+    let with_a_small_quota = [2_000_325, 2_001_368, 2_001_548, 2_002_075];
+    let with_a_short_one = [2_001_029, 2_002_216, 2_007_098, 3_010_083, 3_010_359, 3_021_847];
+    let while_files_differ = [2_002_790, 2_003_396, 2_004_521, 3_021_752, 3_022_057];
+    assert_each(&[&with_a_small_quota[..], &with_a_short_one, &while_files_differ].concat());
+}
+
+#[test]
+fn a_reset_cancels_no_later_usage() {
+    assert_each(&[2_000_463, 2_004_042, 2_005_360, 2_007_980, 3_010_684]);
+}
+
+#[test]
+fn members_agree_after_a_reset_has_crossed_a_refund() {
+    assert_each(&[2_002_694]);
+}
+
+/// A counter was about to end, copies of a debt displaced it, a pause outlasted the short window, a row
+/// counted twice, or many starts had delayed its end.
+#[test]
+fn remembered_usage_counts_once() {
+    assert_each(&[2_001_243, 2_003_849, 3_032_686, 3_030_937, 3_042_168]);
+}
+
+fn assert_each(seeds: &[u64]) {
+    seeds.iter().for_each(|&seed| assert_usage_counts_once(seed..seed + 1));
+}
+
 fn assert_usage_counts_once(seeds: std::ops::Range<u64>) {
     let mut lines = Vec::new();
     let failed = search(seeds, |line| lines.push(line.to_owned())).unwrap();

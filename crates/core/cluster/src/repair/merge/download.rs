@@ -222,6 +222,7 @@ impl MergeDownload {
             base
         };
         let shared = rule_map.shared();
+        chunk.differing_rules = rule_map.differing_rules();
         replica.merge(cx.now_ns, chunk, |rule_number| shared.contains(&rule_number), choose_base);
 
         // At the end of the request, the node warns of a fork, and repeats a fetch that has skipped.

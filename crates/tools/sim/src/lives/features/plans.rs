@@ -17,8 +17,6 @@ const RETURNING_KEYS: usize = KEYS / 2;
 
 pub(super) struct PlanCustomer {
     pub(super) key: FeatureKey,
-    /// Whether some host has had the brief quota since the last judgement.
-    was_brief: bool,
     /// Whether the small or brief quota has hidden usage since a large one was last judged.
     was_shrunk: bool,
     /// Whether the key has had no usage at some time since a host got the brief quota.
@@ -29,7 +27,7 @@ pub(super) struct PlanCustomer {
 
 impl PlanCustomer {
     pub(super) fn new(key: FeatureKey) -> Self {
-        Self { key, was_brief: false, was_shrunk: false, was_unused: false, brief_until_ns: 0 }
+        Self { key, was_shrunk: false, was_unused: false, brief_until_ns: 0 }
     }
 
     /// Sends a random check, grant or reset.
@@ -87,7 +85,6 @@ impl PlanCustomer {
         let has_size = |size| nodes.clone().any(|node| self.key.size(driver, node) == size);
         let is_brief = has_size(BRIEF);
         self.was_shrunk |= is_brief || has_size(SMALL);
-        self.was_brief |= is_brief;
         // A key without any usage has no former quota to remember, so its units expire with the brief one.
         let is_fixed = self.key.entry(driver, 0).algorithm == SimAlgorithm::FixedWindow;
         self.was_unused =
@@ -97,16 +94,10 @@ impl PlanCustomer {
             // `edge-cases.md`: such a node "keeps the extra refill until its next comparison".
             self.key.may_differ = true;
         }
-        // "If a key gets a refund or grant and also moves to a quota with a shorter period while a
-        // member is away, that member can undo the return."
-        if self.was_brief && !driver.is_whole {
-            driver.oracle.doubt_unspread_grants(account);
-        }
     }
 
     pub(super) fn judge(&mut self, driver: &mut LifeDriver) {
         let replies = self.key.peek_everywhere(driver);
-        self.was_brief = false;
         if !self.shows_usage(driver, 0) {
             return;
         }

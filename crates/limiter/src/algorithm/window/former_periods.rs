@@ -1,4 +1,5 @@
-//! Reads the billing periods of releases up to 0.8.0, which are no windows of any grid.
+//! Reads the billing periods of releases up to 0.8.0, which are no windows of any grid. Journals and
+//! voters' files keep them, so this module outlasts the peers of those releases.
 //!
 //! Those releases *stretch* the running period to a new billing day. From 0.5.0 on they also *mark* each
 //! period: they add a revision and the day to its start, as seconds and milliseconds. They take a plain
