@@ -85,8 +85,6 @@ struct SummedSide<'a> {
     late: TimedTicks,
     /// Whether it is a level that has refilled some of its late usage.
     has_refilled: bool,
-    /// Whether it has a reset that the other side lacks.
-    has_reset: bool,
 }
 
 impl SummedSide<'_> {
@@ -118,7 +116,6 @@ impl UsageMath<'_> {
         let floors = [
             Some(self.floor_of_late_usage(&own, &theirs)),
             self.floor_of_other_side(base, base_side, other_side),
-            Self::floor_after_reset(base, base_side, other_side),
         ];
         for floor in floors.into_iter().flatten() {
             if self.exceeds(&floor, &total) {
@@ -185,26 +182,11 @@ impl UsageMath<'_> {
         }
     }
 
-    /// The total of the only side with a late reset. It is newer than all that the other has returned.
-    fn floor_after_reset(
-        base: MergeBase,
-        base_side: &SummedSide<'_>,
-        other_side: &SummedSide<'_>,
-    ) -> Option<Spent> {
-        let is_other_sound = matches!(base, MergeBase::Either | MergeBase::Fork);
-        match (base_side.has_reset, other_side.has_reset) {
-            (true, false) => Some(base_side.total.clone()),
-            (false, true) if is_other_sound => Some(other_side.total.clone()),
-            _ => None,
-        }
-    }
-
     /// Adds up the entries of a side, and its late rows.
     fn sum<'e>(self, MergeSide { entries, late, recalled }: MergeSide<'e>) -> SummedSide<'e> {
         let total = self.plus(Spent::Nothing, &usage_in(entries));
         let total = total.larger(recalled.clone(), self.parameters, self.now);
         let refilled = self.refilled_returns(late);
-        let has_reset = late.iter().any(TailRow::is_reset);
         let mut late: TimedTicks =
             late.iter().map(|row| (row.when, self.parameters.signed_ticks(row.units))).collect();
         late.sort_unstable_by_key(|(when, _)| *when);
@@ -222,7 +204,7 @@ impl UsageMath<'_> {
         }
         late.retain(|(_, ticks)| *ticks != 0);
         late.iter_mut().for_each(|(_, ticks)| *ticks = saturated(*ticks).into());
-        SummedSide { entries, total, late, has_refilled, has_reset }
+        SummedSide { entries, total, late, has_refilled }
     }
 
     /// The whole units, in ticks, that `late` rows have returned to a level, and that the other

@@ -179,9 +179,15 @@ impl Remembered {
         parameters: &Parameters,
         now: Now,
     ) -> Self {
-        let is_empty = Sides { own: own.is_empty(), theirs: theirs.is_empty() };
-        own.catch_up([&late.own, &late.theirs], is_empty.theirs, raise, parameters, now);
-        theirs.catch_up([&late.theirs, &late.own], is_empty.own, raise, parameters, now);
+        // Only a side that can be the base has seen all of the other but its late rows.
+        let is_blank =
+            |side: &Self, as_base| side.is_empty() && [as_base, MergeBase::Either].contains(&base);
+        let is_blank = Sides {
+            own: is_blank(&own, MergeBase::Own),
+            theirs: is_blank(&theirs, MergeBase::Theirs),
+        };
+        own.catch_up([&late.own, &late.theirs], is_blank.theirs, raise, parameters, now);
+        theirs.catch_up([&late.theirs, &late.own], is_blank.own, raise, parameters, now);
         let (mut merged, other) = match base {
             MergeBase::Theirs => (theirs, own),
             _ => (own, theirs),
@@ -199,7 +205,7 @@ impl Remembered {
     fn catch_up(
         &mut self,
         [unseen, late]: [&[TailRow]; 2],
-        is_other_empty: bool,
+        is_other_blank: bool,
         raise: Option<&Parameters>,
         parameters: &Parameters,
         now: Now,
@@ -211,11 +217,16 @@ impl Remembered {
         let mut rows: Vec<_> = late.iter().collect();
         rows.sort_by_key(|row| (row.units < 0) == raise.is_none());
         rows.iter().for_each(|row| self.receive(row.when, row.units, raise, parameters, now));
-        // A side that has reset such usage, and remembers none, has nothing left of what it has seen.
-        // Its rows need not add up to that, because those of its earlier returns may have expired.
-        if is_other_empty {
-            let halfway_ns = |it: &RememberedUsage| now.ns.saturating_add(it.life_ns(now.ns) / 2);
-            self.0.retain(|it| !late.iter().any(|row| row.is_live_reset(halfway_ns(it))));
+        // A side that has reset most of this usage, and remembers none, has nothing left of what it has
+        // seen. Its rows need not add up to that, because those of its earlier returns may have expired.
+        if is_other_blank {
+            self.0.retain(|usage| {
+                let halfway_ns = now.ns.saturating_add(usage.life_ns(now.ns) / 2);
+                let resets = late.iter().filter(|row| row.is_live_reset(halfway_ns));
+                let forgiven =
+                    resets.map(|row| row.units.unsigned_abs()).fold(0, u64::saturating_add);
+                usage.units(now.ns) >= forgiven
+            });
         }
         floors.iter().for_each(|it| self.keep(it, now.ns));
     }

@@ -81,6 +81,13 @@ impl RememberedUsage {
         Self::counter(start_ms, length_ms, end_ns.checked_sub(now.unix_ns)?, now.ns)
     }
 
+    /// An empty usage that lasts as long as `parameters` count new `units`, unless those have a name.
+    pub(crate) fn awaiting(units: i64, parameters: &Parameters, now_ns: u64) -> Option<Self> {
+        let units = u64::try_from(units).ok().filter(|it| *it > 0 && !parameters.is_fixed())?;
+        let units = parameters.level().map_or(parameters.capacity(), |_| units);
+        Some(Self::lasting(parameters.refill_ns(units).min(parameters.lifetime_ns()), now_ns))
+    }
+
     fn counter(start_ms: u64, span_ms: u64, life_ns: u64, now_ns: u64) -> Option<Self> {
         // A clock step can extend a window by half of its length.
         let life_ns = life_ns.min(span_ms.saturating_mul(2 * MS));
@@ -203,9 +210,9 @@ impl RememberedUsage {
     }
 
     /// Whether a bucket with `parameters` can count all of these units. Their refill does not change that,
-    /// or a level would get a debt again that it has repaid.
+    /// or a level would get a debt again that it has repaid. To a peer, the deepest debt looks like a cut one.
     pub(super) fn fits(&self, parameters: &Parameters) -> bool {
-        self.refilling.saturating_add(self.fixed) <= parameters.debit_max()
+        self.refilling.saturating_add(self.fixed) < parameters.debit_max()
     }
 
     /// Returns as much of the usage as fits under `parameters`, if those *suit* it: they have its window,

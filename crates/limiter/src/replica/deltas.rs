@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering;
 use super::handle::Replica;
 use crate::bucket::{Flush, ReplicatedBucket};
 use crate::model::{BucketId, Delta, Sender, StorePart, UnsentReview};
+use crate::remembered::RememberedUsage;
 use crate::store::{LockedShard, Visit};
 
 /// A sync round starts loading the shard that comes this much later.
@@ -158,9 +159,30 @@ impl Replica<'_> {
                 publish.push(delta.bucket);
             }
         };
+        if sender.adds_usage {
+            self.remember_former_quotas(now_ns, deltas);
+        }
         self.reactions.begin_batch(&self.plan, now_ns, deltas);
         self.visit(now_ns, deltas, |delta| delta.bucket, each);
         self.reactions.end_batch(&self.plan, deltas, |hash| self.plan.lock(now_ns, hash));
+    }
+
+    /// During a rollout, the sender of `deltas` may still have the quota that this node had before its
+    /// reload. A key that was unused then has nothing remembered to which they could add.
+    fn remember_former_quotas(&self, now_ns: u64, deltas: &[Delta]) {
+        let differing = self.reactions.lockouts.differing_rules.lock().clone();
+        if differing.is_empty() {
+            return;
+        }
+        for delta in deltas.iter().filter(|it| differing.contains(&it.bucket.rule_number)) {
+            let Some(former) = self.plan.previous_parameters(delta.bucket) else { continue };
+            let Some(usage) = RememberedUsage::awaiting(delta.spent, former, now_ns) else {
+                continue;
+            };
+            if self.plan.parameters_of(delta.bucket).is_some_and(|it| usage.outlasts(it)) {
+                self.plan.lock(now_ns, delta.bucket.hash).begin_remembered(delta.bucket, usage);
+            }
+        }
     }
 
     /// See [`LockedShard::with_replicated_level`], which serves nearly all deltas of hot buckets.

@@ -83,7 +83,9 @@ impl Replica<'_> {
         sides: &BucketSides<'_>,
         base: MergeBase,
     ) -> Option<PublishedUsage> {
-        let base = if sides.is_outlasted { MergeBase::Own } else { base };
+        // A bucket that is no base may still owe units that the peer has returned.
+        let keeps_own = sides.is_outlasted && base != MergeBase::Theirs;
+        let base = if keeps_own { MergeBase::Own } else { base };
         let late = sides.late_in_bucket();
         let own =
             MergeSide { entries: &sides.own_entries, late: &late.own, recalled: &Spent::Nothing };

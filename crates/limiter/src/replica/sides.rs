@@ -76,13 +76,16 @@ impl<'a> BucketSides<'a> {
             their_entries.to_mut().clear();
         }
 
-        let remembers = has_their_memory || !remembered.is_empty() || !own_remembered.is_empty();
-        // The peer has left out its expired rows by the same rule. But its quota may count a window that
-        // has no place here, and its row then needs this node's copy.
-        let has_copy = |row: &TailRow| rows.theirs.iter().any(|it| it.sum_key() == row.sum_key());
-        let is_other = |row: &TailRow| parameters.is_other_counter(row.when, now);
+        // The rows of another counter begin remembered usage, so its resets must apply too.
+        let is_other =
+            |row: &TailRow| !row.is_reset() && parameters.is_other_counter(row.when, now);
+        let remembers = has_their_memory
+            || !remembered.is_empty()
+            || !own_remembered.is_empty()
+            || rows.theirs.iter().any(is_other);
+        // The peer has left out its expired rows by the same rule.
         let mut own_rows = rows.own.to_vec();
-        own_rows.retain(|row| remembers || counts(bucket, row) || (is_other(row) && has_copy(row)));
+        own_rows.retain(|row| remembers || counts(bucket, row));
         let mut late = Sides {
             own: late_rows(&own_rows, rows.theirs, &run.chunk.vector),
             theirs: late_rows(rows.theirs, &own_rows, run.own_vector),

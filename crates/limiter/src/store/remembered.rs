@@ -150,6 +150,15 @@ impl LockedShard<'_> {
         })
     }
 
+    /// Lets the bucket `id` remember `usage`, unless it has some that follows it already.
+    pub(crate) fn begin_remembered(&mut self, id: BucketId, usage: RememberedUsage) {
+        if !self.counts_beside(id) {
+            self.change_remembered(id, None, |it, _, parameters, now| {
+                it.offer(Some(usage), parameters, now)
+            });
+        }
+    }
+
     /// Applies [`Remembered::receive`] to what the bucket `id` remembers.
     #[inline(always)]
     pub(crate) fn receive_remembered(&mut self, id: BucketId, when: When, units: i64) {

@@ -46,27 +46,27 @@ fn a_check_during_the_first_handover_causes_no_fork() {
 /// In each, an old folder or a peer's copy brought back usage that a grant or reset had returned.
 #[test]
 fn a_return_holds_while_quotas_change() {
-    let with_a_small_quota = [2_000_325, 2_001_368, 2_001_548, 2_002_075];
-    let with_a_short_one = [2_001_029, 2_002_216, 2_007_098, 3_010_083, 3_010_359, 3_021_847];
+    let with_a_small_quota = [2_000_325, 2_001_368, 2_001_548, 2_002_075, 3_051_130];
+    let with_a_short_one = [2_001_029, 2_002_216, 2_007_098, 3_010_083, 3_010_359, 3_070_165];
     let while_files_differ = [2_002_790, 2_003_396, 2_004_521, 3_021_752, 3_022_057];
     assert_each(&[&with_a_small_quota[..], &with_a_short_one, &while_files_differ].concat());
 }
 
 #[test]
-fn a_reset_cancels_no_later_usage() {
-    assert_each(&[2_000_463, 2_004_042, 2_005_360, 2_007_980, 3_010_684]);
+fn a_reset_cancels_no_usage_that_its_node_lacked() {
+    assert_each(&[2_000_463, 2_004_042, 2_005_360, 2_007_980, 3_010_684, 3_050_000, 3_050_122]);
 }
 
 #[test]
-fn members_agree_after_a_reset_has_crossed_a_refund() {
-    assert_each(&[2_002_694]);
+fn a_reset_holds_at_every_member_when_it_crosses_other_changes() {
+    assert_each(&[2_002_694, 3_061_606, 3_071_415]);
 }
 
 /// A counter was about to end, copies of a debt displaced it, a pause outlasted the short window, a row
-/// counted twice, or many starts had delayed its end.
+/// counted twice, many starts had delayed its end, or a key's first unit crossed a reload.
 #[test]
 fn remembered_usage_counts_once() {
-    assert_each(&[2_001_243, 2_003_849, 3_032_686, 3_030_937, 3_042_168]);
+    assert_each(&[2_001_243, 2_003_849, 3_032_686, 3_030_937, 3_042_168, 3_070_355]);
 }
 
 fn assert_each(seeds: &[u64]) {
