@@ -210,9 +210,9 @@ impl RememberedUsage {
     }
 
     /// Whether a bucket with `parameters` can count all of these units. Their refill does not change that,
-    /// or a level would get a debt again that it has repaid. To a peer, the deepest debt looks like a cut one.
+    /// or a level would get a debt again that it has repaid.
     pub(super) fn fits(&self, parameters: &Parameters) -> bool {
-        self.refilling.saturating_add(self.fixed) < parameters.debit_max()
+        self.refilling.saturating_add(self.fixed) <= parameters.debit_max()
     }
 
     /// Returns as much of the usage as fits under `parameters`, if those *suit* it: they have its window,

@@ -105,9 +105,9 @@ impl<'a> BucketSides<'a> {
             own: rows_in_bucket(bucket, &late.own, &their_entries),
             theirs: rows_in_bucket(bucket, &late.theirs, &own_entries),
         });
+        // A member remembers what a change of the quota cuts, and the debt from deltas is cut much deeper.
         let has_room = |entries: &[SnapshotEntry]| {
-            let most = parameters.ticks(parameters.debit_max().saturating_sub(1));
-            !differs && i128::from(total_of(entries)) < most
+            !differs && i128::from(total_of(entries)) <= parameters.ticks(parameters.debit_max())
         };
         let is_uncut =
             Sides { own: has_room(&own_entries), theirs: has_all || has_room(&their_entries) };
