@@ -83,6 +83,8 @@ struct SummedSide<'a> {
     /// Its late rows, added up by time. A level has one sum, in which returns offset usage, and
     /// which is at most its total.
     late: TimedTicks,
+    /// If it has a late reset, the late rows that followed it. That reset must not offset them.
+    after_reset: Option<TimedTicks>,
     /// Whether it is a level that has refilled some of its late usage.
     has_refilled: bool,
 }
@@ -187,8 +189,12 @@ impl UsageMath<'_> {
         let total = self.plus(Spent::Nothing, &usage_in(entries));
         let total = total.larger(recalled.clone(), self.parameters, self.now);
         let refilled = self.refilled_returns(late);
-        let mut late: TimedTicks =
-            late.iter().map(|row| (row.when, self.parameters.signed_ticks(row.units))).collect();
+        let timed = |row: &TailRow| (row.when, self.parameters.signed_ticks(row.units));
+        let reset_ns = late.iter().filter(|row| row.is_reset()).map(|row| row.at_ns).max();
+        let after_reset = reset_ns.map(|ns| {
+            late.iter().filter(|row| !row.is_reset() && row.at_ns > ns).map(timed).collect()
+        });
+        let mut late: TimedTicks = late.iter().map(timed).collect();
         late.sort_unstable_by_key(|(when, _)| *when);
         late.dedup_by(|next, sum| {
             let is_same = next.0 == sum.0 || self.parameters.level().is_some();
@@ -204,7 +210,7 @@ impl UsageMath<'_> {
         }
         late.retain(|(_, ticks)| *ticks != 0);
         late.iter_mut().for_each(|(_, ticks)| *ticks = saturated(*ticks).into());
-        SummedSide { entries, total, late, has_refilled }
+        SummedSide { entries, total, late, after_reset, has_refilled }
     }
 
     /// The whole units, in ticks, that `late` rows have returned to a level, and that the other
@@ -236,7 +242,7 @@ impl UsageMath<'_> {
 
     /// The usage of `side` that the other side has not seen.
     fn late_usage(self, side: &SummedSide<'_>) -> Spent {
-        let late = self.plus(Spent::Nothing, &side.late);
+        let late = self.plus(Spent::Nothing, side.after_reset.as_ref().unwrap_or(&side.late));
         if self.missing(&late) > self.missing(&side.total) { side.total.clone() } else { late }
     }
 

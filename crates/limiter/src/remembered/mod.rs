@@ -39,6 +39,12 @@ impl Remembered {
         self.iter().any(|it| it.name().is_none())
     }
 
+    /// The most units in a usage to which those of the time `when` would add.
+    pub(crate) fn units_in(&self, when: When, now_ns: u64) -> u64 {
+        let counting = self.iter().filter(|it| it.name().is_none_or(|name| name == when));
+        counting.map(|it| it.units(now_ns)).max().unwrap_or(0)
+    }
+
     /// The time until all of it is forgotten.
     pub(crate) fn life_ns(&self, now_ns: u64) -> u64 {
         self.0.first().map_or(0, |it| it.life_ns(now_ns))

@@ -21,6 +21,7 @@ use super::handle::Replica;
 use super::history::push_row;
 use crate::bucket::{Parameters, ReplicatedBucket, Sides, saturated};
 use crate::model::{BucketId, SnapshotEntry, TailRow, When, reset_origin};
+use crate::remembered::Remembered;
 
 /// A row travels with its age, so the times of its copies differ by their transit, and at most by this.
 const COPY_NS: u64 = 1_000_000_000;
@@ -73,6 +74,9 @@ impl Replica<'_> {
     }
 }
 
+/// All that one side counts: in its bucket, and beside it.
+pub(super) type SideUsage<'a> = (&'a [SnapshotEntry], &'a Remembered);
+
 /// Returns the resets among the `rows` of each side that the other side lacks.
 ///
 /// `late` are the batches that it lacks. `usage` is all that each side counts, if that is known.
@@ -80,14 +84,14 @@ pub(super) fn late_resets(
     now_ns: u64,
     rows: Sides<&[TailRow]>,
     late: &Sides<Vec<TailRow>>,
-    usage: Option<(&Parameters, Sides<&[SnapshotEntry]>)>,
+    usage: Option<(&Parameters, Sides<SideUsage<'_>>)>,
 ) -> Sides<Vec<TailRow>> {
     let own = Forgiven::of(rows.own.iter().copied(), now_ns);
     let theirs = Forgiven::of(rows.theirs.iter().copied(), now_ns);
     let mut unions = Vec::new();
     for (&counter, own_last) in &own.0 {
         let Some(their_last) = theirs.0.get(&counter) else { continue };
-        let Some((parameters, entries)) = usage else { break };
+        let Some((parameters, usage)) = usage else { break };
         // A reset travels with the usage that it cancels, so a side that has the other's lacks none of that.
         // Two resets can look like one, but then have late usage before them.
         let is_common = has_reset(rows.theirs, own_last) || has_reset(rows.own, their_last);
@@ -96,8 +100,8 @@ pub(super) fn late_resets(
         if is_common && !precedes(&late.own, own_last) && !precedes(&late.theirs, their_last) {
             continue;
         }
-        let own_unseen = forgiven_late(counter, &late.own, entries.own, parameters);
-        let their_unseen = forgiven_late(counter, &late.theirs, entries.theirs, parameters);
+        let own_unseen = forgiven_late(counter, &late.own, usage.own, parameters, now_ns);
+        let their_unseen = forgiven_late(counter, &late.theirs, usage.theirs, parameters, now_ns);
         let with_own = continued(own_last, own_unseen, their_last);
         let with_theirs = continued(their_last, their_unseen, own_last);
         unions.extend(with_own.into_iter().chain(with_theirs).max_by_key(|row| row.position));
@@ -117,12 +121,13 @@ fn has_reset(rows: &[TailRow], reset: &TailRow) -> bool {
     rows.iter().any(|row| row.is_reset() && is_copy(row))
 }
 
-/// The `late` units of a `counter` that their side has forgiven, since its `entries` lack them.
+/// The `late` units of a `counter` that their side has forgiven, since its usage lacks them.
 fn forgiven_late(
     counter: When,
     late: &[TailRow],
-    entries: &[SnapshotEntry],
+    (entries, remembered): SideUsage<'_>,
     parameters: &Parameters,
+    now_ns: u64,
 ) -> u64 {
     let late = late.iter().filter(|row| counter_of(row.when) == counter);
     let late_ticks: i128 =
@@ -130,6 +135,7 @@ fn forgiven_late(
     let entries = entries.iter().filter(|entry| counter_of(entry.when) == counter);
     let used_ticks: i128 =
         entries.map(|it| i128::from(it.missing) + i128::from(it.unreplicated)).sum();
+    let used_ticks = used_ticks.max(parameters.ticks(remembered.units_in(counter, now_ns)));
     saturated(parameters.units(late_ticks.saturating_sub(used_ticks).max(0))).unsigned_abs()
 }
 

@@ -92,10 +92,13 @@ impl<'a> BucketSides<'a> {
         };
         let mut own_entries = Vec::new();
         bucket.read_published(&mut own_entries);
-        // The entries lack what a side only remembers.
-        let entries = Sides { own: &own_entries[..], theirs: &their_entries[..] };
-        let resets =
-            late_resets(now.ns, rows, &late, (!remembers).then_some((parameters, entries)));
+        // What this node's quota has recalled is in neither form, so that side's usage is unknown.
+        let usage = Sides {
+            own: (&own_entries[..], &own_remembered),
+            theirs: (&their_entries[..], &remembered),
+        };
+        let usage = their_recalled.is_nothing().then_some((parameters, usage));
+        let resets = late_resets(now.ns, rows, &late, usage);
         // A reset outlasts the usage that it cancels, and must then cancel no other.
         let applies = |row: &&TailRow| remembers || counts(bucket, row);
         late.own.extend(resets.own.iter().filter(applies));

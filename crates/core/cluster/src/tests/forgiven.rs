@@ -1,6 +1,6 @@
 //! A reset stays done, counts once, and cancels only the usage that its node knew of.
 
-use limiter::{Limit, Operation, Quota, Request, Window};
+use limiter::{Limit, Op, Operation, Quota, Request, Window};
 
 use super::fleet::Fleet;
 use super::network::{Network, config};
@@ -39,6 +39,20 @@ fn resets_on_both_sides_also_cancel_what_only_each_side_knew() {
             fleet.spend("c", 7);
             fleet.assert_used(27);
         }
+    }
+}
+
+#[test]
+fn a_refund_beyond_a_cut_cancels_no_usage_that_follows_a_reset() {
+    for mut fleet in cut_after_60() {
+        assert_eq!(fleet.net.reset("a", b"alice"), 60);
+        fleet.net.run(SECOND);
+        fleet.spend("b", 40);
+        let refund = Request::check(b"", b"alice").with_op(Op::Refund).with_cost(50);
+        let now_ns = fleet.net.now_ns;
+        fleet.net.node("c").limiter.decide(now_ns, &refund).unwrap();
+        fleet.net.run(SECOND);
+        fleet.assert_used(40);
     }
 }
 

@@ -171,6 +171,25 @@ fn a_reset_and_the_usage_of_both_sides_outlast_a_partition() {
 }
 
 #[test]
+fn resets_on_both_sides_hold_if_the_quota_shortens_before_they_meet() {
+    for (by_a, by_c) in [(0, 0), (7, 5)] {
+        for mut fleet in fleets() {
+            fleet.isolate_c();
+            for (name, before, after) in [("a", 20, by_a), ("c", 12, by_c)] {
+                fleet.net.spend_all(name, before);
+                fleet.net.run(SECOND);
+                fleet.net.reset(name, b"alice");
+                fleet.net.run(SECOND);
+                fleet.net.spend_all(name, after);
+            }
+            fleet.net.run(SECOND);
+            fleet.shorten();
+            fleet.assert_left(300 - (by_a + by_c) as u64);
+        }
+    }
+}
+
+#[test]
 fn a_reset_reaches_a_crashed_member_from_the_storage_of_the_others() {
     for mut fleet in fleets() {
         fleet.shorten();
