@@ -218,10 +218,12 @@ fn rows_in_bucket(
     if bucket.parameters.level().is_some() {
         return rows.iter().map(|row| TailRow { at_ns: bucket.now.ns, ..*row }).collect();
     }
+    let is_sliding = bucket.parameters.window().is_some() && !bucket.parameters.is_fixed();
+    let much_longer_ns = bucket.parameters.lifetime_ns().saturating_mul(2);
     let mut counted = Vec::new();
     for row in rows {
-        if row.is_reset() && is_much_longer(row.when, bucket.parameters) {
-            // That window has all of the short ones in it.
+        if is_sliding && row.is_live_reset(row.at_ns.saturating_add(much_longer_ns)) {
+            // It has forgiven the usage of a longer quota, which all these windows are a part of.
             counted.extend(entries.iter().map(|entry| TailRow { when: entry.when, ..*row }));
         } else if counts(bucket, row) {
             counted.push(*row);

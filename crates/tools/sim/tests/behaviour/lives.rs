@@ -47,7 +47,8 @@ fn a_check_during_the_first_handover_causes_no_fork() {
 #[test]
 fn a_return_holds_while_quotas_change() {
     let with_a_small_quota = [2_000_325, 2_001_368, 2_001_548, 2_002_075, 3_051_130];
-    let with_a_short_one = [2_001_029, 2_002_216, 2_007_098, 3_010_083, 3_010_359, 3_070_165];
+    let with_a_short_one =
+        [2_001_029, 2_002_216, 2_007_098, 3_010_083, 3_010_359, 3_070_165, 3_100_558];
     let while_files_differ = [2_002_790, 2_003_396, 2_004_521, 3_021_752, 3_022_057];
     assert_each(&[&with_a_small_quota[..], &with_a_short_one, &while_files_differ].concat());
 }
