@@ -32,12 +32,14 @@ const IDLE_NS_MAX: u64 = 3_600 * SECOND;
 
 #[derive(Debug)]
 pub(crate) struct TailRetention {
-    /// A process retains from its start, and whenever it [must](must_retain).
+    /// A process retains from its start, and whenever it [must](Self::must_retain).
     retain_until_ns: u64,
     /// When the process started, until [`Self::end_first_retention`] has decided.
     started_ns: Option<u64>,
     /// The most members that it has counted in this retention. Fewer may be one side of a split.
     size_max: usize,
+    /// The most members of late, and when it last counted so many. Those that have left may be back.
+    recent_size: (usize, u64),
     report_at_ns: u64,
     report_at_deltas: u64,
     /// Whether usage bypasses the history, because this node has no peer and does not retain.
@@ -53,6 +55,7 @@ impl TailRetention {
             retain_until_ns: longest_retention_end_ns(cx),
             started_ns: Some(cx.now_ns),
             size_max: 0,
+            recent_size: (0, cx.now_ns),
             report_at_ns: cx.now_ns,
             report_at_deltas: 0,
             is_unrecorded: false,
@@ -90,6 +93,7 @@ impl TailRetention {
     /// Forgets the members that were only further addresses of others.
     pub(crate) fn correct_size(&mut self, members: &Membership) {
         self.size_max = members.expected().correct(self.size_max);
+        self.recent_size.0 = members.expected().correct(self.recent_size.0);
     }
 
     /// Follows a change of the membership. Call this before any report or removal of members.
@@ -102,7 +106,11 @@ impl TailRetention {
         // Members that went before this retention began are no other side.
         let former_size = if cx.now_ns < self.retain_until_ns { self.size_max } else { 0 };
         self.size_max = former_size.max(members.size());
-        if must_retain(cx, members, replication) {
+        let (recent_size, counted_ns) = self.recent_size;
+        if members.size() >= recent_size || cx.elapsed_ns(counted_ns) >= SHORT_RETENTION_NS {
+            self.recent_size = (members.size(), cx.now_ns);
+        }
+        if self.must_retain(cx, members, replication) {
             self.retain_until_ns = longest_retention_end_ns(cx);
         }
         let is_unrecorded = members.peers().next().is_none() && cx.now_ns >= self.retain_until_ns;
@@ -143,7 +151,7 @@ impl TailRetention {
             self.note_unrecorded(cx, replication);
         }
         replication.vectors.review_links(cx, members);
-        if !must_retain(cx, members, replication) {
+        if !self.must_retain(cx, members, replication) {
             let retention_of = |peer| replication.vectors.retain_until_ns(peer);
             self.retain_until_ns =
                 members.reachable().iter().map(retention_of).fold(self.retain_until_ns, u64::min);
@@ -169,6 +177,23 @@ impl TailRetention {
         true
     }
 
+    /// Whether another group may forget this one, and drop its tails. That can happen to an isolated
+    /// group, and to any other that is no majority of the recent members: each side may count others, and
+    /// believe that it has won. It can also happen across a single broken link, because each end counts
+    /// their common peers for its own side.
+    fn must_retain(
+        &self,
+        cx: &NodeContext,
+        members: &Membership,
+        replication: &Replication,
+    ) -> bool {
+        let lasts = |since_ns| cx.elapsed_ns(since_ns) >= cx.config.forget_after_ns / 2;
+        let may_have_lost = !members.reaches_all() && members.reached() * 2 <= self.recent_size.0;
+        members.is_isolated()
+            || (may_have_lost && lasts(members.changed_ns()))
+            || replication.vectors.indirect_since_ns().any(lasts)
+    }
+
     fn shorten(&mut self, cx: &NodeContext) {
         self.retain_until_ns = self.retain_until_ns.min(cx.now_ns + SHORT_RETENTION_NS);
     }
@@ -190,17 +215,6 @@ impl TailRetention {
 fn longest_retention_end_ns(cx: &NodeContext) -> u64 {
     let lasts_ns = cx.limiter.replica().lifetime_ns().max(SHORT_RETENTION_NS);
     cx.now_ns.saturating_add(lasts_ns.min(cx.config.keep_for_ns))
-}
-
-/// Whether another group may forget this one, and drop its tails. That can happen to an isolated
-/// group, and in an even split too: if the tie-breaking member joined recently, both halves may
-/// believe that they won. It can also happen across a single broken link, because each end counts
-/// their common peers for its own side.
-fn must_retain(cx: &NodeContext, members: &Membership, replication: &Replication) -> bool {
-    let lasts = |since_ns| cx.elapsed_ns(since_ns) >= cx.config.forget_after_ns / 2;
-    members.is_isolated()
-        || (members.reached() * 2 == members.size() && lasts(members.changed_ns()))
-        || replication.vectors.indirect_since_ns().any(lasts)
 }
 
 /// Drops the segments that all members have seen. The last one of a crashed process stays until its
