@@ -8,6 +8,7 @@ use super::hot::HotState;
 use super::merge::UsageMath;
 use super::parameters::{Allowance, Parameters};
 use super::spent::Spent;
+use super::ticks::saturated;
 use super::unreplicated::Unreplicated;
 use crate::algorithm::{Algorithm, Now};
 use crate::model::When;
@@ -107,12 +108,18 @@ impl BucketUsage {
         group: Option<&GroupView>,
         now: Now,
     ) {
+        let before = to.convert_ticks(from, self.spent.missing(from, now).into());
         self.spent.convert(from, to, group.map(|group| group.size), now);
         if let Some(hot) = &mut self.hot {
             hot.convert(from, to);
         }
         if let Some(unreplicated) = &mut self.unreplicated {
             unreplicated.convert(from, to, now);
+            // A return must not cancel again the units that the new quota has just cut off.
+            if unreplicated.ticks < 0 && to.level().is_some() {
+                let cut = before - i128::from(self.spent.missing(to, now));
+                unreplicated.ticks = saturated(i128::from(unreplicated.ticks) + cut).min(0);
+            }
         }
     }
 

@@ -147,6 +147,15 @@ impl History {
         rows.flat_map(move |row| self.unpack(part, std::slice::from_ref(row)))
     }
 
+    /// Returns the reset rows of `part`, sorted by their buckets' hashes.
+    pub(crate) fn resets_in(&self, part: u16) -> Vec<TailRow> {
+        let rows = self.parts[usize::from(part)].rows().iter();
+        let rows = rows.map(|row| row.unpack(self.origins.id(row.origin)));
+        let mut resets: Vec<_> = rows.filter(TailRow::is_reset).collect();
+        resets.sort_unstable_by_key(|row| row.bucket.hash);
+        resets
+    }
+
     fn unpack(&self, part: u16, rows: &[PackedRow]) -> impl Iterator<Item = TailRow> {
         debug_assert!(self.recent.is_empty(), "a reader calls `with_rows`");
         let kept =

@@ -139,6 +139,11 @@ impl TailRow {
         reset_lifetime_ns(self.origin).is_some_and(|ns| now_ns.saturating_sub(self.at_ns) < ns)
     }
 
+    /// Whether it is the reset of a quota that lasts much longer than `lifetime_ns`.
+    pub(crate) fn is_longer_reset(&self, lifetime_ns: u64) -> bool {
+        self.is_live_reset(self.at_ns.saturating_add(lifetime_ns.saturating_mul(2)))
+    }
+
     /// Converts between the [`crate::internals::Rule::id`] of its limit and the saved one. They differ
     /// for a reset, so that release 0.8.0 skips it after a rollback, and does not apply it in each merge.
     pub fn saved_rule(&self, rule: u64) -> u64 {

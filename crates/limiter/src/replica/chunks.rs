@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::handle::Replica;
+use super::resets::is_kept_by_reset;
 use crate::bucket::ReplicatedBucket;
 use crate::history::sum_rows;
 use crate::model::{
@@ -146,9 +147,10 @@ impl Replica<'_> {
             // The receiver also needs the rows that it has seen, to tell what its own add to them.
             let is_sent = |row: &&TailRow| row.is_reset() || counts(bucket, row);
             chunk.rows.extend(rows.iter().filter(is_sent));
-            if remembers {
-                chunk.remembered_rows.extend(rows.iter().filter(|row| !is_sent(row)));
-            }
+            let lifetime_ns = bucket.parameters.lifetime_ns();
+            let is_kept =
+                |row: &&TailRow| remembers || is_kept_by_reset(rows, lifetime_ns, row.at_ns);
+            chunk.remembered_rows.extend(rows.iter().filter(|row| !is_sent(row) && is_kept(row)));
         });
         // A full bucket of the per-request limit has no parameters, but its reset must travel.
         let has_parameters = read.is_some();

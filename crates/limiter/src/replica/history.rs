@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::chunks::of_bucket;
 use super::handle::Replica;
+use super::resets::is_kept_by_reset;
 use crate::history::{History, RecentBatch};
 use crate::model::{
     BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PackedUsage, PartSet,
@@ -173,8 +175,11 @@ fn expire(plan: &PinnedPlan<'_>, history: &mut History, now_ns: u64, part: u16) 
     };
     // A bucket of the per-request limit loses its parameters when it is full.
     let fallback_ns = |id: BucketId| plan.rule(id.rule_number).map_or(0, |_| HORIZON_NS_MIN / 24);
+    let resets = history.resets_in(part);
     history.expire(part, |id, origin, at_ns| {
         let lasts_ns = reset_lifetime_ns(origin).or_else(|| lifetime_ns(id));
-        now_ns.saturating_sub(at_ns) < lasts_ns.unwrap_or_else(|| fallback_ns(id))
+        let lasts_ns = lasts_ns.unwrap_or_else(|| fallback_ns(id));
+        now_ns.saturating_sub(at_ns) < lasts_ns
+            || is_kept_by_reset(of_bucket(&resets, id, |row| row.bucket), lasts_ns, at_ns)
     });
 }

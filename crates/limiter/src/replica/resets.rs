@@ -74,6 +74,16 @@ impl Replica<'_> {
     }
 }
 
+/// Whether one of the `resets` of a bucket with `lifetime_ns` keeps its row of the time `at_ns`. A reset
+/// leaves nothing to remember, but a peer with its longer quota needs the rows that led up to it.
+pub(super) fn is_kept_by_reset<'r>(
+    resets: impl IntoIterator<Item = &'r TailRow>,
+    lifetime_ns: u64,
+    at_ns: u64,
+) -> bool {
+    resets.into_iter().any(|it| at_ns <= it.at_ns && it.is_longer_reset(lifetime_ns))
+}
+
 /// All that one side counts: in its bucket, and beside it.
 pub(super) type SideUsage<'a> = (&'a [SnapshotEntry], &'a Remembered);
 

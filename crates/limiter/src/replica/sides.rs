@@ -108,10 +108,7 @@ impl<'a> BucketSides<'a> {
             own: rows_in_bucket(bucket, &late.own, &their_entries),
             theirs: rows_in_bucket(bucket, &late.theirs, &own_entries),
         });
-        // A member remembers what a change of the quota cuts, and the debt from deltas is cut much deeper.
-        let has_room = |entries: &[SnapshotEntry]| {
-            !differs && i128::from(total_of(entries)) <= parameters.ticks(parameters.debit_max())
-        };
+        let has_room = |entries: &[SnapshotEntry]| !differs && is_never_cut(bucket, entries);
         let is_uncut =
             Sides { own: has_room(&own_entries), theirs: has_all || has_room(&their_entries) };
         Self {
@@ -171,6 +168,13 @@ fn total_of(entries: &[SnapshotEntry]) -> i64 {
     each.fold(0, i64::saturating_add)
 }
 
+/// Whether the bound on the debt of `bucket` cannot have produced these `entries`. Only a log has more,
+/// since it keeps the units of a larger quota.
+fn is_never_cut(bucket: &ReplicatedBucket<'_>, entries: &[SnapshotEntry]) -> bool {
+    let (parameters, total) = (bucket.parameters, i128::from(total_of(entries)));
+    total <= parameters.ticks(parameters.debit_max()) || total > bucket.missing_max().into()
+}
+
 /// Whether `when` is a sliding window that is much longer than that of `parameters`.
 fn is_much_longer(when: When, parameters: &Parameters) -> bool {
     let When::Window { length_ms, .. } = when else { return false };
@@ -219,10 +223,9 @@ fn rows_in_bucket(
         return rows.iter().map(|row| TailRow { at_ns: bucket.now.ns, ..*row }).collect();
     }
     let is_sliding = bucket.parameters.window().is_some() && !bucket.parameters.is_fixed();
-    let much_longer_ns = bucket.parameters.lifetime_ns().saturating_mul(2);
     let mut counted = Vec::new();
     for row in rows {
-        if is_sliding && row.is_live_reset(row.at_ns.saturating_add(much_longer_ns)) {
+        if is_sliding && row.is_longer_reset(bucket.parameters.lifetime_ns()) {
             // It has forgiven the usage of a longer quota, which all these windows are a part of.
             counted.extend(entries.iter().map(|entry| TailRow { when: entry.when, ..*row }));
         } else if counts(bucket, row) {

@@ -243,7 +243,7 @@ impl ReplicatedBucket<'_> {
         if parameters.signed_ticks(units) < ticks { Charged::Clipped } else { Charged::Whole }
     }
 
-    pub(super) fn missing_max(&self) -> u64 {
+    pub(crate) fn missing_max(&self) -> u64 {
         self.parameters.missing_max(self.peers.group.size)
     }
 }

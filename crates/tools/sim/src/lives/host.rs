@@ -213,7 +213,7 @@ impl LifeDriver {
     }
 
     /// Takes one step of the journal, once the process is ready.
-    fn save(&mut self, node: usize) {
+    pub(super) fn save(&mut self, node: usize) {
         let (now_ns, clocks, sim_node) =
             (self.simulation.now_ns, self.clocks(node), &self.simulation.nodes[node]);
         let Some(process) = sim_node.process.as_ref().filter(|it| it.accepting) else { return };

@@ -53,6 +53,24 @@ fn a_return_holds_while_quotas_change() {
     assert_each(&[&with_a_small_quota[..], &with_a_short_one, &while_files_differ].concat());
 }
 
+/// The grant's row expired under the shorter quota, since the reset had left nothing to remember.
+#[test]
+fn a_grant_before_a_reset_holds_when_the_quota_gets_shorter() {
+    assert_each(&[3_110_169]);
+}
+
+/// A smaller quota cut the usage but not the reset beside it, or an old folder's usage outweighed a whole log.
+#[test]
+fn a_return_counts_once_under_a_smaller_quota() {
+    assert_each(&[4_000_869, 4_010_866]);
+}
+
+/// Members had left, and returned on the other side of a cut. Each side took itself for the majority.
+#[test]
+fn a_majority_of_a_cluster_that_has_just_shrunk_keeps_its_history() {
+    assert_each(&[4_000_535]);
+}
+
 #[test]
 fn a_reset_cancels_no_usage_that_its_node_lacked() {
     assert_each(&[2_000_463, 2_004_042, 2_005_360, 2_007_980, 3_010_684, 3_050_000, 3_050_122]);

@@ -66,9 +66,11 @@ pub(super) fn run(
         driver.run_round(|driver| clients.act(driver))?;
         clients.judge(&mut driver)?;
     }
-    let enlarged = Rc::new(clients.rollout.file.enlarged());
-    clients.rollout.begin(&mut driver, enlarged);
-    clients.judge(&mut driver)?;
+    clients.judge_enlarged(&mut driver)?;
+    if driver.rng.chance(250_000) {
+        clients.kill_a_busy_host(&mut driver)?;
+        clients.judge_enlarged(&mut driver)?;
+    }
     Ok(driver.finish())
 }
 
@@ -148,12 +150,49 @@ impl FeatureClients {
         }
     }
 
-    /// Ends the rollout and the calls, lets the cluster recover, and judges every key.
-    fn judge(&mut self, driver: &mut LifeDriver) -> Result<(), String> {
+    /// Rolls out an edit, and kills a host whose last journal step has met units that it has published since.
+    /// Chance alone would hardly bring these together.
+    fn kill_a_busy_host(&mut self, driver: &mut LifeDriver) -> Result<(), String> {
+        let edited = Rc::new(self.rollout.file.edited(&mut driver.rng));
+        self.rollout.begin(driver, edited);
+        self.finish_rollout(driver)?;
+        driver.recover(SPREAD_NS, |driver| self.follow(driver))?;
+        // While a member is missing, the others keep the rows that a merge could count twice.
+        let [node, absent] = [(); 2].map(|()| driver.rng.index(driver.hosts.len()));
+        if absent != node {
+            driver.cut_off(absent, 3 * SECOND);
+        }
+        for customer in &mut self.plans {
+            customer.act(&mut driver.client(node).ok_or("a host of a whole cluster is silent")?);
+        }
+        driver.save(node);
+        for _ in 0..driver.rng.between(10, 45) {
+            self.follow(driver);
+            driver.tick()?;
+        }
+        driver.kill(node);
+        driver.recover(SPREAD_NS, |driver| self.follow(driver))
+    }
+
+    /// Gives every key its largest quota, under which all usage shows, and judges it.
+    fn judge_enlarged(&mut self, driver: &mut LifeDriver) -> Result<(), String> {
+        let enlarged = Rc::new(self.rollout.file.enlarged());
+        self.rollout.begin(driver, enlarged);
+        self.judge(driver)
+    }
+
+    /// Runs until every host has got its file, and every call has ended.
+    fn finish_rollout(&mut self, driver: &mut LifeDriver) -> Result<(), String> {
         while !(self.rollout.is_done() && self.logins.iter().all(LoginCaller::is_idle)) {
             self.follow(driver);
             driver.tick()?;
         }
+        Ok(())
+    }
+
+    /// Ends the rollout and the calls, lets the cluster recover, and judges every key.
+    fn judge(&mut self, driver: &mut LifeDriver) -> Result<(), String> {
+        self.finish_rollout(driver)?;
         driver.recover(QUIET_NS, |driver| self.follow(driver))?;
         self.plans.iter_mut().for_each(|it| it.judge(driver));
         self.billed.iter_mut().for_each(|it| it.judge(driver));
