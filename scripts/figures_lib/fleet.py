@@ -27,7 +27,7 @@ BUSY_COMMANDS = [
 SIZING = "rlbench sync --duration 3s"
 # With the default keys, a fast machine would reach their limit before its ceiling.
 MANY_KEYS = "--keys 3000000"
-SAMPLED_FLOOD = "--batch 64 --keys 10000000 --capacity 1000000 --standalone"
+SAMPLED_FLOOD = "--batch 64 --keys 10000000 --capacity 1000000 --limits 3 --standalone"
 SIZING_COMMANDS = [
     f"{SIZING} --hosts 8,32,64 --checks 1000,5000",
     f"{SIZING} --hosts 64 --checks 1000 --limits 1,3",
@@ -71,7 +71,7 @@ SECTIONS = [
         thread, CPU is in % of one CPU, and packets are those of both directions. The
         third table has the most checks with which the member kept up. That is only a
         lower bound if the scripted peers fell behind first. In the last, the hosts
-        count a flood of ten million keys by sampling, and `standalone` is a node that
+        count a flood of ten million keys in all three limits by sampling, and `standalone` is a node that
         gets the checks of one host and shares nothing.
         [bench/README.md](../../bench/README.md#scripted-peers) has the method.""",
         SIZING_COMMANDS,

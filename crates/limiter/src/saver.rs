@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::algorithm::Now;
-use crate::bucket::{Parameters, PublishedUsage, Spent};
+use crate::bucket::{Parameters, PublishedUsage, Sampler, Spent};
 use crate::history::{History, SharedHistory};
 use crate::model::{
     BucketId, LoadCounts, LoadMode, PARTS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
@@ -12,7 +12,7 @@ use crate::model::{
 use crate::plan::Rule;
 use crate::remembered::REMEMBERED;
 use crate::repairs::BucketSet;
-use crate::replica::push_row;
+use crate::replica::{load_debt, push_row, save_debts};
 use crate::state::PinnedPlan;
 use crate::store::{Filling, LockedShard, OpenBucket, SavedPart};
 
@@ -28,11 +28,17 @@ const LOAD_MAX: usize = 256;
 pub struct Saver<'l> {
     plan: PinnedPlan<'l>,
     history: &'l SharedHistory,
+    /// Only a member has one.
+    sampler: Option<&'l Sampler>,
 }
 
 impl<'l> Saver<'l> {
-    pub(crate) fn new(plan: PinnedPlan<'l>, history: &'l SharedHistory) -> Self {
-        Self { plan, history }
+    pub(crate) fn new(
+        plan: PinnedPlan<'l>,
+        history: &'l SharedHistory,
+        sampler: Option<&'l Sampler>,
+    ) -> Self {
+        Self { plan, history, sampler }
     }
 
     /// Starts tracking changes for [`Self::save_changes`]. With `is_new`, every bucket counts as
@@ -55,6 +61,9 @@ impl<'l> Saver<'l> {
         (from, max): (StorePart, usize),
         out: &mut Vec<SavedBucket>,
     ) -> Option<StorePart> {
+        if let (SaveScope::All, StorePart::START, Some(sampler)) = (scope, from, self.sampler) {
+            save_debts(&self.plan, sampler, out);
+        }
         self.plan.scan(now_ns, (from, max), out, |shard, out| {
             let first = out.len();
             shard.save_changes(scope, out);
@@ -115,7 +124,10 @@ impl<'l> Saver<'l> {
             shard.filling = if mode == LoadMode::Replace { Filling::Load } else { Filling::Whole };
             // The shard may have seen a later time than the caller.
             let age_ns = age_ns.saturating_add(shard.now.ns - now_ns);
-            run.iter().for_each(|saved| load.add(&mut shard, saved, age_ns));
+            let is_debt = |saved| self.sampler.is_some_and(|it| load_debt(plan, it, saved));
+            for saved in run.iter().filter(|saved| !is_debt(saved)) {
+                load.add(&mut shard, saved, age_ns);
+            }
             load.counts.dropped += shard.shed;
         }
         load.counts

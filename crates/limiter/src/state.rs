@@ -15,7 +15,7 @@ use crate::ledger::Ledger;
 use crate::model::{BucketId, Freshness, Request, StorePart, View, WhenFull, Witness, part_of};
 use crate::plan::{
     ActivePlan, Bans, BucketHasher, CustomerTable, ListedBy, Listing, Names, OpaqueAddress, Plan,
-    ReplaceError, Replaced,
+    ReplaceError, Replaced, Rule,
 };
 use crate::reactions::Reactions;
 use crate::store::{LockedShard, Store, StoreBounds};
@@ -181,6 +181,12 @@ impl LimiterState {
         let (new, replaced) = old.next(plan, &self.names, &self.hasher)?;
         self.denials.handle_reload(now_ns, &old, &new);
         if let Some(sync) = &self.sync {
+            let is_ended =
+                |rule: &&Rule| !new.rule(rule.rule_number).is_some_and(Rule::can_be_sampled);
+            old.rules()
+                .iter()
+                .filter(is_ended)
+                .for_each(|rule| sync.sampler.forget(rule.rule_number));
             let kept = old.rules().iter().filter_map(|old| Some((old, new.rule(old.rule_number)?)));
             let kept = kept.flat_map(|(old, new)| {
                 // In another table, any customer may have come from the largest plan.

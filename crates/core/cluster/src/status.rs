@@ -154,9 +154,9 @@ pub struct Status {
     /// sync interval. The usage of light keys reaches the peers that much later.
     pub behind_ms: u64,
     /// Whether a sync round of this node or of a peer is far behind. The node then has longer
-    /// timeouts, and `when_late` admits without a wait.
+    /// timeouts.
     pub is_saturated: bool,
-    /// The most units that one sample of a flood spends. With 1, every check counts exactly.
+    /// The most checks that one sample of a flood stands for. With 1, every check counts exactly.
     pub sampling_weight: u64,
     /// Whether keys may be in debt for their samples. That outlasts the sampling.
     pub tolerates_debt: bool,

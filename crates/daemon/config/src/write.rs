@@ -23,14 +23,15 @@ use crate::table::selector::key_fields;
 /// The limits, overrides, lists and the `unmatched` policy of `plan`, as TOML. Each quota is
 /// complete, and already divided by the cluster's `share`. Further tables may follow the text.
 ///
-/// Billing days and a written `deny_in_overrides` are part of the fingerprint, and valid only with a table.
+/// Billing days, a quota for unlisted keys and a written `deny_in_overrides` are part of the fingerprint, and need a table.
 /// A limit with one of them therefore names `customers.csv`, whatever its real file is. Likewise,
 /// `missing` and `absent` can need a source of the key, which is then `gateway`. A plan has no `status`.
 pub fn write_limits(plan: &Plan) -> String {
     write_limits_with_plans(plan, |rule| {
         let limit = &plan.limits()[rule.at().limit];
-        let needs_table =
-            limit.written_deny_in_overrides() == Some(true) || has_billing_day(rule.quota());
+        let needs_table = limit.written_deny_in_overrides() == Some(true)
+            || has_billing_day(rule.quota())
+            || limit.unlisted_quota() != limit.quota();
         needs_table.then(|| ("customers.csv".into(), Vec::new()))
     })
 }
@@ -56,8 +57,12 @@ pub fn write_limits_with_plans<'p>(
     for rule in plan.rules().iter().filter(|rule| !rule.is_carried()) {
         let limit = &plan.limits()[rule.at().limit];
         let Some(index) = rule.at().override_index else {
-            toml.limit(limit, rule);
             let table = table_of(rule);
+            toml.limit(
+                limit,
+                rule,
+                if table.is_some() { limit.unlisted_quota() } else { limit.quota() },
+            );
             let plans = table.as_ref().map_or(&[][..], |(_, plans)| plans);
             toml.leeway(limit, plans, fitting.is_some());
             if let Some((file, plans)) = table {
@@ -81,7 +86,7 @@ pub(crate) fn settings_of(plan: &Plan, rule: &Rule) -> BTreeMap<String, String> 
     if let Some(index) = rule.at().override_index {
         toml.exception(limit, index, rule);
     } else {
-        toml.limit(limit, rule);
+        toml.limit(limit, rule, limit.quota());
         toml.value("evict", rule.evicts());
         toml.value("deny_in_overrides", limit.denies_in_overrides());
     }
@@ -96,16 +101,18 @@ struct Toml(String);
 
 impl Toml {
     #[deny(clippy::wildcard_enum_match_arm)]
-    fn limit(&mut self, limit: &Limit, rule: &Rule) {
+    fn limit(&mut self, limit: &Limit, rule: &Rule, quota: &Quota) {
         let default = Limit::new("", Quota::Deny);
         self.table("[[limit]]");
         self.text("name", limit.name());
         self.selector(limit.selector());
         self.text_if(limit.key() != default.key(), "key", limit.key());
         self.text_if(limit.unit() != DEFAULT_UNIT, "unit", limit.unit());
-        self.quota(limit.quota());
+        self.quota(quota);
         rule.counted_event().into_iter().for_each(|event| self.count(event));
-        self.text_if(limit.missing() == Missing::Deny, "missing", "deny");
+        let (denies, denies_strangers) =
+            (limit.missing() == Missing::Deny, *quota == Quota::Deny && quota != limit.quota());
+        self.text_if(denies != denies_strangers, "missing", if denies { "deny" } else { "skip" });
         self.text_if(rule.on_expiry() == OnExpiry::Return, "on_expiry", "return");
         if rule.is_exact() {
             self.value("exact", true);
@@ -200,7 +207,11 @@ impl Toml {
         if let Some(denies) = limit.written_deny_in_overrides() {
             self.value("deny_in_overrides", denies);
         }
-        for CustomerPlan { name, quota, .. } in plans {
+        // A limit for only its customers counts like its first plan that does.
+        let first = plans.iter().map(|it| &it.quota).find(|it| it.algorithm().is_some());
+        let is_needed = limit.unlisted_quota() != limit.quota() && first != Some(limit.quota());
+        let example = is_needed.then(|| CustomerPlan::new(Some("~".into()), limit.quota().clone()));
+        for CustomerPlan { name, quota, .. } in example.iter().chain(plans.iter().copied()) {
             self.table("[[limit.plan]]");
             name.iter().for_each(|name| self.text("name", name));
             self.quota(quota);
@@ -332,7 +343,7 @@ impl Toml {
 }
 
 fn needs_key_source(limit: &Limit) -> bool {
-    limit.missing() == Missing::Deny
+    (limit.missing() == Missing::Deny || limit.unlisted_quota() != limit.quota())
         && key_fields(limit.key()).all(|it| matches!(it, "key" | "endpoint"))
 }
 

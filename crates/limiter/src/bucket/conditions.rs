@@ -26,8 +26,7 @@ pub struct Conditions {
     /// The peers are behind with this node's deltas. New keys then wait for the sync round, unless
     /// a deferred check needs their flush, and limits with an overdraft can do without hot buckets.
     pub is_congested: bool,
-    /// A sync round is far behind, here or at a peer. Limits with `when_late` then coordinate only for
-    /// scarce units.
+    /// A sync round is far behind, here or at a peer.
     pub is_saturated: bool,
     /// After this time the sync thread counts as stalled, and the node decides as if it reached no
     /// peer.
@@ -80,7 +79,6 @@ pub struct SharedConditions {
     smoothed_ns: AtomicU64,
     skipped_peers: AtomicUsize,
     is_congested: AtomicBool,
-    is_saturated: AtomicBool,
     alive_until_ns: AtomicU64,
     linked_until_ns: AtomicU64,
     may_be_isolated: AtomicBool,
@@ -109,7 +107,6 @@ impl SharedConditions {
         self.smoothed_ns.store(new.round_trip.smoothed_ns, Ordering::Relaxed);
         self.skipped_peers.store(new.skipped_peers, Ordering::Relaxed);
         self.is_congested.store(new.is_congested, Ordering::Relaxed);
-        self.is_saturated.store(new.is_saturated, Ordering::Relaxed);
         self.alive_until_ns.store(new.alive_until_ns, Ordering::Release);
         self.linked_until_ns.store(new.linked_until_ns, Ordering::Relaxed);
         self.may_be_isolated.store(new.may_be_isolated, Ordering::Relaxed);
@@ -187,10 +184,6 @@ impl SharedConditions {
         self.is_congested.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn is_saturated(&self) -> bool {
-        self.is_saturated.load(Ordering::Relaxed)
-    }
-
     pub(crate) fn is_alive(&self, now_ns: u64) -> bool {
         now_ns <= self.alive_until_ns.load(Ordering::Acquire)
     }
@@ -199,6 +192,11 @@ impl SharedConditions {
     pub(crate) fn are_all_linked(&self, now_ns: u64) -> bool {
         now_ns < self.linked_until_ns.load(Ordering::Relaxed)
             || self.inherited_missing(now_ns) == Some(0)
+    }
+
+    /// Whether the node has stalled while every member was linked, and has lost none of them since.
+    pub(crate) fn has_only_stalled(&self, now_ns: u64) -> bool {
+        !self.is_alive(now_ns) && self.linked_until_ns.load(Ordering::Relaxed) > 0
     }
 
     #[inline]

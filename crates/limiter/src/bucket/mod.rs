@@ -60,7 +60,7 @@ pub(crate) use parameters::{Allowance, Parameters};
 pub(crate) use peers::ShardPeers;
 pub(crate) use record::{BucketRecord, BucketUsage};
 pub(crate) use replicated::{Flush, Freed, RefusedCheck, ReplicatedBucket};
-pub(crate) use sampling::CommonWeight;
+pub(crate) use sampling::{CommonWeight, LevelSampling, SampledAs};
 pub use sampling::{SampledGroup, Sampler, WEIGHT_MAX, WEIGHT_MIN};
 pub(crate) use saved::UsageParts;
 pub(crate) use share::{Share, has_plenty};

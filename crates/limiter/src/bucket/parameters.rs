@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::demand::Scale;
-use super::sampling::SampledLimit;
+use super::sampling::SampledAs;
 use super::ticks::{divide, saturated};
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket, WindowCounter};
 use crate::model::{
@@ -77,8 +77,8 @@ pub(crate) struct Parameters {
     pub(crate) larger: LargerUnits,
     /// The request's values, if these parameters come from a request.
     pub(crate) terms: Option<Terms>,
-    /// Only the parameters of a rule itself are ever sampled.
-    pub(super) sampled: SampledLimit,
+    /// It is set when the plan becomes active.
+    pub(crate) sampled_as: SampledAs,
 }
 
 impl Parameters {
@@ -99,7 +99,7 @@ impl Parameters {
             is_lasting,
             larger,
             terms: None,
-            sampled: SampledLimit::default(),
+            sampled_as: SampledAs::Never,
         }
     }
 
@@ -174,10 +174,9 @@ impl Parameters {
         (1..=self.capacity).contains(&cost)
     }
 
-    /// Whether it costs little to forget `ticks` of usage: they are at most half of the capacity beyond
-    /// a tolerated debt, and no slots.
+    /// Whether it costs little to forget `ticks` of usage: they are at most half of the capacity, and
+    /// no slots.
     pub(crate) fn is_light(&self, ticks: i128) -> bool {
-        let ticks = ticks - i128::from(self.tolerated_debt());
         2 * ticks <= self.full() && !self.counter().is_some_and(Counter::has_slots)
     }
 
@@ -309,7 +308,6 @@ impl Parameters {
         let each = self.capacity.max(SLACK);
         let ticks_of = |each: u64| u128::from(each) * 2 * size as u128 * u128::from(self.per_unit);
         let ticks = ticks_of(each).saturating_add(self.algorithm.flow(SYNC_INTERVAL_NS_MAX));
-        let ticks = ticks.saturating_add(self.samples_in_flight(size));
         let ticks = match larger {
             0 => ticks,
             larger => ticks.max(ticks_of(larger)),

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use super::earmark::PlaceId;
 use super::footprint::{Footprint, Space};
 use super::group::GroupView;
-use super::parameters::Parameters;
 use super::sync_state::SyncState;
 use super::tally::{Tallies, Tally};
 use crate::model::{BucketId, Members};
@@ -73,17 +72,11 @@ impl ShardPeers {
             && conditions.inherited_missing(now_ns).is_none()
     }
 
-    /// Returns the units that a check of `cost` spends in the bucket `hash`: a sample, or none.
-    pub(crate) fn draw(
-        &mut self,
-        hash: u64,
-        cost: u64,
-        parameters: &Parameters,
-        now_ns: u64,
-    ) -> u64 {
+    /// Returns a value for one [draw](super::Sampler::draw) in the bucket `hash`.
+    pub(crate) fn next_nonce(&mut self, hash: u64, now_ns: u64) -> [u64; 2] {
         self.draws += 1;
         // The time keeps the members' draws apart.
-        self.sync.sampler.draw(cost, parameters, [hash ^ self.draws, now_ns])
+        [hash ^ self.draws, now_ns]
     }
 
     /// The hot buckets and tallies of a shard that has `used`.

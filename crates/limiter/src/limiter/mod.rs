@@ -232,7 +232,8 @@ impl Limiter {
     /// Returns the handle that saves the usage of the buckets and loads it again.
     #[doc(hidden)]
     pub fn saver(&self) -> Saver<'_> {
-        Saver::new(self.state.pin(), &self.state.history)
+        let sampler = self.state.sync.as_deref().map(|it| &it.sampler);
+        Saver::new(self.state.pin(), &self.state.history, sampler)
     }
 
     /// Returns the active plan, which may be replaced at any time.

@@ -53,6 +53,8 @@ pub struct Limit {
     pub(crate) overdraft: Option<Arc<Overdraft>>,
     /// `None` until [`Self::with_deny_in_overrides`] sets it.
     pub(crate) denies_in_overrides: Option<bool>,
+    /// See [`Self::with_unlisted`].
+    pub(crate) unlisted: Option<Quota>,
     pub(crate) count: Option<CountedEvent>,
     pub(crate) overrides: Vec<Override>,
 }
@@ -79,6 +81,7 @@ impl Limit {
             lockout: None,
             overdraft: None,
             denies_in_overrides: None,
+            unlisted: None,
             count: None,
             overrides: Vec::new(),
         }
@@ -205,6 +208,18 @@ impl Limit {
     #[must_use]
     pub fn with_overdraft(self, overdraft: Overdraft) -> Self {
         Self { overdraft: Some(Arc::new(overdraft)), ..self }
+    }
+
+    /// Lets only the keys of the limit's [table](crate::Plan::with_customers) count. Any other key leaves
+    /// no state, and passes only if it `is_admitted`. The limit's own quota then just says how the plans count.
+    #[must_use]
+    pub fn with_unlisted(self, is_admitted: bool) -> Self {
+        Self { unlisted: Some(if is_admitted { Quota::Unlimited } else { Quota::Deny }), ..self }
+    }
+
+    /// Returns the quota of a key that the limit's table lacks.
+    pub fn unlisted_quota(&self) -> &Quota {
+        self.unlisted.as_ref().unwrap_or(&self.quota)
     }
 
     /// Sets whether a `deny` in the limit's [table](crate::Plan::with_customers) applies in its

@@ -60,6 +60,7 @@ impl ActivePlan {
         }
         plan.index_numbers();
         plan.assign_owners();
+        plan.all_rules_mut().for_each(Rule::choose_sampling);
         Self::unchanged(Arc::new(plan), 0)
     }
 
@@ -113,7 +114,6 @@ impl ActivePlan {
             let has_same_label = rule.label() == old.label();
             rule.counters =
                 if has_same_label { old.counters.clone() } else { Some(Arc::default()) };
-            rule.inherit_debt(old);
             let has_changed = rule.quota != old.quota;
             if rule.parameters().is_some() {
                 moves.add(old, rule, has_changed);
@@ -127,6 +127,7 @@ impl ActivePlan {
         changes.extend(dropped.iter().map(|rule| (rule.rule_number, RuleChange::Removed)));
         plan.index_numbers();
         plan.assign_owners();
+        plan.all_rules_mut().for_each(Rule::choose_sampling);
         moves.sort();
         let next = Self::unchanged(Arc::new(plan), self.generation + 1);
         let previous = (!dropped.is_empty()).then(|| Arc::downgrade(&self.plan));

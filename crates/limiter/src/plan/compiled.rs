@@ -208,7 +208,12 @@ impl Plan {
         rule.at.override_index.filter(|_| rule.denies_in_overrides && is_test)?;
         let limit = &self.rules[self.rules.partition_point(|it| it.at.limit < rule.at.limit)];
         let (hash, _) = hasher.hash(limit.id, &limit.template, request).ok()?;
-        (limit.customer_plan(hash)?.quota == Quota::Deny).then_some((limit, hash))
+        let quota = match limit.customer_plan(hash) {
+            Some(plan) => &plan.quota,
+            // An override that lists the key makes it no stranger.
+            None => limit.unlisted.as_ref().filter(|_| !rule.lists_keys)?,
+        };
+        (*quota == Quota::Deny).then_some((limit, hash))
     }
 
     /// The override that takes all requests of one key from the limit `rule`, or else `rule`.

@@ -99,6 +99,10 @@ impl Plan {
                 Scope::Stated => encoder.leeway(limit.stated_leeway(at.override_index)),
                 Scope::InForce => encoder.leeways_of(rule),
             }
+            if let Some(quota) = &rule.unlisted {
+                encoder.number(10);
+                encoder.quota(quota);
+            }
             if rule.ipv4_prefix() < 32 {
                 encoder.number(6);
                 encoder.number(rule.ipv4_prefix().into());

@@ -7,7 +7,7 @@ use super::customers::{CustomerPlan, CustomerTable, Customers};
 use super::identity::{RuleIdentity, unit_id};
 use super::naming::neutral_name;
 use super::template::KeyTemplate;
-use crate::bucket::{Allowance, Parameters};
+use crate::bucket::{Allowance, Parameters, SampledAs};
 use crate::counters::RuleCounters;
 use crate::denial_table::RuleTables;
 use crate::model::{
@@ -57,6 +57,8 @@ pub struct Rule {
     pub(crate) allowance: Allowance,
     /// The quotas of single keys. Only a limit that counts has them.
     pub(crate) customers: Option<Box<Customers>>,
+    /// See [`Limit::with_unlisted`].
+    pub(crate) unlisted: Option<Quota>,
     pub(crate) template: KeyTemplate,
     pub(crate) unit: String,
     pub(crate) missing: Missing,
@@ -71,6 +73,8 @@ pub struct Rule {
     pub(crate) is_per_node: bool,
     /// See [`Self::evicts`].
     pub(crate) evicts: bool,
+    /// Whether it matches only the keys that its selectors list.
+    pub(super) lists_keys: bool,
     pub(crate) lockout: Option<Box<Lockout>>,
     /// See [`Self::counted_event`].
     pub(crate) count: Option<Arc<CompiledCount>>,
@@ -120,6 +124,7 @@ impl Rule {
             quota: quota.clone(),
             allowance,
             customers: None,
+            unlisted: limit.unlisted.clone().filter(|_| over.is_none()),
             template,
             unit: limit.unit.clone(),
             missing: limit.missing,
@@ -130,6 +135,8 @@ impl Rule {
             is_remote: false,
             is_per_node: limit.is_per_node,
             evicts: limit.evicts(),
+            lists_keys: !limit.selector.keys.is_empty()
+                || over.is_some_and(|it| !it.selector.keys.is_empty()),
             lockout: limit.lockout.clone().map(Box::new),
             count: None,
             overdraft: limit.overdraft.clone(),
@@ -194,6 +201,16 @@ impl Rule {
     /// Returns how much the rule admits.
     pub fn quota(&self) -> &Quota {
         &self.quota
+    }
+
+    /// Returns how much the rule admits for a key that no table lists.
+    pub fn unlisted_quota(&self) -> &Quota {
+        self.unlisted.as_ref().unwrap_or(&self.quota)
+    }
+
+    /// Whether the bucket `hash` has no row in a limit that counts only listed keys.
+    pub(crate) fn leaves_out(&self, hash: u64) -> bool {
+        self.unlisted.is_some() && self.customer_plan(hash).is_none()
     }
 
     /// Returns the rule's identity. It is equal on all nodes that configure the same name, key,
@@ -346,6 +363,7 @@ impl Rule {
         self.parameters().is_some_and(Parameters::holds_back_tallies)
             && !self.is_queue()
             && self.count.is_none()
+            && self.unlisted.is_none()
     }
 
     /// Returns the most units of debt that so many `members` tolerate while they sample the rule.
@@ -354,12 +372,33 @@ impl Rule {
         sampled.map_or(0, |it| it.tolerated_debt_max(members))
     }
 
-    /// Goes on tolerating the debt that samples have left in the buckets of the `former` rule.
-    pub(super) fn inherit_debt(&self, former: &Self) {
-        if let (Some(new), Some(old)) = (self.parameters(), former.parameters())
-            && self.can_be_sampled()
-        {
-            new.inherit_debt(old);
+    /// Returns the most units that a new key gets without a bucket on average, while an overloaded cluster
+    /// counts the rule by sample and hold. That is 0 unless the rule may lose usage, and has neither a
+    /// lockout nor `count`.
+    pub fn uncounted_units_max(&self) -> u64 {
+        let is_exempt = !self.evicts
+            || self.lists_keys
+            || self.lockout.is_some()
+            || self.count.is_some()
+            || self.unlisted.is_some()
+            || self.is_queue()
+            || self.has_slots()
+            || self.is_exact
+            || self.is_per_node;
+        self.parameters().filter(|_| !is_exempt).map_or(0, |it| it.hold_weight_max() - 1)
+    }
+
+    /// Tells the rule's own parameters how an overload counts them. It must have its number.
+    pub(super) fn choose_sampling(&mut self) {
+        let sampled_as = if self.can_be_sampled() {
+            SampledAs::Level(self.rule_number)
+        } else if self.uncounted_units_max() > 0 {
+            SampledAs::Held
+        } else {
+            SampledAs::Never
+        };
+        if let Allowance::Counted(parameters) = &mut self.allowance {
+            parameters.sampled_as = sampled_as;
         }
     }
 
@@ -389,7 +428,20 @@ impl Rule {
     pub(crate) fn allowance_of(&self, hash: u64) -> &Allowance {
         match &self.customers {
             None => &self.allowance,
-            Some(customers) => customers.allowance(hash).unwrap_or(&self.allowance),
+            Some(customers) => {
+                customers.allowance(hash).unwrap_or_else(|| self.unlisted_allowance())
+            }
+        }
+    }
+
+    #[inline]
+    fn unlisted_allowance(&self) -> &Allowance {
+        static UNLIMITED: Allowance = Allowance::Unlimited;
+        static DENY: Allowance = Allowance::Deny;
+        match self.unlisted {
+            None => &self.allowance,
+            Some(Quota::Unlimited) => &UNLIMITED,
+            Some(_) => &DENY,
         }
     }
 

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::handle::Replica;
 use super::resets::is_kept_by_reset;
+use super::sampling::save_debts;
 use crate::bucket::ReplicatedBucket;
 use crate::history::sum_rows;
 use crate::model::{
@@ -65,6 +66,9 @@ impl Replica<'_> {
         }
         if scope == ChunkScope::All {
             self.read_lifetimes(now_ns, &mut chunk);
+        }
+        if scope != ChunkScope::AntiEntropy && chunk.parts.start == 0 {
+            save_debts(&self.plan, &self.sync.sampler, &mut chunk.presents);
         }
         let work = chunk.entries().max(search_work);
         (chunk, work)

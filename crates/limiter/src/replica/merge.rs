@@ -34,6 +34,7 @@ use super::chunks::{ANY_BUCKET, PRESENT, has_bucket, of_bucket, sort_buckets};
 use super::handle::Replica;
 use super::history::push_row;
 use super::merge_bucket::PartMerge;
+use super::sampling::load_debt;
 use super::sides::{TheirQuotas, beyond_copy};
 use crate::bucket::ReplicatedBucket;
 use crate::history::sum_rows;
@@ -67,6 +68,7 @@ impl Replica<'_> {
         mut choose: impl FnMut(MergeBase) -> Option<MergeBase>,
     ) {
         self.prepare_chunk(now_ns, &mut chunk);
+        chunk.remembered.retain(|saved| !load_debt(&self.plan, &self.sync.sampler, saved));
         let their_remembered = self.remembered_in(now_ns, &chunk);
         let since_ns = self.horizon_ns(now_ns);
         let mut rest = chunk.parts.clone();

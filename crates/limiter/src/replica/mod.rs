@@ -23,3 +23,4 @@ pub use handle::Replica;
 pub(crate) use history::push_row;
 pub(crate) use regroup::Regrouping;
 pub use sampling::SampledLimits;
+pub(crate) use sampling::{load_debt, save_debts};

@@ -70,9 +70,10 @@ impl Replica<'_> {
             .plan
             .lock(0, id.hash)
             .with(id, |_, bucket| bucket.parameters().map_or(0, Parameters::spent_max));
-        let most = saturated(
-            own.max(of_rule.spent_max() + of_rule.sampled_depth()).max(of_rule.debit_max()).into(),
-        );
+        // A reset also returns the samples that have taken the level below empty.
+        let sampled = 2 * self.sync.sampler.of(of_rule).debt_units(of_rule);
+        let most =
+            saturated(own.max(of_rule.spent_max() + sampled).max(of_rule.debit_max()).into());
         Delta { spent: delta.spent.clamp(-most, most), ..delta }
     }
 

@@ -1,8 +1,13 @@
-//! Passes the cluster's weight on to the limits that can be [sampled](crate::bucket::Sampler).
+//! Passes the cluster's weight on to the limits that can be [sampled](crate::bucket::Sampler), and their
+//! tolerated debt on to other processes.
 
 use super::handle::Replica;
-use crate::bucket::{CommonWeight, Parameters, SampledGroup};
-use crate::plan::Rule;
+use crate::bucket::{CommonWeight, Parameters, SampledAs, SampledGroup, Sampler};
+use crate::model::{SavedBucket, SavedUsage};
+use crate::plan::{ActivePlan, Rule};
+
+/// Turns the identity of a limit into that of the record with its tolerated debt.
+const TOLERATED: u64 = u64::from_le_bytes(*b"tolerate");
 
 /// What sampling has come to in all limits together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,33 +26,60 @@ impl SampledLimits {
 impl Replica<'_> {
     /// Whether this node has a limit that it could sample. A witness must see all usage as it is.
     pub fn can_sample(&self) -> bool {
-        self.has_short_path && self.plan.rules().iter().any(Rule::can_be_sampled)
+        self.has_short_path && self.own_parameters().any(|it| it.sampled_as != SampledAs::Never)
     }
 
     /// Gives each limit as much of `weight` as it can have, and lets its tolerated debt shrink for
-    /// `elapsed_ns`. Call this in each sync round, until the result is [`SampledLimits::NONE`].
+    /// `elapsed_ns`. Call this in each sync round in which the weight is above 1, or the sampler
+    /// [is active](Sampler::is_active).
     pub fn follow_weight(
         &self,
         weight: u64,
         group: SampledGroup,
         elapsed_ns: u64,
     ) -> SampledLimits {
-        let mut all = SampledLimits::NONE;
-        let least_burst = self.sampled_limits().map(Parameters::capacity).min().unwrap_or(1);
-        for parameters in self.sampled_limits() {
-            parameters.follow_weight(CommonWeight { weight, least_burst }, group, elapsed_ns);
-            all.weight = all.weight.max(parameters.weight());
-            all.tolerates_debt |= parameters.tolerates_debt();
+        let (sampler, mut all) = (&self.sync.sampler, SampledLimits::NONE);
+        let levels =
+            || self.own_parameters().filter(|it| matches!(it.sampled_as, SampledAs::Level(_)));
+        let least_burst = levels().map(Parameters::capacity).min().unwrap_or(1);
+        let common = CommonWeight { weight, least_burst };
+        for parameters in levels() {
+            let sampling = sampler.of(parameters).following(parameters, common, group, elapsed_ns);
+            sampler.store(parameters, sampling);
+            all.weight = all.weight.max(sampling.weight);
+            all.tolerates_debt |= sampling.debt > 0;
         }
+        sampler.set_weight(weight, all.tolerates_debt);
+        all.weight =
+            self.own_parameters().map(|it| sampler.hold_weight(it)).fold(all.weight, u64::max);
         all
     }
 
-    /// Whether any limit has a weight above 1.
-    pub fn is_sampling(&self) -> bool {
-        self.sampled_limits().any(|it| it.weight() > 1)
+    fn own_parameters(&self) -> impl Iterator<Item = &Parameters> {
+        self.plan.rules().iter().filter_map(Rule::parameters)
     }
+}
 
-    fn sampled_limits(&self) -> impl Iterator<Item = &Parameters> {
-        self.plan.rules().iter().filter(|rule| rule.can_be_sampled()).filter_map(Rule::parameters)
+/// Appends a record for each limit that tolerates a debt. A process that gets the buckets without it would
+/// deny honest keys for their samples.
+pub(crate) fn save_debts(plan: &ActivePlan, sampler: &Sampler, out: &mut Vec<SavedBucket>) {
+    for rule in plan.rules().iter().filter(|_| sampler.is_active()) {
+        let Some(parameters) = rule.parameters() else { continue };
+        let debt = sampler.of(parameters).kept_debt(parameters);
+        // A merge carries only windows. Release 0.8.0 takes this for an ended one of an unknown limit.
+        let usage =
+            SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, units: [debt, 0, 0] };
+        let record = SavedBucket { rule: rule.id ^ TOLERATED, hash: 0, terms: None, usage };
+        out.extend((debt > 0).then_some(record));
     }
+}
+
+/// Adopts the debt in `saved`, and returns whether that is a record of [`save_debts`].
+pub(crate) fn load_debt(plan: &ActivePlan, sampler: &Sampler, saved: &SavedBucket) -> bool {
+    let (0, SavedUsage::Window { units: [debt, ..], .. }) = (saved.hash, &saved.usage) else {
+        return false;
+    };
+    let Some(rule) = plan.rule_by_id(saved.rule ^ TOLERATED) else { return false };
+    rule.parameters().inspect(|parameters| sampler.adopt_debt(parameters, *debt));
+    true
 }

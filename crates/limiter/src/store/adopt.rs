@@ -97,7 +97,7 @@ fn move_customer(shard: &mut Shard, now: Now, id: BucketId, from: &Parameters, p
         shard.change_quota((id, &mut record.usage), [from, to], (plan, now));
     });
     if let Some(changes) = &mut shard.changes {
-        changes.mark_whole();
+        changes.mark(id, |_| true, || true);
     }
 }
 

@@ -4,10 +4,10 @@ use super::locked::LockedShard;
 use super::shard::Shard;
 use crate::algorithm::{Algorithm, Counter};
 use crate::bucket::{
-    BareBucket, BareLevel, BareShare, BareWindow, BucketEvent, Footprint, FreshShare, Parameters,
-    ShardPeers, SyncEvent, Tally, has_plenty, level_excess,
+    BareBucket, BareLevel, BareShare, BareWindow, BucketEvent, Footprint, FreshShare,
+    LevelSampling, Parameters, ShardPeers, SyncEvent, Tally, has_plenty, level_excess,
 };
-use crate::model::{BucketId, Delta};
+use crate::model::{BucketId, Delta, WhenLate};
 
 /// A copy of a bare bucket. Its shard must not change before [`LockedShard::spend_bare`].
 pub(crate) struct FoundBare<'p, B> {
@@ -24,14 +24,16 @@ enum TallyPlace {
     /// The bucket has no tally, and gets none.
     None,
     New,
+    /// It gets one if the check turns out to be a sample, and a row is left.
+    NewIfFree,
     At(usize),
 }
 
 impl FoundBare<'_, BareLevel<'_>> {
-    /// Lets a full bucket be sampled although no row is left, so that the peers never learn of this one sample.
+    /// A full bucket is sampled although no row is left, so that the peers never learn of this one sample.
     /// A flood that counted exactly instead would take each row that becomes free, and would hide its load.
-    fn place_without_row(&self) -> Option<TallyPlace> {
-        (self.parameters.weight() > 1 && self.bucket.missing() == 0).then_some(TallyPlace::None)
+    fn needs_no_row(&self, sampling: LevelSampling) -> bool {
+        sampling.weight > 1 && self.bucket.missing() == 0
     }
 }
 
@@ -100,52 +102,92 @@ impl LockedShard<'_> {
         if !is_new {
             return None;
         }
-        let has_row = peers.may_hold_more() && self.has_tally_row(peers, id);
-        found.tally = if has_row { TallyPlace::New } else { found.place_without_row()? };
+        found.tally = if found.needs_no_row(self.sampling(parameters)) {
+            TallyPlace::NewIfFree
+        } else {
+            (peers.may_hold_more() && self.has_tally_row(peers, id)).then_some(TallyPlace::New)?
+        };
         Some((found, FreshShare::new(id.hash, cost, parameters, peers, self.now.ns)?))
     }
 
-    /// Like [`Self::bare_for_check`], for a level that tolerates debt. It need not have plenty.
-    pub(crate) fn bare_for_sample<'p>(
+    /// Like [`Self::bare_for_check`] in a whole cluster, for a level that [decides alone](LevelSampling::is_by_level).
+    /// It need not have plenty.
+    #[inline(always)]
+    pub(crate) fn bare_by_level<'p>(
         &self,
         id: BucketId,
-        parameters: &'p Parameters,
+        (parameters, sampling): (&'p Parameters, LevelSampling),
         cost: u64,
     ) -> Option<FoundBare<'p, BareLevel<'p>>> {
         let peers = self.shard.peers.as_deref()?;
-        if !peers.replicates() || !peers.has_whole_limit(self.now.ns) {
+        let level =
+            parameters.level().filter(|_| parameters.leeway.when_late == WhenLate::Allow)?;
+        let mut found = self.find_bare::<BareLevel<'_>>(id, parameters, level)?;
+        if !sampling.is_by_level(parameters, parameters.full() - i128::from(found.bucket.missing()))
+        {
             return None;
         }
-        let mut found = self.find_bare(id, parameters, parameters.level()?)?;
         let mut unseen = cost;
         found.tally = match peers.find_tally(id.hash) {
             Some((index, tally)) if tally.id() == id => {
                 unseen += tally.unseen();
                 TallyPlace::At(index)
             }
+            None if found.needs_no_row(sampling) => TallyPlace::NewIfFree,
             None if self.has_tally_row(peers, id) => TallyPlace::New,
-            None => found.place_without_row()?,
-            Some(_) => return None,
+            _ => return None,
         };
         // Only a hot bucket can ask for an early flush.
-        (unseen <= parameters.sampled_overdraft().min(u32::MAX.into())).then_some(found)
+        (unseen <= sampling.overdraft(parameters).min(u32::MAX.into())).then_some(found)
+    }
+
+    /// How a level with `parameters` is sampled at present.
+    #[inline(always)]
+    pub(crate) fn sampling(&self, parameters: &Parameters) -> LevelSampling {
+        self.shard.peers.as_ref().map_or(LevelSampling::NONE, |it| it.sync.sampler.of(parameters))
+    }
+
+    /// Whether this member knows no usage of the bucket `id`, and no quota of its own.
+    #[inline]
+    pub(crate) fn is_new_key(&self, id: BucketId) -> bool {
+        self.shard.table.position(id.hash).is_none() && !self.remembers(id)
+    }
+
+    /// Returns a value for one draw in the bucket `id`.
+    #[inline]
+    pub(crate) fn next_nonce(&mut self, id: BucketId) -> [u64; 2] {
+        let now_ns = self.now.ns;
+        self.peers().next_nonce(id.hash, now_ns)
     }
 
     /// Like [`Self::spend_bare`], but a check that would begin a delta spends a sample or nothing.
     ///
     /// Nothing may send the check another way after this, or the draws that spend would be repeated.
+    #[inline(always)]
     pub(crate) fn spend_sampled<'p>(
         &mut self,
         found: &mut FoundBare<'p, BareLevel<'p>>,
+        sampling: LevelSampling,
         cost: u64,
     ) {
-        let now_ns = self.now.ns;
         let units = match found.tally {
             TallyPlace::At(_) => cost,
-            _ => self.peers().draw(found.id.hash, cost, found.parameters, now_ns),
+            _ => {
+                let nonce = self.next_nonce(found.id);
+                self.peers().sync.sampler.draw(cost, sampling, nonce)
+            }
         };
-        if units == 0 {
-            return;
+        if units > 0 {
+            self.spend_drawn(found, units);
+        }
+    }
+
+    #[inline(never)]
+    fn spend_drawn<'p>(&mut self, found: &mut FoundBare<'p, BareLevel<'p>>, units: u64) {
+        if let (TallyPlace::NewIfFree, Some(peers)) = (found.tally, self.shard.peers.as_deref()) {
+            let may_hold = peers.has_whole_limit(self.now.ns) || peers.may_hold_more();
+            let has_row = may_hold && self.has_tally_row(peers, found.id);
+            found.tally = if has_row { TallyPlace::New } else { TallyPlace::None };
         }
         self.spend_bare(found, units);
         if let TallyPlace::None = found.tally {
@@ -162,10 +204,11 @@ impl LockedShard<'_> {
         self.find_level(id).is_some_and(|it| !it.parameters.would_last(it.bucket.missing().into()))
     }
 
-    /// Whether the bucket `id` is a bare level that lacks [a single sample](Parameters::is_single_sample).
+    /// Whether the bucket `id` is a bare level that lacks [a single sample](LevelSampling::is_single_sample).
     pub(crate) fn is_single_sample(&self, id: BucketId) -> bool {
-        self.find_level(id)
-            .is_some_and(|it| it.parameters.is_single_sample(it.bucket.missing().into()))
+        self.find_level(id).is_some_and(|it| {
+            self.sampling(it.parameters).is_single_sample(it.parameters, it.bucket.missing().into())
+        })
     }
 
     fn find_level(&self, id: BucketId) -> Option<FoundBare<'_, BareLevel<'_>>> {
@@ -298,7 +341,9 @@ impl LockedShard<'_> {
             _ => {}
         }
         if let Some(changes) = changes {
-            changes.mark_used(found.id, found.parameters);
+            // The journal has only published usage, and a tally marks its bucket when it publishes.
+            let is_tallied = own > 0 && !matches!(found.tally, TallyPlace::None);
+            changes.mark_used(found.id, found.parameters, !is_tallied);
         }
     }
 }

@@ -6,8 +6,8 @@ use crate::bucket::Parameters;
 use crate::model::{BucketId, SaveScope};
 
 /// Beyond this many changed buckets, the whole shard counts as changed. That bounds the memory of
-/// the list while the saver is stuck.
-const LISTED_MAX: usize = 1_024;
+/// the list while the saver is stuck. A shard has at most three times as many.
+const LISTED_MAX: usize = 4_096;
 /// A shard that has changed as a whole still lists the buckets that were emptied, up to this many,
 /// which is more than it can hold. If a further one is missed, its old usage stays saved.
 const EMPTIED_MAX: usize = 16_384;
@@ -48,10 +48,11 @@ impl ShardChanges {
         }
     }
 
-    /// Notes that the bucket `id` has more usage to save.
+    /// Notes that the bucket `id` has more usage to save. A journal needs only that which `is_published`.
     #[inline]
-    pub(super) fn mark_used(&mut self, id: BucketId, parameters: &Parameters) {
-        self.mark(id, |scope| parameters.is_in(scope), || false);
+    pub(super) fn mark_used(&mut self, id: BucketId, parameters: &Parameters, is_published: bool) {
+        let is_in = |scope| scope == SaveScope::All || (is_published && parameters.is_in(scope));
+        self.mark(id, is_in, || false);
     }
 
     pub(super) fn mark_whole(&mut self) {

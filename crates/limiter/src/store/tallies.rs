@@ -1,5 +1,7 @@
 //! What a sync round and a change of the group do to the [tallies](Tally) of a shard.
 
+use std::sync::Arc;
+
 use super::locked::LockedShard;
 use super::shard::Shard;
 use super::sweep;
@@ -41,7 +43,7 @@ impl LockedShard<'_> {
             let parameters = self.plan.parameters_of(tally.id()).expect("a tally's rule counts");
             // The journal has only the usage that is published.
             if let Some(changes) = changes {
-                changes.mark_used(tally.id(), parameters);
+                changes.mark_used(tally.id(), parameters, true);
             }
             let out = if parameters.level().is_some() { &mut *levels } else { &mut *windows };
             out.push(tally.publish(parameters, self.now.ns, is_calm));
@@ -89,9 +91,11 @@ impl LockedShard<'_> {
     /// Forgets the held tallies that have a single sample, as a partition ends. They are nearly all of a flood,
     /// and to publish those of a few seconds at once would overload all members.
     pub(crate) fn forget_single_samples(&mut self) {
+        let sync = Arc::clone(&self.peers().sync);
         self.forget_tallies(|tally, parameters| {
+            let ticks = parameters.ticks(tally.unpublished.into());
             tally.is_held(parameters)
-                && parameters.is_single_sample(parameters.ticks(tally.unpublished.into()))
+                && sync.sampler.of(parameters).is_single_sample(parameters, ticks)
         });
     }
 

@@ -129,6 +129,13 @@ impl Member {
         self.0.shared.note_late_checks();
     }
 
+    /// Counts the CPU time of the calling thread, which stores the usage, as a cost of replication. Sampling
+    /// saves both.
+    #[doc(hidden)]
+    pub fn note_storage_work(&self) {
+        self.0.shared.note_storage_work();
+    }
+
     /// Returns the links on which the program `rlnode` exchanges the messages of exact limits.
     #[doc(hidden)]
     #[must_use]

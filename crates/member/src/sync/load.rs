@@ -16,6 +16,8 @@ const QUOTA_EVERY_NS: u64 = 5_000_000_000;
 
 /// A healthy member takes about 2 µs for a delta. With fifty times that, an overload needs 2,500 a second.
 const DELTA_NS_MAX: u64 = 100_000;
+/// The wait for a CPU counts up to this many times the work. Fewer deltas would not help a host that pauses.
+const STRETCH_MAX: u64 = 8;
 
 /// The part of the time in which the thread has work, whether or not it gets a CPU for that.
 #[derive(Debug)]
@@ -46,61 +48,57 @@ impl ThreadLoad {
     }
 }
 
-/// Adds up how long the thread's work has taken, under a CPU quota that may change.
+/// Adds up how long it has taken to replicate and to store usage, as far as the deltas explain that.
+/// Sampling saves only that part, so neither a handshake nor a pause may begin it.
 #[derive(Debug, Default)]
 pub(super) struct WorkClock {
     quota: Option<CpuQuota>,
     quota_due_ns: u64,
-    /// The work under earlier quotas.
-    earlier_ns: u64,
-    /// What [`work_ns`] returned for `quota` when that began.
-    start_ns: u64,
+    last: WorkTotals,
+    sum_ns: u64,
+}
+
+/// What the sync thread and the storage thread have done since their start.
+#[derive(Clone, Copy, Debug, Default)]
+struct WorkTotals {
+    cpu_ns: u64,
+    /// It includes the sync thread's waits for a CPU.
+    busy_ns: u64,
+    deltas: u64,
 }
 
 impl WorkClock {
-    /// Returns the sum so far. It never jumps, so that a new quota does not look like an overload.
-    pub(super) fn read_ns(&mut self, now_ns: u64) -> u64 {
+    /// Takes all `deltas` and all the storage's CPU time since the start, and returns the sum so far.
+    pub(super) fn read_ns(&mut self, now_ns: u64, deltas: u64, storage_ns: u64) -> u64 {
         if now_ns >= self.quota_due_ns {
             self.quota_due_ns = now_ns + QUOTA_EVERY_NS;
             // A flood of connections can leave no file descriptor, and the quota still holds then.
-            self.set_quota(CpuQuota::of_this_process().unwrap_or(self.quota), work_ns);
+            self.set_quota(CpuQuota::of_this_process().unwrap_or(self.quota));
         }
-        self.sum_ns(work_ns)
+        let (cpu_ns, busy_ns) = (thread_cpu_ns() + storage_ns, to_ns(busy_time()) + storage_ns);
+        self.add(WorkTotals { cpu_ns, busy_ns, deltas })
     }
 
-    fn set_quota(&mut self, quota: Option<CpuQuota>, work_ns: impl Fn(Option<CpuQuota>) -> u64) {
-        if quota == self.quota {
+    fn set_quota(&mut self, quota: Option<CpuQuota>) {
+        if std::mem::replace(&mut self.quota, quota) == quota {
             return;
         }
         let percent =
             quota.map_or(100, |it| 100 * u64::from(it.quota_us) / u64::from(it.period_us));
         tracing::info!(target: LOG_TARGET, "the CPU quota lets replication use {percent} % of a CPU");
-        self.earlier_ns = self.sum_ns(&work_ns);
-        self.start_ns = work_ns(quota);
-        self.quota = quota;
     }
 
-    fn sum_ns(&self, work_ns: impl Fn(Option<CpuQuota>) -> u64) -> u64 {
-        self.earlier_ns.saturating_add(work_ns(self.quota).saturating_sub(self.start_ns))
-    }
-}
-
-/// Adds up the part of the thread's work that its deltas can explain. Sampling saves only that part, so
-/// neither a handshake nor a wait for a CPU may begin it in a cluster with little traffic.
-#[derive(Debug, Default)]
-pub(super) struct DeltaWork {
-    work_ns: u64,
-    deltas: u64,
-    sum_ns: u64,
-}
-
-impl DeltaWork {
-    /// Takes all work and all deltas since the start, and returns the sum so far.
-    pub(super) fn update(&mut self, work_ns: u64, deltas: u64) -> u64 {
-        let most_ns = deltas.saturating_sub(self.deltas).saturating_mul(DELTA_NS_MAX);
-        let sum_ns = self.sum_ns + work_ns.saturating_sub(self.work_ns).min(most_ns);
-        *self = Self { work_ns, deltas, sum_ns };
-        sum_ns
+    fn add(&mut self, totals: WorkTotals) -> u64 {
+        let last = std::mem::replace(&mut self.last, totals);
+        let cpu_ns = totals.cpu_ns.saturating_sub(last.cpu_ns);
+        let taken_ns = match self.quota {
+            // The thread also waits whenever others have used up the quota.
+            Some(quota) => to_ns(quota.time_for(Duration::from_nanos(cpu_ns))),
+            None => totals.busy_ns.saturating_sub(last.busy_ns).min(cpu_ns * STRETCH_MAX),
+        };
+        let most_ns = totals.deltas.saturating_sub(last.deltas).saturating_mul(DELTA_NS_MAX);
+        self.sum_ns += taken_ns.min(most_ns);
+        self.sum_ns
     }
 }
 
@@ -109,12 +107,12 @@ pub(super) fn busy_time() -> Duration {
     tokio::runtime::Handle::current().metrics().worker_total_busy_duration(0)
 }
 
-/// Returns how long the work of this thread has taken. Under a `quota`, that is the time in which the
-/// process earns its CPU time, because the thread also waits whenever others have used up the quota.
 #[expect(clippy::disallowed_methods, reason = "this is no time of day, and decides no check")]
-fn work_ns(quota: Option<CpuQuota>) -> u64 {
-    let cpu = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-    let time = quota.map_or_else(busy_time, |quota| quota.time_for(cpu()));
+pub(super) fn thread_cpu_ns() -> u64 {
+    to_ns(Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default())
+}
+
+fn to_ns(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -131,25 +129,33 @@ mod tests {
         assert_eq!(percents, [0, 80, 80, 10]);
     }
 
+    const MS: u64 = 1_000_000;
+
+    fn totals(cpu_ms: u64, busy_ms: u64, deltas: u64) -> WorkTotals {
+        WorkTotals { cpu_ns: cpu_ms * MS, busy_ns: busy_ms * MS, deltas }
+    }
+
     /// A join on a busy machine began 90 s of sampling, and every key got a tolerated debt.
     #[test]
     fn work_counts_only_as_far_as_deltas_explain_it() {
-        const MS: u64 = 1_000_000;
-        let mut work = DeltaWork::default();
-        assert_eq!(work.update(200 * MS, 50), 5 * MS, "a handshake");
-        assert_eq!(work.update(290 * MS, 10_050), 95 * MS, "a flood");
-        assert_eq!(work.update(490 * MS, 10_050), 95 * MS, "a stall after it");
+        let mut clock = WorkClock::default();
+        assert_eq!(clock.add(totals(200, 200, 50)), 5 * MS, "a handshake");
+        assert_eq!(clock.add(totals(230, 290, 10_050)), 95 * MS, "a flood");
+        assert_eq!(clock.add(totals(430, 490, 10_050)), 95 * MS, "a merge after it");
+    }
+
+    #[test]
+    fn a_pause_is_no_work() {
+        assert_eq!(WorkClock::default().add(totals(4, 300, 10_000)), 32 * MS);
     }
 
     #[test]
     fn a_new_quota_stretches_only_the_work_that_follows_it() {
-        let after = |cpu_ns: u64| {
-            move |quota: Option<CpuQuota>| cpu_ns * quota.map_or(1, |it| u64::from(it.period_us))
-        };
         let mut clock = WorkClock::default();
-        clock.set_quota(Some(CpuQuota { quota_us: 1, period_us: 4 }), after(100));
-        assert_eq!([100, 110].map(|ns| clock.sum_ns(after(ns))), [100, 140]);
-        clock.set_quota(None, after(110));
-        assert_eq!([110, 120].map(|ns| clock.sum_ns(after(ns))), [140, 150]);
+        assert_eq!(clock.add(totals(100, 100, 10_000)), 100 * MS);
+        clock.set_quota(Some(CpuQuota { quota_us: 1, period_us: 4 }));
+        assert_eq!(clock.add(totals(110, 110, 20_000)), 140 * MS);
+        clock.set_quota(None);
+        assert_eq!(clock.add(totals(120, 120, 30_000)), 150 * MS);
     }
 }

@@ -100,6 +100,8 @@ pub(crate) struct MemberShared {
     has_started: AtomicBool,
     has_unshared_usage: AtomicBool,
     has_late_checks: AtomicBool,
+    /// The CPU time of the thread that stores the usage.
+    storage_cpu_ns: AtomicU64,
     status: Mutex<Arc<Status>>,
     /// The certificates in use.
     pub(crate) trust: Mutex<TlsTrust>,
@@ -121,6 +123,7 @@ impl MemberShared {
             has_started: (status.cluster.readiness != Readiness::Starting).into(),
             has_unshared_usage: true.into(),
             has_late_checks: false.into(),
+            storage_cpu_ns: AtomicU64::new(0),
             readiness: watch::Sender::new(status.cluster.readiness),
             status: Mutex::new(Arc::new(status)),
             trust: Mutex::default(),
@@ -153,6 +156,14 @@ impl MemberShared {
 
     pub(crate) fn note_late_checks(&self) {
         self.has_late_checks.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_storage_work(&self) {
+        self.storage_cpu_ns.store(super::load::thread_cpu_ns(), Ordering::Relaxed);
+    }
+
+    pub(super) fn storage_cpu_ns(&self) -> u64 {
+        self.storage_cpu_ns.load(Ordering::Relaxed)
     }
 
     /// Whether the program has reported late checks since the last call.

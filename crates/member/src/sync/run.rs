@@ -21,7 +21,7 @@ use super::forgotten::ForgottenLog;
 use super::gossip::Gossip;
 use super::hosts::ListedHosts;
 use super::links::OpenLink;
-use super::load::{DeltaWork, ThreadLoad, WorkClock};
+use super::load::{ThreadLoad, WorkClock};
 use super::mailbox::{AckWaiter, MemberShared, SyncCommand};
 use super::queries::OpenQueries;
 use super::resolve::{AddressCache, PeerLookup};
@@ -105,7 +105,6 @@ pub(super) struct SyncLoop {
     pub(super) status_at_ns: u64,
     pub(super) load: ThreadLoad,
     pub(super) work: WorkClock,
-    pub(super) delta_work: DeltaWork,
     /// The callers that wait for this node to leave.
     pub(super) leavers: Vec<oneshot::Sender<()>>,
     pub(super) has_left: bool,
@@ -169,7 +168,6 @@ impl SyncLoop {
             status_at_ns: now_ns,
             load: ThreadLoad::new(now_ns),
             work: WorkClock::default(),
-            delta_work: DeltaWork::default(),
             leavers: Vec::new(),
             has_left: false,
             has_silent_seeds: true,

@@ -49,7 +49,7 @@ impl SyncLoop {
         self.correct_expect();
         let counts = self.machine.counts();
         let deltas = counts.deltas_sent + counts.deltas_received;
-        let busy_ns = self.delta_work.update(self.work.read_ns(now_ns), deltas);
+        let busy_ns = self.work.read_ns(now_ns, deltas, self.shared.storage_cpu_ns());
         let has_late_checks = self.shared.take_late_checks();
         self.machine.report_work(self.now_ns(), busy_ns, has_late_checks);
         if self.has_silent_seeds {

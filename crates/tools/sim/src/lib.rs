@@ -40,6 +40,8 @@ mod invariants;
 mod overload;
 mod process;
 mod queue;
+#[cfg(test)]
+mod quota_flood;
 mod reading;
 mod record;
 #[cfg(test)]

@@ -87,8 +87,9 @@ fn a_load_that_the_members_bear_is_counted_exactly() {
 #[test]
 fn four_times_the_flood_hardly_adds_deltas() {
     let mut fleet = Fleet::sampling(5, Vec::new());
-    let [once, four_times] = [2, 8].map(|times| {
-        fleet.new_keys_per_s = times * CAPACITY;
+    let [once, four_times] = [3, 12].map(|quarters| {
+        // Five members can weigh a sample with 51 at most, which the larger flood nearly needs.
+        fleet.new_keys_per_s = quarters * CAPACITY / 4;
         fleet.run_for(10);
         let before = fleet.deltas(0);
         fleet.run_for(10);
@@ -131,8 +132,8 @@ fn the_members_agree_while_one_is_slow_dead_or_joining() {
     fleet.run_for(10);
     let usual = fleet.weights()[0];
 
-    // The samples take a fifth of its time, so it falls behind only if it is over five times as slow.
-    fleet.delta_ns[1] *= 8;
+    // The samples take a fourteenth of its time, so it falls behind only if it is that much slower.
+    fleet.delta_ns[1] *= 24;
     let mut is_apart = false;
     for second in 10..80 {
         fleet.run_for(1);
@@ -143,7 +144,8 @@ fn the_members_agree_while_one_is_slow_dead_or_joining() {
         assert!(!(was_apart && is_apart), "second {second}: {weights:?}");
         assert!(*most > 1, "second {second}");
     }
-    assert!(fleet.weights().iter().all(|it| *it > usual), "{usual}, {:?}", fleet.weights());
+    // One slow host does not loosen the fleet.
+    assert!(fleet.weights().iter().all(|it| 4 * it <= 5 * usual), "{usual}, {:?}", fleet.weights());
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! The description of a run: nodes, limits, requests and faults.
 
+use crate::process::KeyRequest;
 use limiter::internals::Leeway;
 use limiter::{
-    Limit, Overdraft, Plan, PlanError, Quota, Rate, Selector, Unmatched, WhenLate, Window,
+    CustomerPlan, CustomerTable, Limit, Overdraft, Plan, PlanError, Quota, Rate, Selector,
+    Unmatched, WhenLate, Window,
 };
 
 use crate::client::RetryingClient;
@@ -194,6 +196,8 @@ pub struct Scenario {
     pub keys: Vec<usize>,
     /// Each node has room for at least this many buckets.
     pub entries_min: u64,
+    /// A table lists this many of the first keys of the first limit.
+    pub customers: usize,
     /// The time between two sync rounds, in ns.
     pub sync_interval_ns: u64,
     /// The time after which nodes forget a silent member, in ns.
@@ -248,6 +252,7 @@ impl Scenario {
             truth: vec![spec],
             keys: vec![0],
             entries_min: 40_000,
+            customers: 0,
             sync_interval_ns: 200 * MS,
             forget_after_ns: 60 * SECOND,
             forget_isolated_after_ns: None,
@@ -344,7 +349,15 @@ impl Scenario {
             limits[0] = limits[0].clone().with_on_expiry(on_expiry);
             limits.push(Limit::new("slots", Quota::Concurrency { limit: slots, lease_ns }));
         }
-        Plan::compile(limits, Unmatched::Deny)
+        let first = limits.first().filter(|_| self.customers > 0).cloned();
+        let plan = Plan::compile(limits, Unmatched::Deny)?;
+        let Some(limit) = first else { return Ok(plan) };
+        let mut table = CustomerTable::builder(&limit).expect("the limit counts single keys");
+        let id = table.add_plan(CustomerPlan::new(None, limit.quota().clone())).expect("it suits");
+        for key in 0..self.customers {
+            table.add_row(KeyRequest::new(0, key).costing(1).key, id).expect("the key is new");
+        }
+        Ok(plan.with_customers(limit.name(), table.finish()).expect("the table suits its limit"))
     }
 }
 

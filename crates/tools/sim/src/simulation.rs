@@ -401,7 +401,7 @@ impl Simulation {
         }
     }
 
-    fn boot(&mut self, node: usize, version: usize) -> Result<(), String> {
+    pub(crate) fn boot(&mut self, node: usize, version: usize) -> Result<(), String> {
         if self.nodes[node].process.is_some() {
             return Ok(());
         }

@@ -1,5 +1,5 @@
-//! Serves peers of release 0.8.0, which know a reset only as negative usage in a batch. This module
-//! goes with the next release.
+//! Serves peers of release 0.8.0, which know a reset only as negative usage in a batch, and weigh samples
+//! otherwise. This module goes with the next release.
 
 use std::borrow::Cow;
 
@@ -11,6 +11,12 @@ use super::membership::Membership;
 /// Whether a reset may go as [reset rows](TailRow::is_reset). Otherwise it must go like a grant.
 pub(crate) fn all_keep_resets(members: &Membership) -> bool {
     members.links().all(|(_, link)| link.greeting.keeps_resets)
+}
+
+/// Whether a peer weighs the whole load even if only one member is overloaded. The weights must agree, or its
+/// samples would exceed the debt that this node tolerates.
+pub(crate) fn weighs_whole_load(members: &Membership) -> bool {
+    !all_keep_resets(members)
 }
 
 /// Returns the `rows` that `peer` understands. Release 0.8.0 would apply a reset in every merge.

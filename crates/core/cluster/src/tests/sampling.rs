@@ -1,7 +1,12 @@
 //! Who samples, and what stays exact meanwhile. The simulator's `sampling.rs` judges the rates.
 
+use std::time::Duration;
+
 use limiter::internals::Counted;
-use limiter::{Limit, Op, Overdraft, Plan, Request, ReserveOptions, Unmatched, WhenLate};
+use limiter::{
+    CustomerPlan, CustomerTable, Limit, Lockout, Op, Overdraft, Plan, Request, ReserveOptions,
+    Unmatched, WhenIsolated, WhenLate,
+};
 
 use super::network::{Network, bucket, config};
 use crate::config::{MS, SECOND};
@@ -34,17 +39,18 @@ fn flood(net: &mut Network, seconds: u64, delta_ns: u64, has_late_checks: bool) 
 fn flood_costing(cost: u64, net: &mut Network, seconds: u64, delta_ns: u64, has_late_checks: bool) {
     for _ in 0..seconds * SECOND / STEP_NS {
         let now_ns = net.now_ns;
-        for key in now_ns..now_ns + 100 {
-            let key = key.to_le_bytes();
-            net.node("a")
-                .limiter
-                .decide(now_ns, &Request::check(b"", &key).with_cost(cost))
-                .unwrap();
-        }
+        check_new_keys(net, cost);
         let counts = net.counts("a");
         let busy_ns = (counts.deltas_sent + counts.deltas_received) * delta_ns;
         net.node("a").cluster.report_work(now_ns, busy_ns, has_late_checks);
         net.run(STEP_NS);
+    }
+}
+
+fn check_new_keys(net: &mut Network, cost: u64) {
+    let now_ns = net.now_ns;
+    for key in (now_ns..now_ns + 100).map(u64::to_le_bytes) {
+        net.node("a").limiter.decide(now_ns, &Request::check(b"", &key).with_cost(cost)).unwrap();
     }
 }
 
@@ -62,7 +68,11 @@ fn weights(net: &Network) -> [u64; 3] {
 
 /// The units that `a` tolerates in its first limit.
 fn tolerated_debt(net: &Network) -> u64 {
-    let why = net.nodes["a"].limiter.why(net.now_ns, &Request::check(b"", b"alice")).unwrap();
+    tolerated_debt_at(net, "a")
+}
+
+fn tolerated_debt_at(net: &Network, name: &str) -> u64 {
+    let why = net.nodes[name].limiter.why(net.now_ns, &Request::check(b"", b"alice")).unwrap();
     match why.limits[0].applied.as_ref().unwrap().counted {
         Counted::Bucket(_, state) => state.tolerated_debt,
         other => panic!("{other:?}"),
@@ -254,4 +264,121 @@ fn a_reset_clears_a_deep_debt_on_all_members() {
     assert!(net.reset("a", b"alice") > 220, "no delta of usage is that large");
     net.run(SECOND);
     assert_eq!(ALL.map(|name| net.level_key(name, b"alice")), [100; 3]);
+}
+
+#[test]
+fn a_member_that_starts_tolerates_the_debt_of_its_peers() {
+    let mut net = sampling();
+    flood(&mut net, 60, 2 * MS, true);
+    net.crash("c");
+    net.start_within("c", config("c", 3), (plan(100), 1 << 24));
+    net.run(SECOND);
+    let [old, new] = ["a", "c"].map(|name| tolerated_debt_at(&net, name));
+    assert!(old > 70 && new.abs_diff(old) <= 1, "{old} and {new}");
+}
+
+#[test]
+fn a_steady_flood_keeps_its_weight_while_checks_stay_late() {
+    let mut net = sampling();
+    let before = weights(&net)[0];
+    // The thread has other work for a third of its time, however few deltas there are.
+    let counts = net.counts("a");
+    let mut busy_ns = (counts.deltas_sent + counts.deltas_received) * 2 * MS;
+    for _ in 0..30 * SECOND / STEP_NS {
+        let now_ns = net.now_ns;
+        check_new_keys(&mut net, 1);
+        busy_ns += STEP_NS / 3;
+        net.node("a").cluster.report_work(now_ns, busy_ns, true);
+        net.run(STEP_NS);
+    }
+    assert!(weights(&net)[0] * 4 <= before * 5, "{before}, then {:?}", weights(&net));
+}
+
+#[test]
+fn the_weight_outlasts_the_pause_between_two_pulses() {
+    let mut net = sampling();
+    let before = weights(&net)[0];
+    net.run(3 * SECOND);
+    assert!(weights(&net)[0] * 2 > before, "{before}, then {:?}", weights(&net));
+}
+
+/// Members with `limit`, whose table lists `alice`, once a flood has made them sample.
+fn holding(limit: &Limit) -> Network {
+    let mut net = Network::new();
+    for name in ALL {
+        let mut table = CustomerTable::builder(limit).unwrap();
+        let id = table.add_plan(CustomerPlan::new(None, limit.quota().clone())).unwrap();
+        table.add_row(b"alice", id).unwrap();
+        let plan =
+            Plan::compile(vec![limit.clone(), late(bucket("l", 1_000, 60_000))], Unmatched::Allow);
+        let plan = plan.unwrap().with_customers(limit.name(), table.finish()).unwrap();
+        net.start_within(name, config(name, 3), (plan, 1 << 25));
+    }
+    net.run(3 * SECOND);
+    flood(&mut net, 6, 2 * MS, true);
+    assert!(weights(&net)[1] > 1, "{:?}", weights(&net));
+    net
+}
+
+/// Sends `op` once for each of `keys` to `b`, and returns the units that its first limit has counted.
+fn counted(net: &mut Network, op: Op, keys: &[Vec<u8>]) -> u64 {
+    let (now_ns, limiter) = (net.now_ns, net.node("b").limiter.clone());
+    let reader = limiter.usage_reader("long").unwrap();
+    let count = |key: &Vec<u8>| {
+        assert!(
+            limiter.decide(now_ns, &Request::check(b"", key).with_op(op)).unwrap().verdict.allowed
+        );
+        reader.read(now_ns, key).used
+    };
+    keys.iter().map(count).sum()
+}
+
+fn strangers() -> Vec<Vec<u8>> {
+    (0..1_000).map(|it| format!("stranger-{it}").into_bytes()).collect()
+}
+
+#[test]
+fn few_new_keys_get_a_bucket_but_customers_and_debits_do() {
+    let mut net = holding(&bucket("long", 1_000, 1_000));
+    assert!((1..30).contains(&counted(&mut net, Op::Check, &strangers())));
+    assert_eq!(counted(&mut net, Op::Check, &[b"alice".to_vec()]), 1);
+    assert_eq!(counted(&mut net, Op::Debit, &[b"bob".to_vec()]), 1);
+    assert_eq!(counted(&mut net, Op::Check, &[b"bob".to_vec()]), 2, "a bucket counts exactly");
+}
+
+#[test]
+fn a_small_limit_a_lockout_and_evict_false_count_every_new_key() {
+    let long = |burst| bucket("long", burst, burst);
+    let lockout = Lockout::new(vec![Duration::from_secs(60)]).unwrap();
+    for limit in [long(99), long(1_000).with_lockout(lockout), long(1_000).with_eviction(false)] {
+        let mut net = holding(&limit);
+        assert_eq!(counted(&mut net, Op::Check, &strangers()), 1_000, "{limit:?}");
+    }
+}
+
+#[test]
+fn a_new_key_does_not_get_past_when_isolated() {
+    let mut net = holding(&bucket("long", 1_000, 1_000).with_when_isolated(WhenIsolated::Deny));
+    cut_off_a(&mut net);
+    net.run(2 * SECOND);
+    assert!(weights(&net)[0] > 1);
+    let (now_ns, limiter) = (net.now_ns, net.node("a").limiter.clone());
+    for key in strangers() {
+        assert!(!limiter.decide(now_ns, &Request::check(b"", &key)).unwrap().verdict.allowed);
+    }
+}
+
+#[test]
+fn sampling_ends_once_a_slow_host_is_fast_again() {
+    let mut net = sampling();
+    let counts = net.counts("a");
+    let slow = counts.deltas_sent + counts.deltas_received;
+    for _ in 0..150 * SECOND / STEP_NS {
+        check_new_keys(&mut net, 1);
+        let (now_ns, counts) = (net.now_ns, net.counts("a"));
+        let fast = counts.deltas_sent + counts.deltas_received - slow;
+        net.node("a").cluster.report_work(now_ns, slow * 2 * MS + fast * MS / 50, false);
+        net.run(STEP_NS);
+    }
+    assert_eq!(weights(&net), [1; 3]);
 }

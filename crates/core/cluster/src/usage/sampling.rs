@@ -5,8 +5,8 @@
 //!    than a part of its time. It then measures its *capacity*: the deltas of a second of that work.
 //! 2. While any member has one, all sample, and report their *load*: their samples a second, times
 //!    the weight.
-//! 3. The weight brings the sum of the loads down to a smaller part of the least capacity. All members compute it
-//!    from the same reports, so they agree.
+//! 3. The weight brings the sum of the loads down to a smaller part of the median capacity. If only one member has
+//!    a capacity, only its own load counts. All compute the weight from the same reports, so they agree.
 //! 4. A member gives up its capacity once the load has been small for a while.
 //!
 //! The load is counted at the checks. Deltas would show it too late, because they wait in an overload.
@@ -19,15 +19,20 @@ use wire::peer::{LoadReport, write_load};
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
 use crate::link::membership::Membership;
+use crate::link::previous_release::weighs_whole_load;
 use crate::output::encode;
 
 /// Replication causes no overload with less than this fraction of a member's time.
 const ONSET_PART: u64 = 4;
 /// The samples may take this fraction of a member's capacity. That leaves room for the repair after a fault.
-const CAPACITY_PART: u64 = 5;
+const CAPACITY_PART: u64 = 7;
+/// With no more weight, the whole load is less than half of the capacity.
+const NEEDLESS_WEIGHT_MAX: u64 = 3;
 /// Sampling outlasts the flood by this time. A flood of denied checks adds nothing to the load, so it
 /// shows only in a new overload, and that should be rare.
-const LINGER_NS: u64 = 90 * SECOND;
+const LINGER_NS: u64 = 70 * SECOND;
+/// A load falls to a third within this time, so that the weight outlasts the pause between two pulses.
+const FALL_NS: u64 = 8 * SECOND;
 /// A peer's report counts for this long.
 const REPORT_NS: u64 = 10 * SECOND;
 
@@ -35,7 +40,8 @@ const REPORT_NS: u64 = 10 * SECOND;
 const PERIOD_NS: u64 = 250 * MS;
 /// A period that takes this long was a stall.
 const STALL_NS: u64 = SECOND;
-/// A period changes the capacity by at most this fraction. It may have had other work.
+/// A period may have had other work, so it changes the capacity by at most this fraction. Only an overloaded
+/// one raises it by more.
 const CAPACITY_STEP_PART: u64 = 64;
 
 #[derive(Debug)]
@@ -44,6 +50,8 @@ pub(crate) struct Sampling {
     period: Option<WorkReading>,
     /// Whether checks were late in it.
     has_late_checks: bool,
+    /// The load of the last second or so.
+    recent_load: u64,
     /// This node's report.
     own: LoadReport,
     /// When this node gives up its capacity.
@@ -69,6 +77,7 @@ impl Sampling {
         Self {
             period: None,
             has_late_checks: false,
+            recent_load: 0,
             own: LoadReport::default(),
             needed_until_ns: 0,
             reports: BTreeMap::new(),
@@ -106,22 +115,21 @@ impl Sampling {
             return;
         }
         let worked_ns = end.busy_ns.saturating_sub(start.busy_ns);
-        let measured = per_second(end.deltas - start.deltas, worked_ns);
+        // In the large batches of an overload, a delta costs about half as much as afterwards.
+        let measured = per_second(end.deltas - start.deltas, 2 * worked_ns);
         let capacity = self.own.capacity;
         let step = capacity.div_ceil(CAPACITY_STEP_PART);
-        if capacity == 0 {
-            let is_overloaded = is_behind && worked_ns * ONSET_PART > length_ns;
-            if is_overloaded && cx.limiter.replica().can_sample() {
-                // In the large batches of an overload, a delta costs about half as much as afterwards.
-                self.own.capacity = self.least_capacity().unwrap_or(measured / 2);
-                self.needed_until_ns = cx.now_ns + LINGER_NS;
-            }
-        } else if is_behind && worked_ns * CAPACITY_PART > length_ns {
-            self.own.capacity = measured.clamp(capacity - step, capacity);
-        } else if worked_ns * (CAPACITY_PART + 1) < length_ns {
-            // With less work, each delta bears more of the fixed costs, so a lower figure says nothing.
-            self.own.capacity = measured.clamp(capacity, capacity.saturating_add(step));
+        let is_overloaded = is_behind && worked_ns * ONSET_PART > length_ns;
+        if !is_overloaded || !cx.limiter.replica().can_sample() {
+            // A host that was slow only for a while must not sample for good.
+            self.own.capacity = measured.clamp(capacity, capacity + step);
+            return;
         }
+        // Other work only lowers a figure, so the best one is the steadiest. Fixed costs can take a third
+        // of the time, and a lower capacity would then raise the weight without end.
+        let is_slower = 2 * worked_ns > length_ns;
+        self.own.capacity = measured.max(if is_slower { capacity - step } else { capacity });
+        self.needed_until_ns = cx.now_ns + LINGER_NS;
     }
 
     pub(crate) fn handle_report(&mut self, now_ns: u64, peer: u8, report: LoadReport) {
@@ -138,14 +146,14 @@ impl Sampling {
         if cx.now_ns >= self.needed_until_ns {
             self.own.capacity = 0;
         }
-        let weight = self.weight();
-        if weight > WEIGHT_MIN {
+        let weight = self.weight(members);
+        if weight > NEEDLESS_WEIGHT_MAX {
             self.needed_until_ns = cx.now_ns + LINGER_NS;
         }
         if weight > 1 {
             members.broadcast(cx, &encode(|out| write_load(out, self.own)));
         }
-        if weight > 1 || self.limits != SampledLimits::NONE {
+        if weight > 1 || cx.limiter.sync_state().sampler.is_active() {
             let group = SampledGroup {
                 members: members.size(),
                 reached: members.reached(),
@@ -160,22 +168,26 @@ impl Sampling {
         let new = sampled - std::mem::replace(&mut self.sampled, sampled);
         // The average so far counts as the checks of the second before this round. The first round counts
         // half: it also answers a backlog, and the tolerated debt would keep that peak for minutes.
-        let earlier_ns = if self.own.load > 0 { SECOND } else { elapsed_ns };
-        self.own.load = per_second(self.own.load + new, earlier_ns + elapsed_ns);
+        let earlier_ns = if self.recent_load > 0 { SECOND } else { elapsed_ns };
+        self.recent_load = per_second(self.recent_load + new, earlier_ns + elapsed_ns);
+        let fallen = per_second(self.own.load * (FALL_NS / SECOND), FALL_NS + elapsed_ns);
+        self.own.load = self.recent_load.max(fallen);
     }
 
     fn all_reports(&self) -> impl Iterator<Item = &LoadReport> {
         self.reports.values().map(|(report, _)| report).chain([&self.own])
     }
 
-    fn least_capacity(&self) -> Option<u64> {
-        self.all_reports().map(|it| it.capacity).filter(|it| *it > 0).min()
-    }
-
-    fn weight(&self) -> u64 {
-        let Some(capacity) = self.least_capacity() else { return 1 };
-        let load = self.all_reports().map(|it| it.load).fold(0, u64::saturating_add);
-        load.saturating_mul(CAPACITY_PART).div_ceil(capacity).clamp(WEIGHT_MIN, WEIGHT_MAX)
+    fn weight(&self, members: &Membership) -> u64 {
+        let mut overloaded: Vec<_> = self.all_reports().filter(|it| it.capacity > 0).collect();
+        overloaded.sort_unstable_by_key(|it| it.capacity);
+        let Some(median) = overloaded.get(overloaded.len() / 2) else { return 1 };
+        // One slow host must not loosen the fleet, but a flood may hit only one.
+        let load = match overloaded.len() {
+            1 if !weighs_whole_load(members) => median.load,
+            _ => self.all_reports().map(|it| it.load).fold(0, u64::saturating_add),
+        };
+        load.saturating_mul(CAPACITY_PART).div_ceil(median.capacity).clamp(WEIGHT_MIN, WEIGHT_MAX)
     }
 }
 

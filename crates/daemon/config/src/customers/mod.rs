@@ -296,7 +296,7 @@ impl TableReader<'_> {
 
     fn add_plan(&mut self, [name, quota, burst]: [&str; 3]) -> Result<CustomerPlanId, Fault> {
         let mut plan = match name {
-            "" => CustomerPlan::new(None, self.limit.quota().clone()),
+            "" => CustomerPlan::new(None, self.limit.unlisted_quota().clone()),
             name => self.named_plan(name)?,
         };
         if !quota.is_empty() {

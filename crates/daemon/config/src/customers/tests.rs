@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use limiter::{Limiter, Operation, Plan, Request, StoreConfig, WhenFull};
+use limiter::{Limiter, Op, Operation, Plan, Request, StoreConfig, WhenFull};
 use proptest::prelude::*;
 
 use super::*;
@@ -43,6 +43,58 @@ fn capacity(limiter: &Limiter, key: &str) -> Option<u64> {
 
 fn digest(table: &[u8]) -> Result<u64, String> {
     Ok(start(LIMIT, table)?.plan().rules()[0].customers_digest().unwrap())
+}
+
+#[test]
+fn a_limit_for_only_its_customers_keeps_nothing_of_other_keys() {
+    for (word, passes) in [("deny", false), ("unlimited", true)] {
+        let file = LIMIT.replace("rate = \"10/h\"", &format!("{word} = true"));
+        let limiter = start(&file, TABLE.as_bytes()).unwrap();
+        for key in ["dan", "zoë"] {
+            let decision = limiter.decide(0, &Request::check(b"", key.as_bytes())).unwrap();
+            assert_eq!(decision.verdict.allowed, passes, "{word}");
+        }
+        limiter.decide(0, &Request::check(b"", b"dan").with_op(Op::Debit)).unwrap();
+        assert_eq!(limiter.usage().entries, 0, "{word}");
+        assert_eq!(["ann", "bob"].map(|key| capacity(&limiter, key)), [100, 7].map(Some));
+    }
+}
+
+#[test]
+fn a_stranger_passes_no_override_unless_that_lists_its_key() {
+    let overrides =
+        "override = [{ endpoint = '/x', rate = '5/h' }, { keys = ['vip'], rate = '7/h' }]";
+    let file = LIMIT.replace("rate = \"10/h\"", "deny = true") + overrides;
+    let limiter = start(&file, TABLE.as_bytes()).unwrap();
+    let passes = |key| limiter.decide(0, &Request::check(b"/x", key)).unwrap().verdict.allowed;
+    assert_eq!([&b"ann"[..], b"vip", b"dan"].map(passes), [true, true, false]);
+}
+
+#[test]
+fn a_limit_for_only_its_customers_is_written_whole() {
+    let month = "algorithm = 'fixed-window'\ncolumns = { billing_day = 'day' }";
+    let pro =
+        "plan = [{ name = 'pro', rate = '9/h' }]\nlockout = ['1m']\nkey = '{a}'\nmissing = 'skip'";
+    let cases = [month, pro, "count = { status = [401] }", "on_expiry = 'return'"];
+    for (word, rest) in cases.iter().flat_map(|it| [("deny", it), ("unlimited", it)]) {
+        let file = format!("[[limit]]\nname = 'api'\n{word} = true\ncustomers = 'c.csv'\n{rest}");
+        let plan = config(&file).unwrap().plan;
+        let copy = config(&crate::write_limits(&plan)).unwrap().plan;
+        assert_eq!(copy.fingerprint(), plan.fingerprint(), "{file}");
+    }
+}
+
+#[test]
+fn customers_keep_their_usage_when_the_free_tier_ends() {
+    let file = |own| {
+        format!("[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\n{own}\ncustomers = 'c.csv'")
+    };
+    let table = b"key,limit\nann,50 per calendar-month\n";
+    let limiter = start(&file("limit = '5 per calendar-month'"), table).unwrap();
+    let check = |key| limiter.decide(0, &Request::check(b"", key).with_cost(2)).unwrap().verdict;
+    assert!(check(b"ann").allowed && check(b"dan").allowed);
+    limiter.replace(0, plan(&file("deny = true"), table).unwrap()).unwrap();
+    assert_eq!((check(b"ann").remaining, check(b"dan").allowed), (Some(46), false));
 }
 
 #[test]
@@ -304,7 +356,6 @@ fn a_region_gets_its_share_of_plans_and_rows() {
 fn settings_that_cannot_work_are_refused() {
     let cases = [
         (LIMIT.replace("customers = \"c.csv\"", ""), "`plan` has no effect without a table"),
-        (LIMIT.replace("rate = \"10/h\"", "deny = true"), "a table needs a limit that counts"),
         (format!("{LIMIT}key = '*'"), "a table needs a limit whose key is a single"),
         (
             format!("{LIMIT}columns = {{ limit = 'x' }}"),

@@ -62,7 +62,7 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
     let alone = |rule: &'p Rule, change| LimitChange {
         name: rule.label(),
         change,
-        details: vec![describe_override(rule.quota())],
+        details: vec![describe_override(rule.unlisted_quota())],
         lists: Vec::new(),
     };
     let by_id: HashMap<_, _> = configured(old).iter().map(|rule| (rule.id(), rule)).collect();
@@ -83,7 +83,8 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
             let former = former.map(|rule| Lists::of_rule(old, rule)).unwrap_or_default();
             change.lists = former.changes_to(&Lists::of_rule(new, after));
             if is_fitted && counts_units(after.quota()) {
-                change.details.push(describe_settings(after.leeway()));
+                let has_own = counts_units(after.unlisted_quota());
+                change.details.extend(has_own.then(|| describe_settings(after.leeway())));
                 change.details.extend(price_of(after, fitted_hosts));
                 change.details.extend(largest_price_in_table(after, fitted_hosts));
             }
@@ -130,7 +131,7 @@ fn price_of(rule: &Rule, fitted_hosts: Option<usize>) -> Option<String> {
     if rule.leeway().overdraft == 0 || rule.counted_event().is_some() {
         return None;
     }
-    let burst = Capacity::of(rule.quota())?.units;
+    let burst = Capacity::of(rule.unlisted_quota())?.units;
     let price = describe_price(rule.leeway(), rule.quota(), burst, Some(hosts));
     Some(format!("price: a key that calls {hosts} members at once {price}"))
 }
@@ -142,7 +143,7 @@ fn largest_price_in_table(rule: &Rule, fitted_hosts: Option<usize>) -> Option<St
     let price_in =
         |plan: &CustomerPlan| rule.leeway_of_plan(plan).price(hosts, burst_of(&plan.quota));
     let plan = rule.customers()?.plans().iter().max_by_key(|plan| price_in(plan))?;
-    if price_in(plan) <= rule.leeway().price(hosts, burst_of(rule.quota())) {
+    if price_in(plan) <= rule.leeway().price(hosts, burst_of(rule.unlisted_quota())) {
         return None;
     }
     let owner = match &plan.name {
@@ -168,11 +169,11 @@ struct Differences {
 
 impl Differences {
     fn compare_quotas(&mut self, old: &Rule, new: &Rule) {
-        let before = describe_override(old.quota());
-        let after = describe_override(new.quota());
+        let [old, new] = [old, new].map(Rule::unlisted_quota);
+        let [before, after] = [old, new].map(describe_override);
         if before != after {
             self.details.push(format!("{before} -> {after}"));
-            self.trends.extend(trends(old.quota(), new.quota()));
+            self.trends.extend(trends(old, new));
         }
     }
 
@@ -257,7 +258,8 @@ impl Differences {
 /// The quota of the plan at `index` in the table of `rule`, and its description.
 fn describe_plan(rule: &Rule, index: Option<usize>) -> (&Quota, String) {
     let Some((plans, index)) = rule.customers().map(CustomerTable::plans).zip(index) else {
-        return (rule.quota(), format!("no row ({})", describe_override(rule.quota())));
+        let quota = rule.unlisted_quota();
+        return (quota, format!("no row ({})", describe_override(quota)));
     };
     let plan = &plans[index];
     let name = plan.name.as_ref().map_or_else(|| "own quota".into(), |it| format!("plan `{it}`"));

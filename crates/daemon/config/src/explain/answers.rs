@@ -122,12 +122,15 @@ impl ExplainedRule<'_> {
 
     /// What a key can get beyond the line `at most`, while an overloaded cluster counts it by sampling.
     fn sampled(&self) -> Option<String> {
-        let debt = self.tolerated_debt_max;
-        (debt > 0).then(|| {
-            format!(
+        match (self.tolerated_debt_max, self.uncounted_units_max) {
+            (0, 0) => None,
+            (0, units) => Some(format!(
+                "up to {units} more on average, with each new bucket in a flood that overloads the hosts"
+            )),
+            (debt, _) => Some(format!(
                 "a debt of up to {debt} more, once, in and after a flood that overloads the hosts"
-            )
-        })
+            )),
+        }
     }
 
     /// What one member has of a full bucket, and of its refill.

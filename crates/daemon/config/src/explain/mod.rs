@@ -197,6 +197,7 @@ struct ExplainedRule<'c> {
     is_per_node: bool,
     may_be_fitted: bool,
     tolerated_debt_max: u64,
+    uncounted_units_max: u64,
     ipv4_prefix: u8,
     evicts: bool,
     leeway: Leeway,
@@ -230,7 +231,7 @@ impl<'c> ExplainedRule<'c> {
             None => (None, settings.line),
             Some(index) => (Some(&limit.overrides()[index]), settings.override_lines[index]),
         };
-        let (name, quota, on_expiry) = (rule.label(), rule.quota(), rule.on_expiry());
+        let (name, quota, on_expiry) = (rule.label(), rule.unlisted_quota(), rule.on_expiry());
         let whole = settings.undivided_quotas.get(at.override_index.map_or(0, |index| index + 1));
         let share = config.share().map(|share| (share, whole));
         let paths = config.live.paths;
@@ -249,6 +250,7 @@ impl<'c> ExplainedRule<'c> {
             is_per_node: rule.is_per_node(),
             may_be_fitted: settings.may_be_fitted,
             tolerated_debt_max: deployment.members().map_or(0, |it| rule.tolerated_debt_max(it)),
+            uncounted_units_max: deployment.cluster().map_or(0, |_| rule.uncounted_units_max()),
             evicts: rule.evicts(),
             leeway: rule.leeway(),
             fitted: describe_fit(rule, settings, deployment.members()),

@@ -190,7 +190,7 @@ impl<'p> Search<'p> {
         };
         let reads_key = has_bucket(rule) || (limit.has_table && rule.at().override_index.is_none());
         let lacks_key = reads_key && chosen.clone().any(is_absent);
-        Some(match rule.quota() {
+        Some(match rule.unlisted_quota() {
             _ if lacks_key && limit.limit.missing() == Missing::Deny => Effect::Denies,
             _ if lacks_key => Effect::Lacks,
             Quota::Deny => Effect::Denies,

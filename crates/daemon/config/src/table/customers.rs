@@ -136,8 +136,13 @@ impl CustomerSettings {
         })
     }
 
+    /// The quota of the first plan that counts.
+    fn first_counting(&self) -> Option<&Quota> {
+        self.plans.iter().map(|it| &it.plan.get_ref().quota).find(|it| it.algorithm().is_some())
+    }
+
     /// With billing days, `quota` has the first as its own.
-    pub(crate) fn billed(&self, quota: Quota) -> Quota {
+    fn billed(&self, quota: Quota) -> Quota {
         match self.billing_column() {
             Some(_) => quota.with_billing_day(BillingDay::FIRST),
             None => quota,
@@ -226,6 +231,20 @@ impl CustomerSettings {
                 .add(&role.span(), format!("this limit reads no column {shown}, only `{known}`"));
         }
     }
+}
+
+/// Beside a table, `deny` and `unlimited` are for the keys that it lacks, and the limit counts like its plans.
+pub(super) fn new_limit(
+    name: &str,
+    (quota, options): (Quota, &AlgorithmOptions<'_>),
+    customers: Option<&CustomerSettings>,
+) -> Limit {
+    let Some(customers) = customers else { return Limit::new(name, quota) };
+    if quota.algorithm().is_some() {
+        return Limit::new(name, customers.billed(quota));
+    }
+    let counting = customers.first_counting().cloned().unwrap_or_else(|| options.any_quota());
+    Limit::new(name, customers.billed(counting)).with_unlisted(quota == Quota::Unlimited)
 }
 
 /// The columns that give a row its own quota in a limit like `base`. The first one is essential.

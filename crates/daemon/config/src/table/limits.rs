@@ -12,7 +12,7 @@ use toml::de::DeTable;
 
 use super::conflicts::{name_twins, pad_lone_endpoints};
 use super::count::{default_unit, read_count, read_denial_status};
-use super::customers::{CustomerSettings, CustomerSource};
+use super::customers::{CustomerSettings, CustomerSource, new_limit};
 use super::exact::{check_exact_quota, read_exact_flag};
 use super::locate::{RefusedRule, value_span};
 use super::lockout::read_lockout;
@@ -287,7 +287,8 @@ impl ParsedLimit<'_> {
                         }
                         DivideError::Rate => value_span(table, &["rate"]),
                     };
-                    let span = span.expect("only a quota that counts is divided");
+                    // A limit for only its customers has the quota of a plan.
+                    let span = span.unwrap_or_else(|| self.span.clone());
                     problems.add(&span, format!("{what} {name} {why}, {instead}"));
                     continue;
                 }
@@ -392,8 +393,11 @@ fn read_limit<'v>(
     let (mut overrides, override_lines): (Vec<_>, Vec<_>) =
         overrides.into_iter().collect::<Option<_>>()?;
     name_twins(&mut overrides, &override_lines);
-    let quota = customers.iter().fold(quota?, |quota, it| it.billed(quota));
-    let mut limit = Limit::new(*name.get_ref(), quota)
+    let quota = quota?;
+    // A stranger could leave out the key, so such a request is no customer's either.
+    let missing =
+        missing.or((customers.is_some() && quota == Quota::Deny).then_some(Missing::Deny));
+    let mut limit = new_limit(name.get_ref(), (quota, &options), customers.as_ref())
         .with_selector(selector)
         .with_key(key.unwrap_or(DEFAULT_KEY))
         .with_unit(unit.unwrap_or(DEFAULT_UNIT))

@@ -43,6 +43,30 @@ impl Default for AlgorithmOptions<'_> {
     }
 }
 
+impl AlgorithmOptions<'_> {
+    /// Some quota with these options, for a limit whose only quotas are in the rows of its table.
+    pub(crate) fn any_quota(&self) -> Quota {
+        let (limit, period_ns) = (LOG_MAX, 86_400_000_000_000);
+        let rate = Rate { count: limit, period_ns };
+        match self.algorithm {
+            QuotaAlgorithm::LeakyBucket => {
+                Quota::LeakyBucket { rate, burst: limit, queue: self.queue }
+            }
+            QuotaAlgorithm::FixedWindow => {
+                let month =
+                    Calendar::new(CalendarSpan::Month, self.time_zone.unwrap_or(DEFAULT_TIME_ZONE));
+                Quota::FixedWindow {
+                    limit,
+                    window: month.map_or(Window::Period(period_ns), Window::Calendar),
+                }
+            }
+            QuotaAlgorithm::SlidingWindow => Quota::SlidingWindow { limit, period_ns },
+            QuotaAlgorithm::SlidingLog => Quota::SlidingLog { limit, period_ns },
+            _ => Quota::TokenBucket { rate, burst: limit },
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QuotaAlgorithm {
     TokenBucket,
@@ -190,9 +214,10 @@ fn quota(
                 QuotaSetting::Deny => ("deny", Quota::Deny),
                 _ => ("unlimited", Quota::Unlimited),
             };
-            // These settings still matter if there are overrides to inherit them.
+            // These settings still matter if there are overrides or rows to inherit them.
             let names = ["algorithm", "queue", "time_zone", "week_start", "lease"];
-            let useless = names.into_iter().filter(|_| !section.has("override"));
+            let useless =
+                names.into_iter().filter(|_| !section.has("override") && !section.has("customers"));
             let mut useless = useless.filter_map(|name| Some((name, section.name_span(name)?)));
             if let Some((name, span)) = useless.next() {
                 let message = format!("`{name}` has no effect with `{word} = true`; drop it");

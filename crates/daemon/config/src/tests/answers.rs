@@ -18,7 +18,7 @@ fn answers(config: &Config) -> String {
 }
 
 #[test]
-fn only_a_quick_bucket_with_when_late_has_a_line_on_sampling() {
+fn each_sampled_limit_has_a_line_with_its_price() {
     let line = |members, limit| {
         let text = explain(&accepted(&file(members, "", limit)), Some("a")).unwrap();
         let line = text.lines().map(str::trim).find(|line| line.starts_with("sampled"))?;
@@ -28,8 +28,13 @@ fn only_a_quick_bucket_with_when_late_has_a_line_on_sampling() {
     assert_eq!(line(64, LATE).as_deref(), Some("sampled a debt of up to 800"));
     let odd = "rate = '100000007/365d';burst = 100;overdraft = 8;when_late = 'allow'";
     assert_eq!(line(8, odd).as_deref(), Some("sampled a debt of up to 96"), "its ticks are tiny");
+    let held = |units| Some(format!("sampled up to {units} more on average,"));
+    assert_eq!(line(5, "rate = '100/h';overdraft = 8;when_late = 'allow'"), held(9));
+    assert_eq!(line(5, "algorithm = 'fixed-window';limit = '9000 per calendar-month'"), held(255));
     assert_eq!(line(5, "rate = '100/min';overdraft = 8"), None);
-    assert_eq!(line(5, "rate = '100/h';overdraft = 8;when_late = 'allow'"), None);
+    assert_eq!(line(5, "rate = '99/h'"), None);
+    assert_eq!(line(5, "rate = '100/h';evict = false"), None);
+    assert_eq!(line(5, "rate = '100/h';lockout = ['1m']"), None);
 }
 
 #[test]

@@ -40,7 +40,7 @@ pub struct ClusterStatusJson {
     pub behind_ms: u64,
     /// Whether the node has longer timeouts and weaker limits, because some member is far behind.
     pub is_saturated: bool,
-    /// The most units that one sample of a flood spends, or 1.
+    /// The most checks that one sample of a flood stands for, or 1.
     pub sampling_weight: u64,
     /// Whether keys may be in debt for their samples. That outlasts the sampling.
     pub tolerates_debt: bool,

@@ -30,8 +30,7 @@ pub fn warnings(
         remedy: "look for a member whose replication thread is busy, or for a slow link",
     };
     let saturated = SaturationWarning {
-        problem: "the cluster is saturated, so it notices a dead member later, and `when_late` \
-                  admits without a wait",
+        problem: "the cluster is saturated, so it notices a dead member later",
         remedy: "find the busy member with `rlnode status --fleet`, and see \"Too much traffic\" in \
                  the manual",
     };

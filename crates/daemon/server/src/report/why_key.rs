@@ -25,7 +25,7 @@ pub(super) fn customer_of(rule: &limiter::internals::Rule, hash: u64) -> Custome
     CustomerWhy {
         is_listed: row.is_some(),
         plan: row.and_then(|plan| plan.name.clone()),
-        quota: config::describe_override(row.map_or(rule.quota(), |plan| &plan.quota)),
+        quota: config::describe_override(row.map_or(rule.unlisted_quota(), |plan| &plan.quota)),
     }
 }
 

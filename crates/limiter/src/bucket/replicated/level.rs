@@ -6,9 +6,10 @@ use crate::bucket::events::{BucketEvent, SyncEvent};
 use crate::bucket::footprint::Headroom;
 use crate::bucket::group::GroupView;
 use crate::bucket::hot::HotState;
-use crate::bucket::parameters::Parameters;
+use crate::bucket::parameters::{MISSING_TICKS_MAX, Parameters};
 use crate::bucket::peers::ShardPeers;
 use crate::bucket::record::BucketUsage;
+use crate::bucket::sampling::LevelSampling;
 use crate::bucket::share::Share;
 use crate::bucket::ticks::saturated;
 use crate::bucket::unreplicated::{Deduction, Unreplicated};
@@ -38,6 +39,16 @@ impl ReplicatedBucket<'_> {
     #[inline(always)]
     pub(crate) fn conditions(&self) -> &SharedConditions {
         &self.peers.sync.conditions
+    }
+
+    #[inline(always)]
+    pub(super) fn sampling(&self) -> LevelSampling {
+        self.peers.sync.sampler.of(self.parameters)
+    }
+
+    /// Whether these `ticks` of usage are [light](Parameters::is_light), beyond a tolerated debt.
+    pub(crate) fn is_light(&self, ticks: i128) -> bool {
+        self.parameters.is_light(ticks - i128::from(self.sampling().debt))
     }
 
     pub(super) fn report(&self, event: BucketEvent) {
@@ -123,14 +134,13 @@ impl ReplicatedBucket<'_> {
     #[inline(always)]
     fn share_of(&self, group: &GroupView, level: i128, deduction: Deduction) -> Share {
         let hot = self.usage.hot.as_ref();
-        let conditions = self.conditions();
         Share::new(
             self.parameters,
             self.id.hash,
             (level, deduction),
             hot,
             group,
-            conditions,
+            &self.peers.sync,
             self.now,
         )
     }
@@ -244,6 +254,8 @@ impl ReplicatedBucket<'_> {
     }
 
     pub(crate) fn missing_max(&self) -> u64 {
-        self.parameters.missing_max(self.peers.group.size)
+        let size = self.peers.group.size;
+        let samples = self.sampling().in_flight(size);
+        self.parameters.missing_max(size).saturating_add(samples).min(MISSING_TICKS_MAX)
     }
 }

@@ -23,7 +23,7 @@ impl ReplicatedBucket<'_> {
         BucketState {
             per_unit: parameters.per_unit(),
             level: self.level(),
-            tolerated_debt: parameters.tolerated_debt().div_ceil(parameters.per_unit()),
+            tolerated_debt: self.sampling().debt_units(parameters),
             unreplicated: self.unreplicated_ticks(),
             unpublished: hot.unpublished,
             in_flight: hot.in_flight,
@@ -144,8 +144,7 @@ impl ReplicatedBucket<'_> {
 
     /// Returns whether `usage` is light and has no room. It then counts as evicted.
     pub(crate) fn declines_light(&self, usage: &PublishedUsage) -> bool {
-        let is_light =
-            self.parameters.is_light(usage.total.missing(self.parameters, self.now).into());
+        let is_light = self.is_light(usage.total.missing(self.parameters, self.now).into());
         let declines = is_light && !self.has_room(usage.total.footprint());
         if declines {
             self.report(BucketEvent::Evicted);

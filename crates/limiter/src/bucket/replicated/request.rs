@@ -59,7 +59,7 @@ impl ReplicatedBucket<'_> {
     /// is neither claimed nor recorded.
     #[inline(always)]
     pub(crate) fn record_demand(&mut self, share: &Share, cost: u64, denial: Option<BucketDenial>) {
-        if share.is_sampled(self.parameters) {
+        if share.is_by_level() {
             if matches!(denial, Some((Reason::Share, _))) {
                 self.schedule(share, true);
             }
@@ -120,7 +120,7 @@ impl ReplicatedBucket<'_> {
             (Op::Check, _) if share.group_has(parameters.ticks(cost)) => self.spend(wanted),
             // A check that `when_isolated = "allow"` admits is a debit.
             (Op::Check | Op::Debit, _) => {
-                let level = self.level() + i128::from(parameters.tolerated_debt());
+                let level = self.level() + i128::from(self.sampling().debt);
                 let debt_max = parameters.ticks(parameters.debit_max()) - parameters.full();
                 self.spend(wanted.min(self.whole_units(level + debt_max)))
             }

@@ -7,7 +7,7 @@ use crate::bucket::hot::{HotFlags, HotState};
 use crate::bucket::parameters::SLACK;
 use crate::bucket::share::has_plenty;
 use crate::bucket::tally::Tally;
-use crate::model::{Delta, Sender, When, WhenLate};
+use crate::model::{Delta, Sender, When};
 
 /// A bucket publishes nothing more while this many of its deltas are unacknowledged.
 const OPEN_DELTAS_MAX: u16 = 32_768;
@@ -105,25 +105,15 @@ impl ReplicatedBucket<'_> {
     fn claim(&self) -> u32 {
         let (scale, Some(hot)) = (self.parameters.scale, &self.usage.hot) else { return 0 };
         let units = hot.claimable();
-        let is_plenty = || units <= SLACK || self.needs_no_claim(units);
-        if !hot.has_recent_denial() && is_plenty() {
+        let is_plenty =
+            || units <= SLACK || self.share_in_group().is_plenty(self.parameters, units);
+        let is_by_level = || self.share_in_group().is_by_level();
+        let is_needless = if hot.has_recent_denial() { is_by_level() } else { is_plenty() };
+        if is_needless {
             return 0;
         }
         let claimed = hot.own_demand.saturating_add(hot.demand_in_flight);
-        let fair = scale.fair(self.peers.group.reach);
-        // A key above its limit would otherwise cost a delta of every member in every round.
-        let only_renews = hot.unpublished == 0 && claimed >= fair / 2;
-        if only_renews && self.parameters.leeway.when_late == WhenLate::Allow {
-            return 0;
-        }
-        scale.demand(units).min(fair.saturating_sub(claimed))
-    }
-
-    #[inline]
-    fn needs_no_claim(&self, units: u64) -> bool {
-        let share = self.share_in_group();
-        share.is_plenty(self.parameters, units)
-            || share.spares_peers(self.parameters, self.conditions())
+        scale.demand(units).min(scale.fair(self.peers.group.reach).saturating_sub(claimed))
     }
 
     /// Takes the bucket off the queue of `flush`, and returns whether it may publish now. It
@@ -201,7 +191,8 @@ impl ReplicatedBucket<'_> {
             ticks @ ..0 => self.return_remote(-ticks, delta.when),
             ticks => self.charge_remote(ticks, delta.when),
         }
-        if let level @ ..0 = parameters.with_tolerated_debt(self.common_level()) {
+        let sampling = self.sampling();
+        if let level @ ..0 = sampling.with_debt(parameters, self.common_level()) {
             self.report(BucketEvent::InDebt { ticks: level.unsigned_abs() });
         }
         // Soon after a change of the group, levels differ for other reasons than their clocks. So they
@@ -209,7 +200,7 @@ impl ReplicatedBucket<'_> {
         if let Some(their_level) = delta.level
             && sender.is_calm
             && parameters.level().is_some()
-            && !parameters.tolerates_debt()
+            && sampling.debt == 0
         {
             self.correct_level(sender.index, their_level.into());
         }

@@ -13,7 +13,7 @@ impl ReplicatedBucket<'_> {
     #[inline(always)]
     pub(super) fn limit_denial(&self, share: &Share, cost: u64) -> BucketDenial {
         // This denial may overload the bucket. The first unit can then go to another node.
-        let may_overload = cost == 1 && share.can_overload(self.parameters);
+        let may_overload = cost == 1 && !share.is_by_level() && share.can_overload(self.parameters);
         let own_unit = if may_overload { self.until_own_unit(share) } else { Wait::ZERO };
         self.denial_until_refill(share, cost, own_unit)
     }

@@ -5,7 +5,7 @@
 //!
 //! | while | a key has |
 //! |---|---|
-//! | every member is linked, and only a merge or an answer is missing | the whole level, if it is quiet and has `when_late` |
+//! | every member is linked, or was so when the node stalled | the whole level, if it is quiet and has `when_late` |
 //! | the new process of a restart has reached no peer yet | the quota of the old process's group |
 //!
 //! The usage still counts as in a partition, and only the group's part of the refill repays it. Nothing
@@ -17,6 +17,7 @@ use crate::bucket::group::GroupView;
 use crate::bucket::hot::HotState;
 use crate::bucket::parameters::Parameters;
 use crate::bucket::peers::ShardPeers;
+use crate::bucket::sampling::LevelSampling;
 use crate::bucket::unreplicated::Deduction;
 use crate::model::WhenLate;
 
@@ -34,7 +35,8 @@ pub(in crate::bucket) struct ApartBucket<'a> {
 
 impl ApartBucket<'_> {
     pub(in crate::bucket) fn share(self, peers: &ShardPeers, now: Now) -> Share {
-        let conditions = &peers.sync.conditions;
+        let (conditions, sampling) =
+            (&peers.sync.conditions, peers.sync.sampler.of(self.parameters));
         let inherited = conditions.inherited_missing(now.ns).filter(|_| !peers.group.is_whole());
         // The sync thread of a restart's new process may not have begun to run.
         let mut share = if inherited.is_some() || conditions.is_alive(now.ns) {
@@ -44,33 +46,34 @@ impl ApartBucket<'_> {
         };
         let passes_late =
             self.parameters.leeway.when_late == WhenLate::Allow && !share.has_recent_denial;
-        if passes_late && conditions.are_all_linked(now.ns) {
-            self.take_whole_level(&mut share);
+        let is_linked = conditions.are_all_linked(now.ns);
+        if passes_late && (is_linked || conditions.has_only_stalled(now.ns)) {
+            self.take_whole_level(&mut share, sampling);
             // After a stall, the links may be alive only by the frames that had queued up.
-            share.lifts_isolation = !conditions.may_be_isolated();
+            share.lifts_isolation = is_linked && !conditions.may_be_isolated();
             return share;
         }
         // The first peers to return could grant an earmark that the others know nothing of.
         if let Some(missing) = inherited.filter(|_| share.reach == 1) {
-            share.available = share.available.max(self.left_without(missing, share.size));
+            share.available = share.available.max(self.left_without(missing, share.size, sampling));
         }
         share
     }
 
     /// Lets the node spend all that it believes is left. Its peers spend the same units meanwhile, which
     /// is the price of `when_late`: a burst for each node.
-    fn take_whole_level(self, share: &mut Share) {
-        share.available = share.available.max(self.left_without(0, share.size));
+    fn take_whole_level(self, share: &mut Share, sampling: LevelSampling) {
+        share.available = share.available.max(self.left_without(0, share.size, sampling));
         share.allowance = (share.available + share.unseen).min(self.parameters.full());
     }
 
     /// What is left to a group that lacks only `missing` of `size` members. That group includes the lost
     /// ones, so it pays for all unreplicated usage.
-    fn left_without(self, missing: usize, size: usize) -> i128 {
+    fn left_without(self, missing: usize, size: usize, sampling: LevelSampling) -> i128 {
         let reach = size.saturating_sub(missing);
         // A refund that missing members lack fills the level, and no more.
         let level = (self.common_level - self.unreplicated.min(0)).min(self.parameters.full());
-        let level = self.parameters.with_tolerated_debt(level);
+        let level = sampling.with_debt(self.parameters, level);
         (level * reach as i128).div_euclid(size as i128) - self.unreplicated.max(0)
     }
 
@@ -94,8 +97,7 @@ impl ApartBucket<'_> {
     #[inline(never)]
     fn share_in(self, group: &GroupView, peers: &ShardPeers, now: Now) -> Share {
         let Self { parameters, hash, common_level, deduction, hot, .. } = self;
-        let conditions = &peers.sync.conditions;
-        Share::new(parameters, hash, (common_level, deduction), hot, group, conditions, now)
+        Share::new(parameters, hash, (common_level, deduction), hot, group, &peers.sync, now)
     }
 }
 

@@ -1,8 +1,6 @@
 //! What `when_late` admits, and how long a denial suspends that and the overdraft.
 
 use super::Share;
-use super::ranks::LARGE_BURST_MIN;
-use crate::bucket::conditions::SharedConditions;
 use crate::bucket::demand::IDLE;
 use crate::bucket::parameters::Parameters;
 use crate::model::WhenLate;
@@ -13,19 +11,6 @@ impl Share {
         self.fits_late(parameters, cost)
             && (!self.has_recent_denial || self.has_recovered(parameters))
             && self.peers_leave(parameters, cost)
-    }
-
-    /// Whether the key relies on `when_late` instead of claims and earmarks. Each of those can make all
-    /// peers flush, which a saturated cluster can afford only for keys that have used half their burst.
-    pub(crate) fn spares_peers(
-        &self,
-        parameters: &Parameters,
-        conditions: &SharedConditions,
-    ) -> bool {
-        conditions.is_saturated()
-            && parameters.leeway.when_late == WhenLate::Allow
-            && self.is_whole()
-            && 2 * self.available >= self.capacity
     }
 
     /// Whether a check of `cost` is denied for `share` only because `when_late` or the overdraft is
@@ -57,30 +42,5 @@ impl Share {
             && self.is_whole()
             && cost <= parameters.leeway.overdraft.into()
             && self.unseen + parameters.ticks(cost) <= self.capacity
-    }
-
-    /// Leaves a key that is not quiet one unit of its overdraft, if it may keep that.
-    #[inline]
-    pub(super) fn add_one_unit(&mut self, parameters: &Parameters) {
-        if self.keeps_one_unit(parameters) {
-            self.overdraft = parameters.ticks(1);
-            self.allowance = self.allowance.max(self.overdraft);
-        }
-    }
-
-    /// Whether a denied key keeps one unit of its overdraft.
-    ///
-    /// A slow limit, such as `100/min`, refills too little to count as overloaded. Each of its units
-    /// would cost an earmark and a flush. Instead, every node takes a unit when it sees one, and
-    /// reports it in its sync round. If several take the same unit, the refill repays that debt.
-    #[inline]
-    fn keeps_one_unit(&self, parameters: &Parameters) -> bool {
-        self.has_recent_denial
-            && self.earmarked == 0
-            && self.is_whole()
-            && parameters.leeway.when_late == WhenLate::Allow
-            // The debt of one unit per node must stay below a burst.
-            && parameters.capacity() >= LARGE_BURST_MIN.max(self.size as u64)
-            && !self.can_overload(parameters)
     }
 }

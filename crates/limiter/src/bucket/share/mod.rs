@@ -1,21 +1,21 @@
 //! How much of a bucket this node may spend before its peers know about it.
 
 mod apart;
+mod by_level;
 mod earmarked;
 mod late;
 mod overdraft;
 mod overload;
 mod ranks;
-mod sampled;
 mod waits;
 
 pub(super) use self::apart::ApartBucket;
-use super::conditions::SharedConditions;
 use super::demand::{DemandFraction, GUARANTEED_PART};
 use super::earmark::{Earmarks, OwnEarmarks};
 use super::group::GroupView;
 use super::hot::HotState;
 use super::parameters::{Parameters, SLACK};
+use super::sync_state::SyncState;
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
 use crate::algorithm::Now;
@@ -51,6 +51,7 @@ pub(crate) struct Share {
     /// The acknowledged demand of this node, and that of its peers.
     demand: (u32, u32),
     has_recent_denial: bool,
+    is_by_level: bool,
     /// Whether the members from which the node is [apart](apart) are known to be only late.
     lifts_isolation: bool,
     reach: usize,
@@ -68,16 +69,17 @@ impl Share {
         (level, deduction): (i128, Deduction),
         hot: Option<&HotState>,
         group: &GroupView,
-        conditions: &SharedConditions,
+        sync: &SyncState,
         now: Now,
     ) -> Self {
+        let (conditions, sampling) = (&sync.conditions, sync.sampler.of(parameters));
         let capacity = group.quota(parameters, parameters.full(), hash);
         // A refund that missing members lack belongs to this group only in part.
         let (level, deduction) = match deduction.ticks < 0 {
             true => ((level - deduction.ticks).min(parameters.full()), Deduction::default()),
             false => (level, deduction),
         };
-        let level = parameters.with_tolerated_debt(level);
+        let level = sampling.with_debt(parameters, level);
         let available = group.quota(parameters, level, hash) - deduction.ticks;
         let unseen = hot.map_or(0, |hot| parameters.signed_ticks(hot.unseen()));
         let earmarks = hot.and_then(HotState::earmarks);
@@ -98,14 +100,15 @@ impl Share {
             own: earmarks.map(Earmarks::own).unwrap_or_default(),
             demand: hot.map_or((0, 0), |hot| (hot.own_demand, hot.peer_demand)),
             has_recent_denial: hot.is_some_and(HotState::has_recent_denial),
+            is_by_level: false,
             lifts_isolation: false,
             reach: group.reach,
             size: group.size,
             sync_interval_ns: conditions.sync_interval_ns,
             round_trip_ns: u32::try_from(conditions.round_trip().least_ns).unwrap_or(u32::MAX),
         };
-        if share.is_sampled(parameters) {
-            share.follow_level_alone(parameters);
+        if sampling.is_by_level(parameters, level) && share.is_whole() {
+            share.follow_level_alone(parameters, sampling);
             return share;
         }
         if group.reach > 1 {

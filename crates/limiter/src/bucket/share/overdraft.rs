@@ -9,7 +9,7 @@ impl Share {
     /// Raises the allowance of a quiet key to the overdraft, as far as the known level covers it.
     pub(super) fn add_overdraft(&mut self, parameters: &Parameters, group: &GroupView, hash: u64) {
         if !self.is_quiet() {
-            return self.add_one_unit(parameters);
+            return;
         }
         // A partition quota may have each member's overdraft already, which must not count twice.
         let lent = match self.is_whole() {

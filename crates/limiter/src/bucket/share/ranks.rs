@@ -13,7 +13,7 @@ pub(super) const CUSHION_PART: u64 = 4;
 /// usual offsets of wall clocks, and not a whole second, so that a periodic job meets every order.
 const ROTATION_NS: u64 = 1 << 30;
 /// Below this burst, a single unit that is spent twice is an overshoot of more than 10 %.
-pub(super) const LARGE_BURST_MIN: u64 = 10;
+const LARGE_BURST_MIN: u64 = 10;
 
 impl Share {
     /// With fewer units than nodes, those that rank first for the bucket get one each.

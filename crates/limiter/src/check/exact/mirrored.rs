@@ -10,9 +10,8 @@ impl<'p> RuleCheck<'p> {
     pub(in crate::check) fn open_mirrored(&mut self, request: &mut LockedRequest<'_, 'p>) {
         let (shard, uplink) = (&mut request.shards[self.shard], &request.state.uplink);
         self.bucket = shard.copy(self.bucket.id);
-        // A debit records what has happened, so it counts during a suspension too.
-        let is_debit = request.intent.op == Op::Debit;
-        if self.follow_operator() && (!is_debit || matches!(self.counting, Counting::Unlimited)) {
+        let counts = self.counts_when_denied(request.intent);
+        if self.follow_operator() && (!counts || matches!(self.counting, Counting::Unlimited)) {
             return;
         }
         let parameters = self.bucket.parameters().expect("a rule with buckets counts");

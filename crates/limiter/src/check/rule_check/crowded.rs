@@ -70,7 +70,7 @@ impl<'p> RuleCheck<'p> {
 
 /// Whether `bucket` is within the first half of its capacity after `cost` more units.
 fn stays_light(bucket: &ReplicatedBucket<'_>, cost: u64) -> bool {
-    bucket.parameters.is_light(used_after(bucket, cost))
+    bucket.is_light(used_after(bucket, cost))
 }
 
 /// The ticks that `bucket` has used after `cost` more units.

@@ -163,12 +163,10 @@ impl<'p> RuleCheck<'p> {
 
     /// Applies `when_late` to a check that the share does not cover, unless it can still wait.
     #[cold]
-    fn pass_late(&mut self, request: &mut LockedRequest<'_, 'p>) {
+    fn pass_late(&mut self, request: &LockedRequest<'_, 'p>) {
         let Counting::Replicated(share) = &self.counting else { return };
         let Some(parameters) = self.bucket.parameters() else { return };
-        let conditions = &request.shards[self.shard].peers().sync.conditions;
-        let waits = request.intent.may_defer && !share.spares_peers(parameters, conditions);
-        if !waits && share.passes_late(parameters, self.matched.cost) {
+        if !request.intent.may_defer && share.passes_late(parameters, self.matched.cost) {
             self.denial = None;
             self.is_late = true;
         }

@@ -27,8 +27,9 @@ impl<'p> RuleCheck<'p> {
         let new_terms = self.terms(intent).filter(|terms| self.bucket.terms() != Some(*terms));
         match (self.allowance(), new_terms) {
             (Allowance::Unlimited, _) => self.counting = Counting::Unlimited,
-            // A debit records what has happened, so it counts during a suspension too.
-            (Allowance::Deny, _) if intent.op != Op::Debit => self.counting = Counting::denied(0),
+            (Allowance::Deny, _) if !self.counts_when_denied(intent) => {
+                self.counting = Counting::denied(0);
+            }
             // Such a request is answered by its own parameters, but leaves the bucket's alone.
             (_, Some(terms)) if !self.could_change(intent.op, terms) => {
                 self.detach(shard);
@@ -162,6 +163,11 @@ impl<'p> RuleCheck<'p> {
     #[inline]
     fn allowance(&self) -> &Allowance {
         self.bucket.record.own.as_deref().unwrap_or(self.allowance)
+    }
+
+    /// A debit records what has happened, so it counts during a suspension too. A stranger leaves nothing.
+    pub(in crate::check) fn counts_when_denied(&self, intent: &Intent) -> bool {
+        intent.op == Op::Debit && !self.matched.rule.leaves_out(self.bucket.id.hash)
     }
 
     /// Applies the `deny` or `unlimited` that an operator or the table gives this key. Returns

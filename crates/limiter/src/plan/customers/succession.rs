@@ -42,7 +42,11 @@ impl<'p> LimitTable<'p> {
 
     /// The quota that a row of `plan` has unless it gives its own. `None` means that the name is gone.
     fn inherited(self, plan: &CustomerPlan) -> Option<Quota> {
-        let quota = if plan.name.is_some() { &self.named(plan)?.quota } else { &self.limit.quota };
+        let quota = if plan.name.is_some() {
+            &self.named(plan)?.quota
+        } else {
+            self.limit.unlisted_quota()
+        };
         let day = |quota: &Quota| quota.calendar().and_then(Calendar::billing_day);
         Some(match day(quota).and(day(&plan.quota)) {
             Some(day) => quota.clone().with_billing_day(day),
@@ -57,7 +61,7 @@ impl<'p> LimitTable<'p> {
         let is_own = old.inherited(plan).is_none_or(|it| it != plan.quota);
         let quota = match self.inherited(plan) {
             Some(inherited) if !is_own || !suits => inherited,
-            None if !suits => self.limit.quota.clone(),
+            None if !suits => self.limit.unlisted_quota().clone(),
             _ => plan.quota.clone(),
         };
         CustomerPlan { name: plan.name.clone(), quota }

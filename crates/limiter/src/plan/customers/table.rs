@@ -118,8 +118,8 @@ impl CustomerTable {
         }
         if limit.quota.algorithm().is_none() {
             return Err(CustomerError::Limit(
-                "a table needs a limit that counts; give it the quota of the keys that \
-                        the table lacks"
+                "a table needs a limit with an algorithm; give it a quota, and call `with_unlisted` \
+                 if only the table's keys count"
                     .into(),
             ));
         }

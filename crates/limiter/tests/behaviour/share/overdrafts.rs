@@ -111,7 +111,7 @@ fn a_check_passes_late_only_after_its_wait_and_up_to_one_burst() {
     let ticket = deferred(group.nodes[0].retry(START, ticket, false));
     assert!(decided(group.nodes[0].retry(START, ticket, true)).verdict.allowed);
     assert_eq!(group.passes(0, START, "alice", 11), 11);
-    assert_eq!(group.nodes[0].share_counts().passed_late, 12);
+    assert_eq!(group.nodes[0].share_counts().passed_late, 11, "the level alone gives the last");
     // The level has refilled, but no peer knows of the burst yet.
     assert_eq!(reason(&group, 0, START + SECOND, 1), Reason::Share);
 }

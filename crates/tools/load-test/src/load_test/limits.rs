@@ -251,7 +251,7 @@ impl<'l> TestedRule<'l> {
     }
 
     pub(super) fn quota(self) -> &'l Quota {
-        self.plan.map_or(self.rule.quota(), |it| &it.quota)
+        self.plan.map_or(self.rule.unlisted_quota(), |it| &it.quota)
     }
 
     pub(super) fn leeway(self) -> Leeway {

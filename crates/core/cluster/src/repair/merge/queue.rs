@@ -284,8 +284,7 @@ impl Step<'_> {
 
 /// Whether a step that is not urgent has only [`SMALL_STEP_ENTRIES`].
 fn has_little_time(cx: &NodeContext) -> bool {
-    let replica = cx.limiter.replica();
-    replica.has_gap(cx.now_ns) || replica.is_sampling()
+    cx.limiter.replica().has_gap(cx.now_ns) || cx.limiter.sync_state().sampler.is_sampling()
 }
 
 /// Counts the buckets in `entries`, where those of one bucket are adjacent.

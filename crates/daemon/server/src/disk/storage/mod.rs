@@ -215,7 +215,11 @@ impl StorageWriter {
     /// Writes the usage of `limiter` until [`Storage::finish`]. This blocks the thread.
     pub(crate) fn run(self, storage: &Storage, limiter: &Limiter, member: Option<&Member>) {
         let (Self { mut journal, stopped }, boot_id) = (self, boot_id());
-        let read_clocks = &move || read_clocks(boot_id);
+        // The journal reads the clocks all through a step, so the member sees its work as it goes.
+        let read_clocks = &move || {
+            member.inspect(|it| it.note_storage_work());
+            read_clocks(boot_id)
+        };
         let input = || {
             let is_unshared = member.is_some_and(Member::has_unshared_usage);
             JournalInput { limiter, is_unshared, read_clocks }

@@ -81,7 +81,7 @@ pub struct Health {
     pub behind_ms: u64,
     /// Whether it has longer timeouts and weaker limits, because some member is far behind.
     pub is_saturated: bool,
-    /// The most units that one of its samples spends, or 1.
+    /// The most checks that one of its samples stands for, or 1.
     pub sampling_weight: u64,
     /// Why it does not keep up with its checks.
     pub overload: Overload,

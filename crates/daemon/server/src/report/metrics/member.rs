@@ -297,7 +297,7 @@ fn encode_saturation(encoder: &mut DescriptorEncoder<'_>, status: &member::Statu
     gauge(
         encoder,
         "rlnode_cluster_sampling_weight",
-        "The most units that one sample of a flood spends; 1 while every check counts exactly",
+        "The most checks that one sample of a flood stands for; 1 while every check counts exactly",
         status.cluster.sampling_weight,
     )?;
     counter(

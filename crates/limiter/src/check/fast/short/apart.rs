@@ -3,6 +3,7 @@
 use super::{AskOthers, BucketCheck, BucketResult};
 use crate::bucket::{BareLevel, BareShare};
 use crate::model::{Wait, WhenIsolated};
+use crate::plan::Rule;
 use crate::store::{FoundBare, LockedShard};
 
 impl<'p> BucketCheck<'p> {
@@ -17,14 +18,14 @@ impl<'p> BucketCheck<'p> {
         let when_isolated = shard.plan.rule(id.rule_number)?.when_isolated;
         let now_ns = shard.now.ns;
         let is_isolated = shard.peers().is_isolated(now_ns);
-        let is_shut = when_isolated == WhenIsolated::Deny && is_isolated;
+        let is_shut = self.is_shut(&mut shard);
         if !self.wants_next_unit
             && let Some((mut found, share)) = shard.fresh_while_apart(id, parameters, cost)
             && (!is_shut || share.lifts_isolation())
         {
             let spent = if others(false)? { 0 } else { cost };
             if spent > 0 {
-                shard.spend_sampled(&mut found, spent);
+                shard.spend_sampled(&mut found, shard.sampling(parameters), spent);
             }
             let reading = share.read(&found.bucket, spent);
             return Some(BucketResult { denial: None, reading, next_unit: Wait::ZERO });
@@ -50,6 +51,14 @@ impl<'p> BucketCheck<'p> {
         })?
     }
 
+    /// Whether `when_isolated = "deny"` applies to the check.
+    #[inline]
+    pub(super) fn is_shut(&self, shard: &mut LockedShard<'_>) -> bool {
+        let (now_ns, plan) = (shard.now.ns, shard.plan);
+        let denies = |rule: &Rule| rule.when_isolated == WhenIsolated::Deny;
+        shard.peers().is_isolated(now_ns) && plan.rule(self.id.rule_number).is_some_and(denies)
+    }
+
     /// Decides a bare bucket whose `share` covers the check.
     fn pass_bare(
         self,
@@ -62,7 +71,7 @@ impl<'p> BucketCheck<'p> {
         let now_ns = shard.now.ns;
         let is_refused = others(false)?;
         if !is_refused {
-            shard.spend_sampled(&mut found, cost);
+            shard.spend_sampled(&mut found, shard.sampling(self.parameters), cost);
             share.spend(cost);
         }
         let reading = share.read(&found.bucket);

@@ -20,6 +20,10 @@ impl BucketCheck<'_> {
         if !shard.peers().has_whole_limit(now_ns) {
             return self.decide_apart(shard, others);
         }
+        let sampling = shard.sampling(self.parameters);
+        if let Some(found) = shard.bare_by_level(self.id, (self.parameters, sampling), self.cost) {
+            return self.decide_by_level(&mut shard, found, sampling, others);
+        }
         shard.note_hot(self.id.hash);
         let mut decide =
             |bucket: &mut ReplicatedBucket<'_>| self.decide_by_share(bucket, &mut others);

@@ -176,16 +176,25 @@ impl<'p> BucketCheck<'p> {
         index: usize,
         others: impl AskOthers,
     ) -> Option<BucketResult> {
-        let Self { id, parameters, cost, is_per_node, .. } = self;
-        let mut shard = state.store.lock(index, now_ns, plan).ok().or_else(cold_none)?;
-        if shard.counts_beside(id) {
+        let shard = state.store.lock(index, now_ns, plan).ok().or_else(cold_none)?;
+        if shard.counts_beside(self.id) {
             return cold_none();
         }
+        if let Some(sync) = state.sync.as_deref().filter(|it| it.sampler.is_active()) {
+            cold_path();
+            return self.decide_in_overload(shard, &sync.sampler, others);
+        }
+        self.decide_exactly(shard, others)
+    }
+
+    #[inline(always)]
+    fn decide_exactly(
+        self,
+        mut shard: LockedShard<'_>,
+        others: impl AskOthers,
+    ) -> Option<BucketResult> {
+        let Self { id, parameters, cost, is_per_node, .. } = self;
         match &parameters.algorithm {
-            Algorithm::Level(_) if parameters.tolerates_debt() => {
-                cold_path();
-                return self.decide_sampled(shard, others);
-            }
             Algorithm::Level(level) => {
                 if let Some(found) =
                     shard.bare_for_check(id, (parameters, level), cost, is_per_node)

@@ -1,27 +1,98 @@
-//! The short path of a limit that is [sampled](crate::bucket::Sampler).
+//! The short path of a key whose level alone decides, and of a new key in an overload. Both come from
+//! [sampling](crate::bucket::Sampler).
 
 use super::{AskOthers, BucketCheck, BucketResult};
-use crate::bucket::BareBucket;
-use crate::store::LockedShard;
+use crate::algorithm::{Algorithm, Counter};
+use crate::bucket::{BareBucket, BareLevel, BareWindow, BucketReading, LevelSampling, Sampler};
+use crate::model::Wait;
+use crate::store::{FoundBare, LockedShard};
 
-impl BucketCheck<'_> {
-    /// Decides a level that tolerates debt. The answer does not show whether the check was a sample.
+impl<'p> BucketCheck<'p> {
+    /// Decides a bucket while the `sampler` is active.
     #[inline(never)]
-    pub(super) fn decide_sampled(
+    pub(super) fn decide_in_overload(
         self,
         mut shard: LockedShard<'_>,
+        sampler: &Sampler,
         mut others: impl AskOthers,
     ) -> Option<BucketResult> {
         let Self { id, parameters, cost, .. } = self;
-        let Some(mut found) = shard.bare_for_sample(id, parameters, cost) else {
+        let (sampling, now_ns) = (sampler.of(parameters), shard.now.ns);
+        if sampling.debt > 0 {
+            // These are nearly all checks of a flood, so they spare the way through `decide_hot`.
+            if shard.peers().replicates()
+                && shard.peers().has_whole_limit(now_ns)
+                && let Some(found) = shard.bare_by_level(id, (parameters, sampling), cost)
+            {
+                return self.decide_by_level(&mut shard, found, sampling, others);
+            }
             return self.decide_hot(shard, others);
-        };
-        let mut seen = found.bucket.tolerating(parameters.tolerated_debt());
-        let denial = seen.test(cost);
+        }
+        let weight = sampler.hold_weight(parameters);
+        if weight == 1 || !shard.is_new_key(id) || self.is_shut(&mut shard) {
+            return self.decide_exactly(shard, others);
+        }
+        let nonce = shard.next_nonce(id);
+        if !sampler.toss(cost, weight, nonce) {
+            return self.pass_uncounted(&shard, others);
+        }
+        let mut is_refused = true;
+        let ask: &mut dyn FnMut(bool) -> Option<bool> =
+            &mut |refuses| others(refuses).inspect(|it| is_refused = *it);
+        let result = self.decide_exactly(shard, ask);
+        // The full stages take over without a result, and make the bucket.
+        if result.is_none() || !is_refused {
+            sampler.add_load(weight);
+        }
+        result
+    }
+
+    /// Answers a new key as if it had got its bucket.
+    fn pass_uncounted(
+        self,
+        shard: &LockedShard<'_>,
+        mut others: impl AskOthers,
+    ) -> Option<BucketResult> {
+        let spent = if others(false)? { 0 } else { self.cost };
+        match &self.parameters.algorithm {
+            Algorithm::Level(level) => {
+                Some(self.read(BareLevel::new(level, None, shard.now)?, spent))
+            }
+            Algorithm::Count(Counter::Window(window)) => {
+                Some(self.read(BareWindow::new(window, None, shard.now)?, spent))
+            }
+            Algorithm::Count(log @ Counter::Log(_)) => {
+                let (limit, window) = (log.limit(), log.period());
+                let reset_after = if spent > 0 { window } else { Wait::ZERO };
+                let reading =
+                    BucketReading { limit, remaining: limit - spent, reset_after, window };
+                Some(BucketResult { denial: None, reading, next_unit: reset_after })
+            }
+        }
+    }
+
+    fn read<B: BareBucket<'p>>(self, mut bucket: B, spent: u64) -> BucketResult {
+        bucket.spend(spent);
+        self.result(None, bucket.read(), |units| bucket.test(units))
+    }
+
+    /// Decides a bare level by itself. The answer does not show whether the check was a sample.
+    #[inline(always)]
+    pub(super) fn decide_by_level(
+        self,
+        shard: &mut LockedShard<'_>,
+        mut found: FoundBare<'p, BareLevel<'p>>,
+        sampling: LevelSampling,
+        mut others: impl AskOthers,
+    ) -> Option<BucketResult> {
+        let mut seen = found.bucket.tolerating(sampling.debt);
+        let denial = seen.test(self.cost);
         let is_refused = others(denial.is_some() && self.is_enforced)?;
-        if !is_refused && denial.is_none() {
-            seen.spend(cost);
-            shard.spend_sampled(&mut found, cost);
+        if denial.is_some() {
+            shard.note_denied(self.id);
+        } else if !is_refused {
+            seen.spend(self.cost);
+            shard.spend_sampled(&mut found, sampling, self.cost);
         }
         Some(self.result(denial, seen.read(), |units| seen.test(units)))
     }

@@ -59,7 +59,9 @@ impl Demands {
                 own_quotas += 1;
                 continue;
             }
-            let Some(shape) = Shape::of(row.map_or(rule.quota(), |it| &it.quota)) else { continue };
+            let Some(shape) = Shape::of(row.map_or(rule.unlisted_quota(), |it| &it.quota)) else {
+                continue;
+            };
             let plan_name = row.and_then(|it| it.name.as_deref());
             let tally = tallies
                 .entry((rule.at().limit, rule.at().override_index, plan_name))
