@@ -71,8 +71,8 @@ SECTIONS = [
         thread, CPU is in % of one CPU, and packets are those of both directions. The
         third table has the most checks with which the member kept up. That is only a
         lower bound if the scripted peers fell behind first. In the last, the hosts
-        count a flood of ten million keys in all three limits by sampling, and `standalone` is a node that
-        gets the checks of one host and shares nothing.
+        count a flood of ten million keys in all three limits by sampling, and
+        `standalone` is a node that gets the checks of one host and shares nothing.
         [bench/README.md](../../bench/README.md#scripted-peers) has the method.""",
         SIZING_COMMANDS,
     ),

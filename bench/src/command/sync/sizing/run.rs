@@ -183,7 +183,7 @@ impl Stage<'_> {
         self.links.lock().peers.begin_recording(clock::now_ns());
         self.pause(Duration::from_nanos(RECORDING_NS))?;
         let recording = self.links.lock().peers.take_recording();
-        Script::new(recording, table, self.load.checks_per_s * self.load.limits)
+        Script::new(recording, table, self.load.checks_per_s)
     }
 
     /// Reads the counters, and resets the peers' delays.

@@ -80,7 +80,8 @@ pub(super) struct ScriptCursor {
 }
 
 impl Script {
-    /// Prepares `recording`, and stretches its time so that it spends exactly `units_per_s`.
+    /// Prepares `recording`, and stretches its time so that it spends exactly `units_per_s` in the
+    /// first limit. A sampled monthly quota leaves most of its units out, so the sum would be too low.
     ///
     /// # Errors
     /// Fails if it has no usage, or a bucket that `table` lacks.
@@ -90,7 +91,8 @@ impl Script {
         units_per_s: u64,
     ) -> Result<Self, BenchError> {
         let deltas = recording.iter().flat_map(|batch| &batch.deltas);
-        let units: u64 = deltas.map(|delta| delta.spent.unsigned_abs()).sum();
+        let of_first_limit = deltas.filter(|delta| delta.bucket.rule_number == 0);
+        let units: u64 = of_first_limit.map(|delta| delta.spent.unsigned_abs()).sum();
         if units == 0 {
             return Err(BenchError::new("the member sent no usage in a second; raise `--checks`"));
         }
