@@ -26,6 +26,8 @@ pub(crate) struct NodeContext {
     /// Whether the node has stalled, and [does not know yet](crate::partition::stall) if its peers have
     /// given up on it.
     pub(crate) is_listening: bool,
+    /// Whether the plan has a concurrency limit, so that frames need [stamps](crate::link::stamps).
+    pub(crate) has_slots: bool,
     /// The components fill this in. It takes effect with [`Self::publish_conditions`].
     pub(crate) conditions: Conditions,
     pub(crate) outbox: Outbox,

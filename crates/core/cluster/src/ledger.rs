@@ -13,6 +13,7 @@ use wire::peer::{LedgerStep, ReservationsFrame, write_ledger_step};
 use crate::config::MS;
 use crate::context::NodeContext;
 use crate::link::membership::{Membership, PerLink};
+use crate::link::stamps::{broadcast_stamp, send_stamp};
 use crate::link::vectors::VectorExchange;
 use crate::output::{LinkRefusal, encode};
 
@@ -86,9 +87,10 @@ impl LedgerExchange {
         members: &Membership,
         peer: u8,
         frame: ReservationsFrame,
+        written_ns: u64,
     ) -> Result<(), LinkRefusal> {
         let (step, peers) = (frame.step, peer_ids(members));
-        let records = frame.records(cx.now_ns);
+        let records = frame.records(written_ns);
         let (ledger, sender) = (cx.limiter.ledger(), Some(member_id(&members.name(peer))));
         self.has_orphans |= ledger.merge(cx.now_ns, sender, records, |it| peers.contains(&it));
         let transfer = &mut self.transfers[peer];
@@ -251,6 +253,9 @@ fn send_step(
     step: LedgerStep,
     records: &[ReservationRecord],
 ) -> usize {
+    if !records.is_empty() {
+        send_stamp(cx, members.link(peer));
+    }
     let (now_ns, mut written) = (cx.now_ns, 0);
     cx.outbox
         .send(members.link(peer).id, |out| written = write_ledger_step(out, step, now_ns, records));
@@ -272,6 +277,9 @@ pub(crate) fn broadcast(
 ) {
     let mut is_due = step != LedgerStep::Changes || !records.is_empty();
     while is_due && !members.linked().is_empty() {
+        if !records.is_empty() {
+            broadcast_stamp(cx, members);
+        }
         let frame =
             encode(|out| records = &records[write_ledger_step(out, step, cx.now_ns, records)..]);
         members.broadcast(cx, &frame);

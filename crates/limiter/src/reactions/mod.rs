@@ -11,13 +11,17 @@
 mod gaps;
 mod statistics;
 
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
 use self::gaps::Gaps;
 use self::statistics::ShareStatistics;
 use crate::algorithm::Now;
 use crate::bucket::{BucketEvent, BucketObserver, Parameters};
 use crate::ledger::RecentEvents;
 use crate::lockout::Lockouts;
-use crate::model::{BucketId, Delta};
+use crate::model::{BucketId, Delta, RuleNumber};
 use crate::plan::Plan;
 use crate::repairs::RepairList;
 use crate::store::LockedShard;
@@ -30,6 +34,8 @@ pub(crate) struct Reactions {
     pub(crate) repairs: RepairList,
     /// When this node has reset a bucket, or learned of a reset.
     pub(crate) resets: RecentEvents,
+    /// Until when a peer's usage in each rule may still come from another quota.
+    pub(crate) rollouts: Mutex<BTreeMap<RuleNumber, u64>>,
     pub(crate) statistics: ShareStatistics,
 }
 

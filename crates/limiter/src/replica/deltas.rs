@@ -167,14 +167,17 @@ impl Replica<'_> {
         self.reactions.end_batch(&self.plan, deltas, |hash| self.plan.lock(now_ns, hash));
     }
 
-    /// During a rollout, the sender of `deltas` may still have the quota that this node had before its
+    /// During a rollout, `deltas` may still come from the quota that this node had before its
     /// reload. A key that was unused then has nothing remembered to which they could add.
     fn remember_former_quotas(&self, now_ns: u64, deltas: &[Delta]) {
-        let differing = self.reactions.lockouts.differing_rules.lock().clone();
-        if differing.is_empty() {
+        let mut rollouts = self.reactions.rollouts.lock();
+        rollouts.retain(|_, until_ns| now_ns < *until_ns);
+        if rollouts.is_empty() {
             return;
         }
-        for delta in deltas.iter().filter(|it| differing.contains(&it.bucket.rule_number)) {
+        let rules = rollouts.clone();
+        drop(rollouts);
+        for delta in deltas.iter().filter(|it| rules.contains_key(&it.bucket.rule_number)) {
             let Some(former) = self.plan.previous_parameters(delta.bucket) else { continue };
             let Some(usage) = RememberedUsage::awaiting(delta.spent, former, now_ns) else {
                 continue;

@@ -1,5 +1,7 @@
 //! Handles parameters that differ between nodes or between the buckets of one rule.
 
+use std::collections::BTreeSet;
+
 use hashbrown::HashSet;
 
 use super::handle::Replica;
@@ -116,9 +118,18 @@ impl Replica<'_> {
         self.sync.larger.handle_peers(now_ns, rules);
     }
 
-    /// Records the rules for which a linked peer has other parameters or customers.
-    pub fn set_differing_rules(&self, rule_numbers: impl Iterator<Item = RuleNumber>) {
-        *self.reactions.lockouts.differing_rules.lock() = rule_numbers.collect();
+    /// Records the rules for which a linked peer has other parameters or customers. For those that no longer
+    /// differ, usage under the former ones may arrive until `arrived_ns`.
+    pub fn set_differing_rules(
+        &self,
+        rule_numbers: impl Iterator<Item = RuleNumber>,
+        arrived_ns: u64,
+    ) {
+        let differing: BTreeSet<_> = rule_numbers.collect();
+        let mut rollouts = self.reactions.rollouts.lock();
+        rollouts.values_mut().for_each(|until_ns| *until_ns = arrived_ns.min(*until_ns));
+        rollouts.extend(differing.iter().map(|rule_number| (*rule_number, u64::MAX)));
+        *self.reactions.lockouts.differing_rules.lock() = differing;
     }
 
     /// Forgets expired larger parameters, of peers or of earlier limits, and clamps the debt that

@@ -10,7 +10,7 @@ use wire::peer::{
     BatchWriter, PeerDecoded, PeerFrame, decode_peer, peer_frame_length, write_answer,
     write_behind, write_clock, write_commands, write_done, write_forget, write_hello, write_leave,
     write_ledger_step, write_limits, write_load, write_ping, write_receipts, write_refused,
-    write_resync, write_resync_ack, write_terms, write_timed_snapshot,
+    write_resync, write_resync_ack, write_stamp, write_terms, write_timed_snapshot,
 };
 
 /// The time of encoding and decoding. It is a whole number of milliseconds, so an age that is
@@ -94,6 +94,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Exact(message) => written = wire::peer::write_exact(&mut out, message),
         PeerFrame::Query(query) => written = wire::peer::write_query(&mut out, *query),
         PeerFrame::Behind => write_behind(&mut out),
+        PeerFrame::Stamp { ns } => write_stamp(&mut out, *ns),
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
         PeerFrame::Load(report) => write_load(&mut out, *report),
     }

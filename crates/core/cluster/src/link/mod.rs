@@ -6,6 +6,7 @@
 //! | [`vectors`] | the reports of version vectors |
 //! | [`limits`] | the peers' limits, and their translation to this node's |
 //! | [`clock`] | the skew of the peers' wall clocks |
+//! | [`stamps`] | how long a frame has waited |
 //! | [`membership`] | members, their links, and how much of their usage has arrived |
 //! | [`hello`] | the validation of a hello |
 //! | [`previous_release`] | what only peers of 0.8.0 need |
@@ -16,4 +17,5 @@ pub(crate) mod hello;
 pub(crate) mod limits;
 pub(crate) mod membership;
 pub(crate) mod previous_release;
+pub(crate) mod stamps;
 pub(crate) mod vectors;

@@ -19,6 +19,11 @@ pub(crate) fn weighs_whole_load(members: &Membership) -> bool {
     !all_keep_resets(members)
 }
 
+/// Whether `peer` knows stamps. Release 0.8.0 would count each as a skipped frame.
+pub(crate) fn reads_stamps(peer: &Greeting) -> bool {
+    peer.keeps_resets
+}
+
 /// Returns the `rows` that `peer` understands. Release 0.8.0 would apply a reset in every merge.
 pub(crate) fn rows_for<'r>(peer: &Greeting, rows: &'r [TailRow]) -> Cow<'r, [TailRow]> {
     if peer.keeps_resets {

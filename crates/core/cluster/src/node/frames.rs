@@ -47,10 +47,11 @@ impl ClusterNode {
 
     fn route_linked(&mut self, peer: u8, frame: PeerFrame<'_>) -> Result<(), LinkRefusal> {
         let Self { cx, members, limits, replication, .. } = self;
+        let written_ns = self.stamps.take_written_ns(cx.now_ns, peer);
         match frame {
             // The owner of the connections answers queries.
             PeerFrame::Ping | PeerFrame::Query(_) | PeerFrame::Exact(_) => {}
-            PeerFrame::Batch(frame) => self.handle_batch(peer, frame)?,
+            PeerFrame::Batch(frame) => self.handle_batch(peer, frame, written_ns)?,
             PeerFrame::Receipts(frame) => replication.handle_receipts(cx, members, peer, &frame),
             PeerFrame::Resync(frame) => self.handle_resync(peer, frame.seq),
             PeerFrame::ResyncAck { seq } => {
@@ -76,9 +77,10 @@ impl ClusterNode {
                 cx.counts.commands_dropped += cx.limiter.merge_commands(cx.now_ns, commands) as u64;
             }
             PeerFrame::Reservations(frame) => {
-                self.ledgers.handle_frame(cx, members, peer, frame)?;
+                self.ledgers.handle_frame(cx, members, peer, frame, written_ns)?;
             }
             PeerFrame::Clock { unix_ms } => self.clocks.handle_reading(cx.now_ns, peer, unix_ms),
+            PeerFrame::Stamp { ns } => self.stamps.handle_stamp(cx.now_ns, peer, ns),
             PeerFrame::Behind => self.flushes.handle_behind(cx.now_ns),
             PeerFrame::Load(report) => self.sampling.handle_report(cx.now_ns, peer, report),
             PeerFrame::Leave => self.remove_members(Members::only(peer), true),
@@ -96,11 +98,16 @@ impl ClusterNode {
     }
 
     /// Applies usage from a peer.
-    fn handle_batch(&mut self, peer: u8, frame: BatchFrame<'_>) -> Result<(), LinkRefusal> {
+    fn handle_batch(
+        &mut self,
+        peer: u8,
+        frame: BatchFrame<'_>,
+        written_ns: u64,
+    ) -> Result<(), LinkRefusal> {
         let Self { cx, members, limits, replication, .. } = self;
         let place = replication.vectors.place_batch(members, peer, frame.seq)?;
         if replication.accept_batch(cx, members, peer, frame.seq) {
-            let deltas = limits.to_local_deltas(cx, peer, frame);
+            let deltas = limits.to_local_deltas(cx, peer, frame, written_ns);
             replication.apply_batch(cx, members, IncomingBatch { peer, place, deltas });
         }
         Ok(())

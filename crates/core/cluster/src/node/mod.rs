@@ -26,6 +26,7 @@ use crate::link::handshake::Handshakes;
 use crate::link::limits::LimitTables;
 use crate::link::membership::{ForgetError, Membership, Peer, forget};
 use crate::link::previous_release;
+use crate::link::stamps::Stamps;
 use crate::output::{Effect, Outbox};
 use crate::partition::detect::FailureDetector;
 use crate::partition::resync::Resyncs;
@@ -51,6 +52,7 @@ pub(crate) struct ClusterNode {
     limits: LimitTables,
     commands: CommandFeed,
     pub(crate) clocks: SkewMonitor,
+    pub(crate) stamps: Stamps,
     handshakes: Handshakes,
     pub(crate) replication: Replication,
     flushes: FlushSchedule,
@@ -81,6 +83,7 @@ impl ClusterNode {
             now_ns,
             begins_round: false,
             is_listening: false,
+            has_slots: false,
             conditions: Conditions::default(),
             outbox: Outbox::default(),
             counts: Counts::default(),
@@ -91,6 +94,7 @@ impl ClusterNode {
             limits: LimitTables::new(&cx.limiter),
             commands: CommandFeed::default(),
             clocks: SkewMonitor::default(),
+            stamps: Stamps::default(),
             handshakes: Handshakes::default(),
             replication: Replication::default(),
             flushes: FlushSchedule::new(&mut cx),
@@ -149,6 +153,7 @@ impl ClusterNode {
         self.poll_replication();
         let Self { cx, members, replication, .. } = self;
         self.repairs.poll(cx, members, &self.limits, &replication.vectors);
+        self.stamps.poll(cx, members);
         self.clocks.poll(cx, members, |peer| replication.sender().round_trip(peer).smoothed_ns);
         if self.lifecycle.is_leaving() {
             self.poll_leaving();

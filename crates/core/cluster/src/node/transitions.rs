@@ -37,6 +37,7 @@ impl ClusterNode {
         self.limits.add_link(cx, members, peer);
         self.commands.add_link(peer);
         self.clocks.add_link(members, peer);
+        self.stamps.add_link(peer);
         self.resyncs.add_link(members, peer);
         if is_new_member {
             cx.limiter.replica().resize(cx.now_ns, &members.view());
@@ -190,6 +191,7 @@ impl ClusterNode {
         self.limits.remove_links(&self.cx, peers);
         self.commands.remove_links(peers);
         self.clocks.remove_links(peers);
+        self.stamps.remove_links(peers);
         self.ledgers.remove_links(peers);
         self.resyncs.remove_links(peers);
         self.merges.remove_links(peers);

@@ -674,3 +674,19 @@ fn a_reset_holds_if_only_its_member_has_a_short_fixed_window() {
     fleet.net.start("c", config("c", 3), vec![Limit::new("l", fleet.long.clone())]);
     fleet.assert_left(300);
 }
+
+/// The usage left its member only after the last reload, and a peer then had nothing to add it to.
+#[test]
+fn the_first_usage_of_a_key_is_remembered_if_it_arrives_after_the_rollout() {
+    for mut fleet in fleets() {
+        let request = Request::check(b"", b"new").with_cost(4);
+        let now_ns = fleet.net.now_ns;
+        fleet.net.node("a").limiter.decide(now_ns, &request).unwrap();
+        fleet.reload(&fleet.short.clone());
+        let plan = Plan::compile(vec![Limit::new("l", fleet.long.clone())], Unmatched::Allow);
+        let (now_ns, limiter) = (fleet.net.now_ns, &fleet.net.node("b").limiter);
+        limiter.replace(now_ns, plan.unwrap()).unwrap();
+        let peeked = limiter.decide(now_ns, &request.with_cost(0)).unwrap();
+        assert_eq!(peeked.verdict.remaining, Some(296), "{:?}", fleet.long);
+    }
+}

@@ -38,6 +38,7 @@ pub(super) enum FrameType {
     Exact = 0x0c,
     Behind = 0x0d,
     Load = 0x0e,
+    Stamp = 0x0f,
     Hello = 0x80,
     Answer = 0x81,
     Done = 0x82,
@@ -52,7 +53,7 @@ pub(super) enum FrameType {
 }
 
 impl FrameType {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 23] = [
         Self::Ping,
         Self::TimedSnapshot,
         Self::Clock,
@@ -64,6 +65,7 @@ impl FrameType {
         Self::Exact,
         Self::Behind,
         Self::Load,
+        Self::Stamp,
         Self::Hello,
         Self::Answer,
         Self::Done,
@@ -97,6 +99,7 @@ impl FrameType {
             | Self::Clock
             | Self::Behind
             | Self::Load
+            | Self::Stamp
             | Self::Done
             | Self::Refused
             | Self::Resync
@@ -144,6 +147,11 @@ pub enum PeerFrame<'b> {
     Clock {
         /// Milliseconds of Unix time.
         unix_ms: u64,
+    },
+    /// When the sender wrote the next frame on the stream.
+    Stamp {
+        /// Nanoseconds on its monotonic clock.
+        ns: u64,
     },
     /// The sender's sync round is far behind.
     Behind,
@@ -272,6 +280,7 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::Leave => signal::read_empty(payload).map(|()| PeerFrame::Leave)?,
         FrameType::Ping => signal::read_empty(payload).map(|()| PeerFrame::Ping)?,
         FrameType::Behind => signal::read_empty(payload).map(|()| PeerFrame::Behind)?,
+        FrameType::Stamp => PeerFrame::Stamp { ns: signal::read_number(payload)? },
         FrameType::Load => PeerFrame::Load(load::read(payload)?),
         FrameType::TimedSnapshot => PeerFrame::TimedSnapshot(TimedSnapshot::read(payload)?),
         FrameType::Limits => PeerFrame::Limits(limits::read_limits(payload)?),

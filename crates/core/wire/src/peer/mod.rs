@@ -46,7 +46,7 @@ pub use receipts::{Receipt, ReceiptsFrame, write_receipts};
 pub use reservations::{LedgerStep, ReservationsFrame, write_ledger_step, write_reservations};
 pub use resync::{ResyncFrame, write_resync};
 pub use signal::{
-    write_behind, write_clock, write_forget, write_leave, write_ping, write_resync_ack,
+    write_behind, write_clock, write_forget, write_leave, write_ping, write_resync_ack, write_stamp,
 };
 pub use timed::{TimedSnapshot, write_timed_snapshot};
 

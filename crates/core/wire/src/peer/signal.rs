@@ -1,4 +1,4 @@
-//! Frames with at most one field: resync acknowledgement, leave, forget, ping, clock and behind.
+//! Frames with at most one field: resync acknowledgement, leave, forget, ping, clock, stamp and behind.
 
 use super::codec;
 use super::error::{PayloadError, PeerWriteError};
@@ -23,6 +23,11 @@ pub fn write_ping(out: &mut Vec<u8>) {
 /// Appends this node's wall clock, in milliseconds of Unix time.
 pub fn write_clock(out: &mut Vec<u8>, unix_ms: u64) {
     write_number(out, FrameType::Clock, unix_ms);
+}
+
+/// Appends this node's monotonic clock, at which it writes the next frame.
+pub fn write_stamp(out: &mut Vec<u8>, now_ns: u64) {
+    write_number(out, FrameType::Stamp, now_ns);
 }
 
 /// Appends the notice that this node's sync round is far behind.

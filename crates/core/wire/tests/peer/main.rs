@@ -14,7 +14,7 @@ use wire::peer::{
     BatchWriter, Hello, LimitParameters, PeerDecoded, PeerFrame, PeerFrameError, decode_peer,
     write_answer, write_behind, write_clock, write_commands, write_done, write_forget, write_hello,
     write_leave, write_ledger_step, write_limits, write_ping, write_receipts, write_refused,
-    write_resync, write_resync_ack, write_terms, write_timed_snapshot,
+    write_resync, write_resync_ack, write_stamp, write_terms, write_timed_snapshot,
 };
 
 /// The current time for writers and readers. It is a whole number of milliseconds, so that ages
@@ -82,6 +82,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Exact(message) => wire::peer::write_exact(&mut out, message).unwrap(),
         PeerFrame::Query(query) => wire::peer::write_query(&mut out, *query).unwrap(),
         PeerFrame::Behind => write_behind(&mut out),
+        PeerFrame::Stamp { ns } => write_stamp(&mut out, *ns),
         PeerFrame::Load(report) => wire::peer::write_load(&mut out, *report),
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
     }

@@ -9,7 +9,7 @@ use wire::peer::{
     BatchFrame, BatchWriter, Cursor, Done, Hello, HelloAnswer, LimitParameters, PeerFrame,
     RefusalReason, ResyncFrame, peer_frame_length, write_answer, write_behind, write_clock,
     write_commands, write_done, write_forget, write_hello, write_leave, write_limits, write_ping,
-    write_refused, write_resync, write_resync_ack, write_terms, write_timed_snapshot,
+    write_refused, write_resync, write_resync_ack, write_stamp, write_terms, write_timed_snapshot,
 };
 
 use crate::{
@@ -40,11 +40,12 @@ const MERGE_CHUNK: &str = include_str!("vectors/merge_chunk.hex");
 pub(crate) const QUERY: &str = include_str!("vectors/query.hex");
 pub(crate) const EXACT: &str = include_str!("vectors/exact.hex");
 pub(crate) const BEHIND: &str = include_str!("vectors/behind.hex");
+pub(crate) const STAMP: &str = include_str!("vectors/stamp.hex");
 pub(crate) const LOAD: &str = include_str!("vectors/load.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
-pub(crate) const WRITTEN: [&str; 24] = [
+pub(crate) const WRITTEN: [&str; 25] = [
     EXACT,
     QUERY,
     MERGE_REPORT,
@@ -65,6 +66,7 @@ pub(crate) const WRITTEN: [&str; 24] = [
     TIMED_SNAPSHOT,
     CLOCK,
     BEHIND,
+    STAMP,
     LOAD,
     COMMANDS,
     LIMITS,
@@ -250,6 +252,12 @@ fn a_timed_snapshot_has_the_bytes_of_its_vector() {
 fn a_clock_has_the_bytes_of_its_vector() {
     assert_eq!(written(|out| write_clock(out, 1_700_000_000_000)), bytes(CLOCK));
     assert!(matches!(frame(&bytes(CLOCK)), PeerFrame::Clock { unix_ms: 1_700_000_000_000 }));
+}
+
+#[test]
+fn a_stamp_has_the_bytes_of_its_vector() {
+    assert_eq!(written(|out| write_stamp(out, 5_000_000_000)), bytes(STAMP));
+    assert!(matches!(frame(&bytes(STAMP)), PeerFrame::Stamp { ns: 5_000_000_000 }));
 }
 
 #[test]

@@ -139,7 +139,7 @@ impl GatewayJudge {
             for account in self.keys.iter_mut().flat_map(|key| &mut key.accounts) {
                 account.handle_kill(id, replicated_ns);
                 if self.fault_ns > replicated_ns && self.ended.contains(&account.grant().process) {
-                    account.handle_tear(&(replicated_ns - self.lag_ns..=now_ns));
+                    account.handle_tear(&(replicated_ns.saturating_sub(self.lag_ns)..=now_ns));
                 }
             }
         }

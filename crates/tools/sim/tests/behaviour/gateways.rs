@@ -23,3 +23,11 @@ fn no_unit_and_no_slot_is_lost_or_freed_twice() {
 fn a_thousand_seeds_hold() {
     assert_hold(0..1_000);
 }
+
+/// A paused node dated the frames that had waited for it by the end of its pause.
+#[test]
+fn a_node_that_keeps_pausing_misdates_no_slot() {
+    for seed in [68, 104, 211, 280, 52_000_646] {
+        assert_hold(seed..seed + 1);
+    }
+}

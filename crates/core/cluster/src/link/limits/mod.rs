@@ -131,9 +131,10 @@ impl LimitTables {
         cx: &mut NodeContext,
         peer: u8,
         frame: BatchFrame<'_>,
+        written_ns: u64,
     ) -> Vec<Delta> {
         let rule_map = self.rule_map(peer);
-        let theirs = frame.deltas(cx.now_ns);
+        let theirs = frame.deltas(written_ns);
         let len = theirs.len();
         let mut deltas = cx.spare_deltas.take();
         deltas.reserve(len);
@@ -194,7 +195,9 @@ impl LimitTables {
 
     fn update_differing_rules(&self, cx: &NodeContext) {
         let rules = self.peers.iter().flat_map(|(_, limits)| limits.rule_map.differing_rules());
-        cx.limiter.replica().set_differing_rules(rules);
+        // A peer publishes the usage from before its reload in its next round.
+        let lag_ns = cx.config.sync_interval_ns + cx.usual_timeouts().failure_ns();
+        cx.limiter.replica().set_differing_rules(rules, cx.now_ns.saturating_add(lag_ns));
     }
 }
 

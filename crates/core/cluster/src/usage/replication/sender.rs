@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use limiter::internals::{BatchPlace, BucketId, Delta, Members, RoundTrip, segment_end};
+use limiter::internals::{BatchPlace, BucketId, Delta, Members, RoundTrip, When, segment_end};
 use wire::peer::{BATCH_DELTAS_MAX, BatchWriter};
 
 use super::lateness::{LateTally, REACTION_NS, patience_ns};
@@ -15,6 +15,7 @@ use super::sent::SentLog;
 use crate::context::NodeContext;
 use crate::link::limits::send_parameters;
 use crate::link::membership::{Membership, PerLink};
+use crate::link::stamps::broadcast_stamp;
 use crate::output::{Channel, encode};
 use crate::timeouts::budget_gap_ns;
 
@@ -330,6 +331,9 @@ impl BatchSender {
 fn send_batch(cx: &mut NodeContext, members: &Membership, seq: u64, deltas: &[Delta]) {
     let links = members.links().map(|(_, link)| link.id);
     send_parameters(cx, links, Channel::Ordered, deltas.iter().map(|delta| delta.bucket));
+    if cx.has_slots && deltas.iter().any(|delta| matches!(delta.when, When::At { .. })) {
+        broadcast_stamp(cx, members);
+    }
     if !members.linked().is_empty() {
         members.broadcast(cx, &encode_batch(seq, cx.now_ns, deltas));
     }
