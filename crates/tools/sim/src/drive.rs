@@ -289,6 +289,7 @@ impl Simulation {
             judge.handle_exit(self.now_ns, (node, &process), is_graceful);
         }
         self.nodes[node].paused_until_ns = 0;
+        self.nodes[node].last_forks = process.cluster.counts().forks;
         if is_graceful {
             let ends: Vec<ConnectionEnd> = process.ends.values().copied().collect();
             ends.into_iter().for_each(|end| self.close_end(node, end, true));

@@ -37,6 +37,8 @@ pub(crate) struct SimNode {
     pub(crate) process: Option<SimProcess>,
     /// The node is suspended until this time, as by SIGSTOP.
     pub(crate) paused_until_ns: u64,
+    /// The forks of the process that has last ended.
+    pub(crate) last_forks: u64,
 }
 
 /// A run in progress.
@@ -77,7 +79,7 @@ impl Simulation {
             now_ns: 0,
             queue: SimEventQueue::default(),
             nodes: (0..scenario.nodes)
-                .map(|_| SimNode { process: None, paused_until_ns: 0 })
+                .map(|_| SimNode { process: None, paused_until_ns: 0, last_forks: 0 })
                 .collect(),
             network: SimNetwork::new(scenario.links.clone(), rng.fork(1)),
             rng: rng.fork(2),
@@ -175,7 +177,7 @@ impl Simulation {
     pub(crate) fn accepting_from(&self, first: usize) -> Option<usize> {
         let nodes = self.scenario.nodes;
         let takes = |node: &usize| {
-            let SimNode { process, paused_until_ns } = &self.nodes[*node];
+            let SimNode { process, paused_until_ns, .. } = &self.nodes[*node];
             process.as_ref().is_some_and(|process| process.accepting)
                 && *paused_until_ns <= self.now_ns
         };
@@ -342,7 +344,7 @@ impl Simulation {
 
     /// Dials `peer`, unless it is down or suspended.
     fn dial_peer(&mut self, node: usize, peer: usize) {
-        let SimNode { process, paused_until_ns } = &self.nodes[peer];
+        let SimNode { process, paused_until_ns, .. } = &self.nodes[peer];
         if process.is_none() || *paused_until_ns > self.now_ns {
             return;
         }

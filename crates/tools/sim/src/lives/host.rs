@@ -13,7 +13,7 @@ use super::folder::SimFolder;
 use super::saving::{SimHandover, SimStorage};
 use crate::clock::{MS, SECOND};
 use crate::process::SimProcess;
-use crate::simulation::Simulation;
+use crate::simulation::{SimNode, Simulation};
 
 /// Usage waits for a batch for at most the failure timeout and a sync interval.
 const UNPUBLISHED_NS: u64 = cluster::DEFAULT_FAILURE_TIMEOUT_NS + 200 * MS + TICK_NS;
@@ -193,11 +193,13 @@ impl LifeDriver {
 
     /// Tells the process when all its seeds have answered, and the oracle of its forks.
     fn watch(&mut self, node: usize) {
-        let Some(process) = &mut self.simulation.nodes[node].process else { return };
-        if process.ends.len() >= self.hosts.len() - 1 {
+        let SimNode { process, last_forks, .. } = &mut self.simulation.nodes[node];
+        if let Some(process) = process.as_mut().filter(|it| it.ends.len() >= self.hosts.len() - 1) {
             process.cluster.set_silent_seeds(false);
         }
-        let (forks, host) = (process.cluster.counts().forks, &mut self.hosts[node]);
+        // A process may fork and end between two looks.
+        let forks = process.as_ref().map_or(*last_forks, |it| it.cluster.counts().forks);
+        let host = &mut self.hosts[node];
         if forks > host.forks {
             self.tally.forks += forks - std::mem::replace(&mut host.forks, forks);
             self.oracle.forked();
