@@ -6,12 +6,26 @@
 use super::identity::unkeyed_hash;
 use crate::model::{Limit, NAME_BYTES_MAX, Override, ip};
 
+const PLAN_NAME_CHARS_MAX: usize = 64;
+
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let printable = |c: char| matches!(c, ' '..='~') && !matches!(c, '"' | '\\' | '/');
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(printable) {
         return Err(format!(
             "the name `{}` is not 1 to {NAME_BYTES_MAX} printable ASCII characters without `\"`, \
              `\\` and `/`",
+            name.escape_debug()
+        ));
+    }
+    Ok(())
+}
+
+/// A plan's name comes from a customer database, and goes into no header or label.
+pub(super) fn check_plan_name(name: &str) -> Result<(), String> {
+    if !(1..=PLAN_NAME_CHARS_MAX).contains(&name.chars().count()) || name.contains(char::is_control)
+    {
+        return Err(format!(
+            "the name `{}` is not 1 to {PLAN_NAME_CHARS_MAX} printable characters",
             name.escape_debug()
         ));
     }

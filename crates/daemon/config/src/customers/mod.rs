@@ -334,9 +334,7 @@ impl TableReader<'_> {
 
     fn named_plan(&self, name: &str) -> Result<CustomerPlan, Fault> {
         let plans = &self.source.plans;
-        let is_named =
-            |it: &&CustomerPlan| it.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name));
-        plans.iter().find(is_named).cloned().ok_or_else(|| {
+        plans.iter().find(|it| it.is_called(name)).cloned().ok_or_else(|| {
             let names = plans.iter().filter_map(|it| it.name.as_deref());
             let names = names.take(PLANS_SHOWN_MAX).collect::<Vec<_>>().join("`, `");
             let more = if plans.len() > PLANS_SHOWN_MAX { " and more" } else { "" };

@@ -413,3 +413,20 @@ fn kept_rows_follow_their_plans_and_keep_their_own_quotas() {
     let windows = LIMIT.replace("rate =", "limit =") + "algorithm = 'fixed-window'\n";
     assert_eq!(kept(&windows), [100, 10, 10]);
 }
+
+#[test]
+fn a_plan_has_any_printable_name_in_any_letter_case() {
+    for (name, cell) in
+        [("Básico", "BÁSICO"), ("プロ / 年", "プロ / 年"), ("19\" rack", "\"19\"\" Rack\"")]
+    {
+        let file = LIMIT.replace("\"pro\"", &format!("'{name}'"));
+        let limiter = start(&file, format!("key,plan\nann,{cell}\n").as_bytes()).unwrap();
+        assert_eq!(capacity(&limiter, "ann"), Some(100), "{name}");
+    }
+    let twins = LIMIT.replace("pro", "Básico").replace("off", "BÁSICO");
+    assert!(config(&twins).unwrap_err().to_string().contains("two plans have this name"));
+    for name in ["", "a\\u001b[0m", &"é".repeat(65)] {
+        let error = config(&LIMIT.replace("pro", name)).unwrap_err().to_string();
+        assert!(error.contains("1 to 64 printable characters"), "{error}");
+    }
+}

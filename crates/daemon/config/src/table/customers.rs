@@ -180,9 +180,7 @@ impl CustomerSettings {
         let mut names = std::collections::HashMap::<_, SourceSpan>::new();
         for parsed @ ParsedPlan { plan, .. } in &self.plans {
             let CustomerPlan { name, quota, .. } = plan.get_ref();
-            if let Some(other) =
-                names.insert(name.as_deref().map(str::to_ascii_lowercase), plan.span())
-            {
+            if let Some(other) = names.insert(name.as_deref().map(str::to_lowercase), plan.span()) {
                 let message =
                     "two plans have this name, whose letter case does not count; rename one";
                 problems.add_pair(&plan.span(), &other, message);

@@ -35,9 +35,7 @@ impl<'p> LimitTable<'p> {
     /// The plan with the name of `plan`, as no row has changed it. The table has that one first.
     fn named(self, plan: &CustomerPlan) -> Option<&'p CustomerPlan> {
         let name = plan.name.as_ref()?;
-        let is_named =
-            |it: &&CustomerPlan| it.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name));
-        self.table.plans().iter().find(is_named)
+        self.table.plans().iter().find(|it| it.is_called(name))
     }
 
     /// The quota that a row of `plan` has unless it gives its own. `None` means that the name is gone.

@@ -11,7 +11,7 @@ use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use crate::bucket::Allowance;
 use crate::model::{Leeway, Limit, Quota};
 use crate::plan::fingerprint::customer_plan_digest;
-use crate::plan::naming::check_name;
+use crate::plan::naming::check_plan_name;
 use crate::plan::template::{KeyTemplate, Value};
 
 /// The most keys in one table. It bounds the time and the memory of a reload.
@@ -27,7 +27,7 @@ const _: () = assert!(CUSTOMERS_MAX * CUSTOMER_KEY_BYTES_MAX <= u32::MAX as usiz
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CustomerPlan {
-    /// The name, restricted like that of [`Limit::new`]. `None` means that the rows name no plan.
+    /// The name, of 1 to 64 printable characters. `None` means that the rows name no plan.
     pub name: Option<String>,
     /// Parameters for the limit's own algorithm, or `Deny` or `Unlimited`.
     pub quota: Quota,
@@ -39,6 +39,12 @@ impl CustomerPlan {
         Self { name, quota }
     }
 
+    /// Whether the plan has this `name`, in any letter case.
+    pub fn is_called(&self, name: &str) -> bool {
+        let fold = |text| str::chars(text).flat_map(char::to_lowercase);
+        self.name.as_deref().is_some_and(|own| fold(own).eq(fold(name)))
+    }
+
     /// Checks that the plan suits `limit`.
     ///
     /// # Errors
@@ -48,7 +54,7 @@ impl CustomerPlan {
     }
 
     fn check(&self, limit: &Limit) -> Result<(), String> {
-        self.name.as_deref().map_or(Ok(()), check_name)?;
+        self.name.as_deref().map_or(Ok(()), check_plan_name)?;
         if let Some((own, other)) = limit.quota.algorithm().zip(self.quota.algorithm())
             && own != other
         {
