@@ -32,6 +32,9 @@ type Answer struct {
 	DetailsCut bool
 	// Headers has the values of two HTTP headers, if the request asked for them.
 	Headers HeaderValues
+	// HidesQuota says that the node's file turns the requested headers off for this answer. Send
+	// no X-RateLimit-* headers either.
+	HidesQuota bool
 }
 
 // A Verdict is the decision of one limit.

@@ -163,6 +163,7 @@ func (r *record) decode(b []byte, names *nameTable) bool {
 		}
 	}
 	r.answer.Headers = decodeHeaders(rest)
+	r.answer.HidesQuota = r.flags&flagHidesQuota != 0
 	return true
 }
 

@@ -32,6 +32,7 @@ const (
 	flagShadow     = 1 << 1 // in a detail
 	flagGrant      = 1 << 2
 	flagSettled    = 1 << 3
+	flagHidesQuota = 1 << 6
 
 	extraHeaders = 'H'
 	trailerMagic = "WAIT"

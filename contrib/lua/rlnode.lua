@@ -239,6 +239,7 @@ end
 -- delay_s      how long an allowed request must wait for its turn, in fractional seconds
 -- state, policy
 --              the values of RateLimit and RateLimit-Policy; empty means no header, nil that the node sent none
+-- hides_quota  whether the node's file turns the headers off for this answer
 function rlnode.answer(bytes)
     local length = rlnode.frame(bytes)
     if not length or #bytes < length or byte(bytes, 3) ~= 1 then
@@ -267,6 +268,7 @@ function rlnode.answer(bytes)
     return {
         state = state,
         policy = (header_value(bytes, policy_at, ends)),
+        hides_quota = byte(bytes, at + 3) % 128 >= 64,
         allowed = byte(bytes, at + 3) % 2 == 1,
         reason = REASONS[byte(bytes, at + 4)],
         limit_name = bytes:sub(at + RECORD_BYTES, at + RECORD_BYTES + name - 1),
@@ -299,7 +301,7 @@ function rlnode.headers(answer)
     if not answer.allowed and answer.retry_after_s then
         headers["Retry-After"] = ("%d"):format(math.max(answer.retry_after_s, 1))
     end
-    if not answer.limit or not answer.remaining then
+    if answer.hides_quota or not answer.limit or not answer.remaining then
         return headers
     end
     headers["X-RateLimit-Limit"] = ("%d"):format(answer.limit)

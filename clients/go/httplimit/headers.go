@@ -16,7 +16,7 @@ const (
 
 // addLimitHeaders adds the rate limit headers. Only a node's answer from a limit with a capacity has any.
 func addLimitHeaders(header http.Header, answer *rlnode.Answer) {
-	if answer.Silence != "" || answer.Limit == rlnode.Unlimited {
+	if answer.Silence != "" || answer.Limit == rlnode.Unlimited || answer.HidesQuota {
 		return
 	}
 	// The three values describe one limit, so they must not mix with those of another.

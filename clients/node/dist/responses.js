@@ -42,7 +42,7 @@ function refuseUnfit(detail) {
 /** The rate limit headers. An answer of the policy has none. */
 function rateLimitHeaders(answer) {
     const headers = {};
-    if (answer.silence !== null)
+    if (answer.silence !== null || answer.hidesQuota)
         return headers;
     if (answer.limit !== null && answer.remaining !== null) {
         headers["X-RateLimit-Limit"] = String(answer.limit);

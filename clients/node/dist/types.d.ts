@@ -83,6 +83,8 @@ export interface Answer extends Verdict {
         rateLimit: string;
         rateLimitPolicy: string;
     } | null;
+    /** With `headers`: the node's file turns them off here, so send no `X-RateLimit-*` either. */
+    hidesQuota?: true;
 }
 /** What became of a commit, release or renewal. */
 export type SettleOutcome = "ok" | "pending" | "late" | "repeated" | "expired" | "unknown";

@@ -162,6 +162,7 @@ function decodeAnswer(frame: Buffer, start: number, end: number): ReplyRecord | 
     at += GRANT_BYTES + 8 * grant.amounts.length;
   }
   answer.headers = decodeHeaders(frame, at, end);
+  if (flags & FLAG_HIDES_QUOTA) answer.hidesQuota = true;
   return answer;
 }
 
@@ -243,6 +244,7 @@ const GRANT_BYTES = 21;
 const SETTLED_BYTES = 5;
 const FLAG_GRANT = 4;
 const FLAG_SETTLED = 8;
+const FLAG_HIDES_QUOTA = 64;
 const OUTCOMES: readonly SettleOutcome[] = [
   "ok",
   "pending",

@@ -59,7 +59,7 @@ export function refuseUnfit(detail: string): Refusal {
 /** The rate limit headers. An answer of the policy has none. */
 export function rateLimitHeaders(answer: Answer): Headers {
   const headers: Headers = {};
-  if (answer.silence !== null) return headers;
+  if (answer.silence !== null || answer.hidesQuota) return headers;
   if (answer.limit !== null && answer.remaining !== null) {
     headers["X-RateLimit-Limit"] = String(answer.limit);
     headers["X-RateLimit-Remaining"] = String(answer.remaining);

@@ -95,6 +95,8 @@ export interface Answer extends Verdict {
   detailsCut: boolean;
   /** The values of `RateLimit` and `RateLimit-Policy`, if requested and sent. They may be empty. */
   headers: { rateLimit: string; rateLimitPolicy: string } | null;
+  /** With `headers`: the node's file turns them off here, so send no `X-RateLimit-*` either. */
+  hidesQuota?: true;
 }
 
 /** What became of a commit, release or renewal. */

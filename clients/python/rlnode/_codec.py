@@ -51,7 +51,7 @@ _HELLO_ID = 1
 _NO_BOUND = 0xFFFF_FFFF
 _NOTICE_US_MAX = 1_000_000
 _RESERVE = 5
-_HAS_GRANT, _IS_SETTLED = 4, 8
+_HAS_GRANT, _IS_SETTLED, _HIDES_QUOTA = 4, 8, 64
 _ALL_ONES = 2**64 - 1
 _TTL_MS_MAX = 2**32 - 1
 ATTRIBUTES_MAX, _COSTS_MAX, _NAME_BYTES_MAX = 16, 4, 64
@@ -337,6 +337,7 @@ def decode_answer(frame: bytes, start: int) -> tuple[Answer | int, int]:
     answer, rest, end = _decode_decision(frame, start)
     if rest and isinstance(answer, Answer):
         answer.headers = _decode_headers(rest)
+        answer.hides_quota = bool(frame[start + 3] & _HIDES_QUOTA)
     return answer, end
 
 
@@ -356,6 +357,7 @@ def decode_reserved(cost: Cost, frame: bytes, start: int) -> tuple[Reserved | in
         reserved = Reserved(answer, raw_id.hex(), granted, ttl_ms / 1000)
         rest = rest[_GRANT.size + 8 * count :]
     answer.headers = _decode_headers(rest)
+    answer.hides_quota = bool(frame[start + 3] & _HIDES_QUOTA)
     return reserved, end
 
 

@@ -99,6 +99,8 @@ class Answer:
     """The values of `RateLimit` and `RateLimit-Policy`, if requested. Empty means no header."""
     silence: Silence | None = None
     """Why the client's policy answered. `None` means that the node did."""
+    hides_quota: bool = False
+    """With `headers`: the node's file turns them off here, so send no `X-RateLimit-*` either."""
 
     def __bool__(self) -> bool:
         return self.allowed

@@ -30,7 +30,7 @@ class Refusal:
 
 def limit_headers(answer: Answer) -> Headers:
     """The rate limit headers. Only a node's answer from a limit with a capacity has any."""
-    if answer.silence or answer.limit is None:
+    if answer.silence or answer.limit is None or answer.hides_quota:
         return []
     headers = [
         ("x-ratelimit-limit", str(answer.limit)),

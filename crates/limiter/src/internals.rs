@@ -41,7 +41,7 @@ pub use crate::check::forwarded::report::{InvalidToken, REPORT_TOKEN_BYTES_MAX, 
 pub use crate::model::{
     Ambiguity, CountedEvent, Field, KEY_FIELD, Objection, READINGS_MAX, Readings, ResponsePart,
 };
-pub use crate::plan::{PATH_IGNORES, shared_spelling};
+pub use crate::plan::{PATH_IGNORES, ROUTE_FIELD, endpoint_fills, most_lenient, shared_spelling};
 
 // Replicating and storing usage.
 pub use crate::bucket::{

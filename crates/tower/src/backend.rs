@@ -230,7 +230,7 @@ fn meets_all_of(one: &Answer, other: &Answer) -> bool {
 
 fn describe(decision: &Decision<'_>, limits: &[ServiceLimit<'_>]) -> (Answer, RateLimitFields) {
     let answer = Answer::from_decision(Source::Node, decision, clock::wall());
-    (answer, RateLimitFields::new(limits, HEADER_BYTES_MAX))
+    (answer, RateLimitFields::of(&decision.verdict, limits, HEADER_BYTES_MAX))
 }
 
 impl From<RequestError> for NoDecision {

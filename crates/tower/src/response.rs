@@ -21,6 +21,7 @@ pub(crate) fn add_headers(headers: &mut HeaderMap, answer: &Answer, fields: Rate
     const SINGLE: [&str; 3] = ["x-ratelimit-limit", "x-ratelimit-remaining", "x-ratelimit-reset"];
     let [limit_name, remaining_name, reset_name] = SINGLE;
     if answer.source == Source::Node
+        && !fields.hides_quota
         && let Some((limit, remaining)) = answer.limit.zip(answer.remaining)
         && !SINGLE.iter().any(|name| headers.contains_key(*name))
     {

@@ -102,7 +102,12 @@ fn limits() -> String {
     let by_address =
         format!("name = 'mail'\nendpoint = '/forgot'\nkey = '{{ip}}'\nrate = '{LIMIT}/30d'");
     let routes: String = patterns.enumerate().map(limit).collect();
-    format!("{routes}[[limit]]\n{by_address}\n[[limit]]\nname = 'all'\nrate = '1000/1000d'\n")
+    let hidden =
+        "name = 'hidden'\nendpoint = '/any'\nkeys = ['hidden']\nrate = '1/300d'\nheaders = false";
+    format!(
+        "{routes}[[limit]]\n{by_address}\n[[limit]]\n{hidden}\n\
+         [[limit]]\nname = 'all'\nrate = '1000/1000d'\n"
+    )
 }
 
 pub(super) struct Shop {
@@ -180,6 +185,7 @@ fn verify(prepare: impl Fn() -> Command) {
     browsers_behind_one_address_are_served(&shop);
     a_forged_preflight_is_counted_by_its_caller(&shop);
     a_caller_that_hangs_up_is_counted(&shop);
+    a_limit_without_headers_stays_out_of_them(&shop);
 
     node.crash();
     assert!((0..5).all(|_| shop.status("POST /login", "silence") == 200));
@@ -276,6 +282,14 @@ fn a_header_of_the_application_stays_single(shop: &Shop) {
     let response = shop.send("GET /relay", &[("X-Api-Key", "relay")]);
     assert_eq!(response.header("X-RateLimit-Remaining"), Some("4999"));
     assert!(response.header("RateLimit").is_some());
+}
+
+fn a_limit_without_headers_stays_out_of_them(shop: &Shop) {
+    let [passed, denied] = [(); 2].map(|()| shop.send("GET /any", &[("X-Api-Key", "hidden")]));
+    assert_eq!((passed.status, passed.number("X-RateLimit-Limit")), (200, LIMIT as u64));
+    assert!(!passed.header("RateLimit").expect("a list").contains("hidden"));
+    assert_eq!((denied.status, denied.header("Retry-After").is_some()), (429, true));
+    assert_eq!(["X-RateLimit-Limit", "RateLimit"].map(|it| denied.header(it)), [None; 2]);
 }
 
 fn browsers_behind_one_address_are_served(shop: &Shop) {

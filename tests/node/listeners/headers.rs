@@ -207,3 +207,48 @@ fn the_policy_reports_the_length_of_the_current_window() {
     let month = policy("month");
     assert!(months.contains(&month), "{month}");
 }
+
+const SECONDARY: &str = "[[limit]]\nname = 'hourly'\nrate = '50/h'\n\
+                         [[limit]]\nname = 'secondary'\nrate = '1/h'\nheaders = false\n";
+
+#[test]
+fn a_limit_without_headers_shows_only_in_the_wait_of_its_denial() {
+    for dialects in ["['x-ratelimit', 'ratelimit']", "['x-ratelimit', 'ratelimit-06']"] {
+        let node = Node::start(&Config::new(&format!("headers = {dialects}\n{SECONDARY}")));
+        let forwarded =
+            [("X-Forwarded-Method", "GET"), ("X-Forwarded-Uri", "/"), ("X-Forwarded-For", "::2")];
+        for (target, headers) in [("/v1/auth?key=a", &[][..]), ("/v1/request", &forwarded)] {
+            let [passed, denied] =
+                [(); 2].map(|()| node.connection().request("GET", target, headers, b""));
+            assert_eq!((passed.status, passed.number("X-RateLimit-Limit")), (200, 50), "{target}");
+            let policy = passed.header("RateLimit-Policy").expect("a list");
+            assert!(policy.contains("50;w=3600") && !policy.contains(','), "{policy}");
+            assert_eq!((denied.status, denied.header("Retry-After").is_some()), (429, true));
+            let names = ["X-RateLimit-Limit", "RateLimit", "RateLimit-Limit", "RateLimit-Policy"];
+            assert_eq!(names.map(|it| denied.header(it)), [None; 4], "{target}");
+        }
+    }
+}
+
+#[test]
+fn a_frame_tells_a_middleware_when_to_hide_the_quota() {
+    for (top, expected) in [("", [false, true]), ("headers = 'none'\n", [true, true])] {
+        let node = Node::start(&Config::new(&format!("{top}{SECONDARY}")));
+        let mut frame = Vec::new();
+        let mut writer = wire::RequestWriter::new(&mut frame, 1);
+        writer.want_headers(true);
+        writer.check(&check("", "a"), None).unwrap();
+        writer.finish();
+        let mut client = node.client(Listener::Udp);
+        let hidden = [50, 1].map(|limit| {
+            client.send(&frame).unwrap();
+            let bytes = client.receive().unwrap();
+            let Ok(wire::ServerFrame::Reply(reply)) = wire::decode_reply(&bytes) else { panic!() };
+            let answer = reply.answers().next().unwrap().unwrap();
+            let fields = answer.header_values().unwrap();
+            assert_eq!((answer.limit, fields.state.is_empty()), (Some(limit), fields.hides_quota));
+            fields.hides_quota
+        });
+        assert_eq!(hidden, expected, "{top}");
+    }
+}

@@ -3,8 +3,8 @@
 //! Both are structured field lists (RFC 9651), as draft-ietf-httpapi-ratelimit-headers-10 defines
 //! them. The limiter chooses the limits and computes their times.
 
-use limiter::Wait;
 use limiter::internals::{DEFAULT_UNIT, ServiceLimit};
+use limiter::{Verdict, Wait};
 
 /// Largest integer of a structured field: 15 digits.
 pub const INTEGER_MAX: u64 = 999_999_999_999_999;
@@ -19,14 +19,25 @@ pub struct RateLimitFields {
     pub state: String,
     /// `RateLimit-Policy`, such as `"name";q=100;w=3600`.
     pub policy: String,
+    /// The node's file turns the headers off for this answer, so send no `X-RateLimit-*` either.
+    pub hides_quota: bool,
 }
 
 impl RateLimitFields {
+    /// Like [`Self::new`], unless the `deciding` verdict has no headers.
+    #[doc(hidden)]
+    pub fn of(deciding: &Verdict<'_>, limits: &[ServiceLimit<'_>], bytes_max: usize) -> Self {
+        if !deciding.has_headers {
+            return Self { hides_quota: true, ..Self::default() };
+        }
+        Self::new(limits, bytes_max)
+    }
+
     /// Encodes the first of `limits`, as many as fit in `bytes_max` for both values together.
     #[doc(hidden)]
     pub fn new(limits: &[ServiceLimit<'_>], bytes_max: usize) -> Self {
         let list = || String::with_capacity(limits.len() * ITEM_BYTES_USUAL);
-        let mut fields = Self { state: list(), policy: list() };
+        let mut fields = Self { state: list(), policy: list(), hides_quota: false };
         for limit in limits {
             let (state_end, policy_end) = (fields.state.len(), fields.policy.len());
             fields.push(limit);
@@ -40,7 +51,7 @@ impl RateLimitFields {
     }
 
     fn push(&mut self, limit: &ServiceLimit<'_>) {
-        let Self { state, policy } = self;
+        let Self { state, policy, .. } = self;
         let start = state.len();
         if start > 0 {
             state.push_str(", ");
@@ -122,7 +133,7 @@ mod tests {
     #[test]
     fn the_bound_drops_whole_limits_from_both_values() {
         let limits = ["requests"; 2].map(counting);
-        let RateLimitFields { state, policy } = RateLimitFields::new(&limits, 49);
+        let RateLimitFields { state, policy, .. } = RateLimitFields::new(&limits, 49);
         assert_eq!([state, policy], [r#""a";r=4;t=1"#, r#""a";q=9;w=60"#]);
         assert_eq!(RateLimitFields::new(&limits, 50), RateLimitFields::new(&limits, usize::MAX));
     }

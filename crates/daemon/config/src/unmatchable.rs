@@ -7,7 +7,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 
-use limiter::internals::{Lists, caller_network, forwarded_addresses, unknown_variant};
+use limiter::internals::{
+    Lists, ROUTE_FIELD, caller_network, endpoint_fills, forwarded_addresses, unknown_variant,
+};
 use limiter::{Limit, Network, Plan, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
 
@@ -56,6 +58,7 @@ pub(crate) struct RowDoubts<'l> {
     overridden: HashSet<Cow<'l, [u8]>>,
     /// Where a forwarded request has the value that the rows list.
     source: Option<&'l Source>,
+    is_folded: bool,
     doubts: Doubts,
 }
 
@@ -67,7 +70,14 @@ impl<'l> RowDoubts<'l> {
         let by_key_alone = selectors.filter(|it| it.has_only_keys());
         let overridden =
             by_key_alone.flat_map(|it| it.keys()).map(|key| normal(limit, key)).collect();
-        Self { keys: LimitKeys::new(limit), overridden, source, doubts: Doubts::default() }
+        let is_folded = is_folded_segment(limit, request);
+        Self {
+            keys: LimitKeys::new(limit),
+            overridden,
+            source,
+            is_folded,
+            doubts: Doubts::default(),
+        }
     }
 
     pub(crate) fn add(&mut self, line: u32, key: &str) {
@@ -75,6 +85,7 @@ impl<'l> RowDoubts<'l> {
             && self.overridden.contains(&*normal(self.keys.limit, key.as_bytes()));
         let doubt = of_export(key).or_else(|| self.keys.doubt(key));
         let doubt = doubt.or_else(|| never_read(self.source?, key));
+        let doubt = doubt.or_else(|| unfolded(key).filter(|_| self.is_folded));
         self.doubts.add(line, doubt.or(is_overridden.then_some(OVERRIDDEN)));
     }
 
@@ -210,6 +221,24 @@ fn start_remedy(endpoint: &str, has_request: bool) -> Option<String> {
         (is_segment && is_path)
             .then(|| format!("write {}", proposed(&format!("{method}/{target}"))))
     }
+}
+
+/// Whether the key of `limit` begins with a segment, which a forwarded request has in lower case.
+pub(crate) fn is_folded_segment(limit: &Limit, request: &RequestReader) -> bool {
+    let is_segment = |field: &str| {
+        field != ROUTE_FIELD
+            && limit.may_read_from_path(field)
+            && limit.selector().endpoints().any(|it| endpoint_fills(it, field))
+    };
+    !request.has_case_sensitive_paths && key_fields(limit.key()).next().is_some_and(is_segment)
+}
+
+/// Why no [folded segment](is_folded_segment) is like `value`.
+pub(crate) fn unfolded(value: &str) -> Option<&'static str> {
+    value.contains(char::is_uppercase).then_some(
+        "has a capital, but a segment of a gateway's path counts in lower case; write it so, or \
+         `case_sensitive_paths = true` in `[request]`",
+    )
 }
 
 /// Why the node reads nothing like `value`, which may be a pattern, from `source`.

@@ -142,6 +142,9 @@ impl Toml {
         if limit.ipv6_prefix() != default.ipv6_prefix() {
             self.value("ipv6_prefix", limit.ipv6_prefix());
         }
+        if !limit.has_headers() {
+            self.value("headers", false);
+        }
         if limit.is_shadow() {
             self.value("shadow", true);
         }
@@ -423,6 +426,7 @@ mod tests {
         missing = "deny"
         when_isolated = "allow"
         shadow = true
+        headers = false
         override = [
           { keys = ["192.0.2.7"], queue = false, rate = "7/w" },
           { endpoint = "GET /a/*", attributes = { "a.b" = "c d", e = "f" }, deny = true },

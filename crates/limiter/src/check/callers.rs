@@ -81,7 +81,7 @@ impl<'a, 'r> Callers<'a, 'r> {
                 let earlier = rules.clone().take(at).filter(|it| it.id == rule.id).count();
                 let is_denied = |request: &&Request<'_>| {
                     let lacks_value =
-                        rule.template.attributes().any(|it| request.attribute(it).is_none());
+                        rule.template.attributes().any(|it| !rule.template.finds(it, request));
                     (lacks_value || matches!(rule.allowance, Allowance::Deny))
                         && decides(stages.plan, rule, request)
                 };

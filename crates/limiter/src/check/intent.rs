@@ -78,13 +78,21 @@ pub(super) struct RuleOutcome {
     pub(super) delay: Wait,
     /// The rule lets the key use no bucket, so a debit spends nothing.
     pub(super) is_blocked: bool,
+    /// See [`super::rule_check::RuleCheck::is_denied_indirectly`].
+    pub(super) is_indirect: bool,
 }
 
 impl RuleOutcome {
     /// The outcome in a bucket without a queue.
     #[inline(always)]
     pub(super) fn counted(denial: Option<BucketDenial>, reading: BucketReading) -> Self {
-        Self { denial, reading: Some(reading), delay: Wait::ZERO, is_blocked: false }
+        Self {
+            denial,
+            reading: Some(reading),
+            delay: Wait::ZERO,
+            is_blocked: false,
+            is_indirect: false,
+        }
     }
 }
 

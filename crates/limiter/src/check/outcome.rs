@@ -29,7 +29,7 @@ impl Ending<'_, '_> {
         matched: RuleMatch<'_>,
         outcome: &RuleOutcome,
     ) -> Verdict<'l> {
-        let RuleOutcome { mut denial, reading, delay, .. } = *outcome;
+        let RuleOutcome { mut denial, reading, delay, is_indirect, .. } = *outcome;
         if let (Some((Reason::Limit, wait)), Some(hash)) = (&mut denial, matched.hash)
             && *wait > UNSETTLED_WAIT
             && (matched.rule.has_slots()
@@ -53,6 +53,8 @@ impl Ending<'_, '_> {
         }
         Verdict {
             delay,
+            has_headers: matched.rule.has_headers,
+            is_indirect,
             ..verdict(state.names.get(matched.rule.name_at), matched.rule.shadow, denial, reading)
         }
     }

@@ -168,7 +168,7 @@ pub(super) fn read_matches<'l: 'p, 'p>(
     })
 }
 
-/// Adds the service limit of a `rule` with the verdict `own`, if it has a capacity.
+/// Adds the service limit of a `rule` with the verdict `own`, if it has a capacity and headers.
 /// `until_available` gives the time until its bucket has some units.
 #[inline]
 fn add<'l>(
@@ -179,6 +179,9 @@ fn add<'l>(
     until_available: impl FnOnce(u64) -> Wait,
 ) {
     let Some((limit, remaining)) = own.limit.zip(own.remaining) else { return };
+    if !rule.has_headers || !deciding.has_headers {
+        return;
+    }
     let wait = match own.reason {
         Reason::Ok if remaining == limit => Wait::ZERO,
         Reason::Ok => until_available(remaining + 1),

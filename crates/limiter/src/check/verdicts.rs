@@ -22,6 +22,8 @@ pub(super) fn verdict(
         retry_after,
         delay: Wait::ZERO,
         window: reading.map_or(Wait::ZERO, |it| it.window),
+        has_headers: true,
+        is_indirect: false,
     }
 }
 

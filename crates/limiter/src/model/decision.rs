@@ -149,6 +149,10 @@ pub struct Verdict<'p> {
     /// The time that an empty bucket takes to fill, which is the window of `limit`. It is zero if
     /// `limit` is `None`.
     pub window: Wait,
+    /// Whether response headers may describe the limit. See [`crate::Limit::with_headers`].
+    pub has_headers: bool,
+    /// The denial comes from the block of a lockout, or from the bucket of all keys without room.
+    pub(crate) is_indirect: bool,
 }
 
 impl<'p> Verdict<'p> {
@@ -167,11 +171,21 @@ impl<'p> Verdict<'p> {
             retry_after: if allowed { Wait::ZERO } else { Wait::NEVER },
             delay: Wait::ZERO,
             window: Wait::ZERO,
+            has_headers: true,
+            is_indirect: false,
         }
     }
 
+    /// Whether the limit denies the request for what its key has done or is. A block, a full store or a
+    /// missing member would deny an honest request too.
+    #[doc(hidden)]
+    pub fn blames_key(&self) -> bool {
+        matches!(self.reason, Reason::Limit | Reason::Deny) && !self.is_indirect
+    }
+
     /// Whether this verdict is stricter than `other`. A denial beats an admission. Among denials
-    /// the longer wait wins, and among admissions the smaller remaining fraction.
+    /// the longer wait wins, and among admissions the smaller remaining fraction of a limit with
+    /// headers.
     pub(crate) fn is_stricter_than(&self, other: &Self) -> bool {
         match (self.allowed, other.allowed) {
             (false, false) => self.retry_after > other.retry_after,
@@ -183,6 +197,7 @@ impl<'p> Verdict<'p> {
     fn has_less_left_than(&self, other: &Self) -> bool {
         let share = |verdict: &Self| verdict.remaining.zip(verdict.limit);
         match (share(self), share(other)) {
+            (Some(_), Some(_)) if self.has_headers != other.has_headers => self.has_headers,
             (Some((left, limit)), Some((other_left, other_limit))) => {
                 u128::from(left) * u128::from(other_limit)
                     < u128::from(other_left) * u128::from(limit)
@@ -197,7 +212,7 @@ impl<'p> Verdict<'p> {
 #[non_exhaustive]
 pub struct Decision<'p> {
     /// The deciding limit's verdict. For a denial, this is the denying limit with the longest wait.
-    /// Otherwise it is the limit with the lowest `remaining / limit`.
+    /// Otherwise it is the limit with the lowest `remaining / limit`, among those with headers if any.
     pub verdict: Verdict<'p>,
     /// How current the node's view of the cluster's usage is.
     pub freshness: Freshness,

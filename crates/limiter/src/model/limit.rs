@@ -18,6 +18,8 @@ pub const DEFAULT_UNIT: &str = "requests";
 pub const CARRIED: &str = "cl.throttle";
 /// Longest name of a limit or override, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
+/// They have a meaning of their own in a key, whatever a segment is called.
+const BUILT_IN_FIELDS: [&str; 4] = ["key", "endpoint", "ip", "host"];
 
 /// A limit: which requests it matches, what it counts, and how much it admits.
 ///
@@ -33,16 +35,20 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// assert_eq!(logins.key(), "{ip}");
 /// ```
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub struct Limit {
     pub(crate) name: String,
     pub(crate) quota: Quota,
     pub(crate) selector: Selector,
     pub(crate) key: String,
+    /// See [`Self::with_sent_attributes`].
+    pub(crate) sent_attributes: Vec<String>,
     pub(crate) unit: String,
     pub(crate) missing: Missing,
     pub(crate) ipv4_prefix: u8,
     pub(crate) ipv6_prefix: u8,
     pub(crate) shadow: bool,
+    pub(crate) has_headers: bool,
     pub(crate) when_isolated: WhenIsolated,
     pub(crate) on_expiry: OnExpiry,
     pub(crate) is_exact: bool,
@@ -68,11 +74,13 @@ impl Limit {
             quota,
             selector: Selector::default(),
             key: "{key}".into(),
+            sent_attributes: Vec::new(),
             unit: DEFAULT_UNIT.into(),
             missing: Missing::Skip,
             ipv4_prefix: 32,
             ipv6_prefix: 64,
             shadow: false,
+            has_headers: true,
             when_isolated: WhenIsolated::Split,
             on_expiry: OnExpiry::default(),
             is_exact: false,
@@ -107,9 +115,20 @@ impl Limit {
 
     /// Sets the key template that selects the bucket, such as `{ip}`, `{tenant}:{endpoint}` or `*`.
     /// The default is `{key}`.
+    ///
+    /// If a request lacks such an attribute, the segment with that name in the limit's endpoint takes its
+    /// place, as in `/channels/{channel}/messages`. For `{route}`, the pattern that matched does.
     #[must_use]
     pub fn with_key(self, template: impl Into<String>) -> Self {
         Self { key: template.into(), ..self }
+    }
+
+    /// Names the attributes that have a source, so that the path never stands in for them. Otherwise a
+    /// caller without a verified `{user}` could spend that user's units at `/users/{user}`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_sent_attributes(self, names: impl IntoIterator<Item = String>) -> Self {
+        Self { sent_attributes: names.into_iter().collect(), ..self }
     }
 
     /// Sets the unit that the limit counts. The default is `requests`.
@@ -142,6 +161,13 @@ impl Limit {
     #[must_use]
     pub fn with_shadow(self, shadow: bool) -> Self {
         Self { shadow, ..self }
+    }
+
+    /// Sets whether response headers describe the limit, as they do by default. Without them, its denial
+    /// has only `Retry-After`, and the decision on an admitted request prefers any other limit.
+    #[must_use]
+    pub fn with_headers(self, has_headers: bool) -> Self {
+        Self { has_headers, ..self }
     }
 
     /// Sets what happens on a node that reaches too few of the members. The default is to split the
@@ -269,6 +295,12 @@ impl Limit {
         &self.key
     }
 
+    /// Whether a segment or the route may stand in for `{field}` in the key.
+    #[doc(hidden)]
+    pub fn may_read_from_path(&self, field: &str) -> bool {
+        !BUILT_IN_FIELDS.contains(&field) && !self.sent_attributes.iter().any(|it| it == field)
+    }
+
     /// Returns the value of [`Self::with_unit`].
     pub fn unit(&self) -> &str {
         &self.unit
@@ -292,6 +324,11 @@ impl Limit {
     /// Returns the value of [`Self::with_shadow`].
     pub fn is_shadow(&self) -> bool {
         self.shadow
+    }
+
+    /// Returns the value of [`Self::with_headers`].
+    pub fn has_headers(&self) -> bool {
+        self.has_headers
     }
 
     /// Returns the value of [`Self::with_when_isolated`].

@@ -45,6 +45,8 @@ impl<'a> Readings<'a> {
         let mut request = Request::check(endpoint, self.key.first());
         request.costs.extend(self.costs.iter().copied());
         request.details = self.details;
+        request.spellings = &self.endpoints;
+        request.is_case_sensitive = self.is_case_sensitive;
         request
     }
 

@@ -82,6 +82,10 @@ pub struct Request<'a> {
     /// ([`crate::internals::CARRIED`]) applies.
     #[doc(hidden)]
     pub terms: Option<Terms>,
+    /// The [endpoints](super::Readings::endpoints) of a forwarded request. A plain check has none.
+    pub(crate) spellings: &'a [Vec<u8>],
+    /// Whether the site of a forwarded request tells `/Login` from `/login`.
+    pub(crate) is_case_sensitive: bool,
 }
 
 impl<'a> Request<'a> {
@@ -96,6 +100,8 @@ impl<'a> Request<'a> {
             costs: Costs::new(),
             details: false,
             terms: None,
+            spellings: &[],
+            is_case_sensitive: false,
         }
     }
 

@@ -160,6 +160,7 @@ impl Compiler {
             return Err(refuse(format!("the limit has more than {OVERRIDES_MAX} overrides")));
         }
         let template = KeyTemplate::parse(&limit.key, limit.ipv6_prefix).map_err(refuse)?;
+        let template = template.with_path(limit, &limit.selector).map_err(refuse)?;
         let mut base = self.conditions(index, &limit.selector, &template).map_err(refuse)?;
         // Every override outranks its limit, however specific the limit's selector is.
         base.rank = Rank::default();
@@ -185,7 +186,8 @@ impl Compiler {
         for (override_index, over) in limit.overrides.iter().enumerate() {
             let at = RuleAt { limit: index, override_index: Some(override_index) };
             let refuse = |message| PlanError::new(at, message);
-            let own = self.conditions(index, &over.selector, template).map_err(refuse)?;
+            let template = template.with_path(limit, &over.selector).map_err(refuse)?;
+            let own = self.conditions(index, &over.selector, &template).map_err(refuse)?;
             let name = format!("{}/{}", limit.name, override_name(over).map_err(refuse)?);
             let mut merged = self.merge(&own, base).map_err(refuse)?;
             check_original_name(over)
@@ -221,7 +223,7 @@ impl Compiler {
             }
             ties.add(own, &self.patterns);
             let allowance = Allowance::new(&over.quota).map_err(refuse)?;
-            self.push(Rule::new(at, limit, name, template.clone(), allowance), merged)?;
+            self.push(Rule::new(at, limit, name, template, allowance), merged)?;
         }
         // A file may name an override `~2`, and two rules must not share their metrics.
         let overrides = self.rules.iter_mut().rev().take(limit.overrides.len());

@@ -58,7 +58,9 @@ pub(super) fn compile_counts(limits: &[Limit], rules: &mut [Rule]) -> Result<(),
                 if other == index {
                     return Err(refuse(OWN_REFUSALS));
                 }
-                if rules[first_of(other)].template != rules[own.start].template {
+                let key_of =
+                    |at: usize| (&limits[rules[at].at.limit].key, rules[at].template.prefixes());
+                if key_of(first_of(other)) != key_of(own.start) {
                     return Err(refuse(OTHER_KEY));
                 }
                 Trigger::Refusal(other)

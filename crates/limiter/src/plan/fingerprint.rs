@@ -97,11 +97,17 @@ impl Plan {
             }
             match scope {
                 Scope::Stated => encoder.leeway(limit.stated_leeway(at.override_index)),
-                Scope::InForce => encoder.leeways_of(rule),
+                Scope::InForce => {
+                    encoder.leeways_of(rule);
+                    rule.path_fields().for_each(|name| encoder.bytes(name.as_bytes()));
+                }
             }
             if let Some(quota) = &rule.unlisted {
                 encoder.number(10);
                 encoder.quota(quota);
+            }
+            if !rule.has_headers {
+                encoder.number(11);
             }
             if rule.ipv4_prefix() < 32 {
                 encoder.number(6);

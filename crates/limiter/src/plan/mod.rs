@@ -42,7 +42,8 @@ pub(crate) use lists::{Bans, ListedBy, Listing, OpaqueAddress};
 pub(crate) use long::Digester;
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub use matching::{
-    InvalidPattern, PATH_IGNORES, Precedence, check_endpoint, check_value_pattern, shared_spelling,
+    InvalidPattern, PATH_IGNORES, Precedence, ROUTE_FIELD, check_endpoint, check_value_pattern,
+    endpoint_fills, most_lenient, shared_spelling,
 };
 pub(crate) use matching::{Matched, Routes, RuleIndex};
 pub(crate) use names::Names;

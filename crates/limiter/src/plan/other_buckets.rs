@@ -47,7 +47,7 @@ impl Plan {
         self.select_by_attribute(|rule| {
             let is_matched = matched.contains(&rule.at.limit);
             let mut attributes = rule.template.attributes();
-            attributes.any(|name| !is_matched || request.attribute(name).is_none())
+            attributes.any(|name| !is_matched || !rule.template.finds(name, request))
                 && self.find_other(rule, request, is_matched).is_none()
         })
     }
@@ -103,7 +103,10 @@ impl Plan {
         if !self.applies_to_key(rule, given.key) {
             return None;
         }
-        example.endpoint = self.example_endpoint(rule, given.endpoint);
+        // Another endpoint would name another bucket.
+        if rule.path_fields().all(|name| example.attribute(name).is_some()) {
+            example.endpoint = self.example_endpoint(rule, given.endpoint);
+        }
         self.set_example_attributes(rule, &mut example);
 
         match self.deciding_in(rule.at.limit, &example) {
@@ -203,7 +206,7 @@ fn fills_template(rule: &Rule, request: &Request<'_>) -> bool {
     rule.template.sources().all(|source| match source {
         KeySource::Key => true,
         KeySource::Endpoint => !request.endpoint.is_empty(),
-        KeySource::Attribute(name) => request.attribute(name).is_some(),
+        KeySource::Attribute(name) => rule.template.finds(name, request),
     })
 }
 

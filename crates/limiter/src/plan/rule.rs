@@ -63,6 +63,7 @@ pub struct Rule {
     pub(crate) unit: String,
     pub(crate) missing: Missing,
     pub(crate) shadow: bool,
+    pub(crate) has_headers: bool,
     pub(crate) when_isolated: WhenIsolated,
     pub(crate) on_expiry: OnExpiry,
     /// See [`Self::is_exact`].
@@ -129,6 +130,7 @@ impl Rule {
             unit: limit.unit.clone(),
             missing: limit.missing,
             shadow: limit.shadow,
+            has_headers: limit.has_headers,
             when_isolated: limit.when_isolated,
             on_expiry: limit.on_expiry,
             is_exact: limit.is_exact,
@@ -262,6 +264,12 @@ impl Rule {
         self.template.single_source().is_some() && !self.is_carried()
     }
 
+    /// Returns the fields of the key that some endpoint of the rule fills.
+    #[doc(hidden)]
+    pub fn path_fields(&self) -> impl Iterator<Item = &str> {
+        self.template.path_fields()
+    }
+
     /// Returns the key template with the values of `request`, for a person to read.
     #[doc(hidden)]
     pub fn key_text(&self, request: &Request<'_>) -> Vec<u8> {
@@ -339,7 +347,7 @@ impl Rule {
     #[cold]
     pub(crate) fn count_skip(&self, request: &Request<'_>) {
         if request.op == Op::Check {
-            let is_sent = |name: &&str| request.attribute(name).is_some();
+            let is_sent = |name: &&str| self.template.finds(name, request);
             self.counters().add_skip(self.template.attributes().take_while(is_sent).count());
         }
     }

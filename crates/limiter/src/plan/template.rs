@@ -2,9 +2,13 @@
 
 use std::borrow::Cow;
 use std::hash::Hasher;
+use std::sync::Arc;
 
 use super::long::Digester;
-use crate::model::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, KEY_FIELD, Request, ip};
+use super::matching::PathValues;
+use crate::model::{
+    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, KEY_FIELD, Limit, Request, Selector, ip,
+};
 
 pub(super) const ENDPOINT_FIELD: &str = "endpoint";
 const TEXT_BYTES_MAX: usize = 1024;
@@ -26,6 +30,8 @@ pub(crate) struct KeyTemplate {
     is_key: bool,
     /// The template is `{ip}`, and each IPv4 address has its own bucket.
     is_address: bool,
+    /// Fills the attributes that a request lacks.
+    path: Option<Arc<PathValues>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,11 +71,12 @@ impl KeySource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MissingAttribute;
 
-/// One part's value: as sent, or an address in its normal form.
+/// One part's value: as sent, an address in its normal form, or read from the path.
 #[derive(Debug)]
 pub(crate) enum Value<'a> {
     Bytes(&'a [u8]),
     Address(ip::Normalised),
+    FromPath(Vec<u8>),
 }
 
 /// Whether a key includes an attribute `ip` that is not an address.
@@ -81,6 +88,7 @@ impl Value<'_> {
         match self {
             Self::Bytes(bytes) => bytes,
             Self::Address(address) => address,
+            Self::FromPath(bytes) => bytes,
         }
     }
 
@@ -100,7 +108,13 @@ impl KeyTemplate {
         }
         let prefixes = ip::Prefixes { v4: 32, v6: ipv6_prefix };
         if text == "*" {
-            return Ok(Self { parts: Vec::new(), prefixes, is_key: false, is_address: false });
+            return Ok(Self {
+                parts: Vec::new(),
+                prefixes,
+                is_key: false,
+                is_address: false,
+                path: None,
+            });
         }
         let mut parts = Vec::new();
         let mut rest = text;
@@ -130,7 +144,30 @@ impl KeyTemplate {
         if parts.len() > PARTS_MAX {
             return Err(format!("the key `{text}` has more than {PARTS_MAX} parts"));
         }
-        Ok(Self { parts, prefixes, is_key: text == "{key}", is_address: text == "{ip}" })
+        Ok(Self {
+            parts,
+            prefixes,
+            is_key: text == "{key}",
+            is_address: text == "{ip}",
+            path: None,
+        })
+    }
+
+    /// This template of `limit`, which also reads the endpoints of `selector`.
+    pub(super) fn with_path(&self, limit: &Limit, selector: &Selector) -> Result<Self, String> {
+        let fields: Vec<_> = self.attributes().filter(|it| limit.may_read_from_path(it)).collect();
+        let path = PathValues::compile(&fields, selector, self.path.as_ref())?;
+        Ok(Self { path, ..self.clone() })
+    }
+
+    /// The attributes that some endpoint of the rule fills.
+    pub(crate) fn path_fields(&self) -> impl Iterator<Item = &str> {
+        self.attributes().filter(|name| self.path.as_ref().is_some_and(|it| it.fills(name)))
+    }
+
+    /// Whether `request` has a value for the attribute `name`, also in its path.
+    pub(crate) fn finds(&self, name: &str, request: &Request<'_>) -> bool {
+        request.attribute(name).is_some() || self.value_in_path(name, request).is_some()
     }
 
     /// The one source of a template that is a single `{name}`.
@@ -173,7 +210,7 @@ impl KeyTemplate {
         let is_absent = |source: &&KeySource| match source {
             KeySource::Key => request.key.is_empty(),
             KeySource::Endpoint => request.endpoint.is_empty(),
-            KeySource::Attribute(name) => request.attribute(name).is_none(),
+            KeySource::Attribute(name) => !self.finds(name, request),
         };
         self.sources().filter(is_absent).map(KeySource::name)
     }
@@ -254,7 +291,10 @@ impl KeyTemplate {
             KeySource::Attribute(name) => match request.attribute(name) {
                 Some(value) if name == ip::ATTRIBUTE => ip::to_text(value, self.prefixes),
                 Some(value) => shown(name, value),
-                None => Cow::Owned(format!("{{{name}}}").into_bytes()),
+                None => {
+                    let in_path = self.value_in_path(name, request);
+                    Cow::Owned(in_path.unwrap_or_else(|| format!("{{{name}}}").into_bytes()))
+                }
             },
         };
         match self.parts.as_slice() {
@@ -275,10 +315,16 @@ impl KeyTemplate {
         match source {
             KeySource::Key => Some(Value::Bytes(request.key)),
             KeySource::Endpoint => Some(Value::Bytes(request.endpoint)),
-            KeySource::Attribute(name) => {
-                request.attribute(name).map(|value| self.normalise(source, value))
-            }
+            KeySource::Attribute(name) => match request.attribute(name) {
+                Some(value) => Some(self.normalise(source, value)),
+                None => self.value_in_path(name, request).map(Value::FromPath),
+            },
         }
+    }
+
+    #[inline(never)]
+    fn value_in_path(&self, name: &str, request: &Request<'_>) -> Option<Vec<u8>> {
+        self.path.as_ref()?.find(name, request)
     }
 
     /// Converts a value of `source` to the form that is compared and hashed.

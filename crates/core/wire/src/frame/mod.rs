@@ -89,6 +89,8 @@ const ANSWER_SETTLED: u8 = 1 << 3;
 const ANSWER_FORWARDED: u8 = 1 << 4;
 /// Reply flag: the report must have the bytes of the response.
 const ANSWER_NEEDS_BYTES: u8 = 1 << 5;
+/// Reply flag, for a check that requests header values: no header may show the quota.
+const ANSWER_HIDES_QUOTA: u8 = 1 << 6;
 /// Detail flag: the limit counts usage but does not affect the decision.
 const DETAIL_SHADOW: u8 = 1 << 1;
 

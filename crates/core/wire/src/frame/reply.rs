@@ -5,9 +5,9 @@ use limiter::{Freshness, Reason, Reservation, Settled, Wait};
 use super::header::{FrameHeader, FrameKind};
 use super::reservation::{UnknownCosts, read_reservation, read_settled};
 use super::{
-    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_FORWARDED, ANSWER_NEEDS_BYTES,
-    ANSWER_RESERVATION, ANSWER_SETTLED, DETAIL_SHADOW, ErrorCode, FrameError, GatewayReply,
-    NO_NUMBER, Status,
+    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_FORWARDED, ANSWER_HIDES_QUOTA,
+    ANSWER_NEEDS_BYTES, ANSWER_RESERVATION, ANSWER_SETTLED, DETAIL_SHADOW, ErrorCode, FrameError,
+    GatewayReply, NO_NUMBER, Status,
 };
 use crate::cursor::ByteReader;
 use crate::ratelimit::RateLimitFields;
@@ -164,7 +164,8 @@ impl<'a> DecodedAnswer<'a> {
             let is_printable = bytes.iter().all(|byte| (b' '..=b'~').contains(byte));
             is_printable.then(|| String::from_utf8_lossy(bytes).into_owned())
         };
-        Some(RateLimitFields { state: value()?, policy: value()? })
+        let hides_quota = self.has(ANSWER_HIDES_QUOTA);
+        Some(RateLimitFields { state: value()?, policy: value()?, hides_quota })
     }
 
     /// Whether the record has all that its counts and flags announce.

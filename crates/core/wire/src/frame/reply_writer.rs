@@ -6,11 +6,11 @@ use limiter::{Decision, Reserved, Settled, Verdict};
 use super::header::{FrameKind, FrameWriter};
 use super::reservation::{UnknownCosts, append_reservation, append_settled};
 use super::{
-    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_FORWARDED, ANSWER_NEEDS_BYTES,
-    ANSWER_RESERVATION, ANSWER_SETTLED, CHECKS_MAX, DETAIL_BYTES, DETAIL_SHADOW, DETAILS_MAX,
-    FORWARDED_REPLY_BYTES_MAX, FRAME_BYTES_MAX, GatewayReply, HEADER_VALUES_BYTES_MAX,
-    LIMIT_NAME_BYTES_MAX, NO_NUMBER, REPLY_RECORD_BYTES, REPLY_RECORD_BYTES_MAX,
-    RESERVATION_BYTES_MAX, Status,
+    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_FORWARDED, ANSWER_HIDES_QUOTA,
+    ANSWER_NEEDS_BYTES, ANSWER_RESERVATION, ANSWER_SETTLED, CHECKS_MAX, DETAIL_BYTES,
+    DETAIL_SHADOW, DETAILS_MAX, FORWARDED_REPLY_BYTES_MAX, FRAME_BYTES_MAX, GatewayReply,
+    HEADER_VALUES_BYTES_MAX, LIMIT_NAME_BYTES_MAX, NO_NUMBER, REPLY_RECORD_BYTES,
+    REPLY_RECORD_BYTES_MAX, RESERVATION_BYTES_MAX, Status,
 };
 use crate::ratelimit::RateLimitFields;
 
@@ -96,7 +96,7 @@ impl<'b> ReplyWriter<'b> {
     ) {
         let start = self.frame.out().len();
         self.decision(decision, reset_at_ms);
-        self.header_values(start, limits);
+        self.header_values(start, &decision.verdict, limits);
     }
 
     /// Appends the answer to a reserve: its decision, its reservation if it has one, and the header
@@ -117,7 +117,7 @@ impl<'b> ReplyWriter<'b> {
             set_length(&mut out[start..]);
         }
         if let Some(limits) = limits {
-            self.header_values(start, limits);
+            self.header_values(start, &reserved.decision.verdict, limits);
         }
     }
 
@@ -170,11 +170,14 @@ impl<'b> ReplyWriter<'b> {
     }
 
     /// Extends the last record, which begins at the offset `start`, by header values if they fit.
-    fn header_values(&mut self, start: usize, limits: &[ServiceLimit<'_>]) {
+    fn header_values(&mut self, start: usize, deciding: &Verdict<'_>, limits: &[ServiceLimit<'_>]) {
         let end = self.room_end();
-        let RateLimitFields { state, policy } =
-            RateLimitFields::new(limits, HEADER_VALUES_BYTES_MAX);
+        let RateLimitFields { state, policy, hides_quota } =
+            RateLimitFields::of(deciding, limits, HEADER_VALUES_BYTES_MAX);
         let out = self.frame.out();
+        if hides_quota {
+            out[start + 3] |= ANSWER_HIDES_QUOTA;
+        }
         if out.len() + 2 * size_of::<u16>() + state.len() + policy.len() > end {
             return;
         }

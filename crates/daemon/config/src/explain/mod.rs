@@ -425,6 +425,9 @@ impl fmt::Display for ExplainedRule<'_> {
         {
             row("answers", &format!("{status} to a forwarded request that it denies"))?;
         }
+        if !self.limit.has_headers() {
+            row("headers", "leave it out; its denial has only `Retry-After`")?;
+        }
         for (what, words) in self.consequences() {
             row(what, &words)?;
         }

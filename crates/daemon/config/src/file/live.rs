@@ -1,10 +1,10 @@
 //! The settings that need no step of their own in a reload.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use limiter::Plan;
-use limiter::internals::Lists;
+use limiter::internals::{Lists, Rule};
+use limiter::{Plan, Verdict};
 use toml::Spanned;
 use wire::forwarded::{RequestReader, Source};
 use wire::path::Paths;
@@ -19,6 +19,7 @@ use crate::table::headers::read_headers;
 use crate::table::limits::{LIMIT, ParsedLimit};
 use crate::table::network_lines::NetworkLines;
 use crate::table::request::with_gateway_attributes;
+use crate::table::selector::{is_shared_field, key_fields};
 
 const TOO_MANY_REQUESTS: u16 = 429;
 
@@ -46,6 +47,8 @@ pub struct LiveSettings {
     pub request: RequestReader,
     /// The `status` of each limit that has another than 429, by the limit's name.
     pub denial_statuses: BTreeMap<String, u16>,
+    /// The limits whose denial is no fault of its caller: they have shared buckets, or `count`.
+    pub blameless_limits: BTreeSet<String>,
     /// The file of `ips` in `[ban]`, if it has not even a comment.
     pub blank_ban_file: Option<PathBuf>,
     /// The limits whose table has no rows, and no comment which says that this is intended.
@@ -83,7 +86,7 @@ impl LiveSettings {
         let request = request.cloned().unwrap_or_default();
         let needs = LimitNeeds::of(plan, lists, &request, &denial_statuses);
         let request = with_gateway_attributes(request, plan);
-        Self { request, denial_statuses, needs, ..self }
+        Self { request, denial_statuses, blameless_limits: blameless_limits(plan), needs, ..self }
     }
 
     /// The notice about [`Self::blank_ban_file`].
@@ -119,8 +122,17 @@ impl LiveSettings {
 
     /// The status of a forwarded request that the limit or override `rule_name` denies.
     pub fn denial_status(&self, rule_name: &str) -> u16 {
-        let limit = rule_name.split_once('/').map_or(rule_name, |(limit, _)| limit);
-        self.denial_statuses.get(limit).copied().unwrap_or(TOO_MANY_REQUESTS)
+        self.denial_statuses.get(limit_of(rule_name)).copied().unwrap_or(TOO_MANY_REQUESTS)
+    }
+
+    /// Whether the node's own answer to a forwarded request with this `denial` counts as a response.
+    ///
+    /// A 403 never does, because a hostile page can make its visitors send what a rule forbids. Nor
+    /// does the denial by a limit with `count`, or a ban would prolong itself.
+    pub fn counts_denial(&self, denial: &Verdict<'_>) -> bool {
+        denial.blames_key()
+            && self.denial_status(denial.limit_name) == TOO_MANY_REQUESTS
+            && !self.blameless_limits.contains(limit_of(denial.limit_name))
     }
 
     /// A hash of `[request]`. The attributes from the gateway follow from the limits instead.
@@ -136,4 +148,23 @@ impl LiveSettings {
         let envoy: Vec<_> = self.envoy.iter().collect();
         hash(&(self.paths, envoy, self.request_digest(), &self.denial_statuses))
     }
+}
+
+fn limit_of(rule_name: &str) -> &str {
+    rule_name.split_once('/').map_or(rule_name, |(limit, _)| limit)
+}
+
+/// A segment names a resource, so all callers of that resource share its bucket.
+fn blameless_limits(plan: &Plan) -> BTreeSet<String> {
+    let rules = plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
+    let mut names = BTreeSet::new();
+    for (limit, rules) in plan.limits().iter().zip(rules) {
+        let in_path: BTreeSet<_> = rules.iter().flat_map(Rule::path_fields).collect();
+        let is_shared =
+            key_fields(limit.key()).all(|it| is_shared_field(it) || in_path.contains(it));
+        if is_shared || limit.counted_event().is_some() {
+            names.insert(limit.name().to_owned());
+        }
+    }
+    names
 }

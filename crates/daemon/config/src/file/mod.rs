@@ -338,8 +338,7 @@ fn read_document(
     let envoy = read_mappings(mappings, problems);
     let sections = top.take_sections("limit", &LIMIT, problems).unwrap_or_default();
     let request = read_request(&mut top, problems);
-    let may_lack_key = request.as_ref().is_some_and(|it| it.key.is_some());
-    let mut limits = read_limits(sections, folder, may_lack_key, problems);
+    let mut limits = read_limits(sections, folder, request.as_ref(), problems);
     if let Some(span) = limits.iter().find_map(ParsedLimit::exact_span).filter(|_| lacks_voters) {
         report_missing_voters(&span, problems);
     }

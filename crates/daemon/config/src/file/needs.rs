@@ -55,7 +55,8 @@ impl LimitNeeds {
             }
             if rules.iter().any(has_bucket) {
                 fields.extend(key_fields(limit.key()));
-                needed.extend(key_fields(limit.key()));
+                let in_path: BTreeSet<_> = rules.iter().flat_map(Rule::path_fields).collect();
+                needed.extend(key_fields(limit.key()).filter(|it| !in_path.contains(it)));
             }
             for name in needed.into_iter().filter(|it| lacks_source(Some(request), it)) {
                 needs.undeclared.entry(name.to_owned()).or_insert_with(|| limit.name().to_owned());

@@ -95,8 +95,7 @@ fn compile_as_written(
     let problems = &mut Problems::default();
     let mut top = ConfigSection::top(&TOP, &SCHEMAS, root, &stand_in);
     let sections = top.take_sections("limit", &LIMIT, problems)?;
-    let may_lack_key = request.is_some_and(|it| it.key.is_some());
-    let mut limits = read_limits(sections, Path::new(""), may_lack_key, problems);
+    let mut limits = read_limits(sections, Path::new(""), request, problems);
     let conflicts = &mut Conflicts::new(text);
     divide_and_compile(&mut limits, None, None, plan.unmatched(), conflicts, problems)
 }

@@ -154,6 +154,17 @@ impl<'p> LintedLimit<'p> {
         tested.chain(self.key_fields.iter().copied()).collect()
     }
 
+    /// The fields of its key that some of its endpoints fill.
+    fn path_fields(&self) -> BTreeSet<&'p str> {
+        self.all_conditions().flat_map(|(rule, _)| rule.path_fields()).collect()
+    }
+
+    /// Those of its [fields](Self::fields) that a request must bring.
+    fn sent_fields(&self) -> BTreeSet<&'p str> {
+        let tested = self.all_conditions().flat_map(|(_, it)| it.fields());
+        tested.chain(&self.key_fields - &self.path_fields()).collect()
+    }
+
     fn has_one_quota(&self) -> bool {
         !self.has_table && !self.has_counting_override()
     }

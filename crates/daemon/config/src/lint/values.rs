@@ -1,24 +1,26 @@
 //! Finds keys and conditions that wait for a value which no request has.
 
-use limiter::internals::{MatchEntry, unknown_variant};
+use std::collections::BTreeSet;
+
+use limiter::internals::{MatchEntry, endpoint_fills, unknown_variant};
 use limiter::{Selector, Subject};
 use wire::forwarded::{BUILT_IN_ATTRIBUTES, RequestReader, Source};
 use wire::normal_host;
 
 use super::conditions::Conditions;
 use super::escape::PUBLIC_HEADERS;
-use super::{LintedLimit, Policy, about};
+use super::{LintedLimit, Policy, about, has_bucket};
 use crate::syntax::error::{proposed, quoted};
 use crate::syntax::section::nearest;
 use crate::table::request::{OWN_ATTRIBUTES_MAX, RESERVED_NAMES};
-use crate::unmatchable::never_read;
+use crate::unmatchable::{is_folded_segment, never_read, unfolded};
 
 const HOST: &str = "host";
 
 pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     for limit in &policy.limits {
-        warnings.extend(of_path_parameter(policy, limit).map(|it| about(limit.rule, &it)));
+        warnings.extend(of_segments(policy, limit));
         for (rule, conditions) in limit.all_conditions() {
             let faults = of_values(policy, limit, conditions);
             warnings.extend(faults.iter().map(|it| about(rule, it)));
@@ -29,18 +31,40 @@ pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
     warnings
 }
 
-fn of_path_parameter(policy: &Policy<'_>, limit: &LintedLimit<'_>) -> Option<String> {
+/// Finds a rule of `limit` that counts by a segment, but also matches paths without it.
+fn of_segments(policy: &Policy<'_>, limit: &LintedLimit<'_>) -> Option<String> {
     let endpoints = limit.all_conditions().flat_map(|(_, it)| &it.endpoints);
     let segments = endpoints.flat_map(|it| it.split('/'));
-    let mut names = segments.filter_map(|it| it.strip_prefix('{')?.strip_suffix('}'));
-    let name =
-        names.find(|it| limit.key_fields.contains(it) && lacks_source(policy.request, it))?;
-    Some(format!(
-        "counts by the attribute {}, which a segment of its endpoint does not set; if the gateway \
-         or application sends it, rename the segment, and otherwise count by `{{endpoint}}`, which \
-         gives each method and path a bucket",
-        quoted(name)
-    ))
+    let mut names: BTreeSet<_> =
+        segments.filter_map(|it| it.strip_prefix('{')?.strip_suffix('}')).collect();
+    names.extend(limit.path_fields());
+    names.retain(|it| limit.key_fields.contains(it) && lacks_source(policy.request, it));
+    let overrides = limit.overrides.iter().map(|(rule, conditions)| (*rule, conditions));
+    for (rule, conditions) in std::iter::once((limit.rule, &limit.conditions)).chain(overrides) {
+        for name in names.iter().filter(|_| has_bucket(rule)) {
+            let [Some(own), Some(_)] = [conditions, &limit.conditions].map(|it| lacking(it, name))
+            else {
+                continue;
+            };
+            let predicate = format!(
+                "counts by {}, but cannot read it from {own}; give those paths a limit with another \
+                 key, or write `{name} = \"gateway\"` in `[request.attributes]` if a gateway or an \
+                 application sends it",
+                quoted(name)
+            );
+            return Some(about(rule, &predicate));
+        }
+    }
+    None
+}
+
+/// Describes the paths that meet `conditions`, but have no value for `{field}` in a key.
+fn lacking(conditions: &Conditions<'_>, field: &str) -> Option<String> {
+    if conditions.endpoints.is_empty() {
+        return Some("every path that it matches".into());
+    }
+    let endpoint = conditions.endpoints.iter().find(|it| !endpoint_fills(it, field))?;
+    Some(format!("the endpoint {}", quoted(endpoint)))
 }
 
 /// Whether `field` is an attribute that is neither built in nor named in `request`.
@@ -75,7 +99,8 @@ fn of_sources(policy: &Policy<'_>) -> Vec<String> {
             quoted(name)
         )
     };
-    unknown.into_iter().map(describe).collect()
+    let sent: BTreeSet<_> = policy.limits.iter().flat_map(LintedLimit::sent_fields).collect();
+    unknown.into_iter().filter(|it| sent.contains(it)).map(describe).collect()
 }
 
 fn of_values(
@@ -114,6 +139,10 @@ fn of_values(
     if let Some(field) = limit.key_fields.first() {
         let mut keys = conditions.keys.iter().map(|it| String::from_utf8_lossy(it));
         add("keys", field, keys.find_map(|it| of_value(field, &it)));
+        if policy.request.is_some_and(|it| is_folded_segment(limit.limit, it)) {
+            let mut keys = conditions.keys.iter().map(|it| String::from_utf8_lossy(it));
+            add("keys", field, keys.find_map(|it| unfolded(&it)).map(String::from));
+        }
     }
     faults
 }

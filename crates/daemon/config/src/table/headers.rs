@@ -38,6 +38,21 @@ pub(crate) fn read_headers(top: &mut ConfigSection<'_, '_>, problems: &mut Probl
     dialects
 }
 
+/// Whether the headers describe the `limit`.
+pub(super) fn read_limit_headers(
+    limit: &mut ConfigSection<'_, '_>,
+    problems: &mut Problems,
+) -> bool {
+    let Some(value) = limit.take("headers") else { return true };
+    let has_headers = value.get_ref().as_bool();
+    if has_headers.is_none() {
+        let message = "in a limit, `headers` takes `false`; to choose the headers of all limits, move \
+                       this line to the top of the file, before the first table";
+        problems.add(&value.span(), message);
+    }
+    has_headers.unwrap_or(true)
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -65,6 +80,12 @@ mod tests {
             assert_eq!(read(&line), Ok(Dialects::NONE.with(dialect)));
             assert_eq!(dialect.conflicting().conflicting(), dialect);
         }
+    }
+
+    #[test]
+    fn a_dialect_in_a_limit_is_sent_to_the_top_of_the_file() {
+        let error = read("[[limit]]\nname = 'b'\nrate = '1/s'\nheaders = 'none'").unwrap_err();
+        assert!(error.contains("f.toml:4:") && error.contains("top of the file"), "{error}");
     }
 
     #[test]

@@ -9,11 +9,13 @@ use limiter::internals::{CountedEvent, DEFAULT_UNIT, LimitSetting, RuleAt};
 use limiter::{Limit, Missing, Override, PlanError, Quota, WhenIsolated};
 use toml::Spanned;
 use toml::de::DeTable;
+use wire::forwarded::RequestReader;
 
 use super::conflicts::{name_twins, pad_lone_endpoints};
 use super::count::{default_unit, read_count, read_denial_status};
 use super::customers::{CustomerSettings, CustomerSource, new_limit};
 use super::exact::{check_exact_quota, read_exact_flag};
+use super::headers::read_limit_headers;
 use super::locate::{RefusedRule, value_span};
 use super::lockout::read_lockout;
 use super::network_lines::NetworkLines;
@@ -62,6 +64,7 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("ipv6_prefix", "ipv6_prefix = 64"),
         Setting::plain("count", "count = { status = [401] }"),
         Setting::plain("status", "status = 403"),
+        Setting::plain("headers", "headers = false"),
         Setting::plain("shadow", "shadow = true"),
         Setting::plain("evict", "evict = false"),
         Setting::plain("lockout", r#"lockout = ["1m", "15m", "1h"]"#),
@@ -303,12 +306,12 @@ impl ParsedLimit<'_> {
 pub(crate) fn read_limits<'v>(
     sections: Vec<ConfigSection<'v, '_>>,
     folder: &Path,
-    may_lack_key: bool,
+    request: Option<&RequestReader>,
     problems: &mut Problems,
 ) -> Vec<ParsedLimit<'v>> {
     sections
         .into_iter()
-        .filter_map(|section| read_limit(section, folder, may_lack_key, problems))
+        .filter_map(|section| read_limit(section, folder, request, problems))
         .collect()
 }
 
@@ -354,7 +357,7 @@ pub(crate) fn report_plan_error(
 fn read_limit<'v>(
     mut section: ConfigSection<'v, '_>,
     folder: &Path,
-    may_lack_key: bool,
+    request: Option<&RequestReader>,
     problems: &mut Problems,
 ) -> Option<ParsedLimit<'v>> {
     let name = read_name(&mut section, problems);
@@ -373,6 +376,7 @@ fn read_limit<'v>(
     let ipv4_prefix = read_ipv4_prefix(&mut section, problems);
     let ipv6_prefix = read_ipv6_prefix(&mut section, problems);
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
+    let has_headers = read_limit_headers(&mut section, problems);
     let evict = section.take_bool("evict", problems).map(Spanned::into_inner);
     let lockout = read_lockout(&mut section, problems);
     let mut overdraft = OverdraftSettings::read(&mut section, problems);
@@ -381,7 +385,8 @@ fn read_limit<'v>(
     let customers =
         CustomerSettings::read(&mut section, (&options, folder), &mut overdraft, problems);
     let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
-    check_key_settings(&section, key.unwrap_or(DEFAULT_KEY), may_lack_key, problems);
+    let key = key.unwrap_or(DEFAULT_KEY);
+    check_key_settings(&section, key, request.is_some_and(|it| it.key.is_some()), problems);
     let tables: Vec<_> =
         std::iter::once(&section).chain(&sections).map(ConfigSection::table).collect();
     section.finish(problems);
@@ -399,13 +404,15 @@ fn read_limit<'v>(
         missing.or((customers.is_some() && quota == Quota::Deny).then_some(Missing::Deny));
     let mut limit = new_limit(name.get_ref(), (quota, &options), customers.as_ref())
         .with_selector(selector)
-        .with_key(key.unwrap_or(DEFAULT_KEY))
+        .with_key(key)
+        .with_sent_attributes(request.into_iter().flat_map(|it| it.attributes.keys().cloned()))
         .with_unit(unit.unwrap_or(DEFAULT_UNIT))
         .with_overrides(overrides);
     limit = ipv6_prefix.into_iter().fold(limit, Limit::with_ipv6_prefix);
     // This compiles the limit alone, which a `count` of another's refusals would prevent.
     limit = pad_lone_endpoints(limit, &tables)
         .with_shadow(shadow)
+        .with_headers(has_headers)
         .with_when_isolated(when_isolated)
         .with_on_expiry(reservations.on_expiry)
         .with_exact(is_exact)

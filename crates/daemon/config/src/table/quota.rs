@@ -499,7 +499,7 @@ mod tests {
         let mut problems = Problems::default();
         let mut top = ConfigSection::top(&TOP, &[], root.get_ref(), &|_| unreachable!());
         let sections = top.take_sections("limit", &crate::table::limits::LIMIT, &mut problems);
-        let limits = read_limits(sections.expect("limits"), Path::new(""), false, &mut problems);
+        let limits = read_limits(sections.expect("limits"), Path::new(""), None, &mut problems);
         match problems.is_empty() {
             true => Ok(limits.into_iter().map(|read| read.limit).collect()),
             false => Err(problems.into_errors(&LineIndex::new(text), Path::new("c.toml"))),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use limiter::internals::{caller_network, check_endpoint, check_value_pattern};
+use limiter::internals::{ROUTE_FIELD, caller_network, check_endpoint, check_value_pattern};
 use limiter::{Network, Selector};
 use toml::Spanned;
 
@@ -182,7 +182,11 @@ pub(crate) fn key_fields(template: &str) -> impl Iterator<Item = &str> + Clone {
 
 /// Whether a key template names no value of the caller, so that all callers share its buckets.
 pub fn is_shared_key(template: &str) -> bool {
-    key_fields(template).all(|name| ["endpoint", "host"].contains(&name))
+    key_fields(template).all(is_shared_field)
+}
+
+pub(crate) fn is_shared_field(name: &str) -> bool {
+    ["endpoint", ROUTE_FIELD, "host"].contains(&name)
 }
 
 /// Rejects settings that refer to placeholders which the key template lacks.

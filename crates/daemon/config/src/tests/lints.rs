@@ -45,7 +45,11 @@ fn assert_warnings(top: &str, table: &str) {
 
 #[test]
 fn warns_of_values_that_no_request_has() {
-    let table = r#"endpoint = '/p/{id}'; key = '{ip}:{id}' => attribute `id`
+    let table = r#"endpoint = '/p/{id}'; key = '{ip}:{id}'
+        endpoint = ['/p/{id}', '/q']; key = '{ip}:{id}' => from the endpoint `/q`
+        endpoint = '/*/{id}/*'; key = '{ip}:{id}' => from the endpoint `/*/{id}/*`
+        key = '{id}'; override = [{ endpoint = '/p/{id}', rate = '1/s' }] => from every path
+        key = '{id}'; endpoint = '/p/{id}'; override = [{ endpoint = 'PUT /*', rate = '1/s' }]
         endpoint = '/p/{id}'; key = '{ip}:{endpoint}'
         endpoint = '/p/{any}'; key = '{id}'
         endpoint = '/{host}/{key}'; key = '{host}{key}'
@@ -74,6 +78,10 @@ fn warns_of_values_that_the_node_never_reads() {
     let table = "match.agnet = '*bot*' => did you mean `agent`?
         key = '{country}' => has no source
         key = '{user}'; endpoint = '/users/{user}'
+        key = '{route}:{id}'; endpoint = '/p/{id}'
+        key = '{route}' => has no source
+        key = '{id}'; endpoint = '/p/{id}'; attributes.id = '7' => has no source
+        key = '{id}'; endpoint = '/p/{id}'; keys = 'Acme' => counts in lower case
         match.key = 'Bearer secret*' => scheme
         keys = ['a', 'basic secret'] => scheme
         [ban]; keys = 'Bearer secret' => scheme

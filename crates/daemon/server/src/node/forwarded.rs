@@ -206,8 +206,15 @@ impl Node {
             }
             return passing;
         }
+        let status = settings.denial_status(verdict.limit_name);
+        if !passing.report.is_empty() && settings.counts_denial(verdict) {
+            let counted =
+                self.limiter().report(now_ns, &passing.report, status, ResponsePart::Head);
+            counted.expect("this limiter has just issued the token");
+            self.engine.flush_if_wanted();
+        }
         GatewayAnswer {
-            status: settings.denial_status(verdict.limit_name),
+            status,
             denied_by: verdict.limit_name,
             report: Vec::new(),
             report_needs_bytes: false,

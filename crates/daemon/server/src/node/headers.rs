@@ -110,6 +110,7 @@ pub(crate) fn rate_limit_headers(
     let verdict = &decision.verdict;
     let mut headers = RateLimitHeaders::default();
     headers.values.reserve(VALUES_BYTES_USUAL);
+    let dialects = if verdict.has_headers { dialects } else { Dialects::NONE };
     for dialect in Dialect::ALL.into_iter().filter(|dialect| dialects.has(*dialect)) {
         let reset = match dialect {
             Dialect::XRateLimit => reset_at_ms.map(|ms| ms.div_ceil(MS_PER_S)),
@@ -138,13 +139,12 @@ pub(crate) fn rate_limit_headers(
     headers
 }
 
-/// Yields the deciding limit first, then the other limits that are not shadows.
+/// Yields the deciding limit first, then the other limits that have headers and are not shadows.
 fn counted_verdicts<'d>(decision: &'d Decision<'_>) -> impl Iterator<Item = &'d Verdict<'d>> {
     let deciding = &decision.verdict;
-    let others = decision
-        .details
-        .iter()
-        .filter(|detail| !detail.shadow && detail.limit_name != deciding.limit_name);
+    let others = decision.details.iter().filter(|detail| {
+        !detail.shadow && detail.has_headers && detail.limit_name != deciding.limit_name
+    });
     std::iter::once(deciding).chain(others)
 }
 

@@ -9,7 +9,9 @@ use std::net::IpAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use limiter::Request;
-use limiter::internals::{ATTRIBUTES_MAX, Denials, Field, KEY_FIELD, shared_spelling};
+use limiter::internals::{
+    ATTRIBUTES_MAX, Denials, Field, KEY_FIELD, PATH_IGNORES, most_lenient, shared_spelling,
+};
 use serde::{Deserialize, Serialize};
 use wire::forwarded::{RequestReader, address_key};
 use wire::normal_host;
@@ -84,6 +86,12 @@ impl DenialSearch {
                 request
             };
             readings.extend([sent, &normal, &forwarded].map(reading));
+            // A key may have a segment of the path, which a gateway's request has in its shared spelling.
+            let mut routed = reading(&normal);
+            let router = most_lenient(settings.request.has_case_sensitive_paths);
+            if routed.attributes.try_push((PATH_IGNORES.as_bytes(), router)).is_ok() {
+                readings.push(routed);
+            }
         }
         // `ip` may be a network, and only an address leads to the bucket of one.
         if let Some(address) = ip.and_then(|it| address_in(it)) {

@@ -170,7 +170,12 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
                 let delay = rule_check.queue_delay(locked);
                 let denial = rule_check.denial.map(|it| rule_check.reported(locked, it));
                 let verdict = verdict(name, rule.shadow, denial, rule_check.read(locked));
-                let verdict = Verdict { delay, ..verdict };
+                let verdict = Verdict {
+                    delay,
+                    has_headers: rule.has_headers,
+                    is_indirect: rule_check.is_denied_indirectly(),
+                    ..verdict
+                };
                 results.push(TrialResult { rule_number: rule.rule_number, hash, counted, verdict });
             }
             is_worth_waiting(rule_checks)

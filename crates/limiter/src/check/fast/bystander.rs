@@ -52,8 +52,13 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         matched: &RuleMatch<'p>,
         is_refused: bool,
     ) -> Verdict<'l> {
-        let outcome =
-            RuleOutcome { denial: None, reading: None, delay: Wait::ZERO, is_blocked: false };
+        let outcome = RuleOutcome {
+            denial: None,
+            reading: None,
+            delay: Wait::ZERO,
+            is_blocked: false,
+            is_indirect: false,
+        };
         Ending { intent: &Intent::CHECK, callers, is_refused }.record(*self, *matched, &outcome)
     }
 }

@@ -25,7 +25,7 @@ pub struct CheckedReadings<'l> {
     pub answer: Answer<'l>,
     /// The quotas for the response's headers.
     pub quotas: Quotas<'l>,
-    /// What to report, if the request passes.
+    /// The limits that count the response, which may be the node's own.
     pub report: WantedReport,
     /// Why the request will be refused once the shadow limits are enforced.
     pub shadow_ambiguity: Option<Ambiguity>,

@@ -198,7 +198,15 @@ impl<'p> RuleCheck<'p> {
         let denial = self.denial.map(|it| self.reported(request, it));
         self.close(request);
         let is_blocked = matches!(self.counting, Counting::Blocked { .. });
-        RuleOutcome { denial, reading, delay, is_blocked }
+        RuleOutcome { denial, reading, delay, is_blocked, is_indirect: self.is_denied_indirectly() }
+    }
+
+    /// Whether a block or the overflow bucket denies the request, and not the key's own bucket.
+    #[inline(always)]
+    pub(super) fn is_denied_indirectly(&self) -> bool {
+        self.denial.is_some()
+            && (self.blocked_for != Wait::ZERO
+                || matches!(self.counting, Counting::Overflow { .. }))
     }
 
     /// The `denial` as its caller gets it: a quota that missing members or voters have reduced is a share.

@@ -40,7 +40,7 @@ impl Matcher {
         let mut routes = Routes::new();
         for endpoint in &readings.endpoints {
             let route_of = |router| (router, self.index.matches_ignoring(endpoint, router));
-            let lenient = route_of(most_lenient(readings));
+            let lenient = route_of(most_lenient(readings.is_case_sensitive));
             let strict = route_of(STRICT);
             // Many routers lie between the two, which matters only if those disagree.
             let between = (lenient.1 != strict.1).then(|| route_of(LENIENT_BUT_FOR_CASE));
@@ -56,10 +56,7 @@ impl Matcher {
 
     /// The route of each endpoint of a check. See [`PATH_IGNORES`].
     pub(crate) fn routes_of_check(&self, request: &Request<'_>) -> Routes {
-        let lines = request.attribute(PATH_IGNORES).unwrap_or_default();
-        let mut lines = lines.split(|byte| *byte == b'\n');
-        let ignored = lines.next().expect("a split is never empty");
-        let endpoints = std::iter::once(request.endpoint).chain(lines).take(ENDPOINTS_MAX);
+        let (ignored, endpoints) = endpoints_of_check(request);
         endpoints.map(|it| self.index.matches_ignoring(it, ignored)).collect()
     }
 
@@ -71,7 +68,7 @@ impl Matcher {
     /// The route of each spelling in the most lenient router. It leaves out those that override the
     /// request's method, because a file that lists a form's `POST` means to let that form pass.
     pub(crate) fn lenient_routes(&self, readings: &Readings<'_>) -> Routes {
-        let router = most_lenient(readings);
+        let router = most_lenient(readings.is_case_sensitive);
         let (method, _) = split_method(&readings.endpoints[0]);
         let own = readings.endpoints.iter().filter(|it| split_method(it).0 == method);
         own.map(|it| self.index.matches_ignoring(it, router)).collect()
@@ -109,6 +106,17 @@ impl Matcher {
     }
 }
 
-fn most_lenient(readings: &Readings<'_>) -> &'static [u8] {
-    if readings.is_case_sensitive { LENIENT_BUT_FOR_CASE } else { LENIENT }
+/// What the router of a check ignores, and the check's endpoints. See [`PATH_IGNORES`].
+pub(super) fn endpoints_of_check<'r>(
+    request: &Request<'r>,
+) -> (&'r [u8], impl Iterator<Item = &'r [u8]> + use<'r>) {
+    let lines = request.attribute(PATH_IGNORES).unwrap_or_default();
+    let mut lines = lines.split(|byte| *byte == b'\n');
+    let ignored = lines.next().expect("a split is never empty");
+    (ignored, std::iter::once(request.endpoint).chain(lines).take(ENDPOINTS_MAX))
+}
+
+/// The value of [`PATH_IGNORES`] for the most lenient router that a site may have.
+pub fn most_lenient(is_case_sensitive: bool) -> &'static [u8] {
+    if is_case_sensitive { LENIENT_BUT_FOR_CASE } else { LENIENT }
 }

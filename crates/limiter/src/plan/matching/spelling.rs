@@ -37,9 +37,7 @@ impl EndpointPatterns {
 
     /// Every pattern that `endpoint` matches for a router that ignores what `ignored` lists.
     pub(crate) fn matches_ignoring(&self, endpoint: &[u8], ignored: &[u8]) -> Matches {
-        let ignores = |what: &[u8]| {
-            ignored == b"all" || ignored.split(|byte| *byte == b',').any(|it| it == what)
-        };
+        let ignores = |what: &[u8]| lists(ignored, what);
         let mut spellings = Spellings::new();
         spellings.push(Spelling::from_slice(endpoint));
         // Each forwarded request gets here twice, and most have no other spelling to copy.
@@ -91,6 +89,19 @@ pub fn shared_spelling(endpoint: &[u8], is_case_sensitive: bool) -> Vec<u8> {
     };
     let path = path.strip_suffix(b"/").filter(|rest| !rest.is_empty()).unwrap_or(path);
     if is_case_sensitive { [method, path].concat() } else { [method, &fold(path)].concat() }
+}
+
+/// The one spelling of a path's `segment` for a router that ignores what `ignored` lists.
+pub(super) fn shared_segment(segment: &[u8], ignored: &[u8]) -> Vec<u8> {
+    let decoded =
+        if lists(ignored, b"escapes") { decode_reserved(segment) } else { segment.into() };
+    if lists(ignored, b"case") { fold(&decoded).into_vec() } else { decoded.into_vec() }
+}
+
+/// Whether a value of [`PATH_IGNORES`] includes `what`.
+#[inline]
+fn lists(ignored: &[u8], what: &[u8]) -> bool {
+    ignored == b"all" || ignored.split(|byte| *byte == b',').any(|it| it == what)
 }
 
 type Spelling = SmallVec<[u8; 128]>;

@@ -58,6 +58,10 @@ fn status_at(position: usize, decided: &[DescriptorDecision<'_>]) -> DescriptorS
 fn status(decided: &DescriptorDecision<'_>) -> DescriptorStatus {
     let verdict = &decided.decision.verdict;
     let code = if decided.may_deny && !verdict.allowed { Code::OverLimit } else { Code::Ok };
+    // Envoy makes its headers of the other fields.
+    if !verdict.has_headers {
+        return DescriptorStatus { code: code.into(), ..Default::default() };
+    }
     DescriptorStatus {
         code: code.into(),
         current_limit: verdict

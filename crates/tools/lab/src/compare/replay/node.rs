@@ -1,7 +1,9 @@
 //! Puts the calls of a trace to one exact node, as their gateway or application would.
 
-use config::Config;
-use limiter::internals::{Ambiguity, AppliedRule, Field, KEY_FIELD, MatchedBan, Readings};
+use config::{Config, LiveSettings};
+use limiter::internals::{
+    Ambiguity, AppliedRule, Field, KEY_FIELD, MatchedBan, Readings, ResponsePart,
+};
 use limiter::{Answer, Decision, Limiter, Request, StoreConfig};
 use sim::compare::ExactNode;
 
@@ -9,7 +11,7 @@ use crate::compare::trace::{COST_PREFIX, CallKind, CallValue, ENDPOINT, IP, Trac
 
 pub(super) struct ReplayNode {
     node: ExactNode,
-    has_case_sensitive_paths: bool,
+    settings: LiveSettings,
 }
 
 impl ReplayNode {
@@ -19,7 +21,7 @@ impl ReplayNode {
             .with_when_full(config.memory.when_full);
         Self {
             node: ExactNode::new(config.plan, store, start_unix_ns).with_rare_sweeps(),
-            has_case_sensitive_paths: config.live.request.has_case_sensitive_paths,
+            settings: config.live,
         }
     }
 
@@ -81,7 +83,7 @@ impl ReplayNode {
         };
         Readings {
             endpoints: endpoints.into(),
-            is_case_sensitive: self.has_case_sensitive_paths,
+            is_case_sensitive: self.settings.request.has_case_sensitive_paths,
             key: call.value(KEY_FIELD).map_or(Field::new(KEY_FIELD), to_field),
             attributes: call.attributes().map(to_field).chain([address]).collect(),
             costs: check.costs,
@@ -98,8 +100,13 @@ impl ReplayNode {
             unreachable!("the check may not be deferred")
         };
         let token = checked.report.token;
-        if decision.verdict.allowed && !token.is_empty() {
-            let (status, part) = call.response();
+        let verdict = &decision.verdict;
+        if !token.is_empty() && (verdict.allowed || self.settings.counts_denial(verdict)) {
+            let (status, part) = if verdict.allowed {
+                call.response()
+            } else {
+                (self.settings.denial_status(verdict.limit_name), ResponsePart::Head)
+            };
             limiter.report(now_ns, &token, status, part).expect("this limiter issued the token");
         }
         Some(decision)

@@ -88,6 +88,16 @@ fn the_spellings_of_a_key_share_a_bucket() {
 }
 
 #[test]
+fn a_replay_reads_segments_and_counts_the_nodes_own_429() {
+    let file = "limit = [{ name = 'a', rate = '1/h', endpoint = '/c/{id}', key = '{ip}:{id}' },
+                         { name = 'b', rate = '2/h', key = '{ip}', count.status = 429 }]";
+    let paths = ["/c/1", "/c/2", "/c/1", "/", "/c/1", "/"];
+    let report = run(file, &log_of(&paths.map(|it| json!({"uri": it, "status": 200}))));
+    assert_eq!(denials(&report), [("192.0.2.8:1", 2), ("192.0.2.8", 1)]);
+    assert_eq!(absences(&report), [""; 0]);
+}
+
+#[test]
 fn the_report_has_no_credential() {
     let log = log_of(&vec![json!({"authorization": "Bearer s3cret", "cookie": "sid=s3cret"}); 12]);
     for template in ["{key}", "*", "{ip}:{session}"] {

@@ -225,7 +225,9 @@ fn reads(plan: &Plan, rule: &Rule, name: &str) -> bool {
     if let Some(index) = rule.at().override_index {
         return tests(&limit.overrides()[index].selector);
     }
-    limit.key().contains(&format!("{{{name}}}"))
+    let mut rules = plan.rules().iter().filter(|it| it.at().limit == rule.at().limit);
+    let is_in_path = |rule: &Rule| rule.path_fields().any(|it| it == name);
+    (limit.key().contains(&format!("{{{name}}}")) && !rules.any(is_in_path))
         || tests(limit.selector())
         || response_selector(rule).is_some_and(tests)
 }

@@ -19,6 +19,18 @@ pub(super) enum RecordAnswer<'n> {
     Status(Status),
 }
 
+impl RecordAnswer<'_> {
+    /// Tells a middleware to send no headers about the quota.
+    pub(super) fn hide_quota(&mut self) {
+        if let Self::Decision(decision)
+        | Self::DecisionWithLimits(decision, _)
+        | Self::Reserved(Reserved { decision, .. }) = self
+        {
+            decision.verdict.has_headers = false;
+        }
+    }
+}
+
 /// A [`RecordAnswer`] that may still wait for the node's peers.
 pub(super) type RecordSubmission<'n> = Submission<'n, RecordAnswer<'n>>;
 

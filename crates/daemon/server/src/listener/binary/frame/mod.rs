@@ -9,6 +9,7 @@ mod headers;
 mod reservation;
 mod wait;
 
+use config::Dialects;
 use std::ops::ControlFlow;
 use std::pin::Pin;
 
@@ -144,7 +145,7 @@ async fn answer_deferred<'n>(
     let now_ns = node.clock().now_ns();
     for (answer, saved) in rest.into_iter().zip(saved) {
         let headers_for = saved.as_ref().map(SavedRequest::to_request);
-        write_answer(node, &mut reply, now_ns, &answer, headers_for.as_ref());
+        write_answer(node, &mut reply, now_ns, answer, headers_for.as_ref());
     }
     reply.finish();
     if let Some(started_ns) = started_ns {
@@ -159,12 +160,17 @@ fn write_answer(
     node: &Node,
     reply: &mut ReplyWriter<'_>,
     now_ns: u64,
-    answer: &RecordAnswer<'_>,
+    mut answer: RecordAnswer<'_>,
     headers_for: Option<&Request<'_>>,
 ) {
+    let has_headers =
+        headers_for.is_some() || matches!(answer, RecordAnswer::DecisionWithLimits(..));
+    if has_headers && node.settings().headers == Dialects::NONE {
+        answer.hide_quota();
+    }
     let read_limits =
         |decision| headers_for.map(|it| node.limiter().service_limits(now_ns, it, decision));
-    match answer {
+    match &answer {
         RecordAnswer::Decision(decision) => {
             write_decision(node, reply, now_ns, decision, read_limits(decision).as_deref());
         }
@@ -720,11 +726,11 @@ mod tests {
     fn headers_never_make_a_reply_exceed_its_bound() {
         let node = Node::with_burst(2);
         let decision = node.decide(NOW_NS, &check(), ListenerKind::Udp).expect("a decision");
-        let answer = RecordAnswer::Decision(decision);
         let within = |bytes_max| {
+            let answer = RecordAnswer::Decision(decision.clone());
             let mut out = Vec::new();
             let mut reply = ReplyWriter::bounded(&mut out, 42, 1, bytes_max);
-            write_answer(&node, &mut reply, NOW_NS, &answer, Some(&check()));
+            write_answer(&node, &mut reply, NOW_NS, answer, Some(&check()));
             assert_eq!(outcomes(reply.finish()), [Ok((true, Some(1)))]);
             out
         };

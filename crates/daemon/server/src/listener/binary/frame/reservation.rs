@@ -73,7 +73,7 @@ impl<'n> FrameResponder<'n, '_> {
         let reply = self.reply.as_mut().expect("records are answered only while a reply is open");
         match submitted {
             Submission::Decided(answer) if reply.unwritten.is_empty() => {
-                write_answer(self.node, &mut reply.writer, self.now_ns, &answer, headers_for);
+                write_answer(self.node, &mut reply.writer, self.now_ns, answer, headers_for);
             }
             submitted => reply.unwritten.push((submitted, headers_for.map(SavedRequest::new))),
         }
