@@ -1,6 +1,6 @@
 //! Keys with a segment of the path, or with the pattern that matched.
 
-use testkit::{Config, Listener, Node, check};
+use testkit::{Config, Listener, Node, check, run};
 
 const MESSAGES: &str = "[[limit]]\nname = 'messages'\nendpoint = 'POST /channels/{channel}/messages'\n\
                         key = '{ip}:{channel}'\nrate = '2/h'\n";
@@ -52,8 +52,7 @@ fn a_segment_with_an_escaped_slash_counts() {
 
 #[test]
 fn a_site_with_case_sensitive_paths_tells_segments_apart() {
-    let node =
-        Node::start(&Config::new(&format!("request.case_sensitive_paths = true\n{MESSAGES}")));
+    let node = Node::start(&Config::new(MESSAGES).top("request.case_sensitive_paths = true"));
     assert_eq!(statuses(&node, ["POST /channels/a/messages"; 3]), [200, 200, 429]);
     assert_eq!(forward(&node, "POST /channels/A/messages", &[]), 200);
 }
@@ -95,10 +94,10 @@ fn an_attribute_that_a_check_sends_beats_the_segment_and_names_the_same_buckets(
     let node = Node::start(&Config::new(&MESSAGES.replace("{ip}", "{key}")));
     for listener in Listener::ALL {
         let mut client = node.client(listener);
-        let in_path = check("POST /channels/7/messages", listener.label());
-        let sent =
-            check("POST /channels/8/messages", listener.label()).with_attribute(b"channel", b"7");
-        let other = check("POST /channels/8/messages", listener.label());
+        let key = format!("{listener:?}");
+        let in_path = check("POST /channels/7/messages", &key);
+        let sent = check("POST /channels/8/messages", &key).with_attribute(b"channel", b"7");
+        let other = check("POST /channels/8/messages", &key);
         let left = [in_path, sent, other].map(|it| client.decide(&it).remaining);
         assert_eq!(left, [1, 0, 1].map(Some), "{listener:?}");
     }
@@ -107,7 +106,7 @@ fn an_attribute_that_a_check_sends_beats_the_segment_and_names_the_same_buckets(
 /// A stranger would otherwise spend the units of any user.
 #[test]
 fn a_segment_never_stands_in_for_an_attribute_with_a_source() {
-    let limits = "request.attributes.user = 'header:X-User'\n\
+    let limits = "[request.attributes]\nuser = 'header:X-User'\n\
                   [[limit]]\nname = 'a'\nendpoint = '/users/{user}'\nkey = '{user}'\nrate = '1/h'\n\
                   [[limit]]\nname = 'b'\nkey = '{ip}'\nrate = '99/h'\n";
     let node = Node::start(&Config::new(limits));
@@ -116,4 +115,32 @@ fn a_segment_never_stands_in_for_an_attribute_with_a_source() {
         [(); 2].map(|()| forward(&node, "GET /users/bob", &[("X-User", "ann")])),
         [200, 429]
     );
+}
+
+#[test]
+fn a_request_counts_under_the_segments_and_the_route_of_each_reading() {
+    let limit = "[[limit]]\nname = 'a'\nkey = '{route}:{repo}'\nrate = '1/h'\n\
+                 endpoint = ['POST /{owner}/{repo}/*', 'DELETE /{owner}/{repo}/*']\n\
+                 [[limit]]\nname = 'b'\nkey = '{org}'\nrate = '1/h'\nendpoint = 'GET /{org}/*'\n\
+                 override = [{ keys = ['large'], unlimited = true }]\n";
+    let node = Node::start(&Config::new(limit));
+    for pair in [
+        ["POST /o/one/x", "POST /o%2Fjunk/one/x"],
+        ["DELETE /o/two/x", "POST /o/two/x?_method=DELETE"],
+        ["GET /large%2Fother/x", "GET /large%2Fother/x"],
+    ] {
+        assert_eq!(statuses(&node, pair), [200, 429], "{pair:?}");
+    }
+}
+
+#[test]
+fn an_operator_resets_the_bucket_of_a_path() {
+    let node = Node::start(&Config::new(MESSAGES));
+    let path = "POST /channels/7/messages";
+    assert_eq!(statuses(&node, [path; 3]), [200, 200, 429]);
+    let address = node.http_path().display().to_string();
+    let bucket = ["--limit", "messages", "--ip", "192.0.2.1", "--endpoint", path];
+    let reset = run(&[&["key", "reset", "--addr", &address][..], &bucket].concat());
+    assert_eq!(reset.code, Some(0), "{reset:?}");
+    assert_eq!(statuses(&node, [path; 3]), [200, 200, 429]);
 }

@@ -214,7 +214,7 @@ const SECONDARY: &str = "[[limit]]\nname = 'hourly'\nrate = '50/h'\n\
 #[test]
 fn a_limit_without_headers_shows_only_in_the_wait_of_its_denial() {
     for dialects in ["['x-ratelimit', 'ratelimit']", "['x-ratelimit', 'ratelimit-06']"] {
-        let node = Node::start(&Config::new(&format!("headers = {dialects}\n{SECONDARY}")));
+        let node = Node::start(&Config::new(SECONDARY).top(&format!("headers = {dialects}")));
         let forwarded =
             [("X-Forwarded-Method", "GET"), ("X-Forwarded-Uri", "/"), ("X-Forwarded-For", "::2")];
         for (target, headers) in [("/v1/auth?key=a", &[][..]), ("/v1/request", &forwarded)] {
@@ -232,8 +232,8 @@ fn a_limit_without_headers_shows_only_in_the_wait_of_its_denial() {
 
 #[test]
 fn a_frame_tells_a_middleware_when_to_hide_the_quota() {
-    for (top, expected) in [("", [false, true]), ("headers = 'none'\n", [true, true])] {
-        let node = Node::start(&Config::new(&format!("{top}{SECONDARY}")));
+    for (top, expected) in [("", [false, true]), ("headers = 'none'", [true, true])] {
+        let node = Node::start(&Config::new(SECONDARY).top(top));
         let mut frame = Vec::new();
         let mut writer = wire::RequestWriter::new(&mut frame, 1);
         writer.want_headers(true);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 
 use limiter::internals::{
-    Lists, ROUTE_FIELD, caller_network, endpoint_fills, forwarded_addresses, unknown_variant,
+    Lists, ROUTE_FIELD, caller_network, forwarded_addresses, unknown_variant,
 };
 use limiter::{Limit, Network, Plan, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
@@ -17,7 +17,7 @@ use crate::csv::unmarked;
 use crate::display::is_invisible;
 use crate::syntax::error::{WARNINGS_MAX, proposed, quoted};
 use crate::table::count::counted_selector;
-use crate::table::selector::key_fields;
+use crate::table::selector::{is_in_path, key_fields};
 
 /// Warns about the selectors of `plan`, and about `lists`. A file that `has_request` is meant for
 /// the paths of a site.
@@ -225,11 +225,7 @@ fn start_remedy(endpoint: &str, has_request: bool) -> Option<String> {
 
 /// Whether the key of `limit` begins with a segment, which a forwarded request has in lower case.
 pub(crate) fn is_folded_segment(limit: &Limit, request: &RequestReader) -> bool {
-    let is_segment = |field: &str| {
-        field != ROUTE_FIELD
-            && limit.may_read_from_path(field)
-            && limit.selector().endpoints().any(|it| endpoint_fills(it, field))
-    };
+    let is_segment = |field: &str| field != ROUTE_FIELD && is_in_path(limit, field);
     !request.has_case_sensitive_paths && key_fields(limit.key()).next().is_some_and(is_segment)
 }
 

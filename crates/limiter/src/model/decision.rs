@@ -176,11 +176,11 @@ impl<'p> Verdict<'p> {
         }
     }
 
-    /// Whether the limit denies the request for what its key has done or is. A block, a full store or a
-    /// missing member would deny an honest request too.
+    /// Whether the limit denies the request for its key's own usage. A block, a full store or a missing
+    /// member would deny an honest request too.
     #[doc(hidden)]
-    pub fn blames_key(&self) -> bool {
-        matches!(self.reason, Reason::Limit | Reason::Deny) && !self.is_indirect
+    pub fn is_own_excess(&self) -> bool {
+        self.reason == Reason::Limit && !self.is_indirect
     }
 
     /// Whether this verdict is stricter than `other`. A denial beats an admission. Among denials

@@ -84,6 +84,8 @@ pub struct Request<'a> {
     pub terms: Option<Terms>,
     /// The [endpoints](super::Readings::endpoints) of a forwarded request. A plain check has none.
     pub(crate) spellings: &'a [Vec<u8>],
+    /// The index of the spelling that this reading takes.
+    pub(crate) spelling: u8,
     /// Whether the site of a forwarded request tells `/Login` from `/login`.
     pub(crate) is_case_sensitive: bool,
 }
@@ -101,6 +103,7 @@ impl<'a> Request<'a> {
             details: false,
             terms: None,
             spellings: &[],
+            spelling: 0,
             is_case_sensitive: false,
         }
     }

@@ -43,6 +43,13 @@ impl Plan {
             Some(requests) => Combinations { requests, objection: None },
             None => Reduction { plan: self, readings, endpoint, lookup }.run(),
         };
+        // Each spelling may have other segments, and take another route.
+        if readings.endpoints.len() > 1 && self.has_path_fields() {
+            let first = found.requests.clone();
+            for spelling in (1..=u8::MAX).take(readings.endpoints.len() - 1) {
+                found.requests.extend(first.iter().map(|it| Request { spelling, ..it.clone() }));
+            }
+        }
         if let Some(ambiguity) = readings.ambiguity {
             found.objection = found.objection.max(self.objection_to(ambiguity));
         }

@@ -16,6 +16,7 @@ pub(super) struct Inputs {
     fields: BTreeSet<String>,
     /// What the rules that read the path make of an [`Ambiguity::Path`].
     path_objection: Option<Objection>,
+    has_path_fields: bool,
 }
 
 impl Plan {
@@ -36,6 +37,11 @@ impl Plan {
         }
     }
 
+    /// Whether the path fills a field of any key.
+    pub(super) fn has_path_fields(&self) -> bool {
+        self.inputs().has_path_fields
+    }
+
     /// Judges a [`Readings::ambiguity`]. `None` means that no rule depends on it.
     pub(crate) fn objection_to(&self, ambiguity: Ambiguity) -> Option<Objection> {
         if self.unmatched() == Unmatched::Deny {
@@ -53,6 +59,7 @@ impl Plan {
             for rule in &self.rules {
                 // The per-request limit is not among the configured limits.
                 let Some(limit) = self.limits().get(rule.at.limit) else { continue };
+                inputs.has_path_fields |= rule.path_fields().next().is_some();
                 match rule.at.override_index {
                     Some(index) => inputs.add_conditions(rule, &limit.overrides[index].selector),
                     None => inputs.add_limit(rule, &limit.selector),

@@ -270,6 +270,12 @@ impl Rule {
         self.template.path_fields()
     }
 
+    /// Returns the value that the path of `request` has for one of the [`Self::path_fields`].
+    #[doc(hidden)]
+    pub fn value_in_path(&self, field: &str, request: &Request<'_>) -> Option<Vec<u8>> {
+        self.template.value_in_path(field, request)
+    }
+
     /// Returns the key template with the values of `request`, for a person to read.
     #[doc(hidden)]
     pub fn key_text(&self, request: &Request<'_>) -> Vec<u8> {

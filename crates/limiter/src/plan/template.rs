@@ -323,7 +323,7 @@ impl KeyTemplate {
     }
 
     #[inline(never)]
-    fn value_in_path(&self, name: &str, request: &Request<'_>) -> Option<Vec<u8>> {
+    pub(super) fn value_in_path(&self, name: &str, request: &Request<'_>) -> Option<Vec<u8>> {
         self.path.as_ref()?.find(name, request)
     }
 

@@ -686,7 +686,7 @@ fn the_first_usage_of_a_key_is_remembered_if_it_arrives_after_the_rollout() {
         let plan = Plan::compile(vec![Limit::new("l", fleet.long.clone())], Unmatched::Allow);
         let (now_ns, limiter) = (fleet.net.now_ns, &fleet.net.node("b").limiter);
         limiter.replace(now_ns, plan.unwrap()).unwrap();
-        let peeked = limiter.decide(now_ns, &request.with_cost(0)).unwrap();
+        let peeked = limiter.decide(now_ns, &Request::check(b"", b"new").with_cost(0)).unwrap();
         assert_eq!(peeked.verdict.remaining, Some(296), "{:?}", fleet.long);
     }
 }

@@ -416,9 +416,12 @@ fn kept_rows_follow_their_plans_and_keep_their_own_quotas() {
 
 #[test]
 fn a_plan_has_any_printable_name_in_any_letter_case() {
-    for (name, cell) in
-        [("Básico", "BÁSICO"), ("プロ / 年", "プロ / 年"), ("19\" rack", "\"19\"\" Rack\"")]
-    {
+    for (name, cell) in [
+        ("Básico", "BÁSICO"),
+        ("Βασικος", "ΒΑΣΙΚΟΣ"),
+        ("プロ / 年", "プロ / 年"),
+        ("19\" rack", "\"19\"\" Rack\""),
+    ] {
         let file = LIMIT.replace("\"pro\"", &format!("'{name}'"));
         let limiter = start(&file, format!("key,plan\nann,{cell}\n").as_bytes()).unwrap();
         assert_eq!(capacity(&limiter, "ann"), Some(100), "{name}");

@@ -103,6 +103,7 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
         if has_new_price || in_table != largest_price_in_table(before, fitted_hosts) {
             found.details.extend(in_table);
         }
+        found.compare_path_fields(before, after);
         found.compare_customers(before, after);
         found.compare_shadows(is_shadow(old, before), is_shadow(new, after));
         // The first of two equally specific overrides decides.
@@ -207,6 +208,15 @@ impl Differences {
             } else if !LIST_SETTINGS.contains(&setting) {
                 self.details.push(format!("`{name}`: {before} -> {after}"));
             }
+        }
+    }
+
+    fn compare_path_fields(&mut self, old: &Rule, new: &Rule) {
+        let [old, new] = [old, new].map(|it| BTreeSet::from_iter(it.path_fields()));
+        for field in old.symmetric_difference(&new) {
+            let verb = if new.contains(field) { "now" } else { "no longer" };
+            self.details.push(format!("the path {verb} fills `{}`", field.escape_debug()));
+            self.trends.extend(BOTH_WAYS);
         }
     }
 

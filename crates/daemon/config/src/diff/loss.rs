@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 
-use limiter::internals::Rule;
+use limiter::internals::{ROUTE_FIELD, Rule};
 use limiter::{BillingDay, Plan, Quota, Window};
 
 use super::reading::ChangedFields;
@@ -126,7 +126,8 @@ fn find<'p>(old: &'p Plan, new: &'p Plan, fields: &ChangedFields) -> Vec<Loss<'p
             before.iter().filter(|rule| has_bucket(rule)).partition(is_dropped);
         losses.extend(limit.dropped(&gone));
         losses.extend(limit.in_other_windows(&kept));
-        let regrouped = limit.regroups_addresses().then_some("ip");
+        let regrouped =
+            limit.regroups_addresses().then_some("ip").or_else(|| limit.lost_path_field());
         if let Some(field) = regrouped.or_else(|| fields.read_by(old, before, &budget)) {
             losses.extend(of_all(kept, &Cause::Reread(field)));
         } else if let Some(moves) = moves::find(&limit, &kept, &budget) {
@@ -211,6 +212,16 @@ impl<'p> ChangedLimit<'p> {
         let differs = old.ipv6_prefix() != new.ipv6_prefix()
             || self.before[0].ipv4_prefix() != self.after[0].ipv4_prefix();
         differs && key_fields(old.key()).any(|field| field == "ip")
+    }
+
+    /// A field of the key that the path no longer fills, or `route` if a pattern is gone.
+    fn lost_path_field(&self) -> Option<&'p str> {
+        let kept: HashSet<_> = self.after.iter().flat_map(Rule::path_fields).collect();
+        let [old, new] = self.versions();
+        let routes: HashSet<_> = new.selector().endpoints().collect();
+        let lacks_route = || old.selector().endpoints().any(|it| !routes.contains(it));
+        let mut fields = self.before.iter().flat_map(Rule::path_fields);
+        fields.find(|it| !kept.contains(it) || (*it == ROUTE_FIELD && lacks_route()))
     }
 
     fn versions(&self) -> [&'p limiter::Limit; 2] {

@@ -38,6 +38,7 @@ use crate::table::cluster::ClusterConfig;
 use crate::table::lockout::describe_lockout;
 use crate::table::region::RegionPart;
 use crate::table::reservations::counts_units;
+use crate::table::selector::{is_in_path, key_fields};
 use crate::warnings;
 
 /// The most limit names to list when an unknown name resembles none of them.
@@ -349,6 +350,11 @@ impl<'c> ExplainedRule<'c> {
         let buckets = match self.limit.key() {
             "*" => "one bucket for all".into(),
             template => format!("one bucket for each {}", quoted(template)),
+        };
+        let in_path = key_fields(self.limit.key()).filter(|it| is_in_path(self.limit, it));
+        let buckets = match Vec::from_iter(in_path.map(quoted)).join(" and ") {
+            none if none.is_empty() => buckets,
+            fields => format!("{buckets}, with {fields} from the path"),
         };
         let apart = self.exception.map_or("", |_| ", separate from the limit's");
         let bits = self.limit.ipv6_prefix();

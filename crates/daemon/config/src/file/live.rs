@@ -1,15 +1,16 @@
 //! The settings that need no step of their own in a reload.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use limiter::internals::{Lists, Rule};
-use limiter::{Plan, Verdict};
+use limiter::Plan;
+use limiter::internals::Lists;
 use toml::Spanned;
 use wire::forwarded::{RequestReader, Source};
 use wire::path::Paths;
 
 use super::needs::LimitNeeds;
+use super::own_denials::OwnDenials;
 use crate::descriptor::DescriptorMappings;
 use crate::dialect::Dialects;
 use crate::syntax::error::{Problems, quoted};
@@ -19,9 +20,8 @@ use crate::table::headers::read_headers;
 use crate::table::limits::{LIMIT, ParsedLimit};
 use crate::table::network_lines::NetworkLines;
 use crate::table::request::with_gateway_attributes;
-use crate::table::selector::{is_shared_field, key_fields};
 
-const TOO_MANY_REQUESTS: u16 = 429;
+pub(super) const TOO_MANY_REQUESTS: u16 = 429;
 
 /// The settings of limits that the plan lacks, so that a reload must report them by themselves.
 pub(super) const OF_LIMITS: Schema<LiveSettings> = Schema {
@@ -47,8 +47,8 @@ pub struct LiveSettings {
     pub request: RequestReader,
     /// The `status` of each limit that has another than 429, by the limit's name.
     pub denial_statuses: BTreeMap<String, u16>,
-    /// The limits whose denial is no fault of its caller: they have shared buckets, or `count`.
-    pub blameless_limits: BTreeSet<String>,
+    /// See [`Self::counts_denial`].
+    pub own_denials: OwnDenials,
     /// The file of `ips` in `[ban]`, if it has not even a comment.
     pub blank_ban_file: Option<PathBuf>,
     /// The limits whose table has no rows, and no comment which says that this is intended.
@@ -86,7 +86,7 @@ impl LiveSettings {
         let request = request.cloned().unwrap_or_default();
         let needs = LimitNeeds::of(plan, lists, &request, &denial_statuses);
         let request = with_gateway_attributes(request, plan);
-        Self { request, denial_statuses, blameless_limits: blameless_limits(plan), needs, ..self }
+        Self { request, denial_statuses, own_denials: OwnDenials::of(plan), needs, ..self }
     }
 
     /// The notice about [`Self::blank_ban_file`].
@@ -125,16 +125,6 @@ impl LiveSettings {
         self.denial_statuses.get(limit_of(rule_name)).copied().unwrap_or(TOO_MANY_REQUESTS)
     }
 
-    /// Whether the node's own answer to a forwarded request with this `denial` counts as a response.
-    ///
-    /// A 403 never does, because a hostile page can make its visitors send what a rule forbids. Nor
-    /// does the denial by a limit with `count`, or a ban would prolong itself.
-    pub fn counts_denial(&self, denial: &Verdict<'_>) -> bool {
-        denial.blames_key()
-            && self.denial_status(denial.limit_name) == TOO_MANY_REQUESTS
-            && !self.blameless_limits.contains(limit_of(denial.limit_name))
-    }
-
     /// A hash of `[request]`. The attributes from the gateway follow from the limits instead.
     pub(crate) fn request_digest(&self) -> u64 {
         let RequestReader { key, attributes, has_case_sensitive_paths, trusted_proxies } =
@@ -150,21 +140,6 @@ impl LiveSettings {
     }
 }
 
-fn limit_of(rule_name: &str) -> &str {
+pub(super) fn limit_of(rule_name: &str) -> &str {
     rule_name.split_once('/').map_or(rule_name, |(limit, _)| limit)
-}
-
-/// A segment names a resource, so all callers of that resource share its bucket.
-fn blameless_limits(plan: &Plan) -> BTreeSet<String> {
-    let rules = plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
-    let mut names = BTreeSet::new();
-    for (limit, rules) in plan.limits().iter().zip(rules) {
-        let in_path: BTreeSet<_> = rules.iter().flat_map(Rule::path_fields).collect();
-        let is_shared =
-            key_fields(limit.key()).all(|it| is_shared_field(it) || in_path.contains(it));
-        if is_shared || limit.counted_event().is_some() {
-            names.insert(limit.name().to_owned());
-        }
-    }
-    names
 }

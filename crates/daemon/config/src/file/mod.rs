@@ -6,6 +6,7 @@ mod bundle;
 mod compile;
 mod live;
 mod needs;
+mod own_denials;
 mod read;
 mod rules;
 

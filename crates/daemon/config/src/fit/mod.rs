@@ -12,7 +12,7 @@ pub(crate) use self::limits::{FittedFleet, fit_limit};
 pub(crate) use self::text::{describe_price, describe_settings, late_word};
 use crate::syntax::error::quoted;
 use crate::syntax::value::show_time;
-use crate::table::selector::is_shared_key;
+use crate::table::selector::has_shared_buckets;
 
 /// A warning needs this multiple of the fitting price, so that a fleet can grow under its file.
 const WARNING_FACTOR: u64 = 2;
@@ -21,7 +21,7 @@ const ASSUMED_MEMBERS: usize = 3;
 
 /// Who is denied while a bucket of `limit` repays its price.
 pub(crate) fn debtor_of(limit: &Limit) -> Debtor {
-    if is_shared_key(limit.key()) { Debtor::Everybody } else { Debtor::Key }
+    if has_shared_buckets(limit) { Debtor::Everybody } else { Debtor::Key }
 }
 
 /// The size of the fleet to allow for, if a file has these `peers` and this `expect`. It never

@@ -161,8 +161,7 @@ impl<'p> LintedLimit<'p> {
 
     /// Those of its [fields](Self::fields) that a request must bring.
     fn sent_fields(&self) -> BTreeSet<&'p str> {
-        let tested = self.all_conditions().flat_map(|(_, it)| it.fields());
-        tested.chain(&self.key_fields - &self.path_fields()).collect()
+        &self.fields() - &self.path_fields()
     }
 
     fn has_one_quota(&self) -> bool {

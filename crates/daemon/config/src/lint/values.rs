@@ -31,7 +31,8 @@ pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
     warnings
 }
 
-/// Finds a rule of `limit` that counts by a segment, but also matches paths without it.
+/// Finds a rule of `limit` that counts by a segment, but tests it as an attribute, or matches paths
+/// without it.
 fn of_segments(policy: &Policy<'_>, limit: &LintedLimit<'_>) -> Option<String> {
     let endpoints = limit.all_conditions().flat_map(|(_, it)| &it.endpoints);
     let segments = endpoints.flat_map(|it| it.split('/'));
@@ -39,6 +40,16 @@ fn of_segments(policy: &Policy<'_>, limit: &LintedLimit<'_>) -> Option<String> {
         segments.filter_map(|it| it.strip_prefix('{')?.strip_suffix('}')).collect();
     names.extend(limit.path_fields());
     names.retain(|it| limit.key_fields.contains(it) && lacks_source(policy.request, it));
+    for (rule, conditions) in limit.all_conditions() {
+        if let Some(name) = conditions.fields().find(|it| names.contains(it)) {
+            let predicate = format!(
+                "has a condition on {}, but the path fills only the key; select such paths with \
+                 `endpoint`",
+                quoted(name)
+            );
+            return Some(about(rule, &predicate));
+        }
+    }
     let overrides = limit.overrides.iter().map(|(rule, conditions)| (*rule, conditions));
     for (rule, conditions) in std::iter::once((limit.rule, &limit.conditions)).chain(overrides) {
         for name in names.iter().filter(|_| has_bucket(rule)) {

@@ -46,8 +46,8 @@ pub(super) fn read_limit_headers(
     let Some(value) = limit.take("headers") else { return true };
     let has_headers = value.get_ref().as_bool();
     if has_headers.is_none() {
-        let message = "in a limit, `headers` takes `false`; to choose the headers of all limits, move \
-                       this line to the top of the file, before the first table";
+        let message = "`headers` takes a boolean in a limit, and the choice of headers belongs at the \
+                       top of the file; to leave this limit out of them, write it like `headers = false`";
         problems.add(&value.span(), message);
     }
     has_headers.unwrap_or(true)

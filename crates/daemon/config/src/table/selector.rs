@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use limiter::internals::{ROUTE_FIELD, caller_network, check_endpoint, check_value_pattern};
-use limiter::{Network, Selector};
+use limiter::internals::{caller_network, check_endpoint, check_value_pattern, endpoint_fills};
+use limiter::{Limit, Network, Selector};
 use toml::Spanned;
 
 use super::limits::PLAN_MESSAGE_CHARS_MAX;
@@ -175,6 +175,8 @@ pub(super) fn read_ipv4_prefix(
     Some(u8::try_from(*bits.get_ref()).expect("at most 32"))
 }
 
+const SHARED_FIELDS: [&str; 2] = ["endpoint", "host"];
+
 /// The names between the braces of a key template.
 pub(crate) fn key_fields(template: &str) -> impl Iterator<Item = &str> + Clone {
     template.split('{').skip(1).filter_map(|rest| rest.split('}').next())
@@ -182,11 +184,18 @@ pub(crate) fn key_fields(template: &str) -> impl Iterator<Item = &str> + Clone {
 
 /// Whether a key template names no value of the caller, so that all callers share its buckets.
 pub fn is_shared_key(template: &str) -> bool {
-    key_fields(template).all(is_shared_field)
+    key_fields(template).all(|name| SHARED_FIELDS.contains(&name))
 }
 
-pub(crate) fn is_shared_field(name: &str) -> bool {
-    ["endpoint", ROUTE_FIELD, "host"].contains(&name)
+/// Like [`is_shared_key`], and knows that a route or a segment names a resource, not its caller.
+pub(crate) fn has_shared_buckets(limit: &Limit) -> bool {
+    key_fields(limit.key()).all(|name| SHARED_FIELDS.contains(&name) || is_in_path(limit, name))
+}
+
+/// Whether some endpoint of `limit` itself fills `{field}` in its key.
+pub(crate) fn is_in_path(limit: &Limit, field: &str) -> bool {
+    limit.may_read_from_path(field)
+        && limit.selector().endpoints().any(|it| endpoint_fills(it, field))
 }
 
 /// Rejects settings that refer to placeholders which the key template lacks.

@@ -47,6 +47,17 @@ fn lost(old: &str, new: &str) -> String {
 }
 
 #[test]
+fn an_edit_that_changes_what_the_path_fills_loses_usage() {
+    let old = file("endpoint = ['/a/{id}/{x}'];key = '{ip}:{route}:{id}'", &[]);
+    let declared = accepted(&format!("request.attributes.id = 'gateway'\n{old}"));
+    let (changes, losses) = compare(&accepted(&old), &declared);
+    assert!(changes[0].ends_with("the path no longer fills `id`"), "{changes:?}");
+    assert_eq!(losses, ["a reread"]);
+    assert_eq!(lost(&old, &old.replace("{x}", "{y}")), "a reread");
+    assert_eq!(lost(&old, &old.replace("['", "['/b/{id}', '")), "");
+}
+
+#[test]
 fn a_list_names_what_it_gains_and_loses_with_the_widest_first() {
     let secret = "present = 'key';[request];key = 'header:Authorization'";
     for (place, old, new, expected) in [

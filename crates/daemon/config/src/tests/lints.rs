@@ -80,7 +80,7 @@ fn warns_of_values_that_the_node_never_reads() {
         key = '{user}'; endpoint = '/users/{user}'
         key = '{route}:{id}'; endpoint = '/p/{id}'
         key = '{route}' => has no source
-        key = '{id}'; endpoint = '/p/{id}'; attributes.id = '7' => has no source
+        key = '{id}'; endpoint = '/p/{id}'; attributes.id = '7' => fills only the key
         key = '{id}'; endpoint = '/p/{id}'; keys = 'Acme' => counts in lower case
         match.key = 'Bearer secret*' => scheme
         keys = ['a', 'basic secret'] => scheme

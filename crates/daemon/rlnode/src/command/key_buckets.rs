@@ -134,6 +134,7 @@ fn aim_by_usage(
     is_all: bool,
     notes: &mut Vec<String>,
 ) -> Result<Vec<LeftOutRule>, String> {
+    target.fill_from_path(plan, rule);
     let template = plan.limits()[rule.at().limit].key();
     let has_usage = |target: &KeyTarget| {
         let peek = operator.post::<Value>("/v1/keys/peek", &to_body(target).into(), READ_TIMEOUT);

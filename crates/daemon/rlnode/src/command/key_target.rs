@@ -38,6 +38,18 @@ impl KeyTarget {
         Ok(self)
     }
 
+    /// Adds the attributes that the endpoint fills in the key of `named`.
+    pub(super) fn fill_from_path(&mut self, plan: &Plan, named: &Rule) {
+        let Some(rule) = self.deciding(plan, named) else { return };
+        let request = Request::check(self.endpoint.as_bytes(), b"");
+        for field in rule.path_fields() {
+            if let Some(value) = rule.value_in_path(field, &request) {
+                let value = String::from_utf8_lossy(&value).into_owned();
+                self.attributes.entry(field.to_owned()).or_insert(value);
+            }
+        }
+    }
+
     /// Whether `named` counts the target as it is. Unlike an attribute, the endpoint may be missing.
     pub(super) fn is_counted(&self, plan: &Plan, named: &Rule) -> bool {
         let mut names = placeholders(plan.limits()[named.at().limit].key()).map(|(name, _)| name);

@@ -140,7 +140,8 @@ impl Node {
         }
         self.evidence.note_forwarded(&settings.request, request, listener);
         let mut readings = settings.request.read(request);
-        readings.details = settings.headers.has(Dialect::RateLimit06);
+        readings.details =
+            settings.headers.has(Dialect::RateLimit06) || settings.own_denials.are_counted();
         let checked = self.limiter().check_readings(now_ns, &readings, self.engine.may_defer(wait));
         let CheckedReadings { answer, quotas, mut report, shadow_ambiguity } = checked?;
         if !request.wants_statuses {
@@ -207,7 +208,7 @@ impl Node {
             return passing;
         }
         let status = settings.denial_status(verdict.limit_name);
-        if !passing.report.is_empty() && settings.counts_denial(verdict) {
+        if !passing.report.is_empty() && settings.counts_denial(decision) {
             let counted =
                 self.limiter().report(now_ns, &passing.report, status, ResponsePart::Head);
             counted.expect("this limiter has just issued the token");

@@ -41,8 +41,7 @@ impl CustomerPlan {
 
     /// Whether the plan has this `name`, in any letter case.
     pub fn is_called(&self, name: &str) -> bool {
-        let fold = |text| str::chars(text).flat_map(char::to_lowercase);
-        self.name.as_deref().is_some_and(|own| fold(own).eq(fold(name)))
+        self.name.as_deref().is_some_and(|own| own.to_lowercase() == name.to_lowercase())
     }
 
     /// Checks that the plan suits `limit`.

@@ -74,7 +74,8 @@ impl PathValues {
         self.layers().flat_map(|it| &it.routes).any(|route| route.places[field].is_some())
     }
 
-    /// The value of the field `name`, from the most reduced spelling of the path that has one.
+    /// The value of the field `name`, from the request's own spelling of the path. If that has none, the
+    /// most reduced one that has gives it, since the rule applies to the request through that.
     pub(crate) fn find(&self, name: &str, request: &Request<'_>) -> Option<Vec<u8>> {
         let field = self.fields.iter().position(|it| it == name)?;
         if request.spellings.is_empty() {
@@ -82,7 +83,9 @@ impl PathValues {
             return endpoints.find_map(|it| self.find_in(field, it, ignored));
         }
         let ignored = most_lenient(request.is_case_sensitive);
-        request.spellings.iter().find_map(|it| self.find_in(field, it, ignored))
+        let own = &request.spellings[usize::from(request.spelling)];
+        let others = request.spellings.iter().filter(|it| *it != own);
+        std::iter::once(own).chain(others).find_map(|it| self.find_in(field, it, ignored))
     }
 
     /// Of the patterns that match `endpoint` and fill `field`, the most specific one gives the value.

@@ -101,7 +101,7 @@ impl ReplayNode {
         };
         let token = checked.report.token;
         let verdict = &decision.verdict;
-        if !token.is_empty() && (verdict.allowed || self.settings.counts_denial(verdict)) {
+        if !token.is_empty() && (verdict.allowed || self.settings.counts_denial(&decision)) {
             let (status, part) = if verdict.allowed {
                 call.response()
             } else {

@@ -93,7 +93,7 @@ fn a_replay_reads_segments_and_counts_the_nodes_own_429() {
                          { name = 'b', rate = '2/h', key = '{ip}', count.status = 429 }]";
     let paths = ["/c/1", "/c/2", "/c/1", "/", "/c/1", "/"];
     let report = run(file, &log_of(&paths.map(|it| json!({"uri": it, "status": 200}))));
-    assert_eq!(denials(&report), [("192.0.2.8:1", 2), ("192.0.2.8", 1)]);
+    assert_eq!(denials(&report), [("192.0.2.8", 2), ("192.0.2.8", 1)]);
     assert_eq!(absences(&report), [""; 0]);
 }
 
