@@ -22,6 +22,8 @@ RESERVATIONS = json.loads((VECTORS / "reservations.json").read_bytes())
 PATHS = (ROOT / "tests/node/paths.tsv").read_bytes().splitlines()
 
 Json = dict[str, Any]
+# The fields of an answer that no vector sets.
+_UNSET = {"silence": None, "hides_quota": False}
 
 
 def load(name: str) -> bytes:
@@ -68,7 +70,7 @@ def test_decodes_reply(vector: Json) -> None:
     results = decode(frame)
     assert isinstance(results, list)
     found = [asdict(it) if isinstance(it, Answer) else {"status": it} for it in results]
-    wanted = [it if "status" in it else {**it, "silence": None} for it in vector["answers"]]
+    wanted = [it if "status" in it else {**it, **_UNSET} for it in vector["answers"]]
     assert json.loads(json.dumps(found)) == wanted
     assert codec.decode_id(frame) == int(vector["id"])
 
@@ -151,7 +153,7 @@ def test_decodes_reservation(vector: Json) -> None:
 
     results = codec.decode_reply(load(vector["file"]), decoder_for(vector))
     assert isinstance(results, list)
-    wanted = [{**it, "silence": None} for it in vector["answers"]]
+    wanted = [{**it, **_UNSET} for it in vector["answers"]]
     assert json.loads(json.dumps([*map(to_json, results)])) == wanted
 
 
