@@ -17,14 +17,29 @@ function keepAddresses() {
     isWatching = true;
     (0, node_diagnostics_channel_1.subscribe)("http.server.request.start", (it) => it.socket.remoteAddress);
 }
-/** The caller's address. There is none on a unix socket. */
+/** The caller's address. On a unix socket, there is one only if a proxy names it. */
 function addressOf(request) {
-    if (request.ip)
-        return withoutPort(request.ip);
+    const { ip } = request;
+    if (ip)
+        return withoutPort(ip);
     const { server } = request.socket;
     // An HTTP/2 stream that has ended no longer knows its server.
-    const isLost = server ? typeof server.address() === "object" : request.socket.destroyed;
-    return isLost ? LOST_ADDRESS : undefined;
+    if (!server)
+        return request.socket.destroyed ? LOST_ADDRESS : undefined;
+    const own = server.address();
+    // A server that has inherited its unix socket knows no path.
+    const isUnix = typeof own === "string" || (own === null && server.listening);
+    const forwarded = isUnix ? forwardedAddress(request.headers) : undefined;
+    return forwarded ?? (typeof own === "string" ? undefined : LOST_ADDRESS);
+}
+/**
+ * The entry that a proxy on this host has added. No node reads the result as an address, so a forged
+ * entry selects a bucket, but never an exemption.
+ */
+function forwardedAddress(headers) {
+    const entries = String(headers["x-forwarded-for"] ?? "").split(",");
+    const ip = withoutPort(entries.map((it) => it.trim()).findLast((it) => it !== "") ?? "");
+    return (0, node_net_1.isIP)(ip) === 0 ? undefined : `unix:${addressKey(ip)}`;
 }
 /** Some proxies forward the caller's port, which differs for each connection. */
 function withoutPort(ip) {

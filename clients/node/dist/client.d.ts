@@ -17,7 +17,10 @@ export interface ClientOptions extends Credentials {
      * A call may first wait up to a second for a TCP connection.
      */
     timeoutMs?: number | undefined;
-    /** The policy that answers when no node does. The default is `"allow"`. */
+    /**
+     * The policy that answers when no node does. The default allows, but lets middleware with
+     * `outcome` count failures locally. `"allow"` allows every request.
+     */
     onSilence?: "allow" | "deny" | LocalLimit | undefined;
 }
 /**

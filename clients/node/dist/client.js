@@ -6,6 +6,7 @@ var __importDefault = (this && this.__importDefault) || function (mod) {
 };
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Client = void 0;
+exports.withVerdict = withVerdict;
 const node_assert_1 = __importDefault(require("node:assert"));
 const promises_1 = require("node:timers/promises");
 const address_js_1 = require("./address.js");
@@ -32,6 +33,12 @@ class Client {
     #isPadded;
     #maxWaitUs;
     #onSilence;
+    /**
+     * Whether the application has not chosen a policy.
+     *
+     * @internal
+     */
+    hasDefaultPolicy;
     /** @throws {TypeError | RangeError} if an option is invalid, or a file is unusable. */
     constructor(options = {}) {
         const { address, timeoutMs = 20, onSilence = "allow" } = options;
@@ -56,6 +63,7 @@ class Client {
         this.#isPadded = addresses.some((it) => it.kind === "udp" && (0, address_js_1.needsPadding)(it));
         this.#maxWaitUs = timeoutMs < 2 * OLD_NODE_WAIT_MS ? halfUs : null;
         this.#onSilence = onSilence;
+        this.hasDefaultPolicy = options.onSilence === undefined;
     }
     /** Spends the cost if every limit admits it. Otherwise changes nothing. */
     check(key, options) {
@@ -251,16 +259,24 @@ class Client {
         };
         if (typeof policy === "string")
             return answer;
-        const verdict = policy.decide(check.op, (0, request_js_1.keyOf)(check), check.requests, nowMs());
-        return {
-            ...answer,
-            ...verdict,
-            resetAtMs: verdict.resetAfterMs === null ? null : Date.now() + verdict.resetAfterMs,
-            details: check.wantsDetails ? [{ ...verdict, shadow: false }] : [],
-        };
+        const verdict = policy.decide(check.op, (0, request_js_1.keyOf)(check), check.requests, nowMs(), check.ip);
+        return withVerdict(answer, verdict, check.wantsDetails);
     }
 }
 exports.Client = Client;
+/**
+ * Puts the verdict of a limit in this process into an answer of the policy.
+ *
+ * @internal
+ */
+function withVerdict(answer, verdict, wantsDetails) {
+    return {
+        ...answer,
+        ...verdict,
+        resetAtMs: verdict.resetAfterMs === null ? null : Date.now() + verdict.resetAfterMs,
+        details: wantsDetails ? [{ ...verdict, shadow: false }] : [],
+    };
+}
 /** The record of a frame with one request. Throws the {@link CheckError} of a refused one. */
 function soleRecord(outcome) {
     if (outcome instanceof types_js_1.CheckError)

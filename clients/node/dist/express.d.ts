@@ -1,3 +1,5 @@
+import { type IncomingMessage, type RequestListener } from "node:http";
+import type { Duplex } from "node:stream";
 import type { Request, RequestHandler } from "express";
 import { type LimitOptions } from "./middleware.js";
 import type { Answer } from "./types.js";
@@ -21,3 +23,9 @@ export type RateLimitOptions = LimitOptions<Request>;
  * whatever the settings of its application.
  */
 export declare function rateLimit(options?: RateLimitOptions): RequestHandler;
+/**
+ * Returns a listener for a server's event `upgrade`, which passes each WebSocket handshake through
+ * the middleware and routes of `app`. A route recognises it by `request.upgrade`, and accepts it on
+ * `request.socket`. Any response closes the connection.
+ */
+export declare function routeUpgrades(app: RequestListener): (request: IncomingMessage, socket: Duplex, head: Buffer) => void;

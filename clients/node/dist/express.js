@@ -3,8 +3,11 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.fallbacks = exports.credentialErrors = void 0;
 exports.rateLimit = rateLimit;
+exports.routeUpgrades = routeUpgrades;
+const node_http_1 = require("node:http");
 const client_js_1 = require("./client.js");
 const middleware_js_1 = require("./middleware.js");
+const watch_js_1 = require("./watch.js");
 var middleware_js_2 = require("./middleware.js");
 Object.defineProperty(exports, "credentialErrors", { enumerable: true, get: function () { return middleware_js_2.credentialErrors; } });
 Object.defineProperty(exports, "fallbacks", { enumerable: true, get: function () { return middleware_js_2.fallbacks; } });
@@ -19,8 +22,10 @@ function rateLimit(options = {}) {
     return (request, response, next) => {
         // Unlike `originalUrl`, this is what the router matches, after its parsing and any rewrite.
         const target = (request.baseUrl + request.path).toLowerCase();
+        // express-ws appends a segment to the path that the caller has sent.
+        const others = (0, watch_js_1.isFromExpressWs)(request) ? [target.replace(/\.websocket$/, "")] : [];
         gate
-            .rule(request, { raw: response, getHeaders: () => response.getHeaders() }, target)
+            .rule(request, { raw: response, getHeaders: () => response.getHeaders() }, target, ...others)
             .then(({ answer, headers, refusal, handleResponse }) => {
             request.rlnode = answer;
             // Other middleware, such as a time-out, may have responded during the wait.
@@ -36,5 +41,32 @@ function rateLimit(options = {}) {
                 next();
         })
             .catch(next);
+    };
+}
+/**
+ * Returns a listener for a server's event `upgrade`, which passes each WebSocket handshake through
+ * the middleware and routes of `app`. A route recognises it by `request.upgrade`, and accepts it on
+ * `request.socket`. Any response closes the connection.
+ */
+function routeUpgrades(app) {
+    return (request, _socket, head) => {
+        const { socket } = request;
+        // Node.js has removed its own listener, so a reset would end the process.
+        socket.on("error", () => socket.destroy());
+        if (head.length > 0)
+            socket.unshift(head);
+        const response = new node_http_1.ServerResponse(request);
+        response.shouldKeepAlive = false;
+        try {
+            response.assignSocket(socket);
+        }
+        catch {
+            // The caller has pipelined the handshake behind a request whose response has the socket.
+            socket.destroy();
+            return;
+        }
+        socket.on("drain", () => response.emit("drain"));
+        response.once("finish", () => socket.destroySoon());
+        app(request, response);
     };
 }

@@ -3,9 +3,11 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.LocalLimit = void 0;
 const node_crypto_1 = require("node:crypto");
+const caller_js_1 = require("./caller.js");
 /**
  * A limit named `local` that counts the unit `requests` for each key, in this process only. It
- * admits `count` at once, and `count` more in every `periodMs`.
+ * admits `count` at once, and `count` more in every `periodMs`. The key `-` has a bucket for each
+ * address in the attribute `ip`.
  *
  * It tracks up to 100,000 keys whose buckets are not full. Further keys share one bucket.
  */
@@ -26,11 +28,15 @@ class LocalLimit {
         this.#ticksPerUnit = BigInt(periodMs);
         this.#ticksPerMs = BigInt(count);
     }
-    /** @internal */
-    decide(op, key, requests, nowMs) {
+    /**
+     * `ip` is the attribute of that name. It selects the bucket of a caller without a key.
+     *
+     * @internal
+     */
+    decide(op, key, requests, nowMs, ip) {
         const now = BigInt(Math.floor(nowMs)) * this.#ticksPerMs;
         this.#dropFullBuckets(now);
-        const bucket = this.#bucketOf(key);
+        const bucket = this.#bucketOf(key, ip);
         const capacity = this.#ticksPerMs * this.#ticksPerUnit;
         const cost = BigInt(requests) * this.#ticksPerUnit;
         const before = clamp((this.#fullAt.get(bucket) ?? now) - now, 2n * capacity);
@@ -62,9 +68,10 @@ class LocalLimit {
                 this.#fullAt.delete(value[0]);
         }
     }
-    #bucketOf(key) {
-        // A digest bounds the memory of a long key. Its 64 digits are longer than any plain name.
-        const name = key.length < 64 ? key.toString("latin1") : (0, node_crypto_1.createHash)("sha256").update(key).digest("hex");
+    #bucketOf(key, ip) {
+        const name = ip !== undefined && key.equals(NO_KEY)
+            ? ADDRESS_MARK + nameOf(Buffer.from((0, caller_js_1.addressKey)(Buffer.from(ip).toString())))
+            : nameOf(key);
         return this.#fullAt.size < KEYS_MAX || this.#fullAt.has(name) ? name : SHARED_BUCKET;
     }
     #toMs(ticks) {
@@ -72,6 +79,10 @@ class LocalLimit {
     }
 }
 exports.LocalLimit = LocalLimit;
+/** A digest bounds the memory of a long key. Its 64 digits are longer than any plain name. */
+function nameOf(key) {
+    return key.length < 64 ? key.toString("latin1") : (0, node_crypto_1.createHash)("sha256").update(key).digest("hex");
+}
 function clamp(value, max) {
     return value < 0n ? 0n : value > max ? max : value;
 }
@@ -79,3 +90,6 @@ const KEYS_MAX = 100_000;
 const SWEEP_VISITS = 4;
 /** No key is empty. */
 const SHARED_BUCKET = "";
+const NO_KEY = Buffer.from("-");
+/** No byte of a key decodes to it. */
+const ADDRESS_MARK = "\u0100";

@@ -1,7 +1,7 @@
-import type { IncomingHttpHeaders } from "node:http";
 import type { Socket } from "node:net";
-import type { Client } from "./client.js";
+import { type Client } from "./client.js";
 import { type OwnHeaders } from "./cors.js";
+import { type HeaderLines } from "./header-key.js";
 import { type OutcomeOptions, type Reply } from "./outcome.js";
 import { type Headers, type OwnRefusal, type Refusal } from "./responses.js";
 import { type Answer, type Bytes, type Check, CheckError, type CheckOptions } from "./types.js";
@@ -12,7 +12,8 @@ export interface LimitOptions<Request> {
     client?: Client | undefined;
     /**
      * The header that has the key, or a function. The default is the caller's address, with IPv6 cut
-     * to its /64 network. Requests with a missing or empty key share the key `-`.
+     * to its /64 network. A request with a missing or empty key has the key `-`, which counts under
+     * its address.
      */
     key?: {
         header: string;
@@ -44,14 +45,8 @@ export interface Ruling {
     /** Present if the middleware wants to see the application's response. */
     handleResponse?: (status: number, headers: OwnHeaders) => void;
 }
-interface HttpRequest {
+interface HttpRequest extends HeaderLines {
     method: string;
-    headers: IncomingHttpHeaders;
-    /** Names and values in turn. fastify has them in `raw`. */
-    rawHeaders?: string[];
-    raw?: {
-        rawHeaders?: string[];
-    };
     ip: string | undefined;
     socket: Socket;
 }

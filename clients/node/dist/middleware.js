@@ -14,12 +14,16 @@ const node_assert_1 = __importDefault(require("node:assert"));
 const promises_1 = require("node:timers/promises");
 const node_util_1 = require("node:util");
 const caller_js_1 = require("./caller.js");
+const client_js_1 = require("./client.js");
 const cors_js_1 = require("./cors.js");
+const header_key_js_1 = require("./header-key.js");
+const local_failures_js_1 = require("./local-failures.js");
 const outcome_js_1 = require("./outcome.js");
 const path_js_1 = require("./path.js");
 const request_js_1 = require("./request.js");
 const responses_js_1 = require("./responses.js");
 const types_js_1 = require("./types.js");
+const watch_js_1 = require("./watch.js");
 /** What has admitted each request. */
 const passed = new WeakMap();
 /** Counts `request` as an error of the server, whatever its status will be. */
@@ -46,6 +50,7 @@ class Gate {
     #options;
     #pathIgnores;
     #preflights = new cors_js_1.PreflightMemory();
+    #failures = new local_failures_js_1.LocalFailures();
     #silences = { requests: 0, warnAtMs: -Infinity };
     #refusals = { requests: 0, warnAtMs: -Infinity };
     #repeatAtMs = new Map();
@@ -91,8 +96,11 @@ class Gate {
             return { answer, headers: refusal.headers, refusal };
         }
         passed.set(request, [...earlier, passage]);
-        if (answer.delayMs !== 0)
-            await (0, promises_1.setTimeout)(Math.min(answer.delayMs ?? Infinity, TIMER_MS_MAX));
+        const delayMs = answer.delayMs ?? Infinity;
+        if (delayMs > 0 && !(await (0, watch_js_1.waitWithCaller)(delayMs, request.socket, reply.raw))) {
+            passage.hold?.abandon();
+            return { answer, headers: {}, refusal: CALLER_HAS_LEFT };
+        }
         const ruling = { answer, headers };
         if (call?.isPreflight) {
             ruling.handleResponse = (status, headers) => this.#preflights.remember(call, status, headers, performance.now());
@@ -160,13 +168,28 @@ class Gate {
             });
             if (!answer.allowed)
                 return { client, checks, answer };
+            const entry = answer.silence && this.#localEntry(request, outcome, checks);
+            const denial = entry && this.#failures.denial(entry, performance.now());
+            if (denial)
+                return { client, checks, answer: (0, client_js_1.withVerdict)(answer, denial, true) };
             const hold = new outcome_js_1.Hold(outcome, held.splice(0), request.socket, reply, this.#report.bind(this));
-            return { client, checks, answer, hold };
+            const failures = this.#failures;
+            if (!entry || passed.get(request)?.some((it) => it.failures === failures))
+                return { client, checks, answer, hold };
+            hold.afterFailure(() => failures.add(entry, performance.now()));
+            return { client, checks, answer, hold, failures };
         }
         finally {
             // One reading may be reserved although another keeps the request from the application.
             void Promise.allSettled(held.map((it) => it.release()));
         }
+    }
+    /** The name under which this process counts the request's failure while no node does, if any. */
+    #localEntry(request, outcome, [check]) {
+        if (!outcome.failures || !this.#client.hasDefaultPolicy)
+            return undefined;
+        const ip = (0, caller_js_1.addressOf)(request);
+        return ip && (0, local_failures_js_1.entryName)((0, caller_js_1.addressKey)(ip), check?.endpoint ?? "");
     }
     async #reword(request, answer, refusal) {
         const { onDenied } = this.#options;
@@ -250,26 +273,12 @@ function isEmpty(key) {
     return key === null || key === undefined || key.length === 0;
 }
 function keyOf(source, request) {
-    if (typeof source === "function")
-        return source(request);
-    const name = source.header.toLowerCase();
-    // The application might serve another key than the one that is counted.
-    if (hasDifferentLines(request, name) && !LIST_HEADERS.includes(name))
-        throw new types_js_1.UnfitRequestError("the key header is repeated; send it once");
-    // Node.js joins repeated headers, so a second one would make a new key.
-    const [first = ""] = String(request.headers[name] ?? "").split(",", 1);
-    // It decodes headers as Latin-1. The original bytes are the key that a gateway would send.
-    return Buffer.from(first, "latin1");
+    return typeof source === "function"
+        ? source(request)
+        : (0, header_key_js_1.headerKey)(request, source.header.toLowerCase());
 }
-function hasDifferentLines(request, name) {
-    const raw = request.rawHeaders ?? request.raw?.rawHeaders ?? [];
-    const lines = raw.filter((_, at) => at % 2 === 1 && raw[at - 1]?.toLowerCase() === name);
-    return lines.some((line) => line !== lines[0]);
-}
-/** Proxies and HTTP/2 spread these lists over several lines, so honest callers repeat them. */
-const LIST_HEADERS = ["cookie", "forwarded", "x-forwarded-for"];
+/** Nobody receives it, but it ends the response for other middleware. The status is nginx's. */
+const CALLER_HAS_LEFT = { status: 499, headers: {} };
 /** How long a request waits for the commit that frees its earlier slots. */
 const HANDOVER_MS_MAX = 1000;
 const WARN_EVERY_MS = 10_000;
-/** A longer timer fires at once. */
-const TIMER_MS_MAX = 2 ** 31 - 1;

@@ -37,6 +37,10 @@ export declare class Hold {
     readonly outcomes: OutcomeOptions[];
     constructor(outcome: OutcomeOptions, reservations: Reservation[], socket: Socket, reply: Reply, warn: (problem: string, detail: string) => void);
     handleException(): void;
+    /** Commits a request that never reaches the application. It has guessed nothing. */
+    abandon(): void;
+    /** Calls `listener` if `failures` selects the response, before the caller can see that. */
+    afterFailure(listener: () => void): void;
     /** Commits, once. It never rejects. */
     end(): Promise<void>;
 }

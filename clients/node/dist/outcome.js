@@ -8,6 +8,7 @@ exports.unitOf = unitOf;
 exports.reservedUnits = reservedUnits;
 const node_util_1 = require("node:util");
 const request_js_1 = require("./request.js");
+const watch_js_1 = require("./watch.js");
 /** Throws if the option is invalid. A mistake in plain JavaScript must not leave a login open. */
 function validateOutcome(outcome) {
     const { failures = [], unit, errorUnit, ttlMs, ...unknown } = outcome;
@@ -53,6 +54,9 @@ class Hold {
     #isClosed = false;
     #hasThrown = false;
     #hasHungUp = false;
+    #isAbandoned = false;
+    /** What a WebSocket library has answered in place of the response. */
+    #handshakeStatus;
     constructor(outcome, reservations, socket, reply, warn) {
         this.unit = unitOf(outcome);
         this.outcomes = [outcome];
@@ -69,6 +73,27 @@ class Hold {
     }
     handleException() {
         this.#hasThrown = true;
+    }
+    /** Commits a request that never reaches the application. It has guessed nothing. */
+    abandon() {
+        this.#isAbandoned = true;
+        void this.end();
+    }
+    /** Calls `listener` if `failures` selects the response, before the caller can see that. */
+    afterFailure(listener) {
+        const response = this.#reply.raw;
+        let isKnown = false;
+        const handleStatus = (status) => {
+            if (isKnown)
+                return;
+            isKnown = true;
+            if (this.#isFailure(status))
+                listener();
+        };
+        // A response whose caller has left ends without a head.
+        for (const method of ["writeHead", "end"])
+            (0, watch_js_1.afterCall)(response, method, () => handleStatus(response.statusCode));
+        (0, watch_js_1.afterHandshake)(response, handleStatus);
     }
     /** Commits, once. It never rejects. */
     async end() {
@@ -96,13 +121,13 @@ class Hold {
         // Other middleware, such as a time-out, may have responded during the reserve.
         if (response.writableEnded)
             return void this.end();
-        afterCall(response, "write", (chunk, encoding) => {
+        (0, watch_js_1.afterCall)(response, "write", (chunk, encoding) => {
             const charset = typeof encoding === "string" ? encoding : undefined;
             if (typeof chunk === "string" || chunk instanceof Uint8Array)
                 this.#bodyBytes += Buffer.byteLength(chunk, charset);
         });
         // After a hang-up, no event tells that the handler is over.
-        afterCall(response, "end", () => {
+        (0, watch_js_1.afterCall)(response, "end", () => {
             this.#isHandlerOver = true;
             if (this.#isClosed)
                 void this.end();
@@ -117,6 +142,13 @@ class Hold {
                 this.#handleClose();
         });
         response.once("close", () => this.#handleClose());
+        (0, watch_js_1.afterHandshake)(response, (status) => {
+            this.#handshakeStatus = status;
+            if (this.#isClosed)
+                void this.end();
+            else
+                this.#socket.once("close", () => this.#handleClose());
+        });
         if (this.#socket.destroyed)
             this.#handleClose();
     }
@@ -124,6 +156,8 @@ class Hold {
         if (this.#isClosed)
             return;
         this.#isClosed = true;
+        if (this.#handshakeStatus !== undefined)
+            return void this.end();
         const { headersSent, statusCode: status, req: request } = this.#reply.raw;
         const needsBody = request.method !== "HEAD" && status !== 204 && Math.floor(status / 100) !== 3;
         const hasBody = this.#bodyBytes >= Number(this.#reply.getHeaders()["content-length"]);
@@ -139,8 +173,10 @@ class Hold {
         return Object.fromEntries(reservedUnits(this.#outcome).map((it) => [it, Number(it === charged)]));
     }
     #chargedUnit() {
+        if (this.#isAbandoned)
+            return undefined;
         const { errorUnit } = this.#outcome;
-        const status = this.#reply.raw.statusCode;
+        const status = this.#handshakeStatus ?? this.#reply.raw.statusCode;
         // An error explains why a caller has left, but it does not excuse a wrong guess.
         if (errorUnit !== undefined && (this.#hasThrown || Math.floor(status / 100) === 5))
             return this.#isFailure(status) ? this.unit : errorUnit;
@@ -184,15 +220,5 @@ class Hold {
     }
 }
 exports.Hold = Hold;
-function afterCall(response, method, listener) {
-    const original = response[method].bind(response);
-    Object.assign(response, {
-        [method]: (...args) => {
-            const result = original(...args);
-            listener(...args);
-            return result;
-        },
-    });
-}
 const DEFAULT_UNIT = "failures";
 const UNSETTLED = "cannot settle a request, so its reservation may expire";

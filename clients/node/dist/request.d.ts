@@ -10,6 +10,8 @@ export interface EncodedCheck {
     op: Operation;
     /** The cost in the unit `requests`. */
     requests: number;
+    /** The attribute `ip`. */
+    ip: Bytes | undefined;
     wantsDetails: boolean;
     /** The space that the answer needs in a reply. */
     answerBytes: number;

@@ -135,6 +135,7 @@ function encodeRecord(operation, check, tail, maxWaitUs) {
         record,
         op,
         requests: costs.find(isRequests)?.[1] ?? 1,
+        ip: check.attributes?.ip,
         wantsDetails: details,
         answerBytes: ANSWER_BYTES + (details ? DETAILS_BYTES : 0) + (headers ? HEADERS_BYTES : 0),
     };

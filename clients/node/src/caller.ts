@@ -1,7 +1,8 @@
 // Finds a caller's address, and the key that stands for it.
 
 import { subscribe } from "node:diagnostics_channel";
-import { isIPv6, type Server, type Socket } from "node:net";
+import type { IncomingHttpHeaders } from "node:http";
+import { isIP, isIPv6, type Server, type Socket } from "node:net";
 
 let isWatching = false;
 
@@ -15,13 +16,32 @@ export function keepAddresses(): void {
   subscribe("http.server.request.start", (it) => (it as { socket: Socket }).socket.remoteAddress);
 }
 
-/** The caller's address. There is none on a unix socket. */
-export function addressOf(request: { ip: string | undefined; socket: Socket }): string | undefined {
-  if (request.ip) return withoutPort(request.ip);
+/** The caller's address. On a unix socket, there is one only if a proxy names it. */
+export function addressOf(request: {
+  ip: string | undefined;
+  headers: IncomingHttpHeaders;
+  socket: Socket;
+}): string | undefined {
+  const { ip } = request;
+  if (ip) return withoutPort(ip);
   const { server } = request.socket as { server?: Server };
   // An HTTP/2 stream that has ended no longer knows its server.
-  const isLost = server ? typeof server.address() === "object" : request.socket.destroyed;
-  return isLost ? LOST_ADDRESS : undefined;
+  if (!server) return request.socket.destroyed ? LOST_ADDRESS : undefined;
+  const own = server.address();
+  // A server that has inherited its unix socket knows no path.
+  const isUnix = typeof own === "string" || (own === null && server.listening);
+  const forwarded = isUnix ? forwardedAddress(request.headers) : undefined;
+  return forwarded ?? (typeof own === "string" ? undefined : LOST_ADDRESS);
+}
+
+/**
+ * The entry that a proxy on this host has added. No node reads the result as an address, so a forged
+ * entry selects a bucket, but never an exemption.
+ */
+function forwardedAddress(headers: IncomingHttpHeaders): string | undefined {
+  const entries = String(headers["x-forwarded-for"] ?? "").split(",");
+  const ip = withoutPort(entries.map((it) => it.trim()).findLast((it) => it !== "") ?? "");
+  return isIP(ip) === 0 ? undefined : `unix:${addressKey(ip)}`;
 }
 
 /** Some proxies forward the caller's port, which differs for each connection. */

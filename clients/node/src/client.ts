@@ -33,6 +33,7 @@ import {
   type ReserveOptions,
   type Settled,
   type Silence,
+  type Verdict,
 } from "./types.js";
 
 /** The settings of a client. The defaults suit a node on the same host. */
@@ -51,7 +52,10 @@ export interface ClientOptions extends Credentials {
    * A call may first wait up to a second for a TCP connection.
    */
   timeoutMs?: number | undefined;
-  /** The policy that answers when no node does. The default is `"allow"`. */
+  /**
+   * The policy that answers when no node does. The default allows, but lets middleware with
+   * `outcome` count failures locally. `"allow"` allows every request.
+   */
   onSilence?: "allow" | "deny" | LocalLimit | undefined;
 }
 
@@ -68,6 +72,13 @@ export class Client {
   readonly #isPadded: boolean;
   readonly #maxWaitUs: number | null;
   readonly #onSilence: "allow" | "deny" | LocalLimit;
+
+  /**
+   * Whether the application has not chosen a policy.
+   *
+   * @internal
+   */
+  readonly hasDefaultPolicy: boolean;
 
   /** @throws {TypeError | RangeError} if an option is invalid, or a file is unusable. */
   constructor(options: ClientOptions = {}) {
@@ -95,6 +106,7 @@ export class Client {
     this.#isPadded = addresses.some((it) => it.kind === "udp" && needsPadding(it));
     this.#maxWaitUs = timeoutMs < 2 * OLD_NODE_WAIT_MS ? halfUs : null;
     this.#onSilence = onSilence;
+    this.hasDefaultPolicy = options.onSilence === undefined;
   }
 
   /** Spends the cost if every limit admits it. Otherwise changes nothing. */
@@ -299,14 +311,23 @@ export class Client {
       headers: null,
     };
     if (typeof policy === "string") return answer;
-    const verdict = policy.decide(check.op, keyOf(check), check.requests, nowMs());
-    return {
-      ...answer,
-      ...verdict,
-      resetAtMs: verdict.resetAfterMs === null ? null : Date.now() + verdict.resetAfterMs,
-      details: check.wantsDetails ? [{ ...verdict, shadow: false }] : [],
-    };
+    const verdict = policy.decide(check.op, keyOf(check), check.requests, nowMs(), check.ip);
+    return withVerdict(answer, verdict, check.wantsDetails);
   }
+}
+
+/**
+ * Puts the verdict of a limit in this process into an answer of the policy.
+ *
+ * @internal
+ */
+export function withVerdict(answer: Answer, verdict: Verdict, wantsDetails: boolean): Answer {
+  return {
+    ...answer,
+    ...verdict,
+    resetAtMs: verdict.resetAfterMs === null ? null : Date.now() + verdict.resetAfterMs,
+    details: wantsDetails ? [{ ...verdict, shadow: false }] : [],
+  };
 }
 
 /** The record of a frame with one request. Throws the {@link CheckError} of a refused one. */

@@ -1,9 +1,12 @@
 // The entry point `rlnode/express`, for express 4 and 5.
 
+import { type IncomingMessage, type RequestListener, ServerResponse } from "node:http";
+import type { Duplex } from "node:stream";
 import type { Request, RequestHandler } from "express";
 import { Client } from "./client.js";
 import { Gate, type LimitOptions } from "./middleware.js";
 import type { Answer } from "./types.js";
+import { isFromExpressWs } from "./watch.js";
 
 export { credentialErrors, fallbacks } from "./middleware.js";
 export type { OutcomeOptions } from "./outcome.js";
@@ -33,8 +36,10 @@ export function rateLimit(options: RateLimitOptions = {}): RequestHandler {
   return (request, response, next) => {
     // Unlike `originalUrl`, this is what the router matches, after its parsing and any rewrite.
     const target = (request.baseUrl + request.path).toLowerCase();
+    // express-ws appends a segment to the path that the caller has sent.
+    const others = isFromExpressWs(request) ? [target.replace(/\.websocket$/, "")] : [];
     gate
-      .rule(request, { raw: response, getHeaders: () => response.getHeaders() }, target)
+      .rule(request, { raw: response, getHeaders: () => response.getHeaders() }, target, ...others)
       .then(({ answer, headers, refusal, handleResponse }) => {
         request.rlnode = answer;
         // Other middleware, such as a time-out, may have responded during the wait.
@@ -46,5 +51,33 @@ export function rateLimit(options: RateLimitOptions = {}): RequestHandler {
         else next();
       })
       .catch(next);
+  };
+}
+
+/**
+ * Returns a listener for a server's event `upgrade`, which passes each WebSocket handshake through
+ * the middleware and routes of `app`. A route recognises it by `request.upgrade`, and accepts it on
+ * `request.socket`. Any response closes the connection.
+ */
+export function routeUpgrades(
+  app: RequestListener,
+): (request: IncomingMessage, socket: Duplex, head: Buffer) => void {
+  return (request, _socket, head) => {
+    const { socket } = request;
+    // Node.js has removed its own listener, so a reset would end the process.
+    socket.on("error", () => socket.destroy());
+    if (head.length > 0) socket.unshift(head);
+    const response = new ServerResponse(request);
+    response.shouldKeepAlive = false;
+    try {
+      response.assignSocket(socket);
+    } catch {
+      // The caller has pipelined the handshake behind a request whose response has the socket.
+      socket.destroy();
+      return;
+    }
+    socket.on("drain", () => response.emit("drain"));
+    response.once("finish", () => socket.destroySoon());
+    app(request, response);
   };
 }

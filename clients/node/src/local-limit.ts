@@ -1,11 +1,13 @@
 // The token bucket that decides while no node answers. This module reads no clock.
 
 import { createHash } from "node:crypto";
-import type { Operation, Verdict } from "./types.js";
+import { addressKey } from "./caller.js";
+import type { Bytes, Operation, Verdict } from "./types.js";
 
 /**
  * A limit named `local` that counts the unit `requests` for each key, in this process only. It
- * admits `count` at once, and `count` more in every `periodMs`.
+ * admits `count` at once, and `count` more in every `periodMs`. The key `-` has a bucket for each
+ * address in the attribute `ip`.
  *
  * It tracks up to 100,000 keys whose buckets are not full. Further keys share one bucket.
  */
@@ -28,11 +30,15 @@ export class LocalLimit {
     this.#ticksPerMs = BigInt(count);
   }
 
-  /** @internal */
-  decide(op: Operation, key: Buffer, requests: number, nowMs: number): Verdict {
+  /**
+   * `ip` is the attribute of that name. It selects the bucket of a caller without a key.
+   *
+   * @internal
+   */
+  decide(op: Operation, key: Buffer, requests: number, nowMs: number, ip?: Bytes): Verdict {
     const now = BigInt(Math.floor(nowMs)) * this.#ticksPerMs;
     this.#dropFullBuckets(now);
-    const bucket = this.#bucketOf(key);
+    const bucket = this.#bucketOf(key, ip);
     const capacity = this.#ticksPerMs * this.#ticksPerUnit;
     const cost = BigInt(requests) * this.#ticksPerUnit;
     const before = clamp((this.#fullAt.get(bucket) ?? now) - now, 2n * capacity);
@@ -65,16 +71,22 @@ export class LocalLimit {
     }
   }
 
-  #bucketOf(key: Buffer): string {
-    // A digest bounds the memory of a long key. Its 64 digits are longer than any plain name.
+  #bucketOf(key: Buffer, ip: Bytes | undefined): string {
     const name =
-      key.length < 64 ? key.toString("latin1") : createHash("sha256").update(key).digest("hex");
+      ip !== undefined && key.equals(NO_KEY)
+        ? ADDRESS_MARK + nameOf(Buffer.from(addressKey(Buffer.from(ip).toString())))
+        : nameOf(key);
     return this.#fullAt.size < KEYS_MAX || this.#fullAt.has(name) ? name : SHARED_BUCKET;
   }
 
   #toMs(ticks: bigint): number {
     return Number((ticks + this.#ticksPerMs - 1n) / this.#ticksPerMs);
   }
+}
+
+/** A digest bounds the memory of a long key. Its 64 digits are longer than any plain name. */
+function nameOf(key: Buffer): string {
+  return key.length < 64 ? key.toString("latin1") : createHash("sha256").update(key).digest("hex");
 }
 
 function clamp(value: bigint, max: bigint): bigint {
@@ -85,3 +97,6 @@ const KEYS_MAX = 100_000;
 const SWEEP_VISITS = 4;
 /** No key is empty. */
 const SHARED_BUCKET = "";
+const NO_KEY = Buffer.from("-");
+/** No byte of a key decodes to it. */
+const ADDRESS_MARK = "\u0100";

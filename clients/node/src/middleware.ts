@@ -2,13 +2,14 @@
 // docs/connect/middleware.md.
 
 import assert from "node:assert";
-import type { IncomingHttpHeaders } from "node:http";
 import type { Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { addressKey, addressOf, keepAddresses } from "./caller.js";
-import type { Client } from "./client.js";
+import { type Client, withVerdict } from "./client.js";
 import { crossOriginCall, type OwnHeaders, PreflightMemory } from "./cors.js";
+import { headerKey, type HeaderLines } from "./header-key.js";
+import { entryName, LocalFailures } from "./local-failures.js";
 import {
   Hold,
   type OutcomeOptions,
@@ -37,6 +38,7 @@ import {
   type CheckOptions,
   UnfitRequestError,
 } from "./types.js";
+import { waitWithCaller } from "./watch.js";
 
 type From<Request, Value> = (request: Request) => Value | Promise<Value>;
 type Spend = (check: Check) => Promise<Answer>;
@@ -47,7 +49,8 @@ export interface LimitOptions<Request> {
   client?: Client | undefined;
   /**
    * The header that has the key, or a function. The default is the caller's address, with IPv6 cut
-   * to its /64 network. Requests with a missing or empty key share the key `-`.
+   * to its /64 network. A request with a missing or empty key has the key `-`, which counts under
+   * its address.
    */
   key?: { header: string } | From<Request, Bytes | null | undefined> | undefined;
   /** Replaces the default: the method and the normalised path, as in `GET /users/7`. */
@@ -79,12 +82,8 @@ export interface Ruling {
   handleResponse?: (status: number, headers: OwnHeaders) => void;
 }
 
-interface HttpRequest {
+interface HttpRequest extends HeaderLines {
   method: string;
-  headers: IncomingHttpHeaders;
-  /** Names and values in turn. fastify has them in `raw`. */
-  rawHeaders?: string[];
-  raw?: { rawHeaders?: string[] };
   ip: string | undefined;
   socket: Socket;
 }
@@ -96,6 +95,8 @@ interface Passage {
   checks: Check[];
   answer: Answer;
   hold?: Hold;
+  /** The table that counts a failure of the request, because no node does. */
+  failures?: LocalFailures;
 }
 
 /** What has admitted each request. */
@@ -134,6 +135,7 @@ export class Gate<Request extends HttpRequest> {
   readonly #options: LimitOptions<Request>;
   readonly #pathIgnores: string;
   readonly #preflights = new PreflightMemory();
+  readonly #failures = new LocalFailures();
   readonly #silences: Tally = { requests: 0, warnAtMs: -Infinity };
   readonly #refusals: Tally = { requests: 0, warnAtMs: -Infinity };
   readonly #repeatAtMs = new Map<string, number>();
@@ -179,7 +181,11 @@ export class Gate<Request extends HttpRequest> {
       return { answer, headers: refusal.headers, refusal };
     }
     passed.set(request, [...earlier, passage]);
-    if (answer.delayMs !== 0) await sleep(Math.min(answer.delayMs ?? Infinity, TIMER_MS_MAX));
+    const delayMs = answer.delayMs ?? Infinity;
+    if (delayMs > 0 && !(await waitWithCaller(delayMs, request.socket, reply.raw))) {
+      passage.hold?.abandon();
+      return { answer, headers: {}, refusal: CALLER_HAS_LEFT };
+    }
     const ruling: Ruling = { answer, headers };
     if (call?.isPreflight) {
       ruling.handleResponse = (status, headers) =>
@@ -251,6 +257,9 @@ export class Gate<Request extends HttpRequest> {
         return reserved.answer;
       });
       if (!answer.allowed) return { client, checks, answer };
+      const entry = answer.silence && this.#localEntry(request, outcome, checks);
+      const denial = entry && this.#failures.denial(entry, performance.now());
+      if (denial) return { client, checks, answer: withVerdict(answer, denial, true) };
       const hold = new Hold(
         outcome,
         held.splice(0),
@@ -258,11 +267,22 @@ export class Gate<Request extends HttpRequest> {
         reply,
         this.#report.bind(this),
       );
-      return { client, checks, answer, hold };
+      const failures = this.#failures;
+      if (!entry || passed.get(request)?.some((it) => it.failures === failures))
+        return { client, checks, answer, hold };
+      hold.afterFailure(() => failures.add(entry, performance.now()));
+      return { client, checks, answer, hold, failures };
     } finally {
       // One reading may be reserved although another keeps the request from the application.
       void Promise.allSettled(held.map((it) => it.release()));
     }
+  }
+
+  /** The name under which this process counts the request's failure while no node does, if any. */
+  #localEntry(request: Request, outcome: OutcomeOptions, [check]: Check[]): string | undefined {
+    if (!outcome.failures || !this.#client.hasDefaultPolicy) return undefined;
+    const ip = addressOf(request);
+    return ip && entryName(addressKey(ip), check?.endpoint ?? "");
   }
 
   async #reword(request: Request, answer: Answer, refusal: Refusal): Promise<Refusal> {
@@ -345,27 +365,13 @@ function keyOf<Request extends HttpRequest>(
   source: NonNullable<LimitOptions<Request>["key"]>,
   request: Request,
 ) {
-  if (typeof source === "function") return source(request);
-  const name = source.header.toLowerCase();
-  // The application might serve another key than the one that is counted.
-  if (hasDifferentLines(request, name) && !LIST_HEADERS.includes(name))
-    throw new UnfitRequestError("the key header is repeated; send it once");
-  // Node.js joins repeated headers, so a second one would make a new key.
-  const [first = ""] = String(request.headers[name] ?? "").split(",", 1);
-  // It decodes headers as Latin-1. The original bytes are the key that a gateway would send.
-  return Buffer.from(first, "latin1");
+  return typeof source === "function"
+    ? source(request)
+    : headerKey(request, source.header.toLowerCase());
 }
 
-function hasDifferentLines(request: HttpRequest, name: string): boolean {
-  const raw = request.rawHeaders ?? request.raw?.rawHeaders ?? [];
-  const lines = raw.filter((_, at) => at % 2 === 1 && raw[at - 1]?.toLowerCase() === name);
-  return lines.some((line) => line !== lines[0]);
-}
-
-/** Proxies and HTTP/2 spread these lists over several lines, so honest callers repeat them. */
-const LIST_HEADERS = ["cookie", "forwarded", "x-forwarded-for"];
+/** Nobody receives it, but it ends the response for other middleware. The status is nginx's. */
+const CALLER_HAS_LEFT: Refusal = { status: 499, headers: {} };
 /** How long a request waits for the commit that frees its earlier slots. */
 const HANDOVER_MS_MAX = 1000;
 const WARN_EVERY_MS = 10_000;
-/** A longer timer fires at once. */
-const TIMER_MS_MAX = 2 ** 31 - 1;

@@ -6,6 +6,7 @@ import type { Socket } from "node:net";
 import { inspect } from "node:util";
 import { encodeReserve } from "./request.js";
 import type { Reservation } from "./reservation.js";
+import { afterCall, afterHandshake } from "./watch.js";
 
 /** Makes middleware reserve each request, and hold its slots until the response ends. */
 export interface OutcomeOptions {
@@ -82,6 +83,9 @@ export class Hold {
   #isClosed = false;
   #hasThrown = false;
   #hasHungUp = false;
+  #isAbandoned = false;
+  /** What a WebSocket library has answered in place of the response. */
+  #handshakeStatus: number | undefined;
 
   constructor(
     outcome: OutcomeOptions,
@@ -105,6 +109,27 @@ export class Hold {
 
   handleException(): void {
     this.#hasThrown = true;
+  }
+
+  /** Commits a request that never reaches the application. It has guessed nothing. */
+  abandon(): void {
+    this.#isAbandoned = true;
+    void this.end();
+  }
+
+  /** Calls `listener` if `failures` selects the response, before the caller can see that. */
+  afterFailure(listener: () => void): void {
+    const response = this.#reply.raw;
+    let isKnown = false;
+    const handleStatus = (status: number) => {
+      if (isKnown) return;
+      isKnown = true;
+      if (this.#isFailure(status)) listener();
+    };
+    // A response whose caller has left ends without a head.
+    for (const method of ["writeHead", "end"] as const)
+      afterCall(response, method, () => handleStatus(response.statusCode));
+    afterHandshake(response, handleStatus);
   }
 
   /** Commits, once. It never rejects. */
@@ -148,12 +173,18 @@ export class Hold {
       else this.#handleClose();
     });
     response.once("close", () => this.#handleClose());
+    afterHandshake(response, (status) => {
+      this.#handshakeStatus = status;
+      if (this.#isClosed) void this.end();
+      else this.#socket.once("close", () => this.#handleClose());
+    });
     if (this.#socket.destroyed) this.#handleClose();
   }
 
   #handleClose(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
+    if (this.#handshakeStatus !== undefined) return void this.end();
     const { headersSent, statusCode: status, req: request } = this.#reply.raw;
     const needsBody = request.method !== "HEAD" && status !== 204 && Math.floor(status / 100) !== 3;
     const hasBody = this.#bodyBytes >= Number(this.#reply.getHeaders()["content-length"]);
@@ -171,8 +202,9 @@ export class Hold {
   }
 
   #chargedUnit(): string | undefined {
+    if (this.#isAbandoned) return undefined;
     const { errorUnit } = this.#outcome;
-    const status = this.#reply.raw.statusCode;
+    const status = this.#handshakeStatus ?? this.#reply.raw.statusCode;
     // An error explains why a caller has left, but it does not excuse a wrong guess.
     if (errorUnit !== undefined && (this.#hasThrown || Math.floor(status / 100) === 5))
       return this.#isFailure(status) ? this.unit : errorUnit;
@@ -213,21 +245,6 @@ export class Hold {
     }
     if (this.#reservations.length > 0) this.#scheduleRenewal();
   }
-}
-
-function afterCall(
-  response: ServerResponse,
-  method: "write" | "end",
-  listener: (...args: unknown[]) => void,
-): void {
-  const original = response[method].bind(response) as (...args: unknown[]) => unknown;
-  Object.assign(response, {
-    [method]: (...args: unknown[]) => {
-      const result = original(...args);
-      listener(...args);
-      return result;
-    },
-  });
 }
 
 const DEFAULT_UNIT = "failures";

@@ -23,6 +23,8 @@ export interface EncodedCheck {
   op: Operation;
   /** The cost in the unit `requests`. */
   requests: number;
+  /** The attribute `ip`. */
+  ip: Bytes | undefined;
   wantsDetails: boolean;
   /** The space that the answer needs in a reply. */
   answerBytes: number;
@@ -172,6 +174,7 @@ function encodeRecord(
     record,
     op,
     requests: costs.find(isRequests)?.[1] ?? 1,
+    ip: check.attributes?.ip,
     wantsDetails: details,
     answerBytes: ANSWER_BYTES + (details ? DETAILS_BYTES : 0) + (headers ? HEADERS_BYTES : 0),
   };

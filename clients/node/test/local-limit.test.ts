@@ -72,3 +72,11 @@ test("refuses parameters that are not whole and positive", () => {
   assert.throws(() => new LocalLimit({ count: 0, periodMs: 1 }), /count `0`/);
   assert.throws(() => new LocalLimit({ count: 1, periodMs: 0.5 }), /periodMs `0.5`/);
 });
+
+test("the key `-` has a bucket for each IPv6 network", () => {
+  const limit = new LocalLimit({ count: 1, periodMs: 1000 });
+  const allowed = ["2001:db8::1", "2001:db8::2", "2001:db8:1::1", undefined].map(
+    (ip) => limit.decide("check", Buffer.from("-"), 1, 0, ip).allowed,
+  );
+  assert.deepEqual(allowed, [true, false, true, true]);
+});

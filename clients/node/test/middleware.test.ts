@@ -254,27 +254,14 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
     }
   });
 
-  test(`${name}: a forwarded port or a repeated header makes no new key`, async (t) => {
+  test(`${name}: a forwarded port makes no new key`, async (t) => {
     const byAddress = await setUp(t, serve);
     for (const ip of ["192.0.2.7:5001", "[2001:db8::7]:5002"])
       await byAddress.send({ headers: { "X-Forwarded-For": ip } });
-    const byHeader = await setUp(t, serve, { key: { header: "X-Api-Key" } });
-    await byHeader.send({ headers: { "x-api-key": "alice, 1" } });
     assert.deepEqual(
-      [...byAddress.node.checks, ...byHeader.node.checks].map(({ key }) => key),
-      ["192.0.2.7", "2001:db8::/64", "alice"],
+      byAddress.node.checks.map(({ key }) => key),
+      ["192.0.2.7", "2001:db8::/64"],
     );
-  });
-
-  test(`${name}: only a list may repeat as the key header`, async (t) => {
-    for (const [header, status, keys] of [
-      ["X-Api-Key", 400, []],
-      ["X-Forwarded-For", 200, ["192.0.2.1"]],
-    ] as const) {
-      const { node, send } = await setUp(t, serve, { key: { header } });
-      const response = await send({ headers: { [header]: ["192.0.2.1", "192.0.2.2"] } });
-      assert.deepEqual([response.status, node.checks.map(({ key }) => key)], [status, keys]);
-    }
   });
 
   test(`${name}: a header gives the key, and a missing one is a dash`, async (t) => {

@@ -2,42 +2,19 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { get, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import { get, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
-import express from "express";
-import Fastify from "fastify";
-import * as forExpress from "../src/express.js";
-import * as forFastify from "../src/fastify.js";
 import { Client } from "../src/index.js";
-import type { LimitOptions } from "../src/middleware.js";
 import { allow, deny, ScriptedNode } from "./scripted-node.js";
+import { type Handler, type Options, SERVERS } from "./servers.js";
 import { PATIENT_MS, until } from "./waiting.js";
-
-type Options = LimitOptions<unknown>;
-type Handler = (response: ServerResponse) => unknown;
 
 const LOGIN = { outcome: { failures: [401, 403] } };
 const answering = (status: number) => (it: ServerResponse) => it.writeHead(status).end();
 const crash = () => assert.fail("a crash");
 
-async function onExpress(layers: Options[], handler: Handler): Promise<Server> {
-  const app = express().set("env", "test");
-  for (const options of layers) app.use(forExpress.rateLimit(options));
-  const server = app.use((_, response) => handler(response)).listen(0, "127.0.0.1");
-  await once(server, "listening");
-  return server;
-}
-
-async function onFastify(layers: Options[], handler: Handler): Promise<Server> {
-  const app = Fastify();
-  for (const options of layers) await app.register(forFastify.rateLimit, options);
-  app.get("/*", (_, reply) => void handler(reply.raw));
-  await app.listen({ host: "127.0.0.1", port: 0 });
-  return app.server;
-}
-
-for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFastify })) {
+for (const [name, serve] of SERVERS) {
   const setUp = async (t: TestContext, handler: Handler, ...layers: Options[]) => {
     const node = await ScriptedNode.start(t, "unix");
     const client = new Client({ address: node.address, timeoutMs: PATIENT_MS, onSilence: "deny" });
@@ -128,6 +105,26 @@ for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFast
     assert(!ops().includes("commit"));
     running[0]?.end();
     assert.deepEqual(await committed(), { failures: 1 });
+  });
+
+  // The queue of a leaky bucket ran the handlers of callers that had given up.
+  test(`${name}: a queued request whose caller has left does not run`, async (t) => {
+    for (const options of [{}, LOGIN]) {
+      let runs = 0;
+      const handler: Handler = (it) => it.end(String(++runs));
+      const { node, client, url, committed } = await setUp(t, handler, options);
+      const delayNs = options === LOGIN ? 3600e9 : 300e6;
+      node.answerWith((it) =>
+        it.op === "commit" ? allow(it) : { ...allow(it), delay_ns: delayNs },
+      );
+      const sent = get(url).on("error", () => undefined);
+      await until(() => node.checks.length > 0);
+      // The answer to this call comes after that of the request.
+      await client.peek("-");
+      sent.destroy();
+      if (options === LOGIN) assert.deepEqual([await committed(), runs], [{ failures: 0 }, 0]);
+      else assert.equal(await (await fetch(url)).text(), "1");
+    }
   });
 
   test(`${name}: nested middleware counts each unit once`, async (t) => {
