@@ -11,7 +11,7 @@ from ._asyncio import AsyncioDriver
 from ._codec import encode_settlement
 from ._core import Core
 from ._credentials import Credentials, File
-from ._local import OnSilence
+from ._local import DEFAULT_POLICY, OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._reservation import AsyncReservation
 from ._round import Dialer
@@ -39,7 +39,7 @@ class AsyncClient:
         addresses: str | Sequence[str] | None = None,
         *,
         timeout_s: float | None = None,
-        on_silence: OnSilence = "allow",
+        on_silence: OnSilence = DEFAULT_POLICY,
         token: str | None = None,
         token_file: File | None = None,
         ca_file: File | None = None,
@@ -57,6 +57,7 @@ class AsyncClient:
             key_file=key_file,
             server_name=server_name,
         )
+        self._has_default_policy = on_silence is DEFAULT_POLICY
         self._core = Core(parsed, timeout_s, on_silence)
         self._dialers = {it: Dialer(it.address, credentials) for it in self._core.routes}
         self._drivers: dict[asyncio.AbstractEventLoop, AsyncioDriver] = {}

@@ -11,7 +11,7 @@ from ._address import parse_addresses
 from ._codec import encode_settlement
 from ._core import Core
 from ._credentials import Credentials, File
-from ._local import OnSilence
+from ._local import DEFAULT_POLICY, OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._pool import Pool
 from ._reservation import Reservation
@@ -37,7 +37,8 @@ class Client:
         timeout_s: The wait for each frame: above 0 and at most 60 seconds. The default is 20 ms,
             which grows while a node is alive or waits for its peers. A given time-out is fixed,
             so a flood that delays this process can reach the policy.
-        on_silence: The answer if no node gives one: "allow", "deny" or a `LocalLimit`.
+        on_silence: The answer if no node gives one: "allow", "deny" or a `LocalLimit`. If it is
+            not given, middleware with an `Outcome` still counts failures locally.
         token: The caller's token.
         token_file: A file whose first line, after any `#` comments, is the token.
         ca_file: The authorities of the node's certificate, as PEM. The default is the system's.
@@ -54,7 +55,7 @@ class Client:
         addresses: str | Sequence[str] | None = None,
         *,
         timeout_s: float | None = None,
-        on_silence: OnSilence = "allow",
+        on_silence: OnSilence = DEFAULT_POLICY,
         token: str | None = None,
         token_file: File | None = None,
         ca_file: File | None = None,
@@ -72,6 +73,7 @@ class Client:
             key_file=key_file,
             server_name=server_name,
         )
+        self._has_default_policy = on_silence is DEFAULT_POLICY
         self._new_core = partial(Core, parsed, timeout_s, on_silence)
         self._pool = self._new_pool()
 

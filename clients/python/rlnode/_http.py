@@ -1,30 +1,25 @@
 """The rules of docs/connect/middleware.md, which ASGI and WSGI share. It does no I/O."""
 
-import ipaddress
-import re
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ._address import parse_ip
 from ._codec import ATTRIBUTES_MAX
 from ._cors import CrossOriginCall, PreflightMemory
+from ._keys import ANONYMOUS, address_key, without_port
 from ._model import Answer, Check, CredentialError, Error, UnfitRequestError
-from ._paths import routed_endpoint
-from ._responses import Headers, Refusal, added_headers, refuse_answer, refuse_error
+from ._paths import routed_endpoints
+from ._responses import Headers, Refusal, limit_headers, refuse_answer, refuse_error
 from ._routing import log
 
 WARN_EVERY_S = 10
 
-_ANONYMOUS = "-"
-_WITH_PORT = re.compile(r"\[(.+)\](?::\d+)?|([\d.]+):\d+")
-_NAT64 = ipaddress.IPv6Network("64:ff9b::/96")
-# Each network chooses where these addresses have the IPv4 address (RFC 8215).
-_LOCAL_NAT64 = ipaddress.IPv6Network("64:ff9b:1::/48")
+Lines = Callable[[Any, bytes], list[bytes]]
+"""Returns the lines of a header in a scope or an environ. The name is in lower case."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class HttpRequest:
     """What the middleware reads from a scope or an environ."""
 
@@ -37,52 +32,43 @@ class HttpRequest:
 
     @classmethod
     def read(
-        cls, method: str, paths: list[bytes], ip: str | None, header: Callable[[str], str]
+        cls, method: str, paths: list[bytes], ip: str | None, source: object, lines: Lines
     ) -> "HttpRequest":
-        """`header` returns the value of a header, or the empty text."""
-        # Some proxies forward the caller's port, which differs for each connection.
-        if ip and (match := _WITH_PORT.fullmatch(ip)):
-            ip = match[1] or match[2]
-        if not (origin := header("origin")):
+        """`source` is the scope or the environ."""
+        ip = ip and without_port(ip)
+        if not ((origins := lines(source, b"origin")) and origins[0]):
             return cls(method, paths, ip, None, False)
-        asked = header("access-control-request-method") if method == "OPTIONS" else ""
-        headers = header("access-control-request-headers") if asked else ""
-        path = paths[-1].decode("latin-1")
-        call = CrossOriginCall(origin, header("host"), path, asked or method, headers)
+        is_options = method == "OPTIONS"
+        asked = _first(lines(source, b"access-control-request-method")) if is_options else ""
+        headers = _first(lines(source, b"access-control-request-headers")) if asked else ""
+        host, path = _first(lines(source, b"host")), paths[-1].decode("latin-1")
+        call = CrossOriginCall(_first(origins), host, path, asked or method, headers)
         return cls(method, paths, ip, call, bool(asked))
 
     def to_checks(self, given: dict[str, Any], *, ignores_slash: bool = False) -> list[Check]:
         """Returns a check for each reading. `given` has the results of the user's functions."""
         key = given.get("key")
-        if not key and self.ip and ("key" not in given or self.is_preflight):
-            key = _network(self.ip)
-        attributes = {**({"ip": self.ip} if self.ip else {}), **dict(given.get("attributes", {}))}
+        if not key:
+            is_by_address = "key" not in given or self.is_preflight
+            key = address_key(self.ip) if self.ip and is_by_address else ANONYMOUS
+        attributes: dict[str, str | bytes] = {"ip": self.ip} if self.ip else {}
+        if "attributes" in given:
+            attributes.update(given["attributes"])
         if "endpoint" in given:
             endpoints = [given["endpoint"]]
         else:
-            endpoints = [routed_endpoint(self.method, path) for path in self.paths]
-            # A line break alone can also be the value of a parameter.
-            lone = [it for it in self.paths if it.endswith(b"/\n")]
-            endpoints += [routed_endpoint(self.method, path) + "%0A" for path in lone]
+            endpoints = routed_endpoints(self.method, self.paths)
             if ignores_slash and len(attributes) < ATTRIBUTES_MAX:
                 attributes.setdefault("path-ignores", "slash")
         cost = given.get("cost", 1)
         return [
-            Check(
-                key or _ANONYMOUS, it, cost=cost, attributes=attributes, details=True, headers=True
-            )
+            Check(key, it, cost=cost, attributes=attributes, details=True, headers=True)
             for it in endpoints
         ]
 
 
-def _network(address: str) -> str:
-    """The key of a client address. An IPv6 caller usually controls a whole /64."""
-    ip = parse_ip(address) if ":" in address else None
-    if not isinstance(ip, ipaddress.IPv6Address):
-        return address if ip is None else str(ip)
-    if ip in _NAT64:
-        return str(ipaddress.IPv4Address(ip.packed[-4:]))
-    return str(ip if ip in _LOCAL_NAT64 else ipaddress.IPv6Network((int(ip), 64), strict=False))
+def _first(lines: list[bytes]) -> str:
+    return lines[0].decode("latin-1") if lines else ""
 
 
 def to_peeks(readings: Sequence[Check]) -> list[Check]:
@@ -130,10 +116,6 @@ class Responder:
         """Reports why the caller gets the standard refusal."""
         self.warn("`on_denied` failed with %r, so the standard refusal is sent", error)
 
-    def added_headers(self, answer: Answer, own: Headers) -> Headers:
-        """What to add to the application's `own` headers."""
-        return added_headers(answer, own) if self._has_headers else []
-
     def refuse_error(self, request: HttpRequest, error: Error) -> Refusal:
         """Returns the response to a request whose check has no answer."""
         return self._for_browser(request, refuse_error(error))
@@ -152,10 +134,13 @@ class Responder:
             return None
         return self._for_browser(request, refuse_answer(answer, has_headers=self._has_headers))
 
-    def handle_response(self, request: HttpRequest, status: int, headers: Headers) -> None:
-        """Takes note of the application's response."""
-        if request.call and request.is_preflight:
+    def handle_response(
+        self, request: HttpRequest, answer: Answer, status: int, headers: Headers
+    ) -> Headers:
+        """Takes note of the application's response, and returns the headers to add to it."""
+        if request.is_preflight and request.call:
             self._preflights.remember(request.call, status, headers, self._clock_s())
+        return limit_headers(answer, headers) if self._has_headers else []
 
     def _for_browser(self, request: HttpRequest, refusal: Refusal) -> Refusal:
         if request.call is None:

@@ -5,9 +5,10 @@ import math
 import threading
 from collections import OrderedDict
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, cast
 
 from ._codec import to_bytes
+from ._keys import ANONYMOUS, address_key
 from ._model import NS_PER_S, Answer, Check, Detail, Reason, Silence, divide_up
 
 LOCAL_NAME = "local"
@@ -36,6 +37,14 @@ class LocalLimit:
 
 
 OnSilence = Literal["allow", "deny"] | LocalLimit
+
+
+class _Unwritten(str):
+    """Tells the default from the same text in a program."""
+
+
+DEFAULT_POLICY = cast(OnSilence, _Unwritten("allow"))
+"""It allows, but lets middleware count failures locally."""
 
 
 class Fallback:
@@ -78,8 +87,7 @@ class Buckets:
     def decide(self, check: Check, now_ns: int) -> Answer:
         """Applies the operation of a valid check to its cost in `requests`."""
         cost = _requests(check) * self._unit
-        # The hash bounds the memory of long keys.
-        key = hashlib.blake2b(to_bytes(check.key), digest_size=16).digest()
+        key = _bucket_of(check)
         now = now_ns * self._count
         with self._lock:
             self._sweep(now)
@@ -111,6 +119,15 @@ class Buckets:
             key, idle_at = self._idle_at.popitem(last=False)
             if idle_at > now:
                 self._idle_at[key] = idle_at
+
+
+def _bucket_of(check: Check) -> bytes:
+    """As on a node, a caller without a key counts under its address, which no key can name."""
+    kind, name = b"k", to_bytes(check.key)
+    if name == ANONYMOUS.encode() and (ip := (check.attributes or {}).get("ip")):
+        kind, name = b"a", address_key(to_bytes(ip).decode("latin-1")).encode()
+    # The hash bounds the memory of long keys.
+    return hashlib.blake2b(kind + name, digest_size=16).digest()
 
 
 def _requests(check: Check) -> int:

@@ -79,6 +79,8 @@ class Hold:
         # Inner middleware with the same unit adds its own.
         self.outcomes = [outcome]
         self.is_complete = False
+        # It counts a response that `failures` selects, if no node does.
+        self.count_locally: Callable[[], None] | None = None
         self._error_unit = outcome.error_unit
         self._method = method
         self._warn = warn
@@ -86,6 +88,7 @@ class Hold:
         self._expires_at_s = time.monotonic() + self._ttl_s
         self._bytes_left: int | None = None
         self._needs_body = True
+        self._is_upgraded = False
         self._has_failed = False
         self._has_error = False
         self._has_hung_up = False
@@ -104,6 +107,8 @@ class Hold:
         self._bytes_left = int(length) if length.isdecimal() else None
         self.is_complete = self._bytes_left == 0
         self._needs_body = self._method != "HEAD" and status // 100 not in (1, 3)
+        self._is_upgraded = status == HTTPStatus.SWITCHING_PROTOCOLS
+        self._has_hung_up &= not self._is_upgraded
         # Django and Flask turn an exception into this status before any middleware can see it.
         self._has_error |= status == HTTPStatus.INTERNAL_SERVER_ERROR
         self._has_error |= bool(self._error_unit) and status in range(500, 600)
@@ -113,6 +118,9 @@ class Hold:
             except Exception as error:
                 self._has_failed = True
                 self._warn("`failures` raised %r, so the request counts as a failure", error)
+        if self._has_failed and self.count_locally:
+            self.count_locally()
+            self.count_locally = None
 
     def handle_body(self, size: int, *, is_last: bool = False) -> None:
         """A caller has the whole response at its stated length, even if empty chunks follow."""
@@ -126,7 +134,14 @@ class Hold:
         self._has_hung_up |= self._needs_body
 
     def handle_exception(self) -> None:
-        self._has_error = True
+        """Frameworks raise one when a WebSocket closes in good order, so that is no error."""
+        self._has_error |= not self._is_upgraded
+
+    def handle_abandoned(self) -> None:
+        """A request that has never reached the application has guessed nothing."""
+        self.count_locally = None
+        if self.unit:
+            self._cost = dict.fromkeys(estimate_of(self.outcomes[0]), 0)
 
     def _handle_end(self) -> None:
         """Fixes the cost. Later events change nothing."""

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, MutableMapping, Sequence
-from contextlib import contextmanager
+from collections.abc import MutableMapping, Sequence
 from dataclasses import replace
 from typing import Any, Generic, TypeVar
 
@@ -38,9 +37,11 @@ class Passage(Generic[_H]):
         self._client = client
         self._is_routed = is_routed
         self._is_paid = False
-        self._outer: list[Passage[_H]] = [
-            it for it in state.get(_PASSED, ()) if it._client is client
-        ]
+        self._passed: tuple[Passage[_H], ...] = state.get(_PASSED, ())
+        self._outer: list[Passage[_H]] = (
+            [it for it in self._passed if it._client is client] if self._passed else []
+        )
+        self.is_nested = bool(self._outer)
 
     def mount_peeks(self) -> list[Check]:
         """The peeks that compare this path with the one that outer middleware has counted."""
@@ -98,15 +99,18 @@ class Passage(Generic[_H]):
             readings += [replace(it, cost=by_unit(0) | estimate) for it in above]
         return readings
 
-    @contextmanager
-    def admitted(self) -> Iterator[None]:
+    def handle_abandoned(self) -> None:
+        """The caller has left a queue, so no middleware has let the application run."""
+        for passage in (*self._passed, self):
+            if passage.hold:
+                passage.hold.handle_abandoned()
+
+    def __enter__(self) -> None:
         """Shows this passage to inner middleware."""
-        outer = self._state.get(_PASSED, ())
-        self._state[_PASSED] = (*outer, self)
-        try:
-            yield
-        finally:
-            self._state[_PASSED] = outer
+        self._state[_PASSED] = (*self._passed, self)
+
+    def __exit__(self, *_: object) -> None:
+        self._state[_PASSED] = self._passed
 
     def _equals(self) -> list[Passage[_H]]:
         return [it for it in self._outer if it.checks == self.checks]

@@ -14,6 +14,8 @@ _ESCAPE_OR_UNSAFE = re.compile(
 )
 _ENDPOINT = re.compile(rb"(?P<word>[^ /]+ )?(?:(?i:https?)://[^/?#]*|(?=/))(?P<path>[^?#]*)")
 _SLASHES = re.compile("//+")
+# A path in normal form with nothing to escape, as most are. No segment begins with a dot.
+_IS_PLAIN = re.compile(rb"(?:/[\w~-][\w.~-]*)+/?|/").fullmatch
 
 
 def normalise(endpoint: bytes) -> bytes:
@@ -41,20 +43,31 @@ def _respell(match: re.Match[bytes]) -> bytes:
     return byte if _IS_UNRESERVED(byte) else b"%%%02X" % byte[0]
 
 
-def routed_endpoint(method: str, decoded_path: bytes) -> str:
-    """The endpoint of a request, from the decoded path that a framework routes by.
+def routed_endpoints(method: str, decoded_paths: list[bytes]) -> list[str]:
+    """The endpoints of a request, from the decoded paths that a framework may route by.
 
     Raises:
-        UnfitRequestError: The path has a segment `.` or `..`. Routers match those literally, and
+        UnfitRequestError: A path has a segment `.` or `..`. Routers match those literally, and
             file servers resolve them. Under either reading, some path would escape its limit.
     """
+    # Routers accept any case of a method, and answer HEAD with the handler of GET.
+    if (method := method.upper()) == "HEAD":
+        method = "GET"
+    endpoints, lone = [], []
+    for path in decoded_paths:
+        endpoints.append(f"{method} {path.decode() if _IS_PLAIN(path) else _escape(path)}")
+        # A line break alone can also be the value of a parameter.
+        if path.endswith(b"/\n"):
+            lone.append(endpoints[-1] + "%0A")
+    return endpoints + lone
+
+
+def _escape(decoded_path: bytes) -> str:
     if not {b".", b".."}.isdisjoint(decoded_path.split(b"/")):
         raise UnfitRequestError("the path has a `.` or `..` segment; resolve it")
-    # Routers accept any case of a method, and answer HEAD with the handler of GET.
-    method = method.upper()
     # A route that ends in the regular expression `$` also matches before a final line break.
     path = quote_from_bytes(decoded_path.removesuffix(b"\n"), _RESERVED + "{}")
-    return f"{'GET' if method == 'HEAD' else method} {_SLASHES.sub('/', '/' + path)}"
+    return _SLASHES.sub("/", "/" + path)
 
 
 def readings(path: bytes, routed: bytes, prefix: str | None) -> list[bytes]:
@@ -62,7 +75,7 @@ def readings(path: bytes, routed: bytes, prefix: str | None) -> list[bytes]:
 
     `routed` is the path without the prefix that the server knows of.
     """
-    stripped = without_prefix(path, prefix or "")
+    stripped = without_prefix(path, prefix) if prefix else path
     return [routed] if stripped in (path, routed) else [stripped, routed]
 
 

@@ -13,6 +13,8 @@ from ._routing import log
 Headers = list[tuple[str, str]]
 PlainResponse = tuple[int, Mapping[str, str], str | bytes]
 
+ABANDONED = 499
+
 _QUOTA_EXCEEDED = "https://iana.org/assignments/http-problem-types#quota-exceeded"
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _HEADER_VALUE = re.compile(r"[\t -~\x80-\xff]*")
@@ -28,28 +30,33 @@ class Refusal:
     body: bytes
 
 
-def limit_headers(answer: Answer) -> Headers:
-    """The rate limit headers. Only a node's answer from a limit with a capacity has any."""
+def limit_headers(answer: Answer, own: Headers) -> Headers:
+    """The rate limit headers. Only a node's answer from a limit with a capacity has any.
+
+    If the response's `own` headers describe another limiter, only the lists have room for both.
+    """
     if answer.silence or answer.limit is None or answer.hides_quota:
         return []
-    headers = [
-        ("x-ratelimit-limit", str(answer.limit)),
-        ("x-ratelimit-remaining", str(answer.remaining)),
-    ]
-    if answer.reset_at_ms is not None:
-        headers.append(("x-ratelimit-reset", str(divide_up(answer.reset_at_ms, 1000))))
-    if answer.headers:
-        values = zip(("ratelimit", "ratelimit-policy"), answer.headers, strict=True)
-        headers += [(name, value) for name, value in values if value]
+    headers: Headers = []
+    for name, _ in own:
+        if name.lower() in _SINGLE_HEADERS:
+            break
+    else:
+        headers.append(("x-ratelimit-limit", f"{answer.limit}"))
+        headers.append(("x-ratelimit-remaining", f"{answer.remaining}"))
+        if answer.reset_at_ms is not None:
+            headers.append(("x-ratelimit-reset", f"{divide_up(answer.reset_at_ms, 1000)}"))
+    state, policy = answer.headers or ("", "")
+    if state:
+        headers.append(("ratelimit", state))
+    if policy:
+        headers.append(("ratelimit-policy", policy))
     return headers
 
 
-def added_headers(answer: Answer, own: Headers) -> Headers:
-    """What to add to the application's `own` headers. Only the lists can describe two limiters."""
-    headers = limit_headers(answer)
-    if _SINGLE_HEADERS.isdisjoint(name.lower() for name, _ in own):
-        return headers
-    return [header for header in headers if header[0] not in _SINGLE_HEADERS]
+def refuse_abandoned() -> Refusal:
+    """The response to a caller that has left a queue. The status is nginx's, and is for the log."""
+    return Refusal(ABANDONED, [("content-type", "text/plain"), ("content-length", "0")], b"")
 
 
 def refuse_error(error: Error) -> Refusal:
@@ -62,7 +69,7 @@ def refuse_error(error: Error) -> Refusal:
 
 def refuse_answer(answer: Answer, *, has_headers: bool) -> Refusal:
     """The response to a denial. The body is that of the node's `GET /v1/auth`."""
-    headers = limit_headers(answer) if has_headers else []
+    headers = limit_headers(answer, []) if has_headers else []
     if answer.retry_after_ns is not None:
         headers.append(("retry-after", str(max(divide_up(answer.retry_after_ns, NS_PER_S), 1))))
     if answer.silence and answer.limit_name != LOCAL_NAME:

@@ -1,4 +1,4 @@
-"""Sleeps, events and background tasks that work on asyncio and on trio."""
+"""Events and background tasks that work on asyncio and on trio."""
 
 import asyncio
 import sys
@@ -53,11 +53,6 @@ def spawn(work: Callable[[], Coroutine[None, None, None]]) -> Callable[[], objec
 
     trio.lowlevel.spawn_system_task(run, context=copy_context())
     return scope.cancel
-
-
-async def sleep(time_s: float) -> None:
-    """Sleeps on asyncio or trio."""
-    await (asyncio if running_loop() else sys.modules["trio"]).sleep(time_s)
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:

@@ -23,27 +23,40 @@ class WsgiHold(Hold):
         warn: Callable[..., None],
     ) -> None:
         super().__init__(outcome, reservations, environ["REQUEST_METHOD"], warn)
-        self._socket = environ.get("gunicorn.socket") or environ.get("werkzeug.socket")
+        self._environ = environ
+        # A WebSocket takes over the connection, and closes it before WSGI sees any response.
+        # Anybody can send this header, so a status or an error must still count.
+        upgrade = environ.get("HTTP_UPGRADE", "").lower()
+        self._is_handshake = self._method == "GET" and upgrade == "websocket"
+        self._needs_body = not self._is_handshake
         self._body: weakref.ref[_Body] | None = None
         self._is_open = bool(reservations)
         self._ended, self._committed = threading.Event(), threading.Event()
         if reservations:
             threading.Thread(target=self._keep, args=[reservations], daemon=True).start()
 
-    def watch(self, respond: Callable[[], Iterable[bytes]]) -> Iterable[bytes]:
+    def watch(self, app: Callable[..., Iterable[bytes]], start: object) -> Iterable[bytes]:
         """Runs the application, and returns its body."""
         try:
-            body = _Body(respond(), self)
-        except BaseException:
-            self.handle_exception()
+            body = _Body(app(self._environ, start), self)
+        except BaseException as error:
+            # This is how a WebSocket tells gunicorn to send no response.
+            if not (self._is_handshake and isinstance(error, StopIteration)):
+                self.handle_exception()
             self.end()
             raise
         self._body = weakref.ref(body)
         return body
 
+    def write(self, write: Callable[[bytes], object], chunk: bytes) -> object:
+        """Passes on a chunk that the application writes instead of returning it."""
+        self.handle_body(len(chunk))
+        return write(chunk)
+
     def handle_start(self, status: int, headers: Headers) -> None:
         self._look_for_hang_up()
         super().handle_start(status, headers)
+        self._needs_body &= not self._is_handshake
 
     def handle_body(self, size: int, *, is_last: bool = False) -> None:
         super().handle_body(size, is_last=is_last)
@@ -60,13 +73,8 @@ class WsgiHold(Hold):
             self._committed.wait(wait_s)
 
     def _look_for_hang_up(self) -> None:
-        """WSGI itself shows a hang-up only once a write fails, but some servers lend the socket."""
-        closed = getattr(select, "POLLRDHUP", 0)
-        if closed and hasattr(select, "poll") and self._socket and self._socket.fileno() >= 0:
-            poll = select.poll()
-            poll.register(self._socket, closed)
-            if any(events & closed for _, events in poll.poll(0)):
-                self.handle_hang_up()
+        if has_hung_up(self._environ):
+            self.handle_hang_up()
 
     def _keep(self, reservations: Sequence[Reservation]) -> None:
         try:
@@ -106,6 +114,17 @@ class _Body:
             close_body(self._chunks)
         finally:
             self._hold.end()
+
+
+def has_hung_up(environ: Mapping[str, Any]) -> bool:
+    """WSGI itself shows a hang-up only once a write fails, but some servers lend the socket."""
+    socket = environ.get("gunicorn.socket") or environ.get("werkzeug.socket")
+    closed = getattr(select, "POLLRDHUP", 0)
+    if not (closed and hasattr(select, "poll") and socket and socket.fileno() >= 0):
+        return False
+    poll = select.poll()
+    poll.register(socket, closed)
+    return any(events & closed for _, events in poll.poll(0))
 
 
 def close_body(chunks: Iterable[bytes]) -> None:

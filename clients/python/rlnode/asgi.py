@@ -4,29 +4,29 @@ import inspect
 import sys
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from http import HTTPStatus
 from typing import Any, TypeVar
 
 from ._asgi_hold import AsgiHold
+from ._asgi_inbox import Inbox
 from ._async_client import AsyncClient
+from ._failures import LocalFailures
 from ._http import HttpRequest, Responder, choose, to_peeks
-from ._model import (
-    Answer,
-    Attributes,
-    BusyError,
-    Check,
-    Cost,
-    CredentialError,
-    Error,
-    UnfitRequestError,
-)
-from ._outcome import HANDOVER_WAIT_S, Outcome
+from ._keys import behind_unix_peer, header_key
+from ._model import Answer, Attributes, BusyError, Check, Cost, CredentialError, Error
+from ._outcome import HANDOVER_WAIT_S, Outcome, unit_of
 from ._passage import Passage
 from ._paths import readings, without_prefix
 from ._reservation import AsyncReservation
-from ._responses import Headers, PlainResponse, Refusal, complete_refusal, from_plain
-from ._tasks import sleep
+from ._responses import (
+    Headers,
+    PlainResponse,
+    Refusal,
+    complete_refusal,
+    from_plain,
+    refuse_abandoned,
+)
 
 __all__ = ["RateLimitMiddleware"]
 
@@ -43,8 +43,6 @@ _Response = App | PlainResponse
 _RESPONSE_STARTS = ("http.response.start", "websocket.accept", "websocket.http.response.start")
 _LOST_ADDRESS = "0.0.0.0"
 _LAYERS_MAX = 32
-# Proxies and HTTP/2 spread these lists over several lines, so honest callers repeat them.
-_LIST_HEADERS = (b"cookie", b"forwarded", b"x-forwarded-for")
 
 
 class RateLimitMiddleware:
@@ -56,9 +54,9 @@ class RateLimitMiddleware:
     Args:
         app: The application to limit.
         client: The default is `AsyncClient()`.
-        key_header: The name of a header that has the key.
+        key_header: The name of a header that has the key. `Authorization` loses its scheme.
         key: Returns the key. Without it and `key_header`, the key is the client's address.
-            Requests without a key share the key `-`.
+            A request without a key has the key `-`, and counts under its address.
         endpoint: Replaces the default endpoint, the method and path.
         attributes: Returns attributes in addition to `ip`.
         cost: Returns the cost. The default is one request.
@@ -96,26 +94,33 @@ class RateLimitMiddleware:
         self.app = app
         self.client = client or AsyncClient()
         functions = {"attributes": attributes, "key": key, "endpoint": endpoint, "cost": cost}
-        self._functions = {name: it for name, it in functions.items() if it}
+        self._functions = [(name, it) for name, it in functions.items() if it]
         self._skip = skip
         self._prefix = prefix
         self._given_client = client
         self._outcome = outcome
         self._on_denied = on_denied
         self._responder = Responder(has_headers=headers)
+        self._failures = LocalFailures()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         is_request = scope["type"] in ("http", "websocket")
-        if not is_request or (self._skip and await _call(self._skip, scope)):
+        if not is_request or (self._skip and await _resolve(self._skip(scope))):
             return await self.app(scope, receive, send)
-        request = _read(scope, self._prefix or _own_prefix(self.app))
+        request = self._read(scope)
         try:
-            given = {name: await _call(it, scope) for name, it in self._functions.items()}
+            given = {}
+            for name, function in self._functions:
+                value = function(scope)
+                given[name] = value if isinstance(value, (bytes, str)) else await _resolve(value)
             checks = request.to_checks(given)
             passage: Passage[AsgiHold] = Passage(
                 scope, self._given_client, checks, "endpoint" not in given
             )
-            answer = await self._admit(passage, request.method)
+            if self._outcome:
+                answer = await self._hold(self._outcome, passage, request)
+            else:
+                answer = await self._ask(passage, self.client.send)
         except Error as error:
             return await _refuse(scope, send, self._responder.refuse_error(request, error))
         if answer is None:
@@ -123,37 +128,65 @@ class RateLimitMiddleware:
         scope.setdefault("state", {})["rlnode"] = answer
         if refusal := self._responder.handle_answer(request, answer):
             return await _refuse(scope, send, await self._reword(scope, receive, answer, refusal))
-        send = self._to_send(send, request, answer, passage.hold)
-        with passage.admitted():
-            if passage.hold is None:
-                return await self._run(answer, scope, receive, send)
+        send = partial(_send, self._responder, request, answer, passage.hold, send)
+        with passage:
+            if passage.hold or answer.delay_ns:
+                return await self._run_watched(passage, answer, scope, receive, send)
+            return await self.app(scope, receive, send)
+
+    def _read(self, scope: Scope) -> HttpRequest:
+        path = scope["path"].encode("utf-8", "surrogatepass")
+        # A router serves the path with and without `root_path`.
+        routed = without_prefix(path, root) if (root := scope.get("root_path")) else path
+        prefix = self._prefix or (self._router.root_path if self._router else _django_prefix())
+        client = scope.get("client")
+        ip = str(client[0]) if client and client[0] else _lacking_address(scope)
+        paths = readings(path, routed, prefix)
+        return HttpRequest.read(scope.get("method", "GET"), paths, ip, scope, _lines)
+
+    @cached_property
+    def _router(self) -> Any:
+        """Middleware around an application runs before that has told the scope its prefix."""
+        layer: object = self.app
+        # By convention, each middleware keeps the next layer in `app`.
+        for _ in range(_LAYERS_MAX):
+            # Flask has no `router`, and its `root_path` is a folder.
+            if isinstance(getattr(layer, "root_path", None), str) and hasattr(layer, "router"):
+                return layer
+            layer = getattr(layer, "app", None)
+        return None
+
+    async def _run_watched(
+        self, passage: Passage[AsgiHold], answer: Answer, scope: Scope, receive: Receive, send: Send
+    ) -> None:
+        """Runs the application after any wait in a queue, and looks out for a hang-up."""
+        hold, is_http = passage.hold, scope["type"] == "http"
+        inbox = Inbox(receive, hold.handle_hang_up if hold else None)
+        if answer.delay_s or (is_http and hold and hold.counts_hang_up):
+            receive = inbox.receive
             # The first read sends `100 Continue`, which is the application's decision.
-            reads_ahead = _first_header("expect", scope) is None
-            async with passage.hold.watching(receive, reads_ahead=reads_ahead) as watched:
-                return await self._run(answer, scope, watched, send)
-
-    async def _run(self, answer: Answer, scope: Scope, receive: Receive, send: Send) -> None:
-        if answer.delay_s:
-            await sleep(answer.delay_s)
-        await self.app(scope, receive, send)
-
-    def _to_send(
-        self, send: Send, request: HttpRequest, answer: Answer, hold: AsgiHold | None
-    ) -> Send:
-        async def send_with_headers(message: Message) -> None:
-            if message["type"] in _RESPONSE_STARTS:
-                raw = list(message.get("headers", ()))
-                status, own = message.get("status", 101), _decode(raw)
-                self._responder.handle_response(request, status, own)
-                if hold:
-                    hold.handle_start(status, own)
-                added = self._responder.added_headers(answer, own)
-                message = {**message, "headers": raw + _encode(added)}
+            if not _lines(scope, b"expect"):
+                inbox.open()
+        try:
+            if answer.delay_s and await inbox.hung_up.wait(answer.delay_s):
+                passage.handle_abandoned()
+                # Outer layers expect a response, although the server may not take it. Not every
+                # server can refuse a handshake with this status, so that is just closed.
+                with suppress(OSError):
+                    await _refuse({"type": scope["type"]}, send, refuse_abandoned())
+                return
+            if not is_http:
+                inbox.close()
+                receive = partial(hold.receive_on_websocket, receive) if hold else receive
+            await self.app(scope, receive, send)
+        except BaseException:
             if hold:
-                await hold.handle_message(message)
-            await send(message)
-
-        return send_with_headers
+                hold.handle_exception()
+            raise
+        finally:
+            inbox.close()
+            if hold:
+                await hold.end()
 
     async def _reword(
         self, scope: Scope, receive: Receive, answer: Answer, refusal: Refusal
@@ -168,14 +201,25 @@ class RateLimitMiddleware:
             self._responder.handle_own_refusal_error(error)
             return refusal
 
-    async def _admit(self, passage: Passage[AsgiHold], method: str) -> Answer | None:
-        """Returns `None` if outer middleware has done all that this one would."""
-        outcome = self._outcome
+    async def _hold(
+        self, outcome: Outcome, passage: Passage[AsgiHold], request: HttpRequest
+    ) -> Answer | None:
+        """Like `_ask`, but reserves, and gives an admitted passage its hold."""
         held: list[AsyncReservation] = []
+
+        async def reserve(check: Check) -> Answer:
+            reservation = await self.client._reserve_strictly(check, outcome.ttl_s)
+            if reservation.id:
+                held.append(reservation)
+            return reservation.answer
+
         try:
-            answer = await self._ask(passage, held)
-            if outcome and answer and answer.delay_ns is not None:
-                passage.hold = AsgiHold(outcome, held, method, self._responder.warn)
+            answer, count = await self._ask(passage, reserve), None
+            if answer and answer.silence and unit_of(outcome) and self.client._has_default_policy:
+                answer, count = self._failures.admit(answer, request.ip, passage.checks[0].endpoint)
+            if answer and answer.delay_ns is not None:
+                passage.hold = AsgiHold(outcome, held, request.method, self._responder.warn)
+                passage.hold.count_locally = count
             return answer
         finally:
             # One reading may be reserved although another keeps the request from the application.
@@ -183,21 +227,20 @@ class RateLimitMiddleware:
                 with suppress(Error):
                     await reservation.release()
 
-    async def _ask(self, passage: Passage[AsgiHold], held: list[AsyncReservation]) -> Answer | None:
-        checks, is_strict = passage.checks, self._outcome is not None
+    async def _ask(
+        self, passage: Passage[AsgiHold], spend: Callable[[Check], Awaitable[Answer]]
+    ) -> Answer | None:
+        """Returns `None` if outer middleware has done all that this one would."""
+        checks = passage.checks
         try:
-            if peeks := passage.mount_peeks():
-                passage.handle_mount_peeks(await self.client.batch(peeks), is_strict=is_strict)
-            if passage.join(self._outcome):
+            if passage.is_nested and await self._join_outer(passage):
                 return None
-            for hold in passage.replaced_holds():
-                await hold.end(HANDOVER_WAIT_S)
             checks = passage.to_readings(self._outcome)
             if len(checks) > 1:
                 checks = choose(checks, await self.client.batch(to_peeks(checks)))
             for check in checks:
-                answer = await self._spend(check, held)
-                if not answer or answer.silence:
+                answer = await spend(check)
+                if not answer.allowed or answer.silence:
                     break
         except BusyError:
             return self.client._core.deny(checks[0], "overloaded")
@@ -206,66 +249,58 @@ class RateLimitMiddleware:
             return self.client.fall_back(checks[0], error)
         return answer
 
-    async def _spend(self, check: Check, held: list[AsyncReservation]) -> Answer:
-        if self._outcome is None:
-            return await self.client.send(check)
-        reservation = await self.client._reserve_strictly(check, self._outcome.ttl_s)
-        if reservation.id:
-            held.append(reservation)
-        return reservation.answer
+    async def _join_outer(self, passage: Passage[AsgiHold]) -> bool:
+        if peeks := passage.mount_peeks():
+            peeked = await self.client.batch(peeks)
+            passage.handle_mount_peeks(peeked, is_strict=self._outcome is not None)
+        if passage.join(self._outcome):
+            return True
+        for hold in passage.replaced_holds():
+            await hold.end(HANDOVER_WAIT_S)
+        return False
 
 
-async def _call(function: Callable[[Scope], object], scope: Scope) -> object:
-    result = function(scope)
+async def _send(
+    responder: Responder,
+    request: HttpRequest,
+    answer: Answer,
+    hold: AsgiHold | None,
+    send: Send,
+    message: Message,
+) -> None:
+    if message["type"] in _RESPONSE_STARTS:
+        raw = list(message.get("headers", ()))
+        status, own = message.get("status", 101), _decode(raw)
+        if hold:
+            hold.handle_start(status, own)
+        raw += _encode(responder.handle_response(request, answer, status, own))
+        message = {**message, "headers": raw}
+    if hold:
+        await hold.handle_message(message)
+    await send(message)
+
+
+async def _resolve(result: object) -> object:
     return await result if inspect.isawaitable(result) else result
 
 
-def _read(scope: Scope, prefix: str | None) -> HttpRequest:
-    path = scope["path"].encode(errors="surrogatepass")
-    # A router serves the path with and without `root_path`.
-    paths = readings(path, without_prefix(path, scope.get("root_path", "")), prefix)
-
-    def header(name: str) -> str:
-        return (_first_header(name, scope) or b"").decode("latin-1")
-
-    return HttpRequest.read(scope.get("method", "GET"), paths, _address(scope), header)
-
-
-def _own_prefix(app: App) -> str | None:
-    """Middleware around an application runs before that has told the scope its prefix."""
-    layer: object = app
-    # By convention, each middleware keeps the next layer in `app`.
-    for _ in range(_LAYERS_MAX):
-        # Flask has no `router`, and its `root_path` is a folder.
-        if isinstance(root_path := getattr(layer, "root_path", None), str) and hasattr(
-            layer, "router"
-        ):
-            return root_path
-        if (layer := getattr(layer, "app", None)) is None:
-            break
+def _django_prefix() -> str | None:
     django = sys.modules.get("django.conf")
     return django.settings.FORCE_SCRIPT_NAME if django and django.settings.configured else None
 
 
-def _address(scope: Scope) -> str | None:
+def _lacking_address(scope: Scope) -> str | None:
     """A server has no address for a unix socket, nor for a connection that was reset at once."""
-    if client := scope.get("client"):
-        return str(client[0])
     _, port = scope.get("server") or (None, None)
-    return None if port is None else _LOST_ADDRESS
+    return behind_unix_peer(_lines(scope, b"x-forwarded-for")) if port is None else _LOST_ADDRESS
 
 
-def _header_key(name: bytes, scope: Scope) -> bytes | None:
-    lines: list[bytes] = [value for field, value in scope["headers"] if field.lower() == name]
-    # The application might serve another key than the one that is counted.
-    if any(line != lines[0] for line in lines) and name not in _LIST_HEADERS:
-        raise UnfitRequestError("the key header is repeated; send it once")
-    return lines[0] if lines else None
+def _header_key(name: bytes, scope: Scope) -> bytes:
+    return header_key(name, _lines(scope, name))
 
 
-def _first_header(name: str, scope: Scope) -> bytes | None:
-    wanted = name.encode()
-    return next((value for field, value in scope["headers"] if field.lower() == wanted), None)
+def _lines(scope: Scope, name: bytes) -> list[bytes]:
+    return [value for field, value in scope["headers"] if field.lower() == name]
 
 
 async def _record(response: _Response, scope: Scope, receive: Receive) -> Refusal:

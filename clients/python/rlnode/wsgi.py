@@ -6,19 +6,29 @@ import inspect
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cache, cached_property, partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 from ._blocking import Client
+from ._failures import LocalFailures
 from ._http import HttpRequest, Responder, choose, to_peeks
+from ._keys import behind_unix_peer, header_key
 from ._model import Answer, Attributes, Check, Cost, CredentialError, Error
-from ._outcome import HANDOVER_WAIT_S, Outcome
+from ._outcome import HANDOVER_WAIT_S, Outcome, unit_of
 from ._passage import Passage
 from ._paths import readings
 from ._reservation import Reservation
-from ._responses import Headers, PlainResponse, Refusal, complete_refusal, from_plain
-from ._wsgi_hold import WsgiHold, close_body
+from ._responses import (
+    ABANDONED,
+    Headers,
+    PlainResponse,
+    Refusal,
+    complete_refusal,
+    from_plain,
+    refuse_abandoned,
+)
+from ._wsgi_hold import WsgiHold, close_body, has_hung_up
 
 if TYPE_CHECKING:
     from _typeshed.wsgi import StartResponse, WSGIApplication
@@ -27,7 +37,9 @@ __all__ = ["RateLimitMiddleware"]
 
 Environ = dict[str, Any]
 
-_PHRASES = {it.value: it.phrase for it in HTTPStatus}
+_PHRASES = {it.value: it.phrase for it in HTTPStatus} | {ABANDONED: "Client Closed Request"}
+# How gevent, gunicorn, Werkzeug, eventlet and waitress name the peer of a unix socket.
+_UNIX_PEERS = frozenset((None, "", "<local>", "unix", "localhost"))
 
 
 class RateLimitMiddleware:
@@ -59,32 +71,38 @@ class RateLimitMiddleware:
         if key_header:
             if key:
                 raise ValueError("give `key` or `key_header`, not both")
-            key = partial(_first, _variable(key_header))
+            key = partial(_header_key, key_header.lower().encode())
         self.app = app
         self.client = client or Client()
         functions = {"attributes": attributes, "key": key, "endpoint": endpoint, "cost": cost}
         for name, function in {**functions, "skip": skip, "on_denied": on_denied}.items():
             if inspect.iscoroutinefunction(function):
                 raise TypeError(f"`{name}` is async, but WSGI has no event loop; use a plain `def`")
-        self._functions = {name: it for name, it in functions.items() if it}
+        self._functions = [(name, it) for name, it in functions.items() if it]
         self._skip = skip
         self._prefix = prefix
         self._given_client = client
         self._outcome = outcome
         self._on_denied = on_denied
         self._responder = Responder(has_headers=headers)
+        self._failures = LocalFailures()
 
     def __call__(self, environ: Environ, start_response: StartResponse) -> Iterable[bytes]:
         if self._skip and self._skip(environ):
             return self.app(environ, start_response)
         request = _read(environ, self._prefix)
         try:
-            given = {name: it(environ) for name, it in self._functions.items()}
+            given = {}
+            for name, function in self._functions:
+                given[name] = function(environ)
             checks = request.to_checks(given, ignores_slash=self._ignores_slash)
             passage: Passage[WsgiHold] = Passage(
                 environ, self._given_client, checks, "endpoint" not in given
             )
-            answer = self._admit(passage, environ)
+            if self._outcome:
+                answer = self._hold(self._outcome, passage, request, environ)
+            else:
+                answer = self._ask(passage, self.client.send)
         except Error as error:
             return _refuse(request, start_response, self._responder.refuse_error(request, error))
         if answer is None:
@@ -92,38 +110,45 @@ class RateLimitMiddleware:
         environ["rlnode.answer"] = answer
         if refusal := self._responder.handle_answer(request, answer):
             return _refuse(request, start_response, self._reword(environ, answer, refusal))
-        start = self._to_start(start_response, request, answer, passage.hold)
+        start = partial(self._start, start_response, request, answer, passage.hold)
+        app = partial(self._run_queued, passage, request, answer) if answer.delay_ns else self.app
+        with passage:
+            return passage.hold.watch(app, start) if passage.hold else app(environ, start)
 
-        def respond() -> Iterable[bytes]:
-            if answer.delay_s:
-                time.sleep(answer.delay_s)
+    def _run_queued(
+        self,
+        passage: Passage[WsgiHold],
+        request: HttpRequest,
+        answer: Answer,
+        environ: Environ,
+        start: StartResponse,
+    ) -> Iterable[bytes]:
+        time.sleep(answer.delay_s or 0)
+        if not has_hung_up(environ):
             return self.app(environ, start)
+        passage.handle_abandoned()
+        return _refuse(request, start, refuse_abandoned())
 
-        with passage.admitted():
-            return passage.hold.watch(respond) if passage.hold else respond()
-
-    def _to_start(
-        self, start: StartResponse, request: HttpRequest, answer: Answer, hold: WsgiHold | None
-    ) -> StartResponse:
-        def start_with_headers(
-            status: str, headers: Headers, exc_info: Any = None, /
-        ) -> Callable[[bytes], object]:
-            self._responder.handle_response(request, int(status[:3]), headers)
-            added = self._responder.added_headers(answer, headers)
-            write = start(status, headers + added, exc_info)
-            if hold is None:
-                return write
-            hold.handle_start(int(status[:3]), headers)
-            if exc_info:
-                hold.handle_exception()
-
-            def watched_write(chunk: bytes) -> object:
-                hold.handle_body(len(chunk))
-                return write(chunk)
-
-            return watched_write
-
-        return start_with_headers
+    def _start(
+        self,
+        start: StartResponse,
+        request: HttpRequest,
+        answer: Answer,
+        hold: WsgiHold | None,
+        line: str,
+        headers: Headers,
+        exc_info: Any = None,
+        /,
+    ) -> Callable[[bytes], object]:
+        status = int(line[:3])
+        added = self._responder.handle_response(request, answer, status, headers)
+        write = start(line, headers + added, exc_info)
+        if hold is None:
+            return write
+        hold.handle_start(status, headers)
+        if exc_info:
+            hold.handle_exception()
+        return partial(hold.write, write)
 
     def _reword(self, environ: Environ, answer: Answer, refusal: Refusal) -> Refusal:
         if not self._on_denied or refusal.status != HTTPStatus.TOO_MANY_REQUESTS:
@@ -141,14 +166,25 @@ class RateLimitMiddleware:
         rules = routes.iter_rules() if routes and hasattr(routes, "iter_rules") else ()
         return any(not rule.strict_slashes for rule in rules)
 
-    def _admit(self, passage: Passage[WsgiHold], environ: Environ) -> Answer | None:
-        """Returns `None` if outer middleware has done all that this one would."""
-        outcome = self._outcome
+    def _hold(
+        self, outcome: Outcome, passage: Passage[WsgiHold], request: HttpRequest, environ: Environ
+    ) -> Answer | None:
+        """Like `_ask`, but reserves, and gives an admitted passage its hold."""
         held: list[Reservation] = []
+
+        def reserve(check: Check) -> Answer:
+            reservation = self.client._reserve_strictly(check, outcome.ttl_s)
+            if reservation.id:
+                held.append(reservation)
+            return reservation.answer
+
         try:
-            answer = self._ask(passage, held)
-            if outcome and answer and answer.delay_ns is not None:
+            answer, count = self._ask(passage, reserve), None
+            if answer and answer.silence and unit_of(outcome) and self.client._has_default_policy:
+                answer, count = self._failures.admit(answer, request.ip, passage.checks[0].endpoint)
+            if answer and answer.delay_ns is not None:
                 passage.hold = WsgiHold(outcome, held, environ, self._responder.warn)
+                passage.hold.count_locally = count
             return answer
         finally:
             # One reading may be reserved although another keeps the request from the application.
@@ -156,60 +192,57 @@ class RateLimitMiddleware:
                 with suppress(Error):
                     reservation.release()
 
-    def _ask(self, passage: Passage[WsgiHold], held: list[Reservation]) -> Answer | None:
-        checks, is_strict = passage.checks, self._outcome is not None
+    def _ask(self, passage: Passage[WsgiHold], spend: Callable[[Check], Answer]) -> Answer | None:
+        """Returns `None` if outer middleware has done all that this one would."""
+        checks = passage.checks
         try:
-            if peeks := passage.mount_peeks():
-                passage.handle_mount_peeks(self.client.batch(peeks), is_strict=is_strict)
-            if passage.join(self._outcome):
+            if passage.is_nested and self._join_outer(passage):
                 return None
-            for hold in passage.replaced_holds():
-                hold.end(HANDOVER_WAIT_S)
             checks = passage.to_readings(self._outcome)
             if len(checks) > 1:
                 checks = choose(checks, self.client.batch(to_peeks(checks)))
             for check in checks:
-                answer = self._spend(check, held)
-                if not answer or answer.silence:
+                answer = spend(check)
+                if not answer.allowed or answer.silence:
                     break
         except CredentialError as error:
             self._responder.handle_credential_error(error)
             return self.client.fall_back(checks[0], error)
         return answer
 
-    def _spend(self, check: Check, held: list[Reservation]) -> Answer:
-        if self._outcome is None:
-            return self.client.send(check)
-        reservation = self.client._reserve_strictly(check, self._outcome.ttl_s)
-        if reservation.id:
-            held.append(reservation)
-        return reservation.answer
+    def _join_outer(self, passage: Passage[WsgiHold]) -> bool:
+        if peeks := passage.mount_peeks():
+            peeked = self.client.batch(peeks)
+            passage.handle_mount_peeks(peeked, is_strict=self._outcome is not None)
+        if passage.join(self._outcome):
+            return True
+        for hold in passage.replaced_holds():
+            hold.end(HANDOVER_WAIT_S)
+        return False
 
 
 def _read(environ: Environ, prefix: str | None) -> HttpRequest:
-    method, path = environ["REQUEST_METHOD"], _raw("PATH_INFO", environ)
-
-    def header(name: str) -> str:
-        return str(environ.get(_variable(name), ""))
-
-    return HttpRequest.read(
-        method, readings(path, path, prefix), environ.get("REMOTE_ADDR"), header
-    )
+    # WSGI presents bytes as Latin-1 (PEP 3333).
+    path = environ.get("PATH_INFO", "").encode("latin-1")
+    if (ip := environ.get("REMOTE_ADDR")) in _UNIX_PEERS:
+        ip = behind_unix_peer(_lines(environ, b"x-forwarded-for")) or ip
+    paths = readings(path, path, prefix)
+    return HttpRequest.read(environ["REQUEST_METHOD"], paths, ip, environ, _lines)
 
 
-def _variable(header: str) -> str:
-    return "HTTP_" + header.upper().replace("-", "_")
+def _header_key(name: bytes, environ: Environ) -> bytes:
+    return header_key(name, _lines(environ, name))
 
 
-def _raw(name: str, environ: Environ) -> bytes:
-    """The bytes of a variable, which WSGI presents as Latin-1 (PEP 3333)."""
-    value: str = environ.get(name, "")
-    return value.encode("latin-1")
+def _lines(environ: Environ, name: bytes) -> list[bytes]:
+    """The server has joined the lines of a repeated header, so the application sees one too."""
+    value = environ.get(_variable(name))
+    return [value.encode("latin-1")] if value else []
 
 
-def _first(name: str, environ: Environ) -> bytes:
-    """The first value of a header. A server joins repeated ones, which would make a new key."""
-    return _raw(name, environ).partition(b",")[0]
+@cache
+def _variable(header: bytes) -> str:
+    return "HTTP_" + header.decode().upper().replace("-", "_")
 
 
 def _record(response: WSGIApplication | PlainResponse, environ: Environ) -> Refusal:

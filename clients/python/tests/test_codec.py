@@ -13,7 +13,7 @@ import pytest
 from rlnode import Answer, Check, InvalidCheckError, Settled, normalise
 from rlnode import _codec as codec
 from rlnode._model import Reserved
-from rlnode._paths import routed_endpoint
+from rlnode._paths import routed_endpoints
 
 ROOT = Path(__file__).parents[3]
 VECTORS = ROOT / "crates/core/wire/tests/frame/vectors"
@@ -262,5 +262,7 @@ def test_normalises_path(line: bytes) -> None:
 
 def test_routed_path_is_in_normal_form() -> None:
     for byte in range(256):
-        endpoint = routed_endpoint("POST", b"//a%c41//b/" % byte).encode()
-        assert normalise(endpoint) == endpoint
+        # The second path needs no rewriting unless that byte does.
+        paths = [b"//a%c41//b/" % byte, b"/a%c41/b/" % byte]
+        rewritten, plain = (it.encode() for it in routed_endpoints("POST", paths))
+        assert normalise(rewritten) == rewritten == plain

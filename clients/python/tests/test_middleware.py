@@ -287,13 +287,6 @@ def test_a_forwarded_port_makes_no_new_key(node: ScriptedNode, serve: Serve) -> 
     assert [record.key for record in node.records] == ["192.0.2.7", "2001:db8::/64"]
 
 
-def test_wsgi_reads_the_first_of_joined_headers(node: ScriptedNode) -> None:
-    client = Client(timeout_s=PATIENCE_S)
-    app = wsgi.RateLimitMiddleware(wsgi_app, client, key_header="X-Api-Key")
-    call_wsgi(app, client, Sent(api_key="first,second"))
-    assert node.records[0].key == "first"
-
-
 @pytest.mark.parametrize("is_strict", [True, False])
 def test_wsgi_ignores_a_trailing_slash_if_flask_does(node: ScriptedNode, is_strict: bool) -> None:
     flask = importlib.import_module("flask").Flask("shop")

@@ -20,7 +20,7 @@ from scripted_node import PATIENCE_S, ScriptedNode, by_op, overloaded, replying,
 from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
 
 from rlnode import Answer, AsyncClient, BusyError, Check, Client, Outcome, asgi, wsgi
-from rlnode._asgi_hold import READ_AHEAD_BYTES_MAX
+from rlnode._asgi_inbox import READ_AHEAD_BYTES_MAX
 from rlnode._outcome import Hold
 from rlnode._passage import Passage
 
@@ -254,7 +254,7 @@ def test_mounted_application_charges_again_only_what_its_own_limit_counts(
 
 def test_mounted_application_keeps_its_path_after_unanswered_peeks() -> None:
     state: dict[str, Any] = {}
-    with Passage[Hold](state, None, [Check("ann", "POST /v1/login")], True).admitted():
+    with Passage[Hold](state, None, [Check("ann", "POST /v1/login")], True):
         inner = Passage[Hold](state, None, [Check("ann", "POST /login")], True)
     inner.handle_mount_peeks([Answer(True, silence="timed_out")] * 2, is_strict=True)
     assert "POST /login" in [it.endpoint for it in inner.to_readings(Outcome([401]))]
@@ -262,7 +262,7 @@ def test_mounted_application_keeps_its_path_after_unanswered_peeks() -> None:
 
 def test_mounted_application_reserves_the_failure_under_both_paths() -> None:
     state: dict[str, Any] = {}
-    with Passage[Hold](state, None, [Check("ann", "POST /v1/login")], True).admitted():
+    with Passage[Hold](state, None, [Check("ann", "POST /v1/login")], True):
         inner = Passage[Hold](state, None, [Check("ann", "POST /login")], True)
     assert {it.endpoint: it.cost for it in inner.to_readings(Outcome([401]))} == {
         "POST /login": {"requests": 1, "failures": 1},
