@@ -89,7 +89,7 @@ class AsyncClient:
 
     async def send(self, check: Check) -> Answer:
         """Applies the operation of `check`."""
-        return await self._driver().run(self._core.call(check))
+        return await self._driver().call(check)
 
     async def batch(self, checks: Iterable[Check]) -> list[Answer | Error]:
         """Sends any number of checks, and returns an answer or an error for each, in order."""

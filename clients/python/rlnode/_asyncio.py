@@ -1,6 +1,6 @@
 """Runs calls on asyncio. The calls of an event loop share one connection per address.
 
-It starts a task only for a settlement, and for probes.
+It starts a task only for a settlement, a shared frame, and probes.
 """
 
 from __future__ import annotations
@@ -20,10 +20,11 @@ from ._channel import Channel, find_shortage, silence_of
 from ._connector import CLAIMS_MAX, Claim, Connector, to_connectors
 from ._core import FRAMES_IN_FLIGHT_MAX, Core, refuse_if_busy
 from ._link import Link, TcpLink
-from ._model import Settled, Silence
+from ._model import Answer, Check, Settled, Silence
 from ._round import Dialer
 from ._routing import Exchange, Probes, Route, Steps
 from ._sender import NotAskedError
+from ._sharing import ALONE_MAX, Sharing
 
 _T = TypeVar("_T")
 
@@ -48,22 +49,27 @@ class AsyncioDriver:
         self._open_links: WeakSet[Link] = WeakSet()
         self._lookups: dict[Route, asyncio.Future[str | None]] = {}
         self._places = _Places(loop, core.places)
-        self._calls = 0
+        self._sharing = Sharing(core, loop, self.follow)
         self._settling = 0
+
+    async def call(self, check: Check) -> Answer:
+        """Like `run` for one check, which may share a frame with others."""
+        is_skipped = not self._places.try_take() and await self._await_place()
+        try:
+            is_crowded = self._places.taken > ALONE_MAX and not is_skipped
+            if is_crowded and (record := self._sharing.to_record(check)):
+                return await self._sharing.call(check, record)
+            return await self.follow(self._core.call(check), is_skipped=is_skipped)
+        finally:
+            self._places.give_back()
 
     async def run(self, steps: Steps[_T]) -> _T:
         """Waits for a place, and runs a call."""
-        refuse_if_busy(self._calls)
-        self._calls += 1
+        is_skipped = not self._places.try_take() and await self._await_place()
         try:
-            has_waited = await self._places.take()
-            try:
-                is_skipped = has_waited and self._core.liveness.is_silent
-                return await self.follow(steps, is_skipped=is_skipped)
-            finally:
-                self._places.give_back()
+            return await self.follow(steps, is_skipped=is_skipped)
         finally:
-            self._calls -= 1
+            self._places.give_back()
 
     async def follow(self, steps: Steps[_T], *, is_skipped: bool = False) -> _T:
         try:
@@ -106,6 +112,11 @@ class AsyncioDriver:
         while self._claims:
             route, (claim, _) = self._claims.popitem()
             self._connectors[route].withdraw(claim)
+
+    async def _await_place(self) -> bool:
+        """Returns whether the call has waited behind a silent node, and so is skipped."""
+        await self._places.take_in_turn()
+        return self._core.liveness.is_silent
 
     async def _pause(self, time_s: float) -> None:
         """Ends early with the probes, so that a dead node costs no wait."""
@@ -153,7 +164,8 @@ class AsyncioDriver:
         # Another call may have connected during the lookup.
         if not (link := self._usable_link(route)):
             try:
-                link = self._links[route] = Link(self._loop, Channel(route.address, ip))
+                channel = Channel(route.address, ip)
+                link = self._links[route] = Link(self._loop, channel, self._sharing.handle_notice)
             except OSError as error:
                 return silence_of(error)
             self._open_links.add(link)
@@ -196,7 +208,8 @@ class AsyncioDriver:
         del self._claims[route]
         if session := claim.result():
             self._connectors[route].detach(session)
-            link = self._links[route] = TcpLink(self._loop, session, self._divert)
+            link = TcpLink(self._loop, session, self._sharing.handle_notice, self._divert)
+            self._links[route] = link
             self._open_links.add(link)
 
     def _divert(self, release: Exchange) -> None:
@@ -228,27 +241,35 @@ class _Places:
 
     def __init__(self, loop: asyncio.AbstractEventLoop, count: int) -> None:
         self._loop = loop
-        self._free = count
+        self.taken = 0
+        self._count = count
+        self._waiting = 0
         self._turns: deque[asyncio.Future[None]] = deque()
 
-    async def take(self) -> bool:
-        """Returns whether the call had to wait."""
-        if self._free:
-            self._free -= 1
+    def try_take(self) -> bool:
+        """Returns whether a place was free. Raises `BusyError` if the call may not even wait."""
+        refuse_if_busy(self.taken + self._waiting)
+        if self.taken == self._count:
             return False
+        self.taken += 1
+        return True
+
+    async def take_in_turn(self) -> None:
         turn = self._loop.create_future()
         self._turns.append(turn)
+        self._waiting += 1
         try:
             await turn
         except asyncio.CancelledError:
             if not turn.cancelled():
                 self.give_back()
             raise
-        return True
+        finally:
+            self._waiting -= 1
 
     def give_back(self) -> None:
         while self._turns:
             if not (turn := self._turns.popleft()).cancelled() and not self._loop.is_closed():
                 turn.set_result(None)
                 return
-        self._free += 1
+        self.taken -= 1

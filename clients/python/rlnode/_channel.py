@@ -1,6 +1,7 @@
 """A non-blocking socket that carries frames. The clients decide how to wait for it."""
 
 import errno
+import select
 import socket
 from contextlib import suppress
 
@@ -49,6 +50,7 @@ class Channel:
         self.is_leaving = False
         self._transport = address.transport
         self._partial = b""
+        self._poller: select.poll | None = None
         self.socket = socket.socket(family, kind)
         if address.transport == "udp":
             with suppress(OSError):
@@ -64,6 +66,16 @@ class Channel:
     def seal(self, frame: bytes) -> bytes:
         """Returns the bytes to send. Unless they are `frame` itself, they must be sent next."""
         return frame
+
+    def await_bytes(self, wait_s: float) -> bool:
+        """Blocks the thread until `receive` has something to report, and returns whether it has."""
+        if self._poller is None:
+            # eventlet removes `poll`. Unlike the system's, its `select` takes any descriptor.
+            if not hasattr(select, "poll"):
+                return bool(select.select([self.socket], [], [], wait_s)[0])
+            self._poller = select.poll()
+            self._poller.register(self.socket, select.POLLIN)
+        return bool(self._poller.poll(wait_s * 1000))
 
     def receive(self) -> list[bytes]:
         """Reads once, and returns the frames that are complete.

@@ -165,12 +165,15 @@ def _encode_record(
     if not key:
         raise InvalidCheckError("the key is empty; send at least one byte")
     attributes = _encode_attributes(check.attributes) if check.attributes else []
-    body = b"".join((key, endpoint, *attributes, *costs, tail))
+    body = b"".join([key, endpoint, *attributes, *costs, tail])
     size = _CHECK.size + len(body)
     if size > RECORDS_BYTES_MAX:
         raise _too_large(size)
-    lengths = len(attributes), len(costs), len(key), len(endpoint)
-    return _CHECK.pack(size, op, bool(check.details), max_wait_us, *lengths) + body
+    flags = 1 if check.details else 0
+    head = _CHECK.pack(
+        size, op, flags, max_wait_us, len(attributes), len(costs), len(key), len(endpoint)
+    )
+    return head + body
 
 
 def to_bytes(value: str | bytes) -> bytes:
@@ -243,7 +246,8 @@ def encode_request(
     body = b"".join(records)
     if len(body) + len(trailer) <= RECORDS_BYTES_MAX:
         body += trailer
-    body = body.ljust(size_min - HEADER.size, b"\0")
+    if size_min:
+        body = body.ljust(size_min - HEADER.size, b"\0")
     size = HEADER.size + len(body)
     return HEADER.pack(_MAGIC, _VERSION, _REQUEST, size, frame_id, 0, len(records)) + body
 
@@ -321,7 +325,7 @@ def decode_reply(frame: bytes, decode: Decoder[_R]) -> list[_R | int] | Rejectio
         if kind == _ERROR:
             code, lowest, highest = _REJECTION.unpack_from(frame, HEADER.size)
             return Rejection(code, (lowest, highest))
-        if (version, kind, flags) != (_VERSION, _REPLY, 0) or not 1 <= count <= CHECKS_MAX:
+        if version != _VERSION or kind != _REPLY or flags or not 1 <= count <= CHECKS_MAX:
             raise MalformedError
         results, at = [], HEADER.size
         for _ in range(count):
@@ -390,7 +394,7 @@ def _decode_decision(frame: bytes, start: int) -> tuple[Answer | int, bytes, int
         return status, b"", end
     # Keywords and a function for the optional numbers would each cost more than the unpacking.
     answer = Answer(
-        bool(flags & 1),
+        flags & 1 != 0,
         frame[at - name_len : at].decode(),
         _REASONS.get(reason),
         None if limit == _ALL_ONES else limit,
@@ -401,7 +405,7 @@ def _decode_decision(frame: bytes, start: int) -> tuple[Answer | int, bytes, int
         None if reset_at == _ALL_ONES else reset_at,
         _FRESHNESS.get(freshness),
         stale,
-        bool(flags & 2),
+        flags & 2 != 0,
     )
     rest = frame[at:end]
     if detail_count:
@@ -412,25 +416,31 @@ def _decode_decision(frame: bytes, start: int) -> tuple[Answer | int, bytes, int
 def _decode_details(data: bytes, count: int) -> tuple[tuple[Detail, ...], bytes]:
     details = []
     for _ in range(count):
-        size, flags, reason, name_len, *numbers = _DETAIL.unpack_from(data)
-        if not _DETAIL.size + name_len <= size <= len(data):
+        size, flags, reason, name_len, limit, left, reset, retry, delay = _DETAIL.unpack_from(data)
+        if not (name_end := _DETAIL.size + name_len) <= size <= len(data):
             raise MalformedError
-        name = data[_DETAIL.size : _DETAIL.size + name_len].decode()
-        limit, remaining, reset, retry, delay = (None if n == _ALL_ONES else n for n in numbers)
-        verdict = name, _REASONS.get(reason), limit, remaining, reset, retry, delay
-        details.append(Detail(bool(flags & 1), *verdict, shadow=bool(flags & 2)))
+        detail = Detail(
+            flags & 1 != 0,
+            data[_DETAIL.size : name_end].decode(),
+            _REASONS.get(reason),
+            None if limit == _ALL_ONES else limit,
+            None if left == _ALL_ONES else left,
+            None if reset == _ALL_ONES else reset,
+            None if retry == _ALL_ONES else retry,
+            None if delay == _ALL_ONES else delay,
+            flags & 2 != 0,
+        )
+        details.append(detail)
         data = data[size:]
     return tuple(details), data
 
 
 def _decode_headers(data: bytes) -> tuple[str, str] | None:
     """Returns `None` unless `data` starts with both values, because it may be a newer field."""
-    values = []
-    for _ in range(2):
-        end = _LENGTH.size + int.from_bytes(data[: _LENGTH.size], "little")
-        value = data[_LENGTH.size : end].decode("latin-1")
-        if end > len(data) or not (value.isascii() and value.isprintable()):
-            return None
-        values.append(value)
-        data = data[end:]
-    return values[0], values[1]
+    try:
+        middle = 2 + _LENGTH.unpack_from(data)[0]
+        end = middle + 2 + _LENGTH.unpack_from(data, middle)[0]
+        state, policy = data[2:middle].decode("ascii"), data[middle + 2 : end].decode("ascii")
+    except (struct.error, UnicodeDecodeError):
+        return None
+    return (state, policy) if end <= len(data) and (state + policy).isprintable() else None

@@ -88,6 +88,7 @@ class Core:
         self._fallback = Fallback(on_silence)
         self.routes = self._router.routes
         self.liveness = self._sender.liveness
+        self._is_fixed = is_fixed
         self.places = FRAMES_IN_FLIGHT_MAX if is_fixed else _PLACES
         self.fallbacks = 0
         self.credential_fallbacks = 0
@@ -124,6 +125,27 @@ class Core:
         if isinstance(result, Error):
             raise result
         return result
+
+    def encode(self, check: Check) -> bytes:
+        """Returns the record for `call_together`, or raises `InvalidCheckError`."""
+        return codec.encode_check(check, self._max_wait_us)
+
+    def call_together(
+        self, checks: list[Check], records: list[bytes]
+    ) -> Steps[list[Answer | Error]]:
+        """Like `call` for each check, but in one frame, which their records must fit."""
+        frame = Frame(checks, records, self._timeout_ns, codec.decode_answer)
+        return self._results(checks, (yield from self._sender.send(frame, len(checks))))
+
+    @property
+    def may_share_frames(self) -> bool:
+        """Whether calls may go together.
+
+        Under a fixed time-out, a node does not announce that it defers a frame. Several padded
+        checks would exceed a packet. A silent node is left to single calls, which pace the probes.
+        """
+        is_padded = any(route.is_padded for route in self.routes)
+        return not (self._is_fixed or is_padded or self.liveness.is_silent)
 
     def reserve(
         self, check: Check, min_cost: Cost | None, ttl_s: float | None, *, is_strict: bool = False
@@ -210,16 +232,16 @@ class Core:
     def _results(
         self, checks: list[Check], outcome: Routed[Answer] | Overload
     ) -> list[Answer | Error]:
+        if isinstance(outcome, list):
+            results: list[Answer | Error] = []
+            for at, it in enumerate(outcome):
+                results.append(self._undecided(checks[at], it) if isinstance(it, int) else it)
+            return results
         if isinstance(outcome, Overload):
             return [self.deny(check, outcome.silence) for check in checks]
         if isinstance(outcome, str):
             return [self.fall_back(check, outcome) for check in checks]
-        if not isinstance(outcome, list):
-            return [_frame_error(outcome) for _ in checks]
-        return [
-            result if isinstance(result, Answer) else self._undecided(check, result)
-            for check, result in zip(checks, outcome, strict=True)
-        ]
+        return [_frame_error(outcome) for _ in checks]
 
     def _undecided(self, check: Check, status: int) -> Answer | Error:
         if status == codec.STATUS_STARTING:

@@ -24,8 +24,11 @@ _READ_EVERY_FRAMES = 32
 class Link:
     """A connection with any number of frames in flight."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, channel: Channel) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, channel: Channel, handle_notice: Callable[[], None]
+    ) -> None:
         self.is_paused = False
+        self._handle_notice = handle_notice
         self._loop = loop
         self._channel = channel
         self._fd = channel.socket.fileno()
@@ -50,8 +53,8 @@ class Link:
             self._read()
             self._close("lost")
             return "unreachable"
-        self._waiting[frame_id] = self._loop.create_future()
-        reply = self._waiting[frame_id]
+        reply: asyncio.Future[bytes | Silence] = self._loop.create_future()
+        self._waiting[frame_id] = reply
         deadline = time.monotonic() + exchange.wait_s
         self._timers[frame_id] = self._loop.call_later(
             exchange.wait_s, self._expire, frame_id, deadline
@@ -159,6 +162,7 @@ class Link:
             self._finish(frame_id, frame)
         elif frame_id in self._waiting:
             self._extensions[frame_id] = wait_s
+            self._handle_notice()
 
     def _expire(self, frame_id: int, deadline: float) -> None:
         now = time.monotonic()
@@ -206,10 +210,14 @@ class TcpLink(Link):
     """A link that outlives a time-out, and ends after a goaway or once timely replies cease."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, session: Session, divert: Callable[[Exchange], None]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        session: Session,
+        handle_notice: Callable[[], None],
+        divert: Callable[[Exchange], None],
     ) -> None:
         """`divert` sends a release on another connection."""
-        super().__init__(loop, session)
+        super().__init__(loop, session, handle_notice)
         self._session = session
         self._divert = divert
 

@@ -36,15 +36,12 @@ class Liveness:
         self.is_silent = False
         # Whether the last sign of life was the silence `overloaded`.
         self.is_overloaded = False
+        self.is_outage = False
         self._failed_probes = 0
         self._probe_at_ns = 0
         self._calls_since_probe = 0
         # When the first patient frame since the last sign of life was sent.
         self._asked_at_ns: int | None = None
-
-    @property
-    def is_outage(self) -> bool:
-        return self._failed_probes >= _PROBES_MAX
 
     def probe_timeout_ns(self, *, is_loaded: bool) -> int:
         return _LOADED_PROBE_NS if is_loaded and self.is_outage else PROBE_NS
@@ -52,7 +49,7 @@ class Liveness:
     def handle_sign_of_life(self, silence: Silence | None = None) -> None:
         self.is_overloaded = silence == "overloaded"
         self.signs += 1
-        self.is_silent = False
+        self.is_silent = self.is_outage = False
         self._failed_probes = 0
         self._asked_at_ns = None
 
@@ -90,3 +87,4 @@ class Liveness:
             self._failed_probes += 1
         else:
             self._failed_probes = _PROBES_MAX
+        self.is_outage = self._failed_probes >= _PROBES_MAX

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import select
-import socket
 import threading
 import time
 from collections import deque
@@ -229,24 +227,17 @@ def _receive(channel: Channel, frame_id: int, deadline: float) -> bytes | Silenc
     """Waits for a reply. It reads once after the deadline, in case this thread was stalled."""
     extension_s = 0.0
     while True:
-        left_s = max(deadline + extension_s - time.monotonic(), 0)
-        if _await_bytes(channel.socket, left_s):
-            with suppress(BlockingIOError):
-                for frame in channel.receive():
-                    if decode_id(frame) != frame_id:
-                        continue
-                    if (wait_s := decode_notice(frame)) is None:
-                        return frame
-                    if not extension_s:
-                        extension_s = left_s = wait_s
-        if not left_s:
+        left_s = deadline + extension_s - time.monotonic()
+        try:
+            frames = channel.receive() if channel.await_bytes(left_s if left_s > 0 else 0) else []
+        except BlockingIOError:
+            frames = []
+        for frame in frames:
+            if decode_id(frame) != frame_id:
+                continue
+            if (wait_s := decode_notice(frame)) is None:
+                return frame
+            if not extension_s:
+                extension_s = left_s = wait_s
+        if left_s <= 0:
             return "timed_out"
-
-
-def _await_bytes(source: socket.socket, wait_s: float) -> bool:
-    # eventlet removes `poll`. Unlike the system's, its `select` takes descriptors above 1,023.
-    if not hasattr(select, "poll"):
-        return bool(select.select([source], [], [], wait_s)[0])
-    poller = select.poll()
-    poller.register(source, select.POLLIN)
-    return bool(poller.poll(wait_s * 1000))

@@ -188,16 +188,15 @@ class Router:
     def _send(self, route: Route, frame: Frame[_T]) -> Steps[Routed[_T]]:
         """Exchanges the frame with one node, and records the node's health."""
         is_padded, epoch, frame_id = route.is_padded, route.epoch, next(self.ids)
-        extra_bytes = frame.extra_bytes + self._notice_bytes
-        size_min = codec.padded_size(frame.checks, extra_bytes) if is_padded else 0
+        size_min = self._padded_size(frame) if is_padded else 0
         request = codec.encode_request(frame_id, frame.records, size_min, self._trailer)
         started_ns = self.clock_ns()
-        wait_s = frame.left_ns / NS_PER_S
-        exchange = Exchange(route, frame_id, request, wait_s, frame.undo)
+        exchange = Exchange(route, frame_id, request, frame.left_ns / NS_PER_S, frame.undo)
         reply: bytes | Silence = yield exchange
         now_ns = self.clock_ns()
         # If this process stalls during a test, the frame still keeps its own half of the time.
-        frame.left_ns = max(frame.left_ns - (now_ns - started_ns - exchange.grace_ns), 0)
+        left_ns = frame.left_ns - (now_ns - started_ns - exchange.grace_ns)
+        frame.left_ns = left_ns if left_ns > 0 else 0
 
         outcome = (
             reply if isinstance(reply, str) else read_reply(reply, frame.decode, len(frame.records))
@@ -214,6 +213,9 @@ class Router:
             route.is_padded = True
             return (yield from self._send(route, frame))
         return outcome
+
+    def _padded_size(self, frame: Frame[_T]) -> int:
+        return codec.padded_size(frame.checks, frame.extra_bytes + self._notice_bytes)
 
 
 def read_reply(reply: bytes, decode: codec.Decoder[_T], count: int) -> Routed[_T]:

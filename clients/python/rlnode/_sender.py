@@ -36,39 +36,38 @@ class Sender:
         self._timeout_ns = timeout_ns
         self._is_fixed = is_fixed
         self._is_first_call = True
-        # The ids of the frames in progress. Unlike a counter, a set needs no lock.
-        self._calls: set[int] = set()
+        # In a list, the usual time-out is what causes fail-over.
+        self._is_sole_address = len(router.routes) == 1
+        # An item for each call in progress. Unlike a counter, a list needs no lock.
+        self._calls: list[None] = []
         # Skipped calls end at once, so `_calls` does not show this load.
         self._was_last_skipped = False
 
-    def send(self, frame: Frame[_T]) -> Steps[Routed[_T] | Overload]:
-        """A silence in the result is for the policy."""
-        self._calls.add(id(frame))
-        try:
-            return (yield from self._send(frame))
-        finally:
-            self._calls.discard(id(frame))
-
-    def _send(self, frame: Frame[_T]) -> Steps[Routed[_T] | Overload]:
-        is_loaded = frame.is_strict or len(self._calls) >= _LOADED_CALLS_MIN
+    def send(self, frame: Frame[_T], calls: int = 1) -> Steps[Routed[_T] | Overload]:
+        """Sends the frame of that many calls. A silence in the result is for the policy."""
         is_guarded = frame.is_strict or not (self._is_fixed or self._is_first_call)
         self._is_first_call = False
-        # In a list, the usual time-out is what causes fail-over.
-        may_wait = is_guarded and len(self._router.routes) == 1
-        outcome: Routed[_T] | Overload
+        self._calls.extend([None] * calls)
         try:
-            outcome = yield from self.attempt(frame, may_wait=may_wait)
-        except NotAskedError:
-            outcome = "not_asked"
-        self._was_last_skipped = outcome == "not_asked"
-        if is_guarded and isinstance(outcome, str):
-            is_loaded = is_loaded or len(self._calls) >= _LOADED_CALLS_MIN
-            outcome = yield from self._recover(frame, outcome, is_loaded=is_loaded)
-        if isinstance(outcome, str):
-            self.liveness.is_silent = True
-        return outcome
+            load = len(self._calls)
+            outcome: Routed[_T] | Overload
+            try:
+                outcome = yield from self.attempt(frame, is_guarded and self._is_sole_address)
+            except NotAskedError:
+                outcome = "not_asked"
+            self._was_last_skipped = outcome == "not_asked"
+            if not isinstance(outcome, str):
+                return outcome
+            if is_guarded:
+                is_loaded = frame.is_strict or max(load, len(self._calls)) >= _LOADED_CALLS_MIN
+                outcome = yield from self._recover(frame, outcome, is_loaded=is_loaded)
+            if isinstance(outcome, str):
+                self.liveness.is_silent = True
+            return outcome
+        finally:
+            del self._calls[-calls:]
 
-    def attempt(self, frame: Frame[_T], *, may_wait: bool) -> Steps[Routed[_T]]:
+    def attempt(self, frame: Frame[_T], may_wait: bool) -> Steps[Routed[_T]]:
         """Sends a frame once, and notes a sign of life."""
         liveness = self.liveness
         is_patient = may_wait and not self._is_fixed and not liveness.is_outage
@@ -81,7 +80,7 @@ class Sender:
         frame.left_ns = self._timeout_ns + (patience_ns if is_patient else 0)
         outcome = yield from self._router.route(frame)
         is_timely = not is_patient or frame.is_strict or self._clock_ns() - now_ns <= PROBE_NS
-        if is_timely and not _silence_of(outcome):
+        if is_timely and not isinstance(outcome, (str, CredentialError)):
             liveness.handle_sign_of_life()
         return outcome
 

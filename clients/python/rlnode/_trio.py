@@ -7,7 +7,7 @@ from typing import TypeVar
 import trio
 
 from ._core import Core, refuse_if_busy
-from ._model import Settled
+from ._model import Answer, Check, Settled
 from ._pool import IDLE_MAX, Pool
 from ._round import Dialer
 from ._routing import Route, Steps
@@ -22,6 +22,9 @@ class TrioDriver:
         self._pool = Pool(core, dialers)
         # The application's own blocking work must not delay a check.
         self._threads = trio.CapacityLimiter(IDLE_MAX)
+
+    async def call(self, check: Check) -> Answer:
+        return await self.run(self._pool.core.call(check))
 
     async def run(self, steps: Steps[_T]) -> _T:
         refuse_if_busy(self._threads.borrowed_tokens + self._threads.statistics().tasks_waiting)
