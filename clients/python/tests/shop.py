@@ -3,6 +3,7 @@
 Usage: shop.py fastapi|django|flask uvicorn|trio|gunicorn|eventlet
 
 SHOP_MODE=login counts by outcome, and SHOP_MODE=own refuses in its own words.
+SHOP_KEY_HEADER names another header for the key.
 """
 
 import importlib
@@ -25,7 +26,7 @@ MODES: dict[str, dict[str, Any]] = {
     "login": {"outcome": Outcome([401, 403])},
     "own": {"headers": False, "on_denied": lambda *_: (418, {}, "slow down")},
 }
-OPTIONS = {"key_header": "X-Api-Key", **MODES[MODE]}
+OPTIONS = {"key_header": os.environ.get("SHOP_KEY_HEADER", "X-Api-Key"), **MODES[MODE]}
 TIMEOUT_S = None if MODE == "login" else 10
 SHOP = {"Access-Control-Allow-Origin": "https://shop.example"}
 EVERY_METHOD = ["GET", "POST", "OPTIONS", "PUT"]
