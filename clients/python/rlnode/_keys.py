@@ -4,8 +4,9 @@ A gateway must find the same, so the vectors in clients/conformance hold both to
 """
 
 import base64
-import ipaddress
 import re
+import socket
+from ipaddress import IPv6Address
 
 from ._address import parse_ip
 from ._model import UnfitRequestError
@@ -21,9 +22,10 @@ _CREDENTIAL_HEADERS = (b"authorization", b"proxy-authorization")
 # Proxies spread these lists over several lines, so honest callers repeat them.
 _PROXY_HEADERS = (b"forwarded", b"x-forwarded-for")
 _WITH_PORT = re.compile(r"\[(.+)\](?::\d+)?|([\d.]+):\d+")
-_NAT64 = ipaddress.IPv6Network("64:ff9b::/96")
+_IPV4_MAPPED = IPv6Address("::ffff:0:0").packed[:12]
+_NAT64 = IPv6Address("64:ff9b::").packed[:12]
 # Each network chooses where these addresses have the IPv4 address (RFC 8215).
-_LOCAL_NAT64 = ipaddress.IPv6Network("64:ff9b:1::/48")
+_LOCAL_NAT64 = IPv6Address("64:ff9b:1::").packed[:6]
 
 
 def header_key(name: bytes, lines: list[bytes]) -> bytes:
@@ -77,12 +79,18 @@ def without_port(address: str) -> str:
 
 def address_key(address: str) -> str:
     """The key of a caller's address. An IPv6 caller usually controls a whole /64."""
-    ip = parse_ip(address) if ":" in address else None
-    if not isinstance(ip, ipaddress.IPv6Address):
-        return address if ip is None else str(ip)
-    if ip in _NAT64:
-        return str(ipaddress.IPv4Address(ip.packed[-4:]))
-    return str(ip if ip in _LOCAL_NAT64 else ipaddress.IPv6Network((int(ip), 64), strict=False))
+    if ":" not in address:
+        return address
+    # The module `ipaddress` would add more than half to the middleware's time.
+    try:
+        packed = socket.inet_pton(socket.AF_INET6, address.partition("%")[0])
+    except (OSError, ValueError):
+        return address
+    if packed.startswith((_IPV4_MAPPED, _NAT64)):
+        return socket.inet_ntoa(packed[12:])
+    if packed.startswith(_LOCAL_NAT64):
+        return str(IPv6Address(packed))
+    return socket.inet_ntop(socket.AF_INET6, packed[:8] + bytes(8)) + "/64"
 
 
 def behind_unix_peer(forwarded_for: list[bytes]) -> str | None:

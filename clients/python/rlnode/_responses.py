@@ -16,6 +16,7 @@ PlainResponse = tuple[int, Mapping[str, str], str | bytes]
 ABANDONED = 499
 
 _QUOTA_EXCEEDED = "https://iana.org/assignments/http-problem-types#quota-exceeded"
+_JSON = json.JSONEncoder(separators=(",", ":"))
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _HEADER_VALUE = re.compile(r"[\t -~\x80-\xff]*")
 _SINGLE_HEADERS = frozenset(("x-ratelimit-limit", "x-ratelimit-remaining", "x-ratelimit-reset"))
@@ -125,7 +126,7 @@ def complete_refusal(own: Refusal, standard: Refusal) -> Refusal:
 def _problem(status: HTTPStatus, detail: str, headers: Headers, /, **fields: object) -> Refusal:
     """A response with problem details (RFC 9457)."""
     plain = {"type": "about:blank", "title": status.phrase, "status": status.value}
-    body = json.dumps({**plain, "detail": detail, **fields}, separators=(",", ":")).encode()
+    body = _JSON.encode({**plain, "detail": detail, **fields}).encode()
     content = [("content-type", "application/problem+json"), ("content-length", str(len(body)))]
     return Refusal(status, [*content, *headers, ("cache-control", "no-store")], body)
 
