@@ -83,8 +83,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TurnStream<'_, S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.unread.is_empty() {
-            ready!(Pin::new(&mut self.io).poll_read(cx, buffer))?;
+        let ahead = self.unread.len().min(buffer.remaining());
+        buffer.put_slice(self.unread.drain(..ahead).as_slice());
+        // Each flush reads a byte ahead. If that byte came alone, so would all those of a body.
+        if self.unread.is_empty() && buffer.remaining() > 0 {
+            let polled = Pin::new(&mut self.io).poll_read(cx, buffer)?;
+            if polled.is_pending() && ahead == 0 {
+                return Poll::Pending;
+            }
             // A stalled node must not charge all the requests that a gateway has given up. After a
             // short read, the runtime knows without a system call that the client is still there.
             if self.is_unix
@@ -94,9 +100,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TurnStream<'_, S> {
             {
                 return Poll::Ready(Err(error));
             }
-        } else {
-            let length = self.unread.len().min(buffer.remaining());
-            buffer.put_slice(self.unread.drain(..length).as_slice());
         }
         self.turn.set(BUSY);
         Poll::Ready(Ok(()))
@@ -142,5 +145,61 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TurnStream<'_, S> {
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::{Body, to_bytes};
+    use hyper::server::conn::http1;
+    use hyper::service::service_fn;
+    use hyper::{Request, Response};
+    use hyper_util::rt::TokioIo;
+
+    use super::*;
+
+    /// A request that has arrived whole, and is counted as it is read.
+    struct Arrived<'a> {
+        bytes: &'a [u8],
+        reads: usize,
+    }
+
+    impl AsyncRead for Arrived<'_> {
+        fn poll_read(
+            mut self: Pin<&mut Self>,
+            cx: &mut Context<'_>,
+            buffer: &mut ReadBuf<'_>,
+        ) -> Poll<io::Result<()>> {
+            if self.bytes.is_empty() {
+                return Poll::Pending;
+            }
+            self.reads += 1;
+            Pin::new(&mut self.bytes).poll_read(cx, buffer)
+        }
+    }
+
+    /// A body that outlasted the first read used to take one read for each further byte.
+    #[tokio::test]
+    async fn a_large_body_takes_few_reads() {
+        let body: Vec<u8> = (0..=250).cycle().take(1_000_000).collect();
+        let head = b"POST / HTTP/1.1\r\nConnection: close\r\nContent-Length: 1000000\r\n\r\n";
+        let request = [&head[..], &body].concat();
+        for is_unix in [false, true] {
+            let mut arrived = Arrived { bytes: &request, reads: 0 };
+            let turn = &Turn::default();
+            let timeout = &HeaderTimeout::new(|| 0);
+            let io = tokio::io::join(&mut arrived, tokio::io::sink());
+            let io = TurnStream { io, is_unix, unread: Vec::new(), turn, timeout };
+            let answer = service_fn(|request: Request<_>| async {
+                timeout.record_request();
+                let received = to_bytes(Body::new(request.into_body()), usize::MAX).await;
+                assert!(received.expect("a body") == body);
+                Ok::<_, io::Error>(Response::new(Body::empty()))
+            });
+            let mut builder = http1::Builder::new();
+            builder.half_close(true).max_buf_size(super::super::HEADER_BYTES_MAX);
+            builder.serve_connection(TokioIo::new(io), answer).await.expect("a response");
+            assert!(arrived.reads < 100, "{} reads", arrived.reads);
+        }
     }
 }
