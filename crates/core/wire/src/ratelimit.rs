@@ -10,6 +10,7 @@ use limiter::{Verdict, Wait};
 pub const INTEGER_MAX: u64 = 999_999_999_999_999;
 /// An item with a name of ordinary length fits in this, so its list need not grow.
 const ITEM_BYTES_USUAL: usize = 64;
+const NS_PER_S: u64 = 1_000_000_000;
 
 /// The values of both headers, in printable ASCII. An empty value means that there is no header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,7 +61,7 @@ impl RateLimitFields {
         policy.push_str(&state[start..]);
         push_integer(state, ";r=", Some(limit.remaining));
         push_integer(state, ";t=", limit.more_after.and_then(Wait::to_secs));
-        push_integer(policy, ";q=", Some(limit.limit));
+        push_integer(policy, ";q=", Some(quota_of(limit)));
         match limit.unit.as_str() {
             DEFAULT_UNIT => {}
             // The draft registers this name for bytes.
@@ -72,6 +73,18 @@ impl RateLimitFields {
         }
         push_integer(policy, ";w=", limit.window.to_secs().filter(|seconds| *seconds > 0));
     }
+}
+
+/// The units for the header's window, which has whole seconds. With the capacity alone, a client
+/// would take a bucket that fills in 0.2 s for one that is five times slower.
+fn quota_of(limit: &ServiceLimit<'_>) -> u64 {
+    let window_ns = limit.window.to_ns();
+    if limit.window == Wait::NEVER || window_ns.is_multiple_of(NS_PER_S) {
+        return limit.limit;
+    }
+    let stated_ns = u128::from(window_ns).next_multiple_of(NS_PER_S.into());
+    let units = u128::from(limit.limit).saturating_mul(stated_ns) / u128::from(window_ns);
+    u64::try_from(units).unwrap_or(u64::MAX)
 }
 
 #[inline]
@@ -120,6 +133,22 @@ mod tests {
             RateLimitFields::new(&["requests", "bytes", "tokens"].map(counting), usize::MAX).policy,
             r#""a";q=9;w=60, "a";q=9;qu="content-bytes";w=60, "a";q=9;qu="tokens";w=60"#
         );
+    }
+
+    /// `100/s` with a burst of 20 used to appear as 20 a second.
+    #[test]
+    fn the_policy_states_the_real_rate() {
+        for (limit, window, policy) in [
+            (20, Wait::from_ns(200_000_000), "q=100;w=1"),
+            (60, Wait::from_ns(1_200_000_000), "q=100;w=2"),
+            (7, Wait::from_ns(1_500_000_000), "q=9;w=2"),
+            (u64::MAX, Wait::from_ns(1), "q=999999999999999;w=1"),
+            (5, Wait::ZERO, "q=5"),
+            (5, Wait::NEVER, "q=5"),
+        ] {
+            let limits = [ServiceLimit { limit, window, ..counting("requests") }];
+            assert_eq!(RateLimitFields::new(&limits, usize::MAX).policy, format!("\"a\";{policy}"));
+        }
     }
 
     #[test]
