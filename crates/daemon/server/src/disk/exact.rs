@@ -36,7 +36,7 @@ pub(crate) fn open(path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn Folder>
     blocking(move || {
         let directory = lock_folder(&path)?;
         // A new folder must survive a power cut too.
-        File::open(path.join(".."))?.sync_all()?;
+        unless_unsyncable(File::open(path.join("..")).and_then(|parent| parent.sync_all()))?;
         Ok(
             Arc::new(VoterFolder(Arc::new(LockedFolder {
                 path,
@@ -44,6 +44,16 @@ pub(crate) fn open(path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn Folder>
                 open: Mutex::default(),
             }))) as _,
         )
+    })
+}
+
+/// The parent may be one that this user cannot list, or lie on a file system without syncs. Somebody
+/// else has then prepared the folder.
+fn unless_unsyncable(synced: io::Result<()>) -> io::Result<()> {
+    use ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+    synced.or_else(|error| match error.kind() {
+        PermissionDenied | InvalidInput | ReadOnlyFilesystem => Ok(()),
+        _ => Err(error),
     })
 }
 
@@ -120,4 +130,19 @@ fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> BoxFuture<'static, io::Result<T>> {
     Box::pin(async { tokio::task::spawn_blocking(work).await? })
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    /// A parent of mode 0711 used to keep every voter from voting.
+    #[test]
+    fn only_a_failing_disk_makes_the_parent_an_error() {
+        let is_ok = |errno: Errno| unless_unsyncable(Err(errno.into())).is_ok();
+        assert_eq!([Errno::ACCESS, Errno::INVAL, Errno::ROFS].map(is_ok), [true; 3]);
+        assert_eq!([Errno::IO, Errno::NOSPC].map(is_ok), [false; 2]);
+    }
 }
