@@ -60,14 +60,16 @@ impl Bound {
     pub fn bind(listen: &Listen, workers: usize, inherited: Sockets) -> Result<Self, ListenError> {
         let mut bound = Self { inherited, ..Self::default() };
         for address in &listen.udp {
-            bound
-                .bind_port(ListenerKind::Udp, *address, false, || udp_sockets(*address, workers))?;
+            let port = WantedPort::among(*address, listen.udp.iter().copied());
+            bound.bind_port(ListenerKind::Udp, *address, false, || udp_sockets(port, workers))?;
         }
         let plain = listen.plain_ports().map(|port| (port, false));
         for ((name, address), has_tls) in plain.chain(listen.tls.ports().map(|port| (port, true))) {
             let listener = ListenerKind::ALL.into_iter().find(|it| it.as_str() == name);
             let listener = listener.expect("a setting has the name of its listener");
-            bound.bind_port(listener, address, has_tls, || Ok(vec![tcp_listener(address)?]))?;
+            let all = listen.plain_ports().chain(listen.tls.ports());
+            let port = WantedPort::among(address, all.map(|(_, address)| address));
+            bound.bind_port(listener, address, has_tls, || Ok(vec![tcp_listener(port)?]))?;
         }
         if bound.addresses.iter().any(|it| it.has_tls) {
             bound.handshakes =
@@ -199,26 +201,50 @@ impl Bound {
     }
 }
 
-fn tcp_listener(address: SocketAddr) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_nonblocking(true)?;
+/// An address to bind.
+#[derive(Clone, Copy)]
+struct WantedPort {
+    address: SocketAddr,
+    /// `[::]` would take the port for IPv4 too, which another address has.
+    is_only_ipv6: bool,
+}
+
+impl WantedPort {
+    fn among(address: SocketAddr, mut all: impl Iterator<Item = SocketAddr>) -> Self {
+        let is_wildcard = address.is_ipv6() && address.ip().is_unspecified() && address.port() != 0;
+        let is_only_ipv6 = is_wildcard && all.any(|it| it.is_ipv4() && it.port() == address.port());
+        Self { address, is_only_ipv6 }
+    }
+
+    fn socket(self, kind: Type, protocol: Protocol) -> io::Result<Socket> {
+        let socket = Socket::new(Domain::for_address(self.address), kind, Some(protocol))?;
+        socket.set_nonblocking(true)?;
+        if self.is_only_ipv6 {
+            socket.set_only_v6(true)?;
+        }
+        Ok(socket)
+    }
+}
+
+fn tcp_listener(port: WantedPort) -> io::Result<Socket> {
+    let socket = port.socket(Type::STREAM, Protocol::TCP)?;
     // `SO_REUSEADDR` lets a restarted node bind while old connections linger. Two live listeners
     // still conflict.
     socket.set_reuse_address(true)?;
-    socket.bind(&address.into())?;
+    socket.bind(&port.address.into())?;
     socket.listen(ACCEPT_QUEUE_LEN)?;
     Ok(socket)
 }
 
-fn udp_sockets(address: SocketAddr, workers: usize) -> io::Result<Vec<Socket>> {
-    let first = udp_socket(address)?;
+fn udp_sockets(port: WantedPort, workers: usize) -> io::Result<Vec<Socket>> {
+    let first = udp_socket(port)?;
     // Bind without `SO_REUSEPORT`, so that the node cannot share another process's port by
     // mistake. Set it afterwards, so that the sockets of the other workers can join.
-    first.bind(&address.into())?;
+    first.bind(&port.address.into())?;
     first.set_reuse_port(true)?;
     let (bound_at, mut sockets) = (first.local_addr()?, vec![first]);
     for _ in 1..workers {
-        let socket = udp_socket(address)?;
+        let socket = udp_socket(port)?;
         socket.set_reuse_port(true)?;
         socket.bind(&bound_at)?;
         sockets.push(socket);
@@ -226,9 +252,8 @@ fn udp_sockets(address: SocketAddr, workers: usize) -> io::Result<Vec<Socket>> {
     Ok(sockets)
 }
 
-fn udp_socket(address: SocketAddr) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    socket.set_nonblocking(true)?;
+fn udp_socket(port: WantedPort) -> io::Result<Socket> {
+    let socket = port.socket(Type::DGRAM, Protocol::UDP)?;
     socket.set_recv_buffer_size(UDP_RECEIVE_BYTES)?;
     Ok(socket)
 }
@@ -376,6 +401,15 @@ mod tests {
 
     fn listen_udp(address: SocketAddr) -> Listen {
         Listen { udp: vec![address], ..Listen::default() }
+    }
+
+    /// The node used to fail, and name itself as the port's owner.
+    #[test]
+    fn only_a_wildcard_that_shares_its_port_leaves_ipv4_alone() {
+        let all = ["0.0.0.0:7400", "[::]:7400", "[::]:7401", "[::1]:7400", "0.0.0.0:0", "[::]:0"];
+        let all = all.map(|it| it.parse().expect("an address"));
+        let found = all.map(|it| WantedPort::among(it, all.into_iter()).is_only_ipv6);
+        assert_eq!(found, [false, true, false, false, false, false]);
     }
 
     #[tokio::test]
