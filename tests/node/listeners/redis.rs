@@ -189,6 +189,7 @@ fn decisions_have_every_field_in_resp2_and_resp3() {
         ("RL.CHECK alice / COST", "syntax error near 'COST'"),
         ("RL.CHECK alice / FOO 1", "syntax error near 'FOO'"),
         ("NOPE", "unknown command 'NOPE'"),
+        ("del a", "unknown command 'del'; reset a bucket with `RL.RESET key \"\"`"),
     ] {
         assert!(client.line(wrong).error().contains(why), "{wrong}");
     }

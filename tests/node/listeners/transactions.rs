@@ -34,7 +34,10 @@ fn transactions_are_answered_as_redis_answers_them() {
         ("MULTI|PING|DISCARD|EXEC", "+OK|+QUEUED|+OK|-ERR EXEC without MULTI"),
         ("MULTI|NOPE|DISCARD|PING", "+OK|-ERR unknown command 'NOPE'|+OK|+PONG"),
         ("MULTI|MULTI|PING|EXEC", &format!("+OK|{nested}|+QUEUED|*1|+PONG")),
-        ("MULTI|SELECT 9|PING|EXEC", "+OK|+QUEUED|+QUEUED|*2|-ERR DB index is out of range|+PONG"),
+        (
+            "MULTI|SELECT 9|PING|EXEC",
+            "+OK|+QUEUED|+QUEUED|*2|-ERR DB index is out of range; use database 0, and a prefix in the keys|+PONG",
+        ),
         (
             "MULTI|NOPE|PING|EXEC|PING",
             &format!("+OK|-ERR unknown command 'NOPE'|+QUEUED|{EXECABORT}|+PONG"),

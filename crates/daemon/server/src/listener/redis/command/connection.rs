@@ -37,7 +37,9 @@ pub(super) fn echo<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
 pub(super) fn select<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     match call.arguments {
         [b"0"] => call.ok(),
-        [_] => call.refuse("ERR DB index is out of range"),
+        [_] => {
+            call.refuse("ERR DB index is out of range; use database 0, and a prefix in the keys")
+        }
         _ => call.wrong_arity(),
     }
 }

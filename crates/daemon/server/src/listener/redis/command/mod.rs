@@ -195,7 +195,9 @@ pub(super) fn execute<'n>(
     let Some(command) = RedisCommand::from_name(name) else {
         session.transaction.abort();
         let shown: String = name.escape_ascii().to_string().chars().take(64).collect();
-        let text = format!("ERR unknown command '{shown}'");
+        let resets = name.eq_ignore_ascii_case(b"DEL") || name.eq_ignore_ascii_case(b"UNLINK");
+        let hint = if resets { r#"; reset a bucket with `RL.RESET key ""`"# } else { "" };
+        let text = format!("ERR unknown command '{shown}'{hint}");
         return refuse(node, session, out, ListenerFault::Malformed, &text);
     };
     let mut call = CommandContext { node, session, command, arguments, out };
