@@ -89,6 +89,12 @@ containers:
       {{- end }}
       {{- end }}
       - { name: peers, containerPort: 7401, protocol: UDP }
+    # The node does not answer while it loads its storage.
+    startupProbe:
+      httpGet: { path: /livez, {{ $probePort }} }
+      timeoutSeconds: 3
+      periodSeconds: 1
+      failureThreshold: 600
     livenessProbe:
       httpGet: { path: /livez, {{ $probePort }} }
       timeoutSeconds: 3
