@@ -64,7 +64,10 @@ const char *ngx_http_rlnode_link_fault(void);
  */
 ngx_http_rlnode_call_t *ngx_http_rlnode_link_submit(ngx_str_t *frame,
     ngx_http_rlnode_reply_pt handler, void *data);
-void ngx_http_rlnode_link_cancel(ngx_http_rlnode_call_t *call);
+
+/* Drops a call that is still queued. Otherwise `late_handler` gets its reply, without any data. */
+void ngx_http_rlnode_link_cancel(ngx_http_rlnode_call_t *call,
+    ngx_http_rlnode_reply_pt late_handler);
 
 /* ngx_http_rlnode_frame.c: the codec. An encoded frame lasts until the next one is encoded. */
 
@@ -80,6 +83,11 @@ typedef struct {
 } ngx_http_rlnode_frame_t;
 
 typedef struct {
+    u_char                     id[16];
+    ngx_msec_t                 ttl_ms;        /* 0 if there is no reservation. */
+} ngx_http_rlnode_reservation_t;
+
+typedef struct {
     ngx_uint_t                 status;
     ngx_msec_t                 delay_ms;
     ngx_str_t                  limit;
@@ -90,6 +98,7 @@ typedef struct {
     ngx_flag_t                 counts_bytes;
     ngx_keyval_t              *headers;
     ngx_uint_t                 header_count;
+    ngx_http_rlnode_reservation_t  reservation;
 } ngx_http_rlnode_answer_t;
 
 /* Returns NGX_DECLINED if the frame would be too long. */
@@ -98,6 +107,10 @@ ngx_int_t ngx_http_rlnode_encode_request(ngx_str_t *frame, ngx_http_request_t *r
 ngx_flag_t ngx_http_rlnode_counts_status(const ngx_http_rlnode_answer_t *answer, ngx_uint_t status);
 void ngx_http_rlnode_encode_report(ngx_str_t *frame, ngx_str_t *token, ngx_uint_t status,
     ngx_str_t grpc_status, off_t bytes);
+void ngx_http_rlnode_encode_renewal(ngx_str_t *frame,
+    const ngx_http_rlnode_reservation_t *reservation);
+void ngx_http_rlnode_encode_release(ngx_str_t *frame,
+    const ngx_http_rlnode_reservation_t *reservation);
 void ngx_http_rlnode_encode_probe(ngx_str_t *frame);
 void ngx_http_rlnode_set_id(u_char *frame, uint64_t id);
 
@@ -107,6 +120,27 @@ ngx_int_t ngx_http_rlnode_decode_frame(ngx_http_rlnode_frame_t *frame, u_char *p
 /* Copies the answer into the pool. Otherwise returns a fault, and leaves `answer` as it is. */
 const char *ngx_http_rlnode_decode_answer(ngx_http_rlnode_answer_t *answer, ngx_str_t *reply,
     ngx_pool_t *pool);
+
+/* Reads only the reservation of an answer. Without one, it leaves `reservation` as it is. */
+void ngx_http_rlnode_decode_reservation(ngx_http_rlnode_reservation_t *reservation,
+    ngx_str_t *reply);
+
+/* Reads the time to live that is left, which may be 0. Returns NGX_AGAIN if nothing was settled. */
+ngx_int_t ngx_http_rlnode_decode_settled(ngx_msec_t *ttl_ms, ngx_str_t *reply);
+
+/* ngx_http_rlnode_slots.c: a request's places in the concurrency limits. */
+
+typedef struct ngx_http_rlnode_slots_s  ngx_http_rlnode_slots_t;
+
+/* Renews the reservation from now on. Returns NULL without one, or without memory. */
+ngx_http_rlnode_slots_t *ngx_http_rlnode_slots_hold(
+    const ngx_http_rlnode_reservation_t *reservation);
+
+/* Takes over `slots`. It calls the link. */
+void ngx_http_rlnode_slots_release(ngx_http_rlnode_slots_t *slots);
+
+/* The handler for the answer to a request that has ended meanwhile. */
+void ngx_http_rlnode_slots_release_unwanted(void *data, ngx_str_t *reply, const char *fault);
 
 /* ngx_http_rlnode_local.c: the limit that applies while the node is silent. */
 

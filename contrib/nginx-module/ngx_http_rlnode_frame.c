@@ -8,15 +8,20 @@
 enum { KIND_AT = 3, LENGTH_AT = 4, ID_AT = 8, COUNT_AT = 18, RECORD_AT = 20 };
 enum { OPERATION_AT = 22, MAX_WAIT_AT = 24, KEY_LENGTH_AT = 30, FIELDS_AT = 34 };
 enum { STATUS_AT = 22, FLAGS_AT = 23, NAME_LENGTH_AT = 26, DELAY_AT = 68, NAME_AT = 84 };
+enum { SETTLED_TTL_AT = 85 };
 
 enum { KIND_REQUEST = 1, KIND_REPLY = 2, KIND_NOTICE = 4 };
-enum { OPERATION_PEEK = 2, OPERATION_FORWARD = 9, OPERATION_REPORT = 10 };
+enum { OPERATION_PEEK = 2, OPERATION_RELEASE = 7, OPERATION_RENEW = 8 };
+enum { OPERATION_FORWARD = 9, OPERATION_REPORT = 10 };
 enum { STATUS_DECIDED = 0, STATUS_UNSUPPORTED = 1, STATUS_STARTING = 8 };
-enum { FLAG_COUNTS_BYTES = 0x20 };
-enum { EXTRA_STATUSES = 'S' };
+enum { FLAG_SETTLED = 0x08, FLAG_COUNTS_BYTES = 0x20 };
+enum { EXTRA_STATUSES = 'S', EXTRA_END = 'E' };
 
 #define DEFAULT_WAIT  0xffffffff
 #define MALFORMED     "the reply is malformed"
+
+/* The node's longest time to live is a day. */
+#define TTL_MS_MAX  86400000
 
 /* A code has two digits. A longer value is cut, so that its report fits. */
 #define GRPC_STATUS_BYTES_MAX  16
@@ -54,7 +59,7 @@ load(const u_char *pos, size_t size)
 static ngx_inline size_t
 put_number(size_t at, uint64_t number, size_t size)
 {
-    if (at + size <= sizeof(buffer)) {
+    if (at <= sizeof(buffer) - size) {
         store(buffer + at, number, size);
     }
 
@@ -178,7 +183,8 @@ ngx_http_rlnode_encode_request(ngx_str_t *frame, ngx_http_request_t *r, ngx_arra
     put_number(count_at, count, 2);
 
     at = put_headers(at, &r->headers_in.headers);
-    size_t record_end = put_number(at, EXTRA_STATUSES, 1);
+    at = put_number(at, EXTRA_STATUSES, 1);
+    size_t record_end = put_number(at, EXTRA_END, 1);
     at = put_bytes(record_end, "WAIT", 4);
     at = put_number(at, wait_us, 4);
 
@@ -201,6 +207,33 @@ ngx_http_rlnode_encode_report(ngx_str_t *frame, ngx_str_t *token, ngx_uint_t sta
     }
 
     (void) end_frame(frame, at, at);
+}
+
+static void
+encode_settlement(ngx_str_t *frame, u_char operation,
+    const ngx_http_rlnode_reservation_t *reservation, ngx_msec_t ttl_ms)
+{
+    size_t at = begin_frame(operation);
+    put_number(KEY_LENGTH_AT, sizeof(reservation->id), 2);
+    at = put_bytes(at, reservation->id, sizeof(reservation->id));
+    /* A settlement asks for nothing extra. */
+    at = put_number(at, 0, 1);
+    at = put_number(at, ttl_ms, 4);
+
+    (void) end_frame(frame, at, at);
+}
+
+/* A long response needs ever fewer renewals. The node cuts the time to the limit's lease. */
+void
+ngx_http_rlnode_encode_renewal(ngx_str_t *frame, const ngx_http_rlnode_reservation_t *reservation)
+{
+    encode_settlement(frame, OPERATION_RENEW, reservation, 2 * reservation->ttl_ms);
+}
+
+void
+ngx_http_rlnode_encode_release(ngx_str_t *frame, const ngx_http_rlnode_reservation_t *reservation)
+{
+    encode_settlement(frame, OPERATION_RELEASE, reservation, 0);
 }
 
 /* A peek spends nothing, and a node of any release answers it. */
@@ -292,6 +325,14 @@ read_header_text(reader_t *reader)
     return text;
 }
 
+static ngx_msec_t
+load_ttl_ms(const u_char *pos)
+{
+    uint64_t ttl_ms = load(pos, 4);
+
+    return ngx_min(ttl_ms, TTL_MS_MAX);
+}
+
 static const char *
 fault_of(ngx_str_t *reply)
 {
@@ -325,7 +366,7 @@ ngx_http_rlnode_decode_answer(ngx_http_rlnode_answer_t *answer, ngx_str_t *reply
         return "out of memory";
     }
 
-    ngx_http_rlnode_answer_t found;
+    ngx_http_rlnode_answer_t found = { .status = 0 };
     uint64_t delay_ms = load(reply->data + DELAY_AT, 8) / 1000000;
     found.delay_ms = ngx_min(delay_ms, NGX_MAX_INT32_VALUE);
     found.counts_bytes = (reply->data[FLAGS_AT] & FLAG_COUNTS_BYTES) != 0;
@@ -353,10 +394,18 @@ ngx_http_rlnode_decode_answer(ngx_http_rlnode_answer_t *answer, ngx_str_t *reply
         found.headers[i].value = read_header_text(&reader);
     }
 
-    /* The list is optional, and the frame's trailer may stand in its place. */
+    /* The last fields are optional, and the frame's trailer may stand in their place. */
     size_t record_end = RECORD_AT + load(reply->data + RECORD_AT, 2);
     ngx_flag_t has_statuses = reply->len - reader.left < record_end;
     found.statuses = read_bytes(&reader, has_statuses ? 2 * read_number(&reader) : 0);
+
+    if (reply->len - reader.left < record_end) {
+        ngx_str_t id = read_bytes(&reader, sizeof(found.reservation.id));
+        ngx_str_t ttl = read_bytes(&reader, 4);
+
+        ngx_memcpy(found.reservation.id, id.data, id.len);
+        found.reservation.ttl_ms = ttl.len ? load_ttl_ms(ttl.data) : 0;
+    }
 
     if (reader.has_failed) {
         return MALFORMED;
@@ -365,6 +414,37 @@ ngx_http_rlnode_decode_answer(ngx_http_rlnode_answer_t *answer, ngx_str_t *reply
     *answer = found;
 
     return NULL;
+}
+
+void
+ngx_http_rlnode_decode_reservation(ngx_http_rlnode_reservation_t *reservation, ngx_str_t *reply)
+{
+    ngx_pool_t *pool = ngx_create_pool(NGX_DEFAULT_POOL_SIZE, ngx_cycle->log);
+    if (pool == NULL) {
+        return;
+    }
+
+    ngx_http_rlnode_answer_t answer;
+
+    if (ngx_http_rlnode_decode_answer(&answer, reply, pool) == NULL) {
+        *reservation = answer.reservation;
+    }
+
+    ngx_destroy_pool(pool);
+}
+
+ngx_int_t
+ngx_http_rlnode_decode_settled(ngx_msec_t *ttl_ms, ngx_str_t *reply)
+{
+    if (fault_of(reply) || reply->len < SETTLED_TTL_AT + 4
+        || !(reply->data[FLAGS_AT] & FLAG_SETTLED))
+    {
+        return NGX_AGAIN;
+    }
+
+    *ttl_ms = load_ttl_ms(reply->data + SETTLED_TTL_AT);
+
+    return NGX_OK;
 }
 
 ngx_flag_t

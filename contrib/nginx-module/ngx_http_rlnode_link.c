@@ -163,9 +163,10 @@ finish(ngx_http_rlnode_call_t *call, ngx_str_t *reply)
 }
 
 void
-ngx_http_rlnode_link_cancel(ngx_http_rlnode_call_t *call)
+ngx_http_rlnode_link_cancel(ngx_http_rlnode_call_t *call, ngx_http_rlnode_reply_pt late_handler)
 {
-    call->handler = NULL;
+    call->handler = call->id ? late_handler : NULL;
+    call->data = NULL;
 
     /* A call in flight keeps its place, because the node still holds its frame. */
     if (call->id == 0) {

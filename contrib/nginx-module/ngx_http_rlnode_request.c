@@ -15,6 +15,7 @@ typedef struct {
     ngx_http_request_t        *request;
     ngx_http_rlnode_call_t    *call;          /* Set while the request waits for the node. */
     ngx_http_rlnode_answer_t   answer;        /* The node's, or else the module's own. */
+    ngx_http_rlnode_slots_t   *slots;         /* Set until the response has ended. */
     ngx_str_t                  verdict;
     ngx_keyval_t               retry_after;   /* The header of the module's own answer. */
     u_char                     retry_after_text[NGX_TIME_T_LEN];
@@ -28,13 +29,24 @@ static ngx_http_output_header_filter_pt  next_header_filter;
 static ngx_http_output_body_filter_pt    next_body_filter;
 
 static void
+release_slots(check_t *check)
+{
+    if (check->slots) {
+        ngx_http_rlnode_slots_release(check->slots);
+        check->slots = NULL;
+    }
+}
+
+static void
 clean_up(void *data)
 {
     check_t *check = data;
 
     if (check->call) {
-        ngx_http_rlnode_link_cancel(check->call);
+        ngx_http_rlnode_link_cancel(check->call, ngx_http_rlnode_slots_release_unwanted);
     }
+
+    release_slots(check);
 }
 
 /* An internal redirect clears the modules' contexts, but keeps the pool with its cleanups. */
@@ -124,6 +136,7 @@ handle_reply(void *data, ngx_str_t *reply, const char *fault)
     } else if (check->answer.status == NGX_HTTP_OK) {
         ngx_str_set(&check->verdict, "allowed");
         ngx_str_null(&check->answer.reason);
+        check->slots = ngx_http_rlnode_slots_hold(&check->answer.reservation);
     } else {
         ngx_str_set(&check->verdict, "denied");
     }
@@ -456,13 +469,13 @@ filter_header(ngx_http_request_t *r)
     return rc;
 }
 
-/* Reports the bytes once the last of them has left, for the same reason. */
+/* Reports the bytes and the end once the last byte has left, for the same reason. */
 static ngx_int_t
 filter_body(ngx_http_request_t *r, ngx_chain_t *in)
 {
     check_t *check = r == r->main ? find_check(r) : NULL;
 
-    if (check == NULL || !check->answer.counts_bytes) {
+    if (check == NULL || !(check->answer.counts_bytes || check->slots)) {
         return next_body_filter(r, in);
     }
 
@@ -474,6 +487,7 @@ filter_body(ngx_http_request_t *r, ngx_chain_t *in)
 
     if (check->has_last_buffer && !r->buffered && !r->postponed && !r->connection->buffered) {
         report_bytes(check);
+        release_slots(check);
     }
 
     return rc;

@@ -105,8 +105,8 @@ pub(crate) trait Deferrable: Send + Sized {
 
     fn bucket(&self) -> BucketId;
 
-    /// See [`Ticket::refuse_place`]. It changes nothing for a reservation.
-    fn refuse_place(&mut self) {}
+    /// See [`Ticket::refuse_place`].
+    fn refuse_place(&mut self);
 
     fn leader_reply(&self) -> Option<&PendingReply>;
 
@@ -150,6 +150,10 @@ impl Deferrable for Ticket {
 
 impl Deferrable for ReserveTicket {
     type Decided<'m> = Reserved<'m>;
+
+    fn refuse_place(&mut self) {
+        self.refuse_place();
+    }
 
     fn bucket(&self) -> BucketId {
         self.bucket()

@@ -25,6 +25,7 @@ mod proxy;
 mod published_lists;
 mod redis;
 mod site;
+mod slots;
 mod tier;
 mod tls;
 mod traefik;

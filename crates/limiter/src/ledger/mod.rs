@@ -24,6 +24,7 @@ pub(crate) struct Ledger {
     table: Mutex<LedgerTable>,
     due_ns: AtomicU64,
     is_full: AtomicBool,
+    is_crowded: AtomicBool,
     has_changes_for_peers: AtomicBool,
 }
 
@@ -34,6 +35,7 @@ impl Ledger {
             table: Mutex::new(LedgerTable::new(secret, member, reserved)),
             due_ns: AtomicU64::new(u64::MAX),
             is_full: AtomicBool::new(false),
+            is_crowded: AtomicBool::new(false),
             has_changes_for_peers: AtomicBool::new(false),
         }
     }
@@ -49,11 +51,24 @@ impl Ledger {
 
     /// Returns whether there is no room for another reservation, and counts the refusal.
     pub(crate) fn refuses(&self) -> bool {
-        let is_full = self.is_full.load(Ordering::Relaxed);
-        if is_full {
+        self.count_if_refused(self.is_full.load(Ordering::Relaxed))
+    }
+
+    /// Like [`Self::refuses`], for the slots of a forwarded request.
+    pub(crate) fn refuses_gateway(&self) -> bool {
+        self.count_if_refused(self.is_crowded())
+    }
+
+    /// See [`LedgerTable::is_crowded`].
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.is_crowded.load(Ordering::Relaxed)
+    }
+
+    fn count_if_refused(&self, is_refused: bool) -> bool {
+        if is_refused {
             self.lock().counts.refused += 1;
         }
-        is_full
+        is_refused
     }
 
     /// Whether the peers lack a change. It may lag behind a change that is in progress.
@@ -87,6 +102,7 @@ impl Drop for LockedLedger<'_> {
         let Self { table, ledger } = self;
         ledger.due_ns.store(table.next_due().map_or(u64::MAX, |(ns, _)| ns), Ordering::Relaxed);
         ledger.is_full.store(table.is_full(), Ordering::Relaxed);
+        ledger.is_crowded.store(table.is_crowded(), Ordering::Relaxed);
         ledger.has_changes_for_peers.store(table.feeds.has_any_for_peers(), Ordering::Relaxed);
     }
 }

@@ -268,6 +268,12 @@ impl LedgerTable {
         self.open.len() as u64 >= self.counts.max
     }
 
+    /// Whether only the last quarter is free. Gateways leave that to the applications, whose
+    /// reservations a flood would otherwise deny.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.open.len() as u64 >= self.counts.max - self.counts.max / 4
+    }
+
     pub(crate) fn read_counts(&self) -> ReservationCounts {
         ReservationCounts {
             open: self.open.len() as u64,

@@ -54,6 +54,12 @@ impl ReserveTicket {
         self.ticket.bucket()
     }
 
+    /// See [`Ticket::refuse_place`].
+    #[doc(hidden)]
+    pub fn refuse_place(&mut self) {
+        self.ticket.refuse_place();
+    }
+
     /// See [`Ticket::leader_reply`].
     #[doc(hidden)]
     pub fn leader_reply(&self) -> Option<&PendingReply> {
@@ -66,7 +72,7 @@ type Holds<'p> = SmallVec<[(&'p Rule, BucketHold); 4]>;
 
 /// What the caller asks for, apart from the costs in each bucket. Units are named by their ids.
 #[derive(Debug)]
-struct WantedUnits {
+pub(super) struct WantedUnits {
     ttl: Option<Duration>,
     /// The costs of the first request, cut to what is left.
     granted: ArrayVec<(u64, u64), COSTS_MAX>,
@@ -76,6 +82,11 @@ struct WantedUnits {
 }
 
 impl WantedUnits {
+    /// A reservation without costs, which leaves the buckets `unsettled` alone.
+    pub(super) fn without(unsettled: Vec<u64>, ttl: Duration) -> Self {
+        Self { ttl: Some(ttl), granted: ArrayVec::new(), minimums: ArrayVec::new(), unsettled }
+    }
+
     fn cut(&mut self, unit: u64, most: u64) {
         let granted = self.granted.iter_mut().filter(|(of, _)| *of == unit);
         granted.for_each(|(_, units)| *units = most.min(*units));
@@ -227,7 +238,7 @@ fn unsettled(requests: &[Request<'_>], parts: &[DecidedBy], rules: &GatheredRule
 }
 
 /// Stages 3 to 6. The buckets stay locked from the cut of a range until their holds are read.
-fn decide<'l: 'p, 'p>(
+pub(super) fn decide<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     intent: Intent,
     callers: Callers<'_, '_>,

@@ -7,8 +7,10 @@
 //!
 //! [`handle`] exchanges the records with peers and the storage, and [`slots`] restores the slots of
 //! concurrency limits from them. [`retired`] settles in the limits that a reload has removed.
+//! [`forwarded`] reserves the slots of a gateway's request.
 
 mod change;
+mod forwarded;
 mod grant;
 mod handle;
 mod keeper;
@@ -19,6 +21,7 @@ mod retired;
 mod settle;
 mod slots;
 
+pub use forwarded::SlotAnswer;
 pub use grant::{ReserveAnswer, ReserveTicket};
 pub use handle::LedgerHandle;
 pub(crate) use retired::handle_reload;

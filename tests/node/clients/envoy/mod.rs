@@ -5,6 +5,7 @@ mod floods;
 mod forwarded;
 mod health;
 mod reports;
+mod slots;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -11,6 +11,7 @@ mod recipe;
 mod replay;
 mod reports;
 mod shared;
+mod slots;
 mod tier;
 pub(super) mod visited;
 

@@ -4,9 +4,10 @@
 
 use std::borrow::Cow;
 
-use limiter::Wait;
+use limiter::{Reservation, Wait};
 
 use super::OP_FORWARD;
+use super::reservation::{append_reservation, read_reservation};
 use crate::cursor::ByteReader;
 use crate::forwarded::{Pair, RawRequest};
 
@@ -14,6 +15,8 @@ use crate::forwarded::{Pair, RawRequest};
 const PAIR_BYTES_MIN: usize = 4;
 /// This byte after the headers means [`RawRequest::wants_statuses`].
 const EXTRA_STATUSES: u8 = b'S';
+/// This one means [`ForwardedRecord::reports_end`].
+const EXTRA_END: u8 = b'E';
 
 /// A record that only a gateway sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +61,7 @@ impl<'a> GatewayCall<'a> {
                 append_pairs(&mut out, &record.added)?;
                 append_pairs(&mut out, &record.headers)?;
                 out.extend(record.wants_statuses.then_some(EXTRA_STATUSES));
+                out.extend(record.reports_end.then_some(EXTRA_END));
             }
             Self::Report { token, status, bytes, grpc_status } => {
                 out.extend_from_slice(&status.to_le_bytes());
@@ -82,6 +86,8 @@ pub struct ForwardedRecord<'a> {
     added: Vec<Pair<'a>>,
     headers: Vec<Pair<'a>>,
     wants_statuses: bool,
+    /// Whether the gateway renews the request's slots, and releases them when the response ends.
+    pub reports_end: bool,
 }
 
 impl<'a> ForwardedRecord<'a> {
@@ -96,12 +102,13 @@ impl<'a> ForwardedRecord<'a> {
             added: added.to_vec(),
             headers: headers.to_vec(),
             wants_statuses,
+            reports_end: false,
         }
     }
 
     /// Returns the request that the record carries.
     pub fn to_request(&self) -> RawRequest<'_> {
-        let Self { method, target, address, host, added, headers, wants_statuses } = self;
+        let Self { method, target, address, host, added, headers, wants_statuses, .. } = self;
         RawRequest {
             method,
             target,
@@ -114,15 +121,20 @@ impl<'a> ForwardedRecord<'a> {
     }
 
     fn read(fields: &mut ByteReader<'a>) -> Option<Self> {
-        Some(Self {
+        let mut record = Self {
             method: read_string(fields)?,
             target: read_string(fields)?,
             address: read_string(fields)?,
             host: read_string(fields)?,
             added: read_pairs(fields)?,
             headers: read_pairs(fields)?,
-            wants_statuses: fields.u8() == Some(EXTRA_STATUSES),
-        })
+            wants_statuses: false,
+            reports_end: false,
+        };
+        let extras = [fields.u8(), fields.u8()];
+        record.wants_statuses = extras[0] == Some(EXTRA_STATUSES);
+        record.reports_end = extras.contains(&Some(EXTRA_END));
+        Some(record)
     }
 }
 
@@ -147,6 +159,8 @@ pub struct GatewayReply<'a> {
     pub report_needs_bytes: bool,
     /// The only statuses that need a report. Without any, all do.
     pub report_statuses: Cow<'a, [u16]>,
+    /// The reservation that holds the request's slots, if it has taken any.
+    pub slots: Option<Reservation>,
 }
 
 impl<'a> GatewayReply<'a> {
@@ -167,6 +181,7 @@ impl<'a> GatewayReply<'a> {
             body: read_string(&mut fields)?,
             headers: read_pairs(&mut fields)?,
             report_statuses: read_statuses(&mut fields).unwrap_or_default().into(),
+            slots: read_reservation(&mut fields),
         })
     }
 
@@ -177,9 +192,12 @@ impl<'a> GatewayReply<'a> {
             append_string(out, string)?;
         }
         append_pairs(out, &self.headers)?;
-        if !self.report_statuses.is_empty() {
+        if !self.report_statuses.is_empty() || self.slots.is_some() {
             out.extend_from_slice(&u16::try_from(self.report_statuses.len()).ok()?.to_le_bytes());
             out.extend(self.report_statuses.iter().flat_map(|status| status.to_le_bytes()));
+        }
+        if let Some(slots) = &self.slots {
+            append_reservation(out, slots);
         }
         Some(())
     }

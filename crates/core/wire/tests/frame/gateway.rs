@@ -1,6 +1,6 @@
 //! The records of gateways: forwarded requests, their answers, and reports.
 
-use limiter::Wait;
+use limiter::{Reservation, ReservationId, Wait};
 use wire::forwarded::RawRequest;
 use wire::frame::{ForwardedRecord, GatewayCall, GatewayReply};
 use wire::{
@@ -67,6 +67,18 @@ fn a_last_byte_asks_for_the_statuses() {
 }
 
 #[test]
+fn a_further_byte_promises_to_report_the_end() {
+    for (wants_statuses, end) in [(true, &b"b=2SE"[..]), (false, b"b=2E")] {
+        let mut record = ForwardedRecord::from_request(&RawRequest { wants_statuses, ..LOGIN });
+        record.reports_end = true;
+        let call = GatewayCall::Forward(record);
+        let frame = encoded(std::slice::from_ref(&call)).unwrap();
+        assert!(frame.ends_with(end));
+        assert_eq!(decoded(&frame), [Ok(call)]);
+    }
+}
+
+#[test]
 fn a_report_may_end_with_a_grpc_status() {
     let call = GatewayCall::Report { token: b"opaque", status: 200, bytes: 0, grpc_status: b"16" };
     let frame = encoded(std::slice::from_ref(&call)).unwrap();
@@ -86,6 +98,7 @@ fn answers_have_the_bytes_of_their_vectors() {
         token: b"opaque",
         report_needs_bytes: true,
         report_statuses: Vec::new().into(),
+        slots: None,
     };
     let refused = GatewayReply {
         status: 403,
@@ -97,11 +110,18 @@ fn answers_have_the_bytes_of_their_vectors() {
         token: b"",
         report_needs_bytes: false,
         report_statuses: Vec::new().into(),
+        slots: None,
     };
     let selective = GatewayReply { report_statuses: vec![401, 422].into(), ..allowed.clone() };
     let frame = encoded_reply(|writer| writer.forwarded(&selective));
     assert!(frame.ends_with(b"10\x02\x00\x91\x01\xa6\x01"));
     assert_eq!(reply(&frame).answers().next().unwrap().unwrap().forwarded(), Some(selective));
+    let id = ReservationId::from_bytes(*b"sixteen-bytes-id");
+    let slots = Some(Reservation::new(id, Wait::from_ns(7_000_000), [].into_iter().collect()));
+    let holding = GatewayReply { slots, ..allowed.clone() };
+    let frame = encoded_reply(|writer| writer.forwarded(&holding));
+    assert!(frame.ends_with(b"10\0\0sixteen-bytes-id\x07\0\0\0\0"));
+    assert_eq!(reply(&frame).answers().next().unwrap().unwrap().forwarded(), Some(holding));
     for (answer, vector) in [
         (allowed, bytes(include_str!("vectors/gateway_reply_allowed.hex"))),
         (refused, bytes(include_str!("vectors/gateway_reply_refused.hex"))),

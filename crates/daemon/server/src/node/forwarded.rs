@@ -6,9 +6,9 @@ use axum::http::StatusCode;
 use config::Dialect;
 use limiter::internals::{
     ATTRIBUTES_MAX, Ambiguity, CheckedReadings, Objection, Quotas, Readings, ResponsePart,
-    WantedReport,
+    SlotAnswer, WantedReport,
 };
-use limiter::{Answer, Decision, Request, Wait};
+use limiter::{Answer, Decision, Request, Reservation, Reserved, Wait};
 use wire::forwarded::RawRequest;
 use wire::frame::HEADER_VALUES_BYTES_MAX;
 use wire::problem::ABOUT_BLANK;
@@ -46,8 +46,19 @@ pub struct GatewayAnswer<'n> {
     pub report_needs_bytes: bool,
     /// The only statuses to report, if the gateway has asked for them. Without any, all are wanted.
     pub report_statuses: Vec<u16>,
+    /// Holds the request's slots until it is released. Only [`ResponseEnd::Reported`] gets one.
+    pub slots: Option<Reservation>,
     fault: Option<Ambiguity>,
     lacks_share: bool,
+}
+
+/// Whether a gateway tells the node when a response ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ResponseEnd {
+    /// The request takes slots, which the gateway renews and releases.
+    Reported,
+    /// It takes none, because nothing would free them.
+    Unknown,
 }
 
 impl GatewayAnswer<'_> {
@@ -97,11 +108,23 @@ impl Node {
         listener: ListenerKind,
         max_wait: Option<Duration>,
     ) -> Result<Submission<'_, GatewayAnswer<'_>>, Undecided> {
+        self.submit_forwarded_until(ResponseEnd::Unknown, now_ns, request, listener, max_wait)
+    }
+
+    /// Like [`Node::submit_forwarded`], for a gateway that may report the `end` of the response.
+    pub(crate) fn submit_forwarded_until(
+        &self,
+        end: ResponseEnd,
+        now_ns: u64,
+        request: &RawRequest<'_>,
+        listener: ListenerKind,
+        max_wait: Option<Duration>,
+    ) -> Result<Submission<'_, GatewayAnswer<'_>>, Undecided> {
         self.ensure_started(listener)?;
         if let Some(name) = request.unknown_addition() {
             warn_of_unknown_addition(now_ns, listener, name);
         }
-        let checked = self.check_forwarded(now_ns, request, listener, wait_of(max_wait));
+        let checked = self.check_forwarded(end, now_ns, request, listener, wait_of(max_wait));
         Ok(checked.unwrap_or_else(|fault| {
             self.note_objection(now_ns, listener, Objection::Enforced(fault), request);
             Submission::Decided(self.refuse(listener, fault))
@@ -129,6 +152,7 @@ impl Node {
 
     fn check_forwarded(
         &self,
+        end: ResponseEnd,
         now_ns: u64,
         request: &RawRequest<'_>,
         listener: ListenerKind,
@@ -142,8 +166,8 @@ impl Node {
         let mut readings = settings.request.read(request);
         readings.details =
             settings.headers.has(Dialect::RateLimit06) || settings.own_denials.are_counted();
-        let checked = self.limiter().check_readings(now_ns, &readings, self.engine.may_defer(wait));
-        let CheckedReadings { answer, quotas, mut report, shadow_ambiguity } = checked?;
+        let checked = self.check_readings(end, now_ns, &readings, self.engine.may_defer(wait))?;
+        let CheckedReadings { answer, quotas, mut report, shadow_ambiguity, .. } = checked;
         if !request.wants_statuses {
             report.statuses.clear();
         }
@@ -153,17 +177,51 @@ impl Node {
         self.counters().count_forwarded();
         self.engine.flush_if_wanted();
         let key = readings.key.first();
+        let note_denial = |decision: &Decision<'_>| {
+            if !decision.verdict.allowed {
+                self.note_other_method(now_ns, decision, &readings, request);
+            }
+        };
         Ok(match answer {
-            Answer::Decided(decision) => {
+            SlotAnswer::Checked(Answer::Decided(decision)) => {
                 self.count(listener, CheckOutcome::from_check(&decision), &decision, key, wait);
-                if !decision.verdict.allowed {
-                    self.note_other_method(now_ns, &decision, &readings, request);
-                }
+                note_denial(&decision);
                 Submission::Decided(self.answer(now_ns, &decision, quotas, report))
             }
-            Answer::Held(ticket) => Submission::Deferred(self.defer(ticket, key, listener, wait))
-                .map(|decision| self.answer(self.clock().now_ns(), &decision, quotas, report)),
+            SlotAnswer::Checked(Answer::Held(ticket)) => {
+                Submission::Deferred(self.defer(ticket, key, listener, wait))
+                    .map(|decision| self.answer(self.clock().now_ns(), &decision, quotas, report))
+            }
+            SlotAnswer::Reserved(answer) => {
+                self.gateway_slots.note_taken();
+                let submitted = self.follow_reservation(answer, listener, key, wait);
+                if let Submission::Decided(reserved) = &submitted {
+                    note_denial(&reserved.decision);
+                }
+                submitted.map(|Reserved { decision, reservation, .. }| GatewayAnswer {
+                    slots: reservation,
+                    ..self.answer(self.clock().now_ns(), &decision, quotas, report)
+                })
+            }
         })
+    }
+
+    #[inline]
+    fn check_readings(
+        &self,
+        end: ResponseEnd,
+        now_ns: u64,
+        readings: &Readings<'_>,
+        may_defer: bool,
+    ) -> Result<CheckedReadings<'_, SlotAnswer<'_>>, Ambiguity> {
+        if end == ResponseEnd::Reported {
+            return self.limiter().reserve_readings(now_ns, readings, may_defer);
+        }
+        let checked = self.limiter().check_readings(now_ns, readings, may_defer)?;
+        if let Some(label) = checked.slot_limit {
+            self.gateway_slots.note_untaken(now_ns, label);
+        }
+        Ok(checked.map(SlotAnswer::Checked))
     }
 
     fn answer<'n>(
@@ -197,6 +255,7 @@ impl Node {
             report: report.token,
             report_needs_bytes: report.needs_bytes,
             report_statuses: report.statuses,
+            slots: None,
             fault: None,
             lacks_share: decision.lacks_share(),
         };
@@ -288,6 +347,7 @@ impl Node {
             report: Vec::new(),
             report_needs_bytes: false,
             report_statuses: Vec::new(),
+            slots: None,
             fault: Some(fault),
             lacks_share: false,
         }

@@ -41,6 +41,7 @@ pub mod restarts;
 #[cfg(test)]
 pub(crate) mod scripted;
 pub(crate) mod skips;
+mod slots;
 mod submission;
 pub(crate) mod sweep;
 pub mod traffic;
@@ -78,6 +79,7 @@ pub use self::readiness::NodeReadiness;
 use self::reloads::Reloads;
 use self::reservation::SettlementCounters;
 use self::restarts::Restarts;
+use self::slots::GatewaySlots;
 pub use self::submission::{BatchSubmission, Submission};
 use self::sweep::ExpiryAlarm;
 use self::traffic::TrafficLog;
@@ -118,6 +120,7 @@ pub struct Node {
     overload: OverloadLog,
     ambiguous: AmbiguousLog,
     evidence: Evidence,
+    gateway_slots: GatewaySlots,
     findings: Mutex<Vec<Finding>>,
     queries: QueryRounds,
     exact: ExactState,
@@ -156,6 +159,7 @@ impl Node {
             overload: OverloadLog::default(),
             ambiguous: AmbiguousLog::default(),
             evidence: Evidence::default(),
+            gateway_slots: GatewaySlots::default(),
             findings: Mutex::default(),
             queries: QueryRounds::default(),
             exact: ExactState::default(),

@@ -34,23 +34,37 @@ impl Node {
         self.ensure_started(listener)?;
         self.evidence.note_checks(requests);
         let wait = wait_of(max_wait);
-        let deferring = self.member().filter(|member| member.may_defer(wait));
-        let answer = self.limiter().check_reserve(now_ns, requests, options, deferring.is_some());
+        let may_defer = self.member().is_some_and(|member| member.may_defer(wait));
+        let answer = self.limiter().check_reserve(now_ns, requests, options, may_defer);
         self.engine.flush_if_wanted();
         let key = requests.first().map_or(&[][..], |first| first.key);
-        match answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))? {
+        let answer =
+            answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))?;
+        Ok(self.follow_reservation(answer, listener, key, wait))
+    }
+
+    /// Counts the limiter's `answer`, at once or when its wait has ended.
+    pub(super) fn follow_reservation<'n>(
+        &'n self,
+        answer: ReserveAnswer<'n>,
+        listener: ListenerKind,
+        key: &[u8],
+        wait: Duration,
+    ) -> Submission<'n, Reserved<'n>> {
+        match answer {
             ReserveAnswer::Decided(reserved) => {
                 self.handle_reserved(listener, &reserved, key, wait);
-                Ok(Submission::Decided(reserved))
+                Submission::Decided(reserved)
             }
             ReserveAnswer::Deferred(ticket) => {
                 let guard = DeferredGuard::new(self, listener, ticket.bucket(), key);
-                let deciding = deferring.expect("only a member defers").await_reserve(ticket, wait);
-                Ok(Submission::Deferred(Box::pin(async move {
+                let member = self.member().expect("only a member defers");
+                let deciding = member.await_reserve(ticket, wait);
+                Submission::Deferred(Box::pin(async move {
                     let reserved = deciding.await;
                     self.handle_reserved(listener, &reserved, &guard.finish(), wait);
                     reserved
-                })))
+                }))
             }
         }
     }

@@ -20,15 +20,25 @@ use crate::store::StalePlan;
 
 /// The result of [`Limiter::check_readings`].
 #[derive(Debug)]
-pub struct CheckedReadings<'l> {
+pub struct CheckedReadings<'l, A = Answer<'l>> {
     /// The decision, or the ticket of a deferred check.
-    pub answer: Answer<'l>,
+    pub answer: A,
     /// The quotas for the response's headers.
     pub quotas: Quotas<'l>,
     /// The limits that count the response, which may be the node's own.
     pub report: WantedReport,
     /// Why the request will be refused once the shadow limits are enforced.
     pub shadow_ambiguity: Option<Ambiguity>,
+    /// The label of the first enforced concurrency limit that applies.
+    pub slot_limit: Option<&'l str>,
+}
+
+impl<'l, A> CheckedReadings<'l, A> {
+    /// Converts the answer.
+    pub fn map<B>(self, convert: impl FnOnce(A) -> B) -> CheckedReadings<'l, B> {
+        let Self { answer, quotas, report, shadow_ambiguity, slot_limit } = self;
+        CheckedReadings { answer: convert(answer), quotas, report, shadow_ambiguity, slot_limit }
+    }
 }
 
 /// The [`ServiceLimit`]s of a request, or the buckets from which to read them.
@@ -38,12 +48,20 @@ pub struct Quotas<'l> {
     unread: Vec<TicketMatch>,
 }
 
+impl Quotas<'_> {
+    /// The quotas that are yet to be read from the buckets of `matches`.
+    pub(crate) fn of(matches: &[RuleMatch<'_>]) -> Self {
+        let unread = matches.iter().copied().map(TicketMatch::without_key).collect();
+        Self { known: Vec::new(), unread }
+    }
+}
+
 /// What the readings of a request select.
 #[derive(Default)]
-pub(in crate::check) struct Selection<'p> {
+pub(crate) struct Selection<'p> {
     /// The ban of any reading, or the allow list if it has all readings.
     pub(in crate::check) listing: Option<Listing>,
-    pub(in crate::check) matches: RuleMatches<'p>,
+    pub(crate) matches: RuleMatches<'p>,
     pub(in crate::check) report: ReportToken,
     pub(in crate::check) shadow_ambiguity: Option<Ambiguity>,
     faults: KeyFaults,
@@ -70,18 +88,9 @@ impl Limiter {
             let endpoint = plan.endpoint_in_keys(readings);
             let combinations = stages.combinations(readings, &endpoint);
             let requests = &combinations.requests;
-            let listing_of = |it: &Request<'_>| stages.listing(it, Op::Check);
-            let selection = stages
-                .select(readings, &combinations, listing_of, Rule::count_skip)
-                .inspect_err(|it| stages.keep_objection(&requests[0], Objection::Enforced(*it)))?;
-            if let Ok((answer, quotas)) = stages.decide_selection(requests, &selection, may_defer) {
-                stages.count_faults(selection.faults);
-                let shadow_ambiguity = selection.shadow_ambiguity;
-                if let Some(ambiguity) = shadow_ambiguity {
-                    stages.keep_objection(&requests[0], Objection::Shadow(ambiguity));
-                }
-                let report = selection.report.seal(&self.state.hasher);
-                return Ok(CheckedReadings { answer, quotas, report, shadow_ambiguity });
+            let selection = stages.select_for_check(readings, &combinations)?;
+            if let Ok(decided) = stages.decide_selection(requests, &selection, may_defer) {
+                return Ok(stages.conclude_selection(&requests[0], selection, decided));
             }
         }
     }
@@ -166,6 +175,38 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         self.plan.combinations(readings, endpoint, &lookup)
     }
 
+    /// Like [`Self::select`], and counts the skipped rules and an objection.
+    #[inline]
+    pub(crate) fn select_for_check(
+        &self,
+        readings: &Readings<'_>,
+        combinations: &Combinations<'_>,
+    ) -> Result<Selection<'p>, Ambiguity> {
+        let listing_of = |it: &Request<'_>| self.listing(it, Op::Check);
+        let first = &combinations.requests[0];
+        self.select(readings, combinations, listing_of, Rule::count_skip)
+            .inspect_err(|it| self.keep_objection(first, Objection::Enforced(*it)))
+    }
+
+    /// Counts the faults of a decided `selection`, and completes its result.
+    #[inline]
+    pub(crate) fn conclude_selection<A>(
+        &self,
+        request: &Request<'_>,
+        selection: Selection<'p>,
+        (answer, quotas): (A, Quotas<'l>),
+    ) -> CheckedReadings<'l, A> {
+        self.count_faults(selection.faults);
+        let shadow_ambiguity = selection.shadow_ambiguity;
+        if let Some(ambiguity) = shadow_ambiguity {
+            self.keep_objection(request, Objection::Shadow(ambiguity));
+        }
+        let with_slots = selection.matches.iter().find(|it| it.rule.has_slots() && !it.rule.shadow);
+        let slot_limit = with_slots.map(|it| self.state.names.get(it.rule.name_at));
+        let report = selection.report.seal(&self.state.hasher);
+        CheckedReadings { answer, quotas, report, shadow_ambiguity, slot_limit }
+    }
+
     /// Stages 1 and 2 for the `combinations` of `readings`.
     pub(in crate::check) fn select(
         &self,
@@ -232,7 +273,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     /// Stages 3 to 6.
-    fn decide_selection(
+    pub(crate) fn decide_selection(
         &self,
         requests: &[Request<'_>],
         selection: &Selection<'p>,
@@ -252,8 +293,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             let decision = self.answer_short(intent.details, matches, &results, &mut quotas.known);
             return Ok((Answer::Decided(decision), quotas));
         }
-        quotas.unread = matches.iter().copied().map(TicketMatch::without_key).collect();
-        Ok((self.decide(&intent, callers, matches)?, quotas))
+        Ok((self.decide(&intent, callers, matches)?, Quotas::of(matches)))
     }
 }
 

@@ -41,12 +41,18 @@ impl<'p> RuleCheck<'p> {
     }
 
     /// Whether the limit is lenient, and the bucket is still light after this check has passed.
+    ///
+    /// A gateway gets any slot that this node knows to be free. The peers restore it from its record.
     #[cold]
     pub(super) fn passes_leniently(
         &mut self,
         shard: &mut LockedShard<'p>,
         intent: &Intent,
     ) -> bool {
+        if self.matched.rule.has_slots() && self.matched.cost > 0 && !intent.is_reservation {
+            let bucket = shard.replicated(&mut self.bucket);
+            return used_after(&bucket, self.matched.cost) <= bucket.parameters.full();
+        }
         let is_spared = intent.is_reservation || self.bucket.record.own.is_some();
         !is_spared
             && self.is_lenient(shard.plan)

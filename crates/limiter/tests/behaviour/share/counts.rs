@@ -1,9 +1,11 @@
-//! Limits that count responses or refusals, on a cluster.
+//! Limits that count responses, refusals or a gateway's slots, on a cluster.
 
 use std::time::Duration;
 
-use limiter::internals::{CountedEvent, Field, KEY_FIELD, Members, Readings, ResponsePart};
-use limiter::{Costs, Limit, Limiter, Lockout, Plan, Quota, Selector, Unmatched};
+use limiter::internals::{
+    CountedEvent, Field, KEY_FIELD, Members, Readings, ReserveAnswer, ResponsePart, SlotAnswer,
+};
+use limiter::{Costs, Limit, Limiter, Lockout, Plan, Quota, Selector, Settlement, Unmatched};
 
 use super::{Group, INTERVAL, decided};
 use crate::support::{DAY, HOUR, START, bucket, check};
@@ -29,10 +31,10 @@ fn guess(node: &Limiter, now_ns: u64) -> bool {
     guess_as(node, now_ns, "guesser")
 }
 
-fn guess_as(node: &Limiter, now_ns: u64, name: &str) -> bool {
+fn readings_of(name: &str) -> Readings<'_> {
     let mut key = Field::new(KEY_FIELD);
     key.add(name.as_bytes());
-    let readings = Readings {
+    Readings {
         ambiguity: None,
         endpoints: [Vec::new()].into(),
         is_case_sensitive: false,
@@ -40,8 +42,11 @@ fn guess_as(node: &Limiter, now_ns: u64, name: &str) -> bool {
         attributes: Vec::new(),
         costs: Costs::new(),
         details: false,
-    };
-    let checked = node.check_readings(now_ns, &readings, true).unwrap();
+    }
+}
+
+fn guess_as(node: &Limiter, now_ns: u64, name: &str) -> bool {
+    let checked = node.check_readings(now_ns, &readings_of(name), true).unwrap();
     let is_allowed = decided(checked.answer).verdict.allowed;
     if is_allowed {
         node.report(now_ns, &checked.report.token, 401, ResponsePart::Head).unwrap();
@@ -103,4 +108,28 @@ fn a_member_without_hot_rows_still_counts_failures() {
     assert!((0..3_000).all(|n| guess_as(node, START, &n.to_string())));
     assert!(node.share_counts().rows_full > 0);
     assert_eq!((0..10).filter(|_| guess(node, START)).count(), 3);
+}
+
+/// In the overflow bucket, a flood of new keys would take the slots of all other new keys.
+#[test]
+fn a_member_without_hot_rows_still_gives_each_key_its_slots() {
+    let slots = Limit::new("slots", Quota::Concurrency { limit: 6, lease_ns: HOUR });
+    let plan = || Plan::compile(vec![slots.clone()], Unmatched::Allow).unwrap();
+    let group = Group::with_plan(3, plan, 1 << 20);
+    let node = &group.nodes[0];
+    let take = |name: &str| {
+        let answer = node.reserve_readings(START, &readings_of(name), false).unwrap().answer;
+        let SlotAnswer::Reserved(ReserveAnswer::Decided(reserved)) = answer else {
+            panic!("{answer:?}")
+        };
+        reserved.reservation
+    };
+    assert!((0..2_000).all(|n| take(&n.to_string()).is_some()));
+    assert!(node.share_counts().rows_full > 0);
+    let taken = Vec::from_iter((0..10).filter_map(|_| take("ann")));
+    assert_eq!(taken.len(), 6);
+    assert!(node.lacks_slot(START, &readings_of("ann")));
+    node.settle_reservation(START, taken[0].id, &Settlement::Release).unwrap();
+    assert!(!node.lacks_slot(START, &readings_of("ann")));
+    assert!(take("ann").is_some());
 }

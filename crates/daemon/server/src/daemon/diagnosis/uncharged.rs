@@ -36,8 +36,8 @@ impl Uncharged {
         let limits = Vec::from_iter(unreserved.map(|(rule, _)| rule.label()));
         found.add(FindingKind::NoReservations, &limits, |limits| {
             format!(
-                "nothing counts in {limits}, because a check takes no slot; reserve instead, or \
-                 give the middleware the option `outcome`"
+                "nothing counts in {limits}, because a check takes no slot; reserve instead, give \
+                 the middleware the option `outcome`, or use the nginx module or Envoy"
             )
         });
     }

@@ -23,7 +23,7 @@ use wire::RequestFrame;
 use super::dedicated::{DedicatedThread, SEND_FLAGS, Traffic, wait_for_input};
 use super::frame::{
     DEFERRED_FRAMES_MAX, DeferredReply, FrameOrigin, WRITE_BYTES, answer_frame, answer_frames,
-    refuse_frame,
+    refuse_frame, release_unsent,
 };
 use super::quiet_stream::QuietStream;
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
@@ -219,7 +219,10 @@ impl<'n> StreamConnection<'n> {
     /// Answers the frames that were read, and passes the connection on.
     async fn park(mut self, mut stream: WatchedStream<QuietStream>) -> Option<ParkedConnection> {
         self.finish_frames(&mut stream).await.ok()?;
-        let state = ConnectionState { input: self.input, ..ConnectionState::default() };
+        let state = ConnectionState {
+            input: std::mem::take(&mut self.input),
+            ..ConnectionState::default()
+        };
         ParkedConnection::new(ListenerKind::Stream, stream.socket.take_socket(), state)
     }
 
@@ -383,6 +386,12 @@ impl<'n> StreamConnection<'n> {
         }
         self.output.shrink_to(2 * WRITE_BYTES);
         Ok(stream.flush().await?)
+    }
+}
+
+impl Drop for StreamConnection<'_> {
+    fn drop(&mut self) {
+        release_unsent(self.node, &self.output, self.origin.listener);
     }
 }
 

@@ -1,16 +1,17 @@
 //! Answers the records of a gateway: forwarded requests and reports.
 
+use limiter::Settlement;
 use limiter::internals::ResponsePart;
-use wire::forwarded::RawRequest;
-use wire::frame::{GatewayCall, GatewayReply};
-use wire::{ReplyWriter, RequestRecord};
+use wire::frame::{ForwardedRecord, GatewayCall, GatewayReply};
+use wire::{ReplyWriter, RequestRecord, ServerFrame, decode_reply, frame_length};
 
 use super::answer::{RecordAnswer, RecordSubmission};
 use super::wait::max_wait;
 use super::{FrameOrigin, FrameResponder};
-use crate::node::labels::ListenerFault;
+use crate::node::forwarded::ResponseEnd;
+use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::node::response_status::ResponseStatus;
-use crate::node::{GatewayAnswer, Submission};
+use crate::node::{GatewayAnswer, Node, Submission};
 
 impl<'n> FrameResponder<'n, '_> {
     /// Answers the next record, unless the responder has stopped before it.
@@ -25,7 +26,7 @@ impl<'n> FrameResponder<'n, '_> {
         }
         match record.decode_gateway_call(&self.frames[self.answered.count]) {
             Ok(GatewayCall::Forward(forwarded)) => {
-                let submitted = self.forward(&forwarded.to_request(), max_wait_us);
+                let submitted = self.forward(&forwarded, max_wait_us);
                 self.push_record(submitted, None);
             }
             Ok(GatewayCall::Report { token, status, bytes, grpc_status }) => {
@@ -39,10 +40,18 @@ impl<'n> FrameResponder<'n, '_> {
         }
     }
 
-    fn forward(&self, request: &RawRequest<'_>, max_wait_us: Option<u32>) -> RecordSubmission<'n> {
+    fn forward(
+        &self,
+        record: &ForwardedRecord<'_>,
+        max_wait_us: Option<u32>,
+    ) -> RecordSubmission<'n> {
         let FrameOrigin { listener, may_defer, .. } = self.origin;
         let max_wait = max_wait(max_wait_us, may_defer);
-        let submitted = match self.node.submit_forwarded(self.now_ns, request, listener, max_wait) {
+        let end = if record.reports_end { ResponseEnd::Reported } else { ResponseEnd::Unknown };
+        let request = record.to_request();
+        let submitted =
+            self.node.submit_forwarded_until(end, self.now_ns, &request, listener, max_wait);
+        let submitted = match submitted {
             Ok(submitted) => submitted,
             Err(undecided) => return Submission::Decided(RecordAnswer::Status(undecided.into())),
         };
@@ -73,23 +82,41 @@ pub(super) fn write_forwarded(reply: &mut ReplyWriter<'_>, answer: &GatewayAnswe
         token: &answer.report,
         report_needs_bytes: answer.report_needs_bytes,
         report_statuses: answer.report_statuses.as_slice().into(),
+        slots: answer.slots.clone(),
     });
+}
+
+/// Frees the slots in the replies that a closed connection has not taken. A gateway closes it when
+/// the node is late, and would never learn of them. A reply that was cut ends the search.
+pub(in crate::listener::binary) fn release_unsent(
+    node: &Node,
+    mut replies: &[u8],
+    listener: ListenerKind,
+) {
+    while let Ok(Some(length)) = frame_length(replies)
+        && let Some(frame) = replies.split_off(..length)
+    {
+        let Ok(ServerFrame::Reply(reply)) = decode_reply(frame) else { continue };
+        for slots in reply.answers().flatten().filter_map(|it| it.forwarded()?.slots) {
+            let now_ns = node.clock().now_ns();
+            // If the node is not ready, the slots expire.
+            let _ = node.settle_reservation(now_ns, slots.id, &Settlement::Release, listener);
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use futures_util::future::poll_immediate;
     use limiter::Request;
-    use wire::frame::{FORWARDED_REPLY_BYTES_MAX, ForwardedRecord};
+    use wire::forwarded::RawRequest;
+    use wire::frame::FORWARDED_REPLY_BYTES_MAX;
     use wire::{
-        ErrorCode, NOTICE_BYTES, NeededWait, RequestFrame, RequestWriter, ServerFrame, Status,
-        decode_notice, decode_reply,
+        ErrorCode, NOTICE_BYTES, NeededWait, RequestFrame, RequestWriter, Status, decode_notice,
     };
 
     use super::*;
     use crate::listener::binary::frame::{WRITE_BYTES, answer_frame, answer_frames};
-    use crate::node::Node;
-    use crate::node::labels::ListenerKind;
     use crate::node::scripted::{NOW_NS, Scripted};
 
     const LOCAL: FrameOrigin = FrameOrigin::known(ListenerKind::Udp);

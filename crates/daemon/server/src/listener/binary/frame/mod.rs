@@ -24,6 +24,7 @@ use wire::{
 };
 
 use self::answer::{RecordAnswer, RecordSubmission, SavedRequest};
+pub(super) use self::gateway::release_unsent;
 use self::wait::{announce_wait, max_wait, records_of, to_us};
 use crate::node::access::{ClientOrigin, Grant};
 use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};

@@ -99,11 +99,13 @@ pub(super) struct ProcessingResponse {
     pub(super) mode_override: Option<ProcessingMode>,
 }
 
-/// Its other fields ask for no bodies and no trailers by default.
+/// A field that is 0 asks for no bodies and no trailers.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct ProcessingMode {
     #[prost(uint32, tag = "2")]
     pub(super) response_header_mode: u32,
+    #[prost(uint32, tag = "6")]
+    pub(super) response_trailer_mode: u32,
 }
 
 /// `ProcessingMode.HeaderSendMode.SEND`.

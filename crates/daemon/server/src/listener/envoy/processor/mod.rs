@@ -2,12 +2,13 @@
 //!
 //! Envoy opens one stream for each request, and sends the request's head and later the response's.
 //! Once the node ends a stream with `OK`, Envoy goes on without it, in any failure mode. The node
-//! does so as soon as it needs nothing more. A queue delays nothing here, because Envoy would take
-//! a late reply for a failure.
+//! does so as soon as it needs nothing more. A request's slots last as long as its stream. A queue
+//! delays nothing here, because Envoy would take a late reply for a failure.
 
 pub mod head;
 mod messages;
 mod reply;
+mod slots;
 mod stream;
 
 use std::pin::pin;
@@ -20,13 +21,15 @@ use limiter::internals::ResponsePart;
 use tonic::Status;
 use tonic::body::Body;
 
-use self::head::{Head, RequestHead};
+use self::head::{Head, RequestHead, ResponseHead};
 use self::messages::ProcessingResponse;
+use self::slots::HeldSlots;
 use self::stream::{Heads, NoHead, Replies};
 use super::calls::OpenCall;
 use super::{CallContext, INCOMPLETE};
 use crate::host::shutdown::ShutdownPhase;
 use crate::listener::timed;
+use crate::node::forwarded::ResponseEnd;
 use crate::node::headers::RateLimitHeaders;
 use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::node::{GatewayAnswer, Node};
@@ -34,6 +37,9 @@ use crate::node::{GatewayAnswer, Node};
 const ENVOY: ListenerKind = ListenerKind::Envoy;
 /// Envoy does not tell its `message_timeout`, so a check may wait as long as in the HTTP recipes.
 const MAX_WAIT: Duration = Duration::from_millis(500);
+/// A request that finds no slot looks again after each of these. It often overtakes the end of its
+/// caller's last request: without a pause, one slot denied 81 % of the internal redirects.
+const SLOT_PAUSES: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(20)];
 /// All callers would share one bucket, so the failure mode does less harm.
 const NO_ADDRESS: &str =
     "the caller's address is missing; give the filter `request_attributes: [source.address]`";
@@ -61,23 +67,36 @@ pub(super) async fn process(
     if !answer.is_allowed() {
         return Ok(Replies::new(&reply::refuse(&answer)).into_http());
     }
-    let GatewayAnswer { headers, report, .. } = answer;
-    if report.is_empty() && headers.iter().len() == 0 {
+    let GatewayAnswer { headers, report, slots, .. } = answer;
+    let slots = slots.map(|it| HeldSlots::new(&context.node, &it));
+    if slots.is_none() && report.is_empty() && headers.iter().len() == 0 {
         return Ok(end_stream());
     }
+    let replies = Replies::new(&reply::pass(slots.is_some()));
+    let context = Arc::clone(context);
     let passed =
-        PassedRequest { context: Arc::clone(context), heads, headers, report, _open: open };
-    Ok(Replies::new(&reply::pass()).followed_by(passed.handle_response()).into_http())
+        PassedRequest { context, heads, headers, report, slots, has_response: false, _open: open };
+    let rest = futures_util::stream::unfold(passed, |mut passed| async move {
+        Some((passed.next_reply().await?, passed))
+    });
+    Ok(replies.followed_by(rest).into_http())
 }
 
 async fn decide(node: &Node, request: RequestHead) -> Result<GatewayAnswer<'_>, Status> {
+    for pause in SLOT_PAUSES {
+        if request.with_request(|it| node.lacks_slot(it)) != Some(true) {
+            break;
+        }
+        tokio::time::sleep(pause).await;
+    }
     let is_sampled = node.counters().count_frame(ENVOY);
     let now_ns = node.clock().now_ns();
     if request.is_only_observed {
         node.evidence().note_ignored_answer();
     }
-    let submitted =
-        request.with_request(|it| node.submit_forwarded(now_ns, it, ENVOY, Some(MAX_WAIT)));
+    let submitted = request.with_request(|it| {
+        node.submit_forwarded_until(ResponseEnd::Reported, now_ns, it, ENVOY, Some(MAX_WAIT))
+    });
     let Some(submitted) = submitted.transpose()? else {
         node.evidence().note_missing_address();
         return Err(Status::invalid_argument(NO_ADDRESS));
@@ -91,36 +110,56 @@ fn end_stream() -> Response<Body> {
     Status::ok("").into_http()
 }
 
-/// A request whose response the node wants to count, or to add headers to.
+/// A request whose response the node wants to count, to add headers to, or to see end.
 struct PassedRequest {
     context: Arc<CallContext>,
     heads: Heads<Incoming>,
     headers: RateLimitHeaders,
     /// See [`GatewayAnswer::report`].
     report: Vec<u8>,
+    slots: Option<HeldSlots>,
+    has_response: bool,
     _open: OpenCall,
 }
 
 impl PassedRequest {
-    /// Waits as long as Envoy waits for the application, but holds up no stop or restart.
-    async fn handle_response(mut self) -> Option<ProcessingResponse> {
+    /// Returns `None` to end the stream.
+    async fn next_reply(&mut self) -> Option<ProcessingResponse> {
+        if self.has_response && self.slots.is_none() {
+            return None;
+        }
+        // After the response's head, only its trailers or the end of the stream can come.
+        let Head::Response(response) = self.next_head().await? else { return None };
+        if std::mem::replace(&mut self.has_response, true) {
+            return None;
+        }
+        self.report(&response);
+        let reply = reply::add_headers(&self.headers, &response);
+        reply.or_else(|| self.slots.is_some().then(reply::pass_response))
+    }
+
+    /// Waits as long as Envoy waits for the application, but holds up no stop or restart. The next
+    /// process would never learn of the response's end, so the slots are freed then.
+    async fn next_head(&mut self) -> Option<Head> {
         let mut shutdown = self.context.shutdown.clone();
         let head = tokio::select! {
             biased;
             head = self.heads.next_in_time() => head,
             () = shutdown.reached(ShutdownPhase::Closing) => return None,
+            never = HeldSlots::renew(self.slots.as_ref()) => match never {},
         };
-        let Ok(head) = head else {
-            self.context.refusals.report(ListenerFault::Timeout, INCOMPLETE);
-            return None;
-        };
-        let Ok(Head::Response(response)) = head else { return None };
-        if !self.report.is_empty() {
-            let node = &self.context.node;
-            let part = ResponsePart::Whole { bytes: response.body_bytes().unwrap_or(0) };
-            let now_ns = node.clock().now_ns();
-            node.report_response(now_ns, &self.report, response.status()?, part, ENVOY);
+        head.inspect_err(|_| self.context.refusals.report(ListenerFault::Timeout, INCOMPLETE))
+            .ok()?
+            .ok()
+    }
+
+    fn report(&self, response: &ResponseHead) {
+        if self.report.is_empty() {
+            return;
         }
-        reply::add_headers(&self.headers, &response)
+        let Some(status) = response.status() else { return };
+        let node = &self.context.node;
+        let part = ResponsePart::Whole { bytes: response.body_bytes().unwrap_or(0) };
+        node.report_response(node.clock().now_ns(), &self.report, status, part, ENVOY);
     }
 }

@@ -20,12 +20,21 @@ const LINES_BYTES_MAX: usize = 60 * 1024;
 const NO_STORE: (&str, &str) = ("cache-control", "no-store");
 
 /// Lets the request pass unchanged, and asks for its response's head.
-pub(super) fn pass() -> ProcessingResponse {
+///
+/// Envoy closes the stream once it has nothing more to send. A request that `holds_slots` thus asks
+/// for trailers too, which keeps the stream open until the response ends.
+pub(super) fn pass(holds_slots: bool) -> ProcessingResponse {
+    let response_trailer_mode = if holds_slots { SEND } else { 0 };
     ProcessingResponse {
         request_headers: Some(HeadersResponse::default()),
-        mode_override: Some(ProcessingMode { response_header_mode: SEND }),
+        mode_override: Some(ProcessingMode { response_header_mode: SEND, response_trailer_mode }),
         ..Default::default()
     }
+}
+
+/// Lets a response go on unchanged.
+pub(super) fn pass_response() -> ProcessingResponse {
+    ProcessingResponse { response_headers: Some(HeadersResponse::default()), ..Default::default() }
 }
 
 pub(super) fn refuse(answer: &GatewayAnswer<'_>) -> ProcessingResponse {

@@ -7,7 +7,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, Stream};
 use hyper::Response;
 use hyper::body::{Body, Frame};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
@@ -93,21 +93,21 @@ impl<B: Body<Data = Bytes> + Unpin> Heads<B> {
 /// The messages to Envoy: one about the request, and perhaps one about its response.
 pub(super) struct Replies {
     first: Option<Bytes>,
-    second: Option<BoxFuture<'static, Option<ProcessingResponse>>>,
+    rest: Option<BoxStream<'static, ProcessingResponse>>,
     has_ended: bool,
 }
 
 impl Replies {
     pub(super) fn new(first: &ProcessingResponse) -> Self {
-        Self { first: Some(framed(first)), second: None, has_ended: false }
+        Self { first: Some(framed(first)), rest: None, has_ended: false }
     }
 
-    /// Keeps the stream open until `second` is done.
+    /// Keeps the stream open until `rest` has ended.
     pub(super) fn followed_by(
         self,
-        second: impl Future<Output = Option<ProcessingResponse>> + Send + 'static,
+        rest: impl Stream<Item = ProcessingResponse> + Send + 'static,
     ) -> Self {
-        Self { second: Some(Box::pin(second)), ..self }
+        Self { rest: Some(Box::pin(rest)), ..self }
     }
 
     pub(super) fn into_http(self) -> Response<tonic::body::Body> {
@@ -128,12 +128,11 @@ impl Body for Replies {
         if let Some(first) = self.first.take() {
             return Poll::Ready(Some(Ok(Frame::data(first))));
         }
-        if let Some(second) = &mut self.second {
-            let reply = ready!(second.as_mut().poll(cx));
-            self.second = None;
-            if let Some(reply) = reply {
+        if let Some(rest) = &mut self.rest {
+            if let Some(reply) = ready!(rest.as_mut().poll_next(cx)) {
                 return Poll::Ready(Some(Ok(Frame::data(framed(&reply)))));
             }
+            self.rest = None;
         }
         if std::mem::replace(&mut self.has_ended, true) {
             return Poll::Ready(None);

@@ -79,6 +79,7 @@ const VANISHED: Kind = (Severity::Warning, "vanished");
 const SKIPPED_ROWS: Kind = (Severity::Critical, "skipped_rows");
 const RELOAD: Kind = (Severity::Critical, "reload");
 const UNDECLARED: Kind = (Severity::Critical, "undeclared_attribute");
+const NO_SLOTS: Kind = (Severity::Critical, "no_slots");
 const RESTART: Kind = (Severity::Warning, "restart");
 const CREDENTIALS: Kind = (Severity::Warning, "credentials");
 const REFUSED: Kind = (Severity::Warning, "refused");
@@ -134,6 +135,7 @@ pub(super) fn find(
         findings.of_files(name, health);
         findings.of_host(name, health, unix_s);
         findings.of_memory(name, health);
+        findings.of_slots(name, health);
     }
     if let Some(cluster) = cluster {
         findings.reduce_to_cause(own_name, (cluster, exact), &links, unix_s);
@@ -233,6 +235,24 @@ impl Findings {
         if health.has_gap {
             let problem = "lacks usage that found no room, so some keys may get units again there";
             self.add(GAP, name, problem, format!("wait until that usage has expired, or {RAISE}"));
+        }
+    }
+
+    fn of_slots(&mut self, name: &str, health: &Health) {
+        for limit in &health.limits_without_slots {
+            let problem = format!(
+                "the concurrency limit `{}` does not hold, because a gateway cannot report the end \
+                 of a response",
+                display::escaped(limit)
+            );
+            let remedy = "use the current nginx module or Envoy's `ext_proc`, or reserve in the \
+                          application";
+            self.add(NO_SLOTS, name, problem, remedy);
+        }
+        if health.lacks_room_for_slots {
+            let problem =
+                "has so many open reservations that the requests of gateways take no slots";
+            self.add(NO_SLOTS, name, problem, "raise `reservations` in `[memory]`");
         }
     }
 
@@ -366,6 +386,8 @@ mod tests {
                 it.listener_certificate_due_s = Some(NOW_S - DAY_S);
             }),
             ("memory", |it| it.memory_percent = 81),
+            ("no_slots", |it| it.limits_without_slots = vec!["jobs".into()]),
+            ("no_slots", |it| it.lacks_room_for_slots = true),
             ("gap", |it| it.has_gap = true),
             ("untracked", |it| it.has_untracked_usage = true),
             ("partition", |it| it.indirect = 1),
