@@ -29,7 +29,7 @@ pub use crate::plan::{
     OVERRIDES_MAX, OtherBuckets, Precedence, Rule, RuleAt, check_endpoint, check_value_pattern,
     endpoint_elsewhere,
 };
-pub use crate::reservations::{ReserveAnswer, ReserveTicket};
+pub use crate::reservations::{ReserveAnswer, ReserveTicket, SlotAnswer};
 pub use crate::store::{Occupancy, RetiredCounts};
 pub use crate::sweep_timer::SweepTimer;
 pub use crate::top::{KeyCount, KeyRanking, LimitTop, TOP_MINUTES_MAX, Top};
