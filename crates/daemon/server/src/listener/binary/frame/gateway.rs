@@ -172,7 +172,7 @@ mod tests {
 
         let mut out = Vec::new();
         assert_eq!(answer_frames(&Node::with_burst(2), NOW_NS, &frames, &mut out, LOCAL).count, 2);
-        let first_len = wire::frame_length(&out).unwrap().unwrap();
+        let first_len = frame_length(&out).unwrap().unwrap();
         assert_eq!(http_status(&out[first_len..]), Ok(429));
 
         let node = Node::with_burst(3);

@@ -352,7 +352,7 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 31] = [
+        let faults: [(&str, Fault); 33] = [
             ("undeclared_attribute", |it| {
                 it.undeclared_attributes = [("a".into(), "l".into())].into();
             }),
