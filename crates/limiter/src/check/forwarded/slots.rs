@@ -6,8 +6,8 @@ use crate::handle::Limiter;
 use crate::model::{Op, Readings, Reason, Request};
 
 impl Limiter {
-    /// Whether an enforced concurrency limit has no free slot for `readings`. This counts nothing,
-    /// and says `false` if a reload overtakes it.
+    /// Whether an enforced concurrency limit has no free slot for `readings`. This counts nothing.
+    /// It may miss that during a reload, or while a member has no hot row for the key.
     #[doc(hidden)]
     pub fn lacks_slot(&self, now_ns: u64, readings: &Readings<'_>) -> bool {
         let plan = self.state.plan();

@@ -128,8 +128,6 @@ fn a_member_without_hot_rows_still_gives_each_key_its_slots() {
     assert!(node.share_counts().rows_full > 0);
     let taken = Vec::from_iter((0..10).filter_map(|_| take("ann")));
     assert_eq!(taken.len(), 6);
-    assert!(node.lacks_slot(START, &readings_of("ann")));
     node.settle_reservation(START, taken[0].id, &Settlement::Release).unwrap();
-    assert!(!node.lacks_slot(START, &readings_of("ann")));
-    assert!(take("ann").is_some());
+    assert_eq!([(); 2].map(|()| take("ann").is_some()), [true, false]);
 }
