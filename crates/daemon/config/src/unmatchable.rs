@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 
 use limiter::internals::{
-    Lists, ROUTE_FIELD, caller_network, forwarded_addresses, unknown_variant,
+    Lists, ROUTE_FIELD, SCHEMES, caller_network, forwarded_addresses, unknown_variant,
 };
 use limiter::{Limit, Network, Plan, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
@@ -154,6 +154,8 @@ fn for_selector(selector: &Selector, keys: &LimitKeys<'_>, has_request: bool) ->
     let mut warnings = Doubts::of(doubts).describe("in `keys`, entry");
     let patterns = selector.exact_attributes().filter(|(_, value)| value.contains('*'));
     warnings.extend(patterns.map(|(name, _)| format!("the attribute {} {LITERAL}", quoted(name))));
+    let of_key = selector.match_lists().remove(Selector::KEY).unwrap_or_default();
+    warnings.extend(of_key.iter().any(|it| is_any_credential(it.text)).then(|| ONLY_SCHEME.into()));
     for endpoint in selector.endpoints() {
         let remedy = endpoint_remedy(endpoint).or_else(|| start_remedy(endpoint, has_request));
         let Some(remedy) = remedy else { continue };
@@ -286,12 +288,17 @@ fn network_address(key: &str) -> Option<IpAddr> {
     key.split_once('/').filter(|(_, bits)| bits.parse::<u8>().is_ok())?.0.parse().ok()
 }
 
+/// Whether `pattern` is like `Bearer *`, which has no meaning for a key without its scheme.
+fn is_any_credential(pattern: &str) -> bool {
+    let word = pattern.trim_end_matches('*').strip_suffix(' ');
+    word.is_some_and(|word| SCHEMES.iter().any(|it| word.eq_ignore_ascii_case(it)))
+}
+
 fn has_wildcard(text: &str) -> bool {
     text.starts_with('*') || text.ends_with('*')
 }
 
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
-const SCHEMES: [&str; 6] = ["Bearer", "Basic", "Digest", "Token", "ApiKey", "OAuth"];
 /// A wider network is not the key of one caller. An IPv6 site usually has this prefix at most.
 const CALLER_PREFIX_MIN: u8 = 48;
 
@@ -307,6 +314,8 @@ const LITERAL: &str = "has a `*`, which matches only itself; move it from `attri
 const EMPTY: &str = "is empty, which the node takes as absent; use `absent`";
 const SCHEME: &str = "begins with a scheme such as `Bearer`, which the node drops; write only the \
                       rest, which then matches under every scheme";
+const ONLY_SCHEME: &str = "`match` selects the key by a scheme such as `Bearer`, which gateways and \
+                           middleware drop; match an attribute, or the beginning of the credential";
 const QUESTION_MARK: &str = "begins with `?`, which is no part of the query; drop it";
 const ESCAPE: &str =
     "has an escape such as `%20`, which the node decodes; write the character itself";

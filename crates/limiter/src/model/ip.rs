@@ -8,6 +8,10 @@ use smallvec::SmallVec;
 /// The attribute that contains the caller's address.
 pub(crate) const ATTRIBUTE: &str = "ip";
 
+/// Middleware writes this before an address that a peer on a unix socket has forwarded. Nobody has
+/// named that proxy as trusted, so the address selects a bucket and meets bans, but matches no rule.
+pub const UNIX_PEER_PREFIX: &str = "unix:";
+
 /// The form in which an address is hashed and compared: a tag, then its octets or the unparsable
 /// text. Typical host names fit without an allocation.
 pub(crate) type Normalised = SmallVec<[u8; 64]>;
@@ -108,7 +112,14 @@ pub fn caller_network(address: IpAddr, ipv6_prefix: u8) -> (IpAddr, u8) {
 
 /// Whether [`normalise`] found no address in the text.
 pub(crate) fn is_opaque(value: &Normalised) -> bool {
-    value.first() == Some(&TAG_OPAQUE)
+    matches!(value.as_slice(), [TAG_OPAQUE, text @ ..] if parse_unix_peer(text).is_none())
+}
+
+/// Parses what follows [`UNIX_PEER_PREFIX`]. Of an IPv6 network, it returns the first address.
+#[cold]
+pub(crate) fn parse_unix_peer(text: &[u8]) -> Option<IpAddr> {
+    let network = text.strip_prefix(UNIX_PEER_PREFIX.as_bytes())?;
+    parse_plain(network.split(|byte| *byte == b'/').next()?)
 }
 
 /// Parses an address into canonical form. It accepts the ports, brackets, quotes and zones that

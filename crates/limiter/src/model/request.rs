@@ -26,6 +26,9 @@ pub const COSTS_MAX: usize = 4;
 /// Longest name of a cost's unit, in bytes.
 pub const UNIT_BYTES_MAX: usize = 64;
 
+/// The key of a caller without one. If it has the attribute `ip`, it counts under that address.
+pub const NO_KEY: &[u8] = b"-";
+
 /// Attributes of a request: name and value, opaque bytes, compared exactly.
 pub type Attributes<'a> = ArrayVec<(&'a [u8], &'a [u8]), ATTRIBUTES_MAX>;
 
@@ -70,7 +73,8 @@ pub struct Request<'a> {
     /// The endpoint being called, such as `POST /search`, `/users/7` or `login`. It may contain any
     /// bytes or be empty.
     pub endpoint: &'a [u8],
-    /// The caller's identity: opaque bytes, at least one and at most 256 KiB.
+    /// The caller's identity: opaque bytes, at least one and at most 256 KiB. The key `-` stands for
+    /// a caller without a key, and has a bucket for each value of the attribute `ip`.
     pub key: &'a [u8],
     /// Further named values that limits can match or use in key templates.
     pub attributes: ArrayVec<(&'a [u8], &'a [u8]), ATTRIBUTES_MAX>,
@@ -162,7 +166,7 @@ impl<'a> Request<'a> {
     /// Whether this is the peek by which clients and gateways test that the node is alive.
     pub(crate) fn is_probe(&self) -> bool {
         self.op == Op::Peek
-            && self.key == b"-"
+            && self.key == NO_KEY
             && self.endpoint.is_empty()
             && self.attributes.is_empty()
     }

@@ -5,13 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use hashbrown::HashSet;
 use parking_lot::Mutex;
 
 use super::command::{
     Banned, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, Overridden,
 };
 use super::quota::set_quota;
-use crate::model::{BucketId, OPERATION_NS_MAX, OPERATIONS_MAX, OperationError};
+use crate::model::{BucketId, NO_KEY, OPERATION_NS_MAX, OPERATIONS_MAX, OperationError, bare_key};
 use crate::plan::{Bans, Plan};
 use crate::state::LimiterState;
 
@@ -46,6 +47,10 @@ struct Registers {
     version: u64,
     /// The checks do not see the present bans yet.
     have_bans_changed: bool,
+    /// The same for what [`Self::extend_overrides`] derives from the overrides.
+    have_overrides_changed: bool,
+    /// The buckets of `KEY` that follow an override of `Bearer KEY`, each with that one's version.
+    followers: BTreeMap<CommandTarget, u64>,
 }
 
 /// The registers of all bans, or of all overrides.
@@ -112,6 +117,9 @@ impl Registers {
     fn put(&mut self, state: &LimiterState, now_ns: u64, target: CommandTarget, row: Register) {
         apply_override(state, now_ns, &target, row.effect.as_ref());
         self.have_bans_changed |= matches!(target, CommandTarget::Ban(_));
+        self.have_overrides_changed |= matches!(target, CommandTarget::Override { .. });
+        // That has replaced any quota that the bucket had as a follower.
+        self.followers.remove(&target);
         let tombstone = |row: &Register| (row.version & CUTS_SHORT, row.version, target.clone());
         let old = self.rows.remove(&target);
         let kind = self.kind(&target);
@@ -128,6 +136,36 @@ impl Registers {
         let dropped = is_full.then(|| kind.tombstones.pop_first()).flatten();
         self.rows.insert(target, row);
         dropped.map(|(.., target)| self.rows.remove(&target));
+    }
+
+    /// Lets an override of `-` reach all callers without a key, and one of `Bearer KEY` reach `KEY`.
+    /// Each node derives both from the same commands.
+    fn extend_overrides(&mut self, state: &LimiterState, now_ns: u64) {
+        let masked = state.hasher.digester().mask(NO_KEY);
+        let mut pooled = HashSet::new();
+        let mut followers = BTreeMap::new();
+        for (target, active) in self.active() {
+            let CommandTarget::Override { rule, hash } = *target else { continue };
+            let Some((key, _)) = &active.parameters else { continue };
+            if key == NO_KEY || *key == *masked {
+                pooled.insert(hash);
+            }
+            if let Some(follower) = follower_of(state, rule, key).filter(|it| !self.is_active(it)) {
+                followers.insert(follower, (self.rows[target].version, active));
+            }
+        }
+        for (follower, (version, active)) in &followers {
+            if self.followers.get(follower) != Some(version) {
+                apply_override(state, now_ns, follower, Some(active));
+            }
+        }
+        for former in self.followers.keys() {
+            if !followers.contains_key(former) && !self.is_active(former) {
+                apply_override(state, now_ns, former, None);
+            }
+        }
+        self.followers = followers.into_iter().map(|(it, (version, _))| (it, version)).collect();
+        state.hasher.set_pooled(pooled);
     }
 }
 
@@ -161,15 +199,16 @@ impl ActiveCommands {
     }
 
     /// Makes the contents of `registers` visible to checks and to the sync thread.
-    fn publish(&self, state: &LimiterState, registers: &mut Registers) {
+    fn publish(&self, state: &LimiterState, now_ns: u64, registers: &mut Registers) {
         if std::mem::take(&mut registers.have_bans_changed) {
-            let mut subjects = Bans::default();
-            for (target, active) in registers.active() {
-                if let CommandTarget::Ban(subject) = target {
-                    subjects.insert(subject.clone(), active.until_ns);
-                }
-            }
-            state.set_bans(subjects);
+            let bans = registers.active().filter_map(|(target, active)| {
+                let CommandTarget::Ban(subject) = target else { return None };
+                Some((subject.clone(), active.until_ns))
+            });
+            state.set_bans(Bans::new(bans));
+        }
+        if std::mem::take(&mut registers.have_overrides_changed) {
+            registers.extend_overrides(state, now_ns);
         }
         self.changes.store(registers.changes, Ordering::Release);
         let due_ns = registers.active().filter_map(|(_, active)| active.until_ns).min();
@@ -221,7 +260,7 @@ impl ActiveCommands {
                 dropped += usize::from(!registers.write(state, now_ns, command));
             }
         }
-        self.publish(state, &mut registers);
+        self.publish(state, now_ns, &mut registers);
         dropped
     }
 
@@ -250,7 +289,7 @@ impl ActiveCommands {
         if !registers.write(state, now_ns, OperatorCommand { target, version, effect }) {
             return Err(OperationError::Full);
         }
-        self.publish(state, &mut registers);
+        self.publish(state, now_ns, &mut registers);
         Ok(true)
     }
 
@@ -274,14 +313,18 @@ impl ActiveCommands {
         for (target, row) in due {
             registers.put(state, now_ns, target, row);
         }
-        self.publish(state, &mut registers);
+        self.publish(state, now_ns, &mut registers);
     }
 
     /// Applies all key overrides again after a reload.
     pub(crate) fn reapply(&self, state: &LimiterState, now_ns: u64) {
-        for (target, active) in self.registers.lock().active() {
+        let mut registers = self.registers.lock();
+        for (target, active) in registers.active() {
             apply_override(state, now_ns, target, Some(active));
         }
+        // No command has this version, so each follower gets its quota again too.
+        registers.followers.values_mut().for_each(|version| *version = 0);
+        registers.extend_overrides(state, now_ns);
     }
 
     /// Returns the active bans.
@@ -310,6 +353,15 @@ impl ActiveCommands {
         });
         overridden.collect()
     }
+}
+
+/// The bucket of `KEY` in the rule `id`, if `key` is like `Bearer KEY` and the rule counts by it alone.
+fn follower_of(state: &LimiterState, id: u64, key: &[u8]) -> Option<CommandTarget> {
+    let key = bare_key(key)?;
+    let plan = state.plan();
+    let rule = plan.rule_by_id(id).filter(|rule| rule.template.is_key())?;
+    let hash = state.hasher.hash_listed(id, &rule.template, &key);
+    Some(CommandTarget::Override { rule: id, hash })
 }
 
 /// Starts or ends the key override `target`, if this node has its rule.

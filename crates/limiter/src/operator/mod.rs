@@ -6,7 +6,9 @@ mod commands;
 mod grant;
 mod quota;
 
-use crate::model::{BucketId, KEY_FIELD, Operated, Operation, OperationError, Request, Subject};
+use crate::model::{
+    BucketId, KEY_FIELD, Operated, Operation, OperationError, Request, Subject, bare_key,
+};
 use crate::plan::Matched;
 use crate::state::LimiterState;
 pub use blocks::BlockedKey;
@@ -37,7 +39,14 @@ pub(crate) fn operate(
         Operation::Ban { subject, for_ns } => {
             (ban_of(subject)?, Some(CommandEffect { for_ns: *for_ns, parameters: None }))
         }
-        Operation::Unban { subject } => (ban_of(subject)?, None),
+        Operation::Unban { subject } => {
+            let mut changed = commands.issue(state, now_ns, ban_of(subject)?, None)?;
+            for ban in commands.bans(now_ns).into_iter().filter(|it| has_scheme_before(it, subject))
+            {
+                changed |= commands.issue(state, now_ns, CommandTarget::Ban(ban.subject), None)?;
+            }
+            return Ok(Operated { changed: changed.into(), units: 0 });
+        }
         Operation::Override { request, limit, quota, for_ns } => {
             let (id, target) = override_of(state, request, limit)?;
             // An invalid quota must not become a command that peers replicate.
@@ -73,6 +82,12 @@ fn ban_of(
         }
     }
     Ok(CommandTarget::Ban(Subject::Key(stored_key(state, &request))))
+}
+
+/// Whether `ban` is that of `Bearer KEY` or the like, and so applies to the `subject` `KEY` too.
+fn has_scheme_before(ban: &Banned, subject: &Subject) -> bool {
+    let (Subject::Key(banned), Subject::Key(key)) = (&ban.subject, subject) else { return false };
+    bare_key(banned).is_some_and(|bare| *bare == **key)
 }
 
 /// What a ban or key override keeps of the key, and tells the peers.

@@ -60,6 +60,7 @@ impl ActivePlan {
         }
         plan.index_numbers();
         plan.assign_owners();
+        plan.assign_aliases(hasher);
         plan.all_rules_mut().for_each(Rule::choose_sampling);
         Self::unchanged(Arc::new(plan), 0)
     }
@@ -127,6 +128,7 @@ impl ActivePlan {
         changes.extend(dropped.iter().map(|rule| (rule.rule_number, RuleChange::Removed)));
         plan.index_numbers();
         plan.assign_owners();
+        plan.assign_aliases(hasher);
         plan.all_rules_mut().for_each(Rule::choose_sampling);
         moves.sort();
         let next = Self::unchanged(Arc::new(plan), self.generation + 1);

@@ -19,7 +19,7 @@ use crate::bucket::Allowance;
 use crate::model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, DEFAULT_UNIT, Limit,
     Network, PATTERNS_MAX, Quota, RULES_MAX, RuleNumber, Selector, UNIT_BYTES_MAX, VALUE_BYTES_MAX,
-    ip,
+    bare_key, ip,
 };
 
 /// The maximum number of overrides per limit. It bounds the pairwise comparison of equally specific
@@ -431,5 +431,16 @@ fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<Listed
     }
     values.sort();
     values.dedup();
-    Ok(Some(ListedKeys { template: template.clone(), values: values.into() }))
+    let written: Arc<[_]> = values.into();
+    let bare = written.iter().filter(|_| template.is_key()).filter_map(|key| bare_key(key));
+    let mut values: Vec<_> = bare.map(Vec::from).collect();
+    let values = if values.is_empty() {
+        Arc::clone(&written)
+    } else {
+        values.extend_from_slice(&written);
+        values.sort();
+        values.dedup();
+        values.into()
+    };
+    Ok(Some(ListedKeys { template: template.clone(), values, written }))
 }

@@ -1,12 +1,15 @@
 //! The hashes that identify a rule and a bucket on every node.
 
 use std::hash::Hasher;
+use std::sync::Arc;
 
+use arc_swap::ArcSwap;
+use hashbrown::HashSet;
 use siphasher::sip::SipHasher13;
 
 use super::long::Digester;
 use super::template::{HasOpaqueAddress, KeyTemplate, MissingAttribute};
-use crate::model::{DEFAULT_UNIT, Limit, Quota, Request};
+use crate::model::{DEFAULT_UNIT, Limit, Quota, Request, ip};
 
 /// The algorithm in the identity of a limit that counts nothing.
 const ALGORITHM: &str = "token-bucket";
@@ -69,11 +72,23 @@ pub(crate) fn unit_id(name: &[u8]) -> u64 {
 pub(crate) struct BucketHasher {
     keyed: SipHasher13,
     digester: Digester,
+    /// See [`Self::set_pooled`].
+    pooled: ArcSwap<HashSet<u64>>,
 }
 
 impl BucketHasher {
     pub(crate) fn new(secret: &[u8; 16]) -> Self {
-        Self { keyed: SipHasher13::new_with_key(secret), digester: Digester::new(secret) }
+        Self {
+            keyed: SipHasher13::new_with_key(secret),
+            digester: Digester::new(secret),
+            pooled: ArcSwap::default(),
+        }
+    }
+
+    /// Names the buckets of the key `-` that an operator has overridden. An override belongs to one
+    /// bucket, so the callers without a key share that while it lasts.
+    pub(crate) fn set_pooled(&self, buckets: HashSet<u64>) {
+        self.pooled.store(Arc::new(buckets));
     }
 
     pub(crate) fn digester(&self) -> &Digester {
@@ -132,7 +147,26 @@ impl BucketHasher {
         }
         let mut hasher = self.start(id);
         let has_opaque_address = template.write(request, &self.digester, &mut hasher)?;
-        Ok((hasher.finish(), has_opaque_address))
+        let hash = hasher.finish();
+        let hash = match (template.resolve_alias(hash), template.keyless_address(request)) {
+            (Some(listed), _) => listed,
+            (None, Some(address)) => self.hash_keyless(hash, address, template.prefixes()),
+            (None, None) => hash,
+        };
+        Ok((hash, has_opaque_address))
+    }
+
+    /// The bucket of a caller without a key. `shared` is the one that the template gives the key `-`.
+    #[inline(never)]
+    fn hash_keyless(&self, shared: u64, address: &[u8], prefixes: ip::Prefixes) -> u64 {
+        if self.pooled.load().contains(&shared) {
+            return shared;
+        }
+        let mut hasher = self.start(shared);
+        // No part has this length, so no key can name the bucket.
+        hasher.write_u64(u64::MAX);
+        hasher.write(&ip::normalise(address, prefixes));
+        hasher.finish()
     }
 
     /// Hashes a row of a table. The input has 16 bytes, and that of a bucket with a key has more.
@@ -187,6 +221,8 @@ mod tests {
         };
         assert_eq!(hash("{key}", b"alice"), Ok(0x55f7_c450_4aa8_b2e9));
         assert_eq!(hash("{ip}:{key}", &[b'k'; 1_024]), Ok(0x2e56_9e71_aa51_1543));
+        assert_eq!(hash("{key}", b"-"), Ok(0x1266_b57f_085a_7f35));
+        assert_eq!(hash("{key}", b"k"), Ok(0xefaf_9b9f_7e22_bac4));
         // This key is long enough to be replaced by its digest.
         assert_eq!(hash("{key}", &[b'k'; 1_025]), Ok(0x2dbc_542c_1647_663d));
     }

@@ -6,7 +6,13 @@ use hashbrown::HashMap;
 
 use super::long::Digester;
 use super::secrets::is_mask;
-use crate::model::{Lists, NetworkMap, Reason, Request, Subject, Verdict, Wait, ip};
+use crate::model::{
+    Lists, NetworkMap, OPERATION_KEY_BYTES_MAX, Reason, Request, Subject, Verdict, Wait, bare_key,
+    ip,
+};
+
+/// How nearly all clients begin the value of `Authorization`.
+const BEARER: &[u8] = b"Bearer ";
 
 /// A map from keys and networks to values.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +21,10 @@ pub(crate) struct Subjects<T> {
     networks: NetworkMap<T>,
     /// Whether a key is a mask. Only then does a check pay for the mask of its own key.
     has_masks: bool,
+    /// Whether a key is a mask, or may be an abbreviation that begins with [`BEARER`].
+    may_hide_scheme: bool,
+    /// What was written for each key that [`Self::add_bare_keys`] has changed.
+    written: HashMap<Vec<u8>, Option<T>>,
 }
 
 impl<T> Subjects<T> {
@@ -23,9 +33,25 @@ impl<T> Subjects<T> {
         match subject {
             Subject::Key(key) => {
                 self.has_masks |= is_mask(&key);
+                self.may_hide_scheme |= self.has_masks || key.starts_with(BEARER);
                 self.keys.insert(key, value)
             }
             Subject::Network(network) => self.networks.insert(network, value),
+        }
+    }
+
+    /// Lets each entry `Bearer KEY` apply to `KEY` too, so that a check needs no second search.
+    /// `stricter` chooses between the entries of one key.
+    fn add_bare_keys(&mut self, stricter: fn(T, T) -> T)
+    where
+        T: Copy,
+    {
+        let bare =
+            self.keys.iter().filter_map(|(key, value)| Some((bare_key(key)?.into(), *value)));
+        for (key, value) in bare.collect::<Vec<(Vec<u8>, T)>>() {
+            let earlier = self.keys.get(&key).copied();
+            self.written.entry(key.clone()).or_insert(earlier);
+            self.keys.insert(key, earlier.map_or(value, |earlier| stricter(earlier, value)));
         }
     }
 
@@ -83,6 +109,7 @@ impl CompiledLists {
                 return Err(ListConflict(subject));
             }
         }
+        subjects.add_bare_keys(bool::max);
         Ok(subjects)
     }
 
@@ -95,8 +122,11 @@ impl CompiledLists {
 
     /// All subjects in sorted order, each with whether it is banned.
     pub(crate) fn sorted(&self) -> Vec<(Subject, bool)> {
-        let Self { keys, networks, .. } = self;
-        let keys = keys.iter().map(|(key, is_banned)| (Subject::Key(key.clone()), *is_banned));
+        let Self { keys, networks, written, .. } = self;
+        let keys = keys.iter().filter_map(|(key, is_banned)| {
+            let is_banned = written.get(key).copied().unwrap_or(Some(*is_banned))?;
+            Some((Subject::Key(key.clone()), is_banned))
+        });
         let networks =
             networks.entries().iter().map(|(network, is)| (Subject::Network(*network), *is));
         let mut all: Vec<_> = keys.chain(networks).collect();
@@ -109,21 +139,51 @@ impl CompiledLists {
 pub(crate) type Bans = Subjects<Option<u64>>;
 
 impl Bans {
-    /// Returns the effect of the ban of `key`, if one applies at `now_ns`.
+    pub(crate) fn new(bans: impl Iterator<Item = (Subject, Option<u64>)>) -> Self {
+        let mut subjects = Self::default();
+        for (subject, until_ns) in bans {
+            subjects.insert(subject, until_ns);
+        }
+        subjects.add_bare_keys(|one, other| Some(one?.max(other?)));
+        subjects
+    }
+
+    /// Returns the effect of the ban of the key of `request`, if one applies at `now_ns`.
     #[inline(always)]
-    fn find_key(&self, now_ns: u64, key: &[u8], digester: &Digester) -> Option<Listing> {
+    fn find_key(&self, now_ns: u64, request: &Request<'_>, digester: &Digester) -> Option<Listing> {
         // A ban has a long key in its abbreviated form.
-        if let Some(until_ns) = self.keys.get(&*digester.name(key))
+        if let Some(until_ns) = self.keys.get(&*digester.name(request.key))
             && let Some(listing) = Listing::from_ban(now_ns, *until_ns)
         {
             return Some(listing);
         }
-        // The ban of a credential has only its mask, which costs a hash to compute.
-        if !self.has_masks {
+        if !self.may_hide_scheme {
             return None;
         }
-        let until_ns = self.keys.get(&*digester.mask(key))?;
-        Listing::from_ban(now_ns, *until_ns)
+        self.find_hidden_key(now_ns, request, digester)
+    }
+
+    /// Like [`Self::find_key`], among the bans that have only a digest of their key.
+    #[inline(never)]
+    fn find_hidden_key(
+        &self,
+        now_ns: u64,
+        request: &Request<'_>,
+        digester: &Digester,
+    ) -> Option<Listing> {
+        let find = |stored: &[u8]| Listing::from_ban(now_ns, *self.keys.get(stored)?);
+        // The ban of a credential has only its mask, which costs a hash to compute.
+        let find_mask = |key: &[u8]| self.has_masks.then(|| find(&digester.mask(key))).flatten();
+        find_mask(request.key).or_else(|| {
+            // A digest does not reveal the key behind its scheme. No gateway has ever sent a scheme.
+            let is_long = BEARER.len() + request.key.len() > OPERATION_KEY_BYTES_MAX;
+            let is_forwarded = !request.spellings.is_empty();
+            if is_forwarded || !(self.has_masks || is_long) {
+                return None;
+            }
+            let whole = [BEARER, request.key].concat();
+            find(&digester.name(&whole)).or_else(|| find_mask(&whole))
+        })
     }
 
     /// Returns the smallest banned network around `address`, of those whose bans apply at `now_ns`.
@@ -173,7 +233,7 @@ impl Listing {
         lists: Option<&CompiledLists>,
         digester: &Digester,
     ) -> Result<Option<(Self, ListedBy)>, OpaqueAddress> {
-        if let Some(listing) = bans.find_key(now_ns, request.key, digester) {
+        if let Some(listing) = bans.find_key(now_ns, request, digester) {
             return Ok(Some((listing, ListedBy { is_operator: true, prefix: None })));
         }
         if let Some(lists) = lists
@@ -189,7 +249,10 @@ impl Listing {
             return Ok(None);
         }
         let Some(text) = request.attribute(ip::ATTRIBUTE) else { return Ok(None) };
-        let address = ip::parse(text).ok_or(OpaqueAddress)?;
+        let (address, may_exempt) = match ip::parse(text) {
+            Some(address) => (address, true),
+            None => (ip::parse_unix_peer(text).ok_or(OpaqueAddress)?, false),
+        };
         let in_bans = bans.find_network(now_ns, address);
         let in_lists = lists.and_then(|lists| lists.find_network(address));
         let smallest = match (in_bans, in_lists) {
@@ -199,7 +262,8 @@ impl Listing {
             (None, None) => return Ok(None),
         };
         let ListedNetwork { listing, prefix, is_operator } = smallest;
-        Ok(Some((listing, ListedBy { is_operator, prefix: Some(prefix) })))
+        let applies = may_exempt || listing != Self::Allowed;
+        Ok(applies.then_some((listing, ListedBy { is_operator, prefix: Some(prefix) })))
     }
 
     /// Returns `None` if the ban has ended. It stays among the bans until a sweep removes it.

@@ -1,6 +1,7 @@
 //! The compiled limits: which rules apply to a request, and which bucket each rule counts it in.
 
 mod active;
+mod aliases;
 mod combinations;
 mod compile;
 mod compiled;

@@ -4,10 +4,12 @@ use std::borrow::Cow;
 use std::hash::Hasher;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
+
 use super::long::Digester;
 use super::matching::PathValues;
 use crate::model::{
-    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, KEY_FIELD, Limit, Request, Selector, ip,
+    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, KEY_FIELD, Limit, NO_KEY, Request, Selector, ip,
 };
 
 pub(super) const ENDPOINT_FIELD: &str = "endpoint";
@@ -26,8 +28,11 @@ pub(crate) struct KeyTemplate {
     /// Empty for `*`: one bucket for all.
     parts: Vec<KeyPart>,
     prefixes: ip::Prefixes,
-    /// The template is `{key}`.
-    is_key: bool,
+    /// How many lengths of a key, from 2 on, need nothing but their hash. That is 0 unless the
+    /// template is `{key}` and has no aliases. A check thus tests all that with one comparison.
+    whole_key_lengths: usize,
+    /// The bucket that takes the place of another. See [`super::aliases`].
+    aliases: Option<Arc<HashMap<u64, u64>>>,
     /// The template is `{ip}`, and each IPv4 address has its own bucket.
     is_address: bool,
     /// Fills the attributes that a request lacks.
@@ -111,7 +116,8 @@ impl KeyTemplate {
             return Ok(Self {
                 parts: Vec::new(),
                 prefixes,
-                is_key: false,
+                whole_key_lengths: 0,
+                aliases: None,
                 is_address: false,
                 path: None,
             });
@@ -144,13 +150,42 @@ impl KeyTemplate {
         if parts.len() > PARTS_MAX {
             return Err(format!("the key `{text}` has more than {PARTS_MAX} parts"));
         }
-        Ok(Self {
+        let mut template = Self {
             parts,
             prefixes,
-            is_key: text == "{key}",
+            whole_key_lengths: 0,
+            aliases: None,
             is_address: text == "{ip}",
             path: None,
-        })
+        };
+        template.set_aliases(HashMap::new());
+        Ok(template)
+    }
+
+    /// Whether the template is `{key}`.
+    pub(crate) fn is_key(&self) -> bool {
+        self.single_source() == Some(&KeySource::Key)
+    }
+
+    pub(super) fn set_aliases(&mut self, aliases: HashMap<u64, u64>) {
+        let is_whole = self.is_key() && aliases.is_empty();
+        self.whole_key_lengths = if is_whole { KEY_VERBATIM_BYTES_MAX - 1 } else { 0 };
+        self.aliases = (!aliases.is_empty()).then(|| Arc::new(aliases));
+    }
+
+    /// The listed bucket for which the bucket `hash` stands, if any.
+    #[inline(always)]
+    pub(super) fn resolve_alias(&self, hash: u64) -> Option<u64> {
+        self.aliases.as_ref()?.get(&hash).copied()
+    }
+
+    /// The address of a caller without a key, if the template would not tell it from the others.
+    #[inline(always)]
+    pub(super) fn keyless_address<'a>(&self, request: &Request<'a>) -> Option<&'a [u8]> {
+        if request.key != NO_KEY || !self.reads(KEY_FIELD) || self.reads(ip::ATTRIBUTE) {
+            return None;
+        }
+        request.attribute(ip::ATTRIBUTE).filter(|address| !address.is_empty())
     }
 
     /// This template of `limit`, which also reads the endpoints of `selector`.
@@ -235,10 +270,10 @@ impl KeyTemplate {
         }
     }
 
-    /// The request's key, if it is the only part and needs no digest.
+    /// The request's key, if it alone names the bucket and needs no digest.
     #[inline(always)]
     pub(crate) fn whole_key<'a>(&self, request: &Request<'a>) -> Option<&'a [u8]> {
-        (self.is_key && request.key.len() <= KEY_VERBATIM_BYTES_MAX).then_some(request.key)
+        (request.key.len().wrapping_sub(2) < self.whole_key_lengths).then_some(request.key)
     }
 
     /// The request's address in its normal form, if that is the only part and a bare IPv4 address.
@@ -286,7 +321,10 @@ impl KeyTemplate {
         shown: impl Fn(&str, &'a [u8]) -> Cow<'a, [u8]>,
     ) -> Cow<'a, [u8]> {
         let text_of = |source: &KeySource| match source {
-            KeySource::Key => shown(KEY_FIELD, request.key),
+            KeySource::Key => match self.keyless_address(request) {
+                Some(text) => [NO_KEY, &ip::to_text(text, self.prefixes)].join(&b'@').into(),
+                None => shown(KEY_FIELD, request.key),
+            },
             KeySource::Endpoint => Cow::Borrowed(request.endpoint),
             KeySource::Attribute(name) => match request.attribute(name) {
                 Some(value) if name == ip::ATTRIBUTE => ip::to_text(value, self.prefixes),

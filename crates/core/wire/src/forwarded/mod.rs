@@ -5,7 +5,6 @@
 //! all, it says so, and the limiter refuses the request if a rule depends on that. Reading never
 //! fails, so nothing that a caller sends leads to a gateway's failure mode.
 
-mod credentials;
 mod method;
 mod proxies;
 mod source;
@@ -24,7 +23,7 @@ use limiter::{Costs, Network};
 
 pub use self::method::METHOD_HEADERS;
 pub use self::proxies::TrustedProxies;
-pub use self::source::{InvalidSource, Source};
+pub use self::source::{InvalidSource, Source, header_key};
 use self::target::Endpoints;
 pub use self::target::Spellings;
 use crate::normal_host;

@@ -6,11 +6,10 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-use limiter::internals::{Field, KEY_FIELD};
-use smallvec::smallvec;
+use limiter::internals::{Ambiguity, Field, KEY_FIELD, credentials};
+use smallvec::{SmallVec, smallvec};
 
 use super::RawRequest;
-use super::credentials::credentials;
 use super::target::queries_in;
 use super::text::{
     decode, decode_cookie, decode_form, decode_where, may_have_whitespace, split, split_once,
@@ -74,7 +73,7 @@ impl Source {
         }
         match self {
             Self::Header(wanted) if wanted == COOKIE => {
-                field.add(cookie_lines(request).collect::<Vec<_>>().join(&b"; "[..]));
+                field.add(join_cookies(cookie_lines(request)));
             }
             Self::Header(wanted) => read_header(&mut field, wanted, request),
             Self::Cookie(wanted) => read_cookie(&mut field, wanted, request),
@@ -88,12 +87,39 @@ impl Source {
     }
 }
 
+/// Returns the key that a gateway's request has if these are the `lines` of its header `name`, which
+/// is in lower case. The result is empty for a caller without a key.
+///
+/// # Errors
+/// Fails if an application could read two different keys.
+pub fn header_key<'a>(
+    name: &str,
+    lines: impl Iterator<Item = &'a [u8]>,
+) -> Result<Cow<'a, [u8]>, Ambiguity> {
+    if name == COOKIE {
+        return Ok(join_cookies(lines.map(<[u8]>::trim_ascii)).into());
+    }
+    let has_scheme = CREDENTIAL_HEADERS.contains(&name);
+    let mut keys = lines.flat_map(|line| read_line(line, has_scheme)).filter(|it| !it.is_empty());
+    let key = keys.next().unwrap_or_default();
+    if keys.all(|other| other == key) { Ok(key) } else { Err(Ambiguity::TwoKeys) }
+}
+
+#[inline]
+fn read_line(line: &[u8], has_scheme: bool) -> SmallVec<[Cow<'_, [u8]>; 2]> {
+    let value = line.trim_ascii();
+    if has_scheme { credentials(value) } else { smallvec![value.into()] }
+}
+
+fn join_cookies<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    lines.collect::<Vec<_>>().join(&b"; "[..])
+}
+
 fn read_header<'a>(field: &mut Field<'a>, wanted: &str, request: &RawRequest<'a>) {
     let has_scheme = CREDENTIAL_HEADERS.contains(&wanted);
     let lines = request.headers.iter().filter(|(name, _)| resembles(name, wanted));
     let found = lines.flat_map(|(name, value)| {
-        let value = value.trim_ascii();
-        let values = if has_scheme { credentials(value) } else { smallvec![value.into()] };
+        let values = read_line(value, has_scheme);
         let is_exact = name.eq_ignore_ascii_case(wanted.as_bytes());
         values.into_iter().map(move |value| Occurrence { value, is_exact })
     });

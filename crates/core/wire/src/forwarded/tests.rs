@@ -265,3 +265,27 @@ fn an_invalid_cost_is_ambiguous() {
         assert_eq!(costs(added), Err(Ambiguity::Cost));
     }
 }
+
+/// The middleware of every language reads these vectors too.
+#[test]
+fn a_header_gives_the_same_key_to_a_gateway_and_to_middleware() {
+    const VECTORS: &str = include_str!("../../../../../clients/conformance/header_keys.json");
+    let latin1 = |it: &serde_json::Value| -> Vec<u8> {
+        it.as_str().unwrap_or_default().chars().map(|it| u8::try_from(it).unwrap()).collect()
+    };
+    let vectors: serde_json::Value = serde_json::from_str(VECTORS).unwrap();
+    for case in vectors["cases"].as_array().unwrap() {
+        let name = case["header"].as_str().unwrap();
+        let lines = Vec::from_iter(case["lines"].as_array().unwrap().iter().map(latin1));
+        let is_refused = case["is_refused"] == true || case["is_refused_at_gateway"] == true;
+        let expected = (!is_refused).then(|| latin1(&case["key"]));
+        let key = header_key(&name.to_ascii_lowercase(), lines.iter().map(Vec::as_slice));
+        assert_eq!(key.ok().map(Vec::from), expected, "{case}");
+
+        let source = Source::Header(name.to_ascii_lowercase());
+        let headers = Vec::from_iter(lines.iter().map(|line| (name.as_bytes(), line.as_slice())));
+        let field = source.read("key", &RawRequest { headers: &headers, ..RawRequest::default() });
+        let keys = Vec::from_iter(field.values().filter(|it| !it.is_empty()));
+        assert_eq!((keys.len() < 2).then(|| keys.concat()), expected, "{case}");
+    }
+}

@@ -85,7 +85,7 @@ pub(super) fn decode_cookie(value: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-pub(super) fn unquoted(text: &[u8]) -> &[u8] {
+fn unquoted(text: &[u8]) -> &[u8] {
     if let [b'"', inner @ .., b'"'] = text { inner } else { text }
 }
 

@@ -238,3 +238,8 @@ fn a_limit_with_count_gets_no_advice_about_shares() {
         assert!(!text.contains(words), "{text}");
     }
 }
+
+#[test]
+fn warns_of_a_pattern_that_selects_only_a_scheme() {
+    assert_warnings("", "match.key = 'bearer *' => by a scheme\nmatch.key = 'Bearer secret*'");
+}

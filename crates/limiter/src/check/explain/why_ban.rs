@@ -41,7 +41,8 @@ impl Limiter {
             return None;
         };
         let network = prefix.map(|prefix| {
-            let address = request.attribute(ip::ATTRIBUTE).and_then(ip::parse);
+            let text = request.attribute(ip::ATTRIBUTE);
+            let address = text.and_then(|it| ip::parse(it).or_else(|| ip::parse_unix_peer(it)));
             address.and_then(|it| Network::new(it, prefix)).expect("a network contains the address")
         });
         Some(MatchedBan { network, is_by_operator: is_operator })

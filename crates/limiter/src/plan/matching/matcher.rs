@@ -147,8 +147,10 @@ pub(super) fn address_of(request: &Request<'_>) -> Option<IpAddr> {
 #[derive(Clone, Debug)]
 pub(crate) struct ListedKeys {
     pub(crate) template: KeyTemplate,
-    /// Normalised and sorted.
+    /// Normalised and sorted. They include `KEY` for an entry `Bearer KEY`.
     pub(crate) values: Arc<[Vec<u8>]>,
+    /// Only those that the selector has. Of two overrides that share no other key, the first decides.
+    pub(crate) written: Arc<[Vec<u8>]>,
 }
 
 impl ListedKeys {
@@ -158,9 +160,9 @@ impl ListedKeys {
         })
     }
 
-    /// Whether some key is in both.
+    /// Whether some key is written in both.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        self.values.iter().any(|value| other.values.binary_search(value).is_ok())
+        self.written.iter().any(|value| other.written.binary_search(value).is_ok())
     }
 }
 

@@ -11,7 +11,8 @@ use super::pattern::InvalidPattern;
 use super::wildcard::{Wildcard, WildcardIndex};
 use super::words::WordIndex;
 use crate::model::{
-    ATTRIBUTE_NAME_BYTES_MAX, MatchEntry, PATTERN_BYTES_MAX, PATTERNS_MAX, Request, Selector, ip,
+    ATTRIBUTE_NAME_BYTES_MAX, MatchEntry, PATTERN_BYTES_MAX, PATTERNS_MAX, Request, Selector,
+    bare_pattern, ip,
 };
 
 /// The number of a list of patterns for one name.
@@ -89,9 +90,17 @@ struct ListedEntry {
 
 impl ValueLists {
     /// Compiles the conditions that `selector` puts on values.
-    pub(crate) fn compile(&mut self, selector: &Selector) -> Result<Vec<ValueCondition>, String> {
+    pub(crate) fn compile<'s>(
+        &mut self,
+        selector: &'s Selector,
+    ) -> Result<Vec<ValueCondition>, String> {
         let mut tests = Vec::new();
-        for (name, patterns) in selector.match_lists() {
+        for (name, mut patterns) in selector.match_lists() {
+            if name == Selector::KEY {
+                let bare =
+                    |it: &MatchEntry<'s>| Some(MatchEntry { text: bare_pattern(it.text)?, ..*it });
+                patterns.extend(Vec::from_iter(patterns.iter().filter_map(bare)));
+            }
             tests.push((name, Test::Matches(self.add(name, &patterns)?)));
         }
         tests.extend(selector.present().into_iter().map(|name| (name, Test::Present)));

@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use config::descriptor::EMPTY_KEY;
 use limiter::Op;
 use limiter::internals::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT};
+use wire::forwarded::header_key;
 
 use super::check::{InvalidHttpRequest, MAX_WAIT_MS_MAX, ParsedCheck, key_of, too_many};
 
@@ -147,8 +148,9 @@ impl<'r> RawAuthQuery<'r> {
             }
             // `parse_forwarded` reads the default header itself.
             if name != KEY || !headers.contains_key(KEY) {
-                let key = single_header(headers, name)?.filter(|key| !key.is_empty());
-                self.key = Some(key.unwrap_or(EMPTY_KEY).into());
+                let lines = headers.get_all(name).iter().map(HeaderValue::as_bytes);
+                let key = header_key(name.as_str(), lines).map_err(|_| two_keys(name.as_str()))?;
+                self.key = Some(if key.is_empty() { EMPTY_KEY.into() } else { key });
             }
         }
         if let Some(name) = &self.ip_header
@@ -243,6 +245,10 @@ fn repeated(header: &str) -> InvalidHttpRequest {
     InvalidHttpRequest::new(format!(
         "the header `{header}` appears twice; make the gateway replace the client's header"
     ))
+}
+
+fn two_keys(header: &str) -> InvalidHttpRequest {
+    InvalidHttpRequest::new(format!("the header `{header}` has two different keys; send one"))
 }
 
 /// The headers with fixed names. One pass over a request costs less than hashing each name.
@@ -453,6 +459,8 @@ mod tests {
             let sent = headers(&[sent, &[(more, b"a")]].concat());
             assert!(parse_forwarded(query, &sent).is_err(), "{more}");
         }
+        let token: Pairs<'_> = &[("authorization", b"bearer  k"), ("authorization", b"Bearer k")];
+        assert_eq!(parsed("key_header=Authorization", token).check.key, b"k");
         assert!(refusal("key_header=a+b").contains("`a b` is not a header name"));
         assert!(parse_why(query).is_err());
     }

@@ -114,7 +114,7 @@ pub(super) fn of_limit(
     }
     if busiest.iter().any(|it| it.key == NO_KEY) {
         warnings.push(format!(
-            "the caller `{NO_KEY}` stands for all who sent no key; `--forwarded` counts them by address"
+            "the caller `{NO_KEY}` stands for all who have no key and no address; name its field with `--address`"
         ));
     }
     if tally.shape.burst_at(tally.shape.configured) < tally.shape.configured {

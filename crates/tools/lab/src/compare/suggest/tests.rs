@@ -149,7 +149,7 @@ fn warns_of_a_log_that_is_short_or_coarse_or_shows_proxies() {
         ("rate = '9/min', burst = 3", same, "its `burst`"),
         (
             "rate = '9/min'",
-            |it| json!({"key": if it < 50 { "-".into() } else { it.to_string() }}),
+            |it| if it < 50 { json!({"key": "-", "ip": ""}) } else { json!({"key": it}) },
             "no key",
         ),
         ("rate = '9/h'", same, "too short"),
