@@ -175,6 +175,12 @@ impl Client {
         self.inner.fallback.answer(request, REFUSED)
     }
 
+    /// Returns whether the policy is [`OnSilence::Unset`](crate::OnSilence::Unset).
+    #[doc(hidden)]
+    pub fn is_policy_unset(&self) -> bool {
+        self.inner.fallback.is_unset()
+    }
+
     /// Retries `request` until it is allowed, waiting `retry_after` plus jitter after each denial.
     ///
     /// Returns the last denial if the wait would outlast `within`, if no wait helps, or if a silent

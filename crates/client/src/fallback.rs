@@ -31,6 +31,10 @@ impl Fallback {
         self.answers.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn is_unset(&self) -> bool {
+        matches!(self.on_silence, OnSilence::Unset)
+    }
+
     /// Answers like the closed policy.
     pub(crate) fn deny(&self, silence: Silence) -> Answer {
         self.answers.fetch_add(1, Ordering::Relaxed);
@@ -40,7 +44,9 @@ impl Fallback {
     /// Answers a request that the caller has validated.
     pub(crate) fn answer(&self, request: &Request<'_>, silence: Silence) -> Result<Answer, Error> {
         let answer = match &self.on_silence {
-            OnSilence::Open => Answer::without_limit(silence, true, Some(Duration::ZERO)),
+            OnSilence::Unset | OnSilence::Open => {
+                Answer::without_limit(silence, true, Some(Duration::ZERO))
+            }
             OnSilence::Closed => return Ok(self.deny(silence)),
             OnSilence::Local(limiter) => decide(limiter, request, silence)?,
         };

@@ -44,7 +44,7 @@ pub struct Options {
     /// How long the node may defer a check while it waits for its peers. Zero disables deferring.
     /// `None`, the default, means the wait that the cluster needs, up to half of a fixed time-out.
     pub max_wait: Option<Duration>,
-    /// How to answer when the node does not. The default is [`OnSilence::Open`].
+    /// How to answer when the node does not. The default is [`OnSilence::Unset`], which allows.
     pub on_silence: OnSilence,
     /// The delays between connection attempts, 10 ms to 1 s by default. During a delay,
     /// `on_silence` answers checks at once.
@@ -59,7 +59,7 @@ impl Default for Options {
         Self {
             timeout: DEFAULT_TIMEOUT,
             max_wait: None,
-            on_silence: OnSilence::Open,
+            on_silence: OnSilence::Unset,
             reconnect: Backoff::new(RECONNECT.0, RECONNECT.1),
             retry: Backoff::new(RETRY.0, RETRY.1),
         }
@@ -104,7 +104,9 @@ impl Options {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum OnSilence {
-    /// Allow.
+    /// Allow, but let middleware that counts by outcome limit the failures of each address.
+    Unset,
+    /// Allow, without that exception.
     Open,
     /// Deny.
     Closed,

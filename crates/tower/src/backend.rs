@@ -38,7 +38,7 @@ pub(crate) enum NoDecision {
     TooLarge,
     /// The caller sent a path with a segment `.` or `..`.
     DotSegment,
-    /// The caller repeated the key header with different values.
+    /// The key header has two different keys.
     AmbiguousKey,
     /// The limiter does not answer, and the policy is to deny or the client is overloaded.
     Unavailable,

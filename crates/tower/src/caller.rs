@@ -4,16 +4,18 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use http::HeaderName;
 use http::request::Parts;
+use http::{HeaderName, HeaderValue};
 use limiter::Network;
-use limiter::internals::{caller_network, forwarded_addresses};
+use limiter::internals::{UNIX_PEER_PREFIX, caller_network, forwarded_addresses};
+use wire::forwarded::header_key;
 
 /// One customer usually has a whole network of this size, so its addresses share a key.
 const IPV6_PREFIX: u8 = 64;
 
-/// Proxies and HTTP/2 spread these lists over several lines, so honest callers repeat them.
-const LIST_HEADERS: [&str; 3] = ["cookie", "forwarded", "x-forwarded-for"];
+const FORWARDED_FOR: &str = "x-forwarded-for";
+/// Proxies spread these lists over several lines, so honest callers repeat them. The first counts.
+const LIST_HEADERS: [&str; 2] = ["forwarded", FORWARDED_FOR];
 
 /// Where a request's key comes from.
 #[derive(Clone)]
@@ -26,24 +28,18 @@ pub(crate) enum CallerKey {
 type KeyFunction = dyn Fn(&Parts) -> Option<Vec<u8>> + Send + Sync;
 
 impl CallerKey {
-    /// Returns the key, which is empty for an anonymous caller. Returns `None` if the key is the
-    /// address and the server did not provide one.
-    pub(crate) fn key(&self, request: &Parts, address: Option<IpAddr>) -> Option<Vec<u8>> {
-        let key = match self {
-            Self::Address => return address.map(address_key),
-            Self::Header(name) => request.headers.get(name).map(|value| value.as_bytes().to_vec()),
-            Self::Function(function) => function(request),
-        };
-        Some(key.unwrap_or_default())
-    }
-
-    /// Whether the lines of the key header differ. The application might then serve another key than
-    /// the one that is counted.
-    pub(crate) fn is_ambiguous(&self, request: &Parts) -> bool {
-        let Self::Header(name) = self else { return false };
-        let mut lines = request.headers.get_all(name).iter();
-        let first = lines.next();
-        lines.any(|line| Some(line) != first) && !LIST_HEADERS.contains(&name.as_str())
+    /// Returns the key, which is empty for an anonymous caller. Returns `None` if an application
+    /// could read two keys from the header, and so might serve another than the one that is counted.
+    pub(crate) fn key(&self, request: &Parts, address: Option<CallerAddress>) -> Option<Vec<u8>> {
+        match self {
+            Self::Address => Some(address.map(CallerAddress::to_key).unwrap_or_default()),
+            Self::Header(name) => {
+                let lines_max = if LIST_HEADERS.contains(&name.as_str()) { 1 } else { usize::MAX };
+                let lines = request.headers.get_all(name).into_iter().take(lines_max);
+                header_key(name.as_str(), lines.map(HeaderValue::as_bytes)).ok().map(Vec::from)
+            }
+            Self::Function(function) => Some(function(request).unwrap_or_default()),
+        }
     }
 }
 
@@ -57,9 +53,32 @@ impl fmt::Debug for CallerKey {
     }
 }
 
-pub(crate) fn address_key(address: IpAddr) -> Vec<u8> {
-    let (address, prefix) = caller_network(address, IPV6_PREFIX);
-    Network::new(address, prefix).expect("the prefix fits the family").to_string().into_bytes()
+/// Where a request comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CallerAddress {
+    /// The peer, or the caller that a trusted proxy has named.
+    Known(IpAddr),
+    /// The caller that a peer on a unix socket has named. It must get no exemption.
+    Claimed(IpAddr),
+}
+
+impl CallerAddress {
+    pub(crate) fn to_key(self) -> Vec<u8> {
+        let (tag, address) = match self {
+            Self::Known(address) => ("", address),
+            Self::Claimed(address) => (UNIX_PEER_PREFIX, address),
+        };
+        let (address, prefix) = caller_network(address, IPV6_PREFIX);
+        let network = Network::new(address, prefix).expect("the prefix fits the family");
+        format!("{tag}{network}").into_bytes()
+    }
+
+    pub(crate) fn to_attribute(self) -> Vec<u8> {
+        match self {
+            Self::Known(address) => address.to_string().into_bytes(),
+            Self::Claimed(_) => self.to_key(),
+        }
+    }
 }
 
 /// The proxies whose forwarding header counts.
@@ -73,8 +92,7 @@ impl TrustedProxies {
     /// Follows the header from `peer` towards the client, as long as a trusted proxy wrote the
     /// entry. The client can forge all entries beyond that.
     fn follow(&self, request: &Parts, peer: IpAddr) -> IpAddr {
-        let lines = request.headers.get_all(&self.header).into_iter().rev();
-        let mut entries = lines.flat_map(|line| forwarded_addresses(line.as_bytes()));
+        let mut entries = senders(request, &self.header);
         let mut sender = peer;
         while self.networks.iter().any(|network| network.contains(sender))
             && let Some(Some(earlier)) = entries.next()
@@ -85,21 +103,40 @@ impl TrustedProxies {
     }
 }
 
-/// Returns the client's address, if the server provides that of its peer.
-pub(crate) fn client_address(request: &Parts, proxies: Option<&TrustedProxies>) -> Option<IpAddr> {
-    let peer = peer_address(request)?.ip().to_canonical();
-    Some(proxies.map_or(peer, |proxies| proxies.follow(request, peer)))
+/// The server has put no peer into the request's extensions.
+pub(crate) struct UnknownPeer;
+
+/// Returns the client's address. A peer on a unix socket has none, unless it forwards one.
+pub(crate) fn client_address(
+    request: &Parts,
+    proxies: Option<&TrustedProxies>,
+) -> Result<Option<CallerAddress>, UnknownPeer> {
+    if let Some(peer) = peer::<SocketAddr>(request) {
+        let peer = peer.ip().to_canonical();
+        let address = proxies.map_or(peer, |proxies| proxies.follow(request, peer));
+        return Ok(Some(CallerAddress::Known(address)));
+    }
+    peer::<tokio::net::unix::SocketAddr>(request).ok_or(UnknownPeer)?;
+    let default = HeaderName::from_static(FORWARDED_FOR);
+    let header = proxies.map_or(&default, |proxies| &proxies.header);
+    Ok(senders(request, header).next().flatten().map(CallerAddress::Claimed))
 }
 
-fn peer_address(request: &Parts) -> Option<SocketAddr> {
+/// The entries of a forwarding header, the nearest first.
+fn senders(request: &Parts, header: &HeaderName) -> impl Iterator<Item = Option<IpAddr>> {
+    let lines = request.headers.get_all(header).into_iter().rev();
+    lines.flat_map(|line| forwarded_addresses(line.as_bytes()))
+}
+
+fn peer<A: Send + Sync + 'static>(request: &Parts) -> Option<&A> {
     #[cfg(feature = "axum")]
     {
         use axum::extract::connect_info::{ConnectInfo, MockConnectInfo};
-        let real = request.extensions.get().map(|ConnectInfo(address)| *address);
-        let mock = || request.extensions.get().map(|MockConnectInfo(address)| *address);
+        let real = request.extensions.get::<ConnectInfo<A>>().map(|it| &it.0);
+        let mock = || request.extensions.get::<MockConnectInfo<A>>().map(|it| &it.0);
         if let Some(address) = real.or_else(mock) {
             return Some(address);
         }
     }
-    request.extensions.get().copied()
+    request.extensions.get()
 }

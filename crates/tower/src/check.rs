@@ -1,21 +1,18 @@
 //! The check that stands for one HTTP request.
 
-use std::net::IpAddr;
-
 use http::request::Parts;
 use http::{Method, Uri};
 use limiter::Request;
-use limiter::internals::DEFAULT_UNIT;
+use limiter::internals::{DEFAULT_UNIT, NO_KEY};
 
-/// All callers without a key share this one.
-const ANONYMOUS: &[u8] = b"-";
+use crate::caller::CallerAddress;
 
 /// The check for one HTTP request. [`RateLimitLayer::adjust`](crate::RateLimitLayer::adjust) can
 /// change it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HttpCheck {
-    /// The caller. An empty key counts as `-`.
+    /// The caller. An empty key is sent as `-`, which counts under the attribute `ip`.
     pub key: Vec<u8>,
     /// The method and the normalised path, such as `POST /login`. `HEAD` counts as `GET`, because
     /// routers give it to the same handler.
@@ -31,8 +28,8 @@ pub struct HttpCheck {
 }
 
 impl HttpCheck {
-    pub(crate) fn new(request: &Parts, key: Vec<u8>, address: Option<IpAddr>) -> Self {
-        let ip = address.map(|address| ("ip".to_owned(), address.to_string().into_bytes()));
+    pub(crate) fn new(request: &Parts, key: Vec<u8>, address: Option<CallerAddress>) -> Self {
+        let ip = address.map(|address| ("ip".to_owned(), address.to_attribute()));
         Self {
             key,
             endpoint: endpoint(request, original_uri(request).path().as_bytes()),
@@ -73,7 +70,7 @@ impl HttpCheck {
 
     /// Returns `None` if there are too many attributes or costs.
     pub(crate) fn to_request(&self) -> Option<Request<'_>> {
-        let key = if self.key.is_empty() { ANONYMOUS } else { &self.key };
+        let key = if self.key.is_empty() { NO_KEY } else { &self.key };
         let mut request = Request::check(&self.endpoint, key).with_details(true);
         for (name, value) in &self.attributes {
             request.attributes.try_push((name.as_bytes(), value)).ok()?;

@@ -13,9 +13,10 @@ use tower_layer::Layer;
 
 use crate::attempt::Attempt;
 use crate::backend::{LimitBackend, NoDecision};
-use crate::caller::{CallerKey, TrustedProxies, address_key, client_address};
+use crate::caller::{CallerAddress, CallerKey, TrustedProxies, UnknownPeer, client_address};
 use crate::check::{HttpCheck, has_dot_segment};
 use crate::cors::PreflightMemory;
+use crate::local_failures::Guesser;
 use crate::passage::Passage;
 use crate::response;
 use crate::service::RateLimit;
@@ -104,7 +105,7 @@ impl RateLimitLayer {
     }
 
     /// Asks a node through `client`. While the node is silent, the client's
-    /// [`OnSilence`](client::OnSilence) applies: `Open` passes requests, `Closed` answers 503, and
+    /// [`OnSilence`](client::OnSilence) applies: `Unset` and `Open` pass requests, `Closed` answers 503, and
     /// `Local` passes them or answers 429. The same holds after a [refusal](client::Refusal) of
     /// credentials.
     pub fn from_client(client: Client) -> Self {
@@ -147,10 +148,14 @@ impl RateLimitLayer {
 /// By default, the key is the client's address, or its /64 network for IPv6. The server must then
 /// put its peer's `SocketAddr` or axum's `ConnectInfo` in the request's extensions, or the layer
 /// answers 500. So must it for [`Self::trust_proxies`]. With another key and no address, the check
-/// lacks the attribute `ip`. Callers without a key share one bucket.
+/// lacks the attribute `ip`. A caller without a key counts under its address.
+///
+/// On a unix socket, the extension is a [`tokio::net::unix::SocketAddr`]. The last entry of
+/// `X-Forwarded-For`, or of the header of [`Self::trust_proxies`], then selects the bucket.
 impl RateLimitLayer {
-    /// Takes the key from the header `name`. A request that repeats it with different values gets
-    /// 400, except that the first line of `Cookie`, `Forwarded` or `X-Forwarded-For` counts.
+    /// Takes the key from the header `name` as a gateway does, so `Bearer KEY` in `Authorization`
+    /// is `KEY`. A request with two different keys gets 400, except that the first line of
+    /// `Forwarded` or `X-Forwarded-For` counts.
     ///
     /// # Panics
     /// Panics if `name` is not a valid header name.
@@ -198,13 +203,8 @@ impl RateLimitLayer {
         is_preflight: bool,
         mut attempt: Option<&mut Attempt>,
     ) -> Result<Option<(Answer, RateLimitFields, Arc<Passage>)>, NoDecision> {
-        let check = self.check_of(request, is_preflight)?;
-        if check.is_skipped {
-            return Ok(None);
-        }
-        if self.key.is_ambiguous(request) {
-            return Err(NoDecision::AmbiguousKey);
-        }
+        let address = self.address_of(request)?;
+        let Some(check) = self.check_of(request, address, is_preflight)? else { return Ok(None) };
         let earlier = Passage::find_equal(request, &self.backend, &check);
         let is_paid = !earlier.is_empty();
         let is_covered = match &mut attempt {
@@ -219,8 +219,18 @@ impl RateLimitLayer {
         let tally = attempt.as_ref().map(|it| it.tally.clone());
         let estimate =
             attempt.as_ref().map(|it| check.to_estimate(it.outcome().reserved_units(), is_paid));
+        let spent = estimate.as_ref().unwrap_or(&check);
         let (mut answer, fields) =
-            self.decide_readings(request, estimate.as_ref().unwrap_or(&check), attempt).await?;
+            self.decide_readings(request, spent, attempt.as_deref_mut()).await?;
+        if answer.allowed
+            && answer.source != client::Source::Node
+            && let Some((attempt, address)) = attempt.zip(address)
+        {
+            let decoded = check.decoded_reading(request);
+            let guesser =
+                Guesser::new(&address.to_key(), &decoded.as_ref().unwrap_or(&check).endpoint);
+            answer = attempt.handle_silence(guesser, answer.source).unwrap_or(answer);
+        }
         if is_paid {
             // The request has waited for its turn in the outer layer.
             answer.delay = Some(Duration::ZERO);
@@ -229,20 +239,38 @@ impl RateLimitLayer {
         Ok(Some((answer, fields, passage)))
     }
 
-    fn check_of(&self, request: &Parts, is_preflight: bool) -> Result<HttpCheck, NoDecision> {
+    fn address_of(&self, request: &Parts) -> Result<Option<CallerAddress>, NoDecision> {
+        let is_needed = matches!(self.key, CallerKey::Address) || self.proxies.is_some();
+        match client_address(request, self.proxies.as_ref()) {
+            Ok(address) => Ok(address),
+            Err(UnknownPeer) if is_needed => Err(misconfigured(NO_ADDRESS)),
+            Err(UnknownPeer) => Ok(None),
+        }
+    }
+
+    /// Returns `None` if the request is skipped.
+    fn check_of(
+        &self,
+        request: &Parts,
+        address: Option<CallerAddress>,
+        is_preflight: bool,
+    ) -> Result<Option<HttpCheck>, NoDecision> {
         if has_dot_segment(request) {
             return Err(NoDecision::DotSegment);
         }
-        let address = client_address(request, self.proxies.as_ref());
+        let key = self.key.key(request, address);
+        let is_ambiguous = key.is_none();
+        let key = key.unwrap_or_default();
         let key =
-            self.key.key(request, address).filter(|_| address.is_some() || self.proxies.is_none());
-        let key = key.ok_or_else(|| misconfigured(NO_ADDRESS))?;
-        let key = address.filter(|_| is_preflight && key.is_empty()).map_or(key, address_key);
+            address.filter(|_| is_preflight && key.is_empty()).map_or(key, CallerAddress::to_key);
         let mut check = HttpCheck::new(request, key, address);
         if let Some(adjust) = &self.adjust {
             adjust(request, &mut check);
         }
-        Ok(check)
+        if check.is_skipped {
+            return Ok(None);
+        }
+        if is_ambiguous { Err(NoDecision::AmbiguousKey) } else { Ok(Some(check)) }
     }
 
     /// The first denial decides, and otherwise the last reading.

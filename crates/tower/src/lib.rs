@@ -8,6 +8,7 @@ mod caller;
 mod check;
 mod cors;
 mod layer;
+mod local_failures;
 mod outcome;
 mod outcome_layer;
 mod passage;

@@ -106,7 +106,7 @@ impl Outcome {
         assert!(other_unit != Some(unit), "errors and failures both cost `{unit}`; rename one");
     }
 
-    fn failure_unit(&self) -> Option<&str> {
+    pub(crate) fn failure_unit(&self) -> Option<&str> {
         self.is_failure.as_ref().map(|_| self.unit.as_str())
     }
 

@@ -11,8 +11,10 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use crate::attempt::Attempt;
+use crate::backend::LimitBackend;
 use crate::body::OutcomeBody;
 use crate::layer::RateLimitLayer;
+use crate::local_failures::LocalFailures;
 use crate::outcome::Outcome;
 use crate::reservation::ReservationTerms;
 use crate::service::{Served, serve};
@@ -32,11 +34,18 @@ impl RateLimitLayer {
     /// but see [`Outcome::error_unit`]. Limits in other units count every request, and a concurrency
     /// limit holds its slot until the body ends.
     ///
+    /// While no node answers and the policy is [unset](client::OnSilence::Unset), the layer itself
+    /// allows each address five of the selected responses a minute at each endpoint.
+    ///
     /// Call this after the other options. Its requests need a tokio runtime with timers.
     #[must_use]
     pub fn outcome(self, outcome: Outcome) -> OutcomeLayer {
         let backend = Arc::clone(&self.backend);
-        let terms = ReservationTerms { backend, outcome, warnings: CommitWarnings::default() };
+        let counts_locally = outcome.failure_unit().is_some()
+            && matches!(&*backend, LimitBackend::Node(client, _) if client.is_policy_unset());
+        let local_failures = counts_locally.then(LocalFailures::default);
+        let warnings = CommitWarnings::default();
+        let terms = ReservationTerms { backend, outcome, warnings, local_failures };
         OutcomeLayer { limit: Arc::new(self), terms: Arc::new(terms) }
     }
 }

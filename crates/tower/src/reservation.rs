@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::backend::{Grant, LimitBackend};
+use crate::local_failures::LocalFailures;
 use crate::outcome::{Ending, Outcome};
 use crate::warning::CommitWarnings;
 
@@ -27,6 +28,8 @@ pub(crate) struct ReservationTerms {
     pub(crate) backend: Arc<LimitBackend>,
     pub(crate) outcome: Outcome,
     pub(crate) warnings: CommitWarnings,
+    /// `None` unless the outcome names failures, and nobody has chosen a policy for a silent node.
+    pub(crate) local_failures: Option<LocalFailures>,
 }
 
 #[derive(Debug)]
@@ -85,7 +88,7 @@ impl OpenReservation {
         if let Some(mut guard) = self.grant.guard {
             return guard.commit_on_drop(&costs).expect("the reserve has had the same unit");
         }
-        let ReservationTerms { backend, outcome, warnings } = &*self.terms;
+        let ReservationTerms { backend, outcome, warnings, .. } = &*self.terms;
         backend.settle_in_process(self.grant.id, &Settlement::Commit(costs));
         let Some(limiter) = backend.limiter() else { return };
         for unit in outcome.reserved_units() {

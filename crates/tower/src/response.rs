@@ -74,7 +74,7 @@ pub(crate) fn failure(why: &NoDecision) -> Response<String> {
             (StatusCode::BAD_REQUEST, "the path has a `.` or `..` segment; resolve it", None)
         }
         NoDecision::AmbiguousKey => {
-            (StatusCode::BAD_REQUEST, "the key header is repeated; send it once", None)
+            (StatusCode::BAD_REQUEST, "the key header has two different keys; send one", None)
         }
         NoDecision::Unavailable => {
             (StatusCode::SERVICE_UNAVAILABLE, "the rate limiter does not answer", Some(1))

@@ -61,7 +61,7 @@ pub(crate) async fn serve<S, RequestBody, ResponseBody>(
     layer: &RateLimitLayer,
     mut inner: S,
     request: Request<RequestBody>,
-    attempt: Option<&mut Attempt>,
+    mut attempt: Option<&mut Attempt>,
 ) -> Result<Served<ResponseBody>, S::Error>
 where
     S: Service<Request<RequestBody>, Response = Response<ResponseBody>>,
@@ -76,7 +76,7 @@ where
         }
         Served::Refusal(refusal.map(ResponseBody::from))
     };
-    let admitted = match layer.decide(&mut parts, is_preflight, attempt).await {
+    let admitted = match layer.decide(&mut parts, is_preflight, attempt.as_deref_mut()).await {
         Ok(Some((answer, fields, _))) if !answer.allowed => {
             return Ok(refuse(layer.deny(&parts, &answer, fields)));
         }
@@ -88,6 +88,9 @@ where
             tokio::time::sleep(delay).await;
         }
         parts.extensions.insert(answer.clone());
+    }
+    if let Some(attempt) = attempt {
+        attempt.start();
     }
     poll_fn(|context| inner.poll_ready(context)).await?;
     let mut response = inner.call(Request::from_parts(parts, body)).await?;

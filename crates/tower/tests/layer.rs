@@ -148,7 +148,7 @@ async fn only_trusted_proxies_name_the_client() {
 }
 
 #[tokio::test]
-async fn callers_without_a_key_share_one_bucket() {
+async fn callers_without_a_key_or_an_address_share_one_bucket() {
     let by_function =
         per_hour(1).key_with(|request| Some(request.headers.get("key")?.as_bytes().to_vec()));
     for app in [per_hour(1).key_header("Key"), by_function].map(app) {
@@ -158,6 +158,63 @@ async fn callers_without_a_key_share_one_bucket() {
             statuses.push(send(&app, "", "/", headers).await.0);
         }
         assert_eq!(statuses, [200, 200, 429, 200, 429]);
+    }
+}
+
+#[tokio::test]
+async fn a_caller_without_a_key_counts_under_its_address() {
+    let app = app(per_hour(1).key_header("key"));
+    assert_eq!(send(&app, "192.0.2.2:1", "/", &[("key", "192.0.2.1")]).await.0, 200);
+    for (peer, status) in [("192.0.2.1:1", 200), ("192.0.2.1:2", 429), ("192.0.2.2:1", 200)] {
+        assert_eq!(send(&app, peer, "/", &[]).await.0, status, "{peer}");
+    }
+}
+
+/// The cases of a file in `clients/conformance`, each with the bytes of its lines.
+fn vectors(text: &str) -> Vec<(Value, Vec<Vec<u8>>)> {
+    let vectors: Value = serde_json::from_str(text).expect("JSON");
+    let lines =
+        |case: &Value| case["lines"].as_array().expect("a list").iter().map(latin1).collect();
+    vectors["cases"].as_array().expect("a list").iter().map(|it| (it.clone(), lines(it))).collect()
+}
+
+fn latin1(text: &Value) -> Vec<u8> {
+    text.as_str().unwrap_or_default().chars().map(|it| u8::try_from(it).expect("Latin-1")).collect()
+}
+
+/// The check of a request that arrives on a unix socket, unless the layer refuses it.
+async fn check_on_unix(
+    layer: RateLimitLayer,
+    name: &str,
+    lines: Vec<Vec<u8>>,
+) -> Option<HttpCheck> {
+    let seen = Arc::new(Mutex::new(None));
+    let writer = Arc::clone(&seen);
+    let app = app(layer.adjust(move |_, check| {
+        *writer.lock().expect("no panic") = Some(check.clone());
+    }));
+    let (socket, _) = tokio::net::UnixStream::pair().expect("a socket");
+    let request = Request::get("/").extension(socket.peer_addr().expect("an address"));
+    let request = lines.into_iter().fold(request, |request, line| request.header(name, line));
+    let Ok(response) = app.oneshot(request.body(Body::empty()).expect("a valid request")).await;
+    seen.lock().expect("no panic").take().filter(|_| response.status() != 400)
+}
+
+#[tokio::test]
+async fn a_header_gives_the_keys_of_the_shared_vectors() {
+    for (case, lines) in vectors(include_str!("../../../clients/conformance/header_keys.json")) {
+        let name = case["header"].as_str().unwrap();
+        let key = check_on_unix(per_hour(1).key_header(name), name, lines).await.map(|it| it.key);
+        assert_eq!(key, (case["is_refused"] != true).then(|| latin1(&case["key"])), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn a_peer_on_a_unix_socket_forwards_the_addresses_of_the_shared_vectors() {
+    for (case, lines) in vectors(include_str!("../../../clients/conformance/unix_peers.json")) {
+        let check = check_on_unix(per_hour(1), "x-forwarded-for", lines).await.unwrap();
+        let ip = Vec::from_iter(case["ip"].as_str().map(|it| ("ip".to_owned(), Vec::from(it))));
+        assert_eq!((check.key, check.attributes), (latin1(&case["ip"]), ip), "{case}");
     }
 }
 

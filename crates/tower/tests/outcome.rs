@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -13,7 +14,8 @@ use axum::extract::Path;
 use axum::http::{Request, Response, StatusCode};
 use axum::routing::get;
 use http_body::Frame;
-use rlnode_tower::limiter::{Limit, Plan, Quota, Unmatched};
+use rlnode_tower::client::{Address, Client, OnSilence, Options};
+use rlnode_tower::limiter::{Limit, Plan, Quota, Selector, Unmatched};
 use rlnode_tower::{Outcome, Rate, RateLimitLayer};
 use tower::ServiceExt;
 
@@ -217,6 +219,73 @@ async fn the_last_unit_passes_both_nested_layers() {
     let app = routes().layer(layer.clone().outcome(Outcome::slots())).layer(layer);
     assert_eq!(send(&app, "GET /200").await.status(), 200);
     assert_eq!(send(&app, "GET /200").await.status(), 429);
+}
+
+/// A layer whose node does not exist.
+fn without_node(on_silence: OnSilence) -> RateLimitLayer {
+    let address = Address::Stream(std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("none"));
+    let client = Client::new(address, Options { on_silence, ..Options::default() });
+    RateLimitLayer::from_client(client.expect("valid options"))
+}
+
+/// How many of ten requests from `peer` reach the application.
+async fn served(app: &Router, peer: &str, path: &str) -> usize {
+    let mut served = 0;
+    for _ in 0..10 {
+        let request = Request::get(path).extension(peer.parse::<SocketAddr>().expect("an address"));
+        let Ok(response) =
+            app.clone().oneshot(request.body(Body::empty()).expect("a request")).await;
+        assert_ne!(response.status(), 503);
+        let is_denied = response.status() == 429;
+        assert_eq!(response.headers().contains_key("retry-after"), is_denied);
+        served += usize::from(!is_denied);
+    }
+    served
+}
+
+/// Guesses were once free during an outage.
+#[tokio::test]
+async fn without_a_node_each_address_has_five_named_failures_at_an_endpoint() {
+    let layer = without_node(Options::default().on_silence);
+    let outer = layer.clone().outcome(Outcome::failures([403]));
+    for app in [login(&layer), login(&layer).layer(outer)] {
+        for (peer, path, expected) in [
+            ("[2001:db8::1]:1", "/401", 5),
+            ("[2001:db8::2]:1", "/401", 0),
+            ("[2001:db8::1]:1", "/200", 10),
+            ("[2001:db8::1]:1", "/500", 10),
+            ("[2001:db8::1]:1", "/401/a:b", 5),
+            ("[2001:db8::1]:1", "/401/a%3Ab", 0),
+            ("192.0.2.1:1", "/401", 5),
+        ] {
+            assert_eq!(served(&app, peer, path).await, expected, "{peer} {path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_policy_that_is_written_counts_no_failures() {
+    assert_eq!(served(&login(&without_node(OnSilence::Open)), "192.0.2.1:1", "/401").await, 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_leaves_the_queue_has_no_failure() {
+    let queue = Quota::LeakyBucket { rate: Rate::per_hour(1), burst: 9, queue: true };
+    let layer = layer_of(vec![
+        Limit::new("queue", queue).with_selector(Selector::default().with_endpoints(["/401"])),
+        Limit::new("login", Rate::per_day(2).into()).with_unit("failures"),
+    ]);
+    let app = login(&layer);
+    text(send(&app, "GET /401").await).await;
+    assert!(tokio::time::timeout(Duration::from_secs(1), send(&app, "GET /401")).await.is_err());
+    assert_eq!(send(&app, "GET /200").await.status(), 200);
+}
+
+#[tokio::test]
+async fn an_upgrade_is_no_failure_and_frees_its_slot() {
+    let layer = layer();
+    let _open = send(&login(&layer), "GET /101").await;
+    assert_eq!(counted(&layer).await, [1, 0]);
 }
 
 async fn denial(configure: fn(RateLimitLayer) -> RateLimitLayer) -> Response<Body> {

@@ -101,8 +101,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         if mode == "login" { Options::default().timeout } else { Duration::from_secs(10) };
     let options = Options { timeout, ..Options::default() };
     let client = Client::with_failover(Addresses::from_environment()?, options)?;
+    let header = variable("SHOP_KEY_HEADER");
     let limit = RateLimitLayer::from_client(client)
-        .key_header("x-api-key")
+        .key_header(if header.is_empty() { "x-api-key" } else { &header })
         .trust_proxies("x-forwarded-for", ["127.0.0.1".parse()?]);
     let files = variable("FILES").into();
     let app = match mode.as_str() {
