@@ -1,7 +1,7 @@
 //! One table of spellings and callers, which every middleware must pass against a real node.
 //!
-//! Each framework serves the same *shop*. It takes the key from `X-Api-Key`, and trusts
-//! `X-Forwarded-For`. Each handler answers `ran`.
+//! Each framework serves the same *shop*. It takes the key from `X-Api-Key`, or from the header that
+//! `SHOP_KEY_HEADER` names, and trusts `X-Forwarded-For`. Each handler answers `ran`.
 //!
 //! | route | besides that |
 //! |---|---|
@@ -106,7 +106,8 @@ fn limits() -> String {
         "name = 'hidden'\nendpoint = '/any'\nkeys = ['hidden']\nrate = '1/300d'\nheaders = false";
     format!(
         "{routes}[[limit]]\n{by_address}\n[[limit]]\n{hidden}\n\
-         [[limit]]\nname = 'all'\nrate = '1000/1000d'\n"
+         [[limit]]\nname = 'all'\nrate = '1000/1000d'\n\
+         [ban]\nkeys = ['banned', 'Bearer old']\n"
     )
 }
 
@@ -173,19 +174,26 @@ fn verify(prepare: impl Fn() -> Command) {
     fs::write(files.join("Files/a:b/map"), "ran").expect("a file");
     let start = |node: &str, variables: &[(&str, PathBuf)]| {
         let mut command = prepare();
-        command.envs(variables.iter().cloned()).stderr(File::create(&log).expect("a file"));
+        let log = File::options().create(true).append(true).open(&log);
+        command.envs(variables.iter().cloned()).stderr(log.expect("a file"));
         Shop::start(command, node, &files)
     };
     let shop = start(&node.udp().to_string(), &[]);
 
     no_spelling_escapes_its_limit(&shop);
     no_second_key_header_revives_a_spent_key(&shop);
+    a_comma_is_a_part_of_the_key(&shop, &node);
+    a_caller_without_a_key_counts_under_its_address(&shop);
     a_request_counts_once(&shop, &node);
     a_header_of_the_application_stays_single(&shop);
     browsers_behind_one_address_are_served(&shop);
     a_forged_preflight_is_counted_by_its_caller(&shop);
     a_caller_that_hangs_up_is_counted(&shop);
     a_limit_without_headers_stays_out_of_them(&shop);
+
+    let by_token = start(&node.udp().to_string(), &[("SHOP_KEY_HEADER", "Authorization".into())]);
+    a_token_is_the_key_without_its_scheme(&by_token, &node);
+    drop(by_token);
 
     node.crash();
     assert!((0..5).all(|_| shop.status("POST /login", "silence") == 200));
@@ -261,15 +269,40 @@ fn no_second_key_header_revives_a_spent_key(shop: &Shop) {
     for _ in 0..LIMIT {
         assert_eq!(shop.send("GET /keys", &[("X-Api-Key", "spent")]).text(), "spent");
     }
-    for lines in [["spent", "new"], ["new", "spent"], ["spent", ""], ["", "spent"]] {
+    for lines in [["spent", "new"], ["new", "spent"], ["spent", ""], ["", "spent"], ["spent"; 2]] {
         let response = send(lines);
         // A WSGI server joins the lines, so its application gets an unknown key.
         let is_joined = response.status == 200 && response.text() == lines.join(",");
         assert!(matches!(response.status, 400 | 429) || is_joined, "{lines:?}: {response:?}");
     }
-    assert_eq!(send(["spent", "spent"]).status, 429);
     assert_eq!(send(["honest", "honest"]).status, 200);
     assert_eq!(shop.status("GET /keys", "Browser (KHTML, like Gecko)"), 200);
+}
+
+/// Node and WSGI once cut the key there, so that one caller could spend another's quota.
+fn a_comma_is_a_part_of_the_key(shop: &Shop, node: &Node) {
+    assert_eq!(shop.status("GET /relay", "ann,bob"), 200);
+    assert_eq!(["ann,bob", "ann"].map(|key| counted(node, key)), [1, 0]);
+}
+
+fn a_caller_without_a_key_counts_under_its_address(shop: &Shop) {
+    let status = |caller| shop.send("POST /login", &[("X-Forwarded-For", caller)]).status;
+    assert_eq!([(); LIMIT + 1].map(|()| shop.status("POST /login", "192.0.2.8"))[LIMIT], 429);
+    assert_eq!(["192.0.2.8"; LIMIT + 1].map(status), [200, 200, 200, 429]);
+    let network = ["2001:db8::1", "2001:db8::2", "2001:db8::3", "2001:db8::4"];
+    assert_eq!(network.map(status), [200, 200, 200, 429]);
+}
+
+/// Each spelling of `Bearer` once had a quota of its own, and escaped the bans.
+fn a_token_is_the_key_without_its_scheme(shop: &Shop, node: &Node) {
+    let status = |value| shop.send("POST /login", &[("Authorization", value)]).status;
+    let spellings =
+        ["Bearer secret", "bEARER  secret", "Token token=\"secret\"", "Bearer secret,x"];
+    assert_eq!(spellings.map(status), [200, 200, 200, 429]);
+    assert_eq!(counted(node, "secret"), LIMIT as u64);
+    assert_eq!(["Bearer banned", "Bearer old", "bearer old"].map(status), [429; 3]);
+    assert_eq!(["Basic YW5uOnD", "Basic YW5uOg==YWJj"].map(status), [200, 400]);
+    assert_eq!(counted(node, "YW5uOnA="), 1);
 }
 
 fn a_request_counts_once(shop: &Shop, node: &Node) {

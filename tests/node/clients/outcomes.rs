@@ -117,6 +117,8 @@ fn verify(prepare: impl Fn() -> Command) {
     a_stream_holds_its_slot(&site, "192.0.2.5");
     the_application_refuses_without_headers(&start(&site.nodes[0], "own"), "192.0.2.6");
     only_an_outage_lets_a_blocked_caller_pass(&site, "192.0.2.2");
+    site.nodes.into_iter().for_each(Node::crash);
+    without_a_node_the_shop_counts_the_failures(&site.shops[0]);
 }
 
 fn only_an_outage_lets_a_blocked_caller_pass(site: &Site, caller: &str) {
@@ -136,7 +138,26 @@ fn only_an_outage_lets_a_blocked_caller_pass(site: &Site, caller: &str) {
     // The node may answer until the signal has reached all its threads.
     wait_until("the policy", PATIENCE, || status(guess()) == "401");
     node.signal(Signal::CONT);
-    wait_until("the node", PATIENCE, || status(guess()) == "429");
+    // Only a node's answer has these headers.
+    wait_until("the node", PATIENCE, || {
+        let response = site.shops[0].send("POST /login?password=right&ms=0", &headers(caller));
+        response.status == 429 && response.header("RateLimit").is_some()
+    });
+}
+
+/// Guesses were once free while the node was down.
+fn without_a_node_the_shop_counts_the_failures(shop: &Shop) {
+    let log_in = |password: &str, caller: &str| {
+        shop.send(&format!("POST /login?password={password}&ms=0"), &headers(caller))
+    };
+    wait_until("the policy", PATIENCE, || log_in("right", "2001:db8::1").status == 200);
+    assert_eq!([(); 7].map(|()| log_in("right", "2001:db8::1").status), [200; 7]);
+    assert_eq!([(); 5].map(|()| log_in("wrong", "2001:db8::1").status), [401; 5]);
+    let refused = log_in("right", "2001:db8::2");
+    assert_eq!((refused.status, refused.header("RateLimit")), (429, None));
+    assert!((1..=60).contains(&refused.number("Retry-After")));
+    assert_eq!(log_in("wrong", "192.0.2.7").status, 401);
+    assert_eq!(shop.send("GET /stream?ms=0", &headers("2001:db8::1")).status, 200);
 }
 
 fn successful_logins_use_up_only_other_limits(site: &Site, caller: &str) {
