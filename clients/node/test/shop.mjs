@@ -17,7 +17,7 @@ const [port, files] = [Number(process.env.PORT), process.env.FILES ?? ""];
 const mode = process.env.SHOP_MODE;
 const options = {
   client: new Client({ timeoutMs: mode === "login" ? undefined : 10_000 }),
-  key: { header: "X-Api-Key" },
+  key: { header: process.env.SHOP_KEY_HEADER ?? "X-Api-Key" },
   skip: (/** @type {{ url: string }} */ request) => request.url === "/runs",
   ...(mode === "login" && { outcome: { failures: [401, 403] } }),
   ...(mode === "own" && { headers: false, onDenied: () => ({ status: 418, body: "slow down" }) }),

@@ -43,6 +43,9 @@ pub use crate::model::{
 };
 pub use crate::plan::{PATH_IGNORES, ROUTE_FIELD, endpoint_fills, most_lenient, shared_spelling};
 
+// The keys that the node and the middleware must agree on.
+pub use crate::model::{NO_KEY, SCHEMES, UNIX_PEER_PREFIX, credentials};
+
 // Replicating and storing usage.
 pub use crate::bucket::{
     Conditions, FlushQueue, SampledGroup, Sampler, SharedConditions, SyncState, WEIGHT_MAX,
