@@ -43,12 +43,14 @@ function forwardedAddress(headers) {
 }
 /** Some proxies forward the caller's port, which differs for each connection. */
 function withoutPort(ip) {
+    if (!ip.includes(":"))
+        return ip;
     const match = /^\[(.+)\](?::\d+)?$|^([\d.]+):\d+$/.exec(ip);
     return match?.[1] ?? match?.[2] ?? ip;
 }
 /** One IPv6 caller usually has a whole /64 network, unless its address stands for an IPv4 one. */
 function addressKey(ip) {
-    if (!(0, node_net_1.isIPv6)(ip))
+    if (!ip.includes(":") || !(0, node_net_1.isIPv6)(ip))
         return ip;
     const [head = [], tail = []] = canonicalIpv6(ip.replace(/%.*/, ""))
         .split("::")

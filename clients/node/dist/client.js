@@ -14,6 +14,7 @@ const credentials_js_1 = require("./credentials.js");
 const dialer_js_1 = require("./dialer.js");
 const failover_js_1 = require("./failover.js");
 const local_limit_js_1 = require("./local-limit.js");
+const pooler_js_1 = require("./pooler.js");
 const reply_js_1 = require("./reply.js");
 const request_js_1 = require("./request.js");
 const reservation_js_1 = require("./reservation.js");
@@ -29,6 +30,9 @@ const types_js_1 = require("./types.js");
 class Client {
     #dialers;
     #sender;
+    #pooler;
+    /** Under a fixed time-out, a node does not announce that it defers a check. */
+    #getsNotices;
     /** A padded datagram with several checks would exceed the MTU. */
     #isPadded;
     #maxWaitUs;
@@ -50,16 +54,22 @@ class Client {
         }
         const addresses = (0, address_js_1.parseAddresses)(address ?? defaultAddress());
         const halfUs = Math.floor(timeoutMs * 500);
-        const wait = options.timeoutMs === undefined ? "announced" : halfUs;
+        this.#getsNotices = options.timeoutMs === undefined;
+        const shared = {
+            nowMs,
+            wait: this.#getsNotices ? "announced" : halfUs,
+            handleNotice: (waitMs) => this.#pooler.handleNotice(waitMs),
+        };
         let keyring;
         this.#dialers = addresses.map((address) => {
             if (address.kind === "udp" || address.kind === "unix")
-                return new dialer_js_1.Dialer(address, nowMs, wait);
+                return new dialer_js_1.Dialer(address, shared);
             keyring ??= new credentials_js_1.Keyring(options, process.env);
-            return new tcp_dialer_js_1.TcpDialer(address, keyring, nowMs, wait);
+            return new tcp_dialer_js_1.TcpDialer(address, keyring, shared);
         });
         const failover = new failover_js_1.Failover(this.#dialers, nowMs, Math.random);
         this.#sender = new sender_js_1.Sender(failover, timeoutMs, options.timeoutMs !== undefined, nowMs);
+        this.#pooler = new pooler_js_1.Pooler(this.#sender, this.#resultOf.bind(this), nowMs);
         this.#isPadded = addresses.some((it) => it.kind === "udp" && (0, address_js_1.needsPadding)(it));
         this.#maxWaitUs = timeoutMs < 2 * OLD_NODE_WAIT_MS ? halfUs : null;
         this.#onSilence = onSilence;
@@ -67,19 +77,19 @@ class Client {
     }
     /** Spends the cost if every limit admits it. Otherwise changes nothing. */
     check(key, options) {
-        return this.#call({ ...options, key, op: "check" });
+        return this.#call("check", key, options, this.#getsNotices);
     }
     /** Answers like {@link check}, but changes nothing. */
     peek(key, options) {
-        return this.#call({ ...options, key, op: "peek" });
+        return this.#call("peek", key, options, this.#getsNotices);
     }
     /** Always spends, going into bounded debt. Use it for a cost that is known only afterwards. */
     debit(key, options) {
-        return this.#call({ ...options, key, op: "debit" });
+        return this.#call("debit", key, options, false);
     }
     /** Returns units that a check or debit spent. */
     refund(key, options) {
-        return this.#call({ ...options, key, op: "refund" });
+        return this.#call("refund", key, options, false);
     }
     /** Decides any number of checks in order. An error takes the place of its check's answer. */
     async batch(checks) {
@@ -93,7 +103,7 @@ class Client {
             else if (outcome instanceof sender_js_1.Overload)
                 outcome = new sender_js_1.Overload("not_asked");
             else
-                outcome = await this.#sender.send(group);
+                outcome = await this.#send(group, "plain");
             for (const [index, check] of group.entries()) {
                 results.push(this.#resultOf(outcome, index, check));
             }
@@ -122,7 +132,7 @@ class Client {
             const granted = answer.allowed ? Object.fromEntries(estimate) : {};
             return new reservation_js_1.Reservation({ answer, id: null, granted, ttlMs: null }, send);
         };
-        const delivery = await this.#sender.send([encoded], isStrict ? "strict" : "plain");
+        const delivery = await this.#send([encoded], isStrict ? "strict" : "plain");
         if (delivery instanceof sender_js_1.Overload)
             return withoutId(this.#fallBack(encoded, delivery.silence, "deny"));
         const record = soleRecord(delivery);
@@ -156,17 +166,18 @@ class Client {
     }
     /** Closes the sockets. The policy answers the calls in flight, and a later call reconnects. */
     close() {
+        this.#pooler.flush();
         this.#sender.close();
         for (const dialer of this.#dialers)
             dialer.close();
     }
     /**
-     * Like {@link check}, but it may share a frame with the other checks of this turn.
+     * Like {@link check}, but it shares frames under a fixed time-out too.
      *
      * @internal
      */
     checkPooled(check) {
-        return this.#call(check, this.#isPadded ? "plain" : "pooled");
+        return this.#call("check", check.key, check, true);
     }
     /**
      * Denies a check after the error `busy`, because a flood must not reach the policy.
@@ -184,12 +195,16 @@ class Client {
     fallBack(check) {
         return this.#fallBack((0, request_js_1.encodeCheck)(check, this.#maxWaitUs), "unreachable");
     }
-    async #call(check, manner) {
-        const encoded = (0, request_js_1.encodeCheck)(check, this.#maxWaitUs);
-        const result = this.#resultOf(await this.#sender.send([encoded], manner), 0, encoded);
-        if (result instanceof types_js_1.CheckError)
-            throw result;
-        return result;
+    /** Only what a peek can replace `mayShare` a frame, because a lost frame is repeated as a whole. */
+    #call(op, key, options, mayShare) {
+        return new Promise((resolve, reject) => {
+            const check = (0, request_js_1.encodeCall)(op, key, options ?? {}, this.#maxWaitUs);
+            this.#pooler.send(check, { resolve, reject }, mayShare && !this.#isPadded);
+        });
+    }
+    #send(checks, manner) {
+        this.#pooler.flush();
+        return this.#sender.send(checks, manner);
     }
     /** A lost commit would count as a failure, so it is repeated while a node is alive. */
     async #commitStrictly(commit) {

@@ -15,13 +15,12 @@ class Dialer {
     #rotation = new resolver_js_1.UdpRotation();
     #resolver;
     #link;
-    constructor(address, nowMs, wait) {
+    constructor(address, shared) {
         this.#address = address;
         this.#isNamed = address.kind === "udp" && (0, node_net_1.isIP)(address.host) === 0;
         const release = (settlement) => this.#link?.post(settlement);
         this.#settings = {
-            nowMs,
-            wait,
+            ...shared,
             isPadded: (0, address_js_1.needsPadding)(address),
             needsTimelyReplies: false,
             release,

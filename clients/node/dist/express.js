@@ -23,7 +23,8 @@ function rateLimit(options = {}) {
         // Unlike `originalUrl`, this is what the router matches, after its parsing and any rewrite.
         const target = (request.baseUrl + request.path).toLowerCase();
         // express-ws appends a segment to the path that the caller has sent.
-        const others = (0, watch_js_1.isFromExpressWs)(request) ? [target.replace(/\.websocket$/, "")] : [];
+        const isAppended = target.endsWith(EXPRESS_WS_SUFFIX) && (0, watch_js_1.isFromExpressWs)(request);
+        const others = isAppended ? [target.slice(0, -EXPRESS_WS_SUFFIX.length)] : [];
         gate
             .rule(request, { raw: response, getHeaders: () => response.getHeaders() }, target, ...others)
             .then(({ answer, headers, refusal, handleResponse }) => {
@@ -70,3 +71,4 @@ function routeUpgrades(app) {
         app(request, response);
     };
 }
+const EXPRESS_WS_SUFFIX = ".websocket";

@@ -24,8 +24,9 @@ const rateLimit = (app, options, done) => {
     }
     if (client !== options.client)
         app.addHook("onClose", () => client.close());
-    if (!app.hasRequestDecorator("rlnode"))
-        app.decorateRequest("rlnode");
+    for (const name of ["rlnode", middleware_js_1.PASSED])
+        if (!app.hasRequestDecorator(name))
+            app.decorateRequest(name);
     if (options.outcome) {
         app.addHook("onError", (request, reply, error, next) => {
             // A handler may throw in order to answer 4xx. Such a response counts by its status.
@@ -72,19 +73,23 @@ function routerView(config) {
         config.routerOptions ?? {},
     ];
     const ignoresCase = places.some((place) => place.caseSensitive === false);
-    const delimiter = places.some((place) => place.useSemicolonDelimiter) ? /[?#;].*/s : /[?#].*/s;
+    const delimiter = places.some((place) => place.useSemicolonDelimiter) ? /[?#;]/ : /[?#]/;
     const targetOf = (url) => {
         // The router drops the scheme and the host first, whatever delimiters the host contains.
-        const relative = url.replace(/^https?:\/\/[^/?#]*(?=\/)/i, "");
-        const path = relative.replace(delimiter, "").split("%25").map(decodeIfValid).join("%25");
+        const relative = url.startsWith("/") ? url : url.replace(/^https?:\/\/[^/?#]*(?=\/)/i, "");
+        const end = relative.search(delimiter);
+        const sent = end < 0 ? relative : relative.slice(0, end);
+        const path = sent.includes("%") ? sent.split("%25").map(decodeIfValid).join("%25") : sent;
         return ignoresCase ? path.toLowerCase() : path;
     };
     return { targetOf, ignoresCase };
 }
 /** The router takes empty segments for a parameter, but the normal form would drop them. */
 function withEmptyParameters(target, params) {
+    if (target === "/" || !(target.endsWith("/") || target.includes("//")))
+        return [];
     const isEmpty = (value) => typeof value === "string" && /^\/*$/.test(value);
-    const isFilled = target !== "/" && Object.values(params ?? {}).some(isEmpty);
+    const isFilled = Object.values(params ?? {}).some(isEmpty);
     const inner = target.replace(/(?<!^https?:)\/(?=\/)/gi, "/-");
     // A trailing slash may end the route, or precede its last parameter.
     const readings = new Set([inner, inner.replace(/\/$/, "/-")]);

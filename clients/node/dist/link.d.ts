@@ -5,6 +5,8 @@ import type { Failure, Transport, TransportEvents } from "./transport.js";
 export interface LinkSettings {
     readonly nowMs: () => number;
     readonly wait: NeededWait;
+    /** Fires when the node defers a frame for up to `waitMs`. */
+    readonly handleNotice: (waitMs: number) => void;
     /** A link sets it once its node asks for padding. */
     isPadded: boolean;
     /** Whether only a reply that a caller still waits for is a sign of life. Otherwise any frame is. */
@@ -12,6 +14,8 @@ export interface LinkSettings {
     /** Sends one release for a late grant. If that is lost, the reservation expires. */
     readonly release: (settlement: EncodedCheck) => void;
 }
+/** What all links of a client share. */
+export type ClientSettings = Pick<LinkSettings, "nowMs" | "wait" | "handleNotice">;
 export declare class Link {
     #private;
     constructor(settings: LinkSettings, open: (events: TransportEvents) => Transport);

@@ -5,12 +5,15 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.Link = void 0;
 const node_crypto_1 = require("node:crypto");
 const promises_1 = require("node:timers/promises");
+const alarm_js_1 = require("./alarm.js");
 const reply_js_1 = require("./reply.js");
 const request_js_1 = require("./request.js");
 class Link {
     #settings;
     #nowMs;
     #transport;
+    /** It also keeps the process alive while a frame is in flight. */
+    #alarm;
     #pending = new Map();
     /** The reserves that have timed out, oldest first. No caller will see their grants. */
     #abandoned = new Set();
@@ -26,6 +29,7 @@ class Link {
     constructor(settings, open) {
         this.#settings = settings;
         this.#nowMs = settings.nowMs;
+        this.#alarm = new alarm_js_1.Alarm(settings.nowMs, () => this.#handleAlarm());
         this.#transport = open({
             handleOpen: () => this.#handleOpen(),
             handleFrame: (frame) => {
@@ -54,11 +58,19 @@ class Link {
     send(checks, timeoutMs, hasCaller = true) {
         return new Promise((resolve) => {
             const id = this.#nextId++;
-            const timer = setTimeout(() => void this.#handleTimeout(id, frame), Math.ceil(timeoutMs));
             const deadlineMs = this.#nowMs() + timeoutMs;
-            const flags = { isPadded: false, isOverdue: false, isExtended: false };
-            const frame = { checks, hasCaller, deadlineMs, timer, resolve, ...flags };
+            const frame = {
+                checks,
+                hasCaller,
+                timeoutMs,
+                deadlineMs,
+                resolve,
+                isPadded: false,
+                isOverdue: false,
+                isDeferred: false,
+            };
             this.#pending.set(id, frame);
+            this.#alarm.set(deadlineMs);
             if (this.#state === "open")
                 this.#transmit(id, frame);
         });
@@ -94,10 +106,8 @@ class Link {
         for (const [id, frame] of this.#pending) {
             this.#transmit(id, frame);
             // A blocked event loop used up the time before the node could see the frame.
-            if (this.#nowMs() >= frame.deadlineMs) {
-                frame.timer.refresh();
-                frame.isOverdue = false;
-            }
+            if (this.#nowMs() >= frame.deadlineMs)
+                this.#extend(frame, frame.timeoutMs);
         }
     }
     #handleFrame(bytes) {
@@ -117,7 +127,7 @@ class Link {
             return;
         }
         if (waitMs !== null) {
-            this.#extend(id, frame, waitMs);
+            this.#handleNotice(frame, waitMs);
             return;
         }
         const reply = (0, reply_js_1.decodeReply)(bytes);
@@ -136,14 +146,29 @@ class Link {
         this.#settings.release((0, request_js_1.encodeSettlement)(record.grant.id, { op: "release" }));
     }
     /** Gives a deferred frame the wait that its node has announced, once. */
-    #extend(id, frame, waitMs) {
-        if (frame.isExtended)
+    #handleNotice(frame, waitMs) {
+        if (frame.isDeferred)
             return;
-        frame.isExtended = true;
+        frame.isDeferred = true;
+        this.#settings.handleNotice(waitMs);
+        this.#extend(frame, waitMs);
+    }
+    #extend(frame, ms) {
         frame.isOverdue = false;
-        clearTimeout(frame.timer);
-        const leftMs = Math.max(frame.deadlineMs - this.#nowMs(), 0) + waitMs;
-        frame.timer = setTimeout(() => void this.#handleTimeout(id, frame), Math.ceil(leftMs));
+        frame.deadlineMs = Math.max(frame.deadlineMs, this.#nowMs()) + ms;
+        this.#alarm.set(frame.deadlineMs);
+    }
+    #handleAlarm() {
+        const nowMs = this.#nowMs();
+        let nextMs = Infinity;
+        for (const [id, frame] of this.#pending) {
+            if (frame.deadlineMs > nowMs)
+                nextMs = Math.min(nextMs, frame.deadlineMs);
+            else if (!frame.isOverdue)
+                void this.#handleTimeout(id, frame);
+        }
+        if (nextMs < Infinity)
+            this.#alarm.set(nextMs);
     }
     /**
      * Timers run before sockets are read, so the reply may be waiting in the kernel. The event loop
@@ -191,7 +216,8 @@ class Link {
     #settle(id, outcome) {
         const frame = this.#pending.get(id);
         this.#pending.delete(id);
-        clearTimeout(frame?.timer);
+        if (this.#pending.size === 0)
+            this.#alarm.release();
         frame?.resolve(outcome);
     }
 }

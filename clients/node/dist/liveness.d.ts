@@ -14,7 +14,7 @@ export declare class Liveness {
      * Returns whether a frame calls for probes. They find out if the node is slow or this process, or
      * if a distant node is back.
      */
-    handleFrame(nowMs: number, isPatient: boolean): boolean;
+    handleFrame(nowMs: number, isPatient: boolean, calls: number): boolean;
     /** Whether the caller must run a series of probes, and then call {@link endProbes}. */
     pollProbes(nowMs: number): boolean;
     endProbes(): void;

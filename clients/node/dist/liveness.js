@@ -31,9 +31,9 @@ class Liveness {
      * Returns whether a frame calls for probes. They find out if the node is slow or this process, or
      * if a distant node is back.
      */
-    handleFrame(nowMs, isPatient) {
+    handleFrame(nowMs, isPatient, calls) {
         if (this.isOutage)
-            return ++this.#callsSinceProbe >= OUTAGE_CALLS_PER_PROBE;
+            return (this.#callsSinceProbe += calls) >= OUTAGE_CALLS_PER_PROBE;
         if (isPatient)
             this.#askedAtMs = Math.min(this.#askedAtMs, nowMs);
         return isPatient && nowMs - this.#askedAtMs > exports.PROBE_MS;

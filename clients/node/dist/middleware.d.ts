@@ -1,29 +1,13 @@
-import type { Socket } from "node:net";
+import { type CheckSources, type From, type HttpRequest } from "./checks.js";
 import { type Client } from "./client.js";
 import { type OwnHeaders } from "./cors.js";
-import { type HeaderLines } from "./header-key.js";
 import { type OutcomeOptions, type Reply } from "./outcome.js";
 import { type Headers, type OwnRefusal, type Refusal } from "./responses.js";
-import { type Answer, type Bytes, type Check, CheckError, type CheckOptions } from "./types.js";
-type From<Request, Value> = (request: Request) => Value | Promise<Value>;
+import { type Answer, type Check, CheckError } from "./types.js";
 /** How a request becomes a check. A function may be async, and its errors go to the framework. */
-export interface LimitOptions<Request> {
+export interface LimitOptions<Request> extends CheckSources<Request> {
     /** The default is a `new Client()`. */
     client?: Client | undefined;
-    /**
-     * The header that has the key, or a function. The default is the caller's address, with IPv6 cut
-     * to its /64 network. A request with a missing or empty key has the key `-`, which counts under
-     * its address.
-     */
-    key?: {
-        header: string;
-    } | From<Request, Bytes | null | undefined> | undefined;
-    /** Replaces the default: the method and the normalised path, as in `GET /users/7`. */
-    endpoint?: From<Request, Bytes> | undefined;
-    /** Attributes in addition to `ip`, the caller's address. */
-    attributes?: From<Request, CheckOptions["attributes"]> | undefined;
-    /** The default is one request. */
-    cost?: From<Request, CheckOptions["cost"]> | undefined;
     /** Whether the request passes without a check. */
     skip?: From<Request, boolean> | undefined;
     /** Counts failures, and holds slots until the response ends. */
@@ -45,13 +29,10 @@ export interface Ruling {
     /** Present if the middleware wants to see the application's response. */
     handleResponse?: (status: number, headers: OwnHeaders) => void;
 }
-interface HttpRequest extends HeaderLines {
-    method: string;
-    ip: string | undefined;
-    socket: Socket;
-}
+/** The property for what has admitted a request. A `WeakMap` would burden the garbage collector. */
+export declare const PASSED: unique symbol;
 /** Counts `request` as an error of the server, whatever its status will be. */
-export declare function handleException(request: object): void;
+export declare function handleException(request: HttpRequest): void;
 /** How many requests were decided without a node, for any cause, in all middleware of this thread. */
 export declare function fallbacks(): number;
 /**
@@ -62,15 +43,14 @@ export declare function credentialErrors(): number;
 /** The state of one middleware. */
 export declare class Gate<Request extends HttpRequest> {
     #private;
-    /** `ignoresCase` describes the router. Any router may ignore a trailing slash. */
+    /** `ignoresCase` describes the router. */
     constructor(client: Client, options: LimitOptions<Request>, ignoresCase: boolean);
     /**
-     * Checks a request, and waits for its turn if a limit queues it. `target` is its path as the
-     * router compares it, and `others` are further readings. Rejects if the node rejects the check, or
+     * Checks a request, and waits for its turn if a limit queues it. `targets` are its path as the
+     * router compares it, and any further readings. Rejects if the node rejects the check, or
      * if an option's function fails or returns an invalid value.
      */
-    rule(request: Request, reply: Reply, target: string, ...others: string[]): Promise<Ruling>;
+    rule(request: Request, reply: Reply, ...targets: [string, ...string[]]): Promise<Ruling>;
 }
 /** Returns the first reading that meets the limits of all, or else all. */
 export declare function choose(readings: Check[], peeked: (Answer | CheckError)[]): Check[];
-export {};

@@ -5,7 +5,7 @@ var __importDefault = (this && this.__importDefault) || function (mod) {
     return (mod && mod.__esModule) ? mod : { "default": mod };
 };
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.Gate = void 0;
+exports.Gate = exports.PASSED = void 0;
 exports.handleException = handleException;
 exports.fallbacks = fallbacks;
 exports.credentialErrors = credentialErrors;
@@ -14,21 +14,33 @@ const node_assert_1 = __importDefault(require("node:assert"));
 const promises_1 = require("node:timers/promises");
 const node_util_1 = require("node:util");
 const caller_js_1 = require("./caller.js");
+const checks_js_1 = require("./checks.js");
 const client_js_1 = require("./client.js");
 const cors_js_1 = require("./cors.js");
-const header_key_js_1 = require("./header-key.js");
 const local_failures_js_1 = require("./local-failures.js");
 const outcome_js_1 = require("./outcome.js");
-const path_js_1 = require("./path.js");
 const request_js_1 = require("./request.js");
 const responses_js_1 = require("./responses.js");
 const types_js_1 = require("./types.js");
 const watch_js_1 = require("./watch.js");
-/** What has admitted each request. */
-const passed = new WeakMap();
+/** The property for what has admitted a request. A `WeakMap` would burden the garbage collector. */
+exports.PASSED = Symbol("rlnode.passed");
+/**
+ * express replaces the prototype of each request, after which V8 needs microseconds to add a property
+ * to it. Its list of headers lives as long. A request of fastify has the property from the start.
+ */
+function holderOf(request) {
+    const holder = request.rawHeaders ?? request;
+    return holder;
+}
+/** A copy of a request, such as one part of a batch, must count on its own. */
+function passagesOf(request) {
+    const passed = holderOf(request)[exports.PASSED];
+    return passed?.request === request ? passed.passages : [];
+}
 /** Counts `request` as an error of the server, whatever its status will be. */
 function handleException(request) {
-    for (const { hold } of passed.get(request) ?? [])
+    for (const { hold } of passagesOf(request))
         hold?.handleException();
 }
 let credentialErrorCount = 0;
@@ -48,54 +60,59 @@ function credentialErrors() {
 class Gate {
     #client;
     #options;
-    #pathIgnores;
+    #reader;
     #preflights = new cors_js_1.PreflightMemory();
     #failures = new local_failures_js_1.LocalFailures();
     #silences = { requests: 0, warnAtMs: -Infinity };
     #refusals = { requests: 0, warnAtMs: -Infinity };
     #repeatAtMs = new Map();
-    /** `ignoresCase` describes the router. Any router may ignore a trailing slash. */
+    #check = (check) => this.#client.checkPooled(check);
+    /** `ignoresCase` describes the router. */
     constructor(client, options, ignoresCase) {
         if (options.outcome)
             (0, outcome_js_1.validateOutcome)(options.outcome);
         this.#client = client;
         this.#options = options;
-        this.#pathIgnores = ignoresCase ? "case,slash" : "slash";
+        this.#reader = new checks_js_1.CheckReader(options, ignoresCase);
         (0, caller_js_1.keepAddresses)();
     }
     /**
-     * Checks a request, and waits for its turn if a limit queues it. `target` is its path as the
-     * router compares it, and `others` are further readings. Rejects if the node rejects the check, or
+     * Checks a request, and waits for its turn if a limit queues it. `targets` are its path as the
+     * router compares it, and any further readings. Rejects if the node rejects the check, or
      * if an option's function fails or returns an invalid value.
      */
-    async rule(request, reply, target, ...others) {
-        if (this.#options.skip && (await this.#options.skip(request)))
+    async rule(request, reply, ...targets) {
+        const { client, skip, outcome } = this.#options;
+        if (skip && (await skip(request)))
             return { headers: {} };
-        const call = (0, cors_js_1.crossOriginCall)(request.method, request.headers, target);
-        const adapt = (plain) => call ? this.#preflights.adapt(call, plain, performance.now()) : plain;
-        const earlier = passed.get(request) ?? [];
+        const call = (0, cors_js_1.crossOriginCall)(request.method, request.headers, targets[0]);
+        const earlier = passagesOf(request);
         let passage;
         try {
-            const checks = await this.#checksOf(request, [target, ...others], call?.isPreflight ?? false);
-            const equals = earlier.filter((it) => it.client === this.#options.client && (0, node_util_1.isDeepStrictEqual)(it.checks, checks));
+            const read = this.#reader.read(request, targets, call?.isPreflight ?? false);
+            const checks = read instanceof Promise ? await read : read;
+            const equals = earlier.filter((it) => it.client === client && (0, node_util_1.isDeepStrictEqual)(it.checks, checks));
             const joined = this.#join(equals);
             if (joined)
                 return { answer: joined.answer, headers: {} };
-            passage = await this.#admit(request, reply, checks, equals);
+            passage = outcome
+                ? await this.#reserve(request, reply, checks, equals, outcome)
+                : { client, checks, answer: await this.#decide(checks, this.#check) };
         }
         catch (error) {
             if (!(error instanceof types_js_1.UnfitRequestError))
                 throw error;
-            const refusal = adapt((0, responses_js_1.refuseUnfit)(error.message));
+            const refusal = this.#adapt(call, (0, responses_js_1.refuseUnfit)(error.message));
             return { headers: refusal.headers, refusal };
         }
         const { answer } = passage;
         const headers = this.#options.headers === false ? {} : (0, responses_js_1.rateLimitHeaders)(answer);
         if (!answer.allowed) {
-            const refusal = await this.#reword(request, answer, adapt((0, responses_js_1.refuseAnswer)(answer, headers)));
+            const standard = this.#adapt(call, (0, responses_js_1.refuseAnswer)(answer, headers));
+            const refusal = await this.#reword(request, answer, standard);
             return { answer, headers: refusal.headers, refusal };
         }
-        passed.set(request, [...earlier, passage]);
+        holderOf(request)[exports.PASSED] = { request, passages: [...earlier, passage] };
         const delayMs = answer.delayMs ?? Infinity;
         if (delayMs > 0 && !(await (0, watch_js_1.waitWithCaller)(delayMs, request.socket, reply.raw))) {
             passage.hold?.abandon();
@@ -107,29 +124,8 @@ class Gate {
         }
         return ruling;
     }
-    /** Returns a check for each reading of the path. */
-    async #checksOf(request, targets, isPreflight) {
-        const [options, ip] = [this.#options, (0, caller_js_1.addressOf)(request)];
-        let key = options.key && (await keyOf(options.key, request));
-        if (isEmpty(key) && ip && (options.key === undefined || isPreflight))
-            key = (0, caller_js_1.addressKey)(ip);
-        // Each `await` and each spread shows in the profile of a request.
-        const own = options.endpoint && (await options.endpoint(request));
-        const endpoints = own == null ? targets.flatMap((it) => (0, path_js_1.routedEndpoints)(request.method, it)) : [own];
-        let attributes = ip ? { ip } : {};
-        if (options.attributes)
-            attributes = { ...attributes, ...(await options.attributes(request)) };
-        if (own == null && Object.keys(attributes).length < request_js_1.ATTRIBUTES_MAX)
-            attributes = Object.assign({ "path-ignores": this.#pathIgnores }, attributes);
-        const cost = options.cost && (await options.cost(request));
-        return endpoints.map((endpoint) => ({
-            key: isEmpty(key) ? "-" : key,
-            endpoint,
-            attributes,
-            cost,
-            details: true,
-            headers: true,
-        }));
+    #adapt(call, refusal) {
+        return call ? this.#preflights.adapt(call, refusal, performance.now()) : refusal;
     }
     /** Leaves the request to earlier middleware with equal checks, if that does all the work. */
     #join(equals) {
@@ -141,12 +137,8 @@ class Gate {
         joined?.hold?.outcomes.push(outcome);
         return joined;
     }
-    async #admit(request, reply, checks, equals) {
-        const { client, outcome } = this.#options;
-        if (!outcome) {
-            const answer = await this.#decide(checks, (it) => this.#client.checkPooled(it));
-            return { client, checks, answer };
-        }
+    async #reserve(request, reply, checks, equals, outcome) {
+        const { client } = this.#options;
         // An earlier hold that only has slots must end, or the request would take two.
         for (const { hold } of equals)
             if (hold && hold.unit === undefined)
@@ -174,7 +166,7 @@ class Gate {
                 return { client, checks, answer: (0, client_js_1.withVerdict)(answer, denial, true) };
             const hold = new outcome_js_1.Hold(outcome, held.splice(0), request.socket, reply, this.#report.bind(this));
             const failures = this.#failures;
-            if (!entry || passed.get(request)?.some((it) => it.failures === failures))
+            if (!entry || passagesOf(request).some((it) => it.failures === failures))
                 return { client, checks, answer, hold };
             hold.afterFailure(() => failures.add(entry, performance.now()));
             return { client, checks, answer, hold, failures };
@@ -204,14 +196,14 @@ class Gate {
         }
     }
     async #decide(readings, spend) {
+        const first = readings[0] ?? node_assert_1.default.fail("a path has a reading");
         let answer;
         try {
-            answer = await this.#ask(readings, spend);
+            answer = await (readings.length > 1 ? this.#ask(readings, spend) : spend(first));
         }
         catch (error) {
             if (!(error instanceof types_js_1.CheckError))
                 throw error;
-            const first = readings[0] ?? node_assert_1.default.fail("a path has a reading");
             if (error.code === "credential") {
                 credentialErrorCount++;
                 this.#warn(this.#refusals, `a credential was refused: ${error.message}`);
@@ -227,9 +219,7 @@ class Gate {
     }
     async #ask(readings, spend) {
         const peek = (check) => ({ ...check, op: "peek", headers: false });
-        const checks = readings.length > 1
-            ? choose(readings, await this.#client.batch(readings.map(peek)))
-            : readings;
+        const checks = choose(readings, await this.#client.batch(readings.map(peek)));
         for (const check of checks.slice(0, -1)) {
             const answer = await spend(check);
             if (!answer.allowed || answer.silence)
@@ -267,15 +257,6 @@ function choose(readings, peeked) {
     const limits = answers.map(({ details }) => details.map(({ limitName }) => limitName));
     const at = limits.findIndex((own) => limits.flat().every((name) => own.includes(name)));
     return at < 0 || answers.some((it) => it.detailsCut) ? readings : readings.slice(at, at + 1);
-}
-/** A value of another type is not empty, so that the check refuses it. */
-function isEmpty(key) {
-    return key === null || key === undefined || key.length === 0;
-}
-function keyOf(source, request) {
-    return typeof source === "function"
-        ? source(request)
-        : (0, header_key_js_1.headerKey)(request, source.header.toLowerCase());
 }
 /** Nobody receives it, but it ends the response for other middleware. The status is nginx's. */
 const CALLER_HAS_LEFT = { status: 499, headers: {} };

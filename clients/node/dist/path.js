@@ -14,6 +14,9 @@ const types_js_1 = require("./types.js");
  * some limit.
  */
 function routedEndpoints(method, target) {
+    const routedMethod = method === "HEAD" ? "GET" : method;
+    if (NORMAL_PATH.test(target))
+        return [`${routedMethod} ${target}`];
     const path = TARGET.exec(target)?.[2];
     const decoded = path?.replace(RESERVED_ESCAPE, decodeURIComponent);
     if (decoded === undefined ? target !== "*" : DOT_SEGMENT.test(decoded)) {
@@ -21,7 +24,7 @@ function routedEndpoints(method, target) {
     }
     const readings = decoded === undefined || decoded === path ? [target] : [decoded, target];
     const routed = (reading) => normalEndpoint(reading).replace(/(?<=.)\/$/, "");
-    return readings.map((reading) => `${method === "HEAD" ? "GET" : method} ${routed(reading)}`);
+    return readings.map((reading) => `${routedMethod} ${routed(reading)}`);
 }
 /** The node's normal form of a path, optionally after a method. Any other endpoint is unchanged. */
 function normalEndpoint(endpoint) {
@@ -47,6 +50,8 @@ function respell(match, hex) {
     const decoded = String.fromCharCode(parseInt(hex, 16));
     return UNRESERVED.test(decoded) ? decoded : match.toUpperCase();
 }
+/** Most paths have no other spelling, and no rule below changes them. */
+const NORMAL_PATH = /^(?:\/|(?:\/[\w~-][\w.~-]*)+)$/;
 /** Captures the leading word with its space, and the path without origin, query and fragment. */
 const TARGET = /^([^ /]+ )?(?:https?:\/\/[^/?#]*|(?=\/))([^?#]*)/i;
 const DOT_SEGMENT = /\/(?:\.|%2e){1,2}(?:\/|$)/i;

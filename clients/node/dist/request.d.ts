@@ -1,4 +1,4 @@
-import { type Bytes, type Check, type Cost, type Operation, type ReserveOptions } from "./types.js";
+import { type Bytes, type Check, type CheckOptions, type Cost, type Operation, type ReserveOptions } from "./types.js";
 export declare const MAGIC = 19538;
 export declare const VERSION = 1;
 export declare const HEADER_BYTES = 20;
@@ -35,6 +35,8 @@ export interface Settlement {
  * @throws {CheckError} if the check is invalid.
  */
 export declare function encodeCheck(check: Check, maxWaitUs: number | null): EncodedCheck;
+/** Like {@link encodeCheck}, from the parts of a call. To merge them would cost more than this. */
+export declare function encodeCall(op: Operation, key: Bytes, options: CheckOptions, maxWaitUs: number | null): EncodedCheck;
 /**
  * Encodes a reserve. A local limit counts it as a check.
  *

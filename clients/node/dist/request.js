@@ -4,6 +4,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.ATTRIBUTES_MAX = exports.FRAME_BYTES_MAX = exports.NOTICE_BYTES = exports.HEADER_BYTES = exports.VERSION = exports.MAGIC = void 0;
 exports.encodeCheck = encodeCheck;
+exports.encodeCall = encodeCall;
 exports.encodeReserve = encodeReserve;
 exports.encodeSettlement = encodeSettlement;
 exports.isReserve = isReserve;
@@ -26,10 +27,14 @@ exports.FRAME_BYTES_MAX = 65_507;
  */
 function encodeCheck(check, maxWaitUs) {
     const { op = "check" } = check;
+    return encodeCall(op, check.key, check, maxWaitUs);
+}
+/** Like {@link encodeCheck}, from the parts of a call. To merge them would cost more than this. */
+function encodeCall(op, key, options, maxWaitUs) {
     const operation = OPERATIONS.indexOf(op) + 1;
     if (operation === 0)
         refuse(`\`${op}\` is not an operation; use ${OPERATIONS.join(", ")}`);
-    return encodeRecord(operation, check, check.headers ? HEADERS_TAIL : "", maxWaitUs);
+    return encodeRecord(operation, key, options, options.headers ? HEADERS_TAIL : "", maxWaitUs);
 }
 /**
  * Encodes a reserve. A local limit counts it as a check.
@@ -44,7 +49,7 @@ function encodeReserve(key, options, maxWaitUs) {
         minimums.set(unit, amount);
     }
     const tail = encodeTail(options, [...minimums.values()]);
-    const encoded = encodeRecord(RESERVE, { ...options, key, op: "check" }, tail, maxWaitUs);
+    const encoded = encodeRecord(RESERVE, key, options, tail, maxWaitUs);
     return { ...encoded, answerBytes: encoded.answerBytes + GRANT_BYTES };
 }
 /**
@@ -56,8 +61,8 @@ function encodeSettlement(id, { op, cost, ttlMs }) {
     if (typeof id !== "string" || !/^[\da-f]{32}$/i.test(id)) {
         refuse(`\`${id}\` is not a reservation's id; give its 32 hexadecimal digits`);
     }
-    const check = { key: Buffer.from(id, "hex"), cost };
-    const encoded = encodeRecord(SETTLEMENTS[op], check, encodeTail({ ttlMs }, []), null);
+    const key = Buffer.from(id, "hex");
+    const encoded = encodeRecord(SETTLEMENTS[op], key, { cost }, encodeTail({ ttlMs }, []), null);
     return cost === undefined ? encoded : { ...encoded, units: [...byUnit(cost).keys()] };
 }
 /** Whether `check` takes a reservation. */
@@ -94,9 +99,9 @@ function encodeTail({ headers, ttlMs = 0 }, minimums) {
         at = tail.writeBigUInt64LE(BigInt(amount), at);
     return tail;
 }
-function encodeRecord(operation, check, tail, maxWaitUs) {
-    const { key, endpoint = "", op = "check", details = false, headers = false } = check;
-    const attributes = Object.entries(check.attributes ?? {});
+function encodeRecord(operation, key, check, tail, maxWaitUs) {
+    const { endpoint = "", details = false, headers = false } = check;
+    const attributes = check.attributes ? Object.entries(check.attributes) : [];
     const costs = costsOf(check.cost);
     const keyBytes = sizeOf(key, "the key");
     if (keyBytes === 0)
@@ -108,21 +113,21 @@ function encodeRecord(operation, check, tail, maxWaitUs) {
         throw new types_js_1.UnfitRequestError(`the check has \`${length}\` bytes; shorten it to ${RECORD_BYTES_MAX}`);
     }
     const record = Buffer.allocUnsafe(length);
-    let at = record.writeUInt16LE(length);
-    at = record.writeUInt8(operation, at);
-    at = record.writeUInt8(Number(details), at);
-    at = record.writeUInt32LE(maxWaitUs ?? 0xffff_ffff, at);
-    at = record.writeUInt8(attributes.length, at);
-    at = record.writeUInt8(costs.length, at);
-    at = record.writeUInt16LE(keyBytes, at);
-    at = record.writeUInt16LE(endpointBytes, at);
-    at = writeBytes(record, key, at);
-    at = writeBytes(record, endpoint, at);
+    writeUint16(record, length, 0);
+    record[2] = operation;
+    record[3] = Number(details);
+    record.writeUInt32LE(maxWaitUs ?? 0xffff_ffff, 4);
+    record[8] = attributes.length;
+    record[9] = costs.length;
+    writeUint16(record, keyBytes, 10);
+    writeUint16(record, endpointBytes, 12);
+    let at = writeBytes(record, endpoint, writeBytes(record, key, FIXED_BYTES));
     for (const [name, value] of attributes) {
-        at = record.writeUInt8(Buffer.byteLength(name), at);
-        at = record.writeUInt16LE(Buffer.byteLength(value), at);
-        at = writeBytes(record, name, at);
-        at = writeBytes(record, value, at);
+        const valueAt = writeBytes(record, name, at + 3);
+        const end = writeBytes(record, value, valueAt);
+        record[at] = valueAt - (at + 3);
+        writeUint16(record, end - valueAt, at + 1);
+        at = end;
     }
     for (const [unit, amount] of costs) {
         at = record.writeUInt8(Buffer.byteLength(unit), at);
@@ -133,7 +138,7 @@ function encodeRecord(operation, check, tail, maxWaitUs) {
         writeBytes(record, tail, at);
     return {
         record,
-        op,
+        op: OPERATIONS[operation - 1] ?? "check",
         requests: costs.find(isRequests)?.[1] ?? 1,
         ip: check.attributes?.ip,
         wantsDetails: details,
@@ -186,7 +191,7 @@ function encodeFrame(id, checks, isPadded, wait) {
         at = frame.writeUInt32LE(TRAILER_MAGIC, at);
         at = frame.writeUInt32LE(wait === "announced" ? 0xffff_ffff : wait, at);
     }
-    return frame.fill(0, at);
+    return at < length ? frame.fill(0, at) : frame;
 }
 /** Encodes the first frame of a TCP connection. The token may be empty. */
 function encodeHello(token) {
@@ -204,6 +209,8 @@ function isRequests([unit]) {
     return unit === "" || unit === "requests";
 }
 function costsSize(costs) {
+    if (costs.length === 0)
+        return 0;
     if (costs.length > COSTS_MAX)
         refuse(`the cost has \`${costs.length}\` units; use ${COSTS_MAX}`);
     if (costs.filter(isRequests).length > 1)
@@ -223,26 +230,49 @@ function attributesSize(attributes) {
     if (attributes.length > exports.ATTRIBUTES_MAX) {
         refuse(`the check has \`${attributes.length}\` attributes; send at most ${exports.ATTRIBUTES_MAX}`);
     }
-    return attributes.reduce((sum, [name, value]) => {
-        const nameBytes = Buffer.byteLength(name);
+    let bytes = 0;
+    for (const [name, value] of attributes) {
+        const nameBytes = sizeOf(name, "a name");
         if (nameBytes === 0 || nameBytes > NAME_BYTES_MAX) {
             refuse(`the attribute name \`${name}\` is invalid; use 1 to ${NAME_BYTES_MAX} bytes`);
         }
-        return sum + 3 + nameBytes + sizeOf(value, `the attribute \`${name}\``);
-    }, 0);
+        bytes += 3 + nameBytes + sizeOf(value, "the attribute", name);
+    }
+    return bytes;
 }
 /** Callers without a type checker can pass anything, and the record must be written in full. */
-function sizeOf(value, what) {
-    if (typeof value === "string" || value instanceof Uint8Array)
-        return Buffer.byteLength(value);
-    refuse(`${what} has the type \`${typeof value}\`; give a string or a Uint8Array`);
+function sizeOf(value, what, name) {
+    if (typeof value === "string")
+        return isShortAscii(value) ? value.length : Buffer.byteLength(value);
+    if (value instanceof Uint8Array)
+        return value.length;
+    const subject = name === undefined ? what : `${what} \`${name}\``;
+    refuse(`${subject} has the type \`${typeof value}\`; give a string or a Uint8Array`);
 }
 /** Returns the offset after the bytes, like the numeric methods of `Buffer`. */
 function writeBytes(target, value, at) {
-    if (typeof value === "string")
+    if (typeof value !== "string")
+        target.set(value, at);
+    else if (!isShortAscii(value))
         return at + target.write(value, at);
-    target.set(value, at);
+    else
+        for (let index = 0; index < value.length; index++)
+            target[at + index] = value.charCodeAt(index);
     return at + value.length;
+}
+/** In a profile, a loop over such a text costs less than a call of Node.js's native code. */
+function isShortAscii(text) {
+    if (text.length > 64)
+        return false;
+    for (let at = 0; at < text.length; at++)
+        if (text.charCodeAt(at) > 0x7f)
+            return false;
+    return true;
+}
+/** The method of `Buffer` would check the range again. */
+function writeUint16(target, value, at) {
+    target[at] = value;
+    target[at + 1] = value >> 8;
 }
 function refuse(message) {
     throw new types_js_1.CheckError("invalid", message);

@@ -8,15 +8,17 @@ export declare class Overload {
 }
 export type Delivery = Outcome | Overload | CheckError;
 /**
- * A `pooled` check may share its frame with those of other calls. Neither a fixed time-out nor a slow
- * node leaves a `strict` reserve to the policy, and it may be repeated.
+ * Neither a fixed time-out nor a slow node leaves a `strict` reserve to the policy, and it may be
+ * repeated.
  */
-export type Manner = "plain" | "pooled" | "strict";
+export type Manner = "plain" | "strict";
 export declare class Sender {
     #private;
     constructor(failover: Failover, timeoutMs: number, isFixed: boolean, nowMs: () => number);
-    /** Waits for a place, and sends a frame. */
-    send(checks: readonly EncodedCheck[], manner?: Manner): Promise<Delivery>;
+    /** The calls in progress. */
+    get calls(): number;
+    /** Waits for a place for each of the `calls` that share a frame, and sends that frame. */
+    send(checks: readonly EncodedCheck[], manner: Manner, calls?: number): Promise<Delivery>;
     /** Settlements have places of their own, which a flood of checks cannot take. */
     settle(settlement: EncodedCheck): Promise<Outcome | CheckError>;
     /** Ends the running probes, which would open the sockets again. */

@@ -6,7 +6,6 @@ exports.CALLS_MAX = exports.Sender = exports.Overload = void 0;
 const promises_1 = require("node:timers/promises");
 const failover_js_1 = require("./failover.js");
 const liveness_js_1 = require("./liveness.js");
-const pooler_js_1 = require("./pooler.js");
 const request_js_1 = require("./request.js");
 const types_js_1 = require("./types.js");
 /** A frame whose answer a flood may have cost. It is denied under every policy. */
@@ -18,41 +17,48 @@ class Overload {
 }
 exports.Overload = Overload;
 class Sender {
-    #pooler;
     #failover;
     #timeoutMs;
     #isTimeoutFixed;
     #nowMs;
     #liveness = new liveness_js_1.Liveness();
-    /** The calls that wait for a place, oldest first. `shift` would copy a long array. */
+    /** The frames that wait for places, oldest first. `shift` would copy a long array. */
     #waiting;
     #calls = 0;
+    #freePlaces;
     #settlements = 0;
     #isFirstCall = true;
     #closes = 0;
     constructor(failover, timeoutMs, isFixed, nowMs) {
         this.#failover = failover;
-        this.#pooler = new pooler_js_1.Pooler(failover);
         this.#timeoutMs = timeoutMs;
         this.#isTimeoutFixed = isFixed;
+        this.#freePlaces = isFixed ? CALLS_IN_FLIGHT_MAX : PLACES;
         this.#nowMs = nowMs;
     }
-    /** Waits for a place, and sends a frame. */
-    async send(checks, manner = "plain") {
-        if (this.#calls === exports.CALLS_MAX) {
+    /** The calls in progress. */
+    get calls() {
+        return this.#calls;
+    }
+    /** Waits for a place for each of the `calls` that share a frame, and sends that frame. */
+    async send(checks, manner, calls = 1) {
+        if (this.#calls + calls > exports.CALLS_MAX) {
             return new types_js_1.CheckError("busy", `\`${exports.CALLS_MAX}\` calls are in progress; await some first`);
         }
         const isGuarded = manner === "strict" || !(this.#isTimeoutFixed || this.#isFirstCall);
         this.#isFirstCall = false;
-        const mustWait = ++this.#calls > (this.#isTimeoutFixed ? FRAMES_IN_FLIGHT_MAX : PLACES);
+        this.#calls += calls;
+        const mustWait = this.#waiting !== undefined || calls > this.#freePlaces;
         let isLoaded = manner === "strict" || this.#calls >= LOADED_CALLS_MIN;
         try {
             if (mustWait)
-                await this.#awaitTurn();
+                await this.#awaitTurn(calls);
+            else
+                this.#freePlaces -= calls;
             // In a list, the usual time-out is what causes fail-over.
             const outcome = mustWait && this.#liveness.isSilent
                 ? "not_asked"
-                : await this.#attempt(checks, manner, isGuarded && !this.#failover.isList);
+                : await this.#attempt(checks, manner, isGuarded && !this.#failover.isList, calls);
             if (typeof outcome !== "string")
                 return outcome;
             isLoaded ||= this.#calls >= LOADED_CALLS_MIN;
@@ -62,13 +68,14 @@ class Sender {
             return delivery;
         }
         finally {
-            this.#calls--;
-            this.#passTurn();
+            this.#calls -= calls;
+            this.#freePlaces += calls;
+            this.#passTurns();
         }
     }
     /** Settlements have places of their own, which a flood of checks cannot take. */
     async settle(settlement) {
-        if (this.#settlements === FRAMES_IN_FLIGHT_MAX)
+        if (this.#settlements === CALLS_IN_FLIGHT_MAX)
             return "overloaded";
         this.#settlements++;
         try {
@@ -113,16 +120,15 @@ class Sender {
         const isShort = outcome === "overloaded" || (!(0, failover_js_1.mayHaveSpent)(outcome) && this.#liveness.isOverloaded);
         return isLoaded || isShort ? new Overload(cause) : cause;
     }
-    async #attempt(checks, manner, mayWait) {
+    async #attempt(checks, manner, mayWait, calls = 1) {
         const liveness = this.#liveness;
         const sentAtMs = this.#nowMs();
         const isStrict = manner === "strict";
         const isPatient = mayWait && !this.#isTimeoutFixed && !liveness.isOutage;
-        if (liveness.handleFrame(sentAtMs, isPatient) && liveness.pollProbes(sentAtMs))
+        if (liveness.handleFrame(sentAtMs, isPatient, calls) && liveness.pollProbes(sentAtMs))
             void this.#probe();
         const patienceMs = isStrict ? liveness_js_1.STRICT_PATIENCE_MS : liveness_js_1.PATIENCE_MS;
-        const way = manner === "pooled" ? this.#pooler : this.#failover;
-        const outcome = await way.send(checks, this.#timeoutMs + (isPatient ? patienceMs : 0));
+        const outcome = await this.#failover.send(checks, this.#timeoutMs + (isPatient ? patienceMs : 0));
         const isTimely = !isPatient || isStrict || this.#nowMs() - sentAtMs <= liveness_js_1.PROBE_MS;
         if (isTimely && silenceOf(outcome) === undefined)
             liveness.handleSignOfLife();
@@ -144,20 +150,21 @@ class Sender {
         }
         liveness.endProbes();
     }
-    #awaitTurn() {
+    #awaitTurn(calls) {
         return new Promise((begin) => {
-            const turn = { begin };
+            const turn = { calls, begin };
             if (this.#waiting)
                 this.#waiting.last.next = turn;
             this.#waiting = { first: this.#waiting?.first ?? turn, last: turn };
         });
     }
-    #passTurn() {
-        if (this.#waiting === undefined)
-            return;
-        const { first, last } = this.#waiting;
-        this.#waiting = first.next && { first: first.next, last };
-        first.begin();
+    #passTurns() {
+        while (this.#waiting && this.#waiting.first.calls <= this.#freePlaces) {
+            const { first, last } = this.#waiting;
+            this.#waiting = first.next && { first: first.next, last };
+            this.#freePlaces -= first.calls;
+            first.begin();
+        }
     }
 }
 exports.Sender = Sender;
@@ -169,7 +176,7 @@ function silenceOf(outcome) {
 /** A UDP socket of Linux holds this many usual frames, even with the default `rmem_max`. */
 const PLACES = 256;
 /** The places under a fixed time-out, and those of settlements. */
-const FRAMES_IN_FLIGHT_MAX = 1024;
+const CALLS_IN_FLIGHT_MAX = 1024;
 /** It bounds the memory of waiting calls. Few servers hold more connections. */
 exports.CALLS_MAX = 65_536;
 /** With fewer calls in progress, no flood can be the reason for a missing answer. */

@@ -24,12 +24,12 @@ class TcpDialer {
     /** The result of the last round that has ended. */
     #greeting = "welcomed";
     hasRounds = true;
-    constructor(address, keyring, nowMs, wait) {
+    constructor(address, keyring, shared) {
         this.#address = address;
         this.#keyring = keyring;
         this.#resolver = new resolver_js_1.Resolver(address.host);
         const release = (settlement) => this.#release([settlement]);
-        this.#settings = { nowMs, wait, isPadded: false, needsTimelyReplies: true, release };
+        this.#settings = { ...shared, isPadded: false, needsTimelyReplies: true, release };
     }
     get refusal() {
         return this.#greeting instanceof types_js_1.CheckError ? this.#greeting : undefined;

@@ -46,13 +46,14 @@ function forwardedAddress(headers: IncomingHttpHeaders): string | undefined {
 
 /** Some proxies forward the caller's port, which differs for each connection. */
 function withoutPort(ip: string): string {
+  if (!ip.includes(":")) return ip;
   const match = /^\[(.+)\](?::\d+)?$|^([\d.]+):\d+$/.exec(ip);
   return match?.[1] ?? match?.[2] ?? ip;
 }
 
 /** One IPv6 caller usually has a whole /64 network, unless its address stands for an IPv4 one. */
 export function addressKey(ip: string): string {
-  if (!isIPv6(ip)) return ip;
+  if (!ip.includes(":") || !isIPv6(ip)) return ip;
   const [head = [], tail = []] = canonicalIpv6(ip.replace(/%.*/, ""))
     .split("::")
     .map((part) => (part === "" ? [] : part.split(":")));

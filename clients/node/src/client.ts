@@ -7,11 +7,14 @@ import { needsPadding, parseAddresses } from "./address.js";
 import { Keyring } from "./credentials.js";
 import { Dialer } from "./dialer.js";
 import { Failover, type Outcome } from "./failover.js";
+import type { ClientSettings } from "./link.js";
 import { LocalLimit } from "./local-limit.js";
+import { Pooler } from "./pooler.js";
 import { frameError, type ReplyRecord, STATUS_STARTING, statusError } from "./reply.js";
 import {
   byUnit,
   type EncodedCheck,
+  encodeCall,
   encodeCheck,
   encodeReserve,
   encodeSettlement,
@@ -30,6 +33,7 @@ import {
   type CheckOptions,
   type Cost,
   type Credentials,
+  type Operation,
   type ReserveOptions,
   type Settled,
   type Silence,
@@ -68,6 +72,9 @@ export interface ClientOptions extends Credentials {
 export class Client {
   readonly #dialers: (Dialer | TcpDialer)[];
   readonly #sender: Sender;
+  readonly #pooler: Pooler;
+  /** Under a fixed time-out, a node does not announce that it defers a check. */
+  readonly #getsNotices: boolean;
   /** A padded datagram with several checks would exceed the MTU. */
   readonly #isPadded: boolean;
   readonly #maxWaitUs: number | null;
@@ -93,16 +100,21 @@ export class Client {
     }
     const addresses = parseAddresses(address ?? defaultAddress());
     const halfUs = Math.floor(timeoutMs * 500);
-    const wait = options.timeoutMs === undefined ? "announced" : halfUs;
+    this.#getsNotices = options.timeoutMs === undefined;
+    const shared: ClientSettings = {
+      nowMs,
+      wait: this.#getsNotices ? "announced" : halfUs,
+      handleNotice: (waitMs) => this.#pooler.handleNotice(waitMs),
+    };
     let keyring: Keyring | undefined;
     this.#dialers = addresses.map((address) => {
-      if (address.kind === "udp" || address.kind === "unix")
-        return new Dialer(address, nowMs, wait);
+      if (address.kind === "udp" || address.kind === "unix") return new Dialer(address, shared);
       keyring ??= new Keyring(options, process.env);
-      return new TcpDialer(address, keyring, nowMs, wait);
+      return new TcpDialer(address, keyring, shared);
     });
     const failover = new Failover(this.#dialers, nowMs, Math.random);
     this.#sender = new Sender(failover, timeoutMs, options.timeoutMs !== undefined, nowMs);
+    this.#pooler = new Pooler(this.#sender, this.#resultOf.bind(this), nowMs);
     this.#isPadded = addresses.some((it) => it.kind === "udp" && needsPadding(it));
     this.#maxWaitUs = timeoutMs < 2 * OLD_NODE_WAIT_MS ? halfUs : null;
     this.#onSilence = onSilence;
@@ -111,22 +123,22 @@ export class Client {
 
   /** Spends the cost if every limit admits it. Otherwise changes nothing. */
   check(key: Bytes, options?: CheckOptions): Promise<Answer> {
-    return this.#call({ ...options, key, op: "check" });
+    return this.#call("check", key, options, this.#getsNotices);
   }
 
   /** Answers like {@link check}, but changes nothing. */
   peek(key: Bytes, options?: CheckOptions): Promise<Answer> {
-    return this.#call({ ...options, key, op: "peek" });
+    return this.#call("peek", key, options, this.#getsNotices);
   }
 
   /** Always spends, going into bounded debt. Use it for a cost that is known only afterwards. */
   debit(key: Bytes, options?: CheckOptions): Promise<Answer> {
-    return this.#call({ ...options, key, op: "debit" });
+    return this.#call("debit", key, options, false);
   }
 
   /** Returns units that a check or debit spent. */
   refund(key: Bytes, options?: CheckOptions): Promise<Answer> {
-    return this.#call({ ...options, key, op: "refund" });
+    return this.#call("refund", key, options, false);
   }
 
   /** Decides any number of checks in order. An error takes the place of its check's answer. */
@@ -138,7 +150,7 @@ export class Client {
     for (const group of pack(valid)) {
       if (typeof outcome === "string") outcome = "not_asked";
       else if (outcome instanceof Overload) outcome = new Overload("not_asked");
-      else outcome = await this.#sender.send(group);
+      else outcome = await this.#send(group, "plain");
       for (const [index, check] of group.entries()) {
         results.push(this.#resultOf(outcome, index, check));
       }
@@ -174,7 +186,7 @@ export class Client {
       return new Reservation({ answer, id: null, granted, ttlMs: null }, send);
     };
 
-    const delivery = await this.#sender.send([encoded], isStrict ? "strict" : "plain");
+    const delivery = await this.#send([encoded], isStrict ? "strict" : "plain");
     if (delivery instanceof Overload)
       return withoutId(this.#fallBack(encoded, delivery.silence, "deny"));
     const record = soleRecord(delivery);
@@ -212,17 +224,18 @@ export class Client {
 
   /** Closes the sockets. The policy answers the calls in flight, and a later call reconnects. */
   close(): void {
+    this.#pooler.flush();
     this.#sender.close();
     for (const dialer of this.#dialers) dialer.close();
   }
 
   /**
-   * Like {@link check}, but it may share a frame with the other checks of this turn.
+   * Like {@link check}, but it shares frames under a fixed time-out too.
    *
    * @internal
    */
   checkPooled(check: Check): Promise<Answer> {
-    return this.#call(check, this.#isPadded ? "plain" : "pooled");
+    return this.#call("check", check.key, check, true);
   }
 
   /**
@@ -243,11 +256,22 @@ export class Client {
     return this.#fallBack(encodeCheck(check, this.#maxWaitUs), "unreachable");
   }
 
-  async #call(check: Check, manner?: Manner): Promise<Answer> {
-    const encoded = encodeCheck(check, this.#maxWaitUs);
-    const result = this.#resultOf(await this.#sender.send([encoded], manner), 0, encoded);
-    if (result instanceof CheckError) throw result;
-    return result;
+  /** Only what a peek can replace `mayShare` a frame, because a lost frame is repeated as a whole. */
+  #call(
+    op: Operation,
+    key: Bytes,
+    options: CheckOptions | undefined,
+    mayShare: boolean,
+  ): Promise<Answer> {
+    return new Promise((resolve, reject) => {
+      const check = encodeCall(op, key, options ?? {}, this.#maxWaitUs);
+      this.#pooler.send(check, { resolve, reject }, mayShare && !this.#isPadded);
+    });
+  }
+
+  #send(checks: readonly EncodedCheck[], manner: Manner): Promise<Delivery> {
+    this.#pooler.flush();
+    return this.#sender.send(checks, manner);
   }
 
   /** A lost commit would count as a failure, so it is repeated while a node is alive. */

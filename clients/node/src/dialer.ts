@@ -4,8 +4,8 @@
 import { isIP } from "node:net";
 import { needsPadding, type UdpAddress, type UnixAddress } from "./address.js";
 import type { Channel, Outcome } from "./failover.js";
-import { Link, type LinkSettings } from "./link.js";
-import type { EncodedCheck, NeededWait } from "./request.js";
+import { type ClientSettings, Link, type LinkSettings } from "./link.js";
+import type { EncodedCheck } from "./request.js";
 import { Resolver, UdpRotation } from "./resolver.js";
 import { openUdp, openUnix } from "./transport.js";
 
@@ -17,13 +17,12 @@ export class Dialer implements Channel {
   #resolver: Resolver | undefined;
   #link: Link | undefined;
 
-  constructor(address: UdpAddress | UnixAddress, nowMs: () => number, wait: NeededWait) {
+  constructor(address: UdpAddress | UnixAddress, shared: ClientSettings) {
     this.#address = address;
     this.#isNamed = address.kind === "udp" && isIP(address.host) === 0;
     const release = (settlement: EncodedCheck) => this.#link?.post(settlement);
     this.#settings = {
-      nowMs,
-      wait,
+      ...shared,
       isPadded: needsPadding(address),
       needsTimelyReplies: false,
       release,

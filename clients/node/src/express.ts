@@ -37,7 +37,8 @@ export function rateLimit(options: RateLimitOptions = {}): RequestHandler {
     // Unlike `originalUrl`, this is what the router matches, after its parsing and any rewrite.
     const target = (request.baseUrl + request.path).toLowerCase();
     // express-ws appends a segment to the path that the caller has sent.
-    const others = isFromExpressWs(request) ? [target.replace(/\.websocket$/, "")] : [];
+    const isAppended = target.endsWith(EXPRESS_WS_SUFFIX) && isFromExpressWs(request);
+    const others = isAppended ? [target.slice(0, -EXPRESS_WS_SUFFIX.length)] : [];
     gate
       .rule(request, { raw: response, getHeaders: () => response.getHeaders() }, target, ...others)
       .then(({ answer, headers, refusal, handleResponse }) => {
@@ -81,3 +82,5 @@ export function routeUpgrades(
     app(request, response);
   };
 }
+
+const EXPRESS_WS_SUFFIX = ".websocket";

@@ -8,7 +8,7 @@ import type {
   FastifyRequest,
 } from "fastify";
 import { Client } from "./client.js";
-import { Gate, handleException, type LimitOptions } from "./middleware.js";
+import { Gate, handleException, type LimitOptions, PASSED } from "./middleware.js";
 import type { Answer } from "./types.js";
 
 export { credentialErrors, fallbacks } from "./middleware.js";
@@ -46,7 +46,8 @@ export const rateLimit: FastifyPluginCallback<RateLimitOptions> = (app, options,
     return;
   }
   if (client !== options.client) app.addHook("onClose", () => client.close());
-  if (!app.hasRequestDecorator("rlnode")) app.decorateRequest("rlnode");
+  for (const name of ["rlnode", PASSED])
+    if (!app.hasRequestDecorator(name)) app.decorateRequest(name);
   if (options.outcome) {
     app.addHook("onError", (request, reply, error, next) => {
       // A handler may throw in order to answer 4xx. Such a response counts by its status.
@@ -93,11 +94,13 @@ function routerView(config: FastifyInstance["initialConfig"]): {
     config.routerOptions ?? {},
   ];
   const ignoresCase = places.some((place) => place.caseSensitive === false);
-  const delimiter = places.some((place) => place.useSemicolonDelimiter) ? /[?#;].*/s : /[?#].*/s;
+  const delimiter = places.some((place) => place.useSemicolonDelimiter) ? /[?#;]/ : /[?#]/;
   const targetOf = (url: string) => {
     // The router drops the scheme and the host first, whatever delimiters the host contains.
-    const relative = url.replace(/^https?:\/\/[^/?#]*(?=\/)/i, "");
-    const path = relative.replace(delimiter, "").split("%25").map(decodeIfValid).join("%25");
+    const relative = url.startsWith("/") ? url : url.replace(/^https?:\/\/[^/?#]*(?=\/)/i, "");
+    const end = relative.search(delimiter);
+    const sent = end < 0 ? relative : relative.slice(0, end);
+    const path = sent.includes("%") ? sent.split("%25").map(decodeIfValid).join("%25") : sent;
     return ignoresCase ? path.toLowerCase() : path;
   };
   return { targetOf, ignoresCase };
@@ -105,8 +108,9 @@ function routerView(config: FastifyInstance["initialConfig"]): {
 
 /** The router takes empty segments for a parameter, but the normal form would drop them. */
 function withEmptyParameters(target: string, params: unknown): string[] {
+  if (target === "/" || !(target.endsWith("/") || target.includes("//"))) return [];
   const isEmpty = (value: unknown) => typeof value === "string" && /^\/*$/.test(value);
-  const isFilled = target !== "/" && Object.values(params ?? {}).some(isEmpty);
+  const isFilled = Object.values(params ?? {}).some(isEmpty);
   const inner = target.replace(/(?<!^https?:)\/(?=\/)/gi, "/-");
   // A trailing slash may end the route, or precede its last parameter.
   const readings = new Set([inner, inner.replace(/\/$/, "/-")]);

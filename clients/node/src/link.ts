@@ -3,6 +3,7 @@
 
 import { randomBytes } from "node:crypto";
 import { setImmediate as nextTurn } from "node:timers/promises";
+import { Alarm } from "./alarm.js";
 import type { Outcome } from "./failover.js";
 import {
   decodeNotice,
@@ -26,6 +27,8 @@ import type { Failure, Transport, TransportEvents } from "./transport.js";
 export interface LinkSettings {
   readonly nowMs: () => number;
   readonly wait: NeededWait;
+  /** Fires when the node defers a frame for up to `waitMs`. */
+  readonly handleNotice: (waitMs: number) => void;
   /** A link sets it once its node asks for padding. */
   isPadded: boolean;
   /** Whether only a reply that a caller still waits for is a sign of life. Otherwise any frame is. */
@@ -34,15 +37,17 @@ export interface LinkSettings {
   readonly release: (settlement: EncodedCheck) => void;
 }
 
+/** What all links of a client share. */
+export type ClientSettings = Pick<LinkSettings, "nowMs" | "wait" | "handleNotice">;
+
 interface PendingFrame {
   checks: readonly EncodedCheck[];
   isPadded: boolean;
   hasCaller: boolean;
+  timeoutMs: number;
   deadlineMs: number;
   isOverdue: boolean;
-  isExtended: boolean;
-  /** It also keeps the process alive while the frame is in flight. */
-  timer: NodeJS.Timeout;
+  isDeferred: boolean;
   resolve: (outcome: Outcome) => void;
 }
 
@@ -50,6 +55,8 @@ export class Link {
   readonly #settings: LinkSettings;
   readonly #nowMs: () => number;
   readonly #transport: Transport;
+  /** It also keeps the process alive while a frame is in flight. */
+  readonly #alarm: Alarm;
   readonly #pending = new Map<bigint, PendingFrame>();
   /** The reserves that have timed out, oldest first. No caller will see their grants. */
   readonly #abandoned = new Set<bigint>();
@@ -66,6 +73,7 @@ export class Link {
   constructor(settings: LinkSettings, open: (events: TransportEvents) => Transport) {
     this.#settings = settings;
     this.#nowMs = settings.nowMs;
+    this.#alarm = new Alarm(settings.nowMs, () => this.#handleAlarm());
     this.#transport = open({
       handleOpen: () => this.#handleOpen(),
       handleFrame: (frame) => {
@@ -99,11 +107,19 @@ export class Link {
   send(checks: readonly EncodedCheck[], timeoutMs: number, hasCaller = true): Promise<Outcome> {
     return new Promise((resolve) => {
       const id = this.#nextId++;
-      const timer = setTimeout(() => void this.#handleTimeout(id, frame), Math.ceil(timeoutMs));
       const deadlineMs = this.#nowMs() + timeoutMs;
-      const flags = { isPadded: false, isOverdue: false, isExtended: false };
-      const frame = { checks, hasCaller, deadlineMs, timer, resolve, ...flags };
+      const frame: PendingFrame = {
+        checks,
+        hasCaller,
+        timeoutMs,
+        deadlineMs,
+        resolve,
+        isPadded: false,
+        isOverdue: false,
+        isDeferred: false,
+      };
       this.#pending.set(id, frame);
+      this.#alarm.set(deadlineMs);
       if (this.#state === "open") this.#transmit(id, frame);
     });
   }
@@ -139,10 +155,7 @@ export class Link {
     for (const [id, frame] of this.#pending) {
       this.#transmit(id, frame);
       // A blocked event loop used up the time before the node could see the frame.
-      if (this.#nowMs() >= frame.deadlineMs) {
-        frame.timer.refresh();
-        frame.isOverdue = false;
-      }
+      if (this.#nowMs() >= frame.deadlineMs) this.#extend(frame, frame.timeoutMs);
     }
   }
 
@@ -161,7 +174,7 @@ export class Link {
       return;
     }
     if (waitMs !== null) {
-      this.#extend(id, frame, waitMs);
+      this.#handleNotice(frame, waitMs);
       return;
     }
     const reply = decodeReply(bytes);
@@ -180,13 +193,27 @@ export class Link {
   }
 
   /** Gives a deferred frame the wait that its node has announced, once. */
-  #extend(id: bigint, frame: PendingFrame, waitMs: number): void {
-    if (frame.isExtended) return;
-    frame.isExtended = true;
+  #handleNotice(frame: PendingFrame, waitMs: number): void {
+    if (frame.isDeferred) return;
+    frame.isDeferred = true;
+    this.#settings.handleNotice(waitMs);
+    this.#extend(frame, waitMs);
+  }
+
+  #extend(frame: PendingFrame, ms: number): void {
     frame.isOverdue = false;
-    clearTimeout(frame.timer);
-    const leftMs = Math.max(frame.deadlineMs - this.#nowMs(), 0) + waitMs;
-    frame.timer = setTimeout(() => void this.#handleTimeout(id, frame), Math.ceil(leftMs));
+    frame.deadlineMs = Math.max(frame.deadlineMs, this.#nowMs()) + ms;
+    this.#alarm.set(frame.deadlineMs);
+  }
+
+  #handleAlarm(): void {
+    const nowMs = this.#nowMs();
+    let nextMs = Infinity;
+    for (const [id, frame] of this.#pending) {
+      if (frame.deadlineMs > nowMs) nextMs = Math.min(nextMs, frame.deadlineMs);
+      else if (!frame.isOverdue) void this.#handleTimeout(id, frame);
+    }
+    if (nextMs < Infinity) this.#alarm.set(nextMs);
   }
 
   /**
@@ -231,7 +258,7 @@ export class Link {
   #settle(id: bigint, outcome: Outcome): void {
     const frame = this.#pending.get(id);
     this.#pending.delete(id);
-    clearTimeout(frame?.timer);
+    if (this.#pending.size === 0) this.#alarm.release();
     frame?.resolve(outcome);
   }
 }

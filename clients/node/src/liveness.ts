@@ -34,8 +34,8 @@ export class Liveness {
    * Returns whether a frame calls for probes. They find out if the node is slow or this process, or
    * if a distant node is back.
    */
-  handleFrame(nowMs: number, isPatient: boolean): boolean {
-    if (this.isOutage) return ++this.#callsSinceProbe >= OUTAGE_CALLS_PER_PROBE;
+  handleFrame(nowMs: number, isPatient: boolean, calls: number): boolean {
+    if (this.isOutage) return (this.#callsSinceProbe += calls) >= OUTAGE_CALLS_PER_PROBE;
     if (isPatient) this.#askedAtMs = Math.min(this.#askedAtMs, nowMs);
     return isPatient && nowMs - this.#askedAtMs > PROBE_MS;
   }

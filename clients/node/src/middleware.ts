@@ -2,13 +2,12 @@
 // docs/connect/middleware.md.
 
 import assert from "node:assert";
-import type { Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { addressKey, addressOf, keepAddresses } from "./caller.js";
+import { CheckReader, type CheckSources, type From, type HttpRequest } from "./checks.js";
 import { type Client, withVerdict } from "./client.js";
-import { crossOriginCall, type OwnHeaders, PreflightMemory } from "./cors.js";
-import { headerKey, type HeaderLines } from "./header-key.js";
+import { type CrossOriginCall, crossOriginCall, type OwnHeaders, PreflightMemory } from "./cors.js";
 import { entryName, LocalFailures } from "./local-failures.js";
 import {
   Hold,
@@ -18,8 +17,7 @@ import {
   unitOf,
   validateOutcome,
 } from "./outcome.js";
-import { routedEndpoints } from "./path.js";
-import { ATTRIBUTES_MAX, byUnit } from "./request.js";
+import { byUnit } from "./request.js";
 import type { Reservation } from "./reservation.js";
 import {
   completeRefusal,
@@ -30,35 +28,15 @@ import {
   refuseAnswer,
   refuseUnfit,
 } from "./responses.js";
-import {
-  type Answer,
-  type Bytes,
-  type Check,
-  CheckError,
-  type CheckOptions,
-  UnfitRequestError,
-} from "./types.js";
+import { type Answer, type Check, CheckError, UnfitRequestError } from "./types.js";
 import { waitWithCaller } from "./watch.js";
 
-type From<Request, Value> = (request: Request) => Value | Promise<Value>;
 type Spend = (check: Check) => Promise<Answer>;
 
 /** How a request becomes a check. A function may be async, and its errors go to the framework. */
-export interface LimitOptions<Request> {
+export interface LimitOptions<Request> extends CheckSources<Request> {
   /** The default is a `new Client()`. */
   client?: Client | undefined;
-  /**
-   * The header that has the key, or a function. The default is the caller's address, with IPv6 cut
-   * to its /64 network. A request with a missing or empty key has the key `-`, which counts under
-   * its address.
-   */
-  key?: { header: string } | From<Request, Bytes | null | undefined> | undefined;
-  /** Replaces the default: the method and the normalised path, as in `GET /users/7`. */
-  endpoint?: From<Request, Bytes> | undefined;
-  /** Attributes in addition to `ip`, the caller's address. */
-  attributes?: From<Request, CheckOptions["attributes"]> | undefined;
-  /** The default is one request. */
-  cost?: From<Request, CheckOptions["cost"]> | undefined;
   /** Whether the request passes without a check. */
   skip?: From<Request, boolean> | undefined;
   /** Counts failures, and holds slots until the response ends. */
@@ -82,12 +60,6 @@ export interface Ruling {
   handleResponse?: (status: number, headers: OwnHeaders) => void;
 }
 
-interface HttpRequest extends HeaderLines {
-  method: string;
-  ip: string | undefined;
-  socket: Socket;
-}
-
 /** How one middleware has decided a request. */
 interface Passage {
   /** The client that the application gave. All default clients ask the same node. */
@@ -99,12 +71,31 @@ interface Passage {
   failures?: LocalFailures;
 }
 
-/** What has admitted each request. */
-const passed = new WeakMap<object, Passage[]>();
+/** The property for what has admitted a request. A `WeakMap` would burden the garbage collector. */
+export const PASSED = Symbol("rlnode.passed");
+
+interface Passed {
+  [PASSED]?: { request: HttpRequest; passages: Passage[] } | undefined;
+}
+
+/**
+ * express replaces the prototype of each request, after which V8 needs microseconds to add a property
+ * to it. Its list of headers lives as long. A request of fastify has the property from the start.
+ */
+function holderOf(request: HttpRequest): Passed {
+  const holder: object = request.rawHeaders ?? request;
+  return holder;
+}
+
+/** A copy of a request, such as one part of a batch, must count on its own. */
+function passagesOf(request: HttpRequest): Passage[] {
+  const passed = holderOf(request)[PASSED];
+  return passed?.request === request ? passed.passages : [];
+}
 
 /** Counts `request` as an error of the server, whatever its status will be. */
-export function handleException(request: object): void {
-  for (const { hold } of passed.get(request) ?? []) hold?.handleException();
+export function handleException(request: HttpRequest): void {
+  for (const { hold } of passagesOf(request)) hold?.handleException();
 }
 
 let credentialErrorCount = 0;
@@ -133,54 +124,58 @@ interface Tally {
 export class Gate<Request extends HttpRequest> {
   readonly #client: Client;
   readonly #options: LimitOptions<Request>;
-  readonly #pathIgnores: string;
+  readonly #reader: CheckReader<Request>;
   readonly #preflights = new PreflightMemory();
   readonly #failures = new LocalFailures();
   readonly #silences: Tally = { requests: 0, warnAtMs: -Infinity };
   readonly #refusals: Tally = { requests: 0, warnAtMs: -Infinity };
   readonly #repeatAtMs = new Map<string, number>();
+  readonly #check: Spend = (check) => this.#client.checkPooled(check);
 
-  /** `ignoresCase` describes the router. Any router may ignore a trailing slash. */
+  /** `ignoresCase` describes the router. */
   constructor(client: Client, options: LimitOptions<Request>, ignoresCase: boolean) {
     if (options.outcome) validateOutcome(options.outcome);
     this.#client = client;
     this.#options = options;
-    this.#pathIgnores = ignoresCase ? "case,slash" : "slash";
+    this.#reader = new CheckReader(options, ignoresCase);
     keepAddresses();
   }
 
   /**
-   * Checks a request, and waits for its turn if a limit queues it. `target` is its path as the
-   * router compares it, and `others` are further readings. Rejects if the node rejects the check, or
+   * Checks a request, and waits for its turn if a limit queues it. `targets` are its path as the
+   * router compares it, and any further readings. Rejects if the node rejects the check, or
    * if an option's function fails or returns an invalid value.
    */
-  async rule(request: Request, reply: Reply, target: string, ...others: string[]): Promise<Ruling> {
-    if (this.#options.skip && (await this.#options.skip(request))) return { headers: {} };
-    const call = crossOriginCall(request.method, request.headers, target);
-    const adapt = (plain: Refusal) =>
-      call ? this.#preflights.adapt(call, plain, performance.now()) : plain;
-    const earlier = passed.get(request) ?? [];
+  async rule(request: Request, reply: Reply, ...targets: [string, ...string[]]): Promise<Ruling> {
+    const { client, skip, outcome } = this.#options;
+    if (skip && (await skip(request))) return { headers: {} };
+    const call = crossOriginCall(request.method, request.headers, targets[0]);
+    const earlier = passagesOf(request);
     let passage: Passage;
     try {
-      const checks = await this.#checksOf(request, [target, ...others], call?.isPreflight ?? false);
+      const read = this.#reader.read(request, targets, call?.isPreflight ?? false);
+      const checks = read instanceof Promise ? await read : read;
       const equals = earlier.filter(
-        (it) => it.client === this.#options.client && isDeepStrictEqual(it.checks, checks),
+        (it) => it.client === client && isDeepStrictEqual(it.checks, checks),
       );
       const joined = this.#join(equals);
       if (joined) return { answer: joined.answer, headers: {} };
-      passage = await this.#admit(request, reply, checks, equals);
+      passage = outcome
+        ? await this.#reserve(request, reply, checks, equals, outcome)
+        : { client, checks, answer: await this.#decide(checks, this.#check) };
     } catch (error) {
       if (!(error instanceof UnfitRequestError)) throw error;
-      const refusal = adapt(refuseUnfit(error.message));
+      const refusal = this.#adapt(call, refuseUnfit(error.message));
       return { headers: refusal.headers, refusal };
     }
     const { answer } = passage;
     const headers = this.#options.headers === false ? {} : rateLimitHeaders(answer);
     if (!answer.allowed) {
-      const refusal = await this.#reword(request, answer, adapt(refuseAnswer(answer, headers)));
+      const standard = this.#adapt(call, refuseAnswer(answer, headers));
+      const refusal = await this.#reword(request, answer, standard);
       return { answer, headers: refusal.headers, refusal };
     }
-    passed.set(request, [...earlier, passage]);
+    holderOf(request)[PASSED] = { request, passages: [...earlier, passage] };
     const delayMs = answer.delayMs ?? Infinity;
     if (delayMs > 0 && !(await waitWithCaller(delayMs, request.socket, reply.raw))) {
       passage.hold?.abandon();
@@ -194,28 +189,8 @@ export class Gate<Request extends HttpRequest> {
     return ruling;
   }
 
-  /** Returns a check for each reading of the path. */
-  async #checksOf(request: Request, targets: string[], isPreflight: boolean): Promise<Check[]> {
-    const [options, ip] = [this.#options, addressOf(request)];
-    let key = options.key && (await keyOf(options.key, request));
-    if (isEmpty(key) && ip && (options.key === undefined || isPreflight)) key = addressKey(ip);
-    // Each `await` and each spread shows in the profile of a request.
-    const own = options.endpoint && (await options.endpoint(request));
-    const endpoints =
-      own == null ? targets.flatMap((it) => routedEndpoints(request.method, it)) : [own];
-    let attributes: CheckOptions["attributes"] = ip ? { ip } : {};
-    if (options.attributes) attributes = { ...attributes, ...(await options.attributes(request)) };
-    if (own == null && Object.keys(attributes).length < ATTRIBUTES_MAX)
-      attributes = Object.assign({ "path-ignores": this.#pathIgnores }, attributes);
-    const cost = options.cost && (await options.cost(request));
-    return endpoints.map((endpoint) => ({
-      key: isEmpty(key) ? "-" : key,
-      endpoint,
-      attributes,
-      cost,
-      details: true,
-      headers: true,
-    }));
+  #adapt(call: CrossOriginCall | undefined, refusal: Refusal): Refusal {
+    return call ? this.#preflights.adapt(call, refusal, performance.now()) : refusal;
   }
 
   /** Leaves the request to earlier middleware with equal checks, if that does all the work. */
@@ -228,17 +203,14 @@ export class Gate<Request extends HttpRequest> {
     return joined;
   }
 
-  async #admit(
+  async #reserve(
     request: Request,
     reply: Reply,
     checks: Check[],
     equals: Passage[],
+    outcome: OutcomeOptions,
   ): Promise<Passage> {
-    const { client, outcome } = this.#options;
-    if (!outcome) {
-      const answer = await this.#decide(checks, (it) => this.#client.checkPooled(it));
-      return { client, checks, answer };
-    }
+    const { client } = this.#options;
     // An earlier hold that only has slots must end, or the request would take two.
     for (const { hold } of equals)
       if (hold && hold.unit === undefined)
@@ -268,7 +240,7 @@ export class Gate<Request extends HttpRequest> {
         this.#report.bind(this),
       );
       const failures = this.#failures;
-      if (!entry || passed.get(request)?.some((it) => it.failures === failures))
+      if (!entry || passagesOf(request).some((it) => it.failures === failures))
         return { client, checks, answer, hold };
       hold.afterFailure(() => failures.add(entry, performance.now()));
       return { client, checks, answer, hold, failures };
@@ -297,12 +269,12 @@ export class Gate<Request extends HttpRequest> {
   }
 
   async #decide(readings: Check[], spend: Spend): Promise<Answer> {
+    const first = readings[0] ?? assert.fail("a path has a reading");
     let answer: Answer;
     try {
-      answer = await this.#ask(readings, spend);
+      answer = await (readings.length > 1 ? this.#ask(readings, spend) : spend(first));
     } catch (error) {
       if (!(error instanceof CheckError)) throw error;
-      const first = readings[0] ?? assert.fail("a path has a reading");
       if (error.code === "credential") {
         credentialErrorCount++;
         this.#warn(this.#refusals, `a credential was refused: ${error.message}`);
@@ -317,10 +289,7 @@ export class Gate<Request extends HttpRequest> {
 
   async #ask(readings: Check[], spend: Spend): Promise<Answer> {
     const peek = (check: Check): Check => ({ ...check, op: "peek", headers: false });
-    const checks =
-      readings.length > 1
-        ? choose(readings, await this.#client.batch(readings.map(peek)))
-        : readings;
+    const checks = choose(readings, await this.#client.batch(readings.map(peek)));
     for (const check of checks.slice(0, -1)) {
       const answer = await spend(check);
       if (!answer.allowed || answer.silence) return answer;
@@ -354,20 +323,6 @@ export function choose(readings: Check[], peeked: (Answer | CheckError)[]): Chec
   const limits = answers.map(({ details }) => details.map(({ limitName }) => limitName));
   const at = limits.findIndex((own) => limits.flat().every((name) => own.includes(name)));
   return at < 0 || answers.some((it) => it.detailsCut) ? readings : readings.slice(at, at + 1);
-}
-
-/** A value of another type is not empty, so that the check refuses it. */
-function isEmpty(key: Bytes | null | undefined): key is "" | null | undefined {
-  return key === null || key === undefined || key.length === 0;
-}
-
-function keyOf<Request extends HttpRequest>(
-  source: NonNullable<LimitOptions<Request>["key"]>,
-  request: Request,
-) {
-  return typeof source === "function"
-    ? source(request)
-    : headerKey(request, source.header.toLowerCase());
 }
 
 /** Nobody receives it, but it ends the response for other middleware. The status is nginx's. */

@@ -12,6 +12,8 @@ import { UnfitRequestError } from "./types.js";
  * some limit.
  */
 export function routedEndpoints(method: string, target: string): string[] {
+  const routedMethod = method === "HEAD" ? "GET" : method;
+  if (NORMAL_PATH.test(target)) return [`${routedMethod} ${target}`];
   const path = TARGET.exec(target)?.[2];
   const decoded = path?.replace(RESERVED_ESCAPE, decodeURIComponent);
   if (decoded === undefined ? target !== "*" : DOT_SEGMENT.test(decoded)) {
@@ -19,7 +21,7 @@ export function routedEndpoints(method: string, target: string): string[] {
   }
   const readings = decoded === undefined || decoded === path ? [target] : [decoded, target];
   const routed = (reading: string) => normalEndpoint(reading).replace(/(?<=.)\/$/, "");
-  return readings.map((reading) => `${method === "HEAD" ? "GET" : method} ${routed(reading)}`);
+  return readings.map((reading) => `${routedMethod} ${routed(reading)}`);
 }
 
 /** The node's normal form of a path, optionally after a method. Any other endpoint is unchanged. */
@@ -44,6 +46,8 @@ function respell(match: string, hex: string | undefined): string {
   return UNRESERVED.test(decoded) ? decoded : match.toUpperCase();
 }
 
+/** Most paths have no other spelling, and no rule below changes them. */
+const NORMAL_PATH = /^(?:\/|(?:\/[\w~-][\w.~-]*)+)$/;
 /** Captures the leading word with its space, and the path without origin, query and fragment. */
 const TARGET = /^([^ /]+ )?(?:https?:\/\/[^/?#]*|(?=\/))([^?#]*)/i;
 const DOT_SEGMENT = /\/(?:\.|%2e){1,2}(?:\/|$)/i;

@@ -4,7 +4,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Failover, mayHaveSpent, type Outcome, TEST } from "./failover.js";
 import { Liveness, PATIENCE_MS, PROBE_MS, STRICT_PATIENCE_MS } from "./liveness.js";
-import { Pooler } from "./pooler.js";
 import { asPeeks, type EncodedCheck } from "./request.js";
 import { CheckError, type Silence } from "./types.js";
 
@@ -16,63 +15,71 @@ export class Overload {
 export type Delivery = Outcome | Overload | CheckError;
 
 /**
- * A `pooled` check may share its frame with those of other calls. Neither a fixed time-out nor a slow
- * node leaves a `strict` reserve to the policy, and it may be repeated.
+ * Neither a fixed time-out nor a slow node leaves a `strict` reserve to the policy, and it may be
+ * repeated.
  */
-export type Manner = "plain" | "pooled" | "strict";
+export type Manner = "plain" | "strict";
 
 export class Sender {
-  readonly #pooler: Pooler;
   readonly #failover: Failover;
   readonly #timeoutMs: number;
   readonly #isTimeoutFixed: boolean;
   readonly #nowMs: () => number;
   readonly #liveness = new Liveness();
-  /** The calls that wait for a place, oldest first. `shift` would copy a long array. */
+  /** The frames that wait for places, oldest first. `shift` would copy a long array. */
   #waiting: { first: Turn; last: Turn } | undefined;
   #calls = 0;
+  #freePlaces: number;
   #settlements = 0;
   #isFirstCall = true;
   #closes = 0;
 
   constructor(failover: Failover, timeoutMs: number, isFixed: boolean, nowMs: () => number) {
     this.#failover = failover;
-    this.#pooler = new Pooler(failover);
     this.#timeoutMs = timeoutMs;
     this.#isTimeoutFixed = isFixed;
+    this.#freePlaces = isFixed ? CALLS_IN_FLIGHT_MAX : PLACES;
     this.#nowMs = nowMs;
   }
 
-  /** Waits for a place, and sends a frame. */
-  async send(checks: readonly EncodedCheck[], manner: Manner = "plain"): Promise<Delivery> {
-    if (this.#calls === CALLS_MAX) {
+  /** The calls in progress. */
+  get calls(): number {
+    return this.#calls;
+  }
+
+  /** Waits for a place for each of the `calls` that share a frame, and sends that frame. */
+  async send(checks: readonly EncodedCheck[], manner: Manner, calls = 1): Promise<Delivery> {
+    if (this.#calls + calls > CALLS_MAX) {
       return new CheckError("busy", `\`${CALLS_MAX}\` calls are in progress; await some first`);
     }
     const isGuarded = manner === "strict" || !(this.#isTimeoutFixed || this.#isFirstCall);
     this.#isFirstCall = false;
-    const mustWait = ++this.#calls > (this.#isTimeoutFixed ? FRAMES_IN_FLIGHT_MAX : PLACES);
+    this.#calls += calls;
+    const mustWait = this.#waiting !== undefined || calls > this.#freePlaces;
     let isLoaded = manner === "strict" || this.#calls >= LOADED_CALLS_MIN;
     try {
-      if (mustWait) await this.#awaitTurn();
+      if (mustWait) await this.#awaitTurn(calls);
+      else this.#freePlaces -= calls;
       // In a list, the usual time-out is what causes fail-over.
       const outcome =
         mustWait && this.#liveness.isSilent
           ? "not_asked"
-          : await this.#attempt(checks, manner, isGuarded && !this.#failover.isList);
+          : await this.#attempt(checks, manner, isGuarded && !this.#failover.isList, calls);
       if (typeof outcome !== "string") return outcome;
       isLoaded ||= this.#calls >= LOADED_CALLS_MIN;
       const delivery = isGuarded ? await this.#recover(checks, outcome, manner, isLoaded) : outcome;
       if (typeof delivery === "string") this.#liveness.isSilent = true;
       return delivery;
     } finally {
-      this.#calls--;
-      this.#passTurn();
+      this.#calls -= calls;
+      this.#freePlaces += calls;
+      this.#passTurns();
     }
   }
 
   /** Settlements have places of their own, which a flood of checks cannot take. */
   async settle(settlement: EncodedCheck): Promise<Outcome | CheckError> {
-    if (this.#settlements === FRAMES_IN_FLIGHT_MAX) return "overloaded";
+    if (this.#settlements === CALLS_IN_FLIGHT_MAX) return "overloaded";
     this.#settlements++;
     try {
       return await this.#attempt([settlement], "plain", false);
@@ -123,16 +130,19 @@ export class Sender {
     checks: readonly EncodedCheck[],
     manner: Manner,
     mayWait: boolean,
+    calls = 1,
   ): Promise<Outcome | CheckError> {
     const liveness = this.#liveness;
     const sentAtMs = this.#nowMs();
     const isStrict = manner === "strict";
     const isPatient = mayWait && !this.#isTimeoutFixed && !liveness.isOutage;
-    if (liveness.handleFrame(sentAtMs, isPatient) && liveness.pollProbes(sentAtMs))
+    if (liveness.handleFrame(sentAtMs, isPatient, calls) && liveness.pollProbes(sentAtMs))
       void this.#probe();
     const patienceMs = isStrict ? STRICT_PATIENCE_MS : PATIENCE_MS;
-    const way = manner === "pooled" ? this.#pooler : this.#failover;
-    const outcome = await way.send(checks, this.#timeoutMs + (isPatient ? patienceMs : 0));
+    const outcome = await this.#failover.send(
+      checks,
+      this.#timeoutMs + (isPatient ? patienceMs : 0),
+    );
     const isTimely = !isPatient || isStrict || this.#nowMs() - sentAtMs <= PROBE_MS;
     if (isTimely && silenceOf(outcome) === undefined) liveness.handleSignOfLife();
     return outcome;
@@ -154,23 +164,26 @@ export class Sender {
     liveness.endProbes();
   }
 
-  #awaitTurn(): Promise<void> {
+  #awaitTurn(calls: number): Promise<void> {
     return new Promise((begin) => {
-      const turn = { begin };
+      const turn = { calls, begin };
       if (this.#waiting) this.#waiting.last.next = turn;
       this.#waiting = { first: this.#waiting?.first ?? turn, last: turn };
     });
   }
 
-  #passTurn(): void {
-    if (this.#waiting === undefined) return;
-    const { first, last } = this.#waiting;
-    this.#waiting = first.next && { first: first.next, last };
-    first.begin();
+  #passTurns(): void {
+    while (this.#waiting && this.#waiting.first.calls <= this.#freePlaces) {
+      const { first, last } = this.#waiting;
+      this.#waiting = first.next && { first: first.next, last };
+      this.#freePlaces -= first.calls;
+      first.begin();
+    }
   }
 }
 
 interface Turn {
+  calls: number;
   begin: () => void;
   next?: Turn;
 }
@@ -183,7 +196,7 @@ function silenceOf(outcome: Outcome | CheckError): Silence | undefined {
 /** A UDP socket of Linux holds this many usual frames, even with the default `rmem_max`. */
 const PLACES = 256;
 /** The places under a fixed time-out, and those of settlements. */
-const FRAMES_IN_FLIGHT_MAX = 1024;
+const CALLS_IN_FLIGHT_MAX = 1024;
 /** It bounds the memory of waiting calls. Few servers hold more connections. */
 export const CALLS_MAX = 65_536;
 /** With fewer calls in progress, no flood can be the reason for a missing answer. */

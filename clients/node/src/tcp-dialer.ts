@@ -5,9 +5,9 @@
 import type { TcpAddress } from "./address.js";
 import type { Keyring } from "./credentials.js";
 import type { Channel, Grace, Outcome } from "./failover.js";
-import { Link, type LinkSettings } from "./link.js";
+import { type ClientSettings, Link, type LinkSettings } from "./link.js";
 import { Race } from "./race.js";
-import type { EncodedCheck, NeededWait } from "./request.js";
+import type { EncodedCheck } from "./request.js";
 import { inTurn, Resolver } from "./resolver.js";
 import { type Greeting, openSession } from "./session.js";
 import { lookupFailure } from "./transport.js";
@@ -37,12 +37,12 @@ export class TcpDialer implements Channel {
 
   readonly hasRounds = true;
 
-  constructor(address: TcpAddress, keyring: Keyring, nowMs: () => number, wait: NeededWait) {
+  constructor(address: TcpAddress, keyring: Keyring, shared: ClientSettings) {
     this.#address = address;
     this.#keyring = keyring;
     this.#resolver = new Resolver(address.host);
     const release = (settlement: EncodedCheck) => this.#release([settlement]);
-    this.#settings = { nowMs, wait, isPadded: false, needsTimelyReplies: true, release };
+    this.#settings = { ...shared, isPadded: false, needsTimelyReplies: true, release };
   }
 
   get refusal(): CheckError | undefined {

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { Socket } from "node:net";
 import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { type Answer, CheckError, Client, type ClientOptions } from "../src/index.js";
 import { Gate } from "../src/middleware.js";
@@ -52,12 +53,27 @@ for (const transport of ["udp", "unix", "tcp"] as const) {
     const node = await ScriptedNode.start(t, transport);
     node.handleFrame = (frame) => void setTimeout(() => frame.reply(), 100);
     const code = `const client = new (require("rlnode").Client)({ timeoutMs: 60_000 });
-      client.check("alice").then((answer) => console.log(answer.limitName));`;
+      client.check("bob").then(() => client.check("alice")).then((it) => console.log(it.limitName));`;
     const options = { cwd: PACKAGE, env: { RLNODE_ADDR: node.address }, timeout: PATIENT_MS };
     const { stdout } = await promisify(execFile)(process.execPath, ["-e", code], options);
     assert.equal(stdout, "alice\n");
   });
 }
+
+test("each frame in flight times out at its own deadline", async (t) => {
+  const { node, client } = await setUp(t, "unix", { timeoutMs: 300 });
+  await until(async () => (await client.check("a")).silence === null);
+  node.handleFrame = () => undefined;
+  const waitedMs = await Promise.all(
+    [0, 100, 200].map(async (afterMs) => {
+      await sleep(afterMs);
+      const startMs = performance.now();
+      assert.equal(summary(await client.check("a")), "timed_out");
+      return performance.now() - startMs;
+    }),
+  );
+  assert(Math.min(...waitedMs) >= 300, waitedMs.join());
+});
 
 test("drops a stream that the node has stopped reading", async (t) => {
   const { node, client } = await setUp(t, "unix", { timeoutMs: 500 });

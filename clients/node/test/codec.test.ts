@@ -11,7 +11,7 @@ import {
   pack,
   type Settlement,
 } from "../src/request.js";
-import type { Check, Operation } from "../src/types.js";
+import type { Bytes, Check, Operation } from "../src/types.js";
 import { readRepository } from "./fixtures.js";
 
 interface Vector {
@@ -232,6 +232,14 @@ test("refuses a check beyond a bound, and accepts one at the bound", () => {
   for (const [valid, invalid] of pairs) {
     encodeCheck({ key: "k", ...valid }, null);
     assert.throws(() => encodeCheck({ key: "k", ...invalid }, null), { code: "invalid" });
+  }
+});
+
+test("encodes text as UTF-8, whatever its length", () => {
+  for (const text of ["a", "\x7f", "\x80", "aé", "€😀", "a".repeat(64), "é".repeat(300)]) {
+    const recordOf = (it: Bytes) =>
+      encodeCheck({ key: it, endpoint: it, attributes: { é: it } }, null).record;
+    assert.deepEqual(recordOf(text), recordOf(Buffer.from(text)));
   }
 });
 

@@ -135,6 +135,19 @@ test("checks of one turn share a frame, and requests without a node are counted"
   assert.deepEqual([await status("/spent"), fallbacks() - before], [200, 1]);
 });
 
+test("a request counts once, and each copy of it counts again", async (t) => {
+  const node = await ScriptedNode.start(t, "unix");
+  const gate = new Gate(new Client({ address: node.address, timeoutMs: PATIENT_MS }), {}, false);
+  const socket = new Socket();
+  const request = { method: "GET", headers: {}, rawHeaders: [], ip: "192.0.2.1", socket };
+  const counts = [];
+  for (const it of [request, request, { ...request }, Object.create(request) as typeof request]) {
+    await gate.rule(it, {} as Reply, "/");
+    counts.push(node.checks.length);
+  }
+  assert.deepEqual(counts, [1, 1, 2, 3]);
+});
+
 test("a commit passes a full client, and outlasts three attempts", async (t) => {
   const node = await ScriptedNode.start(t, "unix");
   const client = new Client({ address: node.address, timeoutMs: 10_000 });

@@ -21,6 +21,18 @@ test("keeps the root, the asterisk and dots within a segment", () => {
   }
 });
 
+test("a path has the same endpoint with and without a query", () => {
+  const characters = ["/", "a", "A", ".", "-", "~", "%", " "];
+  let paths = ["/"];
+  for (let length = 0; length < 4; length++) {
+    paths = paths.flatMap((path) => characters.map((it) => path + it));
+    for (const path of paths) {
+      if (/\/\.\.?(\/|$)/.test(path)) assert.throws(() => routedEndpoints("HEAD", path), path);
+      else assert.deepEqual(routedEndpoints("HEAD", path), routedEndpoints("GET", `${path}?`));
+    }
+  }
+});
+
 test("refuses a dot segment", () => {
   for (const target of [
     "/a/../b",

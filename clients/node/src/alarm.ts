@@ -1,0 +1,35 @@
+// One timer for many deadlines. In a profile, a timer for each frame took a quarter of the time that
+// a single call spends in JavaScript.
+
+export class Alarm {
+  readonly #nowMs: () => number;
+  readonly #ring: () => void;
+  #timer: NodeJS.Timeout | undefined;
+  #atMs = Infinity;
+
+  /** `ring` may come before any deadline, and must set the alarm again for those that remain. */
+  constructor(nowMs: () => number, ring: () => void) {
+    this.#nowMs = nowMs;
+    this.#ring = ring;
+  }
+
+  /** Rings at `deadlineMs` or earlier, and keeps the process alive until then. */
+  set(deadlineMs: number): void {
+    if (deadlineMs >= this.#atMs) {
+      this.#timer?.ref();
+      return;
+    }
+    clearTimeout(this.#timer);
+    this.#atMs = deadlineMs;
+    const waitMs = Math.max(Math.ceil(deadlineMs - this.#nowMs()), 1);
+    this.#timer = setTimeout(() => {
+      this.#atMs = Infinity;
+      this.#ring();
+    }, waitMs);
+  }
+
+  /** Lets the process end, because no deadline remains. The timer stays for the next one. */
+  release(): void {
+    this.#timer?.unref();
+  }
+}
