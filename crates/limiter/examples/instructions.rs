@@ -18,13 +18,15 @@ use limiter::{
     Selector, StoreConfig, Ticket, Unmatched, Window,
 };
 
-const WORKLOADS: [(&str, Node, Limits); 10] = [
+const WORKLOADS: [(&str, Node, Limits); 12] = [
     ("member-three-limits", Node::Member, Limits::Three),
     ("member-three-tight", Node::Member, Limits::ThreeTight),
     ("member-ten-a-second", Node::Member, Limits::TenASecond),
     ("member-denied", Node::Member, Limits::Drained),
     ("member-login", Node::Member, Limits::Login),
+    ("member-three-plans", Node::Member, Limits::ThreePlans),
     ("standalone-batches", Node::Standalone, Limits::One),
+    ("standalone-plan", Node::Standalone, Limits::Plans),
     ("standalone-single", Node::StandaloneUnbatched, Limits::One),
     ("standalone-denied", Node::Standalone, Limits::Drained),
     ("ten-agents", Node::Standalone, Limits::Agents(10)),
@@ -48,6 +50,7 @@ const START_NS: u64 = MINUTE_NS;
 const DRAINED_BURST: u64 = 100;
 const BROWSER: &[u8] = b"Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 \
                          (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36";
+const PLANS: [&str; 3] = ["free", "pro", "business"];
 const SENDER: Sender = Sender { index: 0, is_calm: true, adds_usage: true };
 
 #[derive(Clone, Copy, PartialEq)]
@@ -75,6 +78,10 @@ enum Limits {
     Login,
     /// The bucket of `One`, and a limit for this many patterns of user agents.
     Agents(usize),
+    /// The bucket of `One`, with three plans. Each check names one, and has no other attribute.
+    Plans,
+    /// The limits of `Three`, of which the first and the last have those plans.
+    ThreePlans,
 }
 
 #[derive(Default)]
@@ -93,7 +100,12 @@ fn main() -> Result<(), String> {
     let (_, node, limits) = workload.ok_or(format!("there is no workload `{name}`"))?;
     let Outcome { admitted, deltas, .. } = run(node, limits);
     let expected = match limits {
-        Limits::One | Limits::Login | Limits::Three | Limits::Agents(_) => CHECKS..=CHECKS,
+        Limits::One
+        | Limits::Login
+        | Limits::Three
+        | Limits::Agents(_)
+        | Limits::Plans
+        | Limits::ThreePlans => CHECKS..=CHECKS,
         Limits::ThreeTight | Limits::TenASecond => CHECKS / 10..=CHECKS * 9 / 10,
         Limits::Drained => 0..=0,
     };
@@ -118,7 +130,7 @@ fn run(node: Node, limits: Limits) -> Outcome {
     for batch in 1..=BATCHES {
         let now_ns = START_NS + batch * BATCH_INTERVAL_NS;
         let mut requests: Vec<_> =
-            (0..BATCH_CHECKS).map(|_| callers[draw_zipf(&mut seed)].check()).collect();
+            (0..BATCH_CHECKS).map(|_| callers[draw_zipf(&mut seed)].check_of(limits)).collect();
         if matches!(limits, Limits::Agents(_)) {
             requests.iter_mut().for_each(|it| it.attributes.push((b"agent", BROWSER)));
         }
@@ -226,7 +238,16 @@ impl Limits {
                 Limit::new("monthly", Quota::FixedWindow { limit: 1_000_000_000, window }),
             ]
         };
+        let with_plans = |limit: Limit| match limit.key() {
+            "{key}" => {
+                let plans = PLANS.map(|name| (name, limit.quota().clone()));
+                limit.with_named_plans("plan", plans)
+            }
+            _ => limit,
+        };
         match self {
+            Self::Plans => Self::One.to_vec().into_iter().map(with_plans).collect(),
+            Self::ThreePlans => Self::Three.to_vec().into_iter().map(with_plans).collect(),
             Self::One => vec![bucket("per-key", 1_000_000, MINUTE_NS)],
             Self::Login => vec![
                 bucket("per-key", 1_000_000, MINUTE_NS),
@@ -277,12 +298,23 @@ fn drain(limiter: &Limiter, peer: Option<&Limiter>, callers: &[Caller]) {
 struct Caller {
     key: String,
     address: String,
+    plan: &'static str,
 }
 
 impl Caller {
     fn new(number: u32) -> Self {
         let address = Ipv4Addr::from_bits((10 << 24) | number).to_string();
-        Self { key: format!("customer-{number:011}"), address }
+        let plan = PLANS[number as usize % PLANS.len()];
+        Self { key: format!("customer-{number:011}"), address, plan }
+    }
+
+    fn check_of(&self, limits: Limits) -> Request<'_> {
+        let check = match limits {
+            Limits::Plans => Request::check(b"GET /items", self.key.as_bytes()),
+            Limits::ThreePlans => self.check(),
+            _ => return self.check(),
+        };
+        check.with_attribute(b"plan", self.plan.as_bytes())
     }
 
     fn check(&self) -> Request<'_> {

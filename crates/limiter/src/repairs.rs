@@ -139,7 +139,7 @@ impl BucketSet {
             self.last_rule = rule_number;
             let rule = self.rules.entry(rule_number).or_default();
             while let Some((part, has)) = rule.pop_part() {
-                if !take(part, &|id| id.rule_number == rule_number && has(id.hash)) {
+                if !take(part, &|id| has(id.rule_number == rule_number, id.hash)) {
                     return;
                 }
             }
@@ -149,15 +149,16 @@ impl BucketSet {
 }
 
 impl RuleBuckets {
-    /// Removes the next part that has any. Returns it, and a test for its hashes.
-    fn pop_part(&mut self) -> Option<(u16, impl Fn(u64) -> bool + use<>)> {
+    /// Removes the next part that has any. Returns it, and a test for its hashes, which also gets whether
+    /// the bucket has this rule. A listed one may have changed its plan since.
+    fn pop_part(&mut self) -> Option<(u16, impl Fn(bool, u64) -> bool + use<>)> {
         let is_whole = self.whole_parts > 0;
         let next = self.listed.range((self.next_part, 0)..).next().or(self.listed.first());
         let part = if is_whole { self.next_part } else { next?.0 };
         self.next_part = (part + 1) % PARTS;
         self.whole_parts -= u16::from(is_whole);
         let own: BTreeSet<_> = self.listed.extract_if((part, 0)..(part + 1, 0), |_| true).collect();
-        Some((part, move |hash| is_whole || own.contains(&(part, hash))))
+        Some((part, move |has_rule, hash| (is_whole && has_rule) || own.contains(&(part, hash))))
     }
 }
 
@@ -166,7 +167,7 @@ mod tests {
     use super::*;
 
     fn bucket(rule_number: u16, part: u16) -> BucketId {
-        BucketId { rule_number, hash: u64::from(part) << 22 }
+        BucketId { rule_number, hash: u64::from(part) << 22 | u64::from(rule_number) }
     }
 
     #[test]

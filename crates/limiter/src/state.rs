@@ -183,11 +183,11 @@ impl LimiterState {
         if let Some(sync) = &self.sync {
             let is_ended =
                 |rule: &&Rule| !new.rule(rule.rule_number).is_some_and(Rule::can_be_sampled);
-            old.rules()
-                .iter()
+            old.rules_and_plans()
                 .filter(is_ended)
                 .for_each(|rule| sync.sampler.forget(rule.rule_number));
-            let kept = old.rules().iter().filter_map(|old| Some((old, new.rule(old.rule_number)?)));
+            let kept =
+                old.rules_and_plans().filter_map(|old| Some((old, new.rule(old.rule_number)?)));
             let kept = kept.flat_map(|(old, new)| {
                 // In another table, any customer may have come from the largest plan.
                 let (number, widest) = (old.rule_number, old.widest());

@@ -6,8 +6,8 @@ use super::context::Stages;
 use super::intent::{KeyFaults, RuleMatch};
 use crate::bucket::Allowance;
 use crate::counters::LimiterEvent;
-use crate::model::{Missing, Request};
-use crate::plan::{HasOpaqueAddress, MissingAttribute, Rule, RuleIndex};
+use crate::model::{Missing, Op, Request};
+use crate::plan::{HasOpaqueAddress, MissingAttribute, NamedPlans, PlanName, Rule, RuleIndex};
 
 impl<'l: 'p, 'p> Stages<'l, 'p> {
     #[inline(always)]
@@ -40,7 +40,11 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let matched = |hash| RuleMatch { rule, hash, cost: rule.cost_of(request), place: None };
         if !rule.always_counts {
             cold_path();
-            if let Some((rule, hash)) = self.suspension(rule, request) {
+            let other = match rule.named_plans.as_deref() {
+                Some(plans) => self.hash_with_plan(rule, plans, request),
+                None => self.suspension(rule, request),
+            };
+            if let Some((rule, hash)) = other {
                 return Some(RuleMatch { rule, ..matched(Some(hash)) });
             } else if matches!(rule.allowance, Allowance::Deny | Allowance::Unlimited) {
                 return Some(matched(None));
@@ -56,6 +60,48 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
                 faults.missing += u32::from(!request.is_probe());
                 (rule.missing == Missing::Deny).then(|| matched(None))
             }
+        }
+    }
+
+    /// The rule and the bucket of a `request` that names one of the `plans` of `limit`.
+    #[inline(never)]
+    fn hash_with_plan(
+        self,
+        limit: &'p Rule,
+        plans: &NamedPlans,
+        request: &Request<'_>,
+    ) -> Option<(&'p Rule, u64)> {
+        let index = match plans.names.find(request) {
+            PlanName::Known(index) => index,
+            PlanName::Absent => return None,
+            PlanName::Unknown(name) => {
+                self.note_unknown_plan(limit, plans, request, name);
+                return None;
+            }
+        };
+        let hashed = self.state.hasher.hash(limit.id, &limit.template, request);
+        let (hash, HasOpaqueAddress(is_opaque)) = hashed.ok()?;
+        if is_opaque && request.op != Op::Peek {
+            self.state.counters.add(LimiterEvent::OpaqueAddress, 1);
+        }
+        Some((self.plan.rule_of_plan((limit, plans), index, hash), hash))
+    }
+
+    /// A peek notes nothing, because an explanation must change nothing.
+    #[cold]
+    fn note_unknown_plan(
+        self,
+        limit: &Rule,
+        plans: &NamedPlans,
+        request: &Request<'_>,
+        name: &[u8],
+    ) {
+        let shown = || {
+            let attribute = self.plan.limits()[limit.at.limit].plan_attribute().unwrap_or_default();
+            self.plan.shown(self.state.hasher.digester(), attribute, name).into_owned()
+        };
+        if request.op != Op::Peek {
+            plans.names.note_unknown(self.now_ns, shown);
         }
     }
 

@@ -33,7 +33,7 @@ pub(crate) fn hold_of<'p>(
     };
     let weight = if let Counting::Overflow { weight } = rule_check.counting { weight } else { 0 };
     BucketHold {
-        rule: rule.id,
+        rule: rule.id(),
         hash: rule_check.bucket.id.hash,
         granted: rule_check.matched.cost,
         is_charged: rule_check.denial.is_none(),
@@ -64,7 +64,7 @@ pub(crate) fn give_back(
     units: u64,
 ) -> Spend {
     let rule_number = rule.rule_number;
-    let id = BucketId { rule_number, hash: hold.hash };
+    let id = shard.current(BucketId { rule_number, hash: hold.hash });
     let weight = u64::from(hold.overflow_weight);
     let parameters = shard.remembers(id).then(|| shard.parameters_of(id)).flatten();
     let remembered =

@@ -142,8 +142,10 @@ impl History {
     /// Returns the rows of `bucket`.
     pub(crate) fn rows_of(&self, bucket: BucketId) -> impl Iterator<Item = TailRow> {
         let part = part_of(bucket.hash);
-        let rows =
-            self.parts[usize::from(part)].rows().iter().filter(move |it| it.bucket() == bucket);
+        let rows = self.parts[usize::from(part)]
+            .rows()
+            .iter()
+            .filter(move |it| it.bucket().hash == bucket.hash);
         rows.flat_map(move |row| self.unpack(part, std::slice::from_ref(row)))
     }
 

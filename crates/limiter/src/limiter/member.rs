@@ -106,7 +106,7 @@ impl Limiter {
         self.state.sync.as_ref()?;
         let plan = self.state.pin();
         plan.lock(now_ns, bucket.hash).with(bucket, |shard, open| {
-            let mut copy = OpenBucket::new(bucket, plan.parameters_of(bucket));
+            let mut copy = OpenBucket::new(open.id, plan.parameters_of(open.id));
             copy.record = open.record.clone();
             shard.state(&mut copy)
         })

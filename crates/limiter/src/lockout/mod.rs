@@ -92,7 +92,7 @@ impl Lockouts {
         if !(rule.is_remote && is_news(shard, &self.released, hash)) {
             let wait = attempt.wait().expect("an excess is a denial");
             let has_room =
-                suspects.add(rule.id, hash, Suspicion::new(shard, attempt, excess, wait));
+                suspects.add(rule.id(), hash, Suspicion::new(shard, attempt, excess, wait));
             counters.add(LimiterEvent::Full, (!has_room).into());
         }
         Wait::ZERO

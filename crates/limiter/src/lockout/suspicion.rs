@@ -169,7 +169,7 @@ impl Suspicion {
 
     fn peek(&self, uplink: &Uplink, rule: &Rule, hash: u64) -> PendingReply {
         let cost = self.cost;
-        let bucket = TakeBucket { rule: rule.id, hash, cost, least: cost, is_shadow: false };
+        let bucket = TakeBucket { rule: rule.id(), hash, cost, least: cost, is_shadow: false };
         uplink.send(Take::new(TakeOp::Peek, vec![bucket]), false)
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::counted::CountedEvent;
+use super::fallbacks::{Missing, WhenIsolated};
 use super::lockout::Lockout;
 use super::overdraft::Overdraft;
 use super::quota::Quota;
@@ -61,6 +62,9 @@ pub struct Limit {
     pub(crate) denies_in_overrides: Option<bool>,
     /// See [`Self::with_unlisted`].
     pub(crate) unlisted: Option<Quota>,
+    /// See [`Self::with_named_plans`].
+    plan_attribute: Option<String>,
+    named_plans: Vec<(String, Quota)>,
     pub(crate) count: Option<CountedEvent>,
     pub(crate) overrides: Vec<Override>,
 }
@@ -90,6 +94,8 @@ impl Limit {
             overdraft: None,
             denies_in_overrides: None,
             unlisted: None,
+            plan_attribute: None,
+            named_plans: Vec::new(),
             count: None,
             overrides: Vec::new(),
         }
@@ -236,8 +242,42 @@ impl Limit {
         Self { overdraft: Some(Arc::new(overdraft)), ..self }
     }
 
-    /// Lets only the keys of the limit's [table](crate::Plan::with_customers) count. Any other key leaves
-    /// no state, and passes only if it `is_admitted`. The limit's own quota then just says how the plans count.
+    /// Lets a request name one of up to 256 `plans` in its `attribute`, in any letter case. That plan then
+    /// replaces the limit's own quota, and the key keeps its usage. Any other request gets the limit's own.
+    ///
+    /// The plans need the limit's algorithm, and the period of its window or log. An operator's override beats
+    /// them, and so does a row of the [table](crate::Plan::with_customers) that denies or has its own quota.
+    ///
+    /// ```
+    /// use limiter::{Limit, Rate};
+    ///
+    /// let api = Limit::new("api", Rate::per_hour(100).into())
+    ///     .with_named_plans("plan", [("pro", Rate::per_hour(1000).into())]);
+    /// assert_eq!(api.plan_attribute(), Some("plan"));
+    /// ```
+    #[must_use]
+    pub fn with_named_plans(
+        self,
+        attribute: impl Into<String>,
+        plans: impl IntoIterator<Item = (impl Into<String>, Quota)>,
+    ) -> Self {
+        let named_plans = plans.into_iter().map(|(name, quota)| (name.into(), quota)).collect();
+        Self { plan_attribute: Some(attribute.into()), named_plans, ..self }
+    }
+
+    /// Returns the attribute of [`Self::with_named_plans`].
+    pub fn plan_attribute(&self) -> Option<&str> {
+        self.plan_attribute.as_deref()
+    }
+
+    /// Returns the plans of [`Self::with_named_plans`].
+    pub fn named_plans(&self) -> &[(String, Quota)] {
+        &self.named_plans
+    }
+
+    /// Lets only the keys of the limit's [table](crate::Plan::with_customers) count, and the requests that
+    /// [name a plan](Self::with_named_plans). Any other leaves no state, and passes only if it `is_admitted`.
+    /// The limit's own quota then just says how the plans count.
     #[must_use]
     pub fn with_unlisted(self, is_admitted: bool) -> Self {
         Self { unlisted: Some(if is_admitted { Quota::Unlimited } else { Quota::Deny }), ..self }
@@ -421,49 +461,4 @@ impl Override {
     pub fn with_name(self, name: impl Into<String>) -> Self {
         Self { name: Some(name.into()), ..self }
     }
-}
-
-/// What a limit does on a node whose group is isolated: it has less than half of the members, or
-/// exactly half without the first of them by name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum WhenIsolated {
-    /// The group uses its partition quota, like any other group.
-    Split,
-    /// Admits every request and records the usage as bounded debt.
-    Allow,
-    /// Denies every request.
-    Deny,
-}
-
-/// What happens to a request that lacks an attribute of the limit's key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Missing {
-    /// Skips the limit and counts the event.
-    Skip,
-    /// Denies the request with the reason `deny` and counts the event.
-    Deny,
-}
-
-/// What happens to a request that no limit matches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Unmatched {
-    /// Admits the request and counts the event.
-    Allow,
-    /// Denies the request with the reason `unmatched` and counts the event.
-    Deny,
-}
-
-/// What happens to a new key when the store is full and no entry is idle.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum WhenFull {
-    /// All such keys share one bucket per limit.
-    Overflow,
-    /// Allowed without being counted in that limit.
-    Allow,
-    /// Denied, with reason `full`.
-    Deny,
 }

@@ -30,7 +30,9 @@ pub struct Plan {
     pub(super) rules: Vec<Rule>,
     /// The [block logs](super::lockout), in the order of their limits.
     pub(super) block_logs: Vec<Rule>,
-    /// Indices into [`Self::all_rules`]. Block logs get their numbers when the plan becomes active.
+    /// The [plan rules](super::named), in the same order.
+    pub(super) plan_rules: Vec<Rule>,
+    /// Indices into [`Self::all_rules`]. Those two kinds get their numbers when the plan becomes active.
     by_number: Vec<Option<RuleIndex>>,
     pub(crate) matcher: Matcher,
     unmatched: Unmatched,
@@ -85,12 +87,13 @@ impl Plan {
         let block_logs = block_logs(&limits, rules.len())?;
         let by_number = (0..rules.len()).map(|at| RuleIndex::try_from(at).ok()).collect();
         let by_name = limits.iter().enumerate().map(|(at, it)| (it.name.clone(), at)).collect();
-        Ok(Self {
+        let mut plan = Self {
             has_conflicts,
             limits,
             by_name,
             rules,
             block_logs,
+            plan_rules: Vec::new(),
             by_number,
             matcher,
             unmatched,
@@ -100,7 +103,9 @@ impl Plan {
             secrets: BTreeSet::new(),
             fingerprints: OnceLock::new(),
             inputs: OnceLock::new(),
-        })
+        };
+        (0..plan.limits.len()).try_for_each(|index| plan.add_plan_rules(index))?;
+        Ok(plan)
     }
 
     /// Adds the per-request limit ([`crate::internals::CARRIED`]), which decides only requests that supply
@@ -192,11 +197,12 @@ impl Plan {
         for rule in &mut self.rules[first..=first + limit.overrides.len()] {
             rule.denies_in_overrides = limit.denies_in_overrides();
         }
+        self.add_plan_rules(index).map_err(|why| CustomerError::Limit(why.message))?;
         Ok(self)
     }
 
     /// The limit and its bucket, if they take `request` from the override `rule` because the table
-    /// denies its key.
+    /// denies its key, or the plan that it names does.
     pub(crate) fn denying_row(
         &self,
         hasher: &BucketHasher,
@@ -206,9 +212,10 @@ impl Plan {
         // A debit or refund belongs to a call that has passed in the override.
         let is_test = matches!(request.op, Op::Check | Op::Peek);
         rule.at.override_index.filter(|_| rule.denies_in_overrides && is_test)?;
-        let limit = &self.rules[self.rules.partition_point(|it| it.at.limit < rule.at.limit)];
+        let limit = self.limit_of(rule);
         let (hash, _) = hasher.hash(limit.id, &limit.template, request).ok()?;
-        let quota = match limit.customer_plan(hash) {
+        let limit = self.planned(limit, hash, request);
+        let quota = match limit.named_plan().or_else(|| limit.customer_plan(hash)) {
             Some(plan) => &plan.quota,
             // An override that lists the key makes it no stranger.
             None => limit.unlisted.as_ref().filter(|_| !rule.lists_keys)?,
@@ -246,18 +253,18 @@ impl Plan {
         &self.rules
     }
 
-    /// Returns [`Self::rules`], and then the rules in which lockouts store their blocks.
+    /// Returns [`Self::rules`], the rules in which lockouts store their blocks, and [`Self::plan_rules`].
     #[doc(hidden)]
     pub fn all_rules(&self) -> impl Iterator<Item = &Rule> {
-        self.rules.iter().chain(&self.block_logs)
+        self.rules.iter().chain(&self.block_logs).chain(&self.plan_rules)
     }
 
     pub(super) fn all_rules_mut(&mut self) -> impl Iterator<Item = &mut Rule> {
-        self.rules.iter_mut().chain(&mut self.block_logs)
+        self.rules.iter_mut().chain(&mut self.block_logs).chain(&mut self.plan_rules)
     }
 
     pub(super) fn rules_len(&self) -> usize {
-        self.rules.len() + self.block_logs.len()
+        self.rules.len() + self.block_logs.len() + self.plan_rules.len()
     }
 
     /// The limits as they were given.
@@ -357,7 +364,12 @@ impl Plan {
     #[doc(hidden)]
     pub fn rule(&self, rule_number: u16) -> Option<&Rule> {
         let index = usize::from(self.by_number.get(usize::from(rule_number)).copied().flatten()?);
-        self.rules.get(index).or_else(|| self.block_logs.get(index - self.rules.len()))
+        self.rules.get(index).or_else(|| {
+            let index = index - self.rules.len();
+            self.block_logs
+                .get(index)
+                .or_else(|| self.plan_rules.get(index - self.block_logs.len()))
+        })
     }
 
     /// Lets [`Self::rule`] find the rules by the numbers that they have now.

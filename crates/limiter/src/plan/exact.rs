@@ -6,7 +6,7 @@ use crate::model::{EXACT_LOG_MAX, Quota, QuotaError};
 impl Plan {
     /// Leaves the buckets of the exact limits to the leader.
     pub(crate) fn for_member(mut self) -> Self {
-        self.rules.iter_mut().for_each(|rule| rule.is_remote = rule.is_exact);
+        self.all_rules_mut().for_each(|rule| rule.is_remote = rule.is_exact);
         self
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::compiled::{Fingerprints, Plan};
 use super::customers::CustomerPlan;
 use super::identity::unkeyed_hash;
+use super::named::plans_of;
 use super::rule::Rule;
 use crate::model::{
     BillingDay, CalendarSpan, CountedEvent, Leeway, Limit, Missing, OnExpiry, Override, Quota,
@@ -108,6 +109,9 @@ impl Plan {
             }
             if !rule.has_headers {
                 encoder.number(11);
+            }
+            if rule.named_plans.is_some() {
+                encoder.named_plans(limit, rule, scope);
             }
             if rule.ipv4_prefix() < 32 {
                 encoder.number(6);
@@ -233,6 +237,17 @@ impl SettingsEncoder {
         for (overdraft, when_late) in distinct {
             self.leeway(Leeway { overdraft, when_late });
         }
+    }
+
+    fn named_plans(&mut self, limit: &Limit, rule: &Rule, scope: Scope) {
+        self.number(12);
+        self.bytes(limit.plan_attribute().unwrap_or_default().as_bytes());
+        let digest = |plan| match scope {
+            Scope::Stated => customer_plan_digest(&plan, rule.stated_leeway_of_plan(&plan)),
+            Scope::InForce => customer_plan_digest(&plan, rule.leeway_of_plan(&plan)),
+        };
+        let digests: BTreeSet<_> = plans_of(limit).map(digest).collect();
+        digests.into_iter().for_each(|it| self.number(it));
     }
 
     fn counted_event(&mut self, event: &CountedEvent) {

@@ -84,7 +84,7 @@ impl Rule {
         self.customers.iter_mut().for_each(|customers| customers.set_leeways(&leeways));
     }
 
-    fn stated_leeway_of_plan(&self, plan: &CustomerPlan) -> Leeway {
+    pub(super) fn stated_leeway_of_plan(&self, plan: &CustomerPlan) -> Leeway {
         let Some(stated) = self.overdraft().map(Overdraft::stated) else {
             return Leeway::default();
         };

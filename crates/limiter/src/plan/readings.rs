@@ -59,6 +59,7 @@ impl Plan {
             for rule in &self.rules {
                 // The per-request limit is not among the configured limits.
                 let Some(limit) = self.limits().get(rule.at.limit) else { continue };
+                inputs.fields.extend(limit.plan_attribute().map(str::to_owned));
                 inputs.has_path_fields |= rule.path_fields().next().is_some();
                 match rule.at.override_index {
                     Some(index) => inputs.add_conditions(rule, &limit.overrides[index].selector),

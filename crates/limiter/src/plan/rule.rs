@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::count::CompiledCount;
 use super::customers::{CustomerPlan, CustomerTable, Customers};
 use super::identity::{RuleIdentity, unit_id};
+use super::named::{NamedPlans, PlanRule};
 use super::naming::neutral_name;
 use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters, SampledAs};
@@ -53,8 +54,18 @@ pub struct Rule {
     pub(super) generations: RuleGenerations,
     pub(crate) at: RuleAt,
     pub(crate) quota: Quota,
+    /// The identity under which its buckets are hashed. A [plan rule](super::named) has that of its limit.
     pub(crate) id: u64,
+    /// See [`Self::id`]. Only in a plan rule does it differ from the field `id`.
+    pub(crate) unique_id: u64,
     pub(crate) allowance: Allowance,
+    /// The `deny` or `unlimited` that all keys get, although their buckets stay and age by `allowance`.
+    pub(super) fixed: Option<&'static Allowance>,
+    /// Only the rule of a limit has them.
+    pub(crate) named_plans: Option<Box<NamedPlans>>,
+    pub(super) of_plan: Option<Box<PlanRule>>,
+    /// It has one of those two, so another rule may have its bucket.
+    pub(crate) has_named_plans: bool,
     /// The quotas of single keys. Only a limit that counts has them.
     pub(crate) customers: Option<Box<Customers>>,
     /// See [`Limit::with_unlisted`].
@@ -92,7 +103,7 @@ pub struct Rule {
     /// The [`unit_id`] of `unit`.
     pub(crate) unit_id: u64,
     /// The cost of a request that names no costs.
-    default_cost: u64,
+    pub(super) default_cost: u64,
 }
 
 impl Rule {
@@ -111,8 +122,10 @@ impl Rule {
         template.set_ipv4_prefix(limit.ipv4_prefix);
         allowance.set_leeway(limit.leeway(at.override_index));
         let has_slots = matches!(quota, Quota::Concurrency { .. });
+        let id = RuleIdentity::new(limit, override_name, quota).id();
         Self {
-            id: RuleIdentity::new(limit, override_name, quota).id(),
+            id,
+            unique_id: id,
             name,
             original_name: original_name.map(Into::into),
             neutral_name: at.override_index.and_then(|index| neutral_name(limit, index)),
@@ -124,6 +137,10 @@ impl Rule {
             at,
             quota: quota.clone(),
             allowance,
+            fixed: None,
+            named_plans: None,
+            of_plan: None,
+            has_named_plans: false,
             customers: None,
             unlisted: limit.unlisted.clone().filter(|_| over.is_none()),
             template,
@@ -154,9 +171,11 @@ impl Rule {
     /// Sums up the settings that every check asks for, once they are final.
     pub(super) fn summarise(&mut self) {
         let yields_to_table = self.denies_in_overrides && self.at.override_index.is_some();
-        self.always_counts =
-            !yields_to_table && !matches!(self.allowance, Allowance::Deny | Allowance::Unlimited);
-        self.suits_short_path = !self.is_remote && !self.is_queue() && self.lockout.is_none();
+        self.always_counts = !yields_to_table
+            && self.named_plans.is_none()
+            && !matches!(self.allowance, Allowance::Deny | Allowance::Unlimited);
+        self.suits_short_path =
+            !self.is_remote && !self.is_queue() && self.lockout.is_none() && self.fixed.is_none();
     }
 
     /// `name` of a limit, `name/override` of an override.
@@ -216,9 +235,9 @@ impl Rule {
     }
 
     /// Returns the rule's identity. It is equal on all nodes that configure the same name, key,
-    /// counting and matching, regardless of the rate.
+    /// counting and matching, regardless of the rate. Each plan that checks name has its own.
     pub fn id(&self) -> u64 {
-        self.id
+        self.unique_id
     }
 
     /// Returns the bucket parameters, or `None` if the rule counts nothing or is the per-request
@@ -404,10 +423,12 @@ impl Rule {
 
     /// Tells the rule's own parameters how an overload counts them. It must have its number.
     pub(super) fn choose_sampling(&mut self) {
-        let sampled_as = if self.can_be_sampled() {
+        let sampled_as = if self.is_listed_plan() || self.fixed.is_some() {
+            SampledAs::Never
+        } else if self.can_be_sampled() {
             SampledAs::Level(self.rule_number)
         } else if self.uncounted_units_max() > 0 {
-            SampledAs::Held
+            if self.of_plan.is_some() { SampledAs::HeldOnPlan } else { SampledAs::Held }
         } else {
             SampledAs::Never
         };
@@ -435,47 +456,6 @@ impl Rule {
     /// `None` if the rule counts nothing or is the per-request limit.
     pub(crate) fn parameters(&self) -> Option<&Parameters> {
         self.allowance.parameters()
-    }
-
-    /// The quota of the bucket `hash`: that of its row in the table, or else the rule's.
-    #[inline(always)]
-    pub(crate) fn allowance_of(&self, hash: u64) -> &Allowance {
-        match &self.customers {
-            None => &self.allowance,
-            Some(customers) => {
-                customers.allowance(hash).unwrap_or_else(|| self.unlisted_allowance())
-            }
-        }
-    }
-
-    #[inline]
-    fn unlisted_allowance(&self) -> &Allowance {
-        static UNLIMITED: Allowance = Allowance::Unlimited;
-        static DENY: Allowance = Allowance::Deny;
-        match self.unlisted {
-            None => &self.allowance,
-            Some(Quota::Unlimited) => &UNLIMITED,
-            Some(_) => &DENY,
-        }
-    }
-
-    /// The parameters of the bucket `hash`. In a plan that counts nothing, its usage ages by them.
-    #[inline]
-    pub(crate) fn parameters_of(&self, hash: u64) -> Option<&Parameters> {
-        self.customers.as_ref().and_then(|it| it.parameters_of(hash)).or_else(|| self.parameters())
-    }
-
-    /// The rule's own parameters, and those of every plan in its table.
-    pub(crate) fn all_parameters(&self) -> impl Iterator<Item = &Parameters> {
-        self.parameters().into_iter().chain(self.customers.iter().flat_map(|it| it.parameters()))
-    }
-
-    /// Of [`Self::all_parameters`], those with the largest capacity. Nodes exchange the usage of
-    /// all buckets in their ticks, because those can express any of it.
-    pub(crate) fn widest(&self) -> Option<&Parameters> {
-        let (own, listed) =
-            (self.parameters()?, self.customers.as_ref().and_then(|it| it.widest()));
-        Some(listed.filter(|it| it.capacity() > own.capacity()).unwrap_or(own))
     }
 
     /// The cost of `request` in this rule's unit. Only a reservation takes a slot, so the cost in a

@@ -17,6 +17,7 @@
 use std::sync::atomic::Ordering;
 
 use super::handle::Replica;
+use super::named::receive_with_plan;
 use crate::bucket::{Flush, ReplicatedBucket};
 use crate::model::{BucketId, Delta, Sender, StorePart, UnsentReview};
 use crate::remembered::RememberedUsage;
@@ -102,6 +103,7 @@ impl Replica<'_> {
         out.reserve(buckets.len());
         let makes_tallies = self.has_short_path && matches!(flush, Flush::Round { .. });
         let each = |shard: &mut LockedShard<'_>, id: &BucketId| {
+            let id = &shard.current(*id);
             let remembers = shard.counts_beside(*id);
             let mut publish = |bucket: &mut ReplicatedBucket<'_>| {
                 bucket.publish(flush, remembers, out);
@@ -128,6 +130,7 @@ impl Replica<'_> {
                 shard.with_replicated(delta.bucket, acknowledge);
             }
         };
+        self.count_plan_deltas(deltas);
         self.visit_for(Visit::Tallies, now_ns, deltas, |delta| delta.bucket, each);
     }
 
@@ -148,23 +151,40 @@ impl Replica<'_> {
             if is_plain && sender.adds_usage && shard.receive_bare(delta).is_some() {
                 return;
             }
-            if sender.adds_usage {
-                shard.receive_remembered(delta.bucket, delta.when, delta.spent);
-            }
-            let receive = |bucket: &mut ReplicatedBucket<'_>| bucket.receive(delta, sender);
-            let must_publish = self
-                .in_place(shard, delta.bucket, receive)
-                .or_else(|| shard.with_room(delta.bucket, delta.spent, receive));
-            if must_publish == Some(true) {
-                publish.push(delta.bucket);
+            if self.plan.has_named_plans() {
+                receive_with_plan(shard, delta, |shard, it| self.apply(shard, it, sender, publish));
+            } else {
+                self.apply(shard, delta, sender, publish);
             }
         };
         if sender.adds_usage {
             self.remember_former_quotas(now_ns, deltas);
         }
+        self.count_plan_deltas(deltas);
         self.reactions.begin_batch(&self.plan, now_ns, deltas);
         self.visit(now_ns, deltas, |delta| delta.bucket, each);
         self.reactions.end_batch(&self.plan, deltas, |hash| self.plan.lock(now_ns, hash));
+    }
+
+    /// Applies a `delta` in place, or to the opened bucket.
+    #[inline(always)]
+    fn apply(
+        &self,
+        shard: &mut LockedShard<'_>,
+        delta: &Delta,
+        sender: Sender,
+        publish: &mut Vec<BucketId>,
+    ) {
+        if sender.adds_usage {
+            shard.receive_remembered(delta.bucket, delta.when, delta.spent);
+        }
+        let receive = |bucket: &mut ReplicatedBucket<'_>| bucket.receive(delta, sender);
+        let must_publish = self
+            .in_place(shard, delta.bucket, receive)
+            .or_else(|| shard.with_room(delta.bucket, delta.spent, receive));
+        if must_publish == Some(true) {
+            publish.push(delta.bucket);
+        }
     }
 
     /// During a rollout, `deltas` may still come from the quota that this node had before its

@@ -72,6 +72,9 @@ impl Replica<'_> {
             .plan
             .lock(0, id.hash)
             .with(id, |_, bucket| bucket.parameters().map_or(0, Parameters::spent_max));
+        // The key may have had a larger plan just before.
+        let widest = self.plan.rule(id.rule_number).map(|it| self.plan.widest_plan(it));
+        let own = own.max(widest.and_then(Rule::parameters).map_or(0, Parameters::spent_max));
         // A reset also returns the samples that have taken the level below empty.
         let sampled = 2 * self.sync.sampler.of(of_rule).debt_units(of_rule);
         let most =

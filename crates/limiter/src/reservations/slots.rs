@@ -117,7 +117,7 @@ impl SlotRestoration {
             for id in
                 ids.into_iter().filter(|id| plan.rule(id.rule_number).is_some_and(has_shared_slots))
             {
-                self.holders.entry(id).or_default();
+                self.holders.entry(plan.limit_bucket(id)).or_default();
             }
             self.search_from = (end < PARTS).then_some(end);
         }
@@ -228,7 +228,7 @@ fn slots_of(
         .filter(move |it| it.is_charged && it.overflow_weight == 0 && is_taken(it.when));
     holds.filter_map(|hold| {
         let rule = plan.rule_by_id(hold.rule).filter(|rule| has_shared_slots(rule))?;
-        Some((BucketId { rule_number: rule.rule_number(), hash: hold.hash }, hold.when))
+        Some((BucketId { rule_number: rule.limit_number(), hash: hold.hash }, hold.when))
     })
 }
 

@@ -86,7 +86,8 @@ impl Shard {
 /// Converts the bucket of a customer whose plan has changed, if it has usage.
 fn move_customer(shard: &mut Shard, now: Now, id: BucketId, from: &Parameters, plan: &ActivePlan) {
     let has_usage = shard.table.position(id.hash).is_some() || shard.remembered(id).is_some();
-    if !has_usage || shard.own_parameters(id).is_some() {
+    let has_plan_of_check = shard.stored_rule(id.hash) != Some(id.rule_number);
+    if !has_usage || has_plan_of_check || shard.own_parameters(id).is_some() {
         return;
     }
     let to = plan.parameters_of(id).expect("a rule with moves still counts");

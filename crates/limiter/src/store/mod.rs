@@ -15,6 +15,7 @@ mod changes;
 mod entry;
 mod layout;
 mod locked;
+mod named;
 mod overflow;
 mod own;
 mod pool;

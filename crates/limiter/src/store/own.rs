@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use crate::bucket::{Allowance, Footprint, Parameters};
-use crate::model::{BucketId, Terms};
+use crate::model::{RuleNumber, Terms};
 use crate::remembered::Remembered;
 
 /// The cells that a bucket pays for its own quota.
@@ -23,7 +23,8 @@ pub(super) struct OwnQuotas {
     by_terms: HashMap<Terms, (Arc<Allowance>, u32)>,
     /// At most the horizon of any level with its own quota.
     pub(super) horizon_ns: u64,
-    pub(super) remembered: BTreeMap<BucketId, Remembered>,
+    /// By the hash of the bucket, whose rule changes with the plan that a check names.
+    pub(super) remembered: BTreeMap<u64, (RuleNumber, Remembered)>,
     /// The usages in all of those.
     pub(super) remembered_len: usize,
 }

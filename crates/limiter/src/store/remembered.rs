@@ -65,6 +65,8 @@ impl Shard {
         if old.map_or(new.is_empty(), |old| *old == new) {
             return;
         }
+        let id =
+            BucketId { rule_number: self.stored_rule(id.hash).unwrap_or(id.rule_number), ..id };
         let [old_len, new_len] = [old.map_or(0, |it| it.iter().len()), new.iter().len()];
         let [before, after] = [old_len, new_len]
             .map(|len| (0..len).fold(Footprint::NONE, |sum, _| sum + REMEMBERED_ROW));
@@ -79,9 +81,9 @@ impl Shard {
         let own = self.own.get_or_insert_default();
         own.remembered_len = len;
         if new_len == 0 {
-            own.remembered.remove(&id)
+            own.remembered.remove(&id.hash)
         } else {
-            own.remembered.insert(id, new)
+            own.remembered.insert(id.hash, (id.rule_number, new))
         };
         self.account(id, before, after);
         self.own.take_if(|it| it.is_empty());
@@ -90,11 +92,12 @@ impl Shard {
 
     #[inline(always)]
     pub(super) fn remembered(&self, id: BucketId) -> Option<&Remembered> {
-        self.own.as_ref()?.remembered.get(&id)
+        self.own.as_ref()?.remembered.get(&id.hash).map(|(_, it)| it)
     }
 
     pub(super) fn remembered_ids(&self) -> Vec<BucketId> {
-        self.own.iter().flat_map(|it| it.remembered.keys().copied()).collect()
+        let rows = self.own.iter().flat_map(|it| &it.remembered);
+        rows.map(|(&hash, &(rule_number, _))| BucketId { rule_number, hash }).collect()
     }
 
     /// Drops the remembered usage that has ended, or whose rule has.
@@ -189,7 +192,7 @@ impl LockedShard<'_> {
 
     /// The `parameters` of the bucket `id`, if an operator has made them larger than its quota.
     fn raise<'p>(&self, id: BucketId, parameters: &'p Parameters) -> Option<&'p Parameters> {
-        let of_file = self.plan.parameters_of(id).map_or(0, Parameters::capacity);
+        let of_file = self.plan.parameters_of(self.current(id)).map_or(0, Parameters::capacity);
         Some(parameters).filter(|it| it.capacity() > of_file)
     }
 

@@ -62,7 +62,11 @@ impl LockedShard<'_> {
 
     /// A bucket that is loaded drops its remembered usage, so that must follow it.
     fn save_with_remembered(&self, id: BucketId, part: SavedPart, out: &mut Vec<SavedBucket>) {
-        let (id, record) = self.shard.table.find(id.hash).unwrap_or((id, RecordPeek::default()));
+        let (id, record) = self
+            .shard
+            .table
+            .find(id.hash)
+            .unwrap_or_else(|| (self.current(id), RecordPeek::default()));
         let unpublished = record.hot.filter(|_| part == SavedPart::Published);
         let Some(saved @ SavedBucket { rule, hash, .. }) = self.save(id, record, part) else {
             return;
@@ -128,5 +132,5 @@ pub(super) fn save_record(
     {
         ages.push((counter.period().to_ns().div_ceil(1_000_000), 0));
     }
-    SavedBucket { rule: rule.id, hash, terms: own.and_then(Allowance::terms), usage }
+    SavedBucket { rule: rule.id(), hash, terms: own.and_then(Allowance::terms), usage }
 }

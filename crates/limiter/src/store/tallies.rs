@@ -105,7 +105,8 @@ impl LockedShard<'_> {
     fn forget_tallies(&mut self, is_needless: impl Fn(&Tally, &Parameters) -> bool) -> usize {
         let Shard { peers, own, accounts, .. } = &mut *self.shard;
         // Usage that is remembered for a former quota outlasts the refill of the present one.
-        let is_remembered = |id| own.as_ref().is_some_and(|own| own.remembered.contains_key(&id));
+        let is_remembered =
+            |id: BucketId| own.as_ref().is_some_and(|own| own.remembered.contains_key(&id.hash));
         peers.as_mut().expect("only a member replicates").expire_tallies(|tally| {
             let parameters = self.plan.parameters_of(tally.id()).expect("a tally's rule counts");
             let has_expired = is_needless(tally, parameters) && !is_remembered(tally.id());

@@ -19,6 +19,11 @@ pub(crate) fn weighs_whole_load(members: &Membership) -> bool {
     !all_keep_resets(members)
 }
 
+/// Whether the members can agree to sample the keys on named plans.
+pub(crate) fn all_know_named_plans(members: &Membership) -> bool {
+    all_keep_resets(members)
+}
+
 /// Whether `peer` knows stamps. Release 0.8.0 would count each as a skipped frame.
 pub(crate) fn reads_stamps(peer: &Greeting) -> bool {
     peer.keeps_resets

@@ -25,6 +25,7 @@ mod lockouts;
 mod logs;
 mod membership;
 mod merges;
+mod named_plans;
 mod network;
 mod newcomers;
 mod node;

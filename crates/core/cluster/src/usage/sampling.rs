@@ -8,6 +8,8 @@
 //! 3. The weight brings the sum of the loads down to a smaller part of the median capacity. If only one member has
 //!    a capacity, only its own load counts. All compute the weight from the same reports, so they agree.
 //! 4. A member gives up its capacity once the load has been small for a while.
+//! 5. Keys on the plans that checks name stay exact, until some member finds that their deltas alone take half of the
+//!    capacity. It reports that, and all then sample them too, with the same weight.
 //!
 //! The load is counted at the checks. Deltas would show it too late, because they wait in an overload.
 
@@ -19,7 +21,7 @@ use wire::peer::{LoadReport, write_load};
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
 use crate::link::membership::Membership;
-use crate::link::previous_release::weighs_whole_load;
+use crate::link::previous_release::{all_know_named_plans, weighs_whole_load};
 use crate::output::encode;
 
 /// Replication causes no overload with less than this fraction of a member's time.
@@ -61,6 +63,10 @@ pub(crate) struct Sampling {
     /// The last round, and the load of all samples until then.
     round_ns: u64,
     sampled: u64,
+    /// The same two for the keys on named plans, and until when this node wants them sampled.
+    plans_sampled: u64,
+    recent_plans_load: u64,
+    plans_needed_until_ns: u64,
     limits: SampledLimits,
 }
 
@@ -83,6 +89,9 @@ impl Sampling {
             reports: BTreeMap::new(),
             round_ns: now_ns,
             sampled: 0,
+            plans_sampled: 0,
+            recent_plans_load: 0,
+            plans_needed_until_ns: 0,
             limits: SampledLimits::NONE,
         }
     }
@@ -150,6 +159,9 @@ impl Sampling {
         if weight > NEEDLESS_WEIGHT_MAX {
             self.needed_until_ns = cx.now_ns + LINGER_NS;
         }
+        self.judge_plans(cx, elapsed_ns);
+        self.own.samples_plans =
+            cx.now_ns < self.plans_needed_until_ns && all_know_named_plans(members);
         if weight > 1 {
             members.broadcast(cx, &encode(|out| write_load(out, self.own)));
         }
@@ -158,6 +170,7 @@ impl Sampling {
                 members: members.size(),
                 reached: members.reached(),
                 is_whole: members.is_whole(),
+                samples_plans: self.all_reports().any(|it| it.samples_plans),
             };
             self.limits = cx.limiter.replica().follow_weight(weight, group, elapsed_ns);
         }
@@ -174,16 +187,35 @@ impl Sampling {
         self.own.load = self.recent_load.max(fallen);
     }
 
+    /// Finds whether the keys on named plans alone would overload the members.
+    fn judge_plans(&mut self, cx: &NodeContext, elapsed_ns: u64) {
+        let sampled = cx.limiter.sync_state().sampler.plans_load();
+        let new = sampled - std::mem::replace(&mut self.plans_sampled, sampled);
+        self.recent_plans_load = per_second(self.recent_plans_load + new, SECOND + elapsed_ns);
+        let load = self.recent_plans_load.saturating_mul(CAPACITY_PART);
+        if self
+            .median_report()
+            .is_some_and(|(it, _)| load.div_ceil(it.capacity) > NEEDLESS_WEIGHT_MAX)
+        {
+            self.plans_needed_until_ns = cx.now_ns + LINGER_NS;
+        }
+    }
+
     fn all_reports(&self) -> impl Iterator<Item = &LoadReport> {
         self.reports.values().map(|(report, _)| report).chain([&self.own])
     }
 
-    fn weight(&self, members: &Membership) -> u64 {
+    /// The report with the median capacity, and the number of members that have one.
+    fn median_report(&self) -> Option<(&LoadReport, usize)> {
         let mut overloaded: Vec<_> = self.all_reports().filter(|it| it.capacity > 0).collect();
         overloaded.sort_unstable_by_key(|it| it.capacity);
-        let Some(median) = overloaded.get(overloaded.len() / 2) else { return 1 };
+        Some((overloaded.get(overloaded.len() / 2)?, overloaded.len()))
+    }
+
+    fn weight(&self, members: &Membership) -> u64 {
+        let Some((median, overloaded)) = self.median_report() else { return 1 };
         // One slow host must not loosen the fleet, but a flood may hit only one.
-        let load = match overloaded.len() {
+        let load = match overloaded {
             1 if !weighs_whole_load(members) => median.load,
             _ => self.all_reports().map(|it| it.load).fold(0, u64::saturating_add),
         };

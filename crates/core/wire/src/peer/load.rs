@@ -11,6 +11,8 @@ pub struct LoadReport {
     pub load: u64,
     /// The deltas that it can send and apply, or 0 unless it needs the cluster to sample.
     pub capacity: u64,
+    /// Whether it finds that the keys on named plans alone overload the members. Release 0.8.0 refuses such a frame.
+    pub samples_plans: bool,
 }
 
 /// Appends a load frame.
@@ -18,6 +20,7 @@ pub fn write_load(out: &mut Vec<u8>, report: LoadReport) {
     let mut frame = PeerFrameWriter::new(out, FrameType::Load);
     frame.out().extend_from_slice(&report.load.to_le_bytes());
     frame.out().extend_from_slice(&report.capacity.to_le_bytes());
+    frame.out().extend(report.samples_plans.then_some(1));
     frame.finish();
 }
 
@@ -25,6 +28,11 @@ pub(super) fn read(payload: &[u8]) -> Result<LoadReport, PayloadError> {
     let mut cursor = ByteReader::new(payload);
     let load = cursor.u64().ok_or(PayloadError::Malformed)?;
     let capacity = cursor.u64().ok_or(PayloadError::Malformed)?;
+    let samples_plans = match cursor.u8() {
+        None => false,
+        Some(1) => true,
+        Some(_) => return Err(PayloadError::Malformed),
+    };
     ensure_consumed(&cursor)?;
-    Ok(LoadReport { load, capacity })
+    Ok(LoadReport { load, capacity, samples_plans })
 }

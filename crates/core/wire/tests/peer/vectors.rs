@@ -268,7 +268,7 @@ fn behind_has_the_bytes_of_its_vector() {
 
 #[test]
 fn a_load_has_the_bytes_of_its_vector() {
-    let report = wire::peer::LoadReport { load: 300_000, capacity: 800_000 };
+    let report = wire::peer::LoadReport { load: 300_000, capacity: 800_000, samples_plans: false };
     assert_eq!(written(|out| wire::peer::write_load(out, report)), bytes(LOAD));
     assert!(matches!(frame(&bytes(LOAD)), PeerFrame::Load(read) if read == report));
 }

@@ -29,10 +29,12 @@ impl Sampler {
     /// The weight with which a new key under `parameters` gets its bucket. With 1, each does.
     #[inline]
     pub(crate) fn hold_weight(&self, parameters: &Parameters) -> u64 {
-        if parameters.sampled_as != SampledAs::Held {
-            return 1;
-        }
-        let steps = self.weight.load(Ordering::Relaxed) - 1;
+        let weight = match parameters.sampled_as {
+            SampledAs::Held => &self.weight,
+            SampledAs::HeldOnPlan => &self.plans_weight,
+            SampledAs::Never | SampledAs::Level(_) => return 1,
+        };
+        let steps = weight.load(Ordering::Relaxed) - 1;
         (steps * WEIGHT_SCALE).clamp(1, parameters.hold_weight_max())
     }
 }

@@ -5,6 +5,8 @@
 //! | a quick level with `when_late` | [Each check is a sample or free](level), and the level tolerates a debt. |
 //! | a long quota of some size | [A new key gets its bucket by chance](hold), and counts exactly from then on. |
 //!
+//! Keys on a plan that their checks name count exactly, unless they alone overload the members.
+//!
 //! The [`Sampler`] has all of the state. Only the short path draws, so all other usage counts exactly.
 
 mod hold;
@@ -35,6 +37,8 @@ pub(crate) enum SampledAs {
     Level(RuleNumber),
     /// By [sample and hold](hold).
     Held,
+    /// Likewise, but only while the keys on named plans are sampled too.
+    HeldOnPlan,
 }
 
 /// What a limit's weight depends on in the cluster.
@@ -46,6 +50,8 @@ pub struct SampledGroup {
     pub reached: usize,
     /// Whether this node reaches them all.
     pub is_whole: bool,
+    /// Whether the keys on named plans alone overload the members.
+    pub samples_plans: bool,
 }
 
 /// The state of a member's sampling. The sync thread writes it, and checks read it without a lock.
@@ -55,6 +61,10 @@ pub struct Sampler {
     is_active: AtomicBool,
     /// The cluster's weight.
     weight: AtomicU64,
+    /// The same for the keys on named plans. It is 1, or the cluster's.
+    plans_weight: AtomicU64,
+    /// The deltas of those keys in the whole cluster while the sampler was active, each times that weight.
+    plans_load: AtomicU64,
     /// One for each rule number, from the first overload on.
     levels: OnceLock<Box<[SampledLevel]>>,
     /// Only who knows the cluster's secret can predict the draws.
@@ -70,6 +80,8 @@ impl Sampler {
         Self {
             is_active: AtomicBool::new(false),
             weight: AtomicU64::new(1),
+            plans_weight: AtomicU64::new(1),
+            plans_load: AtomicU64::new(0),
             levels: OnceLock::new(),
             keyed: SipHasher13::new_with_keys(derive(b"first coin"), derive(b"second coin")),
             load: AtomicU64::new(0),
@@ -93,8 +105,20 @@ impl Sampler {
         self.load.load(Ordering::Relaxed)
     }
 
-    /// Sets the cluster's `weight`, after all levels have followed it.
-    pub(crate) fn set_weight(&self, weight: u64, tolerates_debt: bool) {
+    /// Estimates the deltas that the keys on named plans would have caused in the whole cluster without
+    /// sampling. It grows only while the sampler is active.
+    pub fn plans_load(&self) -> u64 {
+        self.plans_load.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn add_plan_deltas(&self, deltas: usize) {
+        let weight = self.plans_weight.load(Ordering::Relaxed);
+        self.plans_load.fetch_add(deltas as u64 * weight, Ordering::Relaxed);
+    }
+
+    /// Sets the cluster's `weight` and that of the named plans, after all levels have followed them.
+    pub(crate) fn set_weight(&self, weight: u64, plans_weight: u64, tolerates_debt: bool) {
+        self.plans_weight.store(plans_weight, Ordering::Relaxed);
         self.weight.store(weight, Ordering::Relaxed);
         self.is_active.store(weight > 1 || tolerates_debt, Ordering::Relaxed);
     }

@@ -167,7 +167,7 @@ impl RuleCheck<'_> {
             true => (u64::MAX, u64::MAX),
             false => (cost, self.least.min(cost)),
         };
-        TakeBucket { rule: rule.id, hash, cost, least, is_shadow: rule.shadow }
+        TakeBucket { rule: rule.id(), hash, cost, least, is_shadow: rule.shadow }
     }
 
     /// Decides a rule whose request cannot wait for the leader. `fits` says whether one take could

@@ -90,7 +90,7 @@ impl Limiter {
         let rules = rules.filter(|rule| limit.is_none_or(|name| plan.has_name(rule, name)));
         let buckets = rules.filter_map(|rule| {
             let (hash, _) = self.state.hasher.hash(rule.id, &rule.template, request).ok()?;
-            Some(BucketId { rule_number: rule.rule_number, hash })
+            Some(BucketId { rule_number: plan.planned(rule, hash, request).rule_number, hash })
         });
         buckets.collect()
     }
@@ -102,7 +102,7 @@ impl Limiter {
         let buckets = buckets.iter().filter_map(|&BucketId { rule_number, hash }| {
             let rule =
                 plan.rule(rule_number).filter(|it| it.is_remote && it.parameters().is_some())?;
-            Some(TakeBucket { rule: rule.id, hash, cost, least: cost, is_shadow: false })
+            Some(TakeBucket { rule: rule.id(), hash, cost, least: cost, is_shadow: false })
         });
         let send = |buckets: &[_]| self.uplink().send(Take::new(op, buckets.to_vec()), false);
         buckets.collect::<Vec<_>>().chunks(TAKE_BUCKETS_MAX).map(send).collect()

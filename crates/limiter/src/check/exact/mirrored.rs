@@ -68,7 +68,7 @@ impl<'p> RuleCheck<'p> {
             (&self.counting, self.denial)
         {
             let now_ns = request.shards[self.shard].now.ns;
-            request.state.uplink.refresh(now_ns, self.matched.rule.id, self.bucket.id.hash);
+            request.state.uplink.refresh(now_ns, self.matched.rule.id(), self.bucket.id.hash);
         }
     }
 

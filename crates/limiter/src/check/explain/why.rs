@@ -8,8 +8,8 @@ use crate::check::intent::{Intent, RuleMatch, RuleMatches};
 use crate::check::refusal::is_worth_waiting;
 use crate::check::verdicts::{Verdicts, verdict};
 use crate::handle::Limiter;
-use crate::model::{BucketId, BucketState, Decision, Request, RequestError, Verdict};
-use crate::plan::{Consideration, Considered, Fit, Listing, Plan, Rule};
+use crate::model::{BucketId, BucketState, Decision, Op, Request, RequestError, Verdict};
+use crate::plan::{Consideration, Considered, Fit, Listing, Plan, PlanName, Rule};
 
 /// An explanation of the decision that a request would get.
 #[derive(Debug)]
@@ -45,6 +45,8 @@ pub struct LimitWhy<'p> {
 pub struct Applied<'p> {
     /// The rule's index in [`Plan::rules`].
     pub index: u16,
+    /// `None` unless the rule is a limit whose checks name their plans, and has a bucket for the request.
+    pub plan: Option<PlanOutcome>,
     /// The request's cost in the rule's unit.
     pub cost: u64,
     /// Where the rule counts the request.
@@ -52,6 +54,19 @@ pub struct Applied<'p> {
     /// The rule's verdict on a check. `None` means that the rule is skipped because an attribute of
     /// its key is missing.
     pub verdict: Option<Verdict<'p>>,
+}
+
+/// What becomes of the plan that a request names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlanOutcome {
+    /// It decides, by the [rule](Plan::plan_rules) with this number.
+    Applies(u16),
+    /// The key's row denies, or has its own quota.
+    Outranked,
+    /// The limit lacks it.
+    Unknown,
+    /// The request names none.
+    Absent,
 }
 
 /// Where a rule counts a request.
@@ -94,7 +109,8 @@ impl Limiter {
         let plan = state.pin();
         let stages = Stages { state, plan: &plan, now_ns };
         let mut matches = RuleMatches::new();
-        stages.match_rules(request, |matched| matches.push(matched), |_| ())?;
+        let peek = request.clone().with_op(Op::Peek);
+        stages.match_rules(&peek, |matched| matches.push(matched), |_| ())?;
 
         let intent = Intent { terms: request.terms, ..Intent::CHECK };
         let listing = state.listing(now_ns, &plan, request).ok().flatten();
@@ -123,7 +139,7 @@ impl Limiter {
         let plan = self.state.pin();
         let mut applied = Vec::new();
         let found = |RuleMatch { rule, hash, cost, .. }| {
-            applied.push(AppliedRule { rule_number: rule.rule_number, cost, bucket: hash });
+            applied.push(AppliedRule { rule_number: rule.limit_number(), cost, bucket: hash });
         };
         Stages { state: &self.state, plan: &plan, now_ns: 0 }.match_rules(
             request,
@@ -145,7 +161,9 @@ pub(super) struct Trial<'l> {
 
 #[derive(Clone, Copy)]
 pub(super) struct TrialResult<'l> {
+    /// For a plan, that of its limit.
     pub(super) rule_number: u16,
+    plan_rule: Option<u16>,
     pub(super) hash: Option<u64>,
     counted: Counted,
     verdict: Verdict<'l>,
@@ -176,7 +194,9 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
                     is_indirect: rule_check.is_denied_indirectly(),
                     ..verdict
                 };
-                results.push(TrialResult { rule_number: rule.rule_number, hash, counted, verdict });
+                let rule_number = rule.limit_number();
+                let plan_rule = rule.named_plan().map(|_| rule.rule_number);
+                results.push(TrialResult { rule_number, plan_rule, hash, counted, verdict });
             }
             is_worth_waiting(rule_checks)
         });
@@ -207,7 +227,15 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             let result = result_of(rule);
             let counted = result.map_or(Counted::MissingAttribute, |it| it.counted);
             let verdict = result.map(|it| it.verdict);
-            Applied { index, cost: rule.cost_of(request), counted, verdict }
+            let plans = rule.named_plans.as_ref().zip(result.filter(|it| it.hash.is_some()));
+            let plan = plans.map(|(plans, result)| match plans.names.find(request) {
+                PlanName::Known(_) => {
+                    result.plan_rule.map_or(PlanOutcome::Outranked, PlanOutcome::Applies)
+                }
+                PlanName::Unknown(_) => PlanOutcome::Unknown,
+                PlanName::Absent => PlanOutcome::Absent,
+            });
+            Applied { index, plan, cost: rule.cost_of(request), counted, verdict }
         });
         LimitWhy { rules: consideration.rules, left_out: consideration.left_out, applied }
     }

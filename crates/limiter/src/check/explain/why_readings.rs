@@ -9,7 +9,7 @@ use crate::check::context::Stages;
 use crate::check::forwarded::readings::Selection;
 use crate::check::intent::{Intent, KeyFaults, RuleMatch};
 use crate::handle::Limiter;
-use crate::model::{Ambiguity, BucketId, Decision, KEY_FIELD, Readings, Reason, Request};
+use crate::model::{Ambiguity, BucketId, Decision, KEY_FIELD, Op, Readings, Reason, Request};
 use crate::plan::{Combinations, Fit, Lack, Listing, Plan, Rule};
 
 /// The result of [`Limiter::why_readings`].
@@ -72,11 +72,12 @@ impl Limiter {
         let plan = state.pin();
         let stages = Stages { state, plan: &plan, now_ns };
         let endpoint = plan.endpoint_in_keys(readings);
-        let combinations = stages.combinations(readings, &endpoint);
+        let mut combinations = stages.combinations(readings, &endpoint);
+        let intent = Intent::of(&combinations.requests[0], false);
+        combinations.requests.iter_mut().for_each(|it| it.op = Op::Peek);
         let requests = &combinations.requests;
         let listing_of = |it: &Request<'_>| state.listing(now_ns, &plan, it).ok().flatten();
         let selection = stages.select_without_counting(readings, &combinations)?;
-        let intent = Intent::of(&requests[0], false);
         let Trial { results, next, may_wait } =
             stages.try_out(&intent, &selection.matches, selection.listing);
         let results: BTreeMap<_, _> =
@@ -144,7 +145,7 @@ impl Limiter {
         for &RuleMatch { rule, hash, cost, .. } in &selection.matches {
             let counts_response = hash.is_some_and(|it| selection.report.contains(rule, it));
             found(
-                AppliedRule { rule_number: rule.rule_number, cost, bucket: hash },
+                AppliedRule { rule_number: rule.limit_number(), cost, bucket: hash },
                 counts_response,
             );
         }

@@ -50,7 +50,7 @@ impl ReportToken {
             self.counts_any_status |= statuses.is_empty();
             self.statuses.extend(statuses);
         }
-        let bucket = [rule.id, hash].map(u64::to_le_bytes);
+        let bucket = [rule.id(), hash].map(u64::to_le_bytes);
         if self.buckets.contains(&bucket) {
             return None;
         }
@@ -70,7 +70,7 @@ impl ReportToken {
     }
 
     pub(in crate::check) fn contains(&self, rule: &Rule, hash: u64) -> bool {
-        self.buckets.contains(&[rule.id, hash].map(u64::to_le_bytes))
+        self.buckets.contains(&[rule.id(), hash].map(u64::to_le_bytes))
     }
 
     pub(super) fn seal(self, hasher: &BucketHasher) -> WantedReport {

@@ -3,6 +3,7 @@
 
 mod blocked;
 mod crowded;
+mod named;
 mod open;
 mod refusals;
 mod replicated;

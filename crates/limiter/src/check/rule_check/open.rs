@@ -23,7 +23,11 @@ impl<'p> RuleCheck<'p> {
     fn open_stored(&mut self, request: &mut LockedRequest<'_, 'p>) {
         let intent = request.intent;
         let shard = &mut request.shards[self.shard];
-        self.look_up(shard);
+        if !self.matched.rule.has_named_plans {
+            self.look_up(shard);
+        } else if !self.open_with_plan(shard, intent) {
+            return;
+        }
         let new_terms = self.terms(intent).filter(|terms| self.bucket.terms() != Some(*terms));
         match (self.allowance(), new_terms) {
             (Allowance::Unlimited, _) => self.counting = Counting::Unlimited,
@@ -88,9 +92,13 @@ impl<'p> RuleCheck<'p> {
     fn probe_stored(&mut self, request: &mut LockedRequest<'_, 'p>, is_copy: bool) -> Counted {
         let id = self.bucket.id;
         let shard = &mut request.shards[self.shard];
-        self.look_up(shard);
-        if is_copy {
-            self.detach(shard);
+        if self.matched.rule.has_named_plans {
+            self.probe_with_plan(shard, is_copy);
+        } else {
+            self.look_up(shard);
+            if is_copy {
+                self.detach(shard);
+            }
         }
         if self.follow_operator() {
             return Counted::Nothing;
@@ -154,7 +162,7 @@ impl<'p> RuleCheck<'p> {
     }
 
     /// Continues with a copy of the open bucket, so that nothing changes it.
-    fn detach(&mut self, shard: &mut LockedShard<'p>) {
+    pub(super) fn detach(&mut self, shard: &mut LockedShard<'p>) {
         shard.detach(&mut self.bucket);
         self.is_open = false;
     }
@@ -252,7 +260,7 @@ impl<'p> RuleCheck<'p> {
 
     /// Computes this node's share, if the cluster has other members.
     #[inline(always)]
-    fn find_share(&mut self, shard: &mut LockedShard<'p>) {
+    pub(super) fn find_share(&mut self, shard: &mut LockedShard<'p>) {
         if let Some(bucket) = shard.advance(&mut self.bucket)
             && bucket.peers.replicates()
         {

@@ -96,6 +96,12 @@ impl Customers {
         self.ages_by[self.index.find(hash)?.index()]
     }
 
+    /// The position of [`Self::plan`] in the table.
+    #[inline]
+    pub(super) fn plan_index(&self, hash: u64) -> Option<usize> {
+        self.index.find(hash).map(CustomerPlanId::index)
+    }
+
     /// The plan of the bucket `hash`, if the table lists its key.
     pub(super) fn plan(&self, hash: u64) -> Option<&CustomerPlan> {
         self.index.find(hash).map(|plan| &self.table.plans()[plan.index()])
@@ -103,7 +109,12 @@ impl Customers {
 
     /// The quota behind [`Self::parameters_of`].
     pub(crate) fn counting_quota(&self, hash: u64) -> Option<&Quota> {
-        Some(&self.table.plans()[self.ageing_plan(hash)?].quota)
+        self.counting_quota_at(self.plan_index(hash)?)
+    }
+
+    /// The same for the keys of the plan at `index`.
+    pub(super) fn counting_quota_at(&self, index: usize) -> Option<&Quota> {
+        Some(&self.table.plans()[self.ages_by[index]?].quota)
     }
 
     /// The hashes of all listed buckets.

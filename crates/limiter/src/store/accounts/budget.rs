@@ -47,7 +47,7 @@ impl Store {
 
     /// What each shard sets aside for listed keys. The result is empty without any.
     fn set_aside(&self, plan: &ActivePlan, hasher: &BucketHasher) -> Vec<Space> {
-        let enforced = || stored_rules(plan).filter(|rule| !rule.shadow);
+        let enforced = || enforced_rules(plan);
         let most = listed_max(plan.space);
         let mut listed = Vec::new();
         if enforced().any(|rule| rule.customers.is_some()) {
@@ -77,7 +77,7 @@ impl StoreBounds {
         let shards = self.shards(plan);
         let most = listed_max(self.space(plan, shards));
         let (mut entries, mut cells, mut exact_bytes) = (0, 0, 0);
-        for rule in stored_rules(plan).filter(|rule| !rule.shadow) {
+        for rule in enforced_rules(plan) {
             let in_table = rule.customers.iter().flat_map(|it| it.plan_sizes());
             for (keys, parameters) in
                 in_table.chain([(plan.keys_of(rule).len(), rule.parameters())])
@@ -105,6 +105,11 @@ fn stored_rules(plan: &Plan) -> impl Iterator<Item = &Rule> {
         true => plan.uses_per_request(),
         false => rule.parameters().is_some() && !rule.is_remote,
     })
+}
+
+/// Those of them that can list keys, and deny. A plan rule has the keys of its limit.
+fn enforced_rules(plan: &Plan) -> impl Iterator<Item = &Rule> {
+    stored_rules(plan).filter(|rule| !rule.shadow && rule.named_plan().is_none())
 }
 
 /// The most that a shard with `space` sets aside.

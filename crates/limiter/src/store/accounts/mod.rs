@@ -8,6 +8,8 @@
 //!    own size. A flood would otherwise take the memory of every window that ends.
 //! 6. If that limit evicts, it also does so for any smaller one that has used up its part, and so
 //!    does a block log. Only a limit that finds no such *donor* evicts its own buckets.
+//! 7. The keys on the plans that checks name count as a limit of their own. They are no donor, and the
+//!    other keys of their limit are theirs, down to one part.
 //!
 //! The accounts count what a limit has added since the shard reached the margin, and not its size.
 //! A large limit thus keeps its part beside a smaller one that is flooded, and a shard with room
@@ -118,7 +120,7 @@ impl ShardAccounts {
                 shadow: held(BucketOwner::Shadow)[at],
                 added: ByOwner(added.filter(|(owner, _)| holdings.contains_key(owner)).collect()),
             };
-            if let Some(owner) = largest_limit(&holdings) {
+            if let Some(owner) = largest_limit(&holdings, plan) {
                 resource.settle(owner, amounts(shard.used)[at]);
             }
             resource
@@ -158,10 +160,15 @@ impl ShardAccounts {
     /// The limit that must evict for `owner`, if any.
     fn donor(&self, owner: BucketOwner) -> Option<BucketOwner> {
         let [_, bytes] = &self.resources;
+        let can_give = |it: &BucketOwner| self.evicts(*it) && self.bytes_of(*it) > bytes.part;
+        if let Some(strangers) = self.plan.strangers_of(owner).filter(can_give) {
+            return Some(strangers);
+        }
         let least = self.bytes_of(owner) + bytes.part;
         let donors = bytes.sizes.0.iter().filter(|(other, size)| {
             size.held > least
                 && self.evicts(*other)
+                && self.plan.strangers_of(*other).is_none()
                 && (size.was_full.contains(&true) || self.gives_way(*other))
         });
         donors.max_by_key(|it| it.1.held).map(|it| it.0).filter(|_| owner != BucketOwner::Shadow)
@@ -188,8 +195,7 @@ impl ShardAccounts {
     }
 
     fn evicts(&self, owner: BucketOwner) -> bool {
-        let BucketOwner::Limit(rule_number) = owner else { return false };
-        self.plan.rule(rule_number).is_some_and(|rule| rule.evicts)
+        evicts(&self.plan, owner)
     }
 
     fn added_by(&self, owner: BucketOwner) -> [i64; 2] {
@@ -333,10 +339,25 @@ fn count_hot_rows(shard: &Shard, plan: &Plan) -> ByOwner<i64> {
     rows
 }
 
-/// The enforced limit that holds the most memory.
-fn largest_limit(holdings: &Holdings) -> Option<BucketOwner> {
+/// The enforced limit that holds the most memory. For keys on named plans, others stand in that could
+/// free the margin: those of their limit, or else those of the largest one that evicts.
+fn largest_limit(holdings: &Holdings, plan: &Plan) -> Option<BucketOwner> {
     let limits = holdings.iter().filter(|(owner, _)| matches!(owner, BucketOwner::Limit(_)));
-    limits.max_by_key(|(_, held)| held.bytes()).map(|(owner, _)| *owner)
+    let (&largest, held) = limits.clone().max_by_key(|(_, held)| held.bytes())?;
+    let Some(strangers) = plan.strangers_of(largest) else { return Some(largest) };
+    let others = limits.filter(|(it, _)| evicts(plan, **it) && plan.strangers_of(**it).is_none());
+    let other = others.max_by_key(|(_, held)| held.bytes()).map(|it| *it.0);
+    let can_free = |owner: &BucketOwner| {
+        holdings
+            .get(owner)
+            .is_some_and(|it| amounts(*it)[1] * (MARGIN_PART - 1) >= amounts(*held)[1])
+    };
+    Some([strangers].into_iter().chain(other).find(can_free).unwrap_or(largest))
+}
+
+fn evicts(plan: &Plan, owner: BucketOwner) -> bool {
+    let BucketOwner::Limit(rule_number) = owner else { return false };
+    plan.rule(rule_number).is_some_and(|rule| rule.evicts)
 }
 
 /// The entries and the bytes of `footprint`.

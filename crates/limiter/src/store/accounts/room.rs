@@ -125,7 +125,7 @@ impl LockedShard<'_> {
     fn shed_load(&mut self, growth: Footprint) {
         let is_backing_off = self.accounts().has_overflowed && !self.accounts().backoff.is_empty();
         let holdings = (!is_backing_off).then(|| holdings(&self.shard, self.plan));
-        let Some(owner) = holdings.as_ref().and_then(largest_limit) else { return };
+        let Some(owner) = holdings.and_then(|it| largest_limit(&it, self.plan)) else { return };
         self.accounts().has_overflowed = true;
         let room = growth + self.accounts().eviction_step(owner);
         self.evict(owner, Victims::Any, |it| it.admits(owner, room));

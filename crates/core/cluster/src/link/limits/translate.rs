@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use limiter::Plan;
-use limiter::internals::{BucketId, Delta, RuleGenerations, SnapshotEntry, TickParameters};
+use limiter::internals::{
+    BucketId, Delta, RuleGenerations, SnapshotEntry, TickParameters, limit_part,
+};
 use wire::peer::{LIMITS_MAX, LimitParameters};
 
 /// The rule number of a limit that a reload removed.
@@ -43,6 +45,10 @@ pub(super) struct OwnLimits {
     pub(super) parameters: Vec<LimitParameters>,
     pub(super) names: Vec<String>,
     by_id: BTreeMap<u64, u16>,
+    /// The limits, by what their ids have in common with those of their plans.
+    by_limit_part: BTreeMap<u64, u16>,
+    /// The rule of each plan that checks name, with that of its limit.
+    plans: Vec<(u16, u16)>,
     /// The rules whose usage the members replicate.
     pub(super) replicated: BTreeMap<u16, RuleGenerations>,
     /// See [`customer_digests`].
@@ -68,6 +74,11 @@ impl OwnLimits {
             };
             own.names[rule_number] = rule.label().to_owned();
             own.by_id.insert(id, rule.rule_number());
+            if rule.named_plan().is_some() {
+                own.plans.push((rule.rule_number(), rule.limit_number()));
+            } else if rule.at().override_index.is_none() {
+                own.by_limit_part.insert(limit_part(id), rule.rule_number());
+            }
             own.replicated.extend(rule.generations().map(|it| (rule.rule_number(), it)));
             own.digests.extend(rule.customers_digest().map(|digest| (id, digest)));
             if let Some(parameters) = rule.unlisted_tick_parameters() {
@@ -150,7 +161,9 @@ impl RuleMap {
         let digests = customer_digests(limits);
         let entries = limits.iter().zip(&mut map.rule_numbers);
         for (theirs, local) in entries.filter(|(it, _)| **it != VACANT && !is_customers(it)) {
-            let Some(&rule_number) = own.by_id.get(&theirs.id) else {
+            // The usage of a plan that this node lacks counts under the limit's own quota.
+            let of_limit = || own.by_limit_part.get(&limit_part(theirs.id));
+            let Some(&rule_number) = own.by_id.get(&theirs.id).or_else(of_limit) else {
                 map.unknown_here += 1;
                 continue;
             };
@@ -177,9 +190,28 @@ impl RuleMap {
                 map.only_there.insert(rule_number, *theirs);
             }
         }
+        map.add_lacking_plans(own, &mut is_missing);
         let missing = own.names.iter().zip(is_missing).filter(|(_, is_missing)| *is_missing);
         map.unknown_there = missing.map(|(name, _)| name.clone()).collect();
         map
+    }
+
+    /// Takes a plan that the peer lacks for a difference in its limit, unless that `is_missing` too.
+    fn add_lacking_plans(&mut self, own: &OwnLimits, is_missing: &mut [bool]) {
+        for &(plan, limit) in &own.plans {
+            if std::mem::take(&mut is_missing[usize::from(plan)]) && !is_missing[usize::from(limit)]
+            {
+                let LimitParameters { burst, per_ns, per_unit, .. } =
+                    own.parameters[usize::from(limit)];
+                self.differing_limits.push(own.names[usize::from(limit)].clone());
+                self.differing.extend(
+                    (per_unit > 0).then_some((plan, TickParameters { burst, per_ns, per_unit })),
+                );
+            }
+        }
+        // A plan has the name of its limit.
+        let mut named = BTreeSet::new();
+        self.differing_limits.retain(|name| named.insert(name.clone()));
     }
 
     /// Returns the local rule numbers of the limits that have buckets on both nodes.

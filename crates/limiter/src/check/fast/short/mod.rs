@@ -159,7 +159,7 @@ impl<'p> BucketCheck<'p> {
         wants_next_unit: bool,
     ) -> Option<Self> {
         let hash = hash.or_else(cold_none)?;
-        let parameters = rule.allowance_of(hash).parameters().or_else(cold_none)?;
+        let parameters = rule.unfixed_allowance_of(hash).parameters().or_else(cold_none)?;
         if !rule.suits_short_path || !parameters.can_admit(cost) {
             return cold_none();
         }

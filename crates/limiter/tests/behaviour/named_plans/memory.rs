@@ -1,0 +1,96 @@
+//! What the keys on named plans take, and when they are evicted.
+
+use limiter::internals::{LoadMode, StorePart};
+use limiter::{Limit, Limiter, Op, Plan, StoreConfig, Unmatched, WhenFull};
+
+use super::{ALGORITHMS, api, daily, naming, passed};
+use crate::support::{START, at, limiter, submit};
+
+const TABLE: u64 = 2_000;
+const PLANS: [&str; 3] = ["free", "pro", "gold"];
+
+fn small(limits: Vec<Limit>) -> Limiter {
+    let store = StoreConfig::new(16 << 20, [5; 16]).with_entries_max(Some(TABLE));
+    Limiter::new(
+        Plan::compile(limits, Unmatched::Allow).unwrap(),
+        store.with_when_full(WhenFull::Deny),
+    )
+}
+
+/// Lets each of these customers use one unit, which is less than any stranger uses.
+fn serve(limiter: &Limiter, customers: std::ops::Range<u64>) {
+    for number in customers {
+        assert!(submit(limiter, START, &naming(&format!("customer {number}"), "gold")).allowed);
+    }
+}
+
+fn flood(limiter: &Limiter, endpoint: &str, keys: std::ops::Range<u64>) {
+    for number in keys {
+        let key = format!("stranger {number}");
+        let mut request = naming(&key, "").with_cost(4);
+        request.endpoint = endpoint.as_bytes();
+        assert!(submit(limiter, START, &request).allowed, "{key}");
+    }
+}
+
+/// How many of the first `customers` have lost their unit.
+fn forgotten(limiter: &Limiter, customers: u64) -> usize {
+    let left = |number| {
+        let key = format!("customer {number}");
+        submit(limiter, START, &naming(&key, "gold").with_op(Op::Peek)).remaining
+    };
+    (0..customers).filter(|number| left(*number) != Some(99)).count()
+}
+
+#[test]
+fn floods_evict_no_customer_who_came_before_or_after_them() {
+    for algorithm in 0..ALGORITHMS {
+        let other = Limit::new("other", daily(algorithm, 5)).with_selector(at("/other"));
+        let limits = vec![api(algorithm).with_selector(at("/")), other];
+        let limiter = small(limits.clone());
+        serve(&limiter, 0..200);
+        flood(&limiter, "/", 0..3 * TABLE);
+        serve(&limiter, 200..1_400);
+        flood(&limiter, "/other", 0..3 * TABLE);
+        flood(&limiter, "/", 3 * TABLE..5 * TABLE);
+        assert!(limiter.plan().rules()[0].evicted_count() > TABLE);
+        assert_eq!(forgotten(&limiter, 1_400), 0, "{algorithm}");
+
+        let mut saved = Vec::new();
+        limiter.saver().save_lasting(START, (StorePart::START, usize::MAX), &mut saved);
+        let restarted = small(limits);
+        restarted.saver().load(START, 0, &saved, LoadMode::Replace);
+        restarted.sweep(START, restarted.sweep_round());
+        flood(&restarted, "/", 5 * TABLE..6 * TABLE);
+        assert_eq!(forgotten(&restarted, 1_400), 0, "{algorithm} after a restart");
+    }
+}
+
+#[test]
+fn customers_who_alone_overfill_the_memory_evict_each_other_and_leave_room() {
+    let limiter = small(vec![api(0)]);
+    serve(&limiter, 0..3 * TABLE);
+    flood(&limiter, "/", 0..TABLE);
+    assert_eq!(passed(&limiter, START, &naming("new", "pro"), 99), 40);
+}
+
+/// The bytes of `count` keys, with and without plans.
+fn table_bytes(algorithm: usize, count: usize) -> [u64; 2] {
+    [api(algorithm), Limit::new("api", daily(algorithm, 100))].map(|limit| {
+        let limiter = limiter(vec![limit]);
+        for number in 0..count {
+            let key = format!("customer {number}");
+            assert!(submit(&limiter, START, &naming(&key, PLANS[number % PLANS.len()])).allowed);
+        }
+        assert_eq!(limiter.usage().entries, count as u64);
+        limiter.usage().table_bytes
+    })
+}
+
+#[test]
+fn a_plan_takes_no_memory() {
+    for algorithm in 0..ALGORITHMS {
+        let [with_plans, without] = table_bytes(algorithm, 5_000);
+        assert_eq!(with_plans, without, "{algorithm}");
+    }
+}
