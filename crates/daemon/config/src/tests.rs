@@ -44,6 +44,7 @@ mod lints;
 mod list_conflicts;
 mod lockouts;
 mod messages;
+mod named_plans;
 mod odd_requests;
 mod odd_requests_seeded;
 mod omissions;

@@ -52,14 +52,12 @@ pub(crate) fn for_overdrafts(
     let all = rules.flat_map(|rule| {
         let LimitSettings { customers, may_be_fitted, .. } = &settings[rule.at().limit];
         let table = customers.as_ref().filter(|_| rule.at().override_index.is_none());
-        let debtor = debtor_of(&plan.limits()[rule.at().limit]);
-        overdraft_warnings(
-            rule,
-            table.map_or(&[], |it| it.plans()),
-            members,
-            debtor,
-            *may_be_fitted,
-        )
+        let limit = &plan.limits()[rule.at().limit];
+        let named =
+            Vec::from_iter(limiter::internals::plans_of(limit).filter(|_| rule.has_named_plans()));
+        let debtor = debtor_of(limit);
+        let plans = table.map_or(&named[..], |it| it.plans());
+        Vec::from_iter(overdraft_warnings(rule, plans, members, debtor, *may_be_fitted))
     });
     truncate(all.collect())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-use limiter::internals::{CountedEvent, DEFAULT_UNIT, MatchEntry, Rule, unknown_variant};
+use limiter::internals::{CountedEvent, DEFAULT_UNIT, MatchEntry, Rule, plans_of, unknown_variant};
 use limiter::{
     Calendar, CalendarSpan, CustomerPlan, Limit, Missing, OnExpiry, Plan, Quota, Selector, Subject,
     Unmatched, WhenIsolated, WhenLate, Window,
@@ -29,9 +29,10 @@ use crate::table::selector::key_fields;
 pub fn write_limits(plan: &Plan) -> String {
     write_limits_with_plans(plan, |rule| {
         let limit = &plan.limits()[rule.at().limit];
-        let needs_table = limit.written_deny_in_overrides() == Some(true)
-            || has_billing_day(rule.quota())
+        let needs_plans = limit.written_deny_in_overrides() == Some(true)
             || limit.unlisted_quota() != limit.quota();
+        let needs_table =
+            has_billing_day(rule.quota()) || (needs_plans && limit.plan_attribute().is_none());
         needs_table.then(|| ("customers.csv".into(), Vec::new()))
     })
 }
@@ -57,16 +58,17 @@ pub fn write_limits_with_plans<'p>(
     for rule in plan.rules().iter().filter(|rule| !rule.is_carried()) {
         let limit = &plan.limits()[rule.at().limit];
         let Some(index) = rule.at().override_index else {
-            let table = table_of(rule);
+            let (file, of_table) = table_of(rule).unzip();
+            let named = Vec::from_iter(plans_of(limit));
+            let plans = if named.is_empty() { of_table } else { Some(named.iter().collect()) };
             toml.limit(
                 limit,
                 rule,
-                if table.is_some() { limit.unlisted_quota() } else { limit.quota() },
+                if plans.is_some() { limit.unlisted_quota() } else { limit.quota() },
             );
-            let plans = table.as_ref().map_or(&[][..], |(_, plans)| plans);
-            toml.leeway(limit, plans, fitting.is_some());
-            if let Some((file, plans)) = table {
-                toml.customers(limit, rule, &file, &plans);
+            toml.leeway(limit, plans.as_deref().unwrap_or_default(), fitting.is_some());
+            if let Some(plans) = plans {
+                toml.customers(limit, rule, file.as_deref(), &plans);
             }
             continue;
         };
@@ -142,6 +144,7 @@ impl Toml {
         if limit.ipv6_prefix() != default.ipv6_prefix() {
             self.value("ipv6_prefix", limit.ipv6_prefix());
         }
+        limit.plan_attribute().into_iter().for_each(|it| self.text("plan_attribute", it));
         if !limit.has_headers() {
             self.value("headers", false);
         }
@@ -202,9 +205,17 @@ impl Toml {
         self.0.extend(table.0.lines().flat_map(|line| ["count.", line, "\n"]));
     }
 
-    fn customers(&mut self, limit: &Limit, rule: &Rule, file: &str, plans: &[&CustomerPlan]) {
-        self.text("customers", file);
-        if plans.iter().map(|it| &it.quota).chain([rule.quota()]).any(has_billing_day) {
+    fn customers(
+        &mut self,
+        limit: &Limit,
+        rule: &Rule,
+        file: Option<&str>,
+        plans: &[&CustomerPlan],
+    ) {
+        file.into_iter().for_each(|file| self.text("customers", file));
+        if file.is_some()
+            && plans.iter().map(|it| &it.quota).chain([rule.quota()]).any(has_billing_day)
+        {
             self.value("columns", format_args!("{{ {BILLING_DAY} = {} }}", string(BILLING_DAY)));
         }
         if let Some(denies) = limit.written_deny_in_overrides() {

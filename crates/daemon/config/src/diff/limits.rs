@@ -3,7 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use limiter::internals::{Rule, unknown_variant};
+use limiter::internals::{Rule, plans_of, unknown_variant};
 use limiter::{CalendarSpan, CustomerPlan, CustomerTable, Plan, Quota, Window};
 
 use super::configured;
@@ -88,6 +88,8 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
                 change.details.extend(price_of(after, fitted_hosts));
                 change.details.extend(largest_price_in_table(after, fitted_hosts));
             }
+            let plans = named_plans(new, after).into_values();
+            change.details.extend(plans.map(|it| describe_named_plan(after, &it)));
             changes.push(change);
             continue;
         };
@@ -105,6 +107,7 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
         }
         found.compare_path_fields(before, after);
         found.compare_customers(before, after);
+        found.compare_named_plans((old, before), (new, after));
         found.compare_shadows(is_shadow(old, before), is_shadow(new, after));
         // The first of two equally specific overrides decides.
         let index = before.at().override_index;
@@ -247,6 +250,26 @@ impl Differences {
         }
     }
 
+    /// A check that names a plan which the limit lacks gets the limit's own quota.
+    fn compare_named_plans(&mut self, old: (&Plan, &Rule), new: (&Plan, &Rule)) {
+        let sides = [old, new].map(|(plan, rule)| (rule, named_plans(plan, rule)));
+        for name in BTreeSet::from_iter(sides.iter().flat_map(|(_, plans)| plans.keys())) {
+            let [(old_quota, before), (new_quota, after)] =
+                sides.each_ref().map(|(rule, plans)| {
+                    let quota = rule.unlisted_quota();
+                    let lacking =
+                        || (quota, format!("no such plan ({})", describe_override(quota)));
+                    plans
+                        .get(name)
+                        .map_or_else(lacking, |it| (&it.quota, describe_named_plan(rule, it)))
+                });
+            if before != after {
+                self.trends.extend(trends(old_quota, new_quota));
+                self.details.push(format!("{before} -> {after}"));
+            }
+        }
+    }
+
     /// A shadow denies nobody, so this outweighs all other differences.
     fn compare_shadows(&mut self, old: bool, new: bool) {
         if old != new {
@@ -271,13 +294,23 @@ fn describe_plan(rule: &Rule, index: Option<usize>) -> (&Quota, String) {
         let quota = rule.unlisted_quota();
         return (quota, format!("no row ({})", describe_override(quota)));
     };
-    let plan = &plans[index];
+    (&plans[index].quota, describe_named_plan(rule, &plans[index]))
+}
+
+/// The plans that the checks of `rule` can name, by their names in lower case.
+fn named_plans(plan: &Plan, rule: &Rule) -> BTreeMap<Option<String>, CustomerPlan> {
+    let plans =
+        plans_of(&plan.limits()[rule.at().limit]).filter(|_| rule.at().override_index.is_none());
+    plans.map(|it| (it.name.as_deref().map(str::to_lowercase), it)).collect()
+}
+
+fn describe_named_plan(rule: &Rule, plan: &CustomerPlan) -> String {
     let name = plan.name.as_ref().map_or_else(|| "own quota".into(), |it| format!("plan `{it}`"));
     let overdraft = match rule.leeway_of_plan(plan).overdraft {
         0 => String::new(),
         units => format!(", overdraft {units}"),
     };
-    (&plan.quota, format!("{name} ({}{overdraft})", describe_override(&plan.quota)))
+    format!("{name} ({}{overdraft})", describe_override(&plan.quota))
 }
 
 /// How the burst and the rate of `new` compare with those of `old`.

@@ -1,9 +1,9 @@
-//! Describes a limit's table. It names no key.
+//! Describes a limit's table, and the plans that its checks name. It names no key.
 
 use std::collections::BTreeMap;
 
-use limiter::CustomerTable;
-use limiter::internals::Rule;
+use limiter::internals::{Rule, plans_of};
+use limiter::{CustomerTable, Limit};
 
 use super::overdraft::describe_plan_overdraft;
 use super::quota::describe_quota;
@@ -13,6 +13,28 @@ use crate::table::customers::CustomerSource;
 
 /// The most plans to show. The customers of the others are counted.
 const PLANS_SHOWN_MAX: usize = 10;
+
+/// Returns the labelled lines about the plans that checks name in `rule`, which belongs to `limit`.
+pub(super) fn describe_named_plans(
+    rule: &Rule,
+    limit: &Limit,
+    members: Option<usize>,
+) -> Vec<(&'static str, String)> {
+    let Some(attribute) = limit.plan_attribute().filter(|_| rule.at().override_index.is_none())
+    else {
+        return Vec::new();
+    };
+    let summary = format!(
+        "a check names one in the attribute {}; the other lines describe any other check",
+        quoted(attribute)
+    );
+    let lines = plans_of(limit).map(|plan| {
+        let name = quoted(plan.name.as_deref().unwrap_or_default());
+        let overdraft = describe_plan_overdraft(rule.leeway_of_plan(&plan), &plan.quota, members);
+        ("", format!("{name}: {}{overdraft}", describe_quota(&plan.quota)))
+    });
+    std::iter::once(("plans", summary)).chain(lines).collect()
+}
 
 /// Returns the labelled lines about `table`, with its largest plans first.
 pub(super) fn describe_customers(

@@ -23,7 +23,7 @@ pub use self::accuracy::{ClusterMeasurement, StatedCluster};
 use self::accuracy::{Deployment, default_cluster, describe_mode};
 use self::conditions::{describe_lists, describe_selector};
 use self::cost::describe_cost;
-use self::customers::describe_customers;
+use self::customers::{describe_customers, describe_named_plans};
 use self::exact::{describe_exact_limit, describe_voters};
 use self::forwarded::{describe_event, describe_event_accuracy, describe_request};
 use self::overdraft::{describe_fit, describe_overdraft};
@@ -238,7 +238,8 @@ impl<'c> ExplainedRule<'c> {
         let paths = config.live.paths;
         let table = settings.customers.as_ref().zip(rule.customers());
         let describe = |(source, it)| describe_customers(source, (rule, it), deployment.members());
-        let customers = table.map_or_else(Vec::new, describe);
+        let mut customers = describe_named_plans(rule, limit, deployment.members());
+        customers.extend(table.into_iter().flat_map(describe));
         Some(Self {
             name,
             derived_name: rule.name(),

@@ -4,6 +4,7 @@
 //! be secrets, so a warning repeats none but hosts and endpoints. An error reaches the status through
 //! a failed reload, and repeats none at all.
 
+mod claims;
 mod conditions;
 mod dead;
 mod escape;
@@ -43,6 +44,7 @@ pub(crate) fn for_policy(
     let mut warnings = Vec::from_iter(escape::warning(&policy));
     // The file is valid, so only the content of a list has made these rules dead.
     warnings.extend(policy.dead_rules().iter().map(|it| about(it.rule, &it.predicate)));
+    warnings.extend(claims::warnings(&policy));
     warnings.extend(values::warnings(&policy));
     warnings.extend(idle::warnings(&policy));
     warnings.extend(node::warnings(&policy));
@@ -124,7 +126,7 @@ struct LintedLimit<'p> {
     /// The conditions in `count`, if the limit counts responses.
     counted: Option<Conditions<'p>>,
     key_fields: BTreeSet<&'p str>,
-    /// The rows are read later, and may have any quota.
+    /// The rows are read later, and may have any quota. So may the plan that a check names.
     has_table: bool,
 }
 
@@ -138,7 +140,7 @@ impl<'p> LintedLimit<'p> {
             overrides: rules[1..].iter().zip(overrides).collect(),
             counted: counted_selector(&rules[0]).map(Conditions::new),
             key_fields: key_fields(limit.key()).collect(),
-            has_table,
+            has_table: has_table || limit.plan_attribute().is_some(),
         }
     }
 
@@ -148,10 +150,10 @@ impl<'p> LintedLimit<'p> {
         own.chain(self.overrides.iter().map(|(rule, conditions)| (*rule, conditions)))
     }
 
-    /// The fields that its key and its conditions read.
+    /// The fields that its key, its conditions and its plans read.
     fn fields(&self) -> BTreeSet<&'p str> {
         let tested = self.all_conditions().flat_map(|(_, it)| it.fields());
-        tested.chain(self.key_fields.iter().copied()).collect()
+        tested.chain(self.key_fields.iter().copied()).chain(self.limit.plan_attribute()).collect()
     }
 
     /// The fields of its key that some of its endpoints fill.

@@ -1,4 +1,4 @@
-//! `customers`, `columns` and `[[limit.plan]]`: where a limit finds the quotas of single keys.
+//! `customers`, `columns`, `plan_attribute` and `[[limit.plan]]`: where a limit finds the quotas of single keys.
 //!
 //! This module opens no files.
 
@@ -72,7 +72,9 @@ impl CustomerSource {
 
 /// The settings of a limit about its customers, with their positions.
 pub(crate) struct CustomerSettings {
-    file: Spanned<PathBuf>,
+    /// One of these two is there at least.
+    file: Option<Spanned<PathBuf>>,
+    plan_attribute: Option<String>,
     columns: Vec<(Spanned<String>, String)>,
     plans: Vec<ParsedPlan>,
     pub(super) deny_in_overrides: Option<bool>,
@@ -97,8 +99,8 @@ impl ParsedPlan {
 }
 
 impl CustomerSettings {
-    /// Reads the settings of the limit `section`. `None` means that it has no table, or that a
-    /// problem was reported.
+    /// Reads the settings of the limit `section`. `None` means that it has neither a table nor
+    /// `plan_attribute`, or that a problem was reported.
     pub(crate) fn read<'v>(
         section: &mut ConfigSection<'v, '_>,
         (options, folder): (&AlgorithmOptions<'v>, &Path),
@@ -114,13 +116,9 @@ impl CustomerSettings {
         let plans = section.take_sections("plan", &PLAN, problems).unwrap_or_default();
         let deny_in_overrides =
             section.take_bool("deny_in_overrides", problems).map(Spanned::into_inner);
-        let dependent = ["columns", "plan", "deny_in_overrides"];
-        for name in dependent.into_iter().filter(|_| !section.has("customers")) {
-            if let Some(span) = section.name_span(name) {
-                let remedy = "write `customers = \"customers.csv\"` in the limit, or drop it";
-                problems.add(&span, format!("`{name}` has no effect without a table; {remedy}"));
-            }
-        }
+        let plan_attribute = section.take_string("plan_attribute", problems);
+        let plan_attribute = plan_attribute.map(|it| it.into_inner().to_owned());
+        report_idle_settings(section, problems);
         let plans = plans
             .into_iter()
             .filter_map(|it| read_plan(it, options, overdraft, problems))
@@ -128,8 +126,9 @@ impl CustomerSettings {
         let column = |(role, name): (Spanned<&str>, Spanned<&str>)| {
             (Spanned::new(role.span(), role.into_inner().to_owned()), name.into_inner().to_owned())
         };
-        Some(Self {
-            file: file?,
+        (file.is_some() || plan_attribute.is_some()).then(|| Self {
+            file,
+            plan_attribute,
             columns: columns.into_iter().map(column).collect(),
             plans,
             deny_in_overrides,
@@ -160,21 +159,47 @@ impl CustomerSettings {
         })
     }
 
+    /// Gives `limit` the plans that its checks name, with `share` of each quota. [`Self::to_source`] reports a
+    /// quota that has no such share.
+    pub(super) fn name_plans(&self, limit: Limit, share: Option<RegionPart>) -> Limit {
+        let Some(attribute) = &self.plan_attribute else { return limit };
+        let plans = self.plans.iter().map(|parsed| {
+            let CustomerPlan { name, quota, .. } = parsed.plan.get_ref();
+            let quota = divide(quota, share).unwrap_or_else(|_| quota.clone());
+            (name.clone().unwrap_or_default(), self.billed(quota))
+        });
+        limit.with_named_plans(attribute, plans)
+    }
+
+    /// The position of what is wrong with the plan at `index` of those.
+    pub(super) fn faulty_plan(&self, index: usize, limit: &Limit) -> SourceSpan {
+        let parsed = &self.plans[index];
+        let name = parsed.plan.get_ref().name.as_deref().unwrap_or_default();
+        let is_repeated = self.plans[..index].iter().any(|it| it.plan.get_ref().is_called(name));
+        match &parsed.quota_span {
+            _ if is_repeated => parsed.plan.span(),
+            Some(span) if parsed.plan.get_ref().validate(limit).is_ok() => span.clone(),
+            _ => parsed.faulty_value(limit),
+        }
+    }
+
     fn billing_column(&self) -> Option<SourceSpan> {
         self.columns.iter().find(|it| it.0.get_ref() == BILLING_DAY).map(|it| it.0.span())
     }
 
     /// Checks the settings against their compiled `limit`, whose quota was `base` before `share`
-    /// divided it.
+    /// divided it. Returns its table, if it has one.
     pub(crate) fn to_source(
         &self,
         (limit, base): (&Limit, &Quota),
         (share, is_exact): (Option<RegionPart>, bool),
         problems: &mut Problems,
-    ) -> CustomerSource {
-        match CustomerTable::builder(limit).map_err(|why| why.to_string()) {
-            Ok(_) => self.check_columns(base, problems),
-            Err(why) => problems.add(&self.file.span(), why),
+    ) -> Option<CustomerSource> {
+        if let Some(file) = &self.file {
+            match CustomerTable::builder(limit).map_err(|why| why.to_string()) {
+                Ok(_) => self.check_columns(base, problems),
+                Err(why) => problems.add(&file.span(), why),
+            }
         }
         let mut plans = Vec::new();
         let mut names = std::collections::HashMap::<_, SourceSpan>::new();
@@ -204,9 +229,17 @@ impl CustomerSettings {
         }
         let columns =
             self.columns.iter().map(|(role, name)| (role.get_ref().clone(), name.clone()));
-        let (file, base) = (self.file.get_ref().clone(), base.clone());
+        let (file, base) = (self.file.as_ref()?.get_ref().clone(), base.clone());
         let columns = columns.collect();
-        CustomerSource { file, columns, plans, share, base, is_exact, needs_counted_paths: false }
+        Some(CustomerSource {
+            file,
+            columns,
+            plans,
+            share,
+            base,
+            is_exact,
+            needs_counted_paths: false,
+        })
     }
 
     fn check_columns(&self, base: &Quota, problems: &mut Problems) {
@@ -231,18 +264,37 @@ impl CustomerSettings {
     }
 }
 
-/// Beside a table, `deny` and `unlimited` are for the keys that it lacks, and the limit counts like its plans.
+/// Reports the settings of the limit `section` that need a table, or checks that name their plans.
+fn report_idle_settings(section: &ConfigSection<'_, '_>, problems: &mut Problems) {
+    for name in ["columns", "plan", "deny_in_overrides"] {
+        let Some(span) = section.name_span(name).filter(|_| !section.has("customers")) else {
+            continue;
+        };
+        let other = match name {
+            "columns" => "",
+            _ if section.has("plan_attribute") => continue,
+            _ => " `plan_attribute = \"plan\"` if each check names its plan, or",
+        };
+        let remedy =
+            format!("write{other} `customers = \"customers.csv\"` in the limit, or drop it");
+        problems.add(&span, format!("`{name}` has no effect without a table; {remedy}"));
+    }
+}
+
+/// Beside a table or `plan_attribute`, `deny` and `unlimited` are for the keys without a plan, and the limit counts like its plans.
 pub(super) fn new_limit(
     name: &str,
     (quota, options): (Quota, &AlgorithmOptions<'_>),
     customers: Option<&CustomerSettings>,
 ) -> Limit {
     let Some(customers) = customers else { return Limit::new(name, quota) };
-    if quota.algorithm().is_some() {
-        return Limit::new(name, customers.billed(quota));
-    }
-    let counting = customers.first_counting().cloned().unwrap_or_else(|| options.any_quota());
-    Limit::new(name, customers.billed(counting)).with_unlisted(quota == Quota::Unlimited)
+    let limit = if quota.algorithm().is_some() {
+        Limit::new(name, customers.billed(quota))
+    } else {
+        let counting = customers.first_counting().cloned().unwrap_or_else(|| options.any_quota());
+        Limit::new(name, customers.billed(counting)).with_unlisted(quota == Quota::Unlimited)
+    };
+    customers.name_plans(limit, None)
 }
 
 /// The columns that give a row its own quota in a limit like `base`. The first one is essential.

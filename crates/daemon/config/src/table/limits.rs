@@ -73,6 +73,7 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("customers", r#"customers = "customers.csv""#),
         Setting::plain("columns", r#"columns = { key = "api_key" }"#),
         Setting::plain("deny_in_overrides", "deny_in_overrides = false"),
+        Setting::plain("plan_attribute", r#"plan_attribute = "plan""#),
         Setting::plain("plan", "[[limit.plan]]"),
         Setting::plain("override", "[[limit.override]]"),
     ],
@@ -201,11 +202,8 @@ impl ParsedLimit<'_> {
     ) -> Option<CustomerSource> {
         let base = self.undivided_quotas.first().unwrap_or(self.limit.quota());
         let share = share.filter(|_| !self.is_undivided);
-        Some(self.customers.as_ref()?.to_source(
-            (&self.limit, base),
-            (share, self.limit.is_exact()),
-            problems,
-        ))
+        let customers = self.customers.as_ref()?;
+        customers.to_source((&self.limit, base), (share, self.limit.is_exact()), problems)
     }
 
     /// Whether the limit's own table has `setting`, with any value.
@@ -240,6 +238,10 @@ impl ParsedLimit<'_> {
             LimitSetting::Ipv4Prefix => "ipv4_prefix",
             LimitSetting::Lockout => "lockout",
             LimitSetting::OriginalName => "original_name",
+            LimitSetting::PlanAttribute => "plan_attribute",
+            LimitSetting::NamedPlan(index) => {
+                return Some(self.customers.as_ref()?.faulty_plan(index, &self.limit));
+            }
             LimitSetting::Overdraft => return self.overdraft.units_span(),
             LimitSetting::WhenLate => return self.overdraft.late_span(),
             LimitSetting::Count => return self.faulty_count(error).or(self.count_span.clone()),
@@ -298,7 +300,9 @@ impl ParsedLimit<'_> {
             };
             self.undivided_quotas.push(std::mem::replace(quota, part));
         }
-        self.limit = self.limit.clone().with_quota(own).with_overrides(overrides);
+        let limit = self.limit.clone().with_quota(own).with_overrides(overrides);
+        self.limit =
+            self.customers.iter().fold(limit, |limit, it| it.name_plans(limit, Some(share)));
     }
 }
 

@@ -214,10 +214,10 @@ fn quota(
                 QuotaSetting::Deny => ("deny", Quota::Deny),
                 _ => ("unlimited", Quota::Unlimited),
             };
-            // These settings still matter if there are overrides or rows to inherit them.
+            // These settings still matter if there are overrides, rows or plans to inherit them.
             let names = ["algorithm", "queue", "time_zone", "week_start", "lease"];
-            let useless =
-                names.into_iter().filter(|_| !section.has("override") && !section.has("customers"));
+            let heirs = ["override", "customers", "plan_attribute"];
+            let useless = names.into_iter().filter(|_| !heirs.iter().any(|it| section.has(it)));
             let mut useless = useless.filter_map(|name| Some((name, section.name_span(name)?)));
             if let Some((name, span)) = useless.next() {
                 let message = format!("`{name}` has no effect with `{word} = true`; drop it");

@@ -34,6 +34,7 @@ impl SettingInFile {
             "unix_group" => (self.name, "unix_mode = 0o660"),
             "lockout_forget_after" => (self.name, "lockout = [\"1m\", \"1h\"]"),
             "columns" | "deny_in_overrides" => (self.name, "customers = \"c.csv\""),
+            "plan_attribute" => (self.name, "plan = [{ name = \"pro\", rate = \"5/s\" }]"),
             _ => (self.name, ""),
         };
         file_with(self.schema, replaced, &format!("{lines}\n{needed}"))
