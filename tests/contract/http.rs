@@ -148,6 +148,11 @@ fn usage_is_listed_as_it_was() {
 }
 
 #[test]
+fn checks_get_the_plans_that_they_name() {
+    assert_answered("http/named_plans.toml");
+}
+
+#[test]
 fn a_fleet_is_watched_as_it_was() {
     assert_answered("http/fleet.toml");
 }

@@ -8,6 +8,7 @@ mod eviction;
 mod keys;
 mod long_values;
 mod memory;
+mod named_plans;
 mod networks;
 pub(crate) mod odd_paths;
 mod own_denials;

@@ -31,8 +31,10 @@ impl TableMargin {
         let exact =
             plan.rules().iter().filter(|it| it.is_exact() && it.at().override_index.is_none());
         let limits: Vec<_> = exact.filter(|it| !plan.limits()[it.at().limit].is_shadow()).collect();
-        (limits.len() > 1 || limits.iter().any(|it| it.customers().is_some()))
-            .then(|| Self { part: bytes / limits.len() as u64, limits: BTreeMap::new() })
+        // The keys on the plans that checks name have a part of their own.
+        let parts = limits.len() + limits.iter().filter(|it| it.has_named_plans()).count();
+        (parts > 1 || limits.iter().any(|it| it.customers().is_some()))
+            .then(|| Self { part: bytes / parts as u64, limits: BTreeMap::new() })
     }
 
     /// Returns whether the row `hash` of `limit` may grow by `growth`. `bytes_of` tells what a row

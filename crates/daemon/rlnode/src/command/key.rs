@@ -325,6 +325,7 @@ impl ScopedBucketArgs {
                 _ => operator.command(&path, &body.into()),
             })?;
         notes.extend(left_out);
+        notes.extend(key_notes::of_last_plans(&answer));
         notes.extend(before.and_then(|before| key_notes::of_refund(&before, &answer)));
         if node.json {
             return Ok(display::escaped_json(&answer.to_string()));

@@ -24,6 +24,16 @@ pub(super) fn of_no_change(route: &str, answer: &Value) -> Option<String> {
     Some(format!("nothing changed: {why}"))
 }
 
+/// Names the plans that the node has assumed for a peek or a refund.
+pub(super) fn of_last_plans(answer: &Value) -> impl Iterator<Item = String> {
+    let plans = answer.get("last_plans").and_then(Value::as_object).into_iter().flatten();
+    plans.map(|(attribute, plan)| {
+        let plan = plan.as_str().unwrap_or_default();
+        let note = format!("the key's last check had the plan `{plan}`; for another, add `--attribute {attribute}=NAME`");
+        escaped(&note).to_string()
+    })
+}
+
 /// Explains a refund after which no limit has more left than at the peek `before` it.
 pub(super) fn of_refund(before: &Value, after: &Value) -> Option<String> {
     let left = |answer: &Value| {

@@ -4,8 +4,8 @@ use std::fmt::{Display, Write};
 
 use config::display;
 use server::report::why::{
-    AppliedWhy, BucketWhy, ClusterWhy, CustomerWhy, LimitOfWhy, LockoutWhy, NextWhy, RuleWhy,
-    WhyJson,
+    AppliedWhy, BucketWhy, ClusterWhy, CustomerWhy, LimitOfWhy, LockoutWhy, NextWhy, PlanWhy,
+    RuleWhy, WhyJson,
 };
 use server::report::why_ban::BanWhy;
 
@@ -156,7 +156,11 @@ fn format_limit(limit: &LimitOfWhy, scope: &str, in_cluster: bool) -> String {
         if let Some(count) = applied.count.as_ref().filter(|it| it.refusals.is_none()) {
             write_row(&mut text, "response", &format_response(count));
         }
-        if let Some(customer) = &applied.customer {
+        if let Some(plan) = &applied.plan {
+            write_row(&mut text, "plan", &display::escaped(&format_plan(plan)));
+        }
+        let has_named_plan = applied.plan.as_ref().is_some_and(|it| it.name.is_some());
+        if let Some(customer) = applied.customer.as_ref().filter(|_| !has_named_plan) {
             write_row(&mut text, "customer", &format_customer(customer));
         }
         if let Some(lockout) = &applied.lockout {
@@ -202,6 +206,19 @@ fn format_rule(rule: &RuleWhy) -> String {
         "decides" => format!("{name} decides"),
         "less_specific" => format!("{name} matches too, but ranks lower"),
         _ => format!("{name} does not match: {}", rule.lacks.join(", ")),
+    }
+}
+
+fn format_plan(PlanWhy { attribute, outcome, name, quota }: &PlanWhy) -> String {
+    match (name.as_ref().zip(quota.as_ref()), outcome.as_str()) {
+        (Some((name, quota)), _) => {
+            format!("`{name}`, as the attribute `{attribute}` says: {quota}")
+        }
+        (None, "outranked") => format!("the key's row comes before the attribute `{attribute}`"),
+        (None, "unknown") => {
+            format!("none: the attribute `{attribute}` names one that the limit lacks")
+        }
+        (None, _) => format!("none: the request lacks the attribute `{attribute}`"),
     }
 }
 
@@ -395,6 +412,7 @@ mod tests {
             readings: Vec::new(),
             applied: Some(AppliedWhy {
                 customer: None,
+                plan: None,
                 count: None,
                 matched: Vec::new(),
                 exact: false,

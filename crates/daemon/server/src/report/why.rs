@@ -9,7 +9,7 @@ use super::cluster_status::PeerStatusJson;
 use super::exact::ExactJson;
 use super::mismatch::describe_mismatch;
 use super::why_ban::BanWhy;
-use super::why_key::{bucket_of, customer_of, lockout_of};
+use super::why_key::{bucket_of, customer_of, lockout_of, plan_of};
 use super::why_request::RequestWhy;
 use super::why_values::{FieldValues, MatchedWhy, derived_name, matched_entries, values_of};
 use crate::node::member_report::MemberReport;
@@ -150,6 +150,9 @@ pub struct AppliedWhy {
     /// The key's row, if the rule has a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub customer: Option<CustomerWhy>,
+    /// What becomes of the plan that the request names. It is absent unless the limit has `plan_attribute`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<PlanWhy>,
     /// The state of the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<BucketWhy>,
@@ -199,6 +202,19 @@ pub struct CustomerWhy {
     pub plan: Option<String>,
     /// The quota of its row or else of the limit, as text. An operator's override comes before it.
     pub quota: String,
+}
+
+/// What a limit makes of the plan that a request names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlanWhy {
+    /// The limit's `plan_attribute`.
+    pub attribute: String,
+    /// `applies`, `outranked` by the key's row, `unknown`, or `absent` from the request.
+    pub outcome: String,
+    /// The plan, if it applies.
+    pub name: Option<String>,
+    /// Its quota, as text. An operator's override comes before it.
+    pub quota: Option<String>,
 }
 
 /// The node's view of a bucket. Amounts are in the limit's unit and rounded down, unless stated
@@ -454,6 +470,7 @@ fn applied_of(
         counted: counted.to_owned(),
         hash: bucket.map(|bucket| format!("{:016x}", bucket.hash)),
         customer: rule.customers().and(hash).map(|hash| customer_of(rule, hash)),
+        plan: plan_of(plan, rule, applied),
         bucket: state.map(|state| bucket_of(&state, deferred)),
         lockout: bucket.and_then(|bucket| lockout_of(node, rule, bucket)),
         count: bucket.and(rule.counted_event()).map(CountWhy::new),

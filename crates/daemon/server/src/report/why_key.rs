@@ -1,8 +1,9 @@
-//! Where one key stands in a limit, for an explanation: its lockout, its row and its bucket.
+//! Where one key stands in a limit, for an explanation: its lockout, its plan, its row and its bucket.
 
-use limiter::internals::BucketState;
+use limiter::Plan;
+use limiter::internals::{Applied, BucketState, PlanOutcome};
 
-use super::why::{BucketWhy, CustomerWhy, LockoutWhy};
+use super::why::{BucketWhy, CustomerWhy, LockoutWhy, PlanWhy};
 use crate::node::Node;
 
 pub(super) fn lockout_of(
@@ -27,6 +28,25 @@ pub(super) fn customer_of(rule: &limiter::internals::Rule, hash: u64) -> Custome
         plan: row.and_then(|plan| plan.name.clone()),
         quota: config::describe_override(row.map_or(rule.unlisted_quota(), |plan| &plan.quota)),
     }
+}
+
+pub(super) fn plan_of(
+    plan: &Plan,
+    rule: &limiter::internals::Rule,
+    applied: &Applied<'_>,
+) -> Option<PlanWhy> {
+    let (outcome, named) = match applied.plan? {
+        PlanOutcome::Applies(rule_number) => ("applies", plan.rule(rule_number)?.named_plan()),
+        PlanOutcome::Outranked => ("outranked", None),
+        PlanOutcome::Unknown => ("unknown", None),
+        PlanOutcome::Absent => ("absent", None),
+    };
+    Some(PlanWhy {
+        attribute: plan.limits()[rule.at().limit].plan_attribute()?.to_owned(),
+        outcome: outcome.to_owned(),
+        name: named.and_then(|it| it.name.clone()),
+        quota: named.map(|it| config::describe_override(&it.quota)),
+    })
 }
 
 pub(super) fn bucket_of(state: &BucketState, deferred: usize) -> BucketWhy {

@@ -365,7 +365,7 @@ impl AuditWriter {
 /// Returns the definitions of the rules in `plan`, by rule number.
 fn limit_records(plan: &Plan) -> Vec<Option<AuditRecord>> {
     let mut records = Vec::new();
-    for rule in plan.rules() {
+    for rule in plan.rules().iter().chain(plan.plan_rules()) {
         let rule_number = usize::from(rule.rule_number());
         if records.len() <= rule_number {
             records.resize_with(rule_number + 1, || None);
@@ -396,7 +396,7 @@ fn limit_record(plan: &Plan, rule: &limiter::internals::Rule) -> Option<AuditRec
             AuditRecord::Other(OtherRecord { rule_number, id, shadow, fast, algorithm, name })
         }
         // The limit's own rate would misjudge its customers.
-        _ if rule.customers().is_some() => {
+        _ if rule.customers().is_some() || rule.has_named_plans() => {
             let algorithm = "customers".to_owned();
             AuditRecord::Other(OtherRecord { rule_number, id, shadow, fast, algorithm, name })
         }

@@ -1,6 +1,6 @@
 //! `/v1/keys/...`: operator commands over HTTP.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use axum::extract::{Request as HttpRequest, State};
@@ -336,6 +336,9 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
         decision: DecisionJson<'d>,
         #[serde(flatten)]
         left_out: LeftOutJson,
+        /// The plans that the request has not named, by attribute.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        last_plans: BTreeMap<String, String>,
     }
 
     let body = match routes::read_body(&node, request).await {
@@ -355,6 +358,7 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
     }
     check.op = op;
     check.details = true;
+    let last_plans = add_last_plans(&node, &mut check);
     // Only an exact limit makes these wait.
     let submitted = routes::submit(&node, node.clock().now_ns(), &check, MAX_WAIT_MAX);
     match routes::await_decision(&node, submitted).await {
@@ -371,10 +375,26 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
                     left_out
                 }
             };
-            Json(Peeked { decision, left_out }).into_response()
+            Json(Peeked { decision, left_out, last_plans }).into_response()
         }
         (_, Err(undecided)) => routes::refuse_undecided(undecided),
     }
+}
+
+/// Lets `check` name the plans that the key's last check has named, unless it names its own. Returns those.
+fn add_last_plans(node: &Node, check: &mut ParsedCheck) -> BTreeMap<String, String> {
+    let request = check.to_request();
+    let is_valid = request.validate().is_ok();
+    let plans = if is_valid {
+        node.limiter().last_plans(node.clock().now_ns(), &request)
+    } else {
+        Vec::new()
+    };
+    drop(request);
+    check
+        .attributes
+        .extend(plans.iter().map(|(name, plan)| (name.clone().into(), plan.clone().into())));
+    plans.into_iter().collect()
 }
 
 /// The subject of a listed ban or override, with the field names that the commands accept.

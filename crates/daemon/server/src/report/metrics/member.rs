@@ -398,6 +398,8 @@ fn encode_limits(
     let debts = node.limiter().deepest_debts(&plan);
     let ceiling_of = |rule: &Rule| {
         let plans = rule.customers().into_iter().flat_map(|table| table.plans());
+        let named = plan.plan_rules().iter().filter(|it| it.at() == rule.at());
+        let plans = plans.chain(named.filter_map(Rule::named_plan));
         let quotas = plans.map(|plan| (rule.leeway_of_plan(plan), &plan.quota));
         let quotas = quotas.chain([(rule.leeway(), rule.quota())]);
         let ceiling = quotas.filter_map(|(leeway, quota)| profile.ceiling(leeway, quota)).max();
