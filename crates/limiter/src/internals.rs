@@ -4,7 +4,7 @@
 // Compiling a file, deciding for a node, and reporting to its operator.
 pub use crate::bucket::bound;
 pub use crate::check::explain::key_usage::{KeyStanding, KeyUsage, UsageReader};
-pub use crate::check::explain::why::{Applied, AppliedRule, Counted, LimitWhy, Why};
+pub use crate::check::explain::why::{Applied, AppliedRule, Counted, LimitWhy, PlanOutcome, Why};
 pub use crate::check::explain::why_ban::MatchedBan;
 pub use crate::check::fast::batch::BATCH_MAX;
 pub use crate::check::service_limits::ServiceLimit;
@@ -67,7 +67,7 @@ pub use crate::model::{
 pub use crate::operator::{
     BlockedKey, CommandEffect, CommandTarget, KeyParameters, OperatorCommand,
 };
-pub use crate::plan::RuleGenerations;
+pub use crate::plan::{RuleGenerations, limit_part, plans_of};
 pub use crate::repairs::{BucketSet, RepairList};
 pub use crate::replica::{Replica, SampledLimits};
 pub use crate::reservations::{LedgerHandle, SlotRestoration};

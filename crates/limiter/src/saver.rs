@@ -186,7 +186,7 @@ impl Saver<'_> {
                     self.plan
                         .rule(id.rule_number)
                         .filter(|_| is_saved || row.is_reset())
-                        .map(|rule| rule.id)
+                        .map(Rule::id)
                 };
                 history.save_part((part, is_incremental), rule_of, out);
             }
@@ -261,6 +261,12 @@ impl BucketLoad {
             return;
         };
         let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
+        let id = if mode == LoadMode::Larger {
+            shard.raise_plan(id)
+        } else {
+            shard.set_plan(id);
+            id
+        };
         self.is_converted = has_other_quota(shard.parameters_of(id), &saved.usage, shard.now);
         self.counts.converted += u64::from(self.is_converted);
         let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());

@@ -44,7 +44,7 @@ impl Ending<'_, '_> {
             && self.intent.can_be_denied()
         {
             let kind = DenialKind::Verdict { reason, is_peek: self.intent.op == Op::Peek };
-            state.denials.add(now_ns, plan, matched.rule, hash, kind);
+            state.denials.add(now_ns, plan, plan.limit_rule(matched.rule), hash, kind);
         }
         if let Some(sample) = self.count(matched, outcome) {
             let reason = denial.map_or(Reason::Ok, |(reason, _)| reason);

@@ -97,7 +97,8 @@ impl Limiter {
         }
         // Key overrides come first, because they decide how a bucket counts.
         self.commands.reapply(&self.state, now_ns);
-        if !self.plan().dropped_by(&previous).is_empty() {
+        // The buckets of a plan that is gone return to their limit.
+        if !self.plan().dropped_by(&previous).is_empty() || previous.has_named_plans() {
             let restored = self.saver().restore(now_ns);
             if self.state.sync.is_some() {
                 // A peer that has got the rule back earlier may have had less of its usage.

@@ -8,6 +8,7 @@ use hashbrown::HashMap;
 use super::compiled::Plan;
 use super::customers::{CustomerMoves, CustomerTable};
 use super::identity::BucketHasher;
+use super::named::limit_part;
 use super::names::Names;
 use super::owners::MemoryBudget;
 use super::rule::{Rule, RuleGenerations};
@@ -40,6 +41,8 @@ pub(crate) struct ActivePlan {
     pub(crate) moves: CustomerMoves,
     /// The number of each rule, by its id. No check needs it.
     rule_numbers: OnceLock<HashMap<u64, RuleNumber>>,
+    /// That of each limit, by the [`limit_part`] of its id.
+    limit_numbers: OnceLock<HashMap<u64, RuleNumber>>,
 }
 
 #[derive(Debug)]
@@ -59,6 +62,7 @@ impl ActivePlan {
             activate(rule, hasher);
         }
         plan.index_numbers();
+        plan.link_plan_rules();
         plan.assign_owners();
         plan.assign_aliases(hasher);
         plan.all_rules_mut().for_each(Rule::choose_sampling);
@@ -81,6 +85,7 @@ impl ActivePlan {
             previous: None,
             moves: CustomerMoves::default(),
             rule_numbers: OnceLock::new(),
+            limit_numbers: OnceLock::new(),
         }
     }
 
@@ -92,7 +97,7 @@ impl ActivePlan {
         names: &Names,
         hasher: &BucketHasher,
     ) -> Result<(Self, Replaced), ReplaceError> {
-        let mut previous: HashMap<_, _> = self.all_rules().map(|rule| (rule.id, rule)).collect();
+        let mut previous: HashMap<_, _> = self.all_rules().map(|rule| (rule.id(), rule)).collect();
         // A new rule cannot take a rule number that this reload frees. A shard that still has the
         // old rule's buckets would mistake them for the new rule's.
         let mut free =
@@ -102,9 +107,9 @@ impl ActivePlan {
         for rule in plan.all_rules_mut() {
             rule.name_at = names.intern(rule.label()).ok_or(ReplaceError::Names)?;
             rule.generations =
-                generations(previous.get(&rule.id).copied(), rule, self.generation + 1);
+                generations(previous.get(&rule.id()).copied(), rule, self.generation + 1);
             activate(rule, hasher);
-            let Some(old) = previous.remove(&rule.id) else {
+            let Some(old) = previous.remove(&rule.id()) else {
                 rule.counters = Some(Arc::default());
                 rule.rule_number = free.next().ok_or(ReplaceError::RuleNumbers)?;
                 continue;
@@ -127,6 +132,7 @@ impl ActivePlan {
         let dropped = self.dropped_by(&plan);
         changes.extend(dropped.iter().map(|rule| (rule.rule_number, RuleChange::Removed)));
         plan.index_numbers();
+        plan.link_plan_rules();
         plan.assign_owners();
         plan.assign_aliases(hasher);
         plan.all_rules_mut().for_each(Rule::choose_sampling);
@@ -142,10 +148,15 @@ impl ActivePlan {
         Self::unchanged(Arc::clone(&self.plan), self.generation + 1)
     }
 
-    /// The rule with this [`Rule::id`].
+    /// The rule with this [`Rule::id`]. A limit stands in for each plan that it lacks.
     pub(crate) fn rule_by_id(&self, id: u64) -> Option<&Rule> {
-        let rule_numbers = || self.all_rules().map(|rule| (rule.id, rule.rule_number)).collect();
-        self.rule(*self.rule_numbers.get_or_init(rule_numbers).get(&id)?)
+        let rule_numbers = || self.all_rules().map(|rule| (rule.id(), rule.rule_number)).collect();
+        let limit_numbers = || {
+            let limits = self.rules().iter().filter(|rule| rule.at.override_index.is_none());
+            limits.map(|rule| (limit_part(rule.id), rule.rule_number)).collect()
+        };
+        let of_limit = || self.limit_numbers.get_or_init(limit_numbers).get(&limit_part(id));
+        self.rule(*self.rule_numbers.get_or_init(rule_numbers).get(&id).or_else(of_limit)?)
     }
 
     /// Like [`Self::rule_by_id`], unless the rule counts nothing. Its buckets are retired then.
@@ -161,7 +172,9 @@ impl ActivePlan {
 
     /// The parameters that the bucket `id` had in the previous plan, unless it is gone.
     pub(crate) fn previous_parameters(&self, id: BucketId) -> Option<&Parameters> {
-        self.moves.find(id.hash).or_else(|| match self.changes.get(&id.rule_number) {
+        // A row does not say how a bucket counts that has the plan of a check.
+        let moved = self.moves.find(id.hash).filter(|_| self.limit_bucket(id) == id);
+        moved.or_else(|| match self.changes.get(&id.rule_number) {
             None => self.parameters_of(id),
             Some(RuleChange::Removed) => None,
             Some(RuleChange::From(parameters)) => Some(parameters),

@@ -80,6 +80,10 @@ pub enum LimitSetting {
     Count,
     /// [`crate::Override::original_name`].
     OriginalName,
+    /// [`Limit::with_named_plans`].
+    PlanAttribute,
+    /// The plan with this index among those.
+    NamedPlan(usize),
 }
 
 /// An error that depends only on which networks the lists of a limit have. Each number is an index.

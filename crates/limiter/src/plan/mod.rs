@@ -2,6 +2,7 @@
 
 mod active;
 mod aliases;
+mod allowances;
 mod combinations;
 mod compile;
 mod compiled;
@@ -14,12 +15,14 @@ mod lists;
 mod lockout;
 mod long;
 mod matching;
+mod named;
 mod names;
 mod naming;
 mod other_buckets;
 mod overdraft;
 mod owners;
 mod per_node;
+mod plan_names;
 mod readings;
 mod rule;
 mod secrets;
@@ -47,8 +50,11 @@ pub use matching::{
     endpoint_fills, most_lenient, shared_spelling,
 };
 pub(crate) use matching::{Matched, Routes, RuleIndex};
+pub(crate) use named::NamedPlans;
+pub use named::{limit_part, plans_of};
 pub(crate) use names::Names;
 pub use other_buckets::OtherBuckets;
 pub(crate) use owners::MemoryBudget;
+pub(crate) use plan_names::PlanName;
 pub use rule::{Rule, RuleAt, RuleGenerations};
 pub(crate) use template::{HasOpaqueAddress, KeyTemplate, MissingAttribute};

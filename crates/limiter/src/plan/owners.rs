@@ -28,8 +28,28 @@ impl Plan {
                 _ => BucketOwner::Listed,
             };
         }
+        // The keys on the plans of one limit have an owner beside its other keys.
+        let mut first = (usize::MAX, 0);
+        for index in 0..self.plan_rules.len() {
+            let rule = &self.plan_rules[index];
+            if first.0 != rule.at.limit {
+                first = (rule.at.limit, rule.rule_number);
+            }
+            self.plan_rules[index].owner = match self.limit_rule(rule).owner {
+                BucketOwner::Limit(_) if rule.is_listed_plan() => BucketOwner::Listed,
+                BucketOwner::Limit(_) => BucketOwner::Limit(first.1),
+                other => other,
+            };
+        }
         // With a margin of its own, a block log has room while its limit is flooded.
         self.block_logs.iter_mut().for_each(|log| log.owner = BucketOwner::Limit(log.rule_number));
+    }
+
+    /// If `owner` has the keys on the plans that checks name, this is the owner of that limit's other keys.
+    pub(crate) fn strangers_of(&self, owner: BucketOwner) -> Option<BucketOwner> {
+        let BucketOwner::Limit(rule_number) = owner else { return None };
+        let rule = self.rule(rule_number).filter(|it| it.named_plan().is_some())?;
+        Some(BucketOwner::Limit(rule.limit_number()))
     }
 
     /// Whether a crowded member may admit half of a key's capacity in `rule` without its peers. Eviction

@@ -92,6 +92,7 @@ impl Replica<'_> {
                 now_ns,
                 parts,
                 own_vector: &own_vector,
+                plan: &self.plan,
                 chunk: &chunk,
                 their_remembered: &their_remembered,
                 base: chosen,
@@ -123,7 +124,7 @@ impl Replica<'_> {
             let present = self.plan.rule_by_id(saved.rule ^ PRESENT);
             let Some(rule) = present.or_else(|| self.plan.rule_by_id(saved.rule)) else { continue };
             let Some(usage) = RememberedUsage::load((&saved.usage, 0), now_ns) else { continue };
-            let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
+            let id = BucketId { rule_number: rule.limit_number(), hash: saved.hash };
             let quotas = all.entry(id).or_default();
             if present.is_some() {
                 (quotas.present, quotas.lifetime_ns) = usage.split_present();

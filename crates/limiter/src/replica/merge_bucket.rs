@@ -8,12 +8,14 @@ use std::ops::Range;
 
 use super::chunks::of_bucket;
 use super::handle::Replica;
+use super::named::{begin_merge, latest_plan};
 use super::resets::late_resets;
 use super::sides::{BucketSides, TheirQuotas, late_rows};
 use crate::bucket::{MergeSide, PublishedUsage, ReplicatedBucket, Sides, Spent};
 use crate::model::{
     BucketId, ChunkScope, Gap, MergeBase, MergeChunk, SaveScope, TailRow, VersionVector,
 };
+use crate::plan::Plan;
 use crate::store::{Filling, LockedShard};
 
 /// A *run*: some parts of a peer's chunk, for which this node has one vector.
@@ -22,6 +24,7 @@ pub(super) struct PartMerge<'a> {
     pub(super) parts: Range<u16>,
     /// The batches that those parts contained before the merge.
     pub(super) own_vector: &'a VersionVector,
+    pub(super) plan: &'a Plan,
     pub(super) chunk: &'a MergeChunk,
     /// What the peer's buckets have under other quotas.
     pub(super) their_remembered: &'a BTreeMap<BucketId, TheirQuotas>,
@@ -47,6 +50,7 @@ impl Replica<'_> {
         id: BucketId,
         own_rows: &[TailRow],
     ) -> Vec<TailRow> {
+        let (id, plans) = begin_merge(shard, run, id);
         let rows = Sides {
             own: of_bucket(own_rows, id, |row| row.bucket),
             theirs: of_bucket(&run.chunk.rows, id, |row| row.bucket),
@@ -71,7 +75,9 @@ impl Replica<'_> {
         };
         store_merged(shard, run, id, &sides, accepted);
         let is_uncut = sides.is_uncut(base);
+        let latest = plans.and_then(|plans| latest_plan(plans, run, &sides));
         shard.merge_remembered(id, sides.remembered, &sides.late, (base, is_uncut));
+        latest.into_iter().for_each(|id| shard.set_plan(id));
         let batches = sides.late.theirs.into_iter().filter(|row| !row.is_reset());
         batches.chain(sides.gained_resets).collect()
     }
@@ -163,7 +169,8 @@ impl Replica<'_> {
         if self.plan.blocking_rule(bucket.id.rule_number).is_some() {
             return false;
         }
-        let rule = self.plan.rule(bucket.id.rule_number);
+        // A key on a plan would make room for itself among the others.
+        let rule = self.plan.rule(bucket.id.rule_number).filter(|it| it.named_plan().is_none());
         rule.is_some_and(|rule| rule.may_evict(bucket.id.hash)) && bucket.declines_light(merged)
     }
 }

@@ -10,6 +10,7 @@ mod handle;
 mod history;
 mod merge;
 mod merge_bucket;
+mod named;
 mod parameters;
 mod partition;
 mod regroup;

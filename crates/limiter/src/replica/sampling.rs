@@ -3,7 +3,7 @@
 
 use super::handle::Replica;
 use crate::bucket::{CommonWeight, Parameters, SampledAs, SampledGroup, Sampler};
-use crate::model::{SavedBucket, SavedUsage};
+use crate::model::{Delta, SavedBucket, SavedUsage};
 use crate::plan::{ActivePlan, Rule};
 
 /// Turns the identity of a limit into that of the record with its tolerated debt.
@@ -39,37 +39,53 @@ impl Replica<'_> {
         elapsed_ns: u64,
     ) -> SampledLimits {
         let (sampler, mut all) = (&self.sync.sampler, SampledLimits::NONE);
-        let levels =
-            || self.own_parameters().filter(|it| matches!(it.sampled_as, SampledAs::Level(_)));
-        let least_burst = levels().map(Parameters::capacity).min().unwrap_or(1);
-        let common = CommonWeight { weight, least_burst };
-        for parameters in levels() {
+        let plans_weight = if group.samples_plans { weight } else { 1 };
+        let levels = || {
+            let weight_of =
+                |rule: &Rule| if rule.named_plan().is_some() { plans_weight } else { weight };
+            let all = self.plan.rules_and_plans();
+            let all = all.filter_map(move |rule| Some((rule.parameters()?, weight_of(rule))));
+            all.filter(|(it, _)| matches!(it.sampled_as, SampledAs::Level(_)))
+        };
+        let sampled = levels().filter(|(_, own_weight)| *own_weight == weight);
+        let least_burst = sampled.map(|(it, _)| it.capacity()).min().unwrap_or(1);
+        for (parameters, weight) in levels() {
+            let common = CommonWeight { weight, least_burst };
             let sampling = sampler.of(parameters).following(parameters, common, group, elapsed_ns);
             sampler.store(parameters, sampling);
             all.weight = all.weight.max(sampling.weight);
             all.tolerates_debt |= sampling.debt > 0;
         }
-        sampler.set_weight(weight, all.tolerates_debt);
+        sampler.set_weight(weight, plans_weight, all.tolerates_debt);
         all.weight =
             self.own_parameters().map(|it| sampler.hold_weight(it)).fold(all.weight, u64::max);
         all
     }
 
     fn own_parameters(&self) -> impl Iterator<Item = &Parameters> {
-        self.plan.rules().iter().filter_map(Rule::parameters)
+        self.plan.rules_and_plans().filter_map(Rule::parameters)
+    }
+
+    /// Counts those of a batch's `deltas` that belong to named plans, during an overload.
+    #[inline]
+    pub(super) fn count_plan_deltas(&self, deltas: &[Delta]) {
+        if self.plan.has_named_plans() && self.sync.sampler.is_active() {
+            let is_on_plan = |it: &&Delta| self.plan.limit_bucket(it.bucket) != it.bucket;
+            self.sync.sampler.add_plan_deltas(deltas.iter().filter(is_on_plan).count());
+        }
     }
 }
 
 /// Appends a record for each limit that tolerates a debt. A process that gets the buckets without it would
 /// deny honest keys for their samples.
 pub(crate) fn save_debts(plan: &ActivePlan, sampler: &Sampler, out: &mut Vec<SavedBucket>) {
-    for rule in plan.rules().iter().filter(|_| sampler.is_active()) {
+    for rule in plan.rules_and_plans().filter(|_| sampler.is_active()) {
         let Some(parameters) = rule.parameters() else { continue };
         let debt = sampler.of(parameters).kept_debt(parameters);
         // A merge carries only windows. Release 0.8.0 takes this for an ended one of an unknown limit.
         let usage =
             SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, units: [debt, 0, 0] };
-        let record = SavedBucket { rule: rule.id ^ TOLERATED, hash: 0, terms: None, usage };
+        let record = SavedBucket { rule: rule.id() ^ TOLERATED, hash: 0, terms: None, usage };
         out.extend((debt > 0).then_some(record));
     }
 }
@@ -80,6 +96,8 @@ pub(crate) fn load_debt(plan: &ActivePlan, sampler: &Sampler, saved: &SavedBucke
         return false;
     };
     let Some(rule) = plan.rule_by_id(saved.rule ^ TOLERATED) else { return false };
-    rule.parameters().inspect(|parameters| sampler.adopt_debt(parameters, *debt));
+    // The debt of a plan that is gone is not that of its limit.
+    let own = rule.parameters().filter(|_| rule.id() == saved.rule ^ TOLERATED);
+    own.inspect(|parameters| sampler.adopt_debt(parameters, *debt));
     true
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::chunks::{ANY_BUCKET, counts, of_bucket};
 use super::merge_bucket::PartMerge;
 use super::resets::late_resets;
-use crate::bucket::{Parameters, ReplicatedBucket, Sides, Spent};
+use crate::bucket::{Parameters, ReplicatedBucket, Sides, Spent, saturated};
 use crate::model::{BucketId, MergeBase, SnapshotEntry, TailRow, VersionVector, When};
 use crate::remembered::{Remembered, RememberedUsage};
 
@@ -53,8 +53,8 @@ impl<'a> BucketSides<'a> {
     ) -> Self {
         let ReplicatedBucket { id, parameters, now, .. } = *bucket;
         let differs = run.chunk.differing_rules.contains(&id.rule_number);
-        let [described, of_rule] =
-            [id, BucketId { hash: ANY_BUCKET, ..id }].map(|id| run.their_remembered.get(&id));
+        let [described, of_rule] = [id, BucketId { hash: ANY_BUCKET, ..id }]
+            .map(|id| run.their_remembered.get(&run.plan.limit_bucket(id)));
         let TheirQuotas { mut remembered, present, lifetime_ns } =
             described.or(of_rule).cloned().unwrap_or_default();
         let has_their_memory = !remembered.is_empty();
@@ -65,6 +65,17 @@ impl<'a> BucketSides<'a> {
         let their_recalled = remembered.recall(parameters, differs, now);
 
         let mut their_entries = Cow::from(of_bucket(&run.chunk.states, id, |entry| entry.bucket));
+        // The peer counts in the ticks of a smaller plan, unless an operator has given both the same quota.
+        let has_plan = run.plan.parameters_of(id).is_some_and(|it| std::ptr::eq(it, parameters));
+        if let Some(theirs) = their_entries.first().filter(|it| has_plan && it.bucket != id)
+            && let Some(from) = run.plan.parameters_of(theirs.bucket)
+        {
+            let convert = |ticks: i64| saturated(parameters.convert_ticks(from, ticks.into()));
+            for entry in their_entries.to_mut() {
+                (entry.missing, entry.unreplicated) =
+                    (convert(entry.missing), convert(entry.unreplicated));
+            }
+        }
         let is_outlasted = present.is_some_and(|it| it.outlasts(parameters))
             || their_entries.iter().any(|entry| is_much_longer(entry.when, parameters));
         remembered.offer(present, parameters, now);

@@ -91,6 +91,7 @@ impl<'s> LockedShard<'s> {
 
     #[inline(always)]
     fn open_by_id(&mut self, id: BucketId) -> OpenBucket<'s> {
+        let id = self.current(id);
         let mut bucket = OpenBucket::new(id, self.plan.parameters_of(id));
         if let Some(rule_number) =
             self.shard.open(&mut bucket).filter(|rule_number| *rule_number != id.rule_number)
@@ -125,7 +126,7 @@ impl<'s> LockedShard<'s> {
 
     /// The parameters of the bucket `id`, which may be its own.
     pub(crate) fn parameters_of(&self, id: BucketId) -> Option<&Parameters> {
-        self.shard.own_parameters(id).or_else(|| self.plan.parameters_of(id))
+        self.shard.own_parameters(id).or_else(|| self.plan.parameters_of(self.current(id)))
     }
 
     pub(crate) fn has_own_parameters(&self, id: BucketId) -> bool {
@@ -173,7 +174,7 @@ impl<'s> LockedShard<'s> {
             let (parameters, units) = (bucket.parameters()?, units.max(0).unsigned_abs());
             // Earmarks and claims need no entry, so nothing is evicted for them.
             if units > 0 {
-                shard.make_room(id, bucket.record.usage.growth(parameters, units));
+                shard.make_room(bucket.id, bucket.record.usage.growth(parameters, units));
             }
             shard.review_rows();
             shard.advance(bucket).as_mut().map(act)
@@ -191,7 +192,8 @@ impl<'s> LockedShard<'s> {
         self.with(id, |shard, bucket| {
             let growth = bucket.record.usage.growth(bucket.parameters()?, 1);
             let has_room = growth == Footprint::NONE || shard.has_room(id, growth);
-            if bucket.record.own.is_some() || !has_room || !shard.book(bucket, growth) {
+            let has_own_quota = bucket.record.own.is_some() || bucket.id != id;
+            if has_own_quota || !has_room || !shard.book(bucket, growth) {
                 return None;
             }
             shard.review_rows();

@@ -25,6 +25,7 @@ mod lockouts;
 mod long_values;
 mod memory;
 mod model;
+mod named_plans;
 mod networks;
 mod per_request;
 mod plan;

@@ -37,10 +37,12 @@ pub enum FindingKind {
     NoReservations,
     /// The checks lack a value of the key.
     MissingAttribute,
+    /// The checks name a plan that their limit lacks.
+    UnknownPlan,
 }
 
 impl FindingKind {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::ProxyAddress,
         Self::NoAddress,
         Self::NotEnforced,
@@ -49,6 +51,7 @@ impl FindingKind {
         Self::NoResponses,
         Self::NoReservations,
         Self::MissingAttribute,
+        Self::UnknownPlan,
     ];
 
     /// The `kind` of its notice, and the label of its metric.
@@ -62,6 +65,7 @@ impl FindingKind {
             Self::NoResponses => "no_responses",
             Self::NoReservations => "no_reservations",
             Self::MissingAttribute => "missing_attribute",
+            Self::UnknownPlan => "unknown_plan",
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::state::{LimiterState, PinnedPlan};
 pub struct KeyUsage<'p> {
     /// The limit, or its override that lists the key.
     pub limit_name: &'p str,
-    /// The name of the key's plan in the limit's table.
+    /// The plan that the key's last check has named, or else that of its row in the limit's table.
     pub plan: Option<&'p str>,
     /// What decides the key's checks.
     pub standing: KeyStanding,
@@ -104,7 +104,10 @@ impl UsageReader<'_> {
     fn find(&self, request: &Request<'_>) -> (&Rule, u64) {
         let rule = self.plan.rule_of_key(self.rule(), request);
         let stages = Stages { state: self.state, plan: &self.plan, now_ns: 0 };
-        if let Some(row) = stages.suspension(rule, request) {
+        // Only its bucket says whether a key without a row is a customer.
+        let is_stranger =
+            |(limit, hash): &(&Rule, u64)| stages.last_plan(limit, *hash).named_plan().is_none();
+        if let Some(row) = stages.suspension(rule, request).filter(is_stranger) {
             return row;
         }
         let hashed = self.state.hasher.hash(rule.id, &rule.template, request);
@@ -112,9 +115,13 @@ impl UsageReader<'_> {
     }
 
     fn read_bucket<'p>(&'p self, now_ns: u64, rule: &'p Rule, hash: u64) -> KeyUsage<'p> {
+        let rule = Stages { state: self.state, plan: &self.plan, now_ns }.last_plan(rule, hash);
         let mut usage = KeyUsage {
             limit_name: rule.name(),
-            plan: rule.customer_plan(hash).and_then(|plan| plan.name.as_deref()),
+            plan: rule
+                .named_plan()
+                .or(rule.customer_plan(hash))
+                .and_then(|plan| plan.name.as_deref()),
             standing: match rule.quota {
                 Quota::Unlimited => KeyStanding::Unlimited,
                 _ => KeyStanding::Denied,

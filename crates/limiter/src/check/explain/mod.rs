@@ -4,6 +4,7 @@
 //! [`why_ban`] finds the ban that denies either. [`key_usage`] reads what one key has used.
 
 pub(crate) mod key_usage;
+mod last_plan;
 pub(crate) mod why;
 pub(crate) mod why_ban;
 pub(crate) mod why_readings;

@@ -311,7 +311,9 @@ impl<'p> Selection<'p> {
         }
         let Some(hash) = hash else { return Ok(()) };
         let mut contradictory = readings.fields().filter(|field| field.is_contradictory());
-        if contradictory.any(|field| rule.template.reads(field.name)) {
+        if contradictory
+            .any(|field| rule.template.reads(field.name) || rule.reads_plan_from(field.name))
+        {
             self.heed(Some(Objection::new(Ambiguity::TwoKeys, rule.shadow)))?;
         }
         let Some(counted) = rule.response_matcher() else { return Ok(()) };

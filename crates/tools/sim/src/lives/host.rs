@@ -34,6 +34,8 @@ pub(super) struct SimHost {
     forks: u64,
     /// Its configuration file. Without one, it has the limits of the scenario.
     pub(super) file: Option<Rc<FeatureFile>>,
+    /// The limits that it has instead of a file, and which never change.
+    fixed_plan: Option<fn() -> Plan>,
     /// The file that its latest process has loaded.
     pub(super) loaded: Option<Rc<FeatureFile>>,
     /// How many processes it has begun to start.
@@ -55,7 +57,7 @@ pub(super) enum HostPhase {
 impl SimHost {
     fn load_file(&mut self) -> Option<Plan> {
         self.loaded.clone_from(&self.file);
-        Some(self.file.as_ref()?.to_plan())
+        self.file.as_ref().map(|file| file.to_plan()).or_else(|| Some(self.fixed_plan?()))
     }
 }
 
@@ -75,6 +77,15 @@ impl LifeDriver {
             self.simulation.stop(node, false);
             let file = Some(Rc::clone(file));
             *host = SimHost { phase: HostPhase::Down(0), file, ..SimHost::default() };
+        }
+    }
+
+    /// Like [`Self::begin_with`], for limits that never change.
+    pub(super) fn begin_with_plan(&mut self, plan: fn() -> Plan) {
+        for (node, host) in self.hosts.iter_mut().enumerate() {
+            self.simulation.stop(node, false);
+            let fixed_plan = Some(plan);
+            *host = SimHost { phase: HostPhase::Down(0), fixed_plan, ..SimHost::default() };
         }
     }
 

@@ -12,6 +12,7 @@ mod drive;
 mod features;
 mod folder;
 mod host;
+mod named;
 mod oracle;
 mod plain;
 #[cfg(test)]
@@ -43,11 +44,14 @@ pub struct LifeRun {
 /// Fails if the limiter rejects the parameters.
 pub fn run(seed: u64, narrates: bool) -> Result<LifeRun, String> {
     let mut run = plain::run(seed, narrates)?;
-    let second = features::run(seed, narrates, run.fingerprint)?;
-    run.tally.add(second.tally);
-    run.violations.extend(second.violations);
-    run.story.extend(second.story);
-    Ok(LifeRun { fingerprint: second.fingerprint, ..run })
+    for life in [features::run, named::run] {
+        let next = life(seed, narrates, run.fingerprint)?;
+        run.tally.add(next.tally);
+        run.violations.extend(next.violations);
+        run.story.extend(next.story);
+        run.fingerprint = next.fingerprint;
+    }
+    Ok(run)
 }
 
 /// Runs `seeds`. Passes `emit` one line per failed run, and a summary. Returns the number of failed

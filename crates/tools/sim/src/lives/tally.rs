@@ -41,6 +41,12 @@ pub struct LifeTally {
     pub periods_found: u64,
     /// The times that usage had to count again after a smaller or shorter quota.
     pub recalls: u64,
+    /// The lives in which a flood of new keys overfills the store.
+    pub floods: u64,
+    /// The times that a key's checks began to name another plan.
+    pub plan_changes: u64,
+    /// The usage of such keys.
+    pub named: Judgements,
     /// The usage of the keys in plain lives.
     pub plain: Judgements,
     /// The usage of the keys whose quotas change.
@@ -75,7 +81,7 @@ impl LifeTally {
     }
 
     /// Each count of events, with its name in the summary.
-    pub fn events(&mut self) -> [(&'static str, &mut u64); 18] {
+    pub fn events(&mut self) -> [(&'static str, &mut u64); 20] {
         [
             ("lives", &mut self.lives),
             ("kills", &mut self.kills),
@@ -95,17 +101,20 @@ impl LifeTally {
             ("new periods", &mut self.periods_begun),
             ("periods found again", &mut self.periods_found),
             ("recalls", &mut self.recalls),
+            ("floods", &mut self.floods),
+            ("changes of named plans", &mut self.plan_changes),
         ]
     }
 
     /// The judgements of each model, with its name in the summary.
-    pub fn judgements(&mut self) -> [(&'static str, &mut Judgements); 5] {
+    pub fn judgements(&mut self) -> [(&'static str, &mut Judgements); 6] {
         [
             ("plain keys", &mut self.plain),
             ("plans", &mut self.plans),
             ("billing periods", &mut self.billing),
             ("logins", &mut self.logins),
             ("blocks", &mut self.blocks),
+            ("named plans", &mut self.named),
         ]
     }
 }

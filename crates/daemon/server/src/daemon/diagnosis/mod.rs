@@ -10,6 +10,7 @@ mod proxy;
 mod tests;
 mod uncharged;
 mod unforwarded;
+mod unknown_plans;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use self::lost_keys::LostKeys;
 use self::proxy::ProxyAddress;
 use self::uncharged::Uncharged;
 use self::unforwarded::Unforwarded;
+use self::unknown_plans::UnknownPlans;
 use super::LOG_TARGET;
 use crate::host::shutdown::{Shutdown, ShutdownPhase};
 use crate::node::Node;
@@ -58,6 +60,7 @@ struct Diagnosis {
     unforwarded: Unforwarded,
     uncharged: Uncharged,
     lost_keys: LostKeys,
+    unknown_plans: UnknownPlans,
     /// The attributes of which the log has warned.
     undeclared: BTreeMap<String, String>,
 }
@@ -80,6 +83,7 @@ impl Diagnosis {
         self.unforwarded.poll(&seen, &mut found);
         self.uncharged.poll(&seen, &mut found);
         self.lost_keys.poll(&seen, &mut found);
+        self.unknown_plans.poll(&seen, &mut found);
         let undeclared = node.undeclared_attributes();
         for (name, limit) in undeclared.iter().filter(|(it, _)| !self.undeclared.contains_key(*it))
         {
