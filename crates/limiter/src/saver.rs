@@ -10,6 +10,7 @@ use crate::model::{
     StorePart, TailRow, When,
 };
 use crate::plan::Rule;
+use crate::reactions::{load_coverage, save_coverage};
 use crate::remembered::REMEMBERED;
 use crate::repairs::BucketSet;
 use crate::replica::{load_debt, push_row, save_debts};
@@ -45,6 +46,7 @@ impl<'l> Saver<'l> {
     /// changed.
     pub fn track(&self, now_ns: u64, scope: SaveScope, is_new: bool) {
         self.plan.lock_each(now_ns).for_each(|mut shard| shard.track(scope, is_new));
+        self.plan.rules().iter().for_each(|rule| rule.coverage().mark_unsaved());
     }
 
     /// Stops tracking the changes of `scope`.
@@ -64,13 +66,18 @@ impl<'l> Saver<'l> {
         if let (SaveScope::All, StorePart::START, Some(sampler)) = (scope, from, self.sampler) {
             save_debts(&self.plan, sampler, out);
         }
-        self.plan.scan(now_ns, (from, max), out, |shard, out| {
+        let next = self.plan.scan(now_ns, (from, max), out, |shard, out| {
             let first = out.len();
             shard.save_changes(scope, out);
             if scope == SaveScope::Lasting {
                 self.drop_slots_per_node(shard, out, first);
             }
-        })
+        });
+        if next.is_none() {
+            let is_due = |rule: &Rule| scope == SaveScope::All || rule.coverage().take_unsaved();
+            save_coverage(&self.plan, is_due, out);
+        }
+        next
     }
 
     /// Saves every lasting bucket that is not full.
@@ -80,11 +87,15 @@ impl<'l> Saver<'l> {
         (from, max): (StorePart, usize),
         out: &mut Vec<SavedBucket>,
     ) -> Option<StorePart> {
-        self.plan.scan(now_ns, (from, max), out, |shard, out| {
+        let next = self.plan.scan(now_ns, (from, max), out, |shard, out| {
             let first = out.len();
             shard.save_all(SaveScope::Lasting, SavedPart::Published, out);
             self.drop_slots_per_node(shard, out, first);
-        })
+        });
+        if next.is_none() {
+            save_coverage(&self.plan, |_| true, out);
+        }
+        next
     }
 
     /// Removes a member's slots of limits per node from `out`, from the index `first` on. While the member
@@ -125,12 +136,18 @@ impl<'l> Saver<'l> {
             // The shard may have seen a later time than the caller.
             let age_ns = age_ns.saturating_add(shard.now.ns - now_ns);
             let is_debt = |saved| self.sampler.is_some_and(|it| load_debt(plan, it, saved));
-            for saved in run.iter().filter(|saved| !is_debt(saved)) {
+            let is_coverage = |saved| load_coverage(plan, saved, mode == LoadMode::Replace);
+            for saved in run.iter().filter(|saved| !is_debt(saved) && !is_coverage(saved)) {
                 load.add(&mut shard, saved, age_ns);
             }
             load.counts.dropped += shard.shed;
         }
         load.counts
+    }
+
+    /// Notes that a load may have missed buckets, so that reports vouch for no earlier usage.
+    pub fn note_incomplete(&self) {
+        self.plan.rules().iter().for_each(|rule| rule.coverage().end());
     }
 
     /// Gives the rules that a reload has brought back their retired buckets. Returns the replicated

@@ -38,7 +38,7 @@ pub(crate) enum Count {
 }
 
 impl Count {
-    fn window(&self) -> Option<WindowCount> {
+    pub(crate) fn window(&self) -> Option<WindowCount> {
         if let Self::Window(count) = self { Some(*count) } else { None }
     }
 
@@ -182,6 +182,26 @@ impl Counter {
         window.life_ns(&window.count_at(Some(*count), now), now.ns)
     }
 
+    /// Like [`Self::life_ns`], but a calendar also keeps its finished period.
+    pub(crate) fn kept_ns(&self, count: Option<&Count>, now: Now) -> u64 {
+        let kept_ns = match (self, count) {
+            (Self::Window(window), Some(Count::Window(count))) => window.kept_ns(count, now.ns),
+            _ => None,
+        };
+        kept_ns.unwrap_or_else(|| self.life_ns(count, now))
+    }
+
+    /// The units of a calendar's finished period.
+    #[inline]
+    pub(crate) fn finished(&self, count: Option<&Count>, now: Now) -> u64 {
+        match (self, count) {
+            (Self::Window(window), Some(Count::Window(count))) if window.calendar().is_some() => {
+                window.count_at(Some(*count), now).previous
+            }
+            _ => 0,
+        }
+    }
+
     pub(crate) fn is_idle(&self, count: &Count, now_ns: u64) -> bool {
         match (self, count) {
             (Self::Window(window), Count::Window(count)) => window.is_idle(count, now_ns),
@@ -241,7 +261,7 @@ impl Counter {
         match (self, &mut *count) {
             (Self::Window(window), Count::Window(count)) => {
                 *count = window.count_at(Some(*count), now);
-                // A fixed window ignores the previous window, so a refund there has no effect.
+                // A refund in the previous fixed window would free nothing, and falsify its total.
                 let is_dead =
                     |part: &WindowPart| *part == WindowPart::Previous && !window.is_sliding();
                 let is_early = |part: &WindowPart| *part == WindowPart::Next && units < u64::MAX;

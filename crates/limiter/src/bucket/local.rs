@@ -106,7 +106,7 @@ impl<'a> LocalBucket<'a> {
             }
             Algorithm::Count(counter) => self.commit_count(counter, op, cost),
         };
-        if op == Op::Reset {
+        if op == Op::Reset && self.spent.finished(self.parameters, self.now) == 0 {
             *self.spent = Spent::Nothing;
         }
         committed

@@ -155,6 +155,11 @@ impl Parameters {
         Some(window)
     }
 
+    /// Whether this is a fixed window that follows a calendar, and so keeps its finished period.
+    pub(crate) fn has_calendar(&self) -> bool {
+        self.window().is_some_and(|it| it.calendar().is_some())
+    }
+
     /// Whether `when` names a fixed window of another grid, which is a counter of its own.
     #[inline]
     pub(crate) fn is_other_counter(&self, when: When, now: Now) -> bool {
@@ -230,9 +235,13 @@ impl Parameters {
         u64::try_from(ns).unwrap_or(u64::MAX)
     }
 
-    /// How long usage can count. A window has weight in the next one, and a level may be in debt.
+    /// How long usage can count. A window has weight in the next one or is reported there, and a level may be
+    /// in debt.
     pub(crate) fn lifetime_ns(&self) -> u64 {
-        self.refill_ns(self.capacity).saturating_mul(2)
+        match self.window() {
+            Some(window) if self.has_calendar() => 2 * window.length_max_ns(),
+            _ => self.refill_ns(self.capacity).saturating_mul(2),
+        }
     }
 
     /// Whether usage lasts long under these parameters, and may last longer than under `other`.

@@ -28,6 +28,11 @@ impl Spent {
         }
     }
 
+    /// The units of a calendar's finished period, each of which is one tick.
+    pub(crate) fn finished(&self, parameters: &Parameters, now: Now) -> u64 {
+        parameters.counter().map_or(0, |counter| counter.finished(self.count(), now))
+    }
+
     #[inline]
     pub(crate) fn missing_of_level(&self, level: &TokenBucket, now_ns: u64) -> u64 {
         self.full_at().map_or(0, |full_at| TokenBucket::missing(full_at, level.tick(now_ns)))

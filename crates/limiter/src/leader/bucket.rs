@@ -65,13 +65,13 @@ impl LoadedBucket {
         LocalBucket { parameters: &self.limit.parameters, spent: &mut self.spent, now: self.now }
     }
 
-    /// The time until no usage is left. A sliding window must outlast its last whole unit, or a leader
+    /// The time until no usage is left, not even to report. A sliding window must outlast its last whole unit, or a leader
     /// whose clock is behind would open the previous window afresh.
     pub(super) fn life_ns(&mut self) -> u64 {
         let Some(counter) = self.limit.parameters.counter() else {
             return self.local().read().reset_after.to_ns();
         };
-        counter.life_ns(self.spent.count(), self.now)
+        counter.kept_ns(self.spent.count(), self.now)
     }
 
     /// Step 4: finds whether the bucket denies its cost. This spends nothing.

@@ -58,6 +58,7 @@ fn remove_grant(
             let window = bucket.parameters.window().expect("the usage is that of a window");
             // The clock of the granting leader chose the window, so this needs no margin.
             let granted_ms = granted.unix_ns / 1_000_000;
+            let keeps_previous = window.is_sliding() || window.calendar().is_some();
             match start_ms.saturating_sub(granted_ms) {
                 0 if window.is_sliding() => {
                     // A refund takes the newest units. If those were the grant's, it has left its own.
@@ -65,9 +66,7 @@ fn remove_grant(
                     removed + lower(previous, units - removed)
                 }
                 0 => lower(current, units),
-                before_ms if window.is_sliding() && before_ms <= *length_ms => {
-                    lower(previous, units)
-                }
+                before_ms if keeps_previous && before_ms <= *length_ms => lower(previous, units),
                 _ => 0,
             }
         }

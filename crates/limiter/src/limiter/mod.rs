@@ -213,6 +213,9 @@ impl Limiter {
         self.state.make_space_on_demand(now_ns);
         reservations::sweep(&self.state, now_ns);
         self.state.top.advance(now_ns, &self.state.plan());
+        let lost_takes = || self.state.uplink.counts().lost;
+        let now = self.state.store.now(now_ns);
+        self.state.reactions.review_coverage(&self.state.plan(), now, lost_takes);
         let expired = self.state.store.sweep(now_ns, buckets, &self.state.pin());
         self.state.counters.add(LimiterEvent::Expired, expired);
     }

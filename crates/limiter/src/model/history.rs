@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::delta::{BucketId, RuleNumber, SnapshotEntry, When};
-use super::saved::SavedBucket;
+use super::saved::{SavedBucket, SavedUsage};
 
 /// The hash space has this many *parts*. A node reads, sends and merges a part in one step.
 pub const PARTS: u16 = 1 << PART_BITS;
@@ -217,7 +217,7 @@ pub struct MergeChunk {
     /// The rows of the listed buckets, from the segments that either node may lack a part of.
     pub rows: Vec<TailRow>,
     /// The published usage that the listed buckets remember of a former quota, as a journal has it
-    /// but under their limit's own identity.
+    /// but under their limit's own identity. The records of coverage go with it.
     pub remembered: Vec<SavedBucket>,
     /// Further rows, which count only for remembered usage. A receiver may have them in `rows`.
     pub remembered_rows: Vec<TailRow>,
@@ -242,6 +242,14 @@ impl MergeChunk {
             presents: Vec::new(),
             differing_rules: BTreeSet::new(),
         }
+    }
+
+    /// Returns whether a bucket remembers usage. The record of a limit's coverage is no usage.
+    pub fn remembers_usage(&self) -> bool {
+        let is_coverage = |it: &SavedBucket| {
+            matches!(it.usage, SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, .. })
+        };
+        !self.remembered.iter().all(is_coverage)
     }
 
     /// Returns the number of entries in all its lists.

@@ -42,16 +42,23 @@ impl Gaps {
     }
 
     /// Gives `history` what enforced limits have dropped since the last call.
-    pub(crate) fn record(&self, history: &SharedHistory, plan: &Plan, now_ns: u64) {
+    pub(crate) fn record(&self, history: &SharedHistory, plan: &Plan, now: Now) {
         history.with(|history| {
             let new = std::mem::take(&mut *self.new.lock());
             for ((rule_number, cause), end_ns) in new {
-                let Some(rule) = plan.rule(rule_number).filter(|it| !it.shadow) else { continue };
+                let Some(rule) = plan.rule(rule_number) else { continue };
+                match cause {
+                    Cause::Loss => rule.coverage().note_loss(now.unix_ns),
+                    Cause::Eviction => rule.coverage().note_flood(now.unix_ns),
+                }
+                if rule.shadow {
+                    continue;
+                }
                 let gap = match cause {
                     Cause::Loss => Gap::Lost(RuleTag::from_id(rule.id)),
                     Cause::Eviction => Gap::Evicted(RuleTag::from_id(rule.id)),
                 };
-                history.add_gap(gap, now_ns, end_ns);
+                history.add_gap(gap, now.ns, end_ns);
                 self.changes.fetch_add(1, Ordering::Relaxed);
             }
         });

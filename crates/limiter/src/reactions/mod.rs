@@ -4,10 +4,11 @@
 //! |---|---|
 //! | admitted or denied a check | [lockouts](crate::lockout); the rule check calls them itself, since they change the verdict |
 //! | spent or returned units | lockouts |
-//! | dropped or evicted usage | [`gaps`] |
+//! | dropped or evicted usage | [`gaps`], which tells the [`coverage`] |
 //! | come to differ from its peers | [repairs](crate::repairs) |
 //! | changed its footprint | the store's accounts, when the store closes the bucket |
 
+mod coverage;
 mod gaps;
 mod statistics;
 
@@ -15,6 +16,8 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
+use self::coverage::CoverageReview;
+pub(crate) use self::coverage::{COVERAGE_HASH, load_coverage, save_coverage};
 use self::gaps::Gaps;
 use self::statistics::ShareStatistics;
 use crate::algorithm::Now;
@@ -31,6 +34,7 @@ use crate::store::LockedShard;
 pub(crate) struct Reactions {
     pub(crate) lockouts: Lockouts,
     pub(crate) gaps: Gaps,
+    coverage: CoverageReview,
     pub(crate) repairs: RepairList,
     /// When this node has reset a bucket, or learned of a reset.
     pub(crate) resets: RecentEvents,

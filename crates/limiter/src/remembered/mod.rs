@@ -56,6 +56,7 @@ impl Remembered {
 
     /// Remembers `usage`. It may describe the same units as another, so the two never add up.
     pub(crate) fn keep(&mut self, usage: RememberedUsage, now_ns: u64) {
+        let usage = self.iter().fold(usage, RememberedUsage::joined);
         if self.iter().any(|it| it.covers(&usage, now_ns)) {
             return;
         }

@@ -18,7 +18,8 @@ pub(crate) struct RememberedUsage {
     /// The units that count until the end.
     fixed: u64,
     /// What an operator's brief raise has admitted since. It is never recalled, or the raise would end
-    /// in debt. Returns take it first, so that they do not free older usage.
+    /// in debt. Returns take it first, so that they do not free older usage. A counter has the units of
+    /// the window before its own here instead, which former releases thus never recall.
     interim: u64,
     /// The time from its beginning to its end.
     span_ms: u64,
@@ -44,12 +45,15 @@ impl RememberedUsage {
                 let life_ns = missing.checked_div(per_ns)?.min(life_ns_max);
                 (missing.div_ceil(per_unit.max(1)), 0, life_ns)
             }
-            SavedUsage::Window { start_ms, length_ms, left_ns, units: [_, current, _] }
+            SavedUsage::Window { start_ms, length_ms, left_ns, units: [previous, current, _] }
                 if parameters.is_fixed() =>
             {
                 let counter =
                     Self::counter(start_ms, length_ms, left_ns.checked_sub(age_ns)?, now_ns);
-                return counter.filter(|_| current > 0).map(|it| Self { fixed: current, ..it });
+                // The largest number is the leader's mark of an emptied row.
+                let interim = if previous < u64::MAX { previous } else { 0 };
+                let counter = counter.filter(|_| current > 0 || interim > 0);
+                return counter.map(|it| Self { fixed: current, interim, ..it });
             }
             SavedUsage::Window { length_ms, left_ns, units: [previous, current, _], .. } => {
                 let weighted = part(previous, left_ns.saturating_sub(age_ns) / MS, length_ms);
@@ -133,13 +137,26 @@ impl RememberedUsage {
     /// must not trade that difference.
     pub(super) fn covers(&self, other: &Self, now_ns: u64) -> bool {
         if self.name().is_some() || other.name().is_some() {
-            return self.name() == other.name() && self.fixed >= other.fixed;
+            let has_all = self.fixed >= other.fixed && self.interim >= other.interim;
+            return self.name() == other.name() && has_all;
         }
         let later_ns = now_ns.saturating_add(TOLERANCE_NS);
         // Much shorter usage suits quotas that the longer one does not.
         self.span_ms / 2 <= other.span_ms
             && self.units(now_ns) >= other.units(later_ns)
             && self.life_ns(now_ns) >= other.least_life_ns(now_ns)
+    }
+
+    /// Raises both windows of a counter to those of `other`, if that is the same counter.
+    pub(super) fn joined(self, other: Self) -> Self {
+        if self.name().is_none() || self.name() != other.name() {
+            return self;
+        }
+        Self {
+            fixed: self.fixed.max(other.fixed),
+            interim: self.interim.max(other.interim),
+            ..self
+        }
     }
 
     /// Whether this is usage of a former quota that counts for longer than a bucket with `parameters`
@@ -160,7 +177,9 @@ impl RememberedUsage {
         }
         let (before, mut rest) = (self.unrefilled(now_ns), units.unsigned_abs());
         let mut after = before;
-        for sum in [&mut self.interim, &mut self.fixed, &mut after] {
+        // No return reaches the window before a counter's.
+        let skipped = usize::from(self.name().is_some());
+        for sum in [&mut self.interim, &mut self.fixed, &mut after].into_iter().skip(skipped) {
             (*sum, rest) = (sum.saturating_sub(rest), rest.saturating_sub(*sum));
         }
         self.refilling = part(self.refilling, after, before);
@@ -221,7 +240,8 @@ impl RememberedUsage {
         let (units, left_ns) = (self.units(now.ns), self.life_ns(now.ns));
         let load = |saved| Spent::load((&saved, 0), parameters, None, now);
         if let Some(name @ When::Window { start_ms, length_ms }) = self.name() {
-            let saved = SavedUsage::Window { start_ms, length_ms, left_ns, units: [0, units, 0] };
+            let units = [self.interim, units, 0];
+            let saved = SavedUsage::Window { start_ms, length_ms, left_ns, units };
             return (!parameters.is_other_counter(name, now)).then(|| load(saved));
         }
         let counter = match &parameters.algorithm {

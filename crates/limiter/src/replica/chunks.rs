@@ -11,6 +11,8 @@ use crate::model::{
     BucketId, ChunkScope, MergeChunk, SavedBucket, SavedUsage, TailRow, VersionVector, part_of,
     segment_start,
 };
+use crate::plan::Rule;
+use crate::reactions::{COVERAGE_HASH, save_coverage};
 use crate::remembered::RememberedUsage;
 use crate::store::LockedShard;
 
@@ -69,6 +71,11 @@ impl Replica<'_> {
         }
         if scope != ChunkScope::AntiEntropy && chunk.parts.start == 0 {
             save_debts(&self.plan, &self.sync.sampler, &mut chunk.presents);
+        }
+        if chunk.parts.contains(&part_of(COVERAGE_HASH)) {
+            let id = |rule: &Rule| BucketId { rule_number: rule.rule_number, hash: COVERAGE_HASH };
+            let is_sent = |rule: &Rule| !rule.is_per_node() && wanted(id(rule));
+            save_coverage(&self.plan, is_sent, &mut chunk.remembered);
         }
         let work = chunk.entries().max(search_work);
         (chunk, work)

@@ -66,7 +66,7 @@ impl Replica<'_> {
 
     /// Brings the gaps in the history up to date.
     pub(super) fn record_drops(&self, now_ns: u64) {
-        self.reactions.gaps.record(self.history, &self.plan, now_ns);
+        self.reactions.gaps.record(self.history, &self.plan, self.plan.store.now(now_ns));
     }
 
     /// The present gaps of a state with `vector`.

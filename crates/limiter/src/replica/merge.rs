@@ -42,6 +42,7 @@ use crate::model::{
     BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, TailRow, VersionVector, When,
     part_of, segment_start,
 };
+use crate::reactions::load_coverage;
 use crate::remembered::RememberedUsage;
 
 /// A return that exceeds the usage by less than the refill of this time needs no causes.
@@ -69,6 +70,7 @@ impl Replica<'_> {
     ) {
         self.prepare_chunk(now_ns, &mut chunk);
         chunk.remembered.retain(|saved| !load_debt(&self.plan, &self.sync.sampler, saved));
+        chunk.remembered.retain(|saved| !load_coverage(&self.plan, saved, false));
         let their_remembered = self.remembered_in(now_ns, &chunk);
         let since_ns = self.horizon_ns(now_ns);
         let mut rest = chunk.parts.clone();

@@ -73,6 +73,14 @@ impl Replica<'_> {
                 Sides { own: Vec::new(), theirs: late_rows(rows.theirs, rows.own, run.own_vector) };
             return [late_resets(run.now_ns, rows, &late, None).theirs, late.theirs].concat();
         };
+        // A fork keeps only the larger of what the two sides have spent without keeping its rows.
+        if run.base == MergeBase::Fork
+            && !sides.own_entries.is_empty()
+            && !sides.their_entries.is_empty()
+            && let Some(rule) = self.plan.rule(id.rule_number)
+        {
+            rule.coverage().note_loss(shard.now.unix_ns);
+        }
         store_merged(shard, run, id, &sides, accepted);
         let is_uncut = sides.is_uncut(base);
         let latest = plans.and_then(|plans| latest_plan(plans, run, &sides));

@@ -29,7 +29,8 @@ pub(super) struct BucketSides<'a> {
     pub(super) their_recalled: Spent,
     /// The peer's bucket has a much longer quota, so its total is no usage of this node's bucket.
     pub(super) is_outlasted: bool,
-    /// The peer may have a shorter quota, and nothing to remember the usage that has expired under it.
+    /// The peer may have a shorter quota, and nothing to remember the usage that has expired under it. Or it
+    /// may have another calendar, and lack the finished period of this one.
     pub(super) may_have_forgotten: bool,
     /// See [`Self::is_uncut`].
     is_uncut: Sides<bool>,
@@ -60,7 +61,7 @@ impl<'a> BucketSides<'a> {
         let has_their_memory = !remembered.is_empty();
         // A level that refills faster only because it is larger forgets nothing.
         let has_all = has_their_memory || lifetime_ns >= parameters.lifetime_ns() / 2;
-        // Every member keeps every fixed window.
+        // Every member keeps every fixed window that is running.
         let may_have_forgotten = differs && !parameters.is_fixed() && !has_all;
         let their_recalled = remembered.recall(parameters, differs, now);
 
@@ -103,6 +104,7 @@ impl<'a> BucketSides<'a> {
         };
         let mut own_entries = Vec::new();
         bucket.read_published(&mut own_entries);
+        let lacks_finished = differs && lacks_finished(bucket, &their_entries, &their_recalled);
         // What this node's quota has recalled is in neither form, so that side's usage is unknown.
         let usage = Sides {
             own: (&own_entries[..], &own_remembered),
@@ -127,7 +129,7 @@ impl<'a> BucketSides<'a> {
             their_entries,
             their_recalled,
             is_outlasted,
-            may_have_forgotten,
+            may_have_forgotten: may_have_forgotten || lacks_finished,
             is_uncut,
             remembered: Sides { own: own_remembered, theirs: remembered },
             late,
@@ -171,6 +173,21 @@ impl<'a> BucketSides<'a> {
         let late = self.late_in_bucket().theirs.iter().map(|row| row.units);
         their_lead.max(late.fold(0, i64::saturating_add)).max(1)
     }
+}
+
+/// Whether `bucket` has a finished period, and the peer has none of that in its `entries` or `recalled` usage.
+fn lacks_finished(
+    bucket: &ReplicatedBucket<'_>,
+    entries: &[SnapshotEntry],
+    recalled: &Spent,
+) -> bool {
+    let ReplicatedBucket { parameters, now, .. } = *bucket;
+    let is_finished = |entry: &SnapshotEntry| {
+        entry.when.has_ended(now.unix_ns) && !parameters.is_other_counter(entry.when, now)
+    };
+    bucket.usage.spent.finished(parameters, now) > 0
+        && recalled.finished(parameters, now) == 0
+        && !entries.iter().any(is_finished)
 }
 
 /// The ticks in all `entries`.

@@ -307,8 +307,11 @@ impl<'s> LockedShard<'s> {
         })
     }
 
-    /// Reports on a member that the usage of `bucket` is lost for want of room.
+    /// Reports that the usage of `bucket` is lost for want of room.
     pub(crate) fn report_dropped(&self, bucket: &OpenBucket<'_>) {
+        if let Some(rule) = self.plan.rule(bucket.id.rule_number) {
+            rule.note_no_room(bucket.id.hash, self.now);
+        }
         if let Some((peers, parameters)) = self.shard.peers.as_ref().zip(bucket.parameters())
             && !self.plan.is_per_node(bucket.id.rule_number)
         {

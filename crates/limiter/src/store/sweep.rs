@@ -2,8 +2,8 @@
 
 use super::pools::RecordPeek;
 use super::shard::Shard;
-use crate::algorithm::{Algorithm, Now, TokenBucket};
-use crate::bucket::{Allowance, Spent};
+use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
+use crate::bucket::{Allowance, BucketRecord, Parameters, Spent};
 use crate::model::BucketId;
 use crate::plan::Plan;
 
@@ -24,6 +24,16 @@ pub(super) struct SweepStep {
     pub(super) finished: Option<usize>,
 }
 
+/// What the sweep must do with a bucket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Chore {
+    /// It stores usage or per-request parameters that it no longer needs.
+    Drop,
+    /// Its calendar period has ended. It must take the next one, or it would occupy the
+    /// [shared bounds](super::windows) of the old one too.
+    Advance,
+}
+
 /// Visits the next `positions`, but stops at the end of the table and releases memory there.
 pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) -> SweepStep {
     if shard.sweep_at == 0 {
@@ -35,12 +45,15 @@ pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) 
     let (entries, start) = (shard.used.entries, shard.sweep_at as usize);
     let end = shard.table.positions().min(start + positions);
     for position in start..end {
-        if let Some(id) = idle_at(shard, position, now.ns, plan)
+        if let Some((id, chore)) = chore_at(shard, position, now.ns, plan)
             && !shard.remove_bare_level(id, position)
             // To open the bucket would end a held tally before it can expire.
             && !(shard.has_tally(id) && shard.group().is_some_and(|group| !group.is_whole()))
         {
             shard.update(id, |shard, record| {
+                if chore == Chore::Advance {
+                    return advance(record, plan.parameters_of(id), now);
+                }
                 record.usage.spent = Spent::Nothing;
                 if record.usage.hot.is_none()
                     && record.own.as_deref().and_then(Allowance::terms).is_some()
@@ -62,16 +75,26 @@ pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) 
     SweepStep { dropped: (entries - shard.used.entries).into(), finished }
 }
 
+#[cold]
+fn advance(record: &mut BucketRecord, of_rule: Option<&Parameters>, now: Now) {
+    if let Some((parameters, usage)) = record.split(of_rule)
+        && let (Some(window), Spent::Count(Count::Window(count))) =
+            (parameters.window(), &mut usage.spent)
+    {
+        *count = window.count_at(Some(*count), now);
+    }
+}
+
 /// Whether the next eviction would find an idle bucket.
 pub(super) fn could_evict(shard: &Shard, now_ns: u64, plan: &Plan) -> bool {
     (shard.sweep_at as usize..)
         .take(EVICTION_POSITIONS)
-        .any(|at| idle_at(shard, at, now_ns, plan).is_some())
+        .any(|at| matches!(chore_at(shard, at, now_ns, plan), Some((_, Chore::Drop))))
 }
 
-/// The bucket at `position`, if it stores usage or per-request parameters that it no longer needs.
+/// The bucket at `position`, if the sweep must do something with it.
 #[inline]
-fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<BucketId> {
+fn chore_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<(BucketId, Chore)> {
     let (id, RecordPeek { own, full_at, count, hot, unreplicated }) = shard.table.peek(position)?;
     // Draining unreplicated usage needs the time at which the level became full.
     if unreplicated.is_some() {
@@ -87,11 +110,17 @@ fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<B
             let has_grace = has_terms && shard.peers.is_some();
             is_level_idle(level, full_at, has_grace, now_ns)
         }
+        (_, Some(Count::Window(count)), Some(Algorithm::Count(Counter::Window(window))))
+            if now_ns >= count.ends_ns
+                && window.kept_ns(count, now_ns).is_some_and(|ns| ns > 0) =>
+        {
+            return Some((id, Chore::Advance));
+        }
         (_, Some(count), Some(Algorithm::Count(counter))) => counter.is_idle(count, now_ns),
         // No parameters can read this usage any more, so it decides nothing.
         _ => true,
     };
-    is_idle.then_some(id)
+    is_idle.then_some((id, Chore::Drop))
 }
 
 /// Whether a level is full. If it `has_grace`, it must have been so for [`TERMS_GRACE_NS`].

@@ -23,6 +23,9 @@ use crate::model::{DoubtedTakes, OwedTakes, RoundTrip, Take, TakeBucket, TakeOp}
 pub const CALLS_MAX: usize = 65_536;
 /// With this many waiting, the checks of shadow limits are not sent, so that they delay no other.
 const CALLS_BEFORE_TRIAL_MAX: usize = 256;
+/// With this many waiting, unlimited plans are not counted. They must leave the leader to the other keys,
+/// but outlast its change.
+const CALLS_BEFORE_METERED_MAX: usize = 8_192;
 
 /// The calls that wait to be sent, and what is known about the leader.
 #[derive(Debug)]
@@ -222,6 +225,15 @@ impl Uplink {
             self.send(take, false);
         } else {
             self.count_unanswered();
+        }
+    }
+
+    /// Queues the usage of an unlimited plan, unless the leader is far behind.
+    pub(crate) fn send_metered(&self, take: Take) {
+        if self.outbox.lock().calls.len() < CALLS_BEFORE_METERED_MAX {
+            self.send(take, true);
+        } else {
+            self.count_lost(1);
         }
     }
 

@@ -77,6 +77,11 @@ impl Leader {
         late.withdraw(member.uplink());
     }
 
+    /// Drops the rows whose life has ended.
+    pub(crate) fn sweep(&mut self, now_ns: u64) {
+        self.rows.retain(|hash, _| self.ends_ns[hash] > now_ns);
+    }
+
     pub(crate) fn serve_at(&mut self, member: &Limiter, now_ns: u64) {
         self.now_ns = now_ns;
         self.serve(member);

@@ -93,7 +93,7 @@ fn has_published_usage(cx: &NodeContext) -> bool {
     while first < PARTS {
         let step = (first..PARTS, STEP_BUCKETS);
         let chunk = replica.read_chunk(cx.now_ns, step, &VersionVector::default(), ChunkScope::All);
-        if !chunk.remembered.is_empty() || chunk.states.iter().any(is_used) {
+        if chunk.remembers_usage() || chunk.states.iter().any(is_used) {
             return true;
         }
         first = chunk.parts.end;

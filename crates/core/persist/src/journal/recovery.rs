@@ -189,6 +189,9 @@ impl JournalIndex {
         if self.has_hole {
             limiter.saver().note_loss(now_ns, clocks.unix_ns);
         }
+        if self.has_hole || !self.missing.is_empty() {
+            limiter.saver().note_incomplete();
+        }
         let is_unshared = own.last().is_some_and(|place| place.head.is_unshared);
         self.finish(Recovered {
             age_ns: own.last().map(age_ns),

@@ -10,6 +10,7 @@
 //! next window, so a clock step never erases usage.
 
 mod count;
+mod finished;
 mod former_periods;
 mod span;
 
@@ -373,8 +374,11 @@ impl WindowCounter {
     }
 
     /// Whether all usage in the stored `count` has expired at `now_ns`, whatever the wall clock
-    /// says.
+    /// says. That of a calendar expires only with its [finished period](finished).
     pub(crate) fn is_idle(&self, count: &WindowCount, now_ns: u64) -> bool {
+        if let Some(kept_ns) = self.kept_ns(count, now_ns) {
+            return kept_ns == 0;
+        }
         let Some(since_ns) = now_ns.checked_sub(count.ends_ns) else {
             return count.current == 0 && count.next == 0 && (count.previous == 0 || !self.sliding);
         };
@@ -400,11 +404,12 @@ impl WindowCounter {
         self.window_at(self.window_at(start_ms).end_ms)
     }
 
-    fn length_max_ns(&self) -> u64 {
+    /// The longest that a window can be. Summer time moves no clock by more than two hours.
+    pub(crate) fn length_max_ns(&self) -> u64 {
         match &self.grid {
             WindowGrid::Period(period_ms) => period_ms * MS,
             WindowGrid::Calendar(calendar, _) => match calendar.span() {
-                CalendarSpan::Day => 2 * DAY_NS,
+                CalendarSpan::Day => DAY_NS + 2 * HOUR_NS,
                 CalendarSpan::Week(_) => 8 * DAY_NS,
                 CalendarSpan::Month => 32 * DAY_NS,
                 CalendarSpan::Year => 367 * DAY_NS,

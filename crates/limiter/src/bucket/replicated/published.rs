@@ -144,7 +144,9 @@ impl ReplicatedBucket<'_> {
 
     /// Returns whether `usage` is light and has no room. It then counts as evicted.
     pub(crate) fn declines_light(&self, usage: &PublishedUsage) -> bool {
-        let is_light = self.is_light(usage.total.missing(self.parameters, self.now).into());
+        let missing = usage.total.missing(self.parameters, self.now);
+        let finished = usage.total.finished(self.parameters, self.now);
+        let is_light = self.is_light(missing.saturating_add(finished).into());
         let declines = is_light && !self.has_room(usage.total.footprint());
         if declines {
             self.report(BucketEvent::Evicted);

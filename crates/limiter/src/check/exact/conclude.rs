@@ -1,6 +1,7 @@
 //! Decides a request that has asked the leader. After a denial, it returns the other limits' units.
 
 use super::ask::{AskedRule, LeaderQuestion, unanswered};
+use super::owed::owe;
 use crate::bucket::{BucketReading, LocalBucket, Spent};
 use crate::check::callers::Callers;
 use crate::check::context::Stages;
@@ -11,7 +12,7 @@ use crate::check::ticket::{Ticket, TicketMatch, rematch};
 use crate::check::verdicts::verdict;
 use crate::counters::RuleEvent;
 use crate::lockout::{Attempt, Shortfall, blocked_denial, blocked_reading};
-use crate::model::{BucketHold, BucketId, Op, Reason, TakeOp, TakenBucket, Verdict, Wait};
+use crate::model::{BucketHold, BucketId, Op, Reason, TakeOp, TakenBucket, Verdict, Wait, When};
 use crate::plan::Rule;
 use crate::state::PinnedPlan;
 use crate::uplink::LateGrants;
@@ -244,6 +245,9 @@ impl AskedRule {
             if let Some(BucketReading { remaining, limit, .. }) = &mut self.outcome.reading {
                 *remaining = remaining.saturating_add(refund.units).min(*limit);
             }
+        } else if !self.is_asked && hold.when != When::Untimed {
+            // An unlimited plan has sent its debit without waiting for the other limits.
+            owe(&stages.state.uplink, TakeOp::Refund, None, hold, hold.granted - units);
         }
         hold.granted = units;
     }

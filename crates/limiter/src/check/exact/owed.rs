@@ -61,7 +61,13 @@ pub(crate) fn debit(uplink: &Uplink, rule: &Rule, hold: &BucketHold, units: u64)
     }
 }
 
-fn owe(uplink: &Uplink, op: TakeOp, note: Option<TakeNote>, hold: &BucketHold, cost: u64) {
+pub(super) fn owe(
+    uplink: &Uplink,
+    op: TakeOp,
+    note: Option<TakeNote>,
+    hold: &BucketHold,
+    cost: u64,
+) {
     let bucket =
         TakeBucket { rule: hold.rule, hash: hold.hash, cost, least: cost, is_shadow: false };
     uplink.send(Take { op, buckets: vec![bucket], notes: Vec::from_iter(note) }, true);

@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use super::key_form::KeyForm;
+use super::key_period::{ListedPeriod, PeriodUsage, past_omissions};
 use crate::bucket::Allowance;
 use crate::check::context::Stages;
+use crate::counters::Omission;
 use crate::handle::Limiter;
 use crate::lockout::blocked_reading;
 use crate::model::{BucketId, Quota, Request, Wait};
@@ -29,6 +32,17 @@ pub struct KeyUsage<'p> {
     pub reset_after: Wait,
 }
 
+/// What a list of usage says of one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyReport<'p> {
+    /// How the key stands now.
+    pub usage: KeyUsage<'p>,
+    /// `None` means that its quota has no such period.
+    pub period: Option<PeriodUsage>,
+    /// Why this node may lack some of that usage, apart from missing members.
+    pub omissions: Vec<Omission>,
+}
+
 /// What decides the checks of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyStanding {
@@ -49,18 +63,20 @@ pub struct UsageReader<'l> {
     plan: PinnedPlan<'l>,
     /// The index of the rule.
     index: usize,
+    form: KeyForm,
 }
 
 /// # Usage by key
 impl Limiter {
     /// Returns the handle that reads the usage of keys in the limit or override `name`. `None` means
-    /// that there is no such rule, or that it is not [by a single key](crate::internals::Rule::is_by_single_key).
+    /// that there is no such rule, or that it is the per-request limit.
     #[doc(hidden)]
     pub fn usage_reader(&self, name: &str) -> Option<UsageReader<'_>> {
         let plan = self.state.pin();
-        let is_named = |rule: &Rule| rule.is_called(name) && rule.is_by_single_key();
+        let is_named = |rule: &Rule| rule.is_called(name) && !rule.is_carried();
         let index = plan.rules().iter().position(is_named)?;
-        Some(UsageReader { state: &self.state, plan, index })
+        let form = KeyForm::new(&plan.rules()[index].template.to_text());
+        Some(UsageReader { state: &self.state, plan, index, form })
     }
 }
 
@@ -75,6 +91,11 @@ impl UsageReader<'_> {
         &self.plan.rules()[self.index]
     }
 
+    /// The form of its keys.
+    pub fn form(&self) -> &KeyForm {
+        &self.form
+    }
+
     /// The overrides of the limit in which a key can have further usage.
     pub fn left_out(&self) -> impl Iterator<Item = &Rule> {
         let is_limit = self.rule().at.override_index.is_none();
@@ -85,19 +106,37 @@ impl UsageReader<'_> {
 
     /// Returns the usage at `now_ns` of `key`, which is the value of the limit's one `{name}`.
     pub fn read(&self, now_ns: u64, key: &[u8]) -> KeyUsage<'_> {
-        let request = self.rule().template.request_of(key);
-        let (rule, hash) = self.find(&request);
-        let mut usage = self.read_bucket(now_ns, rule, hash);
-        if let Some(standing) = self.listed(now_ns, &request) {
-            usage.standing = standing;
-        }
-        usage
+        debug_assert!(self.rule().is_by_single_key(), "one value selects no bucket");
+        self.report(now_ns, &self.rule().template.request_of(key), ListedPeriod::Current).usage
     }
 
-    /// Returns the bucket of `key`. An exact one must be [refreshed](crate::Limiter::ask_leader)
-    /// before it is read.
+    /// Returns the usage at `now_ns` of the key in `request`, which comes from the [form](Self::form).
+    pub fn report(
+        &self,
+        now_ns: u64,
+        request: &Request<'_>,
+        period: ListedPeriod,
+    ) -> KeyReport<'_> {
+        let (rule, hash) = self.find(request);
+        let mut report = self.read_bucket(now_ns, (rule, hash), period);
+        if let Some(standing) = self.listed(now_ns, request) {
+            report.usage.standing = standing;
+            if standing == KeyStanding::Unlimited && report.period.is_some() {
+                report.omissions.push(Omission::Exempt);
+            }
+        }
+        report
+    }
+
+    /// Returns the bucket of `key`, which is the value of the limit's one `{name}`.
     pub fn bucket(&self, key: &[u8]) -> BucketId {
-        let (rule, hash) = self.find(&self.rule().template.request_of(key));
+        self.bucket_of(&self.rule().template.request_of(key))
+    }
+
+    /// Returns the bucket of the key in `request`. An exact one must be
+    /// [refreshed](crate::Limiter::ask_leader) before it is read.
+    pub fn bucket_of(&self, request: &Request<'_>) -> BucketId {
+        let (rule, hash) = self.find(request);
         BucketId { rule_number: rule.rule_number, hash }
     }
 
@@ -111,10 +150,15 @@ impl UsageReader<'_> {
             return row;
         }
         let hashed = self.state.hasher.hash(rule.id, &rule.template, request);
-        (rule, hashed.expect("the request has the key's only source").0)
+        (rule, hashed.expect("the request has every part of the key").0)
     }
 
-    fn read_bucket<'p>(&'p self, now_ns: u64, rule: &'p Rule, hash: u64) -> KeyUsage<'p> {
+    fn read_bucket<'p>(
+        &'p self,
+        now_ns: u64,
+        (rule, hash): (&'p Rule, u64),
+        period: ListedPeriod,
+    ) -> KeyReport<'p> {
         let rule = Stages { state: self.state, plan: &self.plan, now_ns }.last_plan(rule, hash);
         let mut usage = KeyUsage {
             limit_name: rule.name(),
@@ -141,7 +185,9 @@ impl UsageReader<'_> {
             }
             None => shard.state(&mut bucket),
         };
-        let Some(state) = state else { return usage };
+        let Some(state) = state else {
+            return KeyReport { usage, period: None, omissions: Vec::new() };
+        };
         usage.standing = match bucket.record.own.as_deref().unwrap_or(rule.allowance_of(hash)) {
             Allowance::Deny => KeyStanding::Denied,
             Allowance::Unlimited => KeyStanding::Unlimited,
@@ -152,15 +198,28 @@ impl UsageReader<'_> {
             None => shard.local(&mut bucket).read(),
         };
         let reading = blocked_reading(reading, shard.lockout_standing(rule, hash).blocked_for);
-        let limit = bucket.parameters().expect("the bucket has a state").capacity();
+        let parameters = bucket.parameters().expect("the bucket has a state");
+        let limit = parameters.capacity();
         let used = i128::from(limit) - state.level.div_euclid(state.per_unit.into());
-        KeyUsage {
+        let usage = KeyUsage {
             limit,
             used: u64::try_from(used.max(0)).unwrap_or(u64::MAX),
             remaining: reading.remaining,
             reset_after: reading.reset_after,
             ..usage
+        };
+        let period = PeriodUsage::of(&bucket.record.usage, parameters, period, shard.now);
+        let mut omissions = past_omissions((rule, hash), parameters, period, shard.now);
+        // A sampled level is full again within a minute, so its past does not matter.
+        if shard.sampling(parameters).debt > 0 && !omissions.contains(&Omission::Flood) {
+            omissions.push(Omission::Flood);
         }
+        let is_exempt = usage.standing == KeyStanding::Unlimited
+            && (bucket.record.own.is_some() || rule.leaves_out(hash));
+        if is_exempt && period.is_some() {
+            omissions.push(Omission::Exempt);
+        }
+        KeyReport { usage, period, omissions }
     }
 
     fn listed(&self, now_ns: u64, request: &Request<'_>) -> Option<KeyStanding> {

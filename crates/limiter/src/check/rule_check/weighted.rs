@@ -44,6 +44,9 @@ impl<'p> RuleCheck<'p> {
         {
             self.save_part(request);
         }
+        if committed.units > 0 && !self.needs_leader(request.intent) {
+            self.note_uncounted(request);
+        }
         // The leader's answer tells what its own buckets have counted.
         let units = if self.needs_leader(request.intent) { 0 } else { committed.units / weight };
         Committed { units, ..committed }

@@ -226,6 +226,7 @@ impl LockedShard<'_> {
     }
 
     fn report_evicted(&self, id: BucketId, parameters: &Parameters) {
+        self.plan.rule(id.rule_number).inspect(|rule| rule.note_no_room(id.hash, self.now));
         if let Some(peers) = &self.shard.peers
             && !self.plan.is_per_node(id.rule_number)
         {
@@ -261,14 +262,17 @@ fn is_evictable(rule: &Rule, parameters: &Parameters) -> bool {
     rule.evicts && !parameters.counter().is_some_and(Counter::has_slots)
 }
 
-/// The usage that evicting `record` would forget, common and unreplicated.
+/// The usage that evicting `record` would forget, common and unreplicated, with that of a finished period.
 #[inline(always)]
 fn used_ticks(record: &RecordPeek<'_>, parameters: &Parameters, now: Now) -> i128 {
     let common = match &parameters.algorithm {
         Algorithm::Level(level) => {
             record.full_at.map_or(0, |at| TokenBucket::missing(at, level.tick(now.ns)))
         }
-        Algorithm::Count(counter) => counter.missing(record.count.as_deref(), now),
+        Algorithm::Count(counter) => {
+            let count = record.count.as_deref();
+            counter.missing(count, now).saturating_add(counter.finished(count, now))
+        }
     };
     let unreplicated = record.unreplicated.map_or(0, |unreplicated| unreplicated.ticks);
     i128::from(common) + i128::from(unreplicated)

@@ -54,6 +54,9 @@ impl<'p> BucketCheck<'p> {
         mut others: impl AskOthers,
     ) -> Option<BucketResult> {
         let spent = if others(false)? { 0 } else { self.cost };
+        if let Some(rule) = shard.plan.rule(self.id.rule_number) {
+            rule.coverage().note_flood(shard.now.unix_ns);
+        }
         match &self.parameters.algorithm {
             Algorithm::Level(level) => {
                 Some(self.read(BareLevel::new(level, None, shard.now)?, spent))

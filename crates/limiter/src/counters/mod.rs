@@ -1,9 +1,14 @@
 //! Counts decisions by rule and outcome. Each thread counts in its own cache lines, and a reader
 //! adds them up. The counters also pick the samples for the [heavy hitters](crate::top).
 
+mod coverage;
+
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam_utils::CachePadded;
+
+pub(crate) use self::coverage::Coverage;
+pub use self::coverage::Omission;
 
 /// Threads take these sets of counters in turn. More threads than this share sets.
 const STRIPES: usize = 8;
@@ -90,6 +95,7 @@ pub(crate) struct RuleCounters {
     share_denied_ns: AtomicU64,
     /// The most attributes, from the start of the rule's key, that a skipped check has had.
     leading_attributes: AtomicUsize,
+    pub(crate) coverage: Coverage,
 }
 
 impl RuleCounters {

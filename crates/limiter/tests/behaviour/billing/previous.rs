@@ -1,0 +1,327 @@
+//! The last finished period of a calendar, unlimited plans, and lists that may lack usage.
+
+use jiff::civil::date;
+use jiff::tz::TimeZoneDatabase;
+use limiter::internals::{
+    KeyReport, ListedPeriod, LoadMode, Omission, PeriodUsage, ReserveAnswer, StorePart, TakeOp,
+};
+use limiter::{
+    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation,
+    Plan, Quota, Request, ReservationId, ReserveOptions, Settlement, StoreConfig, Unmatched,
+    Window,
+};
+
+use crate::exact::{Leader, UNIX_NS, member_with};
+use crate::support::{DAY, HOUR, SECOND, bucket, check};
+
+const ZONE: &str = "Europe/Berlin";
+const UNITS: u64 = 100;
+
+/// The midnight in [`ZONE`] that begins this day of 2028.
+fn on(month: i8, day: i8) -> u64 {
+    let zone = TimeZoneDatabase::bundled().get(ZONE).unwrap();
+    let time = zone.to_timestamp(date(2028, month, day).into()).unwrap();
+    u64::try_from(time.as_nanosecond()).unwrap() - UNIX_NS
+}
+
+fn monthly(day: u8) -> Quota {
+    let window = Window::Calendar(Calendar::new(CalendarSpan::Month, ZONE).unwrap());
+    Quota::FixedWindow { limit: UNITS, window }.with_billing_day(BillingDay::new(1, day).unwrap())
+}
+
+/// `ann` is billed from `day` on, and so is `max`, who is unlimited. Other keys have the first.
+fn plan(day: u8, is_exact: bool, others: &[Limit]) -> Plan {
+    let limit = Limit::new("l", monthly(1)).with_exact(is_exact);
+    let mut table = CustomerTable::builder(&limit).unwrap();
+    let billed = table.add_plan(CustomerPlan::new(None, monthly(day))).unwrap();
+    let unlimited = table.add_plan(CustomerPlan::new(None, Quota::Unlimited)).unwrap();
+    let unlimited = table.add_paused_plan(unlimited, billed).unwrap();
+    table.add_row(b"ann", billed).unwrap();
+    table.add_row(b"max", unlimited).unwrap();
+    let limits = [std::slice::from_ref(&limit), others].concat();
+    Plan::compile(limits, Unmatched::Allow).unwrap().with_customers("l", table.finish()).unwrap()
+}
+
+/// A standalone node, or a member with the leader of its exact limit.
+struct Host {
+    limiter: Limiter,
+    leader: Leader,
+    is_exact: bool,
+    entries_max: Option<u64>,
+}
+
+impl Host {
+    fn both() -> [Self; 2] {
+        [false, true].map(|is_exact| Self::start(on(1, 1), is_exact, None))
+    }
+
+    fn start(now_ns: u64, is_exact: bool, entries_max: Option<u64>) -> Self {
+        let plan = plan(15, is_exact, &[]);
+        let store = StoreConfig::new(1 << 20, [7; 16]).with_entries_max(entries_max);
+        let limiter = if is_exact { member_with(plan) } else { Limiter::new(plan, store) };
+        limiter.set_wall(0, UNIX_NS);
+        limiter.sweep(now_ns, 0);
+        Self { limiter, leader: Leader::default(), is_exact, entries_max }
+    }
+
+    /// Stops at `stop_ns`, and starts from its storage at `start_ns`.
+    fn restart(&mut self, stop_ns: u64, start_ns: u64) {
+        let mut saved = Vec::new();
+        self.limiter.saver().save_lasting(stop_ns, (StorePart::START, usize::MAX), &mut saved);
+        self.limiter = Self::start(start_ns, self.is_exact, self.entries_max).limiter;
+        self.limiter.saver().load(start_ns, start_ns - stop_ns, &saved, LoadMode::Replace);
+    }
+
+    fn send(&mut self, now_ns: u64, key: &str, op: Op, cost: u64) -> bool {
+        let request = Request::check(b"", key.as_bytes()).with_op(op).with_cost(cost);
+        self.leader.decide(&self.limiter, now_ns, &request).allowed
+    }
+
+    fn reserve(&mut self, now_ns: u64, request: Request<'_>) -> ReservationId {
+        let answer =
+            self.limiter.check_reserve(now_ns, &[request], &ReserveOptions::default(), true);
+        self.leader.serve_at(&self.limiter, now_ns);
+        let answer = match answer.unwrap() {
+            ReserveAnswer::Deferred(ticket) => self.limiter.retry_reserve(now_ns, ticket, true),
+            decided @ ReserveAnswer::Decided(_) => decided,
+        };
+        let ReserveAnswer::Decided(reserved) = answer else { panic!("it was the last try") };
+        reserved.reservation.unwrap().id
+    }
+
+    /// Lets all that has expired go, and then reads `key`.
+    fn read(
+        &mut self,
+        now_ns: u64,
+        key: &str,
+        period: ListedPeriod,
+    ) -> (PeriodUsage, Vec<Omission>) {
+        self.limiter.sweep(now_ns, self.limiter.sweep_round());
+        self.leader.sweep(now_ns);
+        let reader = self.limiter.usage_reader("l").unwrap();
+        let request = reader.form().to_request(&[key.as_bytes()]).unwrap();
+        let _replies = self.limiter.ask_leader(TakeOp::Peek, 0, &[reader.bucket_of(&request)]);
+        self.leader.serve_at(&self.limiter, now_ns);
+        let KeyReport { period, omissions, .. } = reader.report(now_ns, &request, period);
+        (period.unwrap(), omissions)
+    }
+
+    /// The units of the previous and the current period.
+    fn used(&mut self, now_ns: u64, key: &str) -> [u64; 2] {
+        [ListedPeriod::Previous, ListedPeriod::Current].map(|it| self.read(now_ns, key, it).0.used)
+    }
+
+    fn omissions(&mut self, now_ns: u64, key: &str) -> Vec<Omission> {
+        self.read(now_ns, key, ListedPeriod::Previous).1
+    }
+}
+
+#[test]
+fn a_period_is_listed_until_the_next_one_ends() {
+    for mut host in Host::both() {
+        assert!(host.send(on(2, 15), "ann", Op::Check, 60));
+        host.send(on(3, 15) - 1, "ann", Op::Debit, 5_000);
+        assert_eq!(host.used(on(3, 15) - 1, "ann"), [0, 5_060]);
+        assert_eq!(host.used(on(3, 15), "ann"), [5_060, 0]);
+        let (period, _) = host.read(on(3, 20), "ann", ListedPeriod::Previous);
+        assert_eq!(period.days, Some([date(2028, 2, 15), date(2028, 3, 14)]));
+        let bounds_ms = [on(2, 15), on(3, 15)].map(|ns| (UNIX_NS + ns) / 1_000_000);
+        assert_eq!([period.start_ms, period.end_ms], bounds_ms);
+        // The next period is two days longer, and has a change to summer time.
+        assert_eq!(host.used(on(4, 15) - 1, "ann"), [5_060, 0]);
+        assert_eq!(host.used(on(4, 15), "ann"), [0, 0]);
+        assert_eq!(host.limiter.usage().entries, 0);
+    }
+}
+
+#[test]
+fn a_finished_period_decides_nothing_and_no_return_changes_it() {
+    for mut host in Host::both() {
+        assert!(host.send(on(2, 1), "ann", Op::Check, UNITS));
+        assert!(host.send(on(2, 15), "ann", Op::Check, UNITS));
+        host.send(on(2, 16), "ann", Op::Refund, 3 * UNITS);
+        assert!(host.send(on(2, 17), "ann", Op::Check, 7));
+        host.send(on(2, 18), "ann", Op::Reset, 1);
+        assert_eq!(host.used(on(2, 19), "ann"), [UNITS, 0]);
+    }
+}
+
+#[test]
+fn a_finished_period_outlasts_restarts_before_and_after_its_end() {
+    for mut host in Host::both() {
+        host.send(on(2, 1), "ann", Op::Check, 60);
+        host.restart(on(2, 14), on(2, 16));
+        host.restart(on(2, 17), on(3, 14));
+        assert_eq!(host.used(on(3, 14), "ann"), [60, 0]);
+        assert_eq!(host.omissions(on(3, 14), "ann"), []);
+    }
+}
+
+#[test]
+fn an_undone_change_of_the_billing_day_finds_the_finished_period_again() {
+    for (mut host, current) in [0, 9].into_iter().flat_map(|it| Host::both().map(|host| (host, it)))
+    {
+        host.send(on(2, 1), "ann", Op::Check, 60);
+        host.send(on(2, 16), "ann", Op::Check, current + 1);
+        host.send(on(2, 16), "ann", Op::Refund, 1);
+        host.limiter.replace(on(2, 17), plan(5, host.is_exact, &[])).unwrap();
+        host.send(on(2, 17), "ann", Op::Check, 3);
+        assert_eq!(host.used(on(2, 17), "ann"), [0, 3]);
+        host.restart(on(2, 18), on(2, 19));
+        assert_eq!(host.used(on(2, 20), "ann"), [60, current]);
+    }
+}
+
+#[test]
+fn an_unlimited_plan_is_counted_and_never_denied() {
+    for mut host in Host::both() {
+        for _ in 0..3 {
+            assert!(host.send(on(2, 1), "max", Op::Check, 2 * UNITS));
+        }
+        host.send(on(2, 1), "max", Op::Peek, 50);
+        host.send(on(2, 1), "max", Op::Debit, 30);
+        host.send(on(2, 1), "max", Op::Refund, 10);
+        assert_eq!(host.used(on(2, 14), "max"), [0, 620]);
+        assert_eq!(host.used(on(2, 15), "max"), [620, 0]);
+        assert_eq!(check(&host.limiter, on(2, 15), "max").remaining, None);
+    }
+}
+
+#[test]
+fn plans_that_checks_name_are_counted_and_keep_their_finished_period() {
+    for mut host in Host::both() {
+        let plans = [("pro", monthly(1)), ("partner", Quota::Unlimited)];
+        let limit =
+            Limit::new("l", monthly(1)).with_exact(host.is_exact).with_named_plans("plan", plans);
+        let plan = Plan::compile(vec![limit], Unmatched::Allow).unwrap();
+        host.limiter.replace(on(2, 1), plan).unwrap();
+        let send = |host: &mut Host, now_ns, key: &str, plan: &str, cost| {
+            let request = Request::check(b"", key.as_bytes()).with_cost(cost);
+            let request = request.with_attribute(b"plan", plan.as_bytes());
+            host.leader.decide(&host.limiter, now_ns, &request).allowed
+        };
+        assert!(send(&mut host, on(2, 2), "ann", "pro", 60));
+        assert!(send(&mut host, on(2, 3), "ann", "partner", 500));
+        assert!(send(&mut host, on(2, 3), "max", "partner", 700));
+        assert_eq!(host.used(on(2, 4), "ann"), [0, 560]);
+        assert!(!send(&mut host, on(2, 5), "ann", "pro", 1));
+        assert!(send(&mut host, on(3, 2), "ann", "partner", 7));
+        assert!(send(&mut host, on(3, 2), "max", "pro", 9));
+        assert_eq!(["ann", "max"].map(|key| host.used(on(3, 3), key)), [[560, 7], [700, 9]]);
+    }
+}
+
+#[test]
+fn an_unlimited_plan_counts_no_check_that_another_limit_denies() {
+    for mut host in Host::both() {
+        let other = Limit::new("other", bucket(2, 1, DAY)).with_exact(host.is_exact);
+        host.limiter.replace(on(2, 1), plan(15, host.is_exact, &[other])).unwrap();
+        // The mirror's copy is stale each time, so only the leader can deny.
+        let passed = (0..5).filter(|n| host.send(on(2, 1) + n * HOUR, "max", Op::Check, 1));
+        assert_eq!(passed.count(), 2);
+        assert_eq!(host.used(on(2, 2), "max"), [0, 2]);
+    }
+}
+
+#[test]
+fn a_commit_after_the_end_corrects_the_estimate_in_the_finished_period() {
+    for (mut host, key) in
+        ["ann", "max"].into_iter().flat_map(|it| Host::both().map(|host| (host, it)))
+    {
+        let now_ns = on(2, 15) - SECOND;
+        let request = Request::check(b"", key.as_bytes());
+        let id = host.reserve(now_ns, request.clone().with_cost(80));
+        let now_ns = now_ns + 5 * SECOND;
+        let commit = Settlement::Commit(request.with_cost(30).costs);
+        host.limiter.settle_reservation(now_ns, id, &commit).unwrap();
+        assert_eq!(host.used(now_ns, key), [30, 0], "{key}");
+    }
+}
+
+#[test]
+fn an_operators_exemption_counts_nothing_and_the_list_says_so() {
+    let mut host = Host::start(on(1, 1), false, None);
+    host.send(on(2, 1), "ann", Op::Check, 60);
+    let request = Request::check(b"", b"ann");
+    let exempt = Operation::Override { request, limit: "l", quota: Quota::Unlimited, for_ns: None };
+    host.limiter.operate(on(2, 1), &exempt).unwrap();
+    assert!(host.send(on(2, 1), "ann", Op::Check, 500));
+    assert_eq!(host.used(on(2, 15), "ann"), [60, 0]);
+    assert_eq!(host.omissions(on(2, 15), "ann"), [Omission::Exempt]);
+}
+
+#[test]
+fn a_period_that_began_before_the_counts_is_partial() {
+    let mut host = Host::start(on(1, 15) + SECOND, false, None);
+    host.restart(on(1, 20), on(1, 21));
+    assert_eq!(host.omissions(on(2, 15), "ann"), [Omission::Start]);
+    assert_eq!(host.omissions(on(3, 1), "bob"), []);
+    assert_eq!(host.omissions(on(3, 15), "ann"), []);
+    host.limiter.saver().note_incomplete();
+    assert_eq!(host.omissions(on(3, 16), "ann"), [Omission::Start]);
+}
+
+#[test]
+fn eviction_weighs_both_periods_and_makes_the_list_partial_except_for_listed_keys() {
+    let mut host = Host::start(on(1, 1), false, Some(64));
+    let customers = || (0..8).map(|n| format!("customer-{n}"));
+    customers().for_each(|key| assert!(host.send(on(1, 20), &key, Op::Check, 40)));
+    assert_eq!(host.omissions(on(2, 1), "customer-0"), []);
+    for n in 0..2_000 {
+        assert!(host.send(on(2, 2) + n * SECOND, &format!("junk-{n}"), Op::Check, 2));
+    }
+    assert!(host.limiter.plan().rules()[0].evicted_count() > 1_000);
+    host.restart(on(2, 3), on(2, 4));
+    customers().for_each(|key| assert_eq!(host.used(on(2, 4), &key), [40, 0], "{key}"));
+    assert_eq!(host.omissions(on(2, 20), "customer-0"), [Omission::Flood]);
+    assert_eq!(host.omissions(on(2, 20), "ann"), []);
+    assert_eq!(host.omissions(on(3, 31), "customer-0"), [Omission::Flood]);
+    assert_eq!(host.omissions(on(4, 1), "customer-0"), []);
+}
+
+#[test]
+fn usage_in_the_overflow_bucket_makes_the_list_partial() {
+    let mut host = Host::start(on(1, 1), false, Some(8));
+    let limits = vec![Limit::new("l", monthly(1)).with_eviction(false)];
+    host.limiter.replace(on(1, 1), Plan::compile(limits, Unmatched::Allow).unwrap()).unwrap();
+    (0..20).for_each(|n| assert!(host.send(on(1, 20), &format!("key-{n}"), Op::Check, 1)));
+    assert_eq!(host.used(on(2, 1), "key-19"), [0, 0]);
+    assert_eq!(host.omissions(on(2, 1), "key-19"), [Omission::Flood]);
+}
+
+#[test]
+fn unlimited_keys_leave_the_leader_to_the_others_and_the_list_says_so() {
+    let mut host = Host::start(on(1, 1), true, None);
+    (0..10_000).for_each(|_| assert!(check(&host.limiter, on(2, 1), "max").allowed));
+    assert!(host.send(on(2, 1), "ann", Op::Check, 1));
+    assert_eq!(host.used(on(2, 2), "max"), [0, 8_192]);
+    assert_eq!(host.omissions(on(2, 15), "max"), [Omission::Loss]);
+}
+
+/// A bucket that stayed in its finished period would keep the shared bounds of that from the next one.
+#[test]
+fn a_finished_period_takes_no_memory_of_its_own() {
+    const KEYS: u64 = 20_000;
+    let limit = Limit::new("l", monthly(1));
+    let plan = |days: std::ops::RangeInclusive<u8>| {
+        let mut table = CustomerTable::builder(&limit).unwrap();
+        let plans = days.map(|day| table.add_plan(CustomerPlan::new(None, monthly(day))).unwrap());
+        let plans: Vec<_> = plans.collect();
+        for (n, plan) in (0..KEYS).zip(plans.iter().cycle()) {
+            table.add_row(n.to_string().as_bytes(), *plan).unwrap();
+        }
+        let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+        plan.with_customers("l", table.finish()).unwrap()
+    };
+    let limiter = Limiter::new(plan(1..=14), StoreConfig::new(8 << 20, [7; 16]));
+    limiter.set_wall(0, UNIX_NS);
+    (0..KEYS).for_each(|n| assert!(check(&limiter, on(1, 20), &n.to_string()).allowed));
+    let before = limiter.usage();
+    (1..=20).for_each(|day| limiter.sweep(on(2, day), 2 * limiter.sweep_round()));
+    (0..KEYS / 2).for_each(|n| assert!(check(&limiter, on(2, 20), &n.to_string()).allowed));
+    let after = limiter.usage();
+    assert!(
+        after.entries == KEYS && after.table_bytes <= before.table_bytes,
+        "{before:?}, {after:?}"
+    );
+}
