@@ -101,6 +101,11 @@ fn customers_are_read_and_listed_as_they_were() {
 }
 
 #[test]
+fn lists_for_billing() {
+    assert_run("commands/previous.toml");
+}
+
+#[test]
 fn files_are_read_and_made_as_they_were() {
     assert_run("commands/files.toml");
 }

@@ -232,7 +232,7 @@ fn usage_lists_every_customer_once_and_only_for_operators() {
     assert!(all.len() == 4_502 && all.is_sorted_by(|a, b| a.0 < b.0));
 
     let csv = command(&node, "usage --above 80% --csv", 0).stdout;
-    let starts: Vec<_> = csv.lines().map(|it| it.rsplitn(3, ',').last().expect("cells")).collect();
+    let starts: Vec<_> = csv.lines().map(|it| it.rsplitn(6, ',').last().expect("cells")).collect();
     let expected = [
         "'=cmd,api,pro,counted,100,100,0",
         "a\\u{1b}[2Jb,api,,counted,10,9,1",

@@ -17,6 +17,7 @@ mod init;
 mod masks;
 mod misses;
 pub(crate) mod operations;
+mod previous;
 pub(crate) mod protected;
 mod replayed_callers;
 mod validate;

@@ -20,6 +20,7 @@ pub(crate) mod reply;
 pub mod saturation;
 pub mod status;
 pub mod top;
+pub mod usage;
 pub mod why;
 pub mod why_ban;
 mod why_key;

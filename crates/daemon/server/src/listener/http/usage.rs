@@ -14,7 +14,7 @@ use super::problem::ProblemDetails;
 use super::routes;
 use crate::node::exact::NoLeader;
 use crate::node::{Node, NodeReadiness};
-use crate::report::customers::{UsageError, UsagePage, UsageQuery};
+use crate::report::usage::{UsageError, UsagePage, UsageQuery};
 
 pub(super) async fn usage(State(node): State<Arc<Node>>, request: Request) -> Response {
     let body = match routes::read_body(&node, request).await {
@@ -34,17 +34,23 @@ pub(super) async fn usage(State(node): State<Arc<Node>>, request: Request) -> Re
         return ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
             .into_response();
     }
+    let has_forgotten =
+        node.member_report().await.is_some_and(|it| !it.status.forgotten.is_empty());
     // A page takes longer than a check may wait for a worker thread.
-    let read = tokio::task::spawn_blocking(move || match UsagePage::of(&node, &query) {
-        Ok(page) => Json(page).into_response(),
-        Err(error) => {
-            let status = match error {
-                UsageError::NoLimit | UsageError::NoTable => StatusCode::NOT_FOUND,
-                UsageError::TooManyKeys | UsageError::LostPlace => StatusCode::BAD_REQUEST,
-            };
-            ProblemDetails::new(status, error.to_string()).into_response()
-        }
-    });
+    let read =
+        tokio::task::spawn_blocking(move || match UsagePage::of(&node, &query, has_forgotten) {
+            Ok(page) => Json(page).into_response(),
+            Err(error) => {
+                let status = match error {
+                    UsageError::NoLimit | UsageError::NoTable => StatusCode::NOT_FOUND,
+                    UsageError::TooManyKeys
+                    | UsageError::LostPlace
+                    | UsageError::NoCalendar
+                    | UsageError::Key(..) => StatusCode::BAD_REQUEST,
+                };
+                ProblemDetails::new(status, error.to_string()).into_response()
+            }
+        });
     read.await.unwrap_or_else(|_| StatusCode::SERVICE_UNAVAILABLE.into_response())
 }
 
