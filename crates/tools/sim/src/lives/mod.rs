@@ -1,7 +1,8 @@
 //! Runs in which nodes stop, crash, hand over and start from any folder, while the network splits.
 //!
-//! A seed has two *lives*, which differ only in their clients. Those of `plain` use limits that never
-//! change. Those of `features` meet lockouts, billing days and changing quotas.
+//! A seed has four *lives*, which differ only in their clients. Those of `plain` use limits that never
+//! change. Those of `features` meet lockouts, billing days and changing quotas. Those of `named`
+//! name their plans, and those of `periods` close a day and a month.
 //!
 //! `drive` draws the faults, and `client` sends the requests. `host` ends, starts and reloads the
 //! processes. `saving` runs their real journals and handovers, on the disks of `folder`. `oracle`
@@ -14,6 +15,7 @@ mod folder;
 mod host;
 mod named;
 mod oracle;
+mod periods;
 mod plain;
 #[cfg(test)]
 mod rollouts;
@@ -38,13 +40,13 @@ pub struct LifeRun {
     pub fingerprint: RunFingerprint,
 }
 
-/// Runs both lives of `seed`, the plain one first.
+/// Runs the lives of `seed`, the plain one first.
 ///
 /// # Errors
 /// Fails if the limiter rejects the parameters.
 pub fn run(seed: u64, narrates: bool) -> Result<LifeRun, String> {
     let mut run = plain::run(seed, narrates)?;
-    for life in [features::run, named::run] {
+    for life in [features::run, named::run, periods::run] {
         let next = life(seed, narrates, run.fingerprint)?;
         run.tally.add(next.tally);
         run.violations.extend(next.violations);

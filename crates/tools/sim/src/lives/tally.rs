@@ -5,7 +5,7 @@ use std::fmt;
 /// The figures of one or more lives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LifeTally {
-    /// The lives. Each seed has two.
+    /// The lives. Each seed has three.
     pub lives: u64,
     /// The processes that were killed.
     pub kills: u64,
@@ -47,6 +47,8 @@ pub struct LifeTally {
     pub plan_changes: u64,
     /// The usage of such keys.
     pub named: Judgements,
+    /// The totals of finished periods.
+    pub previous: Judgements,
     /// The usage of the keys in plain lives.
     pub plain: Judgements,
     /// The usage of the keys whose quotas change.
@@ -107,7 +109,7 @@ impl LifeTally {
     }
 
     /// The judgements of each model, with its name in the summary.
-    pub fn judgements(&mut self) -> [(&'static str, &mut Judgements); 6] {
+    pub fn judgements(&mut self) -> [(&'static str, &mut Judgements); 7] {
         [
             ("plain keys", &mut self.plain),
             ("plans", &mut self.plans),
@@ -115,6 +117,7 @@ impl LifeTally {
             ("logins", &mut self.logins),
             ("blocks", &mut self.blocks),
             ("named plans", &mut self.named),
+            ("finished periods", &mut self.previous),
         ]
     }
 }

@@ -1,0 +1,207 @@
+//! The life in which a day and a month end, and each node must then list their totals.
+//!
+//! It has the faults of the other lives, and makes sure of those that matter here: a cut across midnight, a
+//! stop of all hosts, and a flood that evicts. A total may be too low only if its list says why.
+
+use limiter::internals::{KeyReport, ListedPeriod, Omission};
+use limiter::{
+    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Op, Operation, Plan,
+    Quota, Selector, Unmatched, Window,
+};
+use rng::Rng;
+
+use super::LifeRun;
+use super::client::LifeClient;
+use super::drive::{LifeDriver, TICK_NS};
+use crate::clock::{MS, SECOND};
+use crate::fingerprint::RunFingerprint;
+use crate::process::KeyRequest;
+use crate::scenario::{LimitSpec, MIDNIGHT_NS, endpoint};
+
+/// Both periods end at [`MIDNIGHT_NS`], which begins 15 January in this zone too.
+const ZONE: &str = "Europe/London";
+const SPANS: [CalendarSpan; 2] = [CalendarSpan::Day, CalendarSpan::Month];
+const UNITS: u64 = 2_000;
+/// Each limit's table lists the first keys, and the first of those are unlimited.
+const LISTED_KEYS: usize = 12;
+const UNLIMITED_KEYS: usize = 6;
+/// Each key gets so few answers that most lose none in a crash. The later ones are so light that a
+/// flood may evict them.
+const KEYS: usize = 36;
+const HEAVY_KEYS: usize = 18;
+const ACCOUNTS: usize = SPANS.len() * KEYS;
+/// The store of a life with floods, and the new keys of each of its ticks.
+const FLOODED_ENTRIES: u64 = 256;
+const FLOOD_KEYS_PER_TICK: usize = 2;
+/// `semantics.md`: a window's end moves by up to 10 ms whenever a node loads it.
+const EDGE_NS: u64 = 100 * MS;
+const QUIET_NS: u64 = 4 * SECOND;
+
+/// Runs the life of `seed`, whose events continue `fingerprint`.
+pub(super) fn run(
+    seed: u64,
+    narrates: bool,
+    fingerprint: RunFingerprint,
+) -> Result<LifeRun, String> {
+    // The hosts replace this limit by `plan` at once.
+    let specs = [LimitSpec::balanced(1, 1, SECOND)];
+    let mut driver = LifeDriver::new(seed, Rng::new(seed).fork(36), &specs, ACCOUNTS, narrates)?;
+    driver.simulation.fingerprint = fingerprint;
+    let seconds = driver.rng.between(4, 7);
+    driver.simulation.scenario.unix_ns = MIDNIGHT_NS - seconds * SECOND;
+    let has_floods = driver.rng.chance(250_000);
+    if has_floods {
+        driver.simulation.scenario.entries_min = FLOODED_ENTRIES;
+        driver.tally.floods += 1;
+    }
+    driver.narrate(0, || format!("midnight comes at {seconds} s; floods: {has_floods}"));
+    driver.begin_with_plan(plan);
+    driver.recover(SECOND, |_| {})?;
+
+    let mut clients = PeriodClients { has_floods, flooded: 0 };
+    driver.run_round(|driver| clients.act(driver))?;
+    while unix_ns(&driver) < MIDNIGHT_NS + SECOND {
+        clients.act(&mut driver);
+        driver.tick()?;
+    }
+    if driver.rng.chance(500_000) {
+        (0..driver.hosts.len()).try_for_each(|node| driver.stop(node, false))?;
+    }
+    driver.recover(QUIET_NS, |_| {})?;
+    clients.judge(&mut driver);
+    // These faults meet buckets that have nothing but a finished period.
+    driver.run_round(|driver| clients.act(driver))?;
+    driver.recover(QUIET_NS, |_| {})?;
+    clients.judge(&mut driver);
+    Ok(driver.finish())
+}
+
+fn plan() -> Plan {
+    let day = BillingDay::new(1, 15).expect("the day exists");
+    let limits = [0, 1].map(|index| {
+        let calendar = Calendar::new(SPANS[index], ZONE).expect("the zone exists");
+        let quota = Quota::FixedWindow { limit: UNITS, window: Window::Calendar(calendar) };
+        Limit::new(limit_name(index), quota.with_billing_day(day))
+            .with_selector(Selector::default().with_endpoints([endpoint(index)]))
+    });
+    let plan = Plan::compile(limits.to_vec(), Unmatched::Deny).expect("the limits are valid");
+    limits.iter().fold(plan, |plan, limit| {
+        let mut table = CustomerTable::builder(limit).expect("the limit counts by its key");
+        for key in 0..LISTED_KEYS {
+            let quota = if key < UNLIMITED_KEYS { Quota::Unlimited } else { limit.quota().clone() };
+            let id = table.add_plan(CustomerPlan::new(None, quota)).expect("the plan is valid");
+            table.add_row(KeyRequest::new(0, key).costing(1).key, id).expect("the key is new");
+        }
+        plan.with_customers(limit.name(), table.finish()).expect("the table suits the limit")
+    })
+}
+
+fn limit_name(index: usize) -> String {
+    format!("limit-{index}")
+}
+
+/// All wall clocks are right.
+fn unix_ns(driver: &LifeDriver) -> u64 {
+    driver.simulation.scenario.wall_ns(0, driver.simulation.now_ns)
+}
+
+struct PeriodClients {
+    has_floods: bool,
+    /// The keys that the flood has used up.
+    flooded: usize,
+}
+
+impl PeriodClients {
+    fn act(&mut self, driver: &mut LifeDriver) {
+        let now_ns = unix_ns(driver);
+        let is_eve = (now_ns..now_ns + TICK_NS).contains(&(MIDNIGHT_NS - SECOND));
+        if is_eve && driver.rng.chance(500_000) {
+            let for_ns = driver.rng.between(2, 6) * SECOND;
+            driver.split(for_ns);
+        }
+        if now_ns.abs_diff(MIDNIGHT_NS) < EDGE_NS {
+            return;
+        }
+        let is_last_period = now_ns < MIDNIGHT_NS;
+        let account = driver.rng.index(ACCOUNTS);
+        let is_sent = is_last_period || driver.rng.chance(100_000);
+        let Some(mut client) = driver.any_client() else { return };
+        if is_sent {
+            request(&mut client, account, is_last_period);
+        }
+        for _ in 0..if self.has_floods { FLOOD_KEYS_PER_TICK } else { 0 } {
+            self.flooded += 1;
+            client.decide(
+                &KeyRequest::new(self.flooded % SPANS.len(), KEYS + self.flooded).costing(2),
+            );
+        }
+    }
+
+    /// Asks each node for the total of each key.
+    fn judge(&self, driver: &mut LifeDriver) {
+        for account in 0..ACCOUNTS {
+            let right = driver.oracle.right(account);
+            let lists = (0..driver.hosts.len()).filter_map(|node| previous(driver, node, account));
+            let lists: Vec<_> = lists.collect();
+            let is_listed = account % KEYS < LISTED_KEYS;
+            // The counts of every life begin within the period, which excuses nothing else.
+            let is_excused = |omissions: &[Omission]| {
+                self.has_floods
+                    && omissions
+                        .iter()
+                        .any(|it| *it == Omission::Loss || (*it == Omission::Flood && !is_listed))
+            };
+            let is_right = |(used, omissions): &(i64, Vec<Omission>)| {
+                let is_whole = right.contains(used) && *used == lists[0].0;
+                let blames_flood = omissions.contains(&Omission::Flood);
+                (is_whole || (is_excused(omissions) && used <= right.end()))
+                    && (!blames_flood || (self.has_floods && !is_listed))
+            };
+            let is_partial = lists.iter().any(|it| is_excused(&it.1));
+            driver.tally.previous.count(is_partial || right.start() != right.end());
+            if !lists.iter().all(is_right) {
+                driver.violated(&format!(
+                    "account {account} has ended with {right:?}, not {lists:?}"
+                ));
+            } else if let Some((used, _)) = lists.first().filter(|_| !is_partial) {
+                driver.oracle.agreed(driver.simulation.now_ns, account, *used);
+            }
+        }
+    }
+}
+
+/// Sends one request for `account`. The oracle counts it only if it `is_last_period`.
+fn request(client: &mut LifeClient<'_>, account: usize, is_last_period: bool) {
+    let (node, key) = (client.node, KeyRequest::new(account / KEYS, account % KEYS));
+    let LifeDriver { rng, oracle, .. } = &mut *client.driver;
+    let cost = if account % KEYS < HEAVY_KEYS { rng.between(1, 50) } else { 1 };
+    let (request, signed) = (key.costing(cost), cost.cast_signed());
+    // Eviction could leave a refund without the usage that it cancels.
+    let may_refund = account % KEYS < LISTED_KEYS
+        && oracle.has_returns(node, account)
+        && oracle.least_at(node, account) > signed;
+    let units = match rng.below(8) {
+        0 if !is_last_period => client.operate(&Operation::Reset { request, limit: None }),
+        1 if !is_last_period || may_refund => {
+            client.decide(&request.with_op(Op::Refund));
+            -signed
+        }
+        _ => signed * i64::from(client.decide(&request).is_allowed()),
+    };
+    if is_last_period && units != 0 {
+        let now_ns = client.now_ns();
+        client.driver.oracle.answered(now_ns, (node, account), units);
+        client.driver.narrate(node, || format!("account {account}: {units:+}"));
+    }
+}
+
+/// The finished period of `account` as `node` lists it.
+fn previous(driver: &mut LifeDriver, node: usize, account: usize) -> Option<(i64, Vec<Omission>)> {
+    let local_ns = driver.simulation.scenario.clocks[node].local(driver.simulation.now_ns);
+    let reader = driver.serving(node)?.limiter.usage_reader(&limit_name(account / KEYS));
+    let reader = reader.expect("every host has the limit");
+    let key = KeyRequest::new(account / KEYS, account % KEYS);
+    let KeyReport { period, omissions, .. } =
+        reader.report(local_ns, &key.costing(1), ListedPeriod::Previous);
+    Some((period.expect("the limit has a calendar").used.cast_signed(), omissions))
+}
