@@ -3,13 +3,15 @@
 
 // Compiling a file, deciding for a node, and reporting to its operator.
 pub use crate::bucket::bound;
-pub use crate::check::explain::key_usage::{KeyStanding, KeyUsage, UsageReader};
+pub use crate::check::explain::key_form::{KeyForm, KeyMisfit};
+pub use crate::check::explain::key_period::{ListedPeriod, PeriodUsage};
+pub use crate::check::explain::key_usage::{KeyReport, KeyStanding, KeyUsage, UsageReader};
 pub use crate::check::explain::why::{Applied, AppliedRule, Counted, LimitWhy, PlanOutcome, Why};
 pub use crate::check::explain::why_ban::MatchedBan;
 pub use crate::check::fast::batch::BATCH_MAX;
 pub use crate::check::service_limits::ServiceLimit;
 pub use crate::check::{TogetherAnswer, TogetherTicket};
-pub use crate::counters::{Counts, NEAR_LIMIT_PERCENT, RuleCounts};
+pub use crate::counters::{Counts, NEAR_LIMIT_PERCENT, Omission, RuleCounts};
 pub use crate::denial_table::{DenialKind, DenialRun};
 pub use crate::denials::{Denials, FoundDenials, KEPT_NS as DENIALS_KEPT_NS};
 pub use crate::limiter::PlanDigests;

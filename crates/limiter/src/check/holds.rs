@@ -26,6 +26,9 @@ pub(crate) fn hold_of<'p>(
         Counting::Mirrored { is_part: false, .. } if rule.shadow && rule_check.denial.is_none() => {
             presumed_when(shard, rule_check.bucket.id, rule_check.matched.cost)
         }
+        _ if rule.is_remote && rule_check.is_metered() => {
+            presumed_when(shard, rule_check.bucket.id, rule_check.matched.cost)
+        }
         _ if rule_check.committed == 0 || rule.is_remote => When::Untimed,
         _ if is_level => refilled,
         Counting::Overflow { .. } => rule_check.weighted(request).when(),

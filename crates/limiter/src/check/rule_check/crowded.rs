@@ -32,6 +32,7 @@ impl<'p> RuleCheck<'p> {
         {
             return false;
         } else if self.passes_leniently(shard, intent) || self.outruns_peers(shard, intent) {
+            self.matched.rule.note_no_room(self.bucket.id.hash, shard.now);
             self.counting = Counting::Local;
             return true;
         }

@@ -3,6 +3,7 @@
 
 mod blocked;
 mod crowded;
+mod metered;
 mod named;
 mod open;
 mod refusals;
@@ -262,7 +263,9 @@ impl<'p> RuleCheck<'p> {
             &mut (Counting::Overflow { weight } | Counting::Mirrored { weight, .. }) => {
                 self.commit_weighted(request, weight)
             }
-            Counting::Uncounted { .. } | Counting::Unlimited | Counting::Blocked { .. } => return,
+            Counting::Unlimited => return self.meter(request),
+            Counting::Uncounted { .. } => return self.note_uncounted(request),
+            Counting::Blocked { .. } => return,
         };
         self.committed = units;
         let shard = &mut request.shards[self.shard];

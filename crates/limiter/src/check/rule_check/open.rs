@@ -202,7 +202,7 @@ impl<'p> RuleCheck<'p> {
 
     /// Books memory for the request's usage. Returns `false` if the key's bucket cannot count it.
     #[inline(always)]
-    fn book(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+    pub(super) fn book(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
         let Some(parameters) = self.bucket.parameters() else { return false };
         let growth =
             self.bucket.record.usage.growth(parameters, self.units_added(intent.op, parameters));
@@ -233,7 +233,7 @@ impl<'p> RuleCheck<'p> {
     }
 
     /// Computes this node's share, and books the replication state. Returns `false` without room.
-    fn open_replicated(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+    pub(super) fn open_replicated(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
         self.find_share(shard);
         let (Counting::Replicated(share), cost) = (&self.counting, self.matched.cost) else {
             return true;
