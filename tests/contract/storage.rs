@@ -4,8 +4,8 @@ use std::fs;
 
 use serde::Deserialize;
 use serde_json::Value;
-use testkit::time::unix_ms;
-use testkit::{Node, run_in};
+use testkit::time::{PATIENCE, unix_ms};
+use testkit::{Node, run_in, wait_until};
 
 use crate::http::Exchange;
 use crate::issued::is_id;
@@ -79,6 +79,56 @@ fn every_kind_of_record_of_0_2_0_is_read() {
     check_usage(&node, &mut promises);
     promises.assert_kept();
     metrics::assert_kept("metrics/storage.txt", node.metrics().text());
+}
+
+/// The sample has two writes, and every kind of denier.
+#[test]
+fn past_denials_of_format_1_are_found() {
+    let place = folder_with(&text("storage/denials/cluster.toml"));
+    fs::create_dir(place.path().join("usage")).expect("a folder");
+    for entry in fs::read_dir(folder().join("storage/denials/usage")).expect("the sample") {
+        let entry = entry.expect("a file");
+        let mut file = fs::read(entry.path()).expect("a file");
+        if entry.file_name() == "denials" {
+            date_last_commit(&mut file);
+        }
+        fs::write(place.path().join("usage").join(entry.file_name()), file).expect("a copy");
+    }
+    let node = spawn(&place, "n1").await_ready();
+    let found = |key: &str| {
+        let answer = run_in(place.path(), &["why", "--key", key, "--json", "--addr", "./n1.sock"]);
+        let answer: Value = serde_json::from_str(&answer.stdout).expect("JSON");
+        let row =
+            |it: &Value| ["limit_name", "by", "reason", "count"].map(|name| it[name].to_string());
+        let rows = answer["denials"].as_array().expect("a list").iter().map(row);
+        let mut rows: Vec<_> = rows.map(|it| it.join(" ").replace('"', "")).collect();
+        rows.sort();
+        rows
+    };
+    for (key, rows) in [
+        ("alice", &["per-key {key} limit 2", "removed {key} limit 1"][..]),
+        ("acme", &["closed {org} deny 1", "project {org} limit 2"]),
+        ("web", &["project {project} limit 2"]),
+        ("mallory", &[" {key} banned 1"]),
+    ] {
+        // The node loads the file while it serves.
+        wait_until(&format!("the stored denials {rows:?}"), PATIENCE, || found(key) == rows);
+    }
+    node.stop();
+}
+
+/// Makes the last frame of a file `denials` look as if an unknown boot had just written it.
+fn date_last_commit(file: &mut [u8]) {
+    let end_of = |at: usize| {
+        at + 8 + u32::from_le_bytes(*file[at..].first_chunk().expect("a length")) as usize
+    };
+    let starts =
+        std::iter::successors(Some(8), |at| Some(end_of(*at)).filter(|it| *it < file.len()));
+    let last = starts.last().expect("a frame");
+    let (head, commit) = file[last..].split_at_mut(8);
+    commit[17..25].fill(0);
+    commit[33..41].copy_from_slice(&(unix_ms() * 1_000_000).to_le_bytes());
+    head[4..].copy_from_slice(&crc32(commit).to_le_bytes());
 }
 
 /// A frame without records that dates the end of `journal` to now. Reservations last for a day at

@@ -1,11 +1,13 @@
-//! The recent denials of one limit, by keyed hash, in a table that never grows.
+//! The denials of one limit in the last week, by keyed hash, in a table that never grows.
 //!
 //! The table is a set-associative cache. An entry counts one hash's denials of one kind within one
-//! slot of time, and a new entry replaces the oldest of its set. The set remembers the latest
-//! denial that it has lost, so a search can tell how far back it is complete.
+//! slot of time. In a full set, a new entry replaces one of the day that has the most, and there of
+//! the hour that has the most. A flood thus overwrites its own denials, and leaves the quieter times.
+//! The set remembers the span of what it has lost, so a search can tell where it is incomplete.
 //!
 //! Each set has its own lock, because bans and exact limits deny without that of a shard.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -15,10 +17,15 @@ use parking_lot::Mutex;
 
 use crate::model::{Ambiguity, Objection, Reason};
 
+/// How far back a search looks.
+pub const KEPT_NS: u64 = 7 * DAY_NS;
+const DAY_NS: u64 = 24 * HOUR_NS;
+const HOUR_NS: u64 = 3_600_000_000_000;
 /// A key that is denied all day thus takes 144 entries.
 const SLOT_NS: u64 = 600_000_000_000;
-/// The entries of a set. Every denial compares their tags.
-const WAYS: usize = 8;
+/// The entries of a set. Every denial compares their tags. A week touches eight days, so each day
+/// can keep two entries whatever the others bring.
+const WAYS: usize = 16;
 /// The [`Reason`] or the [`Ambiguity`].
 const CAUSE_BITS: u64 = 0b0_0111;
 /// A peek, or the objection of a shadow limit.
@@ -74,23 +81,66 @@ pub struct DenialRun {
     pub last_ns: u64,
 }
 
+/// A span of time of which denials may be missing. It includes both ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DenialGap {
+    /// Its beginning.
+    pub since_ns: u64,
+    /// Its end.
+    pub until_ns: u64,
+}
+
+/// Denials of one hash and kind within ten minutes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SavedRun {
+    /// The upper 59 bits of the hash, and then the kind.
+    pub tag: u64,
+    /// The number of denials.
+    pub count: u32,
+    /// The time of the first one.
+    pub first_ns: u64,
+    /// The time of the last one.
+    pub last_ns: u64,
+}
+
+/// Which denials to save.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DenialScope {
+    /// All of the last week.
+    All,
+    /// Those that have not been saved yet.
+    Unsaved,
+}
+
 /// What a table has of one hash.
 #[derive(Debug, Default)]
 pub(crate) struct FoundRuns {
     pub(crate) runs: Vec<(DenialKind, DenialRun)>,
-    /// Denials of the hash up to this time may have been overwritten.
-    pub(crate) lost_ns: Option<u64>,
+    /// Denials of the hash may have been overwritten in this time.
+    pub(crate) lost: Option<DenialGap>,
 }
 
 #[derive(Debug, Default)]
 struct Set {
     /// Each is a [`place`] with a kind. An unused one has [`Reason::Ok`], so no denial matches it.
     tags: [u64; WAYS],
-    runs: [DenialRun; WAYS],
-    /// The number of entries that were ever added, modulo 256.
-    added: u8,
-    /// The latest denial that was overwritten, or 0 without one.
-    lost_ns: u64,
+    entries: [Entry; WAYS],
+    /// The way that was overwritten last, if its new entry has the slot of the old one.
+    recycled: Option<u8>,
+    has_unsaved: bool,
+    /// Covers the denials that were overwritten.
+    lost: Option<DenialGap>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Entry {
+    /// It is 0 in an unused entry.
+    count: u32,
+    /// The part of `count` that has not been saved.
+    unsaved: u32,
+    /// It lies in the entry's slot.
+    first_ns: u64,
+    last_ns: u64,
 }
 
 impl DenialTable {
@@ -108,19 +158,22 @@ impl DenialTable {
     #[inline(always)]
     pub(crate) fn add(&self, now_ns: u64, hash: u64, kind: DenialKind) {
         let tag = place(hash, now_ns / SLOT_NS) | kind.to_bits();
+        self.insert(tag, Entry { count: 1, unsaved: 1, first_ns: now_ns, last_ns: now_ns });
+    }
+
+    #[inline(always)]
+    fn insert(&self, tag: u64, new: Entry) {
         let mut set = self.set_of(tag).lock();
-        if let Some(way) = set.tags.iter().position(|it| *it == tag) {
-            let run = &mut set.runs[way];
-            run.count += 1;
-            // Threads read the clock before they get here, so their times are not in order.
-            run.last_ns = run.last_ns.max(now_ns);
-        } else {
-            let oldest = usize::from(set.added) % WAYS;
-            set.added = set.added.wrapping_add(1);
-            set.lost_ns = set.lost_ns.max(set.runs[oldest].last_ns);
-            set.tags[oldest] = tag;
-            set.runs[oldest] = DenialRun { count: 1, first_ns: now_ns, last_ns: now_ns };
-        }
+        set.has_unsaved = true;
+        let Some(way) = set.tags.iter().position(|it| *it == tag) else {
+            return set.replace(tag, new);
+        };
+        let entry = &mut set.entries[way];
+        entry.count = entry.count.saturating_add(new.count);
+        entry.unsaved = entry.unsaved.saturating_add(new.unsaved);
+        // Threads read the clock before they get here, so their times are not in order.
+        entry.first_ns = entry.first_ns.min(new.first_ns);
+        entry.last_ns = entry.last_ns.max(new.last_ns);
     }
 
     /// Returns the denials of `hash` in the slots that `times_ns` touches, oldest first.
@@ -129,17 +182,67 @@ impl DenialTable {
         for slot in times_ns.start() / SLOT_NS..=times_ns.end() / SLOT_NS {
             let place = place(hash, slot);
             let set = self.set_of(place).lock();
-            for (tag, run) in set.tags.into_iter().zip(set.runs) {
+            for (tag, entry) in set.tags.iter().zip(&set.entries) {
                 if tag & !KIND_BITS == place {
-                    found.add(DenialKind::from_bits(tag), run);
+                    found.add(DenialKind::from_bits(*tag), entry);
                 }
             }
             // Of all that the set has lost, only an entry of this slot can be the one in question.
-            if set.lost_ns > *times_ns.start() && set.lost_ns / SLOT_NS >= slot {
-                found.lost_ns = Some(set.lost_ns.min((slot + 1) * SLOT_NS));
+            if let Some(lost) = set.lost.filter(|it| it.until_ns > *times_ns.start()) {
+                let since_ns = lost.since_ns.max(slot * SLOT_NS);
+                // A reboot moves the slots, so a loaded entry can reach into the next one.
+                let until_ns = lost.until_ns.min((slot + 2) * SLOT_NS);
+                if since_ns <= until_ns && since_ns / SLOT_NS == slot {
+                    found.lost = Some(DenialGap { since_ns, until_ns }.joined(found.lost));
+                }
             }
         }
         found
+    }
+
+    /// Returns the runs in `scope` and the span of all losses. The runs then count as saved.
+    pub(crate) fn save(
+        &self,
+        now_ns: u64,
+        scope: DenialScope,
+    ) -> (Vec<SavedRun>, Option<DenialGap>) {
+        let mut runs = Vec::new();
+        let mut all_lost = None;
+        for set in &*self.0 {
+            let set = &mut *set.lock();
+            if !std::mem::take(&mut set.has_unsaved) && scope == DenialScope::Unsaved {
+                continue;
+            }
+            if let Some(lost) = set.lost.filter(|it| is_kept(it.until_ns, now_ns)) {
+                all_lost = Some(lost.joined(all_lost));
+            }
+            for (tag, entry) in set.tags.iter().zip(&mut set.entries) {
+                let unsaved = std::mem::take(&mut entry.unsaved);
+                let count = if scope == DenialScope::All { entry.count } else { unsaved };
+                let Entry { first_ns, last_ns, .. } = *entry;
+                if count > 0 && is_kept(last_ns, now_ns) {
+                    let tag = tag.wrapping_sub(place(0, first_ns / SLOT_NS));
+                    runs.push(SavedRun { tag, count, first_ns, last_ns });
+                }
+            }
+        }
+        (runs, all_lost)
+    }
+
+    /// Adds saved `runs`, and takes `lost` for a loss of every hash. It skips what is no denial
+    /// of the last week.
+    pub(crate) fn load(&self, now_ns: u64, runs: &[SavedRun], lost: Option<DenialGap>) {
+        for &SavedRun { tag, count, first_ns, last_ns } in runs {
+            if DenialKind::is_in(tag) && count > 0 && is_kept(last_ns, now_ns) {
+                let tag = tag.wrapping_add(place(0, first_ns / SLOT_NS));
+                self.insert(tag, Entry { count, unsaved: count, first_ns, last_ns });
+            }
+        }
+        let Some(lost) = lost.filter(|it| is_kept(it.until_ns, now_ns)) else { return };
+        for set in &*self.0 {
+            let mut set = set.lock();
+            set.lost = Some(lost.joined(set.lost));
+        }
     }
 
     /// Scales the upper half of `tag` to the number of sets, which is cheaper than a remainder.
@@ -149,10 +252,67 @@ impl DenialTable {
     }
 }
 
+impl Set {
+    /// Gives a way to `new`, and notes the loss of what was there.
+    fn replace(&mut self, tag: u64, new: Entry) {
+        let is_of_slot = |it: &Entry| it.first_ns / SLOT_NS == new.first_ns / SLOT_NS;
+        // The last choice still holds then, which spares a flood the counting.
+        let is_junk =
+            |way: &usize| self.entries[*way].count == 1 && is_of_slot(&self.entries[*way]);
+        let is_free = |it: &Entry| it.count == 0 || !is_kept(it.last_ns, new.first_ns);
+        let way = (self.recycled.map(usize::from).filter(is_junk))
+            .or_else(|| self.entries.iter().position(is_free))
+            .unwrap_or_else(|| self.most_dispensable(&new));
+        let old = std::mem::replace(&mut self.entries[way], new);
+        self.tags[way] = tag;
+        self.recycled = u8::try_from(way).ok().filter(|_| !is_free(&old) && is_of_slot(&old));
+        if !is_free(&old) {
+            let earlier = self.lost.filter(|it| is_kept(it.until_ns, new.first_ns));
+            self.lost =
+                Some(DenialGap { since_ns: old.first_ns, until_ns: old.last_ns }.joined(earlier));
+        }
+    }
+
+    /// The way with the fewest denials in the fullest hour of the fullest day. Among equal days the
+    /// oldest gives way, and among equal hours the latest, since a long flood fills one after another.
+    fn most_dispensable(&self, new: &Entry) -> usize {
+        // The entries span a week, so two of their days differ in their remainders.
+        let day_of = |it: &Entry| (it.first_ns / DAY_NS % 16) as usize;
+        let hour_of = |it: &Entry| (it.first_ns / HOUR_NS % 24) as usize;
+        let with_new = || self.entries.iter().chain([new]);
+        let mut by_day = [0_u8; 16];
+        with_new().for_each(|it| by_day[day_of(it)] += 1);
+        let fullest =
+            self.entries.iter().max_by_key(|it| (by_day[day_of(it)], Reverse(it.first_ns)));
+        let day = day_of(fullest.expect("a set has entries"));
+        let mut by_hour = [0_u8; 24];
+        with_new().filter(|it| day_of(it) == day).for_each(|it| by_hour[hour_of(it)] += 1);
+        let of_day = self.entries.iter().enumerate().filter(|(_, it)| day_of(it) == day);
+        let rank = |it: &Entry| (by_hour[hour_of(it)], hour_of(it), Reverse(it.count), it.first_ns);
+        of_day.max_by_key(|(_, it)| rank(it)).expect("the day is that of an entry").0
+    }
+}
+
+impl DenialGap {
+    /// The smallest gap that covers both.
+    pub(crate) fn joined(self, other: Option<Self>) -> Self {
+        let other = other.unwrap_or(self);
+        Self {
+            since_ns: self.since_ns.min(other.since_ns),
+            until_ns: self.until_ns.max(other.until_ns),
+        }
+    }
+}
+
+/// Whether a search at `now_ns` reaches back to `at_ns`.
+pub(crate) fn is_kept(at_ns: u64, now_ns: u64) -> bool {
+    now_ns.saturating_sub(at_ns) <= KEPT_NS
+}
+
 /// Identifies `hash` within `slot`. The golden ratio spreads one hash's slots evenly over the sets.
 #[inline(always)]
 fn place(hash: u64, slot: u64) -> u64 {
-    hash.wrapping_add(slot.wrapping_mul(0x9e37_79b9_7f4a_7c15)) & !KIND_BITS
+    (hash & !KIND_BITS).wrapping_add(slot.wrapping_mul(0x9e37_79b9_7f4a_7c15 & !KIND_BITS))
 }
 
 impl DenialKind {
@@ -163,6 +323,15 @@ impl DenialKind {
             Self::Ambiguous(it) => (AMBIGUOUS_BIT | it.ambiguity() as u64, it.is_shadow()),
         };
         cause | if is_trial { TRIAL_BIT } else { 0 }
+    }
+
+    /// Whether the bits of `tag` are those of a denial.
+    fn is_in(tag: u64) -> bool {
+        let cause = (tag & CAUSE_BITS) as usize;
+        match tag & AMBIGUOUS_BIT {
+            0 => Reason::ALL[cause] != Reason::Ok,
+            _ => cause < Ambiguity::ALL.len(),
+        }
     }
 
     fn from_bits(tag: u64) -> Self {
@@ -176,12 +345,13 @@ impl DenialKind {
 }
 
 impl FoundRuns {
-    /// Joins `run` with the one before it, so that the result does not show where slots end.
-    fn add(&mut self, kind: DenialKind, run: DenialRun) {
+    /// Joins `entry` with the one before it, so that the result does not show where slots end.
+    fn add(&mut self, kind: DenialKind, &Entry { count, first_ns, last_ns, .. }: &Entry) {
+        let run = DenialRun { count: count.into(), first_ns, last_ns };
         match self.runs.iter_mut().rfind(|(other, _)| *other == kind) {
             Some((_, before)) if run.first_ns < before.last_ns + SLOT_NS => {
                 before.count += run.count;
-                before.last_ns = run.last_ns;
+                before.last_ns = before.last_ns.max(run.last_ns);
             }
             _ => self.runs.push((kind, run)),
         }

@@ -12,8 +12,10 @@ pub use crate::check::fast::batch::BATCH_MAX;
 pub use crate::check::service_limits::ServiceLimit;
 pub use crate::check::{TogetherAnswer, TogetherTicket};
 pub use crate::counters::{Counts, NEAR_LIMIT_PERCENT, Omission, RuleCounts};
-pub use crate::denial_table::{DenialKind, DenialRun};
-pub use crate::denials::{Denials, FoundDenials, KEPT_NS as DENIALS_KEPT_NS};
+pub use crate::denial_table::{
+    DenialGap, DenialKind, DenialRun, DenialScope, KEPT_NS as DENIALS_KEPT_NS, SavedRun,
+};
+pub use crate::denials::{Denials, FoundDenials, ListedKey, SavedDenials, SavedDenier};
 pub use crate::limiter::PlanDigests;
 pub use crate::model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Attributes, BucketFit,

@@ -6,6 +6,7 @@ pub use cluster::Restored;
 pub use crate::control_group::folders as control_group_folders;
 pub use crate::exact::ExactLinks;
 pub use crate::query::{PeerQuery, PeerReply};
+pub use crate::status::LeftMember;
 pub use crate::tls::files::{
     read_certificates, read_key, read_secret, shown_path, without_comments,
 };

@@ -30,6 +30,9 @@ pub struct Status {
     /// The members that were forgotten in the last hour without having left, and are not back.
     /// [`Member::forget`](crate::Member::forget) takes one off this list.
     pub forgotten: Vec<ForgottenMember>,
+    /// The members that left cleanly in the last hour, and are not back.
+    #[doc(hidden)]
+    pub left: Vec<LeftMember>,
     /// The membership according to gossip. It never affects the member count.
     pub gossip: Vec<GossipStatus>,
     /// Gossip datagrams that were malformed or arrived while the node table was full.
@@ -59,6 +62,7 @@ impl Status {
             unresolved: Vec::new(),
             absent: Vec::new(),
             forgotten: Vec::new(),
+            left: Vec::new(),
             gossip: Vec::new(),
             gossip_refused: 0,
             deferrals_refused: 0,
@@ -105,6 +109,17 @@ pub struct ForgottenMember {
     pub name: String,
     /// Milliseconds since this node forgot it.
     pub ago_ms: u64,
+}
+
+/// A member that has left cleanly.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeftMember {
+    /// Its name.
+    pub name: String,
+    /// Milliseconds since it left. `None` means that only a peer has seen it leave.
+    pub ago_ms: Option<u64>,
+    /// Whether `peers` still leads to its address, so that it is expected back.
+    pub is_listed: bool,
 }
 
 /// An address at which this node looks for a peer.

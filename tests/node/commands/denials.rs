@@ -1,5 +1,7 @@
 //! `rlnode why` and `POST /v1/denials` find past denials, and say what they may lack.
 
+mod stored;
+
 use std::fs;
 
 use serde_json::{Value, json};
@@ -89,7 +91,7 @@ fn why_finds_a_forwarded_request_by_any_value_after_its_limits_are_gone() {
 
     let port = format!("http://{}", node.http());
     let stranger = run(&["why", "/", "192.0.2.1", "--addr", &port]);
-    assert!(stranger.stdout.contains("denials of the last day: not shown"), "{stranger:?}");
+    assert!(stranger.stdout.contains("denials of the last week: not shown"), "{stranger:?}");
 }
 
 #[test]
@@ -219,7 +221,7 @@ fn too_many_rows_and_a_flood_are_gaps() {
     assert_eq!(rows(&found["denials"], &["count"]), ["1"; 200]);
     let gaps = rows(&found["gaps"], &["cause", "limit"]);
     assert_eq!(gaps, ["cut null", "overwritten l0", "started null"]);
-    assert!(why(&node, "--key ann").contains("n1 has overwritten denials of `l0` up to"));
+    assert!(why(&node, "--key ann").contains("n1 has overwritten denials of `l0` from"));
 }
 
 #[test]

@@ -10,9 +10,11 @@
 //! | [`handover`] | what the old process of a restart sends, and what the new one does with it |
 //! | `lists` | the decoding of the lists that both have |
 //! | [`owed`] | what a node that stops has yet to settle with the leader of the exact limits |
+//! | [`denials`] | the past denials that a node stores |
 //! | `clocks` | the time between two processes |
 
 mod clocks;
+pub mod denials;
 pub mod handover;
 pub mod journal;
 mod lists;

@@ -15,8 +15,10 @@
 //! - [`exact`]: the messages and the records of exact limits; see `crates/daemon/exact/design.md`.
 //! - [`saved`] and [`history`]: saved buckets, and the batches that they contain; see
 //!   `crates/core/wire/storage-format.md`.
+//! - [`denials`]: past denials, as a node stores them; see the same page.
 
 mod cursor;
+pub mod denials;
 pub mod exact;
 pub mod forwarded;
 pub mod frame;

@@ -9,7 +9,7 @@ use super::rule_check::RuleCheck;
 use super::ticket::{Ticket, TicketMatch};
 use crate::bucket::Allowance;
 use crate::counters::{RuleEvent, Sample};
-use crate::denials::DenialKind;
+use crate::denials::{DenialKind, PartHashes, part_hashes};
 use crate::model::{KEY_FIELD, Op, Reason, Request, Terms};
 use crate::plan::{Matched, Plan, Rule};
 use crate::state::LimiterState;
@@ -41,8 +41,12 @@ impl<'a, 'r> Callers<'a, 'r> {
         sample: Sample<'_>,
     ) {
         let key = self.key_of(state, plan, matched).unwrap_or_default();
-        let check =
-            SampledCheck { rule: Some(matched.rule), key: &key, reason, cost: matched.cost };
+        let RuleMatch { rule, hash, cost, .. } = *matched;
+        let denial_hash = hash.or_else(|| {
+            let request = self.request_of(state, plan, rule, None)?;
+            state.denials.hash_without_bucket(&state.hasher, Some(rule), request)
+        });
+        let check = SampledCheck { rule: Some(rule), key: &key, denial_hash, reason, cost };
         state.top.record(state.hasher.digester(), &check, sample);
     }
 
@@ -57,7 +61,8 @@ impl<'a, 'r> Callers<'a, 'r> {
             && let Some(sample) = state.top.refusals.add_denied(RuleEvent::Denied)
         {
             let key = state.plan().shown(state.hasher.digester(), KEY_FIELD, request.key);
-            let check = SampledCheck { rule: None, key: &key, reason, cost: 0 };
+            let denial_hash = state.denials.hash_without_bucket(&state.hasher, None, request);
+            let check = SampledCheck { rule: None, key: &key, denial_hash, reason, cost: 0 };
             state.top.record(state.hasher.digester(), &check, sample);
         }
     }
@@ -93,6 +98,21 @@ impl<'a, 'r> Callers<'a, 'r> {
         }
     }
 
+    /// Keeps a denial by the bucket `hash` under each value of its key too, if that has several.
+    #[inline(never)]
+    pub(super) fn keep_parts(
+        self,
+        stages: Stages<'_, '_>,
+        rule: &Rule,
+        hash: u64,
+        kind: DenialKind,
+    ) {
+        let Stages { state, plan, now_ns } = stages;
+        for part in self.parts_of(state, plan, rule, hash) {
+            state.denials.add(now_ns, plan, rule, part, kind);
+        }
+    }
+
     /// What a ticket keeps of `matched`.
     pub(super) fn to_ticket_match(
         self,
@@ -102,7 +122,13 @@ impl<'a, 'r> Callers<'a, 'r> {
         terms: Option<Terms>,
     ) -> TicketMatch {
         let key = self.key_of(state, plan, &matched).unwrap_or_default().into();
-        TicketMatch { terms, key, ..TicketMatch::without_key(matched) }
+        let parts = matched.hash.map(|hash| self.parts_of(state, plan, matched.rule, hash));
+        TicketMatch {
+            terms,
+            key,
+            parts: parts.unwrap_or_default(),
+            ..TicketMatch::without_key(matched)
+        }
     }
 
     /// The filled-in key template of `matched`. `None` means that nobody keeps heavy hitters.
@@ -113,6 +139,38 @@ impl<'a, 'r> Callers<'a, 'r> {
         matched: &RuleMatch<'_>,
     ) -> Option<Cow<'a, [u8]>> {
         let RuleMatch { rule, hash, .. } = *matched;
+        let shown = |name: &str, value| plan.shown(state.hasher.digester(), name, value);
+        if !state.top.is_enabled() {
+            return None;
+        }
+        match self.ticket_match(rule, hash) {
+            Some(kept) => Some(Cow::Borrowed(&kept.key)),
+            None => Some(rule.template.fill(self.request_of(state, plan, rule, hash)?, shown)),
+        }
+    }
+
+    /// The [`part_hashes`] of the bucket `hash`. There are none unless somebody keeps denials.
+    fn parts_of(self, state: &LimiterState, plan: &Plan, rule: &Rule, hash: u64) -> PartHashes {
+        if rule.template.sources().nth(1).is_none() || !state.denials.is_enabled() {
+            return PartHashes::new();
+        }
+        if let Some(kept) = self.ticket_match(rule, Some(hash)) {
+            return kept.parts.clone();
+        }
+        let request = self.request_of(state, plan, rule, Some(hash));
+        request
+            .map(|it| part_hashes(&state.hasher, rule.id, &rule.template, it))
+            .unwrap_or_default()
+    }
+
+    /// The request that `rule` has decided with the bucket `hash`, unless the requests are gone.
+    fn request_of(
+        self,
+        state: &LimiterState,
+        plan: &Plan,
+        rule: &Rule,
+        hash: Option<u64>,
+    ) -> Option<&'a Request<'r>> {
         let is_caller = |request: &&Request<'_>| match hash {
             Some(hash) => {
                 let own = state.hasher.hash(rule.id, &rule.template, request);
@@ -120,19 +178,17 @@ impl<'a, 'r> Callers<'a, 'r> {
             }
             None => decides(plan, rule, request),
         };
-        let shown = |name: &str, value| plan.shown(state.hasher.digester(), name, value);
         match self {
-            _ if !state.top.is_enabled() => None,
-            Self::Requests([only]) => Some(rule.template.fill(only, shown)),
-            Self::Requests(all) => {
-                all.iter().find(is_caller).map(|it| rule.template.fill(it, shown))
-            }
-            Self::Deferred(ticket) => {
-                let mut matches = ticket.0.matches.iter();
-                let same = matches.find(|it| it.rule_id == rule.id && it.hash == hash)?;
-                Some(Cow::Borrowed(&same.key))
-            }
+            Self::Requests([only]) => Some(only),
+            Self::Requests(all) => all.iter().find(is_caller),
+            Self::Deferred(_) => None,
         }
+    }
+
+    /// What the ticket has kept of that request, if the requests are gone.
+    fn ticket_match(self, rule: &Rule, hash: Option<u64>) -> Option<&'a TicketMatch> {
+        let Self::Deferred(ticket) = self else { return None };
+        ticket.0.matches.iter().find(|it| it.rule_id == rule.id && it.hash == hash)
     }
 }
 

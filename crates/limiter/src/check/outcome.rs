@@ -44,7 +44,11 @@ impl Ending<'_, '_> {
             && self.intent.can_be_denied()
         {
             let kind = DenialKind::Verdict { reason, is_peek: self.intent.op == Op::Peek };
-            state.denials.add(now_ns, plan, plan.limit_rule(matched.rule), hash, kind);
+            let rule = plan.limit_rule(matched.rule);
+            state.denials.add(now_ns, plan, rule, hash, kind);
+            if rule.template.single_source().is_none() {
+                self.callers.keep_parts(Stages { state, plan, now_ns }, rule, hash, kind);
+            }
         }
         if let Some(sample) = self.count(matched, outcome) {
             let reason = denial.map_or(Reason::Ok, |(reason, _)| reason);

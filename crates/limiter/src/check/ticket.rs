@@ -3,6 +3,7 @@
 use super::exact::LeaderQuestion;
 use super::intent::{Intent, RuleMatch};
 use crate::bucket::PlaceId;
+use crate::denials::PartHashes;
 use crate::model::{BucketId, Decision, RuleNumber, Terms};
 use crate::plan::{Plan, Rule};
 use crate::uplink::PendingReply;
@@ -64,12 +65,23 @@ pub(super) struct TicketMatch {
     pub(super) terms: Option<Terms>,
     /// The key for the heavy hitters. It is empty if the limiter keeps none.
     pub(super) key: Box<[u8]>,
+    /// The hashes of the key's values, for the history of denials.
+    pub(super) parts: PartHashes,
 }
 
 impl TicketMatch {
     pub(super) fn without_key(RuleMatch { rule, hash, cost, place }: RuleMatch<'_>) -> Self {
         let Rule { rule_number, id: rule_id, .. } = *rule;
-        Self { rule_number, rule_id, hash, cost, place, terms: None, key: Box::default() }
+        Self {
+            rule_number,
+            rule_id,
+            hash,
+            cost,
+            place,
+            terms: None,
+            key: Box::default(),
+            parts: PartHashes::new(),
+        }
     }
 }
 

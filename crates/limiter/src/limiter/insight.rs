@@ -5,9 +5,10 @@ use std::borrow::Cow;
 use super::Limiter;
 use crate::check::context::Stages;
 use crate::counters::Counts;
-use crate::denials::Denials;
+use crate::denial_table::{DenialGap, DenialScope};
+use crate::denials::{Denials, ListedKey, SavedDenials};
 use crate::model::{BucketId, LockoutStanding, Readings, Request};
-use crate::plan::{Plan, shared_spelling};
+use crate::plan::{KeySource, Plan, shared_spelling};
 use crate::store::Occupancy;
 use crate::top::Top;
 
@@ -72,12 +73,23 @@ impl Limiter {
         self.state.denials.enable(now_ns);
     }
 
-    /// Returns the last day's denials of the caller whom `readings` describe. Their keys and
+    /// Returns the last week's denials of the caller whom `readings` describe. Their keys and
     /// endpoints may be empty. A value that they lack fails no condition.
     #[doc(hidden)]
     pub fn denials(&self, now_ns: u64, readings: &[Request<'_>]) -> Denials {
+        self.denials_with_listed(now_ns, readings, &[])
+    }
+
+    /// Like [`Self::denials`], and adds those of `listed` keys.
+    #[doc(hidden)]
+    pub fn denials_with_listed(
+        &self,
+        now_ns: u64,
+        readings: &[Request<'_>],
+        listed: &[ListedKey<'_>],
+    ) -> Denials {
         let endpoints: Vec<_> = readings.iter().map(|it| it.endpoint).collect();
-        self.search_denials(now_ns, readings, &endpoints)
+        self.search_denials(now_ns, readings, listed, &endpoints)
     }
 
     /// Like [`Self::denials`], for the caller of a forwarded request.
@@ -87,19 +99,72 @@ impl Limiter {
         let stages = Stages { state: &self.state, plan: &plan, now_ns };
         let endpoint = shared_spelling(&readings.endpoints[0], readings.is_case_sensitive);
         let spellings: Vec<_> = readings.endpoints.iter().map(Vec::as_slice).collect();
-        self.search_denials(now_ns, &stages.combinations(readings, &endpoint).requests, &spellings)
+        self.search_denials(
+            now_ns,
+            &stages.combinations(readings, &endpoint).requests,
+            &[],
+            &spellings,
+        )
     }
 
     fn search_denials(
         &self,
         now_ns: u64,
         readings: &[Request<'_>],
+        listed: &[ListedKey<'_>],
         endpoints: &[&[u8]],
     ) -> Denials {
         let plan = self.state.plan();
         let ruled_out = plan.matcher.ruled_out(readings, endpoints);
         let ruled_out = ruled_out.into_iter().map(|index| plan.rule_at(index).id()).collect();
-        self.state.denials.search(now_ns, &self.state.hasher, readings, &ruled_out)
+        self.state.denials.search(now_ns, &self.state.hasher, (readings, listed), &ruled_out)
+    }
+
+    /// Yields the denials in `scope`, one limit at a time. After an incomplete save, the next one
+    /// must take [all](DenialScope::All).
+    #[doc(hidden)]
+    pub fn save_denials(
+        &self,
+        now_ns: u64,
+        scope: DenialScope,
+    ) -> impl Iterator<Item = SavedDenials> {
+        self.state.denials.save(now_ns, &self.state.plan(), scope)
+    }
+
+    /// Adds the denials of an earlier process with the same secret. Unless that had the same
+    /// [limits](PlanDigests::limits), today's conditions rule none of them out.
+    #[doc(hidden)]
+    pub fn load_denials(&self, now_ns: u64, saved: &SavedDenials, is_same_plan: bool) {
+        self.state.denials.load(now_ns, &self.state.plan(), saved, is_same_plan);
+    }
+
+    /// Returns the times of which the history has no denials, oldest first. A new history has one,
+    /// from 0 to its start.
+    #[doc(hidden)]
+    pub fn denial_stops(&self) -> Vec<DenialGap> {
+        self.state.denials.stops()
+    }
+
+    /// Replaces those times, once the denials of an earlier process are loaded.
+    #[doc(hidden)]
+    pub fn set_denial_stops(&self, now_ns: u64, stops: Vec<DenialGap>) {
+        self.state.denials.set_stops(now_ns, stops);
+    }
+
+    /// Returns the fields of the key of `bucket` that its rule reads from the path of `request`.
+    #[doc(hidden)]
+    pub fn values_in_path(
+        &self,
+        bucket: BucketId,
+        request: &Request<'_>,
+    ) -> Vec<(String, Vec<u8>)> {
+        let plan = self.state.plan();
+        let Some(rule) = plan.rule(bucket.rule_number) else { return Vec::new() };
+        let value_of = |name: &str| {
+            let value = rule.template.value(&KeySource::Attribute(name.to_owned()), request)?;
+            Some((name.to_owned(), value.as_slice().to_vec()))
+        };
+        rule.template.path_fields().filter_map(value_of).collect()
     }
 
     /// Returns the memory of the tables in the history of denials.

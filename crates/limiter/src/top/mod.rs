@@ -72,6 +72,8 @@ pub(crate) struct SampledCheck<'a> {
     /// `None` means that no limit decided.
     pub(crate) rule: Option<&'a Rule>,
     pub(crate) key: &'a [u8],
+    /// See [`KeyCount::denial_hash`].
+    pub(crate) denial_hash: Option<u64>,
     /// [`Reason::Ok`] if the rule admitted the check.
     pub(crate) reason: Reason,
     /// In the rule's unit.
@@ -102,6 +104,7 @@ impl HeavyHitters {
         let occurrence = Occurrence {
             hash: u128::from_le_bytes(digester.digest(&key)),
             key: &key,
+            denial_hash: check.denial_hash,
             weight: sample.weight(),
             size: 1,
             name_at: check.rule.map(|rule| rule.name_at),

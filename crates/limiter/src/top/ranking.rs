@@ -53,6 +53,8 @@ pub struct KeyCount {
     pub key: Vec<u8>,
     /// The limit or override that decided, as in [`crate::Verdict::limit_name`].
     pub rule: String,
+    /// The hash under which the history of denials keeps the key in that rule.
+    pub denial_hash: Option<u64>,
     /// The most frequent reason, if it has a majority.
     pub reason: Reason,
     /// The events that were counted for the key.
@@ -120,6 +122,7 @@ impl KeyCount {
     fn add(&mut self, other: Self) {
         if other.count > self.count {
             (self.rule, self.reason) = (other.rule, other.reason);
+            self.denial_hash = other.denial_hash;
         }
         self.count = self.count.saturating_add(other.count);
         self.missed_max = self.missed_max.saturating_add(other.missed_max);

@@ -37,6 +37,7 @@ pub(super) struct Summary {
 struct Entry {
     hash: u128,
     key: Box<[u8]>,
+    denial_hash: Option<u64>,
     /// The amounts since the key got this entry.
     count: u64,
     /// The key's cell at that time.
@@ -54,6 +55,7 @@ pub(super) struct Occurrence<'k> {
     /// A keyed hash, so that callers cannot choose their cell.
     pub(super) hash: u128,
     pub(super) key: &'k [u8],
+    pub(super) denial_hash: Option<u64>,
     pub(super) weight: u64,
     /// What each of the events adds to the count.
     pub(super) size: u64,
@@ -113,6 +115,7 @@ impl Summary {
         let unseen = variance_of(self.weight_max, self.size_max);
         let count_of = |entry: &Entry| KeyCount {
             key: entry.key.to_vec(),
+            denial_hash: entry.denial_hash,
             rule: entry.name_at.map_or("", |at| names.get(at)).to_owned(),
             reason: entry.reason,
             count: entry.count,
@@ -129,10 +132,19 @@ impl Summary {
 
 impl Entry {
     fn new(occurrence: &Occurrence<'_>, missed_max: u64) -> Self {
-        let Occurrence { hash, key, name_at, reason, .. } = *occurrence;
+        let Occurrence { hash, key, denial_hash, name_at, reason, .. } = *occurrence;
         let key = key.into();
-        let mut entry =
-            Self { hash, key, count: 0, missed_max, variance: 0, name_at, reason, lead: 0 };
+        let mut entry = Self {
+            hash,
+            key,
+            denial_hash,
+            count: 0,
+            missed_max,
+            variance: 0,
+            name_at,
+            reason,
+            lead: 0,
+        };
         entry.add(occurrence);
         entry
     }
@@ -142,6 +154,7 @@ impl Entry {
         self.count = self.count.saturating_add(occurrence.amount());
         self.variance = self.variance.saturating_add(variance_of(weight, size));
         self.name_at = name_at;
+        self.denial_hash = occurrence.denial_hash;
         if self.lead == 0 {
             self.reason = reason;
         }
@@ -176,6 +189,7 @@ mod tests {
         summary.add(&Occurrence {
             hash,
             key,
+            denial_hash: None,
             weight,
             size: 1,
             name_at: None,

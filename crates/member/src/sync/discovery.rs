@@ -2,7 +2,7 @@
 //!
 //! It joins what gossip and the peers' [contact lists](super::contacts) say.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use super::gossip::Gossip;
 use super::links::OpenLink;
 use super::resolve::{is_own, source_towards};
 use super::run::SyncLoop;
-use crate::status::{AbsentHosts, AddressState, AddressStatus};
+use crate::status::{AbsentHosts, AddressState, AddressStatus, LeftMember};
 use crate::transport::{Link, LinkId};
 
 /// How long a new peer gets to gossip its port.
@@ -139,6 +139,21 @@ impl SyncLoop {
         self.departures.retain(|address, node| {
             !failed.contains(&node) && self.dialer.node_at(address).is_none_or(|it| it == node)
         });
+    }
+
+    /// Returns the members that this node has seen leave, and those of `peers` that a peer has.
+    pub(super) fn left_members(&self, now_ns: u64) -> Vec<LeftMember> {
+        let addresses = self.found.addresses().into_iter();
+        let listed: BTreeSet<_> = addresses.filter_map(|it| self.departures.node_at(it)).collect();
+        let mut ago_ms: BTreeMap<_, _> = listed.iter().map(|it| ((*it).to_owned(), None)).collect();
+        ago_ms.extend(self.left.status(now_ns).into_iter().map(|it| (it.name, Some(it.ago_ms))));
+        ago_ms.retain(|name, _| *name != self.settings.node && !self.linked.contains(name));
+        let to_member = |(name, ago_ms): (String, _)| LeftMember {
+            is_listed: listed.contains(name.as_str()),
+            name,
+            ago_ms,
+        };
+        ago_ms.into_iter().map(to_member).collect()
     }
 
     /// Returns the hosts of `peers` that are not this node, have no link and did not leave.

@@ -82,6 +82,8 @@ pub(super) struct SyncLoop {
     /// The peers that the state machine has reported as linked.
     pub(super) linked: HashSet<String>,
     pub(super) forgotten: ForgottenLog,
+    /// The same for the members that have left cleanly.
+    pub(super) left: ForgottenLog,
     pub(super) departures: Departures,
     /// The contact list that the peers have from this node.
     pub(super) contacts: Contacts,
@@ -149,6 +151,7 @@ impl SyncLoop {
             links: HashMap::new(),
             linked: HashSet::new(),
             forgotten: ForgottenLog::default(),
+            left: ForgottenLog::default(),
             departures: Departures::default(),
             contacts: Contacts::default(),
             queries: OpenQueries::default(),
@@ -404,6 +407,7 @@ impl SyncLoop {
                 self.linked.insert(peer.clone());
                 self.publish_links();
                 self.forgotten.remove(peer);
+                self.left.remove(peer);
                 self.greet(now_ns, peer);
                 self.resolve_soon(now_ns);
             }
@@ -418,6 +422,7 @@ impl SyncLoop {
                 self.resolve_soon(now_ns);
                 if *left {
                     self.note_departure(now_ns, peer);
+                    self.left.add(now_ns, peer);
                 } else {
                     self.forgotten.add(now_ns, peer);
                 }

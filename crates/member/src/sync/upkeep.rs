@@ -162,6 +162,7 @@ impl SyncLoop {
         let mut status = Status {
             absent: self.absent_hosts(&addresses),
             forgotten: self.forgotten.status(now_ns),
+            left: self.left_members(now_ns),
             cluster,
             listen: self.endpoint.local(),
             certificate_expiry: self.certificate_expiry,

@@ -34,7 +34,7 @@ pub(crate) struct TopArgs {
     /// Show only this limit
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
-    /// Show only this key, as the lists write it; `rlnode why --key` finds its denials of a day
+    /// Show only this key, as the lists write it; `rlnode why --key` finds its denials of a week
     #[arg(long, conflicts_with_all = ["count", "json"])]
     key: Option<String>,
     /// What makes a key one of the busiest
@@ -174,7 +174,7 @@ fn format_top(top: &TopJson, shown: ShownKeys<'_>) -> String {
         text.push_str("\nCounts are estimated under load, so `true count` can be a range.\n");
     }
     if matches!(shown, ShownKeys::Only(_)) {
-        text.push_str("`rlnode why --key KEY` finds a key's denials of the last day.\n");
+        text.push_str("`rlnode why --key KEY` finds a key's denials of the last week.\n");
     }
     let rows: Vec<_> =
         top.limits.iter().flat_map(|it| shown.select(&it.denials, "denials").0).collect();
@@ -232,6 +232,7 @@ mod tests {
             key: key.map(str::to_owned),
             key_b64: key.is_none().then(|| "/wA=".to_owned()),
             limit_name: "api/pro".into(),
+            id: None,
             reason: "limit".into(),
             count,
             missed_max,

@@ -91,7 +91,7 @@ impl WhyArgs {
         } else {
             Err("only an operator can ask for them".into())
         };
-        let not_shown = |cause| format!("denials of the last day: not shown; {cause}");
+        let not_shown = |cause| format!("denials of the last week: not shown; {cause}");
         Ok(format!("{text}\n{}", denials.unwrap_or_else(not_shown)))
     }
 

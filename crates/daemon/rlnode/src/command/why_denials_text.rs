@@ -16,7 +16,7 @@ const GAPS_SHOWN: usize = 5;
 pub(super) fn format_history(history: &DenialsJson) -> String {
     let ago = |ms: u64| format!("{} ago", whole_seconds(history.now_ms.saturating_sub(ms)));
     let nodes = display::count(history.nodes.len(), "node");
-    let mut text = format!("denials of the last day on {nodes}:");
+    let mut text = format!("denials of the last week on {nodes}:");
     let mut runs: Vec<_> = history.denials.iter().chain(&history.ambiguous).collect();
     runs.sort_by_key(|run| std::cmp::Reverse(run.last_ms));
     let (shared, own): (Vec<&RunJson>, _) = runs.iter().partition(|run| run.shared);
@@ -48,7 +48,7 @@ pub(super) fn format_history(history: &DenialsJson) -> String {
     let list = if history.missing.is_empty() { "the list" } else { "apart from those, the list" };
     let _ = match history.complete_since_ms {
         None => writeln!(text, "** the list is incomplete:"),
-        Some(_) if history.gaps.is_empty() => writeln!(text, "{list} is complete for that day"),
+        Some(_) if history.gaps.is_empty() => writeln!(text, "{list} is complete for that week"),
         Some(ms) => writeln!(text, "{list} is complete since {} UTC:", display::utc(ms)),
     };
     for gap in history.gaps.iter().take(GAPS_SHOWN) {
@@ -65,6 +65,7 @@ fn to_row(run: &RunJson, latest: String) -> Vec<String> {
     let first = display::utc(run.first_ms);
     let last = display::utc(run.last_ms);
     let times = match last.split_once(' ') {
+        Some((day, _)) if !first.starts_with(day) => format!("{first} to {last}"),
         Some((_, time_of_day)) if last != first => format!("{first} to {time_of_day}"),
         _ => first,
     };
@@ -86,13 +87,22 @@ fn to_row(run: &RunJson, latest: String) -> Vec<String> {
 
 fn format_gap(gap: &GapJson, until: &str) -> String {
     let node = &gap.node;
+    let span = gap.since_ms.zip(gap.until_ms).map(|(since_ms, until_ms)| {
+        format!("from {} to {} UTC", display::utc(since_ms), display::utc(until_ms))
+    });
     match gap.cause {
-        GapCause::Started => format!("{node} started {until}"),
+        GapCause::Started => match span {
+            Some(span) => format!("{node} started {until}, and has no record {span}"),
+            None => format!("{node} started {until}"),
+        },
         GapCause::Overwritten => {
             let limit = gap.limit.as_ref().filter(|it| !it.is_empty());
             let of = limit.map_or_else(|| "without a limit".into(), |it| format!("of `{it}`"));
-            format!("{node} has overwritten denials {of} up to {until}, for lack of room")
+            let span = span.unwrap_or_else(|| format!("up to {until}"));
+            format!("{node} has overwritten denials {of} {span}, for lack of room")
         }
+        GapCause::Left => format!("{node} left {until}, and its denials with it"),
+        GapCause::Expired => format!("{node} runs a release that keeps none from before {until}"),
         GapCause::Cut => format!("{node} has too many rows, and left out those up to {until}"),
         GapCause::Unreachable if node.is_empty() => "a member has never connected".into(),
         GapCause::Unreachable => format!("{node} does not answer"),

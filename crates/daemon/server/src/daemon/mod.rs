@@ -289,7 +289,7 @@ fn start_storage(node: &Arc<Node>) -> io::Result<()> {
     let node = Arc::clone(node);
     let write = move || {
         let storage = node.storage().expect("the writer came from the storage");
-        writer.run(storage, node.limiter(), node.member());
+        writer.run(storage, node.limiter(), node.member(), node.roster());
     };
     std::thread::Builder::new().name("rlnode-storage".to_owned()).spawn(write).map(drop)
 }
@@ -316,6 +316,9 @@ async fn leave(node: &Node) -> bool {
 /// Closes the journal and the audit. This comes after [`leave`], because the journal needs the usage
 /// that peers send until the node has left: they may be stopping too.
 async fn close_files(node: &Node, owed: OwedTakes) {
+    if let Some(member) = node.member() {
+        node.note_members(&member.status());
+    }
     let record = async {
         if let Some(audit) = node.audit()
             && timeout(AUDIT_FLUSH_TIMEOUT, audit.finish()).await.is_err()

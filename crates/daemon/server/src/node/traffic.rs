@@ -84,6 +84,9 @@ impl Steps {
 impl Node {
     /// Ends the step that began at `at_s`.
     pub(crate) fn end_traffic_step(&self, at_s: u64) {
+        if let Some(member) = self.member() {
+            self.note_members(&member.status());
+        }
         let totals = [CheckOutcome::Allowed, CheckOutcome::Denied].map(|outcome| {
             ListenerKind::ALL.iter().map(|it| self.counters().checks(*it, outcome)).sum::<u64>()
         });

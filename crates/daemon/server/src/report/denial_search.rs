@@ -10,7 +10,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use limiter::Request;
 use limiter::internals::{
-    ATTRIBUTES_MAX, Denials, Field, KEY_FIELD, PATH_IGNORES, most_lenient, shared_spelling,
+    ATTRIBUTES_MAX, Denials, Field, KEY_FIELD, ListedKey, PATH_IGNORES, most_lenient,
+    shared_spelling,
 };
 use serde::{Deserialize, Serialize};
 use wire::forwarded::{RequestReader, address_key};
@@ -21,6 +22,8 @@ use crate::node::Node;
 
 const IP: &str = "ip";
 const HOST: &str = "host";
+/// Each takes as long as a limit.
+const LISTED_MAX: usize = 64;
 
 /// Whose denials to find: a caller with these values, or else the one who sends `request`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,13 +39,28 @@ pub struct DenialSearch {
     pub attributes: BTreeMap<String, String>,
     /// A forwarded request, from which the node reads those values.
     pub request: Option<RequestJson>,
+    /// Rows of `/v1/top`, whose text may be masked, shortened or joined from several values.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub listed: Vec<ListedKeyJson>,
+}
+
+/// Names a row of `/v1/top` by two of its fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ListedKeyJson {
+    /// The limit or override that decided.
+    pub limit_name: String,
+    /// See [`super::top::KeyCountJson::id`].
+    pub id: String,
 }
 
 impl DenialSearch {
     /// Searches the history of `node` alone.
     pub(super) fn run(&self, node: &Node, now_ns: u64) -> Result<Denials, SearchError> {
         let texts = [&self.key, &self.key_b64, &self.endpoint];
-        let has_values = texts.iter().any(|it| !it.is_empty()) || !self.attributes.is_empty();
+        let has_values = texts.iter().any(|it| !it.is_empty())
+            || !self.attributes.is_empty()
+            || !self.listed.is_empty();
         match (&self.request, has_values) {
             (None, true) => self.by_values(node, now_ns),
             (Some(sent), false) => Ok(by_request(node, now_ns, sent)),
@@ -65,8 +83,16 @@ impl DenialSearch {
         for attribute in attributes.chain(implied) {
             caller.attributes.try_push(attribute).map_err(|_| SearchError::TooManyAttributes)?;
         }
+        let listed = self.listed_keys().ok_or(SearchError::Listed)?;
         if node.limiter().plan().has_mask(&caller) {
-            return Err(SearchError::Mask);
+            if listed.is_empty() {
+                return Err(SearchError::Mask);
+            }
+            return Ok(node.limiter().denials_with_listed(
+                now_ns,
+                &[Request::check(b"", b"")],
+                &listed,
+            ));
         }
 
         let settings = node.settings();
@@ -103,7 +129,15 @@ impl DenialSearch {
         // A plain check has its values as they were sent, so both forms can have denials.
         let as_read: Vec<_> = readings.iter().map(|it| with_values(it, &pasted)).collect();
         readings.extend(as_read);
-        Ok(node.limiter().denials(now_ns, &readings))
+        Ok(node.limiter().denials_with_listed(now_ns, &readings, &listed))
+    }
+
+    /// `None` means that there are too many, or that an id is malformed.
+    fn listed_keys(&self) -> Option<Vec<ListedKey<'_>>> {
+        let keys = self.listed.iter().map(|it| {
+            Some(ListedKey { rule: &it.limit_name, hash: u64::from_str_radix(&it.id, 16).ok()? })
+        });
+        (self.listed.len() <= LISTED_MAX).then(|| keys.collect())?
     }
 }
 
@@ -162,6 +196,7 @@ pub(crate) enum SearchError {
     BinaryKey,
     TooManyAttributes,
     Mask,
+    Listed,
 }
 
 impl fmt::Display for SearchError {
@@ -172,6 +207,12 @@ impl fmt::Display for SearchError {
             }
             Self::BinaryKey => f.write_str("give `key_b64` in Base64, and without `key`"),
             Self::TooManyAttributes => write!(f, "give {ATTRIBUTES_MAX} attributes at most"),
+            Self::Listed => {
+                write!(
+                    f,
+                    "give {LISTED_MAX} rows at most in `listed`, each with an `id` from `/v1/top`"
+                )
+            }
             Self::Mask => f.write_str("a mask cannot be searched for; give the value itself"),
         }
     }

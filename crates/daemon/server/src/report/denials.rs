@@ -1,12 +1,12 @@
-//! The response of `POST /v1/denials`: one caller's denials of the last day, on all members.
+//! The response of `POST /v1/denials`: one caller's denials of the last week, on all members.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use config::is_shared_key;
 use limiter::Wait;
-use limiter::internals::{DENIALS_KEPT_NS, DenialKind, Objection};
+use limiter::internals::{DENIALS_KEPT_NS, DenialGap, DenialKind, FoundDenials, Objection};
 use serde::{Deserialize, Serialize};
 
 use super::denial_search::{DenialSearch, SearchError};
@@ -16,6 +16,8 @@ use crate::node::forwarded::INVALID;
 
 /// How far back a search looks.
 const KEPT_MS: u64 = DENIALS_KEPT_NS / 1_000_000;
+/// How far back a member looks whose reply does not say so.
+const UNSTATED_KEPT_MS: u64 = 86_400_000;
 /// The runs that one node reports, and likewise its gaps. They must fit into a reply to a peer.
 const ROWS_MAX: usize = 200;
 
@@ -24,6 +26,9 @@ const ROWS_MAX: usize = 200;
 pub struct DenialsJson {
     /// The time of the search.
     pub now_ms: u64,
+    /// The earliest time that the search has covered.
+    #[serde(default)]
+    pub since_ms: Option<u64>,
     /// The nodes that have searched, sorted.
     pub nodes: Vec<String>,
     /// The latest comes first.
@@ -32,12 +37,15 @@ pub struct DenialsJson {
     pub ambiguous: Vec<RunJson>,
     /// No later denial is missing. `None` means that a member has not searched.
     pub complete_since_ms: Option<u64>,
-    /// Why that is less than a day ago. The latest comes first.
+    /// Why that is less than a week ago. The latest comes first.
     pub gaps: Vec<GapJson>,
     /// See [`limiter::internals::Denials::missing`].
     pub missing: BTreeSet<String>,
     /// The rules that have denied this caller too, but whose conditions the given values fail.
     pub left_out: BTreeSet<String>,
+    /// Only in a reply to a peer: the other members of the week, each with its latest time as one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    members: BTreeMap<String, u64>,
 }
 
 /// Denials by one rule on one node, without a pause of ten minutes.
@@ -47,7 +55,7 @@ pub struct RunJson {
     pub node: String,
     /// `name` or `name/override`. It is empty if no limit has decided.
     pub limit_name: String,
-    /// The key template that was looked up. The run has the denials of all who share those values.
+    /// The key template or the part of it that was looked up. The run has the denials of all who share those values.
     pub by: String,
     /// Whether all callers share the bucket, so that the denials may be those of others.
     pub shared: bool,
@@ -76,6 +84,9 @@ pub struct GapJson {
     pub cause: GapCause,
     /// The limit, if the gap concerns only one.
     pub limit: Option<String>,
+    /// The beginning of the gap. `None` means that it covers all earlier times.
+    #[serde(default)]
+    pub since_ms: Option<u64>,
     /// The end of the gap. `None` means that it lasts until now.
     pub until_ms: Option<u64>,
 }
@@ -84,14 +95,18 @@ pub struct GapJson {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GapCause {
-    /// The node's process began then.
+    /// The node's process began then, and has no stored denials of the time before.
     Started,
-    /// Newer denials of the same limit have taken their place.
+    /// Other denials of the same limit have taken their place.
     Overwritten,
     /// The node has more runs than it reports.
     Cut,
     /// The member has no link, or has not replied in time.
     Unreachable,
+    /// The node is no longer a member, and has taken its denials with it.
+    Left,
+    /// The member's release keeps denials for a shorter time.
+    Expired,
     /// The member is part of another program.
     #[serde(other)]
     NoHistory,
@@ -104,8 +119,8 @@ impl DenialsJson {
         search: DenialSearch,
     ) -> Result<Self, SearchError> {
         let query = Query::Denials { search: Box::new(search.clone()) };
-        let mut all = Self::of_node(node, search).await?;
         let mut unasked = other_members(node).await;
+        let mut all = Self::of_node(node, search).await?;
         for (name, reply) in ask::<Self>(node, &query).await {
             unasked.remove(&name);
             match reply {
@@ -117,9 +132,7 @@ impl DenialsJson {
             }
         }
         unasked.into_iter().for_each(|name| all.add_absent(name, GapCause::Unreachable));
-        all.sort();
-        let day_ago_ms = all.now_ms.saturating_sub(KEPT_MS);
-        all.complete_since_ms = all.gaps.first().map_or(Some(day_ago_ms), |it| it.until_ms);
+        all.conclude();
         Ok(all)
     }
 
@@ -138,16 +151,16 @@ impl DenialsJson {
     fn read(node: &Node, now_ns: u64, search: &DenialSearch) -> Result<Self, SearchError> {
         let denials = search.run(node, now_ns)?;
         let unix_ms = |ns| node.clock().unix_ms(ns, Wait::ZERO).expect("the wait is finite");
-        let gap = |cause, limit, until_ms| GapJson {
-            node: node.name().to_owned(),
-            cause,
+        let since_ns = now_ns.saturating_sub(DENIALS_KEPT_NS);
+        let gap = |cause, limit, gap: DenialGap| GapJson {
             limit,
-            until_ms: Some(until_ms),
+            since_ms: (gap.since_ns > since_ns).then(|| unix_ms(gap.since_ns)),
+            ..GapJson::until(node.name().to_owned(), cause, Some(unix_ms(gap.until_ns)))
         };
         let runs = denials.found.into_iter().map(|it| RunJson {
             node: node.name().to_owned(),
+            shared: is_shared(&it),
             limit_name: it.limit_name,
-            shared: is_shared_key(&it.by),
             by: it.by,
             reason: reason_of(it.kind).to_owned(),
             cause: match it.kind {
@@ -160,11 +173,12 @@ impl DenialsJson {
             last_ms: unix_ms(it.run.last_ns),
         });
         let overwritten = denials.overwritten.into_iter();
-        let gaps =
-            overwritten.map(|(limit, ns)| gap(GapCause::Overwritten, Some(limit), unix_ms(ns)));
-        let left_out = denials.ruled_out.into_iter().filter(|it| !is_shared_key(&it.by));
+        let gaps = overwritten.map(|(limit, lost)| gap(GapCause::Overwritten, Some(limit), lost));
+        let left_out = denials.ruled_out.into_iter().filter(|it| !is_shared(it));
+        let members = node.roster().lock().to_recent(now_ns);
         let mut own = Self {
             now_ms: unix_ms(now_ns),
+            since_ms: Some(unix_ms(now_ns).saturating_sub(KEPT_MS)),
             nodes: vec![node.name().to_owned()],
             denials: runs.collect(),
             ambiguous: Vec::new(),
@@ -172,20 +186,29 @@ impl DenialsJson {
             gaps: gaps.collect(),
             missing: denials.missing,
             left_out: left_out.take(ROWS_MAX).map(|it| it.limit_name).collect(),
+            members: members.into_iter().map(|(name, ns)| (name, unix_ms(ns))).collect(),
         };
         own.sort();
         own.gaps.truncate(ROWS_MAX);
-        own.gaps.extend(own.denials.get(ROWS_MAX).map(|it| gap(GapCause::Cut, None, it.last_ms)));
+        let cut = own.denials.get(ROWS_MAX);
+        own.gaps
+            .extend(cut.map(|it| GapJson::until(it.node.clone(), GapCause::Cut, Some(it.last_ms))));
         own.denials.truncate(ROWS_MAX);
         own.ambiguous = own.denials.extract_if(.., |run| run.cause.is_some()).collect();
-        let began_ns = denials.began_ns.expect("every node keeps a history");
-        if now_ns < began_ns + DENIALS_KEPT_NS {
-            own.gaps.push(gap(GapCause::Started, None, unix_ms(began_ns)));
-        }
+        own.gaps.extend(denials.stops.into_iter().map(|stop| gap(GapCause::Started, None, stop)));
         Ok(own)
     }
 
     fn add(&mut self, other: Self) {
+        if other.since_ms.is_none() {
+            let until_ms = Some(other.now_ms.saturating_sub(UNSTATED_KEPT_MS));
+            let nodes = other.nodes.iter().cloned();
+            self.gaps.extend(nodes.map(|node| GapJson::until(node, GapCause::Expired, until_ms)));
+        }
+        for (name, seen_ms) in other.members {
+            let latest_ms = self.members.entry(name).or_default();
+            *latest_ms = seen_ms.max(*latest_ms);
+        }
         self.nodes.extend(other.nodes);
         self.denials.extend(other.denials);
         self.ambiguous.extend(other.ambiguous);
@@ -195,7 +218,21 @@ impl DenialsJson {
     }
 
     fn add_absent(&mut self, node: String, cause: GapCause) {
-        self.gaps.push(GapJson { node, cause, limit: None, until_ms: None });
+        self.gaps.push(GapJson::until(node, cause, None));
+    }
+
+    /// Names the members of the week that nobody has asked, and says how far the list is complete.
+    fn conclude(&mut self) {
+        let mut gone = std::mem::take(&mut self.members);
+        gone.retain(|name, _| {
+            !self.nodes.contains(name) && self.gaps.iter().all(|gap| gap.node != *name)
+        });
+        let have_all_searched = gone.is_empty() && !self.nodes.is_empty();
+        let to_gap = |(name, seen_ms)| GapJson::until(name, GapCause::Left, Some(seen_ms));
+        self.gaps.extend(gone.into_iter().map(to_gap));
+        self.sort();
+        let since_ms = self.gaps.first().map_or(self.since_ms, |it| it.until_ms);
+        self.complete_since_ms = since_ms.filter(|_| have_all_searched);
     }
 
     fn sort(&mut self) {
@@ -204,6 +241,19 @@ impl DenialsJson {
         self.ambiguous.sort_by_key(|it| Reverse(it.last_ms));
         self.gaps.sort_by_key(|it| Reverse(it.until_ms.unwrap_or(u64::MAX)));
     }
+}
+
+impl GapJson {
+    /// A gap in all limits, without a beginning.
+    fn until(node: String, cause: GapCause, until_ms: Option<u64>) -> Self {
+        Self { node, cause, limit: None, since_ms: None, until_ms }
+    }
+}
+
+/// A route or a segment of the path names a resource, and not its caller.
+fn is_shared(found: &FoundDenials) -> bool {
+    let without = |by: String, field| by.replace(&format!("{{{field}}}"), "");
+    is_shared_key(&found.path_fields.iter().fold(found.by.clone(), without))
 }
 
 fn reason_of(kind: DenialKind) -> &'static str {
@@ -217,6 +267,37 @@ fn reason_of(kind: DenialKind) -> &'static str {
 /// The names of the peers and of the members that were forgotten lately.
 async fn other_members(node: &Node) -> BTreeSet<String> {
     let Some(member) = node.member_report().await else { return BTreeSet::new() };
+    node.note_members(&member.status);
     let peers = member.status.cluster.peers.iter().map(|it| it.name.clone().unwrap_or_default());
     peers.chain(member.status.forgotten.iter().map(|it| it.name.clone())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reply_of(name: &str, since_ms: Option<u64>) -> DenialsJson {
+        let nodes = vec![name.to_owned()];
+        DenialsJson { now_ms: 10 * KEPT_MS, since_ms, nodes, ..DenialsJson::default() }
+    }
+
+    /// The causes of the gaps and the start of the complete part, if `a` has this `reply` of a peer.
+    fn concluded(reply: DenialsJson) -> (Vec<GapCause>, Option<u64>) {
+        let mut all = reply_of("a", Some(9 * KEPT_MS));
+        all.add(reply);
+        all.conclude();
+        (all.gaps.iter().map(|it| it.cause).collect(), all.complete_since_ms)
+    }
+
+    #[test]
+    fn the_week_is_complete_only_if_each_of_its_members_has_searched_all_of_it() {
+        let whole = |known: &str| DenialsJson {
+            members: [(known.to_owned(), 5)].into(),
+            ..reply_of("b", Some(9 * KEPT_MS))
+        };
+        assert_eq!(concluded(whole("a")), (vec![], Some(9 * KEPT_MS)));
+        assert_eq!(concluded(whole("c")), (vec![GapCause::Left], None));
+        let day_ago_ms = 10 * KEPT_MS - UNSTATED_KEPT_MS;
+        assert_eq!(concluded(reply_of("b", None)), (vec![GapCause::Expired], Some(day_ago_ms)));
+    }
 }

@@ -80,6 +80,9 @@ pub struct KeyCountJson {
     pub key_b64: Option<String>,
     /// The limit or override that decided.
     pub limit_name: String,
+    /// A keyed hash in hexadecimal, by which `/v1/denials` finds the key's denials in that rule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
     /// The most frequent reason, as in a decision.
     pub reason: String,
     /// The events that were counted for the key.
@@ -164,6 +167,7 @@ impl RankingJson {
                 key_b64: key.is_none().then(|| STANDARD.encode(&it.key)),
                 key,
                 limit_name: it.rule.clone(),
+                id: it.denial_hash.map(|hash| format!("{hash:016x}")),
                 reason: it.reason.as_str().to_owned(),
                 count: it.count,
                 missed_max: it.missed_max,
@@ -178,6 +182,7 @@ impl RankingJson {
         let of_key = |it: &KeyCountJson| KeyCount {
             key: it.key_bytes(),
             rule: it.limit_name.clone(),
+            denial_hash: it.id.as_ref().and_then(|id| u64::from_str_radix(id, 16).ok()),
             // A later release may know further reasons.
             reason: (Reason::ALL.into_iter().find(|known| known.as_str() == it.reason))
                 .unwrap_or(Reason::Limit),
@@ -243,6 +248,7 @@ mod tests {
         let count_of = |count| KeyCount {
             key: key_of(count),
             rule: "l/pro".into(),
+            denial_hash: (count == 1).then_some(u64::MAX),
             reason: Reason::Share,
             count,
             missed_max: 0,

@@ -1,9 +1,11 @@
 //! The body of `POST /v1/why`, and what its response adds: how the node reads a forwarded request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use limiter::Request;
 use limiter::internals::{
-    BucketId, CountedEvent, KEY_FIELD, READINGS_MAX, Reading, Readings, ReadingsWhy, Treatment,
+    BucketId, CountedEvent, KEY_FIELD, PATH_IGNORES, READINGS_MAX, Reading, Readings, ReadingsWhy,
+    Treatment, most_lenient,
 };
 use serde::{Deserialize, Serialize};
 use wire::forwarded::{Pair, RawRequest, RequestReader, Source};
@@ -59,7 +61,7 @@ pub struct RequestWhy {
 pub struct FieldWhy {
     /// The name, as in a key template.
     pub name: String,
-    /// As `[request]` writes it, or `target`, `address` or `host`.
+    /// As `[request]` writes it, or `target`, `address`, `host` or `path`.
     pub source: String,
     /// Each value that an application may read. `None` means that the field is absent.
     pub values: Vec<Option<String>>,
@@ -102,6 +104,7 @@ impl WhyJson {
                 report.ban = BanWhy::of(node, ban, audience);
                 let limits = why.treatments.iter().map(|it| describe(node, &why, it, audience));
                 report.limits = limits.collect();
+                fill_from_path(node, &why, &mut request.fields);
                 request.shadow_fault = why.shadow_ambiguity.map(|it| it.to_string());
                 request.readings = why.readings.iter().map(ReadingWhy::new).collect();
                 let next = NextWhy::new(&why.next.verdict, why.may_wait);
@@ -209,6 +212,27 @@ fn fields_of(
     let others =
         readings.fields().map(|it| field_of(it.name, it.values().take(READINGS_MAX + 1).collect()));
     std::iter::once(endpoint).chain(others).collect()
+}
+
+/// Gives the absent `fields` the values that the limits read from the path in their place.
+fn fill_from_path(node: &Node, why: &ReadingsWhy<'_>, fields: &mut [FieldWhy]) {
+    let router = most_lenient(node.settings().request.has_case_sensitive_paths);
+    let mut values = BTreeMap::<_, BTreeSet<_>>::new();
+    for Treatment { readings, bucket, .. } in &why.treatments {
+        let request = Request::check(&why.readings[readings[0]].endpoint, b"");
+        let request = request.with_attribute(PATH_IGNORES.as_bytes(), router);
+        for (name, value) in
+            bucket.iter().flat_map(|it| node.limiter().values_in_path(*it, &request))
+        {
+            values.entry(name).or_default().insert(Some(text(&value)));
+        }
+    }
+    for field in fields.iter_mut().filter(|it| it.values.iter().all(Option::is_none)) {
+        if let Some(values) = values.remove(&field.name) {
+            field.source = "path".into();
+            field.values = values.into_iter().collect();
+        }
+    }
 }
 
 fn describe(

@@ -1,8 +1,9 @@
-//! Keeps the usage of long limits, the bans, the key overrides and the reservations on disk.
+//! Keeps the usage of long limits, the bans, the key overrides, the reservations and past denials on disk.
 //!
 //! Checks never wait for the disk: a thread of its own writes about once a second. No fault of the
 //! disk stops the node. [`persist::journal`] decides what to write and to load.
 
+mod denials;
 mod folder;
 #[cfg(test)]
 mod member_tests;
@@ -21,10 +22,12 @@ use member::Member;
 use member::internals::Restored;
 use parking_lot::Mutex;
 use persist::HostClocks;
+use persist::denials::Roster;
 use persist::journal::{JournalIndex, JournalInput, JournalWriter, UsageIdentity, track};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
+use self::denials::DenialFile;
 use self::folder::folder_of;
 pub(crate) use self::place::StoragePlace;
 use crate::host::{clock, environment};
@@ -114,6 +117,7 @@ impl StorageStart {
     pub(crate) fn load(self, limiter: &Limiter, identity: UsageIdentity) -> (Storage, Restored) {
         let mut status = StorageStatus { saved_at_ms: clock::unix_ms(), ..Default::default() };
         let mut restored = Restored::default();
+        let is_successor = self.index.is_none();
         let journal = match self.index {
             Some(Ok(index)) => {
                 let clocks = read_clocks(boot_id());
@@ -141,7 +145,7 @@ impl StorageStart {
             None => JournalWriter::taking_over(folder_of(&self.place), identity),
         };
         let (stop, stopped) = mpsc::sync_channel(1);
-        let writer = Mutex::new(Some(StorageWriter { journal, stopped }));
+        let writer = Mutex::new(Some(StorageWriter { journal, stopped, is_successor }));
         (Storage { place: self.place, status: Mutex::new(status), writer, stop }, restored)
     }
 }
@@ -209,12 +213,23 @@ impl Storage {
 pub(crate) struct StorageWriter {
     journal: JournalWriter,
     stopped: mpsc::Receiver<StopRequest>,
+    /// This process has taken over from a running one.
+    is_successor: bool,
 }
 
 impl StorageWriter {
     /// Writes the usage of `limiter` until [`Storage::finish`]. This blocks the thread.
-    pub(crate) fn run(self, storage: &Storage, limiter: &Limiter, member: Option<&Member>) {
-        let (Self { mut journal, stopped }, boot_id) = (self, boot_id());
+    pub(crate) fn run(
+        self,
+        storage: &Storage,
+        limiter: &Limiter,
+        member: Option<&Member>,
+        roster: &Mutex<Roster>,
+    ) {
+        let (Self { mut journal, stopped, is_successor }, boot_id) = (self, boot_id());
+        let mut denials = DenialFile::new(&storage.place.path, limiter, roster, is_successor);
+        // Only a step that has succeeded shows that the folder belongs to this process.
+        let mut has_folder = false;
         // The journal reads the clocks all through a step, so the member sees its work as it goes.
         let read_clocks = &move || {
             member.inspect(|it| it.note_storage_work());
@@ -238,7 +253,11 @@ impl StorageWriter {
             // A new frame would hide from the next start how old the usage of a starting member is.
             if member.is_none_or(Member::has_started) {
                 let outcome = journal.step(input());
+                has_folder = outcome.is_ok();
                 storage.record(&journal, outcome);
+            }
+            if has_folder {
+                denials.step(read_clocks());
             }
             let took = Duration::from_nanos(clock::boot_ns() - started_ns);
             match stopped.recv_timeout(STEP_INTERVAL.saturating_sub(took)) {
@@ -248,6 +267,9 @@ impl StorageWriter {
         };
         if let Ok(request) = &done {
             owed::save(&storage.place, limiter, &request.owed, read_clocks());
+        }
+        if has_folder {
+            denials.finish(read_clocks());
         }
         if let Err(error) = journal.finish(input()) {
             tracing::error!(

@@ -1,4 +1,4 @@
-//! `POST /v1/denials`: a caller's denials of the last day. The router admits only operators. The
+//! `POST /v1/denials`: a caller's denials of the last week. The router admits only operators. The
 //! key travels in the body, where no access log sees it.
 
 use std::sync::Arc;
