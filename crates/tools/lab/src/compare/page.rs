@@ -2,15 +2,15 @@
 //!
 //! Without JavaScript, the page shows only the first comparison.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use config::display::duration_ms;
 use config::show_rate;
 use limiter::Rate;
 
 use super::picture::picture;
 use super::report::ComparisonReport;
-use super::text::period;
+use super::text::{cluster_rows, cluster_title, figure_rows, period};
 use crate::number::grouped;
 use crate::svg::escape;
 
@@ -23,6 +23,15 @@ pub const GRID: [Rate; 3] = [
 
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
+const LEGEND: &str = "<dl>\n\
+    <dt>passed</dt><dd>The units that were admitted.</dd>\n\
+    <dt>denied</dt><dd>The calls that were denied.</dd>\n\
+    <dt>worst</dt><dd>The most units that one key got within that time.</dd>\n\
+    <dt>denied for</dt><dd>A key's longest run of denials.</dd>\n\
+    <dt>longest wait</dt><dd>The longest wait that a denial has asked for.</dd>\n\
+    <dt>delay</dt><dd>How long an admitted call had to wait in the queue.</dd>\n\
+    <dt>bytes/key</dt><dd>The peak memory of the tables, divided by their keys.</dd>\n\
+    </dl>\n";
 
 /// Renders `reports` as a page that initially shows the first one.
 pub fn page(reports: &[ComparisonReport]) -> String {
@@ -37,7 +46,7 @@ pub fn page(reports: &[ComparisonReport]) -> String {
          <select id=\"traffic\"></select></label>\n</form>\n"
     );
     reports.iter().for_each(|report| write_section(&mut html, report));
-    let _ = write!(html, "<script>\n{SCRIPT}</script>\n</body>\n</html>\n");
+    let _ = write!(html, "{LEGEND}<script>\n{SCRIPT}</script>\n</body>\n</html>\n");
     html
 }
 
@@ -53,44 +62,54 @@ fn write_section(html: &mut String, report: &ComparisonReport) {
         escape(&limit),
         escape(&report.traffic)
     );
-    html.push_str(&picture(report));
-    let _ = writeln!(
-        html,
-        "<table>\n<tr><th></th><th>passed</th><th>denied</th><th>worst 1&nbsp;s</th><th>worst \
-         2&nbsp;s</th><th>worst {}</th><th>denied for</th><th>longest wait</th><th>delay</th>\
-         <th>bytes/key</th></tr>",
-        escape(&period(report.period_ns))
-    );
+    let period = period(report.period_ns);
+    let _ = writeln!(html, "<h2>{}</h2>", escape(&conclusion(report, &period)));
+    let _ = writeln!(html, "<div class=\"wide\" tabindex=\"0\">\n{}</div>", picture(report));
+    let mut rows = figure_rows(report);
+    // The picture takes the place of the sparklines.
+    let columns = rows[0].len() - 1;
+    rows.iter_mut().for_each(|row| row.truncate(columns));
+    write_table(html, &rows);
+    if let Some(nodes) = report.nodes {
+        let _ = writeln!(html, "<h3>The same {}</h3>", cluster_title(nodes));
+        write_table(html, &cluster_rows(&period, &report.algorithms));
+    }
+    html.push_str("</section>\n");
+}
+
+/// Names the algorithms that let one key have the least and the most within a period.
+fn conclusion(report: &ComparisonReport, period: &str) -> String {
+    let mut by_units = BTreeMap::<_, Vec<_>>::new();
     for algorithm in &report.algorithms {
-        let _ = write!(html, "<tr><th>{}</th>", escape(algorithm.algorithm));
-        match (&algorithm.alone, &algorithm.refused) {
-            (Some(figures), _) => {
-                let delay = match figures.delayed {
-                    0 => "-".to_owned(),
-                    _ => format!("up to {}", duration_ms(figures.longest_delay_ms)),
-                };
-                for cell in [
-                    grouped(figures.units),
-                    grouped(figures.denied),
-                    grouped(figures.worst_second),
-                    grouped(figures.worst_two_seconds),
-                    grouped(figures.worst_period),
-                    duration_ms(figures.longest_denial_ms),
-                    duration_ms(figures.longest_wait_ms),
-                    delay,
-                    grouped(figures.bytes_per_key),
-                ] {
-                    let _ = write!(html, "<td>{}</td>", escape(&cell));
+        if let Some(figures) = &algorithm.alone {
+            by_units.entry(figures.worst_period).or_default().push(algorithm.algorithm);
+        }
+    }
+    let ends = [by_units.pop_first(), by_units.pop_last()].into_iter().flatten();
+    let ends = ends.map(|(units, names)| format!("{} with {}", grouped(units), names.join(", ")));
+    match Vec::from_iter(ends).join(", and ") {
+        ends if ends.is_empty() => "No algorithm supports this limit.".to_owned(),
+        ends => format!("Within {period}, a key gets up to {ends}."),
+    }
+}
+
+/// The first of `rows` is the head. The last cell of a shorter row is a note.
+fn write_table(html: &mut String, rows: &[Vec<String>]) {
+    html.push_str("<div class=\"wide\" tabindex=\"0\">\n<table>\n");
+    for (number, row) in rows.iter().enumerate() {
+        html.push_str("<tr>");
+        for (column, cell) in row.iter().map(|it| escape(it)).enumerate() {
+            let _ = match (number, column) {
+                (0, _) | (_, 0) => write!(html, "<th>{cell}</th>"),
+                _ if row.len() == rows[0].len() => write!(html, "<td>{cell}</td>"),
+                _ => {
+                    write!(html, "<td colspan=\"{}\" class=\"why\">{cell}</td>", rows[0].len() - 1)
                 }
-            }
-            (None, refused) => {
-                let why = escape(refused.as_deref().expect("a refusal has a reason"));
-                let _ = write!(html, "<td colspan=\"9\" class=\"why\">cannot: {why}</td>");
-            }
+            };
         }
         html.push_str("</tr>\n");
     }
-    html.push_str("</table>\n</section>\n");
+    html.push_str("</table>\n</div>\n");
 }
 
 #[cfg(test)]

@@ -30,6 +30,8 @@ const REQUESTED_COLOR: &str = "#d0d7de";
 const COLORS: [&str; 6] = ["#0969da", "#1a7f37", "#4d8f9e", "#cf222e", "#bc7a00", "#8250df"];
 /// The smallest height of a non-zero count.
 const HEIGHT_MIN: u64 = 12;
+/// The room that the label at each end of a chart needs.
+const END_LABEL: u64 = 1_200;
 /// The most period boundaries that get a grid line.
 const PERIODS_MAX: u64 = 40;
 
@@ -215,6 +217,10 @@ fn draw_periods(svg: &mut Svg, report: &ComparisonReport, scale: &ChartScale, bo
         draw_ends(svg, scale, bottom);
         return;
     }
+    // A single boundary would not tell how long the chart is.
+    if periods == 0 {
+        draw_ends(svg, scale, bottom);
+    }
     let mut lines = String::new();
     let from_ns = u128::from(scale.first) * u128::from(scale.bin_ns);
     for period in from_ns.div_ceil(period_ns)..=(from_ns + length_ns) / period_ns {
@@ -223,7 +229,9 @@ fn draw_periods(svg: &mut Svg, report: &ComparisonReport, scale: &ChartScale, bo
         let x = LEFT + u64::try_from(x).expect("the period starts within the chart");
         let _ = write!(lines, "M{x} {TOP}V{bottom}");
         let at_ms = u64::try_from(at_ns / 1_000_000).unwrap_or(u64::MAX);
-        anchored(svg, x, bottom + 150, "middle", &mark(at_ms));
+        if periods > 0 || (LEFT + END_LABEL..RIGHT - END_LABEL).contains(&x) {
+            anchored(svg, x, bottom + 150, "middle", &mark(at_ms));
+        }
     }
     svg.path(&[("d", &lines), ("stroke", &"#eaeef2"), ("stroke-width", &10)]);
 }

@@ -35,11 +35,22 @@ pub fn to_text(report: &ComparisonReport) -> String {
     if let Some(trace) = &report.trace {
         write_trace_notes(&mut text, trace);
     }
+    table(&mut text, &figure_rows(report));
+    notes(&mut text, report);
+    if let Some(nodes) = report.nodes {
+        write_clusters(&mut text, nodes, &period, &report.algorithms);
+    }
+    text
+}
+
+/// The head and the rows of the first table. The last column has sparklines, and a row of two
+/// cells is a note.
+pub(super) fn figure_rows(report: &ComparisonReport) -> Vec<Vec<String>> {
     let mut head: Vec<String> = ["", "passed", "denied", "worst 1 s", "worst 2 s"]
         .into_iter()
         .map(ToOwned::to_owned)
         .collect();
-    head.push(format!("worst {period}"));
+    head.push(format!("worst {}", period(report.period_ns)));
     head.extend(
         ["denied for", "longest wait", "delay", "bytes/key", "passed over time"].map(Into::into),
     );
@@ -53,12 +64,7 @@ pub fn to_text(report: &ComparisonReport) -> String {
             ]),
         }
     }
-    table(&mut text, &rows);
-    notes(&mut text, report);
-    if let Some(nodes) = report.nodes {
-        write_clusters(&mut text, nodes, &period, &report.algorithms);
-    }
-    text
+    rows
 }
 
 fn row(name: &str, figures: &AlgorithmFigures, slots: usize) -> Vec<String> {
@@ -126,7 +132,16 @@ fn notes(text: &mut String, report: &ComparisonReport) {
 }
 
 fn write_clusters(text: &mut String, nodes: usize, period: &str, algorithms: &[AlgorithmReport]) {
-    let _ = writeln!(text, "\non {nodes} randomly chosen nodes, compared with one exact node");
+    let _ = writeln!(text, "\n{}", cluster_title(nodes));
+    table(text, &cluster_rows(period, algorithms));
+}
+
+pub(super) fn cluster_title(nodes: usize) -> String {
+    format!("on {nodes} randomly chosen nodes, compared with one exact node")
+}
+
+/// The head and the rows of the cluster's table. A row of two cells is a note.
+pub(super) fn cluster_rows(period: &str, algorithms: &[AlgorithmReport]) -> Vec<Vec<String>> {
     let head = [
         "",
         "passed",
@@ -156,7 +171,7 @@ fn write_clusters(text: &mut String, nodes: usize, period: &str, algorithms: &[A
             grouped(alone.worst_period),
         ]);
     }
-    table(text, &rows);
+    rows
 }
 
 /// Appends the unreadable lines and late calls of a trace, if any.

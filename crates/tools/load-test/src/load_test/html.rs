@@ -14,6 +14,8 @@ use crate::clock::NS_PER_MS;
 const STYLE: &str = include_str!("page.css");
 /// The height of a chart in its own units. A slice is one unit wide.
 const HEIGHT: f64 = 100.0;
+/// A few honest checks that were denied can fail a run, so their bar must not vanish in a flood.
+const NEEDLESS_HEIGHT_MIN: f64 = 4.0;
 
 /// A series of a chart: its class in the style sheet, its name, and a value for each slice.
 type Series = (&'static str, &'static str, Vec<f64>);
@@ -127,7 +129,10 @@ impl Verdict {
             writeln!(html, "<path class=\"grid\" d=\"M0 0H{width}M0 {}H{width}\"/>", HEIGHT / 2.0);
         let (mut floors, mut legend) = (vec![HEIGHT; width], String::new());
         for (class, name, values) in series {
-            let heights = values.iter().map(|value| value * HEIGHT / top);
+            let least = if *class == "needless" { NEEDLESS_HEIGHT_MIN } else { 0.0 };
+            let height =
+                |value: &f64| if *value > 0.0 { (value * HEIGHT / top).max(least) } else { 0.0 };
+            let heights = values.iter().map(height);
             let (shape, path) = match kind {
                 ChartKind::StackedBars => ("bars", bars(&mut floors, heights)),
                 ChartKind::Lines => ("line", line(heights)),
