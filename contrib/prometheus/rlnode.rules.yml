@@ -28,8 +28,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has forgotten a member. Run rlnode status --fleet."
+      # A member is isolated for a moment as it starts, so a single scrape means nothing.
       - alert: RlnodeIsolated
         expr: rlnode_cluster_isolated == 1
+        for: 15s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} reaches too few members. Repair its network."

@@ -51,6 +51,13 @@ tests:
           - exp_labels: {severity: critical, job: rlnode, instance: a}
             exp_annotations:
               summary: "a reaches too few members. Repair its network."
+  - name: a scrape meets a member that has just started
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_isolated{job="rlnode", instance="a"}', values: 0x4 1 0x2}
+    alert_rule_test:
+      - {alertname: RlnodeIsolated, eval_time: 5m, exp_alerts: []}
+      - {alertname: RlnodeIsolated, eval_time: 6m, exp_alerts: []}
   - name: a rollout stops half way
     interval: 1m
     input_series:
