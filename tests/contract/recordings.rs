@@ -3,6 +3,7 @@
 //! [`crate::recorder`] writes the recordings. No test here depends on their age.
 
 mod bench;
+mod clients;
 mod doubts;
 mod gaps;
 mod links;

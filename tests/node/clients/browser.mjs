@@ -44,7 +44,7 @@ export async function press(key) {
 
 export async function tabTo(id) {
   for (let tabs = 0; (await evaluate("document.activeElement.id")) !== id; tabs++) {
-    assert.ok(tabs < 30, `the keyboard does not reach ${id}`);
+    assert.ok(tabs < 50, `the keyboard does not reach ${id}`);
     await press("Tab");
   }
 }

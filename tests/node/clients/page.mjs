@@ -8,7 +8,7 @@ await send("Page.navigate", { url });
 
 await shows("#whole", /^No: see e$/);
 await shows("#same", /^No: see b, c$/);
-await shows("#strictest", /^per-key: \d+$/);
+await shows("#strictest", /^per-key: \d+ or more$/);
 await shows("#attention", /d: the certificate expires in 8 days/);
 await shows("#group", /[abc] decides the exact limits/);
 await shows("#members", /e\s+forgotten for/);
@@ -30,12 +30,12 @@ assert.equal(await evaluate("document.images.length"), 0);
 assert.match(await evaluate("document.title"), /^\(\d\) rlnode · edge$/);
 
 await enter("search-key", "");
-await shows("#search-note", /The search failed: .*key/);
+await shows("#search-note", /^Enter a key or an address\.$/);
 await enter("search-key", "secret-");
 await shows("#search-note", /No denials were found/);
 await enter("search-key", "banned");
 // On a busy machine, the member that has the ban may answer too late. The page then says so.
-await shows("#history", /\(no limit\)\s+3\s+banned\s+b\s+\w+ \d\d:\d\d|Gap on [^:]*\b(b|more)\b[^:]*: no answer/);
+await shows("#history", /\(no limit\)\s+3\s+banned\s+b\s+\d+ \w+ \d\d:\d\d|Gap on [^:]*\b(b|more)\b[^:]*: no answer/);
 
 mkdirSync(screenshots, { recursive: true });
 for (const width of [390, 960, 1600]) {
@@ -73,7 +73,13 @@ await enter("read-token", `${token}shop`);
 await shows("#sign-in-note", /may not read/);
 await enter("read-token", `${token}monitor`);
 await shows("body", /Yes, one standalone node/);
-await enter("token", `${token}admin`);
+await enter("token", "");
+await shows("#keys-note", /does not accept/);
+await send("Page.navigate", { url: protectedUrl });
+await shows("body", /Enter a token with the right read/);
+await enter("read-token", `${token}admin`);
+await shows("#who", /Needs the token/);
+await enter("token", "");
 await shows("#who", /Nobody/);
 
 // These cases take minutes or faults to produce, so they are added to the node's responses.
@@ -132,4 +138,8 @@ assert.deepEqual(of("Runtime.exceptionThrown"), []);
 
 await send("Network.emulateNetworkConditions", { offline: true, latency: 0, downloadThroughput: 0, uploadThroughput: 0 });
 await shows("#stale", /does not answer/);
+assert.equal(await evaluate("document.title"), "(no answer) rlnode · " + node);
+await send("Emulation.setDeviceMetricsOverride", { width: 390, height: 400, deviceScaleFactor: 1, mobile: false });
+await evaluate("scrollTo(0, document.body.scrollHeight)");
+assert.ok(await evaluate("scrollY > 20 && stale.getBoundingClientRect().top >= 0"), "the banner is out of view");
 process.exit(0);

@@ -19,6 +19,7 @@
 pub mod address;
 pub mod algorithm;
 pub mod answer;
+pub mod browser;
 pub mod client;
 pub mod config;
 pub mod distant;
@@ -41,6 +42,7 @@ pub mod turn;
 
 pub use address::free_port;
 pub use answer::{Answer, Refusal};
+pub use browser::Browser;
 pub use client::{Listener, NodeClient, check, frame_of};
 pub use config::Config;
 pub use fleet::Fleet;

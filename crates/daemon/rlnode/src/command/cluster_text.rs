@@ -33,6 +33,9 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
         let members = if alike.len() > 1 { &format!("{} members", alike.len()) } else { "member" };
         let _ = writeln!(text, "{members} {}", format_peer(&alike[0]));
     }
+    for left in cluster.left_members.iter().filter(|it| it.listed) {
+        let _ = writeln!(text, "member {} {left}", display::escaped(&left.name));
+    }
     for warning in link_warnings(cluster) {
         let _ = writeln!(text, "** {warning}");
     }

@@ -1,5 +1,6 @@
 //! Formats the status of the whole fleet for the terminal.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use config::display::{self, escaped};
@@ -65,6 +66,7 @@ pub(super) fn format_fleet(fleet: &FleetJson) -> String {
     }
     let mut rows = vec![COLUMNS.map(str::to_owned).to_vec()];
     rows.extend(fleet.members.iter().map(|member| member_row(member, fleet.at_ms / 1_000)));
+    rows.extend(fleet.left.iter().map(|it| vec![it.name.clone(), it.to_string()]));
     let unnamed = fleet.absent.iter().filter(|it| it.nodes.is_empty());
     rows.extend(unnamed.map(|it| vec![it.entry.clone(), "absent".to_owned()]));
     text.push('\n');
@@ -138,9 +140,24 @@ fn format_limits(fleet: &FleetJson) -> String {
     rows.extend(fleet.limits.iter().chain(&fleet.idle_limits).map(limit_row));
     let mut text = format!("\nchecks in the last {window}; `rlnode top` lists the keys:\n");
     text.push_str(&align("  ", &rows, &[1, 2, 3]));
+    text.push_str(&format_coverage(&fleet.lacking, &fleet.partial));
     if fleet.untracked_checks > 0 {
         let checks = display::count(fleet.untracked_checks, "check");
         let _ = writeln!(text, "** too many limits were in use, so the table lacks {checks}");
+    }
+    text
+}
+
+/// Names the members of which a sum lacks all or a part.
+pub(super) fn format_coverage(lacking: &[String], partial: &BTreeMap<String, u64>) -> String {
+    let mut text = String::new();
+    if !lacking.is_empty() {
+        let _ = writeln!(text, "** without the counts of {}", escaped(&lacking.join(", ")));
+    }
+    if !partial.is_empty() {
+        let starts = partial.iter().map(|(name, ms)| format!("{name} {} ago", whole_seconds(*ms)));
+        let starts = escaped(&Vec::from_iter(starts).join(", "));
+        let _ = writeln!(text, "** without the counts from before these starts: {starts}");
     }
     text
 }

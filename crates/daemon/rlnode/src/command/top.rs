@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::fmt::Write;
 
 use clap::{Args, ValueEnum, value_parser};
-use config::display::{self, escaped};
+use config::display;
 use limiter::internals::TOP_MINUTES_MAX;
 use server::report::top::{KeyCountJson, RankingJson, TOP_COUNT_MAX, TopJson};
 
 use super::Console;
 use super::columns::align;
-use super::fleet_text::{format_denials, whole_seconds};
+use super::fleet_text::{format_coverage, format_denials, whole_seconds};
 use super::http_client::{FLEET_TIMEOUT, TargetArgs, percent_encoded};
 use super::watch::{Presentation, WATCH_HELP};
 use crate::exit::Exit;
@@ -140,9 +140,11 @@ fn key_text(row: &KeyCountJson) -> String {
 fn format_top(top: &TopJson, shown: ShownKeys<'_>) -> String {
     let (window, nodes) = (whole_seconds(top.window_ms), display::count(top.nodes.len(), "node"));
     let mut text = format!("the last {window} on {nodes}\n");
-    if !top.lacking.is_empty() {
-        let _ = writeln!(text, "** without the counts of {}", escaped(&top.lacking.join(", ")));
-    }
+    text.push_str(&format_coverage(&top.lacking, &top.partial));
+    let is_whole = top.lacking.is_empty() && top.partial.is_empty();
+    let format_ranking = |ranking, words, detail_of: &dyn Fn(&KeyCountJson) -> String| {
+        format_ranking(ranking, shown, is_whole, words, detail_of)
+    };
     if top.untracked_checks > 0 || top.untracked_denials > 0 {
         let _ = writeln!(
             text,
@@ -160,13 +162,13 @@ fn format_top(top: &TopJson, shown: ShownKeys<'_>) -> String {
             Some((_, name)) => format!("{} in {name}", it.reason),
             None => it.reason.clone(),
         };
-        text.push_str(&format_ranking(&limit.denials, shown, ["denials", "denied", "why"], why));
+        text.push_str(&format_ranking(&limit.denials, ["denials", "denied", "why"], &why));
         if !limit.name.is_empty() {
             let rule = |it: &KeyCountJson| it.limit_name.clone();
             text.push_str(&match &limit.units {
                 Some(units) if units.total == 0 => "  no units were spent\n".to_owned(),
-                Some(units) => format_ranking(units, shown, ["units", "units", "limit"], rule),
-                None => format_ranking(&limit.checks, shown, ["checks", "checks", "limit"], rule),
+                Some(units) => format_ranking(units, ["units", "units", "limit"], &rule),
+                None => format_ranking(&limit.checks, ["checks", "checks", "limit"], &rule),
             });
         }
     }
@@ -196,6 +198,7 @@ pub(super) fn explain_reasons(is_shown: impl Fn(&str) -> bool) -> String {
 fn format_ranking(
     ranking: &RankingJson,
     shown: ShownKeys<'_>,
+    is_whole: bool,
     [things, counted, detail]: [&str; 3],
     detail_of: impl Fn(&KeyCountJson) -> String,
 ) -> String {
@@ -204,17 +207,19 @@ fn format_ranking(
     }
     let mut rows = vec![[counted, "true count", detail, "key"].map(str::to_owned).to_vec()];
     let (keys, note) = shown.select(ranking, things);
-    rows.extend(
-        keys.iter()
-            .map(|it| vec![it.count.to_string(), format_range(it), detail_of(it), key_text(it)]),
-    );
-    rows.extend(note.map(|note| vec![String::new(), note]));
+    rows.extend(keys.iter().map(|it| {
+        vec![it.count.to_string(), format_range(it, is_whole), detail_of(it), key_text(it)]
+    }));
+    let scope = if is_whole { "" } else { ", in the counts at hand" };
+    rows.extend(note.map(|note| vec![String::new(), note + scope]));
     align("  ", &rows, &[0])
 }
 
-fn format_range(key: &KeyCountJson) -> String {
+/// A sum that lacks a member's counts has no upper bound.
+fn format_range(key: &KeyCountJson, is_whole: bool) -> String {
     let least = key.count.saturating_sub(key.sampling_error).max(1);
     match key.count.saturating_add(key.missed_max).saturating_add(key.sampling_error) {
+        _ if !is_whole => format!("{least} or more"),
         most if most == least => most.to_string(),
         most => format!("{least}-{most}"),
     }
@@ -244,7 +249,6 @@ mod tests {
         let mut top = TopJson {
             window_ms: 61_500,
             nodes: vec!["a".into()],
-            lacking: vec!["b".into()],
             limits: vec![LimitTopJson {
                 name: "api".into(),
                 shadow: true,
@@ -255,7 +259,6 @@ mod tests {
             ..TopJson::default()
         };
         let want = r"the last 62 s on 1 node
-** without the counts of b
 
 api: in shadow mode, would have denied 1000 of 4000 checks (25 %)
   denied  true count  why           key
@@ -272,5 +275,11 @@ Counts are estimated under load, so `true count` can be a range.
             format_top(&top, ShownKeys::First(2)).contains("\n\n`share`: the key had units left")
         );
         assert!(!format_top(&top, ShownKeys::First(1)).contains("share"));
+
+        top.lacking = vec!["b".into()];
+        top.partial = [("a".to_owned(), 4_000)].into();
+        let text = format_top(&top, ShownKeys::First(10));
+        let head = "** without the counts of b\n** without the counts from before these starts: a 4 s ago\n";
+        assert!(text.contains(head) && text.contains("800 or more"), "{text}");
     }
 }

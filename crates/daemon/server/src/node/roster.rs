@@ -1,5 +1,7 @@
 //! Remembers the other members of the last week, so that a report can name those that it lacks.
 
+use std::collections::BTreeMap;
+
 use parking_lot::Mutex;
 use persist::denials::Roster;
 
@@ -9,6 +11,19 @@ impl Node {
     /// The storage carries it to the next process.
     pub(crate) fn roster(&self) -> &Mutex<Roster> {
         &self.roster
+    }
+
+    /// The other members of the last week, each with the milliseconds since it last was one.
+    pub(crate) fn members_seen_ago_ms(&self, status: &member::Status) -> BTreeMap<String, u64> {
+        let now_ns = self.clock().now_ns();
+        self.note_members(status);
+        let seen = self.roster.lock().to_recent(now_ns).into_iter();
+        seen.map(|(name, seen_ns)| (name, now_ns.saturating_sub(seen_ns) / 1_000_000)).collect()
+    }
+
+    /// Whether the storage knows of an earlier process of this node.
+    pub(crate) fn has_restarted(&self) -> bool {
+        self.limiter().denial_stops().first().is_none_or(|it| it.until_ns < self.started_ns)
     }
 
     /// Notes the members in `status`, which lists those that are gone only for an hour.

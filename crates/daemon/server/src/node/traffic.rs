@@ -32,6 +32,17 @@ pub struct TrafficStep {
     pub denied: u64,
 }
 
+/// The checks of all members in one step.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FleetStep {
+    /// The sums.
+    #[serde(flatten)]
+    pub sum: TrafficStep,
+    /// The number of members whose checks they lack.
+    #[serde(default)]
+    pub lacking: u64,
+}
+
 /// The checks of one member in one minute.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficMinute {

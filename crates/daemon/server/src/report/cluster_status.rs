@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use cluster::PeerState;
 use config::display;
@@ -54,6 +55,9 @@ pub struct ClusterStatusJson {
     pub absent: Vec<AbsentJson>,
     /// The members that were forgotten in the last hour without having left, and are not back.
     pub forgotten_members: Vec<ForgottenJson>,
+    /// The members that have left cleanly in the last hour, and are not back.
+    #[serde(default)]
+    pub left_members: Vec<LeftJson>,
     /// Why this node has no link to its cluster, if the fault is probably on this host.
     pub cut_off: Option<CutOffJson>,
     /// How the cluster recovers and what the operator can do. `None` means that no member is
@@ -109,6 +113,26 @@ pub struct ForgottenJson {
     pub name: String,
     /// Milliseconds since this node forgot it.
     pub ago_ms: u64,
+}
+
+/// A member that has left cleanly.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftJson {
+    /// Its name.
+    pub name: String,
+    /// Milliseconds since it left. `None` means that only a peer has seen it leave.
+    pub ago_ms: Option<u64>,
+    /// Whether it is expected back: `peers` still leads to it, and it does not count as absent yet.
+    pub listed: bool,
+}
+
+impl fmt::Display for LeftJson {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.ago_ms {
+            Some(ms) => write!(f, "left {} ago", display::duration_ms(ms.next_multiple_of(1_000))),
+            None => f.write_str("left"),
+        }
+    }
 }
 
 /// Cluster counters since the node started, and current gauges.
@@ -229,9 +253,16 @@ impl ClusterStatusJson {
             certificate_ends_s: member.status.certificate_expiry.unix_s,
             certificate_due_s: member.status.certificate_expiry.due_s,
             unresolved: member.status.unresolved.iter().cloned().collect(),
-            absent: member.status.absent.iter().map(AbsentJson::new).collect(),
+            absent: AbsentJson::all(&member.status),
             forgotten_members: (member.status.forgotten.iter())
                 .map(|it| ForgottenJson { name: it.name.clone(), ago_ms: it.ago_ms })
+                .collect(),
+            left_members: (member.status.left.iter())
+                .map(|it| LeftJson {
+                    name: it.name.clone(),
+                    ago_ms: it.ago_ms,
+                    listed: it.is_listed,
+                })
                 .collect(),
             cut_off: (member.status.cut_off.clone())
                 .map(|it| CutOffJson { problem: it.problem, remedy: it.remedy }),
@@ -271,6 +302,24 @@ impl ClusterStatusJson {
 }
 
 impl AbsentJson {
+    /// A node that has started while a member was down knows its name from the peers, and its address
+    /// from `peers`. If there is only one of each, it takes them for one host.
+    fn all(status: &member::Status) -> Vec<Self> {
+        let mut all: Vec<_> = status.absent.iter().map(Self::new).collect();
+        let missing = status.cluster.peers.iter().filter(|it| it.missing_ms.is_some());
+        let mut gone: BTreeSet<_> = missing.map(|it| it.name.as_ref()).collect();
+        gone.extend(status.forgotten.iter().map(|it| Some(&it.name)));
+        gone.retain(|name| name.is_none_or(|name| all.iter().all(|it| !it.nodes.contains(name))));
+        let mut unnamed: Vec<_> = all.iter_mut().filter(|it| it.nodes.is_empty()).collect();
+        if let ([Some(name)], [only]) = (&Vec::from_iter(gone)[..], &mut unnamed[..])
+            && only.hosts == 1
+            && only.refused.is_none()
+        {
+            only.nodes.push((*name).clone());
+        }
+        all
+    }
+
     fn new(absent: &AbsentHosts) -> Self {
         let nodes: BTreeSet<_> = absent.addresses.iter().filter_map(|it| it.node.clone()).collect();
         Self {

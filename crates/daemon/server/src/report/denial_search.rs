@@ -104,7 +104,11 @@ impl DenialSearch {
         let mut readings: Vec<Request<'_>> = Vec::new();
         // A caller who is known by its address may have sent any key, or none.
         let unknown = address.map(|_| &b""[..]);
-        for key in [Some(&key[..]), address, network.as_deref(), unknown].into_iter().flatten() {
+        // A pasted key often brings a space along.
+        let trimmed = Some(key.trim_ascii()).filter(|it| it.len() < key.len());
+        for key in
+            [Some(&key[..]), trimmed, address, network.as_deref(), unknown].into_iter().flatten()
+        {
             let reading = |endpoint| {
                 let mut request = caller.clone();
                 request.key = key;

@@ -23,15 +23,15 @@ pub(super) use self::limit_values::LimitValues;
 pub use self::limits::FleetLimit;
 use self::skips::LimitSkips;
 use super::Audience;
-use super::cluster_status::{AbsentJson, ClusterStatusJson};
+use super::cluster_status::{AbsentJson, ClusterStatusJson, LeftJson};
 use super::exact::ExactJson;
 use super::query::{NoReport, Query, RankedBy, ask};
-use super::top::{TopJson, label_modes};
+use super::top::{Coverage, TopJson, label_modes};
 use crate::host::clock;
 use crate::node::Node;
 use crate::node::findings::Finding;
 use crate::node::member_report::MemberReport;
-use crate::node::traffic::{TRAFFIC_STEP_S, TrafficMinute, TrafficStep};
+use crate::node::traffic::{FleetStep, TRAFFIC_STEP_S, TrafficMinute, TrafficStep};
 
 /// The fleet as one node sees it. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,11 +52,20 @@ pub struct FleetJson {
     pub members: Vec<FleetMember>,
     /// The entries of its `peers` that lead to a host without a link.
     pub absent: Vec<AbsentJson>,
+    /// The members that have left cleanly in the last hour. They need no attention.
+    #[serde(default)]
+    pub left: Vec<LeftJson>,
     /// The voters of the exact limits, if the file has any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exact: Option<ExactJson>,
     /// The time that `limits` covers, in milliseconds.
     pub window_ms: u64,
+    /// The members of that time whose checks `limits` lacks.
+    #[serde(default)]
+    pub lacking: Vec<String>,
+    /// See [`TopJson::partial`].
+    #[serde(default)]
+    pub partial: BTreeMap<String, u64>,
     /// The limits that had checks lately. The one with the most denials comes first.
     pub limits: Vec<FleetLimit>,
     /// The other limits. The one that has skipped the most checks comes first.
@@ -66,7 +75,7 @@ pub struct FleetJson {
     /// The length of a step of `traffic`.
     pub step_s: u64,
     /// The recent checks of the members that report, or did so to an earlier request, oldest first.
-    pub traffic: Vec<TrafficStep>,
+    pub traffic: Vec<FleetStep>,
 }
 
 /// Something that may be intended, such as an open listener or a host without checks.
@@ -151,7 +160,10 @@ impl MemberReply {
         hide_error_values(&mut health);
         Self {
             health,
-            recent: TopJson::from_top(&recent, RankedBy::Checks),
+            recent: TopJson {
+                has_restarted: node.has_restarted(),
+                ..TopJson::from_top(&recent, RankedBy::Checks)
+            },
             traffic: node.traffic(),
             stopped_for_s: node.traffic_stopped_s().map(|at_s| unix_s.saturating_sub(at_s)),
             skips: LimitSkips::of(node, now_ns.saturating_sub(recent.window_ns)),
@@ -201,8 +213,16 @@ impl FleetJson {
         let (limits, idle_limits) = limits::list(&plan, &recent, skips)
             .into_iter()
             .partition(|it| it.checks > 0 || it.denied > 0);
-        let steps = reports().flat_map(|report| &report.traffic);
-        let traffic = node.fleet_traffic().add_up(steps, at_ms / 1_000);
+        let named =
+            || replies.iter().filter_map(|(name, it)| Some((name.as_str(), it.as_ref().ok()?)));
+        let parts: Vec<_> = named().map(|(name, it)| (name, &it.recent)).collect();
+        let Coverage { lacking, partial } =
+            Coverage::of(node, member.as_ref(), &parts, TOP_MINUTES_MAX);
+        let seen =
+            member.as_ref().map(|it| node.members_seen_ago_ms(&it.status)).unwrap_or_default();
+        let steps = named().map(|(name, it)| (name, &it.traffic[..]));
+        let traffic = node.fleet_traffic().add_up(steps, &seen, at_ms / 1_000);
+        let left = cluster.as_ref().map(|it| it.left_members.clone()).unwrap_or_default();
         Self {
             node: node.name().to_owned(),
             at_ms,
@@ -215,7 +235,11 @@ impl FleetJson {
                 clock::unix_s(),
             ),
             exact,
-            notices: [find_unlimited(&replies), merge_notices(&members)].concat(),
+            notices: [find_unlimited(&replies), notices_of_left(&left), merge_notices(&members)]
+                .concat(),
+            left,
+            lacking,
+            partial,
             members,
             absent: cluster.as_ref().map(|it| it.absent.clone()).unwrap_or_default(),
             cluster: cluster.map(|it| it.name),
@@ -288,6 +312,16 @@ fn merge_findings(reports: &BTreeMap<&str, &MemberReply>) -> Vec<FleetNotice> {
         .into_iter()
         .map(|((kind, text), subjects)| FleetNotice { kind, subjects, text })
         .collect()
+}
+
+/// A planned restart must need no attention, and a host that `peers` no longer lists is no news.
+fn notices_of_left(left: &[LeftJson]) -> Vec<FleetNotice> {
+    let to_notice = |it: &LeftJson| FleetNotice {
+        kind: None,
+        subjects: vec![it.name.clone()],
+        text: format!("{it}; start it again, or remove it from `peers` if it is gone for good"),
+    };
+    left.iter().filter(|it| it.listed).map(to_notice).collect()
 }
 
 fn merge_notices(members: &[FleetMember]) -> Vec<FleetNotice> {

@@ -1,6 +1,6 @@
 // The chart of admitted and denied checks. The node serves this file and page.js as one script.
 
-/** @typedef {{ at_s: number, admitted: number, denied: number }} Step */
+/** @typedef {{ at_s: number, admitted: number, denied: number, lacking?: number }} Step */
 
 const SERIES = /** @type {const} */ (["admitted", "denied"]);
 const MARGIN = { left: 46, right: 10, top: 10, bottom: 22 };
@@ -92,6 +92,7 @@ class Chart {
     const most = roundUp(Math.max(...counts) / this.#stepS);
     const bottom = this.#svg.clientHeight - MARGIN.bottom;
     const y = (/** @type {number} */ rate) => bottom - ((bottom - MARGIN.top) * rate) / most;
+    this.#drawLacks(bottom);
     this.#drawAxes(most, y);
 
     const cursorX = this.#x(chosen.at_s);
@@ -107,9 +108,32 @@ class Chart {
       value.textContent = `${series === "denied" ? "╌╌" : "──"} ${rate.toLocaleString("en")} ${series}`;
       this.#reading.append(" \u2003", value);
     }
+    if (chosen.lacking) {
+      const members = chosen.lacking === 1 ? "1 member" : `${chosen.lacking} members`;
+      this.#reading.append(" \u2003", element("span", "warning", `shaded: without the checks of ${members}`));
+    } else if (this.#svg.querySelector("rect"))
+      this.#reading.append(" \u2003shaded: without the checks of some members");
     this.#svg.ariaValueMax = String(this.#steps.length - 1);
     this.#svg.ariaValueNow = String(this.#cursor());
     this.#svg.ariaValueText = this.#reading.textContent;
+  }
+
+  /**
+   * Shades each step that lacks a member, and each time without any step.
+   * @param {number} bottom
+   */
+  #drawLacks(bottom) {
+    const { firstS, lastS } = this.#span();
+    const shade = (/** @type {number} */ fromS, /** @type {number} */ toS) => {
+      const x = this.#x(Math.max(fromS - this.#stepS / 2, firstS));
+      const width = this.#x(Math.min(toS + this.#stepS / 2, lastS)) - x;
+      this.#add("rect", { x, y: MARGIN.top, width, height: bottom - MARGIN.top });
+    };
+    this.#steps.forEach(({ at_s, lacking }, at) => {
+      const nextS = this.#steps[at + 1]?.at_s ?? at_s;
+      if (lacking) shade(at_s, at_s);
+      if (nextS > at_s + this.#stepS) shade(at_s + this.#stepS, nextS - this.#stepS);
+    });
   }
 
   /**

@@ -17,21 +17,25 @@
  *   skipped: number }} LimitTotals
  * @typedef {{ name: string, state: string, fault: string | null }} Voter
  * @typedef {{ leader: string | null, group_started_ms: number | null, rows: number, voters: Voter[] }} Exact
+ * @typedef {{ name: string, ago_ms: number | null, listed: boolean }} Left
+ * @typedef {{ lacking: string[], partial: Record<string, number> }} Coverage
  * @typedef {{ node: string, cluster: string | null, at_ms: number, has_admin_token: boolean,
  *   attention: Attention[], notices: { kind?: string, subjects: string[], text: string }[],
- *   members: Member[], absent: { entry: string, nodes: string[] }[],
+ *   members: Member[], absent: { entry: string, nodes: string[] }[], left: Left[],
  *   window_ms: number, limits: LimitTotals[], idle_limits: LimitTotals[], untracked_checks: number,
- *   step_s: number, traffic: Step[], exact?: Exact }} Fleet
- * @typedef {{ key?: string, key_b64?: string, limit_name: string, reason: string, count: number,
+ *   step_s: number, traffic: Step[], exact?: Exact } & Coverage} Fleet
+ * @typedef {{ key?: string, key_b64?: string, id?: string, limit_name: string, reason: string, count: number,
  *   missed_max: number, sampling_error: number }} KeyCount
  * @typedef {{ keys: KeyCount[], unlisted_max: number }} Ranking
  * @typedef {{ name: string, shadow: boolean, denials: Ranking, checks: Ranking }} LimitKeys
- * @typedef {{ lacking: string[], limits: LimitKeys[] }} TopKeys
+ * @typedef {{ limits: LimitKeys[] } & Coverage} TopKeys
  */
 
 const POLL_MS = 2000;
 const TIMEOUT_MS = 8000;
 const ROWS_MAX = 10;
+/** The longest span of the chart. */
+const CHART_S = 900;
 /** The page draws these rows anew at each poll. */
 const LIMITS_MAX = 500;
 /** The most that the node lists. Those of a load test shrink to one row. */
@@ -74,6 +78,11 @@ const NO_REPORTS = {
  * @type {{ token: string, readToken: string, isPaused: boolean, fleet?: Fleet, keys?: TopKeys }}
  */
 const state = { token: "", readToken: "", isPaused: false };
+/**
+ * The steps of the chart by their time. They outlast the node's process, which may know less after a restart.
+ * @type {Map<number, Step>}
+ */
+const traffic = new Map();
 const chart = new Chart(byId("chart"), byId("reading"));
 
 // Building elements
@@ -119,14 +128,23 @@ function table(titles, rows) {
 }
 
 /**
- * Replaces the content of a part, unless the reader is selecting text in it.
+ * Replaces the content of a part. If the reader is selecting text in it, it stays, and says that it is out of date.
  * @param {string} id
  * @param {...(Node | string)} children
  */
 function fill(id, ...children) {
+  const part = byId(id);
   const selection = getSelection();
-  if (selection && !selection.isCollapsed && byId(id).contains(selection.anchorNode)) return;
-  byId(id).replaceChildren(...children);
+  const next = element("div", "", ...children);
+  part.querySelector(".held")?.remove();
+  // A button that stays keeps the focus.
+  if (next.innerHTML === part.innerHTML) return;
+  if (selection && !selection.isCollapsed && part.contains(selection.anchorNode)) {
+    return part.prepend(element("span", "held", "This part has changed, and is held while you select text in it."));
+  }
+  const focused = part.contains(document.activeElement) ? document.activeElement?.textContent : undefined;
+  part.replaceChildren(...next.childNodes);
+  [...part.querySelectorAll("button")].find((it) => it.textContent === focused)?.focus();
 }
 
 /**
@@ -204,9 +222,44 @@ function keyText(row) {
   return row.key === undefined ? `base64: ${row.key_b64}` : visible(row.key);
 }
 
-/** @param {KeyCount} row */
-function range(row) {
+/**
+ * The members of which a sum lacks all or a part.
+ * @param {Coverage} sum
+ */
+function uncovered({ lacking, partial }) {
+  return [...lacking, ...Object.keys(partial)];
+}
+
+/** @param {Coverage} sum */
+function describeCoverage({ lacking, partial }) {
+  const starts = Object.entries(partial).map(([name, ms]) => `${name} ${duration(ms)} ago`);
+  const earlier = starts.length ? `Without the counts from before these starts: ${listed(starts)}. ` : "";
+  return element("span", "warning", lacking.length ? `Without the counts of ${listed(lacking)}. ` : "", earlier);
+}
+
+/**
+ * Answers that nothing was found, which is good news only if the sum is whole.
+ * @param {string} id
+ * @param {string} text
+ * @param {Coverage} sum
+ */
+function answerNone(id, text, sum) {
+  const names = uncovered(sum);
+  answer(id, names.length ? "warning" : "good", names.length ? `${text}, but unknown for ${listed(names)}` : text);
+}
+
+/** @param {Left} member */
+function leftText({ ago_ms }) {
+  return ago_ms === null ? "left" : `left ${duration(ago_ms)} ago`;
+}
+
+/**
+ * @param {KeyCount} row
+ * @param {Coverage} sum
+ */
+function range(row, sum) {
   const least = Math.max(row.count - row.sampling_error, 1);
+  if (uncovered(sum).length) return `${grouped(least)} or more`;
   const most = row.count + row.missed_max + row.sampling_error;
   return least === most ? grouped(most) : `${grouped(least)}–${grouped(most)}`;
 }
@@ -245,9 +298,11 @@ function concerned(fleet, ...kinds) {
 function showAnswers(fleet) {
   const gone = concerned(fleet, "missing", "absent", "forgotten", "partition");
   const count = fleet.members.filter((it) => it.state === "reachable").length;
+  const expected = fleet.left.filter((it) => it.listed).map((it) => `${it.name} ${leftText(it)}`);
   if (gone.length) answer("whole", "critical", `No: see ${listed(gone)}`);
   // A node whose certificate has expired reports only that, and not the hosts that refuse it.
   else if (fleet.absent.length) answer("whole", "critical", `No: see ${fleet.node}`);
+  else if (expected.length) answer("whole", "warning", `No: ${listed(expected)}`);
   else if (fleet.cluster === null) answer("whole", "good", "Yes, one standalone node");
   else answer("whole", "good", `Yes, ${count} ${count === 1 ? "member" : "members"}`);
 
@@ -258,8 +313,9 @@ function showAnswers(fleet) {
   else answer("same", "good", `Yes, ${fleet.members.find((it) => it.health)?.health?.version}`);
 
   const strictest = fleet.limits.find((it) => it.denied > 0 && !it.shadow);
-  if (strictest) answer("strictest", "", `${limitName(strictest.name, false)}: ${grouped(strictest.denied)}`);
-  else answer("strictest", "good", "None");
+  const more = uncovered(fleet).length ? " or more" : "";
+  if (strictest) answer("strictest", "", `${limitName(strictest.name, false)}: ${grouped(strictest.denied)}${more}`);
+  else answerNone("strictest", "None", fleet);
 }
 
 /** @param {Fleet} fleet */
@@ -300,6 +356,7 @@ function showLimits(fleet) {
   fill(
     "window",
     `The last ${duration(fleet.window_ms)}${more ? `, without ${grouped(more)} quieter limits` : ""}. `,
+    describeCoverage(fleet),
     "A limit skips a check that lacks a value of its key. ",
     untracked ? `Too many limits were in use, so the table lacks ${grouped(untracked)} checks.` : "",
   );
@@ -353,6 +410,11 @@ function showMembers(fleet) {
     health: null,
     no_report: null,
   }));
+  const left = fleet.left.map((it) => {
+    const rest = cell(it.listed ? "still in peers" : "", "quiet");
+    rest.setAttribute("colspan", "11");
+    return [cell(it.name), cell(leftText(it), it.listed ? "warning" : "quiet"), rest];
+  });
   const titles = [
     "Member",
     "State",
@@ -368,13 +430,8 @@ function showMembers(fleet) {
     "#Certificate",
     "#Up",
   ];
-  fill(
-    "members",
-    table(
-      titles,
-      [...fleet.members, ...hosts].map((member) => memberCells(fleet, member)),
-    ),
-  );
+  const rows = [...fleet.members, ...hosts].map((member) => memberCells(fleet, member));
+  fill("members", table(titles, [...rows, ...left]));
 }
 
 /** @param {Fleet} fleet */
@@ -392,12 +449,28 @@ function showVoters({ exact, at_ms }) {
   fill("voters", table(["Voter", "State", "Fault"], rows));
 }
 
+/**
+ * Keeps the fuller of two reports of a step.
+ * @param {Fleet} fleet
+ */
+function rememberTraffic(fleet) {
+  const checks = (/** @type {Step} */ it) => it.admitted + it.denied;
+  for (const step of fleet.traffic) {
+    const known = traffic.get(step.at_s);
+    const gain = known ? checks(step) - checks(known) || (known.lacking ?? 0) - (step.lacking ?? 0) : 1;
+    if (gain > 0) traffic.set(step.at_s, step);
+  }
+  const lastS = fleet.traffic.at(-1)?.at_s ?? fleet.at_ms / 1000;
+  // A clock that was ahead leaves steps in the future.
+  for (const atS of traffic.keys()) if (atS < lastS - CHART_S || atS > lastS + 60) traffic.delete(atS);
+}
+
 function showTraffic() {
   if (!state.fleet) return;
-  const { traffic, step_s } = state.fleet;
-  const firstS = (traffic.at(-1)?.at_s ?? 0) - Number(field("span").value);
-  const steps = traffic.filter((it) => it.at_s >= firstS);
-  chart.show(steps, step_s);
+  const all = [...traffic.values()].sort((a, b) => a.at_s - b.at_s);
+  const firstS = (all.at(-1)?.at_s ?? 0) - Number(field("span").value);
+  const steps = all.filter((it) => it.at_s >= firstS);
+  chart.show(steps, state.fleet.step_s);
 }
 
 /**
@@ -410,6 +483,7 @@ function withBenchFolded(keys) {
   const folded = bench.reduce((sum, it) => ({
     ...sum,
     key: `(${bench.length} keys of rlnode bench)`,
+    id: undefined,
     count: sum.count + it.count,
     missed_max: sum.missed_max + it.missed_max,
     sampling_error: sum.sampling_error + it.sampling_error,
@@ -443,6 +517,8 @@ function showKeys() {
   const { fleet, keys } = state;
   const hasToken = fleet?.has_admin_token ?? false;
   byId("unlock").hidden = !hasToken || keys !== undefined;
+  const reuse = state.readToken ? " Leave the field empty if you signed in with it." : "";
+  fill("token-label", `Keys can be secrets. Enter the admin token to see and search them.${reuse}`);
   byId("history").hidden = byId("choices").hidden = byId("keys").hidden = keys === undefined;
   if (!keys) {
     byId("keys").replaceChildren();
@@ -459,7 +535,8 @@ function showKeys() {
     keys.limits.filter((it) => !it.shadow),
     "denials",
   );
-  answer("who", first ? "" : "good", first ? keyText(first) : "Nobody");
+  if (first) answer("who", "", keyText(first));
+  else answerNone("who", "Nobody", keys);
 
   offerLimits(keys.limits);
   const chosen = keys.limits.filter((it) => [ALL_LIMITS, it.name].includes(field("limit").value));
@@ -469,11 +546,11 @@ function showKeys() {
   const rows = all
     .slice(0, ROWS_MAX)
     .map((row) => [
-      cell(keyText(row), "key"),
+      element("td", "key", row.id && !row.shadow ? searchButton(keyText(row)) : keyText(row)),
       cell(grouped(row.count), "number"),
       ...(isDenials ? [cell(reasonText(row.name, row.reason), "text")] : []),
       cell(limitName(row.limit_name, row.shadow), "text"),
-      cell(range(row), "number quiet"),
+      cell(range(row, keys), "number quiet"),
     ]);
   const titles = ["Key", ...(isDenials ? ["#Denied", "Why"] : ["#Checks"]), "Limit", "#True count"];
   fill("keys", rows.length ? table(titles, rows) : "No keys.");
@@ -481,7 +558,7 @@ function showKeys() {
   const unlisted = Math.max(0, ...dropped, ...chosen.map((it) => it[ranking].unlisted_max));
   fill(
     "keys-note",
-    keys.lacking.length ? `Without the counts of ${listed(keys.lacking)}. ` : "",
+    describeCoverage(keys),
     unlisted ? `The list may lack keys with up to ${grouped(unlisted)} ${ranking}.` : "",
   );
 }
@@ -514,13 +591,16 @@ async function loadFleet() {
   state.fleet = fleet;
   byId("sign-in").hidden = true;
   byId("fleet").hidden = false;
-  const name = fleet.cluster ?? fleet.node;
-  const title = name === "rlnode" ? name : `rlnode · ${name}`;
-  document.title = fleet.attention.length ? `(${fleet.attention.length}) ${title}` : title;
-  fill("title", title);
+  fill("title", fleetTitle());
   fill("updated", `Seen from ${fleet.node} at ${clockTime(fleet.at_ms / 1000)}`);
   for (const show of [showAnswers, showAttention, showLimits, showMembers, showVoters, showKeys]) show(fleet);
+  rememberTraffic(fleet);
   showTraffic();
+}
+
+function fleetTitle() {
+  const name = state.fleet?.cluster ?? state.fleet?.node ?? "rlnode";
+  return name === "rlnode" ? name : `rlnode · ${name}`;
 }
 
 /** @param {string} note */
@@ -567,6 +647,8 @@ async function refresh() {
   if (byId("stale").textContent !== failure) byId("stale").textContent = failure;
   byId("stale").hidden = !failure;
   document.body.classList.toggle("is-stale", Boolean(failure));
+  const mark = failure ? "no answer" : byId("fleet").hidden ? "sign in" : state.fleet?.attention.length;
+  document.title = mark ? `(${mark}) ${fleetTitle()}` : fleetTitle();
 }
 
 async function poll() {
@@ -585,7 +667,7 @@ function takeToken(id, refuse) {
   const token = field(id).value.trim();
   field(id).value = "";
   if (/^[!-~]+$/.test(token)) return token;
-  refuse("A token has only printable ASCII characters.");
+  refuse(token ? "A token has only printable ASCII characters." : "Enter the token.");
   return "";
 }
 
@@ -601,7 +683,7 @@ byId("pause").addEventListener("click", () => {
 });
 byId("unlock").addEventListener("submit", async (event) => {
   event.preventDefault();
-  state.token = takeToken("token", lock);
+  state.token = !field("token").value && state.readToken ? state.readToken : takeToken("token", lock);
   if (state.token) await refresh();
   if (state.keys) byId("ranking").focus();
 });

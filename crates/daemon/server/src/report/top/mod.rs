@@ -1,7 +1,9 @@
 //! The response of `GET /v1/top`, which `rlnode top` also reads. It has keys, so only operators and
 //! peers see it.
 
-use std::collections::BTreeSet;
+mod coverage;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -11,9 +13,9 @@ use limiter::{Plan, Reason};
 use serde::{Deserialize, Serialize};
 use wire::peer::QUERY_BODY_BYTES_MAX;
 
+pub(super) use self::coverage::Coverage;
 use super::query::{Query, RankedBy, TopOptions, ask, to_body};
 use crate::node::Node;
-use crate::node::member_report::MemberReport;
 
 /// The most keys per ranking that a client can ask for.
 pub const TOP_COUNT_MAX: u8 = 50;
@@ -30,6 +32,12 @@ pub struct TopJson {
     pub nodes: Vec<String>,
     /// The members whose counts are lacking.
     pub lacking: Vec<String>,
+    /// The nodes that began within `window_ms`, each with the milliseconds that its counts cover.
+    #[serde(default)]
+    pub partial: BTreeMap<String, u64>,
+    /// Only in a reply to a peer: whether an earlier process of the node is known.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_restarted: bool,
     /// Checks that count nowhere, because too many other limits had checks in their minute.
     pub untracked_checks: u64,
     /// The same for denials.
@@ -100,26 +108,30 @@ impl TopJson {
         let (node, member) = (Arc::clone(node), node.member_report().await);
         // Many limits and members take a while, and would block a worker thread's checks.
         let sum = tokio::task::spawn_blocking(move || {
-            let (mut top, mut nodes) = (own_top(&node, &options), vec![node.name().to_owned()]);
-            for (name, reply) in replies {
+            let mut top = own_top(&node, &options);
+            let window_ms = top.window_ns / 1_000_000;
+            let own = Self { window_ms, has_restarted: node.has_restarted(), ..Self::default() };
+            let mut parts = vec![(node.name(), &own)];
+            for (name, reply) in &replies {
                 if let Ok(reply) = reply {
                     top.add(reply.to_top());
-                    nodes.push(name);
+                    parts.push((name, reply));
                 }
             }
             top.truncate(count.into());
             label_modes(&mut top, &node.limiter().plan());
+            let Coverage { lacking, partial } =
+                Coverage::of(&node, member.as_ref(), &parts, options.minutes);
+            let mut nodes: Vec<_> = parts.iter().map(|(name, _)| (*name).to_owned()).collect();
             nodes.sort();
-            let peers = member.iter().flat_map(|it| peers_within(it, top.window_ns));
-            let lacking = peers.filter(|it| !nodes.contains(it)).cloned();
-            Self { lacking: lacking.collect(), nodes, ..Self::from_top(&top, options.by) }
+            Self { nodes, lacking, partial, ..Self::from_top(&top, options.by) }
         });
         sum.await.unwrap_or_default()
     }
 
     /// This node's reply to a peer, with as many keys as fit in it.
     pub(super) fn reply(node: &Node, options: &TopOptions) -> Vec<u8> {
-        fitted(own_top(node, options), options.by)
+        fitted(own_top(node, options), options.by, node.has_restarted())
     }
 
     pub(super) fn from_top(top: &Top, by: RankedBy) -> Self {
@@ -203,13 +215,6 @@ impl KeyCountJson {
     }
 }
 
-/// The names of the other members of the last `window_ns`.
-fn peers_within(member: &MemberReport, window_ns: u64) -> BTreeSet<&String> {
-    let present = member.status.cluster.peers.iter().filter_map(|it| it.name.as_ref());
-    let forgotten = member.status.forgotten.iter().filter(|it| it.ago_ms < window_ns / 1_000_000);
-    present.chain(forgotten.map(|it| &it.name)).collect()
-}
-
 fn own_top(node: &Node, options: &TopOptions) -> Top {
     let minutes = options.minutes.min(TOP_MINUTES_MAX);
     let mut top = node.limiter().top(node.clock().now_ns(), minutes, CONTRIBUTED_KEYS);
@@ -228,10 +233,10 @@ pub(super) fn label_modes(top: &mut Top, plan: &Plan) {
 }
 
 /// Encodes `top`, and halves its rankings until it fits in a reply. That widens their bounds.
-fn fitted(mut top: Top, by: RankedBy) -> Vec<u8> {
+fn fitted(mut top: Top, by: RankedBy, has_restarted: bool) -> Vec<u8> {
     let mut keys = CONTRIBUTED_KEYS;
     loop {
-        let body = to_body(&TopJson::from_top(&top, by));
+        let body = to_body(&TopJson { has_restarted, ..TopJson::from_top(&top, by) });
         if body.len() <= QUERY_BODY_BYTES_MAX || keys == 0 {
             return body;
         }
@@ -269,13 +274,16 @@ mod tests {
     #[test]
     fn a_reply_keeps_keys_that_are_not_text() {
         let top = top_of(2, |count| (count * 3).to_le_bytes().to_vec());
-        assert_eq!(read(&fitted(top.clone(), RankedBy::Units)), top);
+        assert_eq!(read(&fitted(top.clone(), RankedBy::Units, false)), top);
     }
 
     #[test]
     fn a_large_reply_keeps_the_first_keys_and_a_bound_on_the_others() {
-        let body =
-            fitted(top_of(100, |count| format!("{count:0256}").into_bytes()), RankedBy::Checks);
+        let body = fitted(
+            top_of(100, |count| format!("{count:0256}").into_bytes()),
+            RankedBy::Checks,
+            false,
+        );
         assert!(body.len() <= QUERY_BODY_BYTES_MAX);
         let checks = &read(&body).limits["99"].checks;
         assert_eq!(checks.keys.iter().map(|it| it.count).collect::<Vec<_>>(), [100, 99]);
