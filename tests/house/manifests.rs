@@ -143,6 +143,7 @@ const MAY_IMPORT: [(&str, &[&str]); 24] = [
         &[
             "rlnode-limiter",
             "rlnode-wire",
+            "rlnode-persist",
             "rlnode-client",
             "rlnode-config",
             "rlnode-server",

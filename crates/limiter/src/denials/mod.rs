@@ -5,7 +5,7 @@
 //! if the key has several. One without a bucket, such as that of a ban, is also kept under hashes
 //! of the caller's key and address.
 //!
-//! The history also keeps how each rule hashes. A [search](search) thus finds the denials of a rule that
+//! The history also keeps how each rule hashes. A search thus finds the denials of a rule that
 //! a reload has removed, which is what follows a bad change. For the same reason, a rule's conditions
 //! rule a caller out only for the time since a reload last changed them.
 
@@ -22,7 +22,7 @@ pub use self::saved::{SavedDenials, SavedDenier};
 pub use self::search::{Denials, FoundDenials, ListedKey};
 pub(crate) use crate::denial_table::DenialKind;
 use crate::denial_table::{DenialGap, DenialTable, RuleTables, is_kept};
-use crate::model::{KEY_FIELD, Request};
+use crate::model::{KEY_FIELD, NO_KEY, Request, ip};
 use crate::plan::{ActivePlan, BucketHasher, KeySource, KeyTemplate, ROUTE_FIELD, Rule};
 
 /// The memory of all tables. Once it is used up, a further limit gets a single set.
@@ -282,7 +282,15 @@ fn part_hash(
     request: &Request<'_>,
 ) -> Option<u64> {
     let value = template.value(source, request).filter(|it| !it.as_slice().is_empty())?;
-    let digest = hasher.digester().digest(value.as_slice());
+    // The callers without a key count apart, by their addresses.
+    let is_keyless = *source == KeySource::Key && request.key == NO_KEY;
+    let digest = match request.attribute(ip::ATTRIBUTE).filter(|_| is_keyless) {
+        Some(address) => {
+            let address = ip::normalise(address, template.prefixes());
+            hasher.digester().digest(&[NO_KEY, address.as_slice()].concat())
+        }
+        None => hasher.digester().digest(value.as_slice()),
+    };
     let digest = u64::from_le_bytes(*digest.first_chunk().expect("a digest has 16 bytes"));
     // The lowest bits of a hash are not kept.
     Some(digest ^ id ^ (position << 32))
@@ -336,6 +344,6 @@ fn caller_id(rule_id: u64) -> u64 {
 /// address, it differs from their `caller_id`, so that a search can tell which value has matched.
 fn own_id(caller_id: u64, template: &KeyTemplate) -> u64 {
     let is_callers =
-        template.single_source().is_some_and(|it| [KEY_FIELD, "ip"].contains(&it.name()));
+        template.single_source().is_some_and(|it| [KEY_FIELD, ip::ATTRIBUTE].contains(&it.name()));
     caller_id ^ if is_callers { 0 } else { 1 << 63 }
 }

@@ -20,9 +20,9 @@ fuzz_target!(|bytes: &[u8]| {
     let plan = Plan::compile(limits, Unmatched::Allow).expect("a valid limit");
     let limiter = Limiter::new(plan, StoreConfig::new(1 << 20, [7; 16]));
     limiter.enable_denials(CLOCKS.node_ns());
+    let roster = Roster::default();
     let save = || {
-        let (frames, commit) =
-            to_frames(&limiter, &Roster::default(), DenialScope::All, CLOCKS, false);
+        let (frames, commit) = to_frames(&limiter, &roster, DenialScope::All, CLOCKS, false);
         frames.chain([commit]).flatten().collect::<Vec<_>>()
     };
     let commit = match &mut payload {

@@ -139,3 +139,14 @@ fn why_shows_the_values_of_the_path_and_knows_that_all_callers_share_them() {
     }
     assert!(why(&node, "--key 42").contains("1 channel limit n1 {id}"));
 }
+
+#[test]
+fn a_caller_without_a_key_is_found_by_its_address_alone() {
+    let node =
+        Node::start(&Config::new(&format!("{ROUTES}[[limit]]\nname = 'keys'\nrate = '1/30d'\n")));
+    for address in ["192.0.2.1", "192.0.2.1", "192.0.2.2"] {
+        let request = check("/", "-").with_attribute(b"ip", address.as_bytes()).with_cost(2);
+        node.client(Listener::Stream).decide(&request);
+    }
+    assert_eq!(counts(&node, &json!({"key": "192.0.2.1"})), ["keys 2", "routes 2"]);
+}

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use limiter::Request;
 use limiter::internals::{
-    ATTRIBUTES_MAX, Denials, Field, KEY_FIELD, ListedKey, PATH_IGNORES, most_lenient,
+    ATTRIBUTES_MAX, Denials, Field, KEY_FIELD, ListedKey, NO_KEY, PATH_IGNORES, most_lenient,
     shared_spelling,
 };
 use serde::{Deserialize, Serialize};
@@ -104,10 +104,12 @@ impl DenialSearch {
         let mut readings: Vec<Request<'_>> = Vec::new();
         // A caller who is known by its address may have sent any key, or none.
         let unknown = address.map(|_| &b""[..]);
+        let keyless = address.map(|_| NO_KEY);
         // A pasted key often brings a space along.
         let trimmed = Some(key.trim_ascii()).filter(|it| it.len() < key.len());
-        for key in
-            [Some(&key[..]), trimmed, address, network.as_deref(), unknown].into_iter().flatten()
+        for key in [Some(&key[..]), trimmed, address, network.as_deref(), keyless, unknown]
+            .into_iter()
+            .flatten()
         {
             let reading = |endpoint| {
                 let mut request = caller.clone();
