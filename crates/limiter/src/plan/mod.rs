@@ -57,4 +57,4 @@ pub use other_buckets::OtherBuckets;
 pub(crate) use owners::MemoryBudget;
 pub(crate) use plan_names::PlanName;
 pub use rule::{Rule, RuleAt, RuleGenerations};
-pub(crate) use template::{HasOpaqueAddress, KeyTemplate, MissingAttribute};
+pub(crate) use template::{HasOpaqueAddress, KeySource, KeyTemplate, MissingAttribute};

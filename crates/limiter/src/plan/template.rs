@@ -55,7 +55,7 @@ pub(crate) enum KeySource {
 
 impl KeySource {
     /// The name between the braces.
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match self {
             Self::Key => KEY_FIELD,
             Self::Endpoint => ENDPOINT_FIELD,
@@ -349,7 +349,7 @@ impl KeyTemplate {
     }
 
     /// The value of `source` in `request`, or `None` if the attribute is missing.
-    fn value<'a>(&self, source: &KeySource, request: &Request<'a>) -> Option<Value<'a>> {
+    pub(crate) fn value<'a>(&self, source: &KeySource, request: &Request<'a>) -> Option<Value<'a>> {
         match source {
             KeySource::Key => Some(Value::Bytes(request.key)),
             KeySource::Endpoint => Some(Value::Bytes(request.endpoint)),
@@ -379,7 +379,7 @@ impl KeyTemplate {
         self.prefixes
     }
 
-    pub(super) fn set_ipv4_prefix(&mut self, bits: u8) {
+    pub(crate) fn set_ipv4_prefix(&mut self, bits: u8) {
         self.prefixes.v4 = bits;
         self.is_address &= bits == 32;
     }

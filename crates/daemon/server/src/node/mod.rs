@@ -38,6 +38,7 @@ pub mod reloads;
 pub(crate) mod reservation;
 pub mod response_status;
 pub mod restarts;
+mod roster;
 #[cfg(test)]
 pub(crate) mod scripted;
 pub(crate) mod skips;
@@ -111,6 +112,7 @@ pub struct Node {
     goaways: Notify,
     storage: Option<Storage>,
     restarts: Restarts,
+    roster: Mutex<persist::denials::Roster>,
     operations: OperationCounters,
     settlements: SettlementCounters,
     expiries: ExpiryAlarm,
@@ -150,6 +152,7 @@ impl Node {
             goaways: Notify::new(),
             storage: None,
             restarts: Restarts::default(),
+            roster: Mutex::default(),
             operations: OperationCounters::default(),
             settlements: SettlementCounters::default(),
             expiries: ExpiryAlarm::default(),

@@ -224,7 +224,12 @@ async fn every_field_of_the_cluster_is_documented_and_no_other() {
         cluster[object] = Value::Null;
     }
     members(&cluster, "cluster.", true, &mut given);
-    let absent = ["cluster.cut_off.", "cluster.absent[]", "cluster.forgotten_members[]"];
+    let absent = [
+        "cluster.cut_off.",
+        "cluster.absent[]",
+        "cluster.forgotten_members[]",
+        "cluster.left_members[]",
+    ];
     assert_eq!(described("Cluster", "cluster.", &absent), given);
 }
 

@@ -193,13 +193,17 @@ impl Findings {
             );
         }
         for problem in &health.skipped_rows {
-            let remedy =
-                "no reload succeeds until the table is correct; `rlnode validate` shows more";
+            let remedy = "no reload succeeds until the table is correct; `rlnode validate FILE --node NAME` shows more";
             self.add(SKIPPED_ROWS, name, problem, remedy);
         }
         if let Some(error) = &health.reload_error {
             let problem = format!("the reload failed, so the previous limits stay active: {error}");
-            self.add(RELOAD, name, problem, "correct the file; `rlnode validate` shows all errors");
+            self.add(
+                RELOAD,
+                name,
+                problem,
+                "correct the file; `rlnode validate FILE --node NAME` shows all errors",
+            );
         }
         for (attribute, limit) in &health.undeclared_attributes {
             let [problem, remedy] = describe_undeclared(attribute, limit);
