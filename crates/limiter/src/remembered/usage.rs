@@ -86,10 +86,19 @@ impl RememberedUsage {
     }
 
     /// An empty usage that lasts as long as `parameters` count new `units`, unless those have a name.
-    pub(crate) fn awaiting(units: i64, parameters: &Parameters, now_ns: u64) -> Option<Self> {
-        let units = u64::try_from(units).ok().filter(|it| *it > 0 && !parameters.is_fixed())?;
-        let units = parameters.level().map_or(parameters.capacity(), |_| units);
-        Some(Self::lasting(parameters.refill_ns(units).min(parameters.lifetime_ns()), now_ns))
+    pub(crate) fn awaiting(units: i64, parameters: &Parameters, now: Now) -> Option<Self> {
+        if units <= 0 || parameters.is_fixed() {
+            return None;
+        }
+        let life_ns = match parameters.counter() {
+            None => parameters.refill_ns(units.unsigned_abs()),
+            Some(counter) => {
+                let mut count = counter.fresh(now);
+                counter.add(&mut count, counter.when(None, now), 1, now);
+                counter.life_ns(Some(&count), now)
+            }
+        };
+        Some(Self::lasting(life_ns.min(parameters.lifetime_ns()), now.ns))
     }
 
     fn counter(start_ms: u64, span_ms: u64, life_ns: u64, now_ns: u64) -> Option<Self> {

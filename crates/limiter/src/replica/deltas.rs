@@ -197,9 +197,10 @@ impl Replica<'_> {
         }
         let rules = rollouts.clone();
         drop(rollouts);
+        let now = self.plan.store.now(now_ns);
         for delta in deltas.iter().filter(|it| rules.contains_key(&it.bucket.rule_number)) {
             let Some(former) = self.plan.previous_parameters(delta.bucket) else { continue };
-            let Some(usage) = RememberedUsage::awaiting(delta.spent, former, now_ns) else {
+            let Some(usage) = RememberedUsage::awaiting(delta.spent, former, now) else {
                 continue;
             };
             if self.plan.parameters_of(delta.bucket).is_some_and(|it| usage.outlasts(it)) {

@@ -678,8 +678,7 @@ fn a_reset_holds_if_only_its_member_has_a_short_fixed_window() {
 /// The usage left its member only after the last reload, and a peer then had nothing to add it to.
 #[test]
 fn the_first_usage_of_a_key_is_remembered_if_it_arrives_after_the_rollout() {
-    // A sliding window recalls such units with the weight of its previous window, until a fetch ends.
-    for mut fleet in fleets().filter(|it| !matches!(it.long, Quota::SlidingWindow { .. })) {
+    for mut fleet in fleets() {
         let request = Request::check(b"", b"new").with_cost(4);
         let now_ns = fleet.net.now_ns;
         fleet.net.node("a").limiter.decide(now_ns, &request).unwrap();
