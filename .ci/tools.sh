@@ -22,6 +22,7 @@ readonly COMMANDS=(
     javac:default-jdk-headless # runs the Java example
     git:git               # tests that pip installs the client from a repository
     redis-cli:redis-tools
+    sqlite3:sqlite3       # has the database of docs/guide/plans.md
     setpriv:util-linux    # tests socket permissions as another user
     shellcheck:shellcheck
     cppcheck:cppcheck     # lints the nginx module

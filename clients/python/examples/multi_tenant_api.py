@@ -1,26 +1,32 @@
-"""A gateway that meters a streaming language model. docs/guide/llm-gateway.md has its limits.
+"""An API that sells a streaming language model to organisations. docs/guide/plans.md explains it.
 
-rlnode --config cluster.toml &
-uvicorn llm_gateway:app
+sqlite3 api.db < multi_tenant_api.sql
+uvicorn multi_tenant_api:app
 """
 
 import asyncio
+import os
+import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from math import ceil
 from typing import Annotated, Any, Literal
 
-from fastapi import FastAPI, Header, HTTPException
+from fastapi import Depends, FastAPI, Header, HTTPException
 from fastapi.responses import StreamingResponse
 from pydantic import BaseModel, Field
 from starlette.types import Receive, Scope, Send
 
 from rlnode import AsyncClient, AsyncReservation
 
-ACCOUNTS = {"key-ann": ("ann", "free"), "key-acme": ("acme", "pro")}
+CALLER_QUERY = """select id, org, project, priority, plan
+    from api_keys left join current_subscriptions using (org) where token = ?"""
 MICRODOLLARS_PER_TOKEN = {"small": 1, "large": 15}
 OUTPUT_TOKENS_MIN = 16
+SHARED_LIMIT = "capacity"
 
+database = sqlite3.connect(os.environ.get("API_DB", "api.db"))
+database.row_factory = sqlite3.Row
 limiter = AsyncClient(timeout_s=1)
 open_calls: set[asyncio.Task[Any]] = set()
 
@@ -54,11 +60,35 @@ class MeteredStream(StreamingResponse):
             await super().__call__(scope, receive, send)
 
 
-@app.post("/v1/chat")
-async def chat(call: Chat, x_api_key: Annotated[str, Header()]) -> MeteredStream:
-    if x_api_key not in ACCOUNTS:
+async def authenticate(x_api_key: Annotated[str, Header()] = "") -> dict[str, str]:
+    """Returns the caller's row. An organisation without a subscription has no `plan`."""
+    row = database.execute(CALLER_QUERY, [x_api_key]).fetchone()
+    if row is None:
         raise HTTPException(401)
-    customer, plan = ACCOUNTS[x_api_key]
+    return {name: value for name, value in dict(row).items() if value is not None}
+
+
+Caller = Annotated[dict[str, str], Depends(authenticate)]
+
+
+@app.get("/rate_limit")
+async def rate_limit(caller: Caller) -> dict[str, dict[str, int | None]]:
+    answer = await limiter.peek(caller.pop("id"), attributes=caller, details=True)
+    if answer.silence:
+        raise HTTPException(503)
+    return {
+        it.limit_name: {
+            "limit": it.limit,
+            "remaining": it.remaining,
+            "reset_s": ceil((it.reset_after_ns or 0) / 1e9),
+        }
+        for it in answer.details
+        if it.limit_name != SHARED_LIMIT
+    }
+
+
+@app.post("/v1/chat")
+async def chat(call: Chat, caller: Caller) -> MeteredStream:
     price = MICRODOLLARS_PER_TOKEN[call.model]
     prompt_tokens, output_tokens = len(call.prompt.split()), 0
     if task := asyncio.current_task():
@@ -76,8 +106,8 @@ async def chat(call: Chat, x_api_key: Annotated[str, Header()]) -> MeteredStream
             yield token
 
     reservation = await limiter.reserve(
-        customer,
-        attributes={"model": call.model, "plan": plan},
+        caller.pop("id"),
+        attributes=caller,
         cost=cost(call.max_tokens),
         min_cost=cost(min(OUTPUT_TOKENS_MIN, call.max_tokens)),
     )
@@ -86,7 +116,8 @@ async def chat(call: Chat, x_api_key: Annotated[str, Header()]) -> MeteredStream
     if not reservation:
         wait_s = reservation.answer.retry_after_s
         headers = {} if wait_s is None else {"Retry-After": str(ceil(wait_s))}
-        raise HTTPException(429, reservation.answer.limit_name, headers)
+        status = 503 if reservation.answer.limit_name == SHARED_LIMIT else 429
+        raise HTTPException(status, reservation.answer.limit_name, headers)
 
     async with AsyncExitStack() as cleanup:
         # From here on, a call that ends without a commit releases the reservation.

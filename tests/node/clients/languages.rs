@@ -2,24 +2,17 @@
 
 use std::cell::RefCell;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 use std::rc::Rc;
-use std::time::Duration;
 
-use limiter::Op;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::fleet::await_left;
-use testkit::http::request_bytes;
 use testkit::network::command_on;
 use testkit::process::{self, Background};
-use testkit::time::PATIENCE;
-use testkit::{
-    Config, Fixture, Fleet, HttpConnection, Listener, Network, Node, Response, check, pause,
-    wait_until,
-};
+use testkit::{Config, Fixture, Fleet, HttpConnection, Listener, Network, Node};
 
 use super::downloaded;
 use super::outcomes::verify_login_example;
@@ -358,153 +351,4 @@ fn the_examples_of_the_guide_protect_a_login() {
         command.args(["fastapi_login:app", "--port", &address.port().to_string()]);
         command
     });
-}
-
-const GATEWAY_PAGE: &str = include_str!("../../../docs/guide/llm-gateway.md");
-
-/// The page's first code block in `language`.
-fn gateway_block(language: &str) -> &'static str {
-    let mut blocks = GATEWAY_PAGE.split("```").skip(1).step_by(2);
-    blocks.find_map(|block| block.strip_prefix(language)).expect("the page has such a block")
-}
-
-/// The example of docs/guide/llm-gateway.md, and a node with the limits of that page.
-struct LlmGateway {
-    process: Option<WebExample>,
-    address: SocketAddr,
-    node: Node,
-}
-
-impl LlmGateway {
-    fn start(limits: &str, is_oldest: bool) -> Option<Self> {
-        let uvicorn = downloaded("python/bin/uvicorn", "uvicorn")?;
-        let node = Node::start(&Config::new(limits));
-        let mut chosen = None;
-        let process = WebExample::start(|address| {
-            chosen = Some(address);
-            let mut command = python_server(&uvicorn, is_oldest);
-            command.args(["--timeout-graceful-shutdown", "1"]);
-            command.args(["llm_gateway:app", "--port", &address.port().to_string()]);
-            command.env("RLNODE_ADDR", node.stream_path());
-            command
-        });
-        Some(Self { process: Some(process), address: chosen.expect("it has started"), node })
-    }
-
-    /// A call to the model `large`.
-    fn request(customer: &str, prompt: &str, max_tokens: u64) -> Vec<u8> {
-        let key = format!("key-{customer}");
-        let headers = [("X-Api-Key", key.as_str()), ("Content-Type", "application/json")];
-        let body = json!({"model": "large", "prompt": prompt, "max_tokens": max_tokens});
-        request_bytes("POST", "/v1/chat", &headers, body.to_string().as_bytes())
-    }
-
-    fn call(&self, customer: &str, prompt: &str, max_tokens: u64) -> HttpConnection {
-        let mut connection = HttpConnection::tcp(self.address).expect("the gateway listens");
-        connection.send(&Self::request(customer, prompt, max_tokens)).expect("the gateway reads");
-        connection
-    }
-
-    fn response(&self, customer: &str, prompt: &str, max_tokens: u64) -> Response {
-        self.call(customer, prompt, max_tokens).receive().expect("a whole response")
-    }
-
-    /// What `customer` has used of the day's tokens, the month's microdollars and the slots.
-    fn usage(&self, customer: &str) -> [u64; 3] {
-        let (plan, limits) = match customer {
-            "acme" => ("pro", [5_000_000, 500_000_000, 50]),
-            _ => ("free", [20_000, 1_000_000, 2]),
-        };
-        let mut peek = check("", customer).with_op(Op::Peek).with_unit_cost(b"requests", 0);
-        peek = peek.with_attribute(b"model", b"large").with_attribute(b"plan", plan.as_bytes());
-        peek.details = true;
-        let details = self.node.client(Listener::Stream).details(&peek);
-        let [_requests, _tokens_minute, budgets @ ..] = &details[..] else { panic!("{details:?}") };
-        std::array::from_fn(|at| limits[at] - budgets[at].1.expect("a number"))
-    }
-
-    /// The gateway settles after the response has ended.
-    #[track_caller]
-    fn await_usage(&self, customer: &str, tokens: u64, slots: u64) {
-        wait_until(&format!("{tokens} tokens and {slots} slots of {customer}"), PATIENCE, || {
-            self.usage(customer) == [tokens, 15 * tokens, slots]
-        });
-    }
-}
-
-#[test]
-fn the_gateway_page_shows_its_example_and_valid_limits() {
-    let example = std::fs::read_to_string(source("python/examples/llm_gateway.py")).unwrap();
-    assert!(example.contains(gateway_block("python")));
-    Node::start(&Config::new(gateway_block("toml"))).stop();
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn the_gateway_charges_what_it_has_streamed() {
-    [false, true].into_iter().for_each(assert_charges_each_end);
-}
-
-fn assert_charges_each_end(is_oldest: bool) {
-    let Some(gateway) = LlmGateway::start(gateway_block("toml"), is_oldest) else { return };
-    assert_eq!(gateway.response("acme", "to be or not", 4096).text(), "to be or not ");
-    gateway.await_usage("acme", 4 + 4, 0);
-
-    assert_eq!(gateway.response("acme", "refuse", 4096).status, 502);
-    gateway.await_usage("acme", 8, 0);
-
-    // uvicorn logs the traceback of this failure.
-    assert!(gateway.call("acme", "one two fail four", 4096).receive().is_err());
-    gateway.await_usage("acme", 8 + 4 + 2, 0);
-
-    let mut disconnecting = TcpStream::connect(gateway.address).expect("the gateway answers");
-    disconnecting.set_read_timeout(Some(PATIENCE)).expect("the gateway answers");
-    disconnecting
-        .write_all(&LlmGateway::request("acme", "one two think", 4096))
-        .expect("the gateway answers");
-    assert!(
-        BufReader::new(&disconnecting)
-            .lines()
-            .any(|line| line.expect("the gateway answers") == "two ")
-    );
-    gateway.await_usage("acme", 14 + 3 + 4096, 1);
-    drop(disconnecting);
-    gateway.await_usage("acme", 14 + 3 + 2, 0);
-
-    let _open = gateway.call("acme", "one think", 100);
-    gateway.await_usage("acme", 19 + 2 + 100, 1);
-    let server = Pid::from_child(&gateway.process.as_ref().expect("it runs").process.0);
-    kill_process(server, Signal::TERM).expect("a signal");
-    gateway.await_usage("acme", 19 + 2 + 1, 0);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn the_gateway_cuts_a_response_to_a_small_budget() {
-    let Some(gateway) = LlmGateway::start(gateway_block("toml"), false) else { return };
-    let prompt = "word ".repeat(1200);
-    assert_eq!(gateway.response("ann", &prompt, 4096).text(), "word ".repeat(800));
-    gateway.await_usage("ann", 2000, 0);
-    let denial = gateway.response("ann", &prompt, 4096);
-    assert_eq!((denial.status, denial.json()), (429, json!({"detail": "tokens-minute"})));
-    assert!((1..=37).contains(&denial.number("Retry-After")), "{denial:?}");
-
-    gateway.node.suspend();
-    assert_eq!(gateway.response("acme", "hello", 1).status, 503);
-    gateway.node.signal(Signal::CONT);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn the_gateway_keeps_its_slots_until_it_crashes() {
-    let limits = gateway_block("toml").replace("\"30s\"", "\"3s\"");
-    let Some(mut gateway) = LlmGateway::start(&limits, false) else { return };
-    let _streams = [(); 2].map(|()| gateway.call("ann", "think", 99));
-    gateway.await_usage("ann", 200, 2);
-    pause(Duration::from_secs(4));
-    let denial = gateway.response("ann", "hello", 99);
-    assert_eq!((denial.status, denial.json()), (429, json!({"detail": "in-flight"})));
-
-    gateway.process = None;
-    gateway.await_usage("ann", 200, 0);
 }

@@ -16,6 +16,7 @@ mod local_mode;
 mod manual;
 mod middleware;
 mod middleware_floods;
+mod multi_tenant;
 mod nginx;
 mod outcomes;
 mod page;
