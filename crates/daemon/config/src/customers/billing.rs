@@ -1,7 +1,8 @@
 //! Reads a customer's billing day: a day of the month, or a date as exports write it.
 
 use jiff::Timestamp;
-use jiff::civil::Date;
+use jiff::civil::{Date, DateTime};
+use jiff::tz::Offset;
 use limiter::{BillingDay, Calendar, CalendarSpan};
 
 use crate::date::{dates, time_of_day};
@@ -48,6 +49,8 @@ const HALF_DAY_TIMES: [&str; 2] = ["%I:%M:%S%.f %p", "%I:%M %p"];
 pub(super) enum BillingStart {
     DayOfMonth(BillingDay),
     Date(Date),
+    /// A time without a zone counts as one of the plan's.
+    Local(DateTime),
     /// Its date depends on the time zone of the plan.
     Moment(Timestamp),
 }
@@ -65,7 +68,7 @@ impl BillingStart {
         let has_half = time.bytes().any(|byte| matches!(byte, b'A' | b'a' | b'P' | b'p'));
         let half_day = has_half.then(|| time_of_day(time, &HALF_DAY_TIMES)).flatten();
         match half_day.or_else(|| time_of_day(time, &TIMES)).ok_or(UNKNOWN_TIME)? {
-            (_, None) => Ok(Self::Date(day)),
+            (time, None) => Ok(Self::Local(day.to_datetime(time))),
             (time, Some(offset)) => {
                 offset.to_timestamp(day.to_datetime(time)).map(Self::Moment).or(Err(UNREADABLE))
             }
@@ -93,8 +96,15 @@ impl BillingStart {
             Self::DayOfMonth(_) if calendar.span() == CalendarSpan::Year => Err(NO_MONTH),
             Self::DayOfMonth(day) => Ok(day),
             Self::Date(date) => Ok(BillingDay::of(date)),
+            Self::Local(time) => Ok(BillingDay::of(time.date())),
             Self::Moment(time) => Ok(BillingDay::of(calendar.date_at(time))),
         }
+    }
+
+    /// Whether it lacks a zone, and would be on another day of `calendar` if it was written in UTC.
+    pub(super) fn depends_on_zone(self, calendar: &Calendar) -> bool {
+        let Self::Local(time) = self else { return false };
+        Offset::UTC.to_timestamp(time).is_ok_and(|it| calendar.date_at(it) != time.date())
     }
 }
 

@@ -98,6 +98,7 @@ pub(crate) fn parse_with_warnings(
         billed: HashMap::new(),
         lines: Vec::new(),
         odd_paths: Vec::new(),
+        unzoned_line: None,
         doubts: RowDoubts::new(limit, request),
     };
     // The usage of a suspended customer may age by a plan that no row names any more.
@@ -114,6 +115,14 @@ pub(crate) fn parse_with_warnings(
         warnings.push(format!(
             "the limit {} ignores the column `{BILLING_DAY}` of its table; write \
              `columns = {{ {BILLING_DAY} = \"{BILLING_DAY}\" }}` in the limit, or rename the column",
+            quoted(limit.name())
+        ));
+    }
+    if let Some(line) = reader.unzoned_line {
+        warnings.push(format!(
+            "line {line} in the table of {} has a time without a zone, which counts as local time; \
+             in UTC it would give another billing day, so export such times as \
+             `2026-03-15T02:10:00Z`, or only their dates",
             quoted(limit.name())
         ));
     }
@@ -213,6 +222,8 @@ struct TableReader<'s> {
     lines: Vec<u32>,
     /// The line of each path that counts in another form, and that form.
     odd_paths: Vec<(u32, Vec<u8>)>,
+    /// The first line whose billing day depends on a zone that it lacks.
+    unzoned_line: Option<u32>,
     doubts: RowDoubts<'s>,
 }
 
@@ -231,7 +242,7 @@ impl TableReader<'_> {
             Some(id) => *id,
             None => self.add_plan(cells)?,
         };
-        let id = self.with_billing_day(id, value_of(day))?;
+        let id = self.with_billing_day(id, line, value_of(day))?;
         match self.builder.add_row(key.as_bytes(), id) {
             Ok(is_new) => self.lines.extend(is_new.then_some(line)),
             Err(CustomerError::Conflict { row }) => {
@@ -250,6 +261,7 @@ impl TableReader<'_> {
     fn with_billing_day(
         &mut self,
         id: CustomerPlanId,
+        line: u32,
         cell: &str,
     ) -> Result<CustomerPlanId, Fault> {
         if cell.is_empty() {
@@ -260,8 +272,11 @@ impl TableReader<'_> {
         let (name, quota) =
             if is_paused { self.resumed(own) } else { (own.name.as_ref(), &own.quota) };
         let Some(calendar) = billing_calendar(quota) else { return Ok(id) };
-        let day = BillingStart::parse(cell).and_then(|start| start.day_in(calendar));
-        let day = match day {
+        let start = BillingStart::parse(cell);
+        if self.unzoned_line.is_none() && start.is_ok_and(|it| it.depends_on_zone(calendar)) {
+            self.unzoned_line = Some(line);
+        }
+        let day = match start.and_then(|it| it.day_in(calendar)) {
             Ok(day) => day,
             // Such a row needs no day, and exports write `cancelled` or `n/a` there.
             Err(_) if is_paused => return Ok(id),

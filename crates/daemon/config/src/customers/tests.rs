@@ -433,3 +433,28 @@ fn a_plan_has_any_printable_name_in_any_letter_case() {
         assert!(error.contains("1 to 64 printable characters"), "{error}");
     }
 }
+
+#[test]
+fn a_time_without_a_zone_gets_a_warning_if_the_zone_decides_its_day() {
+    let warnings = |zone: &str, cell: &str| {
+        let file = format!(
+            "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\nlimit = '9 per calendar-month'\n\
+             time_zone = '{zone}'\ncustomers = 'c.csv'\ncolumns.billing_day = 'since'"
+        );
+        let config = config(&file).unwrap();
+        let (_, source) = config.customer_sources().next().unwrap();
+        let table = format!("key,limit,since\nann,,2026-03-15\nbob,,{cell}\n");
+        let of = (source, &config.plan.limits()[0]);
+        let request = RequestReader::default();
+        parse_with_warnings(table.as_bytes(), of, &request, BadRows::Refuse).unwrap().warnings
+    };
+    for (zone, cell) in
+        [("America/Los_Angeles", "2026-03-15 02:10"), ("Asia/Tokyo", "3/15/2026 11:30 PM")]
+    {
+        let found = warnings(zone, cell);
+        assert!(found.len() == 1 && found[0].starts_with("line 3 "), "{found:?}");
+        assert_eq!(warnings("UTC", cell), [""; 0]);
+        assert_eq!(warnings(zone, "2026-03-15 12:00"), [""; 0]);
+        assert_eq!(warnings(zone, "2026-03-15T02:10:00Z"), [""; 0]);
+    }
+}

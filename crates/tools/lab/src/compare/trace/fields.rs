@@ -187,7 +187,7 @@ impl<'a> LineFields<'a> {
             unix_ns,
             key: key.into(),
             endpoint,
-            cost: self.cost(&names.cost)?,
+            cost: self.cost(&names.cost, request)?,
             address: if address.len() <= ADDRESS_BYTES_MAX { address.into() } else { Vec::new() },
             agent: agent[..agent.floor_char_boundary(AGENT_BYTES_MAX)].into(),
             ..TraceCall::default()
@@ -312,7 +312,11 @@ impl<'a> LineFields<'a> {
         Some((endpoint?, request))
     }
 
-    fn cost(&self, named: &Option<String>) -> Result<u64, String> {
+    fn cost(&self, named: &Option<String>, request: RequestLine<'_>) -> Result<u64, String> {
+        // In a log of HTTP requests, `cost` is usually the duration.
+        if named.is_none() && !request.method.is_empty() {
+            return Ok(1);
+        }
         match self.value(named.as_deref().unwrap_or("cost")).map(str::trim) {
             None if named.is_some() => Err(self.missing("cost", named)),
             None | Some("") => Ok(1),

@@ -448,3 +448,16 @@ proptest! {
         prop_assert!(calls.contains(&call("::/64", "::a")) && calls.contains(&call("::/64", "::b")));
     }
 }
+
+/// Applications log the duration as `cost`. It made their lines unreadable, or was charged.
+#[test]
+fn a_log_s_own_cost_counts_only_if_an_option_names_it() {
+    let costs = |(calls, _): (Vec<TraceCall>, _)| Vec::from_iter(calls.iter().map(|it| it.cost));
+    let line = r#"{"time": 1, "ip": "::1", "method": "GET", "path": "/", "cost": 0.002}"#;
+    let table = "time,ip,request,cost\n1,::1,GET / HTTP/1.1,35\n";
+    assert_eq!([costs(read(line)), costs(read(table))], [[1], [1]]);
+
+    let names = FieldNames { cost: Some("cost".into()), ..FieldNames::default() };
+    assert_eq!(costs(try_read(table, TraceOptions { names, ..strict() }).unwrap()), [35]);
+    assert_eq!(costs(read("time,ip,endpoint,cost\n1,::1,GET /,35\n")), [35]);
+}
