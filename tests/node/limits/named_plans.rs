@@ -71,7 +71,8 @@ fn headers_and_commands_show_the_plan_and_a_restart_keeps_it() {
 
 #[test]
 fn the_status_reports_an_unknown_plan_and_only_the_log_names_it() {
-    let node = Node::start(&Config::new(&LIMITS.replace("deny = true", "rate = '3/d'")));
+    let limits = LIMITS.replace("deny = true", "rate = '3/d'\nmissing = 'deny'");
+    let node = Node::start(&Config::new(&limits));
     let notices = || node.metrics().sum("rlnode_rule_notices", &[("kind", "unknown_plan")]);
     assert_eq!(notices(), 0);
     assert_eq!(forward(&node, &["secret-deal"]), (200, Some("3".into())));

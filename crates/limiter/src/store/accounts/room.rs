@@ -80,6 +80,12 @@ impl LockedShard<'_> {
         self.open_accounts();
         let (owner, now_ns) = (self.plan.owner_of(id), self.now.ns);
         self.accounts().age(now_ns);
+        if self.filling == Filling::Rationed
+            && self.accounts().backoff.is_empty()
+            && self.has_overdrawn_plans()
+        {
+            self.evict_overdrawn();
+        }
         let may_displace = self.filling == Filling::Rationed || !self.admits(owner, growth);
         if owner != BucketOwner::Shadow && may_displace && self.displaces_shadow(growth) {
             let ample = growth + self.accounts().eviction_step(BucketOwner::Shadow);
@@ -247,6 +253,24 @@ impl LockedShard<'_> {
         }
         self.open_accounts();
         self.accounts().backoff.clear();
+        self.evict_overdrawn();
+    }
+
+    /// A load or an upgrade can take the keys on named plans beyond their part.
+    fn has_overdrawn_plans(&mut self) -> bool {
+        let plan = self.plan;
+        plan.has_named_plans()
+            && self.accounts().overdrawn().iter().any(|it| plan.strangers_of(*it).is_some())
+    }
+
+    /// Takes each limit that evicts back to its part. Others stand in for the keys on named plans.
+    fn evict_overdrawn(&mut self) {
+        if self.has_overdrawn_plans()
+            && let Some(owner) = largest_limit(&holdings(&self.shard, self.plan), self.plan)
+        {
+            let used = self.shard.used;
+            self.accounts().charge_all(owner, used);
+        }
         for owner in self.accounts().overdrawn() {
             let step = self.accounts().eviction_step(owner) + Footprint::LEVEL;
             self.evict(owner, Victims::Evictable, |it| it.admits(owner, step));
