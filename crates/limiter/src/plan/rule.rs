@@ -236,6 +236,7 @@ impl Rule {
 
     /// Returns the rule's identity. It is equal on all nodes that configure the same name, key,
     /// counting and matching, regardless of the rate. Each plan that checks name has its own.
+    #[expect(clippy::misnamed_getters, reason = "the field `id` is only for hashing")]
     pub fn id(&self) -> u64 {
         self.unique_id
     }

@@ -160,7 +160,11 @@ impl ShardAccounts {
     /// The limit that must evict for `owner`, if any.
     fn donor(&self, owner: BucketOwner) -> Option<BucketOwner> {
         let [_, bytes] = &self.resources;
-        let can_give = |it: &BucketOwner| self.evicts(*it) && self.bytes_of(*it) > bytes.part;
+        let has_spare =
+            |of: &Resource, it| of.sizes.get(it).is_some_and(|size| size.held > of.part);
+        let can_give = |it: &BucketOwner| {
+            self.evicts(*it) && self.resources.iter().any(|of| has_spare(of, *it))
+        };
         if let Some(strangers) = self.plan.strangers_of(owner).filter(can_give) {
             return Some(strangers);
         }
