@@ -230,6 +230,28 @@ pub(super) fn a_flood_of_open_requests_shuts_nobody_out(start: Start) {
     wait_until("the problem ends", SOON, || problems(&site.node).is_empty());
 }
 
+/// An operator's one trial made the status take the limit for one in which an application reserves.
+#[test]
+fn a_gateway_without_slots_is_a_problem_despite_one_reservation() {
+    let headers = [
+        ("X-Api-Key", "ann"),
+        ("X-RateLimit-Key", "ann"),
+        ("X-Forwarded-For", "192.0.2.7"),
+        ("X-Forwarded-Method", "GET"),
+        ("X-Forwarded-Uri", "/"),
+    ];
+    for route in ["/v1/request", "/v1/auth"] {
+        let node = Node::start(&Config::new(&limits(2, "")));
+        let json = [("Content-Type", "application/json")];
+        let trial = node.connection().request("POST", "/v1/reserve", &json, br#"{"key": "bob"}"#);
+        assert_eq!((trial.status, problems(&node)), (200, Vec::new()));
+        for _ in 0..12 {
+            assert_eq!(node.connection().request("GET", route, &headers, b"").status, 200);
+        }
+        assert_eq!(problems(&node), ["no_slots"], "{route}");
+    }
+}
+
 /// The kinds of the status's problems.
 pub(super) fn problems(node: &Node) -> Vec<String> {
     let fleet = node.connection().get("/v1/fleet").json();

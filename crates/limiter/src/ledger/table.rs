@@ -27,6 +27,8 @@ pub(crate) struct LedgerTable {
     open: BTreeSet<(u64, ReservationId)>,
     /// All others, by the time at which they ended.
     ended: BTreeSet<(u64, ReservationId)>,
+    /// Those of `ended` that no late commit can change.
+    settled: BTreeSet<(u64, ReservationId)>,
     pub(crate) ids: IdIssuer,
     reserved: ReservedBuckets,
     /// While the other process of a restart is the keeper: the reservations with a settlement that
@@ -85,6 +87,7 @@ impl LedgerTable {
             entries: HashMap::new(),
             open: BTreeSet::new(),
             ended: BTreeSet::new(),
+            settled: BTreeSet::new(),
             ids: IdIssuer::new(secret),
             reserved,
             paused: None,
@@ -120,7 +123,11 @@ impl LedgerTable {
     pub(crate) fn take(&mut self, now_ns: u64, id: ReservationId) -> Option<Box<LedgerEntry>> {
         let entry = self.entries.remove(&id)?;
         let order = if entry.record.is_open() { &mut self.open } else { &mut self.ended };
-        order.remove(&(entry.place_ns.expect("a stored entry has a place"), id));
+        let place = (entry.place_ns.expect("a stored entry has a place"), id);
+        order.remove(&place);
+        if !entry.record.is_open() {
+            self.settled.remove(&place);
+        }
         if entry.record.forgotten_ns() <= now_ns {
             self.feeds.remove(id);
             return None;
@@ -153,6 +160,9 @@ impl LedgerTable {
         entry.place_ns = Some(place_ns);
         self.list_holds(now_ns, &mut entry);
         if is_open { &mut self.open } else { &mut self.ended }.insert((place_ns, id));
+        if entry.record.booking.stage == BookingStage::Settled {
+            self.settled.insert((place_ns, id));
+        }
         self.entries.insert(id, entry);
         // Two for one, so that a surplus shrinks.
         self.evict();
@@ -187,13 +197,20 @@ impl LedgerTable {
         has_any
     }
 
-    /// Forgets the oldest ended reservation if there are too many. A reader that never learns of
+    /// Forgets an old ended reservation if there are too many. A reader that never learns of
     /// its end would reopen it, so it may stay for the readers.
     fn evict(&mut self) {
         let surplus = (self.ended.len() as u64).saturating_sub(self.counts.max);
-        let is_read = |(_, id): &(u64, ReservationId)| !self.feeds.has_change(*id);
-        if surplus > UNREAD_MAX || (surplus > 0 && self.ended.first().is_some_and(is_read)) {
-            self.forget_oldest();
+        if surplus == 0 {
+            return;
+        }
+        // Each request of a gateway leaves a settled one. Those must not push out the expired
+        // ones, whose commits may still come.
+        let has_few_expired = (self.ended.len() - self.settled.len()) as u64 <= self.counts.max / 2;
+        let order = if has_few_expired { &self.settled } else { &self.ended };
+        let oldest = *order.first().expect("there is a surplus");
+        if surplus > UNREAD_MAX || !self.feeds.has_change(oldest.1) {
+            self.forget(oldest);
             self.counts.evicted += 1;
         }
     }
@@ -202,8 +219,8 @@ impl LedgerTable {
     pub(crate) fn forget_overdue(&mut self, now_ns: u64, max: usize) {
         for _ in 0..max {
             match self.ended.first() {
-                Some((_, id)) if self.entries[id].record.forgotten_ns() <= now_ns => {
-                    self.forget_oldest();
+                Some(place) if self.entries[&place.1].record.forgotten_ns() <= now_ns => {
+                    self.forget(*place);
                 }
                 _ => break,
             }
@@ -213,8 +230,9 @@ impl LedgerTable {
         }
     }
 
-    fn forget_oldest(&mut self) {
-        let (_, id) = self.ended.pop_first().expect("a reservation has ended");
+    fn forget(&mut self, place @ (_, id): (u64, ReservationId)) {
+        self.ended.remove(&place);
+        self.settled.remove(&place);
         self.entries.remove(&id);
         self.feeds.remove(id);
     }

@@ -15,11 +15,16 @@ const QUIET_NS: u64 = 120_000_000_000;
 /// The status names at most this many rules, so that a member's report fits in a reply.
 const NAMED_MAX: usize = 8;
 
+/// An application reserves in a limit if it does so for at least one in so many of the gateway's requests.
+const REQUESTS_PER_RESERVATION_MAX: u64 = 4;
+
 /// What the forwarded requests have done in concurrency limits.
 #[derive(Debug, Default)]
 pub(super) struct GatewaySlots {
     /// Some gateway has asked for a slot since the start.
     are_taken: AtomicBool,
+    /// A gateway has used an older recipe since the start. Its checks look like an application's.
+    has_older_recipe: AtomicBool,
     /// The requests that have passed without a slot, by the label of their rule.
     passed: Mutex<BTreeMap<String, Passed>>,
 }
@@ -65,23 +70,37 @@ impl Node {
         self.limiter().lacks_slot(self.clock().now_ns(), &settings.request.read(request))
     }
 
+    /// Notes that a gateway sends plain checks, which take no slots.
+    pub(crate) fn note_older_recipe(&self) {
+        if !self.gateway_slots.has_older_recipe.load(Ordering::Relaxed) {
+            self.gateway_slots.has_older_recipe.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// The labels of the concurrency limits that a gateway lets requests pass without a slot.
     pub(crate) fn limits_without_slots(&self, now_ns: u64) -> Vec<String> {
-        let passed: Vec<String> = {
+        let passed: BTreeMap<String, u64> = {
             let passed = self.gateway_slots.passed.lock();
-            let steady =
-                passed.iter().filter(|(_, it)| it.requests >= CHECKS_MIN && it.is_recent(now_ns));
-            steady.map(|(label, _)| label.clone()).collect()
+            let recent = passed.iter().filter(|(_, it)| it.is_recent(now_ns));
+            recent.map(|(label, it)| (label.clone(), it.requests)).collect()
         };
-        if passed.is_empty() {
-            return passed;
+        let has_older_recipe = self.gateway_slots.has_older_recipe.load(Ordering::Relaxed);
+        if passed.is_empty() && !has_older_recipe {
+            return Vec::new();
         }
         let plan = self.limiter().plan();
         let rules = plan.rules().iter().zip(self.limiter().counts_of(&plan).rules);
         let lacking = rules.filter(|(rule, counts)| {
             // The gateway may merely test a limit in which the application behind it reserves.
-            let is_reserved_in = counts.units > 0 && !self.has_given_slots();
-            rule.has_slots() && !is_reserved_in && passed.iter().any(|it| it == rule.label())
+            let explained = counts.units.saturating_mul(REQUESTS_PER_RESERVATION_MAX);
+            let lacks_slots = |requests: u64, may_be_reserved: bool| {
+                requests >= CHECKS_MIN && (requests > explained || !may_be_reserved)
+            };
+            let forwarded = passed.get(rule.label()).copied().unwrap_or(0);
+            let is_enforced = !plan.limits()[rule.at().limit].is_shadow();
+            rule.has_slots()
+                && (lacks_slots(forwarded, !self.has_given_slots())
+                    || (has_older_recipe && is_enforced && lacks_slots(counts.allowed, true)))
         });
         lacking.map(|(rule, _)| rule.label().to_owned()).take(NAMED_MAX).collect()
     }

@@ -59,6 +59,21 @@ fn a_full_ledger_denies_and_forgets_the_oldest_ended_reservation_first() {
     assert_eq!((counts.refused, counts.evicted, left(&limiter, START + 4)), (1, 1, vec![1_000]));
 }
 
+/// The requests of a gateway made the node forget an expired reservation, and lose its commit.
+#[test]
+fn settled_reservations_do_not_push_out_one_that_awaits_its_commit() {
+    let (limiter, later) = (daily(), START + 61 * SECOND);
+    limiter.set_reservations_max(4);
+    let expired = reserve(&limiter, START, 100).unwrap();
+    limiter.sweep(later, 0);
+    for now_ns in later..later + 20 {
+        release(&limiter, now_ns, reserve(&limiter, now_ns, 1).unwrap());
+    }
+    assert_eq!(limiter.reservation_counts().ended, 4);
+    assert_eq!(commit(&limiter, later + 20, expired, 700), SettleOutcome::Late);
+    assert_eq!(left(&limiter, later + 20), [300]);
+}
+
 #[test]
 fn limits_beyond_the_bound_of_holds_keep_the_estimate() {
     let limits = (0..=HOLDS_MAX).map(|at| in_tokens(&at.to_string(), bucket(10, 1, DAY)));

@@ -256,7 +256,8 @@ impl Findings {
         if health.lacks_room_for_slots {
             let problem =
                 "has so many open reservations that the requests of gateways take no slots";
-            self.add(NO_SLOTS, name, problem, "raise `reservations` in `[memory]`");
+            let remedy = "add a concurrency limit by `{ip}`, or raise `reservations` in `[memory]`";
+            self.add(NO_SLOTS, name, problem, remedy);
         }
     }
 
