@@ -34,6 +34,8 @@ pub struct Plan {
     pub(super) plan_rules: Vec<Rule>,
     /// Indices into [`Self::all_rules`]. Those two kinds get their numbers when the plan becomes active.
     by_number: Vec<Option<RuleIndex>>,
+    /// Whether a limit with a table or named plans has overrides.
+    pub(crate) has_customers_in_overrides: bool,
     pub(crate) matcher: Matcher,
     unmatched: Unmatched,
     per_request: Option<RuleIndex>,
@@ -95,6 +97,7 @@ impl Plan {
             block_logs,
             plan_rules: Vec::new(),
             by_number,
+            has_customers_in_overrides: false,
             matcher,
             unmatched,
             per_request: None,
@@ -197,6 +200,7 @@ impl Plan {
         for rule in &mut self.rules[first..=first + limit.overrides.len()] {
             rule.denies_in_overrides = limit.denies_in_overrides();
         }
+        self.has_customers_in_overrides |= !limit.overrides.is_empty();
         self.add_plan_rules(index).map_err(|why| CustomerError::Limit(why.message))?;
         Ok(self)
     }
@@ -221,6 +225,19 @@ impl Plan {
             None => limit.unlisted.as_ref().filter(|_| !rule.lists_keys)?,
         };
         (*quota == Quota::Deny).then_some((limit, hash))
+    }
+
+    /// Whether `request` has a row or a known plan in the limit to which `rule` belongs.
+    pub(crate) fn is_customer(
+        &self,
+        hasher: &BucketHasher,
+        rule: &Rule,
+        request: &Request<'_>,
+    ) -> bool {
+        let limit = self.limit_of(rule);
+        let Ok((hash, _)) = hasher.hash(limit.id, &limit.template, request) else { return false };
+        limit.customer_plan(hash).is_some()
+            || self.planned(limit, hash, request).named_plan().is_some()
     }
 
     /// The override that takes all requests of one key from the limit `rule`, or else `rule`.

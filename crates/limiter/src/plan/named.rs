@@ -81,6 +81,7 @@ impl Plan {
             return Err(PlanError::of_setting(at, LimitSetting::PlanAttribute, message));
         }
         self.plan_rules.splice(start..end, rules);
+        self.has_customers_in_overrides |= overrides > 0;
         self.rules[first..=first + overrides]
             .iter_mut()
             .for_each(|it| it.denies_in_overrides |= denies);

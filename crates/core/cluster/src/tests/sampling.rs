@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use limiter::internals::Counted;
 use limiter::{
-    CustomerPlan, CustomerTable, Limit, Lockout, Op, Overdraft, Plan, Request, ReserveOptions,
-    Unmatched, WhenIsolated, WhenLate,
+    CustomerPlan, CustomerTable, Limit, Lockout, Op, Overdraft, Override, Plan, Request,
+    ReserveOptions, Selector, Unmatched, WhenIsolated, WhenLate,
 };
 
 use super::network::{Network, bucket, config};
@@ -344,6 +344,24 @@ fn few_new_keys_get_a_bucket_but_customers_and_debits_do() {
     assert_eq!(counted(&mut net, Op::Check, &[b"alice".to_vec()]), 1);
     assert_eq!(counted(&mut net, Op::Debit, &[b"bob".to_vec()]), 1);
     assert_eq!(counted(&mut net, Op::Check, &[b"bob".to_vec()]), 2, "a bucket counts exactly");
+}
+
+/// An override has buckets of its own, which the table's index does not know.
+#[test]
+fn a_customer_counts_exactly_in_an_override_too() {
+    let limit = bucket("long", 1_000, 1_000);
+    let search = Selector::default().with_endpoints(["/search"]);
+    let overrides = vec![Override::new(search, limit.quota().clone())];
+    let mut net = holding(&limit.with_overrides(overrides));
+    let (now_ns, limiter) = (net.now_ns, net.node("b").limiter.clone());
+    let used = |key: &[u8]| {
+        let request = Request::check(b"/search", key);
+        limiter.decide(now_ns, &request).unwrap();
+        let peeked = limiter.decide(now_ns, &request.with_cost(0).with_details(true)).unwrap();
+        1_000 - peeked.details[0].remaining.unwrap()
+    };
+    assert_eq!(used(b"alice"), 1);
+    assert!((1..30).contains(&strangers().iter().map(|it| used(it)).sum::<u64>()));
 }
 
 #[test]

@@ -71,6 +71,9 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         if !self.state.has_short_path() || matches.len() > RULES_MAX || is_unmatched {
             return cold_none();
         }
+        if self.plan.has_customers_in_overrides && self.would_sample_customer(callers, matches) {
+            return cold_none();
+        }
         let store = &self.state.store;
         let ending = |is_refused| Ending { intent: &Intent::CHECK, callers, is_refused };
         if let [matched @ RuleMatch { cost: 1.., .. }] = *matches {

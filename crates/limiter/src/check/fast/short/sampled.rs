@@ -4,8 +4,33 @@
 use super::{AskOthers, BucketCheck, BucketResult};
 use crate::algorithm::{Algorithm, Counter};
 use crate::bucket::{BareBucket, BareLevel, BareWindow, BucketReading, LevelSampling, Sampler};
+use crate::check::callers::Callers;
+use crate::check::context::Stages;
+use crate::check::intent::RuleMatch;
 use crate::model::Wait;
 use crate::store::{FoundBare, LockedShard};
+
+impl Stages<'_, '_> {
+    /// Whether an override would give a customer of its limit a bucket only by chance. The hash of that bucket
+    /// does not tell a customer from a stranger, so the full stages must count the check.
+    #[inline(never)]
+    pub(super) fn would_sample_customer(
+        &self,
+        callers: Callers<'_, '_>,
+        matches: &[RuleMatch<'_>],
+    ) -> bool {
+        let (Some(sync), Callers::Requests(requests)) = (self.state.sync.as_deref(), callers)
+        else {
+            return false;
+        };
+        let rules = matches.iter().map(|it| it.rule).filter(|it| it.at.override_index.is_some());
+        let mut held =
+            rules.filter(|it| it.parameters().is_some_and(|it| sync.sampler.hold_weight(it) > 1));
+        held.any(|rule| {
+            requests.iter().any(|it| self.plan.is_customer(&self.state.hasher, rule, it))
+        })
+    }
+}
 
 impl<'p> BucketCheck<'p> {
     /// Decides a bucket while the `sampler` is active.
