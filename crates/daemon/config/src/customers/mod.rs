@@ -9,6 +9,7 @@ mod rows;
 mod tests;
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::path::Path;
 
@@ -98,7 +99,7 @@ pub(crate) fn parse_with_warnings(
         billed: HashMap::new(),
         lines: Vec::new(),
         odd_paths: Vec::new(),
-        unzoned_line: None,
+        unzoned_line: OnceCell::new(),
         doubts: RowDoubts::new(limit, request),
     };
     // The usage of a suspended customer may age by a plan that no row names any more.
@@ -118,7 +119,7 @@ pub(crate) fn parse_with_warnings(
             quoted(limit.name())
         ));
     }
-    if let Some(line) = reader.unzoned_line {
+    if let Some(line) = reader.unzoned_line.get() {
         warnings.push(format!(
             "line {line} in the table of {} has a time without a zone, which counts as local time; \
              in UTC it would give another billing day, so export such times as \
@@ -223,7 +224,7 @@ struct TableReader<'s> {
     /// The line of each path that counts in another form, and that form.
     odd_paths: Vec<(u32, Vec<u8>)>,
     /// The first line whose billing day depends on a zone that it lacks.
-    unzoned_line: Option<u32>,
+    unzoned_line: OnceCell<u32>,
     doubts: RowDoubts<'s>,
 }
 
@@ -273,8 +274,8 @@ impl TableReader<'_> {
             if is_paused { self.resumed(own) } else { (own.name.as_ref(), &own.quota) };
         let Some(calendar) = billing_calendar(quota) else { return Ok(id) };
         let start = BillingStart::parse(cell);
-        if self.unzoned_line.is_none() && start.is_ok_and(|it| it.depends_on_zone(calendar)) {
-            self.unzoned_line = Some(line);
+        if start.is_ok_and(|it| it.depends_on_zone(calendar)) {
+            self.unzoned_line.get_or_init(|| line);
         }
         let day = match start.and_then(|it| it.day_in(calendar)) {
             Ok(day) => day,
