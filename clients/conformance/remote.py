@@ -59,6 +59,8 @@ class Remote(socketserver.StreamRequestHandler):
                 request.send(request.reply(*map(_encode, order["with"])))
             case "reject":
                 request.send(request.error(order["with"]))
+            case "notice":
+                request.send(request.notice(order["with"]))
             case "welcome":
                 request.send(request.welcome())
             case "go_away":

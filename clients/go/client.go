@@ -37,7 +37,8 @@ type Options struct {
 	// Only this time-out causes fail-over, so keep it below the deadlines of your contexts. The
 	// default stops growing before such a deadline.
 	Timeout time.Duration
-	// OnSilence answers while no node does. The default is [Allow].
+	// OnSilence answers while no node does. By default every request passes, except that middleware
+	// which counts failures then limits those itself.
 	OnSilence Policy
 	// Logger gets the start and end of each outage of an address, and the failures of settlements
 	// that no caller waits for. The default is [slog.Default].
@@ -60,6 +61,7 @@ type Client struct {
 	names     nameTable
 	lastID    atomic.Uint64
 	liveness  liveness
+	sharing   sharing
 	wasCalled atomic.Bool
 	// places has an element for each call whose turn it is.
 	places chan struct{}
@@ -160,18 +162,27 @@ func (c *Client) Close() error {
 }
 
 func (c *Client) call(ctx context.Context, op Op, r *Request) (Answer, error) {
-	if _, err := validateCheck(op, r); err != nil {
+	size, err := validateCheck(op, r)
+	if err != nil {
 		return Answer{}, err
 	}
 	if err := c.beginCall(); err != nil {
 		return Answer{}, err
 	}
 	defer c.endCall()
+	isSkipped, err := c.takePlace(ctx)
+	if err != nil {
+		return Answer{}, err
+	}
+	defer c.leavePlace()
+	if !isSkipped && c.mayShare(ctx, op) {
+		return c.callShared(ctx, op, r, size)
+	}
 
 	f := newFrame(c.timeout)
 	defer f.free()
 	f.addCheck(op, r, c.maxWaitMicros)
-	m, err := c.ask(ctx, f)
+	m, err := c.askInPlace(ctx, f, isSkipped)
 	if err != nil {
 		return Answer{}, err
 	}

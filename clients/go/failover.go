@@ -109,6 +109,9 @@ func (c *Client) send(ctx context.Context, r *route, f *frame) (Silence, error) 
 		return "", err
 	}
 	f.left = max(f.left-time.Since(started), 0)
+	if f.extension > 0 {
+		c.sharing.handleNotice(time.Now())
+	}
 	if silence == "" {
 		silence, err = f.decode(&c.names)
 	}

@@ -52,6 +52,7 @@ func newFrame(timeout time.Duration) *frame {
 	f.request, f.count, f.replyBytes = f.request[:headerBytes], 0, headerBytes
 	f.op, f.left, f.isStrict, f.skipsGrace = 0, timeout, false, false
 	f.patienceEnd = time.Time{}
+	f.extension = 0
 	return f
 }
 

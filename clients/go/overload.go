@@ -31,25 +31,40 @@ type miss struct {
 
 // ask waits for a place, and sends a frame. The errors are those of deliver.
 func (c *Client) ask(ctx context.Context, f *frame) (miss, error) {
+	isSkipped, err := c.takePlace(ctx)
+	if err != nil {
+		return miss{}, err
+	}
+	defer c.leavePlace()
+	return c.askInPlace(ctx, f, isSkipped)
+}
+
+// takePlace reports whether the call has waited behind calls that got no answer, and so need not
+// try itself. The error is that of ctx.
+func (c *Client) takePlace(ctx context.Context) (isSkipped bool, err error) {
+	select {
+	case c.places <- struct{}{}:
+		return false, nil
+	default:
+	}
+	select {
+	case c.places <- struct{}{}:
+		return c.liveness.isSilent(), nil
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+}
+
+func (c *Client) leavePlace() { <-c.places }
+
+// askInPlace sends a frame whose calls have their places.
+func (c *Client) askInPlace(ctx context.Context, f *frame, isSkipped bool) (miss, error) {
 	isFirstCall := !c.wasCalled.Swap(true)
 	isGuarded := f.isStrict || !c.isTimeoutFixed() && !isFirstCall
 	if deadline, ok := ctx.Deadline(); ok && !f.isStrict {
 		// The last quarter covers late timers, and leaves the caller time to use the answer.
 		f.patienceEnd = deadline.Add(-time.Until(deadline) / 4)
 	}
-	isSkipped := false
-	select {
-	case c.places <- struct{}{}:
-	default:
-		select {
-		case c.places <- struct{}{}:
-			isSkipped = c.liveness.isSilent()
-		case <-ctx.Done():
-			return miss{}, ctx.Err()
-		}
-	}
-	defer func() { <-c.places }()
-
 	m := miss{silence: SilenceNotAsked}
 	isLoaded := f.isStrict || c.isLoaded()
 	var err error

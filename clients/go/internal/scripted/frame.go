@@ -70,6 +70,9 @@ func (f *Frame) ReplyEach(decide func(Record) Answer) {
 // Reject sends an error frame.
 func (f *Frame) Reject(code byte) { f.order("reject", code) }
 
+// Notice announces a wait.
+func (f *Frame) Notice(micros uint32) { f.order("notice", micros) }
+
 // HangUp closes the connection.
 func (f *Frame) HangUp() { f.order("hang_up", nil) }
 
