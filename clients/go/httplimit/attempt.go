@@ -26,6 +26,8 @@ type attempt struct {
 	// These say that the response was a failure, that the server had an error, and that the caller
 	// left early. Inner middleware sets them too, and may run in another goroutine.
 	hasFailed, hasError, hasHungUp atomic.Bool
+	// guesser is set if a failure counts in the middleware's own table.
+	guesser guesser
 }
 
 // reserve stands in for [rlnode.Client.Check].
@@ -41,21 +43,14 @@ func (a *attempt) reserve(ctx context.Context, request rlnode.Request) (rlnode.A
 	return reservation.Answer, nil
 }
 
-// handleHangUp notes that the caller has left early. a may be nil.
-func (a *attempt) handleHangUp() {
-	if a != nil {
-		a.hasHungUp.Store(true)
-	}
-}
-
 // handleHeader judges a response by the outcome of this or an inner middleware.
 func (a *attempt) handleHeader(outcome *Outcome, status int, header http.Header) {
 	// An inner handler that recovers from a panic leaves only status 500.
 	if status == http.StatusInternalServerError || status/100 == 5 && a.middleware.errorUnit != "" {
 		a.hasError.Store(true)
 	}
-	if outcome.isFailure(status, header) {
-		a.hasFailed.Store(true)
+	if outcome.isFailure(status, header) && !a.hasFailed.Swap(true) && a.guesser != (guesser{}) {
+		a.middleware.failures.add(a.guesser, time.Now())
 	}
 }
 

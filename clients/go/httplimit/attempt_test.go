@@ -72,6 +72,9 @@ func TestTheEndOfAHandlerDecidesTheCommit(t *testing.T) {
 		"GET 303 leave":                0,
 		"GET leave 303":                1,
 		"HEAD 200 leave":               0,
+		"GET 101 leave":                0,
+		"GET leave 101":                0,
+		"GET 101 panic":                0,
 	} {
 		t.Run(script, func(t *testing.T) {
 			isMarked := func(_ int, header http.Header) bool { return header.Get("X-Failed") != "" }

@@ -7,24 +7,37 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"rlnode/internal/addresskey"
 )
 
-// One customer usually has a whole IPv6 network of this size, so its addresses share a key.
-const customerPrefixBits = 64
+// unixPrefix makes text that is no address to a node, so it selects a bucket but never an exemption.
+const unixPrefix = "unix:"
 
-var (
-	loopback = netip.MustParseAddr("127.0.0.1")
-	// These addresses end in the IPv4 address that they stand for (RFC 6052).
-	nat64 = netip.MustParsePrefix("64:ff9b::/96")
-	// Each network chooses where these addresses have the IPv4 address (RFC 8215).
-	localNAT64 = netip.MustParsePrefix("64:ff9b:1::/48")
-)
+var loopback = netip.MustParseAddr("127.0.0.1")
+
+// addressOf returns the attribute "ip" of a request, or "".
+func (o *Options) addressOf(r *http.Request) string {
+	if ip := o.clientAddress(r); ip.IsValid() {
+		return ip.String()
+	}
+	// A peer on a unix socket is a local proxy, which has probably written the last entry.
+	entries := strings.TrimRight(strings.Join(r.Header["X-Forwarded-For"], ","), whitespace+",")
+	last := entries[strings.LastIndexByte(entries, ',')+1:]
+	if ip, ok := parseAddress(strings.Trim(last, whitespace)); ok {
+		return unixPrefix + addresskey.Of(ip.String())
+	}
+	return ""
+}
 
 // clientAddress follows the proxy header from the peer towards the client, as long as a trusted
 // proxy wrote the entry. The client can forge all entries beyond that. A peer on a unix socket has
 // the zero address.
 func (o *Options) clientAddress(r *http.Request) netip.Addr {
 	sender := peerAddress(r)
+	if !o.trusts(sender) {
+		return sender
+	}
 	lines := r.Header.Values(o.ProxyHeader)
 	for i := len(lines) - 1; i >= 0; i-- {
 		for rest := lines[i]; rest != ""; {
@@ -54,6 +67,10 @@ func (o *Options) trusts(ip netip.Addr) bool {
 }
 
 func peerAddress(r *http.Request) netip.Addr {
+	// The server writes this form, on which parseAddress would first spend an error.
+	if peer, err := netip.ParseAddrPort(r.RemoteAddr); err == nil {
+		return peer.Addr().WithZone("").Unmap()
+	}
 	if ip, ok := parseAddress(r.RemoteAddr); ok {
 		return ip
 	}
@@ -91,16 +108,4 @@ func parseAddress(text string) (netip.Addr, bool) {
 func isPort(text string) bool {
 	_, err := strconv.ParseUint(text, 10, 16)
 	return err == nil || strings.HasPrefix(text, "_")
-}
-
-// addressKey returns the key of a caller that has no other.
-func addressKey(ip netip.Addr) string {
-	switch {
-	case nat64.Contains(ip):
-		return netip.AddrFrom4([4]byte(ip.AsSlice()[12:])).String()
-	case ip.Is4() || localNAT64.Contains(ip):
-		return ip.String()
-	default:
-		return netip.PrefixFrom(ip, customerPrefixBits).Masked().String()
-	}
 }

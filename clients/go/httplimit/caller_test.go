@@ -1,6 +1,7 @@
 package httplimit
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/http"
@@ -49,16 +50,29 @@ func TestFollowsTheHeaderOnlyThroughTrustedProxies(t *testing.T) {
 	}
 }
 
-func TestAPeerOnAUnixSocketHasNoAddressAndIsTrustedLikeLoopback(t *testing.T) {
-	r := request("GET", "/", "X-Forwarded-For", "198.51.100.7")
-	r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, &net.UnixAddr{}))
-	r.RemoteAddr = "@"
-
+func TestAPeerOnAUnixSocketIsTrustedLikeLoopback(t *testing.T) {
+	r := fromUnixPeer("198.51.100.7")
 	s := start(t, Options{}, always(allowed))
 	s.serve(r)
-	want(t, []any{s.lastRecord().Key, len(s.lastRecord().Attributes)}, []any{"-", 0})
+	want(t, s.lastRecord().Key, "unix:198.51.100.7")
 
 	s = start(t, Options{TrustedProxies: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}, always(allowed))
 	s.serve(r)
 	want(t, s.lastRecord().Key, "198.51.100.7")
+}
+
+func fromUnixPeer(forwardedFor ...string) *http.Request {
+	r := request("GET", "/")
+	r.RemoteAddr, r.Header["X-Forwarded-For"] = "@", forwardedFor
+	return r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, &net.UnixAddr{}))
+}
+
+// All callers behind a unix socket used to have one key, and to miss the limits by address.
+func TestAPeerOnAUnixSocketNamesItsCaller(t *testing.T) {
+	s := start(t, Options{}, always(allowed))
+	for _, vector := range readVectors(t, "unix_peers.json") {
+		s.serve(fromUnixPeer(vector.Lines...))
+		got := s.lastRecord()
+		want(t, []string{got.Key, got.Attributes["ip"]}, []string{cmp.Or(vector.IP, "-"), vector.IP})
+	}
 }

@@ -9,14 +9,10 @@ import (
 	"time"
 
 	"rlnode"
+	"rlnode/internal/addresskey"
 )
 
 const anonymousKey = "-"
-
-var errAmbiguousKey = errors.New("the key header is repeated; send it once")
-
-// Proxies and HTTP/2 spread these lists over several lines, so honest callers repeat them.
-var listHeaders = []string{"Cookie", "Forwarded", "X-Forwarded-For"}
 
 // A check is what the middleware asks about one HTTP request.
 type check struct {
@@ -24,28 +20,27 @@ type check struct {
 	request rlnode.Request
 	// endpoints has one element for each reading of the path.
 	endpoints []string
+	// address is that of the caller, whatever attributes the application gives. It may be empty.
+	address string
 }
 
 func (o *Options) checkOf(r *http.Request) (check, error) {
-	if o.isKeyAmbiguous(r) {
-		return check{}, errAmbiguousKey
-	}
-	var c check
+	c := check{request: rlnode.Request{Details: true}, address: o.addressOf(r)}
 	var err error
+	if o.Key != nil {
+		c.request.Key = o.Key(r)
+	} else if c.request.Key, err = headerKey(o.KeyHeader, r.Header[o.KeyHeader]); err != nil {
+		return check{}, err
+	}
 	if o.Endpoint != nil {
 		c.endpoints = []string{o.Endpoint(r)}
 	} else if c.endpoints, err = routedEndpoints(r); err != nil {
 		return check{}, err
 	}
 
-	ip := o.clientAddress(r)
-	c.request = rlnode.Request{Details: true}
-	if o.Key != nil {
-		c.request.Key = o.Key(r)
-	}
-	// A preflight never has the caller's key, and all browsers would share one bucket.
-	if c.request.Key == "" && ip.IsValid() && (o.Key == nil || isPreflight(r)) {
-		c.request.Key = addressKey(ip)
+	// A preflight never has the caller's key.
+	if c.request.Key == "" && (o.Key == nil && o.KeyHeader == "" || isPreflight(r)) {
+		c.request.Key = addresskey.Of(c.address)
 	}
 	if c.request.Key == "" {
 		c.request.Key = anonymousKey
@@ -57,21 +52,13 @@ func (o *Options) checkOf(r *http.Request) (check, error) {
 		// The function may return a shared slice, which an append must not write to.
 		c.request.Attributes = slices.Clip(o.Attributes(r))
 	}
-	if ip.IsValid() {
-		c.addAttribute("ip", ip.String())
+	if c.address != "" {
+		c.addAttribute("ip", c.address)
 	}
 	if ignored := o.pathIgnores(); ignored != "" {
 		c.addAttribute("path-ignores", ignored)
 	}
 	return c, nil
-}
-
-// isKeyAmbiguous reports whether the lines of the key header differ. The handler might then serve
-// another key than the one that is counted.
-func (o *Options) isKeyAmbiguous(r *http.Request) bool {
-	lines := r.Header[o.KeyHeader]
-	differs := func(line string) bool { return line != lines[0] }
-	return slices.ContainsFunc(lines, differs) && !slices.Contains(listHeaders, o.KeyHeader)
 }
 
 func (o *Options) pathIgnores() string {

@@ -2,6 +2,7 @@ package httplimit
 
 import (
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -19,20 +20,30 @@ func addLimitHeaders(header http.Header, answer *rlnode.Answer) {
 	if answer.Silence != "" || answer.Limit == rlnode.Unlimited || answer.HidesQuota {
 		return
 	}
+	// The names are canonical, and all lines share one allocation.
+	values := make([]string, 0, 5)
+	add := func(name, value string) {
+		if lines := header[name]; len(lines) > 0 {
+			header[name] = append(lines, value)
+			return
+		}
+		values = append(values, value)
+		header[name] = slices.Clip(values[len(values)-1:])
+	}
 	// The three values describe one limit, so they must not mix with those of another.
 	if !hasOwnLimit(header) {
-		header.Set(headerLimit, strconv.FormatUint(answer.Limit, 10))
-		header.Set(headerRemaining, strconv.FormatUint(answer.Remaining, 10))
+		add(headerLimit, strconv.FormatUint(answer.Limit, 10))
+		add(headerRemaining, strconv.FormatUint(answer.Remaining, 10))
 		if !answer.ResetAt.IsZero() {
-			header.Set(headerReset, strconv.FormatInt((answer.ResetAt.UnixMilli()+999)/1000, 10))
+			add(headerReset, strconv.FormatInt((answer.ResetAt.UnixMilli()+999)/1000, 10))
 		}
 	}
 	// These are lists, which may have the limits of several servers.
 	if value := answer.Headers.RateLimit; value != "" {
-		header.Add("Ratelimit", value)
+		add("Ratelimit", value)
 	}
 	if value := answer.Headers.RateLimitPolicy; value != "" {
-		header.Add("Ratelimit-Policy", value)
+		add("Ratelimit-Policy", value)
 	}
 }
 

@@ -22,11 +22,12 @@ import (
 
 // Options say how a request becomes a check. The zero value selects every default.
 type Options struct {
-	// KeyHeader is the name of a header that has the key. A request that repeats it with different
-	// values gets 400, except that the first line of Cookie, Forwarded or X-Forwarded-For counts.
+	// KeyHeader is the name of a header that has the key. As at a gateway, the key of Authorization
+	// lacks its scheme, such as "Bearer". A request whose lines have different keys gets 400, except
+	// that those of Cookie are joined, and the first of Forwarded or X-Forwarded-For counts.
 	KeyHeader string
 	// Key returns the key. Without Key and KeyHeader, the key is the client's address, or its /64
-	// network for IPv6. Requests with an empty key share the key "-".
+	// network for IPv6. A request with an empty key has the key "-", and counts under its address.
 	Key func(*http.Request) string
 	// Endpoint replaces the default endpoint, which is the method and the normalised path. The
 	// spellings of a path are then left to this function.
@@ -67,10 +68,7 @@ func NewWith(client *rlnode.Client, options Options, features ...Feature) func(h
 	if options.Key != nil && options.KeyHeader != "" {
 		panic("httplimit: give `Key` or `KeyHeader`, not both")
 	}
-	if options.KeyHeader != "" {
-		options.KeyHeader = http.CanonicalHeaderKey(options.KeyHeader)
-		options.Key = func(r *http.Request) string { return r.Header.Get(options.KeyHeader) }
-	}
+	options.KeyHeader = http.CanonicalHeaderKey(options.KeyHeader)
 	options.ProxyHeader = cmp.Or(options.ProxyHeader, "X-Forwarded-For")
 	options.Logger = cmp.Or(options.Logger, slog.Default())
 	m := &middleware{client: client, options: options}
@@ -103,6 +101,7 @@ type middleware struct {
 	onDenied     func(http.ResponseWriter, *http.Request, rlnode.Answer)
 	omitsHeaders bool
 	preflights   preflightMemory
+	failures     failureTable
 
 	silences, refusals, lostCommits, unknownUnits warningCounter
 }
@@ -143,14 +142,17 @@ func (m *middleware) serve(w http.ResponseWriter, r *http.Request, next http.Han
 		spend = a.attempt.reserve
 		check.request.Costs = m.estimate(check.request.Costs)
 	}
-	switch a.answer, err = m.decide(ctx, &check, spend); {
+	a.answer, err = m.decide(ctx, &check, spend)
+	if a.answer.Silence != "" && a.answer.Allowed {
+		m.limitFailures(a, time.Now())
+	}
+	switch {
 	case err != nil:
 		m.refuseError(w, r, err)
 	case !a.answer.Allowed || a.answer.Delay == rlnode.Never:
 		m.refuse(w, r, denial(&a.answer))
 	// After an earlier admission, the request has had its turn in the queue.
-	case earlier == nil && !sleep(r.Context(), a.answer.Delay):
-		a.attempt.handleHangUp()
+	case earlier == nil && !waitForTurn(r, a.answer.Delay):
 		m.refuse(w, r, refusal{status: http.StatusServiceUnavailable, detail: "the request ended in the queue"})
 	default:
 		m.admit(w, r, next, a)
@@ -196,19 +198,4 @@ func (m *middleware) run(w http.ResponseWriter, r *http.Request, next http.Handl
 	// The server answers 200 for a handler that has written nothing.
 	wrapped.finishHeader(http.StatusOK)
 	hasReturned = true
-}
-
-// sleep reports whether the delay has passed before ctx ended.
-func sleep(ctx context.Context, delay time.Duration) bool {
-	if delay == 0 {
-		return true
-	}
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -141,10 +141,10 @@ func TestOnlyAListMayRepeatAsTheKeyHeader(t *testing.T) {
 	want(t, s.lastRecord().Key, "first")
 }
 
-func TestAnonymousCallersShareAKey(t *testing.T) {
+func TestACallerWithoutAKeyIsSentWithItsAddress(t *testing.T) {
 	s := start(t, Options{KeyHeader: "x-api-key"}, always(allowed))
 	s.serve(request("GET", "/"))
-	want(t, s.lastRecord().Key, "-")
+	want(t, []string{s.lastRecord().Key, s.lastRecord().Attributes["ip"]}, []string{"-", "192.0.2.1"})
 }
 
 func TestAFailedCheckNeverRunsTheHandler(t *testing.T) {

@@ -16,6 +16,8 @@ type observer struct {
 	attempt *attempt
 	// bytesLeft is what the caller still lacks of the body.
 	bytesLeft int64
+	// isUpgraded says that the handler has accepted another protocol, whose end is no failure.
+	isUpgraded bool
 }
 
 func newObserver(r *http.Request, outcome *Outcome, a *attempt) *observer {
@@ -33,11 +35,12 @@ func (o *observer) handleHeader(status int, header http.Header) {
 		return
 	}
 	o.attempt.handleHeader(o.outcome, status, header)
+	o.isUpgraded = status == http.StatusSwitchingProtocols
 	if !o.isAwaited() {
 		return
 	}
 	// Callers need not read the body of a redirect.
-	if o.request.Method == http.MethodHead || status < 200 || status == http.StatusNoContent || status/100 == 3 {
+	if o.request.Method == http.MethodHead || status == http.StatusNoContent || status/100 == 3 {
 		o.bytesLeft = 0
 	} else if length, err := strconv.ParseInt(header.Get("Content-Length"), 10, 64); err == nil && length >= 0 {
 		o.bytesLeft = length
@@ -56,9 +59,11 @@ func track[N int | int64](o *observer, write func() (N, error)) (N, error) {
 
 // handleEnd follows the handler, which has either returned or panicked.
 func (o *observer) handleEnd(hasReturned bool) {
-	if !hasReturned {
+	switch {
+	case o.isUpgraded:
+	case !hasReturned:
 		o.attempt.hasError.Store(true)
-	} else if o.bytesLeft > 0 && !o.isAwaited() {
-		o.attempt.handleHangUp()
+	case o.bytesLeft > 0 && !o.isAwaited():
+		o.attempt.hasHungUp.Store(true)
 	}
 }

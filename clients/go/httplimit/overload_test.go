@@ -11,16 +11,16 @@ import (
 	"rlnode/internal/scripted"
 )
 
-// A guesser sends requests at once, and counts their statuses.
-type guesser func(target string, count int) map[int]int
+// A burst sends requests at once, and counts their statuses.
+type burst func(target string, count int) map[int]int
 
-// startLogin counts by outcome with the default client.
-func startLogin(t *testing.T, handle func(*scripted.Frame)) guesser {
+// startLogin counts by outcome with the default time-out. Its policy lets every guess pass.
+func startLogin(t *testing.T, handle func(*scripted.Frame)) burst {
 	return startLoginAt(t, scripted.Start(t, "unix", handle))
 }
 
-func startLoginAt(t *testing.T, node *scripted.Node) guesser {
-	client, err := rlnode.New(rlnode.Options{Addresses: []string{node.Address}, Logger: quiet})
+func startLoginAt(t *testing.T, node *scripted.Node) burst {
+	client, err := rlnode.New(rlnode.Options{Addresses: []string{node.Address}, OnSilence: rlnode.Allow(), Logger: quiet})
 	want(t, err, nil)
 	t.Cleanup(func() { client.Close() })
 	login := NewWith(client, Options{Logger: quiet}, wrongPassword)(

@@ -2,10 +2,11 @@
 //
 // It listens on 127.0.0.1:$PORT, asks the node at $RLNODE_ADDR, and serves the folder $FILES. Each
 // handler counts its runs, and GET /runs reports their sum. $SHOP_MODE selects the variants of
-// tests/node/clients/outcomes.rs.
+// tests/node/clients/outcomes.rs, and $SHOP_KEY_HEADER names another header for the key.
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"log"
 	"net/http"
@@ -39,12 +40,12 @@ func main() {
 	case "own":
 		features = append(features, httplimit.NoHeaders(), httplimit.OnDenied(slowDown))
 	}
-	client, err := rlnode.New(rlnode.Options{Timeout: timeout, OnSilence: rlnode.Allow()})
+	client, err := rlnode.New(rlnode.Options{Timeout: timeout})
 	if err != nil {
 		log.Fatal(err)
 	}
 	limit := httplimit.NewWith(client, httplimit.Options{
-		KeyHeader:      "X-Api-Key",
+		KeyHeader:      cmp.Or(os.Getenv("SHOP_KEY_HEADER"), "X-Api-Key"),
 		TrustedProxies: []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")},
 		Skip:           func(r *http.Request) bool { return r.Method == http.MethodGet && r.URL.Path == "/runs" },
 	}, features...)
