@@ -84,6 +84,7 @@ host nginx
 eventually prints 'X-RateLimit-Limit: 100' host curl -si http://127.0.0.1/
 host nginx -s stop
 test -s /usr/share/rlnode/haproxy/forward.conf
+test -s /usr/share/rlnode/traefik/.traefik.yml
 
 claim "a reload applies a valid file, and fails for an invalid one"
 pid=$(main_pid)

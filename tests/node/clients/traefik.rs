@@ -1,85 +1,134 @@
-//! Runs the configuration from `docs/connect/recipes/traefik.md` in real Traefik.
+//! Runs the plugin in `contrib/traefik` in real Traefik, as `docs/connect/recipes/traefik.md` says.
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use testkit::time::PATIENCE;
-use testkit::{Config, HttpConnection, Node, wait_until};
+use testkit::http::request_bytes;
+use testkit::time::{PATIENCE, pause};
+use testkit::{Config, Fixture, HttpConnection, Node, Stopwatch, wait_until};
 
 use super::flood::assert_flood_is_limited;
 use super::proxy::{
-    LARGE_COST, Proxy, RECIPES_0_5, RECIPES_0_6, assert_deferred_request_passes, assert_outage,
+    Proxy, RECIPES_0_5, RECIPES_0_6, assert_large_cost_passes, assert_outage,
     assert_search_override, block, config, distant_cluster, fixture, installed, replaced,
 };
 use super::site::{
-    NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
-    assert_local_limit, assert_no_refusal_is_stored, assert_open_without_a_verdict,
+    NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example,
+    assert_hanging_up_gains_nothing, assert_limits_by_host, assert_local_limit,
+    assert_no_refusal_is_stored, assert_open_while_starting, assert_open_without_a_verdict,
     assert_site_is_unchanged, assert_stall_is_brief, example,
 };
-use super::{Application, folder, free_port, hostile, local_mode, proxies};
+use super::{Application, folder, free_port, grpc_failures, hostile, local_mode, proxies};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/traefik.md");
+const RECIPE_0_8: &str = include_str!("traefik-0.8.0.md");
+const PLUGIN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/traefik");
 /// Traefik must contact no other host.
 const OFFLINE: &str = "global:\n  checkNewVersion: false\n  sendAnonymousUsage: false\n";
-const LOCAL: &str = "        fallback: local-limit\n";
-const OPEN: &str = "        fallback: ping@internal\n";
+const NO_NODE: &str = "/nowhere/rlnode.sock";
+const LOCAL: &str = "          failureMode: local\n";
+const OPEN: &str = "          failureMode: open\n";
+const CLOSED: &str = "          failureMode: closed\n";
+const THREE_AN_HOUR: &str = "          localLimit: 3\n          localWindow: 1h\n";
+const OWN_MIDDLEWARES: (&str, &str) = (
+    "\n  middlewares:\n",
+    r"
+  middlewares:
+    secure: { headers: { stsSeconds: 86400, forceSTSHeader: true } }
+    staff: { basicAuth: { users: ['ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ='] } }
+",
+);
 /// This router responds without a check, as soon as Traefik has loaded the routes.
 const PROBE: (&str, &str) = (
     "  routers:\n",
-    "  routers:\n    probe:\n      entryPoints: [web, rlnode]\n      rule: Path(`/routes-are-loaded`)\n      \
-     service: ping@internal\n",
+    "  routers:\n    probe:\n      rule: Path(`/routes-are-loaded`)\n      service: ping@internal\n",
 );
+
+pub(super) fn program() -> Option<PathBuf> {
+    let downloaded = Some(folder().join("traefik/bin/traefik")).filter(|it| it.exists());
+    downloaded.or_else(|| installed("traefik"))
+}
 
 /// Starts the recipe with `changes` to its routes. Returns `None` if Traefik is missing.
 #[track_caller]
-fn traefik(node: SocketAddr, application: &Application, changes: &[(&str, &str)]) -> Option<Proxy> {
+fn traefik(node: &Path, application: SocketAddr, changes: &[(&str, &str)]) -> Option<Proxy> {
     traefik_of(PAGE, node, application, changes)
 }
 
 #[track_caller]
 fn traefik_of(
     page: &str,
-    node: SocketAddr,
-    application: &Application,
+    node: &Path,
+    application: SocketAddr,
     changes: &[(&str, &str)],
 ) -> Option<Proxy> {
-    let program = program()?;
-    let entries = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
-    let [web, inner, node, at] =
-        [entries[0], entries[1], node, application.address].map(|it| it.to_string());
+    let socket = ("/run/rlnode/rlnode.sock", node.to_str().expect("a plain path"));
+    let routes = replaced(block(page, "yaml", "dynamic"), &[&[socket], changes].concat());
+    let conf = block(page, "yaml", "static").to_owned() + "ping:\n  manualRouting: true\n";
+    let install = replaced(block(page, "sh", "install"), &[("/usr/share/rlnode/traefik", PLUGIN)]);
+    start(&install, &conf, &routes, application)
+}
+
+/// Starts the `forwardAuth` recipe of an earlier release.
+#[track_caller]
+fn released_recipe(page: &str, node: SocketAddr, application: &Application) -> Option<Proxy> {
+    let inner = SocketAddr::from(([127, 0, 0, 1], free_port())).to_string();
     let inner = ("127.0.0.1:7479", inner.as_str());
-    let conf =
-        replaced(block(page, "yaml", "static"), &[(":8000", &web), inner, ("/etc/traefik/", "")]);
-    let pairs = [inner, ("127.0.0.1:7480", &node), ("127.0.0.1:8080", &at), PROBE];
-    let routes = replaced(block(page, "yaml", "dynamic"), &[&pairs, changes].concat());
-    let log = block(PAGE, "yaml", "log");
-    let conf = format!("{OFFLINE}{conf}{log}  filePath: access.log\n");
-    let proxy = Proxy::start(
-        entries[0].port(),
-        &[("traefik.yml", &conf), ("dynamic.yml", &routes)],
-        |_| {
-            let mut command = Command::new(program);
-            command.arg("--configFile=traefik.yml");
-            command
-        },
-    );
-    for entry in entries {
-        wait_until("Traefik loading its routes", Duration::from_secs(20), || {
-            HttpConnection::tcp(entry)
-                .is_ok_and(|mut it| it.get("/routes-are-loaded").status == 200)
-        });
-    }
+    let conf = replaced(block(page, "yaml", "static"), &[inner]);
+    let routes =
+        replaced(block(page, "yaml", "dynamic"), &[inner, ("127.0.0.1:7480", &node.to_string())]);
+    let proxy = start("", &conf, &routes, application.address)?;
+    wait_until("the inner entry point loading its routes", PATIENCE, || {
+        let connection = HttpConnection::tcp(inner.1.parse().expect("an address"));
+        connection.is_ok_and(|mut it| it.get("/routes-are-loaded").status == 200)
+    });
     Some(proxy)
 }
 
-/// Tests the recipe with one `fallback`, under which ten requests get `statuses` during an outage.
+/// Runs the shell lines `preparation`, and then Traefik.
 #[track_caller]
-fn assert_recipe(fallback: &str, statuses: [usize; 3]) {
-    let ((fixture, address), application) = (fixture(&config()), Application::start());
+fn start(preparation: &str, conf: &str, routes: &str, application: SocketAddr) -> Option<Proxy> {
+    let program = program()?;
+    let web = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    // The recipes with `forwardAuth` have a second entry point, which no router has by default.
+    let probe = if conf.contains("asDefault") { "      entryPoints: [web, rlnode]\n" } else { "" };
+    let probe = (PROBE.0, &*format!("{}{probe}", PROBE.1));
+    let conf = replaced(conf, &[(":8000", &web.to_string()), ("/etc/traefik/", "")]);
+    let conf = format!("{OFFLINE}{conf}{}  filePath: access.log\n", block(PAGE, "yaml", "log"));
+    let routes = replaced(routes, &[("127.0.0.1:8080", &application.to_string()), probe]);
+    let files = [("traefik.yml", &*conf), ("dynamic.yml", &*routes)];
+    let proxy = Proxy::start(web.port(), &files, |_| {
+        let mut command = Command::new("sh");
+        command.arg("-ec").arg(format!("{preparation}exec \"$0\" --configFile=traefik.yml >&2"));
+        command.arg(program);
+        command
+    });
+    wait_until("Traefik loading its routes", Duration::from_secs(20), || {
+        proxy.connection().get("/routes-are-loaded").status == 200
+    });
+    Some(proxy)
+}
+
+#[track_caller]
+fn start_all(config: &Config, changes: &[(&str, &str)]) -> Option<(Proxy, Node, Application)> {
+    let node = Node::start(config);
+    let application = Application::start();
+    let proxy = traefik(&node.stream_path(), application.address, changes)?;
+    Some((proxy, node, application))
+}
+
+/// Tests one failure `mode`, under which ten requests get `statuses` during an outage.
+#[track_caller]
+fn assert_recipe(mode: &str, statuses: [usize; 3]) {
+    let fixture = Fixture::new(&config());
+    let application = Application::start();
     let node = fixture.start();
-    let Some(proxy) = traefik(address, &application, &[(LOCAL, fallback)]) else { return };
+    let Some(proxy) = traefik(&fixture.socket_path(), application.address, &[(LOCAL, mode)]) else {
+        return;
+    };
     for sent in 0..8 {
         let other = format!("192.0.2.{sent}");
         let own = [
@@ -91,18 +140,19 @@ fn assert_recipe(fallback: &str, statuses: [usize; 3]) {
         ];
         let response = proxy.connection().request("GET", "/page?cost=0", &own, b"");
         assert_eq!(response.status, if sent < 5 { 200 } else { 429 }, "{response:?}");
+        assert_eq!(response.number("X-RateLimit-Remaining"), 4_u64.saturating_sub(sent));
+        assert_eq!(response.header("RateLimit-Policy"), Some("\"per-key\";q=5;w=3600"));
     }
     assert_eq!(application.take_request_count(), 5);
-    assert_eq!(node.connection().get("/v1/auth?key=127.0.0.1").status, 429, "the caller's key");
     let (_, denial) = proxy.flood(1);
     let wait = denial.number("Retry-After");
     assert!((690..=720).contains(&wait), "{denial:?}");
     assert_eq!(denial.header("RateLimit"), Some(format!("\"per-key\";r=0;t={wait}").as_str()));
-    assert_eq!(denial.header("RateLimit-Policy"), Some("\"per-key\";q=5;w=3600"));
     assert_eq!(denial.json()["status"], 429);
     assert_search_override(&proxy, true);
+    assert_eq!(node.connection().get("/v1/auth?key=127.0.0.1").status, 429, "the caller's key");
     assert_outage(&proxy, &fixture, node, [statuses; 2]);
-    assert_eq!(proxy.flood(1).1.status, if fallback == OPEN { 200 } else { 503 }, "no node runs");
+    assert_eq!(proxy.flood(1).1.status, if mode == OPEN { 200 } else { 503 }, "no node runs");
 }
 
 /// Requests pass while the node is suspended or dead.
@@ -116,53 +166,95 @@ fn traefik_limits_and_fails_open() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn traefik_limits_and_fails_closed() {
-    assert_recipe(block(PAGE, "yaml", "closed"), [0, 0, 10]);
+    assert_recipe(CLOSED, [0, 0, 10]);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_frozen_node_delays_briefly_and_leaves_a_local_limit() {
-    let (node, application) = (Node::start(&config()), Application::start());
-    let Some(proxy) = traefik(node.http(), &application, &[]) else { return };
+    // A busy machine could not send the default's 1,000 requests within its ten seconds.
+    let hour = (LOCAL, "          localWindow: 1h\n");
+    let Some((proxy, node, _application)) = start_all(&config(), &[hour]) else { return };
     assert_stall_is_brief(&proxy, &node);
     assert_local_limit(&proxy, 22);
-    let is_unchecked = |line: &&str| {
-        line.contains(r#""RouterName":"rlnode@file""#)
-            && line.contains(r#""DownstreamContentSize":2,"#)
+    assert!(proxy.log.wait_for("rlnode: no answer", PATIENCE));
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn requests_pass_while_the_node_starts() {
+    if program().is_some() {
+        let application = Application::start();
+        assert_open_while_starting(|socket| traefik(socket, application.address, &[]).unwrap());
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_new_node_gets_the_first_request_despite_stale_connections() {
+    let fixture = Fixture::new(&config());
+    let node = fixture.start();
+    let application = Application::start().address;
+    let Some(proxy) = traefik(&fixture.socket_path(), application, &[(LOCAL, CLOSED)]) else {
+        return;
     };
-    assert!(proxy.file("access.log").lines().filter(is_unchecked).count() >= 1_000);
+    assert_eq!(proxy.flood(1).0, [1, 0, 0]);
+    node.crash();
+    let _node = fixture.start();
+    assert_eq!(proxy.flood(1).0, [1, 0, 0], "{}", proxy.log.text());
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn every_host_and_key_is_limited() {
-    let (node, application) = (Node::start(&Config::new(PER_HOST)), Application::start());
-    let Some(proxy) = traefik(node.http(), &application, &[]) else { return };
+    let Some((proxy, _node, _)) = start_all(&Config::new(PER_HOST), &[]) else { return };
     assert_limits_by_host(&proxy);
     wait_until("the limit's name in the log", PATIENCE, || {
         proxy.file("access.log").contains(r#""downstream_Ratelimit":"\"per-host\";r=0"#)
     });
 
-    let node = Node::start(&example());
-    assert_example(&traefik(node.http(), &application, &[]).unwrap());
+    let (proxy, _node, _) = start_all(&example(), &[]).unwrap();
+    assert_example(&proxy);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn constants_reach_the_node() {
+    let config = Config::new(
+        "[request.attributes]\narea = 'gateway'\n\
+         [[limit]]\nname = 'a'\nattributes.area = 'search'\nrate = '10/h'\n",
+    );
+    let values = (LOCAL, block(PAGE, "yaml", "values"));
+    let Some((proxy, _node, _)) = start_all(&config, &[values]) else { return };
+    assert_eq!(proxy.flood(3).0, [2, 1, 0]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_wrong_setting_is_named_and_lets_nothing_pass() {
+    for (setting, message) in [
+        ("failurMode: open", "unknown setting `failurMode`"),
+        ("failureMode: shut", "`shut` is no failure mode"),
+        ("localWindow: soon", "`1000` in `soon` is no local limit"),
+        ("trustedProxies: [cdn]", "`cdn` is no network"),
+        ("values: [cost]", "`cost` is no value"),
+    ] {
+        let wrong = (LOCAL, &*format!("          {setting}\n"));
+        let application = Application::start().address;
+        let Some(proxy) = traefik(Path::new(NO_NODE), application, &[wrong]) else { return };
+        assert_eq!(proxy.connection().get("/").status, 404, "{setting}");
+        assert!(proxy.log.wait_for(message, PATIENCE), "{}", proxy.log.text());
+    }
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_site_answers_as_before_and_each_request_counts_once() {
-    let (node, application) = (Node::start(&Config::of_rate("100/h")), Application::start());
-    let own = r"
-  middlewares:
-    secure: { headers: { stsSeconds: 86400, forceSTSHeader: true } }
-    staff: { basicAuth: { users: ['ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ='] } }
-";
+    let node = Node::start(&Config::of_rate("100/h"));
+    let application = Application::start();
     let sites = ["[secure, staff]", "[rlnode, secure, staff]"].map(|list| {
-        let list = format!("middlewares: {list}");
-        traefik(
-            node.http(),
-            &application,
-            &[("middlewares: [rlnode]", &list), ("\n  middlewares:\n", own)],
-        )
+        let list = ("middlewares: [rlnode]", &*format!("middlewares: {list}"));
+        traefik(&node.stream_path(), application.address, &[list, OWN_MIDDLEWARES])
     });
     let [Some(plain), Some(limited)] = sites else { return };
     let visits = [
@@ -171,7 +263,7 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
         ("/?a=1", RIGHT_PASSWORD, 200),
         ("/upload", RIGHT_PASSWORD, 200),
     ];
-    assert_site_is_unchanged([&plain, &limited], &application, (node, "http"), &visits);
+    assert_site_is_unchanged([&plain, &limited], &application, (node, "stream"), &visits);
 }
 
 #[test]
@@ -179,92 +271,309 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
 fn a_flood_is_limited() {
     if program().is_some() {
         assert_flood_is_limited(1_000, |node| {
-            let proxy = traefik(node.http(), &Application::start(), &[]).unwrap();
+            let proxy = traefik(&node.stream_path(), Application::start().address, &[]).unwrap();
             (proxy.address, proxy)
         });
     }
 }
 
-pub(super) fn program() -> Option<PathBuf> {
-    let downloaded = Some(folder().join("traefik/bin/traefik")).filter(|it| it.exists());
-    downloaded.or_else(|| installed("traefik"))
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_flood_that_takes_all_descriptors_gains_nothing() {
+    const DESCRIPTORS: usize = 64;
+    let node = Node::start(&config());
+    let page = replaced(PAGE, &[("# install\n", &format!("# install\nulimit -n {DESCRIPTORS}\n"))]);
+    let application = Application::start().address;
+    let Some(proxy) = traefik_of(&page, &node.stream_path(), application, &[(LOCAL, OPEN)]) else {
+        return;
+    };
+    let mut caller = proxy.connection();
+    assert_eq!(caller.get("/routes-are-loaded").status, 200);
+    let _flood = [(); 2 * DESCRIPTORS].map(|()| proxy.connection());
+    assert!(proxy.log.wait_for("too many open files", PATIENCE), "{}", proxy.log.text());
+    assert_eq!(caller.get("/").status, 503, "{}", proxy.log.text());
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn traefik_waits_for_distant_peers() {
-    let (cluster, application) = (distant_cluster(), Application::start());
-    let Some(proxy) = traefik(cluster.nodes[0].http(), &application, &[LARGE_COST]) else { return };
-    assert_deferred_request_passes(&proxy, &cluster.nodes[0]);
+    let cluster = distant_cluster();
+    let cost = (LOCAL, "          values: [cost=80]\n");
+    let application = Application::start().address;
+    let Some(proxy) = traefik(&cluster.nodes[0].stream_path(), application, &[cost]) else {
+        return;
+    };
+    assert_large_cost_passes(&proxy);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn hostile_requests_get_their_verdicts() {
-    let node = Node::start(&hostile::config());
-    let application = Application::start();
-    let Some(proxy) = traefik(node.http(), &application, &[]) else { return };
-    hostile::assert_verdicts(&proxy, &application, &node, "http");
+    let Some((proxy, node, application)) = start_all(&hostile::config(), &[]) else { return };
+    hostile::assert_verdicts(&proxy, &application, &node, "stream");
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn an_answer_without_a_verdict_causes_no_outage() {
-    assert_open_without_a_verdict(|node, application| traefik(node, application, &[]));
+fn a_head_that_fits_no_frame_is_refused_in_every_mode() {
+    let application = Application::start().address;
+    let Some(proxy) = traefik(Path::new(NO_NODE), application, &[(LOCAL, OPEN)]) else { return };
+    let status = |target: &str, headers: &[(&str, &str)]| {
+        proxy.connection().request("GET", target, headers, b"").status
+    };
+    let long = "x".repeat(70_000);
+    assert_eq!(status("/", &[("Padding", "x"); 240]), 200);
+    assert_eq!(status("/", &[("Padding", "x"); 256]), 431);
+    assert_eq!(status("/", &[("Padding", &long[..64_000])]), 200);
+    assert_eq!(status("/", &[("Padding", &*long)]), 431);
+    assert_eq!(status(&format!("/{long}"), &[]), 431);
+    assert_eq!(status(&format!("/{}", &long[..40_000]), &[("Padding", &long[..40_000])]), 431);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn the_recipes_of_earlier_releases_limit() {
-    for page in [RECIPES_0_5, RECIPES_0_6] {
-        let node = Node::start(&config());
-        let Some(proxy) = traefik_of(page, node.http(), &Application::start(), &[]) else {
-            return;
-        };
-        assert_eq!(proxy.flood(8).0, [5, 3, 0], "{}", proxy.log.text());
-        assert_search_override(&proxy, true);
+fn hanging_up_gains_nothing() {
+    let Some((proxy, _node, application)) = start_all(&config(), &[]) else { return };
+    assert_hanging_up_gains_nothing(&proxy, &application);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_queued_request_waits_for_its_turn_unless_its_caller_leaves() {
+    let queue = "[[limit]]\nname = 'a'\nalgorithm = 'leaky-bucket'\nrate = '1/s'\nburst = 9\n\
+                 queue = true\n";
+    let Some((proxy, node, application)) = start_all(&Config::new(queue), &[]) else { return };
+    let stopwatch = Stopwatch::start();
+    assert_eq!(proxy.flood(1).0, [1, 0, 0]);
+    proxy.connection().send(&request_bytes("POST", "/", &[], b"{}")).expect("it is sent");
+    wait_until("its check", PATIENCE, || node.metrics().checks("stream", "allowed") == 2);
+    assert_eq!(proxy.connection().request("POST", "/", &[], b"{}").status, 200);
+    assert!(stopwatch.elapsed_ms() >= 1_900, "two turns take two seconds");
+    assert_eq!(application.take_request_count(), 2);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn failures_count_before_the_caller_sees_them() {
+    let config = Config::new("[[limit]]\nname = 'a'\nrate = '3/h'\ncount.status = [401]\n");
+    let staff = ("middlewares: [rlnode]", "middlewares: [rlnode, staff]");
+    let Some((proxy, node, _)) = start_all(&config, &[staff, OWN_MIDDLEWARES]) else { return };
+    let statuses = |password| {
+        [(); 4].map(|()| proxy.connection().request("GET", "/", &[password], b"").status)
+    };
+    assert_eq!(statuses(RIGHT_PASSWORD), [200; 4]);
+    assert_eq!(frames(&node), 4, "a status that no limit counts needs no report");
+    assert_eq!(statuses(WRONG_PASSWORD), [401, 401, 401, 429]);
+
+    let (proxy, _node, _) = start_all(&grpc_failures::config(), &[]).unwrap();
+    grpc_failures::assert_failures_count(&proxy);
+}
+
+fn frames(node: &Node) -> u64 {
+    node.metrics().sum("rlnode_frames_total", &[("door", "stream")])
+}
+
+fn bytes_per_day(bytes: u32) -> Config {
+    Config::new(&format!("[[limit]]\nname = 'a'\nrate = '{bytes}/day'\ncount.bytes = true\n"))
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn bytes_count() {
+    let Some((proxy, _node, _)) = start_all(&bytes_per_day(250_000), &[]) else { return };
+    let mut connection = proxy.connection();
+    let statuses =
+        [(); 4].map(|()| connection.request("GET", "/", &[("Answer-Bytes", "100000")], b"").status);
+    assert_eq!(statuses, [200, 200, 200, 429]);
+}
+
+/// Both ends of a request that has reached the application, which the test plays.
+struct Exchange {
+    caller: BufReader<TcpStream>,
+    application: BufReader<TcpStream>,
+}
+
+impl Exchange {
+    #[track_caller]
+    fn open(proxy: &Proxy, application: &TcpListener, headers: &[(&str, &str)]) -> Self {
+        let mut caller = TcpStream::connect(proxy.address).expect("Traefik listens");
+        caller.write_all(&request_bytes("GET", "/", headers, b"")).expect("it is sent");
+        application.set_nonblocking(true).expect("an open socket");
+        let mut accepted = None;
+        wait_until("the request at the application", PATIENCE, || {
+            accepted = application.accept().ok();
+            accepted.is_some()
+        });
+        let [caller, mut application] = [caller, accepted.expect("it is there").0].map(|it| {
+            it.set_read_timeout(Some(PATIENCE)).expect("an open socket");
+            BufReader::new(it)
+        });
+        read_through(&mut application, "\r\n\r\n");
+        Self { caller, application }
     }
+
+    /// Sends `text` as the application, and returns what the caller reads through `end`.
+    #[track_caller]
+    fn respond(&mut self, text: &str, end: &str) -> String {
+        self.application.get_mut().write_all(text.as_bytes()).expect("Traefik reads");
+        read_through(&mut self.caller, end)
+    }
+}
+
+#[track_caller]
+fn read_through(stream: &mut BufReader<TcpStream>, end: &str) -> String {
+    let mut text = String::new();
+    while !text.ends_with(end) {
+        assert_ne!(stream.read_line(&mut text).expect("it arrives in time"), 0, "{text}");
+    }
+    text
+}
+
+/// Starts Traefik in front of an application that the test plays.
+#[track_caller]
+fn start_bare(config: &Config) -> Option<(Proxy, Node, TcpListener)> {
+    let node = Node::start(config);
+    let application = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
+    let address = application.local_addr().expect("it is bound");
+    Some((traefik(&node.stream_path(), address, &[])?, node, application))
+}
+
+const CHUNKED: &str = "HTTP/1.1 200 OK\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n";
+const UPGRADE: [(&str, &str); 2] = [("Connection", "Upgrade"), ("Upgrade", "websocket")];
+const SWITCH: &str = "HTTP/1.1 101 Switching\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
+const HEAD_END: &str = "\r\n\r\n";
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn each_part_of_a_stream_arrives_at_once() {
+    let Some((proxy, _node, application)) = start_bare(&config()) else { return };
+    let mut stream = Exchange::open(&proxy, &application, &[]);
+    stream.respond("HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n", HEAD_END);
+    assert!(stream.respond(CHUNKED, HEAD_END).contains("X-Ratelimit-Remaining: 4"));
+    stream.respond("6\r\nfirst\n\r\n", "first\n");
+    stream.respond("0\r\nGrpc-Status: 0\r\n\r\n", "Grpc-Status: 0\r\n");
+
+    let mut download = Exchange::open(&proxy, &application, &[]);
+    download.respond("HTTP/1.1 200 OK\r\nContent-Length: 11\r\n\r\nfirst\n", "first\n");
+    download.respond("last\n", "last\n");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_bytes_of_a_broken_stream_count() {
+    let Some((proxy, node, application)) = start_bare(&bytes_per_day(5)) else { return };
+    let mut stream = Exchange::open(&proxy, &application, &[]);
+    stream.respond(&format!("{CHUNKED}6\r\nfirst\n\r\n"), "first\n");
+    drop(stream.application);
+    let mut rest = String::new();
+    stream.caller.read_to_string(&mut rest).expect("Traefik closes the connection");
+    assert_eq!(rest, "\r\n", "the caller must not take the body for complete");
+    assert_eq!(node.connection().get("/v1/auth?key=127.0.0.1").status, 429);
+    assert_eq!(proxy.log.count("panic"), 0, "{}", proxy.log.text());
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_websocket_counts_once_and_carries_both_directions() {
+    let Some((proxy, _node, application)) = start_bare(&Config::of_rate("1/h")) else { return };
+    let mut socket = Exchange::open(&proxy, &application, &UPGRADE);
+    assert!(socket.respond(SWITCH, HEAD_END).starts_with("HTTP/1.1 101"));
+    socket.caller.get_mut().write_all(b"ping\n").expect("Traefik reads");
+    read_through(&mut socket.application, "ping\n");
+    socket.respond("pong\n", "pong\n");
+    assert_eq!(proxy.connection().request("GET", "/", &UPGRADE, b"").status, 429);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn no_cache_may_store_a_refusal() {
-    let application = Application::start();
-    let small = ("average: 100\n        burst: 1000", "average: 1\n        burst: 1");
-    for (change, status) in [(small, 429), ((LOCAL, block(PAGE, "yaml", "closed")), 503)] {
-        let node = Node::start(&config());
-        let Some(proxy) = traefik(node.http(), &application, &[change]) else { return };
+    for (mode, status) in [(THREE_AN_HOUR, 429), (CLOSED, 503)] {
+        let Some((proxy, node, _)) = start_all(&config(), &[(LOCAL, mode)]) else { return };
         assert_no_refusal_is_stored(&proxy, node, status);
     }
+}
+
+/// Starts Traefik behind `chain`, with a local limit of three requests and further `settings`.
+#[track_caller]
+fn behind(chain: proxies::Chain, node: &Path, settings: &str) -> Option<Proxy> {
+    const ENTRY: &str = "    address: \":8000\"\n";
+    let entry = ENTRY.to_owned() + &chain.lines("yaml", "traefik-static");
+    let settings = chain.lines("yaml", "traefik-dynamic") + THREE_AN_HOUR + settings;
+    let page = replaced(PAGE, &[(ENTRY, &entry), (LOCAL, &settings)]);
+    traefik_of(&page, node, Application::start().address, &[])
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn callers_count_apart_behind_proxies() {
-    const ENTRY: &str = "    asDefault: true\n";
-    let start = PAGE.find("    rlnode:\n      forwardAuth").expect("the first middleware");
-    let end = PAGE.find("    rlnode-no-store:").expect("the one that stays");
-    let small = [("average: 100", "average: 1\n        period: 1h"), ("burst: 1000", "burst: 3")];
     for chain in proxies::CHAINS {
-        let entry = chain.lines("yaml", "traefik-static") + ENTRY;
-        let middlewares = chain.lines("yaml", "traefik-dynamic");
-        let page = replaced(PAGE, &[(ENTRY, &entry), (&PAGE[start..end], &middlewares)]);
-        let node = Node::start(&proxies::config(&chain.lines("toml", "node")));
-        let Some(proxy) = traefik_of(&page, node.http(), &Application::start(), &small) else {
-            return;
-        };
+        let node = Node::start(&proxies::config(""));
+        let Some(proxy) = behind(chain, &node.stream_path(), "") else { return };
+        chain.assert_ports_gain_nothing(&proxy);
+        proxies::Chain::assert_unreadable_entry_gains_nothing(&proxy);
         chain.assert_also_without_node(&proxy, node);
     }
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn the_local_limit_counts_an_ipv6_network_as_one_caller() {
-    let nowhere = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let edits = [("average: 100", "average: 1\n        period: 1h"), ("burst: 1000", "burst: 3")];
-    let Some(proxy) = traefik(nowhere, &Application::start(), &edits) else { return };
-    // Only the inner entry point believes `X-Forwarded-For`, in which `forwardAuth` names the caller.
-    let conf = proxy.file("traefik.yml");
-    let inner = conf.split('"').filter_map(|it| it.parse().ok()).find(|it| *it != proxy.address);
-    local_mode::assert_network_is_one_caller(inner.expect("its address"), "/v1/request");
+fn only_a_proxy_can_name_the_caller_in_its_own_header() {
+    let header = "          proxyHeader: cf-connecting-ip\n";
+    let Some(proxy) = behind(proxies::CHAINS[0], Path::new(NO_NODE), header) else { return };
+    for (source, statuses) in [([127, 0, 9, 1], [200; 4]), ([127, 0, 0, 5], [200, 200, 200, 429])] {
+        let mut connection = HttpConnection::tcp_from(source.into(), proxy.address).unwrap();
+        let found = ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"]
+            .map(|it| connection.request("GET", "/", &[("CF-Connecting-IP", it)], b"").status);
+        assert_eq!(found, statuses);
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_local_limit_counts_the_callers_of_the_node() {
+    const ENTRY: &str = "    address: \":8000\"\n";
+    let entry = format!("{ENTRY}    forwardedHeaders: {{ trustedIPs: [127.0.0.1] }}\n");
+    let settings = format!("{THREE_AN_HOUR}          trustedProxies: [127.0.0.1/32]\n");
+    let page = replaced(PAGE, &[(ENTRY, &entry), (LOCAL, &settings)]);
+    let application = Application::start().address;
+    let Some(proxy) = traefik_of(&page, Path::new(NO_NODE), application, &[]) else { return };
+    local_mode::assert_callers_are_those_of_the_node(proxy.address);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_local_limit_begins_again_after_its_window() {
+    let second = (LOCAL, "          localLimit: 1\n          localWindow: 1s\n");
+    let application = Application::start().address;
+    let Some(proxy) = traefik(Path::new(NO_NODE), application, &[second]) else { return };
+    wait_until("a refusal", PATIENCE, || proxy.flood(2).1.header("Retry-After") == Some("1"));
+    pause(Duration::from_secs(1));
+    assert_eq!(proxy.flood(1).0, [1, 0, 0]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_recipes_of_earlier_releases_limit() {
+    for page in [RECIPES_0_5, RECIPES_0_6, RECIPE_0_8] {
+        let (fixture, address) = fixture(&config());
+        let node = fixture.start();
+        let Some(proxy) = released_recipe(page, address, &Application::start()) else { return };
+        assert_eq!(proxy.flood(8).0, [5, 3, 0], "{}", proxy.log.text());
+        assert_search_override(&proxy, true);
+        if page == RECIPE_0_8 {
+            assert_outage(&proxy, &fixture, node, [[10, 0, 0]; 2]);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_last_recipe_without_the_plugin_gets_its_verdicts_or_fails_open() {
+    let node = Node::start(&hostile::config());
+    let application = Application::start();
+    let Some(proxy) = released_recipe(RECIPE_0_8, node.http(), &application) else { return };
+    hostile::assert_verdicts(&proxy, &application, &node, "http");
+    assert_open_without_a_verdict(|node, application| {
+        released_recipe(RECIPE_0_8, node, application)
+    });
 }

@@ -326,7 +326,6 @@ fn every_recipe_closes_idle_connections_before_the_node() {
     for (page, setting) in [
         (include_str!("../../../../../../contrib/nginx/auth-http.conf"), "keepalive_timeout "),
         (include_str!("../../../../../../docs/connect/recipes/caddy.md"), "keepalive "),
-        (include_str!("../../../../../../docs/connect/recipes/traefik.md"), "idleConnTimeout: "),
     ] {
         let value = page.lines().find_map(|line| line.trim().strip_prefix(setting)).expect(setting);
         let seconds: u64 = value.trim_end_matches(['s', ';']).parse().expect(value);

@@ -1,0 +1,3 @@
+module rlnode
+
+go 1.22
