@@ -28,8 +28,8 @@ const (
 	reportStart  = "\x0a" + defaultWait + "\x00\x00\x00\x00"
 	// probeRecord is a peek for the key "-", which spends nothing.
 	probeRecord = "\x02" + defaultWait + "\x01\x00\x00\x00-"
-	// forwardExtra asks for the statuses that need a report.
-	forwardExtra = "S"
+	// forwardExtra asks for the statuses that need a report, and for slots.
+	forwardExtra = "SE"
 
 	// The header has these bytes around the frame's length. A connection carries one frame at a time,
 	// so every id is 0.

@@ -486,6 +486,33 @@ fn a_websocket_counts_once_and_carries_both_directions() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
+fn a_request_holds_its_slot_until_it_ends() {
+    let config = Config::new("[[limit]]\nname = 'a'\nconcurrency = 1\nlease = '3s'\n");
+    let Some((proxy, node, application)) = start_bare(&config) else { return };
+    let await_release = || {
+        wait_until("the slot is free", PATIENCE, || node.status()["reservations"]["open"] == 0);
+        assert_eq!(node.status()["reservations"]["expired"], 0);
+    };
+    let mut stream = Exchange::open(&proxy, &application, &[]);
+    stream.respond(CHUNKED, HEAD_END);
+    pause(Duration::from_secs(4));
+    assert_eq!(proxy.connection().get("/").status, 429, "the plugin renews the slot");
+    drop(stream.caller);
+    await_release();
+
+    let mut complete = Exchange::open(&proxy, &application, &[]);
+    complete.respond(&format!("{CHUNKED}0\r\n\r\n"), "\r\n0\r\n");
+    await_release();
+
+    let mut socket = Exchange::open(&proxy, &application, &UPGRADE);
+    socket.respond(SWITCH, HEAD_END);
+    assert_eq!(proxy.connection().get("/").status, 429);
+    drop(socket);
+    await_release();
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
 fn no_cache_may_store_a_refusal() {
     for (mode, status) in [(THREE_AN_HOUR, 429), (CLOSED, 503)] {
         let Some((proxy, node, _)) = start_all(&config(), &[(LOCAL, mode)]) else { return };
