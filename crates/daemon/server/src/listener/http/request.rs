@@ -144,7 +144,7 @@ fn warn_of_missing_report(now_ns: u64) {
             held_back,
             "a limit with `count` has missed a response, because a gateway that calls \
              `/v1/request` cannot report any; count requests instead, or use nginx's module, \
-             HAProxy with SPOE or Envoy's `ext_proc`"
+             Traefik's plugin, HAProxy with SPOE or Envoy's `ext_proc`"
         );
     }
 }
