@@ -52,14 +52,18 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Like [`LocalBucket::give_back`](crate::bucket::LocalBucket::give_back). It returns nothing
-    /// if the shard has too many hot buckets.
+    /// if the shard has too many hot buckets, except that a slot is then freed on this node.
     pub(crate) fn give_back(&mut self, units: u64, when: When) -> u64 {
         if when == When::Untimed || !self.still_counts(when) {
             return 0;
         }
         if self.heat().is_none() {
             self.count(SyncEvent::RowsFull);
-            return 0;
+            // A slot that stayed would shut its key out for the rest of the lease.
+            let Some(slots) = self.parameters.counter().filter(|it| it.has_slots()) else {
+                return 0;
+            };
+            return self.give_back_count(slots, units, when).unsigned_abs();
         }
         self.flush_return();
         let returned = if let Some(counter) = self.parameters.counter() {

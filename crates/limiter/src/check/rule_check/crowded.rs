@@ -20,8 +20,10 @@ impl<'p> RuleCheck<'p> {
         intent: &Intent,
     ) -> bool {
         shard.replicated(&mut self.bucket).count(SyncEvent::RowsFull);
-        // A check of such a limit needs no row, and would not see a report in the overflow bucket.
-        if intent.op == Op::Debit && self.matched.rule.count.is_some() {
+        // A check of such a limit needs no row, and would not see a report or a renewed slot in the
+        // overflow bucket.
+        let rule = self.matched.rule;
+        if intent.op == Op::Debit && (rule.count.is_some() || rule.has_slots()) {
             self.counting = Counting::Local;
             return true;
         }

@@ -128,6 +128,7 @@ fn a_member_without_hot_rows_still_gives_each_key_its_slots() {
     assert!(node.share_counts().rows_full > 0);
     let taken = Vec::from_iter((0..10).filter_map(|_| take("ann")));
     assert_eq!(taken.len(), 6);
+    node.settle_reservation(START, taken[1].id, &Settlement::Renew(None)).unwrap();
     node.settle_reservation(START, taken[0].id, &Settlement::Release).unwrap();
     assert_eq!([(); 2].map(|()| take("ann").is_some()), [true, false]);
 }

@@ -249,8 +249,8 @@ impl Findings {
                  of a response",
                 display::escaped(limit)
             );
-            let remedy = "use the current nginx module or Envoy's `ext_proc`, or reserve in the \
-                          application";
+            let remedy = "use the current nginx module, Traefik's plugin or Envoy's `ext_proc`, or \
+                          reserve in the application";
             self.add(NO_SLOTS, name, problem, remedy);
         }
         if health.lacks_room_for_slots {
