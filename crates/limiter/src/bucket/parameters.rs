@@ -55,6 +55,16 @@ impl Allowance {
         }
     }
 
+    /// Lets a log hold as much as one with `capacity`, under which a check may have counted its units. A
+    /// log remembers nothing beside itself, so it would lose what it cuts.
+    pub(crate) fn share_log(&mut self, capacity: u64) {
+        if let Self::Counted(parameters) = self
+            && matches!(parameters.counter(), Some(Counter::Log(_)))
+        {
+            parameters.shared_log = u16::try_from(capacity).unwrap_or(u16::MAX);
+        }
+    }
+
     pub(crate) fn terms(&self) -> Option<Terms> {
         self.parameters()?.terms
     }
@@ -69,6 +79,8 @@ pub(crate) struct Parameters {
     pub(crate) leeway: Leeway,
     /// Capacity, in units.
     capacity: u64,
+    /// See [`Allowance::share_log`].
+    shared_log: u16,
     /// Ticks in a unit.
     per_unit: u64,
     /// Whether the bucket belongs to [`SaveScope::Lasting`].
@@ -95,6 +107,7 @@ impl Parameters {
             scale,
             leeway: Leeway::default(),
             capacity,
+            shared_log: 0,
             per_unit,
             is_lasting,
             larger,
@@ -314,7 +327,7 @@ impl Parameters {
         if self.window().is_some() {
             return MISSING_TICKS_MAX;
         }
-        let each = self.capacity.max(SLACK);
+        let each = self.capacity.max(SLACK).max(self.shared_log.into());
         let ticks_of = |each: u64| u128::from(each) * 2 * size as u128 * u128::from(self.per_unit);
         let ticks = ticks_of(each).saturating_add(self.algorithm.flow(SYNC_INTERVAL_NS_MAX));
         let ticks = match larger {

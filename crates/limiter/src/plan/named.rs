@@ -69,6 +69,11 @@ impl Plan {
         };
         let mut rules: Vec<_> = unlisted.chain(days.into_iter().flat_map(of_day)).collect();
         make_ids_unique(&mut rules);
+        let capacities = rules.iter().chain([own]).filter_map(Rule::parameters);
+        let largest = capacities.map(Parameters::capacity).max().unwrap_or(0);
+        for rule in &mut rules {
+            rule.allowance.share_log(largest);
+        }
         let (len, overrides) = (limit.named_plans().len(), limit.overrides.len());
         let can_deny = limit.named_plans().iter().map(|it| &it.1).chain(&limit.unlisted);
         let denies =
@@ -89,6 +94,7 @@ impl Plan {
         let own = &mut self.rules[first];
         own.named_plans = Some(Box::new(NamedPlans { names, first: 0, first_of_row }));
         own.has_named_plans = true;
+        own.allowance.share_log(largest);
         own.fixed = own.unlisted.as_ref().filter(|_| own.customers.is_none()).and_then(fixed);
         Ok(())
     }

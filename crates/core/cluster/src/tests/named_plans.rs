@@ -117,6 +117,25 @@ fn an_upgrade_during_a_partition_keeps_the_usage_of_both_sides() {
 }
 
 #[test]
+fn a_downgrade_during_a_partition_keeps_the_usage_that_a_member_lacks() {
+    for algorithm in 0..ALGORITHMS {
+        let mut net = formed(&api(algorithm));
+        assert!(check(&net, "a", "pro", 300));
+        net.run(SECOND);
+        net.partition("a", "c");
+        net.partition("b", "c");
+        net.run(5 * SECOND);
+        assert!(check(&net, "a", "pro", 5));
+        net.run(SECOND);
+        assert!(!check(&net, "a", "free", 1));
+        net.run(SECOND);
+        net.reconnect();
+        net.run(10 * SECOND);
+        assert_eq!(left(&net, "pro"), [2_695; 3], "{algorithm}");
+    }
+}
+
+#[test]
 fn a_member_that_returns_gets_the_usage_and_the_newer_plan() {
     for algorithm in 0..ALGORITHMS {
         let mut net = formed(&api(algorithm));

@@ -5,7 +5,7 @@ use std::fmt;
 /// The figures of one or more lives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LifeTally {
-    /// The lives. Each seed has three.
+    /// The lives. Each seed has four.
     pub lives: u64,
     /// The processes that were killed.
     pub kills: u64,
