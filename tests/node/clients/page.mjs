@@ -83,7 +83,7 @@ await enter("token", "");
 await shows("#who", /Nobody/);
 
 // These cases take minutes or faults to produce, so they are added to the node's responses.
-const keys = ["rlnode-bench-1", "3fff:1::/64", "bob"].map((key) => ({ key, limit_name: "login", reason: "share", count: 7, missed_max: 0, sampling_error: 0 }));
+const keys = ["rlnode-bench-1", "3fff:1::/64", "bob"].map((key) => ({ key, id: "0b", limit_name: "login", reason: "share", count: 7, missed_max: 0, sampling_error: 0 }));
 const added = {
   cluster: "rlnode",
   notices: [{ subjects: ["a"], text: "is open" }],
@@ -117,7 +117,7 @@ await send("Input.insertText", { text: "acme" });
 await press("Enter");
 await shows("#denials", /login/);
 const search = of("Network.requestWillBeSent").findLast(({ request }) => request.method === "POST");
-assert.deepEqual(JSON.parse(search.request.postData), { key: "bob", attributes: { tenant: "acme" } });
+assert.deepEqual(JSON.parse(search.request.postData), { key: "bob", listed: [{ limit_name: "login", id: "0b" }], attributes: { tenant: "acme" } });
 for (const [key, complete_since_ms, missing, note] of [
   ["bob", 1, ["tenant"], /^The list is incomplete\. Limits that count by tenant/],
   ["bob", null, [], /^The list is incomplete\.$/],
