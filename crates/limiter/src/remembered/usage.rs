@@ -33,6 +33,18 @@ impl RememberedUsage {
     /// `parameters`. A log that does not name its period lasts for `life_ns_max`. So does a level whose
     /// debt is so deep that it would take longer.
     pub(crate) fn of(
+        saved: (&SavedUsage, u64),
+        life_ns_max: u64,
+        parameters: &Parameters,
+        now_ns: u64,
+    ) -> Option<Self> {
+        let usage = Self::however_short(saved, life_ns_max, parameters, now_ns)?;
+        (usage.name().is_some() || usage.life_ns(now_ns) > TOLERANCE_NS).then_some(usage)
+    }
+
+    /// Like [`Self::of`], also for usage that ends within moments. Checks that name their plans can change
+    /// a level's quota many times a second, and each cut would be a gain.
+    pub(crate) fn however_short(
         (saved, age_ns): (&SavedUsage, u64),
         life_ns_max: u64,
         parameters: &Parameters,
@@ -75,7 +87,7 @@ impl RememberedUsage {
         };
         let start_ms = if let SavedUsage::Window { start_ms, .. } = *saved { start_ms } else { 0 };
         let usage = Self { refilling, fixed, start_ms, ..Self::lasting(life_ns, now_ns) };
-        (life_ns > TOLERANCE_NS && usage.units(now_ns) > 0).then_some(usage)
+        (usage.units(now_ns) > 0).then_some(usage)
     }
 
     /// The empty counter of the window `when`, unless that has ended or is very short.

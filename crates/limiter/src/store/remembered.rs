@@ -26,7 +26,13 @@ impl Shard {
         [from, to]: [&Parameters; 2],
         (plan, now): (&ActivePlan, Now),
     ) {
-        let before = describe(usage, None, from, now);
+        let has_plans = plan.rule(id.rule_number).is_some_and(|it| it.has_named_plans);
+        let before = if has_plans && from.level().is_some() {
+            let (saved, life_ns_max) = to_saved(usage, None, from, now);
+            RememberedUsage::however_short((&saved, 0), life_ns_max, from, now.ns)
+        } else {
+            describe(usage, None, from, now)
+        };
         let mut remembered = self.remembered(id).cloned().unwrap_or_default();
         // A longer log would revive expired units that the sweep has yet to drop, even after a reset.
         let count = from.counter().zip(usage.spent.count());
@@ -314,6 +320,17 @@ fn describe(
     parameters: &Parameters,
     now: Now,
 ) -> Option<RememberedUsage> {
+    let (saved, life_ns_max) = to_saved(usage, unpublished, parameters, now);
+    RememberedUsage::of((&saved, 0), life_ns_max, parameters, now.ns)
+}
+
+/// Returns that usage as it would be saved, and for how long it counts at most.
+fn to_saved(
+    usage: &BucketUsage,
+    unpublished: Option<&HotState>,
+    parameters: &Parameters,
+    now: Now,
+) -> (SavedUsage, u64) {
     let (full_at, count) = (usage.spent.full_at(), usage.spent.count());
     let unreplicated = usage.unreplicated.as_deref();
     let saved = UsageParts { full_at, count, unreplicated, unpublished }.save(parameters, now);
@@ -324,7 +341,7 @@ fn describe(
         }
         _ => parameters.lifetime_ns(),
     };
-    RememberedUsage::of((&saved, 0), life_ns_max, parameters, now.ns)
+    (saved, life_ns_max)
 }
 
 /// Adds the unpublished units of `hot` to `remembered`, or takes them off if the `sign` is negative.

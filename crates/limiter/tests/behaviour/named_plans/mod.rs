@@ -79,6 +79,23 @@ fn the_usage_stays_when_the_plan_changes() {
     }
 }
 
+/// The small plan cut the level to two of its bursts, and usage of under two seconds was not remembered.
+#[test]
+fn alternating_plans_of_a_second_gains_nothing() {
+    let pro = [("pro", bucket(100, 100, SECOND))];
+    let limit = || Limit::new("api", bucket(10, 10, SECOND)).with_named_plans("plan", pro.clone());
+    let admitted = |others: usize| {
+        let limiter = limiter(vec![limit()]);
+        let step = |now_ns| {
+            passed(&limiter, now_ns, &naming("ann", "pro"), 100)
+                + passed(&limiter, now_ns, &naming("ann", ""), others)
+        };
+        (0..100).map(|at| step(START + at * 30 * MS)).sum::<usize>()
+    };
+    let (steady, alternating) = (admitted(0), admitted(1));
+    assert!(steady > 390 && (350..=steady).contains(&alternating), "{steady}, {alternating}");
+}
+
 #[test]
 fn a_key_of_several_parts_has_plans_too() {
     let limiter = limiter(vec![api(2).with_key("{org}:{endpoint}")]);
