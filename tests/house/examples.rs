@@ -23,6 +23,7 @@ fn examples_are_run(tree: &Tree) -> Findings {
         let tests = [
             "tests/node/examples.rs",
             "tests/node/clients/languages.rs",
+            "tests/node/clients/multi_tenant.rs",
             "scripts/instructions",
             "scripts/replication-cost",
         ];

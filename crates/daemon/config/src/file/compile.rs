@@ -12,7 +12,7 @@ use crate::table::listen::Listen;
 use crate::table::region::RegionPart;
 
 /// The error message for a file without limits.
-const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least\n\nFor example:\n\n\
+const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least\n\n# For example:\n\
                             [[limit]]\nname = \"per-key\"\nrate = \"10/s\"";
 
 /// Compiles this cluster's `share` of the limits, all of which were read without a problem. It fits

@@ -176,6 +176,7 @@ async fn every_field_of_an_answer_is_documented_and_no_other() {
         "decisions[].more_left_out",
         "decisions[].by_attribute",
         "decisions[].per_node",
+        "decisions[].last_plans",
     ];
     assert_eq!(described("Decisions", "", &of_commands), given);
 }
@@ -289,7 +290,8 @@ async fn every_field_of_why_is_documented_and_no_other() {
     // The keys of this map are data.
     why["request"]["readings"][0]["values"] = Value::Null;
     paths(&why, "", &mut given);
-    let absent = ["cluster.peers[]", "exact.", "limits[].applied.customer"];
+    let absent =
+        ["cluster.peers[]", "exact.", "limits[].applied.customer", "limits[].applied.plan"];
     assert_eq!(described("Why", "", &absent), given);
 }
 
