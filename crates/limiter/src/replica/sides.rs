@@ -30,7 +30,7 @@ pub(super) struct BucketSides<'a> {
     /// The peer's bucket has a much longer quota, so its total is no usage of this node's bucket.
     pub(super) is_outlasted: bool,
     /// The peer may have a shorter quota, and nothing to remember the usage that has expired under it. Or it
-    /// may have another calendar, and lack the finished period of this one.
+    /// lacks the finished period, because it has another calendar or runs release 0.8.0.
     pub(super) may_have_forgotten: bool,
     /// See [`Self::is_uncut`].
     is_uncut: Sides<bool>,
@@ -104,7 +104,7 @@ impl<'a> BucketSides<'a> {
         };
         let mut own_entries = Vec::new();
         bucket.read_published(&mut own_entries);
-        let lacks_finished = differs && lacks_finished(bucket, &their_entries, &their_recalled);
+        let lacks_finished = lacks_finished(bucket, &their_entries, &their_recalled);
         // What this node's quota has recalled is in neither form, so that side's usage is unknown.
         let usage = Sides {
             own: (&own_entries[..], &own_remembered),

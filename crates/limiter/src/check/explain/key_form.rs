@@ -1,8 +1,10 @@
 //! Turns the keys that an operator lists into requests, also if a limit's key has several parts.
 
+use crate::model::ip::{self, Prefixes};
 use crate::model::{ATTRIBUTES_MAX, KEY_FIELD, Request};
 
 const ENDPOINT_FIELD: &str = "endpoint";
+const IP_FIELD: &str = "ip";
 
 /// A key template such as `{org}:{class}`, as its placeholders and the text around them.
 #[derive(Debug)]
@@ -11,6 +13,8 @@ pub struct KeyForm {
     prefix: String,
     /// The name of each placeholder, and the text that follows it.
     fields: Vec<(String, String)>,
+    /// The networks by which `{ip}` counts.
+    networks: Prefixes,
 }
 
 /// Why a listed key selects no bucket. The caller is at fault.
@@ -26,11 +30,12 @@ pub enum KeyMisfit {
 
 impl KeyForm {
     /// `template` must be valid.
-    pub(super) fn new(template: &str) -> Self {
+    pub(super) fn new(template: &str, networks: Prefixes) -> Self {
         let mut pieces = template.split('{');
         let prefix = pieces.next().expect("a text has a first piece").to_owned();
         let fields = pieces.map(|it| it.split_once('}').expect("the braces are balanced"));
-        Self { prefix, fields: fields.map(|(name, text)| (name.into(), text.into())).collect() }
+        let fields = fields.map(|(name, text)| (name.into(), text.into())).collect();
+        Self { prefix, fields, networks }
     }
 
     /// Divides a `key` such as `acme:read` into the values of the placeholders.
@@ -83,10 +88,17 @@ impl KeyForm {
                 KEY_FIELD => request.key = value,
                 ENDPOINT_FIELD => request.endpoint = value,
                 _ if request.attributes.len() == ATTRIBUTES_MAX => return Err(KeyMisfit::Parts),
+                IP_FIELD => request.attributes.push((name.as_bytes(), self.address_in(value))),
                 name => request.attributes.push((name.as_bytes(), value)),
             }
         }
         Ok(request)
+    }
+
+    /// The first address of `value`, if that is a network as reports print it, such as `2001:db8::/64`.
+    fn address_in<'v>(&self, value: &'v [u8]) -> &'v [u8] {
+        let address = value.split(|byte| *byte == b'/').next().unwrap_or(value);
+        if *ip::to_text(address, self.networks) == *value { address } else { value }
     }
 }
 
@@ -94,9 +106,26 @@ impl KeyForm {
 mod tests {
     use super::*;
 
+    const NETWORKS: Prefixes = Prefixes { v4: 24, v6: 64 };
+
+    #[test]
+    fn a_network_of_the_limits_size_stands_for_its_addresses() {
+        let form = KeyForm::new("{ip}", NETWORKS);
+        for (key, address) in [
+            ("2001:db8::/64", "2001:db8::"),
+            ("192.0.2.0/24", "192.0.2.0"),
+            ("2001:db8::1", "2001:db8::1"),
+            ("2001:db8::/48", "2001:db8::/48"),
+            ("junk/64", "junk/64"),
+        ] {
+            let request = form.to_request(&[key.as_bytes()]).unwrap();
+            assert_eq!(request.attribute("ip"), Some(address.as_bytes()), "{key}");
+        }
+    }
+
     #[test]
     fn a_key_is_divided_only_if_there_is_one_way() {
-        let split = |template, key| KeyForm::new(template).split(key);
+        let split = |template, key| KeyForm::new(template, NETWORKS).split(key);
         assert_eq!(split("{key}", "a:b"), Ok(vec!["a:b"]));
         assert_eq!(split("{org}:{class}", "acme:read"), Ok(vec!["acme", "read"]));
         assert_eq!(split("o/{a}:{b}/{c}!", "o/x/y:z/w:v!"), Ok(vec!["x/y", "z", "w:v"]));
@@ -110,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_values_make_a_request_and_the_key_again() {
-        let form = KeyForm::new("<{org}:{key} {endpoint}>");
+        let form = KeyForm::new("<{org}:{key} {endpoint}>", NETWORKS);
         let values: [&[u8]; 3] = [b"acme", b"ann", b"/a"];
         let request = form.to_request(&values).unwrap();
         assert_eq!(request.attribute("org"), Some(values[0]));

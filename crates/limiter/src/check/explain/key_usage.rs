@@ -75,7 +75,8 @@ impl Limiter {
         let plan = self.state.pin();
         let is_named = |rule: &Rule| rule.is_called(name) && !rule.is_carried();
         let index = plan.rules().iter().position(is_named)?;
-        let form = KeyForm::new(&plan.rules()[index].template.to_text());
+        let template = &plan.rules()[index].template;
+        let form = KeyForm::new(&template.to_text(), template.prefixes());
         Some(UsageReader { state: &self.state, plan, index, form })
     }
 }
@@ -201,7 +202,7 @@ impl UsageReader<'_> {
         let parameters = bucket.parameters().expect("the bucket has a state");
         let limit = parameters.capacity();
         let used = i128::from(limit) - state.level.div_euclid(state.per_unit.into());
-        let usage = KeyUsage {
+        let mut usage = KeyUsage {
             limit,
             used: u64::try_from(used.max(0)).unwrap_or(u64::MAX),
             remaining: reading.remaining,
@@ -213,6 +214,15 @@ impl UsageReader<'_> {
         // A sampled level is full again within a minute, so its past does not matter.
         if shard.sampling(parameters).debt > 0 && !omissions.contains(&Omission::Flood) {
             omissions.push(Omission::Flood);
+        }
+        // The leader stores no plan. If the limit itself counts nothing, only a named plan can have spent this.
+        let has_unknown_plan = rule.is_remote
+            && rule.has_named_plans()
+            && rule.leaves_out(hash)
+            && bucket.record.own.is_none()
+            && (usage.used > 0 || period.is_some_and(|it| it.used > 0));
+        if has_unknown_plan {
+            usage.standing = KeyStanding::Counted;
         }
         let is_exempt = usage.standing == KeyStanding::Unlimited
             && (bucket.record.own.is_some() || rule.leaves_out(hash));

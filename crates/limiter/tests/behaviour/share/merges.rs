@@ -1,9 +1,10 @@
 //! Merges that cross with batches, with other merges, or with the end of a crashed peer.
 
 use limiter::internals::{
-    BatchPlace, ChunkScope, Delta, MergeChunk, PARTS, PartSet, part_of, segment_end,
+    BatchPlace, ChunkScope, Delta, ListedPeriod, MergeBase, MergeChunk, PARTS, PartSet, part_of,
+    segment_end,
 };
-use limiter::{Limit, Op, Plan, Quota, Request, Unmatched};
+use limiter::{Calendar, CalendarSpan, Limit, Op, Plan, Quota, Request, Unmatched, Window};
 
 use super::{Group, sender};
 use crate::support::{DAY, HOUR, SECOND, START, bucket, submit};
@@ -47,6 +48,22 @@ fn merge_both_ways(group: &Group, now_ns: u64) {
     let for_b = a.read_chunk(now_ns, everything(), &b.vector(), ChunkScope::CatchUp);
     a.merge(now_ns, for_a, |_| true, Some);
     b.merge(now_ns, for_b, |_| true, Some);
+}
+
+/// Release 0.8.0 has seen the batches of a finished period, but lists no usage of it.
+#[test]
+fn a_snapshot_without_the_finished_period_does_not_erase_it() {
+    let window = Window::Calendar(Calendar::new(CalendarSpan::Day, "UTC").unwrap());
+    let group = Group::sharing(2, Quota::FixedWindow { limit: 100, window });
+    group.nodes.iter().for_each(|node| node.set_wall(START, 20_000 * DAY + HOUR));
+    publish(&group, 0, 20);
+    merge(&group, 0, 1, ChunkScope::CatchUp);
+    let vector = group.nodes[1].replica().vector();
+    let empty = MergeChunk::new(0..PARTS, vector, ChunkScope::All);
+    group.nodes[0].replica().merge(START + DAY, empty, |_| true, |_| Some(MergeBase::Theirs));
+    let reader = group.nodes[0].usage_reader("l").unwrap();
+    let report = reader.report(START + DAY, &Request::check(b"", b"alice"), ListedPeriod::Previous);
+    assert_eq!(report.period.unwrap().used, 20);
 }
 
 /// This is the example in `bucket/merge.rs`.
