@@ -6,8 +6,6 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 const MINUTE_NS: u64 = 60_000_000_000;
-/// The value of [`Coverage::since`] while no period is being counted.
-const NEVER: u64 = u64::MAX;
 
 /// Why a list of usage may lack some.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +16,8 @@ pub enum Omission {
     Start,
     /// The limit has evicted, sampled or had no room for keys that no table lists.
     Flood,
-    /// Usage of any key has found no room or no leader, or a merge could not add it up.
+    /// Usage of any key has found no room or no leader, or a merge could not add it up. Or a member has run
+    /// release 0.8.0, or the table has changed since a flood.
     Loss,
     /// An operator or the allow list admits the key without counting it.
     Exempt,
@@ -54,7 +53,7 @@ pub(crate) struct Coverage {
 impl Default for Coverage {
     fn default() -> Self {
         Self {
-            since: AtomicU64::new(NEVER),
+            since: AtomicU64::new(Self::NEVER),
             flood: AtomicU64::new(0),
             loss: AtomicU64::new(0),
             is_unsaved: AtomicBool::new(false),
@@ -64,9 +63,12 @@ impl Default for Coverage {
 }
 
 impl Coverage {
+    /// The beginning while no period is being counted.
+    pub(crate) const NEVER: u64 = u64::MAX;
+
     /// Notes that the rule counts calendar periods at `unix_ns`. Only the first call has an effect.
     pub(crate) fn begin(&self, unix_ns: u64) {
-        if self.since.load(Ordering::Relaxed) == NEVER {
+        if self.since.load(Ordering::Relaxed) == Self::NEVER {
             self.since.fetch_min(unix_ns.div_ceil(MINUTE_NS), Ordering::Relaxed);
             self.mark_unsaved();
         }
@@ -74,7 +76,7 @@ impl Coverage {
 
     /// Vouches for no period any more, until the next [`Self::begin`] or a peer does.
     pub(crate) fn end(&self) {
-        self.since.store(NEVER, Ordering::Relaxed);
+        self.since.store(Self::NEVER, Ordering::Relaxed);
     }
 
     pub(crate) fn note_flood(&self, unix_ns: u64) {
@@ -83,6 +85,11 @@ impl Coverage {
 
     pub(crate) fn note_loss(&self, unix_ns: u64) {
         self.note(&self.loss, unix_ns);
+    }
+
+    /// Notes that the table has changed, so that a key which it lists may have been a victim of the last flood.
+    pub(crate) fn widen_flood(&self) {
+        self.note(&self.loss, self.flood.load(Ordering::Relaxed).saturating_mul(MINUTE_NS));
     }
 
     fn note(&self, last: &AtomicU64, unix_ns: u64) {

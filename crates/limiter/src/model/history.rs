@@ -247,7 +247,7 @@ impl MergeChunk {
     /// Returns whether a bucket remembers usage. The record of a limit's coverage is no usage.
     pub fn remembers_usage(&self) -> bool {
         let is_coverage = |it: &SavedBucket| {
-            matches!(it.usage, SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, .. })
+            matches!(it.usage, SavedUsage::Window { length_ms: 1, left_ns: 0, .. })
         };
         !self.remembered.iter().all(is_coverage)
     }

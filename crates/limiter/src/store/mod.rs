@@ -189,7 +189,7 @@ impl Store {
             let index = self.sweep_at.load(Ordering::Relaxed) % self.shards();
             let visit = left.min(SWEEP_POSITIONS_PER_LOCK);
             let mut shard = self.lock(index, now_ns, plan).expect("the plan is pinned");
-            let step = sweep::sweep(&mut shard.shard, visit, shard.now, plan);
+            let step = sweep::sweep(&mut shard.shard, visit, shard.now, plan, None);
             dropped += step.dropped;
             left -= visit;
             if let Some(size) = step.finished {

@@ -4,7 +4,7 @@ use super::pools::RecordPeek;
 use super::shard::Shard;
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
 use crate::bucket::{Allowance, BucketRecord, Parameters, Spent};
-use crate::model::BucketId;
+use crate::model::{BucketId, BucketOwner};
 use crate::plan::Plan;
 
 const MS_NS: u64 = 1_000_000;
@@ -32,10 +32,19 @@ enum Chore {
     /// Its calendar period has ended. It must take the next one, or it would occupy the
     /// [shared bounds](super::windows) of the old one too.
     Advance,
+    /// It has only a finished period, and must leave its room to a new key.
+    GiveWay,
 }
 
-/// Visits the next `positions`, but stops at the end of the table and releases memory there.
-pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) -> SweepStep {
+/// Visits the next `positions`, but stops at the end of the table and releases memory there. `crowded` is
+/// the owner that lacks room, if any.
+pub(super) fn sweep(
+    shard: &mut Shard,
+    positions: usize,
+    now: Now,
+    plan: &Plan,
+    crowded: Option<BucketOwner>,
+) -> SweepStep {
     if shard.sweep_at == 0 {
         shard.pass_started_ms =
             u32::try_from((now.ns - shard.swept_ns) / MS_NS).unwrap_or(u32::MAX);
@@ -45,11 +54,16 @@ pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) 
     let (entries, start) = (shard.used.entries, shard.sweep_at as usize);
     let end = shard.table.positions().min(start + positions);
     for position in start..end {
-        if let Some((id, chore)) = chore_at(shard, position, now.ns, plan)
+        if let Some((id, chore)) = chore_at(shard, position, now, plan, crowded)
             && !shard.remove_bare_level(id, position)
             // To open the bucket would end a held tally before it can expire.
             && !(shard.has_tally(id) && shard.group().is_some_and(|group| !group.is_whole()))
         {
+            if chore == Chore::GiveWay
+                && let Some(rule) = plan.rule(id.rule_number)
+            {
+                rule.note_no_room(id.hash, now);
+            }
             shard.update(id, |shard, record| {
                 if chore == Chore::Advance {
                     return advance(record, plan.parameters_of(id), now);
@@ -85,16 +99,31 @@ fn advance(record: &mut BucketRecord, of_rule: Option<&Parameters>, now: Now) {
     }
 }
 
-/// Whether the next eviction would find an idle bucket.
-pub(super) fn could_evict(shard: &Shard, now_ns: u64, plan: &Plan) -> bool {
+/// Whether the next eviction would find an idle bucket, or one that gives way to `owner`.
+pub(super) fn could_evict(shard: &Shard, now: Now, plan: &Plan, owner: BucketOwner) -> bool {
     (shard.sweep_at as usize..)
         .take(EVICTION_POSITIONS)
-        .any(|at| matches!(chore_at(shard, at, now_ns, plan), Some((_, Chore::Drop))))
+        .filter_map(|at| chore_at(shard, at, now, plan, Some(owner)))
+        .any(|(_, chore)| chore != Chore::Advance)
+}
+
+/// Whether the finished period of the bucket `id` must go if `owner` lacks room. A limit that does not evict
+/// would otherwise deny new keys for a whole further period. The keys of a table keep theirs.
+fn gives_way(id: BucketId, plan: &Plan, owner: BucketOwner) -> bool {
+    owner != BucketOwner::Listed
+        && plan.rule(id.rule_number).is_some_and(|it| !it.evicts && it.owner_of(id.hash) == owner)
 }
 
 /// The bucket at `position`, if the sweep must do something with it.
 #[inline]
-fn chore_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<(BucketId, Chore)> {
+fn chore_at(
+    shard: &Shard,
+    position: usize,
+    now: Now,
+    plan: &Plan,
+    crowded: Option<BucketOwner>,
+) -> Option<(BucketId, Chore)> {
+    let now_ns = now.ns;
     let (id, RecordPeek { own, full_at, count, hot, unreplicated }) = shard.table.peek(position)?;
     // Draining unreplicated usage needs the time at which the level became full.
     if unreplicated.is_some() {
@@ -109,6 +138,15 @@ fn chore_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<
         (Some(full_at), _, Some(Algorithm::Level(level))) => {
             let has_grace = has_terms && shard.peers.is_some();
             is_level_idle(level, full_at, has_grace, now_ns)
+        }
+        (_, Some(count), Some(Algorithm::Count(counter)))
+            if crowded.is_some_and(|owner| {
+                counter.finished(Some(count), now) > 0
+                    && counter.missing(Some(count), now) == 0
+                    && gives_way(id, plan, owner)
+            }) =>
+        {
+            return Some((id, Chore::GiveWay));
         }
         (_, Some(Count::Window(count)), Some(Algorithm::Count(Counter::Window(window))))
             if now_ns >= count.ends_ns

@@ -174,6 +174,9 @@ impl ClusterNode {
         self.stalls.update(&mut self.cx, &self.members);
         self.poll_merges();
         self.stored.poll(&self.members);
+        if !previous_release::all_keep_resets(&self.members) {
+            self.cx.limiter.replica().note_uncounting_peer();
+        }
         if self.may_forget() {
             self.remove_members(forget::overdue(&self.cx, &self.members), false);
         }

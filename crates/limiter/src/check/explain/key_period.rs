@@ -71,7 +71,7 @@ pub(super) fn past_omissions(
     let from_ns = period.map_or(oldest_ns, |it| it.start_ms.saturating_mul(MS));
     let applies = |omission: &Omission| match omission {
         Omission::Start => parameters.has_calendar(),
-        // A listed key is neither evicted nor sampled.
+        // A listed key is neither evicted nor sampled. A flood under another table counts as a loss.
         Omission::Flood => rule.owner_of(hash) != BucketOwner::Listed,
         _ => true,
     };

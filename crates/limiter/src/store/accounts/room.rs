@@ -61,7 +61,7 @@ impl LockedShard<'_> {
         let evicting = [own, self.accounts().donor(owner)];
         self.admits(owner, growth)
             || (owner != BucketOwner::Shadow && self.displaces_shadow(growth))
-            || sweep::could_evict(&self.shard, self.now.ns, self.plan)
+            || sweep::could_evict(&self.shard, self.now, self.plan, owner)
             || evicting.iter().flatten().any(|it| !self.accounts().backoff.contains_key(it))
     }
 
@@ -93,7 +93,8 @@ impl LockedShard<'_> {
         }
         if !self.admits(owner, growth) {
             self.accounts().note_full(owner);
-            let step = sweep::sweep(&mut self.shard, EVICTION_POSITIONS, self.now, self.plan);
+            let step =
+                sweep::sweep(&mut self.shard, EVICTION_POSITIONS, self.now, self.plan, Some(owner));
             self.evicted += step.dropped;
         }
         let may_shed = self.filling == Filling::Load

@@ -3,7 +3,8 @@
 use jiff::civil::date;
 use jiff::tz::TimeZoneDatabase;
 use limiter::internals::{
-    KeyReport, ListedPeriod, LoadMode, Omission, PeriodUsage, ReserveAnswer, StorePart, TakeOp,
+    KeyReport, KeyStanding, ListedPeriod, LoadMode, Omission, PeriodUsage, ReserveAnswer,
+    StorePart, TakeOp,
 };
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation,
@@ -296,6 +297,107 @@ fn unlimited_keys_leave_the_leader_to_the_others_and_the_list_says_so() {
     assert!(host.send(on(2, 1), "ann", Op::Check, 1));
     assert_eq!(host.used(on(2, 2), "max"), [0, 8_192]);
     assert_eq!(host.omissions(on(2, 15), "max"), [Omission::Loss]);
+}
+
+/// Gives `host` the `plan` at `now_ns`, by a reload or by a start from its storage.
+fn change(host: &mut Host, now_ns: u64, plan: Plan, is_restart: bool) {
+    let mut saved = Vec::new();
+    if is_restart {
+        host.limiter.saver().save_lasting(now_ns, (StorePart::START, usize::MAX), &mut saved);
+        let store = StoreConfig::new(1 << 20, [7; 16]).with_entries_max(host.entries_max);
+        host.limiter = Limiter::new(plan, store);
+        host.limiter.set_wall(0, UNIX_NS);
+        host.limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
+    } else {
+        host.limiter.replace(now_ns, plan).unwrap();
+    }
+    host.limiter.sweep(now_ns, 0);
+}
+
+#[test]
+fn another_time_zone_or_span_begins_the_counts_anew() {
+    let calendars = [
+        (CalendarSpan::Month, ZONE, &[][..]),
+        (CalendarSpan::Month, "UTC", &[Omission::Start][..]),
+        (CalendarSpan::Day, ZONE, &[Omission::Start][..]),
+    ];
+    for (span, zone, omissions) in calendars {
+        for is_restart in [false, true] {
+            let mut host = Host::start(on(1, 1), false, None);
+            host.send(on(2, 2), "bob", Op::Check, 60);
+            let window = Window::Calendar(Calendar::new(span, zone).unwrap());
+            let limit = Limit::new("l", Quota::FixedWindow { limit: 2 * UNITS, window });
+            let plan = Plan::compile(vec![limit], Unmatched::Allow).unwrap();
+            change(&mut host, on(3, 2), plan, is_restart);
+            assert_eq!(host.omissions(on(3, 2), "bob"), omissions, "{zone}, {is_restart}");
+            assert_eq!(host.omissions(on(5, 2), "bob"), []);
+        }
+    }
+}
+
+#[test]
+fn a_row_that_comes_after_a_flood_does_not_vouch_for_its_key() {
+    for is_restart in [false, true] {
+        let mut host = Host::start(on(1, 1), false, Some(64));
+        host.send(on(2, 2), "bob", Op::Check, 1);
+        for n in 0..2_000 {
+            host.send(on(2, 3) + n * SECOND, &format!("junk-{n}"), Op::Check, 9);
+        }
+        change(&mut host, on(2, 4), plan(15, false, &[]), is_restart);
+        assert_eq!(host.omissions(on(3, 2), "bob"), [Omission::Flood]);
+
+        let limit = Limit::new("l", monthly(1));
+        let mut table = CustomerTable::builder(&limit).unwrap();
+        let billed = table.add_plan(CustomerPlan::new(None, monthly(1))).unwrap();
+        table.add_row(b"bob", billed).unwrap();
+        let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+        change(&mut host, on(3, 3), plan.with_customers("l", table.finish()).unwrap(), is_restart);
+        assert_eq!(host.omissions(on(3, 4), "bob"), [Omission::Loss]);
+        assert_eq!(host.omissions(on(4, 1), "bob"), []);
+    }
+}
+
+#[test]
+fn a_period_with_a_member_of_the_previous_release_is_partial() {
+    let mut host = Host::start(on(1, 1), true, None);
+    host.limiter.replica().note_uncounting_peer();
+    host.limiter.sweep(on(2, 20), 0);
+    assert_eq!(host.omissions(on(3, 15), "max"), [Omission::Loss]);
+    assert_eq!(host.omissions(on(4, 15), "max"), []);
+}
+
+#[test]
+fn an_exact_limit_that_counts_only_named_plans_lists_their_keys_as_counted() {
+    for (is_admitted, stranger) in [(false, KeyStanding::Denied), (true, KeyStanding::Unlimited)] {
+        let mut host = Host::start(on(1, 1), true, None);
+        let limit = Limit::new("l", monthly(1)).with_exact(true);
+        let limit =
+            limit.with_named_plans("plan", [("pro", monthly(1))]).with_unlisted(is_admitted);
+        let plan = Plan::compile(vec![limit], Unmatched::Allow).unwrap();
+        change(&mut host, on(1, 1) + HOUR, plan, false);
+        let request = Request::check(b"", b"ann").with_cost(60).with_attribute(b"plan", b"pro");
+        assert!(host.leader.decide(&host.limiter, on(3, 2), &request).allowed);
+        let (period, omissions) = host.read(on(4, 2), "ann", ListedPeriod::Previous);
+        assert_eq!((period.used, omissions), (60, Vec::new()));
+        let reader = host.limiter.usage_reader("l").unwrap();
+        let standings = ["ann", "bob"].map(|key| {
+            let request = Request::check(b"", key.as_bytes());
+            reader.report(on(4, 2), &request, ListedPeriod::Previous).usage.standing
+        });
+        assert_eq!(standings, [KeyStanding::Counted, stranger]);
+    }
+}
+
+#[test]
+fn a_finished_period_gives_way_to_new_keys_of_a_limit_that_does_not_evict() {
+    let mut host = Host::start(on(1, 1), false, Some(8));
+    let limits = vec![Limit::new("l", monthly(1)).with_eviction(false)];
+    host.limiter.replace(on(1, 1), Plan::compile(limits, Unmatched::Allow).unwrap()).unwrap();
+    (0..20).for_each(|n| assert!(host.send(on(1, 20), &format!("key-{n}"), Op::Check, 1)));
+    assert_eq!(host.used(on(2, 2), "key-0"), [1, 0]);
+    (0..20).for_each(|n| assert!(host.send(on(2, 2), &format!("new-{n}"), Op::Check, 1)));
+    assert!((0..20).any(|n| host.used(on(2, 2), &format!("new-{n}")) == [0, 1]));
+    assert_eq!(host.omissions(on(2, 2), "key-0"), [Omission::Flood]);
 }
 
 /// A bucket that stayed in its finished period would keep the shared bounds of that from the next one.

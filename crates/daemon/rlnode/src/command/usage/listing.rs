@@ -120,12 +120,13 @@ fn explain(cause: &str) -> String {
              left; see `rlnode status`"
         }
         "start" => {
-            "the counts began after the period did, with a new limit, an upgrade or a start \
+            "the counts began after the period did, with a new limit or calendar, an upgrade or a start \
              without stored usage"
         }
         "flood" => "the limit has evicted, sampled or had no room for keys that no table lists",
         "loss" => {
-            "admitted usage has found no room or no leader, or a long partition has lost some"
+            "admitted usage has found no room or no leader, a long partition has lost some, a \
+             member has run release 0.8.0, or the table has changed since a flood"
         }
         "exempt" => {
             "an operator, the allow list or the limit admits some keys without counting them"
