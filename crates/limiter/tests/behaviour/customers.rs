@@ -87,7 +87,10 @@ fn a_customer_keeps_the_usage_while_a_row_denies_or_admits_everything() {
             passes(&limiter, later, "ann", 9);
             limiter.sweep(later, limiter.sweep_round());
             limiter.replace(later, with(&pro, &gold)).unwrap();
-            assert_eq!(passes(&limiter, later, "ann", 100), 30, "{pro:?} after {pause:?}");
+            // A fixed window also counts what an unlimited plan admits, for the list of usage.
+            let is_metered = pause == Quota::Unlimited && matches!(pro, Quota::FixedWindow { .. });
+            let left = if is_metered { 21 } else { 30 };
+            assert_eq!(passes(&limiter, later, "ann", 100), left, "{pro:?} after {pause:?}");
         }
     }
 }
