@@ -97,10 +97,11 @@ impl Node {
                 requests >= CHECKS_MIN && (requests > explained || !may_be_reserved)
             };
             let forwarded = passed.get(rule.label()).copied().unwrap_or(0);
-            let is_enforced = !plan.limits()[rule.at().limit].is_shadow();
+            // Only a rule with slots is sure to have a limit in the file.
+            let is_enforced = || !plan.limits()[rule.at().limit].is_shadow();
             rule.has_slots()
                 && (lacks_slots(forwarded, !self.has_given_slots())
-                    || (has_older_recipe && is_enforced && lacks_slots(counts.allowed, true)))
+                    || (has_older_recipe && is_enforced() && lacks_slots(counts.allowed, true)))
         });
         lacking.map(|(rule, _)| rule.label().to_owned()).take(NAMED_MAX).collect()
     }
