@@ -89,8 +89,15 @@ fn the_next_leader_withdraws_from_a_window_that_its_clock_has_not_reached() {
 
 #[test]
 fn only_a_new_window_keeps_an_emptied_row_and_that_expires() {
+    let [period, calendar, _] = fixed_windows();
+    assert_emptied_rows_expire(&period, 0);
+    // The first key's row also has its finished period.
+    assert_emptied_rows_expire(&calendar, 1);
+}
+
+fn assert_emptied_rows_expire(quota: &Quota, finished_periods: u64) {
     simulate(async {
-        let (fleet, _) = at_the_edge(&fixed_windows()[1]).await;
+        let (fleet, _) = at_the_edge(quota).await;
         let rows_after_emptying = async |key| {
             assert_eq!(fleet.passes(ASKER, key, 1).await, 1);
             fleet.refund(ASKER, key);
@@ -107,6 +114,6 @@ fn only_a_new_window_keeps_an_emptied_row_and_that_expires() {
         for key in 2..50 {
             rows_after_emptying(key).await;
         }
-        assert_eq!(rows_after_emptying(50).await, rows - 1);
+        assert_eq!(rows_after_emptying(50).await, rows - 1 + finished_periods);
     });
 }
