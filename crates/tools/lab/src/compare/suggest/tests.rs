@@ -166,7 +166,11 @@ fn warns_of_a_log_that_is_short_or_coarse_or_shows_proxies() {
         ),
         ("rate = '9/min'", |it| json!({"ip": format!("192.0.2.{}", it % 3)}), "the busiest one"),
         ("rate = '9/min'", |it| json!({"ip": "10.0.0.1", "key": it % 3}), "the busiest one"),
-        ("algorithm = 'sliding-log', limit = '9 per 1m'", |_| json!({"cost": 10_001}), "at most"),
+        (
+            "algorithm = 'sliding-log', limit = '9 per 1m'",
+            |it| json!({"key": it, "cost": 10_001}),
+            "at most",
+        ),
     ] {
         let file = format!("limit = [{{ name = 'a', {settings} }}]");
         let warnings = suggest(&file, &log_of(&visitors(change))).limits.remove(0).warnings;

@@ -313,8 +313,8 @@ impl<'a> LineFields<'a> {
     }
 
     fn cost(&self, named: &Option<String>, request: RequestLine<'_>) -> Result<u64, String> {
-        // In a log of HTTP requests, `cost` is usually the duration.
-        if named.is_none() && !request.method.is_empty() {
+        // In a log of HTTP requests, `cost` is usually the duration. A trace has a field `key`.
+        if named.is_none() && !request.method.is_empty() && self.value(KEY).is_none() {
             return Ok(1);
         }
         match self.value(named.as_deref().unwrap_or("cost")).map(str::trim) {
