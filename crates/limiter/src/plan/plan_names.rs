@@ -54,10 +54,14 @@ impl PlanNames {
         let Some(&(_, value)) = attributes.find(|(name, _)| self.attribute.is(name)) else {
             return PlanName::Absent;
         };
-        match self.names.iter().position(|name| name.is(value)) {
-            Some(index) => PlanName::Known(index),
-            None => self.find_in_any_case(value),
+        // The compiler does not inline `position` here, which costs a check 57 instructions.
+        let ends = ends_of(value);
+        for (index, name) in self.names.iter().enumerate() {
+            if name.ends == ends && name.is_with_same_ends(value) {
+                return PlanName::Known(index);
+            }
         }
+        self.find_in_any_case(value)
     }
 
     #[inline(never)]
@@ -109,6 +113,12 @@ impl ComparedText {
     fn is(&self, other: &[u8]) -> bool {
         self.bytes.len() == other.len()
             && self.ends == ends_of(other)
+            && self.is_with_same_ends(other)
+    }
+
+    #[inline(always)]
+    fn is_with_same_ends(&self, other: &[u8]) -> bool {
+        self.bytes.len() == other.len()
             && (other.len() <= size_of::<u64>() || *self.bytes == *other)
     }
 }
