@@ -123,7 +123,10 @@ fn why_status_and_validate_speak_of_slots() {
     assert_contains(&status, &["limit in-flight: 2 allowed, 1 denied, 2 slots taken in all\n"]);
     let file = node.fixture().config_path().display().to_string();
     let valid = run(&["validate", &file]).stdout;
-    assert_contains(&valid, &["overrides: 1 (1 with slots, which only reservations take)"]);
+    assert_contains(
+        &valid,
+        &["overrides: 1 (1 with slots, which reservations and some gateways take)"],
+    );
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn unnamed_overrides(config: &Config) -> impl Iterator<Item = String> {
 fn format_slots(plan: &limiter::Plan) -> String {
     match plan.rules().iter().filter(|rule| rule.has_slots()).count() {
         0 => String::new(),
-        rules => format!(" ({rules} with slots, which only reservations take)"),
+        rules => format!(" ({rules} with slots, which reservations and some gateways take)"),
     }
 }
 
