@@ -5,10 +5,12 @@ use std::io::Write;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use rustix::process::Signal;
 use testkit::time::PATIENCE;
 use testkit::{Config, Fixture, HttpConnection, Listener, Node, check, run, wait_until};
 
 use super::customers::command;
+use crate::daemon::storage::{STORAGE, await_saved};
 
 const BOTS: &str = r#"
 [[limit]]
@@ -80,6 +82,39 @@ fn a_list_of_bans_may_be_empty_and_a_blank_one_gets_a_notice() {
         );
         assert_state(is_banned, list.is_empty());
     }
+}
+
+/// A node that started or restarted after a failed download used to ban nobody.
+#[test]
+fn a_blank_list_lifts_no_ban_at_a_restart_or_a_start() {
+    let tables = "[ban]\nips = { file = 'bots.txt' }\n[[limit]]\nname = 'a'\nrate = '100/h'\n";
+    let fixture = Fixture::new(&Config::new(&format!("{STORAGE}{tables}")));
+    let banned = |node: &Node| {
+        ["192.0.2.7", "2001:db8::1", "192.0.2.8"].map(|address| {
+            let request = check("GET /", "k").with_attribute(b"ip", address.as_bytes());
+            !node.client(Listener::Stream).decide(&request).allowed
+        })
+    };
+    publish(fixture.folder(), "192.0.2.7\n192.0.2.8\n");
+    let mut node = fixture.start();
+    publish(fixture.folder(), "192.0.2.7\n2001:db8::/32\n");
+    command(&node, "reload", 0);
+    await_saved(&node);
+
+    publish(fixture.folder(), "");
+    node.restart();
+    assert_eq!(banned(&node), [true, true, false]);
+    await_saved(&node);
+    node.end(Signal::KILL);
+    let node = fixture.start();
+    assert_eq!(banned(&node), [true, true, false]);
+
+    await_saved(&node);
+    publish(fixture.folder(), "# none\n");
+    command(&node, "reload", 0);
+    node.stop();
+    publish(fixture.folder(), "");
+    assert_eq!(banned(&fixture.start()), [false; 3]);
 }
 
 /// One address in a downloaded list of each kind used to fail every reload and start.

@@ -11,12 +11,14 @@
 //! | `lists` | the decoding of the lists that both have |
 //! | [`owed`] | what a node that stops has yet to settle with the leader of the exact limits |
 //! | [`denials`] | the past denials that a node stores |
+//! | [`listed_bans`] | the networks that its configuration bans |
 //! | `clocks` | the time between two processes |
 
 mod clocks;
 pub mod denials;
 pub mod handover;
 pub mod journal;
+pub mod listed_bans;
 mod lists;
 pub mod owed;
 

@@ -93,8 +93,8 @@ impl LiveSettings {
     pub fn blank_ban_notice(&self) -> Option<String> {
         let file = quoted(&self.blank_ban_file.as_ref()?.file_name()?.to_string_lossy());
         Some(format!(
-            "the list of bans {file} is blank: a reload keeps the former addresses, but a start \
-             bans none; write the list again, or a comment if nobody is banned"
+            "the list of bans {file} is blank: the node keeps the former addresses, unless it \
+             starts without storage; write the list again, or a comment if nobody is banned"
         ))
     }
 

@@ -174,12 +174,18 @@ impl Config {
 
     /// Takes the banned networks from the `former` plan, if one of their files is blank now.
     #[must_use]
-    pub fn keeping_bans_of(mut self, former: &Plan) -> Self {
+    pub fn keeping_bans_of(self, former: &Plan) -> Self {
+        self.keeping_bans(|| former.lists().ban)
+    }
+
+    /// Like [`Self::keeping_bans_of`], for the subjects that `former` returns.
+    #[must_use]
+    pub fn keeping_bans(mut self, former: impl FnOnce() -> Vec<Subject>) -> Self {
         if self.live.blank_ban_file.is_none() {
             return self;
         }
         let listed: HashSet<_> = self.lists.allow.iter().chain(&self.lists.ban).collect();
-        let mut kept = former.lists().ban;
+        let mut kept = former();
         kept.retain(|subject| matches!(subject, Subject::Network(_)) && !listed.contains(subject));
         self.lists.ban.extend(kept);
         self.plan = self.plan.with_lists(self.lists.clone()).expect("no subject is in both lists");

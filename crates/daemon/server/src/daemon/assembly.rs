@@ -15,7 +15,7 @@ use persist::journal::UsageIdentity;
 use super::handover::{Inheritance, check_fitness};
 use super::{ServerError, audit, exact};
 use crate::disk::audit::AuditHandle;
-use crate::disk::storage::{StoragePlace, StorageStart};
+use crate::disk::storage::{StoragePlace, StorageStart, stored_bans};
 use crate::host::{clock, random};
 use crate::listener::bind::Bound;
 use crate::node::Node;
@@ -73,6 +73,7 @@ fn build(
     inheritance: Option<Inheritance>,
 ) -> Result<Assembled, ServerError> {
     exact::unsupported(&config).map_or(Ok(()), |why| Err(ServerError::Unsupported(why)))?;
+    let config = config.keeping_bans(|| storage.as_ref().map(stored_bans).unwrap_or_default());
     let voters = exact::settings_of(&config);
     let Config { node: name, memory, plan, .. } = config;
     let protection = inheritance.as_ref().map(|it| &it.protection);

@@ -5,6 +5,7 @@
 
 mod denials;
 mod folder;
+mod listed_bans;
 #[cfg(test)]
 mod member_tests;
 mod owed;
@@ -29,6 +30,8 @@ use tokio::sync::oneshot;
 
 use self::denials::DenialFile;
 use self::folder::folder_of;
+use self::listed_bans::BanFile;
+pub(crate) use self::listed_bans::stored_bans;
 pub(crate) use self::place::StoragePlace;
 use crate::host::{clock, environment};
 
@@ -228,6 +231,7 @@ impl StorageWriter {
     ) {
         let (Self { mut journal, stopped, is_successor }, boot_id) = (self, boot_id());
         let mut denials = DenialFile::new(&storage.place.path, limiter, roster, is_successor);
+        let mut bans = BanFile::default();
         // Only a step that has succeeded shows that the folder belongs to this process.
         let mut has_folder = false;
         // The journal reads the clocks all through a step, so the member sees its work as it goes.
@@ -254,6 +258,9 @@ impl StorageWriter {
             if member.is_none_or(Member::has_started) {
                 let outcome = journal.step(input());
                 has_folder = outcome.is_ok();
+                if has_folder {
+                    bans.step(&storage.place, limiter);
+                }
                 storage.record(&journal, outcome);
             }
             if has_folder {
@@ -269,6 +276,7 @@ impl StorageWriter {
             owed::save(&storage.place, limiter, &request.owed, read_clocks());
         }
         if has_folder {
+            bans.step(&storage.place, limiter);
             denials.finish(read_clocks());
         }
         if let Err(error) = journal.finish(input()) {
