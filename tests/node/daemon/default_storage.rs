@@ -194,6 +194,43 @@ fn a_standalone_node_becomes_a_member_without_a_problem() {
     }
 }
 
+/// A stop and start lifted all bans. A restart kept even those of keyed hashes, which no longer
+/// matched anybody, and `key bans` listed them.
+#[test]
+fn a_node_that_gains_or_loses_its_cluster_keeps_the_bans_that_still_match() {
+    for (is_member, is_handover) in [(false, false), (false, true), (true, false)] {
+        let fleet = Fleet::new(&["a"], &limits());
+        let fixture = fleet.fixture("a");
+        let of_member = fs::read_to_string(fixture.config_path()).unwrap();
+        let standalone = Config::new(&limits()).listen("unix = 'a.sock'").text();
+        let [before, after] =
+            if is_member { [of_member, standalone] } else { [standalone, of_member] };
+        fs::write(fixture.config_path(), before).unwrap();
+        let mut node = start(&fixture);
+        let long = "k".repeat(2_000);
+        for key in ["mallory", "forgiven", "masked-0123456789abcdef", &long] {
+            operate(&node, &["ban", key]);
+        }
+        operate(&node, &["ban", "--ip", "192.0.2.0/24"]);
+        await_saved(&node);
+        operate(&node, &["unban", "forgiven"]);
+        await_saved(&node);
+
+        fs::write(fixture.config_path(), after).unwrap();
+        if is_handover {
+            node.restart();
+        } else {
+            node.crash();
+            node = start(&fixture);
+        }
+        let kept = "mallory until it is ended\n192.0.2.0/24 until it is ended\n";
+        assert_eq!(operate(&node, &["bans"]), kept);
+        await_saved(&node);
+        node.end(Signal::TERM);
+        assert_eq!(operate(&start(&fixture), &["bans"]), kept);
+    }
+}
+
 #[test]
 fn clones_of_a_member_join_and_count_its_usage_once() {
     let fleet = Fleet::new(&["a", "b", "c"], &limits());

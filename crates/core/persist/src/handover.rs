@@ -4,8 +4,8 @@
 //! Both processes run on one host, so every call takes the time since boot.
 
 use limiter::internals::{
-    CommandTarget, LedgerReader, LoadMode, OwedTakes, ReservationRecord, Rule, SaveScope,
-    SavedHistory, StorePart, TakeOp,
+    LedgerReader, LoadMode, OwedTakes, ReservationRecord, Rule, SaveScope, SavedHistory, StorePart,
+    TakeOp,
 };
 use limiter::{Limit, Limiter};
 use wire::exact::{ExactMessage, Takes, read_message, read_owed, write_message, write_owed};
@@ -201,7 +201,7 @@ impl UsageReceiver {
         Self { fingerprint, mode: LoadMode::Replace, passes: 0, history: Vec::new(), dropped: 0 }
     }
 
-    /// Whether the keys of both processes have the same hashes. Otherwise only the bans carry over.
+    /// Whether the keys of both processes have the same hashes. Otherwise only plain bans carry over.
     pub fn has_same_secret(&self, limiter: &Limiter) -> bool {
         limiter.fingerprint() == self.fingerprint
     }
@@ -228,7 +228,7 @@ impl UsageReceiver {
         match list.kind {
             COMMANDS => {
                 let mut commands = read_commands(bytes, age_ns).ok_or(MalformedList)?;
-                commands.retain(|it| has_same_secret || matches!(it.target, CommandTarget::Ban(_)));
+                commands.retain(|it| has_same_secret || it.target.outlasts_secret());
                 limiter.merge_commands(now_ns, commands);
             }
             BUCKETS | RESERVATIONS | HISTORY | TAKES | DOUBTS if !has_same_secret => {}

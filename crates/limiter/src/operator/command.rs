@@ -2,7 +2,7 @@
 
 use super::quota::calendar_of;
 use crate::model::{CalendarSpan, Quota, Rate, Subject, Window};
-use crate::plan::Rule;
+use crate::plan::{Rule, is_abbreviation, is_mask};
 
 /// The target of a replicated operator command.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,6 +16,17 @@ pub enum CommandTarget {
         /// [`crate::internals::BucketId::hash`] of the bucket.
         hash: u64,
     },
+}
+
+impl CommandTarget {
+    /// Whether it names the same callers under another secret. A keyed hash then names nobody.
+    pub fn outlasts_secret(&self) -> bool {
+        match self {
+            Self::Ban(Subject::Network(_)) => true,
+            Self::Ban(Subject::Key(key)) => !is_mask(key) && !is_abbreviation(key),
+            Self::Override { .. } => false,
+        }
+    }
 }
 
 /// The parameters that an operator set for one bucket. The limit's algorithm interprets them.

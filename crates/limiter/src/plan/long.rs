@@ -51,6 +51,13 @@ impl Digester {
     }
 }
 
+/// Whether `key` has the form that [`Digester::name`] gives a long key.
+pub(crate) fn is_abbreviation(key: &[u8]) -> bool {
+    let Some((rest, digits)) = key.split_last_chunk::<32>() else { return false };
+    let is_shown = |shown: &[u8]| (SHOWN_BYTES - 3..=SHOWN_BYTES).contains(&shown.len());
+    rest.strip_suffix(b"...").is_some_and(is_shown) && digits.iter().all(u8::is_ascii_hexdigit)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -63,6 +70,18 @@ mod tests {
             "f678eef6dfc7ce96c3a5dfdc9b759536"
         );
         assert_ne!(Digester::new(&[8; 16]).digest(&[b'k'; 1_100]), digest);
+    }
+
+    #[test]
+    fn only_the_name_of_a_long_key_is_an_abbreviation() {
+        let digester = Digester::new(&[7; 16]);
+        for key in ["k".repeat(2_000), format!("x{}", "\u{1f600}".repeat(600))] {
+            assert!(is_abbreviation(&digester.name(key.as_bytes())));
+        }
+        let digits = "0".repeat(32);
+        for key in [String::new(), "0".repeat(SHOWN_BYTES + 35), format!("a...{digits}")] {
+            assert!(!is_abbreviation(key.as_bytes()), "{key}");
+        }
     }
 
     #[test]

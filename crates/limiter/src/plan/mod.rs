@@ -43,7 +43,7 @@ pub use customers::{
 pub(crate) use identity::{BucketHasher, unit_id, unkeyed_hash};
 pub use lists::ListConflict;
 pub(crate) use lists::{Bans, ListedBy, Listing, OpaqueAddress};
-pub(crate) use long::Digester;
+pub(crate) use long::{Digester, is_abbreviation};
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub use matching::{
     InvalidPattern, PATH_IGNORES, Precedence, ROUTE_FIELD, check_endpoint, check_value_pattern,
@@ -57,4 +57,5 @@ pub use other_buckets::OtherBuckets;
 pub(crate) use owners::MemoryBudget;
 pub(crate) use plan_names::PlanName;
 pub use rule::{Rule, RuleAt, RuleGenerations};
+pub(crate) use secrets::is_mask;
 pub(crate) use template::{HasOpaqueAddress, KeySource, KeyTemplate, MissingAttribute};

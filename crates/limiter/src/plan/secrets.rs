@@ -83,7 +83,7 @@ impl Digester {
     }
 }
 
-pub(super) fn is_mask(value: &[u8]) -> bool {
+pub(crate) fn is_mask(value: &[u8]) -> bool {
     let digits = value.strip_prefix(MASK_PREFIX.as_bytes());
     digits.is_some_and(|it| it.len() == MASK_DIGITS && it.iter().all(u8::is_ascii_hexdigit))
 }

@@ -156,6 +156,11 @@ impl JournalIndex {
                 limiter.merge_commands(now_ns, commands);
             }
         }
+        for place in foreign.iter().rev().filter(|it| has_former_bans(it, identity)) {
+            let commands = self.decode(place, |bytes| read_commands(bytes, age_ns(place)));
+            let kept = commands.into_iter().flatten().filter(|it| it.target.outlasts_secret());
+            limiter.merge_commands(now_ns, kept.collect());
+        }
         let mut counts = LoadCounts::default();
         for place in with(FrameContent::Buckets) {
             let Some(buckets) = self.decode(place, read_saved) else { continue };
@@ -216,8 +221,9 @@ impl JournalIndex {
         if has_standalone_usage {
             tracing::info!(
                 target: LOG_TARGET,
-                "a member cannot use what it stored as a standalone node, so those files in `{}` \
-                 get the suffix `{KEPT_SUFFIX}`",
+                "a member cannot use what it stored as a standalone node, except for the bans of \
+                 networks and of keys that are neither masked nor shortened, so those files in \
+                 `{}` get the suffix `{KEPT_SUFFIX}`",
                 self.folder.path().display()
             );
         }
@@ -275,6 +281,13 @@ impl JournalIndex {
         }
         Recovered { damaged_files: (self.faults.len() + self.missing.len()) as u64, ..recovered }
     }
+}
+
+/// Whether a frame with another secret has the commands of this node from before it gained or lost
+/// `[cluster]`. The bans of another cluster may be meant for other callers.
+fn has_former_bans(place: &FramePlace, identity: UsageIdentity) -> bool {
+    place.head.content == FrameContent::Commands
+        && place.head.identity.secret.is_some() != identity.secret.is_some()
 }
 
 /// Whether later frames may rest on some that are lost at the end of the file `number`. `places`

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use limiter::{
-    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Plan, Quota,
-    Rate, Request, StoreConfig, Unmatched, Window,
+    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Operation,
+    Plan, Quota, Rate, Request, StoreConfig, Subject, Unmatched, Window,
 };
 
 use super::frame::seal;
@@ -185,6 +185,32 @@ fn a_slower_quota_that_a_start_finds_is_saved() {
             Plan::compile(vec![Limit::new("l", quota(period_ns))], Unmatched::Allow).unwrap()
         };
         assert_eq!(left_after_two_starts(plan(HOUR_NS / 2), || plan(8_760 * HOUR_NS)), Some(98));
+    }
+}
+
+/// A host that moves from a trial cluster to a real one must not ban anybody there.
+#[test]
+fn a_member_takes_the_bans_of_a_standalone_node_but_not_those_of_another_cluster() {
+    for (was_standalone, kept) in [(true, 1), (false, 0)] {
+        let states = Arc::new(Mutex::new(vec![Files::new()]));
+        let disk = RecordingDisk { states, created: String::new() };
+        let start = |secret, is_standalone: bool| {
+            let limiter = Limiter::new(billed_from(5), StoreConfig::new(1 << 20, secret));
+            let fingerprint = limiter.fingerprint();
+            let secret = is_standalone.then_some(secret);
+            let identity = UsageIdentity { folder: 5, fingerprint, secret };
+            let index = JournalIndex::read(JournalFolder::new(disk.clone())).unwrap();
+            let (journal, _) = index.resume(&limiter, identity, CLOCKS);
+            (limiter, journal)
+        };
+        let (limiter, mut journal) = start(SECRET, was_standalone);
+        let ban = Operation::Ban { subject: Subject::Key(b"mallory".to_vec()), for_ns: None };
+        limiter.operate(CLOCKS.node_ns(), &ban).unwrap();
+        let input = JournalInput { limiter: &limiter, is_unshared: false, read_clocks: &|| CLOCKS };
+        journal.finish(input).unwrap();
+
+        let (limiter, _) = start([8; 16], false);
+        assert_eq!(limiter.commands_since(CLOCKS.node_ns(), 0, usize::MAX).0.len(), kept);
     }
 }
 
