@@ -1,9 +1,13 @@
 //! All members get more deltas than they can apply.
 
+use std::collections::BTreeSet;
+
 use limiter::internals::Counted;
 use limiter::{Limit, Overdraft, Plan, Quota, Rate, Request, Unmatched, WhenLate, Window};
 
+use super::disk::Disk;
 use super::network::{Network, config};
+use crate::Readiness;
 use crate::config::{MS, SECOND};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -79,6 +83,54 @@ fn a_minute_of_too_much_traffic_costs_neither_service_nor_long_usage() {
         assert_eq!(quota_used(&net, name, "flood"), flooded);
         let used = (0..CUSTOMERS).map(|key| quota_used(&net, name, &key.to_string()));
         assert_eq!(used.sum::<u64>(), checks);
+    }
+}
+
+#[test]
+fn a_member_that_stops_while_it_is_behind_stores_all_its_usage() {
+    let mut net = Network::new();
+    net.walls.extend(NAMES.map(|name| (name, 0)));
+    let start = |net: &mut Network, name| {
+        net.start_within(name, config(name, NAMES.len()), (plan(), 128 << 20));
+    };
+    NAMES.into_iter().for_each(|name| start(&mut net, name));
+    net.run(1_500 * MS);
+    let [leaver, peers @ ..] = NAMES;
+    peers.iter().for_each(|name| net.node(name).ns_per_byte = 2 * NS_PER_BYTE);
+    // The peers need seconds for these keys, and the leaver has a hot bucket for each.
+    let keys = 0..CUSTOMERS / 2;
+    keys.clone().for_each(|key| assert!(passes(&net, leaver, &key.to_string())));
+    net.run(300 * MS);
+    // Some of these buckets hold the second unit back, because their first one is in flight.
+    let watched: Vec<_> = keys.step_by(20).map(|key| key.to_string()).collect();
+    assert!(watched.iter().all(|key| passes(&net, leaver, key)));
+    let used_at = |net: &Network, name| -> BTreeSet<u64> {
+        watched.iter().map(|key| quota_used(net, name, key)).collect()
+    };
+    assert_eq!(used_at(&net, leaver), BTreeSet::from([2]));
+
+    let now_ns = net.now_ns;
+    net.node(leaver).cluster.leave(now_ns);
+    net.run(1_100 * MS);
+    assert_eq!(net.status(leaver).readiness, Readiness::Left);
+    let disk = Disk::save(&mut net, leaver);
+    for peer in peers {
+        assert!(used_at(&net, peer).contains(&0), "{peer} has caught up");
+        net.sever(peer, leaver);
+        net.node(peer).ns_per_byte = 0;
+    }
+    net.crash(leaver);
+    net.run(2 * SECOND);
+
+    start(&mut net, leaver);
+    disk.load(&mut net, leaver);
+    net.run(10 * SECOND);
+    for name in NAMES {
+        assert_eq!(
+            (net.members(name), used_at(&net, name)),
+            ((3, 3), BTreeSet::from([2])),
+            "{name}"
+        );
     }
 }
 
