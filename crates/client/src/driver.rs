@@ -15,6 +15,7 @@ use crate::host::UdpRotation;
 use crate::packing::{FrameOutcome, read_notice};
 use crate::pending::PendingFrames;
 use crate::reconnect::Reconnect;
+use crate::sharing::{Sharing, await_company};
 use crate::transport::AsyncConnection;
 use crate::{Address, Backoff};
 
@@ -29,13 +30,59 @@ pub(crate) struct QueuedFrame {
     pub(crate) timeout: Duration,
     /// Over TCP, the caller starts its time-out when the driver drops this.
     pub(crate) timer_start: Option<oneshot::Sender<()>>,
+    /// Whether it has one record, asks for a notice, and was written while other calls were in progress.
+    pub(crate) may_share: bool,
+    pub(crate) is_padded: bool,
+}
+
+/// The frames that wait for the driver, in order.
+#[derive(Debug)]
+pub(crate) struct FrameQueue {
+    first: Option<QueuedFrame>,
+    rest: mpsc::Receiver<QueuedFrame>,
+}
+
+impl FrameQueue {
+    pub(crate) fn new(frames: mpsc::Receiver<QueuedFrame>) -> Self {
+        Self { first: None, rest: frames }
+    }
+
+    /// Waits for a frame, and leaves it in the queue. Returns `None` once all clones of the client
+    /// are dropped. It is cancel safe.
+    async fn peek(&mut self) -> Option<&QueuedFrame> {
+        if self.first.is_none() {
+            self.first = self.rest.recv().await;
+        }
+        self.first.as_ref()
+    }
+
+    /// Takes the first frame if it `fits`, and marks it as sent. Drops the frames whose callers have
+    /// given up, so that they spend nothing.
+    pub(crate) fn take_if(
+        &mut self,
+        pending: &mut PendingFrames,
+        fits: impl Fn(&QueuedFrame) -> bool,
+    ) -> Option<QueuedFrame> {
+        // It ends, because no call can queue a further frame without `pending`.
+        loop {
+            let frame = self.first.take().or_else(|| self.rest.try_recv().ok())?;
+            if !fits(&frame) {
+                self.first = Some(frame);
+                return None;
+            }
+            if pending.mark_sent(frame.id) {
+                return Some(frame);
+            }
+        }
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct ClientDriver {
     address: Address,
     pending: Arc<Mutex<PendingFrames>>,
-    commands: mpsc::Receiver<QueuedFrame>,
+    queue: FrameQueue,
+    sharing: Sharing,
     reconnect: Reconnect,
     rotation: UdpRotation,
 }
@@ -48,16 +95,16 @@ impl ClientDriver {
         backoff: Backoff,
     ) -> Self {
         let (reconnect, rotation) = (Reconnect::new(backoff), UdpRotation::default());
-        Self { address, pending, commands, reconnect, rotation }
+        let queue = FrameQueue::new(commands);
+        let sharing = Sharing::new(address.is_stream());
+        Self { address, pending, queue, sharing, reconnect, rotation }
     }
 
     /// Runs until all clones of the client are dropped. Connects when there is a frame to send.
     pub(crate) async fn run(mut self) {
-        let mut unsent = None;
-        while let Some(command) = self.next_command(unsent.take()).await {
-            let id = command.id;
+        while self.queue.peek().await.is_some() {
             if let Err(kind) = self.reconnect.may_try(clock::now_ns()) {
-                self.pending.lock().settle(id, Silence::Unreachable(kind));
+                self.refuse_first(Silence::Unreachable(kind));
                 continue;
             }
             let attempts = self.reconnect.attempts();
@@ -69,20 +116,19 @@ impl ClientDriver {
                         if silence != Silence::Overloaded {
                             self.handle_failure(silence, &error);
                         }
-                        self.pending.lock().settle(id, silence);
+                        self.refuse_first(silence);
                         continue;
                     }
                 };
-            match self.drive(connection, command).await {
-                Ok(None) => return,
-                Ok(command) => unsent = command,
-                Err(error) => self.handle_failure(Silence::Lost(error.kind()), &error),
+            if let Err(error) = self.drive(connection).await {
+                self.handle_failure(Silence::Lost(error.kind()), &error);
             }
         }
     }
 
-    async fn next_command(&mut self, unsent: Option<QueuedFrame>) -> Option<QueuedFrame> {
-        if unsent.is_some() { unsent } else { self.commands.recv().await }
+    fn refuse_first(&mut self, silence: Silence) {
+        let frame = self.queue.first.take().expect("the driver connects for a frame");
+        self.pending.lock().settle(frame.id, silence);
     }
 
     fn handle_failure(&mut self, silence: Silence, error: &io::Error) {
@@ -90,14 +136,10 @@ impl ClientDriver {
         self.reconnect.handle_failure(clock::now_ns(), error.kind());
     }
 
-    /// Serves one connection until it fails or all clones of the client are dropped. Returns the
-    /// next frame if that needs a new lookup of the host name.
-    async fn drive(
-        &mut self,
-        mut connection: AsyncConnection,
-        first: QueuedFrame,
-    ) -> io::Result<Option<QueuedFrame>> {
-        self.send(&mut connection, &first)?;
+    /// Serves one connection until it fails, all clones of the client are dropped, or the next frame
+    /// needs a new lookup of the host name.
+    async fn drive(&mut self, mut connection: AsyncConnection) -> io::Result<()> {
+        self.send_queued(&mut connection)?;
         loop {
             connection.flush()?;
             tokio::select! {
@@ -105,37 +147,30 @@ impl ClientDriver {
                     ready?;
                     self.receive(&mut connection)?;
                 }
-                command = self.commands.recv(), if connection.has_capacity() => {
-                    let Some(command) = command else { return Ok(None) };
+                first = self.queue.peek(), if connection.has_capacity() => {
+                    let Some(first) = first else { return Ok(()) };
                     if self.address.is_name()
-                        && self.reconnect.needs_lookup(clock::now_ns(), command.timeout)
+                        && self.reconnect.needs_lookup(clock::now_ns(), first.timeout)
                     {
-                        return Ok(Some(command));
+                        return Ok(());
                     }
-                    self.send(&mut connection, &command)?;
-                    self.send_waiting(&mut connection)?;
+                    await_company(first).await;
+                    self.send_queued(&mut connection)?;
                 }
             }
         }
     }
 
-    /// Drains queued frames, so that they share one write on a stream.
-    fn send_waiting(&mut self, connection: &mut AsyncConnection) -> io::Result<()> {
-        for _ in 1..CONSECUTIVE_IO_MAX {
+    /// Passes the queued frames to the connection. On a stream, they share one write.
+    fn send_queued(&mut self, connection: &mut AsyncConnection) -> io::Result<()> {
+        let now_ns = clock::now_ns();
+        for _ in 0..CONSECUTIVE_IO_MAX {
             if !connection.has_capacity() {
                 break;
             }
-            let Ok(command) = self.commands.try_recv() else { break };
-            self.send(connection, &command)?;
-        }
-        Ok(())
-    }
-
-    /// Passes a frame to the connection. Skips it if the caller has given up, so that it spends
-    /// nothing.
-    fn send(&self, connection: &mut AsyncConnection, command: &QueuedFrame) -> io::Result<()> {
-        if self.pending.lock().mark_sent(command.id) {
-            connection.queue(&command.frame)?;
+            let frame = self.sharing.poll_frame(&mut self.queue, &mut self.pending.lock(), now_ns);
+            let Some(frame) = frame else { break };
+            connection.queue(&frame)?;
         }
         Ok(())
     }
@@ -143,8 +178,9 @@ impl ClientDriver {
     fn receive(&mut self, connection: &mut AsyncConnection) -> io::Result<()> {
         for _ in 0..CONSECUTIVE_IO_MAX {
             let Some(inbound) = connection.receive()? else { return Ok(()) };
+            let now_ns = clock::now_ns();
             while let Some(frame) = inbound.next_frame().map_err(to_io)? {
-                if route_reply(&self.pending, frame) {
+                if self.sharing.handle_frame(&self.pending, frame, now_ns) {
                     self.reconnect.handle_answer();
                 }
             }

@@ -38,6 +38,7 @@ mod reconnect;
 mod refusal;
 mod reservation;
 mod settlement_queue;
+mod sharing;
 mod tcp;
 mod transport;
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
+use wire::NeededWait;
 
 use crate::address::ListEntry;
 use crate::answer::Silence;
@@ -15,11 +16,14 @@ use crate::driver::{ClientDriver, QueuedFrame};
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
 use crate::pending::{FRAMES_IN_FLIGHT_MAX, PendingFrames};
 use crate::settlement_queue::QueueHandle;
+use crate::sharing::SHARING_CALLS_MIN;
 use crate::tcp::{Dialer, ROUND_WAIT_MAX, RoundWait, TcpDriver};
 use crate::{Backoff, Counts, Credentials, Error, clock};
 
 /// A timer of tokio is this late at most, unless the process stalls.
 const TIMER_PRECISION: Duration = Duration::from_millis(2);
+/// A usual check fits, so that its buffer need not grow.
+const FRAME_BYTES: usize = 256;
 
 /// Sends frames to one node. Dropping it ends its driver.
 #[derive(Debug)]
@@ -89,25 +93,35 @@ impl AsyncLink {
         let Some(guard) = PendingGuard::admit(&self.pending) else {
             return (PackedRequests::unsent(content, style), FrameOutcome::Failed(Error::Busy));
         };
-        let mut frame = Vec::new();
+        let mut frame = Vec::with_capacity(FRAME_BYTES);
         let packed = PackedRequests::write(&mut frame, guard.id, content, style);
         if !packed.has_checks() {
             return (packed, FrameOutcome::empty());
         }
-        let outcome = self.round_trip(guard, frame, timeout, wait).await;
+        // Without notices, the client could not know that the node defers checks.
+        let is_announced = style.needed_wait == Some(NeededWait::Announced);
+        let queued = QueuedFrame {
+            id: guard.id,
+            frame,
+            timeout,
+            timer_start: None,
+            may_share: is_announced && guard.has_company && packed.is_single(),
+            is_padded: style.is_padded,
+        };
+        let outcome = self.round_trip(guard, queued, wait).await;
         (packed, outcome)
     }
 
     async fn round_trip(
         &self,
         mut guard: PendingGuard<'_>,
-        frame: Vec<u8>,
-        timeout: Duration,
+        queued: QueuedFrame,
         wait: &mut RoundWait,
     ) -> FrameOutcome {
+        let timeout = queued.timeout;
         let (timer_start, started) =
             (self.is_tcp && wait.is_allowed).then(oneshot::channel).unzip();
-        match self.commands.try_send(QueuedFrame { id: guard.id, frame, timeout, timer_start }) {
+        match self.commands.try_send(QueuedFrame { timer_start, ..queued }) {
             Ok(()) => {}
             // Abandoned frames have filled the queue, because the node is not reading.
             Err(mpsc::error::TrySendError::Full(_)) => {
@@ -143,12 +157,15 @@ struct PendingGuard<'c> {
     pending: &'c Mutex<PendingFrames>,
     id: u64,
     outcome: oneshot::Receiver<FrameOutcome>,
+    /// Whether enough calls were in progress at its start to share a frame.
+    has_company: bool,
 }
 
 impl<'c> PendingGuard<'c> {
     fn admit(pending: &'c Mutex<PendingFrames>) -> Option<Self> {
-        let (id, outcome) = pending.lock().admit()?;
-        Some(Self { pending, id, outcome })
+        let mut frames = pending.lock();
+        let (id, outcome) = frames.admit()?;
+        Some(Self { pending, id, outcome, has_company: frames.callers() >= SHARING_CALLS_MIN })
     }
 
     /// Returns `None` if the frame has no outcome after `timeout`.

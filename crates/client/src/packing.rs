@@ -1,8 +1,8 @@
 //! Packs requests into one frame and matches the reply to them. This module does no I/O.
 
 use std::borrow::Cow;
-use std::slice;
 use std::time::Duration;
+use std::{iter, slice};
 
 use limiter::{Op, Request, Reservation, ReservationId, ReserveOptions, Settled, Settlement};
 use wire::ratelimit::RateLimitFields;
@@ -85,6 +85,10 @@ impl PackedRequests {
 
     pub(crate) fn has_checks(&self) -> bool {
         self.taken.iter().any(Result::is_ok)
+    }
+
+    pub(crate) fn is_single(&self) -> bool {
+        self.taken.len() == 1
     }
 
     /// Like [`Self::answer`]. After a frame without an answer, it also answers the rest of
@@ -204,24 +208,44 @@ impl FrameOutcome {
     /// Fails if it is not a valid reply or error frame.
     pub(crate) fn read(frame: &[u8]) -> Result<Self, FrameError> {
         Ok(match wire::decode_reply(frame)? {
-            ServerFrame::Reply(reply) => {
-                let mut answers = reply.answers().peekable();
-                let first = answers.peek().and_then(|first| first.as_ref().ok());
-                if let Some(outcome) = first.and_then(Self::of_reservation) {
-                    return Ok(outcome);
-                }
-                let fields = first.and_then(DecodedAnswer::header_values);
-                let answers = answers.map(|answer| answer.map(Answer::from_wire));
-                Self::Answered(answers.collect(), fields.unwrap_or_default())
+            ServerFrame::Reply(reply) => Self::of_answers(reply.answers()),
+            ServerFrame::Error { code, versions, .. } => Self::of_error(code, versions),
+        })
+    }
+
+    /// Like [`Self::read`], for a frame that has a record of each of so many `calls`. Returns the
+    /// outcome that each would have had alone.
+    pub(crate) fn read_shared(frame: &[u8], calls: usize) -> Result<Vec<Self>, FrameError> {
+        Ok(match wire::decode_reply(frame)? {
+            ServerFrame::Reply(reply) if reply.len() == calls => {
+                reply.answers().map(|answer| Self::of_answers(iter::once(answer))).collect()
             }
-            ServerFrame::Error { code: ErrorCode::Busy, .. } => Self::Silent(Silence::Overloaded),
+            ServerFrame::Reply(_) => (0..calls).map(|_| Self::Silent(Silence::Garbled)).collect(),
             ServerFrame::Error { code, versions, .. } => {
-                Self::Failed(Error::Rejected { code, versions })
+                (0..calls).map(|_| Self::of_error(code, versions)).collect()
             }
         })
     }
 
-    /// Only a frame's first answer counts, because a call sends a reserve or settlement alone.
+    fn of_answers<'a>(answers: impl Iterator<Item = Result<DecodedAnswer<'a>, Status>>) -> Self {
+        let mut answers = answers.peekable();
+        let first = answers.peek().and_then(|first| first.as_ref().ok());
+        if let Some(outcome) = first.and_then(Self::of_reservation) {
+            return outcome;
+        }
+        let fields = first.and_then(DecodedAnswer::header_values);
+        let answers = answers.map(|answer| answer.map(Answer::from_wire));
+        Self::Answered(answers.collect(), fields.unwrap_or_default())
+    }
+
+    fn of_error(code: ErrorCode, versions: (u8, u8)) -> Self {
+        match code {
+            ErrorCode::Busy => Self::Silent(Silence::Overloaded),
+            _ => Self::Failed(Error::Rejected { code, versions }),
+        }
+    }
+
+    /// Only a call's first answer counts, because a reserve or settlement is never part of a batch.
     fn of_reservation(answer: &DecodedAnswer<'_>) -> Option<Self> {
         let Some(reservation) = answer.reservation() else {
             return answer.settled().map(|settled| Self::Settled(settled, answer.unknown_costs()));

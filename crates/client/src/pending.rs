@@ -77,6 +77,9 @@ impl AbandonedFrames {
 pub(crate) struct PendingFrames {
     ids: FrameIds,
     waiting: HashMap<u64, PendingFrame>,
+    /// The frames that were admitted and not forgotten. A caller with an unread outcome counts,
+    /// because it is ready to run and may call again.
+    callers: usize,
     abandoned: AbandonedFrames,
     settlement_queue: QueueHandle,
     counts: Counts,
@@ -98,6 +101,7 @@ impl PendingFrames {
         Self {
             ids: FrameIds::new(),
             waiting: HashMap::new(),
+            callers: 0,
             abandoned: AbandonedFrames::default(),
             settlement_queue,
             counts: Counts::default(),
@@ -114,11 +118,22 @@ impl PendingFrames {
         let id = self.ids.issue();
         let (outcome, receiver) = oneshot::channel();
         self.waiting.insert(id, PendingFrame { outcome, is_sent: false, extension: None });
+        self.callers += 1;
         Some((id, receiver))
     }
 
-    /// Removes a frame whose caller has stopped waiting.
+    pub(crate) fn callers(&self) -> usize {
+        self.callers
+    }
+
+    /// Returns an id for a frame that several pending ones share.
+    pub(crate) fn issue_id(&mut self) -> u64 {
+        self.ids.issue()
+    }
+
+    /// Removes a frame whose caller has stopped waiting. Every caller does that once.
     pub(crate) fn forget(&mut self, id: u64) {
+        self.callers -= 1;
         if self.waiting.remove(&id).is_some_and(|waiting| waiting.is_sent) {
             self.abandoned.insert(id);
         }

@@ -16,6 +16,7 @@ use super::{Dialer, RoundEnd, RoundFailure, TcpConnection};
 use crate::driver::{CONSECUTIVE_IO_MAX, QueuedFrame, route_reply, to_io};
 use crate::packing::{EXTENSION_MAX, read_notice};
 use crate::pending::{FRAMES_IN_FLIGHT_MAX, PendingFrames};
+use crate::sharing::await_company;
 use crate::{Silence, clock};
 
 /// At this many held frames, those whose callers have given up are removed.
@@ -69,7 +70,10 @@ impl TcpDriver {
             let transfer = async { Some(self.session.as_mut()?.transfer().await) };
             tokio::select! {
                 command = self.commands.recv() => match command {
-                    Some(command) => self.hold(command),
+                    Some(command) => {
+                        await_company(&command).await;
+                        self.hold(command);
+                    }
                     None => return,
                 },
                 Some(result) = transfer => result.unwrap_or_else(|error| self.fail(&error)),

@@ -9,5 +9,6 @@ mod notices;
 mod overload;
 mod pacing;
 mod reservations;
+mod sharing;
 mod silence;
 mod tcp;

@@ -25,6 +25,8 @@ pub struct RequestWriter<'b> {
     has_forwarded: bool,
     needed_wait: Option<NeededWait>,
     is_padded: bool,
+    /// The size of the frames whose records were copied, with their padding.
+    copied_bytes: usize,
 }
 
 impl<'b> RequestWriter<'b> {
@@ -37,6 +39,7 @@ impl<'b> RequestWriter<'b> {
             has_forwarded: false,
             needed_wait: None,
             is_padded: false,
+            copied_bytes: 0,
         }
     }
 
@@ -132,6 +135,20 @@ impl<'b> RequestWriter<'b> {
         Ok(())
     }
 
+    /// Appends the first record of `frame`, which another writer has finished. A padded frame is as
+    /// long as all such frames together, so that each answer keeps its room.
+    ///
+    /// # Panics
+    /// The copied frames must be valid, and together keep the bounds of one frame.
+    pub fn copy_record(&mut self, frame: &[u8]) {
+        self.copied_bytes += frame.len();
+        assert!(self.copied_bytes <= FRAME_BYTES_MAX, "the caller has left room for the record");
+        let records = &frame[HEADER_BYTES..];
+        let length = usize::from(u16::from_le_bytes([records[0], records[1]]));
+        self.frame.out().extend_from_slice(&records[..length]);
+        self.frame.count_record();
+    }
+
     /// Appends a record that has `fields` after its costs.
     #[inline]
     fn record(
@@ -183,6 +200,7 @@ impl<'b> RequestWriter<'b> {
                 reply_bytes_max_with(self.checks(), self.reserves)
             };
             self.frame.pad(reply_bytes + NeededWait::notice_bytes(self.needed_wait));
+            self.frame.pad(self.copied_bytes);
             if self.wants_headers {
                 self.frame.pad(HEADERS_PADDED_BYTES);
             }
