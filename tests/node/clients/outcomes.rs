@@ -11,13 +11,14 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use limiter::Op;
 use rustix::process::Signal;
 use testkit::fleet::Fleet;
-use testkit::http::request_bytes;
+use testkit::http::{Response, request_bytes};
 use testkit::time::{PATIENCE, pause};
 use testkit::{Config, HttpConnection, Listener, Node, check, wait_until};
 
@@ -44,6 +45,8 @@ concurrency = 1
 name = 'users'
 endpoint = 'GET /users/*'
 rate = '1/30d'
+# The shop's own refusal has no reason, so this limit must not depend on the peers.
+overdraft = 1
 ";
 
 fn limits() -> String {
@@ -87,6 +90,28 @@ fn headers(caller: &str) -> [(&str, &str); 3] {
     [("X-Api-Key", caller), ("X-Forwarded-For", caller), ("Connection", "close")]
 }
 
+/// A member whose peers answer late denies a request with the reason `share`, although units are
+/// left. A busy machine causes that, and no middleware can wait longer than the cluster needs.
+fn is_denied_for_late_peers(response: &Response) -> bool {
+    response.status == 429 && response.json()["reason"] == "share"
+}
+
+/// Sends a login, and retries it at the same shop while the peers are late, as the manual says.
+fn log_in(shop: SocketAddr, query: &str, caller: &str, mut on_late: impl FnMut()) -> Response {
+    let mut decided = None;
+    wait_until("the peers", PATIENCE, || {
+        let mut connection = HttpConnection::tcp(shop).expect("the shop listens");
+        let response =
+            connection.request("POST", &format!("/login?{query}"), &headers(caller), b"");
+        decided = Some(response).filter(|it| !is_denied_for_late_peers(it));
+        if decided.is_none() {
+            on_late();
+        }
+        decided.is_some()
+    });
+    decided.expect("the wait has ended")
+}
+
 fn open_reservations(node: &Node) -> u64 {
     node.status()["reservations"]["open"].as_u64().expect("a number")
 }
@@ -111,7 +136,8 @@ fn verify(prepare: impl Fn() -> Command) {
     let site = Site { shops: nodes.iter().map(|node| start(node, "login")).collect(), nodes };
 
     successful_logins_use_up_only_other_limits(&site, "192.0.2.1");
-    five_of_fifty_overlapping_guesses_are_verified(&site, "192.0.2.2");
+    five_of_fifty_overlapping_guesses_are_verified(&site, "192.0.2.2", None);
+    five_of_fifty_overlapping_guesses_are_verified(&site, "192.0.2.8", Some(&site.nodes[2]));
     an_exception_is_a_failure(&site, "192.0.2.3");
     a_hang_up_is_a_failure(&site, "192.0.2.4");
     a_stream_holds_its_slot(&site, "192.0.2.5");
@@ -162,7 +188,7 @@ fn without_a_node_the_shop_counts_the_failures(shop: &Shop) {
 
 fn successful_logins_use_up_only_other_limits(site: &Site, caller: &str) {
     for shop in site.shops.iter().flat_map(|shop| [shop; 7]) {
-        let response = shop.send("POST /login?password=right&ms=0", &headers(caller));
+        let response = log_in(shop.address, "password=right&ms=0", caller, || ());
         assert_eq!(response.status, 200, "{}", response.text());
         assert!(response.header("RateLimit").is_some_and(|it| it.contains("\"all\"")));
     }
@@ -171,15 +197,23 @@ fn successful_logins_use_up_only_other_limits(site: &Site, caller: &str) {
 
 /// They go to one shop, because the guide allows a burst at several members to let further guesses
 /// through. The other members must then count the five, and refuse the caller.
-fn five_of_fifty_overlapping_guesses_are_verified(site: &Site, caller: &str) {
-    let guess = request_bytes("POST", "/login?password=wrong&ms=200", &headers(caller), b"");
-    let send = |shop: &Shop| {
-        let mut connection = HttpConnection::tcp(shop.address).expect("the shop listens");
-        connection.send(&guess).expect("the shop reads");
-        thread::spawn(move || connection.receive().expect("a response").status)
-    };
-    let guesses: Vec<_> = (0..50).map(|_| send(&site.shops[0])).collect();
-    let statuses: Vec<_> = guesses.into_iter().map(|it| it.join().expect("a status")).collect();
+///
+/// A `late` peer is stopped until the first guess has waited for it in vain.
+fn five_of_fifty_overlapping_guesses_are_verified(site: &Site, caller: &str, late: Option<&Node>) {
+    let shop = site.shops[0].address;
+    let (report, late_guesses) = mpsc::channel();
+    late.inspect(|node| node.signal(Signal::STOP));
+    let statuses: Vec<_> = thread::scope(|scope| {
+        let guess = |report: mpsc::Sender<()>| {
+            let on_late = move || report.send(()).expect("the test keeps the receiver");
+            scope.spawn(move || log_in(shop, "password=wrong&ms=200", caller, on_late).status)
+        };
+        let guesses: Vec<_> = std::iter::repeat_n(report, 50).map(guess).collect();
+        // This also ends with the last guess.
+        let _ = late_guesses.recv();
+        late.inspect(|node| node.signal(Signal::CONT));
+        guesses.into_iter().map(|it| it.join().expect("a status")).collect()
+    });
     let count = |status| statuses.iter().filter(|it| **it == status).count();
     assert_eq!([401, 429].map(count), [5, 45], "{statuses:?}");
     site.await_counted(caller, FAILURES, FAILURES);
@@ -199,7 +233,7 @@ fn a_hang_up_is_a_failure(site: &Site, caller: &str) {
     let stream = site.open("POST", "/login?password=right&ms=1500", caller);
     wait_until("the reservation", PATIENCE, || open_reservations(&site.nodes[0]) == 1);
     // The node answers a shop in order, so the handler runs once a later request has been decided.
-    site.shops[0].send("POST /login?password=right&ms=0", &headers(caller));
+    log_in(site.shops[0].address, "password=right&ms=0", caller, || ());
     socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("a socket");
     drop(stream);
     site.await_counted(caller, 2, 1);
@@ -207,9 +241,19 @@ fn a_hang_up_is_a_failure(site: &Site, caller: &str) {
 
 fn a_stream_holds_its_slot(site: &Site, caller: &str) {
     let status = |shop: &Shop| shop.send("GET /stream?ms=0", &headers(caller)).status;
-    let stream = BufReader::new(site.open("GET", "/stream?ms=1500", caller));
-    let mut lines = stream.lines().map(|line| line.expect("the response"));
-    assert!(lines.any(|line| line == "first"));
+    let open = || {
+        let stream = BufReader::new(site.open("GET", "/stream?ms=1500", caller));
+        stream.lines().map(|line| line.expect("the response"))
+    };
+    let mut lines = open();
+    wait_until("the peers", PATIENCE, || {
+        let line = lines.find(|line| line == "first" || line.contains("\"share\""));
+        let has_begun = line.expect("the stream, or a denial for late peers") == "first";
+        if !has_begun {
+            lines = open();
+        }
+        has_begun
+    });
     assert_eq!(site.shops.iter().map(status).collect::<Vec<_>>(), [429; 3]);
     assert!(lines.any(|line| line == "0"), "an empty chunk ends the body");
     wait_until("the slot", PATIENCE, || status(&site.shops[1]) == 200);
