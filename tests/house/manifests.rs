@@ -135,7 +135,7 @@ const MAY_IMPORT: [(&str, &[&str]); 24] = [
             TESTKIT,
         ],
     ),
-    ("rlbench-core", &["rlnode-rng", "rlnode-limiter", "rlnode-client"]),
+    ("rlbench-core", &["rlnode-rng", "rlnode-limiter", "rlnode-client", "rlnode-tower"]),
     // It serves another limiter over our wire protocol and needs only our types and codec.
     ("rlbench-rateguard", &["rlnode-limiter", "rlnode-wire"]),
     (
