@@ -248,12 +248,20 @@ fn a_gateway_without_slots_is_a_problem_despite_one_reservation() {
         for _ in 0..12 {
             assert_eq!(node.connection().request("GET", route, &headers, b"").status, 200);
         }
-        assert_eq!(problems(&node), ["no_slots"], "{route}");
+        wait_until(route, PATIENCE, || problems(&node) == ["no_slots"]);
     }
 }
 
+/// Asserts the kinds of the problems that the requests so far cause.
+#[track_caller]
+pub(super) fn assert_problems(node: &Node, expected: &[&str]) {
+    // The node judges its requests once a second.
+    pause(Duration::from_secs(2));
+    wait_until("the status has judged the requests", PATIENCE, || problems(node) == expected);
+}
+
 /// The kinds of the status's problems.
-pub(super) fn problems(node: &Node) -> Vec<String> {
+fn problems(node: &Node) -> Vec<String> {
     let fleet = node.connection().get("/v1/fleet").json();
     let problems = fleet["attention"].as_array().expect("a list").iter();
     problems.map(|it| it["kind"].as_str().expect("a kind").to_owned()).collect()

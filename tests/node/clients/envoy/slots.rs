@@ -6,7 +6,8 @@ use testkit::Node;
 use crate::clients::Application;
 use crate::clients::proxy::Proxy;
 use crate::clients::slots::{
-    Call, Site, a_complete_response_frees_its_slot_but_no_other_unit, slot_tests, status,
+    Call, Site, Start, a_complete_response_frees_its_slot_but_no_other_unit, assert_problems,
+    open_reservations, slot_tests, status,
 };
 
 slot_tests!(start);
@@ -32,6 +33,35 @@ fn a_response_frees_its_slot_with_or_without_trailers() {
     for path in ["/", "/trailers"] {
         a_complete_response_frees_its_slot_but_no_other_unit(start, path);
     }
+}
+
+/// All requests passed, and the status was silent.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_filter_without_mode_override_is_a_problem() {
+    let without: Start = |node, application| {
+        super::forwarded::start(node, application, &[("allow_mode_override: true", "")])
+    };
+    let with: Start = start;
+    for (start, expected) in [(without, &["no_slots"][..]), (with, &[])] {
+        let Some(site) = Site::start(start, 99, "") else { return };
+        let _calls = [(); 30].map(|()| Call::open(&site.proxy, "ann", "/stream"));
+        assert_problems(&site.node, expected);
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn callers_who_give_up_on_a_hung_application_are_no_problem() {
+    let Some(site) = Site::start(start, 99, "") else { return };
+    let calls = [(); 30].map(|()| Call::send(&site.proxy, "ann", "/wait"));
+    testkit::wait_until("all have a slot", testkit::time::PATIENCE, || {
+        open_reservations(&site.node) == 30
+    });
+    testkit::pause(std::time::Duration::from_millis(200));
+    drop(calls);
+    site.await_released();
+    assert_problems(&site.node, &[]);
 }
 
 #[test]

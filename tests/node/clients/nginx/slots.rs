@@ -12,7 +12,7 @@ use super::recipe::Recipe::{Lua, Module};
 use crate::clients::Application;
 use crate::clients::proxy::Proxy;
 use crate::clients::slots::{
-    Call, SHORT_LEASE, Site, a_complete_response_frees_its_slot_but_no_other_unit, problems,
+    Call, SHORT_LEASE, Site, a_complete_response_frees_its_slot_but_no_other_unit, assert_problems,
     slot_tests, status,
 };
 
@@ -130,6 +130,6 @@ fn a_recipe_that_cannot_report_the_end_is_a_problem() {
     for (recipe, expected) in [(Lua, &["no_slots"][..]), (Module, &[])] {
         let Some((proxy, node, _application)) = recipe.run(&config, "", &[]) else { return };
         assert_eq!(proxy.flood(10).0, [10, 0, 0]);
-        assert_eq!(problems(&node), expected);
+        assert_problems(&node, expected);
     }
 }

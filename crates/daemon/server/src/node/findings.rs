@@ -10,6 +10,21 @@ use super::Node;
 /// Fewer checks may be an operator's trials.
 pub(crate) const CHECKS_MIN: u64 = 10;
 
+/// What to do about a concurrency limit whose requests hold no slot.
+pub(crate) const SLOTS_REMEDY: &str = "use the current nginx module, Traefik's plugin or Envoy's \
+    `ext_proc` with `allow_mode_override`; in an application, reserve instead of checking, or give \
+    the middleware the option `outcome`";
+
+/// What Envoy has done with the streams of requests that have a slot. Without
+/// `allow_mode_override` it ends each at once, which frees the slot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StreamEnds {
+    /// The streams on which it has sent a response.
+    pub(crate) responses: u64,
+    /// Those that it has ended at once, as it also does if the caller hangs up.
+    pub(crate) cut_short: u64,
+}
+
 /// One cause, with the limits that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
@@ -33,7 +48,7 @@ pub enum FindingKind {
     NoEndpoint,
     /// Nobody reports the responses.
     NoResponses,
-    /// Callers check a limit on concurrency, but take no slot.
+    /// The requests in a limit on concurrency hold no slot.
     NoReservations,
     /// The checks lack a value of the key.
     MissingAttribute,

@@ -48,6 +48,8 @@ pub struct GatewayAnswer<'n> {
     pub report_statuses: Vec<u16>,
     /// Holds the request's slots until it is released. Only [`ResponseEnd::Reported`] gets one.
     pub slots: Option<Reservation>,
+    /// The label of the first enforced rule in which `slots` has a slot.
+    pub(crate) slot_limit: Option<&'n str>,
     fault: Option<Ambiguity>,
     lacks_share: bool,
 }
@@ -167,7 +169,8 @@ impl Node {
         readings.details =
             settings.headers.has(Dialect::RateLimit06) || settings.own_denials.are_counted();
         let checked = self.check_readings(end, now_ns, &readings, self.engine.may_defer(wait))?;
-        let CheckedReadings { answer, quotas, mut report, shadow_ambiguity, .. } = checked;
+        let CheckedReadings { answer, quotas, mut report, shadow_ambiguity, slot_limit, .. } =
+            checked;
         if !request.wants_statuses {
             report.statuses.clear();
         }
@@ -198,8 +201,9 @@ impl Node {
                 if let Submission::Decided(reserved) = &submitted {
                     note_denial(&reserved.decision);
                 }
-                submitted.map(|Reserved { decision, reservation, .. }| GatewayAnswer {
+                submitted.map(move |Reserved { decision, reservation, .. }| GatewayAnswer {
                     slots: reservation,
+                    slot_limit,
                     ..self.answer(self.clock().now_ns(), &decision, quotas, report)
                 })
             }
@@ -218,9 +222,6 @@ impl Node {
             return self.limiter().reserve_readings(now_ns, readings, may_defer);
         }
         let checked = self.limiter().check_readings(now_ns, readings, may_defer)?;
-        if let Some(label) = checked.slot_limit {
-            self.gateway_slots.note_untaken(now_ns, label);
-        }
         Ok(checked.map(SlotAnswer::Checked))
     }
 
@@ -256,6 +257,7 @@ impl Node {
             report_needs_bytes: report.needs_bytes,
             report_statuses: report.statuses,
             slots: None,
+            slot_limit: None,
             fault: None,
             lacks_share: decision.lacks_share(),
         };
@@ -348,6 +350,7 @@ impl Node {
             report_needs_bytes: false,
             report_statuses: Vec::new(),
             slots: None,
+            slot_limit: None,
             fault: Some(fault),
             lacks_share: false,
         }

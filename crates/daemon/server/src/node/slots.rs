@@ -1,5 +1,5 @@
-//! What the node knows of the slots of forwarded requests: whether one is free, and which
-//! concurrency limits do not hold because a gateway cannot report a response's end.
+//! What the node knows of the slots of forwarded requests: whether one is free, and how Envoy's
+//! streams have ended. The daemon finds the concurrency limits that do not hold.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,31 +8,20 @@ use parking_lot::Mutex;
 use wire::forwarded::RawRequest;
 
 use super::Node;
-use super::findings::CHECKS_MIN;
+use super::findings::StreamEnds;
 
-/// A limit is forgotten after this time without another such request.
-const QUIET_NS: u64 = 120_000_000_000;
 /// The status names at most this many rules, so that a member's report fits in a reply.
 const NAMED_MAX: usize = 8;
-
-/// An application reserves in a limit if it does so for at least one in so many of the gateway's requests.
-const REQUESTS_PER_RESERVATION_MAX: u64 = 4;
 
 /// What the forwarded requests have done in concurrency limits.
 #[derive(Debug, Default)]
 pub(super) struct GatewaySlots {
     /// Some gateway has asked for a slot since the start.
     are_taken: AtomicBool,
-    /// A gateway has used an older recipe since the start. Its checks look like an application's.
-    has_older_recipe: AtomicBool,
-    /// The requests that have passed without a slot, by the label of their rule.
-    passed: Mutex<BTreeMap<String, Passed>>,
-}
-
-#[derive(Debug)]
-struct Passed {
-    requests: u64,
-    last_ns: u64,
+    /// By the label of a rule. The daemon empties it each second.
+    stream_ends: Mutex<BTreeMap<String, StreamEnds>>,
+    /// The labels of the enforced rules that do not hold.
+    lacking: Mutex<Vec<String>>,
 }
 
 impl GatewaySlots {
@@ -40,23 +29,6 @@ impl GatewaySlots {
         if !self.are_taken.load(Ordering::Relaxed) {
             self.are_taken.store(true, Ordering::Relaxed);
         }
-    }
-
-    /// Notes that a gateway which cannot report the end has had a request for the rule `label`.
-    pub(super) fn note_untaken(&self, now_ns: u64, label: &str) {
-        let mut passed = self.passed.lock();
-        if let Some(known) = passed.get_mut(label).filter(|it| it.is_recent(now_ns)) {
-            *known = Passed { requests: known.requests + 1, last_ns: now_ns };
-            return;
-        }
-        passed.retain(|_, it| it.is_recent(now_ns));
-        passed.insert(label.to_owned(), Passed { requests: 1, last_ns: now_ns });
-    }
-}
-
-impl Passed {
-    fn is_recent(&self, now_ns: u64) -> bool {
-        now_ns.saturating_sub(self.last_ns) < QUIET_NS
     }
 }
 
@@ -70,40 +42,28 @@ impl Node {
         self.limiter().lacks_slot(self.clock().now_ns(), &settings.request.read(request))
     }
 
-    /// Notes that a gateway sends plain checks, which take no slots.
-    pub(crate) fn note_older_recipe(&self) {
-        if !self.gateway_slots.has_older_recipe.load(Ordering::Relaxed) {
-            self.gateway_slots.has_older_recipe.store(true, Ordering::Relaxed);
-        }
+    /// Notes that Envoy has sent the response of a request with a slot in the rule `label`.
+    pub(crate) fn note_stream_response(&self, label: String) {
+        self.gateway_slots.stream_ends.lock().entry(label).or_default().responses += 1;
     }
 
-    /// The labels of the concurrency limits that a gateway lets requests pass without a slot.
-    pub(crate) fn limits_without_slots(&self, now_ns: u64) -> Vec<String> {
-        let passed: BTreeMap<String, u64> = {
-            let passed = self.gateway_slots.passed.lock();
-            let recent = passed.iter().filter(|(_, it)| it.is_recent(now_ns));
-            recent.map(|(label, it)| (label.clone(), it.requests)).collect()
-        };
-        let has_older_recipe = self.gateway_slots.has_older_recipe.load(Ordering::Relaxed);
-        if passed.is_empty() && !has_older_recipe {
-            return Vec::new();
-        }
-        let plan = self.limiter().plan();
-        let rules = plan.rules().iter().zip(self.limiter().counts_of(&plan).rules);
-        let lacking = rules.filter(|(rule, counts)| {
-            // The gateway may merely test a limit in which the application behind it reserves.
-            let explained = counts.units.saturating_mul(REQUESTS_PER_RESERVATION_MAX);
-            let lacks_slots = |requests: u64, may_be_reserved: bool| {
-                requests >= CHECKS_MIN && (requests > explained || !may_be_reserved)
-            };
-            let forwarded = passed.get(rule.label()).copied().unwrap_or(0);
-            // Only a rule with slots is sure to have a limit in the file.
-            let is_enforced = || !plan.limits()[rule.at().limit].is_shadow();
-            rule.has_slots()
-                && (lacks_slots(forwarded, !self.has_given_slots())
-                    || (has_older_recipe && is_enforced() && lacks_slots(counts.allowed, true)))
-        });
-        lacking.map(|(rule, _)| rule.label().to_owned()).take(NAMED_MAX).collect()
+    /// Notes that Envoy has ended the stream of such a request at once.
+    pub(crate) fn note_stream_cut_short(&self, label: String) {
+        self.gateway_slots.stream_ends.lock().entry(label).or_default().cut_short += 1;
+    }
+
+    /// Returns what has been noted since the last call.
+    pub(crate) fn take_stream_ends(&self) -> BTreeMap<String, StreamEnds> {
+        std::mem::take(&mut *self.gateway_slots.stream_ends.lock())
+    }
+
+    /// The labels of the enforced concurrency limits whose recent requests have held no slot.
+    pub(crate) fn limits_without_slots(&self) -> Vec<String> {
+        self.gateway_slots.lacking.lock().clone()
+    }
+
+    pub(crate) fn set_limits_without_slots<'l>(&self, labels: impl Iterator<Item = &'l str>) {
+        *self.gateway_slots.lacking.lock() = labels.take(NAMED_MAX).map(str::to_owned).collect();
     }
 
     /// Whether gateways take slots here, but get none now because too many reservations are open.

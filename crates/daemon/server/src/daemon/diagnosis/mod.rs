@@ -6,6 +6,7 @@
 mod alarm;
 mod lost_keys;
 mod proxy;
+mod slotless;
 #[cfg(test)]
 mod tests;
 mod uncharged;
@@ -24,6 +25,7 @@ use tokio::time::MissedTickBehavior;
 
 use self::lost_keys::LostKeys;
 use self::proxy::ProxyAddress;
+use self::slotless::Slotless;
 use self::uncharged::Uncharged;
 use self::unforwarded::Unforwarded;
 use self::unknown_plans::UnknownPlans;
@@ -59,6 +61,7 @@ struct Diagnosis {
     proxy: ProxyAddress,
     unforwarded: Unforwarded,
     uncharged: Uncharged,
+    slotless: Slotless,
     lost_keys: LostKeys,
     unknown_plans: UnknownPlans,
     /// The attributes of which the log has warned.
@@ -82,6 +85,7 @@ impl Diagnosis {
         self.proxy.poll(&seen, &mut found);
         self.unforwarded.poll(&seen, &mut found);
         self.uncharged.poll(&seen, &mut found);
+        self.slotless.poll(node, &seen, &mut found);
         self.lost_keys.poll(&seen, &mut found);
         self.unknown_plans.poll(&seen, &mut found);
         let undeclared = node.undeclared_attributes();

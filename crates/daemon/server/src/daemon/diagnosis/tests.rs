@@ -6,6 +6,7 @@ use wire::forwarded::RawRequest;
 
 use super::*;
 use crate::node::Submission;
+use crate::node::forwarded::ResponseEnd;
 use crate::node::labels::ListenerKind;
 use crate::node::response_status::ResponseStatus;
 use crate::report::fleet::FleetNotice;
@@ -17,6 +18,7 @@ const BY_KEY: &str = "[[limit]]\nname = 'per-key'\nrate = '999/s'\n\
                       [request]\nkey = 'header:X-Api-Key'\n";
 const FAILURES: &str = "[[limit]]\nname = 'failures'\nrate = '5/h'\ncount = { status = 401 }\n";
 const LOGIN: &str = "[[limit]]\nname = 'login'\nendpoint = 'POST /login'\nrate = '5/h'\n";
+const JOBS: &str = "[[limit]]\nname = 'jobs'\nkey = '*'\nconcurrency = 9999\n";
 
 const HEALTH_CHECK: RawRequest<'_> = RawRequest {
     method: b"GET",
@@ -111,6 +113,28 @@ impl Site {
             self.end_second();
         }
         self.notices()
+    }
+
+    /// Sends `count` requests that take slots.
+    fn take_slots(&self, count: u64) {
+        for _ in 0..count {
+            let submitted = self.node.submit_forwarded_until(
+                ResponseEnd::Reported,
+                self.now_ns,
+                &ANONYMOUS,
+                ListenerKind::Envoy,
+                None,
+            );
+            assert!(matches!(submitted, Ok(Submission::Decided(it)) if it.is_allowed()));
+        }
+    }
+
+    /// Whether the status says that `jobs` does not hold. Its notice and its problem must agree.
+    #[track_caller]
+    fn lacks_slots(&self) -> bool {
+        let has_notice = self.notices().contains("no_reservations: most requests in `jobs`");
+        assert_eq!(self.node.limits_without_slots() == ["jobs"], has_notice);
+        has_notice
     }
 
     fn forward(&self, request: &RawRequest<'_>) {
@@ -255,12 +279,10 @@ fn a_proxy_is_no_fault_if_nothing_counts_by_address() {
 
 #[test]
 fn what_plain_checks_lack_is_noticed_until_they_end() {
-    let slots = "[[limit]]\nname = 'jobs'\nconcurrency = 5\n";
     for (file, kind, name) in [
         (BY_KEY, "not_forwarded", "`per-key`"),
         (LOGIN, "no_endpoint", "`login`"),
         (FAILURES, "no_responses", "`failures`"),
-        (slots, "no_reservations", "`jobs`"),
     ] {
         let mut site = Site::new(file);
         assert_eq!(site.check(60, ""), "", "an operator may still be at work");
@@ -268,6 +290,76 @@ fn what_plain_checks_lack_is_noticed_until_they_end() {
         assert_only_notice(&site.check(600, ""), kind, name);
         assert_eq!(site.serve(120, &[]), "");
     }
+}
+
+/// The problem used to last until a restart, and one reservation silenced the notice for as long.
+#[test]
+fn only_recent_requests_decide_whether_a_limit_lacks_slots() {
+    type Sender = fn(&mut Site, u64) -> String;
+    let senders: [Sender; 2] =
+        [|it, seconds| it.check(seconds, ""), |it, seconds| it.serve(seconds, &[(1, ANONYMOUS)])];
+    for send in senders {
+        let mut site = Site::new(JOBS);
+        site.take_slots(1_000);
+        site.serve(121, &[]);
+        send(&mut site, CHECKS_MIN - 1);
+        assert!(!site.lacks_slots(), "an operator's trials");
+        send(&mut site, 1);
+        assert!(site.lacks_slots());
+        send(&mut site, 600);
+        site.serve(119, &[]);
+        assert!(site.lacks_slots());
+        site.serve(1, &[]);
+        assert!(!site.lacks_slots(), "the requests have ended");
+
+        send(&mut site, 600);
+        for _ in 0..30 {
+            site.take_slots(1);
+            site.end_second();
+        }
+        assert!(!site.lacks_slots(), "the gateway has been replaced");
+    }
+}
+
+#[test]
+fn a_limit_with_a_request_a_minute_lacks_slots_too() {
+    let mut site = Site::new(JOBS);
+    for _ in 0..CHECKS_MIN {
+        site.serve(59, &[]);
+        site.check(1, "");
+    }
+    assert!(site.lacks_slots());
+}
+
+#[test]
+fn a_gateway_may_test_a_limit_in_which_the_application_reserves() {
+    for (tests, lacks_slots) in [(4, false), (5, true)] {
+        let mut site = Site::new(JOBS);
+        for _ in 0..20 {
+            site.take_slots(1);
+            site.serve(1, &[(tests, ANONYMOUS)]);
+        }
+        assert_eq!(site.lacks_slots(), lacks_slots);
+    }
+}
+
+#[test]
+fn an_envoy_that_ends_every_stream_at_once_lacks_slots_but_hang_ups_do_not() {
+    for (responses, lacks_slots) in [(0, true), (1, false)] {
+        let mut site = Site::new(JOBS);
+        site.take_slots(100 + responses);
+        (0..100).for_each(|_| site.node.note_stream_cut_short("jobs".into()));
+        (0..responses).for_each(|_| site.node.note_stream_response("jobs".into()));
+        site.end_second();
+        assert_eq!(site.lacks_slots(), lacks_slots);
+    }
+}
+
+#[test]
+fn a_shadow_limit_without_slots_is_no_problem() {
+    let mut site = Site::new(&format!("{JOBS}shadow = true\n"));
+    assert_only_notice(&site.check(20, ""), "no_reservations", "`jobs`");
+    assert_eq!(site.node.limits_without_slots(), [""; 0]);
 }
 
 #[test]

@@ -8,9 +8,7 @@ use config::display::escaped;
 use limiter::Plan;
 use limiter::internals::{DEFAULT_UNIT, RuleCounts};
 
-use super::alarm::Alarm;
 use super::{CHECKS_MIN, Found, Observation};
-use crate::node::findings::FindingKind;
 
 /// A caller may check first, and debit the units when its call has ended.
 const DEBIT_WAIT_NS: u64 = 60_000_000_000;
@@ -19,27 +17,12 @@ const DEBIT_WAIT_NS: u64 = 60_000_000_000;
 pub(super) struct Uncharged {
     /// When the warning about an active rule is due, by the rule's id. `None` means that it is logged.
     due_ns: HashMap<u64, Option<u64>>,
-    slots: Alarm,
 }
 
 impl Uncharged {
+    /// A unit may belong to a rare event, so only the log speaks of it.
     pub(super) fn poll(&mut self, seen: &Observation<'_>, found: &mut Found) {
         found.warnings.extend(self.warnings(seen.now_ns, seen.plan, seen.rules));
-        // Another unit may belong to a rare event, so only the log speaks of it.
-        let rules = seen.plan.rules().iter().zip(seen.rules);
-        let unreserved =
-            rules.filter(|(it, _)| it.has_slots() && self.due_ns.contains_key(&it.id()));
-        let checks = unreserved.clone().map(|(_, counts)| counts.allowed).sum();
-        if !self.slots.poll(seen.now_ns, checks > 0, checks) {
-            return;
-        }
-        let limits = Vec::from_iter(unreserved.map(|(rule, _)| rule.label()));
-        found.add(FindingKind::NoReservations, &limits, |limits| {
-            format!(
-                "nothing counts in {limits}, because a check takes no slot; reserve instead, give \
-                 the middleware the option `outcome`, or use the nginx module or Envoy"
-            )
-        });
     }
 
     fn warnings(&mut self, now_ns: u64, plan: &Plan, counts: &[RuleCounts]) -> Vec<String> {

@@ -23,7 +23,6 @@ pub(super) async fn should_rate_limit(
     refunds: Refunds,
     max_wait: Duration,
 ) -> Result<RateLimitResponse, Status> {
-    node.note_older_recipe();
     let descriptors =
         DescriptorRequest::from_call(&node, &call.domain, &call.descriptors, |sent, mapped| {
             match call.cost_of(sent) {

@@ -32,7 +32,6 @@ async fn decide(node: &Node, mut now_ns: u64, query: &str, headers: &mut HeaderM
             return refuse_invalid(node, error);
         }
     };
-    node.note_older_recipe();
     let (dialects, paths) = {
         let settings = node.settings();
         check = check.with_paths(settings.paths);

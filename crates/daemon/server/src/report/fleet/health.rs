@@ -47,7 +47,7 @@ pub struct Health {
     pub customers: Vec<CustomersStatus>,
     /// The attributes without a source that no check has carried, each with a limit that needs it.
     pub undeclared_attributes: BTreeMap<String, String>,
-    /// The concurrency limits whose requests come from a gateway that cannot take slots.
+    /// The concurrency limits whose recent requests have mostly held no slot.
     pub limits_without_slots: Vec<String>,
     /// Whether so many reservations are open that the requests of gateways take no slots.
     pub lacks_room_for_slots: bool,
@@ -197,7 +197,7 @@ impl Health {
                 .collect(),
             customers: CustomersStatus::of(&plan),
             undeclared_attributes: node.undeclared_attributes(),
-            limits_without_slots: node.limits_without_slots(node.clock().now_ns()),
+            limits_without_slots: node.limits_without_slots(),
             lacks_room_for_slots: node.lacks_room_for_slots(),
             reload_warnings: file.warnings.iter().map(|it| first_line(it)).collect(),
             skipped_rows: first_lines(&node.settings().skipped_rows),

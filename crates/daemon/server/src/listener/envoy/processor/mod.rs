@@ -67,8 +67,8 @@ pub(super) async fn process(
     if !answer.is_allowed() {
         return Ok(Replies::new(&reply::refuse(&answer)).into_http());
     }
-    let GatewayAnswer { headers, report, slots, .. } = answer;
-    let slots = slots.map(|it| HeldSlots::new(&context.node, &it));
+    let GatewayAnswer { headers, report, slots, slot_limit, .. } = answer;
+    let slots = slots.map(|it| HeldSlots::new(&context.node, &it, slot_limit));
     if slots.is_none() && report.is_empty() && headers.iter().len() == 0 {
         return Ok(end_stream());
     }
@@ -132,6 +132,9 @@ impl PassedRequest {
         let Head::Response(response) = self.next_head().await? else { return None };
         if std::mem::replace(&mut self.has_response, true) {
             return None;
+        }
+        if let Some(slots) = &mut self.slots {
+            slots.note_response();
         }
         self.report(&response);
         let reply = reply::add_headers(&self.headers, &response);

@@ -16,7 +16,7 @@ use self::network::{ABSENT, FORGOTTEN, MISSING};
 use super::links::Links;
 use super::{FleetMember, Health, LimitValues};
 use crate::host::certificate::expiry_state;
-use crate::node::findings::describe_undeclared;
+use crate::node::findings::{SLOTS_REMEDY, describe_undeclared};
 use crate::node::overload::Overload;
 use crate::report::cluster_status::ClusterStatusJson;
 use crate::report::exact::ExactJson;
@@ -245,13 +245,10 @@ impl Findings {
     fn of_slots(&mut self, name: &str, health: &Health) {
         for limit in &health.limits_without_slots {
             let problem = format!(
-                "the concurrency limit `{}` does not hold, because a gateway cannot report the end \
-                 of a response",
+                "the concurrency limit `{}` does not hold, because most of its requests hold no slot",
                 display::escaped(limit)
             );
-            let remedy = "use the current nginx module, Traefik's plugin or Envoy's `ext_proc`, or \
-                          reserve in the application";
-            self.add(NO_SLOTS, name, problem, remedy);
+            self.add(NO_SLOTS, name, problem, SLOTS_REMEDY);
         }
         if health.lacks_room_for_slots {
             let problem =
