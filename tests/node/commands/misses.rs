@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use testkit::fleet::{left, spend};
 use testkit::time::PATIENCE;
-use testkit::{Config, Fixture, Fleet, Node, pause, run_in, wait_until};
+use testkit::{Config, Fixture, Fleet, HttpConnection, Node, pause, run_in, wait_until};
 
 use super::customers::{LIMIT, command, export, start};
 
@@ -61,6 +61,63 @@ fn a_ban_names_every_limit_that_counts_by_an_attribute() {
         }
         assert!(!notes.contains("reaches `key`"), "{notes}");
     }
+}
+
+const TEMPLATES: &str = "\
+    [[limit]]\nname = 'api'\nrate = '9/h'\n\
+    [[limit]]\nname = 'users'\nkey = '{tenant}:{key}'\nrate = '9/h'\n\
+    [[limit]]\nname = 'all'\nkey = '*'\nrate = '9/h'\n\
+    [[limit]]\nname = 'routes'\nendpoint = '/files/*'\nkey = '{key}:{route}'\nrate = '9/h'\n";
+
+/// Both commands said "done", and covered nobody.
+#[test]
+fn a_ban_or_override_refuses_a_pattern_unless_it_is_literal() {
+    let node = Node::start(&Config::new(TEMPLATES));
+    let listed = || ["key bans", "key overrides"].map(|it| command(&node, it, 0).stdout).concat();
+    let empty = listed();
+    for (verb, target, rest, undo) in [
+        ("ban", "*@junk.example", "", "unban"),
+        ("ban", "bot-*@junk.example", "", "unban"),
+        ("override", "enterprise:* --limit api", " --unlimited", "end-override"),
+        ("override", "*:ann --limit users", " --deny", "end-override"),
+        ("override", "ann --attribute tenant=ac* --limit users", " --deny", "end-override"),
+    ] {
+        let line = format!("key {verb} {target}{rest}");
+        let refusal = command(&node, &line, 1).stderr;
+        assert!(refusal.contains("`match`") && refusal.contains("--literal"), "{refusal}");
+        assert_eq!(listed(), empty, "{line}");
+        command(&node, &format!("{line} --literal"), 0);
+        assert_ne!(listed(), empty, "{line}");
+        command(&node, &format!("key {undo} {target}"), 0);
+        assert_eq!(listed(), empty, "{line}");
+    }
+}
+
+#[test]
+fn a_star_that_top_itself_shows_is_no_pattern() {
+    let node = Node::start(&Config::new(TEMPLATES));
+    for target in ["* --limit all", "ann:/files/* --limit routes"] {
+        assert_eq!(command(&node, &format!("key override {target} --deny"), 0).stdout, "done\n");
+    }
+    assert!(!node.log().text().contains("matches only itself"));
+}
+
+/// Programs ban the keys that callers choose, so a refusal would protect those with a `*`.
+#[test]
+fn the_node_takes_a_star_literally_and_warns() {
+    let node = Node::start(&Config::new(TEMPLATES));
+    let send = |route: &str, body: serde_json::Value| {
+        let mut operator = HttpConnection::unix(&node.http_path()).expect("a node");
+        let path = format!("/v1/keys/{route}");
+        let answer = operator.request("POST", &path, &[], body.to_string().as_bytes()).json();
+        assert_eq!(answer["changed"], 1, "{answer}");
+        answer.get("warning").is_some()
+    };
+    assert!(!send("ban", json!({ "key": "eve" })));
+    assert!(send("ban", json!({ "key": "eve*" })));
+    assert!(node.log().wait_for("matches only itself", PATIENCE));
+    assert!(!send("unban", json!({ "key": "eve*" })));
+    assert!(send("override", json!({ "key": "eve*", "limit_name": "api", "deny": true })));
 }
 
 /// The warnings about a valid limit with `settings` and a table of `rows`.

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use limiter::internals::{
     Lists, ROUTE_FIELD, SCHEMES, caller_network, forwarded_addresses, unknown_variant,
 };
-use limiter::{Limit, Network, Plan, Selector, Subject};
+use limiter::{Limit, Network, Plan, Request, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
 
 use crate::csv::unmarked;
@@ -49,6 +49,18 @@ pub(crate) fn for_file(plan: &Plan, lists: &Lists, has_request: bool) -> Vec<Str
 /// Warns about the `keys` of a list that its writer seems to have escaped.
 pub fn key_list_warnings(keys: &[String]) -> Vec<String> {
     Doubts::of(keys.iter().map(|key| of_export(key))).describe("key")
+}
+
+/// Whether a value of `request` that fills the key `template` has a `*`, as if it stood for many keys.
+pub fn looks_like_pattern(template: &str, request: &Request<'_>) -> bool {
+    let value_of = |field: &str| match field {
+        "key" => Some(request.key),
+        "endpoint" => Some(request.endpoint),
+        // Its value is the pattern that has matched.
+        ROUTE_FIELD => None,
+        _ => request.attributes.iter().find(|it| it.0 == field.as_bytes()).map(|it| it.1),
+    };
+    key_fields(template).filter_map(value_of).any(|value| value.contains(&b'*'))
 }
 
 /// Collects the doubts about the rows of one table.

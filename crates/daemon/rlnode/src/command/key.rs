@@ -3,18 +3,23 @@
 use clap::{Args, Subcommand};
 use config::display::{self, count};
 use config::parse_time;
+use limiter::Request;
 use serde_json::{Map, Value, json};
 
 use super::Console;
 use super::check::{parse_positive_units, parse_units};
 use super::http_client::{READ_TIMEOUT, TargetArgs};
-use super::key_buckets::{BucketArgs, KeyOutcome, SubjectArgs};
+use super::key_buckets::{BucketArgs, KeyOutcome, SelectedBuckets, SubjectArgs};
 use super::key_notes;
 use crate::exit::Exit;
 
 /// A peek or a refund is a request, which no limit can have for itself.
 const LISTING_LIMIT_HELP: &str =
     "Limit under which `rlnode top` shows the key; other limits that match take part too";
+const LITERAL_HELP: &str = "Accept a key with `*`, which matches only itself; give this in scripts that pass on callers' keys";
+const PATTERN_REFUSED: &str = "nothing changed, because the key looks like a pattern, but a `*` \
+    matches only itself; name each key in full, or write the pattern in the file, as `match` in a \
+    `[[limit.override]]` with `deny = true` or a quota; if the key really has a `*`, add --literal";
 
 /// Manage keys: peek, reset, grant, refund, ban, override
 ///
@@ -119,6 +124,8 @@ struct Ban {
     /// Duration of the ban, such as 15m [default: until it is ended]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
     for_ns: Option<u64>,
+    #[arg(long, help = LITERAL_HELP)]
+    literal: bool,
     #[command(flatten)]
     node: NodeAccessArgs,
 }
@@ -147,6 +154,8 @@ struct OverrideArgs {
     /// Duration of the override, such as 1h [default: until it is ended]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
     for_ns: Option<u64>,
+    #[arg(long, help = LITERAL_HELP)]
+    literal: bool,
 }
 
 /// The parameters of an override.
@@ -207,18 +216,9 @@ impl KeyArgs {
             KeyCommand::Grant(Grant { scope, units }) => {
                 scope.send("grant", fields([("units", units.into())]), notes)
             }
-            KeyCommand::Ban(Ban { subject, for_ns, node }) => {
-                let mut body = subject.body();
-                body.extend(duration_field(for_ns));
-                node.send("ban", body, notes)
-            }
+            KeyCommand::Ban(command) => command.send(notes),
             KeyCommand::Unban(Unban { subject, node }) => node.send("unban", subject.body(), notes),
-            KeyCommand::Override(OverrideArgs { bucket, limit, parameters, burst, for_ns }) => {
-                let mut body = parameters.body();
-                body.extend(burst.map(|burst| ("burst".to_owned(), burst.into())));
-                body.extend(duration_field(for_ns));
-                ScopedBucketArgs { bucket, limit: Some(limit) }.send("override", body, notes)
-            }
+            KeyCommand::Override(command) => command.send(notes),
             KeyCommand::EndOverride(EndOverride { bucket, limit }) => {
                 ScopedBucketArgs { bucket, limit: Some(limit) }.send(
                     "end-override",
@@ -344,9 +344,21 @@ impl ScopedBucketArgs {
         more: JsonFields,
         notes: &mut Vec<String>,
     ) -> Result<String, String> {
+        self.send_unless(|_| Ok(()), route, more, notes)
+    }
+
+    /// Like [`Self::send`], but `refuse` may object to the buckets first.
+    fn send_unless(
+        self,
+        refuse: impl FnOnce(&SelectedBuckets) -> Result<(), String>,
+        route: &str,
+        more: JsonFields,
+        notes: &mut Vec<String>,
+    ) -> Result<String, String> {
         let AllBucketArgs { selected, node, all } = self.bucket;
         let operator = node.target.operator()?;
         let mut buckets = selected.select(&operator, self.limit, all, notes)?;
+        refuse(&buckets)?;
         buckets.body.extend(buckets.limit.take().map(|name| ("limit_name".into(), name.into())));
         buckets.body.extend(more);
         let path = format!("/v1/keys/{route}");
@@ -355,6 +367,32 @@ impl ScopedBucketArgs {
         notes.extend(outcome.notes);
         node.format_changes(route, &outcome.answer)
     }
+}
+
+impl Ban {
+    fn send(self, notes: &mut Vec<String>) -> Result<String, String> {
+        let key = self.subject.key.as_deref().unwrap_or_default();
+        let is_pattern = config::looks_like_pattern("{key}", &Request::check(b"", key.as_bytes()));
+        refuse_pattern(is_pattern && !self.literal)?;
+        let mut body = self.subject.body();
+        body.extend(duration_field(self.for_ns));
+        self.node.send("ban", body, notes)
+    }
+}
+
+impl OverrideArgs {
+    fn send(self, notes: &mut Vec<String>) -> Result<String, String> {
+        let Self { bucket, limit, parameters, burst, for_ns, literal } = self;
+        let mut body = parameters.body();
+        body.extend(burst.map(|burst| ("burst".to_owned(), burst.into())));
+        body.extend(duration_field(for_ns));
+        let refuse = |it: &SelectedBuckets| refuse_pattern(!literal && it.looks_like_pattern);
+        ScopedBucketArgs { bucket, limit: Some(limit) }.send_unless(refuse, "override", body, notes)
+    }
+}
+
+fn refuse_pattern(is_pattern: bool) -> Result<(), String> {
+    if is_pattern { Err(PATTERN_REFUSED.to_owned()) } else { Ok(()) }
 }
 
 impl EndBlocks {

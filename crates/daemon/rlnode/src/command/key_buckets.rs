@@ -52,6 +52,8 @@ pub(super) struct SelectedBuckets {
     pub(super) limit: Option<String>,
     /// Further buckets of the key. The node names them only in a limit that counts by `{key}`.
     pub(super) further: Vec<LeftOutRule>,
+    /// Whether a value that selects the bucket has a `*`.
+    pub(super) looks_like_pattern: bool,
 }
 
 impl BucketArgs {
@@ -72,6 +74,7 @@ impl BucketArgs {
         let key = subject.key.or(subject.ip).expect("the group requires one of them");
         let mut target = KeyTarget { key, endpoint, attributes: attributes.into_iter().collect() };
         let mut further = Vec::new();
+        let mut template = "{key}".to_owned();
         let needs_limits = has_ip || limit.is_some() || target.key.parse::<Network>().is_ok();
         match (needs_limits.then(|| limits_of(operator)), &mut limit) {
             (None, _) => {}
@@ -93,6 +96,7 @@ impl BucketArgs {
                 }));
                 further = aim_by_usage(&mut target, (&plan, rule), operator, is_all, notes)?;
                 rule.name().clone_into(name);
+                plan.limits()[rule.at().limit].key().clone_into(&mut template);
             }
             (Some(Ok(plan)), None) if has_ip => target = target.with_key_as_address(&plan)?,
             // Where no limit counts by the key, an address can mean only the attribute.
@@ -106,7 +110,8 @@ impl BucketArgs {
             let note = "a network stands for its first address; for all its buckets, add --limit and --all";
             notes.push(note.to_owned());
         }
-        Ok(SelectedBuckets { body: to_body(&target), limit, further })
+        let looks_like_pattern = config::looks_like_pattern(&template, &target.to_request());
+        Ok(SelectedBuckets { body: to_body(&target), limit, further, looks_like_pattern })
     }
 }
 

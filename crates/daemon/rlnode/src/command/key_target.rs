@@ -210,11 +210,15 @@ impl KeyTarget {
 
     /// The rule that decides the target, if that is `named` or one of its overrides.
     fn deciding<'p>(&self, plan: &'p Plan, named: &Rule) -> Option<&'p Rule> {
+        let rule = plan.deciding_in(named.at().limit, &self.to_request())?;
+        [rule.name(), rule.limit_name()].contains(&named.name()).then_some(rule)
+    }
+
+    pub(super) fn to_request(&self) -> Request<'_> {
         let mut request = Request::check(self.endpoint.as_bytes(), self.key.as_bytes());
         let attributes = self.attributes.iter().take(ATTRIBUTES_MAX);
         request.attributes.extend(attributes.map(|(name, it)| (name.as_bytes(), it.as_bytes())));
-        let rule = plan.deciding_in(named.at().limit, &request)?;
-        [rule.name(), rule.limit_name()].contains(&named.name()).then_some(rule)
+        request
     }
 
     /// Whether the target has a value for each placeholder of `template`.

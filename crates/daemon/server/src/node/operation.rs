@@ -16,6 +16,8 @@ const KINDS: [&str; 7] =
     ["reset", "grant", "ban", "unban", "override", "end_override", "end_blocks"];
 /// The kind that is no [`Operation`], because it has no key.
 const END_BLOCKS: usize = 6;
+const LITERAL_STAR: &str = "the key has a `*`, which matches only itself; for a pattern, write \
+                            `match` in a `[[limit.override]]` of the file";
 
 /// Why an operator command failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -125,7 +127,26 @@ impl Node {
                 "operator command applied to a network"
             ),
         }
+        if let Some(warning) = self.warning_about(operation) {
+            tracing::warn!(target: LOG_TARGET, operation = name, "{warning}");
+        }
         Ok(operated)
+    }
+
+    /// Warns of a ban or override whose key looks like a pattern. The node does not refuse it,
+    /// because programs ban keys that callers choose, and a `*` must not protect those.
+    pub(crate) fn warning_about(&self, operation: &Operation<'_>) -> Option<&'static str> {
+        let plan = self.limiter().plan();
+        let limit = match operation {
+            Operation::Ban { .. } => None,
+            Operation::Override { limit, .. } => {
+                let rule = plan.rules().iter().find(|rule| rule.is_called(limit));
+                rule.and_then(|rule| plan.limits().get(rule.at().limit))
+            }
+            _ => return None,
+        };
+        let template = limit.map_or("{key}", |it| it.key());
+        config::looks_like_pattern(template, &caller_of(operation)?).then_some(LITERAL_STAR)
     }
 
     /// Refuses a key that was copied from a request as it stood there, such as `Bearer TOKEN`.

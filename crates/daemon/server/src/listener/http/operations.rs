@@ -234,6 +234,8 @@ async fn run_command(
     struct Done {
         changed: usize,
         units: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        warning: Option<&'static str>,
         #[serde(flatten)]
         left_out: LeftOutJson,
     }
@@ -244,8 +246,8 @@ async fn run_command(
     };
     let mut left_out = LeftOutJson::default();
     match execute(&node, route, &body, &mut left_out).await {
-        Ok(Operated { changed, units, .. }) => {
-            Json(Done { changed, units, left_out }).into_response()
+        Ok((Operated { changed, units, .. }, warning)) => {
+            Json(Done { changed, units, warning, left_out }).into_response()
         }
         Err(KeyRouteError::Invalid(error)) => routes::refuse_invalid(&node, error),
         Err(KeyRouteError::NoLeader(error)) => {
@@ -277,12 +279,13 @@ pub(super) fn status_of(error: &OperationError) -> StatusCode {
 }
 
 /// Runs the command, and notes in `left_out` the buckets of its key that it does not reach.
+/// Returns the result, and any warning.
 async fn execute(
     node: &Node,
     route: KeyRoute,
     body: &[u8],
     left_out: &mut LeftOutJson,
-) -> Result<Operated, KeyRouteError> {
+) -> Result<(Operated, Option<&'static str>), KeyRouteError> {
     let mut raw = RawKeyCommand::read(body, route)?;
     let check;
     let operation = match route {
@@ -325,7 +328,7 @@ async fn execute(
     } else if let Operation::Ban { subject: Subject::Key(_), .. } = &operation {
         *left_out = LeftOutJson::of_ban(&node.limiter().plan());
     }
-    Ok(node.operate(&operation).await?)
+    Ok((node.operate(&operation).await?, node.warning_about(&operation)))
 }
 
 /// Runs a peek or a refund, and responds like `POST /v1/check` with details.
