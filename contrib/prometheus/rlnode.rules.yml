@@ -1,4 +1,6 @@
 # Alerts for rlnode. They expect one scrape job per cluster, whose name starts with `rlnode`.
+# They work with scrape and evaluation intervals from 15 s to a minute. One scrape can thus stand for a
+# whole minute, so an alert that a single scrape must not fire waits at least that long.
 # docs/reference/problems.md lists them. To test them: promtool test rules rlnode.test.yml
 groups:
   - name: rlnode-fleet
@@ -9,29 +11,26 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer. Start its node."
-      # This ends when the member is forgotten, by default after a minute. So it must not wait long.
+      # By default a member is forgotten after ten seconds, so usually only the counter shows it. A node
+      # that starts misses its peers for a moment, so most nodes must agree. One that has left is not missing.
       - alert: RlnodeMemberMissing
-        expr: max by (job) (rlnode_cluster_members - rlnode_cluster_reachable) > 0
-        for: 15s
+        expr: >
+          avg by (job) (rlnode_cluster_members > bool rlnode_cluster_reachable) > 0.5
+          or max by (job) (increase(rlnode_cluster_forgotten_total[30m])) > 0
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A member of {{ $labels.job }} is missing. Run rlnode status --fleet."
+          summary: "A member of {{ $labels.job }} is missing, or was forgotten in the last 30 minutes. Run rlnode status --fleet."
       - alert: RlnodeHostAbsent
         expr: max by (job) (rlnode_cluster_absent_hosts) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "A host in the peers of {{ $labels.job }} has no link. Run rlnode status --fleet."
-      # This also covers a host that is in no list of peers, or that has left the DNS.
-      - alert: RlnodeMemberForgotten
-        expr: max by (job) (increase(rlnode_cluster_forgotten_total[30m])) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.job }} has forgotten a member. Run rlnode status --fleet."
       # A member is isolated for a moment as it starts, so a single scrape means nothing.
       - alert: RlnodeIsolated
         expr: rlnode_cluster_isolated == 1
-        for: 15s
+        for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} reaches too few members. Repair its network."
@@ -126,9 +125,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses connections. Look at its open files and its clients."
-      # That is 30 seconds in two minutes, which no single burst reaches.
+      # No short burst reaches 30 seconds. Unlike rate(), this does not extrapolate from two scrapes.
       - alert: RlnodeOverloaded
-        expr: rate(rlnode_overloaded_seconds_total[2m]) > 0.25
+        expr: rlnode_overloaded_seconds_total - min_over_time(rlnode_overloaded_seconds_total[3m]) >= 30
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} answers checks late or drops them, so requests may pass unchecked. Give it more CPU or fewer checks. rlnode status names the symptom."
@@ -152,8 +151,11 @@ groups:
 
   - name: rlnode-accuracy
     rules:
+      # The ceiling falls when a member leaves, but the debt is a maximum since the start.
       - alert: RlnodeAboveCeiling
-        expr: rlnode_cluster_debt_units / rlnode_cluster_ceiling_units > 1 and delta(rlnode_cluster_debt_units[15m]) > 0
+        expr: >
+          rlnode_cluster_debt_units / max_over_time(rlnode_cluster_ceiling_units[20m]) > 1
+          and delta(rlnode_cluster_debt_units[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.limit }} has admitted more than its ceiling, which assumes that no peer is skipped (wait_for_late_peers). See Too lenient in the page on metrics."

@@ -1,15 +1,16 @@
 # Each alert is quiet before its fault, and fires after it.
+# tests/node/clients/alert_intervals.rs tries other intervals, and the events that must fire nothing.
 rule_files: [rlnode.rules.yml]
 evaluation_interval: 15s
 tests:
-  - name: a host dies after five minutes, and is forgotten a minute later
+  - name: a host dies after five minutes, and is forgotten ten seconds later
     interval: 15s
     input_series:
       - {series: 'up{job="rlnode", instance="a"}', values: 1x19 0x60}
-      - {series: 'rlnode_cluster_members{job="rlnode", instance="b"}', values: 3x23 2x56}
+      - {series: 'rlnode_cluster_members{job="rlnode", instance="b"}', values: 3x20 2x59}
       - {series: 'rlnode_cluster_reachable{job="rlnode", instance="b"}', values: 3x19 2x60}
       - {series: 'rlnode_cluster_absent_hosts{job="rlnode", instance="b"}', values: 0x19 1x60}
-      - {series: 'rlnode_cluster_forgotten_total{job="rlnode", instance="b"}', values: 0x23 1x56}
+      - {series: 'rlnode_cluster_forgotten_total{job="rlnode", instance="b"}', values: 0x20 1x59}
     alert_rule_test:
       - {alertname: RlnodeDown, eval_time: 4m, exp_alerts: []}
       - alertname: RlnodeDown
@@ -20,11 +21,11 @@ tests:
               summary: "a does not answer. Start its node."
       - {alertname: RlnodeMemberMissing, eval_time: 4m, exp_alerts: []}
       - alertname: RlnodeMemberMissing
-        eval_time: 5m30s
+        eval_time: 6m30s
         exp_alerts:
           - exp_labels: {severity: warning, job: rlnode}
             exp_annotations:
-              summary: "A member of rlnode is missing. Run rlnode status --fleet."
+              summary: "A member of rlnode is missing, or was forgotten in the last 30 minutes. Run rlnode status --fleet."
       - {alertname: RlnodeHostAbsent, eval_time: 6m, exp_alerts: []}
       - alertname: RlnodeHostAbsent
         eval_time: 8m
@@ -32,13 +33,6 @@ tests:
           - exp_labels: {severity: critical, job: rlnode}
             exp_annotations:
               summary: "A host in the peers of rlnode has no link. Run rlnode status --fleet."
-      - {alertname: RlnodeMemberForgotten, eval_time: 5m, exp_alerts: []}
-      - alertname: RlnodeMemberForgotten
-        eval_time: 7m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: rlnode}
-            exp_annotations:
-              summary: "rlnode has forgotten a member. Run rlnode status --fleet."
   - name: a node is cut off
     interval: 1m
     input_series:
@@ -192,7 +186,7 @@ tests:
           - exp_labels: {severity: critical, job: rlnode, instance: a}
             exp_annotations:
               summary: "a answers checks late or drops them, so requests may pass unchecked. Give it more CPU or fewer checks. rlnode status names the symptom."
-      - {alertname: RlnodeOverloaded, eval_time: 12m, exp_alerts: []}
+      - {alertname: RlnodeOverloaded, eval_time: 13m, exp_alerts: []}
   - name: a cluster is too lenient and too strict
     interval: 1m
     input_series:

@@ -123,7 +123,7 @@ fn every_metric_of_a_lockout_and_of_the_tcp_listener_is_there() {
 fn every_alert_keeps_its_name() {
     let mut promises = Promises::new("routes and silences that select an alert by its name");
     let rules = text("../../contrib/prometheus/rlnode.rules.yml");
-    for name in text("metrics/alerts.txt").lines() {
+    for name in text("metrics/alerts.txt").lines().filter(|line| !line.starts_with('#')) {
         let is_gone = !rules.contains(&format!("alert: {name}\n"));
         promises.check(name, is_gone.then(|| "it is gone".to_owned()).as_slice());
     }

@@ -4,6 +4,7 @@
 //! skipped, or fails in CI.
 
 mod access_logs;
+mod alert_intervals;
 mod caddy;
 mod contract;
 mod envoy;

@@ -13,13 +13,13 @@ use super::folder;
 use super::proxy::{Proxy, installed};
 use crate::cluster::fleet_views::TroubledFleet;
 
-const RULES: &str = include_str!("../../../contrib/prometheus/rlnode.rules.yml");
+pub(super) const RULES: &str = include_str!("../../../contrib/prometheus/rlnode.rules.yml");
 const RULE_TESTS: &str = include_str!("../../../contrib/prometheus/rlnode.test.yml");
 const DASHBOARD: &str = include_str!("../../../contrib/grafana/rlnode.json");
 const METRICS: &str = include_str!("../../../docs/reference/metrics.md");
 
 #[track_caller]
-fn program(name: &str) -> Option<PathBuf> {
+pub(super) fn program(name: &str) -> Option<PathBuf> {
     Some(folder().join("prometheus/usr/bin").join(name))
         .filter(|it| it.exists())
         .or_else(|| installed(name))
