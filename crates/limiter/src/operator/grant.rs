@@ -37,12 +37,10 @@ pub(super) fn grant(
         // Without a value that the rule's key needs, the command names none of its buckets.
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
         // Under this lock, no settlement comes between a reset and the end of the returns.
-        let ledger = (units == u64::MAX).then(|| state.ledger.lock());
+        let mut ledger = state.ledger.lock();
         let mut shard = plan.lock(now_ns, hash);
         grant.clear_lockout(&mut shard, rule, hash)?;
-        let changed = grant.operated.changed;
-        grant.return_units(shard, rule, hash);
-        if let Some(mut ledger) = ledger.filter(|_| grant.operated.changed > changed) {
+        if grant.return_units(shard, rule, hash) {
             end_returns(state, &mut ledger, now_ns, hash, rule.is_per_node);
         }
     }
@@ -85,26 +83,29 @@ impl<'g> Grant<'g> {
         Ok(())
     }
 
-    /// Returns the units to the bucket `hash`, and unlocks its `shard`.
-    fn return_units(&mut self, mut shard: LockedShard<'_>, rule: &Rule, hash: u64) {
+    /// Returns the units to the bucket `hash`, and unlocks its `shard`. Returns whether that was a reset,
+    /// as is any grant that leaves no usage.
+    fn return_units(&mut self, mut shard: LockedShard<'_>, rule: &Rule, hash: u64) -> bool {
         if rule.is_remote {
             // The caller asks the leader for these units.
             self.operated.changed += 1;
-            return;
+            return self.units == u64::MAX;
         }
         let id = BucketId { rule_number: rule.rule_number, hash };
         let result = grant_to(&mut shard, id, self.units);
+        let is_emptied = matches!(result, Ok(1..)) && is_unused(&mut shard, id);
         let at_ns = shard.now.ns;
         drop(shard);
         self.lacks_room |= result == Err(OperationError::NoRoom);
         // A bucket without room, or one that counts nothing, does not stop the others.
-        let Ok(units) = result else { return };
+        let Ok(units) = result else { return false };
         self.operated.changed += 1;
         self.operated.units = self.operated.units.saturating_add(units);
         if units > 0 {
             self.granted.push(id);
             tell_witness(self.state, at_ns, id, units);
         }
+        is_emptied || self.units == u64::MAX
     }
 
     /// The result of the command. One that `names_limit` fails if it has found no bucket of it.
@@ -145,6 +146,13 @@ pub(super) fn grant_to(
         }
         Ok(freed.total(granted))
     })
+}
+
+/// Whether the bucket `id` counts no usage, and remembers none that a return would reach.
+fn is_unused(shard: &mut LockedShard<'_>, id: BucketId) -> bool {
+    let mut bucket = shard.copy(id);
+    let level = shard.state(&mut bucket).map(|it| it.level);
+    !shard.counts_beside(id) && level >= bucket.parameters().map(|it| it.full())
 }
 
 /// Keeps the reservations in the bucket `hash` from returning what a reset has just cleared, which would

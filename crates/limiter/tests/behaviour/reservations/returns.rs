@@ -115,6 +115,23 @@ fn a_reset_ends_the_returns_only_in_its_own_limit() {
     assert_eq!(left(&limiter, START + MINUTE), [600, 600]);
 }
 
+/// Only a reset ended the returns, so the release cancelled the 400 later units.
+#[test]
+fn a_grant_ends_the_returns_only_if_it_leaves_no_usage() {
+    for quota in every_algorithm(1_000) {
+        for (units, left_in_the_end) in [(600, 600), (5_000, 600), (50, 550)] {
+            let limiter = budget(quota.clone());
+            spend(&limiter, START, 100);
+            let id = reserve(&limiter, START, 500).unwrap();
+            let grant = Operation::Grant { request: call(0), limit: None, units };
+            limiter.operate(START, &grant).unwrap();
+            spend(&limiter, START, 400);
+            release(&limiter, START, id);
+            assert_eq!(left(&limiter, START), [left_in_the_end], "{units} in {quota:?}");
+        }
+    }
+}
+
 #[test]
 fn a_request_that_resets_ends_the_returns_too() {
     let limiter = budget(every_algorithm(1_000)[0].clone());
