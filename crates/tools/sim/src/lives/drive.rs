@@ -26,7 +26,7 @@ pub(super) struct LifeDriver {
     /// When a host has last lost some of its state.
     pub(super) lost_ns: u64,
     /// When the last partition or pause ends.
-    split_until_ns: u64,
+    pub(super) split_until_ns: u64,
     pub(super) tally: LifeTally,
     pub(super) violations: Vec<String>,
 }
@@ -50,7 +50,7 @@ impl LifeDriver {
             },
             forget_after_ns: rng.one_of(&[2 * SECOND, 60 * SECOND]),
             forget_isolated_after_ns: rng.one_of(&[None, None, Some(3 * SECOND)]),
-            // The real time is an hour. The short one shows what happens after it.
+            // The short time stands for a history that has outgrown its memory.
             keep_for_ns: rng.one_of(&[cluster::DEFAULT_KEEP_FOR_NS, 2 * SECOND]),
             warm_up_ns: 0,
             inspect_every_ns: RECOVERY_NS,

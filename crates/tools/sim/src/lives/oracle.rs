@@ -3,13 +3,17 @@
 //! The right usage of an *account* is the sum of its answers. It becomes a range in the cases of
 //! "What stays approximate" in `docs/reference/accuracy.md`:
 //!
-//! - Every node that surely had an answer has lost its state.
-//! - A refund or grant overlaps a reset, or other returns that may empty the bucket. Their order then matters.
-//! - Two resets overlap. They cancel what either node surely had, and never any later usage.
-//! - A merge forks, while some node may lack an answer.
+//! - Every node that surely had an answer has lost its state. The answer is then *in doubt*: it may count or not.
+//! - Returns overlap, and together exceed the usage. Each counts, but a bucket stops at full, so the range has
+//!   the results of all their orders. A reset cancels no later usage in any order.
+//! - A merge forks, while some node may lack an answer. What any one node had still counts.
+//! - A unit reaches a bucket that may have its deepest debt.
 //! - The caller knows another exception that the manual states, and puts the answer in doubt.
 
 use std::ops::RangeInclusive;
+
+/// As a set of nodes, which has a bit for each.
+const ALL_NODES: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(super) struct UsageOracle {
@@ -33,14 +37,19 @@ struct CountedAnswer {
     total: Option<i64>,
     /// Since when each node surely has it.
     held_ns: Vec<Option<u64>>,
-    is_in_doubt: bool,
+    /// The nodes whose own usage surely has it. Only a fork leaves some, but not all.
+    sure_for: u64,
+    /// The part of a return that may meet a full bucket.
+    cut: i64,
+    /// Its units may be dropped above this usage.
+    ceiling: i64,
     reset: Option<Reset>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Reset {
-    /// The earlier usage that its node may have lacked.
-    unseen: i64,
+    /// The earlier refunds and grants that its node may have lacked. They can still cancel later usage.
+    overtaken: i64,
     /// Whether an earlier reset may have cancelled the same usage.
     may_repeat: bool,
 }
@@ -50,12 +59,21 @@ impl CountedAnswer {
         self.held_ns.iter().all(Option::is_some)
     }
 
-    fn is_settled(&self) -> bool {
-        !self.is_in_doubt && self.is_everywhere()
+    fn is_in_doubt(&self) -> bool {
+        self.sure_for != ALL_NODES
     }
 
     fn is_sure_at(&self, node: usize) -> bool {
-        !self.is_in_doubt && self.held_ns[node].is_some()
+        !self.is_in_doubt() && self.held_ns[node].is_some()
+    }
+
+    /// The least usage after this answer, which counts only if it `is_sure` or a return.
+    fn least_after(&self, least: i64, is_sure: bool) -> i64 {
+        match (is_sure, self.total) {
+            (true, Some(total)) => total,
+            (true, None) => (least + self.units).min(least.max(self.ceiling)),
+            (false, _) => least + self.units.min(0),
+        }
     }
 }
 
@@ -71,7 +89,13 @@ impl UsageOracle {
         (node, account): (usize, usize),
         units: i64,
     ) -> AnswerId {
-        self.record(now_ns, (node, account), units, None)
+        // The node had the units that it returns, so only the returns that it lacked can have taken them.
+        let overlap = self.lacked_returns(node, account, |_| true);
+        let excess = -(self.least_at(node, account) + units);
+        let id = self.announced(now_ns, account, units);
+        self.arrived(now_ns, node, id);
+        self.answer_mut(id).cut = excess.min(overlap).min(-units).max(0);
+        id
     }
 
     /// Records that `node` has reset `account`, which has returned `units`.
@@ -81,38 +105,26 @@ impl UsageOracle {
         (node, account): (usize, usize),
         units: i64,
     ) -> AnswerId {
-        let lacked = || self.accounts[account].iter().filter(|it| !it.is_sure_at(node));
-        let unseen = lacked().map(|it| it.units.max(0)).sum();
-        let may_repeat = lacked().any(|it| it.reset.is_some());
-        self.record(now_ns, (node, account), -units, Some(Reset { unseen, may_repeat }))
+        let overtaken = self.lacked_returns(node, account, |it| it.reset.is_none());
+        let may_repeat = self.lacked_returns(node, account, |it| it.reset.is_some()) > 0;
+        let id = self.answered(now_ns, (node, account), -units);
+        self.answer_mut(id).reset = Some(Reset { overtaken, may_repeat });
+        id
     }
 
-    fn record(
-        &mut self,
-        now_ns: u64,
-        (node, account): (usize, usize),
-        units: i64,
-        reset: Option<Reset>,
-    ) -> AnswerId {
-        let mut is_in_doubt = false;
-        let may_clip =
-            units < 0 && self.usage(account, CountedAnswer::is_settled).start() + units < 0;
-        for other in self.accounts[account].iter_mut().filter(|it| units < 0 && it.units < 0) {
-            let has_order = match (reset, other.reset) {
-                (Some(_), Some(_)) => false,
-                (None, None) => may_clip,
-                _ => true,
-            };
-            if other.held_ns[node].is_none() && has_order {
-                (other.is_in_doubt, is_in_doubt) = (true, true);
-            }
-        }
-        let id = self.announced(now_ns, account, units);
-        let answer = &mut self.accounts[account][id.index];
-        answer.held_ns[node] = Some(now_ns);
-        answer.is_in_doubt = is_in_doubt;
-        answer.reset = reset;
-        id
+    /// The units of the `wanted` returns that `node` may lack.
+    fn lacked_returns(
+        &self,
+        node: usize,
+        account: usize,
+        wanted: fn(&CountedAnswer) -> bool,
+    ) -> i64 {
+        let lacked = self.accounts[account].iter().filter(|it| wanted(it) && !it.is_sure_at(node));
+        lacked.map(|it| (-it.units).max(0)).sum()
+    }
+
+    fn answer_mut(&mut self, id: AnswerId) -> &mut CountedAnswer {
+        &mut self.accounts[id.account][id.index]
     }
 
     /// Records `units` that some node will count, although none is known to have them yet.
@@ -123,41 +135,47 @@ impl UsageOracle {
             at_ns: now_ns,
             total: None,
             held_ns,
-            is_in_doubt: false,
+            sure_for: ALL_NODES,
+            cut: 0,
+            ceiling: i64::MAX,
             reset: None,
         };
         self.accounts[account].push(answer);
         AnswerId { account, index: self.accounts[account].len() - 1 }
     }
 
+    /// Records that `node` has the answer `id`.
+    pub(super) fn arrived(&mut self, now_ns: u64, node: usize, id: AnswerId) {
+        self.answer_mut(id).held_ns[node].get_or_insert(now_ns);
+    }
+
     /// Records that every node has shown the usage `total`, which ends all doubt so far.
     pub(super) fn agreed(&mut self, now_ns: u64, account: usize, total: i64) {
-        let held_ns = vec![Some(now_ns); self.nodes];
-        let total = Some(total);
-        self.accounts[account].push(CountedAnswer {
-            units: 0,
-            at_ns: now_ns,
-            total,
-            held_ns,
-            is_in_doubt: false,
-            reset: None,
-        });
+        let id = self.announced(now_ns, account, 0);
+        let answer = self.answer_mut(id);
+        answer.total = Some(total);
+        answer.held_ns.fill(Some(now_ns));
+    }
+
+    /// Records that `node`, which has given the answer `id`, counts at most `units_max`.
+    pub(super) fn bound(&mut self, node: usize, id: AnswerId, units_max: i64) {
+        let lacked = self.lacked_returns(node, id.account, |_| true);
+        self.answer_mut(id).ceiling = units_max - lacked;
     }
 
     /// Records that the answer `id` may count or not.
     pub(super) fn doubt(&mut self, id: AnswerId) {
-        self.accounts[id.account][id.index].is_in_doubt = true;
+        self.answer_mut(id).sure_for = 0;
     }
 
     /// The same for the usage of `account` that some node may lack.
     pub(super) fn doubt_unspread_usage(&mut self, account: usize) {
-        for answer in self.accounts[account].iter_mut().filter(|it| it.units > 0) {
-            answer.is_in_doubt |= !answer.is_everywhere();
-        }
+        let answers = self.accounts[account].iter_mut();
+        answers.filter(|it| it.units > 0 && !it.is_everywhere()).for_each(|it| it.sure_for = 0);
     }
 
     pub(super) fn is_sure(&self, id: AnswerId) -> bool {
-        !self.accounts[id.account][id.index].is_in_doubt
+        !self.accounts[id.account][id.index].is_in_doubt()
     }
 
     pub(super) fn is_everywhere(&self, id: AnswerId) -> bool {
@@ -179,6 +197,16 @@ impl UsageOracle {
         *self.usage(account, |it| it.is_sure_at(node)).start()
     }
 
+    /// The same for the node that may have the least.
+    pub(super) fn least_anywhere(&self, account: usize) -> i64 {
+        (0..self.nodes).map(|node| self.least_at(node, account)).min().expect("there are nodes")
+    }
+
+    /// Returns whether the answers that are beyond doubt leave no usage of `account`.
+    pub(super) fn may_be_unused(&self, account: usize) -> bool {
+        *self.usage(account, |it| !it.is_in_doubt()).start() <= 0
+    }
+
     /// Returns the most usage of `account` that `node` can have.
     pub(super) fn most_at(&self, node: usize, account: usize) -> i64 {
         *self.usage(account, |it| it.is_sure_at(node)).end()
@@ -186,21 +214,26 @@ impl UsageOracle {
 
     /// Records that `node` has lost what it learned from `since_ns` on.
     pub(super) fn lost(&mut self, node: usize, since_ns: u64) {
-        (0..self.accounts.len()).for_each(|account| self.lost_in(account, node, since_ns));
-    }
-
-    /// The same for one account.
-    pub(super) fn lost_in(&mut self, account: usize, node: usize, since_ns: u64) {
-        for answer in &mut self.accounts[account] {
-            answer.held_ns[node].take_if(|held_ns| *held_ns >= since_ns);
-            answer.is_in_doubt |= answer.held_ns.iter().all(Option::is_none);
+        for answer in self.accounts.iter_mut().flatten() {
+            if answer.held_ns[node].take_if(|held_ns| *held_ns >= since_ns).is_none() {
+                continue;
+            }
+            if answer.held_ns.iter().all(Option::is_none) {
+                answer.sure_for = 0;
+            } else if answer.is_in_doubt() {
+                answer.sure_for &= !(1 << node);
+            }
         }
     }
 
-    /// A fork undoes no reset, but cannot tell which usage two of them had in common.
+    /// A fork keeps the larger usage of its sides. It undoes no reset, but cannot tell which usage two of
+    /// them had in common.
     pub(super) fn forked(&mut self) {
-        for answer in self.accounts.iter_mut().flatten().filter(|it| !it.is_everywhere()) {
-            answer.is_in_doubt |= answer.reset.is_none_or(|it| it.may_repeat);
+        for answer in self.accounts.iter_mut().flatten() {
+            if !answer.is_everywhere() && answer.reset.is_none_or(|it| it.may_repeat) {
+                let holders = (0..self.nodes).filter(|node| answer.held_ns[*node].is_some());
+                answer.sure_for &= holders.map(|node| 1_u64 << node).sum::<u64>();
+            }
         }
     }
 
@@ -217,23 +250,30 @@ impl UsageOracle {
     }
 
     pub(super) fn right(&self, account: usize) -> RangeInclusive<i64> {
-        let usage = self.usage(account, |it| !it.is_in_doubt);
-        0.max(*usage.start())..=0.max(*usage.end())
+        let (least, most) = self.usage(account, |it| !it.is_in_doubt()).into_inner();
+        let sides = (0..self.nodes).map(|node| self.least_of_side(node, account));
+        sides.fold(least, i64::max).max(0)..=most.max(0)
+    }
+
+    /// The least usage that `node` brings through its forks. Each reset comes off in full, because the
+    /// other side has discarded the batches that would show which units it meant.
+    fn least_of_side(&self, node: usize, account: usize) -> i64 {
+        let answers = self.accounts[account].iter();
+        answers.fold(0, |least, it| it.least_after(least, it.sure_for & (1 << node) != 0))
     }
 
     /// The least and the most usage, if only the answers that are `sure` must count.
     fn usage(&self, account: usize, sure: impl Fn(&CountedAnswer) -> bool) -> RangeInclusive<i64> {
-        let (mut least, mut most) = (0, 0);
+        let (mut least, mut most) = (0_i64, 0);
         for answer in &self.accounts[account] {
-            let CountedAnswer { units, total, reset, is_in_doubt, .. } = *answer;
-            (least, most) = match (sure(answer), total, reset.filter(|_| !is_in_doubt)) {
-                (true, Some(total), _) => (total, total),
-                (is_sure, _, Some(Reset { unseen, may_repeat })) => {
-                    let left = if may_repeat { most.min(unseen) } else { most + units };
-                    ((least + units).max(least.min(0)), if is_sure { left } else { most })
-                }
-                (true, None, None) => (least + units, most + units),
-                (false, _, None) => (least + units.min(0), most + units.max(0)),
+            let is_sure = sure(answer);
+            let reset = answer.reset.filter(|_| !answer.is_in_doubt());
+            let floor = reset.map_or(i64::MIN, |it| least.min(0) - it.overtaken);
+            least = answer.least_after(least, is_sure).max(floor);
+            most = match (is_sure, answer.total) {
+                (true, Some(total)) => total,
+                (true, None) => most + answer.units + answer.cut,
+                (false, _) => most + answer.units.max(0),
             };
         }
         least..=most
@@ -282,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn returns_that_overlap_are_in_doubt_only_if_they_exceed_the_usage() {
+    fn returns_that_overlap_all_count_as_far_as_there_is_usage() {
         let mut oracle = UsageOracle::new(2, 1);
         oracle.answered(1, (0, 0), 10);
         oracle.spread(2);
@@ -292,6 +332,46 @@ mod tests {
         oracle.answered(5, (1, 0), -4);
         assert_eq!(oracle.right(0), 3..=3);
         oracle.answered(6, (1, 0), -4);
-        assert_eq!(oracle.right(0), 0..=6);
+        assert_eq!(oracle.right(0), 0..=0);
+        // The last return may reach the first node before or after this usage.
+        oracle.answered(7, (0, 0), 5);
+        assert_eq!(oracle.right(0), 4..=5);
+    }
+
+    #[test]
+    fn of_a_grant_and_a_reset_that_overlap_only_the_grant_can_cancel_later_usage() {
+        let mut oracle = UsageOracle::new(2, 1);
+        oracle.answered(1, (0, 0), 10);
+        oracle.spread(2);
+        oracle.answered(3, (0, 0), -4);
+        oracle.reset(4, (1, 0), 10);
+        oracle.answered(5, (1, 0), 7);
+        assert_eq!(oracle.right(0), 3..=7);
+    }
+
+    #[test]
+    fn a_fork_keeps_the_larger_side_for_as_long_as_its_node_does() {
+        let mut oracle = UsageOracle::new(2, 1);
+        oracle.answered(1, (0, 0), 10);
+        oracle.spread(2);
+        oracle.answered(3, (0, 0), 5);
+        oracle.answered(4, (1, 0), 3);
+        oracle.forked();
+        oracle.spread(5);
+        assert_eq!(oracle.right(0), 15..=18);
+        oracle.lost(0, 3);
+        assert_eq!(oracle.right(0), 13..=18);
+    }
+
+    #[test]
+    fn only_the_units_above_a_bound_may_be_dropped() {
+        let mut oracle = UsageOracle::new(2, 1);
+        let lost = oracle.answered(1, (1, 0), 9);
+        oracle.doubt(lost);
+        for now_ns in 2..14 {
+            let answer = oracle.answered(now_ns, (0, 0), 1);
+            oracle.bound(0, answer, 10);
+        }
+        assert_eq!(oracle.right(0), 10..=21);
     }
 }

@@ -79,9 +79,11 @@ fn request(driver: &mut LifeDriver, keys: &[(KeyRequest, BucketId)]) {
     drop(client);
     if units != 0 {
         let now_ns = driver.simulation.now_ns;
-        let answer = match kind {
-            0 => driver.oracle.reset(now_ns, (node, key), -units),
-            _ => driver.oracle.answered(now_ns, (node, key), units),
+        // A grant that finds less than its units leaves no usage, and so is a reset.
+        let answer = if kind == 0 || (-signed < units && units < 0) {
+            driver.oracle.reset(now_ns, (node, key), -units)
+        } else {
+            driver.oracle.answered(now_ns, (node, key), units)
         };
         // A level that may have been full has perhaps rounded a fraction up to this unit.
         if units == -1 && least <= 0 && ALGORITHMS[key % ALGORITHMS.len()].is_bucket() {
@@ -105,6 +107,8 @@ fn judge(driver: &mut LifeDriver, keys: &[(KeyRequest, BucketId)]) {
         if !used.iter().all(is_right) {
             let algorithm = ALGORITHMS[key % ALGORITHMS.len()].as_str();
             driver.violated(&format!("key {key}, {algorithm}: {used:?} used, right is {right:?}"));
+        } else if let Some(total) = used.first().and_then(|it| i64::try_from(*it).ok()) {
+            driver.oracle.agreed(driver.simulation.now_ns, key, total);
         }
     }
 }

@@ -53,16 +53,31 @@ impl FeatureKey {
         self.entry(driver, node).size_of(self.index)
     }
 
+    /// Its quota before the last reload, if the process of `node` has had one.
+    pub(super) fn former_size(&self, driver: &LifeDriver, node: usize) -> Option<Size> {
+        Some(driver.hosts[node].former.as_ref()?.limits[self.limit].size_of(self.index))
+    }
+
     /// Records that the client's node has counted `units`, or returned them if they are negative.
     pub(super) fn count(&self, client: &mut LifeClient<'_>, units: i64) -> AnswerId {
         self.count_in(client, self.account(), units)
     }
 
-    pub(super) fn count_reset(&self, client: &mut LifeClient<'_>, units: i64) {
+    /// Records that a grant of the `asked` units has returned these `units`. One that finds fewer leaves
+    /// no usage, and so is a reset.
+    pub(super) fn count_grant(
+        &self,
+        client: &mut LifeClient<'_>,
+        units: i64,
+        asked: u64,
+    ) -> AnswerId {
+        if units.unsigned_abs() == asked {
+            return self.count(client, -units);
+        }
         let now_ns = client.now_ns();
         client.driver.tally.returns += 1;
         client.driver.narrate(client.node, || format!("{self}: -{units} by a reset"));
-        client.driver.oracle.reset(now_ns, (client.node, self.account()), units);
+        client.driver.oracle.reset(now_ns, (client.node, self.account()), units)
     }
 
     pub(super) fn count_in(

@@ -17,10 +17,12 @@ const ABANDONED_NS: u64 = SECOND;
 const SETTLED_TTL_NS: u64 = 3_600 * SECOND;
 /// In a whole cluster, a record reaches every node within a sync round and its transit.
 const LAG_NS: u64 = 250 * MS;
+/// A keeper has applied a settlement after this time, even if its link had yet to be dialled.
+const APPLIED_NS: u64 = 3 * SECOND;
 /// The first key of each limit knows its password, and makes at most this many typos. The second
 /// one often fails, and the others always do.
 const TYPOS_MAX: i64 = FEW_TRIES.units - 1;
-/// `semantics.md`: a bucket or log owes at most one quota. A window counts all.
+/// `usage.md`: a bucket or log owes at most one quota. A window counts all.
 const COUNTED_UNITS_MAX: i64 = 2 * FEW_TRIES.units;
 
 /// How a limit learns of failures.
@@ -44,10 +46,10 @@ pub(super) struct LoginCaller {
     /// The admitted attempts that the application has yet to answer.
     calls: Vec<Call>,
     settlements: Vec<SentSettlement>,
-    /// The settlements that have reached all nodes.
+    /// The settlements that some node has surely applied.
     settled: Vec<AnswerId>,
-    /// When an operator has last returned units.
-    returned_ns: u64,
+    /// Whether a grant has perhaps returned reserved units since the last judgement, and was no reset.
+    was_granted: bool,
     /// The caller sends nothing before this time.
     resumes_ns: u64,
 }
@@ -57,15 +59,26 @@ struct Call {
     ends_ns: u64,
     succeeds: bool,
     end: CallEnd,
+    /// The node that has admitted it, for as long as no other can have taken its reservation over.
+    keeper: Option<usize>,
+    /// Whether its key may have been reset since.
+    may_be_reset: bool,
     /// When a node that surely knew of the call has reset its key.
     reset_ns: Option<u64>,
 }
 
-/// A commit or release that may not have reached all nodes.
+/// A commit or release that its keeper may have yet to apply.
 struct SentSettlement {
     answer: AnswerId,
-    is_release: bool,
+    returns_unit: bool,
     reserved_ns: u64,
+    sent_ns: u64,
+    /// The node that has accepted it.
+    node: usize,
+    /// As in [`Call`], and only for as long as nothing has kept `node` from telling it.
+    keeper: Option<usize>,
+    /// Whether several keepers may have applied it.
+    has_rivals: bool,
 }
 
 enum CallEnd {
@@ -88,7 +101,7 @@ impl LoginCaller {
             calls: Vec::new(),
             settlements: Vec::new(),
             settled: Vec::new(),
-            returned_ns: 0,
+            was_granted: false,
             resumes_ns: 0,
         }
     }
@@ -121,7 +134,16 @@ impl LoginCaller {
         let succeeds = self.draw_success(client.driver);
         let began_ns = client.now_ns();
         let ends_ns = began_ns + client.driver.rng.one_of(&[0, 40, 400, 1_600]) * MS;
-        let call = |ends_ns, end| Call { began_ns, ends_ns, succeeds, end, reset_ns: None };
+        let keeper = Some(client.node).filter(|node| client.driver.is_awake(*node));
+        let call = |ends_ns, end| Call {
+            began_ns,
+            ends_ns,
+            succeeds,
+            end,
+            keeper,
+            may_be_reset: false,
+            reset_ns: None,
+        };
         // These limits would count an attempt that succeeds, too.
         let is_peek = succeeds && matches!(self.kind, LoginKind::Checks | LoginKind::Refusals);
         let reply = match self.kind {
@@ -185,11 +207,8 @@ impl LoginCaller {
 
     fn spend(&self, client: &mut LifeClient<'_>) -> AnswerId {
         let answer = self.key.count(client, 1);
-        let is_window = self.key.entry(client.driver, client.node).is_window();
-        let oracle = &mut client.driver.oracle;
-        let most = |node| oracle.most_at(node, self.key.account());
-        if !is_window && (0..client.driver.hosts.len()).any(|node| most(node) > COUNTED_UNITS_MAX) {
-            oracle.doubt(answer);
+        if !self.key.entry(client.driver, client.node).is_window() {
+            client.driver.oracle.bound(client.node, answer, COUNTED_UNITS_MAX);
         }
         answer
     }
@@ -199,40 +218,51 @@ impl LoginCaller {
         let open =
             self.calls.iter().filter(|it| it.succeeds && matches!(it.end, CallEnd::Settle(_)));
         let oracle = &client.driver.oracle;
-        let releases = self.settlements.iter().filter(|it| it.is_release);
+        let releases = self.settlements.iter().filter(|it| it.returns_unit);
         let on_their_way = releases
             .filter(|it| oracle.is_sure(it.answer) && !oracle.is_sure_at(client.node, it.answer));
         i64::try_from(open.count() + on_their_way.count()).expect("there are few")
     }
 
-    fn grant(&mut self, client: &mut LifeClient<'_>, units: u64) {
+    fn grant(&mut self, client: &mut LifeClient<'_>, asked: u64) {
         let limit = self.key.limit_name();
         let request = self.key.check(1);
-        let account = self.key.account();
-        let least = client.driver.oracle.least_at(client.node, account);
-        let units = client.operate(&Operation::Grant { request, limit: Some(&limit), units });
-        self.returned_ns = client.now_ns();
-        // `accuracy.md`: this may return the same usage as a release that is on its way.
-        self.key.may_differ |= self.settlements.iter().any(|it| it.is_release);
+        let least = client.driver.oracle.least_at(client.node, self.key.account());
+        let units =
+            client.operate(&Operation::Grant { request, limit: Some(&limit), units: asked });
         self.blocks.handle_return(client.now_ns());
-        if units > 0 {
-            let answer = self.key.count(client, -units);
-            // `accuracy.md`: the node rounds a partly refilled unit up.
-            if units == 1 && least <= 0 {
-                client.driver.oracle.doubt(answer);
-            }
+        if units == 0 {
+            return;
         }
+        let answer = self.key.count_grant(client, units, asked);
+        self.was_granted |= units.unsigned_abs() == asked;
+        if least <= units {
+            self.race_reservations(client.driver);
+        }
+        // `accuracy.md`: the node rounds a partly refilled unit up.
+        let is_level = self.key.entry(client.driver, client.node).algorithm.is_bucket();
+        if is_level && units == 1 && least <= 0 {
+            client.driver.oracle.doubt(answer);
+        }
+    }
+
+    /// Follows what may have been a reset. A release returns its unit only if it reaches the keeper first.
+    fn race_reservations(&mut self, driver: &mut LifeDriver) {
+        self.calls.iter_mut().for_each(|it| it.may_be_reset = true);
+        let releases = self.settlements.iter().filter(|it| it.returns_unit);
+        releases.for_each(|it| driver.oracle.doubt(it.answer));
     }
 
     /// The answer to a reset adds the units and the steps up, so a grant takes the units first.
     fn reset(&mut self, client: &mut LifeClient<'_>) {
         self.grant(client, 1_000);
         let limit = self.key.limit_name();
-        let reset = Operation::Reset { request: self.key.check(1), limit: Some(&limit) };
-        if client.try_operate(&reset).is_none() {
+        let request = self.key.check(1);
+        if client.try_operate(&Operation::Reset { request, limit: Some(&limit) }).is_none() {
             return;
         }
         self.blocks.handle_reset(&self.key, client);
+        self.race_reservations(client.driver);
         let now_ns = client.now_ns();
         for call in self.calls.iter_mut().filter(|it| it.began_ns + LAG_NS <= now_ns) {
             call.reset_ns.get_or_insert(now_ns);
@@ -241,35 +271,51 @@ impl LoginCaller {
 
     /// Ends the calls that are due, and follows what faults do to the usage and the blocks.
     pub(super) fn follow(&mut self, driver: &mut LifeDriver) {
-        for call in std::mem::take(&mut self.calls) {
+        for mut call in std::mem::take(&mut self.calls) {
+            call.keeper = call.keeper.filter(|node| is_undisturbed(driver, *node, call.began_ns));
             let is_due = call.ends_ns <= driver.simulation.now_ns;
             match is_due.then(|| driver.any_client()).flatten() {
                 Some(mut client) => self.end_call(&mut client, &call),
                 None => self.calls.push(call),
             }
         }
-        let may_have_rivals = !self.settlements.is_empty() && has_forgotten_a_keeper(driver);
-        self.settlements.retain(|sent| {
-            // `reservations.md`: "If a keeper is cut off until the cluster forgets it, both it and its
-            // successor may settle a reservation [...]. The key can thus lose units".
-            if may_have_rivals {
-                driver.oracle.doubt(sent.answer);
-            }
+        self.follow_rivals(driver);
+        let now_ns = driver.simulation.now_ns;
+        self.settlements.retain_mut(|sent| {
+            let is_in_touch = |node| is_undisturbed(driver, node, sent.reserved_ns);
+            sent.keeper = sent.keeper.filter(|node| is_in_touch(*node) && is_in_touch(sent.node));
             // `replication.md`: a crash between a record and its usage "can lose a refund".
-            if driver.lost_ns >= sent.reserved_ns {
+            if sent.keeper.is_none() && driver.lost_ns >= sent.reserved_ns {
                 driver.oracle.doubt(sent.answer);
                 self.blocks.may_stay_pending = true;
                 return false;
             }
-            let is_everywhere = driver.oracle.is_everywhere(sent.answer);
-            self.settled.extend(is_everywhere.then_some(sent.answer));
-            !is_everywhere
+            // From then on, it is as safe as any other answer of that node.
+            let holder = sent.keeper.filter(|_| sent.sent_ns + APPLIED_NS <= now_ns);
+            holder.into_iter().for_each(|node| driver.oracle.arrived(now_ns, node, sent.answer));
+            let is_applied = holder.is_some() || driver.oracle.is_everywhere(sent.answer);
+            self.settled.extend(is_applied.then_some(sent.answer));
+            !is_applied
         });
         // If every copy of a settlement is lost, an older folder may bring its reservation back open.
         self.blocks.may_stay_pending |=
             self.settled.iter().any(|answer| !driver.oracle.is_sure(*answer));
         let is_reserved = self.kind == LoginKind::Reservations && !self.calls.is_empty();
         self.blocks.follow(&self.key, driver, is_reserved);
+    }
+
+    /// `accuracy.md`: the cluster undoes the settlement of a rival keeper. That leaves the key charged only
+    /// if the surplus returns have met a full bucket.
+    fn follow_rivals(&mut self, driver: &mut LifeDriver) {
+        if !self.settlements.is_empty() && has_forgotten_a_keeper(driver) {
+            self.settlements.iter_mut().for_each(|it| it.has_rivals = true);
+        }
+        let repeated = || self.settlements.iter().filter(|it| it.has_rivals && it.returns_unit);
+        let surplus = repeated().count() * (driver.hosts.len() - 1);
+        let surplus = i64::try_from(surplus).expect("there are few");
+        if surplus > 0 && driver.oracle.least_anywhere(self.key.account()) < surplus {
+            repeated().for_each(|it| driver.oracle.doubt(it.answer));
+        }
     }
 
     fn end_call(&mut self, client: &mut LifeClient<'_>, call: &Call) {
@@ -299,15 +345,26 @@ impl LoginCaller {
         }
         // The keeper applies it, whichever node that is. After a reset that it knows, it returns nothing.
         let is_reset = driver.is_whole && call.reset_ns.is_some_and(|ns| ns + LAG_NS <= now_ns);
-        let returned = i64::from(call.succeeds && !is_reset);
-        let answer = driver.oracle.announced(now_ns, self.key.account(), -returned);
-        // A grant may have left nothing to return, and the news of a reset may still be on its way.
-        if self.returned_ns >= call.began_ns && !is_reset {
-            driver.oracle.doubt(answer);
-            self.key.may_differ = true;
+        let returns_unit = call.succeeds && !is_reset;
+        let account = self.key.account();
+        let answer = driver.oracle.announced(now_ns, account, -i64::from(returns_unit));
+        let keeper = call.keeper.filter(|_| outcome.is_accepted());
+        let oracle = &mut driver.oracle;
+        let least = keeper
+            .map_or_else(|| oracle.least_anywhere(account), |node| oracle.least_at(node, account));
+        // The news of a reset may still be on its way, and a grant may have left nothing to return.
+        if returns_unit && (call.may_be_reset || (self.was_granted && least < 0)) {
+            oracle.doubt(answer);
         }
-        let reserved_ns = call.began_ns;
-        self.settlements.push(SentSettlement { answer, is_release: call.succeeds, reserved_ns });
+        self.settlements.push(SentSettlement {
+            answer,
+            returns_unit,
+            reserved_ns: call.began_ns,
+            sent_ns: now_ns,
+            node: client.node,
+            keeper,
+            has_rivals: false,
+        });
         if call.succeeds {
             self.blocks.handle_return(now_ns);
         }
@@ -319,6 +376,7 @@ impl LoginCaller {
 
     pub(super) fn judge(&mut self, driver: &mut LifeDriver) {
         let replies = self.key.peek_everywhere(driver);
+        self.was_granted = false;
         // A block hides the usage.
         if self.blocks.judge(&self.key, driver, &replies) {
             return;
@@ -326,6 +384,11 @@ impl LoginCaller {
         let is_in_doubt = self.key.judge_account(driver, &replies);
         driver.tally.logins.count(is_in_doubt);
     }
+}
+
+/// Whether `node` is running, and no partition or pause has come between any nodes from `since_ns` on.
+fn is_undisturbed(driver: &LifeDriver, node: usize, since_ns: u64) -> bool {
+    driver.is_awake(node) && driver.split_until_ns < since_ns
 }
 
 /// Whether some node counts fewer members than are running.

@@ -45,15 +45,13 @@ impl PlanCustomer {
             return self.check(client, cost);
         }
         let request = self.key.check(cost);
-        let operation = match choice {
-            0 => Operation::Reset { request, limit: None },
-            _ => Operation::Grant { request, limit: None, units: 5 },
+        let (operation, asked) = match choice {
+            0 => (Operation::Reset { request, limit: None }, u64::MAX),
+            _ => (Operation::Grant { request, limit: None, units: 5 }, 5),
         };
         let units = client.operate(&operation);
-        match (units, choice) {
-            (0, _) => {}
-            (_, 0) => self.key.count_reset(client, units),
-            _ => _ = self.key.count(client, -units),
+        if units > 0 {
+            self.key.count_grant(client, units, asked);
         }
     }
 
@@ -66,7 +64,8 @@ impl PlanCustomer {
         if reply.is_allowed() {
             let is_unknown = client.driver.oracle.least_at(client.node, self.key.account()) <= 0;
             let answer = self.key.count(client, cost);
-            // A node that has started empty remembers nothing until it has met a peer.
+            // `usage.md`: "A key without any usage has nothing to remember", so these units expire here. A
+            // peer with usage or a longer quota counts them.
             if is_unknown && self.key.size(client.driver, client.node) == BRIEF {
                 client.driver.oracle.doubt(answer);
                 self.key.may_differ = true;
@@ -85,11 +84,15 @@ impl PlanCustomer {
         let has_size = |size| nodes.clone().any(|node| self.key.size(driver, node) == size);
         let is_brief = has_size(BRIEF);
         self.was_shrunk |= is_brief || has_size(SMALL);
-        // A key without any usage has no former quota to remember, so its units expire with the brief one.
+        self.was_unused = is_brief && (self.was_unused || driver.oracle.may_be_unused(account));
+        // `usage.md`: "a member that has reloaded remembers the units of its peers, even for such a key".
+        // It takes their period from its previous file, and no delta of these algorithms names one.
         let is_fixed = self.key.entry(driver, 0).algorithm == SimAlgorithm::FixedWindow;
-        self.was_unused =
-            is_brief && (self.was_unused || *driver.oracle.right(account).start() == 0);
-        if self.was_unused && !is_fixed {
+        let knows_no_longer_quota = |node| {
+            self.key.size(driver, node) == BRIEF
+                && self.key.former_size(driver, node).is_none_or(|it| it == BRIEF)
+        };
+        if self.was_unused && !is_fixed && (0..driver.hosts.len()).any(knows_no_longer_quota) {
             driver.oracle.doubt_unspread_usage(account);
             // `edge-cases.md`: such a node "keeps the extra refill until its next comparison".
             self.key.may_differ = true;
