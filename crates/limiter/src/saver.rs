@@ -136,7 +136,7 @@ impl<'l> Saver<'l> {
             // The shard may have seen a later time than the caller.
             let age_ns = age_ns.saturating_add(shard.now.ns - now_ns);
             let is_debt = |saved| self.sampler.is_some_and(|it| load_debt(plan, it, saved));
-            let is_coverage = |saved| load_coverage(plan, saved, mode == LoadMode::Replace);
+            let is_coverage = |saved| load_coverage(plan, saved, Some(mode));
             for saved in run.iter().filter(|saved| !is_debt(saved) && !is_coverage(saved)) {
                 load.add(&mut shard, saved, age_ns);
             }
@@ -286,6 +286,13 @@ impl BucketLoad {
         };
         self.is_converted = has_other_quota(shard.parameters_of(id), &saved.usage, shard.now);
         self.counts.converted += u64::from(self.is_converted);
+        if self.is_converted
+            && let SavedUsage::Window { units, .. } = saved.usage
+            && units != [0; 3]
+            && rule.has_calendar()
+        {
+            rule.coverage().note_moved(id.hash, shard.now.unix_ns.saturating_sub(age_ns));
+        }
         let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
         let is_loaded = shard.with(id, |shard, bucket| {
             let own = bucket.terms();

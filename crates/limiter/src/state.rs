@@ -180,6 +180,11 @@ impl LimiterState {
         }
         let (new, replaced) = old.next(plan, &self.names, &self.hasher)?;
         self.denials.handle_reload(now_ns, &old, &new);
+        for rule in new.rules() {
+            if let Some(former) = old.rule(rule.rule_number) {
+                rule.inherit_coverage(former, self.store.now(now_ns).unix_ns);
+            }
+        }
         if let Some(sync) = &self.sync {
             let is_ended =
                 |rule: &&Rule| !new.rule(rule.rule_number).is_some_and(Rule::can_be_sampled);

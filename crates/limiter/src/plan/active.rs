@@ -137,11 +137,6 @@ impl ActivePlan {
         plan.assign_aliases(hasher);
         plan.all_rules_mut().for_each(Rule::choose_sampling);
         moves.sort();
-        for rule in plan.rules() {
-            if let Some(old) = self.rule(rule.rule_number) {
-                rule.inherit_coverage(old);
-            }
-        }
         let next = Self::unchanged(Arc::new(plan), self.generation + 1);
         let previous = (!dropped.is_empty()).then(|| Arc::downgrade(&self.plan));
         let previous_horizon_ns = self.horizon_ns;

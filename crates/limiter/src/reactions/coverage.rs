@@ -8,18 +8,21 @@ use parking_lot::Mutex;
 use super::Reactions;
 use crate::algorithm::Now;
 use crate::bucket::Parameters;
-use crate::counters::Coverage;
-use crate::model::{BucketId, BucketOwner, SavedBucket, SavedUsage};
-use crate::plan::{ActivePlan, Plan, Rule};
+use crate::counters::{Coverage, KeyDoubts};
+use crate::model::{BucketId, BucketOwner, Calendar, LoadMode, SavedBucket, SavedUsage};
+use crate::plan::{ActivePlan, Plan, Rule, unkeyed_hash};
 
-/// Turns the identity of a limit into that of the record with its coverage.
-const COVERAGE: u64 = u64::from_le_bytes(*b"coverage");
-/// The hash of that record. A comparison of this bucket carries it to the peers.
+/// Turns the identity of a limit into that of the record with the beginning and a hash of the calendar.
+const COUNTING: u64 = u64::from_le_bytes(*b"counting");
+/// The same for the record with the last flood, the last loss and a digest of the table's keys.
+const INCIDENTS: u64 = u64::from_le_bytes(*b"incident");
+/// The same for the records with the doubts of one key each.
+const DOUBTS: u64 = u64::from_le_bytes(*b"doubtful");
+/// The hash of the first two. A comparison of this bucket carries all records to the peers.
 pub(crate) const COVERAGE_HASH: u64 = 0;
 const REVIEW_EVERY_NS: u64 = 1_000_000_000;
-/// The bits of each mark in that record. Both together are its start, which must lie in the past.
-const MARK_BITS: u32 = 20;
-const MARK_MASK: u64 = (1 << MARK_BITS) - 1;
+/// To forget old doubts takes a walk through all of them.
+const FORGET_EVERY_NS: u64 = 3_600 * REVIEW_EVERY_NS;
 
 /// The state of [`Reactions::review_coverage`].
 #[derive(Debug, Default)]
@@ -32,6 +35,7 @@ pub(super) struct CoverageReview {
 #[derive(Debug, Default)]
 struct LastReview {
     next_ns: u64,
+    forgets_ns: u64,
     lost_takes: u64,
 }
 
@@ -49,7 +53,12 @@ impl Reactions {
         }
         let lost_takes = lost_takes();
         let has_lost_takes = lost_takes > last.lost_takes;
-        *last = LastReview { next_ns: now.ns.saturating_add(REVIEW_EVERY_NS), lost_takes };
+        last.next_ns = now.ns.saturating_add(REVIEW_EVERY_NS);
+        last.lost_takes = lost_takes;
+        if now.ns >= last.forgets_ns {
+            last.forgets_ns = now.ns.saturating_add(FORGET_EVERY_NS);
+            plan.rules().iter().for_each(|rule| rule.forget_doubts(now));
+        }
         let has_uncounting_peer = self.coverage.has_uncounting_peer.swap(false, Ordering::Relaxed);
         for rule in plan.rules() {
             let coverage = rule.coverage();
@@ -82,29 +91,51 @@ impl Rule {
         &self.counters().coverage
     }
 
+    fn forget_doubts(&self, now: Now) {
+        let lifetime_ns = self.all_parameters().map(Parameters::lifetime_ns).max().unwrap_or(0);
+        self.coverage().forget_doubts(now.unix_ns.saturating_sub(lifetime_ns));
+    }
+
     /// Gives up what the coverage of `old`, which a reload replaces by this rule, no longer vouches for.
-    pub(crate) fn inherit_coverage(&self, old: &Self) {
-        if self.calendar_mark() != old.calendar_mark() {
-            self.coverage().end();
+    pub(crate) fn inherit_coverage(&self, old: &Self, unix_ns: u64) {
+        let coverage = self.coverage();
+        if self.calendar_hash() != old.calendar_hash() {
+            coverage.end();
         }
-        if self.table_mark() != old.table_mark() {
-            self.coverage().widen_flood();
+        if self.customers_digest() == old.customers_digest() {
+            return;
         }
+        coverage.mark_unsaved();
+        coverage.note_listed(self.listed().filter(|hash| old.customer_plan(*hash).is_none()));
+        // The store notes the moves of its own buckets, but only the leader knows which exact ones have usage.
+        if self.is_remote {
+            let has_moved = |hash: &u64| {
+                old.calendar_of(*hash).is_some_and(|it| Some(it) != self.calendar_of(*hash))
+            };
+            let moved = old.listed().chain(self.listed()).filter(has_moved);
+            moved.for_each(|hash| coverage.note_moved(hash, unix_ns));
+        }
+    }
+
+    /// The hashes of the buckets that the table lists.
+    fn listed(&self) -> impl Iterator<Item = u64> {
+        self.customers.iter().flat_map(|it| it.hashes())
+    }
+
+    fn calendar_of(&self, hash: u64) -> Option<&Calendar> {
+        self.parameters_of(hash)?.window()?.calendar()
     }
 
     /// A hash of the span and the time zone of the rule's first calendar, or 0 without one.
-    fn calendar_mark(&self) -> u64 {
+    fn calendar_hash(&self) -> u64 {
         let calendar = self.all_parameters().find_map(|it| it.window()?.calendar());
-        calendar.map_or(0, |calendar| {
-            // FNV-1a, because the mark is stored.
-            let add = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-            let bytes = std::iter::once(calendar.span().to_number()).chain(calendar.zone().bytes());
-            u64::from(bytes.fold(0x811c_9dc5, add)) & MARK_MASK
+        calendar.map_or(0, |it| {
+            unkeyed_hash(&[&[it.span().to_number()][..], it.zone().as_bytes()].concat())
         })
     }
 
-    fn table_mark(&self) -> u64 {
-        self.customers_digest().unwrap_or(0) & MARK_MASK
+    fn keys_digest(&self) -> u64 {
+        self.customers.as_ref().map_or(0, |it| it.keys_digest)
     }
 
     /// Notes that the bucket `hash` lacks usage for want of room. That casts no doubt on the keys that a
@@ -118,32 +149,55 @@ impl Rule {
     }
 }
 
-/// Appends a record for each limit with a calendar that `is_wanted`.
+/// Appends the records of each limit with a calendar that `is_wanted`.
 pub(crate) fn save_coverage(
     plan: &Plan,
     is_wanted: impl Fn(&Rule) -> bool,
     out: &mut Vec<SavedBucket>,
 ) {
     for rule in plan.rules().iter().filter(|it| is_wanted(it) && it.has_calendar()) {
-        // A merge carries only windows. Release 0.8.0 takes this for an ended one of an unknown limit.
-        let units = rule.coverage().to_minutes();
-        let start_ms = (rule.calendar_mark() << MARK_BITS) | rule.table_mark();
-        let usage = SavedUsage::Window { start_ms, length_ms: 1, left_ns: 0, units };
-        out.push(SavedBucket { rule: rule.id ^ COVERAGE, hash: COVERAGE_HASH, terms: None, usage });
+        // A merge carries only windows. Release 0.8.0 takes these for ended ones of unknown limits.
+        let mut add = |kind: u64, hash, units| {
+            let usage = SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, units };
+            out.push(SavedBucket { rule: rule.id ^ kind, hash, terms: None, usage });
+        };
+        let coverage = rule.coverage();
+        let [flood, loss] = coverage.incidents();
+        add(COUNTING, COVERAGE_HASH, [coverage.since(), rule.calendar_hash(), 0]);
+        add(INCIDENTS, COVERAGE_HASH, [flood, loss, rule.keys_digest()]);
+        for (hash, doubts) in coverage.doubts() {
+            add(DOUBTS, hash, [doubts.flood, doubts.moved, 0]);
+        }
     }
 }
 
-/// [Adopts](Coverage::adopt) `saved`, and returns whether that is a record of [`save_coverage`].
-pub(crate) fn load_coverage(plan: &ActivePlan, saved: &SavedBucket, replaces: bool) -> bool {
-    let (COVERAGE_HASH, &SavedUsage::Window { start_ms, units, .. }) = (saved.hash, &saved.usage)
-    else {
+/// Adopts `saved`, and returns whether that is a record of [`save_coverage`]. A peer's has no `mode`.
+pub(crate) fn load_coverage(
+    plan: &ActivePlan,
+    saved: &SavedBucket,
+    mode: Option<LoadMode>,
+) -> bool {
+    let SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, units } = saved.usage else {
         return false;
     };
-    let Some(rule) = plan.rule_by_id(saved.rule ^ COVERAGE) else { return false };
-    let [since, flood, loss] = units;
-    // The periods of another calendar are not this one's, and another table has protected other keys.
-    let since = if start_ms >> MARK_BITS == rule.calendar_mark() { since } else { Coverage::NEVER };
-    let loss = if start_ms & MARK_MASK == rule.table_mark() { loss } else { loss.max(flood) };
-    rule.coverage().adopt([since, flood, loss], replaces);
+    let rule_of = |kind: u64| plan.rule_by_id(saved.rule ^ kind);
+    if let Some(rule) = rule_of(COUNTING) {
+        let [since, calendar_hash, _] = units;
+        // The periods of another calendar are not this one's.
+        let since = if calendar_hash == rule.calendar_hash() { since } else { Coverage::NEVER };
+        rule.coverage().adopt_since(since, mode == Some(LoadMode::Replace));
+    } else if let Some(rule) = rule_of(INCIDENTS) {
+        let [flood, loss, keys_digest] = units;
+        rule.coverage().adopt_incidents([flood, loss]);
+        // A peer that lacks some rows names their keys once it has them.
+        if mode.is_some() {
+            rule.coverage().compare_rows(keys_digest != rule.keys_digest());
+        }
+    } else if let Some(rule) = rule_of(DOUBTS) {
+        let [flood, moved, _] = units;
+        rule.coverage().adopt_doubts(saved.hash, KeyDoubts { flood, moved });
+    } else {
+        return false;
+    }
     true
 }

@@ -135,6 +135,13 @@ impl RememberedUsage {
         Some(When::Window { start_ms, length_ms: self.span_ms })
     }
 
+    /// If it is a counter: its start and end in Unix milliseconds, and the units of the window before it and of
+    /// its own.
+    pub(crate) fn to_counter(self) -> Option<((u64, u64), [u64; 2])> {
+        let start_ms = self.start_ms.checked_sub(IS_COUNTER)?;
+        Some(((start_ms, start_ms.saturating_add(self.span_ms)), [self.interim, self.fixed]))
+    }
+
     /// The time until it is forgotten.
     pub(crate) fn life_ns(&self, now_ns: u64) -> u64 {
         self.ends_ns.saturating_sub(now_ns)

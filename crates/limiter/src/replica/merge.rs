@@ -70,7 +70,7 @@ impl Replica<'_> {
     ) {
         self.prepare_chunk(now_ns, &mut chunk);
         chunk.remembered.retain(|saved| !load_debt(&self.plan, &self.sync.sampler, saved));
-        chunk.remembered.retain(|saved| !load_coverage(&self.plan, saved, false));
+        chunk.remembered.retain(|saved| !load_coverage(&self.plan, saved, None));
         let their_remembered = self.remembered_in(now_ns, &chunk);
         let since_ns = self.horizon_ns(now_ns);
         let mut rest = chunk.parts.clone();

@@ -44,7 +44,9 @@ impl Shard {
         if to.level().is_none() || from.level() != to.level() {
             self.raise_to(remembered.recall(to, true, now), (id, to, usage), now);
         }
-        remembered.offer(before, to, now);
+        if remembered.offer(before, to, now) && from.has_calendar() {
+            note_moved(plan, id, now);
+        }
         self.remember(id, remembered, plan);
     }
 
@@ -173,7 +175,11 @@ impl LockedShard<'_> {
     pub(crate) fn receive_remembered(&mut self, id: BucketId, when: When, units: i64) {
         let is_other = |it: &Parameters| it.is_other_counter(when, self.now);
         let is_window = matches!(when, When::Window { .. });
-        if self.remembers(id) || (is_window && self.parameters_of(id).is_some_and(is_other)) {
+        let has_moved = is_window && self.parameters_of(id).is_some_and(is_other);
+        if has_moved && units > 0 {
+            note_moved(self.plan, id, self.now);
+        }
+        if has_moved || self.remembers(id) {
             self.change_remembered(id, None, |it, raise, parameters, now| {
                 it.receive(when, units, raise, parameters, now);
             });
@@ -310,6 +316,14 @@ impl LockedShard<'_> {
         self.change_remembered(id, Some(parameters), |remembered, _, _, now| {
             loaded.iter().for_each(|it| remembered.keep(it, now.ns));
         });
+    }
+}
+
+/// Tells the reports that the bucket `id` has usage in a counter of another grid.
+#[cold]
+fn note_moved(plan: &ActivePlan, id: BucketId, now: Now) {
+    if let Some(rule) = plan.rule(id.rule_number) {
+        rule.coverage().note_moved(id.hash, now.unix_ns);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use limiter::internals::{
-    BucketId, KeyMisfit, KeyReport, KeyStanding, ListedPeriod, Omission, UsageReader,
+    BucketId, KeyMisfit, KeyReport, KeyStanding, ListedPeriod, Omission, PeriodUsage, UsageReader,
 };
 use limiter::{CustomerTable, Freshness, Request};
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,8 @@ pub struct UsageQuery {
     /// Lists only the keys that have used more than this part of their capacity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub above_percent: Option<u8>,
-    /// Lists the last finished period of each key's calendar instead of the running one.
+    /// Lists the last finished period of each key's calendar instead of the running one. A key whose billing
+    /// day has changed has further rows, with its former periods.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub previous: bool,
 }
@@ -170,8 +171,10 @@ impl UsagePage {
             report.omissions.splice(..0, members);
             omissions.extend(report.omissions.iter().copied());
             let reset_at_ms = node.clock().unix_ms(now_ns, report.usage.reset_after);
-            let mut row = UsageRow::new(&report, period, reset_at_ms);
-            if query.above_percent.is_none_or(|percent| row.is_above(percent)) {
+            let periods = report.former.iter().copied().map(Some).chain([report.period]);
+            let rows = periods.map(|it| UsageRow::new(&report, (period, it), reset_at_ms));
+            for mut row in rows.filter(|row| query.above_percent.is_none_or(|it| row.is_above(it)))
+            {
                 let whole = reader.form().join(&key.values);
                 row.key = text(&node.limiter().mask_if(is_secret, &whole));
                 usage.push(row);
@@ -249,9 +252,13 @@ fn key_at<'t>(node: &Node, table: &'t CustomerTable, place: &str) -> Option<&'t 
 }
 
 impl UsageRow {
-    /// The row of `report`, without its key.
-    fn new(report: &KeyReport<'_>, listed: ListedPeriod, reset_at_ms: Option<u64>) -> Self {
-        let KeyReport { usage, period, omissions } = report;
+    /// The row of one `period` in `report`, without its key.
+    fn new(
+        report: &KeyReport<'_>,
+        (listed, period): (ListedPeriod, Option<PeriodUsage>),
+        reset_at_ms: Option<u64>,
+    ) -> Self {
+        let KeyReport { usage, omissions, .. } = report;
         let is_counted = usage.standing == KeyStanding::Counted;
         let running = |number| (is_counted && listed == ListedPeriod::Current).then_some(number);
         let standing = match usage.standing {

@@ -6,8 +6,9 @@ use jiff::civil::Date;
 use crate::algorithm::{Count, Now};
 use crate::bucket::{BucketUsage, Parameters};
 use crate::counters::Omission;
-use crate::model::{BucketOwner, Calendar};
+use crate::model::{BillingDay, BucketOwner, Calendar};
 use crate::plan::Rule;
+use crate::remembered::{Remembered, RememberedUsage};
 
 const MS: u64 = 1_000_000;
 
@@ -48,12 +49,48 @@ impl PeriodUsage {
             [usage.spent.count(), usage.unreplicated.as_ref().and_then(|it| it.count())]
                 .map(|count| window.count_at(count.and_then(Count::window), now));
         let units = [common, apart].map(|it| if is_previous { it.previous } else { it.current });
-        let (start_ms, end_ms) = window.bounds_ms(&common, is_previous);
-        let days = window.calendar().and_then(|calendar| {
+        let bounds_ms = window.bounds_ms(&common, is_previous);
+        Some(Self::new(bounds_ms, window.calendar(), units[0].saturating_add(units[1])))
+    }
+
+    /// The periods with usage that a bucket of `rule` remembers beside those of its `parameters`, oldest first.
+    pub(super) fn former(
+        remembered: &Remembered,
+        (rule, parameters): (&Rule, &Parameters),
+        now: Now,
+    ) -> Vec<Self> {
+        let grids = [Some(parameters), rule.parameters()].into_iter().flatten();
+        let calendars: Vec<_> = grids.filter_map(|it| it.window()?.calendar()).collect();
+        let running = remembered.iter().filter(|it| it.life_ns(now.ns) > 0);
+        let mut periods = Vec::new();
+        for (bounds_ms, [before, used]) in running.filter_map(RememberedUsage::to_counter) {
+            let earlier_ms = calendars.iter().find_map(|it| period_before(it, bounds_ms));
+            let both = earlier_ms.map(|it| (it, before)).into_iter().chain([(bounds_ms, used)]);
+            let to_period =
+                |(bounds_ms, used)| Self::new(bounds_ms, calendars.first().copied(), used);
+            periods.extend(both.filter(|(_, used)| *used > 0).map(to_period));
+        }
+        periods.sort_by_key(|it| it.start_ms);
+        periods
+    }
+
+    fn new((start_ms, end_ms): (u64, u64), calendar: Option<&Calendar>, used: u64) -> Self {
+        let days = calendar.and_then(|calendar| {
             Some([date_at(calendar, start_ms)?, date_at(calendar, end_ms.checked_sub(1)?)?])
         });
-        Some(Self { start_ms, end_ms, days, used: units[0].saturating_add(units[1]) })
+        Self { start_ms, end_ms, days, used }
     }
+}
+
+/// The period before one with `bounds_ms`, if `calendar` has that under some billing day.
+fn period_before(calendar: &Calendar, bounds_ms: (u64, u64)) -> Option<(u64, u64)> {
+    let (start_ms, end_ms) = bounds_ms;
+    // A short month moves at most one of the bounds off the billing day.
+    [start_ms, end_ms].into_iter().find_map(|unix_ms| {
+        let billed = calendar.clone().with_billing_day(BillingDay::of(date_at(calendar, unix_ms)?));
+        let before_ms = start_ms.checked_sub(1)?;
+        (billed.window_at(start_ms) == bounds_ms).then(|| billed.window_at(before_ms))
+    })
 }
 
 fn date_at(calendar: &Calendar, unix_ms: u64) -> Option<Date> {
@@ -69,11 +106,9 @@ pub(super) fn past_omissions(
 ) -> Vec<Omission> {
     let oldest_ns = now.unix_ns.saturating_sub(parameters.lifetime_ns());
     let from_ns = period.map_or(oldest_ns, |it| it.start_ms.saturating_mul(MS));
-    let applies = |omission: &Omission| match omission {
-        Omission::Start => parameters.has_calendar(),
-        // A listed key is neither evicted nor sampled. A flood under another table counts as a loss.
-        Omission::Flood => rule.owner_of(hash) != BucketOwner::Listed,
-        _ => true,
+    let applies = |omission: &Omission| {
+        !matches!(omission, Omission::Start | Omission::Moved) || parameters.has_calendar()
     };
-    rule.coverage().omissions_from(from_ns).filter(applies).collect()
+    let is_listed = rule.owner_of(hash) == BucketOwner::Listed;
+    rule.coverage().omissions_from((hash, is_listed), from_ns).filter(applies).collect()
 }

@@ -39,6 +39,9 @@ pub struct KeyReport<'p> {
     pub usage: KeyUsage<'p>,
     /// `None` means that its quota has no such period.
     pub period: Option<PeriodUsage>,
+    /// Its periods under a former billing day or span, until the last of them ends. Only a list of previous
+    /// periods has them, and not for an exact limit on a member.
+    pub former: Vec<PeriodUsage>,
     /// Why this node may lack some of that usage, apart from missing members.
     pub omissions: Vec<Omission>,
 }
@@ -187,7 +190,7 @@ impl UsageReader<'_> {
             None => shard.state(&mut bucket),
         };
         let Some(state) = state else {
-            return KeyReport { usage, period: None, omissions: Vec::new() };
+            return KeyReport { usage, period: None, former: Vec::new(), omissions: Vec::new() };
         };
         usage.standing = match bucket.record.own.as_deref().unwrap_or(rule.allowance_of(hash)) {
             Allowance::Deny => KeyStanding::Denied,
@@ -209,6 +212,13 @@ impl UsageReader<'_> {
             reset_after: reading.reset_after,
             ..usage
         };
+        let former = match period {
+            ListedPeriod::Current => Vec::new(),
+            ListedPeriod::Previous => {
+                let remembered = shard.published_remembered(bucket.id);
+                PeriodUsage::former(&remembered, (rule, parameters), shard.now)
+            }
+        };
         let period = PeriodUsage::of(&bucket.record.usage, parameters, period, shard.now);
         let mut omissions = past_omissions((rule, hash), parameters, period, shard.now);
         // A sampled level is full again within a minute, so its past does not matter.
@@ -229,7 +239,7 @@ impl UsageReader<'_> {
         if is_exempt && period.is_some() {
             omissions.push(Omission::Exempt);
         }
-        KeyReport { usage, period, omissions }
+        KeyReport { usage, period, former, omissions }
     }
 
     fn listed(&self, now_ns: u64, request: &Request<'_>) -> Option<KeyStanding> {

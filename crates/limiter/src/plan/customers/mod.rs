@@ -38,6 +38,8 @@ pub(crate) struct Customers {
     index: CustomerIndex,
     /// See [`super::Rule::customers_digest`].
     pub(super) digest: Option<u64>,
+    /// Like `digest`, but only of the keys.
+    pub(crate) keys_digest: u64,
 }
 
 impl Customers {
@@ -52,7 +54,7 @@ impl Customers {
         table.paused.iter().for_each(|(plan, by)| ages_by[plan.index()] = Some(by.index()));
         let stated = vec![Leeway::default(); allowances.len()];
         let index = CustomerIndex::new(0);
-        Ok(Self { table, allowances, stated, ages_by, widest, index, digest: None })
+        Ok(Self { table, allowances, stated, ages_by, widest, index, digest: None, keys_digest: 0 })
     }
 
     /// Gives each plan of the table its leeway, and the one for the digest.
@@ -77,6 +79,7 @@ impl Customers {
             digest = digest.wrapping_add(hasher.hash_row(hash, plan_digests[plan.index()]));
         }
         (self.index, self.digest) = (index, Some(digest));
+        self.keys_digest = self.hashes().fold(0, u64::wrapping_add);
     }
 
     /// The quota of the bucket `hash`, if the table lists its key.

@@ -318,8 +318,8 @@ fn change(host: &mut Host, now_ns: u64, plan: Plan, is_restart: bool) {
 fn another_time_zone_or_span_begins_the_counts_anew() {
     let calendars = [
         (CalendarSpan::Month, ZONE, &[][..]),
-        (CalendarSpan::Month, "UTC", &[Omission::Start][..]),
-        (CalendarSpan::Day, ZONE, &[Omission::Start][..]),
+        (CalendarSpan::Month, "UTC", &[Omission::Start, Omission::Moved][..]),
+        (CalendarSpan::Day, ZONE, &[Omission::Start, Omission::Moved][..]),
     ];
     for (span, zone, omissions) in calendars {
         for is_restart in [false, true] {
@@ -352,8 +352,86 @@ fn a_row_that_comes_after_a_flood_does_not_vouch_for_its_key() {
         table.add_row(b"bob", billed).unwrap();
         let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
         change(&mut host, on(3, 3), plan.with_customers("l", table.finish()).unwrap(), is_restart);
-        assert_eq!(host.omissions(on(3, 4), "bob"), [Omission::Loss]);
+        // A start cannot tell which rows are new.
+        let cause = if is_restart { Omission::Loss } else { Omission::Flood };
+        assert_eq!(host.omissions(on(3, 4), "bob"), [cause]);
         assert_eq!(host.omissions(on(4, 1), "bob"), []);
+    }
+}
+
+/// Each row has a key and its billing day.
+fn with_rows(rows: &[(&str, u8)], is_exact: bool) -> Plan {
+    let limit = Limit::new("l", monthly(1)).with_exact(is_exact);
+    let mut table = CustomerTable::builder(&limit).unwrap();
+    for (key, day) in rows {
+        let billed = table.add_plan(CustomerPlan::new(None, monthly(*day))).unwrap();
+        table.add_row(key.as_bytes(), billed).unwrap();
+    }
+    let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+    plan.with_customers("l", table.finish()).unwrap()
+}
+
+/// After a flood, each export of the table made the totals of all its customers partial.
+#[test]
+fn a_new_row_casts_no_doubt_on_the_others_even_after_a_restart() {
+    let mut host = Host::start(on(1, 1), false, Some(64));
+    for n in 0..2_000 {
+        host.send(on(2, 3) + n * SECOND, &format!("junk-{n}"), Op::Check, 9);
+    }
+    let later = || with_rows(&[("ann", 15), ("bob", 1)], false);
+    let mut journal = Vec::new();
+    let mut save = |host: &Host| {
+        host.limiter.saver().save_lasting(on(2, 5), (StorePart::START, usize::MAX), &mut journal);
+    };
+    save(&host);
+    change(&mut host, on(2, 5), later(), false);
+    save(&host);
+    let causes = |host: &mut Host| ["ann", "bob"].map(|key| host.omissions(on(3, 2), key));
+    assert_eq!(causes(&mut host), [Vec::new(), vec![Omission::Flood]]);
+
+    host.limiter = Limiter::new(later(), StoreConfig::new(1 << 20, [7; 16]));
+    host.limiter.set_wall(0, UNIX_NS);
+    host.limiter.saver().load(on(2, 5), 0, &journal, LoadMode::Replace);
+    assert_eq!(causes(&mut host), [Vec::new(), vec![Omission::Flood]]);
+}
+
+/// The usage under the former billing day vanished from the list without a word.
+#[test]
+fn a_key_whose_row_comes_or_goes_is_partial_for_longer_than_its_former_period() {
+    for (is_exact, is_restart) in [(false, false), (false, true), (true, false)] {
+        let mut host = Host::start(on(1, 1), is_exact, None);
+        for key in ["ann", "bob", "max"] {
+            host.send(on(3, 16), key, Op::Check, 60);
+        }
+        let rows = with_rows(&[("bob", 20), ("max", 15)], is_exact);
+        change(&mut host, on(3, 21), rows, is_restart);
+        if !is_exact {
+            // Both former periods have ended, so only the doubts are left to store.
+            change(&mut host, on(4, 25), with_rows(&[("bob", 20), ("max", 15)], false), true);
+        }
+        let causes = ["ann", "bob", "max", "zoe"].map(|key| host.omissions(on(4, 26), key));
+        let moved = vec![Omission::Moved];
+        assert_eq!(causes, [moved.clone(), moved, vec![], vec![]], "{is_exact}, {is_restart}");
+        assert_eq!(["ann", "bob"].map(|key| host.omissions(on(5, 21), key)), [[]; 2]);
+    }
+}
+
+#[test]
+fn the_periods_of_a_former_billing_day_are_listed_with_the_previous_ones() {
+    for (day, [first, second]) in [(15, [14, 14]), (31, [28, 30])] {
+        let mut host = Host::start(on(1, 1), false, None);
+        change(&mut host, on(1, 2), with_rows(&[("ann", day)], false), false);
+        host.send(on(2, 2), "ann", Op::Check, 60);
+        host.send(on(3, 2), "ann", Op::Check, 7);
+        change(&mut host, on(3, 3), with_rows(&[], false), false);
+        let reader = host.limiter.usage_reader("l").unwrap();
+        let former = |period| {
+            let report = reader.report(on(3, 4), &Request::check(b"", b"ann"), period);
+            Vec::from_iter(report.former.iter().map(|it| (it.days.unwrap()[1], it.used)))
+        };
+        let expected = [(date(2028, 2, first), 60), (date(2028, 3, second), 7)];
+        assert_eq!(former(ListedPeriod::Previous), expected);
+        assert_eq!(former(ListedPeriod::Current), []);
     }
 }
 

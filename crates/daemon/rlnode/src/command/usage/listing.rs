@@ -123,10 +123,14 @@ fn explain(cause: &str) -> String {
             "the counts began after the period did, with a new limit or calendar, an upgrade or a start \
              without stored usage"
         }
-        "flood" => "the limit has evicted, sampled or had no room for keys that no table lists",
+        "flood" => "the limit has evicted, sampled or had no room for keys that had no row then",
         "loss" => {
             "admitted usage has found no room or no leader, a long partition has lost some, a \
-             member has run release 0.8.0, or the table has changed since a flood"
+             member has run release 0.8.0, or the node cannot tell which rows have changed"
+        }
+        "moved" => {
+            "some keys have had usage under another billing day or period; `--previous` lists that \
+             in rows of its own until that period ends"
         }
         "exempt" => {
             "an operator, the allow list or the limit admits some keys without counting them"
