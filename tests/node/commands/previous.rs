@@ -5,9 +5,11 @@
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 use testkit::fleet::{await_connected, await_reachable};
+use testkit::node::STATE_DIRECTORY;
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Config, Fixture, Fleet, Node, run, wait_until};
 
@@ -158,6 +160,57 @@ fn a_node_lists_yesterday_in_every_form_until_it_loses_its_storage() {
     assert!(text.stdout.ends_with("\nthis list is partial: start\n"), "{text:?}");
     assert!(text.stderr.contains("without stored usage"), "{text:?}");
     assert!(command(&node, "usage --previous --csv", 0).stdout.ends_with(",start\n"));
+}
+
+/// The files looked as if the node had been down, and the list vouched for totals that were too low.
+#[test]
+fn a_start_after_a_time_without_storage_vouches_for_no_earlier_period() {
+    for is_crash in [false, true] {
+        let today = Today::new();
+        let text = today.with_table("").replace("[storage]\ndir = '{node}.usage'\n", "");
+        let fixture = Fixture::new(&Config::new(&text));
+        // Without a state directory, the default folder lies beside the file.
+        let start = || {
+            let mut command = fixture.command();
+            command.env(STATE_DIRECTORY, "");
+            Node::spawn_unready(Arc::clone(&fixture), command).await_ready()
+        };
+        export(fixture.folder(), ROWS);
+        let node = start();
+        command(&node, "check / ann --cost 90", 0);
+        node.stop();
+        today.pass(fixture.folder());
+
+        let node = start();
+        assert_eq!(totals(&node, ""), json!([[0, 0], []]));
+        if is_crash {
+            node.crash();
+        } else {
+            node.stop();
+            let stored = fs::read_to_string(fixture.config_path()).expect("file I/O");
+            fs::write(fixture.config_path(), format!("storage = false\n{stored}"))
+                .expect("file I/O");
+            let node = start();
+            command(&node, "check / ann --cost 7", 0);
+            node.stop();
+            fs::write(fixture.config_path(), stored).expect("file I/O");
+        }
+        assert_eq!(totals(&start(), ""), json!([[0, 0], ["start"]]), "{is_crash}");
+    }
+}
+
+#[test]
+fn a_customer_whose_row_has_gone_keeps_the_former_period_in_the_list() {
+    let text = "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\nlimit = '10 per calendar-month'\n\
+                customers = 'customers.csv'\nplan = [{ name = 'pro', limit = '100 per calendar-year' }]\n";
+    let fixture = Fixture::new(&Config::new(text));
+    export(fixture.folder(), "ann,pro\nbob,pro\n");
+    let node = fixture.start();
+    command(&node, "check / ann --cost 90", 0);
+    export(fixture.folder(), "bob,pro\n");
+    command(&node, "reload", 0);
+    fs::write(fixture.folder().join("keys"), "ann\n").expect("file I/O");
+    assert_eq!(totals(&node, " --previous --keys keys"), json!([[90, 0], ["moved", "start"]]));
 }
 
 #[test]

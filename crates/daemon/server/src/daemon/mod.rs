@@ -36,10 +36,11 @@ use self::reload::Reloader;
 use self::restart::RestartOutcome;
 use self::upkeep::Upkeep;
 use crate::disk::audit::AuditError;
+use crate::disk::seal;
 use crate::disk::storage::{Storage, StoragePlace};
 use crate::host::drops::DropCounter;
 use crate::host::shutdown::{DRAIN, ShutdownPhase};
-use crate::host::{environment, memory};
+use crate::host::{clock, environment, memory};
 use crate::listener::bind::{Bound, ListenError};
 use crate::listener::transfer::Transfers;
 use crate::node::reloads::ReloadRequest;
@@ -72,6 +73,13 @@ pub fn run(config: Config, source: Option<ConfigSource>) -> Result<(), ServerErr
     let storage = source
         .as_ref()
         .and_then(|it| StoragePlace::of(&config, &it.file, state_directory.as_deref()));
+    // What this node admits does not reach the folder that it may have had before.
+    if storage.is_none()
+        && let Some(ConfigSource { file, .. }) = &source
+        && let Some(place) = StoragePlace::default_of(&config, file, state_directory.as_deref())
+    {
+        seal::remove(&place.path);
+    }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     // By default, tokio starts one worker per available CPU.
     if workers() == WORKERS_MAX {
@@ -180,8 +188,15 @@ impl RunningServer {
         let mut bound =
             Bound::bind(&config.listen, workers(), inherited).map_err(ServerError::Bind)?;
         raise_open_files(&bound.addresses);
+        let folder = storage.as_ref().map(|it| it.path.clone());
         let Assembled { node, identity, restored } =
             assemble(config, storage, &mut bound, inheritance).await?;
+        if predecessor.is_none() && !is_sealed(&node) {
+            node.limiter().saver().note_incomplete();
+        }
+        if let Some(folder) = &folder {
+            seal::remove(folder);
+        }
         let (node, transfers) = (Arc::new(node), Arc::new(Transfers::new(&bound.addresses)));
         let reloads = has_file.then(|| node.reloads().requests());
         if let Some(predecessor) = &mut predecessor {
@@ -278,7 +293,9 @@ impl RunningServer {
         {
             tracing::warn!(target: LOG_TARGET, lost, "no leader has confirmed the last changes to exact limits; storage or `rlnode restart` would keep them");
         }
-        close_files(&self.node, owed).await;
+        if close_files(&self.node, owed).await {
+            write_seal(&self.node);
+        }
     }
 }
 
@@ -314,8 +331,9 @@ async fn leave(node: &Node) -> bool {
 }
 
 /// Closes the journal and the audit. This comes after [`leave`], because the journal needs the usage
-/// that peers send until the node has left: they may be stopping too.
-async fn close_files(node: &Node, owed: OwedTakes) {
+/// that peers send until the node has left: they may be stopping too. Returns whether the disk has
+/// answered in time.
+async fn close_files(node: &Node, owed: OwedTakes) -> bool {
     if let Some(member) = node.member() {
         node.note_members(&member.status());
     }
@@ -337,9 +355,24 @@ async fn close_files(node: &Node, owed: OwedTakes) {
                 target: LOG_TARGET,
                 "the disk timed out before the last usage was stored"
             );
+            return false;
         }
+        true
     };
-    tokio::join!(record, store);
+    tokio::join!(record, store).1
+}
+
+fn is_sealed(node: &Node) -> bool {
+    let folder = node.storage().and_then(Storage::working_folder);
+    folder.is_some_and(|it| seal::is_intact(it, clock::unix_ms()))
+}
+
+fn write_seal(node: &Node) {
+    if let Some(folder) = node.storage().and_then(Storage::working_folder)
+        && let Err(error) = seal::write(folder, clock::unix_ms())
+    {
+        tracing::warn!(target: LOG_TARGET, %error, "the storage was not sealed, so the next start may list its usage as partial");
+    }
 }
 
 /// The reason why the node did not start, or stopped unexpectedly.

@@ -3,4 +3,5 @@
 pub mod audit;
 pub(crate) mod exact;
 mod folder;
+pub(crate) mod seal;
 pub mod storage;

@@ -121,7 +121,7 @@ fn explain(cause: &str) -> String {
         }
         "start" => {
             "the counts began after the period did, with a new limit or calendar, an upgrade or a start \
-             without stored usage"
+             without stored usage; or no node knows what was admitted since its files were last written"
         }
         "flood" => "the limit has evicted, sampled or had no room for keys that had no row then",
         "loss" => {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use config::{Config, StorageConfig};
 
+use super::Storage;
 use crate::disk::folder::FILE_MODE;
 
 /// Ends the name of the default folder.
@@ -27,12 +28,23 @@ pub(crate) struct StoragePlace {
 impl StoragePlace {
     /// The place of a node that has read `config` from `file`. `None` means that it stores nothing.
     pub(crate) fn of(config: &Config, file: &Path, state_directory: Option<&Path>) -> Option<Self> {
-        let mut path = match (&config.storage, state_directory) {
-            (StorageConfig::Off, _) => return None,
-            (StorageConfig::Dir(dir), _) => return Some(Self::named(dir)),
+        match &config.storage {
+            StorageConfig::Off => None,
+            StorageConfig::Dir(dir) => Some(Self::named(dir)),
+            StorageConfig::Default => Self::default_of(config, file, state_directory),
+        }
+    }
+
+    /// The place that such a node has unless its file says otherwise.
+    pub(crate) fn default_of(
+        config: &Config,
+        file: &Path,
+        state_directory: Option<&Path>,
+    ) -> Option<Self> {
+        let mut path = match state_directory {
             // The directory belongs to one service, and outlasts the name of a container or a host.
-            (StorageConfig::Default, Some(directory)) => directory.join(NAME),
-            (StorageConfig::Default, None) => beside(file, &config.node)?,
+            Some(directory) => directory.join(NAME),
+            None => beside(file, &config.node)?,
         };
         // A voter that finds its folder locked could not vote.
         if config.exact.as_ref().is_some_and(|exact| exact.dir == path) {
@@ -74,6 +86,13 @@ impl StoragePlace {
             return Ok(());
         }
         OpenOptions::new().append(true).create(true).mode(FILE_MODE).open(path)?.write_all(b"*\n")
+    }
+}
+
+impl Storage {
+    /// The folder, unless the latest attempt to use it has failed.
+    pub(crate) fn working_folder(&self) -> Option<&Path> {
+        self.status().error.is_none().then_some(&self.place.path)
     }
 }
 
