@@ -12,6 +12,9 @@ impl<'p> RuleCheck<'p> {
     #[inline(never)]
     pub(super) fn open_with_plan(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
         self.look_up_current(shard);
+        if matches!(intent.op, Op::Debit | Op::Refund) {
+            self.assume_last_plan(shard);
+        }
         let rule = self.matched.rule;
         if !self.has_other_plan() {
             return true;
@@ -46,6 +49,17 @@ impl<'p> RuleCheck<'p> {
     fn look_up_current(&mut self, shard: &mut LockedShard<'p>) {
         shard.open_current(&mut self.bucket);
         self.is_open = true;
+    }
+
+    /// In a limit that counts only its customers, a request without a plan gets that of the open bucket.
+    fn assume_last_plan(&mut self, shard: &LockedShard<'p>) {
+        let (id, plan) = (self.bucket.id, shard.plan);
+        if self.matched.rule.leaves_out(id.hash)
+            && let Some(rule) = plan.rule(id.rule_number).filter(|it| it.plan_index().is_some())
+        {
+            self.matched.rule = rule;
+            self.allowance = rule.allowance_of(id.hash);
+        }
     }
 
     /// A key that is denied, or does not count, keeps its plan, at whose pace its bucket refills.

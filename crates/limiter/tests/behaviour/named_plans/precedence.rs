@@ -5,7 +5,7 @@ use limiter::{
     Plan, Quota, Reason, StoreConfig, Window,
 };
 
-use super::{ALGORITHMS, ann, api, compiled, daily, listed_plan, naming, passed};
+use super::{ALGORITHMS, ann, api, compiled, daily, left, listed_plan, naming, passed};
 use crate::support::{DAY, START, at, limiter, over, submit};
 
 /// Each row has a key, a plan or none, and its quota.
@@ -117,6 +117,22 @@ fn a_limit_for_only_its_customers_serves_a_check_that_names_a_plan() {
         [10, 0, 30]
     );
     assert_eq!(listed_plan(&limiter, "ann").as_deref(), Some("pro"));
+}
+
+/// They counted nothing, as if the key were a stranger.
+#[test]
+fn a_debit_or_refund_without_a_plan_reaches_a_key_that_has_one() {
+    for (algorithm, is_admitted) in (0..ALGORITHMS).flat_map(|it| [(it, false), (it, true)]) {
+        let limiter = limiter(vec![api(algorithm).with_unlisted(is_admitted)]);
+        assert_eq!(ann(&limiter, "pro", 1), 1);
+        for (op, cost, units_left) in [(Op::Debit, 30, 9), (Op::Refund, 5, 14)] {
+            for key in ["ann", "bob"] {
+                submit(&limiter, START, &naming(key, "").with_op(op).with_cost(cost));
+            }
+            assert_eq!(left(&limiter, "pro"), units_left, "{algorithm}, {is_admitted}");
+        }
+        assert_eq!(limiter.usage().entries, 1);
+    }
 }
 
 #[test]
