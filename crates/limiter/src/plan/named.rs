@@ -327,7 +327,8 @@ fn billing_days(limit: &Limit, own: &Rule) -> (Vec<RowDay>, Vec<Option<usize>>) 
             Some(name) => &named.iter().find(|it| it.is_called(name))?.quota,
             None => limit.unlisted_quota(),
         };
-        if row.quota == Quota::Deny || unbilled(&row.quota) != unbilled(inherited) {
+        let is_own = row.has_own_quota || unbilled(&row.quota) != unbilled(inherited);
+        if is_own || row.quota == Quota::Deny {
             return None;
         }
         let counting = customers.counting_quota_at(index).unwrap_or(&limit.quota);

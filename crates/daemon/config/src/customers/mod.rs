@@ -286,7 +286,8 @@ impl TableReader<'_> {
         if let Some(known) = self.billed.get(&(id, day)) {
             return Ok(*known);
         }
-        let plan = CustomerPlan::new(name.cloned(), quota.clone().with_billing_day(day));
+        let mut plan = CustomerPlan::new(name.cloned(), quota.clone().with_billing_day(day));
+        plan.has_own_quota = own.has_own_quota && !is_paused;
         let mut billed = self.builder.add_plan(plan);
         if is_paused {
             billed = billed.and_then(|it| self.builder.add_paused_plan(id, it));
@@ -324,6 +325,8 @@ impl TableReader<'_> {
                 (_, of_limit) => of_limit?,
             };
             plan.quota = divide(&whole, self.source.share).map_err(|why| Fault::at(QUOTA, why))?;
+            // Without plans that checks name, it is the same as a row that inherits this quota.
+            plan.has_own_quota = self.limit.plan_attribute().is_some();
             if self.source.has_billing_days() {
                 plan.quota = plan.quota.with_billing_day(BillingDay::FIRST);
             }

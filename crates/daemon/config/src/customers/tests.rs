@@ -60,6 +60,23 @@ fn a_limit_for_only_its_customers_keeps_nothing_of_other_keys() {
     }
 }
 
+/// Such a row was taken for one that inherits its quota.
+#[test]
+fn a_rows_own_quota_beats_the_checks_plan_even_if_it_equals_the_inherited_one() {
+    let file = "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\nlimit = '10 per calendar-month'\n\
+                customers = 'c.csv'\nplan_attribute = 'plan'\ncolumns = { billing_day = 'since' }\n\
+                plan = [{ name = 'pro', limit = '100 per calendar-month' }, \
+                { name = 'gold', limit = '900 per calendar-month' }]\n";
+    let table = "key,plan,limit,since\nann,pro,100 per calendar-month,\n\
+                 bob,,10 per calendar-month,15\ncy,pro,,\ndan,,,15\n";
+    let limiter = start(file, table.as_bytes()).unwrap();
+    let on_gold = |key: &str| {
+        let request = Request::check(b"", key.as_bytes()).with_attribute(b"plan", b"gold");
+        limiter.decide(0, &request).unwrap().verdict.limit
+    };
+    assert_eq!(["ann", "bob", "cy", "dan"].map(on_gold), [100, 10, 900, 900].map(Some));
+}
+
 #[test]
 fn a_stranger_passes_no_override_unless_that_lists_its_key() {
     let overrides =

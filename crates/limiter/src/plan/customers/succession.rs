@@ -56,12 +56,12 @@ impl<'p> LimitTable<'p> {
     fn successor(self, plan: &CustomerPlan, old: Self) -> CustomerPlan {
         let suits = plan.validate(self.limit).is_ok()
             && (!self.limit.is_exact || plan.quota.check_exact().is_ok());
-        let is_own = old.inherited(plan).is_none_or(|it| it != plan.quota);
+        let is_own = plan.has_own_quota || old.inherited(plan).is_none_or(|it| it != plan.quota);
         let quota = match self.inherited(plan) {
             Some(inherited) if !is_own || !suits => inherited,
             None if !suits => self.limit.unlisted_quota().clone(),
             _ => plan.quota.clone(),
         };
-        CustomerPlan { name: plan.name.clone(), quota }
+        CustomerPlan { name: plan.name.clone(), quota, has_own_quota: plan.has_own_quota && suits }
     }
 }

@@ -31,12 +31,15 @@ pub struct CustomerPlan {
     pub name: Option<String>,
     /// Parameters for the limit's own algorithm, or `Deny` or `Unlimited`.
     pub quota: Quota,
+    /// The rows state this quota themselves. It then comes before the plan that a check names, even if it
+    /// equals the one that they would inherit.
+    pub has_own_quota: bool,
 }
 
 impl CustomerPlan {
     /// A plan for the rows of a table.
     pub fn new(name: Option<String>, quota: Quota) -> Self {
-        Self { name, quota }
+        Self { name, quota, has_own_quota: false }
     }
 
     /// Whether the plan has this `name`, in any letter case.
