@@ -20,7 +20,6 @@ pub(super) struct BucketLimit {
     /// Whose room in the voters' table the bucket takes.
     pub(super) owner: BucketOwner,
     pub(super) has_lockout: bool,
-    pub(super) has_named_plans: bool,
     /// An operator has given the key more than the file does.
     pub(super) is_raised: bool,
 }
@@ -46,7 +45,6 @@ impl BucketLimit {
         if let Some(rule) = plan.rule_by_id(asked.rule) {
             let of_file = rule.parameters_of(asked.hash);
             limit.has_lockout = rule.lockout().is_some();
-            limit.has_named_plans = rule.has_named_plans;
             limit.is_raised =
                 of_file.is_some_and(|of_file| limit.parameters.capacity() > of_file.capacity());
         }
@@ -60,7 +58,6 @@ impl BucketLimit {
             is_queue: rule.is_queue(),
             owner: rule.owner_of(hash),
             has_lockout: false,
-            has_named_plans: false,
             is_raised: false,
         }
     }
@@ -77,7 +74,6 @@ impl BucketLimit {
             is_queue: matches!(quota, Quota::LeakyBucket { queue: true, .. }),
             owner: if is_shadow { BucketOwner::Shadow } else { unknown_limit },
             has_lockout: false,
-            has_named_plans: false,
             is_raised: false,
         })
     }

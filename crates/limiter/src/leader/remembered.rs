@@ -27,14 +27,6 @@ impl LoadedBucket {
         // The row still has all of its usage, while loading may have cut the bucket's.
         let of_row = row.and_then(|(row, age_ns)| {
             let saved = (&row.0, age_ns.max(0).unsigned_abs());
-            if is_level && self.limit.has_named_plans {
-                return RememberedUsage::however_short(
-                    saved,
-                    table.life_ns(hash),
-                    parameters,
-                    now.ns,
-                );
-            }
             RememberedUsage::of(saved, table.life_ns(hash), parameters, now.ns)
         });
         let is_cut = remembered.offer(of_row, parameters, now);

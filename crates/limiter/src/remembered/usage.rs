@@ -29,22 +29,22 @@ pub(crate) struct RememberedUsage {
 }
 
 impl RememberedUsage {
-    /// Describes usage that was `saved` some `age_ns` ago, for a bucket that now has
-    /// `parameters`. A log that does not name its period lasts for `life_ns_max`. So does a level whose
-    /// debt is so deep that it would take longer.
-    pub(crate) fn of(
+    /// Like [`Self::of`], for usage that travels to a peer or comes from a disk. What ends within the
+    /// difference of two clocks is not worth that.
+    pub(crate) fn if_lasting(
         saved: (&SavedUsage, u64),
         life_ns_max: u64,
         parameters: &Parameters,
         now_ns: u64,
     ) -> Option<Self> {
-        let usage = Self::however_short(saved, life_ns_max, parameters, now_ns)?;
+        let usage = Self::of(saved, life_ns_max, parameters, now_ns)?;
         (usage.name().is_some() || usage.life_ns(now_ns) > TOLERANCE_NS).then_some(usage)
     }
 
-    /// Like [`Self::of`], also for usage that ends within moments. Checks that name their plans can change
-    /// a level's quota many times a second, and each cut would be a gain.
-    pub(crate) fn however_short(
+    /// Describes usage that was `saved` some `age_ns` ago, for a bucket that now has
+    /// `parameters`. A log that does not name its period lasts for `life_ns_max`. So does a level whose
+    /// debt is so deep that it would take longer.
+    pub(crate) fn of(
         (saved, age_ns): (&SavedUsage, u64),
         life_ns_max: u64,
         parameters: &Parameters,

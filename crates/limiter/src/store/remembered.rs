@@ -26,13 +26,8 @@ impl Shard {
         [from, to]: [&Parameters; 2],
         (plan, now): (&ActivePlan, Now),
     ) {
-        let has_plans = plan.rule(id.rule_number).is_some_and(|it| it.has_named_plans);
-        let before = if has_plans && from.level().is_some() {
-            let (saved, life_ns_max) = to_saved(usage, None, from, now);
-            RememberedUsage::however_short((&saved, 0), life_ns_max, from, now.ns)
-        } else {
-            describe(usage, None, from, now)
-        };
+        let (saved, life_ns_max) = to_saved(usage, None, from, now);
+        let before = RememberedUsage::of((&saved, 0), life_ns_max, from, now.ns);
         let mut remembered = self.remembered(id).cloned().unwrap_or_default();
         // A longer log would revive expired units that the sweep has yet to drop, even after a reset.
         let count = from.counter().zip(usage.spent.count());
@@ -232,7 +227,10 @@ impl LockedShard<'_> {
     /// The published usage of the bucket `id` itself, unless its entries name their windows in full.
     pub(crate) fn present_usage(&mut self, id: BucketId) -> Option<SavedUsage> {
         self.read_replicated(id, |it| {
-            let usage = describe(it.usage, it.usage.hot.as_ref(), it.parameters, it.now);
+            let (saved, life_ns_max) =
+                to_saved(it.usage, it.usage.hot.as_ref(), it.parameters, it.now);
+            let usage =
+                RememberedUsage::if_lasting((&saved, 0), life_ns_max, it.parameters, it.now.ns);
             RememberedUsage::save_present(usage, it.parameters, it.now.ns)
         })?
     }
@@ -276,7 +274,7 @@ impl LockedShard<'_> {
         }
         let life_ns_max = parameters.level().map_or(0, |_| LOADED_LIFE_NS_MAX);
         let mut loaded = Remembered::default();
-        let offered = RememberedUsage::of(saved, life_ns_max, parameters, self.now.ns);
+        let offered = RememberedUsage::if_lasting(saved, life_ns_max, parameters, self.now.ns);
         if loaded.offer(offered, parameters, self.now) {
             self.keep_loaded(loaded, (id, parameters, usage), false);
         }
@@ -327,18 +325,8 @@ fn note_moved(plan: &ActivePlan, id: BucketId, now: Now) {
     }
 }
 
-/// Describes the `usage` of a bucket with `parameters`, without the `unpublished` units.
-fn describe(
-    usage: &BucketUsage,
-    unpublished: Option<&HotState>,
-    parameters: &Parameters,
-    now: Now,
-) -> Option<RememberedUsage> {
-    let (saved, life_ns_max) = to_saved(usage, unpublished, parameters, now);
-    RememberedUsage::of((&saved, 0), life_ns_max, parameters, now.ns)
-}
-
-/// Returns that usage as it would be saved, and for how long it counts at most.
+/// Returns the `usage` of a bucket with `parameters` as it would be saved, without the `unpublished` units, and
+/// for how long it counts at most.
 fn to_saved(
     usage: &BucketUsage,
     unpublished: Option<&HotState>,
