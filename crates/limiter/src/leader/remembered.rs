@@ -27,7 +27,9 @@ impl LoadedBucket {
         // The row still has all of its usage, while loading may have cut the bucket's.
         let of_row = row.and_then(|(row, age_ns)| {
             let saved = (&row.0, age_ns.max(0).unsigned_abs());
-            RememberedUsage::of(saved, table.life_ns(hash), parameters, now.ns)
+            // The row of a level lasts exactly as long as its ticks say.
+            let life_ns_max = if is_level { u64::MAX } else { table.life_ns(hash) };
+            RememberedUsage::of(saved, life_ns_max, parameters, now.ns)
         });
         let is_cut = remembered.offer(of_row, parameters, now);
         // Without room for a row, the next take imposes the debt again.

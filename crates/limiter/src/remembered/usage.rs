@@ -50,12 +50,11 @@ impl RememberedUsage {
         parameters: &Parameters,
         now_ns: u64,
     ) -> Option<Self> {
-        let (refilling, fixed, life_ns) = match *saved {
+        let (fixed, life_ns) = match *saved {
             SavedUsage::Nothing => return None,
             SavedUsage::Level { missing, per_ns, per_unit } => {
                 let missing = missing.checked_sub(age_ns.checked_mul(per_ns)?)?;
-                let life_ns = missing.checked_div(per_ns)?.min(life_ns_max);
-                (missing.div_ceil(per_unit.max(1)), 0, life_ns)
+                return Self::level(missing, [per_ns, per_unit.max(1)], life_ns_max, now_ns);
             }
             SavedUsage::Window { start_ms, length_ms, left_ns, units: [previous, current, _] }
                 if parameters.is_fixed() =>
@@ -71,7 +70,7 @@ impl RememberedUsage {
                 let weighted = part(previous, left_ns.saturating_sub(age_ns) / MS, length_ms);
                 let next_ns = if current > 0 { length_ms.saturating_mul(MS) } else { 0 };
                 let life_ns = left_ns.saturating_add(next_ns).checked_sub(age_ns)?;
-                (0, current.saturating_add(weighted), life_ns)
+                (current.saturating_add(weighted), life_ns)
             }
             SavedUsage::Log(ref ages) if let Some(period_ms) = saved.log_period_ms() => {
                 let left_ms =
@@ -79,15 +78,35 @@ impl RememberedUsage {
                 let counting = ages.iter().filter(|(age_ms, _)| left_ms(*age_ms) > 0);
                 let units = counting.map(|(_, units)| *units).fold(0, u64::saturating_add);
                 let (newest_ms, _) = ages[0];
-                (0, units, left_ms(newest_ms).saturating_mul(MS))
+                (units, left_ms(newest_ms).saturating_mul(MS))
             }
             SavedUsage::Log(ref ages) => {
-                (0, ages.iter().map(|it| it.1).fold(0, u64::saturating_add), life_ns_max)
+                (ages.iter().map(|it| it.1).fold(0, u64::saturating_add), life_ns_max)
             }
         };
         let start_ms = if let SavedUsage::Window { start_ms, .. } = *saved { start_ms } else { 0 };
-        let usage = Self { refilling, fixed, start_ms, ..Self::lasting(life_ns, now_ns) };
+        let usage = Self { fixed, start_ms, ..Self::lasting(life_ns, now_ns) };
         (usage.units(now_ns) > 0).then_some(usage)
+    }
+
+    /// A level that lacks `missing` ticks. It begins with whole units, as much earlier as their rest has taken to
+    /// refill. To round that up instead would cost a key its refill at each change of its plan.
+    fn level(
+        missing: u64,
+        [per_ns, per_unit]: [u64; 2],
+        life_ns_max: u64,
+        now_ns: u64,
+    ) -> Option<Self> {
+        let life_ns = missing.checked_div(per_ns).filter(|ns| *ns > 0)?;
+        let refilling = missing.div_ceil(per_unit);
+        if life_ns > life_ns_max {
+            return (life_ns_max > 0)
+                .then(|| Self { refilling, ..Self::lasting(life_ns_max, now_ns) });
+        }
+        let whole = refilling.saturating_mul(per_unit);
+        let span_ms = (whole / per_ns).div_ceil(MS);
+        let ends_ns = now_ns.saturating_add(part(span_ms.saturating_mul(MS), missing, whole));
+        Some(Self { refilling, span_ms, ends_ns, ..Self::lasting(0, now_ns) })
     }
 
     /// The empty counter of the window `when`, unless that has ended or is very short.
@@ -154,7 +173,17 @@ impl RememberedUsage {
     }
 
     fn unrefilled(&self, now_ns: u64) -> u64 {
-        part(self.refilling, self.life_ns(now_ns) / MS, self.span_ms)
+        part(self.refilling, self.life_ns(now_ns), self.span_ms.saturating_mul(MS))
+    }
+
+    /// Like [`Self::units`], but in ticks, of which a unit has `per_unit`. It must not have ended.
+    fn ticks(&self, per_unit: u64, now_ns: u64) -> u64 {
+        let span_ns = u128::from(self.span_ms.saturating_mul(MS).max(1));
+        let scaled = u128::from(self.refilling) * span_ns.min(self.life_ns(now_ns).into());
+        let units = scaled / span_ns + u128::from(self.fixed);
+        let rest = (scaled % span_ns * u128::from(per_unit)).div_ceil(span_ns);
+        let ticks = units.saturating_mul(per_unit.into()).saturating_add(rest);
+        u64::try_from(ticks).unwrap_or(u64::MAX)
     }
 
     pub(crate) fn units(&self, now_ns: u64) -> u64 {
@@ -276,8 +305,10 @@ impl RememberedUsage {
             _ if self.outlasts(parameters) => return None,
             _ if units == 0 => return Some(Spent::Nothing),
             // A level that refills faster only because it is larger forgets nothing.
-            Algorithm::Level(_) => {
-                return Some(load(SavedUsage::Level { missing: units, per_ns: 0, per_unit: 1 }));
+            Algorithm::Level(level) => {
+                let per_unit = level.per_unit();
+                let missing = self.ticks(per_unit, now.ns);
+                return Some(load(SavedUsage::Level { missing, per_ns: 0, per_unit }));
             }
             Algorithm::Count(counter) => counter,
         };

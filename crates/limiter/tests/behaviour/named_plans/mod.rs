@@ -96,6 +96,24 @@ fn alternating_plans_of_a_second_gains_nothing() {
     assert!(steady > 390 && (350..=steady).contains(&alternating), "{steady}, {alternating}");
 }
 
+/// Remembered usage had whole units, so each change took back what had refilled since the last one.
+#[test]
+fn plans_that_alternate_faster_than_a_unit_refills_keep_that_refill() {
+    for (period_ns, is_exact) in [(100 * SECOND, false), (SECOND, false), (HOUR, true)] {
+        let pro = [("pro", bucket(100, 100, period_ns))];
+        let limit = Limit::new("api", bucket(10, 10, period_ns)).with_named_plans("plan", pro);
+        let limit = limit.with_exact(is_exact);
+        let limiter = if is_exact { member_with(compiled(limit)) } else { limiter(vec![limit]) };
+        let mut leader = Leader::default();
+        let mut passes =
+            |now_ns, plan| leader.decide(&limiter, now_ns, &naming("ann", plan)).allowed;
+        assert!((0..100).all(|_| passes(START, "pro")));
+        let times = (1..=905).map(|step| START + step * period_ns / 1_000);
+        let refilled = times.filter(|now_ns| !passes(*now_ns, "") && passes(*now_ns, "pro"));
+        assert_eq!(refilled.count(), 90, "{period_ns}, {is_exact}");
+    }
+}
+
 #[test]
 fn a_key_of_several_parts_has_plans_too() {
     let limiter = limiter(vec![api(2).with_key("{org}:{endpoint}")]);
@@ -172,7 +190,7 @@ proptest! {
             let [deep, quick] = admitted.map(|it| it as u64);
             let elapsed_ns = now_ns - START;
             prop_assert!(quick <= 10 + 10 * elapsed_ns / SECOND);
-            // Remembered usage has whole units.
+            // What is spent under another plan is remembered in whole units.
             let deep_max = 101 + 100 * elapsed_ns / HOUR;
             prop_assert!(is_quick || count == 0 || deep + quick <= deep_max, "{admitted:?}");
         }
