@@ -41,7 +41,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         if !rule.always_counts {
             cold_path();
             let other = match rule.named_plans.as_deref() {
-                Some(plans) => self.hash_with_plan(rule, plans, request),
+                Some(plans) => self.hash_with_plan((rule, plans), request, faults),
                 None => self.suspension(rule, request),
             };
             if let Some((rule, hash)) = other {
@@ -64,40 +64,35 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     /// The rule and the bucket of a `request` that names one of the `plans` of `limit`.
-    #[inline(never)]
+    // A function of its own would spend a quarter of its instructions on saving registers.
+    #[inline(always)]
     fn hash_with_plan(
-        self,
-        limit: &'p Rule,
-        plans: &NamedPlans,
+        &self,
+        (limit, plans): (&'p Rule, &NamedPlans),
         request: &Request<'_>,
+        faults: &mut KeyFaults,
     ) -> Option<(&'p Rule, u64)> {
         let index = match plans.names.find(request) {
             PlanName::Known(index) => index,
             PlanName::Absent => return None,
-            PlanName::Unknown(name) => {
-                self.note_unknown_plan(limit, plans, request, name);
+            PlanName::Unknown => {
+                self.note_unknown_plan(plans, request);
                 return None;
             }
         };
         let hashed = self.state.hasher.hash(limit.id, &limit.template, request);
         let (hash, HasOpaqueAddress(is_opaque)) = hashed.ok()?;
-        if is_opaque && request.op != Op::Peek {
-            self.state.counters.add(LimiterEvent::OpaqueAddress, 1);
-        }
+        faults.opaque_addresses += u32::from(is_opaque);
         Some((self.plan.rule_of_plan((limit, plans), index, hash), hash))
     }
 
     /// A peek notes nothing, because an explanation must change nothing.
     #[cold]
-    fn note_unknown_plan(
-        self,
-        limit: &Rule,
-        plans: &NamedPlans,
-        request: &Request<'_>,
-        name: &[u8],
-    ) {
+    #[inline(never)]
+    fn note_unknown_plan(self, plans: &NamedPlans, request: &Request<'_>) {
         let shown = || {
-            let attribute = self.plan.limits()[limit.at.limit].plan_attribute().unwrap_or_default();
+            let attribute = plans.names.attribute();
+            let name = request.attribute(attribute).unwrap_or_default();
             self.plan.shown(self.state.hasher.digester(), attribute, name).into_owned()
         };
         if request.op != Op::Peek {

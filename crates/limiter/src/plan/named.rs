@@ -134,7 +134,7 @@ impl Plan {
         let Some(plans) = rule.named_plans.as_deref() else { return rule };
         match plans.names.find(request) {
             PlanName::Known(index) => self.rule_of_plan((rule, plans), index, hash),
-            PlanName::Absent | PlanName::Unknown(_) => rule,
+            PlanName::Absent | PlanName::Unknown => rule,
         }
     }
 
@@ -201,7 +201,7 @@ impl Rule {
     /// Whether the attribute `name` chooses the plan in this rule's limit.
     pub(crate) fn reads_plan_from(&self, name: &str) -> bool {
         self.of_plan.as_ref().is_some_and(|it| it.attribute == name)
-            || self.named_plans.as_ref().is_some_and(|it| it.names.is_attribute(name))
+            || self.named_plans.as_ref().is_some_and(|it| it.names.attribute() == name)
     }
 
     /// Whether it is a plan rule for keys of the limit's table.

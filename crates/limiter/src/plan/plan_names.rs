@@ -14,9 +14,11 @@ const NOTE_EVERY_NS: u64 = 1_000_000_000;
 /// The attribute of one limit, and the names of its plans.
 #[derive(Debug)]
 pub(crate) struct PlanNames {
-    attribute: ComparedText,
+    attribute: String,
     /// As the file writes them.
-    names: Vec<ComparedText>,
+    names: Vec<String>,
+    short_attribute: ShortText,
+    short_names: Box<[ShortText]>,
     lower_names: Vec<String>,
     /// When `unknown` may be replaced again.
     next_note_ns: AtomicU64,
@@ -25,50 +27,67 @@ pub(crate) struct PlanNames {
 
 /// What a request says of its plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PlanName<'r> {
+pub(crate) enum PlanName {
     /// It lacks the attribute, or that is empty.
     Absent,
     /// The plan with this index.
     Known(usize),
-    Unknown(&'r [u8]),
+    Unknown,
 }
 
 impl PlanNames {
     pub(super) fn new<'n>(attribute: &str, names: impl Iterator<Item = &'n str> + Clone) -> Self {
         Self {
-            attribute: ComparedText::new(attribute),
+            attribute: attribute.to_owned(),
+            short_attribute: ShortText::new(attribute),
+            short_names: names.clone().map(ShortText::new).collect(),
             lower_names: names.clone().map(str::to_lowercase).collect(),
-            names: names.map(ComparedText::new).collect(),
+            names: names.map(str::to_owned).collect(),
             next_note_ns: AtomicU64::new(0),
             unknown: Mutex::default(),
         }
     }
 
-    pub(super) fn is_attribute(&self, name: &str) -> bool {
-        self.attribute.is(name.as_bytes())
+    pub(crate) fn attribute(&self) -> &str {
+        &self.attribute
     }
 
-    #[inline(always)]
-    pub(crate) fn find<'r>(&self, request: &Request<'r>) -> PlanName<'r> {
-        let mut attributes = request.attributes.iter();
-        let Some(&(_, value)) = attributes.find(|(name, _)| self.attribute.is(name)) else {
-            return PlanName::Absent;
-        };
-        // The compiler does not inline `position` here, which costs a check 57 instructions.
-        let ends = ends_of(value);
-        for (index, name) in self.names.iter().enumerate() {
-            if name.ends == ends && name.is_with_same_ends(value) {
-                return PlanName::Known(index);
+    /// It calls others only as its last step, and so needs to save no registers.
+    #[inline(never)]
+    pub(crate) fn find(&self, request: &Request<'_>) -> PlanName {
+        for &(name, value) in &request.attributes {
+            if self.short_attribute.len != name.len() || self.short_attribute.ends != ends_of(name)
+            {
+                continue;
             }
+            // The compiler does not inline `position` here, which costs a check 57 instructions.
+            let ends = ends_of(value);
+            for (index, name) in self.short_names.iter().enumerate() {
+                if name.ends == ends && name.len == value.len() {
+                    return PlanName::Known(index);
+                }
+            }
+            return self.find_value(value);
         }
-        self.find_in_any_case(value)
+        if self.short_attribute.len == ShortText::TOO_LONG {
+            return self.find_by_long_attribute(request);
+        }
+        PlanName::Absent
     }
 
     #[inline(never)]
-    fn find_in_any_case<'r>(&self, value: &'r [u8]) -> PlanName<'r> {
+    fn find_by_long_attribute(&self, request: &Request<'_>) -> PlanName {
+        request.attribute(&self.attribute).map_or(PlanName::Absent, |value| self.find_value(value))
+    }
+
+    /// Finds a name of any length, in any letter case.
+    #[inline(never)]
+    fn find_value(&self, value: &[u8]) -> PlanName {
         let mut names = self.lower_names.iter();
         let found = if value.is_empty() {
             return PlanName::Absent;
+        } else if let Some(index) = self.names.iter().position(|name| name.as_bytes() == value) {
+            Some(index)
         } else if value.len() > NAME_BYTES_MAX {
             None
         } else if value.is_ascii() {
@@ -77,7 +96,7 @@ impl PlanNames {
             let lower = str::from_utf8(value).map(str::to_lowercase);
             lower.ok().and_then(|lower| names.position(|name| *name == lower))
         };
-        found.map_or(PlanName::Unknown(value), PlanName::Known)
+        found.map_or(PlanName::Unknown, PlanName::Known)
     }
 
     /// Records that a check has named a plan that the limit lacks. `shown` returns its name.
@@ -97,53 +116,38 @@ impl PlanNames {
     }
 }
 
-/// A text that every check compares. Up to eight bytes need no call of `memcmp`.
+/// A text of up to eight bytes, which needs no call of `memcmp`.
 #[derive(Debug)]
-struct ComparedText {
-    bytes: Box<[u8]>,
+struct ShortText {
+    len: usize,
     ends: u64,
 }
 
-impl ComparedText {
+impl ShortText {
+    /// The `len` of a longer text, which thus equals none.
+    const TOO_LONG: usize = usize::MAX;
+
     fn new(text: &str) -> Self {
-        Self { bytes: text.as_bytes().into(), ends: ends_of(text.as_bytes()) }
-    }
-
-    #[inline(always)]
-    fn is(&self, other: &[u8]) -> bool {
-        self.bytes.len() == other.len()
-            && self.ends == ends_of(other)
-            && self.is_with_same_ends(other)
-    }
-
-    #[inline(always)]
-    fn is_with_same_ends(&self, other: &[u8]) -> bool {
-        self.bytes.len() == other.len()
-            && (other.len() <= size_of::<u64>() || *self.bytes == *other)
+        let len = if text.len() <= size_of::<u64>() { text.len() } else { Self::TOO_LONG };
+        Self { len, ends: ends_of(text.as_bytes()) }
     }
 }
 
 /// The first and the last four bytes of `text`, or all of a shorter one.
 #[inline(always)]
 fn ends_of(text: &[u8]) -> u64 {
-    match *text {
-        [] => 0,
-        [first] | [first, _] | [first, _, _] => {
-            let [middle, last] = [text[text.len() / 2], text[text.len() - 1]];
-            u64::from_le_bytes([first, middle, last, 0, 0, 0, 0, 0])
-        }
-        _ => {
-            let word = |bytes: Option<&[u8; 4]>| bytes.map_or(0, |it| u32::from_le_bytes(*it));
-            u64::from(word(text.first_chunk())) << 32 | u64::from(word(text.last_chunk()))
-        }
+    if let Some((first, last)) = text.first_chunk().zip(text.last_chunk()) {
+        return u64::from(u32::from_le_bytes(*first)) << 32 | u64::from(u32::from_le_bytes(*last));
     }
+    let (Some(&first), Some(&last)) = (text.first(), text.last()) else { return 0 };
+    u64::from_le_bytes([first, text[text.len() / 2], last, 0, 0, 0, 0, 0])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn find<'r>(names: &PlanNames, value: &'r [u8]) -> PlanName<'r> {
+    fn find(names: &PlanNames, value: &[u8]) -> PlanName {
         names.find(&Request::check(b"", b"k").with_attribute(b"plan", value))
     }
 
@@ -156,7 +160,23 @@ mod tests {
             for at in 0..len {
                 let mut other = name.clone().into_bytes();
                 other[at] = b'b';
-                assert_eq!(find(&names, &other), PlanName::Unknown(&other));
+                assert_eq!(find(&names, &other), PlanName::Unknown);
+            }
+        }
+    }
+
+    #[test]
+    fn every_byte_of_the_attribute_counts() {
+        for len in 1..=12 {
+            let attribute = "a".repeat(len);
+            let names = PlanNames::new(&attribute, ["pro"].into_iter());
+            let under =
+                |name: &[u8]| names.find(&Request::check(b"", b"k").with_attribute(name, b"pro"));
+            assert_eq!(under(attribute.as_bytes()), PlanName::Known(0));
+            for at in 0..len {
+                let mut other = attribute.clone().into_bytes();
+                other[at] = b'b';
+                assert_eq!(under(&other), PlanName::Absent);
             }
         }
     }
@@ -166,7 +186,7 @@ mod tests {
         let names = PlanNames::new("plan", ["Pro", "Básico"].into_iter());
         assert_eq!(find(&names, b"pRO"), PlanName::Known(0));
         assert_eq!(find(&names, "BÁSICO".as_bytes()), PlanName::Known(1));
-        assert_eq!(find(&names, b"\xff"), PlanName::Unknown(b"\xff"));
+        assert_eq!(find(&names, b"\xff"), PlanName::Unknown);
         assert_eq!(find(&names, b""), PlanName::Absent);
     }
 

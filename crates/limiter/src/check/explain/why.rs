@@ -232,7 +232,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
                 PlanName::Known(_) => {
                     result.plan_rule.map_or(PlanOutcome::Outranked, PlanOutcome::Applies)
                 }
-                PlanName::Unknown(_) => PlanOutcome::Unknown,
+                PlanName::Unknown => PlanOutcome::Unknown,
                 PlanName::Absent => PlanOutcome::Absent,
             });
             Applied { index, plan, cost: rule.cost_of(request), counted, verdict }
