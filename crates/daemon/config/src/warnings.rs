@@ -53,8 +53,8 @@ pub(crate) fn for_overdrafts(
         let LimitSettings { customers, may_be_fitted, .. } = &settings[rule.at().limit];
         let table = customers.as_ref().filter(|_| rule.at().override_index.is_none());
         let limit = &plan.limits()[rule.at().limit];
-        let named =
-            Vec::from_iter(limiter::internals::plans_of(limit).filter(|_| rule.has_named_plans()));
+        let is_limit = rule.at().override_index.is_none();
+        let named = Vec::from_iter(limiter::internals::plans_of(limit).filter(|_| is_limit));
         let debtor = debtor_of(limit);
         let plans = table.map_or(&named[..], |it| it.plans());
         Vec::from_iter(overdraft_warnings(rule, plans, members, debtor, *may_be_fitted))

@@ -42,7 +42,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             cold_path();
             let other = match rule.named_plans.as_deref() {
                 Some(plans) => self.hash_with_plan((rule, plans), request, faults),
-                None => self.suspension(rule, request),
+                None => self.hash_in_override(rule, request),
             };
             if let Some((rule, hash)) = other {
                 return Some(RuleMatch { rule, ..matched(Some(hash)) });
@@ -84,6 +84,19 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let (hash, HasOpaqueAddress(is_opaque)) = hashed.ok()?;
         faults.opaque_addresses += u32::from(is_opaque);
         Some((self.plan.rule_of_plan((limit, plans), index, hash), hash))
+    }
+
+    /// The rule and the bucket of a `request` that the override `rule` leaves to a suspension, or to its bare rule.
+    #[inline(never)]
+    fn hash_in_override(self, rule: &'p Rule, request: &Request<'_>) -> Option<(&'p Rule, u64)> {
+        self.suspension(rule, request).or_else(|| {
+            let bare = self.plan.planned_override(rule, request)?;
+            let hashed = self.state.hasher.hash(rule.id, &rule.template, request);
+            let (hash, HasOpaqueAddress(is_opaque)) = hashed.ok()?;
+            let is_counted = is_opaque && request.op != Op::Peek;
+            self.state.counters.add(LimiterEvent::OpaqueAddress, is_counted.into());
+            Some((bare, hash))
+        })
     }
 
     /// A peek notes nothing, because an explanation must change nothing.

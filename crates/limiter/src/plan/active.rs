@@ -41,7 +41,7 @@ pub(crate) struct ActivePlan {
     pub(crate) moves: CustomerMoves,
     /// The number of each rule, by its id. No check needs it.
     rule_numbers: OnceLock<HashMap<u64, RuleNumber>>,
-    /// That of each limit, by the [`limit_part`] of its id.
+    /// That of each limit and override, by the [`limit_part`] of its id.
     limit_numbers: OnceLock<HashMap<u64, RuleNumber>>,
 }
 
@@ -151,10 +151,8 @@ impl ActivePlan {
     /// The rule with this [`Rule::id`]. A limit stands in for each plan that it lacks.
     pub(crate) fn rule_by_id(&self, id: u64) -> Option<&Rule> {
         let rule_numbers = || self.all_rules().map(|rule| (rule.id(), rule.rule_number)).collect();
-        let limit_numbers = || {
-            let limits = self.rules().iter().filter(|rule| rule.at.override_index.is_none());
-            limits.map(|rule| (limit_part(rule.id), rule.rule_number)).collect()
-        };
+        let limit_numbers =
+            || self.rules().iter().map(|rule| (limit_part(rule.id), rule.rule_number)).collect();
         let of_limit = || self.limit_numbers.get_or_init(limit_numbers).get(&limit_part(id));
         self.rule(*self.rule_numbers.get_or_init(rule_numbers).get(&id).or_else(of_limit)?)
     }

@@ -227,7 +227,7 @@ impl Plan {
         (*quota == Quota::Deny).then_some((limit, hash))
     }
 
-    /// Whether `request` has a row or a known plan in the limit to which `rule` belongs.
+    /// Whether `request` has a row in the limit to which `rule` belongs.
     pub(crate) fn is_customer(
         &self,
         hasher: &BucketHasher,
@@ -237,7 +237,6 @@ impl Plan {
         let limit = self.limit_of(rule);
         let Ok((hash, _)) = hasher.hash(limit.id, &limit.template, request) else { return false };
         limit.customer_plan(hash).is_some()
-            || self.planned(limit, hash, request).named_plan().is_some()
     }
 
     /// The override that takes all requests of one key from the limit `rule`, or else `rule`.

@@ -2,6 +2,9 @@
 //!
 //! Each such plan is a *plan rule*: a further rule that matches no request, and has the identity of its limit.
 //! A key thus has one bucket under all of them, and the rule number of that bucket says which plan it has.
+//!
+//! The limit and each of its overrides also have a *bare* plan rule, which is no plan but has their own quota. It
+//! keeps the buckets of customers apart from those of strangers where no plan decides.
 
 use hashbrown::HashSet;
 
@@ -32,7 +35,7 @@ pub const fn limit_part(rule_id: u64) -> u64 {
 #[derive(Debug)]
 pub(crate) struct NamedPlans {
     pub(crate) names: PlanNames,
-    /// The index of its first rule in [`Plan::plan_rules`]. There is one for each name, and then the same
+    /// The index in [`Plan::plan_rules`] that follows its bare rule. There is one for each name, and then the same
     /// again for the rows of each billing day.
     first: usize,
     /// For each plan of the table, the index of the first rule for such a row. `None` means that the row decides.
@@ -43,10 +46,10 @@ pub(crate) struct NamedPlans {
 #[derive(Debug)]
 pub(super) struct PlanRule {
     plan: CustomerPlan,
-    /// Its position among the limit's plans.
-    index: usize,
+    /// Its position among the limit's plans. `None` means that the rule is bare.
+    index: Option<usize>,
     attribute: String,
-    /// It is set when the plan becomes active.
+    /// The number of its limit or override. It is set when the plan becomes active.
     limit_number: RuleNumber,
     /// It serves only keys of the limit's table.
     is_listed: bool,
@@ -63,11 +66,12 @@ impl Plan {
         check_named_plans(limit, own)?;
         let names = PlanNames::new(attribute, limit.named_plans().iter().map(|it| it.0.as_str()));
         let (days, day_of_row) = billing_days(limit, own);
-        let unlisted = plans_of(limit).enumerate().map(|plan| plan_rule(limit, own, plan, None));
-        let of_day = |day| {
-            plans_of(limit).enumerate().map(move |plan| plan_rule(limit, own, plan, Some(day)))
+        let of_row = |row| {
+            let plans = plans_of(limit).enumerate();
+            plans.map(move |(index, plan)| plan_rule(limit, own, (Some(index), plan), row))
         };
-        let mut rules: Vec<_> = unlisted.chain(days.into_iter().flat_map(of_day)).collect();
+        let mut rules = vec![bare_rule(limit, own)];
+        rules.extend([None].into_iter().chain(days.into_iter().map(Some)).flat_map(of_row));
         make_ids_unique(&mut rules);
         let capacities = rules.iter().chain([own]).filter_map(Rule::parameters);
         let largest = capacities.map(Parameters::capacity).max().unwrap_or(0);
@@ -75,6 +79,10 @@ impl Plan {
             rule.allowance.share_log(largest);
         }
         let (len, overrides) = (limit.named_plans().len(), limit.overrides.len());
+        // Neither eviction nor sampling reaches the other overrides.
+        let is_shared = |it: &&Rule| it.parameters().is_some() && !it.lists_keys && !it.is_exact;
+        let shared = self.rules[first + 1..=first + overrides].iter().filter(is_shared);
+        rules.extend(shared.map(|it| bare_rule(limit, it)));
         let can_deny = limit.named_plans().iter().map(|it| &it.1).chain(&limit.unlisted);
         let denies =
             can_deny.into_iter().any(|it| *it == Quota::Deny) && limit.denies_in_overrides();
@@ -85,8 +93,10 @@ impl Plan {
             let message = format!("there are more than {RULES_MAX} limits, overrides and plans");
             return Err(PlanError::of_setting(at, LimitSetting::PlanAttribute, message));
         }
+        for at in rules.iter().filter_map(|it| it.at.override_index) {
+            self.rules[first + 1 + at].has_named_plans = true;
+        }
         self.plan_rules.splice(start..end, rules);
-        self.has_customers_in_overrides |= overrides > 0;
         self.rules[first..=first + overrides]
             .iter_mut()
             .for_each(|it| it.denies_in_overrides |= denies);
@@ -101,11 +111,10 @@ impl Plan {
 
     /// Gives the plan rules what they share with their limits. The rule numbers must be final.
     pub(super) fn link_plan_rules(&mut self) {
-        for own in &mut self.rules {
-            let Some(plans) = &mut own.named_plans else { continue };
-            plans.first = self.plan_rules.partition_point(|it| it.at.limit < own.at.limit);
-            let rules = self.plan_rules[plans.first..].iter_mut();
-            for rule in rules.take_while(|it| it.at.limit == own.at.limit) {
+        for own in self.rules.iter_mut().filter(|it| it.has_named_plans) {
+            let bare = first_plan_rule(&self.plan_rules, own.at);
+            own.named_plans.iter_mut().for_each(|plans| plans.first = bare + 1);
+            for rule in self.plan_rules[bare..].iter_mut().take_while(|it| it.at == own.at) {
                 rule.counters.clone_from(&own.counters);
                 rule.of_plan.iter_mut().for_each(|it| it.limit_number = own.rule_number);
             }
@@ -138,6 +147,17 @@ impl Plan {
         }
     }
 
+    /// The bare rule of a limit or override that [has named plans](Rule::has_named_plans).
+    pub(crate) fn bare_plan(&self, rule: &Rule) -> &Rule {
+        &self.plan_rules[first_plan_rule(&self.plan_rules, rule.at)]
+    }
+
+    /// The bare rule of the override `rule`, if it has one and `request` names a plan of its limit.
+    pub(crate) fn planned_override(&self, rule: &Rule, request: &Request<'_>) -> Option<&Rule> {
+        let plans = rule.has_named_plans.then(|| self.limit_of(rule))?.named_plans.as_deref()?;
+        matches!(plans.names.find(request), PlanName::Known(_)).then(|| self.bare_plan(rule))
+    }
+
     /// Whether the checks of any limit name their plans.
     #[inline(always)]
     pub(crate) fn has_named_plans(&self) -> bool {
@@ -155,12 +175,12 @@ impl Plan {
         self.rules.iter().chain(&self.plan_rules)
     }
 
-    /// The limit of a plan rule, or else `rule`.
+    /// The limit or override of a plan rule, or else `rule`.
     #[inline]
     pub(crate) fn limit_rule<'p>(&'p self, rule: &'p Rule) -> &'p Rule {
         match rule.of_plan {
             None => rule,
-            Some(_) => self.limit_of(rule),
+            Some(_) => &self.rules[self.index_of(rule.at)],
         }
     }
 
@@ -195,7 +215,7 @@ impl Rule {
 
     /// The position of [`Self::named_plan`] among the plans of its limit.
     pub(crate) fn plan_index(&self) -> Option<usize> {
-        self.of_plan.as_ref().map(|it| it.index)
+        self.of_plan.as_ref()?.index
     }
 
     /// Whether the attribute `name` chooses the plan in this rule's limit.
@@ -209,13 +229,13 @@ impl Rule {
         self.of_plan.as_ref().is_some_and(|it| it.is_listed)
     }
 
-    /// Returns the number of the rule, or for a plan rule that of its limit.
+    /// Returns the number of the rule, or for a plan rule that of its limit or override.
     #[doc(hidden)]
     pub fn limit_number(&self) -> u16 {
         self.of_plan.as_ref().map_or(self.rule_number, |it| it.limit_number)
     }
 
-    /// Returns whether it is a limit whose checks name their plans, or one of those plans.
+    /// Returns whether it has plan rules, or is one.
     #[doc(hidden)]
     pub fn has_named_plans(&self) -> bool {
         self.has_named_plans
@@ -243,7 +263,7 @@ struct RowDay(Option<BillingDay>);
 fn plan_rule(
     limit: &Limit,
     own: &Rule,
-    (index, plan): (usize, CustomerPlan),
+    (index, plan): (Option<usize>, CustomerPlan),
     row: Option<RowDay>,
 ) -> Rule {
     let billed = |quota: &Quota| match row {
@@ -281,6 +301,19 @@ fn plan_rule(
         })),
         ..rule
     }
+}
+
+/// Compiles the bare rule of `own`, which is `limit` itself or one of its overrides.
+fn bare_rule(limit: &Limit, own: &Rule) -> Rule {
+    let mut rule = plan_rule(limit, own, (None, CustomerPlan::new(None, own.quota.clone())), None);
+    rule.allowance.set_leeway(own.leeway());
+    rule
+}
+
+/// The index of the first of `plan_rules` that belongs to the limit or override `at`.
+fn first_plan_rule(plan_rules: &[Rule], at: RuleAt) -> usize {
+    let order = |at: RuleAt| (at.limit, at.override_index);
+    plan_rules.partition_point(|it| order(it.at) < order(at))
 }
 
 /// The answer of a `quota` that counts nothing.

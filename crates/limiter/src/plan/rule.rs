@@ -64,7 +64,7 @@ pub struct Rule {
     /// Only the rule of a limit has them.
     pub(crate) named_plans: Option<Box<NamedPlans>>,
     pub(super) of_plan: Option<Box<PlanRule>>,
-    /// It has one of those two, so another rule may have its bucket.
+    /// It has plan rules or is one, so another rule may have its bucket.
     pub(crate) has_named_plans: bool,
     /// The quotas of single keys. Only a limit that counts has them.
     pub(crate) customers: Option<Box<Customers>>,
@@ -172,7 +172,7 @@ impl Rule {
     pub(super) fn summarise(&mut self) {
         let yields_to_table = self.denies_in_overrides && self.at.override_index.is_some();
         self.always_counts = !yields_to_table
-            && self.named_plans.is_none()
+            && !self.has_named_plans
             && !matches!(self.allowance, Allowance::Deny | Allowance::Unlimited);
         self.suits_short_path =
             !self.is_remote && !self.is_queue() && self.lockout.is_none() && self.fixed.is_none();

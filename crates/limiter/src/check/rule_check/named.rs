@@ -30,7 +30,14 @@ impl<'p> RuleCheck<'p> {
         let is_named_debit =
             intent.op == Op::Debit && !intent.is_settlement && rule.named_plan().is_some();
         if intent.op == Op::Check || is_named_debit {
-            shard.change_plan(&mut self.bucket, rule);
+            // A key that has had a plan does not return among the strangers. A row is better still.
+            let plan = shard.plan;
+            let is_bare =
+                rule.named_plan().is_none() && rule.customer_plan(self.bucket.id.hash).is_none();
+            let rule = if is_bare { plan.bare_plan(rule) } else { rule };
+            if rule.rule_number != self.bucket.id.rule_number {
+                shard.change_plan(&mut self.bucket, rule);
+            }
         }
         true
     }

@@ -4,7 +4,7 @@ use limiter::internals::{LoadMode, StorePart};
 use limiter::{Limit, Limiter, Op, Plan, StoreConfig, Unmatched, WhenFull};
 
 use super::{ALGORITHMS, api, daily, naming, passed};
-use crate::support::{START, at, limiter, submit};
+use crate::support::{START, at, limiter, over, submit};
 
 const TABLE: u64 = 2_000;
 const PLANS: [&str; 3] = ["free", "pro", "gold"];
@@ -63,6 +63,36 @@ fn floods_evict_no_customer_who_came_before_or_after_them() {
         restarted.sweep(START, restarted.sweep_round());
         flood(&restarted, "/", 5 * TABLE..6 * TABLE);
         assert_eq!(forgotten(&restarted, 1_400), 0, "{algorithm} after a restart");
+    }
+}
+
+/// Both kinds of buckets counted among those of strangers.
+#[test]
+fn floods_evict_no_customer_in_an_override_or_after_a_check_without_a_plan() {
+    for (algorithm, endpoint) in (0..ALGORITHMS).flat_map(|it| [(it, "/"), (it, "/search")]) {
+        let plain = Limit::new("api", daily(algorithm, 5));
+        let search = over(at("/search"), daily(algorithm, 5));
+        let limiter = small(vec![api(algorithm).with_override(search.clone())]);
+        let send = |number: u64, plan, op| {
+            let key = format!("customer {number}");
+            let mut request = naming(&key, plan).with_op(op);
+            request.endpoint = endpoint.as_bytes();
+            submit(&limiter, START, &request).remaining
+        };
+        for number in 0..200 {
+            send(number, "gold", Op::Check);
+            assert_eq!(send(number, "", Op::Check), Some(3));
+        }
+        flood(&limiter, endpoint, 0..3 * TABLE);
+        let kept = || (0..200).filter(|number| send(*number, "", Op::Peek) == Some(3)).count();
+        assert_eq!(kept(), 200, "{algorithm}, {endpoint}");
+
+        let roomy = crate::support::limiter(vec![api(algorithm).with_override(search.clone())]);
+        let mut request = naming("ann", "gold");
+        request.endpoint = endpoint.as_bytes();
+        assert_eq!(passed(&roomy, START, &request, 2), 2);
+        roomy.replace(START, super::compiled(plain.with_override(search))).unwrap();
+        assert_eq!(passed(&roomy, START, &request, 9), 3, "{algorithm}, {endpoint} without plans");
     }
 }
 

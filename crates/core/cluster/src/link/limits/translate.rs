@@ -76,7 +76,7 @@ impl OwnLimits {
             own.by_id.insert(id, rule.rule_number());
             if rule.named_plan().is_some() {
                 own.plans.push((rule.rule_number(), rule.limit_number()));
-            } else if rule.at().override_index.is_none() {
+            } else {
                 own.by_limit_part.insert(limit_part(id), rule.rule_number());
             }
             own.replicated.extend(rule.generations().map(|it| (rule.rule_number(), it)));
