@@ -110,12 +110,16 @@ pub fn text_cell(text: &str) -> String {
         |part: &str| part.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']);
     let is_number =
         !text.is_empty() && text.chars().all(|c| c.is_ascii_digit() || "eE+-.,:/ ".contains(c));
+    let needs_quotes = text.bytes().any(|byte| matches!(byte, b',' | b';' | b'|' | b'"' | b' '));
+    if !needs_quotes && !is_number && !is_formula(&text) {
+        return text;
+    }
     let mut cell = String::from(if is_number && !is_formula(&text) { "'" } else { "" });
     // A spreadsheet that expects semicolons begins a new cell after one, whatever the quotes say.
     for part in text.split_inclusive(';') {
         cell.extend([if is_formula(part) { "'" } else { "" }, part]);
     }
-    match cell.contains([',', ';', '|', '"', ' ']) {
+    match needs_quotes {
         true => format!("\"{}\"", cell.replace('"', "\"\"")),
         false => cell,
     }

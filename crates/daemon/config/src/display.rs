@@ -120,6 +120,10 @@ pub fn toml_string(text: &str) -> String {
 
 /// Truncates `text` to `chars_max` characters and escapes its control and invisible characters.
 pub(crate) fn printable(text: &str, chars_max: usize) -> String {
+    // A list of usage has millions of such cells.
+    if text.len() <= chars_max && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
+        return text.to_owned();
+    }
     let mut chars = text.chars();
     let mut out = String::new();
     for c in chars.by_ref().take(chars_max) {
@@ -150,6 +154,12 @@ pub(crate) fn is_invisible(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plain_text_stays_unless_it_is_too_long() {
+        assert_eq!([3, 2].map(|chars_max| printable("a ~", chars_max)), ["a ~", "a …"]);
+        assert_eq!(["a\u{1f}", "a\u{7f}"].map(escaped), ["a\\u{1f}", "a\\u{7f}"]);
+    }
 
     #[test]
     fn json_keeps_its_layout_and_loses_what_a_terminal_would_obey() {

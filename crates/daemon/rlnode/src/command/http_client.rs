@@ -11,6 +11,7 @@ use hyper::client::conn::http1::handshake;
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use server::host::environment;
@@ -153,7 +154,8 @@ impl Operator {
         path: &str,
         timeout: Duration,
     ) -> Result<T, String> {
-        self.send(Method::GET, path, Body::empty(), timeout).map_err(|failure| failure.message)
+        let answer = self.send(Method::GET, path, Body::empty(), timeout);
+        answer.and_then(|it| self.parse(&it)).map_err(|failure| failure.message)
     }
 
     /// Posts `body` to `path` once, and parses the JSON response.
@@ -166,7 +168,32 @@ impl Operator {
         body: &Value,
         timeout: Duration,
     ) -> Result<T, RequestFailure> {
-        self.send(Method::POST, path, Body::from(body.to_string()), timeout)
+        self.parse(&self.post_unparsed(path, body, timeout)?)
+    }
+
+    /// Like [`Self::post`], and leaves the response to [`Self::parse`].
+    ///
+    /// # Errors
+    /// The node is unreachable or refuses the request.
+    pub(super) fn post_unparsed(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+        timeout: Duration,
+    ) -> Result<Bytes, RequestFailure> {
+        let body = serde_json::to_vec(body).map_err(RequestFailure::unapplied)?;
+        self.send(Method::POST, path, Body::from(body), timeout)
+    }
+
+    /// Parses the JSON of a response.
+    ///
+    /// # Errors
+    /// It is no `T`.
+    pub(super) fn parse<T: DeserializeOwned>(&self, answer: &[u8]) -> Result<T, RequestFailure> {
+        let target = &self.target;
+        serde_json::from_slice(answer).map_err(|error| {
+            RequestFailure::uncertain(format!("the answer of `{target}` cannot be read: {error}"))
+        })
     }
 
     /// Posts a command that changes the node, and waits for its outcome.
@@ -186,13 +213,13 @@ impl Operator {
         })
     }
 
-    fn send<T: DeserializeOwned>(
+    fn send(
         &self,
         method: Method,
         path: &str,
         body: Body,
         timeout: Duration,
-    ) -> Result<T, RequestFailure> {
+    ) -> Result<Bytes, RequestFailure> {
         let Self { target, token, https } = self;
         // A proxy that ends TLS routes by this header.
         let host = if let HttpTarget::Tls(address) = target { address } else { "rlnode" };
@@ -223,21 +250,16 @@ impl Operator {
             message: format!("no answer from `{target}`: {}", failure.message),
             ..failure
         })?;
-        parse_response(target, token, status, &body)
+        if status == StatusCode::OK { Ok(body) } else { Err(refusal(target, token, status, &body)) }
     }
 }
 
-fn parse_response<T: DeserializeOwned>(
+fn refusal(
     target: &HttpTarget,
     token: &CommandToken,
     status: StatusCode,
     body: &[u8],
-) -> Result<T, RequestFailure> {
-    if status == StatusCode::OK {
-        return serde_json::from_slice(body).map_err(|error| {
-            RequestFailure::uncertain(format!("the answer of `{target}` cannot be read: {error}"))
-        });
-    }
+) -> RequestFailure {
     let problem: Value = serde_json::from_slice(body).unwrap_or_default();
     let detail = problem.get("detail").and_then(Value::as_str);
     let message = match detail {
@@ -255,7 +277,7 @@ fn parse_response<T: DeserializeOwned>(
     };
     // Any other server error comes from a proxy, which may have forwarded the request.
     let is_starting = status == StatusCode::SERVICE_UNAVAILABLE && detail.is_some();
-    Err(RequestFailure { message, may_have_applied: status.is_server_error() && !is_starting })
+    RequestFailure { message, may_have_applied: status.is_server_error() && !is_starting }
 }
 
 /// Connects and sends the request. Each step has its own timeout, because only the second can
@@ -357,9 +379,7 @@ mod tests {
             (r#"{"detail":"unknown path; use POST /v1/check"}"#, "upgrade the node"),
             (r#"{"detail":"no such limit"}"#, "no such limit"),
         ] {
-            let failure =
-                parse_response::<Value>(&target, &CommandToken::Absent, status, body.as_bytes())
-                    .unwrap_err();
+            let failure = refusal(&target, &CommandToken::Absent, status, body.as_bytes());
             assert!(failure.message.ends_with(end), "{failure:?}");
         }
     }
@@ -371,9 +391,7 @@ mod tests {
             [(409, problem, false), (503, problem, false), (503, "", true), (504, problem, true)]
         {
             let status = StatusCode::from_u16(status).unwrap();
-            let failure =
-                parse_response::<Value>(&target, &CommandToken::Absent, status, body.as_bytes())
-                    .unwrap_err();
+            let failure = refusal(&target, &CommandToken::Absent, status, body.as_bytes());
             assert_eq!(failure.may_have_applied, may_have_applied, "{status} {body}");
         }
     }

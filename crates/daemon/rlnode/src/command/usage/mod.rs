@@ -3,16 +3,19 @@
 mod listing;
 
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, SyncSender};
+use std::thread;
 use std::time::Duration;
 
+use axum::body::Bytes;
 use clap::Args;
-use serde_json::json;
+use serde::Deserialize;
 use server::report::status::NodeStatusJson;
 use server::report::usage::{ListedKey, USAGE_KEYS_MAX, UsageError, UsagePage, UsageQuery};
 
 use self::listing::{Format, Listing, Stop};
 use super::Console;
-use super::http_client::{Operator, TargetArgs};
+use super::http_client::{Operator, RequestFailure, TargetArgs};
 use crate::exit::Exit;
 
 /// A page may wait for a reload.
@@ -141,26 +144,53 @@ impl UsageArgs {
 }
 
 /// Lists the `keys` in the limit of `query`, or else its table.
+///
+/// Printing a page takes as long as the node needs to read one, so a thread fetches the next meanwhile.
 fn list_limit(
     operator: &Operator,
-    mut query: UsageQuery,
+    query: UsageQuery,
     keys: Option<&[ListedKey]>,
     listing: &mut Listing<'_>,
 ) -> Result<(), Stop> {
-    let mut fetch = |query: &UsageQuery| {
-        let page = operator.post::<UsagePage>("/v1/usage", &json!(query), TIMEOUT);
-        let page = page.map_err(|failure| failure.message)?;
-        listing.add(&page).map(|()| page.next)
-    };
-    let Some(keys) = keys else {
-        while let Some(next) = fetch(&query)? {
-            query.after = Some(next);
+    thread::scope(|scope| {
+        let (sender, pages) = mpsc::sync_channel(1);
+        let fetching = scope.spawn(move || fetch_pages(operator, query, keys, &sender));
+        for page in pages {
+            listing.add(&operator.parse::<UsagePage>(&page).map_err(|failure| failure.message)?)?;
         }
-        return Ok(());
+        let fetched = fetching.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        fetched.map_err(|failure| Stop::Failed(failure.message))
+    })
+}
+
+/// Fetches one page at a time, until the last one or until nobody takes `pages` any more.
+fn fetch_pages(
+    operator: &Operator,
+    mut query: UsageQuery,
+    keys: Option<&[ListedKey]>,
+    pages: &SyncSender<Bytes>,
+) -> Result<(), RequestFailure> {
+    /// The only field of a [`UsagePage`] that the next request needs.
+    #[derive(Deserialize)]
+    struct Place {
+        next: Option<String>,
+    }
+
+    let fetch = |query: &UsageQuery| operator.post_unparsed("/v1/usage", query, TIMEOUT);
+    let Some(keys) = keys else {
+        loop {
+            let page = fetch(&query)?;
+            query.after = operator.parse::<Place>(&page)?.next;
+            if pages.send(page).is_err() || query.after.is_none() {
+                return Ok(());
+            }
+        }
     };
     for keys in requests_of(keys) {
         query.keys = Some(keys.to_vec());
-        fetch(&query)?;
+        if pages.send(fetch(&query)?).is_err() {
+            break;
+        }
     }
     Ok(())
 }
@@ -176,7 +206,7 @@ fn requests_of(mut keys: &[ListedKey]) -> impl Iterator<Item = &[ListedKey]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
         let fits = |key: &&ListedKey| {
-            bytes += json!(key).to_string().len() + ",".len();
+            bytes += serde_json::to_vec(key).expect("a key has only strings").len() + ",".len();
             bytes <= KEYS_BYTES_MAX
         };
         // The node refuses a single key that does not fit.
@@ -187,6 +217,8 @@ fn requests_of(mut keys: &[ListedKey]) -> impl Iterator<Item = &[ListedKey]> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
