@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 )
 
 // This file has the frames under "Gateways" in crates/core/wire/client-protocol.md. It does no I/O.
@@ -21,6 +22,11 @@ const (
 
 	// linesMax bounds the time to encode a request.
 	linesMax = 256
+	// usualParts holds the strings of a record with a dozen lines. countPart is the index of their count.
+	usualParts = 64
+	countPart  = 9
+	// sizeMask keeps a size within its two bytes. The record of a longer string is refused as a whole.
+	sizeMask = 0xffff
 
 	// A record has these bytes after its length.
 	defaultWait  = "\x00\xff\xff\xff\xff\x00\x00"
@@ -60,13 +66,19 @@ const (
 // These tables convert between a size and its two bytes. In Yaegi, that is several times faster than
 // a function.
 var (
-	encoded = make([]string, frameBytesMax+1)
+	encoded = make([]string, sizeMask+1)
 	decoded = make(map[string]int, replyBytesMax+1)
 )
 
 func init() {
+	// With one string behind all entries, each garbage collection has only one object to mark.
+	pairs := make([]byte, 2*len(encoded))
 	for size := range encoded {
-		encoded[size] = string([]byte{byte(size), byte(size >> 8)})
+		binary.LittleEndian.PutUint16(pairs[2*size:], uint16(size))
+	}
+	all := string(pairs)
+	for size := range encoded {
+		encoded[size] = all[2*size : 2*size+2]
 		if size <= replyBytesMax {
 			decoded[encoded[size]] = size
 		}
@@ -75,26 +87,25 @@ func init() {
 
 // encodeRequest returns a record, or "" if the request does not fit in a frame.
 func encodeRequest(r *http.Request, address, values string) string {
-	if len(r.Method)+len(r.RequestURI)+len(r.Host) > recordBytesMax {
-		return ""
-	}
-	host := encoded[len(r.Host)] + r.Host
-	// Package http has taken this line out of the header.
-	lines := "\x04\x00Host" + host
+	// Package http has taken the line Host out of the header.
+	host := encoded[len(r.Host)&sizeMask] + r.Host
+	parts := append(make([]string, 0, usualParts), forwardStart, encoded[len(r.Method)&sizeMask], r.Method,
+		encoded[len(r.RequestURI)&sizeMask], r.RequestURI, encoded[len(address)], address, host, values,
+		"", "\x04\x00Host", host)
 	count := 1
-	var line string
+	var name string
+	var sent []string
 	var index int
-	for name, sent := range r.Header {
+	for name, sent = range r.Header {
+		if count += len(sent); count > linesMax {
+			return ""
+		}
 		for index = 0; index < len(sent); index++ {
-			line = sent[index]
-			if count++; count > linesMax || len(lines)+len(name)+len(line) > recordBytesMax {
-				return ""
-			}
-			lines += encoded[len(name)] + name + encoded[len(line)] + line
+			parts = append(parts, encoded[len(name)&sizeMask], name, encoded[len(sent[index])&sizeMask], sent[index])
 		}
 	}
-	record := forwardStart + encoded[len(r.Method)] + r.Method + encoded[len(r.RequestURI)] + r.RequestURI +
-		encoded[len(address)] + address + host + values + encoded[count] + lines + forwardExtra
+	parts[countPart] = encoded[count]
+	record := strings.Join(append(parts, forwardExtra), "")
 	if len(record) > recordBytesMax {
 		return ""
 	}

@@ -72,10 +72,10 @@ func finishHead(r *response, status int) {
 		reportHead(r, header)
 	}
 	// A flush would take the length from Traefik's own refusals and redirects, and keep a head with
-	// the status of gRPC from ending its stream.
+	// the status of gRPC from ending its stream. The status 204 has no body to wait for.
 	if length := header["Content-Length"]; len(length) > 0 {
 		r.flushedBelow, _ = strconv.ParseInt(length[0], 10, 64)
-	} else if status < http.StatusMultipleChoices && len(header["Grpc-Status"]) == 0 {
+	} else if status < http.StatusMultipleChoices && status != http.StatusNoContent && len(header["Grpc-Status"]) == 0 {
 		r.flushedBelow = endless
 	}
 }
