@@ -20,6 +20,7 @@ Object.defineProperty(exports, "fallbacks", { enumerable: true, get: function ()
 function rateLimit(options = {}) {
     const gate = new middleware_js_1.Gate(options.client ?? new client_js_1.Client(), options, true);
     return (request, response, next) => {
+        makeDictionary(request);
         // Unlike `originalUrl`, this is what the router matches, after its parsing and any rewrite.
         const target = (request.baseUrl + request.path).toLowerCase();
         // express-ws appends a segment to the path that the caller has sent.
@@ -43,6 +44,16 @@ function rateLimit(options = {}) {
         })
             .catch(next);
     };
+}
+/**
+ * express replaces the prototype of each request, which then gets a new hidden class in V8 with every
+ * added property. The first use of each property thus misses V8's caches, and those misses were most of
+ * this middleware's CPU time. A deletion turns the request into a dictionary, whose class is shared.
+ */
+function makeDictionary(request) {
+    const { baseUrl } = request;
+    delete request.baseUrl;
+    request.baseUrl = baseUrl;
 }
 /**
  * Returns a listener for a server's event `upgrade`, which passes each WebSocket handshake through

@@ -25,17 +25,9 @@ const types_js_1 = require("./types.js");
 const watch_js_1 = require("./watch.js");
 /** The property for what has admitted a request. A `WeakMap` would burden the garbage collector. */
 exports.PASSED = Symbol("rlnode.passed");
-/**
- * express replaces the prototype of each request, after which V8 needs microseconds to add a property
- * to it. Its list of headers lives as long. A request of fastify has the property from the start.
- */
-function holderOf(request) {
-    const holder = request.rawHeaders ?? request;
-    return holder;
-}
 /** A copy of a request, such as one part of a batch, must count on its own. */
 function passagesOf(request) {
-    const passed = holderOf(request)[exports.PASSED];
+    const passed = request[exports.PASSED];
     return passed?.request === request ? passed.passages : [];
 }
 /** Counts `request` as an error of the server, whatever its status will be. */
@@ -112,7 +104,7 @@ class Gate {
             const refusal = await this.#reword(request, answer, standard);
             return { answer, headers: refusal.headers, refusal };
         }
-        holderOf(request)[exports.PASSED] = { request, passages: [...earlier, passage] };
+        request[exports.PASSED] = { request, passages: [...earlier, passage] };
         const delayMs = answer.delayMs ?? Infinity;
         if (delayMs > 0 && !(await (0, watch_js_1.waitWithCaller)(delayMs, request.socket, reply.raw))) {
             passage.hold?.abandon();

@@ -34,6 +34,7 @@ export type RateLimitOptions = LimitOptions<Request>;
 export function rateLimit(options: RateLimitOptions = {}): RequestHandler {
   const gate = new Gate(options.client ?? new Client(), options, true);
   return (request, response, next) => {
+    makeDictionary(request);
     // Unlike `originalUrl`, this is what the router matches, after its parsing and any rewrite.
     const target = (request.baseUrl + request.path).toLowerCase();
     // express-ws appends a segment to the path that the caller has sent.
@@ -53,6 +54,17 @@ export function rateLimit(options: RateLimitOptions = {}): RequestHandler {
       })
       .catch(next);
   };
+}
+
+/**
+ * express replaces the prototype of each request, which then gets a new hidden class in V8 with every
+ * added property. The first use of each property thus misses V8's caches, and those misses were most of
+ * this middleware's CPU time. A deletion turns the request into a dictionary, whose class is shared.
+ */
+function makeDictionary(request: Partial<Request>): void {
+  const { baseUrl } = request;
+  delete request.baseUrl;
+  request.baseUrl = baseUrl;
 }
 
 /**

@@ -74,22 +74,11 @@ interface Passage {
 /** The property for what has admitted a request. A `WeakMap` would burden the garbage collector. */
 export const PASSED = Symbol("rlnode.passed");
 
-interface Passed {
-  [PASSED]?: { request: HttpRequest; passages: Passage[] } | undefined;
-}
-
-/**
- * express replaces the prototype of each request, after which V8 needs microseconds to add a property
- * to it. Its list of headers lives as long. A request of fastify has the property from the start.
- */
-function holderOf(request: HttpRequest): Passed {
-  const holder: object = request.rawHeaders ?? request;
-  return holder;
-}
+type Passed = HttpRequest & { [PASSED]?: { request: HttpRequest; passages: Passage[] } };
 
 /** A copy of a request, such as one part of a batch, must count on its own. */
-function passagesOf(request: HttpRequest): Passage[] {
-  const passed = holderOf(request)[PASSED];
+function passagesOf(request: Passed): Passage[] {
+  const passed = request[PASSED];
   return passed?.request === request ? passed.passages : [];
 }
 
@@ -175,7 +164,7 @@ export class Gate<Request extends HttpRequest> {
       const refusal = await this.#reword(request, answer, standard);
       return { answer, headers: refusal.headers, refusal };
     }
-    holderOf(request)[PASSED] = { request, passages: [...earlier, passage] };
+    (request as Passed)[PASSED] = { request, passages: [...earlier, passage] };
     const delayMs = answer.delayMs ?? Infinity;
     if (delayMs > 0 && !(await waitWithCaller(delayMs, request.socket, reply.raw))) {
       passage.hold?.abandon();
