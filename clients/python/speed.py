@@ -1,7 +1,7 @@
 """Measures checks per second of rlnode's clients and of redis-py, and prints JSON.
 
 One caller sends a check or a batch, waits for the answer, and verifies it. The servers must be
-running, and the node's limit must never deny. `scripts/figures clients` arranges that.
+running, and the node's limit must never deny. `scripts/figures interfaces` arranges that.
 """
 
 import argparse

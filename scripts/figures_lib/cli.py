@@ -11,13 +11,13 @@ import argparse
 import time
 from pathlib import Path
 
-from . import accuracy, build, clients, cost, fleet, performance, replay, simulation
+from . import accuracy, build, cost, fleet, interfaces, performance, replay, simulation
 from .page import NOT_MEASURED, ExistingPage, Reader, Section, paragraph
 from .runner import BROKEN_LINE, ROOT, Runner, Store, log
 
 SECTIONS = [
+    *interfaces.SECTIONS,
     *performance.SECTIONS,
-    *clients.SECTIONS,
     *cost.SECTIONS,
     *accuracy.SECTIONS,
     *fleet.SECTIONS,
@@ -27,10 +27,8 @@ SECTIONS = [
 ]
 BY_NAME = {section.name: section for section in SECTIONS}
 PAGE_NAMES = [
-    "single-checks",
+    "interfaces",
     "three-limits",
-    "gateway-cpu",
-    "envoy-cpu",
     "busy-hosts",
     "sizing",
     "overshoot",

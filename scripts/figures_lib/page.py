@@ -6,11 +6,12 @@ import textwrap
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from .runner import Procedure, Store
 
 Json = dict[str, Any]
+Parsed = TypeVar("Parsed")
 NOT_MEASURED = "*not measured*"
 NOT_PLANNED = "-"
 
@@ -24,16 +25,20 @@ class Reader:
     # Why each unreadable result could not be rendered.
     unreadable: list[str] = field(default_factory=list)
 
-    def text(self, command: str, render: Callable[[str], str]) -> str:
+    def read(self, command: str, parse: Callable[[str], Parsed]) -> Parsed | None:
         result = self.store.load(command)
         if result is None:
             self.gaps.add(command)
-            return NOT_MEASURED
+            return None
         try:
-            return render(result.stdout)
+            return parse(result.stdout)
         except (LookupError, TypeError, ValueError, ZeroDivisionError) as error:
             self.unreadable.append(f"cannot read {self.store.path(command)}: {error!r}")
-            return NOT_MEASURED
+            return None
+
+    def text(self, command: str, render: Callable[[str], str]) -> str:
+        text = self.read(command, render)
+        return NOT_MEASURED if text is None else text
 
     def report(self, command: str, render: Callable[[Json], str]) -> str:
         return self.text(command, lambda output: render(json.loads(output)))
@@ -58,7 +63,7 @@ class Section:
     body: Callable[[Reader], Iterable[str]] | None = None
     # The binaries that the commands need. rlbench starts rlnode.
     programs: Sequence[str] = ("rlbench", "rlnode")
-    # Measures in place of a command that is not a binary.
+    # Measures in place of the command that begins with `scripts/figures`.
     procedure: Procedure | None = None
 
     @property

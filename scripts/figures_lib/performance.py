@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 
 from .page import NOT_MEASURED, Reader, Section
-from .runner import CURRENT_GATEWAYS, NGINX_MODULE
 
 THREE_LIMITS = (
     "rlbench load --three-limits --member --keys 100000 --zipf 1"
@@ -21,10 +20,6 @@ LOAD = (
     "rlbench load --batch 1,64 --redis --preload --pin 0:0"
     " --duration 1s --warmup 100ms --runs 3"
 )
-SINGLE = (
-    "rlbench load --listener udp,unix --member --echo --redis --keys 100000"
-    " --pin 0:0 --duration 1s --warmup 100ms"
-)
 THROUGHPUT = (
     "rlbench load --listener udp --batch 64 --window 8 --redis --preload --pin 0:1"
     " --duration 1s --warmup 100ms"
@@ -38,13 +33,6 @@ TIER_PLAIN = f"{TIER} --listener tcp"
 MEMORY = "rlbench memory --keys 1000000"
 GROWTH = "rlbench growth --from 1000000 --to 4000000 --pin 0"
 FLOOD = "rlbench flood --keys 20000000 --memory-mib 256"
-GATEWAY_CPU = (
-    f"{NGINX_MODULE} rlbench added --cpu --pairs 9 --phase 400ms"
-    " --keys 100000 --pin 0:1"
-)
-ENVOY_CPU = (
-    "rlbench added --cpu --front envoy --pairs 9 --phase 400ms --keys 100000 --pin 0:1"
-)
 NGINX = "rlbench added --pairs 5"
 ENVOY = "rlbench added --front envoy --rate 750 --stage whole,one-paused --pairs 5"
 ABUSE = "rlbench abuse --rounds 3 --phase 1s"
@@ -89,13 +77,6 @@ SECTIONS = [
         [LOAD],
     ),
     Section(
-        "Single checks",
-        """A member of three takes turns with a standalone node, Redis and a blocking
-        echo server, which is the floor for each socket. The client shares the server's
-        CPU. Figures are medians of five runs.""",
-        [SINGLE],
-    ),
-    Section(
         "Throughput",
         """The client has its own CPU, and keeps eight UDP frames or Redis pipelines of
         64 checks in flight. Figures are medians of five runs.""",
@@ -119,22 +100,6 @@ SECTIONS = [
         the memory cap.
         `flood` sends a real node more new keys than fit under its cap.""",
         [MEMORY, GROWTH, FLOOD],
-    ),
-    Section(
-        "Gateway CPU",
-        """Each gateway shares one CPU with its node, a member of three, or with Redis.
-        The times cover both, at saturation. The last three columns are multiples of the
-        built-in limiter's time, or of Caddy's without a limit: at saturation, at 1,500
-        requests a second, and while denying a flood. Requests have a browser's headers.
-        A node has one limit, or a whole policy of eight.""",
-        [GATEWAY_CPU, f"{CURRENT_GATEWAYS} {GATEWAY_CPU}"],
-    ),
-    Section(
-        "Envoy CPU",
-        """The method is the same, but the last three columns are multiples of the time
-        with descriptors. With rate limit headers, `ext_proc` also exchanges each
-        response's head with the node.""",
-        [ENVOY_CPU],
     ),
     Section(
         "Gateways",

@@ -15,10 +15,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 ATTEMPTS = 2
 TIMEOUT_SECONDS = 600
-# A command may begin with these scripts, which run the rest of it.
-CURRENT_GATEWAYS = "scripts/current-gateways"
+# A command may begin with this script, which runs the rest of it.
 NGINX_MODULE = "scripts/nginx-module"
-WRAPPERS = (CURRENT_GATEWAYS, NGINX_MODULE)
 
 # Exit status 1 of these benchmarks means a missed target. That is a result, and a retry
 # would select the better figure. For every other command it means a broken run.
@@ -66,7 +64,7 @@ class Result:
             return "\n".join(["is broken:", *lines])
         if self.status not in (0, 1):
             return "failed"
-        benchmark = " ".join(it for it in self.command.split() if it not in WRAPPERS)
+        benchmark = self.command.removeprefix(f"{NGINX_MODULE} ")
         if self.status == 1 and not benchmark.startswith(WITH_TARGETS):
             return "did not count"
         return None
@@ -105,9 +103,9 @@ class Runner:
 
     def measure(self, command: str, procedure: Procedure | None = None) -> None:
         words = command.split()
-        wrappers = [str(ROOT / it) for it in words if it in WRAPPERS]
+        wrappers = [str(ROOT / it) for it in words if it == NGINX_MODULE]
         program, *arguments = words[len(wrappers) :]
-        if program == "rlbench":
+        if program == "rlbench" and "--json" not in arguments:
             # The page combines many runs of `overshoot` in one table.
             is_combined = arguments[0] == "overshoot"
             arguments.append("--json" if is_combined else "--markdown")
@@ -122,7 +120,7 @@ class Runner:
             started = time.monotonic()
             status, stdout, stderr = (
                 procedure(self.binaries)
-                if procedure
+                if procedure and program == "scripts/figures"
                 else execute([*wrappers, str(self.binaries / program), *arguments])
             )
             seconds = time.monotonic() - started

@@ -1,12 +1,15 @@
-// Command speed measures checks per second of the client, and prints JSON.
+// Command speed measures checks per second of the client and of Redis, and prints JSON.
 //
-// One caller sends a check or a batch, waits for the answer, and verifies it. The node must be
-// running, and its limit must never deny. `scripts/figures clients` arranges that.
+// One caller sends a check or a batch, waits for the answer, and verifies it. The servers must be
+// running, and the node's limit must never deny. `scripts/figures interfaces` arranges that.
+//
+// With the arguments LIMITER ADDRESS PORT after its flags, it serves HTTP instead.
 package main
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"log"
@@ -23,6 +26,7 @@ import (
 const (
 	keyCount = 10_000
 	endpoint = "GET /"
+	burst    = "1000000"
 	// A stall of the machine must not cause a fallback answer.
 	timeout = 5 * time.Second
 	warmUp  = 50 * time.Millisecond
@@ -38,26 +42,36 @@ type row struct {
 	Batch           int    `json:"batch"`
 	ChecksPerSecond int64  `json:"checks_per_s"`
 
-	client *rlnode.Client
-	rates  []float64
+	check func(keys []string) error
+	rates []float64
 }
 
 func main() {
 	udp := flag.String("udp", "", "the node's UDP listener, as `HOST:PORT`")
 	unix := flag.String("unix", "", "the `PATH` of the node's stream socket")
+	store := flag.String("redis", "", "the `PATH` of the unix socket of Redis")
+	file := flag.String("script", "", "the `FILE` of the token bucket for Redis")
 	seconds := flag.Float64("seconds", 1, "the time per case and round")
 	rounds := flag.Int("rounds", 3, "the number of rounds")
 	flag.Parse()
-	if *udp == "" || *unix == "" || *seconds <= 0 || *rounds < 1 {
+	script, err := os.ReadFile(*file)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if flag.NArg() == 3 {
+		log.Fatal(serve(flag.Arg(0), flag.Arg(1), flag.Arg(2), string(script)))
+	}
+	if *udp == "" || *unix == "" || *store == "" || *seconds <= 0 || *rounds < 1 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	if err := run(*udp, *unix, time.Duration(*seconds*float64(time.Second)), *rounds); err != nil {
+	duration := time.Duration(*seconds * float64(time.Second))
+	if err := run(*udp, *unix, *store, string(script), duration, *rounds); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(udp, unix string, duration time.Duration, rounds int) error {
+func run(udp, unix, store, script string, duration time.Duration, rounds int) error {
 	var rows []*row
 	for _, node := range []struct{ transport, address string }{{"udp", udp}, {"unix", "unix://" + unix}} {
 		client, err := rlnode.New(rlnode.Options{Addresses: []string{node.address}, Timeout: timeout})
@@ -66,10 +80,22 @@ func run(udp, unix string, duration time.Duration, rounds int) error {
 		}
 		defer client.Close()
 		for _, size := range batchSizes {
+			calls := make([]rlnode.Call, size)
 			rows = append(rows, &row{
-				Client: "rlnode", Style: "blocking", Transport: node.transport, Batch: size, client: client,
+				Client: "rlnode", Style: "blocking", Transport: node.transport, Batch: size,
+				check: func(keys []string) error { return send(client, calls, keys) },
 			})
 		}
+	}
+	connection, err := dialRedis("unix", store, script)
+	if err != nil {
+		return err
+	}
+	for _, size := range batchSizes {
+		rows = append(rows, &row{
+			Client: "the script, no library", Style: "blocking", Transport: "unix", Batch: size,
+			check: func(keys []string) error { _, err := connection.spend(keys...); return err },
+		})
 	}
 	if err := measure(rows, duration, rounds); err != nil {
 		return err
@@ -107,24 +133,25 @@ func measure(rows []*row, duration time.Duration, rounds int) error {
 
 // rate returns the checks per second of one round.
 func (r *row) rate(keys []string, duration time.Duration) (float64, error) {
-	calls := make([]rlnode.Call, r.Batch)
 	checks, started := 0, time.Now()
 	for time.Since(started) < duration {
-		for i := range calls {
-			calls[i].Request = rlnode.Request{Key: keys[(checks+i)%len(keys)], Endpoint: endpoint}
-		}
-		if err := r.send(context.Background(), calls); err != nil {
+		start := checks % (len(keys) - r.Batch)
+		if err := r.check(keys[start : start+r.Batch]); err != nil {
 			return 0, err
 		}
-		checks += len(calls)
+		checks += r.Batch
 	}
 	return float64(checks) / time.Since(started).Seconds(), nil
 }
 
-func (r *row) send(ctx context.Context, calls []rlnode.Call) error {
+func send(client *rlnode.Client, calls []rlnode.Call, keys []string) error {
+	ctx := context.Background()
+	for i := range calls {
+		calls[i].Request = rlnode.Request{Key: keys[i], Endpoint: endpoint}
+	}
 	if len(calls) == 1 {
-		calls[0].Answer, calls[0].Err = r.client.Check(ctx, calls[0].Request)
-	} else if err := r.client.Batch(ctx, calls); err != nil {
+		calls[0].Answer, calls[0].Err = client.Check(ctx, calls[0].Request)
+	} else if err := client.Batch(ctx, calls); err != nil {
 		return err
 	}
 	for i := range calls {
@@ -133,7 +160,7 @@ func (r *row) send(ctx context.Context, calls []rlnode.Call) error {
 			return call.Err
 		}
 		if !call.Answer.Allowed || call.Answer.Silence != "" {
-			return fmt.Errorf("a check over %s was denied or not answered by the node", r.Transport)
+			return errors.New("a check was denied or not answered by the node")
 		}
 	}
 	return nil
