@@ -14,6 +14,8 @@ use crate::node::Node;
 /// The most keys that one page of usage reads. That takes about a millisecond, and the longest
 /// keys still fit into the response that a command accepts.
 pub const USAGE_KEYS_MAX: usize = 2_000;
+/// A key's memory has arrived by the time that so many others have been read.
+const KEYS_AHEAD: usize = 4;
 
 /// The body of `POST /v1/usage`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,7 +168,10 @@ impl UsagePage {
         // The filter may drop a key only because its usage is lacking, so those keys count here too.
         let mut omissions = BTreeSet::from_iter(members);
         let mut usage = Vec::new();
-        for key in &keys {
+        for (index, key) in keys.iter().enumerate() {
+            if let Some(later) = keys.get(index + KEYS_AHEAD) {
+                reader.prefetch(&later.request);
+            }
             let mut report = reader.report(now_ns, &key.request, period);
             report.omissions.splice(..0, members);
             omissions.extend(report.omissions.iter().copied());

@@ -132,6 +132,15 @@ impl UsageReader<'_> {
         report
     }
 
+    /// Starts loading what a [report](Self::report) on `request` reads. In a large table, waiting for
+    /// that memory is a third of the time of a list.
+    pub fn prefetch(&self, request: &Request<'_>) {
+        let rule = self.rule();
+        if let Ok((hash, _)) = self.state.hasher.hash(rule.id, &rule.template, request) {
+            self.state.store.prefetch_in(rule, hash);
+        }
+    }
+
     /// Returns the bucket of `key`, which is the value of the limit's one `{name}`.
     pub fn bucket(&self, key: &[u8]) -> BucketId {
         self.bucket_of(&self.rule().template.request_of(key))

@@ -346,11 +346,30 @@ impl CustomerTableBuilder<'_> {
             ends: Vec::with_capacity(rows.len()),
             row_plans: Vec::with_capacity(rows.len()),
         };
-        let mut order: Vec<_> = rows.rows().collect();
-        order.sort_unstable_by_key(|(key, _)| *key);
-        order.into_iter().for_each(|(key, plan)| sorted.push(key, plan));
+        // Comparing the keys themselves misses the cache, and took 30 % of loading a million rows.
+        let shared = shared_prefix_len(rows.rows().map(|(key, _)| key));
+        let mut order: Vec<_> =
+            (0..rows.len()).map(|row| (leading_number(&rows.key(row)[shared..]), row)).collect();
+        order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| rows.key(a.1).cmp(rows.key(b.1))));
+        order.into_iter().for_each(|(_, row)| sorted.push(rows.key(row), rows.row_plans[row]));
         sorted
     }
+}
+
+/// The number of bytes with which all `keys` begin.
+fn shared_prefix_len<'k>(keys: impl Iterator<Item = &'k [u8]>) -> usize {
+    let shared = keys.reduce(|shared, key| {
+        &shared[..shared.iter().zip(key).take_while(|(one, other)| one == other).count()]
+    });
+    shared.map_or(0, <[u8]>::len)
+}
+
+/// The first eight bytes as a number. Texts with different numbers sort as those do.
+fn leading_number(text: &[u8]) -> u64 {
+    let mut bytes = [0; 8];
+    let len = text.len().min(bytes.len());
+    bytes[..len].copy_from_slice(&text[..len]);
+    u64::from_be_bytes(bytes)
 }
 
 fn normalised<'k>(template: &KeyTemplate, key: &'k [u8]) -> Value<'k> {
@@ -388,4 +407,25 @@ pub enum CustomerError {
         /// The number of rows that were added before that one.
         row: usize,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Rate;
+
+    #[test]
+    fn keys_are_sorted_whatever_bytes_they_share() {
+        let quota = Quota::from(Rate::per_minute(1));
+        let limit = Limit::new("api", quota.clone());
+        let ends = ["b", "12345678b", "\0", "12345678", "", "a\0", "12345678a", "a", "\u{e9}"];
+        for prefix in ["k", "customer-number-"] {
+            let mut keys = ends.map(|end| format!("{prefix}{end}").into_bytes());
+            let mut builder = CustomerTable::builder(&limit).unwrap();
+            let plan = builder.add_plan(CustomerPlan::new(None, quota.clone())).unwrap();
+            keys.iter().for_each(|key| assert_eq!(builder.add_row(key, plan), Ok(true)));
+            keys.sort();
+            assert_eq!(builder.finish().keys_after(b"").collect::<Vec<_>>(), keys);
+        }
+    }
 }
