@@ -157,13 +157,13 @@ impl<'l> Saver<'l> {
         let mut rules = BTreeSet::new();
         for mut shard in self.plan.lock_each(now_ns) {
             for saved in shard.take_retired(|rule| self.plan.counting_rule(rule).is_some()) {
-                rules.insert(saved.rule);
+                let rule = self.plan.rule_of_saved(saved.rule, saved.hash);
+                rules.extend(rule.filter(|it| it.is_replicated()).map(|it| it.rule_number));
                 load.add(&mut shard, &saved, 0);
             }
         }
         let mut restored = BucketSet::default();
-        let rules = rules.into_iter().filter_map(|id| self.plan.rule_by_id(id));
-        rules.filter(|it| it.is_replicated()).for_each(|it| restored.add_rule(it.rule_number));
+        rules.into_iter().for_each(|rule_number| restored.add_rule(rule_number));
         restored
     }
 }
@@ -238,9 +238,8 @@ impl Saver<'_> {
                     SavedHistory::Origin(origin, runs) => history.origins.load(*origin, runs),
                     SavedHistory::Clear(part) => history.clear_part(*part),
                     SavedHistory::Row(rule, row) => {
-                        let Some(rule) = self.plan.rule_by_id(row.saved_rule(*rule)) else {
-                            continue;
-                        };
+                        let (id, hash) = (row.saved_rule(*rule), row.bucket.hash);
+                        let Some(rule) = self.plan.rule_of_saved(id, hash) else { continue };
                         let Some(index) = history.origins.index(row.origin) else { continue };
                         let bucket = BucketId { rule_number: rule.rule_number, ..row.bucket };
                         push_row(&self.plan, history, now_ns, (index, &TailRow { bucket, ..*row }));
@@ -267,8 +266,8 @@ impl BucketLoad {
     fn add(&mut self, shard: &mut LockedShard<'_>, saved: &SavedBucket, age_ns: u64) {
         let plan = shard.plan;
         let mode = self.mode;
-        let Some(rule) = plan.counting_rule(saved.rule) else {
-            if let Some(rule) = plan.counting_rule(saved.rule ^ REMEMBERED) {
+        let Some(rule) = plan.rule_of_saved(saved.rule, saved.hash) else {
+            if let Some(rule) = plan.rule_of_saved(saved.rule ^ REMEMBERED, saved.hash) {
                 let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
                 shard.load_remembered(id, (&saved.usage, age_ns), self.is_converted);
             } else {

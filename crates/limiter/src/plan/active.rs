@@ -162,6 +162,12 @@ impl ActivePlan {
         self.rule_by_id(id).filter(|rule| rule.parameters().is_some() || rule.is_carried())
     }
 
+    /// The rule under which the bucket `hash` counts, if it was saved with the rule `id`.
+    pub(crate) fn rule_of_saved(&self, id: u64, hash: u64) -> Option<&Rule> {
+        let rule = self.counting_rule(id)?;
+        Some(if rule.id() == id { rule } else { self.stand_in(rule, hash) })
+    }
+
     /// The previous plan, if some of its rules are removed. Only a shard that adopts this one may ask.
     pub(crate) fn previous_with_removed(&self) -> Option<Arc<Plan>> {
         let previous = self.previous.as_ref()?.upgrade();

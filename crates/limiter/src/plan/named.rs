@@ -148,8 +148,17 @@ impl Plan {
     }
 
     /// The bare rule of a limit or override that [has named plans](Rule::has_named_plans).
-    pub(crate) fn bare_plan(&self, rule: &Rule) -> &Rule {
+    #[doc(hidden)]
+    pub fn bare_plan(&self, rule: &Rule) -> &Rule {
         &self.plan_rules[first_plan_rule(&self.plan_rules, rule.at)]
+    }
+
+    /// Returns the rule that takes the bucket `hash` of a plan which `limit` lacks. A row is better than the bare
+    /// rule, which has no billing days.
+    #[doc(hidden)]
+    pub fn stand_in<'p>(&'p self, limit: &'p Rule, hash: u64) -> &'p Rule {
+        let is_bare = limit.has_named_plans && limit.customer_plan(hash).is_none();
+        if is_bare { self.bare_plan(limit) } else { limit }
     }
 
     /// The bare rule of the override `rule`, if it has one and `request` names a plan of its limit.
@@ -307,6 +316,8 @@ fn plan_rule(
 fn bare_rule(limit: &Limit, own: &Rule) -> Rule {
     let mut rule = plan_rule(limit, own, (None, CustomerPlan::new(None, own.quota.clone())), None);
     rule.allowance.set_leeway(own.leeway());
+    // In a limit that counts only its customers, the own quota is one that no key has.
+    rule.fixed = own.unlisted.as_ref().and_then(fixed);
     rule
 }
 

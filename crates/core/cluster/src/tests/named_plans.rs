@@ -1,5 +1,6 @@
 //! Plans that checks name, on several members.
 
+use limiter::internals::StorePart;
 use limiter::{Limit, Op, Overdraft, Plan, Quota, Rate, Request, Unmatched, WhenLate, Window};
 
 use super::disk::Disk;
@@ -177,6 +178,35 @@ fn usage_counts_everywhere_while_only_one_member_has_the_plans() {
         net.run(10 * SECOND);
         assert_eq!(left(&net, "pro"), [2_699; 3], "{algorithm}");
         assert_eq!(net.peer("a", "b").differing_limits, [""; 0]);
+    }
+}
+
+/// The member had them among the strangers, whom a flood evicts first.
+#[test]
+fn a_member_that_lacks_a_plan_keeps_its_keys_among_the_customers() {
+    for algorithm in 0..ALGORITHMS {
+        let renamed = api(algorithm).with_named_plans("plan", [("gold", yearly(algorithm, 3_000))]);
+        let mut net = Network::new();
+        net.start("a", config("a", 3), vec![api(algorithm)]);
+        net.start("b", config("b", 3), vec![renamed.clone()]);
+        net.run(10 * SECOND);
+        assert!(check(&net, "a", "pro", 2));
+        net.run(SECOND);
+        // One member gets a delta, and the other a snapshot.
+        net.start("c", config("c", 3), vec![renamed]);
+        net.run(10 * SECOND);
+        for name in ["b", "c"] {
+            let limiter = &net.nodes[name].limiter;
+            let mut saved = Vec::new();
+            limiter.saver().save_lasting(net.now_ns, (StorePart::START, usize::MAX), &mut saved);
+            let plan = limiter.plan();
+            let has_buckets = |id| saved.iter().any(|it| it.rule == id);
+            let limit = &plan.rules()[0];
+            let found = [limit, plan.bare_plan(limit)].map(|it| has_buckets(it.id()));
+            assert_eq!(found, [false, true], "{algorithm}, {name}");
+        }
+        assert_eq!(left(&net, "gold")[1..], [2_998; 2], "{algorithm}");
+        assert_eq!((left(&net, "pro")[0], plans(&net)[0].as_str()), (2_998, "pro"), "{algorithm}");
     }
 }
 

@@ -1,7 +1,10 @@
 //! What the keys on named plans take, and when they are evicted.
 
-use limiter::internals::{LoadMode, StorePart};
-use limiter::{Limit, Limiter, Op, Plan, StoreConfig, Unmatched, WhenFull};
+use limiter::internals::{KeyStanding, LoadMode, StorePart};
+use limiter::{
+    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Op, Plan,
+    Quota, StoreConfig, Unmatched, WhenFull, Window,
+};
 
 use super::{ALGORITHMS, api, daily, naming, passed};
 use crate::support::{START, at, limiter, over, submit};
@@ -94,6 +97,78 @@ fn floods_evict_no_customer_in_an_override_or_after_a_check_without_a_plan() {
         roomy.replace(START, super::compiled(plain.with_override(search))).unwrap();
         assert_eq!(passed(&roomy, START, &request, 9), 3, "{algorithm}, {endpoint} without plans");
     }
+}
+
+/// Their buckets returned among those of strangers.
+#[test]
+fn floods_evict_no_customer_whose_plan_is_renamed_or_removed() {
+    for algorithm in 0..ALGORITHMS {
+        for (name, is_restart) in
+            [("golden", false), ("golden", true), ("pro", false), ("pro", true)]
+        {
+            let edited = api(algorithm).with_named_plans("plan", [(name, daily(algorithm, 100))]);
+            let mut limiter = small(vec![api(algorithm)]);
+            serve(&limiter, 0..200);
+            flood(&limiter, "/", 0..2 * TABLE);
+            if is_restart {
+                let mut saved = Vec::new();
+                limiter.saver().save_lasting(START, (StorePart::START, usize::MAX), &mut saved);
+                limiter = small(vec![edited]);
+                limiter.saver().load(START, 0, &saved, LoadMode::Replace);
+            } else {
+                limiter.replace(START, super::compiled(edited)).unwrap();
+            }
+            flood(&limiter, "/", 2 * TABLE..5 * TABLE);
+            let is_kept = |number: &u64| {
+                let key = format!("customer {number}");
+                submit(&limiter, START, &naming(&key, name).with_op(Op::Peek)).remaining == Some(99)
+            };
+            assert_eq!((0..200).filter(is_kept).count(), 200, "{algorithm}, {name}, {is_restart}");
+        }
+    }
+}
+
+#[test]
+fn a_key_whose_plan_is_gone_has_no_quota_in_a_limit_for_customers() {
+    for algorithm in 0..ALGORITHMS {
+        let with = |name| {
+            let limit = api(algorithm).with_named_plans("plan", [(name, daily(algorithm, 100))]);
+            limit.with_unlisted(false)
+        };
+        let limiter = small(vec![with("gold")]);
+        assert_eq!(passed(&limiter, START, &naming("ann", "gold"), 3), 3);
+        limiter.replace(START, super::compiled(with("golden"))).unwrap();
+        let standing = limiter.usage_reader("api").unwrap().read(START, b"ann").standing;
+        assert_eq!(standing, KeyStanding::Denied, "{algorithm}");
+        let calls =
+            ["", "gold", "golden"].map(|it| passed(&limiter, START, &naming("ann", it), 200));
+        assert_eq!(calls, [0, 0, 97], "{algorithm}");
+    }
+}
+
+/// A limit of 5 a month with the plan `name`. Its table bills the keys `listed` on the 15th.
+fn billed(name: &str, listed: &[&str]) -> Plan {
+    let window = Window::Calendar(Calendar::new(CalendarSpan::Month, "UTC").unwrap());
+    let monthly = |limit| Quota::FixedWindow { limit, window: window.clone() };
+    let limit = Limit::new("api", monthly(5)).with_named_plans("plan", [(name, monthly(100))]);
+    let mut table = CustomerTable::builder(&limit).unwrap();
+    let quota = monthly(5).with_billing_day(BillingDay::new(1, 15).unwrap());
+    let id = table.add_plan(CustomerPlan::new(None, quota)).unwrap();
+    for key in listed {
+        table.add_row(key.as_bytes(), id).unwrap();
+    }
+    super::compiled(limit.clone()).with_customers("api", table.finish()).unwrap()
+}
+
+#[test]
+fn a_listed_customer_keeps_the_billing_day_when_the_plan_is_renamed() {
+    let limiter = small(vec![api(2)]);
+    limiter.replace(START, billed("gold", &["ann"])).unwrap();
+    assert_eq!(passed(&limiter, START, &naming("ann", "gold"), 3), 3);
+    limiter.replace(START, billed("golden", &["ann"])).unwrap();
+    let read = || limiter.usage_reader("api").unwrap().read(START, b"ann").used;
+    assert_eq!(read(), 3);
+    assert_eq!(passed(&limiter, START, &naming("ann", "golden"), 200), 97);
 }
 
 #[test]

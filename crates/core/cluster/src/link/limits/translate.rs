@@ -1,6 +1,7 @@
 //! Translates a peer's rule numbers and ticks to this node's.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use limiter::Plan;
 use limiter::internals::{
@@ -47,6 +48,8 @@ pub(super) struct OwnLimits {
     by_id: BTreeMap<u64, u16>,
     /// The limits, by what their ids have in common with those of their plans.
     by_limit_part: BTreeMap<u64, u16>,
+    /// The plan, if its checks name plans. Its tables say where the buckets of a lacking one belong.
+    plan: Option<Arc<Plan>>,
     /// The rule of each plan that checks name, with that of its limit.
     plans: Vec<(u16, u16)>,
     /// The rules whose usage the members replicate.
@@ -56,8 +59,9 @@ pub(super) struct OwnLimits {
 }
 
 impl OwnLimits {
-    pub(super) fn of(plan: &Plan) -> Self {
-        let mut own = Self::default();
+    pub(super) fn of(plan: &Arc<Plan>) -> Self {
+        let named = (!plan.plan_rules().is_empty()).then(|| Arc::clone(plan));
+        let mut own = Self { plan: named, ..Self::default() };
         for rule in plan.all_rules() {
             let rule_number = usize::from(rule.rule_number());
             if own.parameters.len() <= rule_number {
@@ -93,6 +97,13 @@ impl OwnLimits {
             ..CUSTOMERS
         }));
         own
+    }
+
+    /// The number of the bare plan rule of the limit or override `rule_number`, if it has one.
+    fn bare_plan(&self, rule_number: u16) -> Option<u16> {
+        let plan = self.plan.as_ref()?;
+        let limit = plan.rule(rule_number).filter(|it| it.has_named_plans())?;
+        Some(plan.bare_plan(limit).rule_number())
     }
 
     /// Whether a peer's `digests` give some key of the limit `id` another quota.
@@ -132,6 +143,8 @@ pub(crate) struct ReloadedRules {
 pub(crate) struct RuleMap {
     /// Indexed by the peer's rule number.
     rule_numbers: Vec<Option<LocalRule>>,
+    /// See [`OwnLimits::plan`].
+    plan: Option<Arc<Plan>>,
     /// The names of the limits whose parameters differ on the peer.
     pub(crate) differing_limits: Vec<String>,
     /// The peer's parameters for those limits, with the local rule numbers.
@@ -151,11 +164,14 @@ struct LocalRule {
     rule_number: u16,
     /// The nonzero ticks per unit on the peer and here, if any parameter differs.
     scale: Option<(u64, u64)>,
+    /// For a plan that this node lacks, the scale of the limit's bare plan rule, which takes most of its buckets.
+    bare_scale: Option<(u64, u64)>,
 }
 
 impl RuleMap {
     pub(super) fn new(own: &OwnLimits, limits: &[LimitParameters]) -> Self {
         let mut map = Self { rule_numbers: vec![None; limits.len()], ..Self::default() };
+        map.plan.clone_from(&own.plan);
         let mut is_missing: Vec<_> = own.parameters.iter().map(|ours| *ours != VACANT).collect();
         map.unshared.extend(own.replicated.keys());
         let digests = customer_digests(limits);
@@ -179,10 +195,14 @@ impl RuleMap {
             }
             let LimitParameters { burst, per_ns, per_unit, .. } = *theirs;
             let scale = differs.then_some((per_unit, ours.per_unit));
+            let bare = own.bare_plan(rule_number).filter(|_| ours.id != theirs.id);
             if scale.is_some() {
-                map.differing.push((rule_number, TickParameters { burst, per_ns, per_unit }));
+                let parameters = TickParameters { burst, per_ns, per_unit };
+                map.differing
+                    .extend(bare.into_iter().chain([rule_number]).map(|it| (it, parameters)));
             }
-            *local = Some(LocalRule { rule_number, scale });
+            let bare_scale = bare.map(|it| (per_unit, own.parameters[usize::from(it)].per_unit));
+            *local = Some(LocalRule { rule_number, scale, bare_scale });
             map.unshared.remove(&rule_number);
         }
         for ((rule_number, theirs), local) in (0..=u16::MAX).zip(limits).zip(&map.rule_numbers) {
@@ -279,9 +299,15 @@ impl RuleMap {
 
     #[inline]
     fn lookup(&self, bucket: BucketId) -> Option<(BucketId, Option<(u64, u64)>)> {
-        let LocalRule { rule_number, scale } =
+        let LocalRule { rule_number, scale, bare_scale } =
             (*self.rule_numbers.get(usize::from(bucket.rule_number))?)?;
-        Some((BucketId { rule_number, ..bucket }, scale))
+        if bare_scale.is_none() {
+            return Some((BucketId { rule_number, ..bucket }, scale));
+        }
+        let plan = self.plan.as_ref()?;
+        let stand_in = plan.stand_in(plan.rule(rule_number)?, bucket.hash).rule_number();
+        let scale = if stand_in == rule_number { scale } else { bare_scale };
+        Some((BucketId { rule_number: stand_in, ..bucket }, scale))
     }
 }
 
@@ -321,7 +347,7 @@ mod tests {
             let rate = Rate { count: *count, period_ns: 60_000_000_000 };
             Limit::new(*name, Quota::TokenBucket { rate, burst: 10 })
         });
-        OwnLimits::of(&Plan::compile(limits.collect(), Unmatched::Allow).unwrap())
+        OwnLimits::of(&Arc::new(Plan::compile(limits.collect(), Unmatched::Allow).unwrap()))
     }
 
     fn sum(rule_number: u16, ticks: i64) -> SnapshotEntry {
