@@ -2,6 +2,8 @@
 //!
 //! It has the faults of the other lives, and makes sure of those that matter here: a cut across midnight, a
 //! stop of all hosts, and a flood that evicts. A total may be too low only if its list says why.
+//!
+//! In every second life, the checks of most keys name their plans, and keep changing them. No flood excuses those.
 
 use limiter::internals::{KeyReport, ListedPeriod, Omission};
 use limiter::{
@@ -30,6 +32,9 @@ const UNLIMITED_KEYS: usize = 6;
 const KEYS: usize = 36;
 const HEAVY_KEYS: usize = 18;
 const ACCOUNTS: usize = SPANS.len() * KEYS;
+/// The plans that checks name, with their units. `None` is unlimited. Heavy keys exhaust the small one.
+const PLANS: [(&str, Option<u64>); 3] =
+    [("large", Some(3_000)), ("small", Some(40)), ("partner", None)];
 /// The store of a life with floods, and the new keys of each of its ticks.
 const FLOODED_ENTRIES: u64 = 256;
 const FLOOD_KEYS_PER_TICK: usize = 2;
@@ -54,11 +59,15 @@ pub(super) fn run(
         driver.simulation.scenario.entries_min = FLOODED_ENTRIES;
         driver.tally.floods += 1;
     }
-    driver.narrate(0, || format!("midnight comes at {seconds} s; floods: {has_floods}"));
-    driver.begin_with_plan(plan);
+    let mut plan_rng = Rng::new(seed).fork(38);
+    let names_plans = plan_rng.chance(500_000);
+    driver.narrate(0, || {
+        format!("midnight comes at {seconds} s; floods: {has_floods}; named plans: {names_plans}")
+    });
+    driver.begin_with_plan(if names_plans { || plan(true) } else { || plan(false) });
     driver.recover(SECOND, |_| {})?;
 
-    let mut clients = PeriodClients { has_floods, flooded: 0 };
+    let mut clients = PeriodClients { has_floods, flooded: 0, names_plans, plan_rng };
     driver.run_round(|driver| clients.act(driver))?;
     while unix_ns(&driver) < MIDNIGHT_NS + SECOND {
         clients.act(&mut driver);
@@ -76,13 +85,17 @@ pub(super) fn run(
     Ok(driver.finish())
 }
 
-fn plan() -> Plan {
+fn plan(names_plans: bool) -> Plan {
     let day = BillingDay::new(1, 15).expect("the day exists");
     let limits = [0, 1].map(|index| {
         let calendar = Calendar::new(SPANS[index], ZONE).expect("the zone exists");
-        let quota = Quota::FixedWindow { limit: UNITS, window: Window::Calendar(calendar) };
-        Limit::new(limit_name(index), quota.with_billing_day(day))
-            .with_selector(Selector::default().with_endpoints([endpoint(index)]))
+        let window = Window::Calendar(calendar);
+        let quota =
+            |limit| Quota::FixedWindow { limit, window: window.clone() }.with_billing_day(day);
+        let limit = Limit::new(limit_name(index), quota(UNITS))
+            .with_selector(Selector::default().with_endpoints([endpoint(index)]));
+        let plans = PLANS.map(|(name, units)| (name, units.map_or(Quota::Unlimited, quota)));
+        if names_plans { limit.with_named_plans("plan", plans) } else { limit }
     });
     let plan = Plan::compile(limits.to_vec(), Unmatched::Deny).expect("the limits are valid");
     limits.iter().fold(plan, |plan, limit| {
@@ -109,9 +122,25 @@ struct PeriodClients {
     has_floods: bool,
     /// The keys that the flood has used up.
     flooded: usize,
+    names_plans: bool,
+    /// It draws only the plans, so that they change none of the faults.
+    plan_rng: Rng,
 }
 
 impl PeriodClients {
+    /// Whether the checks of `account` name plans. Some listed, heavy and light keys never do.
+    fn is_named(&self, account: usize) -> bool {
+        self.names_plans && !account.is_multiple_of(3)
+    }
+
+    /// The plan that the next request of `account` names.
+    fn draw_plan(&mut self, account: usize) -> Option<&'static str> {
+        // A node that meets a key first under an unknown plan takes it for a stranger, whom a flood may evict.
+        let choices = PLANS.len() + usize::from(!self.has_floods);
+        let plan = PLANS.get(self.plan_rng.index(choices)).map_or("unknown", |it| it.0);
+        self.is_named(account).then_some(plan)
+    }
+
     fn act(&mut self, driver: &mut LifeDriver) {
         let now_ns = unix_ns(driver);
         let is_eve = (now_ns..now_ns + TICK_NS).contains(&(MIDNIGHT_NS - SECOND));
@@ -127,7 +156,7 @@ impl PeriodClients {
         let is_sent = is_last_period || driver.rng.chance(100_000);
         let Some(mut client) = driver.any_client() else { return };
         if is_sent {
-            request(&mut client, account, is_last_period);
+            request(&mut client, account, self.draw_plan(account), is_last_period);
         }
         for _ in 0..if self.has_floods { FLOOD_KEYS_PER_TICK } else { 0 } {
             self.flooded += 1;
@@ -144,12 +173,13 @@ impl PeriodClients {
             let lists = (0..driver.hosts.len()).filter_map(|node| previous(driver, node, account));
             let lists: Vec<_> = lists.collect();
             let is_listed = account % KEYS < LISTED_KEYS;
+            let is_stranger = !is_listed && !self.is_named(account);
             // The counts of every life begin within the period, which excuses nothing else.
             let is_excused = |omissions: &[Omission]| {
                 self.has_floods
                     && omissions
                         .iter()
-                        .any(|it| *it == Omission::Loss || (*it == Omission::Flood && !is_listed))
+                        .any(|it| *it == Omission::Loss || (*it == Omission::Flood && is_stranger))
             };
             let is_right = |(used, omissions): &(i64, Vec<Omission>)| {
                 let is_whole = right.contains(used) && *used == lists[0].0;
@@ -171,11 +201,14 @@ impl PeriodClients {
 }
 
 /// Sends one request for `account`. The oracle counts it only if it `is_last_period`.
-fn request(client: &mut LifeClient<'_>, account: usize, is_last_period: bool) {
+fn request(client: &mut LifeClient<'_>, account: usize, plan: Option<&str>, is_last_period: bool) {
     let (node, key) = (client.node, KeyRequest::new(account / KEYS, account % KEYS));
     let LifeDriver { rng, oracle, .. } = &mut *client.driver;
     let cost = if account % KEYS < HEAVY_KEYS { rng.between(1, 50) } else { 1 };
-    let (request, signed) = (key.costing(cost), cost.cast_signed());
+    let (mut request, signed) = (key.costing(cost), cost.cast_signed());
+    if let Some(plan) = plan {
+        request = request.with_attribute(b"plan", plan.as_bytes());
+    }
     // Eviction could leave a refund without the usage that it cancels.
     let may_refund = account % KEYS < LISTED_KEYS
         && oracle.has_returns(node, account)
@@ -191,7 +224,7 @@ fn request(client: &mut LifeClient<'_>, account: usize, is_last_period: bool) {
     if is_last_period && units != 0 {
         let now_ns = client.now_ns();
         client.driver.oracle.answered(now_ns, (node, account), units);
-        client.driver.narrate(node, || format!("account {account}: {units:+}"));
+        client.driver.narrate(node, || format!("account {account}: {units:+} as {plan:?}"));
     }
 }
 
