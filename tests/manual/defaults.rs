@@ -74,6 +74,8 @@ fn mean_the_same(one: &Config, other: &Config) -> bool {
         && diff.also_changed.is_empty()
         && diff.needs_restart.is_empty()
         && plans(one) == plans(other)
+        // The status is critical while a needed attribute has no source.
+        && one.live.needs.undeclared == other.live.needs.undeclared
 }
 
 fn in_whole_file(file: &str) -> Vec<String> {
@@ -133,3 +135,15 @@ const SHIPPED: [&str; 4] = [
     "packaging/cluster.toml",
     "packaging/image/cluster.toml",
 ];
+
+/// Its gateway forwards requests before its application has sent a check, and the status was critical then.
+#[test]
+fn the_guide_to_plans_declares_the_attributes_that_its_limits_need() {
+    let page = Page::read("docs/guide/plans.md");
+    let file: String = page.blocks_in("toml").map(|block| block.text.clone() + "\n").collect();
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    write_named_files(&parse(&file).expect("the file is TOML"), folder.path());
+    let configs = load_for_fleets(&file, folder.path()).expect("the file is valid");
+    let undeclared = &configs[0].live.needs.undeclared;
+    assert!(undeclared.is_empty(), "{undeclared:?}");
+}
