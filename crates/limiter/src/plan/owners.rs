@@ -52,6 +52,12 @@ impl Plan {
         Some(BucketOwner::Limit(rule.limit_number()))
     }
 
+    /// Whether `owner` has the keys that are no customers, in a limit with a table or named plans.
+    pub(crate) fn has_strangers(&self, owner: BucketOwner) -> bool {
+        let BucketOwner::Limit(rule_number) = owner else { return false };
+        self.rule(rule_number).is_some_and(|it| it.named_plans.is_some() || it.customers.is_some())
+    }
+
     /// Whether a crowded member may admit half of a key's capacity in `rule` without its peers. Eviction
     /// alone does not allow that: it gives a guesser one try for a whole table of keys, and this gives
     /// half a bucket on each member.

@@ -18,7 +18,8 @@
 //! also leave each smaller one room for its own.
 //!
 //! Rows for replication change hands within moments, so they follow a *dynamic threshold*, as the
-//! buffers of a switch do: an owner may hold a multiple of what is free.
+//! buffers of a switch do: an owner may hold a multiple of what is free. Several flooded limits can still
+//! take the last row that way, so a limit with a table or named plans keeps some from its other keys.
 //!
 //! The store [reports](ShardAccounts::record) what each bucket takes and frees. Before a bucket
 //! grows, it asks [`room`], which may [`evict`] others. A bucket sees the accounts only as
@@ -57,6 +58,8 @@ const EVICTED_PART_MAX: i64 = 8;
 const ROWS_PER_FREE: usize = 7;
 /// It may always hold this many, because the hot states of others can outgrow their memory.
 const ROWS_GRANTED: usize = 32;
+/// Strangers leave this fraction of the hot rows to the customers. One owner alone never takes more.
+const CUSTOMER_ROWS_PART: usize = 16;
 /// Shadow limits cannot give rows back. They get one only while this many are free per taken one.
 const FREE_PER_SHADOW_ROW: usize = 3;
 
@@ -71,6 +74,8 @@ pub(super) struct ShardAccounts {
     resources: [Resource; 2],
     /// Whether the rows are rationed at all.
     shares_rows: bool,
+    /// With this many hot rows taken, [strangers](Plan::has_strangers) get none.
+    stranger_rows_max: usize,
     unreplicated_rows: ByOwner<i64>,
     /// The hot states and tallies. They lack those of the buckets that were open at the first count.
     hot_rows: ByOwner<i64>,
@@ -126,10 +131,12 @@ impl ShardAccounts {
             resource
         });
         let rows = holdings.iter().map(|(owner, held)| (*owner, held.unreplicated.into()));
+        let rows_max = shard.peers.as_ref().map_or(0, |it| usize::from(it.rows_max));
         Self {
             plan: Arc::clone(&plan.plan),
             resources,
             shares_rows: plan.budget.shares_rows,
+            stranger_rows_max: rows_max - rows_max / CUSTOMER_ROWS_PART,
             unreplicated_rows: ByOwner(rows.collect()),
             hot_rows: count_hot_rows(shard, plan),
             backoff: BTreeMap::new(),
@@ -311,6 +318,11 @@ impl Rationing for ShardAccounts {
         let owner = self.plan.owner_of(id);
         let rows = match (owner, kind) {
             (BucketOwner::Shadow, _) => return taken * FREE_PER_SHADOW_ROW < free,
+            (_, RowKind::Hot)
+                if taken >= self.stranger_rows_max && self.plan.has_strangers(owner) =>
+            {
+                return false;
+            }
             (_, RowKind::Hot) => &self.hot_rows,
             (_, RowKind::Unreplicated) => &self.unreplicated_rows,
         };

@@ -8,6 +8,7 @@ mod partitions;
 mod quotas;
 mod replication;
 mod reservations;
+mod rows;
 mod scarcity;
 mod tallies;
 

@@ -88,6 +88,12 @@ fn remembered_usage_counts_once() {
     assert_each(&[2_001_243, 2_003_849, 3_032_686, 3_030_937, 3_042_168, 3_070_355]);
 }
 
+/// The strangers of five limits had taken all hot rows of a shard.
+#[test]
+fn a_flood_leaves_a_key_on_a_plan_its_hot_row() {
+    assert_each(&[6_000_411]);
+}
+
 fn assert_each(seeds: &[u64]) {
     seeds.iter().for_each(|&seed| assert_usage_counts_once(seed..seed + 1));
 }
