@@ -325,7 +325,8 @@ const LITERAL: &str = "has a `*`, which matches only itself; move it from `attri
                        which also ignores case";
 const EMPTY: &str = "is empty, which the node takes as absent; use `absent`";
 const SCHEME: &str = "begins with a scheme such as `Bearer`, which the node drops; write only the \
-                      rest, which then matches under every scheme";
+                      rest, which then matches under every scheme, but keep a row or listed key with \
+                      usage, which would start afresh";
 const ONLY_SCHEME: &str = "`match` selects the key by a scheme such as `Bearer`, which gateways and \
                            middleware drop; match an attribute, or the beginning of the credential";
 const QUESTION_MARK: &str = "begins with `?`, which is no part of the query; drop it";
