@@ -87,7 +87,7 @@ impl<'g> Grant<'g> {
     /// as is any grant that leaves no usage.
     fn return_units(&mut self, mut shard: LockedShard<'_>, rule: &Rule, hash: u64) -> bool {
         if rule.is_remote {
-            // The caller asks the leader for these units.
+            // The caller asks the leader for these units, and learns whether any usage is left.
             self.operated.changed += 1;
             return self.units == u64::MAX;
         }

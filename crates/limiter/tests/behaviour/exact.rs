@@ -472,3 +472,26 @@ fn a_release_returns_refilled_units_but_none_that_a_reset_has_cleared() {
         assert_eq!(leader.decide(&member, later, &peek).remaining, Some(left));
     }
 }
+
+/// The release cancelled the 400 later units.
+#[test]
+fn a_grant_ends_the_returns_only_if_the_leader_has_no_usage_left() {
+    let window = Quota::FixedWindow { limit: 1_000, window: Window::Period(DAY) };
+    for quota in [bucket(1_000, 1_000, DAY), window] {
+        for (units, left) in [(600, 600), (5_000, 600), (50, 550)] {
+            let (member, mut leader) = (member(&[exact(quota.clone())]), Leader::default());
+            let request = |cost| Request::check(b"/", b"alice").with_cost(cost);
+            assert!(leader.decide(&member, START, &request(100)).allowed);
+            let id = reserve(&mut leader, &member, request(500));
+            let buckets = member.exact_buckets(&request(1), None);
+            let replies = member.ask_leader(TakeOp::Refund, units, &buckets);
+            leader.serve_at(&member, START);
+            member.handle_exact_grant(START, &buckets, &replies[0].take().unwrap());
+            assert!(leader.decide(&member, START, &request(400)).allowed);
+            member.settle_reservation(START, id, &Settlement::Release).unwrap();
+            leader.serve_at(&member, START);
+            let peeked = leader.decide(&member, START, &request(1).with_op(Op::Peek));
+            assert_eq!(peeked.remaining, Some(left), "{units} in {quota:?}");
+        }
+    }
+}

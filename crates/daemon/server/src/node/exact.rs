@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use exact::Exact;
-use limiter::internals::{BucketId, TakeOp};
+use limiter::internals::{BucketId, TakeOp, TakenBucket};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -68,25 +68,25 @@ impl Node {
         self.ask_leader(TakeOp::Peek, 0, buckets).await.map(drop)
     }
 
-    /// Applies `op` to those `buckets` that are exact, and returns the units that it has moved.
+    /// Applies `op` to those `buckets` that are exact, and returns the answer for each.
     pub(super) async fn ask_leader(
         &self,
         op: TakeOp,
         cost: u64,
         buckets: &[BucketId],
-    ) -> Result<u64, NoLeader> {
+    ) -> Result<Vec<TakenBucket>, NoLeader> {
         let replies = self.limiter().ask_leader(op, cost, buckets);
         if !replies.is_empty() && self.limiter().uplink().is_isolated() {
             return Err(NoLeader);
         }
-        let sum = async {
-            let mut units: u64 = 0;
+        let answers = async {
+            let mut taken = Vec::new();
             for reply in &replies {
                 poll_fn(|context| reply.poll_end(context)).await;
-                units = reply.take()?.iter().fold(units, |sum, it| sum.saturating_add(it.units));
+                taken.extend(reply.take()?);
             }
-            Some(units)
+            Some(taken)
         };
-        timeout(ANSWER_TIMEOUT, sum).await.ok().flatten().ok_or(NoLeader)
+        timeout(ANSWER_TIMEOUT, answers).await.ok().flatten().ok_or(NoLeader)
     }
 }

@@ -190,7 +190,10 @@ impl Node {
         };
         request.validate().map_err(OperationError::Request)?;
         let buckets = self.limiter().exact_buckets(request, limit);
-        self.ask_leader(TakeOp::Refund, units, &buckets).await.map_err(OperateError::NoLeader)
+        let taken = self.ask_leader(TakeOp::Refund, units, &buckets).await;
+        let taken = taken.map_err(OperateError::NoLeader)?;
+        self.limiter().handle_exact_grant(self.clock().now_ns(), &buckets, &taken);
+        Ok(taken.iter().map(|it| it.units).fold(0, u64::saturating_add))
     }
 
     /// Returns the quota that results from overriding the rule `name` with `exception`.

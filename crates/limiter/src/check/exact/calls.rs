@@ -3,10 +3,11 @@
 use crate::handle::Limiter;
 use crate::leader::rule_of;
 use crate::model::{
-    BucketId, Reason, Request, Spend, SpendKind, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp,
-    TakenBucket,
+    BucketId, Reason, Request, RuleNumber, Spend, SpendKind, TAKE_BUCKETS_MAX, Take, TakeBucket,
+    TakeOp, TakenBucket,
 };
-use crate::plan::Matched;
+use crate::operator::end_returns;
+use crate::plan::{Matched, Plan, Rule};
 use crate::uplink::{Call, LateGrants, PendingReply, Uplink};
 
 #[doc(hidden)]
@@ -100,13 +101,29 @@ impl Limiter {
     pub fn ask_leader(&self, op: TakeOp, cost: u64, buckets: &[BucketId]) -> Vec<PendingReply> {
         let plan = self.state.plan();
         let buckets = buckets.iter().filter_map(|&BucketId { rule_number, hash }| {
-            let rule =
-                plan.rule(rule_number).filter(|it| it.is_remote && it.parameters().is_some())?;
+            let rule = rule_at_leader(&plan, rule_number)?;
             Some(TakeBucket { rule: rule.id(), hash, cost, least: cost, is_shadow: false })
         });
         let send = |buckets: &[_]| self.uplink().send(Take::new(op, buckets.to_vec()), false);
         buckets.collect::<Vec<_>>().chunks(TAKE_BUCKETS_MAX).map(send).collect()
     }
+
+    /// Handles what the leader has `taken` for an operator's grant to `buckets`. A grant that leaves no
+    /// usage is a reset, so the reservations in that bucket return nothing.
+    pub fn handle_exact_grant(&self, now_ns: u64, buckets: &[BucketId], taken: &[TakenBucket]) {
+        let plan = self.state.plan();
+        let asked = buckets.iter().filter(|id| rule_at_leader(&plan, id.rule_number).is_some());
+        for (id, taken) in asked.zip(taken) {
+            if taken.units > 0 && taken.remaining >= taken.limit {
+                end_returns(&self.state, &mut self.state.ledger.lock(), now_ns, id.hash, false);
+            }
+        }
+    }
+}
+
+/// Returns the rule `rule_number`, if the leader has its buckets.
+fn rule_at_leader(plan: &Plan, rule_number: RuleNumber) -> Option<&Rule> {
+    plan.rule(rule_number).filter(|it| it.is_remote && it.parameters().is_some())
 }
 
 fn add_grants(late: &mut LateGrants, call: &Call, units: impl Iterator<Item = Option<u64>>) {
