@@ -5,6 +5,7 @@
 
 mod chunks;
 mod deltas;
+mod forgetful;
 mod gap;
 mod handle;
 mod history;
@@ -20,6 +21,7 @@ mod sampling;
 mod sides;
 mod stranded;
 
+pub use forgetful::PeerQuota;
 pub use handle::Replica;
 pub(crate) use history::push_row;
 pub(crate) use regroup::Regrouping;
