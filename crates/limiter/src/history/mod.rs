@@ -234,11 +234,6 @@ impl History {
         let gaps = self.origins.gaps().0;
         let has_room = gaps.len() < GAPS_MAX || gaps.contains_key(&gap.to_origin());
         let origin = if has_room { gap } else { Gap::Anywhere }.to_origin();
-        self.extend_mark(origin, now_ns, end_ns);
-    }
-
-    /// Makes `origin`, which no process has, stand for something that lasts until the Unix time `end_ns`.
-    pub(crate) fn extend_mark(&mut self, origin: u64, now_ns: u64, end_ns: u64) {
         let former_end_ns = self.origins.version(origin).gap_end_ns();
         if end_ns > former_end_ns {
             // This marks the origin for the journal.

@@ -140,12 +140,7 @@ impl Replica<'_> {
             MergeBase::Own => sides.is_outlasted && sides.remembered.own.is_empty(),
             _ => sides.may_have_forgotten,
         };
-        // A base that remembers usage has had a place for all of it.
-        let remembers = match run.base {
-            MergeBase::Own => !sides.remembered.own.is_empty(),
-            _ => sides.has_their_memory,
-        };
-        if may_have_forgotten || (!remembers && self.is_marked(run, bucket.id.rule_number)) {
+        if may_have_forgotten {
             return MergeBase::Fork;
         }
         // A journal leaves out a bucket that refills within a minute, unless that remembers usage. A

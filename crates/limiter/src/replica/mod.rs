@@ -5,7 +5,6 @@
 
 mod chunks;
 mod deltas;
-mod forgetful;
 mod gap;
 mod handle;
 mod history;
@@ -21,7 +20,6 @@ mod sampling;
 mod sides;
 mod stranded;
 
-pub use forgetful::PeerQuota;
 pub use handle::Replica;
 pub(crate) use history::push_row;
 pub(crate) use regroup::Regrouping;

@@ -32,8 +32,6 @@ pub(super) struct BucketSides<'a> {
     /// The peer may have a shorter quota, and nothing to remember the usage that has expired under it. Or it
     /// lacks the finished period, because it has another calendar or runs release 0.8.0.
     pub(super) may_have_forgotten: bool,
-    /// The peer remembers usage of this bucket.
-    pub(super) has_their_memory: bool,
     /// See [`Self::is_uncut`].
     is_uncut: Sides<bool>,
     /// The published usage that this node's quota cannot hold.
@@ -132,7 +130,6 @@ impl<'a> BucketSides<'a> {
             their_recalled,
             is_outlasted,
             may_have_forgotten: may_have_forgotten || lacks_finished,
-            has_their_memory,
             is_uncut,
             remembered: Sides { own: own_remembered, theirs: remembered },
             late,

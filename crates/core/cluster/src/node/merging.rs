@@ -24,7 +24,6 @@ impl ClusterNode {
             let is_stable = replication.is_stable(cx, members);
             merges.fetches.review(members, &self.limits);
             merges.review(cx, members, &mut replication.vectors, is_stable);
-            self.agreement.review(cx, members, &self.limits, (merges, &self.repairs));
             self.repairs.collect(cx, members);
         }
         if is_synced {

@@ -31,7 +31,6 @@ use crate::output::{Effect, Outbox};
 use crate::partition::detect::FailureDetector;
 use crate::partition::resync::Resyncs;
 use crate::partition::stall::StallWatch;
-use crate::repair::agreement::Agreement;
 use crate::repair::formation::{Formation, StartingGroup};
 use crate::repair::join::Joining;
 use crate::repair::merge::{Merges, RepairQueues};
@@ -61,7 +60,6 @@ pub(crate) struct ClusterNode {
     retention: TailRetention,
     merges: Merges,
     repairs: RepairQueues,
-    agreement: Agreement,
     stored: StoredUsage,
     ledgers: LedgerExchange,
     resyncs: Resyncs,
@@ -104,7 +102,6 @@ impl ClusterNode {
             retention: TailRetention::new(&cx),
             merges: Merges::default(),
             repairs: RepairQueues::default(),
-            agreement: Agreement::default(),
             stored: StoredUsage::default(),
             ledgers: LedgerExchange::new(),
             resyncs: Resyncs::default(),

@@ -8,10 +8,8 @@
 //! | [`stored`] | stored usage that has no history yet |
 //! | [`formation`] | a start that finds no cluster to join |
 //! | [`merge`] | the repair of any usage that this node lacks, and the queue of what each peer has yet to get |
-//! | [`agreement`] | how long a peer with other quotas may lack usage that it has seen |
 //! | [`preamble`] | frames that belong to a later chunk |
 
-pub(crate) mod agreement;
 pub(crate) mod formation;
 pub(crate) mod join;
 pub(crate) mod merge;

@@ -15,7 +15,6 @@ mod faults;
 mod fetches;
 mod fleet;
 mod floods;
-mod forgetful;
 mod forgiven;
 mod gaps;
 mod handovers;

@@ -39,8 +39,6 @@ struct CountedAnswer {
     held_ns: Vec<Option<u64>>,
     /// The nodes whose own usage surely has it. Only a fork leaves some, but not all.
     sure_for: u64,
-    /// Whether some of its holders may have let it expire. It counts again once all have met the others.
-    may_be_forgotten: bool,
     /// The part of a return that may meet a full bucket.
     cut: i64,
     /// Its units may be dropped above this usage.
@@ -66,7 +64,7 @@ impl CountedAnswer {
     }
 
     fn is_sure_at(&self, node: usize) -> bool {
-        !self.is_in_doubt() && !self.may_be_forgotten && self.held_ns[node].is_some()
+        !self.is_in_doubt() && self.held_ns[node].is_some()
     }
 
     /// The least usage after this answer, which counts only if it `is_sure` or a return.
@@ -138,7 +136,6 @@ impl UsageOracle {
             total: None,
             held_ns,
             sure_for: ALL_NODES,
-            may_be_forgotten: false,
             cut: 0,
             ceiling: i64::MAX,
             reset: None,
@@ -171,19 +168,10 @@ impl UsageOracle {
         self.answer_mut(id).sure_for = 0;
     }
 
-    /// The same for the returns of `account` that are no resets, and that some node may lack.
-    pub(super) fn doubt_unspread_refunds(&mut self, account: usize) {
-        let refunds =
-            self.accounts[account].iter_mut().filter(|it| it.units < 0 && it.reset.is_none());
-        refunds.filter(|it| !it.is_everywhere()).for_each(|it| it.sure_for = 0);
-    }
-
-    /// Records that a node may forget the usage of `account` that it has yet to learn.
-    pub(super) fn may_forget_unspread_usage(&mut self, account: usize) {
+    /// The same for the usage of `account` that some node may lack.
+    pub(super) fn doubt_unspread_usage(&mut self, account: usize) {
         let answers = self.accounts[account].iter_mut();
-        answers
-            .filter(|it| it.units > 0 && !it.is_everywhere())
-            .for_each(|it| it.may_be_forgotten = true);
+        answers.filter(|it| it.units > 0 && !it.is_everywhere()).for_each(|it| it.sure_for = 0);
     }
 
     pub(super) fn is_sure(&self, id: AnswerId) -> bool {
@@ -216,7 +204,7 @@ impl UsageOracle {
 
     /// Returns whether the answers that are beyond doubt leave no usage of `account`.
     pub(super) fn may_be_unused(&self, account: usize) -> bool {
-        *self.usage(account, |it| !it.is_in_doubt() && !it.may_be_forgotten).start() <= 0
+        *self.usage(account, |it| !it.is_in_doubt()).start() <= 0
     }
 
     /// Returns the most usage of `account` that `node` can have.
@@ -230,7 +218,7 @@ impl UsageOracle {
             if answer.held_ns[node].take_if(|held_ns| *held_ns >= since_ns).is_none() {
                 continue;
             }
-            if answer.may_be_forgotten || answer.held_ns.iter().all(Option::is_none) {
+            if answer.held_ns.iter().all(Option::is_none) {
                 answer.sure_for = 0;
             } else if answer.is_in_doubt() {
                 answer.sure_for &= !(1 << node);
@@ -242,9 +230,7 @@ impl UsageOracle {
     /// them had in common.
     pub(super) fn forked(&mut self) {
         for answer in self.accounts.iter_mut().flatten() {
-            if answer.may_be_forgotten {
-                answer.sure_for = 0;
-            } else if !answer.is_everywhere() && answer.reset.is_none_or(|it| it.may_repeat) {
+            if !answer.is_everywhere() && answer.reset.is_none_or(|it| it.may_repeat) {
                 let holders = (0..self.nodes).filter(|node| answer.held_ns[*node].is_some());
                 answer.sure_for &= holders.map(|node| 1_u64 << node).sum::<u64>();
             }

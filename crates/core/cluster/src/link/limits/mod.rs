@@ -2,10 +2,10 @@
 
 mod translate;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use limiter::Limiter;
-use limiter::internals::{BucketId, Delta, Members, PeerQuota, SnapshotEntry};
+use limiter::internals::{BucketId, Delta, Members, SnapshotEntry};
 use wire::peer::{
     BatchFrame, LIMITS_PART_MAX, LimitParameters, LimitsFrame, write_limits, write_terms,
 };
@@ -64,24 +64,6 @@ impl LimitTables {
 
     pub(crate) fn rule_map(&self, peer: u8) -> &RuleMap {
         &self.peers[peer].rule_map
-    }
-
-    /// Returns the local rules that `peer` lacks or has in another form, with what it has for them.
-    pub(crate) fn other_quotas(&self, peer: u8) -> Vec<(u16, PeerQuota)> {
-        let PeerLimits { active, rule_map, .. } = &self.peers[peer];
-        let mut quotas: Vec<_> =
-            rule_map.unshared.iter().map(|it| (*it, PeerQuota::Missing)).collect();
-        if rule_map.differing.is_empty() {
-            return quotas;
-        }
-        // A limit with customers has a second entry under its identity, for their digest.
-        let mut entries = BTreeMap::<_, usize>::new();
-        self.own().iter().chain(active).for_each(|it| *entries.entry(it.id).or_default() += 1);
-        quotas.extend(rule_map.differing.iter().map(|&(rule, theirs)| {
-            let has_customers = entries[&self.own()[usize::from(rule)].id] > 2;
-            (rule, if has_customers { PeerQuota::Unknown } else { PeerQuota::Known(theirs) })
-        }));
-        quotas
     }
 
     pub(crate) fn add_link(&mut self, cx: &mut NodeContext, members: &Membership, peer: u8) {

@@ -97,13 +97,6 @@ impl Merges {
         self.links.select(|link| link.download.urgent().is_some())
     }
 
-    /// Returns whether this node neither runs a merge, nor has one to ask for.
-    pub(crate) fn is_idle(&self) -> bool {
-        [self.behind, self.wanted, self.to_compare].iter().all(|it| it.is_empty())
-            && self.fetches.pending().next().is_none()
-            && self.links.iter().all(|(_, link)| link.download.scope().is_none())
-    }
-
     pub(crate) fn progress_ns(&self) -> u64 {
         self.progress_ns
     }

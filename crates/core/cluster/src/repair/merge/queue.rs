@@ -85,11 +85,6 @@ impl RepairQueues {
         self.queues.remove(peers);
     }
 
-    /// Returns whether every peer has got what it has asked for, and the listed buckets.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.queues.iter().all(|(_, it)| it.request.is_none() && it.listed.is_empty())
-    }
-
     /// Queues a request of `peer`, in place of any other.
     pub(crate) fn handle_request(&mut self, cx: &mut NodeContext, peer: u8, scope: ChunkScope) {
         self.queues[peer].request = Some((scope, 0));

@@ -9,7 +9,6 @@ mod blocks;
 mod file;
 mod key;
 mod logins;
-mod marks;
 mod plans;
 mod rollout;
 
@@ -23,7 +22,6 @@ pub(super) use self::file::FeatureFile;
 use self::file::{Feature, KEYS};
 use self::key::{ACCOUNTS, FeatureKey};
 use self::logins::LoginCaller;
-use self::marks::Marks;
 use self::plans::PlanCustomer;
 use self::rollout::Rollout;
 use super::LifeRun;
@@ -78,7 +76,6 @@ pub(super) fn run(
 
 struct FeatureClients {
     rollout: Rollout,
-    marks: Marks,
     plans: Vec<PlanCustomer>,
     billed: Vec<BilledCustomer>,
     logins: Vec<LoginCaller>,
@@ -91,13 +88,8 @@ impl FeatureClients {
         driver.begin_with(&file);
         driver.recover(SECOND, |_| {})?;
         let rollout = Rollout::new(Rc::clone(&file));
-        let mut clients = Self {
-            rollout,
-            marks: Marks::default(),
-            plans: Vec::new(),
-            billed: Vec::new(),
-            logins: Vec::new(),
-        };
+        let mut clients =
+            Self { rollout, plans: Vec::new(), billed: Vec::new(), logins: Vec::new() };
         for (limit, entry) in file.limits.iter().enumerate() {
             driver.narrate(0, || format!("all have limit {limit}: {entry}"));
             for key in (0..KEYS).map(|index| FeatureKey::new(limit, index)) {
@@ -145,7 +137,6 @@ impl FeatureClients {
 
     /// Lets the models see what the last tick has changed, and the rollout go on.
     fn follow(&mut self, driver: &mut LifeDriver) {
-        self.marks.follow(driver);
         self.plans.iter_mut().for_each(|it| it.follow(driver));
         self.logins.iter_mut().for_each(|it| it.follow(driver));
         let now_ns = driver.simulation.now_ns;

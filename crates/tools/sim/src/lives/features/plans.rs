@@ -93,7 +93,7 @@ impl PlanCustomer {
                 && self.key.former_size(driver, node).is_none_or(|it| it == BRIEF)
         };
         if self.was_unused && !is_fixed && (0..driver.hosts.len()).any(knows_no_longer_quota) {
-            driver.oracle.may_forget_unspread_usage(account);
+            driver.oracle.doubt_unspread_usage(account);
             // `edge-cases.md`: such a node "keeps the extra refill until its next comparison".
             self.key.may_differ = true;
         }
