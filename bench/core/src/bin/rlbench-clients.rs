@@ -1,4 +1,4 @@
-//! Measures the Rust clients next to the `redis` crate. `scripts/figures clients` starts the
+//! Measures the Rust clients next to the `redis` crate. `scripts/figures interfaces` starts the
 //! servers, and runs this program and its counterparts in Python and Node.
 //!
 //! In the styles `blocking` and `tokio`, one caller sends batches. In `concurrent` and `tower`, the
