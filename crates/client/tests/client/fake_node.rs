@@ -249,6 +249,14 @@ pub(crate) fn reject(frame: &[u8], code: ErrorCode) -> Vec<u8> {
     out
 }
 
+pub(crate) fn reply_to(frame: &[u8], write: impl FnOnce(&mut ReplyWriter<'_>)) -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut reply = ReplyWriter::new(&mut out, wire::frame_id(frame));
+    write(&mut reply);
+    reply.finish();
+    out
+}
+
 pub(crate) fn with_id(mut reply: Vec<u8>, id: u64) -> Vec<u8> {
     reply[8..16].copy_from_slice(&id.to_le_bytes());
     reply

@@ -13,10 +13,11 @@ use client::{
 use limiter::{RequestError, Reservation, Reserved, Settlement, Wait};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
-use wire::{ReplyWriter, RequestFrame, ReservationCall};
+use wire::{RequestFrame, ReservationCall};
 
 use crate::fake_node::{
-    FakeListener, FakeNode, Folder, KINDS, Kind, TEST_TIMEOUT, allow, decision, local_limit, reject,
+    FakeListener, FakeNode, Folder, KINDS, Kind, TEST_TIMEOUT, allow, decision, local_limit,
+    reject, reply_to,
 };
 
 const ID: ReservationId = ReservationId::from_bytes([7; 16]);
@@ -68,14 +69,6 @@ fn blocking_guard_of(client: &mut blocking::Client) -> blocking::BlockingReserva
 fn call_of(frame: &[u8]) -> ReservationCall<'_> {
     let record = RequestFrame::decode(frame).expect("a valid frame").records().next();
     record.expect("a record").decode_reservation_call().expect("a call about a reservation")
-}
-
-fn reply_to(frame: &[u8], write: impl FnOnce(&mut ReplyWriter<'_>)) -> Vec<u8> {
-    let mut out = Vec::new();
-    let mut reply = ReplyWriter::new(&mut out, wire::frame_id(frame));
-    write(&mut reply);
-    reply.finish();
-    out
 }
 
 fn granting(frame: &[u8], granted: &[u64]) -> Vec<u8> {

@@ -12,11 +12,11 @@ use client::{
 use limiter::{Op, Reservation, Reserved, Settlement, Wait};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use wire::{ReplyWriter, RequestFrame, ReservationCall};
+use wire::{RequestFrame, ReservationCall};
 
 use crate::asynchronous::{fallback, patient, request};
 use crate::fake_node::{
-    FakeListener, FakeNode, Kind, TEST_TIMEOUT, allow, decision, keys, ops, reject,
+    FakeListener, FakeNode, Kind, TEST_TIMEOUT, allow, decision, keys, ops, reject, reply_to,
 };
 
 /// A call travels alone unless so many others are in progress.
@@ -107,14 +107,6 @@ impl FakeListener {
 
 fn is_probe(frame: &[u8]) -> bool {
     RequestFrame::decode(frame).expect("a valid frame").needed_wait().is_none()
-}
-
-fn reply_to(frame: &[u8], write: impl FnOnce(&mut ReplyWriter<'_>)) -> Vec<u8> {
-    let mut out = Vec::new();
-    let mut reply = ReplyWriter::new(&mut out, wire::frame_id(frame));
-    write(&mut reply);
-    reply.finish();
-    out
 }
 
 /// Lets `call` queue its frame. The driver cannot run meanwhile.
