@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::downloaded;
-use crate::commands::operations::{TOKEN, node_with_token};
+use crate::commands::operations::{TOKEN, node_with_token_and_quota};
 
 /// A schemathesis command that uses the settings in `http/` and writes its artefacts to `folder`.
 fn schemathesis(program: &Path, url: &str, folder: &Path) -> Command {
@@ -33,7 +33,8 @@ fn schemathesis(program: &Path, url: &str, folder: &Path) -> Command {
 #[ignore = "needs real clients: scripts/clients"]
 fn the_http_api_matches_the_openapi_schema() {
     let Some(program) = downloaded("venv/bin/schemathesis", "schemathesis") else { return };
-    let node = node_with_token();
+    // The schema's examples name this limit, and only a calendar has a previous period.
+    let node = node_with_token_and_quota("limit = \"100 per calendar-month\"");
     let folder = tempfile::tempdir().expect("a folder");
     let url = format!("http://{}", node.http());
     for how in [["--generation-codec", "ascii"], ["--exclude-checks", "positive_data_acceptance"]] {

@@ -15,12 +15,16 @@ pub(crate) const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 /// A node with two limits, whose admin token is [`TOKEN`].
 pub(crate) fn node_with_token() -> Node {
-    let config = Config::new(
-        "[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n\
-                              [[limit]]\nname = \"log\"\nalgorithm = \"sliding-log\"\n\
-                              limit = \"50 per 1h\"\n\
-                              [admin]\ntoken_file = \"token\"\n",
-    );
+    node_with_token_and_quota("rate = \"100/h\"")
+}
+
+/// The same, with this `quota` in the limit `per-key`.
+pub(crate) fn node_with_token_and_quota(quota: &str) -> Node {
+    let config = Config::new(&format!(
+        "[[limit]]\nname = \"per-key\"\n{quota}\n\
+         [[limit]]\nname = \"log\"\nalgorithm = \"sliding-log\"\nlimit = \"50 per 1h\"\n\
+         [admin]\ntoken_file = \"token\"\n",
+    ));
     let fixture = Fixture::new(&config);
     let file = fixture.folder().join("token");
     fs::write(&file, TOKEN).expect("a writable folder");
