@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use config::HostContext;
+use limiter::internals::Leeway;
 use rng::Rng;
 use sim::attack::{Attack, AttackFault, Move};
 use sim::{SimAlgorithm, Simulation};
@@ -63,6 +64,25 @@ fn nor_does_one_of_many_more_floods() {
     run_all(120..3_000);
 }
 
+#[test]
+fn a_window_gives_at_most_its_limit_per_node() {
+    use SimAlgorithm::{FixedWindow, SlidingLog, SlidingWindow};
+    let mut has_excess = false;
+    for seed in 0..60 {
+        let mut rng = Rng::new(seed);
+        let (nodes, units) = (rng.one_of(&[2, 3, 5, 9]), rng.one_of(&[1, 5, 100, 1_000]));
+        let algorithm = rng.one_of(&[FixedWindow, SlidingWindow, SlidingLog]);
+        let limit = format!("algorithm = '{}'\nlimit = '{units} per 1h'", algorithm.as_str());
+        let leeway = parse("", nodes, &limit).plan.rules()[0].leeway();
+        let attack = draw_attack(&mut rng, seed, nodes, (units, 3_600), leeway);
+        let record = Simulation::run(attack.scenario().by(algorithm)).unwrap();
+        let got = units + record.overshoot[0].units();
+        assert!(got <= units * nodes as u64, "seed {seed}: {got} for {limit}: {attack}");
+        has_excess |= got > units;
+    }
+    assert!(has_excess, "the floods are too weak to test the bound");
+}
+
 fn run_all(seeds: Range<u64>) -> Vec<Outcome> {
     seeds.map(run).collect()
 }
@@ -80,22 +100,7 @@ fn run(seed: u64) -> Outcome {
     let config = parse(top, nodes, &limit);
     let leeway = config.plan.rules()[0].leeway();
 
-    let pauses = draw_pauses(&mut rng, nodes);
-    let attack = Attack {
-        nodes,
-        seed,
-        is_in_step: rng.one_of(&[false, true]),
-        leeway,
-        burst,
-        window_ms: window_s * 1_000,
-        wait_ms: rng.one_of(&[0, DEFAULT_WAIT_MS, DEFAULT_WAIT_MS, 50]),
-        delay_us: rng.one_of(&[100, 250, 1_000]),
-        jitter_us: rng.one_of(&[0, 200]),
-        loss_ppm: 0,
-        links: Vec::new(),
-        moves: draw_floods(&mut rng, nodes, burst, &pauses),
-        faults: pauses.iter().flat_map(Pause::faults).collect(),
-    };
+    let attack = draw_attack(&mut rng, seed, nodes, (burst, window_s), leeway);
     let record = Simulation::run(attack.scenario().by(algorithm)).unwrap();
     assert_eq!(record.violations, [], "seed {seed}: {attack}");
     assert_eq!(record.changes, 0, "seed {seed} has lost a link: {attack}");
@@ -110,6 +115,32 @@ fn run(seed: u64) -> Outcome {
     // The manual guarantees at most one burst per node.
     assert!(outcome.at_most <= burst * nodes as u64, "seed {seed}: {outcome:?} for {limit}");
     outcome
+}
+
+/// Floods a limit of `burst` in `window_s` seconds, while members pause.
+fn draw_attack(
+    rng: &mut Rng,
+    seed: u64,
+    nodes: usize,
+    (burst, window_s): (u64, u64),
+    leeway: Leeway,
+) -> Attack {
+    let pauses = draw_pauses(rng, nodes);
+    Attack {
+        nodes,
+        seed,
+        is_in_step: rng.one_of(&[false, true]),
+        leeway,
+        burst,
+        window_ms: window_s * 1_000,
+        wait_ms: rng.one_of(&[0, DEFAULT_WAIT_MS, DEFAULT_WAIT_MS, 50]),
+        delay_us: rng.one_of(&[100, 250, 1_000]),
+        jitter_us: rng.one_of(&[0, 200]),
+        loss_ppm: 0,
+        links: Vec::new(),
+        moves: draw_floods(rng, nodes, burst, &pauses),
+        faults: pauses.iter().flat_map(Pause::faults).collect(),
+    }
 }
 
 fn parse(top: &str, nodes: usize, limit: &str) -> config::Config {
