@@ -73,7 +73,7 @@ pub use crate::operator::{
 };
 pub use crate::plan::{RuleGenerations, limit_part, plans_of};
 pub use crate::repairs::{BucketSet, RepairList};
-pub use crate::replica::{Replica, SampledLimits};
+pub use crate::replica::{BucketLifetime, Replica, SampledLimits};
 pub use crate::reservations::{LedgerHandle, SlotRestoration};
 pub use crate::saver::Saver;
 pub use crate::state::ShareConfig;

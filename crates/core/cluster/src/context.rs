@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use limiter::Limiter;
-use limiter::internals::{Conditions, Delta};
+use limiter::internals::{Conditions, Delta, Members};
 
 use crate::config::{MS, NodeSettings};
 use crate::output::Outbox;
@@ -28,6 +28,8 @@ pub(crate) struct NodeContext {
     pub(crate) is_listening: bool,
     /// Whether the plan has a concurrency limit, so that frames need [stamps](crate::link::stamps).
     pub(crate) has_slots: bool,
+    /// The linked peers that have other quotas or customers in some limit.
+    pub(crate) differing_peers: Members,
     /// The components fill this in. It takes effect with [`Self::publish_conditions`].
     pub(crate) conditions: Conditions,
     pub(crate) outbox: Outbox,

@@ -220,7 +220,12 @@ impl RememberedUsage {
     /// keeps any. It tests the usage as it was first remembered. Otherwise the last remains of a monthly
     /// quota would move into a quota per minute.
     pub(crate) fn outlasts(&self, parameters: &Parameters) -> bool {
-        self.span_ms.saturating_mul(MS).saturating_sub(TOLERANCE_NS) > parameters.lifetime_ns()
+        self.exceeds(parameters.lifetime_ns())
+    }
+
+    /// Like [`Self::outlasts`], for a bucket with this lifetime.
+    pub(crate) fn exceeds(&self, lifetime_ns: u64) -> bool {
+        self.span_ms.saturating_mul(MS).saturating_sub(TOLERANCE_NS) > lifetime_ns
     }
 
     /// Counts `units` more. `raise` is the operator's override under which they were spent, if that is

@@ -8,6 +8,7 @@ mod deltas;
 mod gap;
 mod handle;
 mod history;
+mod lifetimes;
 mod merge;
 mod merge_bucket;
 mod named;
@@ -22,6 +23,7 @@ mod stranded;
 
 pub use handle::Replica;
 pub(crate) use history::push_row;
+pub use lifetimes::BucketLifetime;
 pub(crate) use regroup::Regrouping;
 pub use sampling::SampledLimits;
 pub(crate) use sampling::{load_debt, save_debts};

@@ -9,8 +9,8 @@ use rlnode_fuzz::fuzz_target;
 use wire::peer::{
     BatchWriter, PeerDecoded, PeerFrame, decode_peer, peer_frame_length, write_answer,
     write_behind, write_clock, write_commands, write_done, write_forget, write_hello, write_leave,
-    write_ledger_step, write_limits, write_load, write_ping, write_receipts, write_refused,
-    write_resync, write_resync_ack, write_stamp, write_terms, write_timed_snapshot,
+    write_ledger_step, write_lifetimes, write_limits, write_load, write_ping, write_receipts,
+    write_refused, write_resync, write_resync_ack, write_stamp, write_terms, write_timed_snapshot,
 };
 
 /// The time of encoding and decoding. It is a whole number of milliseconds, so an age that is
@@ -96,6 +96,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Behind => write_behind(&mut out),
         PeerFrame::Stamp { ns } => write_stamp(&mut out, *ns),
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
+        PeerFrame::Lifetimes(it) => assert_eq!(write_lifetimes(&mut out, it), it.len()),
         PeerFrame::Load(report) => write_load(&mut out, *report),
     }
     written.expect("a decoded frame is within its bounds");

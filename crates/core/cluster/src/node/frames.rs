@@ -1,6 +1,6 @@
 //! Routes connection events and incoming frames to the components.
 
-use limiter::internals::Members;
+use limiter::internals::{BucketLifetime, Members};
 use wire::peer::{BatchFrame, PeerDecoded, PeerFrame, RefusedFrame, decode_peer, write_refused};
 
 use super::ClusterNode;
@@ -72,6 +72,7 @@ impl ClusterNode {
             PeerFrame::Terms(frame) => {
                 cx.limiter.replica().receive_request_parameters(cx.now_ns, &frame.terms);
             }
+            PeerFrame::Lifetimes(lifetimes) => self.handle_lifetimes(peer, &lifetimes),
             PeerFrame::Commands(commands) => {
                 cx.counts.commands_received += commands.len() as u64;
                 cx.counts.commands_dropped += cx.limiter.merge_commands(cx.now_ns, commands) as u64;
@@ -111,6 +112,16 @@ impl ClusterNode {
             replication.apply_batch(cx, members, IncomingBatch { peer, place, deltas });
         }
         Ok(())
+    }
+
+    fn handle_lifetimes(&mut self, peer: u8, theirs: &[BucketLifetime]) {
+        let Self { cx, members, limits, replication, .. } = self;
+        let translate = |it: &BucketLifetime| {
+            Some(BucketLifetime { bucket: limits.rule_map(peer).bucket(it.bucket)?, ..*it })
+        };
+        let lifetimes: Vec<_> = theirs.iter().filter_map(translate).collect();
+        let unsent = replication.send_outlasting(cx, members, &lifetimes);
+        self.repairs.add_unsent(&unsent);
     }
 
     fn handle_resync(&mut self, peer: u8, seq: u64) {

@@ -11,7 +11,7 @@ mod transitions;
 
 use std::sync::Arc;
 
-use limiter::internals::{BlockedKey, BucketId, Conditions};
+use limiter::internals::{BlockedKey, BucketId, Conditions, Members};
 use limiter::{Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
 
@@ -84,6 +84,7 @@ impl ClusterNode {
             begins_round: false,
             is_listening: false,
             has_slots: false,
+            differing_peers: Members::EMPTY,
             conditions: Conditions::default(),
             outbox: Outbox::default(),
             counts: Counts::default(),
@@ -322,7 +323,7 @@ impl ClusterNode {
             return self.publish_granted(buckets);
         }
         let unsent = replication.publish_resets(cx, members, buckets);
-        self.repairs.add_resets(&unsent);
+        self.repairs.add_unsent(&unsent);
     }
 
     fn publish_granted(&mut self, granted: &[BucketId]) {

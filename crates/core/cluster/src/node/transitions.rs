@@ -188,7 +188,7 @@ impl ClusterNode {
     }
 
     fn drop_link_state(&mut self, peers: Members) {
-        self.limits.remove_links(&self.cx, peers);
+        self.limits.remove_links(&mut self.cx, peers);
         self.commands.remove_links(peers);
         self.clocks.remove_links(peers);
         self.stamps.remove_links(peers);

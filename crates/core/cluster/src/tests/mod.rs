@@ -15,6 +15,7 @@ mod faults;
 mod fetches;
 mod fleet;
 mod floods;
+mod forgetful;
 mod forgiven;
 mod gaps;
 mod handovers;

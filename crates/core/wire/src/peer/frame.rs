@@ -1,6 +1,6 @@
 //! The header and the types of peer frames.
 
-use limiter::internals::OperatorCommand;
+use limiter::internals::{BucketLifetime, OperatorCommand};
 
 use super::batch::BatchFrame;
 use super::control::{Done, Hello, HelloAnswer, RefusedFrame};
@@ -15,7 +15,7 @@ use super::resync::{self, ResyncFrame};
 use super::timed::TimedSnapshot;
 use super::{
     BATCH_BYTES_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, SMALL_FRAME_BYTES_MAX, codec,
-    commands, signal,
+    commands, lifetimes, signal,
 };
 use crate::cursor::ByteReader;
 
@@ -39,6 +39,7 @@ pub(super) enum FrameType {
     Behind = 0x0d,
     Load = 0x0e,
     Stamp = 0x0f,
+    Lifetimes = 0x10,
     Hello = 0x80,
     Answer = 0x81,
     Done = 0x82,
@@ -53,7 +54,7 @@ pub(super) enum FrameType {
 }
 
 impl FrameType {
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 24] = [
         Self::Ping,
         Self::TimedSnapshot,
         Self::Clock,
@@ -66,6 +67,7 @@ impl FrameType {
         Self::Behind,
         Self::Load,
         Self::Stamp,
+        Self::Lifetimes,
         Self::Hello,
         Self::Answer,
         Self::Done,
@@ -93,6 +95,7 @@ impl FrameType {
             | Self::Commands
             | Self::Reservations
             | Self::Query
+            | Self::Lifetimes
             | Self::Parameters => BATCH_BYTES_MAX,
             Self::Receipts => RECEIPTS_BYTES_MAX,
             Self::Ping
@@ -163,6 +166,8 @@ pub enum PeerFrame<'b> {
     Limits(LimitsFrame),
     /// The parameters of buckets of the per-request limit.
     Terms(TermsFrame),
+    /// For how long the sender keeps the usage of some buckets.
+    Lifetimes(Vec<BucketLifetime>),
     /// Records of reservations that the receiver may lack.
     Reservations(ReservationsFrame),
     /// A step of a merge.
@@ -285,6 +290,7 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::TimedSnapshot => PeerFrame::TimedSnapshot(TimedSnapshot::read(payload)?),
         FrameType::Limits => PeerFrame::Limits(limits::read_limits(payload)?),
         FrameType::Parameters => PeerFrame::Terms(limits::read_terms(payload)?),
+        FrameType::Lifetimes => PeerFrame::Lifetimes(lifetimes::read(payload)?),
         FrameType::Commands => PeerFrame::Commands(commands::read(payload)?),
         FrameType::Reservations => PeerFrame::Reservations(reservations::read(payload)?),
         FrameType::Merge => PeerFrame::Merge(MergeFrame::read(payload)?),

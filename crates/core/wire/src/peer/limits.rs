@@ -65,7 +65,7 @@ pub fn write_terms(out: &mut Vec<u8>, terms: &[(u64, Terms)]) -> usize {
     part.len()
 }
 
-fn append_count(out: &mut Vec<u8>, count: usize) {
+pub(super) fn append_count(out: &mut Vec<u8>, count: usize) {
     let count = u16::try_from(count).expect("a frame has fewer than 65,536 entries");
     out.extend_from_slice(&count.to_le_bytes());
 }

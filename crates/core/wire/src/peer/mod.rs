@@ -16,6 +16,7 @@ mod control;
 mod error;
 mod exact;
 mod frame;
+mod lifetimes;
 mod limits;
 mod load;
 mod merge;
@@ -36,6 +37,7 @@ pub use control::{
 pub use error::{PeerFrameError, PeerWriteError};
 pub use exact::{is_exact, write_exact};
 pub use frame::{PeerDecoded, PeerFrame, decode_peer, peer_frame_length};
+pub use lifetimes::write_lifetimes;
 pub use limits::{LIMITS_PART_MAX, LimitsFrame, TermsFrame, write_limits, write_terms};
 pub use load::{LoadReport, write_load};
 pub use merge::{

@@ -109,7 +109,7 @@ fn an_unknown_type_is_skipped_below_0x80_and_refused_from_there() {
             | 0x03..=0x05
             | 0x07
             | 0x08
-            | 0x0a..=0x0f
+            | 0x0a..=0x10
             | 0x80..=0x84
             | 0x86
             | 0x87

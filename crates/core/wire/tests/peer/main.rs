@@ -70,6 +70,9 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Terms(frame) => {
             assert_eq!(write_terms(&mut out, &frame.terms), frame.terms.len());
         }
+        PeerFrame::Lifetimes(lifetimes) => {
+            assert_eq!(wire::peer::write_lifetimes(&mut out, lifetimes), lifetimes.len());
+        }
         PeerFrame::Commands(commands) => {
             assert_eq!(write_commands(&mut out, commands), commands.len());
         }

@@ -42,10 +42,11 @@ pub(crate) const EXACT: &str = include_str!("vectors/exact.hex");
 pub(crate) const BEHIND: &str = include_str!("vectors/behind.hex");
 pub(crate) const STAMP: &str = include_str!("vectors/stamp.hex");
 pub(crate) const LOAD: &str = include_str!("vectors/load.hex");
+pub(crate) const LIFETIMES: &str = include_str!("vectors/lifetimes.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
-pub(crate) const WRITTEN: [&str; 25] = [
+pub(crate) const WRITTEN: [&str; 26] = [
     EXACT,
     QUERY,
     MERGE_REPORT,
@@ -68,6 +69,7 @@ pub(crate) const WRITTEN: [&str; 25] = [
     BEHIND,
     STAMP,
     LOAD,
+    LIFETIMES,
     COMMANDS,
     LIMITS,
     PARAMETERS,
@@ -271,6 +273,15 @@ fn a_load_has_the_bytes_of_its_vector() {
     let report = wire::peer::LoadReport { load: 300_000, capacity: 800_000, samples_plans: false };
     assert_eq!(written(|out| wire::peer::write_load(out, report)), bytes(LOAD));
     assert!(matches!(frame(&bytes(LOAD)), PeerFrame::Load(read) if read == report));
+}
+
+#[test]
+fn lifetimes_have_the_bytes_of_their_vector() {
+    let bucket = BucketId { rule_number: 3, hash: 0x0102_0304_0506_0708 };
+    let lifetimes = [limiter::internals::BucketLifetime { bucket, seconds: 2 }];
+    let write = |out: &mut Vec<u8>| assert_eq!(wire::peer::write_lifetimes(out, &lifetimes), 1);
+    assert_eq!(written(write), bytes(LIFETIMES));
+    assert!(matches!(frame(&bytes(LIFETIMES)), PeerFrame::Lifetimes(read) if read == lifetimes));
 }
 
 #[test]

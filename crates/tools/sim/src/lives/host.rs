@@ -38,8 +38,6 @@ pub(super) struct SimHost {
     fixed_plan: Option<fn() -> Plan>,
     /// The file that its latest process has loaded.
     pub(super) loaded: Option<Rc<FeatureFile>>,
-    /// The file that this process had before, if it has reloaded.
-    pub(super) former: Option<Rc<FeatureFile>>,
     /// How many processes it has begun to start.
     pub(super) starts: u64,
     /// When it has last lost its folder, with all copies.
@@ -189,7 +187,6 @@ impl LifeDriver {
     /// Builds the next process of `node`, with the host's present file.
     fn prepare(&mut self, node: usize, inherited: Option<usize>) -> Result<SimProcess, String> {
         self.hosts[node].starts += 1;
-        self.hosts[node].former = None;
         match self.hosts[node].load_file() {
             Some(plan) => Ok(self.simulation.prepare_with(node, plan, inherited)),
             None => self.simulation.prepare((node, 0), inherited),
@@ -197,7 +194,6 @@ impl LifeDriver {
     }
 
     fn reload(&mut self, node: usize) {
-        self.hosts[node].former = self.hosts[node].loaded.take();
         let plan = self.hosts[node].load_file().expect("only a file can change");
         let (process, local_ns) = self.simulation.running(node);
         process.limiter.replace(local_ns, plan).expect("the memory suffices for every file");

@@ -168,12 +168,6 @@ impl UsageOracle {
         self.answer_mut(id).sure_for = 0;
     }
 
-    /// The same for the usage of `account` that some node may lack.
-    pub(super) fn doubt_unspread_usage(&mut self, account: usize) {
-        let answers = self.accounts[account].iter_mut();
-        answers.filter(|it| it.units > 0 && !it.is_everywhere()).for_each(|it| it.sure_for = 0);
-    }
-
     pub(super) fn is_sure(&self, id: AnswerId) -> bool {
         !self.accounts[id.account][id.index].is_in_doubt()
     }
@@ -200,11 +194,6 @@ impl UsageOracle {
     /// The same for the node that may have the least.
     pub(super) fn least_anywhere(&self, account: usize) -> i64 {
         (0..self.nodes).map(|node| self.least_at(node, account)).min().expect("there are nodes")
-    }
-
-    /// Returns whether the answers that are beyond doubt leave no usage of `account`.
-    pub(super) fn may_be_unused(&self, account: usize) -> bool {
-        *self.usage(account, |it| !it.is_in_doubt()).start() <= 0
     }
 
     /// Returns the most usage of `account` that `node` can have.

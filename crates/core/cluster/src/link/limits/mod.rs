@@ -73,7 +73,7 @@ impl LimitTables {
         self.report_differences(cx, members, peer);
     }
 
-    pub(crate) fn remove_links(&mut self, cx: &NodeContext, peers: Members) {
+    pub(crate) fn remove_links(&mut self, cx: &mut NodeContext, peers: Members) {
         self.peers.remove(peers);
         self.update_differing_rules(cx);
     }
@@ -185,7 +185,7 @@ impl LimitTables {
     }
 
     /// Passes the peers' differing parameters to the limiter, because they bound the peers' usage.
-    fn update_limiter(&self, cx: &NodeContext) {
+    fn update_limiter(&self, cx: &mut NodeContext) {
         let differing = self.peers.iter().flat_map(|(_, limits)| &limits.rule_map.differing);
         cx.limiter
             .replica()
@@ -193,7 +193,8 @@ impl LimitTables {
         self.update_differing_rules(cx);
     }
 
-    fn update_differing_rules(&self, cx: &NodeContext) {
+    fn update_differing_rules(&self, cx: &mut NodeContext) {
+        cx.differing_peers = self.peers.select(|limits| !limits.rule_map.differing.is_empty());
         let rules = self.peers.iter().flat_map(|(_, limits)| limits.rule_map.differing_rules());
         // A peer publishes the usage from before its reload in its next round.
         let lag_ns = cx.config.sync_interval_ns + cx.usual_timeouts().failure_ns();

@@ -62,7 +62,8 @@ struct RepairQueue {
     /// The only rules that it asks for, if it is a fetch.
     fetched: Option<BTreeSet<u16>>,
     listed: BucketSet,
-    /// The listed buckets with a reset or a cut return. They do not wait for the peer to have the same limit.
+    /// The listed buckets with a reset or a cut return, or that a peer would forget. They do not wait for the
+    /// peer to have the same limit.
     cut: BucketSet,
     /// Whether a step may find any of `listed` or `cut` ready.
     has_ready: bool,
@@ -121,8 +122,8 @@ impl RepairQueues {
         }
     }
 
-    /// Queues `buckets` that have been reset.
-    pub(crate) fn add_resets(&mut self, buckets: &[BucketId]) {
+    /// Queues `buckets` that have been reset, or that a peer would forget.
+    pub(crate) fn add_unsent(&mut self, buckets: &[BucketId]) {
         for (_, queue) in self.queues.iter_mut() {
             buckets.iter().for_each(|id| queue.cut.add(*id));
         }

@@ -5,6 +5,7 @@
 
 mod acks;
 mod lateness;
+mod lifetimes;
 mod missed;
 mod receipts;
 mod received;
@@ -13,11 +14,13 @@ mod sender;
 mod sent;
 
 use limiter::internals::{
-    BatchPlace, BucketId, Delta, Loss, Members, PackedUsage, PartSet, Sender, segment_start,
+    BatchPlace, BucketId, BucketLifetime, Delta, Loss, Members, PackedUsage, PartSet, Sender,
+    segment_start,
 };
 use wire::peer::{LedgerStep, ReceiptsFrame};
 
 use self::acks::PendingAcks;
+use self::lifetimes::Lifetimes;
 use self::missed::{LossEvidence, MissedUsage, mark_replicated};
 use self::received::ReceivedLog;
 use self::returns::ReturnOrder;
@@ -73,7 +76,9 @@ impl Replication {
         ledger::send_changed(cx, members, LedgerStep::Changes);
         let seqs = self.sender.record(cx, &deltas);
         self.returns.send_causes(cx, members, &self.vectors, &deltas);
+        let lifetimes = Lifetimes::of(cx, members.linked(), &deltas);
         self.sender.send(cx, members, &seqs, deltas);
+        lifetimes.send(cx, members);
         true
     }
 
@@ -93,6 +98,18 @@ impl Replication {
         // A node that misses the chunks then misses a batch too, and so merges before it is reachable.
         self.sender.send_empty(cx, members);
         unsent
+    }
+
+    /// Sends the buckets whose usage outlasts a peer's `lifetimes`. Returns those for which there is no
+    /// time now.
+    pub(crate) fn send_outlasting(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        lifetimes: &[BucketLifetime],
+    ) -> Vec<BucketId> {
+        let buckets = cx.limiter.replica().outlasting(cx.now_ns, lifetimes);
+        self.returns.send_parts(cx, members, &self.vectors, &buckets)
     }
 
     /// Closes this node's segment, if that has any batch.
@@ -167,6 +184,8 @@ impl Replication {
             usage = PackedUsage::new(&deltas);
         }
         replica.receive(cx.now_ns, &deltas, sender, &mut urgent);
+        drop(replica);
+        Lifetimes::of(cx, Members::only(peer), &deltas).send(cx, members);
         self.received.push(cx.now_ns, peer, usage, !members.is_whole());
         self.received.expire(cx.now_ns, cx.timeouts());
         cx.spare_deltas.put(deltas);

@@ -53,11 +53,6 @@ impl FeatureKey {
         self.entry(driver, node).size_of(self.index)
     }
 
-    /// Its quota before the last reload, if the process of `node` has had one.
-    pub(super) fn former_size(&self, driver: &LifeDriver, node: usize) -> Option<Size> {
-        Some(driver.hosts[node].former.as_ref()?.limits[self.limit].size_of(self.index))
-    }
-
     /// Records that the client's node has counted `units`, or returned them if they are negative.
     pub(super) fn count(&self, client: &mut LifeClient<'_>, units: i64) -> AnswerId {
         self.count_in(client, self.account(), units)

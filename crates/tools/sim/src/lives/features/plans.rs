@@ -19,15 +19,13 @@ pub(super) struct PlanCustomer {
     pub(super) key: FeatureKey,
     /// Whether the small or brief quota has hidden usage since a large one was last judged.
     was_shrunk: bool,
-    /// Whether the key has had no usage at some time since a host got the brief quota.
-    was_unused: bool,
     /// Until then, a brief fixed window may have usage.
     brief_until_ns: u64,
 }
 
 impl PlanCustomer {
     pub(super) fn new(key: FeatureKey) -> Self {
-        Self { key, was_shrunk: false, was_unused: false, brief_until_ns: 0 }
+        Self { key, was_shrunk: false, brief_until_ns: 0 }
     }
 
     /// Sends a random check, grant or reset.
@@ -77,26 +75,10 @@ impl PlanCustomer {
         }
     }
 
-    /// Puts in doubt what the manual does not promise while hosts have the brief quota.
-    pub(super) fn follow(&mut self, driver: &mut LifeDriver) {
-        let account = self.key.account();
-        let nodes = 0..driver.hosts.len();
-        let has_size = |size| nodes.clone().any(|node| self.key.size(driver, node) == size);
-        let is_brief = has_size(BRIEF);
-        self.was_shrunk |= is_brief || has_size(SMALL);
-        self.was_unused = is_brief && (self.was_unused || driver.oracle.may_be_unused(account));
-        // `usage.md`: "a member that has reloaded remembers the units of its peers, even for such a key".
-        // It takes their period from its previous file, and no delta of these algorithms names one.
-        let is_fixed = self.key.entry(driver, 0).algorithm == SimAlgorithm::FixedWindow;
-        let knows_no_longer_quota = |node| {
-            self.key.size(driver, node) == BRIEF
-                && self.key.former_size(driver, node).is_none_or(|it| it == BRIEF)
-        };
-        if self.was_unused && !is_fixed && (0..driver.hosts.len()).any(knows_no_longer_quota) {
-            driver.oracle.doubt_unspread_usage(account);
-            // `edge-cases.md`: such a node "keeps the extra refill until its next comparison".
-            self.key.may_differ = true;
-        }
+    /// Notes whether some host has a quota that hides usage.
+    pub(super) fn follow(&mut self, driver: &LifeDriver) {
+        let is_shrunk = |node| [BRIEF, SMALL].contains(&self.key.size(driver, node));
+        self.was_shrunk |= (0..driver.hosts.len()).any(is_shrunk);
     }
 
     pub(super) fn judge(&mut self, driver: &mut LifeDriver) {
