@@ -124,9 +124,17 @@ impl ExplainedRule<'_> {
     fn sampled(&self) -> Option<String> {
         match (self.tolerated_debt_max, self.uncounted_units_max) {
             (0, 0) => None,
-            (0, units) => Some(format!(
-                "up to {units} more on average, with each new bucket in a flood that overloads the hosts"
-            )),
+            (0, units) => {
+                // Each host draws for a key until it hears of a peer's bucket.
+                let on_all = match self.deployment.members() {
+                    Some(members) => (units * members as u64).to_string(),
+                    None => "N times that".into(),
+                };
+                Some(format!(
+                    "up to {units} more on average, with each new bucket in a flood that overloads the hosts; \
+                     {on_all} if a key asks all hosts at once"
+                ))
+            }
             (debt, _) => Some(format!(
                 "a debt of up to {debt} more, once, in and after a flood that overloads the hosts"
             )),

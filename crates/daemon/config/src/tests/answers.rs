@@ -35,6 +35,8 @@ fn each_sampled_limit_has_a_line_with_its_price() {
     assert_eq!(line(5, "rate = '99/h'"), None);
     assert_eq!(line(5, "rate = '100/h';evict = false"), None);
     assert_eq!(line(5, "rate = '100/h';lockout = ['1m']"), None);
+    let text = explain(&accepted(&file(5, "", "rate = '100/h'")), Some("a")).unwrap();
+    assert!(text.contains("; 45 if a key asks all hosts at once"), "{text}");
 }
 
 #[test]
