@@ -187,7 +187,7 @@ impl<'a> LineFields<'a> {
             unix_ns,
             key: key.into(),
             endpoint,
-            cost: self.cost(&names.cost, request)?,
+            cost: self.cost(names, request)?,
             address: if address.len() <= ADDRESS_BYTES_MAX { address.into() } else { Vec::new() },
             agent: agent[..agent.floor_char_boundary(AGENT_BYTES_MAX)].into(),
             ..TraceCall::default()
@@ -312,9 +312,13 @@ impl<'a> LineFields<'a> {
         Some((endpoint?, request))
     }
 
-    fn cost(&self, named: &Option<String>, request: RequestLine<'_>) -> Result<u64, String> {
+    fn cost(&self, names: &FieldNames, request: RequestLine<'_>) -> Result<u64, String> {
+        let named = &names.cost;
+        let has_path = || self.first(candidates(&names.path, &PATHS)).is_some();
+        let is_request =
+            || !request.method.is_empty() || (has_path() && self.value("endpoint").is_none());
         // In a log of HTTP requests, `cost` is usually the duration. A trace has a field `key`.
-        if named.is_none() && !request.method.is_empty() && self.value(KEY).is_none() {
+        if named.is_none() && self.value(KEY).is_none() && is_request() {
             return Ok(1);
         }
         match self.value(named.as_deref().unwrap_or("cost")).map(str::trim) {

@@ -456,6 +456,9 @@ fn a_log_s_own_cost_counts_only_if_an_option_names_it() {
     let line = r#"{"time": 1, "ip": "::1", "method": "GET", "path": "/", "cost": 0.002}"#;
     let table = "time,ip,request,cost\n1,::1,GET / HTTP/1.1,35\n";
     assert_eq!([costs(read(line)), costs(read(table))], [[1], [1]]);
+    let names = FieldNames { path: Some("path".into()), ..FieldNames::default() };
+    let without_method = "time,ip,path,status,cost\n1,::1,/,200,35\n";
+    assert_eq!(costs(try_read(without_method, TraceOptions { names, ..strict() }).unwrap()), [1]);
 
     let names = FieldNames { cost: Some("cost".into()), ..FieldNames::default() };
     assert_eq!(costs(try_read(table, TraceOptions { names, ..strict() }).unwrap()), [35]);
