@@ -116,7 +116,7 @@ fn a_member_that_has_left_is_a_gap_until_it_returns_even_after_a_handover() {
     let await_gap = |node: &Node| {
         wait_until("the gap", PATIENCE, || gaps_with(node, 0).contains(&"b left".to_owned()));
         let text = why(node, "--key customer");
-        assert!(text.contains("the list is incomplete") && text.contains("b left"), "{text}");
+        assert!(text.contains("the list is incomplete") && text.contains("b has left"), "{text}");
     };
     await_gap(&nodes[0]);
     nodes[0].restart();

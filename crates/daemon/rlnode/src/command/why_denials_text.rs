@@ -101,7 +101,8 @@ fn format_gap(gap: &GapJson, until: &str) -> String {
             let span = span.unwrap_or_else(|| format!("up to {until}"));
             format!("{node} has overwritten denials {of} {span}, for lack of room")
         }
-        GapCause::Left => format!("{node} left {until}, and its denials with it"),
+        // A node that has started since does not know when the member left, and names the present.
+        GapCause::Left => format!("{node} has left, with any denials up to {until}"),
         GapCause::Expired => format!("{node} runs a release that keeps none from before {until}"),
         GapCause::Cut => format!("{node} has too many rows, and left out those up to {until}"),
         GapCause::Unreachable if node.is_empty() => "a member has never connected".into(),
