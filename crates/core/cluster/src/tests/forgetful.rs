@@ -1,10 +1,12 @@
 //! A member that has only had a brief quota, and gets the long one while the holder of the usage is away.
 
 use limiter::{Limit, Operation, Plan, Quota, Rate, Request, Unmatched, Window};
+use wire::peer::{LoadReport, write_load};
 
 use super::disk::{Disk, quotas};
 use super::network::{Network, config};
 use crate::config::SECOND;
+use crate::output::encode;
 
 struct Pair {
     net: Network,
@@ -162,6 +164,21 @@ fn a_key_with_the_same_period_on_both_members_costs_no_chunk() {
     let sent = pair.net.counts("a").entries_sent;
     pair.spend_at("a");
     assert_eq!(pair.net.counts("a").entries_sent, sent);
+}
+
+#[test]
+fn a_member_that_samples_asks_for_no_bucket() {
+    let gets_chunk = |capacity| {
+        let Pair { mut net, .. } = unused_pairs().next().unwrap();
+        let report = LoadReport { load: 1_000_000, capacity, samples_plans: false };
+        net.inject("b", net.link_of("b", "a"), &encode(|out| write_load(out, report)));
+        net.run(SECOND);
+        let received = net.counts("b").entries_received;
+        net.spend_all("a", 200);
+        net.run(SECOND);
+        net.counts("b").entries_received > received
+    };
+    assert_eq!([0, 100_000].map(gets_chunk), [true, false]);
 }
 
 #[test]

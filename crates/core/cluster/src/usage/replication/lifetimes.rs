@@ -22,7 +22,8 @@ impl Lifetimes {
     /// Those of the buckets in `deltas`, for those of `peers` that have other quotas.
     pub(super) fn of(cx: &NodeContext, peers: Members, deltas: &[Delta]) -> Self {
         let peers = peers.intersection(cx.differing_peers);
-        if peers.is_empty() {
+        // An overload has no CPU for an answer to each delta, and a reload must not make its checks late.
+        if peers.is_empty() || cx.limiter.sync_state().sampler.is_sampling() {
             return Self::default();
         }
         Self { peers, buckets: cx.limiter.replica().lifetimes(cx.now_ns, deltas) }
