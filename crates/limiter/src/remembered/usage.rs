@@ -7,6 +7,8 @@ use crate::model::{SavedUsage, When};
 const MS: u64 = 1_000_000;
 /// Usage that ends less than this much earlier is not worth remembering. Clocks differ as much.
 const TOLERANCE_NS: u64 = 2_000 * MS;
+/// No chunk is on its way for longer. A larger difference in the end of a counter comes from a wrong clock.
+const TRANSIT_NS_MAX: u64 = 60_000 * MS;
 /// Marks the saved start of a counter. Former releases take it for the usage of a former quota.
 const IS_COUNTER: u64 = 1 << 63;
 
@@ -114,6 +116,13 @@ impl RememberedUsage {
         let When::Window { start_ms, length_ms } = when else { return None };
         let end_ns = start_ms.saturating_add(length_ms).saturating_mul(MS);
         Self::counter(start_ms, length_ms, end_ns.checked_sub(now.unix_ns)?, now.ns)
+    }
+
+    /// Takes the transit off a peer's counter. Its record says how much time was left when it was sent.
+    pub(crate) fn without_transit(self, now: Now) -> Self {
+        let ends_ns = self.name().and_then(|it| Self::named(it, now)).map(|it| it.ends_ns);
+        let possible = self.ends_ns.saturating_sub(TRANSIT_NS_MAX)..self.ends_ns;
+        Self { ends_ns: ends_ns.filter(|it| possible.contains(it)).unwrap_or(self.ends_ns), ..self }
     }
 
     /// An empty usage that lasts as long as `parameters` count new `units`, unless those have a name.

@@ -137,7 +137,7 @@ impl Replica<'_> {
             if present.is_some() {
                 (quotas.present, quotas.lifetime_ns) = usage.split_present();
             } else {
-                quotas.remembered.keep(usage, now_ns);
+                quotas.remembered.keep(usage.without_transit(self.plan.store.now(now_ns)), now_ns);
             }
         }
         all

@@ -94,6 +94,12 @@ fn a_flood_leaves_a_key_on_a_plan_its_hot_row() {
     assert_each(&[6_000_411]);
 }
 
+/// A chunk with a remembered counter had waited behind a cut, and the month ended as much later.
+#[test]
+fn a_late_chunk_does_not_move_the_end_of_a_period() {
+    assert_each(&[9_000_611]);
+}
+
 fn assert_each(seeds: &[u64]) {
     seeds.iter().for_each(|&seed| assert_usage_counts_once(seed..seed + 1));
 }
