@@ -46,7 +46,7 @@ pub struct GatewayAnswer<'n> {
     pub report_needs_bytes: bool,
     /// The only statuses to report, if the gateway has asked for them. Without any, all are wanted.
     pub report_statuses: Vec<u16>,
-    /// Holds the request's slots until it is released. Only [`ResponseEnd::Reported`] gets one.
+    /// Holds the request's slots until it is released. Only a gateway that reports the end gets one.
     pub slots: Option<Reservation>,
     /// The label of the first enforced rule in which `slots` has a slot.
     pub(crate) slot_limit: Option<&'n str>,
