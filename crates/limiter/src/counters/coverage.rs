@@ -5,6 +5,7 @@
 //! calendar periods begin on those, and a flood then changes one only once a minute.
 
 use std::collections::BTreeMap;
+use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -76,6 +77,9 @@ pub(crate) struct Coverage {
     /// The peers lack a flood, a loss or a doubt of this node.
     is_unshared: AtomicBool,
 }
+
+// The public `Plan` has this trait. A panic cannot leave the doubts invalid.
+impl RefUnwindSafe for Coverage {}
 
 impl Default for Coverage {
     fn default() -> Self {

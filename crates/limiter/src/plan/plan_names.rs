@@ -1,5 +1,6 @@
 //! Reads the name of a plan from a request, and keeps the last one that the limit lacks.
 
+use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -24,6 +25,9 @@ pub(crate) struct PlanNames {
     next_note_ns: AtomicU64,
     unknown: Mutex<Option<(u64, Vec<u8>)>>,
 }
+
+// The public `Plan` has this trait. The lock guards only a single assignment.
+impl RefUnwindSafe for PlanNames {}
 
 /// What a request says of its plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
