@@ -1,24 +1,49 @@
 //! Brings all buckets of a shard up to date at once: after a reload, or after a long pause.
 
+use parking_lot::MutexGuard;
+
 use super::Store;
 use super::accounts::ShardAccounts;
+use super::locked::LockedShard;
 use super::own::horizon_ns;
 use super::shard::Shard;
 use crate::algorithm::{Now, TokenBucket};
 use crate::bucket::{Allowance, BucketUsage, Parameters, Spent};
 use crate::model::BucketId;
 use crate::plan::{ActivePlan, RuleChange};
+use crate::remembered::Remembered;
 
 /// Moves the shard from the previous plan to `plan`. Buckets keep their usage in units, and those
 /// of a removed rule are [retired](super::retired).
 #[cold]
-pub(super) fn adopt(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &ActivePlan) {
+pub(super) fn adopt<'s>(
+    mut shard: MutexGuard<'s, Shard>,
+    (store, index): (&'s Store, usize),
+    plan: &'s ActivePlan,
+    now: Now,
+) -> LockedShard<'s> {
     let previous = shard.accounts.take();
-    convert(shard, store, index, now, plan);
-    shard.accounts = previous.map(|it| Box::new(ShardAccounts::new(shard, plan, index, Some(&it))));
+    let mut remembering = convert(&mut shard, store, index, now, plan);
+    shard.accounts =
+        previous.map(|it| Box::new(ShardAccounts::new(&shard, plan, index, Some(&it))));
+    // The keys of a flood could use up the memory for remembered usage, so customers are first.
+    remembering.sort_by_cached_key(|(id, _)| plan.has_strangers(plan.owner_of(*id)));
+    let mut locked = LockedShard::enter_adopted(shard, (store, index), plan, now);
+    for (id, remembered) in remembering {
+        locked.remember(id, remembered);
+    }
+    locked
 }
 
-fn convert(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &ActivePlan) {
+/// Returns what the converted buckets must remember. Only a whole shard under `plan` can make room for that.
+fn convert(
+    shard: &mut Shard,
+    store: &Store,
+    index: usize,
+    now: Now,
+    plan: &ActivePlan,
+) -> Vec<(BucketId, Remembered)> {
+    let mut remembering = Vec::new();
     shard.generation = plan.generation;
     if !plan.changes.is_empty() {
         shard.expand_tallies(|_| true);
@@ -35,11 +60,11 @@ fn convert(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &Acti
     for (id, from) in plan.moves.in_shard(index, |hash| store.shard_of(hash)) {
         // A change of the whole rule converts the bucket below.
         if !plan.changes.contains_key(&id.rule_number) {
-            move_customer(shard, now, id, from, plan);
+            remembering.extend(move_customer(shard, now, id, from, plan).map(|it| (id, it)));
         }
     }
     if plan.changes.is_empty() {
-        return;
+        return remembering;
     }
     if let Some(changes) = &mut shard.changes {
         changes.mark_whole();
@@ -61,7 +86,10 @@ fn convert(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &Acti
                 shard.update(id, |shard, record| {
                     let both = plan.previous_parameters(id).zip(plan.parameters_of(id));
                     let (from, to) = both.expect("a changed rule still counts");
-                    shard.change_quota((id, &mut record.usage), [from, to], (plan, now));
+                    let new = shard.change_quota((id, &mut record.usage), [from, to], (plan, now));
+                    if !new.is_empty() || shard.remembered(id).is_some() {
+                        remembering.push((id, new));
+                    }
                 });
             }
             Some(RuleChange::From(_)) | None => {}
@@ -72,6 +100,7 @@ fn convert(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &Acti
         shard.shrink(false);
         shard.has_moved = true;
     }
+    remembering
 }
 
 impl Shard {
@@ -83,23 +112,30 @@ impl Shard {
     }
 }
 
-/// Converts the bucket of a customer whose plan has changed, if it has usage.
-fn move_customer(shard: &mut Shard, now: Now, id: BucketId, from: &Parameters, plan: &ActivePlan) {
+/// Converts the bucket of a customer whose plan has changed, if it has usage. Returns what it must remember.
+fn move_customer(
+    shard: &mut Shard,
+    now: Now,
+    id: BucketId,
+    from: &Parameters,
+    plan: &ActivePlan,
+) -> Option<Remembered> {
     let has_usage = shard.table.position(id.hash).is_some() || shard.remembered(id).is_some();
     let has_plan_of_check = shard.stored_rule(id.hash) != Some(id.rule_number);
     if !has_usage || has_plan_of_check || shard.own_parameters(id).is_some() {
-        return;
+        return None;
     }
     let to = plan.parameters_of(id).expect("a rule with moves still counts");
-    shard.update(id, |shard, record| {
+    let remembered = shard.update(id, |shard, record| {
         if let Some(group) = shard.group() {
             record.usage.drain(from, group, now);
         }
-        shard.change_quota((id, &mut record.usage), [from, to], (plan, now));
+        shard.change_quota((id, &mut record.usage), [from, to], (plan, now))
     });
     if let Some(changes) = &mut shard.changes {
         changes.mark(id, |_| true, || true);
     }
+    Some(remembered)
 }
 
 /// Drops every level that has filled since the shard was last locked, before its ticks can wrap.

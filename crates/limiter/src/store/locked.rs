@@ -37,14 +37,25 @@ impl<'s> LockedShard<'s> {
     /// Moves `shard` to `plan` and to `now`, neither of which may be older than its own.
     #[inline(always)]
     pub(super) fn enter(
-        mut shard: MutexGuard<'s, Shard>,
+        shard: MutexGuard<'s, Shard>,
         (store, index): (&'s Store, usize),
         plan: &'s ActivePlan,
         now: Now,
     ) -> Self {
         if shard.generation != plan.generation {
-            adopt(&mut shard, store, index, now, plan);
+            return adopt(shard, (store, index), plan, now);
         }
+        Self::enter_adopted(shard, (store, index), plan, now)
+    }
+
+    /// Like [`Self::enter`], for a shard that has `plan` already.
+    #[inline(always)]
+    pub(super) fn enter_adopted(
+        mut shard: MutexGuard<'s, Shard>,
+        (store, index): (&'s Store, usize),
+        plan: &'s ActivePlan,
+        now: Now,
+    ) -> Self {
         let horizon_ns =
             shard.own.as_ref().map_or(plan.horizon_ns, |own| own.horizon_ns.min(plan.horizon_ns));
         if now.ns - shard.swept_ns > horizon_ns {
@@ -362,7 +373,9 @@ impl<'s> LockedShard<'s> {
         self.advance(bucket);
         let (id, to) = (bucket.id, own.and_then(Allowance::parameters).or(bucket.of_rule));
         if let Some(((from, usage), to)) = bucket.record.split(bucket.of_rule).zip(to) {
-            self.shard.change_quota((id, usage), [from, to], (self.plan, self.now));
+            let remembered =
+                self.shard.change_quota((id, usage), [from, to], (self.plan, self.now));
+            self.remember(id, remembered);
         }
     }
 

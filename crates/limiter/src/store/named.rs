@@ -61,7 +61,8 @@ impl<'s> LockedShard<'s> {
         self.shard.relabel_remembered(bucket.id);
         if let Some(quotas) = quotas {
             let usage = (bucket.id, &mut bucket.record.usage);
-            self.shard.change_quota(usage, quotas, (self.plan, self.now));
+            let remembered = self.shard.change_quota(usage, quotas, (self.plan, self.now));
+            self.remember(bucket.id, remembered);
         }
     }
 

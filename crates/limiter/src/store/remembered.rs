@@ -5,8 +5,7 @@ use super::own::REMEMBERED_ROW;
 use super::shard::{OpenBucket, Shard};
 use crate::algorithm::Now;
 use crate::bucket::{
-    BucketEvent, BucketUsage, Footprint, Freed, HotState, Parameters, Rationing, Sides, Spent,
-    UsageParts,
+    BucketEvent, BucketUsage, Footprint, Freed, HotState, Parameters, Sides, Spent, UsageParts,
 };
 use crate::counters::RuleEvent;
 use crate::model::{BucketId, MergeBase, Op, SavedUsage, TailRow, When};
@@ -19,13 +18,15 @@ const REMEMBERED_PART: usize = 4;
 const LOADED_LIFE_NS_MAX: u64 = 2 * 365 * 86_400_000_000_000;
 
 impl Shard {
-    /// Converts the `usage` of the open bucket `id` from one quota to another.
+    /// Converts the `usage` of the open bucket `id` from one quota to another. Returns what the bucket
+    /// must then [remember](LockedShard::remember).
+    #[must_use]
     pub(super) fn change_quota(
         &mut self,
         (id, usage): (BucketId, &mut BucketUsage),
         [from, to]: [&Parameters; 2],
         (plan, now): (&ActivePlan, Now),
-    ) {
+    ) -> Remembered {
         let (saved, life_ns_max) = to_saved(usage, None, from, now);
         let before = RememberedUsage::of((&saved, 0), life_ns_max, from, now.ns);
         let mut remembered = self.remembered(id).cloned().unwrap_or_default();
@@ -42,7 +43,7 @@ impl Shard {
         if remembered.offer(before, to, now) && from.has_calendar() {
             note_moved(plan, id, now);
         }
-        self.remember(id, remembered, plan);
+        remembered
     }
 
     /// Raises the `usage` of the bucket `id` to what it has `recalled`. The two describe the same units.
@@ -62,35 +63,28 @@ impl Shard {
         }
     }
 
-    /// Replaces what the bucket `id` remembers. If that grows and finds no room, it counts as evicted.
-    fn remember(&mut self, id: BucketId, new: Remembered, plan: &ActivePlan) {
+    /// Replaces what the bucket `id` remembers. The shard must have room for that.
+    fn set_remembered(&mut self, id: BucketId, new: Remembered) {
         let old = self.remembered(id);
         if old.map_or(new.is_empty(), |old| *old == new) {
             return;
         }
-        let id =
-            BucketId { rule_number: self.stored_rule(id.hash).unwrap_or(id.rule_number), ..id };
         let [old_len, new_len] = [old.map_or(0, |it| it.iter().len()), new.iter().len()];
-        let [before, after] = [old_len, new_len]
-            .map(|len| (0..len).fold(Footprint::NONE, |sum, _| sum + REMEMBERED_ROW));
-        let len = self.own.as_ref().map_or(0, |it| it.remembered_len) - old_len + new_len;
-        let len_max = (plan.space.cells / REMEMBERED_ROW.cells) as usize / REMEMBERED_PART;
-        let used = self.used - before + after;
-        let is_granted = || self.accounts.as_ref().is_none_or(|it| it.grants(id, self.used, used));
-        if new_len > old_len && !(len <= len_max && used.fits(plan.space) && is_granted()) {
-            plan.rule(id.rule_number).inspect(|rule| rule.counters().add(RuleEvent::Evicted, 1));
-            return;
-        }
         let own = self.own.get_or_insert_default();
-        own.remembered_len = len;
+        own.remembered_len = own.remembered_len - old_len + new_len;
         if new_len == 0 {
             own.remembered.remove(&id.hash)
         } else {
             own.remembered.insert(id.hash, (id.rule_number, new))
         };
-        self.account(id, before, after);
+        self.account(id, footprint_of(old_len), footprint_of(new_len));
         self.own.take_if(|it| it.is_empty());
         self.changes.iter_mut().for_each(|it| it.mark(id, |_| true, || new_len == 0));
+    }
+
+    /// The bucket `id` under the rule that has its state.
+    fn as_stored(&self, id: BucketId) -> BucketId {
+        BucketId { rule_number: self.stored_rule(id.hash).unwrap_or(id.rule_number), ..id }
     }
 
     #[inline(always)]
@@ -109,12 +103,27 @@ impl Shard {
             let kept = self.remembered(id).filter(|_| !plan.is_removed(id.rule_number));
             let mut kept = kept.cloned().unwrap_or_default();
             kept.forget_ended(now_ns);
-            self.remember(id, kept, plan);
+            self.set_remembered(self.as_stored(id), kept);
         }
     }
 }
 
 impl LockedShard<'_> {
+    /// Replaces what the bucket `id` remembers. That makes room as a bucket does, so that a flood does not
+    /// erase it. Without any, it counts as evicted.
+    pub(super) fn remember(&mut self, id: BucketId, new: Remembered) {
+        let id = self.shard.as_stored(id);
+        let old_len = self.shard.remembered(id).map_or(0, |it| it.iter().len());
+        let added = new.iter().len().saturating_sub(old_len);
+        let len = self.shard.own.as_ref().map_or(0, |it| it.remembered_len) + added;
+        let len_max = (self.plan.space.cells / REMEMBERED_ROW.cells) as usize / REMEMBERED_PART;
+        if added == 0 || (len <= len_max && self.make_room(id, footprint_of(added))) {
+            self.shard.set_remembered(id, new);
+        } else if let Some(rule) = self.plan.rule(id.rule_number) {
+            rule.counters().add(RuleEvent::Evicted, 1);
+        }
+    }
+
     /// Whether the bucket `id` has remembered usage.
     #[inline(always)]
     pub(crate) fn remembers(&self, id: BucketId) -> bool {
@@ -193,7 +202,7 @@ impl LockedShard<'_> {
         let Some(parameters) = open.or_else(|| self.parameters_of(id)) else { return R::default() };
         let mut remembered = self.shard.remembered(id).cloned().unwrap_or_default();
         let result = change(&mut remembered, self.raise(id, parameters), parameters, self.now);
-        self.shard.remember(id, remembered, self.plan);
+        self.remember(id, remembered);
         result
     }
 
@@ -270,7 +279,7 @@ impl LockedShard<'_> {
         replaces: bool,
     ) {
         if replaces {
-            self.shard.remember(id, Remembered::default(), self.plan);
+            self.remember(id, Remembered::default());
         }
         let life_ns_max = parameters.level().map_or(0, |_| LOADED_LIFE_NS_MAX);
         let mut loaded = Remembered::default();
@@ -315,6 +324,10 @@ impl LockedShard<'_> {
             loaded.iter().for_each(|it| remembered.keep(it, now.ns));
         });
     }
+}
+
+fn footprint_of(usages: usize) -> Footprint {
+    (0..usages).fold(Footprint::NONE, |sum, _| sum + REMEMBERED_ROW)
 }
 
 /// Tells the reports that the bucket `id` has usage in a counter of another grid.

@@ -177,15 +177,16 @@ impl Shard {
     }
 
     /// Changes the record of a bucket. If it has an entry, no entry moves.
-    pub(super) fn update(
+    pub(super) fn update<R>(
         &mut self,
         id: BucketId,
-        change: impl FnOnce(&mut Self, &mut BucketRecord),
-    ) {
+        change: impl FnOnce(&mut Self, &mut BucketRecord) -> R,
+    ) -> R {
         let mut bucket = OpenBucket::new(id, None);
         self.open(&mut bucket);
-        change(self, &mut bucket.record);
+        let result = change(self, &mut bucket.record);
         self.close(&mut bucket);
+        result
     }
 
     /// Stores a bare bucket that has no entry.

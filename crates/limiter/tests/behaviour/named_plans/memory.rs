@@ -128,6 +128,32 @@ fn floods_evict_no_customer_whose_plan_is_renamed_or_removed() {
     }
 }
 
+/// A small quota cannot hold the usage, and the flood has left no room to remember it.
+#[test]
+fn a_small_plan_and_back_gives_no_fresh_quota_in_a_flood() {
+    let customers: Vec<_> = (0..50).map(|number| format!("customer {number}")).collect();
+    for is_reload in [false, true] {
+        let limiter = small(vec![api(0)]);
+        for key in &customers {
+            assert!(submit(&limiter, START, &naming(key, "gold").with_cost(90)).allowed);
+        }
+        flood(&limiter, "/", 0..3 * TABLE);
+        if is_reload {
+            let lowered = api(0).with_named_plans("plan", [("gold", daily(0, 10))]);
+            limiter.replace(START, super::compiled(lowered)).unwrap();
+        }
+        let small_plan = if is_reload { "gold" } else { "free" };
+        for key in &customers {
+            assert!(!submit(&limiter, START, &naming(key, small_plan)).allowed);
+        }
+        flood(&limiter, "/", 3 * TABLE..4 * TABLE);
+        limiter.replace(START, super::compiled(api(0))).unwrap();
+        for key in &customers {
+            assert_eq!(passed(&limiter, START, &naming(key, "gold"), 99), 10, "{key}, {is_reload}");
+        }
+    }
+}
+
 #[test]
 fn a_key_whose_plan_is_gone_has_no_quota_in_a_limit_for_customers() {
     for algorithm in 0..ALGORITHMS {

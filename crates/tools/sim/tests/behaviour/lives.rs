@@ -100,6 +100,12 @@ fn a_late_chunk_does_not_move_the_end_of_a_period() {
     assert_each(&[9_000_611]);
 }
 
+/// A flood had filled the shard when a check named a small plan, so the key could not remember its usage.
+#[test]
+fn a_flood_leaves_room_for_remembered_usage() {
+    assert_each(&[10_000_066]);
+}
+
 fn assert_each(seeds: &[u64]) {
     seeds.iter().for_each(|&seed| assert_usage_counts_once(seed..seed + 1));
 }
