@@ -1,5 +1,7 @@
 //! Brings all buckets of a shard up to date at once: after a reload, or after a long pause.
 
+use std::cmp::Reverse;
+
 use parking_lot::MutexGuard;
 
 use super::Store;
@@ -26,8 +28,13 @@ pub(super) fn adopt<'s>(
     let mut remembering = convert(&mut shard, store, index, now, plan);
     shard.accounts =
         previous.map(|it| Box::new(ShardAccounts::new(&shard, plan, index, Some(&it))));
-    // The keys of a flood could use up the memory for remembered usage, so customers are first.
-    remembering.sort_by_cached_key(|(id, _)| plan.has_strangers(plan.owner_of(*id)));
+    // The keys of a flood could use up the memory for remembered usage, so customers and heavy keys are first.
+    remembering.sort_by_cached_key(|(id, it)| {
+        (
+            plan.has_strangers(plan.owner_of(*id)),
+            Reverse(it.iter().map(|it| it.units(now.ns)).max()),
+        )
+    });
     let mut locked = LockedShard::enter_adopted(shard, (store, index), plan, now);
     for (id, remembered) in remembering {
         locked.remember(id, remembered);

@@ -109,15 +109,15 @@ impl Shard {
 }
 
 impl LockedShard<'_> {
-    /// Replaces what the bucket `id` remembers. That makes room as a bucket does, so that a flood does not
-    /// erase it. Without any, it counts as evicted.
+    /// Replaces what the bucket `id` remembers. The keys of a flood make room for that. Without any,
+    /// it counts as evicted.
     pub(super) fn remember(&mut self, id: BucketId, new: Remembered) {
         let id = self.shard.as_stored(id);
         let old_len = self.shard.remembered(id).map_or(0, |it| it.iter().len());
         let added = new.iter().len().saturating_sub(old_len);
         let len = self.shard.own.as_ref().map_or(0, |it| it.remembered_len) + added;
         let len_max = (self.plan.space.cells / REMEMBERED_ROW.cells) as usize / REMEMBERED_PART;
-        if added == 0 || (len <= len_max && self.make_room(id, footprint_of(added))) {
+        if added == 0 || (len <= len_max && self.make_spare_room(id, footprint_of(added))) {
             self.shard.set_remembered(id, new);
         } else if let Some(rule) = self.plan.rule(id.rule_number) {
             rule.counters().add(RuleEvent::Evicted, 1);

@@ -136,3 +136,28 @@ fn remembered_usage_takes_a_quarter_of_the_memory_at_most_and_gives_it_back() {
     });
     assert_eq!(used, [250, 0]);
 }
+
+#[test]
+fn a_flood_of_light_keys_gives_way_to_remembered_usage() {
+    let (long, brief) = (bucket(1_000, 1_000, DAY), bucket(10, 10, SECOND));
+    let limiter = start(&long);
+    assert!(submit(&limiter, START, &request(Op::Check, 900)).allowed);
+    for key in (0..2 * limiter.usage().entries_max).map(|it| it.to_string()) {
+        submit(&limiter, START, &Request::check(b"/", key.as_bytes()));
+    }
+    limiter.replace(START, plan(&brief)).unwrap();
+    assert_eq!(left_under(&limiter, &long, START), 100);
+}
+
+#[test]
+fn remembered_usage_displaces_no_bucket_that_is_in_use() {
+    let limiter = start(&bucket(1_000, 1_000, DAY));
+    let keys: Vec<_> = (0..limiter.usage().entries_max * 4 / 5).map(|it| it.to_string()).collect();
+    for (key, cost) in keys.iter().zip([150, 900].into_iter().cycle()) {
+        submit(&limiter, START, &Request::check(b"/", key.as_bytes()).with_cost(cost));
+    }
+    limiter.replace(START, plan(&bucket(100, 100, DAY))).unwrap();
+    let passes =
+        |key: &&String| submit(&limiter, START, &Request::check(b"/", key.as_bytes())).allowed;
+    assert_eq!(keys.iter().filter(passes).count(), 0);
+}

@@ -70,13 +70,18 @@ impl LockedShard<'_> {
         if growth == Footprint::NONE {
             return true;
         }
-        let has_room = self.has_room(id, growth) || self.free_room(id, growth);
+        let has_room = self.has_room(id, growth) || self.free_room(id, growth, Victims::Evictable);
         self.shard.limit_slack(self.plan.space);
         has_room
     }
 
+    /// Like [`Self::make_room`], for usage that decides nothing. Its own limit gives up only its lightest buckets.
+    pub(in crate::store) fn make_spare_room(&mut self, id: BucketId, growth: Footprint) -> bool {
+        self.has_room(id, growth) || self.free_room(id, growth, Victims::Lightest)
+    }
+
     #[cold]
-    fn free_room(&mut self, id: BucketId, growth: Footprint) -> bool {
+    fn free_room(&mut self, id: BucketId, growth: Footprint, victims: Victims) -> bool {
         self.open_accounts();
         let (owner, now_ns) = (self.plan.owner_of(id), self.now.ns);
         self.accounts().age(now_ns);
@@ -98,6 +103,7 @@ impl LockedShard<'_> {
             self.evicted += step.dropped;
         }
         let may_shed = self.filling == Filling::Load
+            && victims == Victims::Evictable
             && self.plan.budget.is_contested
             && owner != BucketOwner::Shadow;
         if !self.admits(owner, growth) {
@@ -108,7 +114,7 @@ impl LockedShard<'_> {
         }
         if !self.admits(owner, growth) && self.could_evict_for(id, growth) {
             let ample = growth + self.accounts().eviction_step(owner);
-            self.evict(owner, Victims::Evictable, |it| it.admits(owner, ample));
+            self.evict(owner, victims, |it| it.admits(owner, ample));
         }
         if may_shed && !self.admits(owner, growth) {
             self.shed_load(growth);
