@@ -6,7 +6,7 @@ use limiter::{Limit, Limiter, Quota, Rate, Reason, Request, Unmatched, Wait, Whe
 use crate::support::{HOUR, SECOND, START, bounded, bucket, check, limiter, passes};
 
 /// The bucket of `key` in the first limit.
-fn bucket_of(limiter: &Limiter, key: &str) -> BucketId {
+pub(crate) fn bucket_of(limiter: &Limiter, key: &str) -> BucketId {
     let why = limiter.why(START, &Request::check(b"", key.as_bytes())).unwrap();
     match why.limits[0].applied.as_ref().unwrap().counted {
         Counted::Bucket(bucket, _) | Counted::Overflow(bucket) => bucket,

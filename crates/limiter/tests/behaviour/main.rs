@@ -9,6 +9,7 @@ mod algorithms;
 mod arithmetic;
 mod batch;
 mod billing;
+mod bystanders;
 mod concurrency;
 mod conditions;
 mod customers;

@@ -2,10 +2,8 @@
 //! you can pass over this folder unless you care about speed.
 //!
 //! A single request enters at [`shortcuts`], and many enter at [`batch`]. Both try the [`short`]
-//! path, and take the full stages if that gives up. [`bystander`] keeps limits with `count` on the
-//! short path.
+//! path, and take the full stages if that gives up.
 
 pub(crate) mod batch;
-mod bystander;
 pub(super) mod short;
 pub(crate) mod shortcuts;

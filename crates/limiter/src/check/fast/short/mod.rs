@@ -3,7 +3,7 @@
 //! Each bucket is locked and tested, and then asks the buckets after it whether the check is
 //! refused. The last one knows, so the buckets commit and unlock in the reverse order.
 //!
-//! A limit with `count` takes no part in that while it is a [bystander](super::bystander).
+//! A [bystander] takes no part in that.
 //!
 //! A check that needs more, such as an earmark, an eviction or `when_isolated`, gets `None`
 //! before any bucket has spent or counted. The [full stages](crate::check::stages) then take over. Both
@@ -11,6 +11,7 @@
 //! [samples](sampled) a flood.
 
 mod apart;
+mod bystander;
 mod hot;
 mod sampled;
 
@@ -87,10 +88,11 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         let mut checks = ArrayVec::<_, RULES_MAX>::new();
         let mut order = ArrayVec::<usize, RULES_MAX>::new();
-        let mut may_refuse = true;
-        for matched in matches {
+        let (mut may_refuse, mut bystanders) = (true, [false; RULES_MAX]);
+        for (matched, is_bystander) in matches.iter().zip(&mut bystanders) {
             let Some(check) = BucketCheck::new(*matched, wants_next_unit) else {
                 self.confirm_bystander(callers, matched)?;
+                *is_bystander = true;
                 // Only the full stages can count a refusal.
                 may_refuse &= matched.rule.watched_limit().is_none();
                 continue;
@@ -106,9 +108,11 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let is_refused =
             !order.is_empty() && self.decide_in_order(&order, &mut checks, false, may_refuse)?;
         let mut results = checks.iter().map(|(_, result)| result.as_ref());
-        for matched in matches {
-            if matched.cost == 0 {
-                report(self.record_bystander(callers, matched, is_refused), Wait::ZERO);
+        for (matched, is_bystander) in matches.iter().zip(bystanders) {
+            if is_bystander {
+                let (verdict, next_unit) =
+                    self.record_bystander(callers, matched, is_refused, wants_next_unit);
+                report(verdict, next_unit);
                 continue;
             }
             let result = results.next().flatten().expect("every bucket has decided");
