@@ -168,7 +168,7 @@ fn warns_of_a_log_that_is_short_or_coarse_or_shows_proxies() {
         ("rate = '9/min'", |it| json!({"ip": "10.0.0.1", "key": it % 3}), "the busiest one"),
         (
             "algorithm = 'sliding-log', limit = '9 per 1m'",
-            |it| json!({"key": it, "cost": 10_001}),
+            |_| json!({"endpoint": "GET /", "cost": 10_001}),
             "at most",
         ),
     ] {

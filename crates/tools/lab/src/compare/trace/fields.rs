@@ -317,8 +317,8 @@ impl<'a> LineFields<'a> {
         let has_path = || self.first(candidates(&names.path, &PATHS)).is_some();
         let is_request =
             || !request.method.is_empty() || (has_path() && self.value("endpoint").is_none());
-        // In a log of HTTP requests, `cost` is usually the duration. A trace has a field `key`.
-        if named.is_none() && self.value(KEY).is_none() && is_request() {
+        // In a log of HTTP requests, `cost` is usually the duration. A trace has a field `endpoint`.
+        if named.is_none() && is_request() {
             return Ok(1);
         }
         match self.value(named.as_deref().unwrap_or("cost")).map(str::trim) {

@@ -455,7 +455,8 @@ fn a_log_s_own_cost_counts_only_if_an_option_names_it() {
     let costs = |(calls, _): (Vec<TraceCall>, _)| Vec::from_iter(calls.iter().map(|it| it.cost));
     let line = r#"{"time": 1, "ip": "::1", "method": "GET", "path": "/", "cost": 0.002}"#;
     let table = "time,ip,request,cost\n1,::1,GET / HTTP/1.1,35\n";
-    assert_eq!([costs(read(line)), costs(read(table))], [[1], [1]]);
+    let with_key = r#"{"time": 1, "key": "a", "method": "GET", "path": "/", "cost": 35}"#;
+    assert_eq!([line, table, with_key].map(|it| costs(read(it))), [[1]; 3]);
     let names = FieldNames { path: Some("path".into()), ..FieldNames::default() };
     let without_method = "time,ip,path,status,cost\n1,::1,/,200,35\n";
     assert_eq!(costs(try_read(without_method, TraceOptions { names, ..strict() }).unwrap()), [1]);
