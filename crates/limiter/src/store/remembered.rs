@@ -109,8 +109,8 @@ impl Shard {
 }
 
 impl LockedShard<'_> {
-    /// Replaces what the bucket `id` remembers. The keys of a flood make room for that. Without any,
-    /// it counts as evicted.
+    /// Replaces what the bucket `id` remembers. Light buckets make room for that. Without any, it counts
+    /// as evicted.
     pub(super) fn remember(&mut self, id: BucketId, new: Remembered) {
         let id = self.shard.as_stored(id);
         let old_len = self.shard.remembered(id).map_or(0, |it| it.iter().len());
@@ -121,6 +121,22 @@ impl LockedShard<'_> {
             self.shard.set_remembered(id, new);
         } else if let Some(rule) = self.plan.rule(id.rule_number) {
             rule.counters().add(RuleEvent::Evicted, 1);
+        }
+    }
+
+    pub(super) fn remembers_any(&self) -> bool {
+        self.shard.own.as_ref().is_some_and(|it| it.remembered_len > 0)
+    }
+
+    /// Drops remembered usage from a load, until the shard has the cells for `growth`.
+    pub(super) fn shed_remembered(&mut self, growth: Footprint) {
+        while !(Footprint { entries: 0, ..self.shard.used + growth }).fits(self.plan.space)
+            && let Some((&hash, &(rule_number, _))) =
+                self.shard.own.as_ref().and_then(|it| it.remembered.first_key_value())
+        {
+            self.shard.set_remembered(BucketId { rule_number, hash }, Remembered::default());
+            self.plan.rule(rule_number).inspect(|rule| rule.counters().add(RuleEvent::Evicted, 1));
+            self.shed += 1;
         }
     }
 

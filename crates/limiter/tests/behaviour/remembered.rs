@@ -4,7 +4,7 @@ use limiter::internals::{LoadMode, StorePart};
 use limiter::{Limit, Limiter, Op, Operation, Plan, Quota, Request, StoreConfig, Unmatched};
 
 use crate::algorithms::each;
-use crate::support::{DAY, HOUR, SECOND, START, bucket, submit};
+use crate::support::{DAY, HOUR, SECOND, START, at, bucket, submit};
 
 fn plan(quota: &Quota) -> Plan {
     Plan::compile(vec![Limit::new("l", quota.clone())], Unmatched::Allow).unwrap()
@@ -160,4 +160,25 @@ fn remembered_usage_displaces_no_bucket_that_is_in_use() {
     let passes =
         |key: &&String| submit(&limiter, START, &Request::check(b"/", key.as_bytes())).allowed;
     assert_eq!(keys.iter().filter(passes).count(), 0);
+}
+
+#[test]
+fn a_start_under_a_lowered_quota_sheds_no_bucket_of_another_limit() {
+    let start = |units| {
+        let api = Limit::new("api", bucket(units, units, DAY)).with_selector(at("/api"));
+        let login = Limit::new("login", bucket(5, 5, DAY)).with_selector(at("/login"));
+        let plan = Plan::compile(vec![api, login.with_eviction(false)], Unmatched::Allow).unwrap();
+        Limiter::new(plan, StoreConfig::new(1 << 20, [5; 16]))
+    };
+    let (limiter, mut saved) = (start(1_000), Vec::new());
+    let keys: Vec<_> = (0..limiter.usage().entries_max * 3 / 4).map(|it| it.to_string()).collect();
+    let passes = |limiter: &Limiter, endpoint: &[u8], key: &String, cost| {
+        submit(limiter, START, &Request::check(endpoint, key.as_bytes()).with_cost(cost)).allowed
+    };
+    assert!(keys.iter().step_by(9).all(|key| passes(&limiter, b"/api", key, 900)));
+    assert!(keys.iter().all(|key| passes(&limiter, b"/login", key, 5)));
+    limiter.saver().save_lasting(START, (StorePart::START, usize::MAX), &mut saved);
+    let restarted = start(100);
+    restarted.saver().load(START, 0, &saved, LoadMode::Replace);
+    assert_eq!(keys.iter().filter(|key| passes(&restarted, b"/login", key, 1)).count(), 0);
 }

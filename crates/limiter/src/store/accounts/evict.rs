@@ -33,6 +33,8 @@ const SAMPLE_LEN: usize = 63;
 pub(super) enum Victims {
     /// Those of a limit that evicts, except for slots.
     Evictable,
+    /// Those of them that have used at most half of their capacity.
+    Light,
     /// Those of them that have used at most one unit of several, and are not in use. No check uses less.
     Lightest,
     Any,
@@ -69,6 +71,13 @@ impl LockedShard<'_> {
         victims: Victims,
         is_enough: impl Fn(&Self) -> bool,
     ) {
+        // To find none must not keep new keys from evicting, so this search is quick and has no backoff.
+        if victims == Victims::Light {
+            for victims in [Victims::Lightest, Victims::Light] {
+                self.evict_at_random(VictimSearch { owner, victims, age_min: 0 }, &is_enough);
+            }
+            return;
+        }
         let backoff = &mut self.accounts().backoff;
         if let Some(left @ 1..) = backoff.remove(&owner) {
             backoff.insert(owner, left - 1);
@@ -110,7 +119,8 @@ impl LockedShard<'_> {
         if search.victims == Victims::Evictable {
             search.age_min = self.median_age(search);
         }
-        let mut evicted = self.evict_lightest(search, &is_enough);
+        let lightest = VictimSearch { victims: Victims::Lightest, ..search };
+        let mut evicted = self.evict_at_random(lightest, &is_enough);
         if is_enough(self) {
             return evicted;
         }
@@ -140,8 +150,11 @@ impl LockedShard<'_> {
     }
 
     /// The keys of most floods are used once, and lie all over the table. They need no ranking.
-    fn evict_lightest(&mut self, search: VictimSearch, is_enough: impl Fn(&Self) -> bool) -> usize {
-        let search = VictimSearch { victims: Victims::Lightest, ..search };
+    fn evict_at_random(
+        &mut self,
+        search: VictimSearch,
+        is_enough: impl Fn(&Self) -> bool,
+    ) -> usize {
         let (mut evicted, mut misses) = (0, 0);
         while misses < MISSES_MAX && (misses > 0 || !is_enough(self)) {
             let positions = self.shard.table.positions().max(1);
@@ -177,10 +190,13 @@ impl LockedShard<'_> {
             return None;
         }
         let ticks = used_ticks(record, parameters, self.now);
-        let is_in_use = self.is_hot(id, record) || self.age_of(id) < age_min;
+        let is_in_use = self.is_hot(id, record) || (age_min > 0 && self.age_of(id) < age_min);
         // Such victims go without a ranking, so none may be worth more than another candidate.
         let is_lightest = || ticks <= parameters.ticks(1) && parameters.is_light(ticks);
         if victims == Victims::Lightest && (is_in_use || !is_lightest()) {
+            return None;
+        }
+        if victims == Victims::Light && !parameters.is_light(ticks) {
             return None;
         }
         let used = u64::from(parameters.used_part(ticks).min(u32::MAX >> 1));

@@ -75,9 +75,9 @@ impl LockedShard<'_> {
         has_room
     }
 
-    /// Like [`Self::make_room`], for usage that decides nothing. Its own limit gives up only its lightest buckets.
+    /// Like [`Self::make_room`], for usage that decides nothing. Only light buckets give way to that.
     pub(in crate::store) fn make_spare_room(&mut self, id: BucketId, growth: Footprint) -> bool {
-        self.has_room(id, growth) || self.free_room(id, growth, Victims::Lightest)
+        self.has_room(id, growth) || self.free_room(id, growth, Victims::Light)
     }
 
     #[cold]
@@ -102,12 +102,16 @@ impl LockedShard<'_> {
                 sweep::sweep(&mut self.shard, EVICTION_POSITIONS, self.now, self.plan, Some(owner));
             self.evicted += step.dropped;
         }
-        let may_shed = self.filling == Filling::Load
+        let is_load = self.filling == Filling::Load
             && victims == Victims::Evictable
-            && self.plan.budget.is_contested
             && owner != BucketOwner::Shadow;
+        // What was loaded first must not displace the buckets that decide.
+        if is_load && self.remembers_any() && !self.make_spare_room(id, growth) {
+            self.shed_remembered(growth);
+        }
+        let may_shed = is_load && self.plan.budget.is_contested;
         if !self.admits(owner, growth) {
-            self.take_from_donor(owner, growth);
+            self.take_from_donor(owner, growth, victims);
         }
         if may_shed && !self.admits(owner, growth) && !self.accounts().is_largest(owner) {
             self.shed_load(growth);
@@ -123,11 +127,11 @@ impl LockedShard<'_> {
     }
 
     /// Lets a larger limit evict for the `growth` of `owner`, if one must.
-    fn take_from_donor(&mut self, owner: BucketOwner, growth: Footprint) {
+    fn take_from_donor(&mut self, owner: BucketOwner, growth: Footprint, victims: Victims) {
         let Some(donor) = self.accounts().donor(owner) else { return };
         let ample = growth + self.accounts().eviction_step(donor);
         let (used, added) = (amounts(self.shard.used), self.accounts().added_by(donor));
-        self.evict(donor, Victims::Evictable, |it| {
+        self.evict(donor, victims, |it| {
             amounts(it.shard.used + ample).iter().zip(used).all(|(now, before)| *now <= before)
         });
         self.accounts().pass_on(donor, added, owner);

@@ -137,7 +137,9 @@ fn a_small_plan_and_back_gives_no_fresh_quota_in_a_flood() {
         for key in &customers {
             assert!(submit(&limiter, START, &naming(key, "gold").with_cost(90)).allowed);
         }
-        flood(&limiter, "/", 0..3 * TABLE);
+        for key in (0..3 * TABLE).map(|it| it.to_string()) {
+            assert!(submit(&limiter, START, &naming(&key, "").with_cost(2)).allowed);
+        }
         if is_reload {
             let lowered = api(0).with_named_plans("plan", [("gold", daily(0, 10))]);
             limiter.replace(START, super::compiled(lowered)).unwrap();
@@ -152,6 +154,21 @@ fn a_small_plan_and_back_gives_no_fresh_quota_in_a_flood() {
             assert_eq!(passed(&limiter, START, &naming(key, "gold"), 99), 10, "{key}, {is_reload}");
         }
     }
+}
+
+#[test]
+fn a_lowered_plan_frees_no_spent_key() {
+    let limiter = small(vec![api(0)]);
+    let spent: Vec<_> = (0..TABLE * 3 / 4).map(|it| it.to_string()).collect();
+    for key in &spent {
+        assert!(submit(&limiter, START, &naming(key, "").with_cost(5)).allowed);
+    }
+    for key in (0..TABLE / 10).map(|number| format!("customer {number}")) {
+        assert!(submit(&limiter, START, &naming(&key, "gold").with_cost(90)).allowed);
+    }
+    let lowered = api(0).with_named_plans("plan", [("gold", daily(0, 10))]);
+    limiter.replace(START, super::compiled(lowered)).unwrap();
+    assert!(spent.iter().all(|key| !submit(&limiter, START, &naming(key, "")).allowed));
 }
 
 #[test]
