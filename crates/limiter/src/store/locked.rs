@@ -1,21 +1,18 @@
 //! A locked shard, through which all other modules reach buckets.
 
-use std::sync::Arc;
-
 use parking_lot::MutexGuard;
 
 use super::Store;
 use super::accounts::Filling;
 use super::adopt::{adopt, catch_up};
-use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::shard::{OpenBucket, Shard};
 use super::sweep;
 use crate::algorithm::{Count, Now};
 use crate::bucket::{
-    Allowance, BucketEvent, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket,
-    Parameters, Rationing, ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
+    BucketEvent, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, Parameters,
+    Rationing, ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
 };
-use crate::model::{BucketId, BucketState, Terms};
+use crate::model::{BucketId, BucketState};
 use crate::plan::ActivePlan;
 
 /// A shard that is locked for one plan at one time.
@@ -142,6 +139,11 @@ impl<'s> LockedShard<'s> {
 
     pub(crate) fn has_own_parameters(&self, id: BucketId) -> bool {
         self.shard.own_parameters(id).is_some()
+    }
+
+    /// Whether the bucket `hash` has a quota of its own, even one that denies or admits all.
+    pub(crate) fn has_override(&self, hash: u64) -> bool {
+        self.shard.table.find(hash).is_some_and(|(_, record)| record.own.is_some())
     }
 
     pub(crate) fn has_record(&self, hash: u64) -> bool {
@@ -330,55 +332,6 @@ impl<'s> LockedShard<'s> {
         }
     }
 
-    /// Gives an open bucket its own quota, or its rule's for `None`. It keeps its usage in units.
-    pub(crate) fn set_own(&mut self, bucket: &mut OpenBucket<'_>, own: Option<Arc<Allowance>>) {
-        self.convert(bucket, own.as_deref());
-        self.shard.replace_own(bucket.id, &mut bucket.record, own);
-    }
-
-    /// Gives an open bucket of the per-request limit the valid parameters `terms`. Without room for
-    /// them and for a level, it keeps those that it has, if any.
-    pub(crate) fn set_terms(&mut self, bucket: &mut OpenBucket<'_>, terms: Terms) {
-        self.plan.mark_per_request_used();
-        let known = self.shard.own.as_ref().and_then(|own| own.find(terms));
-        let mut growth =
-            if bucket.record.usage.spent.is_nothing() { Footprint::LEVEL } else { Footprint::NONE };
-        growth.cells += if bucket.record.own.is_none() { OWN_CELLS } else { 0 };
-        growth.cells += if known.is_none() { TERMS_CELLS } else { 0 };
-        if self.make_room(bucket.id, growth) {
-            self.set_own(bucket, Some(known.unwrap_or_else(|| quota_of(terms))));
-        }
-    }
-
-    /// Makes a full level count as full only since now. The sweep then leaves its per-request
-    /// parameters alone until a peer's usage has followed them.
-    pub(crate) fn await_usage(&mut self, bucket: &mut OpenBucket<'_>) {
-        let Some(full) = self.advance(bucket).filter(|it| it.missing() == 0) else { return };
-        let growth = full.usage.growth(full.parameters, 0);
-        if let Some(&level) = full.parameters.level()
-            && self.book(bucket, growth)
-        {
-            bucket.record.usage.spent.set_missing(&level, self.now.ns, 0);
-        }
-    }
-
-    /// Like [`Self::set_terms`], for a detached bucket.
-    pub(crate) fn assume_terms(&mut self, bucket: &mut OpenBucket<'_>, terms: Terms) {
-        let own = quota_of(terms);
-        self.convert(bucket, Some(&own));
-        bucket.record.own = Some(own);
-    }
-
-    fn convert(&mut self, bucket: &mut OpenBucket<'_>, own: Option<&Allowance>) {
-        self.advance(bucket);
-        let (id, to) = (bucket.id, own.and_then(Allowance::parameters).or(bucket.of_rule));
-        if let Some(((from, usage), to)) = bucket.record.split(bucket.of_rule).zip(to) {
-            let remembered =
-                self.shard.change_quota((id, usage), [from, to], (self.plan, self.now));
-            self.remember(id, remembered);
-        }
-    }
-
     /// `None` on a standalone node.
     #[inline]
     pub(crate) fn group(&self) -> Option<&GroupView> {
@@ -494,8 +447,4 @@ fn publish_move(shard: &mut Shard, plan: &ActivePlan, (store, index): (&Store, u
     store.fit_retired((shard, index), plan);
     shard.has_moved = false;
     store.addresses.publish(index, shard);
-}
-
-fn quota_of(terms: Terms) -> Arc<Allowance> {
-    Arc::new(Allowance::Counted(Parameters::from_terms(terms)))
 }

@@ -17,6 +17,7 @@ mod layout;
 mod locked;
 mod named;
 mod overflow;
+mod overrides;
 mod own;
 mod pool;
 mod pools;

@@ -136,8 +136,13 @@ fn chore_at(
         // Without usage, only per-request parameters are left to drop. A hot state still needs them.
         (None, None, _) => has_terms && hot.is_none(),
         (Some(full_at), _, Some(Algorithm::Level(level))) => {
-            let has_grace = has_terms && shard.peers.is_some();
-            is_level_idle(level, full_at, has_grace, now_ns)
+            let grace_ns = || match (&shard.peers, parameters) {
+                (Some(_), _) if has_terms => TERMS_GRACE_NS,
+                (Some(peers), Some(it)) if crowded.is_none() => peers.sync.sampler.holding_ns(it),
+                _ => 0,
+            };
+            let is_full = |at_ns| TokenBucket::missing(full_at, level.tick(at_ns)) == 0;
+            is_full(now_ns) && is_full(now_ns.wrapping_sub(grace_ns()))
         }
         (_, Some(count), Some(Algorithm::Count(counter)))
             if crowded.is_some_and(|owner| {
@@ -159,13 +164,6 @@ fn chore_at(
         _ => true,
     };
     is_idle.then_some((id, Chore::Drop))
-}
-
-/// Whether a level is full. If it `has_grace`, it must have been so for [`TERMS_GRACE_NS`].
-#[inline(always)]
-fn is_level_idle(level: &TokenBucket, full_at: u64, has_grace: bool, now_ns: u64) -> bool {
-    let is_full = |at_ns| TokenBucket::missing(full_at, level.tick(at_ns)) == 0;
-    is_full(now_ns) && (!has_grace || is_full(now_ns.wrapping_sub(TERMS_GRACE_NS)))
 }
 
 /// Ages all unreplicated usage up to `now`.

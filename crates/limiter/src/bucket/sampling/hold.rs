@@ -37,4 +37,14 @@ impl Sampler {
         let steps = weight.load(Ordering::Relaxed) - 1;
         (steps * WEIGHT_SCALE).clamp(1, parameters.hold_weight_max())
     }
+
+    /// For how long a full level keeps its bucket: until it would have refilled what its key gains with
+    /// a new one. A key could otherwise pause for a unit or two, and gain that again.
+    #[inline]
+    pub(crate) fn holding_ns(&self, parameters: &Parameters) -> u64 {
+        match self.hold_weight(parameters) {
+            1 => 0,
+            weight => parameters.refill_ns(weight),
+        }
+    }
 }

@@ -13,6 +13,7 @@ mod weighted;
 use parking_lot::MutexGuard;
 
 pub(super) use self::refusals::debit_refusal;
+pub(super) use self::replicated::passes_free;
 use super::intent::{Intent, RuleMatch, RuleOutcome};
 use crate::bucket::{
     Allowance, BucketDenial, BucketReading, Committed, Parameters, Share, SyncEvent,

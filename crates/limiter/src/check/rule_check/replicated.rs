@@ -52,3 +52,11 @@ pub(super) fn test(
     }
     denial
 }
+
+/// Whether `bucket` passes a check that costs nothing in the rule of `matched`.
+pub(in crate::check) fn passes_free(
+    bucket: &ReplicatedBucket<'_>,
+    matched: &RuleMatch<'_>,
+) -> bool {
+    test(bucket, &bucket.share(), matched, matched.tested_cost(), &Intent::CHECK).is_none()
+}

@@ -110,8 +110,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let mut results = checks.iter().map(|(_, result)| result.as_ref());
         for (matched, is_bystander) in matches.iter().zip(bystanders) {
             if is_bystander {
-                let (verdict, next_unit) =
-                    self.record_bystander(callers, matched, is_refused, wants_next_unit);
+                let (verdict, next_unit) = self.record_bystander(callers, matched, is_refused);
                 report(verdict, next_unit);
                 continue;
             }

@@ -2,7 +2,7 @@
 //! [sampling](crate::bucket::Sampler).
 
 use super::{AskOthers, BucketCheck, BucketResult};
-use crate::algorithm::{Algorithm, Counter, Now};
+use crate::algorithm::{Algorithm, Counter};
 use crate::bucket::{BareBucket, BareLevel, BareWindow, BucketReading, LevelSampling, Sampler};
 use crate::check::callers::Callers;
 use crate::check::context::Stages;
@@ -82,15 +82,12 @@ impl<'p> BucketCheck<'p> {
         if let Some(rule) = shard.plan.rule(self.id.rule_number) {
             rule.coverage().note_flood(shard.now.unix_ns);
         }
-        self.read_new(shard.now, spent)
-    }
-
-    /// The result in a new bucket that has `spent` units.
-    pub(super) fn read_new(self, now: Now, spent: u64) -> Option<BucketResult> {
         match &self.parameters.algorithm {
-            Algorithm::Level(level) => Some(self.read(BareLevel::new(level, None, now)?, spent)),
+            Algorithm::Level(level) => {
+                Some(self.read(BareLevel::new(level, None, shard.now)?, spent))
+            }
             Algorithm::Count(Counter::Window(window)) => {
-                Some(self.read(BareWindow::new(window, None, now)?, spent))
+                Some(self.read(BareWindow::new(window, None, shard.now)?, spent))
             }
             Algorithm::Count(log @ Counter::Log(_)) => {
                 let (limit, window) = (log.limit(), log.period());
