@@ -1,7 +1,11 @@
 //! Usage that a smaller or shorter quota cannot hold, and that counts again later.
 
+use std::time::Duration;
+
 use limiter::internals::{LoadMode, StorePart};
-use limiter::{Limit, Limiter, Op, Operation, Plan, Quota, Request, StoreConfig, Unmatched};
+use limiter::{
+    Limit, Limiter, Lockout, Op, Operation, Plan, Quota, Request, StoreConfig, Unmatched,
+};
 
 use crate::algorithms::each;
 use crate::support::{DAY, HOUR, SECOND, START, at, bucket, submit};
@@ -181,4 +185,39 @@ fn a_start_under_a_lowered_quota_sheds_no_bucket_of_another_limit() {
     let restarted = start(100);
     restarted.saver().load(START, 0, &saved, LoadMode::Replace);
     assert_eq!(keys.iter().filter(|key| passes(&restarted, b"/login", key, 1)).count(), 0);
+}
+
+#[test]
+fn remembered_usage_ends_no_block() {
+    let plan = |units| {
+        let api = Limit::new("api", bucket(units, units, DAY)).with_selector(at("/api"));
+        let lockout = Lockout::new(vec![Duration::from_secs(3_600)]).unwrap();
+        let login = Limit::new("login", bucket(1, 1, SECOND)).with_selector(at("/login"));
+        Plan::compile(vec![api, login.with_lockout(lockout)], Unmatched::Allow).unwrap()
+    };
+    let limiter = Limiter::new(plan(1_000), StoreConfig::new(1 << 20, [5; 16]));
+    let passes = |now_ns, endpoint: &[u8], key: u64, cost| {
+        let key = key.to_string();
+        submit(&limiter, now_ns, &Request::check(endpoint, key.as_bytes()).with_cost(cost)).allowed
+    };
+    assert!((0..1_000).all(|key| passes(START, b"/api", key, 900)));
+    // The blocks fill the rest of the memory, and the oldest ones make room for the last.
+    let keys = 0..limiter.usage().entries_max;
+    for key in keys.clone().flat_map(|it| [it, it]) {
+        passes(START + key * SECOND / 100, b"/login", key, 1);
+    }
+    let now_ns = START + HOUR / 2;
+    limiter.sweep(now_ns, limiter.sweep_round());
+    let blocked = || {
+        let keys = keys.clone().map(|it| it.to_string());
+        let peek = |key: &String| {
+            !submit(&limiter, now_ns, &Request::check(b"/login", key.as_bytes()).with_op(Op::Peek))
+                .allowed
+        };
+        keys.filter(peek).count()
+    };
+    let before = blocked();
+    limiter.replace(now_ns, plan(100)).unwrap();
+    assert!(before > 100 && limiter.plan().rules()[0].evicted_count() > 0, "{before}");
+    assert_eq!(blocked(), before);
 }

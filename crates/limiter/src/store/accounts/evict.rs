@@ -33,7 +33,7 @@ const SAMPLE_LEN: usize = 63;
 pub(super) enum Victims {
     /// Those of a limit that evicts, except for slots.
     Evictable,
-    /// Those of them that have used at most half of their capacity.
+    /// Those of them that have used at most half of their capacity, and are no block and on no named plan.
     Light,
     /// Those of them that have used at most one unit of several, and are not in use. No check uses less.
     Lightest,
@@ -71,12 +71,8 @@ impl LockedShard<'_> {
         victims: Victims,
         is_enough: impl Fn(&Self) -> bool,
     ) {
-        // To find none must not keep new keys from evicting, so this search is quick and has no backoff.
         if victims == Victims::Light {
-            for victims in [Victims::Lightest, Victims::Light] {
-                self.evict_at_random(VictimSearch { owner, victims, age_min: 0 }, &is_enough);
-            }
-            return;
+            return self.evict_light(owner, is_enough);
         }
         let backoff = &mut self.accounts().backoff;
         if let Some(left @ 1..) = backoff.remove(&owner) {
@@ -89,6 +85,19 @@ impl LockedShard<'_> {
         if !is_enough(self) {
             let requests = self.shard.table.positions() / POSITIONS_PER_BACKOFF;
             self.accounts().backoff.insert(owner, requests.saturating_sub(evicted));
+        }
+    }
+
+    /// To find none must not keep new keys from evicting, so this search is quick and has no backoff.
+    fn evict_light(&mut self, owner: BucketOwner, is_enough: impl Fn(&Self) -> bool) {
+        // A block is one unit of a long log, and half of a customer's quota is much.
+        let is_block_log =
+            matches!(owner, BucketOwner::Limit(log) if self.plan.blocking_rule(log).is_some());
+        if is_block_log || self.plan.strangers_of(owner).is_some() {
+            return;
+        }
+        for victims in [Victims::Lightest, Victims::Light] {
+            self.evict_at_random(VictimSearch { owner, victims, age_min: 0 }, &is_enough);
         }
     }
 

@@ -157,8 +157,10 @@ fn a_small_plan_and_back_gives_no_fresh_quota_in_a_flood() {
 }
 
 #[test]
-fn a_lowered_plan_frees_no_spent_key() {
+fn a_lowered_plan_frees_no_spent_key_and_no_other_customer() {
     let limiter = small(vec![api(0)]);
+    let light: Vec<_> = (0..TABLE / 20).map(|number| format!("light {number}")).collect();
+    assert!(light.iter().all(|key| submit(&limiter, START, &naming(key, "gold")).allowed));
     let spent: Vec<_> = (0..TABLE * 3 / 4).map(|it| it.to_string()).collect();
     for key in &spent {
         assert!(submit(&limiter, START, &naming(key, "").with_cost(5)).allowed);
@@ -169,6 +171,7 @@ fn a_lowered_plan_frees_no_spent_key() {
     let lowered = api(0).with_named_plans("plan", [("gold", daily(0, 10))]);
     limiter.replace(START, super::compiled(lowered)).unwrap();
     assert!(spent.iter().all(|key| !submit(&limiter, START, &naming(key, "")).allowed));
+    assert!(light.iter().all(|key| passed(&limiter, START, &naming(key, "gold"), 20) == 9));
 }
 
 #[test]
