@@ -123,6 +123,18 @@ impl<'s> LockedShard<'s> {
         result
     }
 
+    /// Like [`Self::read_replicated`], for a bucket that this node counts alone.
+    pub(crate) fn read_local<R>(
+        &mut self,
+        id: BucketId,
+        act: impl FnOnce(&LocalBucket<'_>) -> R,
+    ) -> Option<R> {
+        let mut bucket = self.open_by_id(id);
+        let result = bucket.parameters().is_some().then(|| act(&self.local(&mut bucket)));
+        self.shard.close(&mut bucket);
+        result
+    }
+
     /// A detached copy of the bucket `id`. The bucket is not saved again.
     pub(crate) fn copy(&mut self, id: BucketId) -> OpenBucket<'s> {
         let mut bucket = self.open_by_id(id);

@@ -14,7 +14,7 @@ fn window(limit: u64) -> Quota {
     Quota::FixedWindow { limit, window: Window::Period(DAY) }
 }
 
-fn bystanders() -> [Limit; 7] {
+fn bystanders() -> [Limit; 8] {
     let misses = CountedEvent::Response {
         selector: Selector::default(),
         statuses: vec![404],
@@ -25,6 +25,7 @@ fn bystanders() -> [Limit; 7] {
             .with_named_plans("plan", [("pro", window(90))])
             .with_unlisted(true),
         Limit::new("other", Quota::Unlimited),
+        Limit::new("other", window(50)).with_unit("tokens").with_per_node(true),
         Limit::new("other", bucket(50, 50, DAY)).with_unit("tokens"),
         Limit::new("other", window(50)).with_unit("tokens"),
         Limit::new("other", Quota::SlidingWindow { limit: 50, period_ns: DAY }).with_unit("tokens"),

@@ -377,7 +377,7 @@ impl RuleMatch<'_> {
 
     /// The units that the bucket must have.
     #[inline(always)]
-    fn tested_cost(&self) -> u64 {
+    pub(super) fn tested_cost(&self) -> u64 {
         if self.only_tests_slots() || self.counts_afterwards() { 1 } else { self.cost }
     }
 }

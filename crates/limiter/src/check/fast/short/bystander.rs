@@ -4,7 +4,7 @@
 //! Usually, only a limit with `count` is one, for callers of whom it has counted nothing. In an overload, every such
 //! rule is, or it would keep all other limits from sampling.
 
-use crate::bucket::{Allowance, BucketReading, ReplicatedBucket, Spent};
+use crate::bucket::{Allowance, BucketReading, Spent};
 use crate::check::callers::Callers;
 use crate::check::context::Stages;
 use crate::check::intent::{Intent, RuleMatch, RuleOutcome};
@@ -58,8 +58,14 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         // Blocks, overrides of a key and changes of its plan need the full stages.
         let is_ordinary = is_unknown
             || (rule.lockout.is_none() && !shard.has_override(hash) && shard.current(id) == id);
-        (is_overload && is_ordinary && shard.read_replicated(id, |it| passes_free(it, matched))?)
-            .then_some(())
+        if !is_overload || !is_ordinary {
+            return None;
+        }
+        let passes = match rule.is_per_node {
+            true => shard.read_local(id, |it| it.test(matched.tested_cost()).is_none())?,
+            false => shard.read_replicated(id, |it| passes_free(it, matched))?,
+        };
+        passes.then_some(())
     }
 
     /// Counts the check in a bystander. Returns its verdict, and the time until it has one more unit.
@@ -91,13 +97,17 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         rule.allowance_of(hash).parameters()?;
         let store = &self.state.store;
         let mut shard = store.lock(store.shard_of(hash), self.now_ns, self.plan).ok()?;
-        shard.read_replicated(BucketId { rule_number: rule.rule_number, hash }, read)
+        let id = BucketId { rule_number: rule.rule_number, hash };
+        // An operator may have overridden the key since it was confirmed.
+        let (reading, lack) = match rule.is_per_node {
+            _ if shard.has_override(hash) => return None,
+            true => shard.read_local(id, |it| (it.read(), it.test(it.read().remaining + 1)))?,
+            false => shard.read_replicated(id, |it| {
+                let share = it.share();
+                let reading = it.read_after(&share, 0, None);
+                (reading, it.test_limit(&share, reading.remaining + 1, None))
+            })?,
+        };
+        Some((reading, lack.map_or(Wait::ZERO, |(_, wait)| wait)))
     }
-}
-
-fn read(bucket: &ReplicatedBucket<'_>) -> (BucketReading, Wait) {
-    let share = bucket.share();
-    let reading = bucket.read_after(&share, 0, None);
-    let lack = bucket.test_limit(&share, reading.remaining + 1, None);
-    (reading, lack.map_or(Wait::ZERO, |(_, wait)| wait))
 }
