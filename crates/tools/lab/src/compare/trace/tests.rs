@@ -280,7 +280,10 @@ fn a_table_means_the_same_however_it_is_saved() {
     ] {
         for text in [",", ";", "\t", "|", ", ", " ; "].map(|it| layout.replace(',', it)) {
             for bytes in saved(&text) {
-                let (calls, report) = read(bytes);
+                // With a path, the table is a log, whose cost counts only if an option names it.
+                let cost = layout.contains("path").then(|| "cost".into());
+                let names = FieldNames { cost, ..FieldNames::default() };
+                let (calls, report) = try_read(bytes, TraceOptions { names, ..strict() }).unwrap();
                 assert_eq!((calls.as_slice(), report.unreadable), (&expected[..], 0), "{text}");
             }
         }
