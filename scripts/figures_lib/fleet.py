@@ -33,7 +33,7 @@ SIZING_COMMANDS = [
     f"{SIZING} --hosts 64 --checks 1000 --limits 1,3",
     # Single checks would take the CPU time that the scripted peers need.
     f"rlbench sync --ceiling --duration 3s --hosts 64 --checks 8000 --batch 16 {MANY_KEYS}",
-    f"{SIZING} --hosts 64 --checks 80000,160000 {SAMPLED_FLOOD}",
+    f"{SIZING} --hosts 64 --checks 80000,120000 {SAMPLED_FLOOD}",
 ]
 
 
