@@ -34,7 +34,9 @@ fn schemathesis(program: &Path, url: &str, folder: &Path) -> Command {
 fn the_http_api_matches_the_openapi_schema() {
     let Some(program) = downloaded("venv/bin/schemathesis", "schemathesis") else { return };
     // The schema's examples name this limit, and only a calendar has a previous period.
-    let node = node_with_token_and_quota("limit = \"100 per calendar-month\"");
+    let node = node_with_token_and_quota(
+        "algorithm = \"fixed-window\"\nlimit = \"100 per calendar-month\"",
+    );
     let folder = tempfile::tempdir().expect("a folder");
     let url = format!("http://{}", node.http());
     for how in [["--generation-codec", "ascii"], ["--exclude-checks", "positive_data_acceptance"]] {
