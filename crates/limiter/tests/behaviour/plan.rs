@@ -238,3 +238,10 @@ fn tie(one: &Selector, other: &Selector) -> bool {
         || one.networks().any(|a| other.networks().any(|b| a == b));
     (paths[0] == paths[1] || templates_meet) && attributes_meet && keys_meet && networks_meet
 }
+
+#[test]
+fn a_plan_may_cross_a_caught_panic() {
+    let plan =
+        Plan::compile(vec![Limit::new("l", bucket(1, 1, SECOND))], Unmatched::Allow).unwrap();
+    assert_eq!(std::panic::catch_unwind(|| plan.limits().len()).ok(), Some(1));
+}
