@@ -18,12 +18,13 @@ use crate::remembered::Remembered;
 /// Moves the shard from the previous plan to `plan`. Buckets keep their usage in units, and those
 /// of a removed rule are [retired](super::retired).
 #[cold]
+#[inline(never)]
 pub(super) fn adopt<'s>(
     mut shard: MutexGuard<'s, Shard>,
     (store, index): (&'s Store, usize),
     plan: &'s ActivePlan,
     now: Now,
-) -> LockedShard<'s> {
+) -> Box<LockedShard<'s>> {
     let previous = shard.accounts.take();
     let mut remembering = convert(&mut shard, store, index, now, plan);
     shard.accounts =
@@ -39,7 +40,7 @@ pub(super) fn adopt<'s>(
     for (id, remembered) in remembering {
         locked.remember(id, remembered);
     }
-    locked
+    Box::new(locked)
 }
 
 /// Returns what the converted buckets must remember. Only a whole shard under `plan` can make room for that.

@@ -40,7 +40,8 @@ impl<'s> LockedShard<'s> {
         now: Now,
     ) -> Self {
         if shard.generation != plan.generation {
-            return adopt(shard, (store, index), plan, now);
+            // Returned in place, the result would keep the shard of every check out of the registers.
+            return *adopt(shard, (store, index), plan, now);
         }
         Self::enter_adopted(shard, (store, index), plan, now)
     }

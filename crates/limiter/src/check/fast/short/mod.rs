@@ -88,11 +88,11 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         let mut checks = ArrayVec::<_, RULES_MAX>::new();
         let mut order = ArrayVec::<usize, RULES_MAX>::new();
-        let (mut may_refuse, mut bystanders) = (true, [false; RULES_MAX]);
-        for (matched, is_bystander) in matches.iter().zip(&mut bystanders) {
+        let (mut may_refuse, mut has_unlimited) = (true, false);
+        for matched in matches {
             let Some(check) = BucketCheck::new(*matched, wants_next_unit) else {
                 self.confirm_bystander(callers, matched)?;
-                *is_bystander = true;
+                has_unlimited |= matched.cost > 0;
                 // Only the full stages can count a refusal.
                 may_refuse &= matched.rule.watched_limit().is_none();
                 continue;
@@ -108,8 +108,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let is_refused =
             !order.is_empty() && self.decide_in_order(&order, &mut checks, false, may_refuse)?;
         let mut results = checks.iter().map(|(_, result)| result.as_ref());
-        for (matched, is_bystander) in matches.iter().zip(bystanders) {
-            if is_bystander {
+        for matched in matches {
+            if matched.cost == 0 || (has_unlimited && matched.is_unlimited()) {
                 let (verdict, next_unit) = self.record_bystander(callers, matched, is_refused);
                 report(verdict, next_unit);
                 continue;
