@@ -261,7 +261,6 @@ fn a_table_means_the_same_however_it_is_saved() {
     let table = [head, rows].concat();
     let quoted = |row: &str| format!("\"{}\"\n", row.replace(',', "\",\""));
     let reversed = |row: &str| row.rsplit(',').collect::<Vec<_>>().join(",") + "\n";
-    let expected = [TraceCall { cost: 2, ..call("Müller", "") }, call("Möller", "")];
     for layout in [
         table.clone(),
         rows.to_owned(),
@@ -278,12 +277,12 @@ fn a_table_means_the_same_however_it_is_saved() {
         table.lines().map(quoted).collect(),
         table.lines().map(reversed).collect(),
     ] {
+        // With a path, the table is a log, whose cost counts only if an option names it.
+        let cost = if layout.contains("path") { 1 } else { 2 };
+        let expected = [TraceCall { cost, ..call("Müller", "") }, call("Möller", "")];
         for text in [",", ";", "\t", "|", ", ", " ; "].map(|it| layout.replace(',', it)) {
             for bytes in saved(&text) {
-                // With a path, the table is a log, whose cost counts only if an option names it.
-                let cost = layout.contains("path").then(|| "cost".into());
-                let names = FieldNames { cost, ..FieldNames::default() };
-                let (calls, report) = try_read(bytes, TraceOptions { names, ..strict() }).unwrap();
+                let (calls, report) = read(bytes);
                 assert_eq!((calls.as_slice(), report.unreadable), (&expected[..], 0), "{text}");
             }
         }
