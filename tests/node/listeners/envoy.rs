@@ -4,20 +4,16 @@ use std::time::Duration;
 
 use testkit::{Config, Listener, Node, check, wait_until};
 
-use crate::grpc::{Descriptor, GrpcClient, HealthStatus, Reply, call};
+use crate::grpc::{Descriptor, GrpcClient, Reply, call};
 
 const LIMITS: &str = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"5/h\"\n\
                       [[limit]]\nname = \"user\"\nendpoint = \"user\"\nrate = \"60/h\"\n\
-                      [[limit]]\nname = \"bytes\"\nendpoint = \"bytes\"\nunit = \"bytes\"\n\
-                      rate = \"100/h\"\n\
                       [[envoy]]\ndomain = \"edge\"\n\
                       descriptor = [\"generic_key=user\", \"user\"]\n\
-                      key = \"{user}\"\nendpoint = \"user\"\n\
-                      [[envoy]]\ndescriptor = [\"generic_key=bytes\", \"user\"]\n\
-                      key = \"{user}\"\nendpoint = \"bytes\"\nunit = \"bytes\"\ndebit = true\n";
+                      key = \"{user}\"\nendpoint = \"user\"\n";
 
 fn node() -> Node {
-    Node::start(&Config::new(LIMITS).with_refunds().listen("envoy = \"127.0.0.1:0\"\n"))
+    Node::start(&Config::new(LIMITS).listen("envoy = \"127.0.0.1:0\"\n"))
 }
 
 fn address(ip: &str) -> Descriptor {
@@ -115,28 +111,6 @@ fn hits_addend_works_on_calls_and_descriptors() {
     assert_eq!(check_with(1, None), (false, 49));
 }
 
-#[test]
-fn descriptors_can_debit_and_refund() {
-    let node = node();
-    let mut client = GrpcClient::connect(&node);
-    let bytes = |hits, is_negative| {
-        let mut descriptor = Descriptor::of(&[("generic_key", "bytes"), ("user", "alice")]);
-        (descriptor.hits, descriptor.is_negative) = (Some(hits), is_negative);
-        call("edge", &[descriptor])
-    };
-    let mut check_with = |request| {
-        let reply: Reply = client.check(&request).expect("an answer");
-        (reply.is_over, reply.statuses[0].remaining)
-    };
-    assert_eq!(check_with(bytes(30, false)), (false, 70));
-    assert_eq!(check_with(bytes(150, false)), (false, 0), "into debt, and never denied");
-    assert_eq!(check_with(bytes(100, true)), (false, 20));
-    let mut refund = user("bob");
-    (refund.hits, refund.is_negative) = (Some(5), true);
-    assert_eq!(check_with(call("edge", &[user("bob")])), (false, 59));
-    assert_eq!(check_with(call("edge", &[refund])), (false, 60), "full, and no more");
-}
-
 /// PR-15: concurrent calls, cancellations and pings do not close the connection.
 #[test]
 fn many_calls_of_one_connection_are_answered() {
@@ -161,12 +135,9 @@ fn many_calls_of_one_connection_are_answered() {
 }
 
 #[test]
-fn health_is_served_and_unknown_services_are_refused() {
+fn unknown_services_and_other_protocols_are_refused() {
     let node = node();
     let mut client = GrpcClient::connect(&node);
-    for service in ["", "ratelimit", "envoy.service.ratelimit.v3.RateLimitService"] {
-        assert_eq!(client.health(service).expect("known"), HealthStatus::Serving);
-    }
     assert_eq!(client.health("unknown").expect_err("unknown").code(), 5, "NOT_FOUND");
     assert_eq!(client.method("/envoy.service.ratelimit.v2.RateLimitService/ShouldRateLimit"), 12);
     // Not HTTP/2.

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use server::listener::envoy::messages::RateLimitDescriptor;
+use server::listener::envoy::messages::{
+    self, KuadrantCommitRequest, KuadrantCommitResponse, KuadrantReserveRequest,
+    KuadrantReserveResponse,
+};
 use testkit::time::PATIENCE;
 use testkit::{Config, Fleet, Node, wait_until};
 
-use crate::grpc::{Descriptor, Failure, GrpcClient, HealthStatus, call};
+use crate::grpc::{Descriptor, Failure, GrpcClient, call};
 
 const CHECK: &str = "/kuadrant.service.ratelimit.v1.RateLimitService/CheckRateLimit";
 const REPORT: &str = "/kuadrant.service.ratelimit.v1.RateLimitService/Report";
@@ -50,60 +53,11 @@ endpoint = "slots"
 unit = "tokens"
 "#;
 
-/// The messages are declared again, so that the tests notice a change of the node's field numbers.
-#[derive(Clone, PartialEq, prost::Message)]
-struct SentReserve {
-    #[prost(string, tag = "1")]
-    domain: String,
-    #[prost(message, repeated, tag = "2")]
-    descriptors: Vec<RateLimitDescriptor>,
-    #[prost(uint64, tag = "3")]
-    amount: u64,
-    #[prost(message, optional, tag = "4")]
-    ttl: Option<SentDuration>,
-}
-
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-struct SentDuration {
-    #[prost(int64, tag = "1")]
-    seconds: i64,
-    #[prost(int32, tag = "2")]
-    nanos: i32,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct ReceivedReserve {
-    #[prost(int32, tag = "1")]
-    code: i32,
-    #[prost(string, optional, tag = "2")]
-    reservation_id: Option<String>,
-    #[prost(uint64, tag = "3")]
-    reserved_amount: u64,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct SentCommit {
-    #[prost(string, tag = "1")]
-    domain: String,
-    #[prost(message, repeated, tag = "2")]
-    descriptors: Vec<RateLimitDescriptor>,
-    #[prost(string, tag = "3")]
-    reservation_id: String,
-    #[prost(uint64, tag = "4")]
-    actual_amount: u64,
-}
-
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-struct ReceivedCommit {
-    #[prost(bool, tag = "1")]
-    reservation_released: bool,
-}
-
 /// A gateway that sends the same descriptors in every call.
 struct KuadrantGateway {
     client: GrpcClient,
     descriptors: Vec<Descriptor>,
-    ttl: Option<SentDuration>,
+    ttl: Option<messages::Duration>,
 }
 
 impl KuadrantGateway {
@@ -124,24 +78,30 @@ impl KuadrantGateway {
         reply.expect("an answer").statuses.iter().map(|status| status.remaining).collect()
     }
 
-    fn try_reserve(&mut self, amount: u64) -> Result<ReceivedReserve, Failure> {
+    fn try_reserve(&mut self, amount: u64) -> Result<KuadrantReserveResponse, Failure> {
         let descriptors = self.descriptors.iter().map(Descriptor::to_wire).collect();
-        let request = SentReserve { domain: DOMAIN.into(), descriptors, amount, ttl: self.ttl };
+        let request =
+            KuadrantReserveRequest { domain: DOMAIN.into(), descriptors, amount, ttl: self.ttl };
         self.client.exchange(RESERVE, &request)
     }
 
     /// Returns the id, unless the reservation is denied.
     fn reserve(&mut self, amount: u64) -> Option<String> {
         let reply = self.try_reserve(amount).expect("an answer");
-        let expected = if reply.reservation_id.is_some() { (OK, amount) } else { (OVER_LIMIT, 0) };
+        let is_granted = !reply.reservation_id.is_empty();
+        let expected = if is_granted { (OK, amount) } else { (OVER_LIMIT, 0) };
         assert_eq!((reply.code, reply.reserved_amount), expected);
-        reply.reservation_id
+        is_granted.then_some(reply.reservation_id)
     }
 
-    fn try_commit(&mut self, id: &str, actual_amount: u64) -> Result<ReceivedCommit, Failure> {
+    fn try_commit(
+        &mut self,
+        id: &str,
+        actual_amount: u64,
+    ) -> Result<KuadrantCommitResponse, Failure> {
         let descriptors = self.descriptors.iter().map(Descriptor::to_wire).collect();
         let (domain, reservation_id) = (DOMAIN.into(), id.into());
-        let request = SentCommit { domain, descriptors, reservation_id, actual_amount };
+        let request = KuadrantCommitRequest { domain, descriptors, reservation_id, actual_amount };
         self.client.exchange(COMMIT, &request)
     }
 
@@ -163,14 +123,6 @@ fn user(name: &str) -> Descriptor {
 fn both_kinds(node: &Node) -> [KuadrantGateway; 2] {
     [user("alice"), user("bob").with_limit(10_000, YEAR)]
         .map(|it| KuadrantGateway::new(node, &[it]))
-}
-
-#[test]
-fn the_health_service_knows_the_service() {
-    let node = node();
-    let mut client = GrpcClient::connect(&node);
-    let health = client.health("kuadrant.service.ratelimit.v1.RateLimitService");
-    assert_eq!(health.expect("known"), HealthStatus::Serving);
 }
 
 #[test]
@@ -228,7 +180,7 @@ fn a_commit_without_a_known_id_is_a_debit() {
 fn a_late_commit_charges_once() {
     let node = node();
     let mut gateway = KuadrantGateway::new(&node, &[user("alice")]);
-    gateway.ttl = Some(SentDuration { seconds: 0, nanos: 50_000_000 });
+    gateway.ttl = Some(messages::Duration { seconds: 0, nanos: 50_000_000 });
     let id = gateway.reserve(1_000).expect("granted");
     wait_until("the estimate is back", Duration::from_secs(10), || gateway.left() == [10_000]);
     assert_eq!([(); 2].map(|()| gateway.commit(&id, 300)), [false; 2]);

@@ -33,18 +33,6 @@ endpoint = "tokens"
 unit = "tokens"
 debit = true
 peek_at_zero = true
-
-[[envoy]]
-descriptor = ["debit"]
-key = "{debit}"
-endpoint = "tokens"
-unit = "tokens"
-debit = true
-
-[[envoy]]
-descriptor = ["configured"]
-key = "{configured}"
-ignore_limit = true
 "#;
 const LISTEN: &str = "envoy = \"127.0.0.1:0\"";
 
@@ -85,25 +73,6 @@ fn statuses(client: &mut GrpcClient, descriptors: &[Descriptor]) -> Vec<(bool, u
 fn passed(client: &mut GrpcClient, descriptor: Descriptor) -> usize {
     let request = call("edge", &[descriptor]);
     (0..10).filter(|_| !client.check(&request).expect("an answer").is_over).count()
-}
-
-#[test]
-fn the_limit_of_a_descriptor_replaces_the_configured_ones() {
-    let (_node, mut client) = start();
-    assert_eq!(passed(&mut client, user("alice").with_limit(5, HOUR)), 5);
-    let denied = ask(&mut client, &[user("alice").with_limit(5, HOUR)]);
-    assert!(denied.headers.iter().any(|(name, _)| name == "retry-after"), "{denied:?}");
-    assert_eq!(passed(&mut client, user("alice").with_limit(8, HOUR)), 3, "the usage stays");
-    assert_eq!(passed(&mut client, user("alice")), 2, "the configured limit has counted nothing");
-}
-
-#[test]
-fn the_configuration_decides_for_an_unknown_unit_or_on_request() {
-    let (_node, mut client) = start();
-    assert_eq!(passed(&mut client, user("alice").with_limit(5, 0)), 2);
-    assert_eq!(passed(&mut client, user("bob").with_limit(5, 99)), 2);
-    let ignoring = Descriptor::of(&[("configured", "carol")]).with_limit(5, HOUR);
-    assert_eq!(passed(&mut client, ignoring), 2);
 }
 
 #[test]
@@ -225,14 +194,6 @@ fn a_spent_budget_stops_the_checks_of_the_same_call() {
     ask(&mut client, &[tokens("alice").with_hits(100)]);
     assert_eq!(statuses(&mut client, &before), [(false, 1), (true, 0)]);
     assert_eq!(statuses(&mut client, &[user("alice")]), [(false, 0)]);
-}
-
-#[test]
-fn a_plain_debit_of_zero_is_never_denied() {
-    let (_node, mut client) = start();
-    let debit = |hits| [Descriptor::of(&[("debit", "alice")]).with_hits(hits)];
-    assert_eq!(statuses(&mut client, &debit(150)), [(false, 0)]);
-    assert_eq!(statuses(&mut client, &debit(0)), [(false, 0)]);
 }
 
 #[test]

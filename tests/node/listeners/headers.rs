@@ -165,21 +165,6 @@ fn each_dialect_and_kind_of_denial_gets_its_limits() {
     }
 }
 
-#[test]
-fn a_limit_in_another_unit_is_listed_with_it_and_only_if_used() {
-    let node = Node::start(&Config::new(
-        "[[limit]]\nname = \"calls\"\nrate = \"100/h\"\n\
-         [[limit]]\nname = \"model\"\nunit = \"tokens\"\nrate = \"60/h\"\n",
-    ));
-    let mut connection = node.connection();
-    let both = connection.get("/v1/auth?key=alice&cost.tokens=60");
-    assert_eq!(both.header("RateLimit"), Some(r#""model";r=0;t=60, "calls";r=99;t=36"#));
-    let policy = r#""model";q=60;qu="tokens";w=3600, "calls";q=100;w=3600"#;
-    assert_eq!(both.header("RateLimit-Policy"), Some(policy));
-    let one = connection.get("/v1/auth?key=alice");
-    assert_eq!(one.header("RateLimit-Policy"), Some(r#""calls";q=100;w=3600"#));
-}
-
 /// Calendar months differ in length.
 #[test]
 fn the_policy_reports_the_length_of_the_current_window() {

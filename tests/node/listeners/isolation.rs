@@ -10,9 +10,7 @@ use testkit::config::PLENTY;
 use testkit::fleet::left;
 use testkit::http::request_bytes;
 use testkit::time::PATIENCE;
-use testkit::{
-    Answer, Config, HttpConnection, Listener, Node, Stopwatch, check, frame_of, wait_until,
-};
+use testkit::{Answer, Config, Listener, Node, Stopwatch, check, frame_of, wait_until};
 
 const LIMIT: u64 = 100;
 /// The refill time of one unit at 100 per hour.
@@ -64,30 +62,6 @@ fn the_101st_of_100_in_one_batch_waits_36_seconds() {
         stopwatch.assert_rest(denied.retry_after_ms, UNIT_MS);
         stopwatch.assert_rest(denied.reset_after_ms, 3_600_000);
     }
-}
-
-/// `/v1/auth` reports the decision in the status and headers.
-#[test]
-fn auth_answers_200_and_then_429() {
-    let node = Node::start(&Config::of_rate("100/h"));
-    let mut connection = HttpConnection::tcp(node.http()).expect("the node listens");
-    let stopwatch = Stopwatch::start();
-    for left in (0..LIMIT).rev() {
-        let response = connection.get("/v1/auth?key=alice&endpoint=GET%20/");
-        assert_eq!(response.status, 200, "{response:?}");
-        assert_eq!(response.number("X-RateLimit-Limit"), LIMIT);
-        assert_eq!(response.number("X-RateLimit-Remaining"), left);
-        assert_eq!(response.header("Retry-After"), None);
-    }
-    let denied = connection.get("/v1/auth?key=alice&endpoint=GET%20/");
-    assert_eq!(denied.status, 429, "{denied:?}");
-    assert_eq!(denied.number("X-RateLimit-Remaining"), 0);
-    let wait_s = denied.number("Retry-After");
-    let least_s = UNIT_MS.saturating_sub(stopwatch.elapsed_ms()).div_ceil(1_000);
-    assert!((least_s..=36).contains(&wait_s), "{wait_s} s");
-    assert_eq!(denied.header("Content-Type"), Some("application/problem+json"));
-    assert_eq!(denied.json()["limit_name"], "per-key");
-    assert_eq!(connection.get("/v1/auth?key=alice&deny=403").status, 403);
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! The client protocols, each with a plain client.
+//! The client protocols, each with a plain client: faults, bounds, timing, metrics and clusters.
+//! A request with a fixed answer belongs in the tables of `tests/contract`.
 
 pub(crate) mod all_protocols;
 mod busy;

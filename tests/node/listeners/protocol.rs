@@ -1,5 +1,5 @@
-//! Tests the frame protocol with bytes built by hand from `client-protocol.md`, without our
-//! codec.
+//! The examples and the errors of `client-protocol.md`, with bytes that are built without our codec.
+//! `tests/contract/frames` has the valid frames.
 
 use std::collections::HashMap;
 use std::fs;
@@ -190,99 +190,6 @@ fn the_client_of_the_manual_works() {
     assert!(MANUAL.contains(printed.trim_end()), "the manual says what it prints");
 }
 
-/// Attributes, named costs, several checks in a frame, and fields that a later version adds.
-#[test]
-fn every_field_of_a_request_counts() {
-    let node = Node::start(&Config::new(
-        "[[limit]]\nname = \"calls\"\nrate = \"10/h\"\n\
-         [[limit.override]]\nname = \"pro\"\nattributes = { plan = \"pro\" }\nrate = \"1000/h\"\n\
-         [[limit]]\nname = \"volume\"\nunit = \"bytes\"\nrate = \"5000/h\"\n",
-    ));
-    let plain = Record::check(b"alice");
-    let pro = Record { attributes: vec![(b"ip", b"::1"), (b"plan", b"pro")], ..plain.clone() };
-    let costly = Record { costs: vec![(b"bytes", 4_000), (b"", 3)], ..plain.clone() };
-    let too_costly = Record { costs: vec![(b"bytes", 1_001)], ..plain.clone() };
-    let later = Record { trailing: b"from a later version", ..plain.clone() };
-    for listener in Listener::FRAMES {
-        let node = &node;
-        let with_key = |record: &Record| {
-            let key: &'static [u8] = listener.label().as_bytes();
-            Record { key, ..record.clone() }
-        };
-        let sent = [&plain, &pro, &costly, &too_costly, &later].map(with_key);
-        let reply = exchange(&mut node.client(listener), &request(77, &sent));
-        assert_eq!(u64_at(&reply, 8), 77);
-        let actual: Vec<_> = records_of(&reply)
-            .iter()
-            .map(|record| {
-                let name = &record[64..64 + usize::from(record[6])];
-                let name = String::from_utf8(name.to_vec()).expect("text");
-                // Status, flags, reason, freshness.
-                (record[2..6].to_vec(), name, u64_at(record, 16))
-            })
-            .collect();
-        let expected = [
-            ([0, 1, 0, 4], "calls", 9),
-            ([0, 1, 0, 4], "calls/pro", 999),
-            // 6 of 10 calls and 1,000 of 5,000 bytes are left. The smaller fraction decides.
-            ([0, 1, 0, 4], "volume", 1_000),
-            ([0, 0, 1, 4], "volume", 1_000),
-            ([0, 1, 0, 4], "volume", 1_000),
-        ]
-        .map(|(start, name, remaining)| (start.to_vec(), name.to_owned(), remaining));
-        assert_eq!(actual, expected, "{listener:?}");
-    }
-}
-
-/// Details list every limit that applied, in the order of the file.
-#[test]
-fn details_list_every_limit() {
-    let node = Node::start(&Config::new(
-        "[[limit]]\nname = \"first\"\nrate = \"10/h\"\n\
-         [[limit]]\nname = \"second\"\nkey = \"*\"\nrate = \"5/h\"\nshadow = true\n",
-    ));
-    let sent = Record { flags: 1, ..Record::check(b"alice") };
-    let reply = exchange(&mut node.client(Listener::Stream), &request(1, &[sent]));
-    let record = &records_of(&reply)[0];
-    assert_eq!(record[7], 2, "two details");
-    let mut rest = &record[64 + usize::from(record[6])..];
-    for (name, flags, limit, left) in [("first", 1, 10, 9), ("second", 3, 5, 4)] {
-        let (detail, after) = rest.split_at(usize::from(u16_at(rest, 0)));
-        assert_eq!(&detail[48..48 + usize::from(detail[4])], name.as_bytes());
-        assert_eq!((detail[2], u64_at(detail, 8), u64_at(detail, 16)), (flags, limit, left));
-        rest = after;
-    }
-    assert!(rest.is_empty());
-}
-
-#[test]
-fn a_reservation_is_taken_and_settled_as_documented() {
-    // No extra, a time to live of 30 seconds, and a minimum of 7.
-    const RANGE: [u8; 13] = [0, 0x30, 0x75, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0];
-    for listener in Listener::FRAMES {
-        let node = Node::start(&Config::of_rate("10/h"));
-        let mut client = node.client(listener);
-        let check = Record::check(b"alice");
-        let reserve = Record { op: 5, costs: vec![(b"", 50)], trailing: &RANGE, ..check.clone() };
-        let records = records_of(&exchange(&mut client, &request(1, &[reserve.clone(), reserve])));
-        let [granted, denied] = &records[..] else { panic!("two answers") };
-        assert_eq!((&granted[2..4], &denied[2..4]), (&[0, 0b101][..], &[0, 0][..]));
-        let (id, rest) = granted[64 + usize::from(granted[6])..].split_at(16);
-        assert_eq!(rest, [0x30, 0x75, 0, 0, 1, 10, 0, 0, 0, 0, 0, 0, 0]);
-
-        let renew = Record { op: 8, trailing: &RANGE[..5], ..Record::check(id.to_vec().leak()) };
-        let commit = Record { op: 6, costs: vec![(b"", 4)], ..renew.clone() };
-        let release = Record { op: 7, ..renew.clone() };
-        let sent = [renew, commit, release, check];
-        let records = records_of(&exchange(&mut client, &request(2, &sent)));
-        let settled = |flags, rest: [u8; 5]| [&[69, 0, 0, flags][..], &[0; 60], &rest].concat();
-        assert_eq!(records[0], settled(0b1001, [0, 0x30, 0x75, 0, 0]));
-        assert_eq!(records[1], settled(0b1001, [0; 5]));
-        assert_eq!(records[2], settled(0b1000, [3, 0, 0, 0, 0]));
-        assert_eq!(u64_at(&records[3], 16), 5, "{listener:?}");
-    }
-}
-
 /// The node still decides the other checks in the frame.
 #[test]
 fn an_invalid_check_gets_its_own_status() {
@@ -400,19 +307,6 @@ fn invalid_frames_close_a_stream_as_documented() {
             Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset, "{what}"),
         }
         assert_eq!(answer, expected, "{what}");
-    }
-}
-
-/// Padding need not be zero.
-#[test]
-fn padding_is_ignored() {
-    let node = node_of_the_manual();
-    for listener in Listener::FRAMES {
-        let mut padded = request(3, &[Record::check(b"padded")]);
-        padded.resize(213, 0xee);
-        padded[4..8].copy_from_slice(&213_u32.to_le_bytes());
-        let reply = exchange(&mut node.client(listener), &padded);
-        assert_eq!(records_of(&reply)[0][2..4], [0, 1], "{listener:?}");
     }
 }
 

@@ -16,23 +16,6 @@ fn start(limits: &str) -> (Node, SpopClient) {
 }
 
 #[test]
-fn an_ack_has_the_verdict_the_headers_and_the_denying_limit() {
-    let (node, mut client) = start(PER_KEY);
-    let allowed = client.check(&[("target", "/"), ("key", "ann"), ("cost", "2")]);
-    let names: Vec<_> = allowed.values.keys().collect();
-    assert_eq!(names, ["limit", "policy", "remaining", "reset", "state", "verdict"]);
-    let values = ["verdict", "limit", "remaining", "policy"].map(|name| &allowed.values[name]);
-    assert_eq!(values, ["allowed", "2", "0", "\"per-key\";q=2;w=3600"]);
-    let socket = UnixStream::connect(node.path("spoe")).expect("a unix socket");
-    let denied = SpopClient::over(socket).check(&[("target", "/"), ("key", "ann")]);
-    assert_eq!(["verdict", "denied_by"].map(|name| &denied.values[name]), ["denied", "per-key"]);
-    assert!(
-        denied.values["retry_after"].parse().is_ok_and(|it: u64| (1_700..=1_800).contains(&it))
-    );
-    assert_eq!(["allowed", "denied"].map(|it| node.metrics().checks("spoe", it)), [1, 1]);
-}
-
-#[test]
 fn a_wrong_message_gets_no_verdict_and_is_reported() {
     let (node, mut client) = start(PER_KEY);
     for arguments in [&[("key", "bob")][..], &[], &[("delay_ms", "1"), ("kye", "ann")]] {
@@ -141,5 +124,6 @@ fn only_a_valid_report_counts() {
         assert!(client.receive().values.is_empty());
     }
     assert_eq!(client.check(&[("target", "/")]).get("status"), Some("429"));
+    assert_eq!(node.metrics().checks("spoe", "denied"), 1);
     assert_eq!(node.metrics().errors("spoe", "malformed"), 2);
 }

@@ -122,17 +122,6 @@ fn a_transaction_that_is_too_long_spends_nothing() {
     assert_eq!(node.metrics().errors("redis", "too_large"), 2);
 }
 
-/// The node cannot watch keys. Replying `OK` would promise that `EXEC` fails if the key changes.
-#[test]
-fn watch_is_refused_and_unwatch_has_nothing_to_do() {
-    let node = node();
-    let mut client = RespClient::connect(&node);
-    assert!(client.line("WATCH alice").error().contains("WATCH is not supported"));
-    assert_eq!(client.line("UNWATCH"), Value::Word("OK".into()));
-    let replies = client.pipeline(b"MULTI\r\nPING\r\nEXEC\r\n", 3);
-    assert_eq!(replies[2], Value::Array(vec![Value::Word("PONG".into())]));
-}
-
 #[test]
 fn the_commands_of_transactions_are_listed() {
     let node = node();

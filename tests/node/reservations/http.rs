@@ -60,25 +60,6 @@ fn settled(outcome: &str, accepted: bool, ttl_ms: u64) -> Value {
 }
 
 #[test]
-fn a_reserve_answers_like_a_check_and_adds_the_reservation() {
-    let node = node();
-    let [mut checked, mut reserved] = ["check", "reserve"].map(|route| {
-        let body = json!({"key": route, "costs": {"tokens": 700, "cents": 3}, "details": true});
-        call(&node, route, body)
-    });
-    let reservation = reserved.as_object_mut().expect("an object").remove("reservation");
-    let reservation = reservation.expect("a reservation");
-    assert_eq!(reservation["granted"], json!({"tokens": 700, "cents": 3}));
-    assert_eq!(reservation["ttl_ms"], 60_000);
-    assert_eq!(reservation["id"].as_str().map(str::len), Some(32));
-    for decision in [&mut checked, &mut reserved] {
-        decision["reset_at_ms"].take();
-        decision["details"][0]["reset_at_ms"].take();
-    }
-    assert_eq!(reserved, checked);
-}
-
-#[test]
 fn a_commit_charges_the_real_cost_once() {
     let node = node();
     for (real, left) in
@@ -89,16 +70,6 @@ fn a_commit_charges_the_real_cost_once() {
         assert_eq!(call(&node, "commit", body), settled("repeated", false, 0));
         assert_eq!(tokens_left(&node), left);
     }
-}
-
-#[test]
-fn cost_and_min_cost_are_in_requests() {
-    let node = Node::start(&Config::of_rate("10/30d"));
-    let reserved = call(&node, "reserve", json!({"key": "a", "cost": 50, "min_cost": 2}));
-    assert_eq!(reserved["reservation"]["granted"], json!({"requests": 10}));
-    call(&node, "commit", json!({"id": reserved["reservation"]["id"], "cost": 3}));
-    let plain = call(&node, "reserve", json!({"key": "a"}));
-    assert_eq!((&plain["remaining"], &plain["reservation"]["granted"]), (&json!(6), &json!({})));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use testkit::fleet::HUNDRED_PER_HOUR;
 use testkit::resp::{RespClient, Value};
 use testkit::{Config, Fleet, Node};
 
-use super::http::{TOKENS_AND_SLOTS, UNKNOWN_ID, tokens_left};
+use super::http::{TOKENS_AND_SLOTS, tokens_left};
 
 fn node() -> Node {
     Node::start(&Config::new(TOKENS_AND_SLOTS).listen("redis = \"127.0.0.1:0\""))
@@ -23,57 +23,6 @@ fn field(map: &Value, name: &str) -> Value {
 #[track_caller]
 fn id_of(reserved: &Value) -> String {
     String::from_utf8(field(&field(reserved, "reservation"), "id").bulk()).expect("text")
-}
-
-#[test]
-fn the_replies_are_maps_in_resp3_and_arrays_in_resp2() {
-    for version in [2, 3] {
-        let node = node();
-        let mut client = RespClient::connect(&node);
-        client.line(&format!("HELLO {version}"));
-        let map = |pairs: Vec<(&str, Value)>| {
-            let pairs = pairs.into_iter().map(|(name, value)| (bulk(name), value));
-            match version {
-                2 => Value::Array(pairs.flat_map(<[Value; 2]>::from).collect()),
-                _ => Value::Map(pairs.collect()),
-            }
-        };
-        let settled = |outcome, accepted: bool, ttl_ms| {
-            let accepted = if version == 2 {
-                Value::Integer(accepted.into())
-            } else {
-                Value::Boolean(accepted)
-            };
-            map(vec![
-                ("outcome", bulk(outcome)),
-                ("accepted", accepted),
-                ("ttl_ms", Value::Integer(ttl_ms)),
-            ])
-        };
-
-        let reserved = client.line("rl.reserve alice / ttl 20000 unit tokens 4000 min 100 cost 2");
-        let id = id_of(&reserved);
-        let granted = map(vec![("tokens", Value::Integer(1_000)), ("requests", Value::Integer(2))]);
-        let want =
-            map(vec![("id", bulk(&id)), ("ttl_ms", Value::Integer(20_000)), ("granted", granted)]);
-        assert_eq!(field(&reserved, "reservation"), want);
-
-        let mut denied = client.map("RL.RESERVE alice / UNIT tokens 4000 MIN 100");
-        assert_eq!(denied.remove("reservation"), Some(Value::Null));
-        assert_eq!(denied["reason"], bulk("limit"));
-        assert!(denied.keys().eq(client.map("RL.PEEK alice /").keys()));
-
-        for (command, reply) in [
-            (format!("RL.RENEW {id} TTL 30000"), settled("ok", true, 30_000)),
-            (format!("RL.RENEW {id}"), settled("ok", true, 30_000)),
-            (format!("RL.COMMIT {id} COST 1 UNIT tokens 400"), settled("ok", true, 0)),
-            (format!("RL.RELEASE {id}"), settled("repeated", false, 0)),
-            (format!("RL.COMMIT {UNKNOWN_ID}"), settled("unknown", false, 0)),
-        ] {
-            assert_eq!(client.line(&command), reply, "{command}");
-        }
-        assert_eq!(tokens_left(&node), 600);
-    }
 }
 
 #[test]
