@@ -66,8 +66,7 @@ fn usage_is_counted_once_on_every_node() {
         duplicate_ppm: 200_000,
         reorder_ppm: 200_000,
     };
-    let pairs = || (0..3).flat_map(|from| (0..3).map(move |to| (from, to)));
-    pairs().for_each(|(from, to)| relay.set_profile(from, to, faulty));
+    relay.set_all_profiles(faulty);
     spend_by_each(&nodes[0], 5);
     relay.isolate(0);
     await_isolated(&nodes, 0);
@@ -76,10 +75,11 @@ fn usage_is_counted_once_on_every_node() {
     await_connected(&nodes);
     spend_by_each(&nodes[0], 5);
     await_left_by_each(&nodes, 55);
-    let injected = pairs().map(|(from, to)| relay.counts(from, to));
+    let pairs = (0..3).flat_map(|from| (0..3).map(move |to| (from, to)));
+    let injected = pairs.map(|(from, to)| relay.counts(from, to));
     let injected = injected.fold((0, 0), |sum, it| (sum.0 + it.duplicated, sum.1 + it.reordered));
     assert!(injected.0 > 0 && injected.1 > 0, "the relay injected no faults: {injected:?}");
-    pairs().for_each(|(from, to)| relay.set_profile(from, to, LinkProfile::default()));
+    relay.set_all_profiles(LinkProfile::default());
     pause(QUIET);
     assert_left_by_each(&nodes, 55);
 }

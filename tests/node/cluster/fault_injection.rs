@@ -82,21 +82,21 @@ fn lossy_links_neither_lose_nor_duplicate_usage() {
         duplicate_ppm: 50_000,
         reorder_ppm: 50_000,
     };
-    let pairs = || (0..3).flat_map(|from| (0..3).map(move |to| (from, to)));
-    pairs().for_each(|(from, to)| relay.set_profile(from, to, faulty));
+    relay.set_all_profiles(faulty);
     let load = Load::on(&nodes, CHECK_INTERVAL);
     let callers = Callers::on(&nodes);
     pause(5 * PHASE);
     let outcome = load.stop();
     let record = callers.stop();
-    let injected = pairs().map(|(from, to)| relay.counts(from, to));
+    let pairs = (0..3).flat_map(|from| (0..3).map(move |to| (from, to)));
+    let injected = pairs.map(|(from, to)| relay.counts(from, to));
     let injected = injected
         .fold((0, 0, 0), |sum, it| (sum.0 + it.lost, sum.1 + it.duplicated, sum.2 + it.reordered));
     assert!(
         injected.0 > 0 && injected.1 > 0 && injected.2 > 0,
         "the relay injected no faults: {injected:?}"
     );
-    pairs().for_each(|(from, to)| relay.set_profile(from, to, LinkProfile::default()));
+    relay.set_all_profiles(LinkProfile::default());
     // A run of losses may look like a partition.
     outcome.assert_invariants(&nodes, SHARE + BASE_OVERSHOOT);
     record.assert_promises(&nodes);

@@ -60,9 +60,7 @@ fn a_bare_file_passes_hasty_pages_on_five_hosts_that_are_20_ms_apart() {
         let lines = "name = 'test'\nfailure_timeout = '3s'";
         let (fleet, relay) = Fleet::behind_relay(&["a", "b", "c", "d", "e"], lines, &limit, 1);
         let profile = LinkProfile { delay: Duration::from_millis(10), ..LinkProfile::default() };
-        for from in 0..5 {
-            (0..5).filter(|to| *to != from).for_each(|to| relay.set_profile(from, to, profile));
-        }
+        relay.set_all_profiles(profile);
         let nodes = fleet.start();
         let page = |(visitor, node): (usize, &Node)| {
             let path = format!("/v1/auth?endpoint=/&key=visitor-{visitor}");

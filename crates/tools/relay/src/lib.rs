@@ -125,6 +125,16 @@ impl Relay {
         self.state.direction(from, to).set_profile(profile);
     }
 
+    /// Sets the link profile of every direction between two nodes.
+    pub fn set_all_profiles(&self, profile: LinkProfile) {
+        let nodes = 0..self.fronts.len();
+        for from in nodes.clone() {
+            for to in nodes.clone().filter(|to| *to != from) {
+                self.set_profile(from, to, profile);
+            }
+        }
+    }
+
     /// Blocks one direction: drops every datagram that arrives or becomes due until
     /// [`Relay::unblock`]. The opposite direction is not affected.
     pub fn block(&self, from: usize, to: usize) {

@@ -55,9 +55,7 @@ impl DistantCluster {
         let text = text.replacen("[listen]", &format!("[listen]\n{listen}"), 1);
         std::fs::write(path, text).expect("the file is written");
         let delay = Duration::from_millis(round_trip_ms) / 2;
-        for (from, to) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
-            relay.set_profile(from, to, LinkProfile { delay, ..LinkProfile::default() });
-        }
+        relay.set_all_profiles(LinkProfile { delay, ..LinkProfile::default() });
         let nodes = fleet.start();
         for node in &nodes {
             node.client(Listener::Stream).decide(&check("ping", node.fixture().node()));

@@ -205,11 +205,7 @@ pub fn delaying_relay(round_trip: Duration) -> Option<(u64, LinkProfile)> {
 fn start_relay(seed: u64, peers: &[SocketAddr], link: LinkProfile) -> Result<Relay, BenchError> {
     let relay = Relay::start(seed, peers)
         .map_err(|error| BenchError::because("cannot start the relay", error))?;
-    for from in 0..peers.len() {
-        for to in (0..peers.len()).filter(|&to| to != from) {
-            relay.set_profile(from, to, link);
-        }
-    }
+    relay.set_all_profiles(link);
     Ok(relay)
 }
 
