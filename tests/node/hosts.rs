@@ -47,6 +47,8 @@ pub(crate) fn in_namespaces(test: &str, body: impl FnOnce(&Path)) {
     if !is_permitted() {
         return;
     }
+    // The second run has a limit of its own, which the other tests do not see.
+    testkit::node_limit::make_room(3);
     let folder = tempfile::tempdir().expect("a folder");
     write(folder.path(), []);
     let mut command = command(folder.path(), "unshare");

@@ -16,6 +16,7 @@ mod hosts;
 mod limits;
 mod listeners;
 mod load;
+mod node_limit;
 mod readme;
 mod recommended;
 mod reservations;

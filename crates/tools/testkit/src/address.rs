@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicU8, Ordering};
 pub const PEER_PORT: u16 = 7401;
 
 /// Allocates the peer addresses of one cluster. The process id separates concurrent test runs, and a
-/// counter separates the tests of one run.
+/// counter separates the tests of one run. It first waits for [room](crate::node_limit) for the cluster.
 pub fn on_loopback(nodes: usize) -> Vec<SocketAddr> {
     static NEXT: AtomicU8 = AtomicU8::new(0);
+    crate::node_limit::make_room(nodes);
     let process = u8::try_from(std::process::id() % 250).expect("below 250") + 1;
     let test = NEXT.fetch_add(1, Ordering::Relaxed);
     let hosts = (1..=u8::MAX).take(nodes);

@@ -75,6 +75,7 @@ impl Fleet {
     /// Puts each node on its own host of `network`.
     #[track_caller]
     pub fn on_hosts(names: &[&str], limits: &str, network: &Network) -> Self {
+        crate::node_limit::make_room(names.len());
         let listen: Vec<_> =
             (0..names.len()).map(|host| (network.address(host), PEER_PORT).into()).collect();
         let hosts = (0..names.len()).map(|host| network.host_process(host)).collect();

@@ -12,6 +12,7 @@
 //! | read what a node reports | [`log`], [`metrics`] |
 //! | run a command | [`process`] |
 //! | wait for a state | [`wait_until`], and the `await_` functions of [`fleet`] |
+//! | make room for nodes that another program starts | [`node_limit`] |
 //! | load the machine beside other such tests | [`Turn`] |
 //! | repeat what a stalled machine has spoiled | [`stall`] |
 #![expect(missing_docs, reason = "many accessors for tests would only repeat their names")]
@@ -31,6 +32,7 @@ pub mod members;
 pub mod metrics;
 pub mod network;
 pub mod node;
+pub mod node_limit;
 pub mod process;
 pub mod resp;
 pub mod spop;

@@ -16,7 +16,9 @@ use tempfile::TempDir;
 use crate::log::Log;
 use crate::process::{finish, rlnode, rlnode_path};
 use crate::time::PATIENCE;
-use crate::{Config, Ended, HttpConnection, Listener, Metrics, NodeClient, process, wait_until};
+use crate::{
+    Config, Ended, HttpConnection, Listener, Metrics, NodeClient, node_limit, process, wait_until,
+};
 
 /// A node logs one of these when it is ready, as text or as JSON.
 const READY: [&str; 2] = ["ready node=", r#""message":"ready""#];
@@ -140,6 +142,7 @@ pub struct Node {
     fixture: Arc<Fixture>,
     /// `doors` of the status, once the node is ready.
     listeners: Value,
+    _counted: Arc<()>,
 }
 
 impl Node {
@@ -178,6 +181,7 @@ impl Node {
     /// Like [`Self::spawn_unready`], with a standard input.
     #[track_caller]
     pub fn spawn_with_input(fixture: Arc<Fixture>, mut command: Command, input: Stdio) -> Self {
+        let counted = node_limit::add_node();
         if command.get_envs().all(|(name, _)| name != STATE_DIRECTORY) {
             static STARTS: AtomicU64 = AtomicU64::new(0);
             let own = format!("state-{}", STARTS.fetch_add(1, Ordering::Relaxed));
@@ -186,7 +190,7 @@ impl Node {
         command.stdin(input).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let log = Log::read(child.stderr.take().expect("it is piped"));
-        Self { child, successor: None, log, fixture, listeners: Value::Null }
+        Self { child, successor: None, log, fixture, listeners: Value::Null, _counted: counted }
     }
 
     /// Waits until the node is ready. Returns false if it exits or the wait times out.

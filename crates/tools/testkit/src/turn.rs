@@ -7,6 +7,9 @@ use std::num::NonZero;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::thread::available_parallelism;
 
+/// A load test usually starts this many nodes of its own.
+const LOAD_NODES: usize = 3;
+
 static RUNNING: Mutex<usize> = Mutex::new(0);
 static HAS_ENDED: Condvar = Condvar::new();
 
@@ -17,6 +20,8 @@ pub struct Turn(());
 impl Turn {
     /// Waits until a CPU has no load test.
     pub fn take() -> Self {
+        // Room comes first, so that the holder of a turn never waits for a test that needs one.
+        crate::node_limit::make_room(LOAD_NODES);
         let cpus = available_parallelism().map_or(1, NonZero::get);
         let free = HAS_ENDED.wait_while(running(), |running| *running >= cpus);
         *free.expect("nothing panics under the lock") += 1;
