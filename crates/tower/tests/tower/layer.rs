@@ -202,7 +202,7 @@ async fn check_on_unix(
 
 #[tokio::test]
 async fn a_header_gives_the_keys_of_the_shared_vectors() {
-    for (case, lines) in vectors(include_str!("../../../clients/conformance/header_keys.json")) {
+    for (case, lines) in vectors(include_str!("../../../../clients/conformance/header_keys.json")) {
         let name = case["header"].as_str().unwrap();
         let key = check_on_unix(per_hour(1).key_header(name), name, lines).await.map(|it| it.key);
         assert_eq!(key, (case["is_refused"] != true).then(|| latin1(&case["key"])), "{case}");
@@ -211,7 +211,7 @@ async fn a_header_gives_the_keys_of_the_shared_vectors() {
 
 #[tokio::test]
 async fn a_peer_on_a_unix_socket_forwards_the_addresses_of_the_shared_vectors() {
-    for (case, lines) in vectors(include_str!("../../../clients/conformance/unix_peers.json")) {
+    for (case, lines) in vectors(include_str!("../../../../clients/conformance/unix_peers.json")) {
         let check = check_on_unix(per_hour(1), "x-forwarded-for", lines).await.unwrap();
         let ip = Vec::from_iter(case["ip"].as_str().map(|it| ("ip".to_owned(), Vec::from(it))));
         assert_eq!((check.key, check.attributes), (latin1(&case["ip"]), ip), "{case}");
