@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::{rlnode, without_partition};
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn honest_checks_wait_only_under_balanced_limits() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));
     command.args("busy --members 6 --rate 10 --seconds 1 --no-flood --json --rlnode".split(' '));

@@ -52,6 +52,7 @@ fn two_nodes_hold_a_limit_that_each_alone_would_break() {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn nodes_with_the_whole_limit_each_exceed_it_together() {
     let common = ["steady", "--members", "2", "--rate", "10", "--burst", "50", "--load", "20"];
     let report = overshoot(&[&common[..], &["--seconds", "1", "--beside", "local"]].concat());
@@ -60,6 +61,7 @@ fn nodes_with_the_whole_limit_each_exceed_it_together() {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn a_node_is_killed_and_comes_back_and_the_relay_counts() {
     let common = ["rotating", "--members", "2", "--rate", "100", "--burst", "50", "--seconds", "2"];
     let report = overshoot(&[&common[..], &["--kill", "b@500ms..1s", "--delay", "1ms"]].concat());
@@ -71,6 +73,7 @@ fn a_node_is_killed_and_comes_back_and_the_relay_counts() {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn reports_missing_limiters_as_skipped() {
     let common = ["small", "--members", "2", "--seconds", "1", "--beside", "redis,rateguard"];
     let missing = ["--redis-server", "/nonexistent/redis", "--rateguard", "/nonexistent/guard"];

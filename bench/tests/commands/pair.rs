@@ -43,6 +43,7 @@ fn times_starts_and_watches_idle_nodes() {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn compares_a_storing_node_with_a_plain_one() {
     let report = report_of("storage --keys 5000 --rate 1000 --runs 1 --duration 1100ms");
     let case = &report["cases"][0];
@@ -52,6 +53,7 @@ fn compares_a_storing_node_with_a_plain_one() {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn measures_each_step_of_a_reservation() {
     let report = report_of("reservations --count 500");
     for figure in ["check_us", "reserve_us", "renew_us", "commit_us"] {
@@ -60,6 +62,7 @@ fn measures_each_step_of_a_reservation() {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn measures_a_member_beside_an_echo_server_and_another_build() {
     let load = "load --listener udp,seqpacket --keys 100 --runs 1 --duration 400ms --warmup 10ms";
     let report = report_of(&format!("{load} --member --echo --before {}", rlnode().display()));
@@ -88,6 +91,7 @@ fn every_listener_on_tcp_decides_with_and_without_tls() {
 
 /// The node denies a check that lacks its address.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn every_protocol_meets_three_limits() {
     let report = report_of(
         "load --three-limits --listener unix,http,auth,redis --batch 2 --echo --keys 100 --runs 1 \

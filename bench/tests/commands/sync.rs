@@ -48,6 +48,7 @@ fn first_case(arguments: &str) -> (Value, Option<i32>) {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn a_member_applies_the_deltas_of_scripted_peers() {
     let (run, code) = without_partition(|| {
         let arguments = "--hosts 5 --checks 100 --limits 3 --keys 5000 --duration 1s";

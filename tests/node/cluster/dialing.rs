@@ -12,6 +12,7 @@ const BACK_WITHIN: Duration = Duration::from_secs(2);
 
 /// Failed dials during a partition must not delay the first dial after it.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn links_return_promptly_after_a_partition() {
     const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
     let (fleet, relay) = Fleet::behind_relay(&NAMES, "name = \"test\"", HUNDRED_PER_HOUR, 1);

@@ -42,6 +42,7 @@ fn a_partition_under_load_costs_a_share_at_most() {
 
 /// One node first loses its outgoing packets, and later its incoming ones.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn a_one_way_partition_under_load_affects_both_sides() {
     let directions = |turn| [0, 1].map(|other| if turn == 0 { (2, other) } else { (other, 2) });
     partition_twice(
@@ -104,6 +105,7 @@ fn lossy_links_neither_lose_nor_duplicate_usage() {
 
 /// Each node crashes and restarts twice under load.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn repeated_crashes_lose_only_usage_in_flight() {
     let fleet = Fleet::new(&NAMES, &limits());
     let mut nodes = fleet.start();
@@ -126,6 +128,7 @@ fn repeated_crashes_lose_only_usage_in_flight() {
 
 /// A node that stops cleanly first replicates all its usage.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn rolling_restarts_under_load_forget_nothing() {
     let fleet = Fleet::new(&NAMES, &limits());
     let mut nodes = fleet.start();
@@ -146,6 +149,7 @@ fn rolling_restarts_under_load_forget_nothing() {
 
 /// A third node loads a snapshot from a busy pair, and then all three enforce the limit.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn a_join_under_load_hands_out_nothing_twice() {
     let fleet = Fleet::with(&NAMES, &format!("{CLUSTER}\nexpect = 2"), &limits());
     let mut nodes: Vec<_> = ["a", "b"].map(|name| fleet.spawn(name)).into();
@@ -169,11 +173,13 @@ fn a_join_under_load_hands_out_nothing_twice() {
 /// Pauses of 0.4 s are too short for the peers to declare the node unreachable. Every check gets an
 /// answer. Shares overlap briefly even without a fault, so the bound is that of a healthy cluster.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn a_node_that_is_paused_again_and_again_costs_nothing_if_its_peers_wait() {
     pause_again_and_again("wait_for_late_peers = true", BASE_OVERSHOOT);
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn a_paused_node_that_is_skipped_costs_a_share_at_most() {
     pause_again_and_again("", SHARE + BASE_OVERSHOOT);
 }

@@ -44,6 +44,7 @@ fn a_pulled_cable_divides_the_limit_to_the_unit() {
 
 /// One host's outgoing packets are dropped silently, while its incoming packets arrive.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn frames_lost_one_way_under_load_cost_a_share_at_most() {
     let Some(network) = Network::open(NAMES.len()) else { return };
     under_load(
@@ -55,6 +56,7 @@ fn frames_lost_one_way_under_load_cost_a_share_at_most() {
 
 /// Two hosts have no route to the third, so their sends fail with an error.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn a_missing_route_under_load_costs_a_share_at_most() {
     let Some(network) = Network::open(NAMES.len()) else { return };
     under_load(

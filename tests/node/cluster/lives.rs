@@ -34,6 +34,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 const DIAL_PAUSE: Duration = Duration::from_millis(50);
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn usage_counts_once_in_two_rounds_of_faults() {
     live(3, 1, |round, _| round < 2);
 }

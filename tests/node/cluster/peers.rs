@@ -153,6 +153,7 @@ impl Drop for StopOnDrop<'_> {
 
 /// PE-16: each joining node loads one snapshot of many keys, while the seed node keeps answering.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn six_nodes_that_join_at_once_are_ready_with_all_usage() {
     const KEYS: usize = 20_000;
     let names = ["s", "a", "b", "c", "d", "e", "f"];

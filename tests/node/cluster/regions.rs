@@ -71,6 +71,7 @@ fn await_agreement(nodes: &[Node], key: &str, units: u64) {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn one_region_uses_the_whole_limit_and_keeps_its_part_when_it_is_cut_off() {
     let (fleet, relay) = across_regions(&SIX, TUNED);
     let nodes = fleet.start();

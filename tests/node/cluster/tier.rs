@@ -51,6 +51,7 @@ struct Scale {
 
 /// The times leave room for a busy machine.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn a_small_tier_checks_every_request() {
     let scale = Scale {
         members: &["a", "b", "c"],

@@ -160,6 +160,7 @@ fn a_partition_fails_a_limit_that_an_isolated_node_does_not_enforce() {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn a_slow_member_fails_a_cluster_that_waits_for_late_peers() {
     let settings = "name = 'test'\nwait_for_late_peers = true";
     let fleet = Fleet::with(&["a", "b", "c"], settings, "[[limit]]\nname = 'a'\nrate = '1/h'");
@@ -172,6 +173,7 @@ fn a_slow_member_fails_a_cluster_that_waits_for_late_peers() {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn throttled_members_deny_first_logins_unless_the_limit_has_an_overdraft() {
     let folder = folder();
     let login = |at: usize| format!("1767571200.{:03},user{at},POST /login,1\n", at * 3);
@@ -194,6 +196,7 @@ fn throttled_members_deny_first_logins_unless_the_limit_has_an_overdraft() {
 }
 
 #[test]
+#[ignore = "a further variant: scripts/long variants"]
 fn the_promise_is_for_all_members_of_the_file() {
     let fleet = Fleet::new(&["a", "b", "c"], "[[limit]]\nname = 'a'\nrate = '20/h'\noverdraft = 2");
     let report = report(fleet.folder(), &format!("{LIGHT} --members 1"), 0);
@@ -213,6 +216,7 @@ fn standalone_nodes_that_pretend_to_be_a_cluster_fail() {
 }
 
 #[test]
+#[ignore = "a further variant: scripts/long variants"]
 fn separate_clusters_with_equal_names_fail() {
     let fleets = [(); 2].map(|()| Fleet::new(&["a", "b"], "[[limit]]\nname = 'a'\nrate = '5/h'"));
     let [first, second] = fleets.each_ref().map(Fleet::start);
@@ -368,7 +372,9 @@ fn mistakes_are_named_before_any_node_starts() {
         ("--max-overshoot much", "write whole units"),
         ("--merge missing.json", "cannot be read"),
     ] {
-        let ended = bench(folder().path(), arguments);
+        // It puts no load on the machine, and so needs no turn.
+        let arguments: Vec<_> = ["bench"].into_iter().chain(arguments.split(' ')).collect();
+        let ended = testkit::run_in(folder().path(), &arguments);
         assert!(ended.code == Some(2) && ended.stderr.contains(words), "{ended:?}");
     }
 }
@@ -425,6 +431,7 @@ fn a_machine_that_stops_the_nodes_gives_no_verdict() {
 
 #[test]
 #[cfg(feature = "exact")]
+#[ignore = "slow: scripts/gate clusters"]
 fn an_exact_limit_has_a_threshold_of_zero_under_faults() {
     let folder = folder();
     let limit = "[[limit]]\nname = 'a'\nrate = '5/h'\nexact = true";
@@ -454,12 +461,14 @@ fn a_lockout_holds_on_a_local_cluster() {
 }
 
 #[test]
+#[ignore = "a further variant: scripts/long variants"]
 fn a_node_that_ignores_a_lockout_fails() {
     let exceeded = exceeded_by(&WITH_LOCKOUTS.replace("lockout", "# lockout"));
     assert_eq!(exceeded, serde_json::json!(["missed_blocks"]));
 }
 
 #[test]
+#[ignore = "a further variant: scripts/long variants"]
 fn a_node_that_blocks_honest_keys_fails() {
     let exceeded = exceeded_by(&WITH_LOCKOUTS.replace("5 per", "2 per"));
     assert_eq!(exceeded, serde_json::json!(["denied", "needless_blocks"]));
@@ -496,6 +505,7 @@ plan = [{ name = "pro", limit = "40 per calendar-year" }]
 "#;
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn billing_days_are_tested_on_local_and_running_nodes() {
     let rows = "key,plan,started\nann,pro,2026-03-09\nbob,pro,2024-02-29\ncy,,31\n";
     let trace = "1798761600,ann,GET /\n".repeat(20);

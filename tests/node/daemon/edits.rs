@@ -105,6 +105,7 @@ fn a_handover_passes_retired_usage_on_and_no_list_shows_it() {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn members_keep_all_while_each_edit_comes_and_goes_host_by_host() {
     let names = ["a", "b", "c"];
     let fleet = Fleet::new(&names, &format!("{STORAGE}{RIGHT}"));

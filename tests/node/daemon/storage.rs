@@ -104,6 +104,7 @@ fn a_calendar_month_survives_a_stop() {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn three_nodes_killed_at_once_continue_with_their_usage() {
     kill_all_and_start_in(&[[0, 1, 2], [2, 1, 0]]);
 }

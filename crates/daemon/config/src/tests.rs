@@ -672,6 +672,7 @@ fn a_file_beyond_the_bound_is_refused() {
 }
 
 #[test]
+#[ignore = "slow; run `scripts/long variants`"]
 fn the_most_limits_fit_into_a_file() {
     let limit = |n| {
         format!(
@@ -749,8 +750,6 @@ fn mutated(text: &str) -> impl Strategy<Value = Vec<u8>> + use<> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
-
     #[test]
     fn no_mutation_of_a_valid_file_panics(bytes in prop_oneof![mutated(FULL), mutated(SHIPPED)]) {
         match parse(&bytes, Path::new("c.toml"), &node("edge-1")) {

@@ -203,8 +203,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(48))]
-
         #[test]
         fn the_bounds_hold_for_every_key_of_summed_and_cut_rankings(
             streams in prop::collection::vec(any_stream(), 1..4),

@@ -21,8 +21,6 @@ use crate::support::{DAY, HOUR, MS, SECOND, START, at, bounded, bucket, check};
 use crate::witness::Recorder;
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
-
     #[test]
     fn a_batch_equals_single_checks(setup in setups(), rounds in vec(rounds(), 1..6)) {
         compare(&setup, &rounds, in_a_batch)?;

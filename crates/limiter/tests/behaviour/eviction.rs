@@ -8,7 +8,7 @@ use limiter::{
     Selector, StoreConfig, Unmatched, WhenFull,
 };
 
-use crate::algorithms::each;
+use crate::algorithms::{each, each_to_flood};
 use crate::support::{DAY, HOUR, SECOND, START, at, bucket, keys, over, submit};
 
 /// The entries of the table.
@@ -108,7 +108,7 @@ fn a_reload_reports_the_end_of_eviction() {
 
 #[test]
 fn a_flood_that_spends_over_half_of_each_key_locks_nobody_out() {
-    for (name, quota) in each(5, DAY) {
+    for (name, quota) in each_to_flood(5, DAY) {
         for calls in [3, 5] {
             let limiter = start(vec![limit("l", &quota)]);
             assert_eq!(flood(&limiter, START, "l", ("flood", 3 * TABLE), calls), 3 * TABLE * calls);
@@ -120,7 +120,7 @@ fn a_flood_that_spends_over_half_of_each_key_locks_nobody_out() {
 
 #[test]
 fn a_silent_guesser_stays_denied_through_ten_tables_of_lighter_keys() {
-    for (name, quota) in each(5, DAY) {
+    for (name, quota) in each_to_flood(5, DAY) {
         for calls in [1, 4] {
             let limiter = start(vec![limit("l", &quota)]);
             flood(&limiter, START, "l", ("guesser", 20), 5);
@@ -132,7 +132,7 @@ fn a_silent_guesser_stays_denied_through_ten_tables_of_lighter_keys() {
 
 #[test]
 fn a_guesser_who_keeps_trying_stays_denied_among_spent_keys() {
-    for (name, quota) in each(2, DAY) {
+    for (name, quota) in each_to_flood(2, DAY) {
         let limiter = start(vec![limit("l", &quota)]);
         // The buckets have ages only from the first eviction on.
         flood(&limiter, START, "l", ("flood", 2 * TABLE), 2);
@@ -147,7 +147,7 @@ fn a_guesser_who_keeps_trying_stays_denied_among_spent_keys() {
 #[test]
 fn a_block_outlasts_a_flood_of_ten_tables() {
     // The bucket has refilled when the flood comes, so only the block denies.
-    for (name, quota) in each(3, MINUTE) {
+    for (name, quota) in each_to_flood(3, MINUTE) {
         let (limiter, now_ns) = (start(vec![login(&quota)]), START + 5 * MINUTE);
         flood(&limiter, START, "login", ("guesser", 20), 4);
         assert_eq!(flood(&limiter, now_ns, "login", ("flood", 10 * TABLE), 3), 30 * TABLE);
@@ -157,7 +157,7 @@ fn a_block_outlasts_a_flood_of_ten_tables() {
 
 #[test]
 fn a_flood_whose_keys_all_get_blocked_leaves_users_their_logins() {
-    for (name, quota) in each(2, HOUR) {
+    for (name, quota) in each_to_flood(2, HOUR) {
         let limiter = start(vec![login(&quota)]);
         for round in 0..10 {
             let now_ns = START + round * SECOND;

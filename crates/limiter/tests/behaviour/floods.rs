@@ -6,7 +6,7 @@ use limiter::{
     Settlement, StoreConfig, Unmatched, WhenFull,
 };
 
-use crate::algorithms::each;
+use crate::algorithms::{each, each_to_flood};
 use crate::support::{DAY, HOUR, SECOND, START, at, bucket, keys, over, submit};
 
 const MEMORY: u64 = 1 << 20;
@@ -85,7 +85,7 @@ fn load(limiter: &Limiter, saved: &[SavedBucket]) -> u64 {
 
 #[test]
 fn a_flooded_limit_gets_nearly_all_memory_and_leaves_the_rest() {
-    for (name, quota) in each(10, DAY) {
+    for (name, quota) in each_to_flood(10, DAY) {
         let (limiter, all) = (start(plan(&quota)), capacity(&quota));
         assert_eq!(flood(&limiter, 1) * 100 / all, 93, "{name}");
         let occupancy = limiter.occupancy();
@@ -99,7 +99,7 @@ fn a_flooded_limit_gets_nearly_all_memory_and_leaves_the_rest() {
 /// The other limit used to stop at its part of the margin, beside evictable keys.
 #[test]
 fn a_flooded_limit_that_evicts_gives_another_limit_nearly_half_of_the_memory() {
-    for (name, quota) in each(10, DAY) {
+    for (name, quota) in each_to_flood(10, DAY) {
         let (limiter, tenth) = (start(evicting(&quota)), capacity(&quota) / 10);
         spend(&limiter, "flooded", ("spent", 1), 10);
         flood(&limiter, 1);
@@ -202,7 +202,7 @@ fn a_cost_that_can_never_pass_evicts_nothing() {
 
 #[test]
 fn listed_keys_have_room_and_take_it_only_once() {
-    for (name, quota) in each(10, DAY) {
+    for (name, quota) in each_to_flood(10, DAY) {
         let vip = over(keys(&["vip0"]), quota.clone());
         let flooded = limit("flooded", &quota).with_overrides([vip]);
         let [early, late] =
@@ -227,7 +227,7 @@ fn a_table_that_needs_no_warning_fits() {
 
 #[test]
 fn a_shadow_limit_gives_way_to_an_enforced_one() {
-    for (name, quota) in each(10, DAY) {
+    for (name, quota) in each_to_flood(10, DAY) {
         let shadow = Limit::new("shadow", quota.clone()).with_shadow(true);
         let limiter = start(plan_of(vec![shadow, limit("flooded", &quota)]));
         spend(&limiter, "elsewhere", ("spent", FLOOD), 10);
@@ -238,7 +238,7 @@ fn a_shadow_limit_gives_way_to_an_enforced_one() {
 
 #[test]
 fn eviction_drops_the_keys_that_have_used_the_least() {
-    for (name, quota) in each(10, DAY) {
+    for (name, quota) in each_to_flood(10, DAY) {
         let limiter = start(evicting(&quota));
         spend(&limiter, "flooded", ("user", 500), 2);
         spend(&limiter, "other", ("user", 500), 1);
@@ -253,7 +253,7 @@ fn eviction_drops_the_keys_that_have_used_the_least() {
 /// Eviction by usage alone dropped such a key after each of its checks.
 #[test]
 fn a_flood_of_heavier_keys_does_not_hide_a_steady_key() {
-    for (name, quota) in each(20, DAY) {
+    for (name, quota) in each_to_flood(20, DAY) {
         for cost in [1, 3, 10, 15] {
             let limiter = Limiter::new(evicting(&quota), store(MEMORY / 4));
             spend(&limiter, "flooded", ("flood", FLOOD / 8), cost);
@@ -284,7 +284,7 @@ fn reloads_during_a_flood_do_not_hide_a_steady_key() {
 
 #[test]
 fn eviction_spares_heavier_listed_and_reserved_keys() {
-    for (name, quota) in each(10, DAY) {
+    for (name, quota) in each_to_flood(10, DAY) {
         let limiter = start(with_customers(evicting(&quota), 1));
         for (prefix, cost) in [("heavy", 7), ("half", 5), ("customer", 1)] {
             spend(&limiter, "flooded", (prefix, 1), cost);
@@ -327,7 +327,7 @@ fn an_exact_limit_cannot_evict() {
 
 #[test]
 fn a_full_store_loads_whole_and_a_reload_with_eviction_ends_its_lockout() {
-    for (name, quota) in each(10, DAY) {
+    for (name, quota) in each_to_flood(10, DAY) {
         let (alone, limiter) =
             (start(plan_of(vec![limit("flooded", &quota)])), start(plan(&quota)));
         let all = flood(&alone, 1);
@@ -342,7 +342,7 @@ fn a_full_store_loads_whole_and_a_reload_with_eviction_ends_its_lockout() {
 
 #[test]
 fn a_load_that_does_not_fit_loses_the_lightest_keys_of_the_largest_limit() {
-    for (name, quota) in each(10, DAY) {
+    for (name, quota) in each_to_flood(10, DAY) {
         let (large, small) = (Limiter::new(plan(&quota), store(16 * MEMORY)), start(plan(&quota)));
         spend(&large, "flooded", ("spent", 200), 10);
         spend(&large, "other", ("user", 1_000), 1);

@@ -155,8 +155,6 @@ fn clock(now_ns: u64, step_ns: i64) -> u64 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
-
     #[test]
     fn agrees_with_the_reference_model(
         limits in limits(), calls in prop::collection::vec(call(), 1..80), one_shard in any::<bool>(),

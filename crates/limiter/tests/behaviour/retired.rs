@@ -109,8 +109,6 @@ fn each_edit_can_be_undone_with_or_without_restarts() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
-
     #[test]
     fn a_retired_bucket_ages_like_a_live_one(
         steps in proptest::collection::vec((0..1_800_u64, 0..40_usize), 1..6),

@@ -31,18 +31,18 @@ const MEMORY_BYTES: u64 = 16 << 20;
 
 #[test]
 fn the_short_path_equals_the_full_stages() {
-    (0..120).for_each(compare);
+    (0..30).for_each(compare);
 }
 
 #[test]
 fn the_short_path_equals_the_full_stages_under_limits_with_count() {
-    (COUNT_SEEDS..COUNT_SEEDS + 120).for_each(compare);
+    (COUNT_SEEDS..COUNT_SEEDS + 30).for_each(compare);
 }
 
 #[test]
 #[ignore = "slow; run `scripts/long variants`"]
 fn the_short_path_equals_the_full_stages_with_many_seeds() {
-    (120..2_000).chain(COUNT_SEEDS + 120..COUNT_SEEDS + 2_000).for_each(compare);
+    (30..2_000).chain(COUNT_SEEDS + 30..COUNT_SEEDS + 2_000).for_each(compare);
 }
 
 fn compare(seed: u64) {

@@ -13,6 +13,12 @@ pub(crate) const DAY: u64 = 24 * HOUR;
 /// The tests start well after the clock's zero.
 pub(crate) const START: u64 = DAY;
 
+/// Returns `all` under `scripts/long variants`, and `quick` in the default run.
+#[expect(clippy::disallowed_methods, reason = "a test has no other way to take an argument")]
+pub(crate) fn quick_or_all<T>(quick: T, all: T) -> T {
+    if std::env::var_os("RLNODE_TEST_VARIANTS").is_some() { all } else { quick }
+}
+
 /// A token bucket of `burst` units that refills `count` per `period_ns`.
 pub(crate) fn bucket(burst: u64, count: u64, period_ns: u64) -> Quota {
     Quota::TokenBucket { rate: Rate { count, period_ns }, burst }

@@ -48,13 +48,13 @@ enum Fault {
 
 #[test]
 fn a_short_fault_stays_short() {
-    (0..3).for_each(run);
+    run(0);
 }
 
 #[test]
 #[ignore = "many seeds: scripts/long variants"]
 fn it_does_with_many_more_seeds() {
-    (3..60).for_each(run);
+    (1..60).for_each(run);
 }
 
 fn run(seed: u64) {

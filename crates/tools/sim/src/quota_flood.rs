@@ -31,16 +31,17 @@ const UNSENT_NS: u64 = 250 * MS;
 
 #[test]
 fn customers_lose_only_what_a_crash_loses_and_nobody_is_overcharged() {
-    (0..3).for_each(run);
+    run(0);
 }
 
 #[test]
 #[ignore = "many seeds: scripts/long variants"]
 fn they_do_with_many_more_seeds() {
-    (3..40).for_each(run);
+    (1..40).for_each(run);
 }
 
 #[test]
+#[ignore = "slow; run `scripts/long variants`"]
 fn members_that_do_not_sample_lose_more() {
     let flood = QuotaFlood::run(0, false);
     assert!((0..CUSTOMERS).any(|key| flood.counted(0, key) < flood.sure(key)));

@@ -3,6 +3,7 @@
 
 const OTHER_SUITES: &str = "\
 This command never runs the following tests, which CONTRIBUTING.md describes:
+  of large clusters, and slow ones under load    scripts/gate clusters
   with nginx, HAProxy, Envoy and other programs  scripts/clients
   of the clients for Python, Node and Go         scripts/gate python node go conformance
   of the examples in the crates' documentation   scripts/gate docs

@@ -363,6 +363,7 @@ fn a_stop_with_storage_and_a_restart_settle_what_no_leader_has_answered() {
 
 /// Each commit left a mark for an hour, and a table that was half full returned no units.
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn steady_commits_do_not_fill_the_table() {
     // A sixteenth of the table has 409 rows. The bucket has one, and so has each message in flight.
     const ROWS_MAX: u64 = 410 + 8;

@@ -67,6 +67,7 @@ fn attack(
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn ten_nodes_admit_five_logins_while_their_leader_is_killed_paused_and_cut_off() {
     let (fleet, relay) = Fleet::behind_relay(&NAMES, CLUSTER, &format!("{VOTERS}{LOGINS}"), 1);
     let mut nodes = fleet.start();

@@ -382,6 +382,7 @@ fn play(seeds: Range<u64>, size: usize) {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn usage_in_a_cluster_follows_the_model() {
     play(0..10, NAMES.len());
 }

@@ -216,6 +216,7 @@ fn report_outages(faults: &[(Fault, u64)], rounds: &[Round], end_ms: u64) {
 }
 
 #[test]
+#[ignore = "slow: scripts/gate clusters"]
 fn random_faults_cause_no_overshoot() {
     soak(Duration::from_secs(8));
 }

@@ -45,6 +45,7 @@ fn quota_used(net: &Network, name: &str, key: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow; run `scripts/long variants`"]
 fn a_minute_of_too_much_traffic_costs_neither_service_nor_long_usage() {
     let mut net = Network::new();
     for name in NAMES {

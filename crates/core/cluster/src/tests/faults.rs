@@ -242,7 +242,8 @@ fn run_all(seeds: std::ops::Range<u64>, forget_after_ns: u64, faults: impl Fn(&m
     for quota in quotas() {
         let is_by_the_wall =
             matches!(quota, Quota::FixedWindow { .. } | Quota::SlidingWindow { .. });
-        for seed in seeds.clone() {
+        // An odd seed also sets the wall clocks apart.
+        for seed in quick_or_all(seeds.start + 1..seeds.start + 2, seeds.clone()) {
             let walls = if is_by_the_wall && seed % 2 == 1 { APART } else { RIGHT };
             let mut run = FaultRun::new(seed, forget_after_ns, quota.clone(), walls);
             faults(&mut run);
@@ -320,7 +321,7 @@ fn usage_counts_once_while_members_restart() {
 #[test]
 fn usage_counts_once_across_window_boundaries_despite_faults() {
     let quota = Quota::SlidingWindow { limit: BURST, period_ns: 30 * SECOND };
-    for seed in 600..604 {
+    for seed in 600..quick_or_all(602, 604) {
         let walls = if seed % 2 == 1 { APART } else { RIGHT };
         let mut run = FaultRun::new(seed, 60 * SECOND, quota.clone(), walls);
         for round in 0..6 {
@@ -335,4 +336,10 @@ fn usage_counts_once_across_window_boundaries_despite_faults() {
             run.check_windows();
         }
     }
+}
+
+/// Returns `all` under `scripts/long variants`, and `quick` in the default run.
+#[expect(clippy::disallowed_methods, reason = "a test has no other way to take an argument")]
+fn quick_or_all<T>(quick: T, all: T) -> T {
+    if std::env::var_os("RLNODE_TEST_VARIANTS").is_some() { all } else { quick }
 }

@@ -158,6 +158,7 @@ fn two_joiners_at_once_are_both_served() {
 
 /// PE-16: fifteen nodes join at once. Each gets exactly one snapshot, with the usage of all keys.
 #[test]
+#[ignore = "slow; run `scripts/long variants`"]
 fn fifteen_joiners_at_once_are_served_once_each() {
     const JOINERS: [&str; 15] =
         ["b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p"];

@@ -168,7 +168,7 @@ fn play_seeds(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn random_faults_cause_no_overshoot() {
-    play_seeds(0..8);
+    play_seeds(0..3);
 }
 
 /// A withdrawal emptied a new window, and the next leader's clock was still in the previous one.

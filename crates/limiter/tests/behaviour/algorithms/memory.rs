@@ -11,7 +11,7 @@ const MINUTE: u64 = 60 * SECOND;
 /// ME-02
 #[test]
 fn a_flood_of_new_keys_frees_no_drained_key() {
-    for (name, quota) in each(10, 600 * SECOND) {
+    for (name, quota) in super::each_to_flood(10, 600 * SECOND) {
         let limiter = bounded(vec![Limit::new("l", quota)], 1_000, WhenFull::Overflow);
         assert_eq!(passes(&limiter, START, "victim", 11), 10, "{name}");
         assert_eq!(passes(&limiter, START, "retrying", 11), 10, "{name}");

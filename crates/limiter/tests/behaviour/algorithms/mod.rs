@@ -62,6 +62,14 @@ pub(crate) fn each(limit: u64, period_ns: u64) -> Vec<(&'static str, Quota)> {
     all
 }
 
+/// Like [`each`], for a test that floods the store. The default run takes one algorithm whose entries
+/// have a fixed size, and one whose entries grow.
+pub(crate) fn each_to_flood(limit: u64, period_ns: u64) -> Vec<(&'static str, Quota)> {
+    let mut quick = each(limit, period_ns);
+    quick.retain(|(name, _)| ["token-bucket", "sliding-log"].contains(name));
+    crate::support::quick_or_all(quick, each(limit, period_ns))
+}
+
 /// Sets the wall clock at `now_ns`, relative to noon.
 pub(crate) fn set_wall(limiter: &Limiter, now_ns: u64, after_noon_ns: u64) {
     limiter.set_wall(now_ns, NOON + after_noon_ns);

@@ -126,10 +126,10 @@ fn play(seed: u64, is_exact: bool) {
 
 #[test]
 fn an_ordinary_limit_follows_the_model() {
-    (0..200).for_each(|seed| play(seed, false));
+    (0..crate::support::quick_or_all(30, 200)).for_each(|seed| play(seed, false));
 }
 
 #[test]
 fn an_exact_limit_follows_the_model() {
-    (0..200).for_each(|seed| play(seed, true));
+    (0..crate::support::quick_or_all(30, 200)).for_each(|seed| play(seed, true));
 }

@@ -329,6 +329,7 @@ fn assert_imports_many(count: usize) {
 }
 
 #[test]
+#[ignore = "slow; run `scripts/long variants`"]
 fn rejects_too_many_limits() {
     let text = many_limits(limiter::internals::RULES_MAX + 1);
     let error = envoy(&[ImportSource { name: "c.yaml", text: &text }]).expect_err("too many");

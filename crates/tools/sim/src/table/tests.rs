@@ -42,16 +42,19 @@ fn slow_limits_meet_their_requirements() {
 }
 
 #[test]
+#[ignore = "slow; run `scripts/long variants`"]
 fn ten_nodes_hold_the_limit_while_a_link_flaps() {
     assert_met_by_ten_nodes("11. flaps");
 }
 
 #[test]
+#[ignore = "slow; run `scripts/long variants`"]
 fn ten_nodes_recover_from_each_of_twenty_outages() {
     assert_met_by_ten_nodes("13. 100/h, 20 such outages");
 }
 
 #[test]
+#[ignore = "slow; run `scripts/long variants`"]
 fn ten_nodes_send_few_batches() {
     assert_met_by_ten_nodes("14. batches");
 }

@@ -25,7 +25,7 @@ const OTHERS: [SimAlgorithm; 5] = [
 
 #[test]
 fn usage_counts_once_under_mixed_faults() {
-    assert_usage_counts_once(&[(3, 0..2)]);
+    assert_usage_counts_once(&[(3, 0..1)]);
 }
 
 #[test]

@@ -18,13 +18,13 @@ const KEYS: usize = 6;
 
 #[test]
 fn flapping_links_give_no_lasting_gain() {
-    (0..8).for_each(assert_no_lasting_gain);
+    (0..2).for_each(assert_no_lasting_gain);
 }
 
 #[test]
 #[ignore = "slow; run `scripts/long variants`"]
 fn flapping_links_give_no_lasting_gain_with_many_seeds() {
-    (8..300).for_each(assert_no_lasting_gain);
+    (2..300).for_each(assert_no_lasting_gain);
 }
 
 fn assert_no_lasting_gain(seed: u64) {

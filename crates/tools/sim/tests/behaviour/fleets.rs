@@ -4,6 +4,8 @@ use sim::clock::{MS, SECOND};
 use sim::fleet::{CallerWait, FleetFigures, FleetKeys, FleetRun, LAN_NS};
 use sim::{LimitSpec, SimAlgorithm};
 
+use crate::quick_or_all;
+
 pub(crate) fn limits() -> [LimitSpec; 4] {
     [(5, 900), (10, 1), (100, 60), (100, 1)]
         .map(|(count, period_s)| LimitSpec::balanced(count, count, period_s * SECOND))
@@ -42,7 +44,7 @@ fn assert_holds(run: &FleetRun, needless_percent_max: f64) -> FleetFigures {
 #[test]
 fn zipf_load_denies_no_honest_key() {
     for limit in limits() {
-        for nodes in [3, 8] {
+        for &nodes in quick_or_all(&[3][..], &[3, 8]) {
             let figures = assert_holds(&on_a_lan(nodes, limit, FleetKeys::Zipf, 2_000), 0.1);
             assert!(figures.share_percent <= 1.0, "overload must read `limit`: {figures:#?}");
         }
@@ -53,12 +55,12 @@ fn zipf_load_denies_no_honest_key() {
 #[test]
 fn every_new_key_of_a_small_limit_passes() {
     assert_new_keys_pass(8, 300);
-    assert_new_keys_pass(16, 100);
 }
 
 #[test]
 #[ignore = "slow; run `scripts/long variants`"]
-fn every_new_key_passes_on_sixty_four_members() {
+fn every_new_key_passes_on_sixteen_and_sixty_four_members() {
+    assert_new_keys_pass(16, 100);
     assert_new_keys_pass(64, 5);
 }
 
@@ -69,7 +71,8 @@ fn assert_new_keys_pass(nodes: usize, per_s: u64) {
 
 #[test]
 fn distant_members_deny_no_honest_key_whose_callers_wait() {
-    for (limit, round_trip_ms) in limits().into_iter().flat_map(|it| [(it, 10), (it, 150)]) {
+    let limits = limits().into_iter().take(quick_or_all(1, usize::MAX));
+    for (limit, round_trip_ms) in limits.flat_map(|it| [(it, 10), (it, 150)]) {
         let run = on_a_lan(9, limit, FleetKeys::Zipf, 500);
         let (round_trip_ns, wait) = (round_trip_ms * MS, CallerWait::Needed);
         assert_holds(&FleetRun { round_trip_ns, wait, ..run }, 0.5);
@@ -117,6 +120,7 @@ fn assert_every_algorithm_holds(per_s: u64) {
 
 /// Forced flushes caused more forced flushes, outside the budget.
 #[test]
+#[ignore = "slow; run `scripts/long variants`"]
 fn batches_hardly_grow_with_the_cluster() {
     let run = |nodes| assert_holds(&on_a_lan(nodes, limits()[3], FleetKeys::Zipf, 1_000), 0.1);
     let [few, many] = [3, 32].map(|nodes| run(nodes).batches_per_s);

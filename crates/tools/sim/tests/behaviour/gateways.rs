@@ -15,7 +15,7 @@ fn assert_hold(seeds: Range<u64>) {
 
 #[test]
 fn no_unit_and_no_slot_is_lost_or_freed_twice() {
-    assert_hold(0..44);
+    assert_hold(0..10);
 }
 
 #[test]

@@ -4,10 +4,13 @@ use sim::clock::{MS, SECOND};
 use sim::workload::WorkloadBuilder;
 use sim::{LimitSpec, Scenario, SimAlgorithm, SimOutcome};
 
-use crate::run_checked;
+use crate::{quick_or_all, run_checked};
 
 /// The client stops at this time.
 const END_NS: u64 = 4 * SECOND;
+
+/// The nodes, the burst, and the period in seconds.
+const CASES: [(usize, u64, u64); 5] = [(2, 10, 5), (3, 1, 5), (3, 10, 5), (10, 1, 5), (10, 5, 900)];
 
 /// The node on which a client retries after a denial.
 #[derive(Clone, Copy, Debug)]
@@ -61,8 +64,7 @@ fn for_each_limit(
 ) {
     use SimAlgorithm::{FixedWindow, SlidingLog, SlidingWindow, TokenBucket};
     for algorithm in [TokenBucket, FixedWindow, SlidingWindow, SlidingLog] {
-        for (nodes, burst, period) in [(2, 10, 5), (3, 1, 5), (3, 10, 5), (10, 1, 5), (10, 5, 900)]
-        {
+        for &(nodes, burst, period) in quick_or_all(&CASES[..3], &CASES) {
             let spec = LimitSpec::balanced(burst, burst, period * SECOND);
             let spec = spec.with_max_wait(max_wait_ns).by(algorithm);
             let mut scenario = Scenario::new(nodes, spec, burst + period);

@@ -2,13 +2,22 @@
 
 use sim::lives::{Judgements, LifeTally, run, search};
 
-const QUICK_SEEDS: u64 = 60;
+use crate::quick_or_all;
+
+/// So many seeds reach every kind of event.
+const TALLIED_SEEDS: u64 = 60;
+
+#[test]
+fn usage_counts_once_and_blocks_hold_whatever_restarts_returns_or_joins() {
+    assert_usage_counts_once(0..8);
+}
 
 /// One pass over the seeds also shows that the runs test something, which would otherwise take as long again.
 #[test]
-fn usage_counts_once_and_blocks_hold_whatever_restarts_returns_or_joins() {
+#[ignore = "slow; run `scripts/long variants`"]
+fn usage_counts_once_in_seeds_that_reach_every_event() {
     let mut total = LifeTally::default();
-    for seed in 0..QUICK_SEEDS {
+    for seed in 0..TALLIED_SEEDS {
         let run = run(seed, false).unwrap();
         assert_eq!(run.violations, [""; 0], "see `rlnode-sim replay lives {seed}`");
         total.add(run.tally);
@@ -24,7 +33,7 @@ fn usage_counts_once_and_blocks_hold_whatever_restarts_returns_or_joins() {
 #[test]
 #[ignore = "slow; run `scripts/long variants`"]
 fn usage_counts_once_in_more_seeds() {
-    assert_usage_counts_once(QUICK_SEEDS..500);
+    assert_usage_counts_once(TALLIED_SEEDS..500);
 }
 
 #[test]
@@ -106,7 +115,9 @@ fn a_flood_leaves_room_for_remembered_usage() {
     assert_each(&[10_000_066]);
 }
 
+/// The default run takes only the first of a behaviour's seeds.
 fn assert_each(seeds: &[u64]) {
+    let seeds = quick_or_all(&seeds[..1], seeds);
     seeds.iter().for_each(|&seed| assert_usage_counts_once(seed..seed + 1));
 }
 

@@ -36,6 +36,12 @@ fn run_checked(scenario: &Scenario) -> (RunRecord, SimReport) {
     (record, report)
 }
 
+/// Returns `all` under `scripts/long variants`, and `quick` in the default run.
+#[expect(clippy::disallowed_methods, reason = "a test has no other way to take an argument")]
+fn quick_or_all<T>(quick: T, all: T) -> T {
+    if std::env::var_os("RLNODE_TEST_VARIANTS").is_some() { all } else { quick }
+}
+
 /// A burst of 1000 units, refilled at 1000 per second.
 fn default_limit() -> LimitSpec {
     LimitSpec::balanced(1000, 1000, SECOND)

@@ -6,7 +6,7 @@ use sim::scenario::all_nodes;
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
 use sim::{LimitSpec, Scenario, ScriptAction};
 
-use crate::run_checked;
+use crate::{quick_or_all, run_checked};
 
 const HOUR: u64 = 3_600 * SECOND;
 const NODES: usize = 5;
@@ -57,7 +57,7 @@ fn levels_are_true(scenario: &Scenario) {
 /// second after the burst every node must have the true level, and late usage must not change it.
 #[test]
 fn a_reset_in_the_middle_of_load_holds_everywhere_within_a_second() {
-    for seed in 0..40 {
+    for seed in 0..quick_or_all(10, 40) {
         let mut scenario = scenario(seed);
         let operator = node(seed, 0);
         for burst in 0..3 {
@@ -75,7 +75,7 @@ fn a_reset_in_the_middle_of_load_holds_everywhere_within_a_second() {
 /// Resets happen during short and long partitions. Every node must have the true level afterwards.
 #[test]
 fn a_reset_in_a_partition_applies_everywhere_after_the_resync() {
-    for seed in 0..40 {
+    for seed in 0..quick_or_all(10, 40) {
         let mut scenario = scenario(seed);
         let operator = node(seed, 0);
         for turn in 0..3 {
@@ -106,7 +106,7 @@ fn a_reset_in_a_partition_applies_everywhere_after_the_resync() {
 /// The snapshot of a starting node includes the resets and their pending credits.
 #[test]
 fn a_reset_reaches_a_starting_node() {
-    for seed in 0..20 {
+    for seed in 0..quick_or_all(5, 20) {
         let mut scenario = scenario(seed);
         let operator = node(seed, 0);
         let joiner = (operator + 1 + node(seed, 1) % (NODES - 1)) % NODES;

@@ -13,7 +13,7 @@ use sim::search::{self, Class};
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
 use sim::{LimitSpec, RunRecord, Scenario, ScriptAction, SimAlgorithm, Simulation, gateway};
 
-use crate::run_checked;
+use crate::{quick_or_all, run_checked};
 
 /// A limit for logins and two for pages, as `rlnode init` writes them, with the default wait.
 fn limits() -> [LimitSpec; 3] {
@@ -202,7 +202,7 @@ fn random_scenarios_break_no_invariant_with_many_seeds() {
 
 #[test]
 fn reservations_lose_no_unit() {
-    for seed in 0..12 {
+    for seed in 0..quick_or_all(4, 12) {
         let record =
             Simulation::run(gateway::scenario(seed).with_overdraft(8, WhenLate::Deny)).unwrap();
         assert!(record.violations.is_empty(), "seed {seed}: {:#?}", record.violations);

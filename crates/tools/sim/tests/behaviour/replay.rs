@@ -3,10 +3,12 @@
 use sim::search::{Class, run, scenario};
 use sim::simulate;
 
+use crate::quick_or_all;
+
 #[test]
 fn a_run_replays_from_its_seed() {
     for class in Class::ALL {
-        for (nodes, seed) in [(3, 1), (5, 2)] {
+        for &(nodes, seed) in quick_or_all(&[(3, 1)][..], &[(3, 1), (5, 2)]) {
             let first = run(nodes, class, seed).unwrap();
             let again = run(nodes, class, seed).unwrap();
             assert_eq!(first.fingerprint, again.fingerprint, "N = {nodes}, {class:?}, seed {seed}");

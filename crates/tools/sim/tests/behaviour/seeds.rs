@@ -30,18 +30,18 @@ fn overshoot_percent_max(class: Class) -> f64 {
 
 #[test]
 fn clients_get_every_unit_and_accurate_waits_with_every_algorithm() {
-    assert_clients_are_served([(2, 10), (3, 7), (10, 2)]);
+    assert_clients_are_served(&[(2, 3), (3, 2)]);
 }
 
 #[test]
 #[ignore = "slow; run `scripts/long variants`"]
 fn clients_get_every_unit_and_accurate_waits_in_more_seeds() {
-    assert_clients_are_served([(2, 30), (3, 20), (10, 5)]);
+    assert_clients_are_served(&[(2, 30), (3, 20), (10, 5)]);
 }
 
-fn assert_clients_are_served(seeds_by_size: [(usize, u64); 3]) {
+fn assert_clients_are_served(seeds_by_size: &[(usize, u64)]) {
     for algorithm in sim::SimAlgorithm::ALL {
-        for (nodes, seeds) in seeds_by_size {
+        for &(nodes, seeds) in seeds_by_size {
             for seed in 0..seeds {
                 let faults = SearchOptions::of(algorithm)
                     .run(nodes, Class::Clients, seed)
@@ -59,28 +59,23 @@ fn assert_clients_are_served(seeds_by_size: [(usize, u64); 3]) {
 
 #[test]
 fn two_nodes_under_mixed_faults() {
-    search(2, 0..6);
+    search(2, 0..2);
 }
 
 #[test]
 fn three_nodes_under_mixed_faults() {
-    search(3, 0..5);
+    search(3, 0..2);
 }
 
 #[test]
 fn five_nodes_under_mixed_faults() {
-    search(5, 0..3);
-}
-
-#[test]
-fn ten_nodes_under_mixed_faults() {
-    search(10, 0..1);
+    search(5, 0..1);
 }
 
 #[test]
 #[ignore = "slow; run `scripts/long variants`"]
 fn more_seeds_under_mixed_faults() {
-    for (nodes, seeds) in [(2, 6..12), (3, 5..10), (5, 3..6), (10, 1..2)] {
+    for (nodes, seeds) in [(2, 2..12), (3, 2..10), (5, 1..6), (10, 0..2)] {
         search(nodes, seeds);
     }
 }

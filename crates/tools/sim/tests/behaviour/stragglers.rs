@@ -6,7 +6,7 @@ use sim::fleet::{FleetFault, FleetFigures, FleetKeys, FleetRun};
 use sim::{LimitSpec, Scenario, SimAlgorithm};
 
 use crate::fleets::{limits, on_a_lan};
-use crate::run_checked;
+use crate::{quick_or_all, run_checked};
 
 fn sick(nodes: usize, limit: LimitSpec, keys: FleetKeys, fault: FleetFault) -> FleetRun {
     FleetRun { fault: Some(fault), ..on_a_lan(nodes, limit, keys, 1_000 / nodes as u64) }
@@ -65,7 +65,7 @@ fn large_fleets_are_not_hurt_by_stragglers_either() {
 
 #[test]
 fn a_flood_during_a_stall_or_on_a_slow_link_gains_at_most_a_tenth() {
-    for nodes in [3, 8] {
+    for &nodes in quick_or_all(&[3][..], &[3, 8]) {
         assert_floods_gain_a_tenth(nodes, SimAlgorithm::TokenBucket);
     }
     assert_floods_gain_a_tenth(5, SimAlgorithm::SlidingLog);
@@ -125,7 +125,7 @@ fn a_flood_of_a_new_key_leaves_a_skipped_member_its_part() {
 #[test]
 fn a_peer_that_misses_one_packet_is_not_skipped() {
     for (delay, later) in [(250, 4_400), (20_000, 70_000)] {
-        for seed in 1..=60 {
+        for seed in 1..=quick_or_all(30, 60) {
             let attack = Attack::parse(&format!(
                 "N=3 seed={seed} burst=300 window=3600000 wait=210 delay={delay} \
                  jitter=0 loss=20000 ask=0:1:0:1:300:0:0 ask={later}:6:0:100:1:0:0"

@@ -8,30 +8,42 @@ mod setup;
 mod stage;
 mod upkeep;
 
-use std::fs;
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
+use std::{fs, thread};
 
 use self::line::Line;
 use self::stage::Stage;
 
 #[test]
 fn every_scenario_meets_its_expectations() {
-    let paths = match variable("RLNODE_SCENARIOS") {
+    let paths: Vec<PathBuf> = match variable("RLNODE_SCENARIOS") {
         Some(names) => names.split(',').map(script_named).collect(),
         None => files_in(&testdata(), "txt"),
     };
     let rewrites = variable("RLNODE_REWRITE").is_some();
-    let mut report = String::new();
-    for path in paths {
-        let name = path.strip_prefix(testdata()).unwrap().display();
-        let played = play(&fs::read_to_string(&path).unwrap());
-        if rewrites {
-            fs::write(&path, played.rewritten).unwrap();
-        } else {
-            report.extend(played.unmet.iter().map(|it| format!("unmet: {name}:{it}\n")));
+    // Alone on one thread, this test would outlast all others of the crate.
+    let threads = thread::available_parallelism().map_or(1, NonZero::get);
+    let report: String = thread::scope(|scope| {
+        let mut parts = Vec::new();
+        for first in 0..threads {
+            let paths = paths.iter().skip(first).step_by(threads);
+            parts.push(scope.spawn(move || paths.map(|path| play_file(path, rewrites)).collect()));
         }
-    }
+        parts.into_iter().map(|part| -> String { part.join().unwrap() }).collect()
+    });
     assert!(report.is_empty(), "{report}");
+}
+
+/// Returns a line for each unmet expectation of the script, unless it `rewrites` them.
+fn play_file(path: &Path, rewrites: bool) -> String {
+    let name = path.strip_prefix(testdata()).unwrap().display();
+    let played = play(&fs::read_to_string(path).unwrap());
+    if rewrites {
+        fs::write(path, played.rewritten).unwrap();
+        return String::new();
+    }
+    played.unmet.iter().map(|it| format!("unmet: {name}:{it}\n")).collect()
 }
 
 #[test]

@@ -453,8 +453,6 @@ impl DiskFault {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
-
     /// Each step writes one frame, with one more unit for every key of its third.
     #[test]
     fn damage_costs_only_the_frames_that_it_touches(fault in DiskFault::any()) {

@@ -90,13 +90,14 @@ fn assert_smallest(seed: u64, settings: &str) {
 #[test]
 fn each_figure_spares_its_part_of_the_callers_and_a_lower_limit_does_not() {
     for (index, quota) in (0..).zip(QUOTAS) {
-        (0..2).for_each(|seed| assert_smallest(2 * index + seed, quota));
+        (0..quick_or_all(1, 2)).for_each(|seed| assert_smallest(2 * index + seed, quota));
     }
 }
 
 #[test]
 fn that_also_holds_for_limits_that_count_responses() {
-    for (seed, quota) in (100..).zip(QUOTAS).filter(|(_, it)| !it.contains("queue")) {
+    let quotas = (100..).zip(QUOTAS).filter(|(_, it)| !it.contains("queue"));
+    for (seed, quota) in quotas.take(quick_or_all(1, usize::MAX)) {
         assert_smallest(seed, &format!("{quota}\ncount.status = 401"));
         assert_smallest(seed + 101, &format!("{quota}\ncount.bytes = true"));
     }
@@ -257,7 +258,8 @@ fn honest_sites_get_no_warning() {
         ("two mobile carriers", [group("198.18", 300, 9, 9), group("198.19", 200, 5, 5)].concat()),
         ("an internal API", group("10.4", 300, 12, 3)),
     ] {
-        for settings in ["", "request.trusted_proxies = ['192.0.2.0/24']"] {
+        let settings = ["", "request.trusted_proxies = ['192.0.2.0/24']"];
+        for settings in quick_or_all(&settings[..1], &settings) {
             assert_eq!(warnings_for(settings, callers.iter().cloned()), [""; 0], "{site}");
         }
     }
@@ -298,4 +300,10 @@ fn the_largest_costs_saturate() {
         assert_eq!(found.limits[0].spares_all.count, u64::MAX, "{quota}");
         assert!(suggestions_to_svg(&found).contains("hits 1 caller"));
     }
+}
+
+/// Returns `all` under `scripts/long variants`, and `quick` in the default run.
+#[expect(clippy::disallowed_methods, reason = "a test has no other way to take an argument")]
+fn quick_or_all<T>(quick: T, all: T) -> T {
+    if std::env::var_os("RLNODE_TEST_VARIANTS").is_some() { all } else { quick }
 }

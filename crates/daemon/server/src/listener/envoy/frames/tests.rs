@@ -389,8 +389,6 @@ fn feed(bytes: &[u8], sizes: &[usize]) -> Result<Vec<u8>, NoPreface> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
-
     #[test]
     fn valid_calls_pass_as_they_are(
         calls in prop::collection::vec(("[a-z]{1,30}(:[1-9][0-9]{0,3})?", "[ -~]{0,2000}"), 1..20),
