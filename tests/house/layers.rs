@@ -8,10 +8,11 @@ use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
 /// The roots of the crates that have such a table.
-const ROOTS: [&str; 6] = [
+const ROOTS: [&str; 7] = [
     "crates/limiter/src/lib.rs",
     "crates/core/cluster/src/lib.rs",
     "crates/daemon/config/src/lib.rs",
+    "crates/daemon/serving/src/lib.rs",
     "crates/daemon/server/src/lib.rs",
     "crates/tools/load-test/src/lib.rs",
     "bench/src/main.rs",

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use http::{HeaderMap, Request};
 use prost::Message;
-use server::listener::envoy::messages::{
+use serving::listener::envoy::messages::{
     Code, DescriptorEntry, HealthCheckRequest, HealthCheckResponse, RateLimitDescriptor as Wire,
     RateLimitOverride, RateLimitRequest, RateLimitResponse, UInt64Value,
 };

@@ -1,8 +1,7 @@
 //! Lists the buckets whose usage may differ at a peer although it has got every delta: the peer
 //! gets their quota later, or two returns have crossed.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use compact::{CompactSort, SortedMap, SortedSet};
 use parking_lot::Mutex;
 
 use crate::model::{BucketId, PARTS, RuleNumber, part_of};
@@ -21,7 +20,7 @@ pub struct RepairList {
     /// The buckets in which a peer has returned more than they counted: the newer and the older.
     cut: Mutex<[BucketSet; 2]>,
     /// When an override has changed the length of a bucket's ticks. The commands bound its size.
-    rescaled: Mutex<BTreeMap<BucketId, u64>>,
+    rescaled: Mutex<SortedMap<BucketId, u64>>,
 }
 
 impl RepairList {
@@ -65,9 +64,9 @@ impl RepairList {
     /// Takes the buckets that are due for a comparison, because their quota has changed.
     pub fn take_due(&self, now_ns: u64) -> BucketSet {
         let mut rescaled = self.rescaled.lock();
-        rescaled
-            .extract_if(.., |_, at_ns| now_ns >= *at_ns + 2 * SPREAD_NS)
-            .for_each(|(id, _)| self.add(id));
+        for (id, _) in rescaled.take_if(|_, at_ns| now_ns >= *at_ns + 2 * SPREAD_NS) {
+            self.add(id);
+        }
         let (at_ns, restored) = &mut *self.restored.lock();
         if now_ns >= *at_ns + SPREAD_NS {
             self.extend(&std::mem::take(restored));
@@ -79,7 +78,7 @@ impl RepairList {
 /// A bounded set of buckets. It drains in a circle, so that new buckets cannot starve older ones.
 #[derive(Debug, Default)]
 pub struct BucketSet {
-    rules: BTreeMap<RuleNumber, RuleBuckets>,
+    rules: SortedMap<RuleNumber, RuleBuckets>,
     /// The rule at which the last drain stopped.
     last_rule: RuleNumber,
 }
@@ -90,7 +89,7 @@ struct RuleBuckets {
     /// The set has all buckets of this many parts, from the next one on.
     whole_parts: u16,
     /// The part and the hash of each further bucket.
-    listed: BTreeSet<(u16, u64)>,
+    listed: SortedSet<(u16, u64)>,
 }
 
 impl BucketSet {
@@ -129,12 +128,12 @@ impl BucketSet {
     /// part and a test for its buckets, and returns whether to go on.
     pub fn drain_while(
         &mut self,
-        waiting: &BTreeSet<u16>,
+        waiting: &SortedSet<u16>,
         mut take: impl FnMut(u16, &dyn Fn(BucketId) -> bool) -> bool,
     ) {
         let mut ready: Vec<_> =
             self.rules.keys().copied().filter(|it| !waiting.contains(it)).collect();
-        ready.sort_by_key(|rule_number| *rule_number <= self.last_rule);
+        ready.compact_sort_by_key(|rule_number| *rule_number <= self.last_rule);
         for rule_number in ready {
             self.last_rule = rule_number;
             let rule = self.rules.entry(rule_number).or_default();
@@ -157,7 +156,10 @@ impl RuleBuckets {
         let part = if is_whole { self.next_part } else { next?.0 };
         self.next_part = (part + 1) % PARTS;
         self.whole_parts -= u16::from(is_whole);
-        let own: BTreeSet<_> = self.listed.extract_if((part, 0)..(part + 1, 0), |_| true).collect();
+        let own: SortedSet<_> = self.listed.range((part, 0)..(part + 1, 0)).copied().collect();
+        for bucket in &own {
+            self.listed.remove(bucket);
+        }
         Some((part, move |has_rule, hash| (is_whole && has_rule) || own.contains(&(part, hash))))
     }
 }
@@ -177,7 +179,7 @@ mod tests {
             (1..=count as u64).for_each(|hash| buckets.add(BucketId { rule_number: 0, hash }));
             assert!(buckets.rules[&0].listed.len() <= BUCKETS_MAX);
             let mut parts = 0;
-            buckets.drain_while(&BTreeSet::new(), |part, has| {
+            buckets.drain_while(&SortedSet::new(), |part, has| {
                 parts += u16::from(has(bucket(0, part)));
                 true
             });
@@ -194,7 +196,7 @@ mod tests {
         let mut taken = Vec::<BucketId>::new();
         for _ in 0..8 {
             all.into_iter().for_each(|id| buckets.add(id));
-            buckets.drain_while(&BTreeSet::from([3]), |_, has| {
+            buckets.drain_while(&SortedSet::from([3]), |_, has| {
                 taken.extend(all.into_iter().filter(|id| has(*id)));
                 false
             });

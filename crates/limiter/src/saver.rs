@@ -1,6 +1,6 @@
 //! Saves the usage of the buckets, and loads it in a later process or on another node.
 
-use std::collections::BTreeSet;
+use compact::SortedSet;
 
 use crate::algorithm::Now;
 use crate::bucket::{Parameters, PublishedUsage, Sampler, Spent};
@@ -154,7 +154,7 @@ impl<'l> Saver<'l> {
     /// rules that have got any.
     pub(crate) fn restore(&self, now_ns: u64) -> BucketSet {
         let mut load = BucketLoad::new(LoadMode::Larger);
-        let mut rules = BTreeSet::new();
+        let mut rules = SortedSet::new();
         for mut shard in self.plan.lock_each(now_ns) {
             for saved in shard.take_retired(|rule| self.plan.counting_rule(rule).is_some()) {
                 let rule = self.plan.rule_of_saved(saved.rule, saved.hash);

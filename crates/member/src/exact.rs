@@ -1,9 +1,9 @@
 //! Carries the messages of exact limits over the links to the peers. They mean nothing to the member.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use compact::SortedMap;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use wire::peer::{PEER_HEADER_BYTES, write_exact};
@@ -16,7 +16,7 @@ const INBOX_MESSAGES_MAX: usize = 1_024;
 /// The links to the peers that know exact limits. See [`crate::Member::exact_links`].
 #[derive(Debug, Default)]
 pub struct ExactLinks {
-    links: Mutex<BTreeMap<Arc<str>, Link>>,
+    links: Mutex<SortedMap<Arc<str>, Link>>,
     inbox: OnceLock<mpsc::Sender<(Arc<str>, Bytes)>>,
 }
 
@@ -44,7 +44,7 @@ impl ExactLinks {
         }
     }
 
-    pub(crate) fn replace(&self, links: BTreeMap<Arc<str>, Link>) {
+    pub(crate) fn replace(&self, links: SortedMap<Arc<str>, Link>) {
         *self.links.lock() = links;
     }
 

@@ -153,7 +153,7 @@ fn every_redis_command_needs_its_right() {
 
 #[test]
 fn every_grpc_method_needs_its_right() {
-    let source = include_str!("../../../crates/daemon/server/src/listener/envoy/mod.rs");
+    let source = include_str!("../../../crates/daemon/serving/src/listener/envoy/mod.rs");
     let served = source.split("_SERVICE, \"").skip(1).filter_map(|rest| rest.split('"').next());
     assert_eq!(served.collect::<Vec<_>>(), METHODS.map(|row| row.1));
     let mut descriptor = Descriptor::of(&[("user", "k")]);

@@ -270,7 +270,7 @@ fn stalled_handshakes_block_no_join() {
         listen: fleet.at(2),
         credentials: &credentials,
         connections_max: CONNECTIONS_MAX,
-        now: server::host::clock::boot_ns,
+        now: serving::host::clock::boot_ns,
     };
     let x = Endpoint::bind(&config, sender).expect("a free address");
     let begin = |count: usize| (0..count).filter(|_| x.dial(relay.front(0))).count();

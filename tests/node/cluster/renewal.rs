@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
-use server::host::certificate::Authority;
-use server::host::clock::unix_s;
+use serving::host::certificate::Authority;
+use serving::host::clock::unix_s;
 use testkit::fleet::{HUNDRED_PER_HOUR, await_connected};
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Config, Ended, Fleet, Listener, Node, run, run_in, wait_until};

@@ -1,6 +1,6 @@
 //! Peer authentication. A cluster refuses foreign nodes, counts the refusals, and keeps working.
 
-use server::host::certificate::Authority;
+use serving::host::certificate::Authority;
 use testkit::fleet::{
     HUNDRED_PER_HOUR, await_all_reachable, await_cluster, await_reachable, drain, left, spend,
 };

@@ -1,7 +1,7 @@
 //! The commands against nodes with TLS and callers.
 
-use server::host::certificate::{AccessAuthority, CertificateUse};
-use server::host::clock::unix_s;
+use serving::host::certificate::{AccessAuthority, CertificateUse};
+use serving::host::clock::unix_s;
 use testkit::fleet::HUNDRED_PER_HOUR;
 use testkit::time::PATIENCE;
 use testkit::tls::{TLS_TABLE, TestAuthority, write_private, write_self_signed};

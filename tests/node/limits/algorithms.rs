@@ -10,7 +10,7 @@ use limiter::{
     Limit, Limiter, Op, Plan, Reason, Request, StoreConfig, Unmatched, Verdict, Wait, WhenFull,
 };
 use rng::Rng;
-use server::host::clock::{boot_ns, unix_ns};
+use serving::host::clock::{boot_ns, unix_ns};
 use testkit::algorithm::Algorithm;
 use testkit::http::percent_encoded;
 use testkit::{Config, HttpConnection, Listener, Node, NodeClient, Stopwatch, check, pause};

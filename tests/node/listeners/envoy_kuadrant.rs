@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use server::listener::envoy::messages::{
+use serving::listener::envoy::messages::{
     self, KuadrantCommitRequest, KuadrantCommitResponse, KuadrantReserveRequest,
     KuadrantReserveResponse,
 };

@@ -4,9 +4,10 @@
 //! gives a position instead.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::net::IpAddr;
 
+use compact::SortedMap;
 use limiter::internals::{
     Lists, ROUTE_FIELD, SCHEMES, caller_network, forwarded_addresses, unknown_variant,
 };
@@ -109,7 +110,7 @@ impl<'l> RowDoubts<'l> {
 
 /// For each doubt, its first position and the number of further ones.
 #[derive(Default)]
-struct Doubts(BTreeMap<&'static str, (u32, usize)>);
+struct Doubts(SortedMap<&'static str, (u32, usize)>);
 
 impl Doubts {
     fn of(entries: impl Iterator<Item = Option<&'static str>>) -> Self {

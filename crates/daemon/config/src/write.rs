@@ -1,9 +1,9 @@
 //! Writes compiled limits as a configuration file again. Parsing it gives the same fingerprint.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
+use compact::SortedMap;
 use limiter::internals::{CountedEvent, DEFAULT_UNIT, MatchEntry, Rule, plans_of, unknown_variant};
 use limiter::{
     Calendar, CalendarSpan, CustomerPlan, Limit, Missing, OnExpiry, Plan, Quota, Selector, Subject,
@@ -82,7 +82,7 @@ pub fn write_limits_with_plans<'p>(
 }
 
 /// The settings of one limit or override by their names, each with its value as TOML.
-pub(crate) fn settings_of(plan: &Plan, rule: &Rule) -> BTreeMap<String, String> {
+pub(crate) fn settings_of(plan: &Plan, rule: &Rule) -> SortedMap<String, String> {
     let limit = &plan.limits()[rule.at().limit];
     let mut toml = Toml::default();
     if let Some(index) = rule.at().override_index {

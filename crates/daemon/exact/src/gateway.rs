@@ -3,10 +3,11 @@
 //! A message whose answer does not come is *doubted*, and the gateway asks the leader for its
 //! voucher. It sends a take again only if no leader has applied it, so each counts once.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
 
+use compact::SortedSet;
 use limiter::internals::{Call, OwedTakes, RoundTrip, TAKE_AGE_NS_MAX, TakeOp};
 use wire::exact::{ExactMessage, Takes, TakesOutcome};
 
@@ -151,7 +152,7 @@ impl<'c> Gateway<'c> {
             self.measure(now_ns - sent.at_ns);
         }
         let may_be_inflated = answers.iter().flatten().flatten().any(is_spent);
-        let inflated = if may_be_inflated { self.inflated(sent.at_ns) } else { BTreeSet::new() };
+        let inflated = if may_be_inflated { self.inflated(sent.at_ns) } else { SortedSet::new() };
         let again = sent.finish(limiter, now_ns, decided_at, answers, &inflated);
         if self.leader.is_some() && !again.is_empty() {
             self.send(again);
@@ -161,7 +162,7 @@ impl<'c> Gateway<'c> {
     }
 
     /// The buckets in which a message from `sent_ns` may have met a late grant of this node.
-    fn inflated(&self, sent_ns: u64) -> BTreeSet<u64> {
+    fn inflated(&self, sent_ns: u64) -> SortedSet<u64> {
         let calls = self.unanswered().flat_map(|sent| {
             let is_earlier = sent.at_ns <= sent_ns;
             sent.calls

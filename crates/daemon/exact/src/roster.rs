@@ -1,8 +1,8 @@
 //! The last beacon of each voter, and who leads according to them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use compact::SortedMap;
 use wire::exact::Beacon;
 
 use crate::progress::LogProgress;
@@ -11,7 +11,7 @@ use crate::status::{GroupStatus, VoterState, VoterStatus};
 /// The voters that this node has heard within the failure timeout, itself included.
 #[derive(Debug)]
 pub(crate) struct Roster {
-    heard: BTreeMap<Arc<str>, HeardVoter>,
+    heard: SortedMap<Arc<str>, HeardVoter>,
     failure_timeout_ns: u64,
     /// The group that this node follows, or 0 if it has heard of none.
     group: u64,
@@ -37,7 +37,7 @@ impl HeardVoter {
 impl Roster {
     pub(crate) fn new(now_ns: u64, failure_timeout_ns: u64) -> Self {
         let progress = LogProgress::default();
-        Self { heard: BTreeMap::new(), failure_timeout_ns, group: 0, led_ns: now_ns, progress }
+        Self { heard: SortedMap::new(), failure_timeout_ns, group: 0, led_ns: now_ns, progress }
     }
 
     /// `named` are the voters of the settings. The node follows the first group that it hears of from

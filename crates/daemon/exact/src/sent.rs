@@ -1,7 +1,6 @@
 //! A message of takes that awaits its outcome, and what that outcome means for each call.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use limiter::internals::{Call, DoubtedTakes, LateGrants, LeaderTime, TakeOp, TakenBucket};
 use limiter::{Limiter, Reason, Wait};
 use wire::exact::Voucher;
@@ -36,7 +35,7 @@ impl SentTakes {
         now_ns: u64,
         decided_at: LeaderTime,
         answers: Vec<Option<Vec<TakenBucket>>>,
-        inflated: &BTreeSet<u64>,
+        inflated: &SortedSet<u64>,
     ) -> Vec<Call> {
         let mut answers = answers.into_iter();
         let mut late = LateGrants::new(Some(decided_at));

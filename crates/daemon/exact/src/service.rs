@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -128,7 +129,12 @@ impl Exact {
     ///
     /// # Panics
     /// Panics if it has run before.
-    pub async fn run(&self, inbox: mpsc::Receiver<(Arc<str>, Bytes)>) {
+    pub fn run(&self, inbox: mpsc::Receiver<(Arc<str>, Bytes)>) -> BoxFuture<'_, ()> {
+        // Without the box, the consensus engine would be compiled in the crate that polls the future.
+        Box::pin(self.serve(inbox))
+    }
+
+    async fn serve(&self, inbox: mpsc::Receiver<(Arc<str>, Bytes)>) {
         let own_messages = self.own_messages.lock().take().expect("the service runs once");
         let route = self.route(inbox, own_messages);
         #[cfg(feature = "engine")]

@@ -1,5 +1,7 @@
 //! Saves a window or log, and loads it on another clock.
 
+use compact::CompactSort;
+
 use super::count::{Count, Counter};
 use super::log::{Log, SlidingLog};
 use super::now::Now;
@@ -124,7 +126,7 @@ fn load_log(
             room -= units;
         }
     }
-    groups.sort_unstable();
+    groups.compact_sort();
     let mut log = Log::default();
     groups.into_iter().for_each(|(at_ns, units)| algorithm.add(&mut log, at_ns, now_ns, units));
     log

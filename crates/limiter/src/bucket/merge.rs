@@ -24,6 +24,8 @@
 //! bucket, here called a *level*, cannot tell how much of a late row has refilled, so its sum is an
 //! estimate. Either sum counts the ticks that are *missing* from a full bucket.
 
+use compact::CompactSort;
+
 use super::parameters::Parameters;
 use super::spent::Spent;
 use super::ticks::saturated;
@@ -195,7 +197,7 @@ impl UsageMath<'_> {
             late.iter().filter(|row| !row.is_reset() && row.at_ns > ns).map(timed).collect()
         });
         let mut late: TimedTicks = late.iter().map(timed).collect();
-        late.sort_unstable_by_key(|(when, _)| *when);
+        late.compact_sort_by_key(|(when, _)| *when);
         late.dedup_by(|next, sum| {
             let is_same = next.0 == sum.0 || self.parameters.level().is_some();
             sum.1 = sum.1.saturating_add(if is_same { next.1 } else { 0 });

@@ -1,5 +1,7 @@
 //! Saves the usage of a bucket, and loads it under the parameters that the bucket has by then.
 
+use compact::CompactSort;
+
 use super::hot::HotState;
 use super::parameters::Parameters;
 use super::spent::Spent;
@@ -51,7 +53,7 @@ impl UsageParts<'_> {
             counter.add(&mut sum, when, saturated(units.into()), now);
         }
         // Undo refunds first, because a count that they emptied has no usage to take off.
-        unpublished.sort_by_key(|(_, units)| *units >= 0);
+        unpublished.compact_sort_by_key(|(_, units)| *units >= 0);
         for (when, units) in
             unpublished.into_iter().filter(|it| counter.counts(self.count, it.0, now))
         {

@@ -4,10 +4,10 @@
 //! casts [doubt](KeyDoubts) only on the keys that it has changed. Times are whole Unix minutes, rounded up:
 //! calendar periods begin on those, and a flood then changes one only once a minute.
 
-use std::collections::BTreeMap;
 use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use compact::SortedMap;
 use parking_lot::Mutex;
 
 const MINUTE_NS: u64 = 60_000_000_000;
@@ -71,7 +71,7 @@ pub(crate) struct Coverage {
     loss: AtomicU64,
     /// The last flood, if the state that was loaded last has had other rows. That counts as a loss.
     flood_of_other_rows: AtomicU64,
-    keys: Mutex<BTreeMap<u64, KeyDoubts>>,
+    keys: Mutex<SortedMap<u64, KeyDoubts>>,
     /// The journal lacks a change.
     is_unsaved: AtomicBool,
     /// The peers lack a flood, a loss or a doubt of this node.
@@ -182,7 +182,7 @@ impl Coverage {
         [self.flood.load(Ordering::Relaxed), loss.max(of_other_rows)]
     }
 
-    pub(crate) fn doubts(&self) -> BTreeMap<u64, KeyDoubts> {
+    pub(crate) fn doubts(&self) -> SortedMap<u64, KeyDoubts> {
         self.keys.lock().clone()
     }
 

@@ -12,9 +12,9 @@
 mod saved;
 mod search;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
+use compact::{SortedMap, SortedSet};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
@@ -50,11 +50,11 @@ pub(crate) struct DenialHistory {
 #[derive(Debug, Default)]
 struct Registry {
     /// By the name of their limit.
-    tables: BTreeMap<String, DenialTable>,
+    tables: SortedMap<String, DenialTable>,
     bytes: usize,
-    deniers: BTreeMap<DenierId, Arc<Denier>>,
+    deniers: SortedMap<DenierId, Arc<Denier>>,
     /// The deniers that have changed since they were saved.
-    unsaved: BTreeSet<DenierId>,
+    unsaved: SortedSet<DenierId>,
     /// The times in which no process kept this history, oldest first.
     stops: Vec<DenialGap>,
 }
@@ -229,7 +229,7 @@ impl DenialHistory {
     /// brings new rules, so nothing else needs to make room.
     pub(crate) fn handle_reload(&self, now_ns: u64, old: &ActivePlan, new: &ActivePlan) {
         // Long lists take a while to compare, so the registry must not stay locked.
-        let mut edited: BTreeSet<_> = self.registry.lock().deniers.keys().map(|it| it.0).collect();
+        let mut edited: SortedSet<_> = self.registry.lock().deniers.keys().map(|it| it.0).collect();
         edited.retain(|rule_id| is_edited(*rule_id, old, new));
         let Registry { tables, bytes, deniers, unsaved, .. } = &mut *self.registry.lock();
         deniers.retain(|&(rule_id, _), denier| {
@@ -246,7 +246,7 @@ impl DenialHistory {
             is_kept(denier.active_ns, now_ns)
         });
         *unsaved = deniers.keys().copied().collect();
-        let limits: BTreeSet<_> = deniers.values().map(|it| &it.limit_name).collect();
+        let limits: SortedSet<_> = deniers.values().map(|it| &it.limit_name).collect();
         tables.retain(|name, _| limits.contains(name));
         *bytes = tables.values().map(DenialTable::bytes).sum();
     }

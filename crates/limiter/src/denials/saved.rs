@@ -3,7 +3,8 @@
 //! Loading adds to the history, so a process may deny before it loads.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+
+use compact::{CompactSort, SortedMap};
 
 use super::{DenialHistory, Denier, is_active, removed_label};
 use crate::denial_table::{DenialGap, DenialScope, SavedRun, is_kept};
@@ -58,14 +59,14 @@ impl DenialHistory {
         let deniers = registry.deniers.clone();
         drop(registry);
 
-        let mut by_limit = BTreeMap::<_, Vec<_>>::new();
+        let mut by_limit = SortedMap::<_, Vec<_>>::new();
         for (id, denier) in deniers {
             if scope == DenialScope::All || unsaved.contains(&id) {
                 by_limit.entry(denier.limit_name.clone()).or_default().push(denier.to_saved(plan));
             }
         }
         // The next process then gives each table the same size again.
-        tables.sort_by_key(|(_, table)| Reverse(table.bytes()));
+        tables.compact_sort_by_key(|(_, table)| Reverse(table.bytes()));
         tables.into_iter().filter_map(move |(limit_name, table)| {
             let deniers = by_limit.remove(&limit_name).unwrap_or_default();
             let (runs, lost) = table.save(now_ns, scope);

@@ -1,8 +1,9 @@
 //! Finds the denials of a caller of whom an operator knows some values.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+
+use compact::{CompactSort, SortedMap, SortedSet};
 
 use super::{
     DenialHistory, Denier, caller_id, is_searchable, is_value, own_id, part_hash, parts_of,
@@ -24,9 +25,9 @@ pub struct Denials {
     /// The times of the last week in which no process kept the history. The first may begin at 0.
     pub stops: Vec<DenialGap>,
     /// The limits that may have overwritten denials of the caller, each with their time.
-    pub overwritten: BTreeMap<String, DenialGap>,
+    pub overwritten: SortedMap<String, DenialGap>,
     /// The fields that the search lacks to look into further limits that have denied somebody.
-    pub missing: BTreeSet<String>,
+    pub missing: SortedSet<String>,
 }
 
 /// A run of denials by one rule.
@@ -61,7 +62,7 @@ impl DenialHistory {
         now_ns: u64,
         hasher: &BucketHasher,
         (readings, listed): (&[Request<'_>], &[ListedKey<'_>]),
-        ruled_out: &BTreeSet<u64>,
+        ruled_out: &SortedSet<u64>,
     ) -> Denials {
         // A rule's first denial needs the registry, so it must not stay locked.
         let deniers: Vec<_> = self.registry.lock().deniers.values().map(Arc::clone).collect();
@@ -72,7 +73,7 @@ impl DenialHistory {
             readings,
             times_ns: now_ns.saturating_sub(KEPT_NS)..=now_ns,
             ruled_out,
-            seen: BTreeSet::new(),
+            seen: SortedSet::new(),
             result: Denials { stops, ..Denials::default() },
         };
         for denier in &deniers {
@@ -97,9 +98,9 @@ struct Search<'a, 'r> {
     hasher: &'a BucketHasher,
     readings: &'a [Request<'r>],
     times_ns: RangeInclusive<u64>,
-    ruled_out: &'a BTreeSet<u64>,
+    ruled_out: &'a SortedSet<u64>,
     /// The hashes that were looked up. Readings and deniers can share one.
-    seen: BTreeSet<u64>,
+    seen: SortedSet<u64>,
     result: Denials,
 }
 
@@ -153,7 +154,7 @@ impl Search<'_, '_> {
     fn by_given_parts(&self, id: u64, template: &KeyTemplate) -> Vec<Lead> {
         let mut parts: Vec<_> =
             parts_of(template).filter(|(_, it)| names_caller(template, it)).collect();
-        parts.sort_by_key(|(_, source)| **source != KeySource::Key);
+        parts.compact_sort_by_key(|(_, source)| **source != KeySource::Key);
         let lead = |part: (u64, &KeySource)| {
             let partial = self.readings.iter().filter(|it| template.absent(it).next().is_some());
             let hashes = partial.filter_map(|it| part_hash(self.hasher, id, template, part, it));
@@ -167,7 +168,7 @@ impl Search<'_, '_> {
     fn by_key_as_attribute(&self, id: u64, template: &KeyTemplate) -> Vec<Lead> {
         let lead = |name: &str| {
             let lacking = self.readings.iter().filter(|it| !template.finds(name, it));
-            let mut keys: BTreeSet<_> = lacking.map(|it| it.key.to_vec()).collect();
+            let mut keys: SortedSet<_> = lacking.map(|it| it.key.to_vec()).collect();
             keys.remove(&b""[..]);
             // The spellings of a path share a bucket.
             if template.path_fields().any(|it| it == name) {
@@ -227,7 +228,7 @@ impl Search<'_, '_> {
 }
 
 /// Whether the caller may have met the conditions of `denier` at some time since `since_ns`.
-fn may_have_applied(ruled_out: &BTreeSet<u64>, denier: &Denier, since_ns: u64) -> bool {
+fn may_have_applied(ruled_out: &SortedSet<u64>, denier: &Denier, since_ns: u64) -> bool {
     !ruled_out.contains(&denier.rule_id) || denier.edited_ns.is_some_and(|at_ns| since_ns <= at_ns)
 }
 

@@ -10,6 +10,7 @@ mod tail;
 use std::cell::RefCell;
 use std::ops::Range;
 
+use compact::CompactSort;
 use hashbrown::HashMap;
 use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
 
@@ -154,7 +155,7 @@ impl History {
         let rows = self.parts[usize::from(part)].rows().iter();
         let rows = rows.map(|row| row.unpack(self.origins.id(row.origin)));
         let mut resets: Vec<_> = rows.filter(TailRow::is_reset).collect();
-        resets.sort_unstable_by_key(|row| row.bucket.hash);
+        resets.compact_sort_by_key(|row| row.bucket.hash);
         resets
     }
 

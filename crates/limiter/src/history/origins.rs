@@ -1,7 +1,8 @@
 //! The version of every origin in every part. All parts have the same one, except during a merge.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
+
+use compact::SortedMap;
 
 use crate::model::{
     BatchPlace, Gap, ORIGINS_MAX, OriginVersion, PARTS, PartSet, RESET_ORIGINS, SavedHistory,
@@ -14,7 +15,7 @@ pub(crate) struct OriginTable {
     /// The first places are those of [`RESET_ORIGINS`], which have no version and are never dropped.
     places: Vec<OriginState>,
     free: Vec<u16>,
-    by_id: BTreeMap<u64, u16>,
+    by_id: SortedMap<u64, u16>,
 }
 
 #[derive(Debug)]
@@ -37,7 +38,7 @@ impl Default for OriginTable {
         Self {
             places: RESET_ORIGINS.map(OriginState::new).collect(),
             free: Vec::new(),
-            by_id: BTreeMap::new(),
+            by_id: SortedMap::new(),
         }
     }
 }
@@ -200,7 +201,7 @@ impl OriginTable {
     pub(super) fn remove_inactive(&mut self, since_ns: u64) {
         let is_inactive =
             |_: &u64, it: &mut u16| self.places[usize::from(*it)].active_ns < since_ns;
-        self.free.extend(self.by_id.extract_if(.., is_inactive).map(|(_, index)| index));
+        self.free.extend(self.by_id.take_if(is_inactive).into_iter().map(|(_, index)| index));
     }
 
     /// Appends all origins, or with `is_incremental` those that changed since the last such call.

@@ -4,14 +4,14 @@
 //! must then neither repeat nor return units that were never charged. A *new* record therefore
 //! follows the usage of its buckets, and a *changed* one precedes it.
 
-use std::collections::BTreeSet;
+use compact::SortedSet;
 
 use crate::model::{BucketId, LedgerReader, ReservationId};
 
 #[derive(Debug, Default)]
 pub(crate) struct LedgerFeed {
-    pub(crate) new: BTreeSet<ReservationId>,
-    pub(crate) changed: BTreeSet<ReservationId>,
+    pub(crate) new: SortedSet<ReservationId>,
+    pub(crate) changed: SortedSet<ReservationId>,
 }
 
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct LedgerFeeds {
     /// By [`LedgerReader`]. `None` means that there is no such reader.
     feeds: [Option<LedgerFeed>; 3],
     /// The buckets whose usage should reach the peers together with the records.
-    pub(crate) buckets: BTreeSet<BucketId>,
+    pub(crate) buckets: SortedSet<BucketId>,
 }
 
 impl LedgerFeeds {

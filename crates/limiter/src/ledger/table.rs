@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
+use compact::CompactSort;
 use hashbrown::HashMap;
 
 use super::feed::{LedgerFeed, LedgerFeeds};
@@ -268,7 +269,7 @@ impl LedgerTable {
     pub(crate) fn select(&self, is_wanted: impl Fn(&LedgerEntry) -> bool) -> Vec<ReservationId> {
         let wanted = self.entries.values().filter(|entry| is_wanted(entry));
         let mut ids: Vec<_> = wanted.map(|entry| entry.record.id).collect();
-        ids.sort_unstable();
+        ids.compact_sort();
         ids
     }
 

@@ -12,8 +12,7 @@ mod excess;
 mod suspects;
 mod suspicion;
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use parking_lot::Mutex;
 
 use self::denials::DeniedUsage;
@@ -46,7 +45,7 @@ pub(crate) struct Lockouts {
     /// What the limits have denied without a block.
     denied: DeniedUsage,
     /// The rules for which a key's real quota may be that of a peer.
-    pub(crate) differing_rules: Mutex<BTreeSet<RuleNumber>>,
+    pub(crate) differing_rules: Mutex<SortedSet<RuleNumber>>,
 }
 
 /// A check in a limit with a lockout, and what its bucket has said.

@@ -2,10 +2,10 @@
 //!
 //! The lock of this table follows that of a shard, and precedes that of the reserved buckets.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arrayvec::ArrayVec;
+use compact::{SortedMap, SortedSet};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::suspicion::{Finding, Suspicion};
@@ -21,9 +21,9 @@ pub(super) struct Suspects {
 
 #[derive(Debug, Default)]
 struct SuspectTable {
-    by_hash: BTreeMap<u64, Suspect>,
+    by_hash: SortedMap<u64, Suspect>,
     /// The time of each review, with the bucket's hash.
-    reviews: BTreeSet<(u64, u64)>,
+    reviews: SortedSet<(u64, u64)>,
 }
 
 #[derive(Debug)]

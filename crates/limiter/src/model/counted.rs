@@ -4,6 +4,7 @@ use super::selector::Selector;
 
 /// An event that follows a check. See [`crate::Limit::with_count`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a limit has one at most")]
 pub enum CountedEvent {
     /// A response that a gateway reports.
     Response {

@@ -4,8 +4,9 @@
 //! *positions*. Positions with the same upper bits form a *segment*, and an origin closes a segment
 //! by skipping to the next. Nodes add up the batches of a segment, and drop only whole segments.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+
+use compact::{SortedMap, SortedSet};
 
 use super::delta::{BucketId, RuleNumber, SnapshotEntry, When};
 use super::saved::{SavedBucket, SavedUsage};
@@ -71,7 +72,7 @@ impl OriginVersion {
 
 /// The versions of all origins that a state knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct VersionVector(pub BTreeMap<u64, OriginVersion>);
+pub struct VersionVector(pub SortedMap<u64, OriginVersion>);
 
 impl VersionVector {
     /// Returns the version of `origin`, which is zero if the state has nothing of it.
@@ -225,7 +226,7 @@ pub struct MergeChunk {
     /// `remembered`.
     pub presents: Vec<SavedBucket>,
     /// The rules in which the other node may have other quotas. This is not sent: each node has its own view.
-    pub differing_rules: BTreeSet<RuleNumber>,
+    pub differing_rules: SortedSet<RuleNumber>,
 }
 
 impl MergeChunk {
@@ -240,7 +241,7 @@ impl MergeChunk {
             remembered: Vec::new(),
             remembered_rows: Vec::new(),
             presents: Vec::new(),
-            differing_rules: BTreeSet::new(),
+            differing_rules: SortedSet::new(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! What a member may admit before its peers know: the settings of a limit, and their result for one
 //! quota.
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
 
 use super::fit::{BucketFit, Debtor, QuotaFit};
 use super::quota::Quota;
@@ -11,8 +11,8 @@ use super::quota::Quota;
 pub struct Overdraft {
     units: u32,
     when_late: WhenLate,
-    overrides: BTreeMap<usize, u32>,
-    plans: BTreeMap<String, u32>,
+    overrides: SortedMap<usize, u32>,
+    plans: SortedMap<String, u32>,
     fitting: Option<Box<Fitting>>,
 }
 

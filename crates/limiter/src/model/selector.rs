@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use compact::{SortedMap, SortedSet};
+
 use super::ip;
 use super::network::Network;
 use super::network_list::{NetworkList, Networks};
@@ -25,10 +27,10 @@ pub struct Selector {
     pub(crate) endpoints: Vec<String>,
     pub(crate) attributes: Vec<(String, String)>,
     /// The lists of [`Self::with_match`] and [`Self::with_words`], by the name of their field.
-    patterns: BTreeMap<String, BTreeSet<String>>,
-    words: BTreeMap<String, BTreeSet<String>>,
-    present: BTreeSet<String>,
-    absent: BTreeSet<String>,
+    patterns: SortedMap<String, SortedSet<String>>,
+    words: SortedMap<String, SortedSet<String>>,
+    present: SortedSet<String>,
+    absent: SortedSet<String>,
     pub(crate) networks: Networks,
     pub(crate) keys: Vec<Vec<u8>>,
 }
@@ -155,8 +157,8 @@ impl Selector {
 
     /// Returns the patterns and the words for each name.
     #[doc(hidden)]
-    pub fn match_lists(&self) -> BTreeMap<&str, Vec<MatchEntry<'_>>> {
-        let mut lists: BTreeMap<&str, Vec<MatchEntry<'_>>> = BTreeMap::new();
+    pub fn match_lists(&self) -> SortedMap<&str, Vec<MatchEntry<'_>>> {
+        let mut lists: SortedMap<&str, Vec<MatchEntry<'_>>> = SortedMap::new();
         for (of_kind, is_word) in [(&self.patterns, false), (&self.words, true)] {
             for (name, texts) in of_kind {
                 let entries = texts.iter().map(|text| MatchEntry { text, is_word });
@@ -168,12 +170,12 @@ impl Selector {
 
     /// Returns the names of [`Self::with_present`].
     pub fn present(&self) -> BTreeSet<&str> {
-        self.present.iter().map(String::as_str).collect()
+        borrowed(&self.present)
     }
 
     /// Returns the names of [`Self::with_absent`].
     pub fn absent(&self) -> BTreeSet<&str> {
-        self.absent.iter().map(String::as_str).collect()
+        borrowed(&self.absent)
     }
 
     /// Returns each network once, in ascending order.
@@ -194,7 +196,8 @@ impl Selector {
 
     /// Returns all attributes that the conditions read. Networks read `ip`. The key is no attribute.
     pub fn attribute_names(&self) -> BTreeSet<&str> {
-        let mut names: BTreeSet<&str> = self.tested_names().filter(|it| *it != Self::KEY).collect();
+        let mut names = BTreeSet::new();
+        names.extend(self.tested_names().filter(|it| *it != Self::KEY));
         names.extend(self.attributes.iter().map(|(name, _)| name.as_str()));
         names.extend((!self.networks.is_empty()).then_some(ip::ATTRIBUTE));
         names
@@ -241,7 +244,14 @@ pub struct MatchEntry<'s> {
     pub is_word: bool,
 }
 
-fn extend_list(list: &mut BTreeSet<String>, entries: impl IntoIterator<Item = impl AsRef<str>>) {
+fn borrowed(names: &SortedSet<String>) -> BTreeSet<&str> {
+    // `collect` would compile a sort and a second way to build the tree.
+    let mut set = BTreeSet::new();
+    set.extend(names.iter().map(String::as_str));
+    set
+}
+
+fn extend_list(list: &mut SortedSet<String>, entries: impl IntoIterator<Item = impl AsRef<str>>) {
     list.extend(distinct(entries));
     if list.is_empty() {
         // The compiler refuses this entry. Without it, every request would match.
@@ -251,12 +261,12 @@ fn extend_list(list: &mut BTreeSet<String>, entries: impl IntoIterator<Item = im
 
 /// An empty list is no condition, so a first entry does not extend it.
 fn is_extended<T: Ord>(old: impl Iterator<Item = T>, new: impl Iterator<Item = T>) -> bool {
-    let old: BTreeSet<T> = old.collect();
-    let new: BTreeSet<T> = new.collect();
+    let old: SortedSet<T> = old.collect();
+    let new: SortedSet<T> = new.collect();
     old.is_empty() == new.is_empty() && old.is_subset(&new)
 }
 
 /// Neither the order of a list nor a repeated entry may change a derived name or the fingerprint.
-fn distinct(patterns: impl IntoIterator<Item = impl AsRef<str>>) -> BTreeSet<String> {
+fn distinct(patterns: impl IntoIterator<Item = impl AsRef<str>>) -> SortedSet<String> {
     patterns.into_iter().map(|it| it.as_ref().to_owned()).collect()
 }

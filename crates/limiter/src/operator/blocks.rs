@@ -3,6 +3,8 @@
 //! The store has only hashes. Those of a key's bucket and of its steps differ in a few known bits, so
 //! any step leads to the others. The resets replicate like those of single keys.
 
+use compact::CompactSort;
+
 use super::grant::{end_returns, grant_to, tell_witness};
 use crate::model::{
     BucketId, LOCKOUT_STEPS_MAX, OperationError, RuleNumber, STEP_BITS, STEP_SHIFT, step_stem,
@@ -52,7 +54,7 @@ pub(crate) fn blocked_keys(
         let steps = steps.filter(|id| shard.newest_logged_ns(id.hash).is_some_and(is_recent));
         keys.extend(steps.map(|step| BlockedKey { step }));
     }
-    keys.sort_unstable_by_key(|key| key.stem());
+    keys.compact_sort_by_key(|key| key.stem());
     keys.dedup_by_key(|key| key.stem());
     Ok(keys)
 }
@@ -97,7 +99,7 @@ fn reset(
     key.possible_hashes().for_each(|hash| state.reactions.lockouts.forget_denials(hash));
     drop(shard);
     // The usage goes first, or the key's next attempt would start another block.
-    buckets.sort_by_key(is_step);
+    buckets.compact_sort_by_key(is_step);
     for id in buckets {
         let units = match grant_to(&mut plan.lock(now_ns, id.hash), id, u64::MAX) {
             // A bucket that counts nothing at present must not keep the steps alive.

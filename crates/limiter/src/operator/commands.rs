@@ -2,9 +2,9 @@
 //! in whatever order they receive the commands. One that ends or expires stays as a tombstone, because
 //! an absent member or the storage may still have an older command for its target.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use compact::{CompactSort, SortedMap, SortedSet};
 use hashbrown::HashSet;
 use parking_lot::Mutex;
 
@@ -39,7 +39,7 @@ struct ActiveEffect {
 
 #[derive(Debug, Default)]
 struct Registers {
-    rows: BTreeMap<CommandTarget, Register>,
+    rows: SortedMap<CommandTarget, Register>,
     bans: RegisterKind,
     overrides: RegisterKind,
     changes: u64,
@@ -50,7 +50,7 @@ struct Registers {
     /// The same for what [`Self::extend_overrides`] derives from the overrides.
     have_overrides_changed: bool,
     /// The buckets of `KEY` that follow an override of `Bearer KEY`, each with that one's version.
-    followers: BTreeMap<CommandTarget, u64>,
+    followers: SortedMap<CommandTarget, u64>,
 }
 
 /// The registers of all bans, or of all overrides.
@@ -58,7 +58,7 @@ struct Registers {
 struct RegisterKind {
     active: usize,
     /// In the order in which they are dropped: by [`CUTS_SHORT`], and then the oldest version first.
-    tombstones: BTreeSet<(u64, u64, CommandTarget)>,
+    tombstones: SortedSet<(u64, u64, CommandTarget)>,
 }
 
 impl Registers {
@@ -143,7 +143,7 @@ impl Registers {
     fn extend_overrides(&mut self, state: &LimiterState, now_ns: u64) {
         let masked = state.hasher.digester().mask(NO_KEY);
         let mut pooled = HashSet::new();
-        let mut followers = BTreeMap::new();
+        let mut followers = SortedMap::new();
         for (target, active) in self.active() {
             let CommandTarget::Override { rule, hash } = *target else { continue };
             let Some((key, _)) = &active.parameters else { continue };
@@ -227,7 +227,7 @@ impl ActiveCommands {
         let registers = self.registers.lock();
         let mut rows: Vec<_> =
             registers.rows.iter().filter(|(_, row)| row.changed > since).collect();
-        rows.sort_unstable_by_key(|(_, row)| row.changed);
+        rows.compact_sort_by_key(|(_, row)| row.changed);
         let is_all = rows.len() <= max;
         rows.truncate(max);
         let cursor = match rows.last() {

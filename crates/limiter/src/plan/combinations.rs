@@ -4,8 +4,9 @@
 //! for that. Combinations with the same [`Effect`] select the same buckets, so one of them then stands
 //! for all.
 
-use std::collections::BTreeSet;
 use std::mem::{Discriminant, discriminant};
+
+use compact::SortedSet;
 
 use super::compiled::Plan;
 use super::lists::Listing;
@@ -180,9 +181,9 @@ impl<'r> Reduction<'_, 'r, '_> {
 #[derive(Default, PartialEq)]
 struct Effect<'r> {
     /// The rules whose conditions any of the values fails.
-    failed_rules: BTreeSet<RuleIndex>,
+    failed_rules: SortedSet<RuleIndex>,
     /// The same for the conditions of their `count`.
-    failed_counts: BTreeSet<RuleIndex>,
+    failed_counts: SortedSet<RuleIndex>,
     /// The values for which no other can stand, such as those that name a bucket.
     kept_values: Vec<&'r [u8]>,
     /// Whether the key is banned or allowed.

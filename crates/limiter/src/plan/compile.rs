@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use compact::CompactSort;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
@@ -433,7 +434,7 @@ fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<Listed
         }
         values.push(template.normalise(source, key).as_slice().to_vec());
     }
-    values.sort();
+    values.compact_sort();
     values.dedup();
     let written: Arc<[_]> = values.into();
     let bare = written.iter().filter(|_| template.is_key()).filter_map(|key| bare_key(key));
@@ -442,7 +443,7 @@ fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<Listed
         Arc::clone(&written)
     } else {
         values.extend_from_slice(&written);
-        values.sort();
+        values.compact_sort();
         values.dedup();
         values.into()
     };

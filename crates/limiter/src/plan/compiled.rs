@@ -1,8 +1,9 @@
 //! The plan: an immutable set of compiled limits.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use compact::{SortedMap, SortedSet};
 
 use super::compile::{NetworkConflict, PlanError, compile, unmatched_rule};
 use super::customers::{CustomerError, CustomerTable, Customers};
@@ -25,7 +26,7 @@ pub struct Plan {
     has_conflicts: bool,
     limits: Vec<Limit>,
     /// Indices into `limits`. A file may have settings for tens of thousands.
-    by_name: BTreeMap<String, usize>,
+    by_name: SortedMap<String, usize>,
     /// See [`Self::rules`] for the order.
     pub(super) rules: Vec<Rule>,
     /// The [block logs](super::lockout), in the order of their limits.
@@ -44,7 +45,7 @@ pub struct Plan {
     /// The allow and ban lists, unless both are empty.
     pub(crate) lists: Option<Box<CompiledLists>>,
     /// The names of the fields that are [credentials](super::secrets).
-    pub(super) secrets: BTreeSet<String>,
+    pub(super) secrets: SortedSet<String>,
     /// Computed on first use.
     pub(crate) fingerprints: OnceLock<Fingerprints>,
     /// Computed on first use.
@@ -103,7 +104,7 @@ impl Plan {
             per_request: None,
             is_per_request_idle: AtomicBool::new(false),
             lists: None,
-            secrets: BTreeSet::new(),
+            secrets: SortedSet::new(),
             fingerprints: OnceLock::new(),
             inputs: OnceLock::new(),
         };

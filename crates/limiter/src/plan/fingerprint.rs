@@ -1,6 +1,6 @@
 //! Hashes of plans and rules, which detect changes at a reload and differences between nodes.
 
-use std::collections::BTreeSet;
+use compact::{CompactSort, SortedSet};
 
 use super::compiled::{Fingerprints, Plan};
 use super::customers::CustomerPlan;
@@ -28,7 +28,7 @@ impl Plan {
             let rules = self.rules().iter().zip(self.digests(Scope::Stated));
             let rules = rules.filter(|(rule, _)| !rule.is_carried());
             let mut rules: Vec<_> = rules.map(|(rule, digest)| (rule.id(), digest)).collect();
-            rules.sort_unstable();
+            rules.compact_sort();
             let mut encoder = SettingsEncoder::default();
             encoder.number(u64::from(self.unmatched() == Unmatched::Deny));
             for (id, of_rule) in rules {
@@ -36,7 +36,7 @@ impl Plan {
                 encoder.number(of_rule);
             }
             let ordered = self.matcher.ordered_overrides().into_iter();
-            let orders: BTreeSet<Vec<u64>> =
+            let orders: SortedSet<Vec<u64>> =
                 ordered.map(|range| self.rules()[range].iter().map(Rule::id).collect()).collect();
             orders.into_iter().flatten().for_each(|id| encoder.number(id));
             let (limits, limits_len) = (encoder.hash(), encoder.0.len());
@@ -185,14 +185,14 @@ impl SettingsEncoder {
         self.number(u64::from(endpoint.is_some()));
         self.bytes(endpoint.unwrap_or_default().as_bytes());
         let mut attributes = condition_pairs(selector);
-        attributes.sort_unstable();
+        attributes.compact_sort();
         self.number(attributes.len() as u64);
         for (name, value) in attributes {
             self.bytes(name.as_bytes());
             self.bytes(value.as_bytes());
         }
         let mut keys: Vec<_> = selector.keys.iter().collect();
-        keys.sort_unstable();
+        keys.compact_sort();
         self.number(keys.len() as u64);
         for key in keys {
             self.bytes(key);
@@ -236,7 +236,7 @@ impl SettingsEncoder {
     fn leeways_of(&mut self, rule: &Rule) {
         self.leeway(rule.leeway());
         let in_table = rule.customers.iter().flat_map(|it| it.parameters());
-        let distinct: BTreeSet<_> =
+        let distinct: SortedSet<_> =
             in_table.map(|it| (it.leeway.overdraft, it.leeway.when_late)).collect();
         for (overdraft, when_late) in distinct {
             self.leeway(Leeway { overdraft, when_late });
@@ -250,7 +250,7 @@ impl SettingsEncoder {
             Scope::Stated => customer_plan_digest(&plan, rule.stated_leeway_of_plan(&plan)),
             Scope::InForce => customer_plan_digest(&plan, rule.leeway_of_plan(&plan)),
         };
-        let digests: BTreeSet<_> = plans_of(limit).map(digest).collect();
+        let digests: SortedSet<_> = plans_of(limit).map(digest).collect();
         digests.into_iter().for_each(|it| self.number(it));
     }
 

@@ -3,6 +3,8 @@
 //! A derived name is the override's identity, and has the values of its conditions. Everybody but an
 //! operator gets the neutral name instead.
 
+use compact::CompactSort;
+
 use super::identity::unkeyed_hash;
 use crate::model::{Limit, NAME_BYTES_MAX, Override, ip};
 
@@ -66,7 +68,7 @@ pub(crate) fn override_name(over: &Override) -> Result<String, String> {
     }
     let mut pairs = over.selector.attributes.clone();
     pairs.extend(over.selector.networks().map(|it| (ip::ATTRIBUTE.to_owned(), it.to_string())));
-    pairs.sort();
+    pairs.compact_sort();
     parts.extend(pairs.iter().map(|(name, value)| {
         format!("{}={}", printable(name.as_bytes()), printable(value.as_bytes()))
     }));
@@ -89,7 +91,7 @@ pub(crate) fn override_name(over: &Override) -> Result<String, String> {
 
 fn listed(entries: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     let mut entries: Vec<String> = entries.into_iter().map(|it| printable(it.as_ref())).collect();
-    entries.sort();
+    entries.compact_sort();
     entries.join(",")
 }
 

@@ -1,6 +1,6 @@
 //! Finds the buckets of a key that one request does not reach. Only operator commands use this.
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
 
 use super::compiled::Plan;
 use super::matching::Matched;
@@ -177,7 +177,7 @@ impl Plan {
     /// Attributes that meet the conditions of `rule`, apart from its networks. This makes up no
     /// value that would select a bucket.
     #[doc(hidden)]
-    pub fn example_attributes(&self, rule: &Rule) -> BTreeMap<&str, &str> {
+    pub fn example_attributes(&self, rule: &Rule) -> SortedMap<&str, &str> {
         // Later values replace earlier ones, so the narrowest conditions come last.
         let present = self.selectors(rule).flat_map(Selector::present).map(|name| (name, "any"));
         let patterns = self.selectors(rule).flat_map(Selector::match_lists);
@@ -186,7 +186,7 @@ impl Plan {
         let is_free =
             |name: &str| name != Selector::KEY && rule.template.attributes().all(|it| it != name);
         let exact = self.selectors(rule).flat_map(Selector::exact_attributes);
-        let mut example: BTreeMap<&str, &str> = BTreeMap::new();
+        let mut example: SortedMap<&str, &str> = SortedMap::new();
         example.extend(made_up.filter(|(name, _)| is_free(name)));
         example.extend(exact.map(|(name, value)| (name.as_str(), value.as_str())));
         example

@@ -1,7 +1,8 @@
 //! Knows which parts of a forwarded request the plan reads, and so which ambiguities matter.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+
+use compact::SortedSet;
 
 use super::compiled::Plan;
 use super::matching::{matches_every_path, shared_spelling};
@@ -13,7 +14,7 @@ use crate::model::{Ambiguity, CountedEvent, KEY_FIELD, Objection, Readings, Sele
 #[derive(Debug, Default)]
 pub(super) struct Inputs {
     /// The names of the fields in keys and conditions.
-    fields: BTreeSet<String>,
+    fields: SortedSet<String>,
     /// What the rules that read the path make of an [`Ambiguity::Path`].
     path_objection: Option<Objection>,
     has_path_fields: bool,

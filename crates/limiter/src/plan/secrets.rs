@@ -3,7 +3,8 @@
 //! Rules match and count the real value. A mask takes its place wherever it would be kept or shown.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+
+use compact::SortedSet;
 
 use super::compiled::Plan;
 use super::long::Digester;
@@ -18,7 +19,7 @@ impl Plan {
     /// Declares that the fields with these `names` are credentials.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_secrets(mut self, names: BTreeSet<String>) -> Self {
+    pub fn with_secrets(mut self, names: SortedSet<String>) -> Self {
         self.secrets = names;
         self
     }

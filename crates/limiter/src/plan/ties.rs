@@ -7,8 +7,7 @@
 //! each [`Slot`] that both fill. Each of those tests has an index, and the most selective one gives
 //! the candidates.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use compact::{SortedMap, SortedSet};
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
@@ -19,7 +18,7 @@ use crate::model::{Network, Networks};
 #[derive(Default)]
 pub(super) struct TieDetector {
     pub(super) seen: Vec<Conditions>,
-    groups: BTreeMap<(Rank, bool), BTreeMap<Vec<Slot>, Group>>,
+    groups: SortedMap<(Rank, bool), SortedMap<Vec<Slot>, Group>>,
     by_key: HashMap<Vec<u8>, Vec<usize>>,
     /// By the id of a list of networks.
     by_list: HashMap<usize, Vec<usize>>,
@@ -42,7 +41,7 @@ enum Slot {
 #[derive(Default)]
 struct Group {
     all: Vec<usize>,
-    by_value: BTreeMap<Slot, HashMap<Vec<u8>, Vec<usize>>>,
+    by_value: SortedMap<Slot, HashMap<Vec<u8>, Vec<usize>>>,
 }
 
 impl TieDetector {
@@ -64,7 +63,7 @@ impl TieDetector {
             [Some(self.groups_of(kind, &values)), self.by_keys(own), self.by_networks(own)];
         let len = |lists: &Vec<&[usize]>| lists.iter().map(|it| it.len()).sum::<usize>();
         let fewest = indices.into_iter().flatten().min_by_key(len).expect("there is a first");
-        let mut found: BTreeSet<usize> = fewest.into_iter().flatten().copied().collect();
+        let mut found: SortedSet<usize> = fewest.into_iter().flatten().copied().collect();
         found.retain(|index| {
             let other = &self.seen[*index];
             other.rank == own.rank
@@ -94,9 +93,9 @@ impl TieDetector {
     }
 
     /// For each group of this `kind`, the fewest overrides that agree with one of `values`.
-    fn groups_of(&self, kind: (Rank, bool), values: &BTreeMap<Slot, &[u8]>) -> Vec<&[usize]> {
+    fn groups_of(&self, kind: (Rank, bool), values: &SortedMap<Slot, &[u8]>) -> Vec<&[usize]> {
         let mut found = Vec::new();
-        for group in self.groups.get(&kind).into_iter().flat_map(BTreeMap::values) {
+        for group in self.groups.get(&kind).into_iter().flat_map(SortedMap::values) {
             let mut fewest = group.all.as_slice();
             for (slot, value) in values {
                 let Some(by_value) = group.by_value.get(slot) else { continue };
@@ -118,7 +117,7 @@ impl TieDetector {
     fn by_networks(&self, own: &Conditions) -> Option<Vec<&[usize]>> {
         let networks = own.networks.as_ref()?.iter();
         let lists = networks.filter_map(|it| self.lists_of.get(&it)).flatten();
-        let lists: BTreeSet<&usize> = lists.collect();
+        let lists: SortedSet<&usize> = lists.collect();
         Some(lists.into_iter().map(|id| self.by_list[id].as_slice()).collect())
     }
 
@@ -152,8 +151,8 @@ pub(super) fn shared_networks<'n>(
     short.iter().filter(move |network| long.has(*network))
 }
 
-fn slot_values<'c>(own: &'c Conditions, patterns: &'c [Pattern]) -> BTreeMap<Slot, &'c [u8]> {
-    let mut values = BTreeMap::new();
+fn slot_values<'c>(own: &'c Conditions, patterns: &'c [Pattern]) -> SortedMap<Slot, &'c [u8]> {
+    let mut values = SortedMap::new();
     for (name, value) in &own.attributes {
         values.insert(Slot::Attribute(name.clone()), value.as_slice());
     }

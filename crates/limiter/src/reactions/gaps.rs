@@ -1,9 +1,9 @@
 //! Turns the usage that buckets drop into [gaps](Gap) in the history. While one lasts, this node's
 //! buckets in it replace nobody else's.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use compact::SortedMap;
 use parking_lot::Mutex;
 
 use crate::algorithm::Now;
@@ -16,7 +16,7 @@ use crate::plan::Plan;
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     /// The Unix time until which the dropped usage could count.
-    new: Mutex<BTreeMap<(RuleNumber, Cause), u64>>,
+    new: Mutex<SortedMap<(RuleNumber, Cause), u64>>,
     changes: AtomicU64,
 }
 

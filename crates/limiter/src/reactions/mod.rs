@@ -12,8 +12,7 @@ mod coverage;
 mod gaps;
 mod statistics;
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use parking_lot::Mutex;
 
 use self::coverage::CoverageReview;
@@ -39,7 +38,7 @@ pub(crate) struct Reactions {
     /// When this node has reset a bucket, or learned of a reset.
     pub(crate) resets: RecentEvents,
     /// Until when a peer's usage in each rule may still come from another quota.
-    pub(crate) rollouts: Mutex<BTreeMap<RuleNumber, u64>>,
+    pub(crate) rollouts: Mutex<SortedMap<RuleNumber, u64>>,
     pub(crate) statistics: ShareStatistics,
 }
 

@@ -8,6 +8,7 @@ mod usage;
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 
+use compact::CompactSort;
 use smallvec::SmallVec;
 
 pub(crate) use self::usage::RememberedUsage;
@@ -65,9 +66,9 @@ impl Remembered {
         self.forget_ended(now_ns);
         let weight =
             |it: &RememberedUsage| u128::from(it.units(now_ns)) * u128::from(it.life_ns(now_ns));
-        self.0.sort_by_key(|it| Reverse(weight(it)));
+        self.0.compact_sort_by_key(|it| Reverse(weight(it)));
         self.0.truncate(Self::LEN_MAX);
-        self.0.sort_by_key(|it| Reverse(it.life_ns(now_ns)));
+        self.0.compact_sort_by_key(|it| Reverse(it.life_ns(now_ns)));
     }
 
     /// Remembers the `usage` that a bucket has had before it got `parameters`, unless those hold all of
@@ -222,7 +223,7 @@ impl Remembered {
         // Returns come last, so that they find what they cancel. But one that preceded the usage of a
         // raise must not take that off in place of the older usage.
         let mut rows: Vec<_> = late.iter().collect();
-        rows.sort_by_key(|row| (row.units < 0) == raise.is_none());
+        rows.compact_sort_by_key(|row| (row.units < 0) == raise.is_none());
         rows.iter().for_each(|row| self.receive(row.when, row.units, raise, parameters, now));
         // A side that has reset most of this usage, and remembers none, has nothing left of what it has
         // seen. Its rows need not add up to that, because those of its earlier returns may have expired.

@@ -1,7 +1,8 @@
 //! Records batches in the history, and keeps its tail small.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use compact::SortedSet;
 
 use super::chunks::of_bucket;
 use super::handle::Replica;
@@ -78,7 +79,7 @@ impl Replica<'_> {
         let is_removed = |(rule_number, id): &&(RuleNumber, u64)| {
             self.plan.rule(*rule_number).is_none_or(|it| it.id != *id)
         };
-        let removed: BTreeSet<_> =
+        let removed: SortedSet<_> =
             before.iter().filter(is_removed).map(|(rule_number, _)| *rule_number).collect();
         for part in (0..PARTS).filter(|_| !removed.is_empty()) {
             self.history.with_rows(|history| {

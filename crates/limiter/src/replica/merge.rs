@@ -28,7 +28,7 @@
 //! | [`resets`](super::resets) | finds the resets that one side lacks, which count as late rows |
 //! | [`chunks`](super::chunks) | reads a chunk, on the peer |
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
 
 use super::chunks::{ANY_BUCKET, PRESENT, has_bucket, of_bucket, sort_buckets};
 use super::handle::Replica;
@@ -126,8 +126,8 @@ impl Replica<'_> {
     }
 
     /// Returns what `chunk` says of other quotas, in the limits that this node has.
-    fn remembered_in(&self, now_ns: u64, chunk: &MergeChunk) -> BTreeMap<BucketId, TheirQuotas> {
-        let mut all = BTreeMap::<_, TheirQuotas>::new();
+    fn remembered_in(&self, now_ns: u64, chunk: &MergeChunk) -> SortedMap<BucketId, TheirQuotas> {
+        let mut all = SortedMap::<_, TheirQuotas>::new();
         for saved in &chunk.remembered {
             let present = self.plan.rule_by_id(saved.rule ^ PRESENT);
             let Some(rule) = present.or_else(|| self.plan.rule_by_id(saved.rule)) else { continue };

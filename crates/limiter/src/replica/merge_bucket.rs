@@ -3,8 +3,9 @@
 //! This module chooses the base, and stores the result. `sides.rs` gathers what the two sides have, and
 //! `bucket/merge.rs` has the arithmetic.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
+
+use compact::SortedMap;
 
 use super::chunks::of_bucket;
 use super::handle::Replica;
@@ -27,7 +28,7 @@ pub(super) struct PartMerge<'a> {
     pub(super) plan: &'a Plan,
     pub(super) chunk: &'a MergeChunk,
     /// What the peer's buckets have under other quotas.
-    pub(super) their_remembered: &'a BTreeMap<BucketId, TheirQuotas>,
+    pub(super) their_remembered: &'a SortedMap<BucketId, TheirQuotas>,
     /// [`Replica::base_of_bucket`] has the exceptions for single buckets.
     pub(super) base: MergeBase,
     /// The gaps of the side that is the base.

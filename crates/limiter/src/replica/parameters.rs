@@ -1,7 +1,6 @@
 //! Handles parameters that differ between nodes or between the buckets of one rule.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use hashbrown::HashSet;
 
 use super::handle::Replica;
@@ -128,7 +127,7 @@ impl Replica<'_> {
         rule_numbers: impl Iterator<Item = RuleNumber>,
         arrived_ns: u64,
     ) {
-        let differing: BTreeSet<_> = rule_numbers.collect();
+        let differing: SortedSet<_> = rule_numbers.collect();
         let mut rollouts = self.reactions.rollouts.lock();
         rollouts.values_mut().for_each(|until_ns| *until_ns = arrived_ns.min(*until_ns));
         rollouts.extend(differing.iter().map(|rule_number| (*rule_number, u64::MAX)));

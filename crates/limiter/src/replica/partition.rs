@@ -3,9 +3,9 @@
 //! The common level is never rescaled. Usage that missing members lack is kept apart from it, and
 //! merges back when they return.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use compact::{SortedMap, SortedSet};
 use hashbrown::HashMap;
 
 use super::handle::Replica;
@@ -30,7 +30,7 @@ pub(super) struct LostUsage {
     fold: Vec<Vec<(BucketId, When, i64)>>,
     unknown: Vec<Vec<(BucketId, i64)>>,
     /// The buckets of `fold` that a reset may have emptied since. No batch shows that.
-    reset: BTreeSet<BucketId>,
+    reset: SortedSet<BucketId>,
 }
 
 impl GroupChange {
@@ -191,8 +191,8 @@ fn set_apart(
 /// lost members know fills their quota too, and does not offset later usage.
 fn sum_up<'u>(
     usage: impl IntoIterator<Item = &'u (BucketId, When, i64)>,
-) -> BTreeMap<(BucketId, When), i128> {
-    let mut sums = BTreeMap::new();
+) -> SortedMap<(BucketId, When), i128> {
+    let mut sums = SortedMap::new();
     for (id, when, units) in usage {
         let sum = sums.entry((*id, *when)).or_default();
         *sum = i128::max(*sum + i128::from(*units), 0);

@@ -15,7 +15,7 @@
 //!
 //! In the last case, each has forgiven units that the other has not seen, so both go on to 74.
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
 
 use super::handle::Replica;
 use super::history::push_row;
@@ -158,11 +158,11 @@ fn continued(last: &TailRow, unseen: u64, other: &TailRow) -> Option<TailRow> {
 }
 
 /// The last reset row of each counter of one bucket.
-struct Forgiven(BTreeMap<When, TailRow>);
+struct Forgiven(SortedMap<When, TailRow>);
 
 impl Forgiven {
     fn of(rows: impl Iterator<Item = TailRow>, now_ns: u64) -> Self {
-        let mut forgiven = Self(BTreeMap::new());
+        let mut forgiven = Self(SortedMap::new());
         rows.filter(|row| row.is_live_reset(now_ns)).for_each(|row| forgiven.add(row));
         forgiven
     }

@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
+use compact::CompactSort;
+
 use crate::algorithm::Now;
 use crate::ledger::ns;
 use crate::model::{
@@ -141,7 +143,7 @@ impl ReservationRecord {
             return false;
         }
         let mut all = [&self.amendments[..], &new].concat();
-        all.sort_by_key(Amendment::key);
+        all.compact_sort_by_key(Amendment::key);
         all.dedup_by_key(|it| it.key());
         all.truncate(AMENDMENTS_MAX);
         std::mem::replace(&mut self.amendments, all.into()) != self.amendments

@@ -1,7 +1,7 @@
 //! Settles reservations in the retired buckets of removed limits, so that no estimate or slot is
 //! left over if such a limit returns.
 
-use std::collections::BTreeSet;
+use compact::SortedSet;
 
 use super::keeper::Bookkeeper;
 use crate::bucket::saturated;
@@ -20,7 +20,7 @@ pub(crate) fn handle_reload(state: &LimiterState, previous: &Plan) {
     let removed = plan.removed().filter_map(|rule_number| previous.rule(rule_number));
     let units = removed.map(|rule| (rule.id, (!rule.has_slots()).then_some(rule.unit_id)));
     ledger.retired_units.extend(units);
-    let held: BTreeSet<_> = ledger.holds().map(|hold| hold.rule).collect();
+    let held: SortedSet<_> = ledger.holds().map(|hold| hold.rule).collect();
     ledger.retired_units.retain(|rule, _| held.contains(rule));
 }
 

@@ -5,7 +5,7 @@
 //! log lacks one for as long as its key stays busy. After a fault, a log may also have a slot that
 //! no reservation holds.
 
-use std::collections::BTreeMap;
+use compact::{CompactSort, SortedMap};
 
 use crate::algorithm::Count;
 use crate::bucket::{ReplicatedBucket, Spent};
@@ -41,12 +41,12 @@ const DISTANCE_NS_MAX: u64 = 250_000_000;
 pub struct SlotRestoration {
     /// Where the search for holders resumes.
     from: Option<LedgerPart>,
-    holders: BTreeMap<BucketId, Vec<ReservationId>>,
+    holders: SortedMap<BucketId, Vec<ReservationId>>,
     /// The part where the search for buckets without a holder resumes.
     search_from: Option<u16>,
     /// The times of the slots that had no holder in the last pass. Their release may have been on
     /// its way, so only this pass frees them.
-    unheld: BTreeMap<BucketId, Vec<u64>>,
+    unheld: SortedMap<BucketId, Vec<u64>>,
 }
 
 impl SlotRestoration {
@@ -144,7 +144,7 @@ fn restore(
     suspects: &[u64],
 ) -> Vec<u64> {
     // A scan may meet a record twice if its expiry changes meanwhile.
-    ids.sort_unstable();
+    ids.compact_sort();
     ids.dedup();
     // Under this lock no slot is freed.
     let ledger = state.ledger.lock();
@@ -152,7 +152,7 @@ fn restore(
         let entries = ids.iter().filter_map(|id| ledger.find(*id)).filter(|it| is_wanted(it));
         let slots = entries.flat_map(|entry| slots_of(plan, &entry.record));
         let mut times: Vec<_> = slots.filter(|(of, _)| *of == bucket).map(|(_, at)| at).collect();
-        times.sort_unstable();
+        times.compact_sort();
         times
     };
     let booked = times_of(|it| it.is_kept || !it.is_secondhand);

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use compact::CompactSort;
 use parking_lot::MutexGuard;
 
 use super::Store;
@@ -30,7 +31,7 @@ pub(super) fn adopt<'s>(
     shard.accounts =
         previous.map(|it| Box::new(ShardAccounts::new(&shard, plan, index, Some(&it))));
     // The keys of a flood could use up the memory for remembered usage, so customers and heavy keys are first.
-    remembering.sort_by_cached_key(|(id, it)| {
+    remembering.compact_sort_by_cached_key(|(id, it)| {
         (
             plan.has_strangers(plan.owner_of(*id)),
             Reverse(it.iter().map(|it| it.units(now.ns)).max()),

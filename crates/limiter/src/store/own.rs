@@ -1,8 +1,8 @@
 //! Keeps track of the buckets of one shard that have their own quota, or remembered usage.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use compact::SortedMap;
 use hashbrown::HashMap;
 
 use crate::bucket::{Allowance, Footprint, Parameters};
@@ -24,7 +24,7 @@ pub(super) struct OwnQuotas {
     /// At most the horizon of any level with its own quota.
     pub(super) horizon_ns: u64,
     /// By the hash of the bucket, whose rule changes with the plan that a check names.
-    pub(super) remembered: BTreeMap<u64, (RuleNumber, Remembered)>,
+    pub(super) remembered: SortedMap<u64, (RuleNumber, Remembered)>,
     /// The usages in all of those.
     pub(super) remembered_len: usize,
 }
@@ -35,7 +35,7 @@ impl Default for OwnQuotas {
             buckets: 0,
             by_terms: HashMap::new(),
             horizon_ns: u64::MAX,
-            remembered: BTreeMap::new(),
+            remembered: SortedMap::new(),
             remembered_len: 0,
         }
     }

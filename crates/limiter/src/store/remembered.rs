@@ -1,5 +1,7 @@
 //! Moves a bucket from one quota to another, and keeps its [`Remembered`] usage beside the table.
 
+use compact::CompactSort;
+
 use super::locked::LockedShard;
 use super::own::REMEMBERED_ROW;
 use super::shard::{OpenBucket, Shard};
@@ -389,7 +391,7 @@ fn add_unpublished(
         Some((times, _)) => times.to_vec(),
     };
     // What comes off is last, so that it finds its units.
-    times.sort_by_key(|(_, units)| units.saturating_mul(sign) < 0);
+    times.compact_sort_by_key(|(_, units)| units.saturating_mul(sign) < 0);
     for (when, units) in times {
         remembered.add(when, units.saturating_mul(sign), raise, now.ns);
     }

@@ -6,10 +6,11 @@
 mod ranking;
 mod summary;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use compact::SortedMap;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
@@ -173,7 +174,7 @@ impl HeavyHitters {
 
 impl Minute {
     fn to_top(&self, now_ns: u64, has_keys: bool, names: &Names) -> Top {
-        let mut limits = BTreeMap::<String, LimitTop>::new();
+        let mut limits = SortedMap::<String, LimitTop>::new();
         let names = has_keys.then_some(names);
         for (name, summary) in &self.checks.by_limit {
             let limit = limits.entry(name.clone()).or_default();

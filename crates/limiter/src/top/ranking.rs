@@ -1,7 +1,6 @@
 //! The heavy hitters as a reader gets them, and their sum over minutes and nodes.
 
-use std::collections::BTreeMap;
-
+use compact::{CompactSort, SortedMap};
 use hashbrown::HashMap;
 
 use crate::model::Reason;
@@ -13,7 +12,7 @@ pub struct Top {
     pub window_ns: u64,
     /// The limits that had checks, by name. Overrides count in their limit. The empty name has the
     /// checks that no limit denied, but a ban, `unmatched = "deny"` or the bound on reservations.
-    pub limits: BTreeMap<String, LimitTop>,
+    pub limits: SortedMap<String, LimitTop>,
     /// The checks that count nowhere, because too many other limits had checks in their minute.
     pub untracked_checks: u64,
     /// The same for denials.
@@ -106,7 +105,7 @@ impl KeyRanking {
             missed_max: new.missed_max.saturating_add(self.unlisted_max),
             ..new
         }));
-        self.keys.sort_unstable_by(|a, b| b.count.cmp(&a.count).then_with(|| a.key.cmp(&b.key)));
+        self.keys.compact_sort_by(|a, b| b.count.cmp(&a.count).then_with(|| a.key.cmp(&b.key)));
         self.total = self.total.saturating_add(other.total);
         self.unlisted_max = self.unlisted_max.saturating_add(other.unlisted_max);
     }

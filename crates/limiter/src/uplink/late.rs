@@ -1,6 +1,6 @@
 //! Grants that came too late for their requests, and that the leader must therefore take back.
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
 
 use super::Uplink;
 use crate::model::{LeaderTime, Take, TakeBucket, TakeOp};
@@ -11,13 +11,13 @@ use crate::model::{LeaderTime, Take, TakeBucket, TakeOp};
 pub struct LateGrants {
     pub(crate) decided_at: Option<LeaderTime>,
     /// By hash.
-    buckets: BTreeMap<u64, TakeBucket>,
+    buckets: SortedMap<u64, TakeBucket>,
 }
 
 impl LateGrants {
     /// `decided_at` is `None` if no answer has come, and then no grant is late.
     pub fn new(decided_at: Option<LeaderTime>) -> Self {
-        Self { decided_at, buckets: BTreeMap::new() }
+        Self { decided_at, buckets: SortedMap::new() }
     }
 
     pub(crate) fn add(&mut self, rule: u64, hash: u64, units: u64) {

@@ -8,10 +8,11 @@ mod late;
 mod mirror;
 mod usage;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
+use compact::SortedMap;
 use parking_lot::Mutex;
 
 pub use self::call::{Call, PendingReply};
@@ -36,7 +37,7 @@ pub struct Uplink {
     smoothed_ns: AtomicU64,
     pub(crate) mirror: Mirror,
     /// On the leader: the buckets with a lockout that have just had a withdrawal, by hash.
-    pub(crate) withdrawn: Mutex<BTreeMap<u64, WithdrawnGrant>>,
+    pub(crate) withdrawn: Mutex<SortedMap<u64, WithdrawnGrant>>,
     answered: AtomicU64,
     unanswered: AtomicU64,
     lost: AtomicU64,

@@ -3,10 +3,10 @@
 //! Gossip carries one address per node, which a node on a wildcard can only guess. A contact list
 //! has addresses that are known to work. `crates/core/wire/peer-protocol.md` specifies the format.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
+use compact::SortedMap;
 use limiter::internals::MEMBERS_MAX;
 use wire::peer::PEER_NAME_BYTES_MAX;
 
@@ -21,9 +21,9 @@ const LINES_MAX: usize = MEMBERS_MAX + DEPARTURES_MAX;
 /// The names of nodes, by address.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Contacts {
-    pub(super) linked: BTreeMap<SocketAddr, String>,
+    pub(super) linked: SortedMap<SocketAddr, String>,
     /// The members that left cleanly.
-    pub(super) left: BTreeMap<SocketAddr, String>,
+    pub(super) left: SortedMap<SocketAddr, String>,
 }
 
 impl Contacts {

@@ -2,10 +2,10 @@
 //!
 //! Several hosts rarely fail in the same way at once, so a node that reaches none suspects itself.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use cluster::Readiness;
+use compact::SortedSet;
 use wire::peer::RefusalReason;
 
 use super::strangers::list_addresses;
@@ -34,7 +34,7 @@ pub(super) fn diagnose(
         Some(Diagnosis { cause: CutOff { problem, remedy: remedy.to_owned() }, is_own_fault })
     };
     // Several entries of `peers` may lead to one address.
-    let distinct: BTreeSet<_> =
+    let distinct: SortedSet<_> =
         absent.iter().flat_map(|it| &it.addresses).map(|it| it.address).collect();
     let addresses = Vec::from_iter(distinct);
     let absent_hosts = addresses.len().min(absent.iter().map(|it| it.hosts).sum());

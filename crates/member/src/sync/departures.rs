@@ -1,7 +1,8 @@
 //! Remembers where members left cleanly, so that silence at those addresses raises no alarm.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
+
+use compact::SortedMap;
 
 /// Every member of the largest cluster, in both address families. Beyond that, the address that
 /// `peers` has not listed for the longest time makes room.
@@ -16,7 +17,7 @@ const UNLISTED_NS: u64 = 120_000_000_000;
 const EXCUSED_NS: u64 = 900_000_000_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Departures(BTreeMap<SocketAddr, Departure>);
+pub(super) struct Departures(SortedMap<SocketAddr, Departure>);
 
 #[derive(Debug)]
 struct Departure {
@@ -66,7 +67,7 @@ impl Departures {
         departure.excused_until_ns.map(|_| departure.node.as_str())
     }
 
-    pub(super) fn to_names(&self) -> BTreeMap<SocketAddr, String> {
+    pub(super) fn to_names(&self) -> SortedMap<SocketAddr, String> {
         self.0
             .keys()
             .filter_map(|&address| Some((address, self.node_at(address)?.to_owned())))

@@ -2,10 +2,10 @@
 //!
 //! Each address has one attempt at a time, and [`super::pace`] limits the concurrent attempts.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 
+use compact::{CompactSort, SortedMap, SortedSet};
 use wire::peer::RefusalReason;
 
 use super::pace::DialPace;
@@ -54,7 +54,7 @@ enum Outbound {
 /// Tracks every address at which this node looks for peers.
 #[derive(Debug)]
 pub(super) struct Dialer {
-    targets: BTreeMap<SocketAddr, DialTarget>,
+    targets: SortedMap<SocketAddr, DialTarget>,
     pace: DialPace,
     seed: u64,
 }
@@ -62,11 +62,11 @@ pub(super) struct Dialer {
 impl Dialer {
     /// `seed` must differ between nodes.
     pub(super) fn new(seed: u64) -> Self {
-        Self { targets: BTreeMap::new(), pace: DialPace::default(), seed }
+        Self { targets: SortedMap::new(), pace: DialPace::default(), seed }
     }
 
     /// Replaces the addresses resolved from `peers`.
-    pub(super) fn set_configured(&mut self, addresses: &BTreeSet<SocketAddr>) {
+    pub(super) fn set_configured(&mut self, addresses: &SortedSet<SocketAddr>) {
         for target in self.targets.values_mut() {
             target.configured = false;
         }
@@ -79,7 +79,7 @@ impl Dialer {
     }
 
     /// Replaces the addresses learned from peers.
-    pub(super) fn set_discovered(&mut self, nodes: &BTreeMap<SocketAddr, String>) {
+    pub(super) fn set_discovered(&mut self, nodes: &SortedMap<SocketAddr, String>) {
         for (address, target) in &mut self.targets {
             target.discovered.take_if(|_| !nodes.contains_key(address));
         }
@@ -135,7 +135,7 @@ impl Dialer {
             is_idle && !is_there && now_ns >= target.due_ns
         };
         let mut due: Vec<_> = self.targets.iter_mut().filter(is_due).collect();
-        due.sort_unstable_by_key(|(_, target)| (target.due_ns, target.tiebreak));
+        due.compact_sort_by_key(|(_, target)| (target.due_ns, target.tiebreak));
         due.retain(|(_, target)| {
             in_progress[queue(target)] += 1;
             in_progress[queue(target)] <= self.pace.limit()
@@ -388,7 +388,7 @@ mod tests {
         let mut dialer = dialer(&[1, 2]);
         dialer.due(S, none_linked);
         dialer.connected(address(1), LinkId(7));
-        dialer.set_configured(&BTreeSet::new());
+        dialer.set_configured(&SortedSet::new());
         assert_eq!(dialer.status(none_linked).len(), 2, "both are still open");
         dialer.closed(LinkId(7), S, None, &Failure::ByUs);
         dialer.dial_not_queued(address(2), S);
@@ -430,7 +430,7 @@ mod tests {
     #[test]
     fn silent_addresses_take_turns() {
         let mut dialer = dialer(&(1..40).collect::<Vec<_>>());
-        let mut dialed = BTreeMap::new();
+        let mut dialed = SortedMap::new();
         for second in 1..=100 {
             for address in dialer.due(second * S, none_linked) {
                 *dialed.entry(address).or_insert(0) += 1;

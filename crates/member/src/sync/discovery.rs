@@ -2,11 +2,11 @@
 //!
 //! It joins what gossip and the peers' [contact lists](super::contacts) say.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use cluster::Channel;
+use compact::{SortedMap, SortedSet};
 use wire::peer::{QueryFrame, RefusalReason, write_query};
 
 use super::contacts::{CONTACTS_QUERY_ID, Contacts};
@@ -56,7 +56,7 @@ impl SyncLoop {
 
     /// Sends this node's contact list to its peers, if it has changed.
     pub(super) fn publish_contacts(&mut self, now_ns: u64) {
-        let gossiped: BTreeMap<_, _> = self.gossip.iter().flat_map(Gossip::nodes).collect();
+        let gossiped: SortedMap<_, _> = self.gossip.iter().flat_map(Gossip::nodes).collect();
         let linked = self.peer_links().filter(|(name, open)| match gossiped.get(*name) {
             // Another port belongs to a NAT or a relay, and serves only this one link.
             Some(address) => address.port() == open.link.remote().port(),
@@ -97,7 +97,7 @@ impl SyncLoop {
     /// one does not.
     pub(super) fn update_discovered(&mut self) {
         let gossiped = self.gossip.iter().flat_map(Gossip::nodes);
-        let mut nodes: BTreeMap<_, _> = gossiped.map(|(name, address)| (address, name)).collect();
+        let mut nodes: SortedMap<_, _> = gossiped.map(|(name, address)| (address, name)).collect();
         for (address, name) in self.peer_links().flat_map(|(_, open)| &open.contacts.linked) {
             if *name != self.settings.node && !self.linked.contains(name) {
                 nodes.insert(*address, name.clone());
@@ -144,8 +144,9 @@ impl SyncLoop {
     /// Returns the members that this node has seen leave, and those of `peers` that a peer has.
     pub(super) fn left_members(&self, now_ns: u64) -> Vec<LeftMember> {
         let addresses = self.found.addresses().into_iter();
-        let listed: BTreeSet<_> = addresses.filter_map(|it| self.departures.node_at(it)).collect();
-        let mut ago_ms: BTreeMap<_, _> = listed.iter().map(|it| ((*it).to_owned(), None)).collect();
+        let listed: SortedSet<_> = addresses.filter_map(|it| self.departures.node_at(it)).collect();
+        let mut ago_ms: SortedMap<_, _> =
+            listed.iter().map(|it| ((*it).to_owned(), None)).collect();
         ago_ms.extend(self.left.status(now_ns).into_iter().map(|it| (it.name, Some(it.ago_ms))));
         ago_ms.retain(|name, _| *name != self.settings.node && !self.linked.contains(name));
         let to_member = |(name, ago_ms): (String, _)| LeftMember {

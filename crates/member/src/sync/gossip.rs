@@ -10,6 +10,7 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
+use compact::CompactSort;
 use foca::{
     AccumulatingRuntime, Foca, Identity, Member, NoCustomBroadcast, PostcardCodec, State, Timer,
 };
@@ -189,7 +190,7 @@ impl Gossip {
                 alive: member.state() == State::Alive,
             })
             .collect();
-        nodes.sort_by(|a, b| a.node.cmp(&b.node));
+        nodes.compact_sort_by(|a, b| a.node.cmp(&b.node));
         nodes
     }
 

@@ -1,7 +1,8 @@
 //! Estimates how many hosts the entries of `peers` lead to.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+
+use compact::{SortedMap, SortedSet};
 
 /// What is known about the host at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,11 +16,11 @@ pub(super) enum Host<'n> {
 /// that is only cut off.
 #[derive(Debug)]
 pub(super) struct ListedHosts {
-    pub(super) found: BTreeMap<String, BTreeSet<SocketAddr>>,
+    pub(super) found: SortedMap<String, SortedSet<SocketAddr>>,
     /// The number of names that did not resolve. Each is one host.
     pub(super) unresolved: usize,
     /// The addresses that this node knows as its own without a dial.
-    pub(super) own: BTreeSet<SocketAddr>,
+    pub(super) own: SortedSet<SocketAddr>,
 }
 
 impl ListedHosts {
@@ -44,10 +45,10 @@ impl ListedHosts {
 
 /// Estimates the hosts behind all names. A host that several names lead to counts once.
 pub(super) fn distinct_hosts<'n>(
-    found: &BTreeMap<String, BTreeSet<SocketAddr>>,
+    found: &SortedMap<String, SortedSet<SocketAddr>>,
     host_at: impl Fn(SocketAddr) -> Host<'n>,
 ) -> usize {
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     let mut count = 0;
     for addresses in found.values() {
         let counted = addresses.iter().copied().filter(|at| seen.contains(&host_at(*at))).collect();
@@ -59,12 +60,12 @@ pub(super) fn distinct_hosts<'n>(
 
 /// Estimates the hosts behind one name. A dual-stack host counts once, even before it answers.
 pub(super) fn hosts<'n>(
-    addresses: &BTreeSet<SocketAddr>,
+    addresses: &SortedSet<SocketAddr>,
     host_at: impl Fn(SocketAddr) -> Host<'n>,
 ) -> usize {
     let in_family = |is_ipv4| {
         let family = addresses.iter().copied().filter(|at| at.is_ipv4() == is_ipv4);
-        family.map(&host_at).collect::<BTreeSet<_>>().len()
+        family.map(&host_at).collect::<SortedSet<_>>().len()
     };
     in_family(true).max(in_family(false))
 }
@@ -77,7 +78,7 @@ mod tests {
     fn members(entries: &[&str]) -> usize {
         let addresses = |entry: &str| entry.split(' ').map(|at| at.parse().unwrap()).collect();
         let found = entries.iter().map(|entry| ((*entry).to_owned(), addresses(entry))).collect();
-        let listed = ListedHosts { found, unresolved: 0, own: BTreeSet::new() };
+        let listed = ListedHosts { found, unresolved: 0, own: SortedSet::new() };
         listed.members(|at| match at.port() {
             1 => Host::Own,
             2 => Host::Peer("b"),

@@ -1,9 +1,9 @@
 //! Resolves the names in `peers`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use compact::{CompactSort, SortedMap, SortedSet};
 use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -20,7 +20,7 @@ const NAME_ADDRESSES_MAX: usize = 2 * limiter::internals::MEMBERS_MAX;
 /// The result of one round of lookups.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PeerLookup {
-    found: BTreeMap<String, BTreeSet<SocketAddr>>,
+    found: SortedMap<String, SortedSet<SocketAddr>>,
     /// Names that could not be looked up, each with the reason.
     pub(super) failed: Vec<(String, String)>,
 }
@@ -39,13 +39,13 @@ impl PeerLookup {
 
 /// The last successful lookup of each name in `peers`.
 #[derive(Debug, Default)]
-pub(super) struct AddressCache(BTreeMap<String, BTreeSet<SocketAddr>>);
+pub(super) struct AddressCache(SortedMap<String, SortedSet<SocketAddr>>);
 
 impl AddressCache {
     /// Moves the results out of `resolved`. A name that failed keeps its old addresses, because a
     /// DNS failure is no reason to drop a peer.
     pub(super) fn take(&mut self, resolved: &mut PeerLookup) {
-        self.0.append(&mut resolved.found);
+        self.0.extend(std::mem::take(&mut resolved.found));
     }
 
     /// Forgets all names but `names`.
@@ -67,8 +67,8 @@ impl AddressCache {
         dialed: &'a [AddressStatus],
         node_at: impl Fn(&'a AddressStatus) -> Option<&'a str>,
     ) -> Vec<AbsentHosts> {
-        let of_entry = |(entry, all): (&String, &BTreeSet<SocketAddr>)| {
-            let mut by_node: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        let of_entry = |(entry, all): (&String, &SortedSet<SocketAddr>)| {
+            let mut by_node: SortedMap<_, SortedSet<_>> = SortedMap::new();
             let mut addresses = Vec::new();
             for status in dialed.iter().filter(|it| all.contains(&it.address)) {
                 if let Some(node) = node_at(status) {
@@ -84,11 +84,11 @@ impl AddressCache {
         self.0.iter().filter_map(of_entry).collect()
     }
 
-    pub(super) fn of_entry(&self, entry: &str) -> Option<&BTreeSet<SocketAddr>> {
+    pub(super) fn of_entry(&self, entry: &str) -> Option<&SortedSet<SocketAddr>> {
         self.0.get(entry)
     }
 
-    pub(super) fn addresses(&self) -> BTreeSet<SocketAddr> {
+    pub(super) fn addresses(&self) -> SortedSet<SocketAddr> {
         self.0.values().flatten().copied().collect()
     }
 }
@@ -99,7 +99,7 @@ pub(super) async fn resolve(names: Vec<String>) -> PeerLookup {
     for name in names.into_iter().take(limiter::internals::MEMBERS_MAX) {
         lookups.spawn(async move {
             let found = match timeout(LOOKUP_MAX, lookup_host(&name)).await {
-                Ok(Ok(found)) => Ok(found.take(NAME_ADDRESSES_MAX).collect::<BTreeSet<_>>()),
+                Ok(Ok(found)) => Ok(found.take(NAME_ADDRESSES_MAX).collect::<SortedSet<_>>()),
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(_) => Err(format!("no answer within {} s", LOOKUP_MAX.as_secs())),
             };
@@ -116,7 +116,7 @@ pub(super) async fn resolve(names: Vec<String>) -> PeerLookup {
             Err(_) => {}
         }
     }
-    resolved.failed.sort();
+    resolved.failed.compact_sort();
     resolved.failed.dedup();
     resolved
 }
@@ -155,7 +155,7 @@ pub(super) fn source_towards(remote: SocketAddr) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    fn set(addresses: &[&str]) -> BTreeSet<SocketAddr> {
+    fn set(addresses: &[&str]) -> SortedSet<SocketAddr> {
         addresses.iter().map(|text| text.parse().unwrap()).collect()
     }
 

@@ -1,12 +1,13 @@
 //! The loop of the sync thread.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::{ClusterEvent, Output};
+use compact::SortedSet;
 use limiter::Limiter;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -90,7 +91,7 @@ pub(super) struct SyncLoop {
     pub(super) queries: OpenQueries,
     pub(super) dialer: Dialer,
     /// Addresses from which the endpoint refuses connections.
-    pub(super) shunned: BTreeSet<SocketAddr>,
+    pub(super) shunned: SortedSet<SocketAddr>,
     pub(super) gossip: Option<Gossip>,
     pub(super) event_log: EventLog,
     pub(super) alarm: Alarm,
@@ -156,7 +157,7 @@ impl SyncLoop {
             contacts: Contacts::default(),
             queries: OpenQueries::default(),
             dialer,
-            shunned: BTreeSet::new(),
+            shunned: SortedSet::new(),
             gossip: None,
             event_log: EventLog::default(),
             alarm: parts.alarm,

@@ -1,6 +1,5 @@
 //! The QUIC endpoint: one UDP socket that dials and accepts peers.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::pin::pin;
@@ -9,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster::{CertifiedNames, LinkId};
+use compact::SortedSet;
 use quinn::{
     ClientConfig, Connection, Incoming, RecvStream, SendStream, ServerConfig, TransportConfig,
     VarInt,
@@ -80,7 +80,7 @@ pub fn bind_peer_socket(address: SocketAddr) -> Result<UdpSocket, BindError> {
 enum EndpointCommand {
     Renew(Box<TlsDialer>, ServerConfig),
     Dial(SocketAddr),
-    Shun(BTreeSet<SocketAddr>),
+    Shun(SortedSet<SocketAddr>),
     Close,
 }
 
@@ -172,7 +172,7 @@ impl Endpoint {
 
     /// Replaces the addresses from which new connections are refused. Established connections stay
     /// open. Returns `false`, and changes nothing, if the command queue is full.
-    pub fn shun(&self, addresses: BTreeSet<SocketAddr>) -> bool {
+    pub fn shun(&self, addresses: SortedSet<SocketAddr>) -> bool {
         self.commands.try_send(EndpointCommand::Shun(addresses)).is_ok()
     }
 
@@ -225,7 +225,7 @@ async fn drive(
     let handshakes_max = context.connections_max.div_ceil(2);
     let mut handshakes = JoinSet::new();
     let mut connections = JoinSet::new();
-    let mut shunned = BTreeSet::new();
+    let mut shunned = SortedSet::new();
     let heartbeat = context.heartbeat.clone();
     let mut heartbeat = pin!(heartbeat.run(alarm, context.now));
     loop {

@@ -6,8 +6,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use member::tls::TlsFiles;
-use server::host::certificate::{Authority, DEFAULT_NODE_DAYS, SECRET_BYTES, new_authority};
-use server::host::clock::unix_s;
+use serving::host::certificate::{Authority, DEFAULT_NODE_DAYS, SECRET_BYTES, new_authority};
+use serving::host::clock::unix_s;
 
 /// An authority whose own key never leaves the memory.
 #[derive(Debug)]

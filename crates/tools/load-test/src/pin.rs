@@ -4,6 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use compact::CompactSort;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde::Serialize;
 
@@ -58,7 +59,7 @@ impl FromStr for CpuList {
             }
             cpus.extend(first..=last);
         }
-        cpus.sort_unstable();
+        cpus.compact_sort();
         cpus.dedup();
         Ok(Self(cpus))
     }

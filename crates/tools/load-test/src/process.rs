@@ -1,6 +1,5 @@
 //! Child processes, their temporary folders, and free ports for them.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -11,6 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use compact::SortedSet;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use tempfile::TempDir;
@@ -262,7 +262,7 @@ pub fn reserve_udp_port() -> Result<(UdpSocket, SocketAddr), BenchError> {
 /// # Errors
 /// Fails if no port is free.
 pub fn ports(count: usize, free: fn() -> Result<u16, BenchError>) -> Result<Vec<u16>, BenchError> {
-    let mut ports = BTreeSet::new();
+    let mut ports = SortedSet::new();
     while ports.len() < count {
         ports.insert(free()?);
     }
@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn ports_differ() {
         let found = ports(10, free_udp_port).unwrap();
-        assert_eq!(found.iter().collect::<BTreeSet<_>>().len(), 10);
+        assert_eq!(found.iter().collect::<SortedSet<_>>().len(), 10);
     }
 
     #[test]

@@ -131,8 +131,7 @@ pub(crate) fn digest(bytes: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
+    use compact::SortedSet;
     use limiter::{Freshness, Reason, Wait};
 
     use super::*;
@@ -179,7 +178,7 @@ mod tests {
             change(&mut decision);
             hash_of(|it| it.add_decision(0, 0, &decision))
         });
-        assert_eq!(BTreeSet::from(hashes).len(), changes.len());
+        assert_eq!(SortedSet::from(hashes).len(), changes.len());
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! One incarnation of a node, with the real limiter and the real cluster state machine.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::{Cluster, LinkId, NodeSettings};
+use compact::SortedMap;
 use limiter::internals::{BucketId, Counted, ReserveTicket, ShareConfig};
 use limiter::{Limiter, Plan, Request, ReserveOptions, StoreConfig, Ticket};
 
@@ -47,7 +47,7 @@ pub(crate) struct SimProcess {
     /// Random, different for each start.
     pub(crate) incarnation: u64,
     /// The established connections, by link id.
-    pub(crate) ends: BTreeMap<u64, ConnectionEnd>,
+    pub(crate) ends: SortedMap<u64, ConnectionEnd>,
     /// For each peer, the connection that is being dialled, if any.
     pub(crate) dialing: Vec<Option<ConnectionEnd>>,
     /// The batches that the node had sent at its last heartbeat.
@@ -61,7 +61,7 @@ pub(crate) struct SimProcess {
     /// The true time of the last poll.
     pub(crate) polled_ns: u64,
     /// The deferred requests, by waiter id.
-    pub(crate) deferred: BTreeMap<usize, DeferredRequest>,
+    pub(crate) deferred: SortedMap<usize, DeferredRequest>,
     pub(crate) waiters: usize,
     /// The last batch recorded. A batch goes to every peer, but must count only once.
     pub(crate) last_batch: Option<Arc<[u8]>>,
@@ -93,14 +93,14 @@ impl SimProcess {
             limiter,
             cluster,
             incarnation,
-            ends: BTreeMap::new(),
+            ends: SortedMap::new(),
             dialing: vec![None; scenario.nodes],
             batches_at_ping: 0,
             accepting: inherited.is_some(),
             poll_at_ns: u64::MAX,
             busy_polls: 0,
             polled_ns: 0,
-            deferred: BTreeMap::new(),
+            deferred: SortedMap::new(),
             waiters: 0,
             last_batch: None,
             open: OpenBatches::new(node, scenario.nodes),

@@ -2,8 +2,7 @@
 //!
 //! A member pays for each delta and merged entry, and its replication handles nothing meanwhile.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use limiter::Op;
 use rng::Rng;
 
@@ -72,7 +71,7 @@ struct QuotaFlood {
     /// The CPU time that each member's replication has taken.
     worked_ns: [u64; MEMBERS],
     /// The node and the time of each admitted unit, for each honest key.
-    answers: BTreeMap<usize, Vec<(usize, u64)>>,
+    answers: SortedMap<usize, Vec<(usize, u64)>>,
     /// The node that crashes, and when.
     crash: (usize, u64),
 }
@@ -93,7 +92,7 @@ impl QuotaFlood {
             (Simulation::new(scenario).unwrap(), Rng::new(seed).fork(43));
         simulation.run_to(FORMED_NS);
         let crash = (rng.index(MEMBERS), FORMED_NS + rng.between(800, 1_100) * TICK_NS);
-        let (worked_ns, answers) = ([0; MEMBERS], BTreeMap::new());
+        let (worked_ns, answers) = ([0; MEMBERS], SortedMap::new());
         let mut flood = Self { simulation, rng, reports_work, worked_ns, answers, crash };
         while flood.simulation.now_ns < FORMED_NS + FLOOD_NS {
             flood.tick();

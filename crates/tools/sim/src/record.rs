@@ -1,8 +1,7 @@
 //! The raw results of a run: decisions, probes and counters. Reports derive from them.
 
-use std::collections::BTreeMap;
-
 use cluster::ClusterEvent;
+use compact::SortedMap;
 use limiter::internals::BucketState;
 
 use crate::clock::SECOND;
@@ -101,9 +100,9 @@ pub struct RunRecord {
     /// How long each deferred check waited, in ns.
     pub waits_ns: Vec<u64>,
     /// The number of batches, by node and second of the scenario.
-    pub batches: BTreeMap<(usize, u64), u64>,
+    pub batches: SortedMap<(usize, u64), u64>,
     /// The number of frames that all nodes sent, by second of the scenario.
-    pub messages: BTreeMap<u64, u64>,
+    pub messages: SortedMap<u64, u64>,
     /// The results of the scenario's probes.
     pub probes: Vec<Probe>,
     /// When each node became ready, in true ns of the run: node, time.
@@ -140,8 +139,8 @@ impl RunRecord {
             outcomes: vec![SimOutcome::default(); requests],
             deciders: vec![0; requests],
             waits_ns: Vec::new(),
-            batches: BTreeMap::new(),
-            messages: BTreeMap::new(),
+            batches: SortedMap::new(),
+            messages: SortedMap::new(),
             probes: Vec::new(),
             ready_ns: Vec::new(),
             notes: Vec::new(),

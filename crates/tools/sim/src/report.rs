@@ -1,6 +1,8 @@
 //! The figures of a run: overshoot, utilisation, fairness, waits and level errors.
 #![expect(clippy::float_arithmetic, reason = "floats only summarise a finished run")]
 
+use compact::CompactSort;
+
 use crate::clock::{MS, SECOND};
 use crate::exact::Exact;
 use crate::record::{RunRecord, SimOutcome};
@@ -127,7 +129,7 @@ impl SimReport {
 
     fn waits(&mut self, record: &RunRecord) {
         let mut waits_ns = record.waits_ns.clone();
-        waits_ns.sort_unstable();
+        waits_ns.compact_sort();
         self.deferred_percent = percent(waits_ns.len() as f64, record.outcomes.len() as f64);
         let at = |share: usize| {
             let index = (waits_ns.len() * share / 100).min(waits_ns.len().saturating_sub(1));
@@ -149,7 +151,7 @@ impl SimReport {
                 .filter(|index| scenario.arrivals[*index].key == key)
                 .filter(|index| record.outcomes[*index].allowed)
                 .collect();
-            passed.sort_by_key(|index| record.outcomes[*index].at_ns);
+            passed.compact_sort_by_key(|index| record.outcomes[*index].at_ns);
             for index in passed {
                 let SimOutcome { at_ns, delay_ns, .. } = record.outcomes[index];
                 let leaves_ns = at_ns + delay_ns;
@@ -159,7 +161,7 @@ impl SimReport {
                 *last_ns = leaves_ns.max(*last_ns);
                 self.delay_max_ms = self.delay_max_ms.max(delay_ns as f64 / MS as f64);
             }
-            leaving.sort_unstable();
+            leaving.compact_sort();
             let one = leaving.iter().map(|(_, cost)| *cost).max().unwrap_or(1);
             let mut exact = Exact::bucket(one, spec.rate);
             leaving.iter().for_each(|(at_ns, cost)| exact.charge(*at_ns, *cost));
@@ -198,7 +200,7 @@ fn ten_s_percent(scenario: &Scenario, record: &RunRecord) -> f64 {
             admitted.push((outcome.at_ns, arrival.cost));
         }
     }
-    admitted.sort_unstable();
+    admitted.compact_sort();
     let Some((first_ns, _)) = admitted.first().copied() else { return 0.0 };
     let spec = &scenario.truth[scenario.keys[0]];
     if !spec.algorithm.is_bucket() {

@@ -3,6 +3,7 @@
 //! The cluster size, the class and the seed identify a run.
 #![expect(clippy::float_arithmetic, reason = "floats only generate scenarios and summaries")]
 
+use compact::CompactSort;
 use rng::Rng;
 
 use crate::client::RetryingClient;
@@ -324,7 +325,7 @@ pub(crate) fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
             }
         }
     }
-    scenario.script.sort_by_key(|(at_ns, _)| *at_ns);
+    scenario.script.compact_sort_by_key(|(at_ns, _)| *at_ns);
 }
 
 /// Runs `seeds` seeds from `first` for each size and class. Passes `emit` one summary line per pair
@@ -369,8 +370,8 @@ fn summary(nodes: usize, class: Class, findings: &[(u64, SearchRun)]) -> String 
     let used = findings.iter().filter(|(_, finding)| finding.report.central >= 500);
     let mut lost: Vec<(f64, u64)> =
         used.map(|(seed, f)| (100.0 - f.report.utilisation_percent, *seed)).collect();
-    overshoot.sort_by(|a, b| a.0.total_cmp(&b.0));
-    lost.sort_by(|a, b| a.0.total_cmp(&b.0));
+    overshoot.compact_sort_by(|a, b| a.0.total_cmp(&b.0));
+    lost.compact_sort_by(|a, b| a.0.total_cmp(&b.0));
     let at = |sorted: &[(f64, u64)], share: usize| {
         sorted.get((sorted.len() * share / 100).min(sorted.len().saturating_sub(1))).copied()
     };
@@ -418,7 +419,7 @@ mod tests {
     #[test]
     fn every_node_is_up_when_a_scenario_ends() {
         for seed in 0..200 {
-            let mut down = std::collections::BTreeSet::new();
+            let mut down = compact::SortedSet::new();
             for (_, action) in scenario(3, Class::Faults, seed).script {
                 match action {
                     ScriptAction::Crash(node) | ScriptAction::Leave(node) => down.insert(node),

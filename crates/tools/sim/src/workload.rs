@@ -4,6 +4,7 @@
     reason = "loads are drawn before a run; nothing here decides a request"
 )]
 
+use compact::CompactSort;
 use rng::Rng;
 
 use crate::clock::{MS, SECOND};
@@ -142,7 +143,7 @@ impl WorkloadBuilder {
     /// Takes the requests, sorted by time.
     pub fn done(&mut self) -> Vec<Arrival> {
         let mut arrivals = std::mem::take(&mut self.arrivals);
-        arrivals.sort_by_key(|arrival| arrival.at_ns);
+        arrivals.compact_sort_by_key(|arrival| arrival.at_ns);
         arrivals
     }
 }

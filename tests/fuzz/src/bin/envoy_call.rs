@@ -6,11 +6,11 @@ use config::descriptor::{DescriptorMapping, DescriptorMappings, Template, ValueP
 use limiter::{Op, Request};
 use prost::Message;
 use rlnode_fuzz::fuzz_target;
-use server::listener::envoy::descriptor_limit::SuppliedLimit;
-use server::listener::envoy::messages::{
+use serving::listener::envoy::descriptor_limit::SuppliedLimit;
+use serving::listener::envoy::messages::{
     Duration, KuadrantCommitRequest, KuadrantReserveRequest, RateLimitDescriptor, RateLimitRequest,
 };
-use server::listener::envoy::processor::head::Head;
+use serving::listener::envoy::processor::head::Head;
 use wire::forwarded::{RequestReader, TrustedProxies};
 use wire::path::Paths;
 

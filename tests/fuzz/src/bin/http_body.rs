@@ -3,8 +3,8 @@
 
 use limiter::internals::{ATTRIBUTES_MAX, COSTS_MAX};
 use rlnode_fuzz::fuzz_target;
-use server::listener::http::check::{CheckBody, parse_body};
-use server::listener::http::reservation_body::{ParsedReserve, ParsedSettlement};
+use serving::listener::http::check::{CheckBody, parse_body};
+use serving::listener::http::reservation_body::{ParsedReserve, ParsedSettlement};
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(reserve) = ParsedReserve::from_body(bytes) {

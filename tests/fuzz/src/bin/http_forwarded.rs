@@ -3,7 +3,7 @@
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use rlnode_fuzz::{Input, fuzz_target};
-use server::listener::http::parse_forwarded;
+use serving::listener::http::parse_forwarded;
 
 const HEADERS: [&str; 7] = [
     "x-forwarded-method",

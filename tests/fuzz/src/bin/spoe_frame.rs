@@ -2,7 +2,7 @@
 #![no_main]
 
 use rlnode_fuzz::fuzz_target;
-use server::listener::spoe::Notification;
+use serving::listener::spoe::Notification;
 use wire::spop::{FRAME_BYTES_MAX, SpopFrame, decode};
 
 fuzz_target!(|bytes: &[u8]| {

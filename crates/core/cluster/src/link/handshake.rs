@@ -6,8 +6,7 @@
 //!
 //! If two nodes dial each other, both keep the connection that the smaller name dialled.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use wire::peer::{
     Cursor, Hello, HelloAnswer, HelloOrigin, PEER_VERSION_MAX, PEER_VERSION_MIN, RefusalReason,
     write_answer, write_hello,
@@ -33,7 +32,7 @@ const _: () = assert!(limiter::internals::MEMBERS_MAX == 64, "the advice names t
 
 /// The connections whose handshake is in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Handshakes(BTreeMap<LinkId, PendingHandshake>);
+pub(crate) struct Handshakes(SortedMap<LinkId, PendingHandshake>);
 
 #[derive(Debug)]
 struct PendingHandshake {
@@ -212,7 +211,7 @@ impl Handshakes {
     /// Closes the handshakes that have timed out.
     pub(crate) fn expire(&mut self, cx: &mut NodeContext) {
         let now_ns = cx.now_ns;
-        for (link, _) in self.0.extract_if(.., |_, pending| now_ns >= pending.deadline_ns()) {
+        for (link, _) in self.0.take_if(|_, pending| now_ns >= pending.deadline_ns()) {
             cx.outbox.close(link, None);
         }
     }

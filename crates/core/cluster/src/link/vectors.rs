@@ -1,8 +1,8 @@
 //! Reports this node's version vector to the peers, and sends chunks relative to those reports.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use compact::{CompactSort, SortedMap};
 use limiter::internals::{
     BatchPlace, Members, MergeChunk, ORIGINS_MAX, TailRow, VersionVector, member_id,
 };
@@ -26,7 +26,7 @@ pub(crate) struct VectorExchange {
     reported_retention_ns: u64,
     reported_links: Vec<u64>,
     /// Since when each of the [indirect](Self::indirect) nodes has been that.
-    indirect_since_ns: BTreeMap<u64, u64>,
+    indirect_since_ns: SortedMap<u64, u64>,
     reviewed_ns: u64,
     peers: PerLink<PeerVector>,
 }
@@ -75,7 +75,7 @@ impl VectorExchange {
         let all = self.peers.iter().flat_map(|(_, peer)| peer.links.iter().copied());
         let mut ids: Vec<_> =
             all.filter(|id| *id != me && direct.binary_search(id).is_err()).collect();
-        ids.sort_unstable();
+        ids.compact_sort();
         ids.dedup();
         ids
     }
@@ -253,7 +253,7 @@ fn send_rows(cx: &mut NodeContext, link: LinkId, rows: &[TailRow]) {
 /// Returns the sorted member ids of the linked peers.
 fn linked_ids(members: &Membership) -> Vec<u64> {
     let mut ids: Vec<_> = members.links().map(|(_, it)| member_id(&it.greeting.node)).collect();
-    ids.sort_unstable();
+    ids.compact_sort();
     ids
 }
 

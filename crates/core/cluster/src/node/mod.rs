@@ -11,6 +11,7 @@ mod transitions;
 
 use std::sync::Arc;
 
+use compact::CompactSort;
 use limiter::internals::{BlockedKey, BucketId, Conditions, Members};
 use limiter::{Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
@@ -366,7 +367,7 @@ impl ClusterNode {
         let Self { cx, members, replication, .. } = self;
         let mut peers: Vec<_> =
             members.peers().map(|(index, peer)| self.peer_status(now_ns, index, peer)).collect();
-        peers.sort_by(|a, b| (a.name.is_none(), &a.name).cmp(&(b.name.is_none(), &b.name)));
+        peers.compact_sort_by(|a, b| (a.name.is_none(), &a.name).cmp(&(b.name.is_none(), &b.name)));
         Status {
             node: cx.config.node.clone(),
             cluster: cx.config.cluster.clone(),

@@ -12,9 +12,9 @@
 //! A full cluster blocks a starting group for as long as it refuses that group.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use compact::{SortedMap, SortedSet};
 use wire::peer::RefusalReason;
 
 use crate::config::SECOND;
@@ -65,7 +65,7 @@ impl Mismatch {
 /// The evidence against forming a cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Formation {
-    strangers: BTreeMap<SocketAddr, Stranger>,
+    strangers: SortedMap<SocketAddr, Stranger>,
     /// When a stranger last stopped counting, or 0.
     stranger_gone_ns: u64,
     /// When a peer last refused to admit this node, or 0.
@@ -236,7 +236,7 @@ impl Formation {
         }
         // A node may have several addresses, so count names. A silent stranger counts while any
         // other answers, because it will return with the same files.
-        let (mut names, mut nameless, mut expiry_ns) = (BTreeSet::new(), 0, 0);
+        let (mut names, mut nameless, mut expiry_ns) = (SortedSet::new(), 0, 0);
         for stranger in self.strangers.values() {
             let Some(answered_ns) = stranger.answered_ns else { continue };
             // Nodes that agree on a cluster name may share their peer list with another cluster.

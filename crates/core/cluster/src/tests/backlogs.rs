@@ -1,7 +1,6 @@
 //! All members get more deltas than they can apply.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use limiter::internals::Counted;
 use limiter::{Limit, Overdraft, Plan, Quota, Rate, Request, Unmatched, WhenLate, Window};
 
@@ -105,10 +104,10 @@ fn a_member_that_stops_while_it_is_behind_stores_all_its_usage() {
     // Some of these buckets hold the second unit back, because their first one is in flight.
     let watched: Vec<_> = keys.step_by(20).map(|key| key.to_string()).collect();
     assert!(watched.iter().all(|key| passes(&net, leaver, key)));
-    let used_at = |net: &Network, name| -> BTreeSet<u64> {
+    let used_at = |net: &Network, name| -> SortedSet<u64> {
         watched.iter().map(|key| quota_used(net, name, key)).collect()
     };
-    assert_eq!(used_at(&net, leaver), BTreeSet::from([2]));
+    assert_eq!(used_at(&net, leaver), SortedSet::from([2]));
 
     let now_ns = net.now_ns;
     net.node(leaver).cluster.leave(now_ns);
@@ -129,7 +128,7 @@ fn a_member_that_stops_while_it_is_behind_stores_all_its_usage() {
     for name in NAMES {
         assert_eq!(
             (net.members(name), used_at(&net, name)),
-            ((3, 3), BTreeSet::from([2])),
+            ((3, 3), SortedSet::from([2])),
             "{name}"
         );
     }

@@ -1,8 +1,7 @@
 //! Seeded faults under load with refunds: partitions, broken connections, pauses and restarts. At
 //! the end, every node must have counted all usage exactly once, under every algorithm.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use limiter::{Limit, Operation, OperationError, Quota, Rate, Request, Window};
 use rng::Rng;
 
@@ -36,13 +35,13 @@ struct FaultRun {
     rng: Rng,
     quota: Quota,
     /// The admitted units, by key and by the period on the admitting node's wall clock.
-    spent: BTreeMap<(u8, u64), u64>,
+    spent: SortedMap<(u8, u64), u64>,
     period_ms: u64,
     seed: u64,
     /// Whether operators reset keys and grant units.
     has_operators: bool,
     /// Units that operators gave back, by key.
-    granted: BTreeMap<u8, u64>,
+    granted: SortedMap<u8, u64>,
 }
 
 impl FaultRun {
@@ -58,7 +57,7 @@ impl FaultRun {
             Quota::SlidingWindow { period_ns, .. } => period_ns / MS,
             _ => HOUR / MS,
         };
-        let (spent, granted) = (BTreeMap::new(), BTreeMap::new());
+        let (spent, granted) = (SortedMap::new(), SortedMap::new());
         let rng = Rng::new(seed);
         Self { net, rng, quota, spent, period_ms, seed, has_operators: false, granted }
     }

@@ -1,10 +1,11 @@
 //! A network in virtual time. Each frame arrives in the order of its channel, unless the two nodes
 //! are partitioned. It takes a millisecond within a region, and longer between regions.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use compact::{SortedMap, SortedSet};
 use limiter::internals::Counted;
 use limiter::{
     Limit, Op, Operated, Operation, OperationError, Plan, Quota, Rate, Request, Unmatched,
@@ -103,9 +104,9 @@ struct Connection {
 
 /// The links between regions.
 pub(super) struct LongLinks {
-    regions: BTreeMap<&'static str, String>,
+    regions: SortedMap<&'static str, String>,
     /// The pairs that have a transit time of their own.
-    delays_ns: BTreeMap<[&'static str; 2], u64>,
+    delays_ns: SortedMap<[&'static str; 2], u64>,
     /// The percentage of packets that are lost.
     pub(super) loss_percent: u64,
     rng: Rng,
@@ -147,20 +148,20 @@ impl LongLinks {
 pub(super) struct Network {
     pub(super) far: LongLinks,
     pub(super) now_ns: u64,
-    pub(super) nodes: BTreeMap<&'static str, TestNode>,
-    connections: BTreeMap<u64, Connection>,
+    pub(super) nodes: SortedMap<&'static str, TestNode>,
+    connections: SortedMap<u64, Connection>,
     next_link: u64,
     incarnations: u64,
     /// Pairs between which nothing arrives.
-    partitions: BTreeSet<(&'static str, &'static str)>,
+    partitions: SortedSet<(&'static str, &'static str)>,
     pub(super) dials: bool,
     dial_ns: u64,
     /// How many milliseconds each wall clock is ahead. An unlisted node has no wall clock.
-    pub(super) walls: BTreeMap<&'static str, i64>,
+    pub(super) walls: SortedMap<&'static str, i64>,
     /// The identity in each certificate. The default is the node's name.
-    pub(super) identities: BTreeMap<&'static str, Identity>,
+    pub(super) identities: SortedMap<&'static str, Identity>,
     /// The authority that signed and is trusted by each node. Unlisted nodes share one.
-    pub(super) authorities: BTreeMap<&'static str, &'static str>,
+    pub(super) authorities: SortedMap<&'static str, &'static str>,
     /// Frames that never arrive: the receiver and the frame's type.
     pub(super) lost: Vec<(&'static str, u8)>,
     /// The nodes whose hellos arrive as those of an earlier release.
@@ -177,22 +178,22 @@ impl Network {
     pub(super) fn new() -> Self {
         Self {
             far: LongLinks {
-                regions: BTreeMap::new(),
-                delays_ns: BTreeMap::new(),
+                regions: SortedMap::new(),
+                delays_ns: SortedMap::new(),
                 loss_percent: 0,
                 rng: Rng::new(1),
             },
             now_ns: START_NS,
-            nodes: BTreeMap::new(),
-            connections: BTreeMap::new(),
+            nodes: SortedMap::new(),
+            connections: SortedMap::new(),
             next_link: 1,
             incarnations: 100,
-            partitions: BTreeSet::new(),
+            partitions: SortedSet::new(),
             dials: true,
             dial_ns: START_NS,
-            walls: BTreeMap::new(),
-            identities: BTreeMap::new(),
-            authorities: BTreeMap::new(),
+            walls: SortedMap::new(),
+            identities: SortedMap::new(),
+            authorities: SortedMap::new(),
             lost: Vec::new(),
             earlier: Vec::new(),
             newer_capabilities: 0b111 << 7,

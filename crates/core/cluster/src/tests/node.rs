@@ -1,8 +1,8 @@
 //! One process on the virtual network: a limiter, its cluster, and the checks that wait there.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use compact::SortedMap;
 use limiter::internals::ShareConfig;
 use limiter::{
     Answer, Limit, Limiter, Plan, Reason, Request, ReserveOptions, StoreConfig, Ticket, Unmatched,
@@ -39,8 +39,8 @@ pub(super) struct TestNode {
     /// Whether each check of [`Self::submit`] was admitted.
     pub(super) decided: Vec<bool>,
     /// The same answers in full, by the number of their request.
-    pub(super) replies: BTreeMap<u64, Reply>,
-    deferred: BTreeMap<u64, DeferredCheck>,
+    pub(super) replies: SortedMap<u64, Reply>,
+    deferred: SortedMap<u64, DeferredCheck>,
     requests: u64,
     /// How far its monotonic clock has drifted. Only links, polls and submitted requests see that.
     pub(super) ahead_ns: u64,
@@ -94,8 +94,8 @@ impl TestNode {
             limiter,
             events: Vec::new(),
             decided: Vec::new(),
-            replies: BTreeMap::new(),
-            deferred: BTreeMap::new(),
+            replies: SortedMap::new(),
+            deferred: SortedMap::new(),
             requests: 0,
             ahead_ns: 0,
             refusals: Vec::new(),

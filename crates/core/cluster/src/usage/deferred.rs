@@ -1,8 +1,9 @@
 //! Deferred checks, which wait for an acknowledgement of their bucket.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::vec;
 
+use compact::SortedMap;
 use limiter::internals::BucketId;
 
 /// The maximum number of deferred checks. Each waits for milliseconds, and further ones are denied.
@@ -12,7 +13,7 @@ pub const DEFERRED_CHECKS_MAX: usize = 2_048;
 #[derive(Debug)]
 pub(crate) struct WaiterQueue<W> {
     /// The map is small and most lookups miss, so comparing is cheaper than hashing.
-    by_bucket: BTreeMap<BucketId, Vec<W>>,
+    by_bucket: SortedMap<BucketId, Vec<W>>,
     waiting: usize,
     /// The buckets whose waiters are woken next.
     signalled: vec::IntoIter<BucketId>,
@@ -22,7 +23,7 @@ pub(crate) struct WaiterQueue<W> {
 impl<W> WaiterQueue<W> {
     pub(crate) fn new() -> Self {
         let signalled = vec::IntoIter::default();
-        Self { by_bucket: BTreeMap::new(), waiting: 0, signalled, woken: VecDeque::new() }
+        Self { by_bucket: SortedMap::new(), waiting: 0, signalled, woken: VecDeque::new() }
     }
 
     /// Keeps `waiter` until its bucket is woken, or returns it if the queue is full.

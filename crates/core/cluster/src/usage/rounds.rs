@@ -117,7 +117,7 @@ impl RoundTimer {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use compact::SortedMap;
 
     use super::*;
     use crate::config::SECOND;
@@ -157,7 +157,7 @@ mod tests {
     fn a_large_cluster_sends_in_groups() {
         for (members, expected_ms) in [(16, &[100][..]), (17, &[0, 100]), (64, &[0, 50, 100, 150])]
         {
-            let mut groups = BTreeMap::<u64, usize>::new();
+            let mut groups = SortedMap::<u64, usize>::new();
             for seed in 0..members as u64 {
                 let mut timer = RoundTimer::new(INTERVAL_NS, seed, 0);
                 timer.set_members(members);

@@ -13,8 +13,7 @@
 //!
 //! The load is counted at the checks. Deltas would show it too late, because they wait in an overload.
 
-use std::collections::BTreeMap;
-
+use compact::{CompactSort, SortedMap};
 use limiter::internals::{SampledGroup, SampledLimits, WEIGHT_MAX, WEIGHT_MIN};
 use wire::peer::{LoadReport, write_load};
 
@@ -59,7 +58,7 @@ pub(crate) struct Sampling {
     /// When this node gives up its capacity.
     needed_until_ns: u64,
     /// The last report of each peer, and when it came. A peer that is cut off still has its load.
-    reports: BTreeMap<u8, (LoadReport, u64)>,
+    reports: SortedMap<u8, (LoadReport, u64)>,
     /// The last round, and the load of all samples until then.
     round_ns: u64,
     sampled: u64,
@@ -86,7 +85,7 @@ impl Sampling {
             recent_load: 0,
             own: LoadReport::default(),
             needed_until_ns: 0,
-            reports: BTreeMap::new(),
+            reports: SortedMap::new(),
             round_ns: now_ns,
             sampled: 0,
             plans_sampled: 0,
@@ -208,7 +207,7 @@ impl Sampling {
     /// The report with the median capacity, and the number of members that have one.
     fn median_report(&self) -> Option<(&LoadReport, usize)> {
         let mut overloaded: Vec<_> = self.all_reports().filter(|it| it.capacity > 0).collect();
-        overloaded.sort_unstable_by_key(|it| it.capacity);
+        overloaded.compact_sort_by_key(|it| it.capacity);
         Some((overloaded.get(overloaded.len() / 2)?, overloaded.len()))
     }
 

@@ -1,7 +1,6 @@
 //! Who else was a member in the last week. Their denials leave with them.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use limiter::internals::{DENIALS_KEPT_NS, MEMBERS_MAX};
 
 /// Beyond this, the member that has been gone longest makes room. Most of the others are gone too
@@ -10,7 +9,7 @@ const NAMES_MAX: usize = 4 * MEMBERS_MAX;
 
 /// The names of other members, each with the latest time at which it was one.
 #[derive(Clone, Debug, Default)]
-pub struct Roster(BTreeMap<String, u64>);
+pub struct Roster(SortedMap<String, u64>);
 
 impl Roster {
     /// Notes that `name` was a member at `seen_ns`.

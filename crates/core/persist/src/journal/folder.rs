@@ -7,6 +7,8 @@ use std::fmt::Debug;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use compact::CompactSort;
+
 use super::frame::{EARLIER_FILES_MAX, seal};
 
 const PREFIX: &str = "counts-";
@@ -101,7 +103,7 @@ impl JournalFolder {
             self.files.extend(file.map(|number| JournalFile { number, bytes, must_keep: false }));
             self.marker = self.marker.max(marker);
         }
-        self.files.sort_unstable_by_key(|file| file.number);
+        self.files.compact_sort_by_key(|file| file.number);
         self.first_needed = self.next_number;
         while self.first_needed > 1 && self.has_content(self.first_needed - 1) {
             self.first_needed -= 1;

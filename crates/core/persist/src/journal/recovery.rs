@@ -1,8 +1,8 @@
 //! Reads the journal at a start, and loads whatever is whole into the limiter.
 
-use std::collections::BTreeMap;
 use std::io;
 
+use compact::{CompactSort, SortedMap};
 use limiter::Limiter;
 use limiter::internals::{LoadCounts, LoadMode, SaveScope};
 use wire::history::read_history;
@@ -25,7 +25,7 @@ pub struct JournalIndex {
     folder: JournalFolder,
     frames: Vec<FramePlace>,
     /// The files with content that cannot be loaded, by index, each with the cause.
-    faults: BTreeMap<usize, String>,
+    faults: SortedMap<usize, String>,
     /// The numbers of the files that are needed, but missing or empty.
     missing: Vec<u64>,
     /// Frames are lost before others that are whole, so a commit may vouch for usage that is gone.
@@ -64,7 +64,7 @@ impl JournalIndex {
     /// [`super::JournalDisk::lock`].
     pub fn read(mut folder: JournalFolder) -> io::Result<Self> {
         folder.open()?;
-        let (mut places, mut faults, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let (mut places, mut faults, mut bytes) = (Vec::new(), SortedMap::new(), Vec::new());
         let mut has_hole = false;
         let mut first_needed = None;
         let mut cut_files = Vec::new();
@@ -95,7 +95,7 @@ impl JournalIndex {
         let missing = folder.find_missing(first_needed);
         let mut short_files = cut_files.iter().chain(&missing);
         has_hole |= short_files.any(|number| is_continued(&folder, &places, *number));
-        places.sort_by_key(|place| place.head.journal_ns);
+        places.compact_sort_by_key(|place| place.head.journal_ns);
         Ok(Self { folder, frames: places, faults, missing, has_hole })
     }
 

@@ -1,10 +1,10 @@
 //! Which files a start misses or must rewrite. The server tests the rest of the journal, on real files.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use compact::SortedMap;
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Operation,
     Plan, Quota, Rate, Request, StoreConfig, Subject, Unmatched, Window,
@@ -17,7 +17,7 @@ use crate::HostClocks;
 const CLOCKS: HostClocks = HostClocks { boot_id: 1, boot_ns: 1 << 40, unix_ns: 1 << 60 };
 const SECRET: [u8; 16] = [7; 16];
 
-type Files = BTreeMap<String, Vec<u8>>;
+type Files = SortedMap<String, Vec<u8>>;
 
 /// Keeps the files after every change, as a crash could leave them.
 #[derive(Clone, Debug)]
@@ -136,7 +136,7 @@ fn two_crashes_at_any_moments_cause_no_report() {
     for files in [Files::new(), three_files()] {
         for first in live(&files, true).states {
             for second in live(&first, false).states {
-                assert_eq!(live(&second, false).reported, 0, "{:?}", second.keys());
+                assert_eq!(live(&second, false).reported, 0, "{:?}", Vec::from_iter(second.keys()));
             }
         }
     }

@@ -3,6 +3,8 @@
 //! The index knows only how each pattern starts and ends. It returns candidates, and the caller
 //! compares them in full.
 
+use compact::CompactSort;
+
 use super::values::{ValuePattern, split_ends};
 
 /// Keys and their original positions. They are sorted, so that equal beginnings form a run.
@@ -15,7 +17,7 @@ impl PatternIndex {
     /// Indexes `keys` by their positions.
     pub fn new(keys: impl Iterator<Item = PatternKey>) -> Self {
         let mut rows: Vec<_> = keys.map(|key| key.0).zip(0..).collect();
-        rows.sort_unstable();
+        rows.compact_sort();
         Self(rows)
     }
 

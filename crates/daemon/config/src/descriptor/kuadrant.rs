@@ -1,8 +1,7 @@
 //! Maps the descriptors of Kuadrant. It merges the entries of all limits that apply into one
 //! descriptor, and sends the labels of its metrics as another.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use compact::{SortedMap, SortedSet};
 use wire::path::Paths;
 
 use super::mapping::{
@@ -16,11 +15,11 @@ pub fn is_kuadrant_limit(name: &str) -> bool {
 
 /// The positions of the mappings that name exactly one limit of Kuadrant, by that entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct KuadrantIndex(BTreeMap<String, Vec<usize>>);
+pub(super) struct KuadrantIndex(SortedMap<String, Vec<usize>>);
 
 impl KuadrantIndex {
     pub(super) fn new(mappings: &[DescriptorMapping]) -> Self {
-        let mut by_limit = BTreeMap::<_, Vec<_>>::new();
+        let mut by_limit = SortedMap::<_, Vec<_>>::new();
         for (at, mapping) in mappings.iter().enumerate() {
             let mut limits = mapping.descriptor.iter().filter(|(name, _)| is_kuadrant_limit(name));
             if let (Some((name, _)), None) = (limits.next(), limits.next()) {
@@ -56,7 +55,7 @@ impl DescriptorMappings {
         if let Some(mapping) = self.most_specific(domain, entries) {
             return vec![Some(mapping)];
         }
-        let limits: BTreeSet<_> =
+        let limits: SortedSet<_> =
             entries.iter().map(|it| it.name).filter(|it| is_kuadrant_limit(it)).collect();
         let chosen = limits.iter().filter_map(|name| {
             let named = self.kuadrant.0.get(*name)?.iter().map(|at| &self.mappings[*at]);

@@ -1,8 +1,9 @@
 //! Describes how the limits, overrides and customers of two files differ.
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
+use compact::{CompactSort, SortedMap, SortedSet};
 use limiter::internals::{Rule, plans_of, unknown_variant};
 use limiter::{CalendarSpan, CustomerPlan, CustomerTable, Plan, Quota, Window};
 
@@ -68,7 +69,7 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
     let by_id: HashMap<_, _> = configured(old).iter().map(|rule| (rule.id(), rule)).collect();
     let new_ids: HashSet<_> = new.rules().iter().map(Rule::id).collect();
     let gone = configured(old).iter().filter(|rule| !new_ids.contains(&rule.id()));
-    let mut gone: BTreeMap<_, _> = gone.map(|rule| (rule.name(), rule)).collect();
+    let mut gone: SortedMap<_, _> = gone.map(|rule| (rule.name(), rule)).collect();
     let unnamed = gone.values().filter_map(|rule| Some((place_if_unnamed(old, rule)?, *rule)));
     let gone_unnamed: HashMap<_, _> = unnamed.collect();
     let mut changes = Vec::new();
@@ -168,7 +169,7 @@ fn is_shadow(plan: &Plan, rule: &Rule) -> bool {
 struct Differences {
     details: Vec<String>,
     /// How each new amount compares with the old one.
-    trends: BTreeSet<Ordering>,
+    trends: SortedSet<Ordering>,
 }
 
 impl Differences {
@@ -183,11 +184,11 @@ impl Differences {
 
     fn compare_settings(
         &mut self,
-        old: &BTreeMap<String, String>,
-        new: &BTreeMap<String, String>,
+        old: &SortedMap<String, String>,
+        new: &SortedMap<String, String>,
         has_new_quota: bool,
     ) {
-        let names: BTreeSet<_> = old.keys().chain(new.keys()).map(String::as_str).collect();
+        let names: SortedSet<_> = old.keys().chain(new.keys()).map(String::as_str).collect();
         for name in names.into_iter().filter(|name| !QUOTA_SETTINGS.contains(name)) {
             let [before, after] =
                 [old, new].map(|it| it.get(name).map_or("default", String::as_str));
@@ -215,8 +216,9 @@ impl Differences {
     }
 
     fn compare_path_fields(&mut self, old: &Rule, new: &Rule) {
-        let [old, new] = [old, new].map(|it| BTreeSet::from_iter(it.path_fields()));
-        for field in old.symmetric_difference(&new) {
+        let [old, new] = [old, new].map(|it| SortedSet::from_iter(it.path_fields()));
+        let changed = SortedSet::from_iter(old.difference(&new).chain(new.difference(&old)));
+        for field in changed {
             let verb = if new.contains(field) { "now" } else { "no longer" };
             self.details.push(format!("the path {verb} fills `{}`", field.escape_debug()));
             self.trends.extend(BOTH_WAYS);
@@ -228,7 +230,7 @@ impl Differences {
         let [old_keys, new_keys] =
             [old, new].map(|rule| rule.customers().into_iter().flat_map(|it| it.keys_after(b"")));
         let added = new_keys.filter(|key| plan_of(old, key).is_none());
-        let mut sizes: BTreeMap<_, usize> = BTreeMap::new();
+        let mut sizes: SortedMap<_, usize> = SortedMap::new();
         for key in old_keys.chain(added) {
             *sizes.entry((plan_of(old, key), plan_of(new, key))).or_default() += 1;
         }
@@ -241,7 +243,7 @@ impl Differences {
                 moves.push((customers, format!("{before} -> {after}")));
             }
         }
-        moves.sort_by_key(|(customers, _)| Reverse(*customers));
+        moves.compact_sort_by_key(|(customers, _)| Reverse(*customers));
         let others: usize = moves.iter().skip(PLAN_MOVES_MAX).map(|(customers, _)| customers).sum();
         moves.truncate(PLAN_MOVES_MAX);
         moves.extend((others > 0).then(|| (others, "other changes".into())));
@@ -253,7 +255,7 @@ impl Differences {
     /// A check that names a plan which the limit lacks gets the limit's own quota.
     fn compare_named_plans(&mut self, old: (&Plan, &Rule), new: (&Plan, &Rule)) {
         let sides = [old, new].map(|(plan, rule)| (rule, named_plans(plan, rule)));
-        for name in BTreeSet::from_iter(sides.iter().flat_map(|(_, plans)| plans.keys())) {
+        for name in SortedSet::from_iter(sides.iter().flat_map(|(_, plans)| plans.keys())) {
             let [(old_quota, before), (new_quota, after)] =
                 sides.each_ref().map(|(rule, plans)| {
                     let quota = rule.unlisted_quota();
@@ -273,7 +275,7 @@ impl Differences {
     /// A shadow denies nobody, so this outweighs all other differences.
     fn compare_shadows(&mut self, old: bool, new: bool) {
         if old != new {
-            self.trends = BTreeSet::from([new.cmp(&old)]);
+            self.trends = SortedSet::from([new.cmp(&old)]);
         }
     }
 
@@ -298,7 +300,7 @@ fn describe_plan(rule: &Rule, index: Option<usize>) -> (&Quota, String) {
 }
 
 /// The plans that the checks of `rule` can name, by their names in lower case.
-fn named_plans(plan: &Plan, rule: &Rule) -> BTreeMap<Option<String>, CustomerPlan> {
+fn named_plans(plan: &Plan, rule: &Rule) -> SortedMap<Option<String>, CustomerPlan> {
     let plans =
         plans_of(&plan.limits()[rule.at().limit]).filter(|_| rule.at().override_index.is_none());
     plans.map(|it| (it.name.as_deref().map(str::to_lowercase), it)).collect()

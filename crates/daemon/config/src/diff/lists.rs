@@ -2,8 +2,7 @@
 //!
 //! One entry that matches half of the internet can hide among thousands, so the widest come first.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use compact::{CompactSort, SortedMap, SortedSet};
 use limiter::internals::{CountedEvent, MatchEntry, Rule, unknown_variant};
 use limiter::{Network, Plan, Selector, Subject};
 
@@ -43,13 +42,13 @@ enum Entry<'p> {
 
 #[derive(Default)]
 struct List<'p> {
-    entries: BTreeSet<Entry<'p>>,
+    entries: SortedSet<Entry<'p>>,
     secrecy: Secrecy,
 }
 
 #[derive(Default)]
 pub(super) struct Lists<'p> {
-    by_setting: BTreeMap<String, List<'p>>,
+    by_setting: SortedMap<String, List<'p>>,
     are_conditions: bool,
 }
 
@@ -189,7 +188,7 @@ impl<'p> Lists<'p> {
     pub(super) fn changes_to(&self, new: &Self) -> Vec<ListChange<'p>> {
         let none = List::default();
         let mut changes = Vec::new();
-        for setting in self.by_setting.keys().chain(new.by_setting.keys()).collect::<BTreeSet<_>>()
+        for setting in self.by_setting.keys().chain(new.by_setting.keys()).collect::<SortedSet<_>>()
         {
             let [before, after] = [self, new].map(|it| it.by_setting.get(setting).unwrap_or(&none));
             // A condition without entries matches everything.
@@ -202,7 +201,7 @@ impl<'p> Lists<'p> {
                 if entries.is_empty() {
                     continue;
                 }
-                entries.sort_by_key(|it| it.narrowness());
+                entries.compact_sort_by_key(|it| it.narrowness());
                 changes.push(ListChange {
                     setting: setting.clone(),
                     verb,

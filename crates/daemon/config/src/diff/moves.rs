@@ -3,8 +3,9 @@
 //! A move is reported unless the conditions rule it out, so none is missed. Keys that the same rules
 //! list move together, and are judged once.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
+use compact::{CompactSort, SortedMap};
 use limiter::Plan;
 use limiter::internals::{Precedence, Rule};
 
@@ -27,7 +28,7 @@ pub(super) fn find<'p>(
     let kept: HashSet<u64> = kept.iter().map(|rule| rule.id()).collect();
     let old = Version::new(limit.old, limit.before);
     let new = Version::new(limit.new, limit.after);
-    let mut moves: BTreeMap<(usize, usize), Vec<&[u8]>> = BTreeMap::new();
+    let mut moves: SortedMap<(usize, usize), Vec<&[u8]>> = SortedMap::new();
     for ([in_old, in_new], keys) in group_keys([&old, &new]) {
         let before = old.rules_for(&in_old);
         let after = new.rules_for(&in_new);
@@ -91,7 +92,7 @@ impl<'p> Version<'p> {
     /// The rules that can apply to a key which the rules at `listing` list, in the file's order.
     fn rules_for(&self, listing: &[usize]) -> Vec<&Candidate<'p>> {
         let mut indices = [listing, &self.keyless].concat();
-        indices.sort_unstable();
+        indices.compact_sort();
         indices.dedup();
         // No override applies without its limit.
         if indices.first() != Some(&0) {
@@ -105,8 +106,8 @@ impl<'p> Version<'p> {
 type Listings = [Vec<usize>; 2];
 
 /// Groups the listed keys. The first group is empty, and stands for all other keys.
-fn group_keys<'p>(versions: [&Version<'p>; 2]) -> BTreeMap<Listings, Vec<&'p [u8]>> {
-    let mut listings: BTreeMap<&[u8], Listings> = BTreeMap::new();
+fn group_keys<'p>(versions: [&Version<'p>; 2]) -> SortedMap<Listings, Vec<&'p [u8]>> {
+    let mut listings: SortedMap<&[u8], Listings> = SortedMap::new();
     for (side, version) in versions.into_iter().enumerate() {
         for rule in &version.rules {
             for key in rule.keys {
@@ -114,7 +115,7 @@ fn group_keys<'p>(versions: [&Version<'p>; 2]) -> BTreeMap<Listings, Vec<&'p [u8
             }
         }
     }
-    let mut groups = BTreeMap::from([(Listings::default(), Vec::new())]);
+    let mut groups = SortedMap::from([(Listings::default(), Vec::new())]);
     for (key, listing) in listings {
         groups.entry(listing).or_default().push(key);
     }

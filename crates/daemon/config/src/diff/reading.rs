@@ -1,7 +1,6 @@
 //! Finds the fields of a check that a new file derives from the same request in another way.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use compact::{SortedMap, SortedSet};
 use limiter::internals::Rule;
 use limiter::{Plan, Selector};
 use wire::forwarded::Source;
@@ -17,7 +16,7 @@ const ENDPOINT: &str = "endpoint";
 /// The names of the changed fields, each with the old endpoints of the checks that it affects.
 /// `None` stands for any endpoint.
 #[derive(Default)]
-pub(super) struct ChangedFields(BTreeMap<String, BTreeSet<Option<String>>>);
+pub(super) struct ChangedFields(SortedMap<String, SortedSet<Option<String>>>);
 
 impl ChangedFields {
     pub(super) fn between(old: &LiveSettings, new: &LiveSettings) -> Self {
@@ -51,7 +50,7 @@ impl ChangedFields {
         budget: &Budget,
     ) -> Option<&'p str> {
         let limit = &plan.limits()[rules[0].at().limit];
-        let mut fields: BTreeSet<_> = key_fields(limit.key()).collect();
+        let mut fields: SortedSet<_> = key_fields(limit.key()).collect();
         for rule in rules[1..].iter().filter(|rule| has_bucket(rule)) {
             let selector = selector_of(plan, rule);
             fields.extend(selector.attribute_names());

@@ -1,7 +1,6 @@
 //! Describes a limit's table, and the plans that its checks name. It names no key.
 
-use std::collections::BTreeMap;
-
+use compact::{CompactSort, SortedMap};
 use limiter::internals::{Rule, plans_of};
 use limiter::{CustomerTable, Limit};
 
@@ -45,7 +44,7 @@ pub(super) fn describe_customers(
     let file = quoted(&source.file.display().to_string());
     let summary = format!("{} from {file}; the other lines describe any other key", table.len());
     // A plan has a variant for each billing day, and all of them share a line.
-    let mut lines = BTreeMap::new();
+    let mut lines = SortedMap::new();
     for (index, (plan, size)) in table.plans().iter().zip(table.plan_sizes()).enumerate() {
         let name =
             plan.name.as_deref().map_or_else(String::new, |it| format!(" in {}", quoted(it)));
@@ -54,7 +53,7 @@ pub(super) fn describe_customers(
         lines.entry(line).or_insert((0, index)).0 += size;
     }
     let mut lines = Vec::from_iter(lines);
-    lines.sort_by_key(|&(_, (size, index))| (std::cmp::Reverse(size), index));
+    lines.compact_sort_by_key(|&(_, (size, index))| (std::cmp::Reverse(size), index));
     let others: usize = lines.iter().skip(PLANS_SHOWN_MAX).map(|(_, (size, _))| size).sum();
     let shown = lines.into_iter().take(PLANS_SHOWN_MAX);
     let shown = shown.map(|(line, (size, _))| ("", format!("{size}{line}")));

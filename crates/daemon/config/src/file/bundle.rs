@@ -1,7 +1,8 @@
 //! A configuration with all that it reads, so that another process can parse it without a disk.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+
+use compact::SortedMap;
 
 use super::read::{open_table, read, read_list, read_table, with_tables};
 use super::{Config, parse_with_lists};
@@ -16,7 +17,7 @@ pub struct Bundle {
     /// The configuration.
     pub text: String,
     /// The lists and tables, by the paths that the configuration writes for them.
-    pub files: BTreeMap<PathBuf, String>,
+    pub files: SortedMap<PathBuf, String>,
 }
 
 impl Bundle {
@@ -28,7 +29,7 @@ impl Bundle {
     pub fn load(file: &Path, node: &HostContext) -> Result<(Self, Config), ConfigErrors> {
         let folder = file.parent().unwrap_or(Path::new(""));
         let name = file.file_name().map_or(file, Path::new);
-        let mut files = BTreeMap::new();
+        let mut files = SortedMap::new();
         let mut keep = |path: &Path, bytes: Vec<u8>| {
             files.insert(path.to_owned(), decode_lossy(&bytes).into_owned());
             Ok(bytes)
@@ -49,7 +50,7 @@ impl Bundle {
     /// The configuration is invalid, or names a list or table that the bundle lacks.
     pub fn parse(&self, file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
         let folder = file.parent().unwrap_or(Path::new(""));
-        let files: BTreeMap<_, _> =
+        let files: SortedMap<_, _> =
             self.files.iter().map(|(path, text)| (folder.join(path), text)).collect();
         let mut content_of = |path: &Path| match files.get(path) {
             Some(text) => Ok(text.as_bytes().to_vec()),

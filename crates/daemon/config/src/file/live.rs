@@ -1,8 +1,8 @@
 //! The settings that need no step of their own in a reload.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use compact::SortedMap;
 use limiter::Plan;
 use limiter::internals::Lists;
 use toml::Spanned;
@@ -46,7 +46,7 @@ pub struct LiveSettings {
     /// Reads the requests that gateways forward.
     pub request: RequestReader,
     /// The `status` of each limit that has another than 429, by the limit's name.
-    pub denial_statuses: BTreeMap<String, u16>,
+    pub denial_statuses: SortedMap<String, u16>,
     /// See [`Self::counts_denial`].
     pub own_denials: OwnDenials,
     /// The file of `ips` in `[ban]`, if it has not even a comment.

@@ -12,10 +12,11 @@ mod rules;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use compact::SortedSet;
 use limiter::internals::Lists;
 use limiter::{Plan, Subject, Unmatched};
 use toml::de::DeTable;
@@ -76,7 +77,7 @@ pub(crate) const TOP: Schema<Config> = Schema {
         Setting::reload("paths", r#"paths = "normal""#, |it| hash(&it.live.paths)),
         Setting::reload("request", "[request]", |it| it.live.request_digest()),
         Setting::reload("allow", "[allow]", |it| hash(&it.lists.allow)),
-        Setting::reload("ban", "[ban]", |it| hash(&BTreeSet::from_iter(&it.lists.ban))),
+        Setting::reload("ban", "[ban]", |it| hash(&SortedSet::from_iter(&it.lists.ban))),
         Setting::reload("envoy", "[[envoy]]", |it| hash(&it.live.envoy)),
         Setting::table("listen", "[listen]", |it| LISTEN.values(&it.listen)),
         Setting::table("memory", "[memory]", |it| MEMORY.values(&it.memory)),

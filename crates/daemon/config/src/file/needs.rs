@@ -1,7 +1,6 @@
 //! Lists what the limits need from their checks, so that a notice can name those that go without.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use compact::{SortedMap, SortedSet};
 use limiter::internals::{CountedEvent, Lists, Rule};
 use limiter::{Plan, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
@@ -25,7 +24,7 @@ pub struct LimitNeeds {
     pub address_as_key: Vec<String>,
     /// The attributes without which a rule cannot apply, and for which the file names no source.
     /// Each has the first limit that needs it.
-    pub undeclared: BTreeMap<String, String>,
+    pub undeclared: SortedMap<String, String>,
 }
 
 impl LimitNeeds {
@@ -34,7 +33,7 @@ impl LimitNeeds {
         plan: &Plan,
         lists: &Lists,
         request: &RequestReader,
-        denial_statuses: &BTreeMap<String, u16>,
+        denial_statuses: &SortedMap<String, u16>,
     ) -> Self {
         let mut needs = Self::default();
         let rules = plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
@@ -45,8 +44,8 @@ impl LimitNeeds {
             let mut selectors = vec![limit.selector()];
             selectors.extend(limit.overrides().iter().map(|it| &it.selector));
             selectors.extend(counted_selector(&rules[0]));
-            let mut fields = BTreeSet::new();
-            let mut needed = BTreeSet::new();
+            let mut fields = SortedSet::new();
+            let mut needed = SortedSet::new();
             for selector in &selectors {
                 fields.extend(selector.attribute_names());
                 let conditions = Conditions::new(selector);
@@ -55,7 +54,7 @@ impl LimitNeeds {
             }
             if rules.iter().any(has_bucket) {
                 fields.extend(key_fields(limit.key()));
-                let in_path: BTreeSet<_> = rules.iter().flat_map(Rule::path_fields).collect();
+                let in_path: SortedSet<_> = rules.iter().flat_map(Rule::path_fields).collect();
                 needed.extend(key_fields(limit.key()).filter(|it| !in_path.contains(it)));
             }
             for name in needed.into_iter().filter(|it| lacks_source(Some(request), it)) {

@@ -1,7 +1,6 @@
 //! Says whether the node's own denial counts in the limits on responses with the status 429.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use limiter::internals::{CountedEvent, Rule};
 use limiter::{Decision, Plan};
 
@@ -13,9 +12,9 @@ use crate::table::selector::has_shared_buckets;
 pub struct OwnDenials {
     is_counted: bool,
     /// The limits with `count`.
-    counting: BTreeSet<String>,
+    counting: SortedSet<String>,
     /// The limits in which other callers can use up a caller's bucket.
-    shared: BTreeSet<String>,
+    shared: SortedSet<String>,
 }
 
 impl OwnDenials {

@@ -3,8 +3,7 @@
 //! `true` is certain, while `false` can also mean that the comparison cannot tell. The stand-in
 //! for a list's file may be any entry, so it meets all others, and few cover it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use compact::{SortedMap, SortedSet};
 use limiter::internals::{MatchEntry, Networks};
 use limiter::{Network, Selector};
 
@@ -15,13 +14,13 @@ use crate::syntax::list::{is_stand_in, is_stand_in_network};
 #[derive(PartialEq)]
 pub(crate) struct Conditions<'p> {
     pub(super) endpoints: Vec<&'p str>,
-    pub(super) exact: BTreeMap<&'p str, &'p str>,
+    pub(super) exact: SortedMap<&'p str, &'p str>,
     /// In lower case. A word stands here as `*word*`, which matches more.
-    pub(super) patterns: BTreeMap<&'p str, Vec<String>>,
+    pub(super) patterns: SortedMap<&'p str, Vec<String>>,
     /// The same lists as they were written.
-    pub(super) entries: BTreeMap<&'p str, Vec<MatchEntry<'p>>>,
-    pub(super) present: BTreeSet<&'p str>,
-    pub(super) absent: BTreeSet<&'p str>,
+    pub(super) entries: SortedMap<&'p str, Vec<MatchEntry<'p>>>,
+    pub(super) present: SortedSet<&'p str>,
+    pub(super) absent: SortedSet<&'p str>,
     pub(super) keys: &'p [Vec<u8>],
     pub(super) networks: &'p Networks,
     /// The number of entries in all lists, and at least 1.
@@ -50,8 +49,8 @@ impl<'p> Conditions<'p> {
                 .map(|(name, it)| (*name, it.iter().map(fold).collect()))
                 .collect(),
             entries,
-            present: selector.present(),
-            absent: selector.absent(),
+            present: selector.present().into_iter().collect(),
+            absent: selector.absent().into_iter().collect(),
             keys: selector.keys(),
             networks: selector.network_lists(),
             size,

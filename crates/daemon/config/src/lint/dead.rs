@@ -3,8 +3,9 @@
 //! Each finding is a proof. A value that looks wrong is none, because an application may send any
 //! text. A limit that a lower one starves is none either: a debit or an overdraft can exceed it.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
+use compact::SortedSet;
 use limiter::internals::{ATTRIBUTES_MAX, CountedEvent, Rule};
 use limiter::{Missing, Selector};
 
@@ -69,7 +70,7 @@ fn skips_without_key(limit: &LintedLimit<'_>, rule: &Rule) -> bool {
 }
 
 fn of_room(limit: &LintedLimit<'_>, rule: &Rule, conditions: &Conditions<'_>) -> Option<String> {
-    let mut needed: BTreeSet<_> = limit.conditions.needed().chain(conditions.needed()).collect();
+    let mut needed: SortedSet<_> = limit.conditions.needed().chain(conditions.needed()).collect();
     if skips_without_key(limit, rule) {
         needed.extend(&limit.key_fields);
     }

@@ -4,8 +4,7 @@
 //! matcher. So a warning always has a request behind it. Only the application can tell an invented
 //! value from a real one, so this is no error.
 
-use std::collections::BTreeMap;
-
+use compact::{CompactSort, SortedMap};
 use limiter::internals::{CountedEvent, Rule};
 use limiter::{Missing, Quota, Request, Selector, Unmatched};
 use wire::forwarded::Source;
@@ -29,7 +28,7 @@ const REJECTIONS: [u16; 2] = [401, 403];
 const RULES_PER_STEP: usize = 16;
 
 /// The value of each field. An empty one is absent.
-pub(super) type Values<'p> = BTreeMap<&'p str, &'p str>;
+pub(super) type Values<'p> = SortedMap<&'p str, &'p str>;
 
 /// One limit per address cures all escapes, so this names only the first.
 pub(super) fn warning(policy: &Policy<'_>) -> Option<String> {
@@ -51,7 +50,7 @@ pub(super) fn warning(policy: &Policy<'_>) -> Option<String> {
 pub(super) struct Search<'p> {
     policy: &'p Policy<'p>,
     /// The fields that a caller chooses.
-    chosen: BTreeMap<&'p str, &'p Source>,
+    chosen: SortedMap<&'p str, &'p Source>,
     budget: Budget,
 }
 
@@ -128,7 +127,7 @@ impl<'p> Search<'p> {
         let mut guesses = vec![Values::new()];
         guesses.push(exemptions.flat_map(|(_, it)| self.guess(it)).collect());
         guesses.extend(target.all_conditions().map(|(_, it)| self.guess(it)));
-        guesses.sort();
+        guesses.compact_sort();
         guesses.dedup();
 
         // A parameter in a condition selects a page, as the path does. Another page is no escape.
@@ -225,7 +224,7 @@ pub(super) fn example_values<'p>(conditions: &'p Conditions<'p>) -> Values<'p> {
         // A pattern matches its own text.
         values.insert(field, patterns.iter().find(|it| it.contains('*')).unwrap_or(&patterns[0]));
     }
-    values.extend(&conditions.exact);
+    values.extend(conditions.exact.clone());
     values
 }
 

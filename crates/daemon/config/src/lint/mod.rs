@@ -17,8 +17,8 @@ mod tiers;
 mod values;
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
+use compact::SortedSet;
 use limiter::internals::Rule;
 use limiter::{Limit, Plan, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
@@ -125,7 +125,7 @@ struct LintedLimit<'p> {
     overrides: Vec<(&'p Rule, Conditions<'p>)>,
     /// The conditions in `count`, if the limit counts responses.
     counted: Option<Conditions<'p>>,
-    key_fields: BTreeSet<&'p str>,
+    key_fields: SortedSet<&'p str>,
     /// The rows are read later, and may have any quota. So may the plan that a check names.
     has_table: bool,
 }
@@ -151,18 +151,18 @@ impl<'p> LintedLimit<'p> {
     }
 
     /// The fields that its key, its conditions and its plans read.
-    fn fields(&self) -> BTreeSet<&'p str> {
+    fn fields(&self) -> SortedSet<&'p str> {
         let tested = self.all_conditions().flat_map(|(_, it)| it.fields());
         tested.chain(self.key_fields.iter().copied()).chain(self.limit.plan_attribute()).collect()
     }
 
     /// The fields of its key that some of its endpoints fill.
-    fn path_fields(&self) -> BTreeSet<&'p str> {
+    fn path_fields(&self) -> SortedSet<&'p str> {
         self.all_conditions().flat_map(|(rule, _)| rule.path_fields()).collect()
     }
 
     /// Those of its [fields](Self::fields) that a request must bring.
-    fn sent_fields(&self) -> BTreeSet<&'p str> {
+    fn sent_fields(&self) -> SortedSet<&'p str> {
         &self.fields() - &self.path_fields()
     }
 

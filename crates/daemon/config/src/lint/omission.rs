@@ -3,8 +3,7 @@
 //!
 //! A request that misses a limit's conditions is no such fault: there, the file has decided.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use limiter::internals::{CountedEvent, DEFAULT_UNIT, Rule};
 use limiter::{Quota, Request, Unmatched};
 
@@ -19,7 +18,8 @@ use crate::syntax::error::quoted;
 pub(super) fn faults<'p>(policy: &'p Policy<'p>) -> Vec<Fault<'p>> {
     let Some(search) = Search::new(policy) else { return Vec::new() };
     let conditions = policy.limits.iter().flat_map(LintedLimit::all_conditions);
-    let optional = conditions.flat_map(|(_, it)| it.present.union(&it.absent)).copied().collect();
+    let optional =
+        conditions.flat_map(|(_, it)| it.present.iter().chain(&it.absent)).copied().collect();
     let mut faults = Vec::new();
     for limit in search.enforced() {
         // It depends on the limit whose refusals it counts, and that one is searched.
@@ -49,7 +49,7 @@ fn can_omit<'p>(
     target: &'p LintedLimit<'p>,
     conditions: &'p Conditions<'p>,
     field: &str,
-    optional: &BTreeSet<&str>,
+    optional: &SortedSet<&str>,
 ) -> Option<bool> {
     let both = [conditions, &target.conditions];
     let network = both.iter().flat_map(|it| it.networks.iter()).max_by_key(|it| it.prefix);

@@ -1,7 +1,6 @@
 //! Finds a limit that no key can exceed, because a lower one denies first.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use limiter::internals::{CountedEvent, DEFAULT_UNIT};
 use limiter::{Missing, Quota, Rate, Window};
 
@@ -9,7 +8,7 @@ use super::{Budget, LintedLimit, Policy, about};
 use crate::syntax::error::quoted;
 
 pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
-    let mut by_key: BTreeMap<_, Vec<&LintedLimit<'_>>> = BTreeMap::new();
+    let mut by_key: SortedMap<_, Vec<&LintedLimit<'_>>> = SortedMap::new();
     for it in policy.limits.iter().filter(|it| !it.has_table && counts_only_admitted(it)) {
         let key = (it.limit.key(), it.rule.ipv4_prefix(), it.limit.ipv6_prefix());
         by_key.entry(key).or_default().push(it);

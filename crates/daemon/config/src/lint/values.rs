@@ -1,7 +1,6 @@
 //! Finds keys and conditions that wait for a value which no request has.
 
-use std::collections::BTreeSet;
-
+use compact::{CompactSort, SortedSet};
 use limiter::internals::{MatchEntry, endpoint_fills, unknown_variant};
 use limiter::{Selector, Subject};
 use wire::forwarded::{BUILT_IN_ATTRIBUTES, RequestReader, Source};
@@ -36,7 +35,7 @@ pub(super) fn warnings(policy: &Policy<'_>) -> Vec<String> {
 fn of_segments(policy: &Policy<'_>, limit: &LintedLimit<'_>) -> Option<String> {
     let endpoints = limit.all_conditions().flat_map(|(_, it)| &it.endpoints);
     let segments = endpoints.flat_map(|it| it.split('/'));
-    let mut names: BTreeSet<_> =
+    let mut names: SortedSet<_> =
         segments.filter_map(|it| it.strip_prefix('{')?.strip_suffix('}')).collect();
     names.extend(limit.path_fields());
     names.retain(|it| limit.key_fields.contains(it) && lacks_source(policy.request, it));
@@ -110,7 +109,7 @@ fn of_sources(policy: &Policy<'_>) -> Vec<String> {
             quoted(name)
         )
     };
-    let sent: BTreeSet<_> = policy.limits.iter().flat_map(LintedLimit::sent_fields).collect();
+    let sent: SortedSet<_> = policy.limits.iter().flat_map(LintedLimit::sent_fields).collect();
     unknown.into_iter().filter(|it| sent.contains(it)).map(describe).collect()
 }
 
@@ -171,7 +170,7 @@ fn of_agents(entries: &[MatchEntry<'_>]) -> Option<String> {
     if faults.len() <= (entries.len() / 2).min(WHOLE_AGENTS_MAX) {
         return None;
     }
-    faults.sort_unstable();
+    faults.compact_sort();
     let (fault, advice) = faults.chunk_by(PartialEq::eq).max_by_key(|it| it.len())?[0];
     Some(format!("{fault} ({} of {} entries); {advice}", faults.len(), entries.len()))
 }

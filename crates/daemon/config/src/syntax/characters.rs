@@ -3,6 +3,7 @@
 //! Outside strings, such a character explains a syntax error. Inside a string it is valid and may
 //! be intended, so it stays and gets a warning.
 
+use compact::CompactSort;
 use limiter::internals::DEFAULT_UNIT;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -65,7 +66,7 @@ pub(crate) fn string_warnings(root: &DeTable<'_>, lines: &LineIndex<'_>) -> Vec<
             found.extend(doubt.map(|doubt| (offset, format!("`{setting}` has {doubt}"))));
         });
     }
-    found.sort_unstable();
+    found.compact_sort();
     let shown = found.iter().take(WARNINGS_MAX);
     let shown =
         shown.map(|(offset, warning)| format!("line {}: {warning}", lines.line_at(*offset)));

@@ -2,6 +2,8 @@
 //!
 //! The other modules do the validation.
 
+use compact::CompactSort;
+
 use super::secrets::{hide_keys, resembles_token};
 use std::fmt;
 use std::ops::Range;
@@ -263,7 +265,7 @@ impl Problems {
 
     /// Sorts the problems by position and attaches their source lines.
     pub(crate) fn into_errors(mut self, lines: &LineIndex<'_>, file: &Path) -> ConfigErrors {
-        self.found.sort_by_key(|problem| problem.at.as_ref().map(|span| span.start));
+        self.found.compact_sort_by_key(|problem| problem.at.as_ref().map(|span| span.start));
         let errors = self.found.into_iter().map(|problem| ConfigError {
             message: problem.message,
             at: problem.at.map(|span| lines.excerpt(&span)),

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use compact::CompactSort;
 use limiter::Network;
 use limiter::internals::NetworkList;
 use toml::Spanned;
@@ -49,7 +50,7 @@ pub(crate) fn sorted_lines(entries: &[ListEntry<Network>]) -> SortedLines {
     let mut lines: Vec<_> =
         entries.iter().filter_map(|it| Some((it.value, it.line.clone()?))).collect();
     // The sort is stable, so the first line of a repeated network remains.
-    lines.sort_by_key(|(network, _)| *network);
+    lines.compact_sort_by_key(|(network, _)| *network);
     lines.dedup_by_key(|(network, _)| *network);
     lines.into()
 }

@@ -4,6 +4,7 @@
 
 use std::ops::RangeInclusive;
 
+use compact::CompactSort;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
@@ -278,7 +279,7 @@ impl<'v, 'a> ConfigSection<'v, 'a> {
     pub(crate) fn finish(self, problems: &mut Problems) {
         let is_taken = |key: &Spanned<DeString<'_>>| self.taken.contains(&key.get_ref().as_ref());
         let mut unknown: Vec<_> = self.table.keys().filter(|key| !is_taken(key)).collect();
-        unknown.sort_by_key(|key| key.span().start);
+        unknown.compact_sort_by_key(|key| key.span().start);
         for key in unknown {
             problems.add_lazily(&key.span(), || self.unknown(key.get_ref()));
         }

@@ -2,12 +2,12 @@
 //!
 //! This module resolves no names and opens no files. The member does both when it starts.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use compact::SortedSet;
 use member::tls::TlsFiles;
 use member::{DEFAULT_FAILURE_TIMEOUT, DEFAULT_SYNC_INTERVAL, FAILURE_TIMEOUT_MAX, Settings};
 use toml::Spanned;
@@ -179,7 +179,7 @@ pub(crate) fn read_cluster(
         // With a `share`, one file may describe a cluster in each region.
         let share = host.share.or(share);
         let regions = hosts.iter().flat_map(|(_, host)| &host.region).chain(&region);
-        let spans_regions = share.is_none() && regions.collect::<BTreeSet<_>>().len() > 1;
+        let spans_regions = share.is_none() && regions.collect::<SortedSet<_>>().len() > 1;
         let tls = tls?.with_secret(secret.map(Spanned::into_inner));
         let mut member =
             Settings::new(name?.get_ref(), &node, host.listen.or(listen)?, peers?, tls);

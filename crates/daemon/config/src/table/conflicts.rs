@@ -3,9 +3,10 @@
 //! That is an error if the networks are written in the configuration. But nobody controls what two
 //! downloaded lists have in common, so a conflict with a file only gets a warning.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::iter::once;
 
+use compact::SortedSet;
 use limiter::internals::NetworkConflict;
 use limiter::{Limit, Network, Override, Plan, Selector, Unmatched};
 use toml::de::DeTable;
@@ -141,7 +142,7 @@ pub(super) fn name_twins(overrides: &mut [Override], lines: &[NetworkLines]) {
         let conditions = (
             Vec::from_iter(selector.endpoints()),
             Vec::from_iter(selector.exact_attributes()),
-            BTreeSet::from_iter(selector.keys()),
+            SortedSet::from_iter(selector.keys()),
             (selector.match_lists(), selector.present(), selector.absent()),
             // A list may be huge, so the key has only its start.
             Vec::from_iter(selector.networks().take(8)),

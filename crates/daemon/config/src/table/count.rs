@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use compact::CompactSort;
 use limiter::Selector;
 use limiter::internals::{CountedEvent, Rule};
 use toml::Spanned;
@@ -108,7 +109,7 @@ fn read_statuses(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -
             ),
         }
     }
-    statuses.sort_unstable();
+    statuses.compact_sort();
     statuses.dedup();
     statuses
 }

@@ -1,8 +1,9 @@
 //! `[allow]` and `[ban]`: the keys and networks that are decided before any limit applies.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::path::PathBuf;
 
+use compact::{CompactSort, SortedSet};
 use limiter::internals::{KEY_BYTES_MAX, Lists, unknown_variant};
 use limiter::{Network, Subject};
 
@@ -103,7 +104,7 @@ fn read_list(
 /// Takes each subject of both lists out of one, and returns the warnings about that. A download can
 /// bring such a conflict at night, so it is an error only if the subject is written in both.
 fn settle_conflicts(allow: &mut Listed, ban: &mut Listed, problems: &mut Problems) -> Vec<String> {
-    let conflicts: BTreeSet<Subject> =
+    let conflicts: SortedSet<Subject> =
         ban.spans.keys().filter(|it| allow.spans.contains_key(it)).cloned().collect();
     let mut warnings = BoundedWarnings::default();
     for subject in &conflicts {
@@ -207,7 +208,7 @@ fn shown(subject: &Subject) -> String {
 /// Sorts into file order, so that the same file always gives the same lists.
 fn in_order(listed: SubjectSpans) -> Vec<Subject> {
     let mut listed: Vec<_> = listed.into_iter().map(|(subject, at)| (at.start, subject)).collect();
-    listed.sort_unstable();
+    listed.compact_sort();
     listed.into_iter().map(|(_, subject)| subject).collect()
 }
 

@@ -1,5 +1,6 @@
 //! Reads the algorithm and its parameters, which `[[limit]]` and `[[limit.override]]` share.
 
+use compact::CompactSort;
 use limiter::internals::LOG_MAX;
 use limiter::{Calendar, CalendarSpan, Quota, Rate, Weekday, Window};
 use toml::Spanned;
@@ -290,7 +291,7 @@ fn find_quota_setting(
     let all = names.into_iter().filter(|(_, setting)| is_set(setting));
     let all = all.filter_map(|(name, setting)| Some((setting, section.name_span(name)?)));
     let mut all: Vec<_> = all.collect();
-    all.sort_by_key(|(_, span)| span.start);
+    all.compact_sort_by_key(|(_, span)| span.start);
     let has_rate = all.iter().any(|(setting, _)| *setting == QuotaSetting::Rate);
     if let Some(burst) = section.name_span("burst").filter(|_| !has_rate) {
         let message = match algorithm.is_bucket() {

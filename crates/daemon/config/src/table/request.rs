@@ -1,7 +1,6 @@
 //! `[request]`: where the key and the attributes of a forwarded request come from.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use limiter::Plan;
 use limiter::internals::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX};
 use toml::Spanned;
@@ -83,7 +82,7 @@ pub(crate) fn with_gateway_attributes(mut reader: RequestReader, plan: &Plan) ->
 }
 
 /// The names of the fields that are credentials.
-pub(crate) fn secrets_of(reader: Option<&RequestReader>) -> BTreeSet<String> {
+pub(crate) fn secrets_of(reader: Option<&RequestReader>) -> SortedSet<String> {
     let sources = reader.into_iter().flat_map(RequestReader::sources);
     sources.filter(|(_, source)| source.is_secret()).map(|(name, _)| name.into()).collect()
 }

@@ -1,7 +1,8 @@
 //! Reads which requests a limit or override matches, and how a limit forms its key from them.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
+use compact::SortedSet;
 use limiter::internals::{caller_network, check_endpoint, check_value_pattern, endpoint_fills};
 use limiter::{Limit, Network, Selector};
 use toml::Spanned;
@@ -95,7 +96,7 @@ fn take_names<'v>(
     problems: &mut Problems,
 ) -> impl Iterator<Item = &'v str> {
     let names = section.take_strings(setting, problems).unwrap_or_default();
-    names.into_iter().map(Spanned::into_inner).collect::<BTreeSet<&str>>().into_iter()
+    names.into_iter().map(Spanned::into_inner).collect::<SortedSet<&str>>().into_iter()
 }
 
 const ENDPOINTS: ListOf<String> = ListOf {

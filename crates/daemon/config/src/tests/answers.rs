@@ -1,7 +1,6 @@
 //! The three answers with which `explain` begins each limit.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use limiter::internals::{ShareConfig, View, ViewMember};
 use limiter::{Limiter, Request, StoreConfig};
 
@@ -133,7 +132,7 @@ fn a_lone_member_passes_what_the_answer_says() {
         let limiter = Limiter::new_member(config.plan, StoreConfig::new(1 << 24, [7; 16]), share);
         let passes =
             |key: u8| limiter.decide(5, &Request::check(b"", &[key])).unwrap().verdict.allowed;
-        let counts: BTreeSet<_> =
+        let counts: SortedSet<_> =
             (0..50).map(|key| (0..200).filter(|_| passes(key)).count()).collect();
         let counts = Vec::from_iter(counts.iter().map(usize::to_string)).join(" or ");
         assert!(text.contains(&format!("a lone host passes {counts} at once")), "{counts}: {text}");

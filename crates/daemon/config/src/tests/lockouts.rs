@@ -15,7 +15,7 @@ fn every_time_of_a_lockout_is_part_of_the_fingerprint_and_is_written_back() {
         assert_eq!(accepted(&crate::write_limits(&plan)).plan.fingerprint(), plan.fingerprint());
         plan.fingerprint()
     });
-    assert_eq!(std::collections::BTreeSet::from(fingerprints).len(), lines.len());
+    assert_eq!(compact::SortedSet::from(fingerprints).len(), lines.len());
 }
 
 #[test]

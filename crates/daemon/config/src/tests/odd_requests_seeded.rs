@@ -1,8 +1,7 @@
 //! Generates rules and odd requests, and holds the node to models of what applications make of them.
 //! The models share no code with the product.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use rng::Rng;
 
 use super::forwarded::Site;
@@ -172,7 +171,7 @@ fn no_spelling_reaches_a_limited_handler_uncounted() {
     let mut counted_with_dots = 0;
     for seed in 0..SEEDS {
         let mut rng = Rng::new(seed);
-        let handlers: BTreeSet<_> = (0..2).map(|_| rng.one_of(&HANDLERS)).collect();
+        let handlers: SortedSet<_> = (0..2).map(|_| rng.one_of(&HANDLERS)).collect();
         let (patterns, plain_paths): (Vec<_>, Vec<_>) = handlers.into_iter().unzip();
         let (form, exempts) = rng.one_of(&FORMS);
         let file = format!(

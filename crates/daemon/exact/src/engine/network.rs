@@ -1,9 +1,9 @@
 //! Raft's calls between the voters: the caller's side, and the receiver's.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use compact::SortedMap;
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };
@@ -35,12 +35,12 @@ type Replied<T> = Result<T, RPCError<u64, BasicNode, RaftError<u64>>>;
 
 /// The calls of this node that await their reply. The engine has one open call per peer and kind.
 #[derive(Debug)]
-pub(crate) struct OpenCalls(Mutex<(u64, BTreeMap<u64, oneshot::Sender<RaftReply>>)>);
+pub(crate) struct OpenCalls(Mutex<(u64, SortedMap<u64, oneshot::Sender<RaftReply>>)>);
 
 impl OpenCalls {
     /// `first_id` is random, so that a late reply to an earlier process matches no call.
     pub(crate) fn new(first_id: u64) -> Self {
-        Self(Mutex::new((first_id, BTreeMap::new())))
+        Self(Mutex::new((first_id, SortedMap::new())))
     }
 
     fn open(&self) -> (u64, oneshot::Receiver<RaftReply>) {

@@ -1,6 +1,5 @@
 //! The links, disks and clocks of simulated machines.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -8,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::LinkId;
+use compact::{SortedMap, SortedSet};
 use futures_util::future::BoxFuture;
 use limiter::{Decision, Limiter};
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ pub(super) struct World {
     pub(super) rng: Rng,
     pub(super) machines: Vec<Machine>,
     /// The links that deliver nothing, from one machine to another.
-    pub(super) cuts: BTreeSet<(usize, usize)>,
+    pub(super) cuts: SortedSet<(usize, usize)>,
     pub(super) loss_ppm: u64,
     /// The least and the most time that a message takes, and then the same for a write.
     pub(super) link_ms: (u64, u64),
@@ -48,7 +48,7 @@ pub(super) struct World {
 
 #[derive(Debug, Default)]
 pub(super) struct Machine {
-    pub(super) files: BTreeMap<&'static str, Vec<u8>>,
+    pub(super) files: SortedMap<&'static str, Vec<u8>>,
     pub(super) is_disk_full: bool,
     /// Writes wait, and a kill loses them.
     pub(super) is_disk_hung: bool,
@@ -116,7 +116,7 @@ impl World {
         Self {
             rng: Rng::new(seed),
             machines: std::iter::repeat_with(Machine::default).take(machines).collect(),
-            cuts: BTreeSet::new(),
+            cuts: SortedSet::new(),
             loss_ppm: 0,
             link_ms: (1, 2),
             disk_ms: (1, 3),

@@ -3,8 +3,7 @@
 //! A decision fell between its request and its answer. So any span must be able to pay for the
 //! admissions that lie wholly within it.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use limiter::{Quota, Rate, Window};
 use sim::exact::Exact as Model;
 
@@ -28,7 +27,7 @@ pub(super) fn find_overshoot(
     admitted: &[Admitted],
     offset_ns_max: u64,
 ) -> Option<Vec<Admitted>> {
-    let mut buckets = BTreeMap::<_, Vec<_>>::new();
+    let mut buckets = SortedMap::<_, Vec<_>>::new();
     for it in admitted {
         buckets.entry((it.quota, it.key)).or_default().push(*it);
     }

@@ -4,10 +4,11 @@
 //! A connection delivers its frames once and in order. A cut only delays them, until the cluster
 //! gives the connection up.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use cluster::{Cluster, Identity, LinkId, NodeSettings, Output, Readiness};
+use compact::SortedMap;
 
 use super::fleet::sleep_ms;
 use super::host::{DAY, Life, MS, Process, World, name_of};
@@ -63,7 +64,7 @@ pub(super) async fn run(process: Arc<Process>) {
     let limiter = Arc::clone(&process.limiter);
     let settings = settings(process.machine, machines);
     let cluster = Cluster::new(settings, limiter, process.random(), process.now_ns());
-    let mut peer = Peer { process: &process, cluster, links: BTreeMap::new() };
+    let mut peer = Peer { process: &process, cluster, links: SortedMap::new() };
     let mut steps = 0;
     while process.runs().await {
         let now_ns = process.now_ns();
@@ -89,7 +90,7 @@ struct Peer<'p> {
     process: &'p Process,
     cluster: Cluster<()>,
     /// The machine at the other end of each open connection.
-    links: BTreeMap<LinkId, usize>,
+    links: SortedMap<LinkId, usize>,
 }
 
 impl Peer<'_> {

@@ -3,9 +3,10 @@
 //! A keeper tells its peers and its journal of a settlement within moments. Its later returns show
 //! that it has lived on. Only the last marks of a keeper that dies thus stay for their whole life.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
+use compact::SortedMap;
 use limiter::internals::{ExactUsage, MEMBERS_MAX};
 
 /// This outlasts the longest sync interval and failure timeout together.
@@ -17,7 +18,7 @@ const ENDED_MAX: usize = 2;
 
 /// The marks of this epoch with their times, by keeper and oldest first.
 #[derive(Debug, Default)]
-pub(super) struct BriefMarks(BTreeMap<Arc<str>, VecDeque<(u64, u64)>>);
+pub(super) struct BriefMarks(SortedMap<Arc<str>, VecDeque<(u64, u64)>>);
 
 impl BriefMarks {
     /// Removes and returns the marks that end with the next one of `keeper`.

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use compact::CompactSort;
 use tokio::time::sleep;
 use wire::exact::{Beacon, EntryContent, LogEntry, LogPosition, VoterRecord, VoterSet};
 
@@ -131,7 +132,7 @@ fn first_records(context: &Context, own_id: u64) -> Option<Vec<VoterRecord>> {
     };
     let nodes = names.into_iter().map(|name| Some((id_of(&name)?, name)));
     let mut nodes = nodes.collect::<Option<Vec<_>>>()?;
-    nodes.sort_unstable();
+    nodes.compact_sort();
     let ids: Vec<_> = nodes.iter().map(|(id, _)| *id).collect();
     let group = ids.iter().fold(0, |sum: u64, id| sum.wrapping_add(*id)).max(1);
     if roster.voters(now_ns).any(|(_, it)| ![0, group].contains(&it.beacon.group)) {

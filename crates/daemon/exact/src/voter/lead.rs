@@ -3,11 +3,11 @@
 //! One entry is in flight at a time. So each decision sees the committed table and its own draft,
 //! and a failed commit leaves nothing to undo.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use compact::SortedMap;
 use limiter::Plan;
 use limiter::internals::{BucketOwner, EXACT_LISTED_PERCENT, ExactTable, ExactUsage, LeaderTime};
 use parking_lot::Mutex;
@@ -149,7 +149,7 @@ impl<'v> Epoch<'v> {
             rules,
             epoch: self.number,
             unix_ns,
-            rows: BTreeMap::new(),
+            rows: SortedMap::new(),
             bytes: 0,
             bytes_max,
             lacks_room: false,
@@ -212,7 +212,7 @@ struct Draft<'d> {
     rules: &'d Rules,
     epoch: u64,
     unix_ns: u64,
-    rows: BTreeMap<u64, TableRow>,
+    rows: SortedMap<u64, TableRow>,
     /// The memory of `rows`.
     bytes: u64,
     bytes_max: u64,

@@ -3,8 +3,7 @@
 //! A row does not name its limit. So the leader remembers the rows that it lets grow into the
 //! margin, and the next leader divides whatever is left of it.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use limiter::Plan;
 
 /// How many of a limit's rows are tested for expiry when it has no room.
@@ -15,14 +14,14 @@ pub(super) struct TableMargin {
     /// The bytes that each limit may add.
     part: u64,
     /// By the limit's rule number.
-    limits: BTreeMap<u16, AddedRows>,
+    limits: SortedMap<u16, AddedRows>,
 }
 
 #[derive(Debug, Default)]
 struct AddedRows {
     bytes: u64,
     /// By hash: what a row took before, and what it has added since.
-    rows: BTreeMap<u64, (u64, u64)>,
+    rows: SortedMap<u64, (u64, u64)>,
 }
 
 impl TableMargin {
@@ -34,7 +33,7 @@ impl TableMargin {
         // The keys on the plans that checks name have a part of their own.
         let parts = limits.len() + limits.iter().filter(|it| it.has_named_plans()).count();
         (parts > 1 || limits.iter().any(|it| it.customers().is_some()))
-            .then(|| Self { part: bytes / parts as u64, limits: BTreeMap::new() })
+            .then(|| Self { part: bytes / parts as u64, limits: SortedMap::new() })
     }
 
     /// Returns whether the row `hash` of `limit` may grow by `growth`. `bytes_of` tells what a row
@@ -81,7 +80,7 @@ mod tests {
 
     #[test]
     fn growing_logs_stay_within_their_part_and_expired_rows_leave_it() {
-        let mut margin = TableMargin { part: 160, limits: BTreeMap::new() };
+        let mut margin = TableMargin { part: 160, limits: SortedMap::new() };
         let grows = |step: &u64| margin.admits((0, 7), 16, |_| 200 + 16 * step);
         assert_eq!((0..100).take_while(grows).count(), 10);
         assert!(margin.admits((1, 8), 100, |_| 0));

@@ -15,8 +15,8 @@ use client::{Address, Addresses};
 use config::DEFAULT_HTTP;
 use limiter::internals::unknown_variant;
 use rustix::fs::{Access, access};
-use server::host::port_owner::Transport;
-use server::host::socket_file::is_live;
+use serving::host::port_owner::Transport;
+use serving::host::socket_file::is_live;
 
 use super::http_client::{HTTP_EXTENSION, HttpTarget, NO_NODE, OTHER_PORTS};
 use super::local_node::{PortOwner, http_socket_behind, owner_of};

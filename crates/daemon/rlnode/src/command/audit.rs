@@ -4,10 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use compact::CompactSort;
 use lab::audit::examine::{AuditOptions, examine};
 use lab::audit::report::AuditReport;
 use lab::audit::text::to_text;
-use server::disk::audit::files::EXTENSION;
+use serving::disk::audit::files::EXTENSION;
 
 use super::Console;
 use crate::exit::Exit;
@@ -106,7 +107,7 @@ fn collect(path: &Path, paths: &mut Vec<PathBuf>) -> Result<(), String> {
                  configuration has [audit]"
             ));
         }
-        paths[before..].sort();
+        paths[before..].compact_sort();
     }
     if paths.len() > FILES_MAX {
         return Err(format!("more than {FILES_MAX} files; name fewer"));

@@ -7,8 +7,8 @@ use client::{Answer, Detail};
 use limiter::{Freshness, Reason, Request, Wait};
 use serde::Serialize;
 use serde_json::{Value, json};
-use server::host::clock::BootClock;
-use server::report::decision::{DecisionJson, VerdictDetailJson, VerdictJson};
+use serving::host::clock::BootClock;
+use serving::listener::http::decision::{DecisionJson, VerdictDetailJson, VerdictJson};
 
 use super::costs;
 

@@ -4,12 +4,12 @@ use std::fmt::Write;
 
 use config::display;
 use member::tls::Expiry;
-use server::host::certificate::expiry_warning;
 use server::report::cluster_status::{
     ClusterCounts, ClusterStatusJson, PeerStatusJson, fetching_notice,
 };
 use server::report::fleet::attention::of_former_members;
 use server::report::saturation;
+use serving::host::certificate::expiry_warning;
 
 /// Refusals that occur in a healthy cluster: two nodes dial each other at once, or one stops.
 const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use server::host::environment;
-use server::node::access::trim_token;
+use serving::host::environment;
+use serving::node::access::trim_token;
 
 /// Commands read the variables only when they need them, so that one which is meant for another
 /// node or user does no harm.

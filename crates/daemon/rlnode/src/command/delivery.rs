@@ -9,7 +9,7 @@ use client::{
     Addresses, Answer, Credentials, DEFAULT_TIMEOUT, OnSilence, Options, Silence, Source, blocking,
 };
 use config::wait::MAX_WAIT_MAX;
-use server::host::environment;
+use serving::host::environment;
 
 use super::address::NodeAddress;
 use super::http_client::{HttpTarget, NO_NODE, Operator, RequestFailure, TargetArgs};

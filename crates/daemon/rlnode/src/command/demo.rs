@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use lab::demo::{self, DemoError, DemoMode, DemoOptions, Interrupt, MEMBERS_MAX, MEMBERS_MIN};
-use server::host::environment;
+use serving::host::environment;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -8,8 +8,8 @@ use config::display::{bytes, duration_ms, escaped, escaped_json};
 use config::{Bundle, Config};
 use member::internals::Secret;
 use serde_json::{Value, json};
-use server::host::credentials::{secret_file, secret_in};
 use server::report::diff::{DiffJson, LossJson, REQUEST_BYTES_MAX};
+use serving::host::credentials::{secret_file, secret_in};
 
 use super::http_client::{COMMAND_TIMEOUT, FLEET_TIMEOUT, TargetArgs};
 use super::{Console, host};

@@ -7,9 +7,9 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use config::{ClusterMeasurement, Config, MEMBERS_MAX, StatedCluster, display, parse_time};
-use server::node::labels::ListenerKind;
 use server::report::limits::limits_hash;
 use server::report::status::NodeStatusJson;
+use serving::node::labels::ListenerKind;
 
 use super::config_file::FILE_HELP;
 use super::explain_terms::format_terms;

@@ -1,13 +1,13 @@
 //! Formats the status of the whole fleet for the terminal.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use compact::SortedMap;
 use config::display::{self, escaped};
-use server::node::findings::FindingKind;
 use server::report::fleet::attention::Severity;
 use server::report::fleet::{FleetJson, FleetLimit, FleetMember, Health, MemberState};
 use server::report::query::NoReport;
+use serving::node::findings::FindingKind;
 
 use super::columns::align;
 use super::exact_text::format_voters;
@@ -149,7 +149,7 @@ fn format_limits(fleet: &FleetJson) -> String {
 }
 
 /// Names the members of which a sum lacks all or a part.
-pub(super) fn format_coverage(lacking: &[String], partial: &BTreeMap<String, u64>) -> String {
+pub(super) fn format_coverage(lacking: &[String], partial: &SortedMap<String, u64>) -> String {
     let mut text = String::new();
     if !lacking.is_empty() {
         let _ = writeln!(text, "** without the counts of {}", escaped(&lacking.join(", ")));

@@ -1,10 +1,10 @@
 //! Selects the buckets of one key, sends a `key` command to them, and says which ones it left out.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
 use clap::Args;
+use compact::SortedSet;
 use config::HostContext;
 use config::display::{count, escaped};
 use limiter::internals::{ATTRIBUTES_MAX, Rule};
@@ -212,7 +212,7 @@ impl KeyOutcome {
         further.retain(|it| others.left_out.iter().all(|named| named.limit_name != it.limit_name));
         others.left_out.extend(further);
         let mut notes = Vec::new();
-        let mut per_node = BTreeSet::from_iter(std::mem::take(&mut others.per_node));
+        let mut per_node = SortedSet::from_iter(std::mem::take(&mut others.per_node));
         others.left_out.retain(|rule| {
             let why = match &rule.reached_by {
                 Some(by) if is_all => {

@@ -4,9 +4,9 @@
 //! module reads the values back, adds what the limit matches, and tries the result on a copy of the
 //! node's limits.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use compact::{CompactSort, SortedMap, SortedSet};
 use config::display::escaped;
 use limiter::internals::{ATTRIBUTES_MAX, Rule};
 use limiter::{Network, Plan, Request, Selector};
@@ -20,7 +20,7 @@ const ADDRESSES_MAX: usize = 256;
 pub(super) struct KeyTarget {
     pub(super) key: String,
     pub(super) endpoint: String,
-    pub(super) attributes: BTreeMap<String, String>,
+    pub(super) attributes: SortedMap<String, String>,
 }
 
 impl KeyTarget {
@@ -157,15 +157,15 @@ impl KeyTarget {
             let selectors = rules.clone().filter_map(|rule| plan.selectors(rule).next_back());
             self.edges(std::iter::once(counted).chain(selectors.flat_map(Selector::networks)))
         });
-        let mut tried = BTreeSet::new();
-        let mut found = BTreeSet::new();
+        let mut tried = SortedSet::new();
+        let mut found = SortedSet::new();
         let mut reached: Vec<_> = rules
             .flat_map(|rule| self.candidates(plan, rule, parts.as_deref()))
             .filter(|target| tried.insert(target.clone()))
             .filter_map(|target| Some((target.deciding(plan, named)?, target)))
             .filter(|(rule, _)| found.insert(rule.rule_number()))
             .collect();
-        reached.sort_by_key(|(rule, _)| {
+        reached.compact_sort_by_key(|(rule, _)| {
             (rule.quota().algorithm().is_none(), rule.at().override_index.is_some())
         });
         reached
@@ -199,7 +199,7 @@ impl KeyTarget {
     /// The addresses that the target can have, and at which one of `networks` begins or has ended.
     fn edges(&self, networks: impl Iterator<Item = Network>) -> Vec<IpAddr> {
         let within = self.network();
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         networks
             .flat_map(|it| [it.address, address_after(it)])
             .filter(|edge| within.map_or(self.value("ip").is_none(), |it| it.contains(*edge)))
@@ -253,7 +253,7 @@ fn split<'t>(
 ) -> Vec<Vec<&'t str>> {
     let start = template.split('{').next().and_then(|literal| text.strip_prefix(literal));
     // Callers choose the text. Keeping two readings for each rest avoids an exponential search.
-    let mut by_rest = BTreeMap::from_iter(start.map(|rest| (rest, vec![Vec::new()])));
+    let mut by_rest = SortedMap::from_iter(start.map(|rest| (rest, vec![Vec::new()])));
     for (name, literal) in placeholders(template) {
         for (rest, readings) in std::mem::take(&mut by_rest) {
             for (value, after) in (0..=rest.len()).filter_map(|at| rest.split_at_checked(at)) {

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::net::sockopt::socket_peercred;
-use server::host::port_owner::{HostProcess, Transport, bound_ports};
-use server::node::labels::ListenerKind;
 use server::report::status::NodeStatusJson;
+use serving::host::port_owner::{HostProcess, Transport, bound_ports};
+use serving::node::labels::ListenerKind;
 
 use super::http_client::{HTTP_EXTENSION, HttpTarget, Operator};
 

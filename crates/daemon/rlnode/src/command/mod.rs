@@ -65,7 +65,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use config::Config;
-use server::host::environment;
+use serving::host::environment;
 
 use crate::exit::Exit;
 

@@ -1,16 +1,16 @@
 //! The part of `rlnode check` that `--reserve` adds: its options, its request and its output.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use clap::Args;
 use client::{Answer, blocking};
+use compact::SortedMap;
 use config::{display, parse_time};
 use limiter::{Request, ReserveOptions};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use server::report::decision::DecisionJson;
+use serving::listener::http::decision::DecisionJson;
 
 use super::check_json::{ms, request_json, to_answer};
 use super::costs::{self, CostArgs, UnitAmount, parse_amount};
@@ -104,7 +104,7 @@ pub(super) struct ReserveJson {
 pub(super) struct PrintedReservation {
     id: String,
     ttl_ms: u64,
-    granted: BTreeMap<String, u64>,
+    granted: SortedMap<String, u64>,
 }
 
 impl fmt::Display for PrintedReservation {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::Value;
-use server::host::clock;
 use server::report::exact::VoterJson;
 use server::report::status::NodeStatusJson;
+use serving::host::clock;
 
 use super::Console;
 use super::http_client::TargetArgs;

@@ -7,8 +7,8 @@ use config::Config;
 use server::ConfigSource;
 use server::daemon::reload::customers::TableWatcher;
 use server::daemon::reload::watch::Watcher;
-use server::host::environment;
-use server::host::log::{self, LogFormat, Logger};
+use serving::host::environment;
+use serving::host::log::{self, LogFormat, Logger};
 
 use super::config_file::FILE_HELP;
 use super::starter::StarterFlags;

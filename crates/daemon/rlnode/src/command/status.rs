@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use clap::Args;
 use config::display;
-use server::disk::storage::StorageStatus;
-use server::host::clock;
 use server::report::fleet::{FleetJson, attention};
 use server::report::status::{
     FileStatus, LimitStatus, ListenerStatus, NodeStatusJson, ReservationStatus,
 };
+use serving::disk::storage::StorageStatus;
+use serving::host::clock;
 
 use super::Console;
 use super::cluster_text::format_cluster;

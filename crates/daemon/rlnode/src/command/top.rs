@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::fmt::Write;
 
 use clap::{Args, ValueEnum, value_parser};
+use compact::CompactSort;
 use config::display;
 use limiter::internals::TOP_MINUTES_MAX;
 use server::report::top::{KeyCountJson, RankingJson, TOP_COUNT_MAX, TopJson};
@@ -129,7 +130,7 @@ fn with_bench_folded(keys: &[KeyCountJson]) -> Vec<KeyCountJson> {
         sampling_error: sum.sampling_error.saturating_add(it.sampling_error),
         ..sum
     }));
-    rows.sort_by_key(|it| Reverse(it.count));
+    rows.compact_sort_by_key(|it| Reverse(it.count));
     rows
 }
 

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use config::Config;
 use config::display::count;
-use server::host::credentials;
-use server::node::access::{Access, AccessSource};
+use serving::host::credentials;
+use serving::node::access::{Access, AccessSource};
 
 use super::config_file::FILE_HELP;
 use super::run::warn_of_host_name;

@@ -1,6 +1,5 @@
 //! Turns a URL and the options of curl into the request that a gateway would forward.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::{fmt, fs, io};
@@ -8,6 +7,7 @@ use std::{fmt, fs, io};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{ArgAction, ArgGroup, Args};
+use compact::SortedMap;
 use hyper::header::HeaderName;
 use server::report::why_request::RequestJson;
 
@@ -78,7 +78,7 @@ impl CurlArgs {
             None if self.data.is_empty() => "GET",
             None => "POST",
         };
-        let mut added = BTreeMap::new();
+        let mut added = SortedMap::new();
         added.extend(self.added_key.clone().map(|it| ("key".into(), it)));
         added.extend(self.added_endpoint.clone().map(|it| ("endpoint".into(), it)));
         Ok(RequestJson {

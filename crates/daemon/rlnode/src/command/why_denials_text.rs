@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use compact::CompactSort;
 use config::display::{self, escaped};
 use server::report::denials::{DenialsJson, GapCause, GapJson, RunJson};
 
@@ -18,7 +19,7 @@ pub(super) fn format_history(history: &DenialsJson) -> String {
     let nodes = display::count(history.nodes.len(), "node");
     let mut text = format!("denials of the last week on {nodes}:");
     let mut runs: Vec<_> = history.denials.iter().chain(&history.ambiguous).collect();
-    runs.sort_by_key(|run| std::cmp::Reverse(run.last_ms));
+    runs.compact_sort_by_key(|run| std::cmp::Reverse(run.last_ms));
     let (shared, own): (Vec<&RunJson>, _) = runs.iter().partition(|run| run.shared);
     let table = |runs: &[&RunJson]| {
         let head = ["denied", "limit", "reason", "node", "counted by", "time (UTC)", "latest"];

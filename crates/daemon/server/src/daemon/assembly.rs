@@ -11,18 +11,18 @@ use limiter::{Limiter, Plan, StoreConfig};
 use member::Member;
 use member::internals::Restored;
 use persist::journal::UsageIdentity;
+use serving::disk::audit::AuditHandle;
+use serving::disk::storage::{StoragePlace, StorageStart, stored_bans};
+use serving::host::{clock, random};
+use serving::listener::bind::Bound;
+use serving::node::Node;
+use serving::node::access::{Access, AccessSource};
+use serving::node::engine::Engine;
+use serving::node::labels::ListenerAddress;
+use serving::node::member_report::MemberTimes;
 
 use super::handover::{Inheritance, check_fitness};
 use super::{ServerError, audit, exact};
-use crate::disk::audit::AuditHandle;
-use crate::disk::storage::{StoragePlace, StorageStart, stored_bans};
-use crate::host::{clock, random};
-use crate::listener::bind::Bound;
-use crate::node::Node;
-use crate::node::access::{Access, AccessSource};
-use crate::node::engine::Engine;
-use crate::node::labels::ListenerAddress;
-use crate::node::member_report::MemberTimes;
 
 /// A node whose member and journal have not started yet.
 pub(super) struct Assembled {

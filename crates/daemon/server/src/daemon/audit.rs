@@ -5,15 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::AuditSettings;
-
-use crate::disk::audit::record::{Begin, ClusterStateRecord, PeerRecord};
-use crate::disk::audit::recorder::AuditReceiver;
-use crate::disk::audit::writer::{self, AuditError, Clocks};
-use crate::host::random;
-use crate::host::shutdown::{Shutdown, ShutdownPhase};
-use crate::host::{clock, environment};
-use crate::node::Node;
-use crate::node::engine::Engine;
+use serving::disk::audit::record::{Begin, ClusterStateRecord, PeerRecord};
+use serving::disk::audit::recorder::AuditReceiver;
+use serving::disk::audit::writer::{self, AuditError, Clocks};
+use serving::host::random;
+use serving::host::shutdown::{Shutdown, ShutdownPhase};
+use serving::host::{clock, environment};
+use serving::node::Node;
+use serving::node::engine::Engine;
 
 /// How often the audit samples the cluster status. The status itself lags by up to 200 ms.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);

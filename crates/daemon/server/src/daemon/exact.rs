@@ -12,11 +12,10 @@ use exact::{Exact, Folder, Host, Settings};
 use futures_util::future::BoxFuture;
 use limiter::Limiter;
 use member::Member;
+use serving::host::{clock, random};
+use serving::node::Node;
+use serving::node::engine::Engine;
 use tokio::time::timeout;
-
-use crate::host::{clock, random};
-use crate::node::Node;
-use crate::node::engine::Engine;
 
 /// The time for the last debits to reach the leader, and for a voter to close its folder.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -106,6 +105,6 @@ impl Host for MemberHost {
     }
 
     fn open_folder(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn Folder>>> {
-        crate::disk::exact::open(path)
+        serving::disk::exact::open(path)
     }
 }

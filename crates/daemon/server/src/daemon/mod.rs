@@ -5,7 +5,7 @@ mod audit;
 mod diagnosis;
 pub mod exact;
 pub mod handover;
-mod listeners;
+mod open_files;
 mod overload;
 pub mod reload;
 mod restart;
@@ -24,28 +24,30 @@ use limiter::internals::OwedTakes;
 use member::internals::Restored;
 use member::{Member, StartError};
 use persist::journal::UsageIdentity;
+use serving::disk::audit::AuditError;
+use serving::disk::seal;
+use serving::disk::storage::{Storage, StoragePlace};
+use serving::host::drops::DropCounter;
+use serving::host::shutdown::{DRAIN, ShutdownPhase};
+use serving::host::{clock, environment, memory};
+use serving::listener::bind::{Bound, ListenError};
+use serving::listener::running::RunningListeners;
+use serving::listener::transfer::Transfers;
+use serving::node::reloads::ReloadRequest;
+use serving::node::{Node, NodeReadiness};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use self::assembly::{Assembled, assemble};
 use self::handover::{Launcher, Predecessor, supervisor};
-use self::listeners::{RunningListeners, raise_open_files};
+use self::open_files::raise_open_files;
 pub use self::reload::ConfigSource;
 use self::reload::Reloader;
 use self::restart::RestartOutcome;
 use self::upkeep::Upkeep;
-use crate::disk::audit::AuditError;
-use crate::disk::seal;
-use crate::disk::storage::{Storage, StoragePlace};
-use crate::host::drops::DropCounter;
-use crate::host::shutdown::{DRAIN, ShutdownPhase};
-use crate::host::{clock, environment, memory};
-use crate::listener::bind::{Bound, ListenError};
-use crate::listener::transfer::Transfers;
-use crate::node::reloads::ReloadRequest;
-use crate::node::{Node, NodeReadiness};
 use crate::report::balance;
+use crate::routes;
 
 const LOG_TARGET: &str = "rlnode::server";
 
@@ -204,8 +206,8 @@ impl RunningServer {
             predecessor.catch_up(&node, &transfers).await.map_err(ServerError::Handover)?;
         }
         node.set_readiness(NodeReadiness::Ready);
-        let listeners =
-            RunningListeners::start(&node, &bound, &transfers).map_err(ServerError::Bind)?;
+        let listeners = RunningListeners::start(&node, &bound, &transfers, routes::router)
+            .map_err(ServerError::Bind)?;
         if let Some(predecessor) = &mut predecessor {
             predecessor.confirm().await.map_err(ServerError::Handover)?;
             bound.take_over();

@@ -17,16 +17,16 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::task::Poll;
 use std::time::Duration;
 
+use serving::host::drops::DropCounter;
+use serving::host::log::Throttle;
+use serving::host::shutdown::{Shutdown, ShutdownPhase};
+use serving::node::counters::ListenerCounters;
+use serving::node::labels::{CheckOutcome, ListenerKind};
+use serving::node::overload::{STARVED_MS, Symptoms};
+use serving::node::{Node, NodeReadiness};
 use tokio::runtime::Handle;
 
 use super::LOG_TARGET;
-use crate::host::drops::DropCounter;
-use crate::host::log::Throttle;
-use crate::host::shutdown::{Shutdown, ShutdownPhase};
-use crate::node::counters::ListenerCounters;
-use crate::node::labels::{CheckOutcome, ListenerKind};
-use crate::node::overload::{STARVED_MS, Symptoms};
-use crate::node::{Node, NodeReadiness};
 use crate::report::fleet::attention;
 
 const NS_PER_MS: u64 = 1_000_000;

@@ -10,15 +10,15 @@ use std::time::Duration;
 use config::wait::DEFAULT_MAX_WAIT;
 use limiter::internals::OwedTakes;
 use member::Member;
+use serving::disk::storage::Storage;
+use serving::host::clock;
+use serving::host::shutdown::ShutdownPhase;
+use serving::listener::bind::ListenError;
+use serving::listener::running::RunningListeners;
+use serving::node::restarts::RestartReply;
 
 use super::handover::{Successor, supervisor};
-use super::listeners::RunningListeners;
 use super::{LOG_TARGET, RunningServer, Signals, close_files, leave};
-use crate::disk::storage::Storage;
-use crate::host::clock;
-use crate::host::shutdown::ShutdownPhase;
-use crate::listener::bind::ListenError;
-use crate::node::restarts::RestartReply;
 use crate::report::balance;
 
 /// How long the switch waits for requests in progress. Later ones still get their answer from this
@@ -113,7 +113,12 @@ impl RunningServer {
 
     /// Starts the listeners again, and gives them the connections of the paused ones.
     async fn continue_serving(&mut self) -> RestartOutcome {
-        let mut paused = match RunningListeners::start(&self.node, &self.bound, &self.transfers) {
+        let mut paused = match RunningListeners::start(
+            &self.node,
+            &self.bound,
+            &self.transfers,
+            crate::routes::router,
+        ) {
             Ok(listeners) => std::mem::replace(&mut self.listeners, listeners),
             Err(error) => return RestartOutcome::Broken(error),
         };

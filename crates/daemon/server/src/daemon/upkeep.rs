@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use member::Member;
+use serving::host::certificate::expiry_warning;
+use serving::host::clock;
+use serving::host::drops::DropCounter;
+use serving::host::log::Throttle;
+use serving::host::shutdown::{FINISH, Shutdown, ShutdownPhase, Stop};
+use serving::node::labels::{ListenerAddress, ListenerKind};
+use serving::node::traffic::TRAFFIC_STEP_S;
+use serving::node::{Node, sweep};
 use tokio::task::JoinSet;
 
 use super::{LOG_TARGET, audit, diagnosis, overload};
-use crate::host::certificate::expiry_warning;
-use crate::host::clock;
-use crate::host::drops::DropCounter;
-use crate::host::log::Throttle;
-use crate::host::shutdown::{FINISH, Shutdown, ShutdownPhase, Stop};
-use crate::node::labels::{ListenerAddress, ListenerKind};
-use crate::node::traffic::TRAFFIC_STEP_S;
-use crate::node::{Node, sweep};
 use crate::report::distance::{latency_warning, setting_warnings};
 use crate::report::{balance, reply};
 

@@ -3,10 +3,9 @@
 use config::display;
 use limiter::Wait;
 use serde::{Deserialize, Serialize};
-
-use super::Audience;
-use crate::node::Node;
-use crate::node::ambiguous::Cause;
+use serving::node::Node;
+use serving::node::access::Audience;
+use serving::node::ambiguous::Cause;
 
 /// A notice lasts this long after its latest request.
 const NOTICE_NS: u64 = 3_600_000_000_000;

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serving::node::labels::ListenerKind;
+use serving::node::{Node, NodeReadiness};
 
 use super::query::{Query, ask};
-use crate::node::labels::ListenerKind;
-use crate::node::{Node, NodeReadiness};
 
 /// The pause between two rounds, in which the clients arrive at their new members.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
@@ -123,9 +123,9 @@ fn surplus(own: u64, fewest: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use futures_util::future::join_all;
+    use serving::node::scripted::virtual_now;
 
     use super::*;
-    use crate::node::scripted::virtual_now;
 
     #[tokio::test(start_paused = true)]
     async fn all_clients_leave_in_time_and_at_an_even_pace() {

@@ -1,18 +1,18 @@
 //! The part of `GET /v1/status` about the node's cluster.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use cluster::PeerState;
+use compact::{SortedMap, SortedSet};
 use config::display;
 use config::wait::wait_needed;
 use limiter::Plan;
 use member::{AbsentHosts, AddressState};
 use serde::{Deserialize, Serialize};
+use serving::node::member_report::{MemberReport, MemberTimes};
 
 use super::distance::setting_warnings;
-use crate::node::member_report::{MemberReport, MemberTimes};
 
 /// A node's cluster as the node sees it. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ pub struct ClusterStatusJson {
     /// When it should be renewed.
     pub certificate_due_s: i64,
     /// Entries of `peers` that do not resolve, each with the reason.
-    pub unresolved: BTreeMap<String, String>,
+    pub unresolved: SortedMap<String, String>,
     /// The entries of `peers` that lead to a host without a link, member or not.
     pub absent: Vec<AbsentJson>,
     /// The members that were forgotten in the last hour without having left, and are not back.
@@ -77,9 +77,9 @@ pub struct ClusterStatusJson {
     #[serde(flatten)]
     pub counts: ClusterCounts,
     /// Connections that this node refused, by reason. Zero counts are omitted.
-    pub refused: BTreeMap<Cow<'static, str>, u64>,
+    pub refused: SortedMap<Cow<'static, str>, u64>,
     /// Connections of this node that peers refused, by reason. Zero counts are omitted.
-    pub refused_by_peers: BTreeMap<Cow<'static, str>, u64>,
+    pub refused_by_peers: SortedMap<Cow<'static, str>, u64>,
 }
 
 /// The one cause for which a node has no link to its cluster.
@@ -307,7 +307,7 @@ impl AbsentJson {
     fn all(status: &member::Status) -> Vec<Self> {
         let mut all: Vec<_> = status.absent.iter().map(Self::new).collect();
         let missing = status.cluster.peers.iter().filter(|it| it.missing_ms.is_some());
-        let mut gone: BTreeSet<_> = missing.map(|it| it.name.as_ref()).collect();
+        let mut gone: SortedSet<_> = missing.map(|it| it.name.as_ref()).collect();
         gone.extend(status.forgotten.iter().map(|it| Some(&it.name)));
         gone.retain(|name| name.is_none_or(|name| all.iter().all(|it| !it.nodes.contains(name))));
         let mut unnamed: Vec<_> = all.iter_mut().filter(|it| it.nodes.is_empty()).collect();
@@ -321,7 +321,8 @@ impl AbsentJson {
     }
 
     fn new(absent: &AbsentHosts) -> Self {
-        let nodes: BTreeSet<_> = absent.addresses.iter().filter_map(|it| it.node.clone()).collect();
+        let nodes: SortedSet<_> =
+            absent.addresses.iter().filter_map(|it| it.node.clone()).collect();
         Self {
             entry: absent.entry.clone(),
             hosts: absent.hosts as u64,
@@ -379,7 +380,9 @@ pub fn fetching_notice(limits: &[String]) -> Option<String> {
     Some(format!("still fetching the usage of {which} from the peers, so keys may get units again"))
 }
 
-fn non_zero(counts: impl Iterator<Item = (&'static str, u64)>) -> BTreeMap<Cow<'static, str>, u64> {
+fn non_zero(
+    counts: impl Iterator<Item = (&'static str, u64)>,
+) -> SortedMap<Cow<'static, str>, u64> {
     counts.filter(|(_, n)| *n > 0).map(|(reason, n)| (reason.into(), n)).collect()
 }
 
@@ -428,8 +431,9 @@ fn advice(member: &member::Status, times: MemberTimes) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use serving::node::scripted::{peer, sample};
+
     use super::*;
-    use crate::node::scripted::{peer, sample};
 
     fn status_of(cluster: &cluster::Status) -> ClusterStatusJson {
         let mut member = sample();

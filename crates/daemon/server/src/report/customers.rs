@@ -4,8 +4,7 @@
 use limiter::internals::{OtherBuckets, Rule};
 use limiter::{Plan, Request};
 use serde::{Deserialize, Serialize};
-
-use crate::node::Node;
+use serving::node::Node;
 
 /// The most limits and overrides that a response lists as left out. The rest are counted.
 pub(super) const LEFT_OUT_MAX: usize = 100;
@@ -73,7 +72,7 @@ pub struct ReachedBy {
     /// The endpoint, which may be empty.
     pub endpoint: String,
     /// The attributes.
-    pub attributes: std::collections::BTreeMap<String, String>,
+    pub attributes: compact::SortedMap<String, String>,
 }
 
 impl LeftOutJson {

@@ -2,23 +2,23 @@
 //! own file, so the search also works while the files differ.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use compact::SortedMap;
 use limiter::Request;
 use limiter::internals::{
     ATTRIBUTES_MAX, Denials, Field, KEY_FIELD, ListedKey, NO_KEY, PATH_IGNORES, most_lenient,
     shared_spelling,
 };
 use serde::{Deserialize, Serialize};
+use serving::node::Node;
 use wire::forwarded::{RequestReader, address_key};
 use wire::normal_host;
 
 use super::why_request::RequestJson;
-use crate::node::Node;
 
 const IP: &str = "ip";
 const HOST: &str = "host";
@@ -36,7 +36,7 @@ pub struct DenialSearch {
     /// The endpoint, for the limits that count by it.
     pub endpoint: String,
     /// The attributes, for the limits that count by them. Without a key, `ip` stands for that too.
-    pub attributes: BTreeMap<String, String>,
+    pub attributes: SortedMap<String, String>,
     /// A forwarded request, from which the node reads those values.
     pub request: Option<RequestJson>,
     /// Rows of `/v1/top`, whose text may be masked, shortened or joined from several values.

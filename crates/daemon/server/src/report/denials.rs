@@ -1,18 +1,18 @@
 //! The response of `POST /v1/denials`: one caller's denials of the last week, on all members.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use compact::{CompactSort, SortedMap, SortedSet};
 use config::is_shared_key;
 use limiter::Wait;
 use limiter::internals::{DENIALS_KEPT_NS, DenialGap, DenialKind, FoundDenials, Objection};
 use serde::{Deserialize, Serialize};
+use serving::node::Node;
+use serving::node::forwarded::INVALID;
 
 use super::denial_search::{DenialSearch, SearchError};
 use super::query::{NoReport, Query, ask};
-use crate::node::Node;
-use crate::node::forwarded::INVALID;
 
 /// How far back a search looks.
 const KEPT_MS: u64 = DENIALS_KEPT_NS / 1_000_000;
@@ -40,12 +40,12 @@ pub struct DenialsJson {
     /// Why that is less than a week ago. The latest comes first.
     pub gaps: Vec<GapJson>,
     /// See [`limiter::internals::Denials::missing`].
-    pub missing: BTreeSet<String>,
+    pub missing: SortedSet<String>,
     /// The rules that have denied this caller too, but whose conditions the given values fail.
-    pub left_out: BTreeSet<String>,
+    pub left_out: SortedSet<String>,
     /// Only in a reply to a peer: the other members of the week, each with its latest time as one.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    members: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    members: SortedMap<String, u64>,
 }
 
 /// Denials by one rule on one node, without a pause of ten minutes.
@@ -236,10 +236,10 @@ impl DenialsJson {
     }
 
     fn sort(&mut self) {
-        self.nodes.sort();
-        self.denials.sort_by_key(|it| Reverse(it.last_ms));
-        self.ambiguous.sort_by_key(|it| Reverse(it.last_ms));
-        self.gaps.sort_by_key(|it| Reverse(it.until_ms.unwrap_or(u64::MAX)));
+        self.nodes.compact_sort();
+        self.denials.compact_sort_by_key(|it| Reverse(it.last_ms));
+        self.ambiguous.compact_sort_by_key(|it| Reverse(it.last_ms));
+        self.gaps.compact_sort_by_key(|it| Reverse(it.until_ms.unwrap_or(u64::MAX)));
     }
 }
 
@@ -265,8 +265,8 @@ fn reason_of(kind: DenialKind) -> &'static str {
 }
 
 /// The names of the peers and of the members that were forgotten lately.
-async fn other_members(node: &Node) -> BTreeSet<String> {
-    let Some(member) = node.member_report().await else { return BTreeSet::new() };
+async fn other_members(node: &Node) -> SortedSet<String> {
+    let Some(member) = node.member_report().await else { return SortedSet::new() };
     node.note_members(&member.status);
     let peers = member.status.cluster.peers.iter().map(|it| it.name.clone().unwrap_or_default());
     peers.chain(member.status.forgotten.iter().map(|it| it.name.clone())).collect()

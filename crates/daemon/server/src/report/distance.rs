@@ -10,8 +10,7 @@ use config::{display, forget_after_warning};
 use limiter::Plan;
 use limiter::internals::RoundTrip;
 use member::FAILURE_TIMEOUT_MAX;
-
-use crate::node::member_report::MemberReport;
+use serving::node::member_report::MemberReport;
 
 /// A packet that is lost twice in a row is acknowledged after about this many round trips.
 const TWO_LOSSES_ROUND_TRIPS: u64 = 5;
@@ -82,9 +81,9 @@ fn failure_timeout_warning(round_trip: RoundTrip, timeout_ns: u64) -> Option<Str
 #[cfg(test)]
 mod tests {
     use limiter::{Limit, Rate, Unmatched, WhenIsolated};
+    use serving::node::scripted::sample;
 
     use super::*;
-    use crate::node::scripted::sample;
 
     const MS: u64 = 1_000_000;
 

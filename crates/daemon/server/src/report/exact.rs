@@ -2,8 +2,7 @@
 
 use exact::{CLOCK_SPREAD_NS_MAX, VoterFitness, VoterStatus};
 use serde::{Deserialize, Serialize};
-
-use crate::node::{Node, NodeReadiness};
+use serving::node::{Node, NodeReadiness};
 
 /// The voters as one member sees them. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

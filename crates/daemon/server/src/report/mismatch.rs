@@ -2,8 +2,7 @@
 
 use limiter::internals::Lack;
 use limiter::{Plan, Selector};
-
-use super::Audience;
+use serving::node::access::Audience;
 
 /// Describes a condition that the request does not meet. Only an operator learns its value.
 pub(super) fn describe_mismatch(

@@ -5,7 +5,6 @@ pub mod ambiguous;
 pub(crate) mod balance;
 pub mod cluster_status;
 pub mod customers;
-pub mod decision;
 pub mod denial_search;
 pub mod denials;
 pub mod diff;
@@ -26,22 +25,3 @@ pub mod why_ban;
 mod why_key;
 pub mod why_request;
 pub mod why_values;
-
-/// Who reads a report that anyone may request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Audience {
-    /// An operator, who may see keys, and the values of the file.
-    Operator,
-    /// Anyone else.
-    Public,
-}
-
-impl Audience {
-    /// The `error` of a reload or restart, as this audience gets it.
-    fn error(self, error: String) -> String {
-        match self {
-            Self::Operator => error,
-            Self::Public => config::public::error(&error),
-        }
-    }
-}

@@ -4,9 +4,9 @@
 use member::internals::PeerReply;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serving::node::Node;
 
 use super::denial_search::DenialSearch;
-use crate::node::Node;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "report", rename_all = "snake_case")]

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use serving::node::Node;
+
 use super::balance::Vacancy;
 use super::denials::DenialsJson;
 use super::fleet::{LimitValues, MemberReply};
 use super::query::{Query, to_body};
 use super::top::TopJson;
-use crate::node::Node;
 
 /// Returns this node's reply to a peer's query. `None` declines it.
 pub(crate) async fn answer(node: &Arc<Node>, body: &[u8]) -> Option<Vec<u8>> {

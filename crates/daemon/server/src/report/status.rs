@@ -1,25 +1,25 @@
 //! The response of `GET /v1/status`, which `rlnode status` also reads.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use compact::SortedMap;
 use limiter::internals::{ReservationCounts, Rule, RuleCounts};
 use serde::{Deserialize, Serialize};
+use serving::disk::audit::AuditHandle;
+use serving::disk::storage::{Storage, StorageStatus};
+use serving::node::Node;
+use serving::node::access::Audience;
+use serving::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use serving::node::overload::Overload;
+use serving::node::restarts::ProcessStatus;
 
-use super::Audience;
 use super::ambiguous::AmbiguousStatus;
 use super::cluster_status::ClusterStatusJson;
 use super::customers::CustomersStatus;
 use super::exact::ExactJson;
 use super::fleet::FleetNotice;
 use super::limits::limits_hash;
-use crate::disk::audit::AuditHandle;
-use crate::disk::storage::{Storage, StorageStatus};
-use crate::node::Node;
-use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
-use crate::node::overload::Overload;
-use crate::node::restarts::ProcessStatus;
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -263,9 +263,9 @@ pub struct ListenerStatus {
     /// Frames or requests received.
     pub frames: u64,
     /// Checks by outcome.
-    pub checks: BTreeMap<Cow<'static, str>, u64>,
+    pub checks: SortedMap<Cow<'static, str>, u64>,
     /// Errors by kind. Zero counts are omitted.
-    pub errors: BTreeMap<Cow<'static, str>, u64>,
+    pub errors: SortedMap<Cow<'static, str>, u64>,
     /// Open connections.
     pub connections: u64,
 }

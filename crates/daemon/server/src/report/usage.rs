@@ -1,15 +1,14 @@
 //! The query and the response of `POST /v1/usage`.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use limiter::internals::{
     BucketId, KeyMisfit, KeyReport, KeyStanding, ListedPeriod, Omission, PeriodUsage, UsageReader,
 };
 use limiter::{CustomerTable, Freshness, Request};
 use serde::{Deserialize, Serialize};
+use serving::node::Node;
 
 use super::customers::{LEFT_OUT_MAX, text};
-use crate::node::Node;
 
 /// The most keys that one page of usage reads. That takes about a millisecond, and the longest
 /// keys still fit into the response that a command accepts.
@@ -166,7 +165,7 @@ impl UsagePage {
         let period = if query.previous { ListedPeriod::Previous } else { ListedPeriod::Current };
         let now_ns = node.clock().now_ns();
         // The filter may drop a key only because its usage is lacking, so those keys count here too.
-        let mut omissions = BTreeSet::from_iter(members);
+        let mut omissions = SortedSet::from_iter(members);
         let mut usage = Vec::new();
         for (index, key) in keys.iter().enumerate() {
             if let Some(later) = keys.get(index + KEYS_AHEAD) {

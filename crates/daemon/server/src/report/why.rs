@@ -3,8 +3,10 @@
 use limiter::internals::{Applied, Counted, CountedEvent, Fit, Lack, LimitWhy};
 use limiter::{OnExpiry, Plan, Quota, Request, RequestError, Verdict, Wait};
 use serde::{Deserialize, Serialize};
+use serving::node::access::Audience;
+use serving::node::member_report::MemberReport;
+use serving::node::{Node, NodeReadiness};
 
-use super::Audience;
 use super::cluster_status::PeerStatusJson;
 use super::exact::ExactJson;
 use super::mismatch::describe_mismatch;
@@ -12,8 +14,6 @@ use super::why_ban::BanWhy;
 use super::why_key::{bucket_of, customer_of, lockout_of, plan_of};
 use super::why_request::RequestWhy;
 use super::why_values::{FieldValues, MatchedWhy, derived_name, matched_entries, values_of};
-use crate::node::member_report::MemberReport;
-use crate::node::{Node, NodeReadiness};
 
 const NS_PER_MS: u64 = 1_000_000;
 

@@ -2,9 +2,8 @@
 
 use limiter::internals::MatchedBan;
 use serde::{Deserialize, Serialize};
-
-use super::Audience;
-use crate::node::Node;
+use serving::node::Node;
+use serving::node::access::Audience;
 
 /// A ban of a key or network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,9 +2,9 @@
 
 use limiter::Plan;
 use limiter::internals::{Applied, BucketState, PlanOutcome};
+use serving::node::Node;
 
 use super::why::{BucketWhy, CustomerWhy, LockoutWhy, PlanWhy};
-use crate::node::Node;
 
 pub(super) fn lockout_of(
     node: &Node,

@@ -1,21 +1,20 @@
 //! The body of `POST /v1/why`, and what its response adds: how the node reads a forwarded request.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use compact::{CompactSort, SortedMap, SortedSet};
 use limiter::Request;
 use limiter::internals::{
     BucketId, CountedEvent, KEY_FIELD, PATH_IGNORES, READINGS_MAX, Reading, Readings, ReadingsWhy,
     Treatment, most_lenient,
 };
 use serde::{Deserialize, Serialize};
+use serving::node::Node;
+use serving::node::access::Audience;
+use serving::node::forwarded::{BAD_REQUEST, INVALID, PASS};
 use wire::forwarded::{Pair, RawRequest, RequestReader, Source};
 
-use super::Audience;
 use super::mismatch::describe_mismatch;
 use super::why::{LimitOfWhy, NextWhy, WhyJson, limit_of};
 use super::why_ban::BanWhy;
-use crate::node::Node;
-use crate::node::forwarded::{BAD_REQUEST, INVALID, PASS};
 
 /// A [`RawRequest`] as JSON. It may have credentials, so it travels in a body.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +35,7 @@ pub struct RequestJson {
     pub headers: Vec<(String, String)>,
     /// See [`RawRequest::added`].
     #[serde(default)]
-    pub added: BTreeMap<String, String>,
+    pub added: SortedMap<String, String>,
 }
 
 /// How the node reads a forwarded request. Credentials are masked.
@@ -75,7 +74,7 @@ pub struct ReadingWhy {
     /// Whether the router takes that spelling literally.
     pub literal: bool,
     /// The key and the attributes that are present.
-    pub values: BTreeMap<String, String>,
+    pub values: SortedMap<String, String>,
     /// Whether `[allow]` exempts it from all limits.
     pub exempt: bool,
     /// Whether it is banned.
@@ -169,7 +168,7 @@ fn exact_buckets(node: &Node, raw: &RawRequest<'_>) -> Option<Vec<BucketId>> {
     let readings = settings.request.read(raw);
     let why = node.limiter().why_readings(node.clock().now_ns(), &readings).ok()?;
     let mut buckets: Vec<_> = why.treatments.iter().filter_map(|it| it.bucket).collect();
-    buckets.sort_unstable_by_key(|it| it.hash);
+    buckets.compact_sort_by_key(|it| it.hash);
     buckets.dedup();
     Some(buckets)
 }
@@ -217,7 +216,7 @@ fn fields_of(
 /// Gives the absent `fields` the values that the limits read from the path in their place.
 fn fill_from_path(node: &Node, why: &ReadingsWhy<'_>, fields: &mut [FieldWhy]) {
     let router = most_lenient(node.settings().request.has_case_sensitive_paths);
-    let mut values = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut values = SortedMap::<_, SortedSet<_>>::new();
     for Treatment { readings, bucket, .. } in &why.treatments {
         let request = Request::check(&why.readings[readings[0]].endpoint, b"");
         let request = request.with_attribute(PATH_IGNORES.as_bytes(), router);

@@ -3,8 +3,7 @@
 use limiter::internals::{KEY_FIELD, Rule};
 use limiter::{Plan, Request};
 use serde::{Deserialize, Serialize};
-
-use super::Audience;
+use serving::node::access::Audience;
 
 /// An entry of a list in `match`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

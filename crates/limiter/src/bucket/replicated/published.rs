@@ -1,6 +1,8 @@
 //! Reads the whole state of a bucket, and replaces the usage that batches have carried. Unpublished
 //! usage stays on top of it.
 
+use compact::CompactSort;
+
 use super::level::ReplicatedBucket;
 use crate::algorithm::{Count, Counter};
 use crate::bucket::events::BucketEvent;
@@ -96,7 +98,7 @@ impl ReplicatedBucket<'_> {
             (self.usage.spent.count().cloned(), self.unreplicated_count().cloned());
         let (mut times, now) = (self.unpublished_times().to_vec(), self.now);
         // Undo refunds first, because a count that they emptied has no usage to take off.
-        times.sort_by_key(|(_, units)| *units >= 0);
+        times.compact_sort_by_key(|(_, units)| *units >= 0);
         for (when, units) in times.into_iter().filter(|(when, _)| self.still_counts(*when)) {
             let left =
                 -units - unreplicated.as_mut().map_or(0, |it| counter.add(it, when, -units, now));

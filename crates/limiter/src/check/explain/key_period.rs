@@ -1,5 +1,6 @@
 //! Reads what one key has used in a period of a fixed window, and what that number may lack.
 
+use compact::CompactSort;
 use jiff::Timestamp;
 use jiff::civil::Date;
 
@@ -70,7 +71,7 @@ impl PeriodUsage {
                 |(bounds_ms, used)| Self::new(bounds_ms, calendars.first().copied(), used);
             periods.extend(both.filter(|(_, used)| *used > 0).map(to_period));
         }
-        periods.sort_by_key(|it| it.start_ms);
+        periods.compact_sort_by_key(|it| it.start_ms);
         periods
     }
 

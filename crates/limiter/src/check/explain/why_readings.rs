@@ -1,8 +1,9 @@
 //! Explains the decision on a request with several [`Readings`]. It selects the buckets with the
 //! code of that decision, and changes and counts nothing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use compact::SortedMap;
 
 use super::why::{AppliedRule, LimitWhy, Trial};
 use crate::check::context::Stages;
@@ -37,7 +38,7 @@ pub struct Reading {
     /// Whether the router takes that spelling literally.
     pub is_literal: bool,
     /// The fields that are present, by their names. Credentials are masked.
-    pub values: BTreeMap<String, Vec<u8>>,
+    pub values: SortedMap<String, Vec<u8>>,
     /// Whether the allow list exempts it from all limits.
     pub is_exempt: bool,
     /// Whether it is banned. No reading reaches a limit then.
@@ -80,7 +81,7 @@ impl Limiter {
         let selection = stages.select_without_counting(readings, &combinations)?;
         let Trial { results, next, may_wait } =
             stages.try_out(&intent, &selection.matches, selection.listing);
-        let results: BTreeMap<_, _> =
+        let results: SortedMap<_, _> =
             results.into_iter().map(|it| ((it.rule_number, it.hash), it)).collect();
 
         let mut routers = Vec::new();
@@ -177,7 +178,7 @@ impl Treatment<'_> {
     }
 }
 
-fn shown_values(stages: Stages<'_, '_>, request: &Request<'_>) -> BTreeMap<String, Vec<u8>> {
+fn shown_values(stages: Stages<'_, '_>, request: &Request<'_>) -> SortedMap<String, Vec<u8>> {
     let fields = request.attributes.iter().copied().chain([(KEY_FIELD.as_bytes(), request.key)]);
     let shown = fields.filter(|(_, value)| !value.is_empty()).map(|(name, value)| {
         let name = String::from_utf8_lossy(name).into_owned();

@@ -1,7 +1,7 @@
 //! Decides a request with several [`Readings`]. It counts once in each bucket that any of them
 //! selects, so an exemption holds only if every reading meets it.
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
 
 use super::report::{ReportToken, WantedReport};
 use crate::check::callers::Callers;
@@ -66,7 +66,7 @@ pub(crate) struct Selection<'p> {
     pub(in crate::check) shadow_ambiguity: Option<Ambiguity>,
     faults: KeyFaults,
     /// The request's routes in the `count` of each limit. All combinations of values share them.
-    counted_routes: BTreeMap<usize, Routes>,
+    counted_routes: SortedMap<usize, Routes>,
 }
 
 /// # Requests that a gateway forwards

@@ -3,6 +3,8 @@
 
 use std::cmp::Reverse;
 
+use compact::CompactSort;
+
 use super::index::Matches;
 use super::matcher::{Conditions, Matcher, RuleIndex, address_of};
 use super::values::MatchedLists;
@@ -113,12 +115,14 @@ impl Matcher {
             .map(|&index| (index, self.lacks(index, request, endpoint, lists)))
             .collect();
         // Keep the nearest misses, which the user most likely expected to match.
-        considered.sort_by_key(|(_, lacks)| lacks.len());
+        considered.compact_sort_by_key(|(_, lacks)| lacks.len());
         let matching = considered.iter().filter(|(_, lacks)| lacks.is_empty()).count();
         let left_out = considered.len().saturating_sub(CONSIDERED_MAX.max(matching));
         considered.truncate(considered.len() - left_out);
         let address = address_of(request);
-        considered.sort_by_key(|(index, _)| Reverse(self.rule(*index).rank_for(address, endpoint)));
+        considered.compact_sort_by_key(|(index, _)| {
+            Reverse(self.rule(*index).rank_for(address, endpoint))
+        });
         considered.push((limit, Vec::new()));
         let mut decides = Some(Fit::Decides);
         let rules = considered.into_iter().map(|(index, lacks)| {

@@ -1,6 +1,6 @@
 //! Tests the conditions that rules have on one field, apart from all their other conditions.
 
-use std::collections::BTreeSet;
+use compact::SortedSet;
 
 use super::matcher::{Matcher, RuleIndex};
 use crate::model::Request;
@@ -21,11 +21,11 @@ impl Matcher {
         rules: &[RuleIndex],
         name: &str,
         value: &[u8],
-    ) -> BTreeSet<RuleIndex> {
+    ) -> SortedSet<RuleIndex> {
         let mut request = Request::check(b"", b"");
         request.set_field(name, value).expect("an empty request has room");
         let lists = self.values.matches(&request);
-        let mut failed = BTreeSet::new();
+        let mut failed = SortedSet::new();
         for index in rules {
             let rule = &self.rules[usize::from(*index)];
             let mut exact = rule.attributes.iter().filter(|(it, _)| it == name);

@@ -1,8 +1,7 @@
 //! Finds the patterns that an endpoint matches, without trying each: exact paths by hash, templates
 //! by a tree of segments, prefixes by one binary search, and wildcards by their own index.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
@@ -44,7 +43,7 @@ struct Prefix {
 impl EndpointIndex {
     pub(crate) fn new(patterns: Vec<Pattern>) -> Self {
         let mut index = Self::default();
-        let mut prefixes = BTreeMap::<_, Vec<_>>::new();
+        let mut prefixes = SortedMap::<_, Vec<_>>::new();
         let mut wildcards = Vec::new();
         for (id, pattern) in (0..=PatternId::MAX).zip(&patterns) {
             match &pattern.path {

@@ -1,7 +1,7 @@
 //! Matches a caller of whom an operator has given only some values. A value that was not given
 //! fails no condition.
 
-use std::collections::BTreeSet;
+use compact::SortedSet;
 
 use super::index::Matches;
 use super::matcher::{Conditions, Matcher, RuleIndex, address_of};
@@ -20,7 +20,7 @@ impl Matcher {
         endpoints: &[&[u8]],
     ) -> Vec<RuleIndex> {
         let mut routes: Vec<Matches> = Vec::new();
-        for endpoint in BTreeSet::from_iter(endpoints).into_iter().filter(|it| !it.is_empty()) {
+        for endpoint in SortedSet::from_iter(endpoints).into_iter().filter(|it| !it.is_empty()) {
             let methods = if endpoint.starts_with(b"/") { &METHODS[..] } else { &[""] };
             for method in methods {
                 let whole = [method.as_bytes(), endpoint].concat();

@@ -2,8 +2,7 @@
 //!
 //! The patterns of all rules for one name share an index, so a value is read only once.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
@@ -75,9 +74,9 @@ impl ValueCondition {
 #[derive(Default)]
 pub(crate) struct ValueLists {
     /// By the name and the entries. Each entry is its text in lower case, and whether it is a word.
-    ids: BTreeMap<(String, Vec<(String, bool)>), ListId>,
+    ids: SortedMap<(String, Vec<(String, bool)>), ListId>,
     /// By name.
-    entries: BTreeMap<String, Vec<ListedEntry>>,
+    entries: SortedMap<String, Vec<ListedEntry>>,
     patterns_len: usize,
 }
 
@@ -193,7 +192,7 @@ impl PatternsOfName {
     fn new(name: String, entries: Vec<ListedEntry>) -> Self {
         let mut exact: HashMap<Vec<u8>, Vec<u16>> = HashMap::new();
         let mut wildcards = Vec::new();
-        let mut words: BTreeMap<String, Vec<u16>> = BTreeMap::new();
+        let mut words: SortedMap<String, Vec<u16>> = SortedMap::new();
         for (number, entry) in (0..=u16::MAX).zip(&entries) {
             let text = entry.text.to_ascii_lowercase();
             if entry.is_word {

@@ -5,9 +5,9 @@
 //! therefore never goes back to an earlier piece, and takes linear time in the text.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
+use compact::SortedMap;
 use hashbrown::HashMap;
 use memchr::{memchr, memmem, memrchr};
 use smallvec::{SmallVec, smallvec};
@@ -124,7 +124,7 @@ impl WildcardIndex {
         for literal in patterns.iter().flat_map(|(pattern, _)| pattern.literals()) {
             *popularity.entry(literal).or_default() += 1;
         }
-        let mut groups: BTreeMap<&[u8], Vec<(Wildcard, u16)>> = BTreeMap::new();
+        let mut groups: SortedMap<&[u8], Vec<(Wildcard, u16)>> = SortedMap::new();
         let mut always = Vec::new();
         for (pattern, number) in patterns {
             match pattern.literals().min_by_key(|it| (popularity[it], Reverse(it.len()))) {

@@ -1,8 +1,7 @@
 //! Finds whole words in a value, such as the names of crawlers in a user agent.
 
-use std::collections::BTreeMap;
-
 use aho_corasick::AhoCorasick;
+use compact::SortedMap;
 use smallvec::{SmallVec, smallvec};
 
 use super::wildcard::automaton;
@@ -16,7 +15,7 @@ pub(super) struct WordIndex {
 
 impl WordIndex {
     /// Indexes words, each with its numbers. Returns `None` if there is none.
-    pub(super) fn new(words: BTreeMap<String, Vec<u16>>) -> Option<Self> {
+    pub(super) fn new(words: SortedMap<String, Vec<u16>>) -> Option<Self> {
         if words.is_empty() {
             return None;
         }

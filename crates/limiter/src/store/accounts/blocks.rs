@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use compact::CompactSort;
+
 use crate::algorithm::Count;
 use crate::model::{BucketId, LOCKOUT_STEPS_MAX, Lockout, RuleNumber, Wait, step_hash, step_stem};
 use crate::store::locked::LockedShard;
@@ -44,10 +46,10 @@ impl LockedShard<'_> {
     pub(super) fn keys_by_block(&self, log: RuleNumber, lockout: &Lockout) -> Vec<Vec<BucketId>> {
         let records = self.shard.table.records().filter(|(id, _)| id.rule_number == log);
         let mut steps: Vec<_> = records.filter_map(|(id, it)| StoredStep::read(id, &it)).collect();
-        steps.sort_unstable_by_key(|it| (step_stem(it.id.hash), it.last_ns));
+        steps.compact_sort_by_key(|it| (step_stem(it.id.hash), it.last_ns));
         let keys = steps.chunk_by(|a, b| step_stem(a.id.hash) == step_stem(b.id.hash));
         let mut keys: Vec<_> = keys.map(|it| (worth(lockout, it, self.now.ns), it)).collect();
-        keys.sort_by_key(|(worth, _)| *worth);
+        keys.compact_sort_by_key(|(worth, _)| *worth);
         keys.into_iter().map(|(_, steps)| steps.iter().map(|it| it.id).collect()).collect()
     }
 }

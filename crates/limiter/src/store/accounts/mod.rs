@@ -33,9 +33,9 @@ mod occupancy;
 mod resource;
 mod room;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use compact::SortedMap;
 use rng::Rng;
 
 use self::ages::Ages;
@@ -64,7 +64,7 @@ const CUSTOMER_ROWS_PART: usize = 16;
 const FREE_PER_SHADOW_ROW: usize = 3;
 
 /// What each owner holds in one shard.
-type Holdings = BTreeMap<BucketOwner, Footprint>;
+type Holdings = SortedMap<BucketOwner, Footprint>;
 
 /// The accounts of one shard under one plan.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ pub(super) struct ShardAccounts {
     /// The hot states and tallies. They lack those of the buckets that were open at the first count.
     hot_rows: ByOwner<i64>,
     /// For an owner that had little to evict: the requests to refuse before it searches again.
-    backoff: BTreeMap<BucketOwner, usize>,
+    backoff: SortedMap<BucketOwner, usize>,
     /// Picks the positions that eviction probes. All keys of a batch have the same time, so a
     /// generator seeded with that would probe the positions that it has just emptied.
     lots: Rng,
@@ -139,7 +139,7 @@ impl ShardAccounts {
             stranger_rows_max: rows_max - rows_max / CUSTOMER_ROWS_PART,
             unreplicated_rows: ByOwner(rows.collect()),
             hot_rows: count_hot_rows(shard, plan),
-            backoff: BTreeMap::new(),
+            backoff: SortedMap::new(),
             lots: Rng::new(shard.now_ns),
             ages: previous.map(|it| it.ages.clone()).unwrap_or_default(),
             has_overflowed: false,

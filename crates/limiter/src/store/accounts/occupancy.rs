@@ -1,6 +1,6 @@
 //! Tells how full the store is, and which limit fills it.
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
 
 use super::evict::costs_little;
 use super::{Resource, amounts, capacities};
@@ -30,7 +30,7 @@ impl Store {
     pub(crate) fn occupancy(&self, plan: &ActivePlan) -> Occupancy {
         let (mut used, mut set_aside, mut listed) = ([0; 2], [0; 2], [0; 2]);
         let add = |sum: &mut [i64; 2], more: [i64; 2]| *sum = [sum[0] + more[0], sum[1] + more[1]];
-        let (mut by_limit, mut buckets, mut sampled) = (BTreeMap::<_, u64>::new(), 0, 0);
+        let (mut by_limit, mut buckets, mut sampled) = (SortedMap::<_, u64>::new(), 0, 0);
         let mut evictable = 0;
         for (index, shard) in self.shards.iter().enumerate() {
             let shard = shard.lock();

@@ -11,6 +11,7 @@ mod bucket;
 
 use std::cmp::Reverse;
 
+use compact::CompactSort;
 use parking_lot::MutexGuard;
 
 use self::bucket::RetiredBucket;
@@ -76,7 +77,7 @@ impl RetiredBuckets {
     /// Drops the lightest buckets, if they exceed one of the bounds.
     fn fit(&mut self, len_max: usize, bytes_max: usize, now_ns: u64) {
         if self.buckets.len() > len_max || self.count_bytes() > bytes_max {
-            self.buckets.sort_by_cached_key(|it| Reverse(it.weight(now_ns)));
+            self.buckets.compact_sort_by_cached_key(|it| Reverse(it.weight(now_ns)));
             let mut free = bytes_max - bytes_max / STEP_PART;
             let fitting = self.buckets.iter().take(len_max).take_while(|it| {
                 let rest = free.checked_sub(size_of::<RetiredBucket>() + it.heap_bytes());
@@ -85,7 +86,7 @@ impl RetiredBuckets {
             let len = fitting.count();
             let dropped = self.buckets.drain(len..).filter(|it| it.weight(now_ns) > 0);
             self.dropped += dropped.count() as u64;
-            self.buckets.sort_unstable_by_key(|it| it.hash);
+            self.buckets.compact_sort_by_key(|it| it.hash);
             self.buckets.shrink_to_fit();
         }
         self.bytes = self.count_bytes();
@@ -123,7 +124,7 @@ impl Store {
                 retired.buckets.push(bucket);
             }
         }
-        retired.buckets.sort_unstable_by_key(|it| it.hash);
+        retired.buckets.compact_sort_by_key(|it| it.hash);
         retired.shrink();
     }
 

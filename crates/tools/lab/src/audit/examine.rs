@@ -3,12 +3,13 @@
 //! At most [`BUCKETS_MAX`] buckets are in memory. If the files contain more, the audit makes
 //! several passes, each for a subset of the buckets.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 
+use compact::{CompactSort, SortedMap, SortedSet};
 use config::KeySample;
 use limiter::Rate;
-use server::disk::audit::record::LimitRecord;
+use serving::disk::audit::record::LimitRecord;
 
 use super::clocks::{Alignment, align};
 use super::reader::FileDamage;
@@ -153,7 +154,7 @@ pub(super) fn examine_within(
     let is_wanted =
         |limit: &LimitRecord| options.limit.as_ref().is_none_or(|wanted| *wanted == limit.name);
     let others = incarnations.iter().flat_map(|it| it.unjudged.values());
-    let unjudged: BTreeSet<_> = others.map(|limit| limit.name.clone()).collect();
+    let unjudged: SortedSet<_> = others.map(|limit| limit.name.clone()).collect();
     let is_unjudged = options.limit.as_ref().is_some_and(|wanted| unjudged.contains(wanted));
     let is_known = is_unjudged || limits.values().any(is_wanted);
     if let Some(wanted) = &options.limit
@@ -167,8 +168,8 @@ pub(super) fn examine_within(
             names.join(", ")
         ));
     }
-    let limits: BTreeMap<_, _> = limits.into_iter().filter(|(_, it)| is_wanted(it)).collect();
-    let mut groups: BTreeMap<_, Vec<RecordedIncarnation>> = BTreeMap::new();
+    let limits: SortedMap<_, _> = limits.into_iter().filter(|(_, it)| is_wanted(it)).collect();
+    let mut groups: SortedMap<_, Vec<RecordedIncarnation>> = SortedMap::new();
     for incarnation in incarnations {
         let key = (incarnation.begin.cluster.clone(), incarnation.begin.fingerprint);
         groups.entry(key).or_default().push(incarnation);
@@ -188,7 +189,7 @@ impl ClusterFindings {
     fn new(incarnations: Vec<RecordedIncarnation>, wanted: Option<&str>) -> Self {
         let alignment = align(&incarnations.iter().collect::<Vec<_>>());
         let mut nodes: Vec<_> = incarnations.iter().map(|it| it.begin.node.clone()).collect();
-        nodes.sort();
+        nodes.compact_sort();
         nodes.dedup();
         let unrecorded = unrecorded(&incarnations, &alignment);
         let members = incarnations.iter().map(|it| usize::from(it.members)).fold(1, usize::max);
@@ -202,7 +203,7 @@ impl ClusterFindings {
             .expect("a cluster has an incarnation");
         let partitions = partitions(&incarnations, &alignment);
         let (late, limits) = (0, Vec::new());
-        let mut unjudged = BTreeMap::<u64, Unjudged>::new();
+        let mut unjudged = SortedMap::<u64, Unjudged>::new();
         for (id, limit) in incarnations.iter().flat_map(|incarnation| &incarnation.unjudged) {
             let is_wanted = wanted.is_none_or(|wanted| wanted == limit.name);
             match unjudged.get_mut(id) {
@@ -230,8 +231,8 @@ impl ClusterFindings {
     }
 
     /// Finds the worst windows, in as many passes as `buckets_max` requires.
-    fn find(&mut self, limits: &BTreeMap<u64, LimitRecord>, keys: usize, buckets_max: usize) {
-        let mut found: BTreeMap<u64, LimitFindings> = BTreeMap::new();
+    fn find(&mut self, limits: &SortedMap<u64, LimitRecord>, keys: usize, buckets_max: usize) {
+        let mut found: SortedMap<u64, LimitFindings> = SortedMap::new();
         let mut subsets = vec![HashSubset { of: 1, index: 0 }];
         while let Some(subset) = subsets.pop() {
             let mut pass = ExaminePass {
@@ -259,7 +260,7 @@ impl ClusterFindings {
             self.late = self.late.max(late);
         }
         self.limits = found.into_values().collect();
-        self.limits.sort_by(|a, b| a.limit.name.cmp(&b.limit.name));
+        self.limits.compact_sort_by(|a, b| a.limit.name.cmp(&b.limit.name));
     }
 }
 
@@ -267,7 +268,7 @@ impl ClusterFindings {
 fn unrecorded(incarnations: &[RecordedIncarnation], alignment: &Alignment) -> Vec<Unrecorded> {
     let recorded: HashSet<_> =
         incarnations.iter().map(|it| (it.begin.node.as_str(), it.begin.incarnation)).collect();
-    let mut seen: BTreeMap<_, (i64, i64)> = BTreeMap::new();
+    let mut seen: SortedMap<_, (i64, i64)> = SortedMap::new();
     for (index, incarnation) in incarnations.iter().enumerate() {
         for ((node, peer), (from, until)) in &incarnation.peers {
             if recorded.contains(&(node.as_str(), *peer)) {
@@ -285,7 +286,7 @@ fn unrecorded(incarnations: &[RecordedIncarnation], alignment: &Alignment) -> Ve
         until_ns,
     });
     let mut missing: Vec<_> = missing.collect();
-    missing.sort_by(|a, b| {
+    missing.compact_sort_by(|a, b| {
         (&a.node, a.from_ns, a.incarnation).cmp(&(&b.node, b.from_ns, b.incarnation))
     });
     missing
@@ -301,7 +302,7 @@ fn partitions(incarnations: &[RecordedIncarnation], alignment: &Alignment) -> Ve
             (from.saturating_sub(error_ns), until.saturating_add(error_ns))
         }));
     }
-    spans.sort_unstable();
+    spans.compact_sort();
     let mut merged: Vec<(i64, i64)> = Vec::new();
     for (from, until) in spans {
         match merged.last_mut() {
@@ -333,7 +334,7 @@ impl HashSubset {
 /// One pass over the files, for a subset of the buckets.
 struct ExaminePass<'a> {
     cluster: &'a ClusterFindings,
-    limits: &'a BTreeMap<u64, LimitRecord>,
+    limits: &'a SortedMap<u64, LimitRecord>,
     subset: HashSubset,
     buckets_max: usize,
     buckets: HashMap<(u64, u64), AuditedUsage>,

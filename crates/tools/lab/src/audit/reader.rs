@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, Read};
 
-use server::disk::audit::block::{BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, MAGIC, crc32};
+use serving::disk::audit::block::{BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, MAGIC, crc32};
 
 /// The place where reading a file stopped, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 //! Judges the findings against each limit's ceiling. These types define `rlnode audit --json`.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use config::wait::MAX_WAIT_MAX;
 use limiter::Rate;
 use limiter::internals::bound::{Circumstances, ceiling_of_fast, ceiling_with};
@@ -145,7 +144,7 @@ pub(super) struct AuditLimitReport {
     pub(super) keys: u64,
     #[serde(flatten)]
     pub(super) totals: TotalsReport,
-    pub(super) by_node: BTreeMap<String, TotalsReport>,
+    pub(super) by_node: SortedMap<String, TotalsReport>,
     /// The proven bound on units above `burst + rate * t` while all members reach each other.
     pub(super) ceiling: u64,
     pub(super) judgement: CeilingVerdict,

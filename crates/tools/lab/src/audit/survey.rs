@@ -2,13 +2,14 @@
 //!
 //! It keeps no individual usage records.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
+use compact::{CompactSort, SortedMap};
 use limiter::internals::SpendKind;
-use server::disk::audit::record::{
+use serving::disk::audit::record::{
     AuditRecord, Begin, ClusterStateRecord, Gap, LimitRecord, OtherRecord, PeerRecord, Records,
     Removed, SpanRecord,
 };
@@ -95,7 +96,7 @@ pub struct RecordedIncarnation {
     /// The number of usage records.
     pub spends: u64,
     /// The window and log limits, by identity. The audit does not judge them.
-    pub unjudged: BTreeMap<u64, Unjudged>,
+    pub unjudged: SortedMap<u64, Unjudged>,
     /// The periods in which the node lost records.
     pub gaps: Vec<Gap>,
     /// The number of the last file deleted to stay within the size limit, or 0.
@@ -106,9 +107,9 @@ pub struct RecordedIncarnation {
     pub members: u16,
     /// When it first saw and last reached each peer, in nanoseconds on its clock. The key is the
     /// peer's name and incarnation id.
-    pub peers: BTreeMap<(String, u64), (u64, u64)>,
+    pub peers: SortedMap<(String, u64), (u64, u64)>,
     /// Its clock measurements, with the same key.
-    pub measurements: BTreeMap<(String, u64), ClockMeasurement>,
+    pub measurements: SortedMap<(String, u64), ClockMeasurement>,
 }
 
 /// The totals of a limit that the audit does not judge.
@@ -130,7 +131,7 @@ pub struct Survey {
     /// All incarnations, sorted by cluster, secret, node and id.
     pub incarnations: Vec<RecordedIncarnation>,
     /// The limits by identity. Where nodes disagree, the most generous parameters apply.
-    pub limits: BTreeMap<u64, LimitRecord>,
+    pub limits: SortedMap<u64, LimitRecord>,
     /// The identities of limits whose parameters varied.
     pub differing: HashSet<u64>,
     /// The files that could not be read to their end.
@@ -159,7 +160,7 @@ impl Survey {
             let Begin { cluster, fingerprint, node, incarnation, .. } = begin;
             (cluster.clone(), *fingerprint, node.clone(), *incarnation)
         };
-        begins.sort_by_key(|(begin, _)| (key(begin), begin.file));
+        begins.compact_sort_by_key(|(begin, _)| (key(begin), begin.file));
         let mut at = HashMap::new();
         for (begin, path) in begins {
             let index = *at.entry(key(&begin)).or_insert_with(|| {
@@ -286,13 +287,13 @@ impl RecordedIncarnation {
             wall_step_ns: 0,
             has_end: false,
             spends: 0,
-            unjudged: BTreeMap::new(),
+            unjudged: SortedMap::new(),
             gaps: Vec::new(),
             removed: 0,
             partitions: Spans::default(),
             members: 0,
-            peers: BTreeMap::new(),
-            measurements: BTreeMap::new(),
+            peers: SortedMap::new(),
+            measurements: SortedMap::new(),
         }
     }
 

@@ -9,14 +9,14 @@ use config::{AUDIT_BYTES_MIN, AuditSettings, KeySample};
 use limiter::internals::{Leeway, Spend, SpendKind, Witness};
 use limiter::{Limit, Limiter, Op, Plan, Quota, Rate, Request, StoreConfig, Unmatched, WhenLate};
 use proptest::prelude::*;
-use server::disk::audit::block::append_block;
-use server::disk::audit::files::EXTENSION;
-use server::disk::audit::record::{
+use serving::disk::audit::block::append_block;
+use serving::disk::audit::files::EXTENSION;
+use serving::disk::audit::record::{
     AuditRecord, Begin, ClusterStateRecord, Gap, LimitRecord, OtherRecord, PeerRecord, Records,
     Removed, SpanRecord, TIME_MAX_NS,
 };
-use server::disk::audit::recorder::{AuditHandle, AuditReceiver, QUEUE_LEN};
-use server::disk::audit::writer::{AuditWriter, Clocks};
+use serving::disk::audit::recorder::{AuditHandle, AuditReceiver, QUEUE_LEN};
+use serving::disk::audit::writer::{AuditWriter, Clocks};
 
 use super::examine::{
     AuditFindings, AuditOptions, ClusterFindings, UsageTotals, examine, examine_within,
@@ -289,7 +289,7 @@ fn file(
     blocks: &[(u64, u64, Vec<AuditRecord>)],
     wall_ahead_ns: u64,
 ) -> PathBuf {
-    let mut bytes = server::disk::audit::block::MAGIC.to_vec();
+    let mut bytes = serving::disk::audit::block::MAGIC.to_vec();
     for (index, (from_ns, until_ns, records)) in blocks.iter().enumerate() {
         let mut body = Vec::new();
         let span = SpanRecord {
@@ -672,7 +672,7 @@ proptest! {
 
     #[test]
     fn no_bytes_make_the_reader_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        let with_magic = [&server::disk::audit::block::MAGIC[..], &bytes].concat();
+        let with_magic = [&serving::disk::audit::block::MAGIC[..], &bytes].concat();
         for bytes in [&bytes, &with_magic] {
             if let Ok(mut reader) = BlockReader::new(bytes.as_slice()) {
                 while let Ok(Some(_)) = next_records(&mut reader) {}

@@ -9,7 +9,7 @@ use std::io::BufReader;
 use std::path::PathBuf;
 
 use limiter::internals::{Spend, SpendKind};
-use server::disk::audit::record::AuditRecord;
+use serving::disk::audit::record::AuditRecord;
 
 use super::clocks::Alignment;
 use super::reader::BlockReader;

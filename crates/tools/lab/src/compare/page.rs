@@ -2,9 +2,9 @@
 //!
 //! Without JavaScript, the page shows only the first comparison.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use compact::SortedMap;
 use config::show_rate;
 use limiter::Rate;
 
@@ -79,7 +79,7 @@ fn write_section(html: &mut String, report: &ComparisonReport) {
 
 /// Names the algorithms that let one key have the least and the most within a period.
 fn conclusion(report: &ComparisonReport, period: &str) -> String {
-    let mut by_units = BTreeMap::<_, Vec<_>>::new();
+    let mut by_units = SortedMap::<_, Vec<_>>::new();
     for algorithm in &report.algorithms {
         if let Some(figures) = &algorithm.alone {
             by_units.entry(figures.worst_period).or_default().push(algorithm.algorithm);

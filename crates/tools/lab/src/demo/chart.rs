@@ -2,6 +2,7 @@
 //!
 //! The line is no ceiling: a column may exceed it by the units that the bucket has saved.
 
+use compact::CompactSort;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
@@ -159,7 +160,7 @@ impl StackCell {
         }
         // A cell has only two colours, so it shows the two nodes that fill most of it.
         let mut largest = parts;
-        largest.sort_by_key(|(node, size)| (std::cmp::Reverse(*size), *node));
+        largest.compact_sort_by_key(|(node, size)| (std::cmp::Reverse(*size), *node));
         let (first, second) = (largest[0], largest[1]);
         if first.1 == 0 {
             return None;

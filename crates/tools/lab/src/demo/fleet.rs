@@ -10,7 +10,7 @@ use std::time::Duration;
 use limiter::StoreConfig;
 use member::{Clock, Member, Settings, StartError};
 use relay::Relay;
-use server::host::clock;
+use serving::host::clock;
 
 use super::format::node_name;
 use super::node::{DemoState, NodeThread};

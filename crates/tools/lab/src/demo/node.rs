@@ -9,7 +9,7 @@ use std::time::Duration;
 use limiter::{Answer, PlanError, Reason, Request};
 use member::Member;
 use parking_lot::Mutex;
-use server::host::clock;
+use serving::host::clock;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};

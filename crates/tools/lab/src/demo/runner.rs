@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
-use server::host::clock;
+use serving::host::clock;
 
 use super::chart::Palette;
 use super::dashboard::{Dashboard, DashboardStyle};

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use compact::CompactSort;
+
 use super::format::{letter, node_name, seconds};
 
 /// The most steps in a script, ample for a demo.
@@ -139,7 +141,7 @@ impl Script {
             steps.push(parse_step(step, members).map_err(error)?);
         }
         // The sort is stable, so simultaneous steps keep their written order.
-        steps.sort_by_key(|step| step.at_ms);
+        steps.compact_sort_by_key(|step| step.at_ms);
         Ok(Self { steps, done: 0 })
     }
 

@@ -1,8 +1,8 @@
 //! Renders a terminal buffer as SVG. Equal buffers give equal bytes.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use compact::SortedMap;
 use ratatui::buffer::{Buffer, Cell};
 use ratatui::style::{Color, Modifier};
 
@@ -37,8 +37,8 @@ pub(super) fn svg(buffer: &Buffer, title: &str) -> String {
 }
 
 /// Converts the block characters to one path per colour.
-fn paths(buffer: &Buffer) -> BTreeMap<String, String> {
-    let mut paths: BTreeMap<String, String> = BTreeMap::new();
+fn paths(buffer: &Buffer) -> SortedMap<String, String> {
+    let mut paths: SortedMap<String, String> = SortedMap::new();
     let columns = usize::from(buffer.area.width).max(1);
     for (position, cell) in buffer.content.iter().enumerate() {
         let (x, y) = (position % columns * WIDTH + MARGIN, position / columns * HEIGHT + MARGIN);

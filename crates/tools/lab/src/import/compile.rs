@@ -9,6 +9,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use compact::CompactSort;
 use config::descriptor::{MAPPINGS_MAX, PatternIndex, PatternKey, VALUES_BYTES_MAX, ValuePattern};
 use limiter::internals::{NAME_BYTES_MAX, RULES_MAX};
 
@@ -137,7 +138,7 @@ fn shapes<'d>(descriptors: &PrunedLevel<'d>, findings: &mut ImportFindings) -> V
             continue;
         }
         let mut as_set = keys.clone();
-        as_set.sort_unstable();
+        as_set.compact_sort();
         if let Some(line) = sorted.get(&as_set) {
             let message = format!(
                 "line {line} has the same entries in another order, and rlnode ignores the \

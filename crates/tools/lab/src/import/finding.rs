@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::fmt;
 
+use compact::CompactSort;
+
 /// A setting that the import skipped or changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportFinding {
@@ -69,7 +71,7 @@ impl ImportFindings {
         files: impl Iterator<Item = &'f str>,
     ) -> Vec<ImportFinding> {
         let positions: HashMap<&str, usize> = files.zip(0..).collect();
-        self.0.sort_by_key(|finding| (positions[finding.file.as_str()], finding.line));
+        self.0.compact_sort_by_key(|finding| (positions[finding.file.as_str()], finding.line));
         self.0
     }
 }

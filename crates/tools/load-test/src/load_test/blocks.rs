@@ -4,8 +4,9 @@
 //! So a block is due only once the cluster itself has shown a clear excess. Only the first block
 //! of a key is judged, because the answers do not say at which step it stands later.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use compact::SortedMap;
 use lab::worst_window::DecisionInterval;
 use limiter::internals::RoundTrip;
 use limiter::{Quota, Reason};
@@ -129,7 +130,7 @@ impl<'r> BlockJudge<'r> {
     /// The first denial that must start a block.
     fn first_excess(&self, attempts: &[Attempt<'_>]) -> Option<DecisionInterval> {
         let (mut settled_ns, mut reserved_until_ns) = (None, None);
-        let mut denied = BTreeMap::<usize, RecentDenials>::new();
+        let mut denied = SortedMap::<usize, RecentDenials>::new();
         for (attempt, answer) in answered(attempts) {
             let Attempt { check, sent_ns, units, is_provisional, .. } = *attempt;
             if !self.is_spent(answer) {

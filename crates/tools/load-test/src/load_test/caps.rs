@@ -2,9 +2,10 @@
 //!
 //! A used-up cap, such as that of `key = "*"`, would deny every call and leave the rule untested.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
+use compact::SortedSet;
 use limiter::{Op, ReserveOptions};
 
 use super::limits::{Limits, TestedRule};
@@ -26,7 +27,7 @@ pub(super) fn fit(
 ) -> Vec<Check> {
     let caps_of = |probe: &Probe<'_>| (probe.target.number(), of(limits, probe));
     let caps: HashMap<_, _> = probes.iter().map(caps_of).collect();
-    let mut slowed = BTreeSet::new();
+    let mut slowed = SortedSet::new();
     if caps.values().any(|it| !it.is_empty()) {
         let exact = limits.exact(unix_ns);
         drawn.sort_by_key(|it| it.check.due_ns);

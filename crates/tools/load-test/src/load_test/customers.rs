@@ -3,9 +3,9 @@
 //! The rows follow from the order and the names of the plans. A recording therefore needs only the
 //! text of its limits.
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use compact::SortedSet;
 use config::Config;
 use config::display::count;
 use limiter::internals::{Leeway, Rule};
@@ -126,10 +126,10 @@ pub(super) fn write_limits(limits: &Plan, named: &[String]) -> (String, Vec<Stri
     for rule in limits.rules() {
         let Some(table) = rule.customers() else { continue };
         let is_limit_wanted = named.is_empty() || named.iter().any(|it| it == rule.name());
-        let mut names = BTreeSet::new();
+        let mut names = SortedSet::new();
         let mut own_quotas = 0_usize;
         // A table begins with the plans of the file. The others come from rows with a quota.
-        let mut uncounted = BTreeSet::new();
+        let mut uncounted = SortedSet::new();
         for plan in table.plans().iter().filter(|it| !is_billing_variant(it)) {
             // A plan that counts nothing has an equal copy for each billing day.
             if matches!(plan.quota, Quota::Deny | Quota::Unlimited)
@@ -178,7 +178,7 @@ pub(super) fn write_limits(limits: &Plan, named: &[String]) -> (String, Vec<Stri
 pub(super) fn untested(limit: &str, file: Option<&Plan>) -> String {
     let rule = file.and_then(|it| it.rules().iter().find(|rule| rule.name() == limit));
     let plans = rule.and_then(Rule::customers).into_iter().flat_map(|table| table.plans());
-    let names: BTreeSet<_> = plans.filter_map(|it| it.name.as_deref()).collect();
+    let names: SortedSet<_> = plans.filter_map(|it| it.name.as_deref()).collect();
     let names = match Vec::from_iter(names).join("`, `") {
         none if none.is_empty() => none,
         names => format!(" (`{names}`)"),

@@ -1,7 +1,6 @@
 //! The figures that a run yields for each rule.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use serde::Serialize;
 
 use super::blocks::LockoutFigures;
@@ -32,7 +31,7 @@ pub(super) struct RuleFigures {
     #[serde(skip)]
     pub(super) crowded_out: u64,
     /// The reasons that the nodes gave for these denials.
-    pub(super) honest_denied_by_reason: BTreeMap<String, u64>,
+    pub(super) honest_denied_by_reason: SortedMap<String, u64>,
     /// The keys that an exact limiter denies at least once.
     pub(super) keys_above: KeysAbove,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -3,9 +3,10 @@
 //! A check is *honest* if an exact limiter admits it and everything else of its buckets, until a
 //! second later. A denial of such a check is needless. No answer has a say in who is honest.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
+use compact::{SortedMap, SortedSet};
 use lab::worst_window::DecisionInterval;
 use limiter::internals::AppliedRule;
 use limiter::{Limiter, ReserveOptions};
@@ -54,7 +55,7 @@ pub(super) struct Judge<'r> {
     /// In the order of sending.
     sent: Vec<Sent<'r>>,
     /// The checks of each bucket, each as its index and its units.
-    buckets: BTreeMap<Bucket, Vec<(usize, u64)>>,
+    buckets: SortedMap<Bucket, Vec<(usize, u64)>>,
     /// The time until which the checks of each bucket are honest.
     honest_until_ns: HashMap<Bucket, u64>,
 }
@@ -69,7 +70,7 @@ impl<'r> Judge<'r> {
             limits,
             recording,
             sent: Vec::new(),
-            buckets: BTreeMap::new(),
+            buckets: SortedMap::new(),
             honest_until_ns: HashMap::new(),
         };
         for (index, (sent_ns, check)) in sent.into_iter().enumerate() {
@@ -111,7 +112,7 @@ impl<'r> Judge<'r> {
     }
 
     fn decide_unconnected(&mut self) {
-        let nodes: BTreeSet<_> = self.sent.iter().map(|it| it.check.node).collect();
+        let nodes: SortedSet<_> = self.sent.iter().map(|it| it.check.node).collect();
         for node in nodes {
             let own = self.limits.exact(self.recording.unix_ns);
             for it in self.sent.iter_mut().filter(|it| it.check.node == node) {

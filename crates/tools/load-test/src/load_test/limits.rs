@@ -1,9 +1,9 @@
 //! The limits under test, and which of them a call meets.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use compact::SortedSet;
 use config::{Config, HostContext};
 use limiter::internals::{AppliedRule, Leeway, Rule};
 use limiter::{Limit, Limiter, Lockout, Plan, Quota, Request, Selector};
@@ -187,7 +187,7 @@ impl Limits {
 
     /// The names of all rules but those with these `numbers`.
     pub(super) fn names_without(&self, numbers: impl Iterator<Item = u16>) -> Vec<String> {
-        let numbers: BTreeSet<_> = numbers.collect();
+        let numbers: SortedSet<_> = numbers.collect();
         let others = self.rules().filter(|rule| !numbers.contains(&rule.number()));
         others.map(|rule| rule.name().to_owned()).collect()
     }

@@ -1,10 +1,10 @@
 //! The nodes under test: a local cluster, or nodes that already run.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use compact::SortedSet;
 use config::Config;
 use limiter::Op;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
@@ -119,7 +119,7 @@ impl TestedNodes {
         let is_one_cluster = loaded.len() == 1
             || clusters().count() == loaded.len()
                 && clusters().zip(clusters().skip(1)).all(|(a, b)| a.name == b.name)
-                && BTreeSet::from_iter(&loaded).len() == loaded.len()
+                && SortedSet::from_iter(&loaded).len() == loaded.len()
                 && !known.iter().any(|a| known.iter().any(|b| a.contradict(b)))
                 && views.iter().all(|view| loaded.iter().all(|it| view.contains(it)));
         let peers = clusters().flat_map(|it| &it.peers);

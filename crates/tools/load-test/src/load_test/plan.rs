@@ -3,9 +3,10 @@
 //! On running nodes, a call may only use buckets that are the test's own, unless the user has named
 //! the limit. `probe::shared_rules` tells them apart.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::{fmt, io};
 
+use compact::{SortedMap, SortedSet};
 use config::display::count;
 use lab::compare::trace::SortedCalls;
 use lab::number::grouped;
@@ -62,7 +63,7 @@ pub struct TestPlan<'l> {
     /// It has no answers yet, and no start.
     pub(super) recording: Recording,
     /// The named rules whose buckets real callers use too.
-    shared: BTreeSet<u16>,
+    shared: SortedSet<u16>,
     /// The entries and the reservations that the run creates on every node.
     needs: [u64; 2],
 }
@@ -99,7 +100,7 @@ impl<'l> TestPlan<'l> {
             keys,
             length_ns,
         };
-        let caps: BTreeSet<_> =
+        let caps: SortedSet<_> =
             probes.iter().flat_map(|it| caps::of(limits, it)).map(TestedRule::number).collect();
         let mut drawn = Vec::new();
         for probe in &probes {
@@ -142,7 +143,7 @@ impl<'l> TestPlan<'l> {
             let mut planner = Planner::new(limits, nodes, options)?;
             let identity = planner.is_careful.then_some(planner.identity);
             let (mut rng, mut checks, mut skipped) =
-                (Rng::new(options.seed), Vec::new(), BTreeMap::<_, u64>::new());
+                (Rng::new(options.seed), Vec::new(), SortedMap::<_, u64>::new());
             for (due_ns, logged) in &calls {
                 let call = trace::to_call(logged, limits.limits(), identity);
                 let twin =
@@ -180,7 +181,7 @@ struct Planner<'l, 'o> {
     identity: Identity,
     /// Whether the nodes may have real callers.
     is_careful: bool,
-    shared: BTreeSet<u16>,
+    shared: SortedSet<u16>,
     left_out: Vec<String>,
 }
 
@@ -212,7 +213,15 @@ impl<'l, 'o> Planner<'l, 'o> {
             limits.rules().filter(|it| options.selects(*it) && it.rule.counted_event().is_some());
         let why = "it counts responses or refusals, and the test judges only limits on checks";
         join(&mut left_out, counting.map(|it| format!("`{}`: {why}", it.limit.name())));
-        Ok(Self { limits, nodes, options, identity, is_careful, shared: BTreeSet::new(), left_out })
+        Ok(Self {
+            limits,
+            nodes,
+            options,
+            identity,
+            is_careful,
+            shared: SortedSet::new(),
+            left_out,
+        })
     }
 
     fn wanted(&self) -> impl Iterator<Item = TestedRule<'l>> + use<'l, 'o> {

@@ -1,8 +1,8 @@
 //! Finds calls that a given limit, override or plan decides.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use compact::{SortedMap, SortedSet};
 use limiter::internals::{ATTRIBUTES_MAX, CountedEvent, DEFAULT_UNIT};
 use limiter::{Limit, Missing, Network, Selector};
 
@@ -25,9 +25,9 @@ pub(super) struct Probe<'l> {
     /// The attributes that some limit counts by or the target needs, and that have no fixed value.
     counted: Vec<&'l str>,
     /// The attributes that the selectors ask for.
-    fixed: BTreeSet<&'l (String, String)>,
+    fixed: SortedSet<&'l (String, String)>,
     /// A pattern for each name that the selectors have in `match`.
-    patterns: BTreeMap<&'l str, String>,
+    patterns: SortedMap<&'l str, String>,
     /// The networks to which alone the target applies, if it lists any.
     networks: Vec<Network>,
     identity: Identity,
@@ -43,8 +43,8 @@ impl<'l> Probe<'l> {
         let counted = counted_attributes(limits, target);
         let mut lists = target.selectors().map(|it| Vec::from_iter(it.networks()));
         let networks = lists.find(|it| !it.is_empty()).unwrap_or_default();
-        let fixed: BTreeSet<_> = target.selectors().flat_map(|it| it.exact_attributes()).collect();
-        let mut patterns: BTreeMap<&str, String> = BTreeMap::new();
+        let fixed: SortedSet<_> = target.selectors().flat_map(|it| it.exact_attributes()).collect();
+        let mut patterns: SortedMap<&str, String> = SortedMap::new();
         for (name, list) in target.selectors().flat_map(Selector::match_lists) {
             // Only a word or a `*` leaves room for a value of the test's own.
             let entry =
@@ -136,7 +136,7 @@ impl<'l> Probe<'l> {
             )
         };
         let by_address = (!self.networks.is_empty()).then(|| self.target.number());
-        callers.flat_map(shared).chain(by_address).collect::<BTreeSet<_>>().into_iter().collect()
+        callers.flat_map(shared).chain(by_address).collect::<SortedSet<_>>().into_iter().collect()
     }
 }
 
@@ -166,7 +166,7 @@ fn sources(limit: &Limit) -> impl Iterator<Item = &str> {
 fn counted_attributes<'l>(limits: &'l Limits, target: TestedRule<'l>) -> Vec<&'l str> {
     let fixed =
         target.selectors().flat_map(|it| it.exact_attributes()).map(|(name, _)| name.as_str());
-    let mut seen: BTreeSet<_> = fixed.chain(["key", "endpoint"]).collect();
+    let mut seen: SortedSet<_> = fixed.chain(["key", "endpoint"]).collect();
     seen.extend(target.selectors().flat_map(Selector::absent));
     let demanding = limits.limits().iter().filter(|limit| limit.missing() == Missing::Deny);
     let all = std::iter::once(target.limit).chain(demanding).chain(limits.limits());

@@ -2,8 +2,7 @@
 //!
 //! The file is this module's structs as JSON. This crate's `method.md` describes it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use compact::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 use super::limits::Call;
@@ -114,13 +113,13 @@ impl TestedCluster {
     /// Counts the members that the test has slowed down.
     pub(super) fn slow_members(&self) -> usize {
         let slow = self.faults.iter().filter(|it| it.kind == FaultKind::Slow);
-        slow.map(|it| &it.node).collect::<BTreeSet<_>>().len()
+        slow.map(|it| &it.node).collect::<SortedSet<_>>().len()
     }
 }
 
 /// The incarnation of each member, by its name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Incarnations(pub(super) BTreeMap<String, String>);
+pub(super) struct Incarnations(pub(super) SortedMap<String, String>);
 
 impl Incarnations {
     /// Whether every name that both know stands for another process. If only some do, those members

@@ -3,7 +3,7 @@
 
 use lab::certificates::ThrowawayAuthority;
 use member::tls::TlsFiles;
-use server::host::certificate::{AccessAuthority, CertificateUse, DEFAULT_NODE_DAYS};
+use serving::host::certificate::{AccessAuthority, CertificateUse, DEFAULT_NODE_DAYS};
 
 use crate::error::BenchError;
 use crate::process::Folder;
@@ -27,7 +27,7 @@ pub fn issue(folder: &Folder, names: &[String]) -> Result<(), BenchError> {
 /// Fails if one cannot be written.
 pub fn issue_for_listeners(folder: &Folder, name: &str) -> Result<TlsFiles, BenchError> {
     let failed = |error| BenchError::because("cannot create certificates", error);
-    let now_s = server::host::clock::unix_s();
+    let now_s = serving::host::clock::unix_s();
     let ca = AccessAuthority::create(now_s).map_err(failed)?;
     let issued = AccessAuthority::read(&ca)
         .expect("the authority has just been created")

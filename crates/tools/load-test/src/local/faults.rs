@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use compact::CompactSort;
+
 pub use relay::LinkProfile;
 
 use crate::clock::{NS_PER_MS, NS_PER_S};
@@ -202,7 +204,7 @@ impl InjectedFaults {
             step.action != FaultAction::Resume
                 || !self.pause.iter().any(|it| it.covers(step.node, step.at_ns))
         });
-        steps.sort_by_key(|step| step.at_ns);
+        steps.compact_sort_by_key(|step| step.at_ns);
         steps
     }
 }
@@ -219,7 +221,7 @@ pub fn throttle_steps(members: usize, length_ns: u64) -> Vec<FaultStep> {
             steps.push(FaultStep { at_ns, node, action: FaultAction::Resume });
         }
     }
-    steps.sort_by_key(|step| step.at_ns);
+    steps.compact_sort_by_key(|step| step.at_ns);
     steps
 }
 

@@ -5,6 +5,8 @@
 
 use std::fmt::{self, Display, Write as _};
 
+use compact::CompactSort;
+
 use super::{Attack, AttackDamage, AttackTarget, BurstScale, Family};
 use crate::scenario::Scenario;
 use crate::search::{self, Class};
@@ -206,7 +208,7 @@ impl AttackFinds {
                 None => finds.push(find),
             }
         }
-        finds.sort_by_key(|find| {
+        finds.compact_sort_by_key(|find| {
             let AttackTarget { nodes, family, scale } = find.target();
             (nodes, family, scale)
         });

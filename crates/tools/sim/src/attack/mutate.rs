@@ -1,5 +1,6 @@
 //! Generates random attacks from patterns that are known to cause overshoot, and mutates them.
 
+use compact::CompactSort;
 use limiter::internals::Leeway;
 use rng::Rng;
 
@@ -355,7 +356,7 @@ fn clamp_to_bounds(attack: &mut Attack) {
         step.count = step.count.clamp(1, 3_000.min(8 * burst + 1_000));
         step.nodes = if step.nodes & all == 0 { 1 } else { step.nodes & all };
     }
-    attack.moves.sort_by_key(|step| step.at_us);
+    attack.moves.compact_sort_by_key(|step| step.at_us);
     for fault in &mut attack.faults {
         if let AttackFault::Partition { nodes, .. } = fault
             && (*nodes == all || *nodes == 0)
@@ -374,7 +375,7 @@ fn clamp_to_bounds(attack: &mut Attack) {
 /// An attack that stops every node before the first is back erases all usage. That result needs no
 /// search.
 fn separate_outages(faults: &mut [AttackFault]) {
-    faults.sort_by_key(AttackFault::from_us);
+    faults.compact_sort_by_key(AttackFault::from_us);
     let (mut free_us, mut stopped) = (0, None);
     for fault in faults {
         match fault {

@@ -1,5 +1,6 @@
 //! The description of an attack: one limit, a schedule of requests, and faults.
 
+use compact::CompactSort;
 use limiter::internals::Leeway;
 
 use crate::clock::{MS, SECOND};
@@ -175,7 +176,7 @@ impl Attack {
         for fault in &self.faults {
             self.plan(&mut scenario, fault);
         }
-        scenario.script.sort_by_key(|(at_ns, _)| *at_ns);
+        scenario.script.compact_sort_by_key(|(at_ns, _)| *at_ns);
         scenario.warm_up_ns = WARM_UP_NS;
         scenario.quiet_ns = QUIET_NS + scenario.truth[0].max_wait_ns;
         scenario.inspect_every_ns = 50 * MS;
@@ -222,7 +223,7 @@ impl Attack {
                 }
             }
         }
-        arrivals.sort_by_key(|arrival| arrival.at_ns);
+        arrivals.compact_sort_by_key(|arrival| arrival.at_ns);
         arrivals
     }
 

@@ -1,8 +1,9 @@
 //! Measures the decisions of an algorithm: totals, peak windows, the longest denial and queue
 //! delay.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use compact::SortedMap;
 use limiter::{Verdict, Wait};
 
 use super::memory::TableMemory;
@@ -69,7 +70,7 @@ pub struct AlgorithmMeasurements {
 pub(super) struct DecisionMeter {
     measurements: AlgorithmMeasurements,
     lengths_ns: [u64; 3],
-    keys: BTreeMap<Box<[u8]>, KeyHistory>,
+    keys: SortedMap<Box<[u8]>, KeyHistory>,
     keys_max: usize,
     admissions: usize,
     /// The earliest time of the next sweep for idle keys.
@@ -114,7 +115,7 @@ impl DecisionMeter {
         Self {
             measurements,
             lengths_ns,
-            keys: BTreeMap::new(),
+            keys: SortedMap::new(),
             keys_max,
             admissions: 0,
             sweep_at_ns: 0,

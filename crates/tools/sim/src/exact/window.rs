@@ -1,6 +1,6 @@
 //! An exact central fixed or sliding window. Windows are numbered from the Unix epoch.
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
 
 use super::LowWaterMark;
 use crate::clock::MS;
@@ -18,7 +18,7 @@ pub struct ExactWindow {
     /// Unix time at the time 0.
     unix_ns: u64,
     /// Units by the number of their window.
-    used: BTreeMap<u64, u64>,
+    used: SortedMap<u64, u64>,
     full_at_ns: u64,
     worst: LowWaterMark,
 }
@@ -37,7 +37,7 @@ impl ExactWindow {
 
     fn new(limit: u64, period_ns: u64, unix_ns: u64, slides: bool) -> Self {
         let worst = LowWaterMark::new(0);
-        let used = BTreeMap::new();
+        let used = SortedMap::new();
         let mut window = Self { limit, period_ns, slides, unix_ns, used, full_at_ns: 0, worst };
         window.worst = LowWaterMark::new(window.full());
         window

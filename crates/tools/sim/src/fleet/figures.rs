@@ -1,6 +1,8 @@
 //! Judges a run of a fleet against an exact limiter.
 #![expect(clippy::float_arithmetic, reason = "floats only summarise a finished run")]
 
+use compact::CompactSort;
+
 use super::FleetRun;
 use super::load::FleetChecks;
 use crate::clock::{MS, SECOND};
@@ -103,7 +105,7 @@ fn p99_ms(record: &RunRecord, checks: &[(&Arrival, &SimOutcome)]) -> f64 {
         .iter()
         .map(|(arrival, outcome)| record.scenario_ns(outcome.at_ns) - arrival.at_ns.cast_signed())
         .collect();
-    took_ns.sort_unstable();
+    took_ns.compact_sort();
     took_ns.get(checks.len() * 99 / 100).map_or(0.0, |ns| *ns as f64 / MS as f64)
 }
 

@@ -3,6 +3,8 @@
 
 use std::collections::HashMap;
 
+use compact::CompactSort;
+
 use super::FleetRun;
 use super::fault::spells;
 use crate::clock::{MS, SECOND};
@@ -60,7 +62,7 @@ pub(super) fn draw(run: &FleetRun) -> FleetChecks {
         keys += 1;
     }
     arrivals.extend(workload.done());
-    arrivals.sort_by_key(|arrival| arrival.at_ns);
+    arrivals.compact_sort_by_key(|arrival| arrival.at_ns);
     FleetChecks { arrivals, keys, first_burst }
 }
 

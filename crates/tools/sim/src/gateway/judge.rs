@@ -1,8 +1,8 @@
 //! The invariants of runs with gateways: no unit and no slot is lost for good, or freed twice.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use compact::SortedMap;
 use limiter::internals::BucketId;
 use limiter::{OnExpiry, Settled};
 
@@ -28,7 +28,7 @@ const SUCCESSION_NS: u64 = 3 * SECOND;
 pub(crate) struct GatewayJudge {
     keys: Vec<JudgedKey>,
     /// The key of each granted call, and its place among that key's accounts.
-    places: BTreeMap<usize, (usize, usize)>,
+    places: SortedMap<usize, (usize, usize)>,
     on_expiry: OnExpiry,
     slots: u64,
     lease_ns: u64,
@@ -69,7 +69,7 @@ impl GatewayJudge {
         let queued_ns = if is_throttled { 2 * SECOND } else { 0 };
         Self {
             keys: (0..load.keys).map(key).collect(),
-            places: BTreeMap::new(),
+            places: SortedMap::new(),
             on_expiry: load.on_expiry,
             slots: load.slots,
             lease_ns: load.lease_ns,

@@ -1,9 +1,9 @@
 //! Runs many seeds with gateways, and sums up their figures.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
+use compact::SortedMap;
 use limiter::SettleOutcome;
 
 use super::draw::{GatewayFaults, scenario};
@@ -70,7 +70,7 @@ impl fmt::Display for GatewayTally {
 /// # Errors
 /// Fails if the limiter rejects the parameters.
 pub fn search(seeds: Range<u64>, mut emit: impl FnMut(&str)) -> Result<u64, String> {
-    let (mut tallies, mut failed) = (BTreeMap::<_, GatewayTally>::new(), 0);
+    let (mut tallies, mut failed) = (SortedMap::<_, GatewayTally>::new(), 0);
     for seed in seeds {
         let (record, faults) = (Simulation::run(scenario(seed))?, GatewayFaults::of(seed));
         let at = |(at_ns, what): &(i64, String)| format!("{} ms: {what}", at_ns / MS.cast_signed());

@@ -1,10 +1,10 @@
 //! A storage folder in memory, whose host can crash in the middle of a write.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use compact::SortedMap;
 use persist::journal::JournalDisk;
 
 use crate::fingerprint::digest;
@@ -15,7 +15,7 @@ pub(super) struct SimFolder(Arc<Mutex<FolderState>>);
 
 #[derive(Clone, Debug, Default)]
 struct FolderState {
-    files: BTreeMap<String, Vec<u8>>,
+    files: SortedMap<String, Vec<u8>>,
     /// The file that was created last.
     newest: String,
     /// The bytes that still reach the disk before the crash, if one is coming.

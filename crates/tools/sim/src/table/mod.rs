@@ -11,6 +11,8 @@ mod steady;
 #[cfg(test)]
 mod tests;
 
+use compact::CompactSort;
+
 use self::figure::Figure;
 use crate::record::RunRecord;
 use crate::report::{SimReport, simulate};
@@ -171,7 +173,7 @@ fn rows() -> impl Iterator<Item = RequirementRow> {
     let all = [steady::ROWS, bursts::ROWS, faults::ROWS, slow::ROWS];
     let mut rows: Vec<RequirementRow> = all.concat();
     // The sort is stable, so the rows of one requirement keep their order.
-    rows.sort_by_key(|row| row.number);
+    rows.compact_sort_by_key(|row| row.number);
     rows.into_iter()
 }
 

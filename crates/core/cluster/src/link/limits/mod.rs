@@ -2,8 +2,7 @@
 
 mod translate;
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use limiter::Limiter;
 use limiter::internals::{BucketId, Delta, Members, SnapshotEntry};
 use wire::peer::{
@@ -51,14 +50,14 @@ impl LimitTables {
     }
 
     /// Returns this node's rules whose usage the members replicate.
-    pub(crate) fn replicated(&self) -> BTreeSet<u16> {
+    pub(crate) fn replicated(&self) -> SortedSet<u16> {
         self.own.replicated.keys().copied().collect()
     }
 
     /// Returns the sorted names of those `rules` that are still replicated.
     pub(crate) fn names(&self, rules: impl Iterator<Item = u16>) -> Vec<String> {
         let rules = rules.filter(|rule| self.own.replicated.contains_key(rule));
-        let names: BTreeSet<_> = rules.map(|rule| &self.own.names[usize::from(rule)]).collect();
+        let names: SortedSet<_> = rules.map(|rule| &self.own.names[usize::from(rule)]).collect();
         names.into_iter().cloned().collect()
     }
 

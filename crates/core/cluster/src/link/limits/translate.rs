@@ -1,8 +1,8 @@
 //! Translates a peer's rule numbers and ticks to this node's.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use compact::{SortedMap, SortedSet};
 use limiter::Plan;
 use limiter::internals::{
     BucketId, Delta, RuleGenerations, SnapshotEntry, TickParameters, limit_part,
@@ -24,7 +24,7 @@ fn is_customers(entry: &LimitParameters) -> bool {
 }
 
 /// The digests of the tables in `limits`, by the identity of their limit.
-fn customer_digests(limits: &[LimitParameters]) -> BTreeMap<u64, u64> {
+fn customer_digests(limits: &[LimitParameters]) -> SortedMap<u64, u64> {
     limits.iter().filter(|it| is_customers(it)).map(|it| (it.id, it.burst)).collect()
 }
 
@@ -45,17 +45,17 @@ fn unlisted_digest(parameters: TickParameters) -> u64 {
 pub(super) struct OwnLimits {
     pub(super) parameters: Vec<LimitParameters>,
     pub(super) names: Vec<String>,
-    by_id: BTreeMap<u64, u16>,
+    by_id: SortedMap<u64, u16>,
     /// The limits, by what their ids have in common with those of their plans.
-    by_limit_part: BTreeMap<u64, u16>,
+    by_limit_part: SortedMap<u64, u16>,
     /// The plan, if its checks name plans. Its tables say where the buckets of a lacking one belong.
     plan: Option<Arc<Plan>>,
     /// The rule of each plan that checks name, with that of its limit.
     plans: Vec<(u16, u16)>,
     /// The rules whose usage the members replicate.
-    pub(super) replicated: BTreeMap<u16, RuleGenerations>,
+    pub(super) replicated: SortedMap<u16, RuleGenerations>,
     /// See [`customer_digests`].
-    digests: BTreeMap<u64, u64>,
+    digests: SortedMap<u64, u64>,
 }
 
 impl OwnLimits {
@@ -107,7 +107,7 @@ impl OwnLimits {
     }
 
     /// Whether a peer's `digests` give some key of the limit `id` another quota.
-    fn has_other_customers(&self, id: u64, digests: &BTreeMap<u64, u64>) -> bool {
+    fn has_other_customers(&self, id: u64, digests: &SortedMap<u64, u64>) -> bool {
         // A peer whose limit counts no unlisted key sends no second digest.
         let unlisted = digests.get(&unlisted_id(id));
         digests.get(&id) != self.digests.get(&id)
@@ -133,9 +133,9 @@ impl OwnLimits {
 #[derive(Debug, Default)]
 pub(crate) struct ReloadedRules {
     /// Those that are new, or have returned.
-    pub(crate) gained: BTreeSet<u16>,
+    pub(crate) gained: SortedSet<u16>,
     /// Those that have kept their usage under other quotas.
-    pub(crate) changed: BTreeSet<u16>,
+    pub(crate) changed: SortedSet<u16>,
 }
 
 /// The translation for one peer. Its methods return `None` for a limit that has no buckets here.
@@ -154,9 +154,9 @@ pub(crate) struct RuleMap {
     /// The number of the peer's limits that this node lacks.
     pub(crate) unknown_here: usize,
     /// The local rules whose usage the peer drops, because it has no buckets for them.
-    pub(crate) unshared: BTreeSet<u16>,
+    pub(crate) unshared: SortedSet<u16>,
     /// The peer's rules that have buckets only there, by its rule numbers. They may be retired here.
-    only_there: BTreeMap<u16, LimitParameters>,
+    only_there: SortedMap<u16, LimitParameters>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -230,28 +230,28 @@ impl RuleMap {
             }
         }
         // A plan has the name of its limit.
-        let mut named = BTreeSet::new();
+        let mut named = SortedSet::new();
         self.differing_limits.retain(|name| named.insert(name.clone()));
     }
 
     /// Returns the local rule numbers of the limits that have buckets on both nodes.
-    pub(crate) fn shared(&self) -> BTreeSet<u16> {
+    pub(crate) fn shared(&self) -> SortedSet<u16> {
         self.rule_numbers.iter().flatten().map(|local| local.rule_number).collect()
     }
 
     /// Returns the local rules for which the peer has other parameters or customers.
-    pub(crate) fn differing_rules(&self) -> BTreeSet<u16> {
+    pub(crate) fn differing_rules(&self) -> SortedSet<u16> {
         self.differing.iter().map(|(rule_number, _)| *rule_number).collect()
     }
 
     /// Returns the [shared](Self::shared) rules that do not differ.
-    pub(crate) fn equal(&self) -> BTreeSet<u16> {
+    pub(crate) fn equal(&self) -> SortedSet<u16> {
         &self.shared() - &self.differing_rules()
     }
 
     /// Returns the usage that the peer's `entries` show in the rules that have buckets only there.
     pub(crate) fn usage_only_there(&self, entries: &[SnapshotEntry]) -> ForeignUsage {
-        let mut units = BTreeMap::<_, u64>::new();
+        let mut units = SortedMap::<_, u64>::new();
         for entry in entries {
             let Some(rule) = self.only_there.get(&entry.bucket.rule_number) else { continue };
             let ticks = entry.missing.saturating_add(entry.unreplicated).max(0).unsigned_abs();
@@ -315,9 +315,9 @@ impl RuleMap {
 #[derive(Debug)]
 pub(crate) struct ForeignUsage {
     /// The identities of those rules.
-    rules: BTreeSet<u64>,
+    rules: SortedSet<u64>,
     /// By the hash of the bucket.
-    units: BTreeMap<u64, u64>,
+    units: SortedMap<u64, u64>,
 }
 
 impl ForeignUsage {

@@ -9,9 +9,10 @@ mod newcomers;
 mod peer;
 mod per_member;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
+use compact::SortedMap;
 use limiter::internals::{MEMBERS_MAX, Members, View, ViewMember, member_id};
 use wire::peer::Cursor;
 
@@ -35,7 +36,7 @@ pub(crate) struct Membership {
     me: String,
     expected: Expected,
     peers: PerMember<Peer>,
-    by_link: BTreeMap<LinkId, u8>,
+    by_link: SortedMap<LinkId, u8>,
     /// The reachable peers, all of which are linked.
     reachable: Members,
     /// The newcomers, none of which is reachable. There are none while a member is unseen.

@@ -5,8 +5,7 @@
 //! it lacks the usage of a rule that it gains later. It asks every peer that has the rule, because
 //! any of them may just have gained it too.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use limiter::internals::Members;
 
 use crate::link::limits::{LimitTables, RuleMap};
@@ -16,21 +15,21 @@ use crate::link::membership::{Membership, PerLink};
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     /// The rules that this node has gained, until it has asked all members.
-    gained: BTreeSet<u16>,
+    gained: SortedSet<u16>,
     links: PerLink<FetchLink>,
 }
 
 #[derive(Debug, Default)]
 struct FetchLink {
-    due: BTreeSet<u16>,
+    due: SortedSet<u16>,
     /// The rules of the open request.
-    asked: BTreeSet<u16>,
+    asked: SortedSet<u16>,
     /// The rules that were fetched under another quota than the peer's, which may have had no room
     /// for their usage. They are due again once the quotas are equal.
-    differing: BTreeSet<u16>,
+    differing: SortedSet<u16>,
     /// The rules that were equal until the peer changed them. It has listed the buckets that its
     /// change affects, and sends them once this node has followed.
-    ahead: BTreeSet<u16>,
+    ahead: SortedSet<u16>,
     /// Whether the last request was incomplete. The next one waits for a review.
     is_resting: bool,
 }
@@ -46,7 +45,7 @@ impl Fetches {
     }
 
     /// Fetches `rules` from each member that has them, also from one that is missing now.
-    pub(crate) fn add_gained(&mut self, limits: &LimitTables, rules: &BTreeSet<u16>) {
+    pub(crate) fn add_gained(&mut self, limits: &LimitTables, rules: &SortedSet<u16>) {
         self.gained.extend(rules);
         for (peer, link) in self.links.iter_mut() {
             link.due.extend(rules & &limits.rule_map(peer).shared());
@@ -56,7 +55,7 @@ impl Fetches {
     /// Fetches `rules` from the peers that already have their new quotas. This node's former quotas
     /// may have refilled what those peers still count. A peer that is only ahead in a rollout needs
     /// no fetch, which would move every key of the rule.
-    pub(crate) fn add_changed(&mut self, limits: &LimitTables, rules: &BTreeSet<u16>) {
+    pub(crate) fn add_changed(&mut self, limits: &LimitTables, rules: &SortedSet<u16>) {
         for (peer, link) in self.links.iter_mut() {
             let rule_map = limits.rule_map(peer);
             link.due.extend(&(rules - &link.ahead) & &rule_map.equal());
@@ -70,7 +69,7 @@ impl Fetches {
         &mut self,
         limits: &LimitTables,
         peer: u8,
-        were_equal: &BTreeSet<u16>,
+        were_equal: &SortedSet<u16>,
     ) {
         let link = &mut self.links[peer];
         link.ahead = &(&link.ahead | were_equal) & &limits.rule_map(peer).differing_rules();
@@ -82,7 +81,8 @@ impl Fetches {
             link.is_resting = false;
             if !link.differing.is_empty() {
                 let equal = limits.rule_map(peer).equal();
-                link.due.extend(link.differing.extract_if(.., |rule| equal.contains(rule)));
+                link.due.extend(link.differing.iter().filter(|rule| equal.contains(rule)));
+                link.differing.retain(|rule| !equal.contains(rule));
             }
         }
         if members.reaches_all() && self.pending().next().is_none() {

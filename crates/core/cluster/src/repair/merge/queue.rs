@@ -10,8 +10,7 @@
 //! A queue advances in *steps*, whose work counts in entries. An urgent merge goes first, and as fast
 //! as the peer takes it. A comparison and listed buckets take turns, with a pause after each step.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use limiter::internals::{
     BucketId, BucketSet, ChunkScope, Members, MergeChunk, PARTS, SnapshotEntry,
 };
@@ -60,7 +59,7 @@ struct RepairQueue {
     /// The scope and the next part of the peer's request, until all its parts are sent.
     request: Option<(ChunkScope, u16)>,
     /// The only rules that it asks for, if it is a fetch.
-    fetched: Option<BTreeSet<u16>>,
+    fetched: Option<SortedSet<u16>>,
     listed: BucketSet,
     /// The listed buckets with a reset or a cut return, or that a peer would forget. They do not wait for the
     /// peer to have the same limit.
@@ -95,7 +94,7 @@ impl RepairQueues {
     }
 
     /// Like [`Self::handle_request`], for a comparison of only `rules`.
-    pub(crate) fn handle_fetch(&mut self, cx: &mut NodeContext, peer: u8, rules: BTreeSet<u16>) {
+    pub(crate) fn handle_fetch(&mut self, cx: &mut NodeContext, peer: u8, rules: SortedSet<u16>) {
         self.handle_request(cx, peer, ChunkScope::AntiEntropy);
         self.queues[peer].fetched = Some(rules);
     }
@@ -214,7 +213,7 @@ impl Step<'_> {
         &mut self,
         cx: &mut NodeContext,
         scope: ChunkScope,
-        rules: Option<&BTreeSet<u16>>,
+        rules: Option<&SortedSet<u16>>,
         first: u16,
     ) -> Option<u16> {
         let theirs = &self.vectors.of(self.peer).vector;
@@ -262,7 +261,7 @@ impl Step<'_> {
             self.work < self.budget
         };
         // Each drain takes at least one part, so neither set starves the other.
-        queue.cut.drain_while(&BTreeSet::new(), &mut send_part);
+        queue.cut.drain_while(&SortedSet::new(), &mut send_part);
         queue.listed.drain_while(&waiting, send_part);
         self.work >= self.budget
     }

@@ -1,8 +1,8 @@
 //! The clients of a script. They call the nodes as a listener does, wait, and retry.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use compact::SortedMap;
 use limiter::{Op, Request};
 use rng::Rng;
 
@@ -13,9 +13,9 @@ use crate::tests::network::{Network, Reply};
 #[derive(Default)]
 pub(super) struct Clients {
     /// The calls that are yet to be sent, by their time.
-    planned: BTreeMap<u64, Vec<Call>>,
+    planned: SortedMap<u64, Vec<Call>>,
     /// The calls without a reply, by their node and their number there.
-    open: BTreeMap<(&'static str, u64), Call>,
+    open: SortedMap<(&'static str, u64), Call>,
     pub(super) answered: Vec<(Call, Reply)>,
     /// The number of lines so far, which seeds the random calls of the next.
     lines: u64,

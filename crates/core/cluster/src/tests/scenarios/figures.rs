@@ -1,7 +1,6 @@
 //! The figures that a script can expect: what the clients have seen, and what it has cost.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use limiter::{Op, Quota, Reason};
 
 use super::clients::Call;
@@ -30,10 +29,10 @@ pub(super) fn of_clients(name: &str, answered: &[&(Call, Reply)], quota: &Quota)
 }
 
 /// Returns the counters of all running nodes together, by the names of their figures.
-pub(super) fn of_nodes(net: &Network) -> BTreeMap<&'static str, u64> {
+pub(super) fn of_nodes(net: &Network) -> SortedMap<&'static str, u64> {
     let nodes = || net.nodes.values();
     let sum = |read: fn(&Counts) -> u64| nodes().map(|it| read(it.cluster.counts())).sum();
-    BTreeMap::from([
+    SortedMap::from([
         ("batches", sum(|it| it.batches_sent)),
         ("deltas", sum(|it| it.deltas_sent)),
         ("forced", sum(|it| it.forced)),
@@ -46,7 +45,7 @@ pub(super) fn of_nodes(net: &Network) -> BTreeMap<&'static str, u64> {
 fn overshoot<'c>(passed: impl Iterator<Item = &'c (Call, Reply)>, quota: &Quota) -> Option<u64> {
     let Quota::TokenBucket { rate, burst } = *quota else { return None };
     let unit_ns = rate.period_ns / rate.count;
-    let mut full_ns = BTreeMap::new();
+    let mut full_ns = SortedMap::new();
     let used = passed.map(|(call, reply)| {
         let full_ns = full_ns.entry(&call.key).or_insert(0);
         *full_ns = reply.at_ns.max(*full_ns) + call.client.cost * unit_ns;

@@ -1,7 +1,6 @@
 //! Performs the commands of a script on a virtual network, and judges its expectations.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use limiter::Op;
 
 use super::clients::Clients;
@@ -21,11 +20,11 @@ pub(super) struct Stage {
     net: Network,
     clients: Clients,
     /// The nodes' counters when the figures began.
-    counted: BTreeMap<&'static str, u64>,
+    counted: SortedMap<&'static str, u64>,
     /// The percentage by which a node's clock is too fast.
-    drifts: BTreeMap<&'static str, u64>,
+    drifts: SortedMap<&'static str, u64>,
     /// The time that a node whose checks are late reports for each delta.
-    overloads: BTreeMap<&'static str, u64>,
+    overloads: SortedMap<&'static str, u64>,
     tick_ns: u64,
 }
 
@@ -37,8 +36,8 @@ impl Stage {
             setup,
             clients: Clients::default(),
             counted: figures::of_nodes(&net),
-            drifts: BTreeMap::new(),
-            overloads: BTreeMap::new(),
+            drifts: SortedMap::new(),
+            overloads: SortedMap::new(),
             tick_ns: net.now_ns + TICK_NS,
             net,
         }

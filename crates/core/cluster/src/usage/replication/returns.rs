@@ -5,8 +5,7 @@
 //! the bucket's part, which has both. A reset is in no batch, and always goes in such a chunk. Neither
 //! should wait in the queue of repairs.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use limiter::internals::{BucketId, ChunkScope, Delta, VersionVector, part_of};
 
 use crate::context::NodeContext;
@@ -66,7 +65,7 @@ impl ReturnOrder {
         vectors: &VectorExchange,
         buckets: &[BucketId],
     ) -> Vec<BucketId> {
-        let mut parts = BTreeMap::<_, Vec<_>>::new();
+        let mut parts = SortedMap::<_, Vec<_>>::new();
         buckets.iter().for_each(|id| parts.entry(part_of(id.hash)).or_default().push(*id));
         let mut unsent = Vec::new();
         for (part, ids) in parts {

@@ -3,9 +3,9 @@
 //! A batch occupies this node's shares until the reachable peers have acknowledged it. It *skips*
 //! late ones, as long as a majority of all members has it. A skipped peer still gets every batch.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use compact::{CompactSort, SortedMap};
 use limiter::internals::{BatchPlace, BucketId, Delta, Members, RoundTrip, When, segment_end};
 use wire::peer::{BATCH_DELTAS_MAX, BatchWriter};
 
@@ -31,7 +31,7 @@ pub(crate) struct BatchSender {
     log: SentLog,
     peers: PerLink<PeerAcks>,
     /// The incarnation and the [distance](Self::distance_ns) of the last link of each member index.
-    former_links: BTreeMap<u8, (u64, u64)>,
+    former_links: SortedMap<u8, (u64, u64)>,
     pub(super) receipts: ReceiptExchange,
 }
 
@@ -42,7 +42,7 @@ impl Default for BatchSender {
             batches_end: 0,
             log: SentLog::default(),
             peers: PerLink::default(),
-            former_links: BTreeMap::new(),
+            former_links: SortedMap::new(),
             receipts: ReceiptExchange::default(),
         }
     }
@@ -282,7 +282,7 @@ impl BatchSender {
         let late = if spare == 0 { Members::EMPTY } else { self.late(cx.now_ns, members) };
         let mut skipped: Vec<_> =
             late.iter().filter(|peer| !self.receipts.lacks_batch_of(members, *peer)).collect();
-        skipped.sort_by_key(|peer| self.peers[*peer].acked);
+        skipped.compact_sort_by_key(|peer| self.peers[*peer].acked);
         skipped.truncate(spare);
         let end = self.lowest_ack(members.reachable().minus(skipped.into_iter().collect()));
 

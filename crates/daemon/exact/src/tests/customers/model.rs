@@ -1,8 +1,7 @@
 //! Judges the usage and the billing period of one key from its clients' answers. It shares no code
 //! with the limiter: it only adds units, and counts dates.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use limiter::Reason;
 
 use super::blocks::{Blocks, step_of};
@@ -22,7 +21,7 @@ const END_NS_MAX_ERROR: u64 = 60 * SECOND;
 pub(super) struct Account {
     key: Key,
     /// The usage of each billing period. Only the billed service has any, and the others have one usage.
-    usage: BTreeMap<Option<Period>, Bounds>,
+    usage: SortedMap<Option<Period>, Bounds>,
     bucket: BucketHistory,
     blocks: Blocks,
 }
@@ -73,7 +72,7 @@ impl Account {
     pub(super) fn new(key: Key) -> Self {
         Self {
             key,
-            usage: BTreeMap::new(),
+            usage: SortedMap::new(),
             bucket: BucketHistory::default(),
             blocks: Blocks::default(),
         }

@@ -1,6 +1,6 @@
 //! Counts how often each feature has occurred in the seeds, and how strict the model could be.
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
 
 use super::charges::Bounds;
 use super::client::{Call, Question, Sequel};
@@ -53,7 +53,7 @@ impl Judgements {
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// Has only those that have occurred.
-    pub(super) features: BTreeMap<Feature, u64>,
+    pub(super) features: SortedMap<Feature, u64>,
     /// Of the usage, at the grants among the faults.
     pub(super) grants: Judgements,
     /// Of the usage, at the denials and peeks among the faults.

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bench::error::BenchError;
 use bench::generator::ServerAddress;
 use bench::load_test::{FrameListener, Limits};
-use server::node::labels::ListenerKind;
 use server::report::limits::LimitsJson;
 use server::report::status::NodeStatusJson;
+use serving::node::labels::ListenerKind;
 
 use super::BenchFailure;
 use crate::command::credentials::CredentialArgs;

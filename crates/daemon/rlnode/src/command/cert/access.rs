@@ -5,10 +5,10 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use clap::Args;
-use server::host::certificate::{
+use serving::host::certificate::{
     AccessAuthority, CertificateFiles, CertificateUse, DEFAULT_NODE_DAYS,
 };
-use server::host::clock;
+use serving::host::clock;
 
 use super::{CertDestination, CertPaths, FOLDER_MODE, cannot, read_bounded};
 

@@ -8,11 +8,12 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use compact::CompactSort;
 use config::{NODE_NAME_BYTES_MAX, is_node_name};
-use server::host::certificate::{
+use serving::host::certificate::{
     self, ANY_NODE, Authority, CertificateFiles, DEFAULT_NODE_DAYS, SECRET_BYTES,
 };
-use server::host::clock;
+use serving::host::clock;
 
 use super::Console;
 use crate::exit::Exit;
@@ -209,7 +210,7 @@ fn nodes_in(dir: &Path) -> Result<Vec<String>, String> {
         CertPaths::of(dir, stem).certificate.exists().then(|| name.to_owned())
     };
     let mut nodes: Vec<_> = entries.flatten().filter_map(node_of).collect();
-    nodes.sort();
+    nodes.compact_sort();
     if nodes.is_empty() {
         return Err(format!("`{}` has no files of a node; use `rlnode cert issue`", dir.display()));
     }

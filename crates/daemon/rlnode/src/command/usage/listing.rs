@@ -1,8 +1,8 @@
 //! Prints the pages of `rlnode usage` as text, CSV or JSON.
 
-use std::collections::BTreeSet;
 use std::io::{self, Write};
 
+use compact::SortedSet;
 use config::csv::text_cell;
 use config::display::{self, escaped};
 use serde_json::json;
@@ -36,14 +36,14 @@ pub(super) struct Listing<'w> {
     /// The rows printed so far.
     pub(super) rows: usize,
     /// What the rows do not show.
-    pub(super) notes: BTreeSet<String>,
+    pub(super) notes: SortedSet<String>,
     /// Why the list may lack usage.
-    partial: BTreeSet<String>,
+    partial: SortedSet<String>,
 }
 
 impl<'w> Listing<'w> {
     pub(super) fn new(format: Format, out: &'w mut dyn Write) -> Self {
-        Self { format, out, rows: 0, notes: BTreeSet::new(), partial: BTreeSet::new() }
+        Self { format, out, rows: 0, notes: SortedSet::new(), partial: SortedSet::new() }
     }
 
     pub(super) fn add(&mut self, page: &UsagePage) -> Result<(), Stop> {

@@ -4,16 +4,17 @@
 //! A key is therefore lost only if skipped checks have taken the place of the counted ones.
 //! The fleet's report judges the limits that have never had their key.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
+use compact::SortedMap;
 use config::display::escaped;
 use limiter::internals::Rule;
+use serving::node::findings::FindingKind;
+use serving::node::skips::keyed_checks;
 use wire::forwarded::Source;
 
 use super::alarm::{PATIENCE_NS, RecentRate};
 use super::{Found, NAMES_MAX, Observation};
-use crate::node::findings::FindingKind;
-use crate::node::skips::keyed_checks;
 
 /// Fewer checks a minute come and go by chance.
 const PER_MINUTE_MIN: u64 = 20;
@@ -27,16 +28,16 @@ pub(super) struct LostKeys {
     /// The limits that have had checks, by the id of their first rule.
     limits: HashMap<u64, KeyHistory>,
     /// The sources in `[request]` at the last poll.
-    sources: Option<BTreeMap<String, Source>>,
+    sources: Option<SortedMap<String, Source>>,
     /// When a reload has last changed the source of a field.
-    edited_ns: BTreeMap<String, u64>,
+    edited_ns: SortedMap<String, u64>,
 }
 
 impl LostKeys {
     pub(super) fn poll(&mut self, seen: &Observation<'_>, found: &mut Found) {
         self.note_edits(seen);
         let mut known = std::mem::take(&mut self.limits);
-        let mut by_field = BTreeMap::<_, Vec<_>>::new();
+        let mut by_field = SortedMap::<_, Vec<_>>::new();
         let mut counts = seen.rules.iter();
         for rules in seen.plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit) {
             let keyed = rules.iter().zip(&mut counts).map(|(it, own)| keyed_checks(it, own)).sum();
@@ -66,7 +67,7 @@ impl LostKeys {
 
     fn note_edits(&mut self, seen: &Observation<'_>) {
         let sources = seen.settings.request.sources();
-        let sources = BTreeMap::from_iter(sources.map(|(name, it)| (name.to_owned(), it.clone())));
+        let sources = SortedMap::from_iter(sources.map(|(name, it)| (name.to_owned(), it.clone())));
         self.edited_ns.retain(|name, _| sources.contains_key(name));
         for (name, source) in &sources {
             if self.sources.as_ref().is_some_and(|before| before.get(name) != Some(source)) {

@@ -13,14 +13,19 @@ mod uncharged;
 mod unforwarded;
 mod unknown_plans;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use compact::SortedMap;
 use config::LiveSettings;
 use config::display::escaped;
 use limiter::Plan;
 use limiter::internals::RuleCounts;
+use serving::host::shutdown::{Shutdown, ShutdownPhase};
+use serving::node::Node;
+use serving::node::counters::GatewayCounts;
+use serving::node::evidence::RequestSample;
+use serving::node::findings::{CHECKS_MIN, Finding, FindingKind, describe_undeclared};
 use tokio::time::MissedTickBehavior;
 
 use self::lost_keys::LostKeys;
@@ -30,11 +35,6 @@ use self::uncharged::Uncharged;
 use self::unforwarded::Unforwarded;
 use self::unknown_plans::UnknownPlans;
 use super::LOG_TARGET;
-use crate::host::shutdown::{Shutdown, ShutdownPhase};
-use crate::node::Node;
-use crate::node::counters::GatewayCounts;
-use crate::node::evidence::RequestSample;
-use crate::node::findings::{CHECKS_MIN, Finding, FindingKind, describe_undeclared};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A notice names this many limits, and counts the others.
@@ -65,7 +65,7 @@ struct Diagnosis {
     lost_keys: LostKeys,
     unknown_plans: UnknownPlans,
     /// The attributes of which the log has warned.
-    undeclared: BTreeMap<String, String>,
+    undeclared: SortedMap<String, String>,
 }
 
 impl Diagnosis {

@@ -6,10 +6,11 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
+use serving::node::evidence::Relayed;
+use serving::node::findings::FindingKind;
+
 use super::alarm::{Alarm, PATIENCE_NS, RecentRate};
 use super::{CHECKS_MIN, Found, Observation};
-use crate::node::evidence::Relayed;
-use crate::node::findings::FindingKind;
 
 /// The rest leaves room for the proxy's own health checks.
 const RELAYED_PERCENT_MIN: u64 = 66;

@@ -5,10 +5,10 @@
 use std::collections::{HashMap, VecDeque};
 
 use limiter::internals::RuleCounts;
+use serving::node::Node;
+use serving::node::findings::{FindingKind, SLOTS_REMEDY, StreamEnds};
 
 use super::{CHECKS_MIN, Found, Observation};
-use crate::node::Node;
-use crate::node::findings::{FindingKind, SLOTS_REMEDY, StreamEnds};
 
 const RECENT_NS: u64 = 120_000_000_000;
 /// A limit with little traffic is judged by this many of its busy seconds, even if they are older.

@@ -2,13 +2,13 @@
 
 use limiter::Request;
 use limiter::internals::ResponsePart;
+use serving::node::Submission;
+use serving::node::forwarded::ResponseEnd;
+use serving::node::labels::ListenerKind;
+use serving::node::response_status::ResponseStatus;
 use wire::forwarded::RawRequest;
 
 use super::*;
-use crate::node::Submission;
-use crate::node::forwarded::ResponseEnd;
-use crate::node::labels::ListenerKind;
-use crate::node::response_status::ResponseStatus;
 use crate::report::fleet::FleetNotice;
 
 const BY_ADDRESS: &str = "[[limit]]\nname = 'per-address'\nkey = '{ip}'\nrate = '999/s'\n";

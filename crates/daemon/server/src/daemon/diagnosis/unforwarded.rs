@@ -7,11 +7,11 @@ use std::collections::HashMap;
 
 use config::display::escaped;
 use limiter::internals::CountedEvent;
+use serving::node::counters::GatewayCounts;
+use serving::node::findings::FindingKind;
 
 use super::alarm::Alarm;
 use super::{CHECKS_MIN, Found, Observation};
-use crate::node::counters::GatewayCounts;
-use crate::node::findings::FindingKind;
 
 #[derive(Default)]
 pub(super) struct Unforwarded {

@@ -3,9 +3,9 @@
 //! Callers may choose that name, and anybody may read a notice. So only the log has it.
 
 use config::display::escaped;
+use serving::node::findings::FindingKind;
 
 use super::{Found, Observation};
-use crate::node::findings::FindingKind;
 
 /// The notice outlasts the last such check by this time, unless a reload comes first.
 const NOTICE_NS: u64 = 600_000_000_000;

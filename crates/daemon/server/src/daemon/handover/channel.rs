@@ -14,15 +14,15 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 use serde::{Deserialize, Serialize};
+use serving::listener::bind::SocketRole;
+use serving::listener::transfer::ConnectionState;
+use serving::node::access::Protection;
+use serving::node::labels::ListenerKind;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
 use super::fitness::AcceptedMember;
 use super::view::ClusterView;
-use crate::listener::bind::SocketRole;
-use crate::listener::transfer::ConnectionState;
-use crate::node::access::Protection;
-use crate::node::labels::ListenerKind;
 
 pub(super) const VERSION: u32 = 1;
 /// The longest message is a Redis connection with a full transaction, in JSON.

@@ -8,11 +8,11 @@ use member::Settings;
 use member::internals::TlsTrust;
 use member::tls::Credentials;
 use serde::{Deserialize, Serialize};
+use serving::disk::storage::StorageStart;
+use serving::host::credentials;
+use serving::node::Node;
 
 use super::Inheritance;
-use crate::disk::storage::StorageStart;
-use crate::host::credentials;
-use crate::node::Node;
 
 const REMEDY: &str = "if you mean that, stop and start the node";
 
@@ -43,7 +43,7 @@ pub(crate) fn check_fitness(
         storage.check_access()?;
     }
     if exact.has_voter(node.name()) && !previous.has_voter_fault {
-        crate::disk::exact::check_access(&exact.dir)?;
+        serving::disk::exact::check_access(&exact.dir)?;
     }
     match member {
         Some(settings) => check_member(previous, node, settings),

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use rustix::process::{Pid, Signal, kill_process};
+use serving::host::environment;
 
 use super::channel::{HandoverChannel, HandoverMessage, HandoverStep, encode, unexpected};
-use crate::host::environment;
 
 /// The value of [`environment::HANDOVER`] for the child in between.
 const DETACH: &str = "detach";

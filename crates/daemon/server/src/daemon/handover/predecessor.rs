@@ -6,16 +6,16 @@ use std::os::unix::net::UnixStream;
 
 use member::internals::Restored;
 use persist::handover::UsageReceiver;
+use serving::host::{clock, environment};
+use serving::listener::bind::Sockets;
+use serving::listener::transfer::{ParkedConnection, Transfers};
+use serving::node::Node;
 
 use super::channel::{
     HandoverChannel, HandoverMessage, HandoverStep, Inheritance, VERSION, encode, unexpected,
 };
 use super::release::{check_release, unknown_offer};
 use super::view::ClusterView;
-use crate::host::{clock, environment};
-use crate::listener::bind::Sockets;
-use crate::listener::transfer::{ParkedConnection, Transfers};
-use crate::node::Node;
 
 const LOG_TARGET: &str = "rlnode::handover::predecessor";
 

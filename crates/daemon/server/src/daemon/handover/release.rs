@@ -6,12 +6,11 @@ use std::io;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serving::listener::bind::Sockets;
+use serving::node::labels::ListenerKind;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
-
-use crate::listener::bind::Sockets;
-use crate::node::labels::ListenerKind;
 
 /// The major and the minor version of the earliest release that may hand over to this one.
 const EARLIEST: (u64, u64) = (0, 8);

@@ -7,6 +7,10 @@ use std::time::Duration;
 use limiter::Limiter;
 use persist::handover::UsageSender;
 use persist::journal::UsageIdentity;
+use serving::host::clock;
+use serving::listener::bind::Sockets;
+use serving::listener::transfer::ParkedConnection;
+use serving::node::Node;
 use tokio::time::timeout;
 
 use super::channel::{
@@ -15,10 +19,6 @@ use super::channel::{
 use super::fitness::AcceptedMember;
 use super::launch::{Launched, Launcher, cannot_start};
 use super::view::ClusterView;
-use crate::host::clock;
-use crate::listener::bind::Sockets;
-use crate::listener::transfer::ParkedConnection;
-use crate::node::Node;
 
 /// How long the new process may take to start. A member looks up its peers first.
 const START_TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,8 +7,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use rustix::io::Errno;
 use rustix::process::{Pid, getpid, getppid, getsid, test_kill_process};
-
-use crate::host::environment;
+use serving::host::environment;
 
 const LOG_TARGET: &str = "rlnode::handover::supervisor";
 

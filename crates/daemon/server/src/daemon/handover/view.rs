@@ -1,9 +1,8 @@
 //! The old process's view of its cluster, with which the new one goes on until it has rejoined.
 
 use serde::{Deserialize, Serialize};
-
-use crate::host::clock;
-use crate::node::Node;
+use serving::host::clock;
+use serving::node::Node;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct ClusterView {

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use config::{Config, ConfigErrors, HostContext};
 use limiter::Plan;
+use serving::host::clock;
 
 use super::watch::{FileStamp, stamp};
-use crate::host::clock;
 
 /// A table counts as complete once it has not changed for this long.
 const QUIET_NS: u64 = 2_000_000_000;

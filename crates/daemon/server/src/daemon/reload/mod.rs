@@ -10,6 +10,12 @@ use std::sync::Arc;
 use config::{Applied, Bundle, Config, ConfigErrors, HostContext, SettingValues};
 use limiter::internals::{CARRIED, Rule};
 use limiter::{Plan, Replaced};
+use serving::host::shutdown::{Shutdown, ShutdownPhase};
+use serving::host::{clock, memory};
+use serving::node::Node;
+use serving::node::access::AccessSource;
+use serving::node::labels::ListenerKind;
+use serving::node::reloads::{Rehearsal, ReloadError, ReloadRequest, Reloaded};
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
 
@@ -17,12 +23,6 @@ use self::customers::{TableWatcher, vanished_rows};
 use self::renewal::Renewal;
 use self::watch::{FileContent, POLL_INTERVAL, Watcher, hash_content};
 use super::exact;
-use crate::host::shutdown::{Shutdown, ShutdownPhase};
-use crate::host::{clock, memory};
-use crate::node::Node;
-use crate::node::access::AccessSource;
-use crate::node::labels::ListenerKind;
-use crate::node::reloads::{Rehearsal, ReloadError, ReloadRequest, Reloaded};
 
 const LOG_TARGET: &str = "rlnode::reload";
 /// The most losses that a reload logs, so that a large file cannot fill the queue of the log.

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use member::tls::{Credentials, TlsFiles};
 use member::{Member, RenewError};
+use serving::host::credentials;
+use serving::node::Node;
+use serving::node::access::{AccessSource, WOULD_OPEN};
 use tokio::task::spawn_blocking;
 
 use super::watch::FileStamp;
-use crate::host::credentials;
-use crate::node::Node;
-use crate::node::access::{AccessSource, WOULD_OPEN};
 
 const LOG_TARGET: &str = "rlnode::reload::renewal";
 

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::host::clock;
+use serving::host::clock;
 
 /// How often the file is polled. A change counts once two polls see the same content. A
 /// half-written file is therefore never loaded, unless its writer pauses for this long.

@@ -1,16 +1,15 @@
 //! What a member tells the fleet about itself.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use cluster::PeerState;
+use compact::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
+use serving::host::clock;
+use serving::node::Node;
+use serving::node::labels::ListenerKind;
+use serving::node::member_report::MemberReport;
+use serving::node::overload::Overload;
 
 use super::share_denials;
-use crate::host::clock;
-use crate::node::Node;
-use crate::node::labels::ListenerKind;
-use crate::node::member_report::MemberReport;
-use crate::node::overload::Overload;
 use crate::report::ambiguous;
 use crate::report::cluster_status::fetching_notice;
 use crate::report::customers::CustomersStatus;
@@ -42,11 +41,11 @@ pub struct Health {
     /// version can compare.
     pub gateways_digest: String,
     /// The voters that its file names, sorted.
-    pub voters: BTreeSet<String>,
+    pub voters: SortedSet<String>,
     /// Its tables of customers.
     pub customers: Vec<CustomersStatus>,
     /// The attributes without a source that no check has carried, each with a limit that needs it.
-    pub undeclared_attributes: BTreeMap<String, String>,
+    pub undeclared_attributes: SortedMap<String, String>,
     /// The concurrency limits whose recent requests have mostly held no slot.
     pub limits_without_slots: Vec<String>,
     /// Whether so many reservations are open that the requests of gateways take no slots.

@@ -2,15 +2,14 @@
 //!
 //! Members exchange them only while their digests differ.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use compact::{SortedMap, SortedSet};
 use limiter::Plan;
 use limiter::internals::Rule;
 use serde::{Deserialize, Serialize};
+use serving::node::Node;
+use serving::node::access::Audience;
 
 use super::{FleetMember, is_this_release};
-use crate::node::Node;
-use crate::report::Audience;
 use crate::report::query::{Query, ask};
 
 /// The settings that cannot contain a key or an address.
@@ -29,7 +28,7 @@ const LIST_BYTES_MAX: usize = 256;
 const SHOWN_MAX: usize = 5;
 
 /// Values as a file writes them, by the name of their setting.
-type Settings = BTreeMap<String, String>;
+type Settings = SortedMap<String, String>;
 
 /// The limits of all members that have the same digest.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -37,7 +36,7 @@ type Settings = BTreeMap<String, String>;
 pub(in crate::report) struct LimitValues {
     pub(super) digest: String,
     /// The settings by the label of their rule. The empty label has those at the top of the file.
-    rules: BTreeMap<String, Settings>,
+    rules: SortedMap<String, Settings>,
     /// Whether all rules have fitted in [`TEXT_BYTES_MAX`].
     is_complete: bool,
     /// Whether an operator reads the differences.
@@ -81,7 +80,7 @@ impl LimitValues {
     fn from_plan(plan: &Plan, digest: String) -> Self {
         // The text has one table for each of these rules, in their order.
         let mut labels = plan.rules().iter().filter(|it| !it.is_carried()).map(Rule::label);
-        let mut rules = BTreeMap::from([(String::new(), Settings::new())]);
+        let mut rules = SortedMap::from([(String::new(), Settings::new())]);
         let mut label = "";
         let mut bytes = 0;
         for line in config::write_limits(plan).lines() {
@@ -150,10 +149,10 @@ fn describe_settings(
 
 /// Returns each name for which the two maps differ, with both values.
 fn differing<'m, T: PartialEq>(
-    own: &'m BTreeMap<String, T>,
-    usual: &'m BTreeMap<String, T>,
+    own: &'m SortedMap<String, T>,
+    usual: &'m SortedMap<String, T>,
 ) -> impl Iterator<Item = (&'m String, Option<&'m T>, Option<&'m T>)> {
-    let names: BTreeSet<_> = own.keys().chain(usual.keys()).collect();
+    let names: SortedSet<_> = own.keys().chain(usual.keys()).collect();
     names.into_iter().map(|it| (it, own.get(it), usual.get(it))).filter(|(_, a, b)| a != b)
 }
 
@@ -163,7 +162,7 @@ mod tests {
     use crate::report::query::to_body;
 
     fn values(text: &str) -> LimitValues {
-        let environment = crate::host::environment::of_process();
+        let environment = serving::host::environment::of_process();
         let host = config::HostContext { name: "a".into(), environment };
         let config = config::parse(text.as_bytes(), "test.toml".as_ref(), &host).expect("a file");
         LimitValues { is_for_operator: true, ..LimitValues::from_plan(&config.plan, String::new()) }

@@ -1,8 +1,8 @@
 //! What each limit admits, and what it has lately done on the whole fleet.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
+use compact::{CompactSort, SortedMap};
 use config::show_rate;
 use limiter::internals::{DEFAULT_UNIT, Top, unknown_variant};
 use limiter::{CalendarSpan, Limit, Plan, Quota, Rate, Window};
@@ -37,7 +37,7 @@ pub(super) fn list<'r>(
     recent: &Top,
     skips: impl Iterator<Item = &'r LimitSkips>,
 ) -> Vec<FleetLimit> {
-    let mut rows = BTreeMap::new();
+    let mut rows = SortedMap::new();
     let own_rules = plan.rules().iter().filter(|it| it.at().override_index.is_none());
     for rule in own_rules.filter(|it| !it.is_carried()) {
         let limit = &plan.limits()[rule.at().limit];
@@ -62,11 +62,11 @@ pub(super) fn list<'r>(
         row.skipped = row.skipped.map(|sum| sum.saturating_add(skips.recent));
     }
     let mut rows = Vec::from_iter(rows.into_values());
-    rows.sort_by_key(|it| Reverse((it.denied, it.checks, it.skipped)));
+    rows.compact_sort_by_key(|it| Reverse((it.denied, it.checks, it.skipped)));
     rows
 }
 
-fn row_of<'r>(rows: &'r mut BTreeMap<String, FleetLimit>, name: &str) -> &'r mut FleetLimit {
+fn row_of<'r>(rows: &'r mut SortedMap<String, FleetLimit>, name: &str) -> &'r mut FleetLimit {
     let new = || FleetLimit { name: name.to_owned(), skipped: Some(0), ..FleetLimit::default() };
     rows.entry(name.to_owned()).or_insert_with(new)
 }

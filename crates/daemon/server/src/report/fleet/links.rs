@@ -2,7 +2,7 @@
 //!
 //! A measurement involves two hosts, so no single report can tell which of them is sick.
 
-use std::collections::{BTreeMap, BTreeSet};
+use compact::{CompactSort, SortedMap, SortedSet};
 
 use super::{FleetMember, Health, LinkHealth};
 use crate::report::distance::is_too_distant;
@@ -13,7 +13,7 @@ use crate::report::saturation;
 const LATE_POINTS_MIN: u64 = 10;
 
 /// The reports of the members, by name.
-pub(super) struct Links<'m>(BTreeMap<&'m str, &'m Health>);
+pub(super) struct Links<'m>(SortedMap<&'m str, &'m Health>);
 
 impl<'m> Links<'m> {
     pub(super) fn new(members: &'m [FleetMember]) -> Self {
@@ -72,13 +72,13 @@ impl<'m> Links<'m> {
     }
 
     /// Returns the nodes that have a link with a peer of `name`, but none with `name`.
-    pub(super) fn indirect(&self, name: &str) -> BTreeSet<&'m str> {
+    pub(super) fn indirect(&self, name: &str) -> SortedSet<&'m str> {
         // Links never begin everywhere at once. Only the member knows whether a gap has lasted.
         if self.0.get(name).is_none_or(|it| it.indirect == 0) {
-            return BTreeSet::new();
+            return SortedSet::new();
         }
         let of_peers = self.links_of(name).iter().flat_map(|peer| self.links_of(&peer.name));
-        let mut names: BTreeSet<_> = of_peers.map(|it| it.name.as_str()).collect();
+        let mut names: SortedSet<_> = of_peers.map(|it| it.name.as_str()).collect();
         names.retain(|other| *other != name && self.link(name, other).is_none());
         names
     }
@@ -112,7 +112,7 @@ fn stands_out(percent: u64, usual_percent: u64) -> bool {
 /// Returns the greatest value that more than half of the `values` reach.
 fn lower_median<T: Copy + Ord>(values: impl Iterator<Item = T>) -> Option<T> {
     let mut values: Vec<_> = values.collect();
-    values.sort_unstable();
+    values.compact_sort();
     Some(values[values.len().checked_sub(1)? / 2])
 }
 

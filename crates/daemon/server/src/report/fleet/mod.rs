@@ -12,26 +12,25 @@ mod share_denials;
 mod skips;
 mod stops;
 
-use std::collections::BTreeMap;
-
+use compact::{CompactSort, SortedMap};
 use limiter::internals::TOP_MINUTES_MAX;
 use serde::{Deserialize, Serialize};
+use serving::host::clock;
+use serving::node::Node;
+use serving::node::access::Audience;
+use serving::node::findings::Finding;
+use serving::node::member_report::MemberReport;
+use serving::node::traffic::{FleetStep, TRAFFIC_STEP_S, TrafficMinute, TrafficStep};
 
 use self::attention::Attention;
 pub use self::health::{Health, LargestLimit, LinkHealth, StorageHealth};
 pub(super) use self::limit_values::LimitValues;
 pub use self::limits::FleetLimit;
 use self::skips::LimitSkips;
-use super::Audience;
 use super::cluster_status::{AbsentJson, ClusterStatusJson, LeftJson};
 use super::exact::ExactJson;
 use super::query::{NoReport, Query, RankedBy, ask};
 use super::top::{Coverage, TopJson, label_modes};
-use crate::host::clock;
-use crate::node::Node;
-use crate::node::findings::Finding;
-use crate::node::member_report::MemberReport;
-use crate::node::traffic::{FleetStep, TRAFFIC_STEP_S, TrafficMinute, TrafficStep};
 
 /// The fleet as one node sees it. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +64,7 @@ pub struct FleetJson {
     pub lacking: Vec<String>,
     /// See [`TopJson::partial`].
     #[serde(default)]
-    pub partial: BTreeMap<String, u64>,
+    pub partial: SortedMap<String, u64>,
     /// The limits that had checks lately. The one with the most denials comes first.
     pub limits: Vec<FleetLimit>,
     /// The other limits. The one that has skipped the most checks comes first.
@@ -81,7 +80,7 @@ pub struct FleetJson {
 /// Something that may be intended, such as an open listener or a host without checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FleetNotice {
-    /// Why a limit cannot work: `no_checks`, or a [`FindingKind`](crate::node::findings::FindingKind).
+    /// Why a limit cannot work: `no_checks`, or a [`FindingKind`](serving::node::findings::FindingKind).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
     /// The members that it concerns.
@@ -285,14 +284,14 @@ fn list_members(
     let mut all: Vec<_> =
         peers.chain([member(own_name, MemberState::Reachable, None)]).chain(forgotten).collect();
     // A peer can name a forgotten member again, which then counts as missing.
-    all.sort_by(|a, b| a.name.cmp(&b.name));
+    all.compact_sort_by(|a, b| a.name.cmp(&b.name));
     all.dedup_by(|a, b| a.name == b.name);
     all
 }
 
 /// Finds the limits that cannot work, and the hosts whose requests may pass unlimited.
 fn find_unlimited(replies: &[(String, Result<MemberReply, NoReport>)]) -> Vec<FleetNotice> {
-    let reports: BTreeMap<_, _> =
+    let reports: SortedMap<_, _> =
         replies.iter().filter_map(|(name, it)| Some((name.as_str(), it.as_ref().ok()?))).collect();
     let skips = reports.iter().flat_map(|(name, it)| it.skips.iter().map(|it| (*name, it)));
     let stops = reports.iter().filter_map(|(name, it)| Some((*name, it.stopped_for_s?)));
@@ -301,8 +300,8 @@ fn find_unlimited(replies: &[(String, Result<MemberReply, NoReport>)]) -> Vec<Fl
     [merge_findings(&reports), skips::notices(skips), stops].concat()
 }
 
-fn merge_findings(reports: &BTreeMap<&str, &MemberReply>) -> Vec<FleetNotice> {
-    let mut by_text = BTreeMap::<_, Vec<_>>::new();
+fn merge_findings(reports: &SortedMap<&str, &MemberReply>) -> Vec<FleetNotice> {
+    let mut by_text = SortedMap::<_, Vec<_>>::new();
     for (name, report) in reports {
         for FleetNotice { kind, text, .. } in report.findings.iter().cloned() {
             by_text.entry((kind, text)).or_default().push((*name).to_owned());
@@ -325,7 +324,7 @@ fn notices_of_left(left: &[LeftJson]) -> Vec<FleetNotice> {
 }
 
 fn merge_notices(members: &[FleetMember]) -> Vec<FleetNotice> {
-    let mut by_text = BTreeMap::<_, Vec<_>>::new();
+    let mut by_text = SortedMap::<_, Vec<_>>::new();
     for FleetMember { name, health, .. } in members {
         for text in health.iter().flat_map(|it| &it.notices) {
             by_text.entry(text.clone()).or_default().push(name.clone());

@@ -5,14 +5,14 @@
 //! notice, which fails no pipeline.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
+use compact::{CompactSort, SortedMap};
 use serde::{Deserialize, Serialize};
+use serving::node::Node;
+use serving::node::findings::FindingKind;
+use serving::node::skips::keyed_checks;
 
 use super::FleetNotice;
-use crate::node::Node;
-use crate::node::findings::FindingKind;
-use crate::node::skips::keyed_checks;
 
 /// Fewer checks may be an operator's trials, or the first anonymous callers after a start.
 const SKIPPED_MIN: u64 = 100;
@@ -41,7 +41,7 @@ impl LimitSkips {
         let recent = node.skips_since(recent_since_ns);
         // Health checks have no key, and so say nothing about a limit.
         let is_idle = node.evidence().has_only_health_checks();
-        let mut by_limit = BTreeMap::<_, Self>::new();
+        let mut by_limit = SortedMap::<_, Self>::new();
         for rule in plan.rules() {
             let Some(field) = rule.lacking_field() else { continue };
             let limit = &plan.limits()[rule.at().limit];
@@ -60,7 +60,7 @@ impl LimitSkips {
             }
         }
         let mut limits = Vec::from_iter(by_limit.into_values());
-        limits.sort_by_key(|it| Reverse(it.recent));
+        limits.compact_sort_by_key(|it| Reverse(it.recent));
         limits.truncate(LIMITS_MAX);
         limits
     }
@@ -70,7 +70,7 @@ impl LimitSkips {
 pub(super) fn notices<'r>(
     reports: impl Iterator<Item = (&'r str, &'r LimitSkips)>,
 ) -> Vec<FleetNotice> {
-    let mut by_field = BTreeMap::<_, Vec<_>>::new();
+    let mut by_field = SortedMap::<_, Vec<_>>::new();
     for (member, skips) in reports {
         by_field.entry((&skips.name, &skips.field)).or_default().push((member, skips));
     }
@@ -100,9 +100,9 @@ mod tests {
     use std::sync::Arc;
 
     use limiter::Request;
+    use serving::node::labels::ListenerKind;
 
     use super::*;
-    use crate::node::labels::ListenerKind;
 
     const BY_USER: &str = "[[limit]]\nname = 'l'\nrate = '5/h'\nkey = '{user}'\n";
 

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use config::display;
+use serving::node::traffic::BUSY_CHECKS_MIN;
 
 use super::FleetNotice;
-use crate::node::traffic::BUSY_CHECKS_MIN;
 
 /// `stops` has the members whose steady traffic has ended, with the seconds since then.
 /// `fleet_checks` are those of all members in the last minute.

@@ -1,9 +1,9 @@
 //! The metrics of the callers, and of the certificate that they see.
 
 use prometheus_client::encoding::DescriptorEncoder;
+use serving::node::Node;
 
 use super::{Encoded, counter_family, gauge};
-use crate::node::Node;
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
     let expiry = node.access().certificate_expiry();

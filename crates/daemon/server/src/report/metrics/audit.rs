@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use prometheus_client::encoding::DescriptorEncoder;
+use serving::disk::audit::recorder::AuditCounters;
 
 use super::{Encoded, counter, counter_family, gauge};
-use crate::disk::audit::recorder::AuditCounters;
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, counts: &AuditCounters) -> Encoded {
     let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);

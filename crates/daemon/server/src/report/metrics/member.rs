@@ -7,10 +7,10 @@ use limiter::internals::Rule;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use serving::node::Node;
+use serving::node::member_report::MemberReport;
 
 use super::{Encoded, counter, counter_family, gauge, gauge_family};
-use crate::node::Node;
-use crate::node::member_report::MemberReport;
 use crate::report::distance::{is_too_distant, regional_distance_us};
 
 pub(super) fn encode(

@@ -24,13 +24,12 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
-
-use crate::host::log::{self, Dropped};
-use crate::node::Node;
-use crate::node::counters::ListenerCounters;
-use crate::node::histogram::Histogram;
-use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
-use crate::node::member_report::MemberReport;
+use serving::host::log::{self, Dropped};
+use serving::node::Node;
+use serving::node::counters::ListenerCounters;
+use serving::node::histogram::Histogram;
+use serving::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use serving::node::member_report::MemberReport;
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -425,16 +424,15 @@ fn gauge_family<'l, const N: usize>(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
+    use compact::SortedSet;
     use config::KeySample;
     use limiter::Request;
     use persist::journal::UsageIdentity;
+    use serving::disk::audit::AuditHandle;
+    use serving::disk::storage::{StoragePlace, StorageStart};
+    use serving::node::scripted::{Scripted, sample};
 
     use super::*;
-    use crate::disk::audit::AuditHandle;
-    use crate::disk::storage::{StoragePlace, StorageStart};
-    use crate::node::scripted::{Scripted, sample};
 
     const MANUAL: &str = include_str!("../../../../../../docs/reference/metrics.md");
 
@@ -576,7 +574,7 @@ mod tests {
     }
 
     /// The names in backticks at the start of the manual's rows under `heading`.
-    fn documented(heading: &str) -> BTreeSet<&'static str> {
+    fn documented(heading: &str) -> SortedSet<&'static str> {
         let (_, rest) = MANUAL.split_once(&format!("\n{heading}\n")).expect(heading);
         rest.lines()
             .take_while(|line| !line.starts_with('#'))
@@ -596,7 +594,7 @@ mod tests {
         let lines = lines_of_member();
         let types: Vec<(&str, &str)> =
             lines.iter().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')).collect();
-        let names: BTreeSet<&str> = types.iter().map(|(name, _)| *name).collect();
+        let names: SortedSet<&str> = types.iter().map(|(name, _)| *name).collect();
         let mut all = documented("## Node");
         all.extend(documented("## Reservations"));
         all.extend(documented("## Storage"));
@@ -616,7 +614,7 @@ mod tests {
 
     #[test]
     fn the_manual_names_every_label_and_its_values() {
-        let faults: BTreeSet<&str> = ListenerFault::ALL.map(ListenerFault::as_str).into();
+        let faults: SortedSet<&str> = ListenerFault::ALL.map(ListenerFault::as_str).into();
         assert_eq!(documented("## Errors"), faults);
         let lines = lines_of_member();
         for line in lines.iter().filter(|line| !line.starts_with('#')) {

@@ -1,10 +1,10 @@
 //! The metric of the rules that cannot work. The status names them.
 
 use prometheus_client::encoding::DescriptorEncoder;
+use serving::node::Node;
+use serving::node::findings::FindingKind;
 
 use super::{Encoded, gauge_family};
-use crate::node::Node;
-use crate::node::findings::FindingKind;
 use crate::report::fleet::FleetNotice;
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {

@@ -1,9 +1,9 @@
 //! The metrics of reservations.
 
 use prometheus_client::encoding::DescriptorEncoder;
+use serving::node::Node;
 
 use super::{Encoded, counter_family, gauge, gauge_family};
-use crate::node::Node;
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
     let counts = node.limiter().reservation_counts();

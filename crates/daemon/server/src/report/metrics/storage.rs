@@ -1,9 +1,9 @@
 //! The storage metrics. A node that stores nothing does not export them.
 
 use prometheus_client::encoding::DescriptorEncoder;
+use serving::disk::storage::StorageStatus;
 
 use super::{Encoded, counter, gauge};
-use crate::disk::storage::StorageStatus;
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, status: &StorageStatus) -> Encoded {
     let counters = [

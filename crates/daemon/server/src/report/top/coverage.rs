@@ -1,10 +1,10 @@
 //! Names the members of which a sum over the last minutes lacks all or a part.
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
+use serving::node::Node;
+use serving::node::member_report::MemberReport;
 
 use super::TopJson;
-use crate::node::Node;
-use crate::node::member_report::MemberReport;
 
 /// A member that began this much later than another may have replaced a process that stored nothing.
 /// Those of one rollout begin closer together.
@@ -16,7 +16,7 @@ pub(in crate::report) struct Coverage {
     /// The members of its time that have not contributed.
     pub(in crate::report) lacking: Vec<String>,
     /// Those that began within its time, each with the milliseconds that their counts cover.
-    pub(in crate::report) partial: BTreeMap<String, u64>,
+    pub(in crate::report) partial: SortedMap<String, u64>,
 }
 
 impl Coverage {

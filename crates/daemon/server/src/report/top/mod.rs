@@ -3,19 +3,19 @@
 
 mod coverage;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use compact::{CompactSort, SortedMap};
 use limiter::internals::{KeyCount, KeyRanking, LimitTop, TOP_MINUTES_MAX, Top};
 use limiter::{Plan, Reason};
 use serde::{Deserialize, Serialize};
+use serving::node::Node;
 use wire::peer::QUERY_BODY_BYTES_MAX;
 
 pub(super) use self::coverage::Coverage;
 use super::query::{Query, RankedBy, TopOptions, ask, to_body};
-use crate::node::Node;
 
 /// The most keys per ranking that a client can ask for.
 pub const TOP_COUNT_MAX: u8 = 50;
@@ -34,7 +34,7 @@ pub struct TopJson {
     pub lacking: Vec<String>,
     /// The nodes that began within `window_ms`, each with the milliseconds that its counts cover.
     #[serde(default)]
-    pub partial: BTreeMap<String, u64>,
+    pub partial: SortedMap<String, u64>,
     /// Only in a reply to a peer: whether an earlier process of the node is known.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_restarted: bool,
@@ -123,7 +123,7 @@ impl TopJson {
             let Coverage { lacking, partial } =
                 Coverage::of(&node, member.as_ref(), &parts, options.minutes);
             let mut nodes: Vec<_> = parts.iter().map(|(name, _)| (*name).to_owned()).collect();
-            nodes.sort();
+            nodes.compact_sort();
             Self { nodes, lacking, partial, ..Self::from_top(&top, options.by) }
         });
         sum.await.unwrap_or_default()
@@ -145,7 +145,7 @@ impl TopJson {
         let mut limits: Vec<_> = top.limits.iter().map(of_limit).collect();
         // A limit may have had only debits.
         limits.retain(|it| it.units.is_some() || it.checks.total > 0 || it.denials.total > 0);
-        limits.sort_by_key(|it| std::cmp::Reverse((it.denials.total, it.checks.total)));
+        limits.compact_sort_by_key(|it| std::cmp::Reverse((it.denials.total, it.checks.total)));
         Self {
             window_ms: top.window_ns / 1_000_000,
             untracked_checks: top.untracked_checks,

@@ -1,8 +1,8 @@
 //! Counts the calls that `[ban]` denies, by caller and by entry.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
+use compact::{CompactSort, SortedMap};
 use config::NetworkLines;
 use limiter::internals::{KEY_FIELD, MatchedBan};
 use limiter::{Network, Plan};
@@ -48,12 +48,12 @@ pub(super) struct BanCounts {
     lines: NetworkLines,
     denied: u64,
     callers: Option<Denials>,
-    networks: BTreeMap<Network, BannedNetworkReport>,
+    networks: SortedMap<Network, BannedNetworkReport>,
 }
 
 impl BanCounts {
     pub(super) fn new(lines: NetworkLines) -> Self {
-        Self { lines, denied: 0, callers: None, networks: BTreeMap::new() }
+        Self { lines, denied: 0, callers: None, networks: SortedMap::new() }
     }
 
     /// Counts that `ban` has denied `call`. `pairs` is as in [`Denials::add`].
@@ -85,7 +85,7 @@ impl BanCounts {
     pub(super) fn to_report(&self, keys: usize) -> Option<BansReport> {
         let callers = self.callers.as_ref()?;
         let mut networks: Vec<_> = self.networks.values().cloned().collect();
-        networks.sort_by_key(|it| Reverse(it.denied));
+        networks.compact_sort_by_key(|it| Reverse(it.denied));
         Some(BansReport {
             denied: self.denied,
             first_denied_unix_ms: callers.first_unix_ns / NS_PER_MS,

@@ -2,8 +2,8 @@
 //! as `Code`, which honest clients send too.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
+use compact::{CompactSort, SortedMap};
 use limiter::{Decision, Plan};
 use serde::Serialize;
 
@@ -29,21 +29,22 @@ pub struct EntryReport {
 
 /// The rules that have `match`, by their names in a decision. Their lists bound the memory.
 #[derive(Debug)]
-pub(super) struct EntryCounts(BTreeMap<String, CountsOfRule>);
+pub(super) struct EntryCounts(SortedMap<String, CountsOfRule>);
 
 #[derive(Debug)]
 struct CountsOfRule {
     index: u16,
     /// By field, and then by entry.
-    fields: BTreeMap<String, BTreeMap<String, EntryReport>>,
+    fields: SortedMap<String, SortedMap<String, EntryReport>>,
 }
 
 impl EntryCounts {
     pub(super) fn new(plan: &Plan) -> Self {
-        let mut rules = BTreeMap::new();
+        let mut rules = SortedMap::new();
         for (index, rule) in (0..=u16::MAX).zip(plan.rules()).filter(|(_, it)| !it.is_carried()) {
             let names = plan.selectors(rule).flat_map(|it| it.match_lists().into_keys());
-            let fields: BTreeMap<_, _> = names.map(|it| (it.to_owned(), BTreeMap::new())).collect();
+            let fields: SortedMap<_, _> =
+                names.map(|it| (it.to_owned(), SortedMap::new())).collect();
             if !fields.is_empty() {
                 rules.insert(rule.label().to_owned(), CountsOfRule { index, fields });
             }
@@ -80,8 +81,8 @@ impl EntryCounts {
     pub(super) fn of_rule(&self, name: &str) -> Vec<EntryReport> {
         let Some(rule) = self.0.get(name) else { return Vec::new() };
         let mut entries: Vec<_> =
-            rule.fields.values().flat_map(BTreeMap::values).cloned().collect();
-        entries.sort_by_key(|it| Reverse(it.calls));
+            rule.fields.values().flat_map(SortedMap::values).cloned().collect();
+        entries.compact_sort_by_key(|it| Reverse(it.calls));
         entries
     }
 }

@@ -8,9 +8,9 @@ mod report;
 pub(super) mod tests;
 mod text;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use compact::{SortedMap, SortedSet};
 use config::Config;
 use limiter::internals::{Counts, KEY_FIELD, Rule};
 use limiter::{Plan, Reason};
@@ -50,7 +50,7 @@ pub struct Replay {
     pub rules: Vec<(String, bool)>,
     /// The names of the concurrency limits and overrides. A trace has no durations, so its calls
     /// are plain checks, which take no slot.
-    pub concurrency_rules: BTreeSet<String>,
+    pub concurrency_rules: SortedSet<String>,
     /// The name of the first limit that each node keeps for itself. A trace does not name hosts.
     pub per_node_limit: Option<String>,
     masks: Masks,
@@ -58,7 +58,7 @@ pub struct Replay {
     bans: BanCounts,
     suggestions: Option<Suggestions>,
     /// The denials, by rule name.
-    pub denials: BTreeMap<String, Denials>,
+    pub denials: SortedMap<String, Denials>,
     /// All calls and allowed calls, by hour.
     pub hours: Series,
     /// Like `hours`, but the second count is the calls that a shadow limit would have denied.
@@ -73,7 +73,7 @@ pub struct Denials {
     /// The Unix time of the first denial, in nanoseconds.
     pub first_unix_ns: u64,
     /// The number of denials and the time of the first, by key.
-    pub keys: BTreeMap<Vec<u8>, (u64, u64)>,
+    pub keys: SortedMap<Vec<u8>, (u64, u64)>,
     /// Denials of keys beyond [`DENIED_KEYS_MAX`].
     pub untracked: u64,
 }
@@ -125,13 +125,13 @@ pub fn replay(
         invalid: 0,
         counts: Counts::default(),
         rules: Vec::new(),
-        concurrency_rules: BTreeSet::new(),
+        concurrency_rules: SortedSet::new(),
         per_node_limit: plan.rules().iter().find(|it| it.is_per_node()).map(|it| it.name().into()),
         masks: Masks::default(),
         entries: EntryCounts::new(&plan),
         bans,
         suggestions: None,
-        denials: BTreeMap::new(),
+        denials: SortedMap::new(),
         unmatched_endpoint: Some(first.endpoint.clone()),
         hours: Series::new(hour_ns, HOUR_NS),
         shadow_hours: Series::new(hour_ns, HOUR_NS),

@@ -1,5 +1,6 @@
 //! Defines the JSON output of `rlnode compare --config`.
 
+use compact::CompactSort;
 use limiter::internals::RuleCounts;
 use serde::Serialize;
 
@@ -176,7 +177,7 @@ pub(super) fn most_denied(denials: &Denials, count: usize) -> Vec<KeyReport> {
     let mut keys: Vec<_> =
         denials.keys.iter().map(|(key, (denied, first_ns))| (*denied, *first_ns, key)).collect();
     // The earlier first denial breaks a tie.
-    keys.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
+    keys.compact_sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
     keys.truncate(count);
     let to_report = |(denied, first_ns, key): (u64, u64, &Vec<u8>)| KeyReport {
         key: printable_excerpt(&String::from_utf8_lossy(key)),

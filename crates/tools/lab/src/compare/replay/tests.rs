@@ -14,7 +14,7 @@ const KEYED: &str = "limit = [{ name = 'a', rate = '1/h', present = 'key' }]";
 const COMMON: &str = r#"192.0.2.8 - - [05/Oct/2026:06:07:08 +0000] "GET / HTTP/1.1" 401 90"#;
 
 pub(in crate::compare) fn config_of(file: &str) -> config::Config {
-    let environment = server::host::environment::of_process();
+    let environment = serving::host::environment::of_process();
     let host = config::HostContext { name: "compare".into(), environment };
     config::parse(file.as_bytes(), Path::new("t.toml"), &host).unwrap()
 }

@@ -2,9 +2,9 @@
 //! Keeping those texts for every caller would take gigabytes.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::io;
 
+use compact::{CompactSort, SortedMap};
 use limiter::internals::{KEY_FIELD, Rule};
 use limiter::{Plan, Request};
 
@@ -27,7 +27,7 @@ pub(super) fn describe(
             profiles.push(Profile::new(index, rank));
         }
     }
-    wanted.sort_unstable();
+    wanted.compact_sort();
 
     trace.rewind("looking up the busiest callers")?;
     let mut call = TraceCall::default();
@@ -70,14 +70,14 @@ struct Profile {
     rank: Rank,
     key: String,
     samples: u64,
-    endpoints: BTreeMap<String, u64>,
-    agents: BTreeMap<String, u64>,
+    endpoints: SortedMap<String, u64>,
+    agents: SortedMap<String, u64>,
 }
 
 impl Profile {
     fn new(tally: usize, rank: Rank) -> Self {
         let key = String::new();
-        Self { tally, rank, key, samples: 0, endpoints: BTreeMap::new(), agents: BTreeMap::new() }
+        Self { tally, rank, key, samples: 0, endpoints: SortedMap::new(), agents: SortedMap::new() }
     }
 
     fn add(&mut self, call: &TraceCall) {
@@ -101,6 +101,6 @@ impl Profile {
     }
 }
 
-fn most_frequent(counts: BTreeMap<String, u64>) -> (String, u64) {
+fn most_frequent(counts: SortedMap<String, u64>) -> (String, u64) {
     counts.into_iter().min_by_key(|(_, count)| Reverse(*count)).expect("a caller has a call")
 }

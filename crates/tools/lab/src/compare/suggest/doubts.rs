@@ -1,7 +1,6 @@
 //! Says what a trace cannot tell. A plausible figure from the wrong log is worse than none.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use config::display::{count, duration_ms};
 use limiter::Plan;
 use limiter::internals::{CountedEvent, LOG_MAX, Rule};
@@ -220,7 +219,7 @@ pub(super) fn of_file(
     own_quotas: usize,
     is_regional: bool,
 ) -> Vec<String> {
-    let judged: BTreeSet<_> = tallies.iter().map(|it| it.rule.rule_number()).collect();
+    let judged: SortedSet<_> = tallies.iter().map(|it| it.rule.rule_number()).collect();
     let with_period = plan.rules().iter().filter(|it| Shape::of(it.quota()).is_some());
     let (dependent, idle): (Vec<&Rule>, _) = with_period
         .filter(|it| !judged.contains(&it.rule_number()))

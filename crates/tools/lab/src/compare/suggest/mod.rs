@@ -26,9 +26,9 @@ mod tally;
 mod tests;
 mod text;
 
-use std::collections::BTreeMap;
 use std::io;
 
+use compact::SortedMap;
 use limiter::Plan;
 
 pub use self::chart::suggestions_to_svg;
@@ -50,7 +50,7 @@ impl Demands {
         let Self { coverage, listed_max, is_regional, .. } = self;
         let mut buckets = self.into_buckets(trace.progress)?;
         let mut windows = CalendarWindows::default();
-        let mut tallies = BTreeMap::new();
+        let mut tallies = SortedMap::new();
         let mut own_quotas = 0;
         while let Some(bucket) = buckets.next_bucket()? {
             let rule = plan.rule(bucket.rule_number).expect("a replay has no reload");

@@ -3,8 +3,7 @@
 //! Running the real limiter for each candidate would take twenty replays. These few lines repeat its
 //! arithmetic for the case that all calls pass, and a seeded test holds them to the real one.
 
-use std::collections::BTreeMap;
-
+use compact::SortedMap;
 use config::describe_override;
 use limiter::internals::unknown_variant;
 use limiter::{BillingDay, Calendar, CalendarSpan, Quota, Rate, Window};
@@ -153,13 +152,13 @@ pub(super) fn is_alike(one: &Quota, other: &Quota) -> bool {
 /// Remembers the windows of each calendar, because computing one takes as long as reading a line.
 /// Each is kept as its end and then its start, in Unix milliseconds.
 #[derive(Default)]
-pub(super) struct CalendarWindows<'q>(Vec<(&'q Calendar, BTreeMap<u64, u64>)>);
+pub(super) struct CalendarWindows<'q>(Vec<(&'q Calendar, SortedMap<u64, u64>)>);
 
 impl<'q> CalendarWindows<'q> {
     fn start_ms(&mut self, calendar: &'q Calendar, unix_ms: u64) -> u64 {
         let index = self.0.iter().position(|(it, _)| *it == calendar).unwrap_or(self.0.len());
         if index == self.0.len() {
-            self.0.push((calendar, BTreeMap::new()));
+            self.0.push((calendar, SortedMap::new()));
         }
         let known = &mut self.0[index].1;
         if let Some((_, &start_ms)) = known.range(unix_ms + 1..).next()

@@ -4,7 +4,7 @@
 //! visitors of many sites make only one or two calls too. There, callers become steadily rarer as
 //! their calls rise. Beside a swarm, the visitors are a second group, beyond a gap.
 
-use std::collections::BTreeMap;
+use compact::SortedMap;
 
 /// The highest [size](size_of_caller) of a one-time caller, who makes one or two calls.
 const ONE_TIME_SIZE: u32 = 1;
@@ -19,7 +19,7 @@ const HIT_ONE_IN: u64 = 10;
 /// Counts the callers by their size and their peak. There are at most 65 sizes, and `n` calls of
 /// equal cost have fewer than `√(2n)` different peaks.
 #[derive(Default)]
-pub(super) struct SwarmSigns(BTreeMap<u32, BTreeMap<u64, u64>>);
+pub(super) struct SwarmSigns(SortedMap<u32, SortedMap<u64, u64>>);
 
 /// What a swarm does to a figure.
 pub(super) struct Swarm {

@@ -1,8 +1,8 @@
 //! Sums up the peaks of the buckets of one limit, override or plan.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
+use compact::SortedMap;
 use config::is_shared_key;
 use limiter::internals::Rule;
 use limiter::{Limit, Plan};
@@ -22,9 +22,9 @@ pub(super) struct Tally<'p> {
     plan_name: Option<&'p str>,
     pub(super) shape: Shape<'p>,
     pub(super) callers: u64,
-    callers_by_peak: BTreeMap<u64, u64>,
+    callers_by_peak: SortedMap<u64, u64>,
     /// The highest come first, with the [samples](Bucket::samples) of their calls.
-    busiest: BTreeMap<Reverse<Rank>, Vec<u64>>,
+    busiest: SortedMap<Reverse<Rank>, Vec<u64>>,
     listed_max: usize,
     pub(super) proxy_signs: ProxySigns,
     pub(super) swarm_signs: SwarmSigns,
@@ -51,8 +51,8 @@ impl<'p> Tally<'p> {
             plan_name,
             shape,
             callers: 0,
-            callers_by_peak: BTreeMap::new(),
-            busiest: BTreeMap::new(),
+            callers_by_peak: SortedMap::new(),
+            busiest: SortedMap::new(),
             listed_max,
             proxy_signs: ProxySigns::default(),
             swarm_signs: SwarmSigns::default(),

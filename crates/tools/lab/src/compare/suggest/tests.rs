@@ -1,7 +1,6 @@
 //! Holds the suggestions to what the real limiter decides.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use rng::Rng;
 use serde_json::{Value, json};
 
@@ -73,7 +72,7 @@ fn assert_smallest(seed: u64, settings: &str) {
     };
     let Suggestion { callers, configured, spares_99, spares_99_9, spares_all, .. } =
         suggest(&file(30), &log).limits.remove(0);
-    let addresses: BTreeSet<_> = log.lines().skip(1).map(|it| it.split(',').nth(1)).collect();
+    let addresses: SortedSet<_> = log.lines().skip(1).map(|it| it.split(',').nth(1)).collect();
     assert_eq!(callers, addresses.len() as u64);
     assert_eq!(hits_under(30), configured.hits, "seed {seed}: {settings}");
     for (figure, hits_max) in [(spares_99, callers / 100), (spares_99_9, 1), (spares_all, 0)] {
@@ -81,7 +80,7 @@ fn assert_smallest(seed: u64, settings: &str) {
         let case = format!("seed {seed}: {count} with {settings}");
         assert!(hits <= hits_max, "{case}");
         assert_eq!(hits_under(count), hits, "{case}");
-        for lower in BTreeSet::from([count - 1, count * 9 / 10]) {
+        for lower in SortedSet::from([count - 1, count * 9 / 10]) {
             assert!(hits_under(lower) > hits_max, "{lower} is enough in {case}");
         }
     }

@@ -1,9 +1,11 @@
 //! Judges whether a file was understood. A misread log gives plausible figures, which is worse
 //! than none.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::fmt::Write;
 use std::ops::Range;
+
+use compact::SortedMap;
 
 use super::address::{Choice, is_address};
 use super::fields::{ParsedCall, split_request};
@@ -29,7 +31,7 @@ pub(super) struct FileReview<'o> {
     /// The most frequent keys, as a Misra–Gries summary.
     keys: HashMap<Vec<u8>, u64>,
     /// The first line and the number of lines with each doubt.
-    doubts: BTreeMap<Doubt, (u64, u64)>,
+    doubts: SortedMap<Doubt, (u64, u64)>,
     errors: Vec<(u64, String)>,
     good_examples: Vec<String>,
     bad_examples: Vec<String>,
@@ -65,7 +67,7 @@ impl<'o> FileReview<'o> {
             keyless: 0,
             anonymous: 0,
             keys: HashMap::new(),
-            doubts: BTreeMap::new(),
+            doubts: SortedMap::new(),
             errors: Vec::new(),
             good_examples: Vec::new(),
             bad_examples: Vec::new(),

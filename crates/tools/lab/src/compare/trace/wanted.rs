@@ -1,8 +1,8 @@
 //! Lists the values that a configuration reads, and the fields in which logs have them.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
+use compact::SortedMap;
 use config::Config;
 use limiter::internals::{CountedEvent, DEFAULT_UNIT, KEY_FIELD, Rule, unknown_variant};
 use limiter::{Plan, Selector, Subject};
@@ -18,9 +18,9 @@ pub struct WantedValues {
     /// Whether a line stands for a forwarded request, rather than for a plain check.
     pub(super) is_forwarded: bool,
     /// The key and the attributes, by name.
-    pub(super) texts: BTreeMap<String, WantedValue>,
+    pub(super) texts: SortedMap<String, WantedValue>,
     /// The status, the bytes and the costs in other units, by name.
-    pub(super) numbers: BTreeMap<String, WantedValue>,
+    pub(super) numbers: SortedMap<String, WantedValue>,
     /// The fields that may have the whole header `Cookie`, if a value comes from there.
     pub(super) cookie_fields: Vec<String>,
     /// The headers that override a method, each with the fields that may have it.
@@ -80,7 +80,7 @@ impl WantedValues {
     /// Leaves out responses and the costs in other units, for a command that cannot use them.
     #[must_use]
     pub fn without_numbers(self) -> Self {
-        Self { numbers: BTreeMap::new(), ..self }
+        Self { numbers: SortedMap::new(), ..self }
     }
 
     /// Takes the attribute or number `name` from `field`.
@@ -192,7 +192,7 @@ fn find<'v>(
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
-fn texts_of(plan: &Plan, reader: &RequestReader) -> BTreeMap<String, WantedValue> {
+fn texts_of(plan: &Plan, reader: &RequestReader) -> SortedMap<String, WantedValue> {
     let lists = plan.lists();
     let to_entry = |name: &str| {
         let rules = plan.rules().iter().filter(|rule| reads(plan, rule, name));
@@ -232,8 +232,8 @@ fn reads(plan: &Plan, rule: &Rule, name: &str) -> bool {
         || response_selector(rule).is_some_and(tests)
 }
 
-fn numbers_of(plan: &Plan) -> BTreeMap<String, WantedValue> {
-    let mut numbers = BTreeMap::<String, WantedValue>::new();
+fn numbers_of(plan: &Plan) -> SortedMap<String, WantedValue> {
+    let mut numbers = SortedMap::<String, WantedValue>::new();
     for rule in plan.rules().iter().filter(|rule| rule.at().override_index.is_none()) {
         let Some(limit) = plan.limits().get(rule.at().limit) else { continue };
         let mut want = |name: &str, fields: &[&str]| {

@@ -63,7 +63,7 @@ fn each_plan_has_the_price_of_its_own_overdraft() {
     let verdict = judged(&answered(local_test(limits.text()), limits.text(), 1));
     let prices = verdict.limits.iter().map(|it| (&*it.name, it.promised.unwrap().price));
     let expected = [("a", 16), ("a/plan:own", 60), ("a/plan:half", 8)];
-    assert_eq!(BTreeMap::from_iter(prices), expected.into());
+    assert_eq!(SortedMap::from_iter(prices), expected.into());
 }
 
 #[test]

@@ -4,9 +4,9 @@ mod baseline;
 mod fleets;
 mod sharing;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use compact::SortedMap;
 use limiter::ReserveOptions;
 use server::report::customers::CustomersStatus;
 use server::report::status::NodeStatusJson;
@@ -620,7 +620,7 @@ fn the_parts_of_separate_clusters_with_equal_names_fail() {
         let parts = ["a", "b", "c"].into_iter().zip(lives).map(|(node, lives)| {
             let (name, mut part) = part_of(node, 1);
             let known = part.cluster.members.iter().cloned().zip(lives.map(String::from));
-            part.cluster.incarnations = Incarnations(BTreeMap::from_iter(known));
+            part.cluster.incarnations = Incarnations(SortedMap::from_iter(known));
             (name, part)
         });
         let lenient = Thresholds {
@@ -668,7 +668,7 @@ fn a_local_test_judges_each_plan_with_made_up_customers() {
 
         let without_table = judged(&answered(planned, Limits::of(&real).unwrap().text(), 1));
         let exceeded = without_table.limits.iter().map(|it| (&*it.name, it.exceeded.first()));
-        let exceeded = BTreeMap::from_iter(exceeded);
+        let exceeded = SortedMap::from_iter(exceeded);
         assert_eq!(exceeded["api"], None);
         assert_eq!(exceeded["api/plan:gold, yearly"], Some(&Measure::Denied));
         assert_eq!(exceeded["api/plan:suspended"], Some(&Measure::Overshoot));

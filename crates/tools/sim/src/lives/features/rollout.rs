@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use compact::CompactSort;
+
 use super::billing::{MIDNIGHT_DAY, OTHER_DAYS};
 use super::file::FeatureFile;
 use crate::clock::{MS, SECOND};
@@ -117,6 +119,6 @@ impl Rollout {
 
 fn shuffled_hosts(driver: &mut LifeDriver) -> Vec<usize> {
     let mut hosts: Vec<_> = (0..driver.hosts.len()).collect();
-    hosts.sort_by_cached_key(|_| driver.rng.next_u64());
+    hosts.compact_sort_by_cached_key(|_| driver.rng.next_u64());
     hosts
 }

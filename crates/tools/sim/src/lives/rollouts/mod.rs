@@ -5,9 +5,9 @@
 
 mod file;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use compact::{CompactSort, SortedMap, SortedSet};
 use config::diff::lost_usage;
 use limiter::{Limiter, Op, Plan};
 use persist::HEAD_START_NS;
@@ -64,11 +64,11 @@ fn run(seed: u64) {
         // A restart makes all hosts compare their buckets, which would hide a fault of a reload.
         let restart_ppm = rng.one_of(&[0, 0, 600_000]);
         let mut hosts: Vec<_> = (0..fleet.disks.len()).collect();
-        hosts.sort_by_cached_key(|_| rng.next_u64());
+        hosts.compact_sort_by_cached_key(|_| rng.next_u64());
         if rng.chance(400_000) {
             hosts.truncate(1 + rng.index(hosts.len() - 1));
             fleet.roll_out(&new, &hosts, restart_ppm);
-            hosts.sort_by_cached_key(|_| rng.next_u64());
+            hosts.compact_sort_by_cached_key(|_| rng.next_u64());
         } else {
             previous = std::mem::replace(&mut file, new);
         }
@@ -81,18 +81,18 @@ fn run(seed: u64) {
 struct RolloutFleet {
     simulation: Simulation,
     rng: Rng,
-    disks: BTreeMap<usize, (SimFolder, SimStorage)>,
+    disks: SortedMap<usize, (SimFolder, SimStorage)>,
     /// One for each key at each endpoint.
     requests: Vec<KeyRequest>,
     /// The admitted units, by the identity of the rule and the index of the request.
-    admitted: BTreeMap<(u64, usize), u64>,
+    admitted: SortedMap<(u64, usize), u64>,
     /// Those of them that a host had not sent when it lost their rule. They return only with that
     /// host's retired bucket, if that is the largest.
-    unsent: BTreeMap<(u64, usize), u64>,
+    unsent: SortedMap<(u64, usize), u64>,
     /// Those that another host may have missed, because it was down or lacked their rule when they arrived.
-    missed: BTreeMap<(u64, usize), u64>,
+    missed: SortedMap<(u64, usize), u64>,
     /// The rules that no host has had at some time since they were last judged.
-    vanished: BTreeSet<u64>,
+    vanished: SortedSet<u64>,
 }
 
 /// The identity of the rule that counts a request, and the units that it has admitted.
@@ -116,14 +116,14 @@ impl RolloutFleet {
         let mut fleet = Self {
             simulation: Simulation::new(scenario).unwrap(),
             rng,
-            disks: BTreeMap::new(),
+            disks: SortedMap::new(),
             requests: (0..ENDPOINTS * KEYS)
                 .map(|it| KeyRequest::new(it / KEYS, it % KEYS))
                 .collect(),
-            admitted: BTreeMap::new(),
-            unsent: BTreeMap::new(),
-            missed: BTreeMap::new(),
-            vanished: BTreeSet::new(),
+            admitted: SortedMap::new(),
+            unsent: SortedMap::new(),
+            missed: SortedMap::new(),
+            vanished: SortedSet::new(),
         };
         for node in 0..nodes {
             fleet.simulation.stop(node, false);

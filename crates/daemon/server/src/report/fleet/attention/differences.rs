@@ -1,6 +1,6 @@
 //! Finds the members whose version or configuration differs from that of the others.
 
-use std::collections::BTreeSet;
+use compact::SortedSet;
 
 use super::{Findings, Kind, Severity};
 use crate::report::fleet::{FleetMember, LimitValues};
@@ -58,7 +58,7 @@ impl Findings {
             Some(
                 tables
                     .map(|it| (it.limit_name.clone(), it.digest.clone()))
-                    .collect::<BTreeSet<_>>(),
+                    .collect::<SortedSet<_>>(),
             )
         };
         for (name, _, usual) in outliers(members, tables) {

@@ -8,16 +8,17 @@ mod voters;
 
 use std::fmt;
 
+use compact::CompactSort;
 use config::display;
 use member::tls::Expiry;
 use serde::{Deserialize, Serialize};
+use serving::host::certificate::expiry_state;
+use serving::node::findings::{SLOTS_REMEDY, describe_undeclared};
+use serving::node::overload::Overload;
 
 use self::network::{ABSENT, FORGOTTEN, MISSING};
 use super::links::Links;
 use super::{FleetMember, Health, LimitValues};
-use crate::host::certificate::expiry_state;
-use crate::node::findings::{SLOTS_REMEDY, describe_undeclared};
-use crate::node::overload::Overload;
 use crate::report::cluster_status::ClusterStatusJson;
 use crate::report::exact::ExactJson;
 use crate::report::query::NoReport;
@@ -140,7 +141,7 @@ pub(super) fn find(
     if let Some(cluster) = cluster {
         findings.reduce_to_cause(own_name, (cluster, exact), &links, unix_s);
     }
-    findings.0.sort_by_key(|it| it.severity);
+    findings.0.compact_sort_by_key(|it| it.severity);
     findings.0
 }
 

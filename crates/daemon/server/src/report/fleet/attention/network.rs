@@ -1,7 +1,6 @@
 //! Finds the hosts that have no link, and the links that are broken or slow.
 
-use std::collections::BTreeSet;
-
+use compact::SortedSet;
 use config::display;
 
 use super::{Attention, CLOCK, CLUSTER_CERTIFICATE, Findings, Kind, NOT_READY, Severity};
@@ -211,7 +210,7 @@ impl Findings {
 /// What to do if `name` does not reach the `ends`, although another member does.
 fn remedy_for_gap(
     name: &str,
-    ends: &BTreeSet<&str>,
+    ends: &SortedSet<&str>,
     members: &[FleetMember],
     links: &Links<'_>,
 ) -> String {

@@ -1,7 +1,8 @@
 //! Describes a node that does not keep up with its checks.
 
+use serving::node::overload::{Overload, STARVED_MS};
+
 use super::{Findings, Kind, Severity};
-use crate::node::overload::{Overload, STARVED_MS};
 
 const OVERLOADED: Kind = (Severity::Critical, "overloaded");
 

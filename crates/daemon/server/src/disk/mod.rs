@@ -1,7 +1,0 @@
-//! The files that the node writes. Each kind has its own thread, so no check waits for the disk.
-
-pub mod audit;
-pub(crate) mod exact;
-mod folder;
-pub(crate) mod seal;
-pub mod storage;
