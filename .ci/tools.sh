@@ -57,9 +57,6 @@ readonly BUILD_CACHE_GIB_MAX=20
 readonly GATE=(timeout --kill-after=30s 60m scripts/gate)
 
 export CARGO_TERM_COLOR=never
-# A fresh checkout compiles each of our crates once, and these two settings make that cheapest.
-export CARGO_INCREMENTAL=0
-export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 # CI compiles and lints beside the tests, so it has no idle time for more of them.
 export RUST_TEST_THREADS=4
 # A test that lacks root or a program then fails, instead of printing a notice.
