@@ -440,8 +440,8 @@ fn reply_to_offer(offer: &Value, version: Option<&str>) -> Value {
 }
 
 #[test]
-fn a_process_before_0_8_0_is_refused_with_advice() {
-    let advice = "upgrade a release before 0.8.0 through 0.8.0";
+fn a_process_before_0_9_0_is_refused_with_advice() {
+    let advice = "upgrade a release before 0.9.0 through 0.9.0";
     let error = |reply: Value| reply["failed"]["error"].as_str().unwrap_or_default().to_owned();
     let mut offer = json!({
         "version": 1, "folder": 0, "fingerprint": 1, "secret": null, "is_ready": true,
@@ -452,11 +452,11 @@ fn a_process_before_0_8_0_is_refused_with_advice() {
     assert!(refused.contains(&format!("speaks another protocol; {advice}")), "{refused}");
 
     offer["protection"] = json!({ "is_closed": false, "without_tokens": [], "tls": null });
-    for version in ["0.5.0", "0.7.0"] {
+    for version in ["0.5.0", "0.8.0"] {
         let refused = error(reply_to_offer(&offer, Some(version)));
         assert!(refused.contains(&format!("runs `{version}`; {advice}")), "{refused}");
     }
-    for version in ["0.8.0", "0.10.0", "1.0.0"] {
+    for version in ["0.9.0", "0.10.0", "1.0.0"] {
         assert_eq!(reply_to_offer(&offer, Some(version)), "caught_up", "{version}");
     }
 }

@@ -94,13 +94,13 @@ fn a_member_refuses_one_of_0_7_0_and_says_how_to_upgrade() {
     let node = spawn(&site.folder, "a");
     peer.play(&lines);
 
-    let advice = "`b` runs a release before 0.8.0; upgrade it through 0.8.0";
+    let advice = "`b` runs a release before 0.9.0; upgrade it through 0.9.0";
     let refusal = peer.receive(REFUSED, &[RefusalReason::Protocol.to_u8()]);
     assert!(String::from_utf8_lossy(refusal.payload()).contains(advice), "{refusal:?}");
     wait_until("the advice in the log", PATIENCE, || node.log().text().contains(advice));
     wait_until("the advice in the status", PATIENCE, || {
         let status = run_in(site.folder.path(), &["status", "--addr", "./a.http"]).stdout;
-        status.contains("for `protocol` (upgrade a release before 0.8.0 through 0.8.0)")
+        status.contains("for `protocol` (upgrade a release before 0.9.0 through 0.9.0)")
     });
 }
 

@@ -48,7 +48,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
 }
 
 /// Returns `message` with `***` for each text in backticks, unless that `is_public`.
-pub fn hide_quoted(message: &str, is_public: impl Fn(&str) -> bool) -> String {
+fn hide_quoted(message: &str, is_public: impl Fn(&str) -> bool) -> String {
     let mut shown = String::with_capacity(message.len());
     let mut rest = message;
     while let Some((before, after)) = rest.split_once('`') {

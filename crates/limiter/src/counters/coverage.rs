@@ -23,8 +23,8 @@ pub enum Omission {
     Start,
     /// The limit has evicted, sampled or had no room for keys that no table listed then.
     Flood,
-    /// Usage of any key has found no room or no leader, or a merge could not add it up. Or a member has run
-    /// release 0.8.0, or too many rows have changed to tell which.
+    /// Usage of any key has found no room or no leader, or a merge could not add it up. Or too many rows
+    /// have changed to tell which.
     Loss,
     /// The key has had usage in the periods of another billing day, span or time zone.
     Moved,

@@ -141,7 +141,7 @@ pub(super) fn customer_plan_digest(plan: &CustomerPlan, leeway: Leeway) -> u64 {
     encoder.bytes(plan.name.as_deref().unwrap_or_default().as_bytes());
     encoder.quota(&plan.quota);
     encoder.leeway(leeway);
-    // Release 0.8.0 must get the same digest for the tables that it can read.
+    // The default adds nothing, like that of a rule's settings.
     if plan.has_own_quota {
         encoder.bytes(b"own quota");
     }

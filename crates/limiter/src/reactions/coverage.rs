@@ -1,8 +1,6 @@
 //! Keeps the [`Coverage`] of the limits with a calendar up to date, and passes it on with their buckets:
 //! to the journal, to the next process and to the peers. That of other limits stays in this process.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use parking_lot::Mutex;
 
 use super::Reactions;
@@ -28,8 +26,6 @@ const FORGET_EVERY_NS: u64 = 3_600 * REVIEW_EVERY_NS;
 #[derive(Debug, Default)]
 pub(super) struct CoverageReview {
     last: Mutex<LastReview>,
-    /// A peer of release 0.8.0 has been linked since then.
-    has_uncounting_peer: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -40,10 +36,6 @@ struct LastReview {
 }
 
 impl Reactions {
-    pub(crate) fn note_uncounting_peer(&self) {
-        self.coverage.has_uncounting_peer.store(true, Ordering::Relaxed);
-    }
-
     /// Begins the coverage of new limits, and lists what the peers must learn. `lost_takes` reads how many
     /// calls have not reached the leader of the exact limits. It works at most once a second.
     pub(crate) fn review_coverage(&self, plan: &Plan, now: Now, lost_takes: impl FnOnce() -> u64) {
@@ -59,7 +51,6 @@ impl Reactions {
             last.forgets_ns = now.ns.saturating_add(FORGET_EVERY_NS);
             plan.rules().iter().for_each(|rule| rule.forget_doubts(now));
         }
-        let has_uncounting_peer = self.coverage.has_uncounting_peer.swap(false, Ordering::Relaxed);
         for rule in plan.rules() {
             let coverage = rule.coverage();
             if has_lost_takes && rule.is_exact() {
@@ -70,9 +61,6 @@ impl Reactions {
                 continue;
             }
             coverage.begin(now.unix_ns);
-            if has_uncounting_peer && !rule.is_per_node() {
-                coverage.note_loss(now.unix_ns);
-            }
             if coverage.take_unshared() && !rule.is_per_node() {
                 self.repairs.add(BucketId { rule_number: rule.rule_number, hash: COVERAGE_HASH });
             }
@@ -156,7 +144,7 @@ pub(crate) fn save_coverage(
     out: &mut Vec<SavedBucket>,
 ) {
     for rule in plan.rules().iter().filter(|it| is_wanted(it) && it.has_calendar()) {
-        // A merge carries only windows. Release 0.8.0 takes these for ended ones of unknown limits.
+        // A merge carries only windows, so these have the form of ended ones.
         let mut add = |kind: u64, hash, units| {
             let usage = SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, units };
             out.push(SavedBucket { rule: rule.id ^ kind, hash, terms: None, usage });

@@ -106,12 +106,6 @@ impl Replica<'_> {
         }
     }
 
-    /// Notes that a member counts no unlimited plans and keeps no finished period, so that lists of the
-    /// present periods say that they may lack usage.
-    pub fn note_uncounting_peer(&self) {
-        self.reactions.note_uncounting_peer();
-    }
-
     /// Converts the usage in `chunk` to the ticks of each bucket, and sorts its lists for
     /// [`of_bucket`].
     fn prepare_chunk(&self, now_ns: u64, chunk: &mut MergeChunk) {

@@ -82,7 +82,7 @@ pub(crate) fn save_debts(plan: &ActivePlan, sampler: &Sampler, out: &mut Vec<Sav
     for rule in plan.rules_and_plans().filter(|_| sampler.is_active()) {
         let Some(parameters) = rule.parameters() else { continue };
         let debt = sampler.of(parameters).kept_debt(parameters);
-        // A merge carries only windows. Release 0.8.0 takes this for an ended one of an unknown limit.
+        // A merge carries only windows, so this has the form of an ended one.
         let usage =
             SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, units: [debt, 0, 0] };
         let record = SavedBucket { rule: rule.id() ^ TOLERATED, hash: 0, terms: None, usage };

@@ -30,7 +30,7 @@ pub(super) struct BucketSides<'a> {
     /// The peer's bucket has a much longer quota, so its total is no usage of this node's bucket.
     pub(super) is_outlasted: bool,
     /// The peer may have a shorter quota, and nothing to remember the usage that has expired under it. Or it
-    /// lacks the finished period, because it has another calendar or runs release 0.8.0.
+    /// lacks the finished period, because it has another calendar.
     pub(super) may_have_forgotten: bool,
     /// See [`Self::is_uncut`].
     is_uncut: Sides<bool>,

@@ -285,14 +285,9 @@ fn retry_after_close(refusal: Option<RefusalReason>, why: &Failure) -> (u64, Add
         // Another connection links the peer, or is about to.
         (Some(RefusalReason::Busy), _) => (DIAL_EVERY_NS, AddressState::Dialing),
         // These are transient: the old process is soon detected as gone, or finishes leaving.
-        (
-            Some(
-                refusal @ (RefusalReason::DuplicateName
-                | RefusalReason::DuplicateStorage
-                | RefusalReason::Leaving),
-            ),
-            _,
-        ) => (DIAL_EVERY_NS, AddressState::Refused(refusal.as_str().to_owned())),
+        (Some(refusal @ (RefusalReason::DuplicateName | RefusalReason::Leaving)), _) => {
+            (DIAL_EVERY_NS, AddressState::Refused(refusal.as_str().to_owned()))
+        }
         (Some(refusal), _) => (REFUSED_NS, AddressState::Refused(refusal.as_str().to_owned())),
         (None, why) if why.is_persistent() => {
             (REFUSED_NS, AddressState::Refused(refusal_word(why).to_owned()))

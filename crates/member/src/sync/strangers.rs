@@ -105,7 +105,7 @@ fn describe_mismatch(strangers: &[(SocketAddr, Mismatch)], settings: &Settings) 
         ),
         Mismatch::Protocol => format!(
             "the node at {peers} speaks another protocol; install the release that runs there, \
-             or an adjacent one, and restart; upgrade a release before 0.8.0 through 0.8.0"
+             or an adjacent one, and restart; upgrade a release before 0.9.0 through 0.9.0"
         ),
     };
     Some(format!("{what}. If this node is correct, fix the other one or remove it from `peers`"))

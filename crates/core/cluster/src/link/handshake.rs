@@ -12,7 +12,7 @@ use wire::peer::{
     write_answer, write_hello,
 };
 
-use super::hello::{self, FORMED_ALONE, Greeting, KEEPS_RESETS, REQUIRED, STARTING};
+use super::hello::{self, FORMED_ALONE, Greeting, REQUIRED, STARTING};
 use super::limits::LimitTables;
 use super::membership::Membership;
 use crate::config::{CertifiedNames, LinkId, MS, SECOND};
@@ -283,7 +283,6 @@ impl OwnState<'_> {
             protocol_min: PEER_VERSION_MIN,
             protocol_max: PEER_VERSION_MAX,
             capabilities: REQUIRED
-                | KEEPS_RESETS
                 | if self.is_starting { STARTING } else { 0 }
                 | if self.has_formed_alone { FORMED_ALONE } else { 0 },
             cluster: cx.config.cluster.clone(),

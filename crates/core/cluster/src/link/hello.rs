@@ -18,11 +18,9 @@ const DIGEST_DOMAIN: &[u8] = b"rlnode peer 1";
 pub(crate) const FORMED_ALONE: u64 = 1;
 /// The capability bit for [`Greeting::is_starting`].
 pub(crate) const STARTING: u64 = 1 << 4;
-/// The capability bit for [`Greeting::keeps_resets`].
-pub(crate) const KEEPS_RESETS: u64 = 1 << 9;
-/// The capability bits that every hello since release 0.8.0 has. A node must go on sending them,
-/// because that release withholds a part of the protocol for each bit that it misses.
-pub(crate) const REQUIRED: u64 = 0b1_1110_1110;
+/// The capability bits that every hello since release 0.9.0 has. A node must go on sending them,
+/// because that release refuses a peer that lacks one, or withholds a part of the protocol from it.
+pub(crate) const REQUIRED: u64 = 0b11_1110_1110;
 
 /// A peer's description of itself at the time of the handshake.
 #[derive(Clone, Debug)]
@@ -36,8 +34,6 @@ pub(crate) struct Greeting {
     pub(crate) has_formed_alone: bool,
     /// Whether the peer serves no checks yet, or has an inherited view.
     pub(crate) is_starting: bool,
-    /// Whether the peer keeps what resets have forgiven. Release 0.8.0 does not.
-    pub(crate) keeps_resets: bool,
     /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
     /// The peer's limits, by rule number.
@@ -62,7 +58,6 @@ impl Greeting {
             is_synced: hello.synced,
             has_formed_alone: hello.capabilities & FORMED_ALONE != 0,
             is_starting: hello.capabilities & STARTING != 0,
-            keeps_resets: hello.capabilities & KEEPS_RESETS != 0,
             members: hello.members,
             limits: hello.limits,
             skew_ms: ours_ms.map(|ours_ms| skew_ms(hello.unix_ms, ours_ms)),
@@ -103,7 +98,7 @@ pub(crate) fn verify(
     }
     if hello.capabilities & REQUIRED != REQUIRED {
         let text =
-            format!("`{}` runs a release before 0.8.0; upgrade it through 0.8.0", hello.node);
+            format!("`{}` runs a release before 0.9.0; upgrade it through 0.9.0", hello.node);
         return Err(LinkRefusal::new(RefusalReason::Protocol, text));
     }
     if hello.incarnation == 0 {

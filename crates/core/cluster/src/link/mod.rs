@@ -9,13 +9,11 @@
 //! | [`stamps`] | how long a frame has waited |
 //! | [`membership`] | members, their links, and how much of their usage has arrived |
 //! | [`hello`] | the validation of a hello |
-//! | [`previous_release`] | what only peers of 0.8.0 need |
 
 pub(crate) mod clock;
 pub(crate) mod handshake;
 pub(crate) mod hello;
 pub(crate) mod limits;
 pub(crate) mod membership;
-pub(crate) mod previous_release;
 pub(crate) mod stamps;
 pub(crate) mod vectors;

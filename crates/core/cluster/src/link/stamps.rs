@@ -10,7 +10,6 @@ use limiter::internals::{Members, Rule};
 use wire::peer::write_stamp;
 
 use super::membership::{Membership, PeerLink, PerLink};
-use super::previous_release::reads_stamps;
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
 
@@ -58,7 +57,7 @@ impl Stamps {
 
 /// Stamps the next frame on `link`.
 pub(crate) fn send_stamp(cx: &mut NodeContext, link: &PeerLink) {
-    if cx.has_slots && reads_stamps(&link.greeting) {
+    if cx.has_slots {
         let now_ns = cx.now_ns;
         cx.outbox.send(link.id, |out| write_stamp(out, now_ns));
     }

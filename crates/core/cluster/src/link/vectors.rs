@@ -13,7 +13,6 @@ use wire::peer::{
 
 use super::limits::send_parameters;
 use super::membership::{Membership, PeerLink, PerLink};
-use super::previous_release::rows_for;
 use crate::config::LinkId;
 use crate::context::NodeContext;
 use crate::output::{Channel, LinkRefusal, encode};
@@ -232,8 +231,8 @@ impl VectorExchange {
         cx.outbox.send_list(link, Channel::Ordered, &chunk.states, |out, states| {
             write_timed_snapshot(out, first, now_ns, states)
         });
-        send_rows(cx, link, &rows_for(&peer.greeting, &chunk.rows));
-        send_rows(cx, link, &rows_for(&peer.greeting, &chunk.remembered_rows));
+        send_rows(cx, link, &chunk.rows);
+        send_rows(cx, link, &chunk.remembered_rows);
         let lists = [&chunk.remembered, &chunk.presents];
         for buckets in lists.into_iter().flat_map(|it| it.chunks(MERGE_REMEMBERED_MAX)) {
             send_step(cx, link, &MergeStep::Remembered(buckets.to_vec()));

@@ -26,7 +26,6 @@ use crate::link::clock::SkewMonitor;
 use crate::link::handshake::Handshakes;
 use crate::link::limits::LimitTables;
 use crate::link::membership::{ForgetError, Membership, Peer, forget};
-use crate::link::previous_release;
 use crate::link::stamps::Stamps;
 use crate::output::{Effect, Outbox};
 use crate::partition::detect::FailureDetector;
@@ -176,9 +175,6 @@ impl ClusterNode {
         self.stalls.update(&mut self.cx, &self.members);
         self.poll_merges();
         self.stored.poll(&self.members);
-        if !previous_release::all_keep_resets(&self.members) {
-            self.cx.limiter.replica().note_uncounting_peer();
-        }
         if self.may_forget() {
             self.remove_members(forget::overdue(&self.cx, &self.members), false);
         }
@@ -320,8 +316,8 @@ impl ClusterNode {
 
     fn publish_resets(&mut self, buckets: &[BucketId]) {
         let Self { cx, members, replication, .. } = self;
-        if buckets.is_empty() || !previous_release::all_keep_resets(members) {
-            return self.publish_granted(buckets);
+        if buckets.is_empty() {
+            return;
         }
         let unsent = replication.publish_resets(cx, members, buckets);
         self.repairs.add_unsent(&unsent);

@@ -52,7 +52,6 @@ impl Mismatch {
             RefusalReason::Identity
             | RefusalReason::Itself
             | RefusalReason::DuplicateName
-            | RefusalReason::DuplicateStorage
             | RefusalReason::Busy
             | RefusalReason::TooManyMembers
             | RefusalReason::Malformed
@@ -154,7 +153,6 @@ impl Formation {
             }
             RefusalReason::Identity
             | RefusalReason::DuplicateName
-            | RefusalReason::DuplicateStorage
             | RefusalReason::TooManyMembers => true,
             // These are transient, or say nothing about this node.
             RefusalReason::Itself

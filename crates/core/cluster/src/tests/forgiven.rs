@@ -6,7 +6,6 @@ use super::fleet::Fleet;
 use super::network::{Network, config};
 use crate::NodeSettings;
 use crate::config::{MS, SECOND};
-use crate::link::hello::KEEPS_RESETS;
 
 /// Fleets of three that count 60 units, and have just lost `c`.
 fn cut_after_60() -> impl Iterator<Item = Fleet> {
@@ -227,21 +226,5 @@ fn a_tail_that_overflows_keeps_its_resets_unless_they_fill_half_of_it() {
         fleet.net.run(SECOND);
         assert_eq!(fleet.net.counts("a").tail_overflows, 1);
         assert_eq!(fleet.net.status("a").tail_bytes > 0, keeps);
-    }
-}
-
-#[test]
-fn a_peer_of_the_previous_release_gets_a_reset_as_negative_usage() {
-    for mut fleet in Fleet::with(3, config("", 3)) {
-        fleet.stop("c");
-        fleet.net.earlier = vec!["c"];
-        fleet.net.newer_capabilities = KEEPS_RESETS;
-        fleet.start_empty("c");
-        fleet.net.run(4 * SECOND);
-        fleet.spend("b", 60);
-        fleet.net.reset("a", b"alice");
-        fleet.spend("b", 5);
-        fleet.assert_used(5);
-        assert_eq!(fleet.net.status("a").tail_bytes, 0);
     }
 }

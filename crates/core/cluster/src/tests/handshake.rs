@@ -141,9 +141,9 @@ fn the_own_incarnation_and_other_protocols_are_refused() {
 }
 
 #[test]
-fn a_hello_needs_every_capability_of_release_0_8_0_and_no_other() {
+fn a_hello_needs_every_capability_of_release_0_9_0_and_no_other() {
     for bit in 0..u64::BITS {
-        let is_required = [1, 2, 3, 5, 6, 7, 8].contains(&bit);
+        let is_required = [1, 2, 3, 5, 6, 7, 8, 9].contains(&bit);
         let refusal = refusal_of(|hello| hello.capabilities = !(1 << bit));
         assert_eq!(refusal, is_required.then_some(RefusalReason::Protocol), "bit {bit}");
     }
@@ -151,7 +151,7 @@ fn a_hello_needs_every_capability_of_release_0_8_0_and_no_other() {
 
 #[test]
 fn an_earlier_release_is_refused_with_advice_whichever_side_dials() {
-    let advice = "`b` runs a release before 0.8.0; upgrade it through 0.8.0";
+    let advice = "`b` runs a release before 0.9.0; upgrade it through 0.9.0";
     for (from, to) in [("a", "b"), ("b", "a")] {
         let mut net = pair(config("b", 2));
         net.earlier = vec!["b"];

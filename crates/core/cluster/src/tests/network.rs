@@ -52,15 +52,16 @@ pub(super) fn config(name: &str, expect: usize) -> NodeSettings {
     }
 }
 
-/// Removes `capabilities` from a frame of the handshake.
-fn to_earlier_release(frame: Arc<[u8]>, capabilities: u64) -> Arc<[u8]> {
+/// Removes the capability that release 0.8.0 lacks from a frame of the handshake.
+fn to_earlier_release(frame: Arc<[u8]>) -> Arc<[u8]> {
+    const RESET_ROWS: u64 = 1 << 9;
     match decode_peer(&frame) {
         Ok(PeerDecoded::Frame(PeerFrame::Hello(mut hello))) => {
-            hello.capabilities &= !capabilities;
+            hello.capabilities &= !RESET_ROWS;
             encode(|out| write_hello(out, &hello).unwrap())
         }
         Ok(PeerDecoded::Frame(PeerFrame::Answer(mut answer))) => {
-            answer.hello.capabilities &= !capabilities;
+            answer.hello.capabilities &= !RESET_ROWS;
             encode(|out| write_answer(out, &answer).unwrap())
         }
         _ => frame,
@@ -166,8 +167,6 @@ pub(super) struct Network {
     pub(super) lost: Vec<(&'static str, u8)>,
     /// The nodes whose hellos arrive as those of an earlier release.
     pub(super) earlier: Vec<&'static str>,
-    /// The capabilities that it lacks. By default it is 0.7.0.
-    pub(super) newer_capabilities: u64,
     /// A connection whose frames wait.
     pub(super) stalled: Option<LinkId>,
     /// Frames that arrived: the receiver and the frame's type.
@@ -196,7 +195,6 @@ impl Network {
             authorities: SortedMap::new(),
             lost: Vec::new(),
             earlier: Vec::new(),
-            newer_capabilities: 0b111 << 7,
             stalled: None,
             arrived: Vec::new(),
         }
@@ -596,7 +594,7 @@ impl Network {
                 Item::Frame(bytes) if self.lost.contains(&(to, bytes[0])) => {}
                 Item::Frame(mut bytes) => {
                     if self.earlier.contains(&from) {
-                        bytes = to_earlier_release(bytes, self.newer_capabilities);
+                        bytes = to_earlier_release(bytes);
                     }
                     node.busy_until_ns = now_ns + node.ns_per_byte * bytes.len() as u64;
                     self.arrived.push((to, bytes[0]));

@@ -20,7 +20,6 @@ use wire::peer::{LoadReport, write_load};
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
 use crate::link::membership::Membership;
-use crate::link::previous_release::{all_know_named_plans, weighs_whole_load};
 use crate::output::encode;
 
 /// Replication causes no overload with less than this fraction of a member's time.
@@ -154,13 +153,12 @@ impl Sampling {
         if cx.now_ns >= self.needed_until_ns {
             self.own.capacity = 0;
         }
-        let weight = self.weight(members);
+        let weight = self.weight();
         if weight > NEEDLESS_WEIGHT_MAX {
             self.needed_until_ns = cx.now_ns + LINGER_NS;
         }
         self.judge_plans(cx, elapsed_ns);
-        self.own.samples_plans =
-            cx.now_ns < self.plans_needed_until_ns && all_know_named_plans(members);
+        self.own.samples_plans = cx.now_ns < self.plans_needed_until_ns;
         if weight > 1 {
             members.broadcast(cx, &encode(|out| write_load(out, self.own)));
         }
@@ -211,11 +209,11 @@ impl Sampling {
         Some((overloaded.get(overloaded.len() / 2)?, overloaded.len()))
     }
 
-    fn weight(&self, members: &Membership) -> u64 {
+    fn weight(&self) -> u64 {
         let Some((median, overloaded)) = self.median_report() else { return 1 };
         // One slow host must not loosen the fleet, but a flood may hit only one.
         let load = match overloaded {
-            1 if !weighs_whole_load(members) => median.load,
+            1 => median.load,
             _ => self.all_reports().map(|it| it.load).fold(0, u64::saturating_add),
         };
         load.saturating_mul(CAPACITY_PART).div_ceil(median.capacity).clamp(WEIGHT_MIN, WEIGHT_MAX)

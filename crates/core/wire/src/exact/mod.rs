@@ -113,7 +113,7 @@ pub struct Beacon {
     pub fault: String,
     /// The part of its table's memory that is in use.
     pub table_percent: u64,
-    /// Always true. Without it, a member of release 0.8.0 would ask for no vouchers.
+    /// Nodes send true, and ignore it.
     pub keeps_vouchers: bool,
 }
 codec_struct!(Beacon {

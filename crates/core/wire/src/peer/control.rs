@@ -48,7 +48,7 @@ pub struct Hello {
 /// What a peer needs to know about stored usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HelloOrigin {
-    /// Nodes send 0, and ignore it. Releases before 0.9.0 send the id of their storage folder.
+    /// Nodes send 0, and ignore it.
     pub folder: u64,
     /// The time since the node's cluster formed, or 0 if the node is not synced.
     pub cluster_age_ms: u64,
@@ -110,7 +110,7 @@ pub enum RefusalReason {
     Cluster,
     /// The peer has a different secret. Code 2.
     Secret,
-    /// The nodes have no protocol version in common, or one runs a release before 0.8.0. Code 3.
+    /// The nodes have no protocol version in common, or one runs a release before 0.9.0. Code 3.
     Protocol,
     /// The peer's name does not match its certificate. Code 4.
     Identity,
@@ -126,15 +126,13 @@ pub enum RefusalReason {
     Malformed,
     /// This node is leaving. Code 10.
     Leaving,
-    /// Another member uses a copy of the same storage folder. Only releases before 0.9.0 refuse that. Code 11.
-    DuplicateStorage,
-    /// A code that this version does not know.
+    /// A code that this version does not know. Code 11 is retired.
     Unknown(u8),
 }
 
 impl RefusalReason {
     /// Every refusal that this version knows.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 10] = [
         Self::Cluster,
         Self::Secret,
         Self::Protocol,
@@ -145,7 +143,6 @@ impl RefusalReason {
         Self::TooManyMembers,
         Self::Malformed,
         Self::Leaving,
-        Self::DuplicateStorage,
     ];
 
     /// Converts from the wire value.
@@ -167,7 +164,6 @@ impl RefusalReason {
             Self::TooManyMembers => 8,
             Self::Malformed => 9,
             Self::Leaving => 10,
-            Self::DuplicateStorage => 11,
             Self::Unknown(number) => number,
         }
     }
@@ -185,7 +181,6 @@ impl RefusalReason {
             Self::TooManyMembers => "too_many_members",
             Self::Malformed => "malformed",
             Self::Leaving => "leaving",
-            Self::DuplicateStorage => "duplicate_storage",
             Self::Unknown(_) => "unknown",
         }
     }

@@ -22,8 +22,7 @@ use crate::cursor::ByteReader;
 /// A node refuses the connection on an unknown type from this value up, and skips one below it.
 const MUST_UNDERSTAND: u8 = 0x80;
 
-/// The first byte of a header. `02`, `06`, `09`, `85`, `88` and `89` are retired. Release 0.8.0
-/// still reads most of them, so no new frame may take one.
+/// The first byte of a header. `02`, `06`, `09`, `85`, `88` and `89` are retired, and no new frame may take one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum FrameType {

@@ -11,7 +11,7 @@ pub struct LoadReport {
     pub load: u64,
     /// The deltas that it can send and apply, or 0 unless it needs the cluster to sample.
     pub capacity: u64,
-    /// Whether it finds that the keys on named plans alone overload the members. Release 0.8.0 refuses such a frame.
+    /// Whether it finds that the keys on named plans alone overload the members.
     pub samples_plans: bool,
 }
 

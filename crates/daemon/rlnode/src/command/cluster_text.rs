@@ -58,7 +58,7 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
         {
             let meaning = match reason.as_ref() {
                 "authority" => " (a certificate was not accepted)",
-                "protocol" => " (upgrade a release before 0.8.0 through 0.8.0)",
+                "protocol" => " (upgrade a release before 0.9.0 through 0.9.0)",
                 _ => "",
             };
             let _ = writeln!(text, "connections refused{by}: {count} for `{reason}`{meaning}");

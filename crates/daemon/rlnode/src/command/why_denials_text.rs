@@ -104,7 +104,6 @@ fn format_gap(gap: &GapJson, until: &str) -> String {
         }
         // A node that has started since does not know when the member left, and names the present.
         GapCause::Left => format!("{node} has left, with any denials up to {until}"),
-        GapCause::Expired => format!("{node} runs a release that keeps none from before {until}"),
         GapCause::Cut => format!("{node} has too many rows, and left out those up to {until}"),
         GapCause::Unreachable if node.is_empty() => "a member has never connected".into(),
         GapCause::Unreachable => format!("{node} does not answer"),

@@ -56,7 +56,6 @@ pub struct ClusterStatusJson {
     /// The members that were forgotten in the last hour without having left, and are not back.
     pub forgotten_members: Vec<ForgottenJson>,
     /// The members that have left cleanly in the last hour, and are not back.
-    #[serde(default)]
     pub left_members: Vec<LeftJson>,
     /// Why this node has no link to its cluster, if the fault is probably on this host.
     pub cut_off: Option<CutOffJson>,

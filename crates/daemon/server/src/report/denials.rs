@@ -16,8 +16,6 @@ use super::query::{NoReport, Query, ask};
 
 /// How far back a search looks.
 const KEPT_MS: u64 = DENIALS_KEPT_NS / 1_000_000;
-/// How far back a member looks whose reply does not say so.
-const UNSTATED_KEPT_MS: u64 = 86_400_000;
 /// The runs that one node reports, and likewise its gaps. They must fit into a reply to a peer.
 const ROWS_MAX: usize = 200;
 
@@ -27,7 +25,6 @@ pub struct DenialsJson {
     /// The time of the search.
     pub now_ms: u64,
     /// The earliest time that the search has covered.
-    #[serde(default)]
     pub since_ms: Option<u64>,
     /// The nodes that have searched, sorted.
     pub nodes: Vec<String>,
@@ -85,7 +82,6 @@ pub struct GapJson {
     /// The limit, if the gap concerns only one.
     pub limit: Option<String>,
     /// The beginning of the gap. `None` means that it covers all earlier times.
-    #[serde(default)]
     pub since_ms: Option<u64>,
     /// The end of the gap. `None` means that it lasts until now.
     pub until_ms: Option<u64>,
@@ -105,8 +101,6 @@ pub enum GapCause {
     Unreachable,
     /// The node is no longer a member, and has taken its denials with it.
     Left,
-    /// The member's release keeps denials for a shorter time.
-    Expired,
     /// The member is part of another program.
     #[serde(other)]
     NoHistory,
@@ -200,11 +194,6 @@ impl DenialsJson {
     }
 
     fn add(&mut self, other: Self) {
-        if other.since_ms.is_none() {
-            let until_ms = Some(other.now_ms.saturating_sub(UNSTATED_KEPT_MS));
-            let nodes = other.nodes.iter().cloned();
-            self.gaps.extend(nodes.map(|node| GapJson::until(node, GapCause::Expired, until_ms)));
-        }
         for (name, seen_ms) in other.members {
             let latest_ms = self.members.entry(name).or_default();
             *latest_ms = seen_ms.max(*latest_ms);
@@ -276,28 +265,25 @@ async fn other_members(node: &Node) -> SortedSet<String> {
 mod tests {
     use super::*;
 
-    fn reply_of(name: &str, since_ms: Option<u64>) -> DenialsJson {
+    fn reply_of(name: &str) -> DenialsJson {
+        let since_ms = Some(9 * KEPT_MS);
         let nodes = vec![name.to_owned()];
         DenialsJson { now_ms: 10 * KEPT_MS, since_ms, nodes, ..DenialsJson::default() }
     }
 
     /// The causes of the gaps and the start of the complete part, if `a` has this `reply` of a peer.
     fn concluded(reply: DenialsJson) -> (Vec<GapCause>, Option<u64>) {
-        let mut all = reply_of("a", Some(9 * KEPT_MS));
+        let mut all = reply_of("a");
         all.add(reply);
         all.conclude();
         (all.gaps.iter().map(|it| it.cause).collect(), all.complete_since_ms)
     }
 
     #[test]
-    fn the_week_is_complete_only_if_each_of_its_members_has_searched_all_of_it() {
-        let whole = |known: &str| DenialsJson {
-            members: [(known.to_owned(), 5)].into(),
-            ..reply_of("b", Some(9 * KEPT_MS))
-        };
+    fn the_week_is_complete_only_if_each_of_its_members_has_searched() {
+        let whole =
+            |known: &str| DenialsJson { members: [(known.to_owned(), 5)].into(), ..reply_of("b") };
         assert_eq!(concluded(whole("a")), (vec![], Some(9 * KEPT_MS)));
         assert_eq!(concluded(whole("c")), (vec![GapCause::Left], None));
-        let day_ago_ms = 10 * KEPT_MS - UNSTATED_KEPT_MS;
-        assert_eq!(concluded(reply_of("b", None)), (vec![GapCause::Expired], Some(day_ago_ms)));
     }
 }

@@ -86,7 +86,6 @@ pub struct StoreStatus {
     /// Idle entries evicted for a new key.
     pub evicted: u64,
     /// Buckets and blocks of the present limits that were evicted while they had usage.
-    #[serde(default)]
     pub usage_evicted: u64,
     /// Idle entries that expired.
     pub expired: u64,

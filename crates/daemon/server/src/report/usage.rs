@@ -59,7 +59,6 @@ pub struct UsagePage {
     /// Whether some key of the page may lack usage, including those that the filter has dropped.
     pub is_partial: bool,
     /// The causes of that, as in [`Omission::as_str`].
-    #[serde(default)]
     pub partial: Vec<String>,
     /// Whether each member has its own usage of the limit, so that this is only the asked node's.
     pub per_node: bool,
@@ -95,7 +94,6 @@ pub struct UsageRow {
     /// Its last day.
     pub last_day: Option<String>,
     /// Why `used` may be too low, as in [`Omission::as_str`].
-    #[serde(default)]
     pub partial: Vec<String>,
 }
 

@@ -1,8 +1,8 @@
 //! Shows a start that nothing was admitted since its journal was last written, in the file `seal`.
 //!
 //! A journal looks the same after a time in which the node was down, and after one in which it served without
-//! storing: because the disk failed, storage was off, or it crashed. Release 0.8.0 stores, but not all that lists
-//! of usage need. So only an orderly stop writes a seal, and each start removes it.
+//! storing: because the disk failed, storage was off, or it crashed. So only an orderly stop writes a seal,
+//! and each start removes it.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};

@@ -17,7 +17,8 @@ pub(super) const BYTES_MAX: usize = 2 * wire::resp::COMMAND_BYTES_MAX;
 pub(crate) struct SavedSession {
     pub(super) is_resp3: bool,
     pub(super) name: Vec<u8>,
-    /// Release 0.8.0 requires this field. A successor judges the token and the origin again.
+    /// Only release 0.9.0 requires this field. A successor judges the token and the origin again.
+    #[serde(default)]
     pub(super) is_operator: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) token: Option<TokenDigest>,

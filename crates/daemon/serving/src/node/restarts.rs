@@ -20,7 +20,9 @@ pub struct ProcessStatus {
     pub failed_restarts: u64,
     /// Why the latest of them failed.
     pub restart_error: Option<String>,
-    /// Always false. The field is a documented part of the status.
+    /// Always false. The commands of release 0.9.0 cannot read a status without this field, and a
+    /// rollback runs its `rlnode restart` against this release.
+    #[serde(default)]
     pub restart_again: bool,
 }
 

@@ -39,7 +39,6 @@ pub struct FleetStep {
     #[serde(flatten)]
     pub sum: TrafficStep,
     /// The number of members whose checks they lack.
-    #[serde(default)]
     pub lacking: u64,
 }
 

@@ -436,15 +436,6 @@ fn the_periods_of_a_former_billing_day_are_listed_with_the_previous_ones() {
 }
 
 #[test]
-fn a_period_with_a_member_of_the_previous_release_is_partial() {
-    let mut host = Host::start(on(1, 1), true, None);
-    host.limiter.replica().note_uncounting_peer();
-    host.limiter.sweep(on(2, 20), 0);
-    assert_eq!(host.omissions(on(3, 15), "max"), [Omission::Loss]);
-    assert_eq!(host.omissions(on(4, 15), "max"), []);
-}
-
-#[test]
 fn an_exact_limit_that_counts_only_named_plans_lists_their_keys_as_counted() {
     for (is_admitted, stranger) in [(false, KeyStanding::Denied), (true, KeyStanding::Unlimited)] {
         let mut host = Host::start(on(1, 1), true, None);

@@ -50,7 +50,7 @@ fn merge_both_ways(group: &Group, now_ns: u64) {
     b.merge(now_ns, for_b, |_| true, Some);
 }
 
-/// Release 0.8.0 has seen the batches of a finished period, but lists no usage of it.
+/// A peer with another calendar has seen the batches of a finished period, but lists no usage of it.
 #[test]
 fn a_snapshot_without_the_finished_period_does_not_erase_it() {
     let window = Window::Calendar(Calendar::new(CalendarSpan::Day, "UTC").unwrap());

@@ -47,13 +47,8 @@ impl<'w> Listing<'w> {
     }
 
     pub(super) fn add(&mut self, page: &UsagePage) -> Result<(), Stop> {
-        let mut causes = page.partial.clone();
-        // A node of release 0.8.0 knows only this cause, and does not name it.
-        if page.is_partial && causes.is_empty() {
-            causes.push("members".to_owned());
-        }
-        self.notes.extend(notes_of(page).chain(causes.iter().map(|it| explain(it))));
-        self.partial.extend(causes);
+        self.notes.extend(notes_of(page).chain(page.partial.iter().map(|it| explain(it))));
+        self.partial.extend(page.partial.iter().cloned());
         let mut text = String::new();
         for row in &page.usage {
             text.push_str(&self.before_row());
@@ -125,8 +120,8 @@ fn explain(cause: &str) -> String {
         }
         "flood" => "the limit has evicted, sampled or had no room for keys that had no row then",
         "loss" => {
-            "admitted usage has found no room or no leader, a long partition has lost some, a \
-             member has run release 0.8.0, or the node cannot tell which rows have changed"
+            "admitted usage has found no room or no leader, a long partition has lost some, \
+             or the node cannot tell which rows have changed"
         }
         "moved" => {
             "some keys have had usage under another billing day or period; `--previous` lists that \

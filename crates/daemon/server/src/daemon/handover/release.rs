@@ -1,4 +1,4 @@
-//! Refuses a predecessor of a release before 0.8.0, whose peers would refuse this process.
+//! Refuses a predecessor of a release before 0.9.0, whose peers would refuse this process.
 //!
 //! An offer does not name its release, so the new process asks for the old one's status.
 
@@ -13,9 +13,9 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 /// The major and the minor version of the earliest release that may hand over to this one.
-const EARLIEST: (u64, u64) = (0, 8);
+const EARLIEST: (u64, u64) = (0, 9);
 /// What the operator of an earlier one must do.
-const ADVICE: &str = "upgrade a release before 0.8.0 through 0.8.0";
+const ADVICE: &str = "upgrade a release before 0.9.0 through 0.9.0";
 /// How long the old process may take to report its status. It serves meanwhile.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Far more than the status of the largest cluster.

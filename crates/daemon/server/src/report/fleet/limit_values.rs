@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use serving::node::Node;
 use serving::node::access::Audience;
 
-use super::{FleetMember, is_this_release};
+use super::FleetMember;
 use crate::report::query::{Query, ask};
 
 /// The settings that cannot contain a key or an address.
-const COMPARED_SETTINGS: &str = "accuracy algorithm burst concurrency deny deny_in_overrides \
+const COMPARED_SETTINGS: &str = "algorithm burst concurrency deny deny_in_overrides \
     endpoint evict exact ipv4_prefix ipv6_prefix key lease limit lockout lockout_forget_after \
     missing on_expiry overdraft queue rate shadow time_zone unit unlimited unmatched week_start \
     when_isolated when_late absent present count.absent count.bytes count.endpoint count.present \
@@ -45,8 +45,7 @@ pub(in crate::report) struct LimitValues {
 }
 
 impl LimitValues {
-    /// Collects the values of the `members`, unless they agree. Those of another release are left
-    /// out, because it may name the same override differently, and after its conditions.
+    /// Collects the values of the `members`, unless they agree.
     pub(super) async fn of_fleet(
         node: &Node,
         members: &[FleetMember],
@@ -59,13 +58,7 @@ impl LimitValues {
         }
         let own = Self::of(node, None).await;
         let replies = ask::<Self>(node, &Query::Limits { unless }).await;
-        let is_comparable = |name: &str| {
-            members
-                .iter()
-                .any(|it| it.name == name && it.health.as_ref().is_some_and(is_this_release))
-        };
-        let replies = replies.into_iter().filter(|(name, _)| is_comparable(name));
-        let all = replies.filter_map(|(_, reply)| reply.ok()).chain(own);
+        let all = replies.into_iter().filter_map(|(_, reply)| reply.ok()).chain(own);
         all.map(|it| Self { is_for_operator: audience == Audience::Operator, ..it }).collect()
     }
 

@@ -52,7 +52,6 @@ pub struct FleetJson {
     /// The entries of its `peers` that lead to a host without a link.
     pub absent: Vec<AbsentJson>,
     /// The members that have left cleanly in the last hour. They need no attention.
-    #[serde(default)]
     pub left: Vec<LeftJson>,
     /// The voters of the exact limits, if the file has any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,10 +59,8 @@ pub struct FleetJson {
     /// The time that `limits` covers, in milliseconds.
     pub window_ms: u64,
     /// The members of that time whose checks `limits` lacks.
-    #[serde(default)]
     pub lacking: Vec<String>,
     /// See [`TopJson::partial`].
-    #[serde(default)]
     pub partial: SortedMap<String, u64>,
     /// The limits that had checks lately. The one with the most denials comes first.
     pub limits: Vec<FleetLimit>,
@@ -156,7 +153,9 @@ impl MemberReply {
         let unix_s = clock::unix_ms() / 1_000;
         let recent = node.limiter().top(now_ns, TOP_MINUTES_MAX, 0);
         let mut health = Health::of(node, member);
-        hide_error_values(&mut health);
+        for error in [&mut health.reload_error, &mut health.restart_error].into_iter().flatten() {
+            *error = config::public::error(error);
+        }
         Self {
             health,
             recent: TopJson {
@@ -169,33 +168,12 @@ impl MemberReply {
             findings: FleetNotice::of_findings(node),
         }
     }
-
-    /// Hides what another release may quote: the values in its errors, and the conditions in the
-    /// names of its overrides.
-    fn hide_values(&mut self) {
-        hide_error_values(&mut self.health);
-        let findings = self.findings.iter_mut().map(|it| &mut it.text);
-        for text in self.health.notices.iter_mut().chain(findings) {
-            *text = config::public::hide_quoted(text, |it| !it.contains('/'));
-        }
-    }
-}
-
-fn hide_error_values(health: &mut Health) {
-    for error in [&mut health.reload_error, &mut health.restart_error].into_iter().flatten() {
-        *error = config::public::error(error);
-    }
 }
 
 impl FleetJson {
     /// Collects the reports of `node` and its peers.
     pub async fn of(node: &Node, audience: Audience) -> Self {
         let mut replies = ask::<MemberReply>(node, &Query::Member).await;
-        for reply in replies.iter_mut().filter_map(|(_, it)| it.as_mut().ok()) {
-            if audience == Audience::Public && !is_this_release(&reply.health) {
-                reply.hide_values();
-            }
-        }
         let (member, at_ms) = (node.member_report().await, clock::unix_ms());
         let cluster = member.as_ref().map(|it| ClusterStatusJson::new(it, &node.limiter().plan()));
         replies.push((node.name().to_owned(), Ok(MemberReply::of(node, member.as_ref()))));
@@ -250,10 +228,6 @@ impl FleetJson {
             traffic,
         }
     }
-}
-
-fn is_this_release(health: &Health) -> bool {
-    health.version == env!("CARGO_PKG_VERSION")
 }
 
 fn list_members(
@@ -331,34 +305,4 @@ fn merge_notices(members: &[FleetMember]) -> Vec<FleetNotice> {
         }
     }
     by_text.into_iter().map(|(text, subjects)| FleetNotice { kind: None, subjects, text }).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_reply_of_another_release_loses_derived_names_and_quoted_values() {
-        let quoting = |text: &str| format!("the limit `l/pass=sesame` {text} `share`");
-        let mut reply = MemberReply {
-            health: Health {
-                notices: vec![quoting("has denied checks for")],
-                reload_error: Some("f.toml:7:1: `sesame` is no address".into()),
-                restart_error: Some("f.toml:7:1: `sesame` is no address".into()),
-                ..Health::default()
-            },
-            recent: TopJson::from_top(&limiter::internals::Top::default(), RankedBy::Checks),
-            traffic: Vec::new(),
-            stopped_for_s: None,
-            skips: Vec::new(),
-            findings: vec![FleetNotice {
-                kind: None,
-                subjects: Vec::new(),
-                text: quoting("lacks"),
-            }],
-        };
-        reply.hide_values();
-        assert_eq!(reply.health.notices, ["the limit `***` has denied checks for `share`"]);
-        assert!(!format!("{reply:?}").contains("sesame"), "{reply:?}");
-    }
 }

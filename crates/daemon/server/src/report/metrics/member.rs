@@ -46,7 +46,6 @@ pub(super) fn encode(
         "Hosts of `peers` without a link, also after they are forgotten",
         (absent + unresolved.count()) as u64,
     )?;
-    counter(encoder, "rlnode_cluster_stored_dropped", "Always 0", 0)?;
     counter_family(
         encoder,
         "rlnode_cluster_crowded",

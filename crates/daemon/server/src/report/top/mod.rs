@@ -33,7 +33,6 @@ pub struct TopJson {
     /// The members whose counts are lacking.
     pub lacking: Vec<String>,
     /// The nodes that began within `window_ms`, each with the milliseconds that its counts cover.
-    #[serde(default)]
     pub partial: SortedMap<String, u64>,
     /// Only in a reply to a peer: whether an earlier process of the node is known.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -15,7 +15,6 @@ const GAP_CAUSES = {
   cut: "older denials did not fit in the answer",
   unreachable: "no answer",
   left: "the node has left, and its denials with it",
-  expired: "an older release keeps only a day",
   no_history: "an embedded member keeps no history",
 };
 
